@@ -394,6 +394,12 @@ uint64_t ctl_incarnation(const struct ctl *c)
     return c->incarnation;
 }
 
+uint64_t ctl_life(const struct ctl *c)
+{
+    const struct topo_node *node = topology_node_find(c->t, c->me);
+    return node != NULL ? node->info.incarnation : 0;
+}
+
 void ctl_status(const struct ctl *c, struct rl_status *out)
 {
     c->driver->status(c->log, out);

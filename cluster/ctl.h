@@ -106,6 +106,9 @@ struct topo_id ctl_me(const struct ctl *c);
 const char *ctl_failure(const struct ctl *c);  /* NULL: the log can be written */
 bool ctl_is_alone(const struct ctl *c);        /* solo */
 uint64_t ctl_incarnation(const struct ctl *c); /* of this start: rising */
+/* The incarnation under which the topology knows this process. 0: it does not, because the node was restarted
+ * and has not reached a majority yet, or was forgotten: the topology may be out of date, or lack this node. */
+uint64_t ctl_life(const struct ctl *c);
 void ctl_status(const struct ctl *c, struct rl_status *out);
 
 #endif

@@ -24,10 +24,15 @@ struct loop {
     struct peer_member peer[RAFT_MEMBERS_MAX];
     uint32_t peers;
     bool members_changed;
-    uint64_t now_ms, tick_at_ms;
+    uint64_t now_ms, tick_at_ms, version;
+    bool is_open;
     struct inbox posts;
     atomic_bool stop, stop_told; /* the latter: loop_stop() touches nothing more */
 };
+
+#define EACH_PART(l, callback, ...)                                                                \
+    for (uint32_t part_ = 0; part_ < (l)->opts.parts_count; part_++)                               \
+        if ((l)->opts.parts[part_]->callback != NULL) (l)->opts.parts[part_]->callback(__VA_ARGS__)
 
 /* ---- members and links */
 
@@ -98,10 +103,29 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
                        struct bytes body)
 {
     struct loop *l = ctx;
+    for (uint32_t i = 0; i < l->opts.parts_count; i++) {
+        const struct loop_part *part = l->opts.parts[i];
+        if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
+    }
     for (uint32_t i = 0; i < l->peers; i++)
         if (topo_id_equal(l->peer[i].node, from->id))
             return ctl_receive(l->ctl, l->now_ms, l->peer[i].raft_id, channel, type, body);
     return false;
+}
+
+static void on_link(void *ctx, const struct bus_node *node, bool up)
+{
+    struct loop *l = ctx;
+    EACH_PART(l, on_link, l, node, up);
+}
+
+struct topo_id loop_leader(const struct loop *l)
+{
+    struct rl_status s;
+    ctl_status(l->ctl, &s);
+    for (uint32_t i = 0; i < l->peers; i++)
+        if (l->peer[i].raft_id == s.leader) return l->peer[i].node;
+    return s.leader == s.id ? ctl_me(l->ctl) : (struct topo_id){{0}};
 }
 
 /* ---- life */
@@ -141,8 +165,7 @@ static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
     o.node = ctl_me(l->ctl);
     o.incarnation = ctl_incarnation(l->ctl);
     o.meta_version = topology_version(ctl_topology(l->ctl));
-    /* Who hears of links? Nobody: what was lost with one is sent again by who needs an answer. */
-    o.events = (struct bus_events){.on_message = on_message, .ctx = l};
+    o.events = (struct bus_events){.on_message = on_message, .on_link = on_link, .ctx = l};
     return bus_open(&o, &l->bus, why, why_bytes);
 }
 
@@ -167,6 +190,8 @@ enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out
         return rc;
     }
     take_members(l);
+    l->is_open = true;
+    EACH_PART(l, open, l);
     *out = l;
     return RC_OK;
 }
@@ -189,10 +214,15 @@ static void turn(struct loop *l)
     run_posts(l);
     ctl_run(l->ctl);
     if (l->members_changed) take_members(l);
+    if (l->version != topology_version(ctl_topology(l->ctl))) {
+        l->version = topology_version(ctl_topology(l->ctl));
+        EACH_PART(l, on_topology, l);
+    }
     if (l->opts.on_turn != NULL) l->opts.on_turn(l->opts.ctx, l);
     if (l->now_ms < l->tick_at_ms) return;
     l->tick_at_ms = l->now_ms + (l->bus != NULL ? TICK_MS : ALONE_TICK_MS);
     if (l->bus != NULL) bus_tick(l->bus, l->now_ms);
+    EACH_PART(l, tick, l);
     ctl_tick(l->ctl, l->now_ms);
 }
 
@@ -215,6 +245,7 @@ void loop_close(struct loop *l)
         ctl_run(l->ctl);
         ctl_close(l->ctl);
     }
+    if (l->is_open) EACH_PART(l, close, l);
     io_free(l->io);
     mem_free(MEM_CLUSTER, l, sizeof *l);
 }

@@ -10,6 +10,20 @@
 #include "shard/rt/io.h"
 
 struct loop;
+
+/* A feature that runs on the loop's thread. Any callback may be NULL. They hear only of nodes of this cluster. */
+struct loop_part {
+    void (*open)(struct loop *l);
+    void (*tick)(struct loop *l); /* every 25 ms */
+    void (*on_topology)(
+        struct loop *l); /* it has changed; after MEET or RESET it is another cluster's */
+    /* False: not a message of this part. */
+    bool (*on_message)(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body);
+    void (*on_link)(struct loop *l, const struct bus_node *node, bool up);
+    void (*close)(struct loop *l); /* bus and ctl are gone, all calls have ended */
+};
+
 struct loop_opts {
     enum io_kind io;
     struct ctl_opts ctl; /* io, net, now_ms and seed are the loop's */
@@ -18,6 +32,8 @@ struct loop_opts {
     uint64_t id; /* of this node among them */
     /* binds_count 0: no bus. io, now_ms, cluster, node, incarnation and events are the loop's. */
     struct bus_opts bus;
+    const struct loop_part *const *parts; /* borrowed */
+    uint32_t parts_count;
     /* Once per turn, after everything else; may be NULL. */
     void (*on_turn)(void *ctx, struct loop *l);
     void *ctx;
@@ -34,6 +50,8 @@ void loop_close(struct loop *l);
 struct ctl *loop_ctl(struct loop *l);
 struct bus *loop_bus(struct loop *l); /* NULL: none */
 uint64_t loop_now_ms(const struct loop *l);
+/* The node that leads the control log, as far as is known here; none: nobody. */
+struct topo_id loop_leader(const struct loop *l);
 
 /* ---- any thread; loop_stop() once, when nobody posts any more */
 void loop_stop(struct loop *l);

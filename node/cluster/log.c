@@ -48,11 +48,21 @@ static void tell(struct loop *l)
     control.told_ms = loop_now_ms(l);
 }
 
-static void on_turn(void *ctx, struct loop *l)
+static void tick(struct loop *l)
 {
-    (void)ctx;
     if (loop_now_ms(l) - control.told_ms >= TELL_MS) tell(l);
 }
+
+const struct loop_part cluster_report_part = {.open = tell, .tick = tick};
+
+#define LOOP_PART(name) extern const struct loop_part name;
+#include "node/cluster/loop_parts.def"
+#undef LOOP_PART
+static const struct loop_part *const loop_parts[] = {
+#define LOOP_PART(name) &(name),
+#include "node/cluster/loop_parts.def"
+#undef LOOP_PART
+};
 
 /* Not the CPU of the shard that started it, and before shards when all are busy. Neither is a must. */
 static void take_place(void)
@@ -79,13 +89,13 @@ static void *ctl_main(void *arg)
     struct loop_opts opts = {.io = config.io,
                              .ctl = log_opts(),
                              .bus = *(const struct bus_opts *)arg,
-                             .on_turn = on_turn};
+                             .parts = loop_parts,
+                             .parts_count = COUNT_OF(loop_parts)};
     struct loop *l = NULL;
     log_set_thread("ctl");
     (void)pthread_setname_np(pthread_self(), "ctl");
     take_place();
     control.rc = loop_open(&opts, &l, control.why, sizeof control.why);
-    if (control.rc == RC_OK) tell(l);
     control.loop = l;
     (void)sem_post(&control.started);
     if (control.rc != RC_OK) return NULL;
