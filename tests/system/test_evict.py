@@ -102,11 +102,14 @@ def test_the_soonest_go_first():
     with start_moon(args=["--maxmemory-policy", "volatile-ttl", "--maxmemory-samples", "10"]) as node, node.client() as c:
         for some in chunks(range(20_000), 500):
             c.pipeline([("SET", f"k{i}", "x" * 100, "EX", 1000 + i) for i in some])
-        c.call("CONFIG", "SET", "maxmemory", counted(c) - 1_000_000)
-        write(c, ["last"])
+        limit = counted(c) - 1_000_000
+        c.call("CONFIG", "SET", "maxmemory", limit)
+        until(lambda: counted(c) <= limit + SLACK)
+        c.call("CONFIG", "SET", "maxmemory", 0)  # nothing more goes while the rest is counted
         left = [c.call("EXISTS", *(f"k{i}" for i in range(start, start + 5000))) for start in range(0, 20_000, 5000)]
         gone = [5000 - n for n in left]
-        assert gone[0] > 400 and gone[0] > 2 * gone[1] and sum(gone[2:]) < 50, gone
+        # Some 6,500 go: by chance a quarter of them would be of the first 5,000, and half of the last 10,000.
+        assert gone[0] > sum(gone) / 2 > 1000 and sum(gone[2:]) < 50, gone
 
 
 def test_a_lower_limit_is_reached_without_writes():
