@@ -1,5 +1,14 @@
 """Shared by all Python tests: this folder is on the path (moonlib), and `--full` asks for the long form."""
+from moonlib import setups
 
 
 def pytest_addoption(parser):
     parser.addoption("--full", action="store_true", help="the long form of the tests that have one")
+
+
+def pytest_collection_modifyitems(config, items):
+    """Tests marked `full` are counted as deselected in the usual form."""
+    if setups.FULL or config.getoption("--full"):
+        return
+    config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("full")])
+    items[:] = [item for item in items if not item.get_closest_marker("full")]
