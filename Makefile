@@ -64,6 +64,8 @@ AR := $(or $(AR_$(MODE)),ar)
 ifeq ($(origin CCACHE),undefined)
 CCACHE := $(shell dir=$$(ccache --get-config cache_dir 2>/dev/null) && mkdir -p "$$dir" 2>/dev/null && [ -w "$$dir" ] && echo ccache)
 endif
+# ccache learns the headers from the compiler's own list, instead of running the preprocessor first.
+export CCACHE_DEPEND ?= 1
 
 # Checked on every build; -Werror only where a machine builds.
 WARN := -Wall -Wextra -Wshadow -Wconversion -Wvla -Walloca -Wformat=2 -Wundef -Wstrict-prototypes \
@@ -83,7 +85,8 @@ ARCH := $(if $(filter x86_64,$(shell uname -m)),-march=x86-64-v2)
 
 # Debug information names sources from the root of the tree, wherever that is: ccache then finds what another
 # work tree compiled. gdb finds the sources when it is started at the root.
-DEBUG := -g "-fdebug-prefix-map=$(CURDIR)=."
+# Lines are enough for stack traces and profiles; variables cost a quarter of the build (MODE=debug, or CFLAGS=-g).
+DEBUG := $(if $(filter debug,$(MODE)),-g,-g1) "-fdebug-prefix-map=$(CURDIR)=."
 CODE := -std=gnu17 -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
 CODE_release := -O2 $(LTO) -ffunction-sections -fdata-sections $(HARDEN)
 CODE_debug := -Og -DMOON_TEST $(HARDEN)
@@ -91,13 +94,15 @@ CODE_debug := -Og -DMOON_TEST $(HARDEN)
 SAN_asan := -fsanitize=address,undefined -fno-sanitize=null,alignment,object-size,pointer-overflow -fno-sanitize-recover=all
 SAN_tsan := -fsanitize=thread
 SAN_fuzz := -fsanitize=address,undefined -fno-sanitize-recover=all
-CODE_asan := -O1 -DMOON_SANITIZE -DMOON_TEST $(SAN_asan)
+CODE_asan := -Og -DMOON_SANITIZE -DMOON_TEST $(SAN_asan)
 CODE_tsan := -O1 -DMOON_SANITIZE -DMOON_TEST $(SAN_tsan)
 CODE_fuzz := -O1 -DMOON_SANITIZE -DMOON_TEST -DMOON_FUZZ $(SAN_fuzz) -fsanitize=fuzzer-no-link
 
 WERROR ?= $(CI)
 COMPILE = $(CC) $(CODE) $(CODE_$(MODE)) $(WARN) $(WARN_$(MODE)) -I. -I$(OUT) $(CFLAGS)
 LINK_release := -O2 $(if $(LTO),$(LTO)=auto) -Wl,--gc-sections
+# Unit tests are some hundred programs: mold, where it is installed, links them several times as fast.
+LINK_asan := $(if $(shell command -v mold),-fuse-ld=mold -Xlinker --no-threads)
 LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS)
 
 # Third-party libraries by the room that opens the door to them (floors.txt); static where Debian
