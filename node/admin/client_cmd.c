@@ -10,6 +10,7 @@
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
+#include "node/replication/role.h"
 #include "node/text.h"
 #include "version.h"
 
@@ -137,7 +138,7 @@ static void reply_hello(struct call *c)
     reply_bulk_text(c->reply, "mode");
     reply_bulk_text(c->reply, config.cluster_enabled ? "cluster" : "standalone");
     reply_bulk_text(c->reply, "role");
-    reply_bulk_text(c->reply, "master");
+    reply_bulk_text(c->reply, role_is_replica() ? "replica" : "master");
     reply_bulk_text(c->reply, "modules");
     reply_array(c->reply, 0);
 }

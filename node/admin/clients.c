@@ -8,6 +8,7 @@
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
+#include "node/replication/wait.h"
 
 /* ---- a line of LIST */
 
@@ -178,7 +179,8 @@ static void unblock_one(struct conn *c, void *ctx)
         buf_add(&text, error, sizeof error - 1);
     else
         reply_null_array(&reply);
-    u->done = block_let_go(c, buf_bytes(&text));
+    u->done = block_let_go(c, buf_bytes(&text)) ||
+              wait_release(c, bytes_view(text.data, u->by_error ? text.len : 0));
     if (u->done && u->by_error) shard_count_error(&c->worker->shard, text.data, text.len);
     buf_free(&text);
 }

@@ -1,6 +1,10 @@
 /* Settings of replicas and of who they follow. */
 #include "node/config/rows.h"
+#include "node/replication/options.h"
+#include "node/replication/role.h"
 #include "shard/base/num.h"
+
+struct replication_opts replication_opts;
 
 /* Without effect here: only the names count. */
 NAMES(diskless_names, {"disabled", 0}, {"on-empty-db", 0}, {"swapdb", 0});
@@ -25,8 +29,8 @@ static const struct directive rows[] = {
     WORDS("replicaof", "", FIXED, ALSO("slaveof"), REFUSED(LATER), .several = true, .off = "no one", .check = check_replicaof),
     WORDS("primaryauth", "", ALSO("masterauth"), .sensitive = true),
     WORDS("primaryuser", "", ALSO("masteruser"), .sensitive = true),
-    FLAG("replica-serve-stale-data", "yes", ALSO("slave-serve-stale-data")),
-    FLAG("replica-read-only", "yes", ALSO("slave-read-only")),
+    BOOL("replica-serve-stale-data", replication_opts.serve_stale, "yes", LIVE, ALSO("slave-serve-stale-data")),
+    BOOL("replica-read-only", replication_opts.read_only, "yes", LIVE, ALSO("slave-read-only")),
     FLAG("repl-diskless-sync", "yes", NONE),
     NUMBER("repl-diskless-sync-delay", "5", I32, NONE),
     NUMBER("repl-diskless-sync-max-replicas", "0", I32, NONE),
@@ -37,12 +41,12 @@ static const struct directive rows[] = {
     FLAG("repl-disable-tcp-nodelay", "no", NONE),
     BYTES("repl-backlog-size", "10485760", 1, INT64_MAX, .least = 16384, .most = INT64_MAX),
     NUMBER("repl-backlog-ttl", "3600", I64, NONE),
-    NUMBER("replica-priority", "100", I32, ALSO("slave-priority")),
-    FLAG("replica-announced", "yes", NONE),
+    U32("replica-priority", replication_opts.priority, "100", 0, INT32_MAX, LIVE, ALSO("slave-priority")),
+    BOOL("replica-announced", replication_opts.announced, "yes", LIVE),
     WORDS("replica-announce-ip", "", ALSO("slave-announce-ip")),
     NUMBER("replica-announce-port", "0", 0, 65535, ALSO("slave-announce-port")),
-    NUMBER("min-replicas-to-write", "0", I32, ALSO("min-slaves-to-write"), REFUSED(LATER)),
-    NUMBER("min-replicas-max-lag", "10", I32, ALSO("min-slaves-max-lag")),
+    U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = role_count_replicas),
+    U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),
     FLAG("replica-ignore-maxmemory", "yes", ALSO("slave-ignore-maxmemory")),
     FLAG("replica-ignore-disk-write-errors", "no", NONE),

@@ -7,6 +7,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/pubsub/heed.h"
+#include "node/replication/role.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
@@ -174,16 +175,24 @@ const char *admit_call(const struct request *rq)
     struct asker by = asker_of_script();
     const char *error = forbids(&by, rq, ACL_SCRIPT);
     if (error == NULL) error = cluster_refuses(rq);
+    if (error == NULL && role_is_limited()) error = role_refusal(NULL, rq);
     if (error == NULL) heed_call(rq);
     return error;
 }
 
 /* ---- */
 
+static COLD bool fits_role(struct conn *c, const struct request *rq)
+{
+    const char *error = role_refusal(c, rq);
+    if (error != NULL) dispatch_refuse(c, rq, error);
+    return error == NULL;
+}
+
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
 {
     return rq->spec != NULL && fits_arity(rq) && !(rq->spec->flags & CMD_PROTECTED) &&
-           acl_may_all(c->session.user) && w->map == NULL && !node_loading();
+           acl_may_all(c->session.user) && w->map == NULL && !role_is_limited();
 }
 
 bool admit__request(struct worker *w, struct conn *c, const struct request *rq)
@@ -209,10 +218,7 @@ bool admit__request(struct worker *w, struct conn *c, const struct request *rq)
     }
     if (unlikely(!acl_may_all(c->session.user)) && !is_allowed(c, rq)) return false;
     if (unlikely(w->map != NULL) && !is_served_here(w, c, rq)) return false;
-    if (unlikely(node_loading()) && !(spec->flags & CMD_LOADING)) {
-        dispatch__reply_error(c, "LOADING Redis is loading the dataset in memory");
-        return false;
-    }
+    if (role_is_limited() && !fits_role(c, rq)) return false;
     if (unlikely(c->flags & CONN_HEEDED)) return heed_request(w, c, rq);
     return true;
 }

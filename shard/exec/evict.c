@@ -272,7 +272,7 @@ static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
 static bool may_evict(const struct shard *s)
 {
     return s->evict->databases > 0 && policy_of(s)->order != EVICT_NOTHING &&
-           !atomic_load_explicit(&s->shared->paused, memory_order_relaxed) &&
+           !shard_keeps_keys(s->shared) &&
            atomic_load_explicit(&s->shared->refusing, memory_order_relaxed) == 0;
 }
 

@@ -130,7 +130,7 @@ bool exec_try_reserve(struct exec *x, size_t bytes)
 static inline bool must_stay(const struct exec *x, uint64_t hash)
 {
     return (!sched_is_empty(&x->shard->sched) && sched_holds(&x->shard->sched, hash)) ||
-           atomic_load_explicit(&x->shard->shared->paused, memory_order_relaxed);
+           shard_keeps_keys(x->shard->shared);
 }
 
 /* Something about the open record is due: the whole, or fields of a hash. It may be gone then. */

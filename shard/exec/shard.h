@@ -44,12 +44,20 @@ struct shard_shared {
     atomic_bool scripts_call_all;      /* DEBUG SET-DISABLE-DENY-SCRIPTS */
     atomic_bool
         paused; /* CLIENT PAUSE: nothing changes by itself; what is past its time reads as absent */
+    _Atomic uint32_t key_holds; /* other reasons for the same, counted: the node is a replica, … */
     /* on_notable() hears of a command that reaches one; UINT64_MAX: none does. */
     struct shard_notable {
         uint64_t ns, request_bytes, reply_bytes;
     } notable;
     _Atomic uint64_t script_ms_max; /* 0: scripts run as long as they will */
 };
+
+/* No key expires or is evicted now. */
+static inline bool shard_keeps_keys(const struct shard_shared *s)
+{
+    return atomic_load_explicit(&s->paused, memory_order_relaxed) ||
+           atomic_load_explicit(&s->key_holds, memory_order_relaxed) != 0;
+}
 
 struct shard_cmd_stats {
     uint64_t calls, ticks, rejected, failed;

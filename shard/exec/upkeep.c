@@ -59,7 +59,7 @@ static bool expire_run(struct task *t, uint32_t budget_us)
 {
     struct shard *sh = container_of(t, struct shard, expire_task);
     if (atomic_load_explicit(&sh->shared->refusing, memory_order_relaxed) != 0 ||
-        atomic_load_explicit(&sh->shared->paused, memory_order_relaxed))
+        shard_keeps_keys(sh->shared))
         return false;
     struct expire_step s = {.stop = false};
     struct buf none;

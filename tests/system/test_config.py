@@ -32,8 +32,6 @@ KNOWN = {
     "proto-max-bulk-len": (None, "a string ends at 4 GiB"),
     "tls-cluster": (None, "is read at the start"),
 
-    "min-replicas-to-write": (("1", "2", "3", "1001", "70000"), "no replication yet"),
-    "min-slaves-to-write": (("1", "2", "3", "1001", "70000"), "no replication yet"),
 
     "tls-replication": (("yes", "YES"), "no replication yet"),
 }

@@ -1,0 +1,63 @@
+/* MODULE, as a node answers that loads none. */
+#include "node/commands.h"
+#include "node/text.h"
+#include "node/worker.h"
+
+/* None can be loaded. What is built in and clients look for here, since Redis has it as a module, is named with the version
+ * whose commands it speaks. */
+static void run_module_list(struct call *c)
+{
+    reply_array(c->reply, 1);
+    reply_map(c->reply, 4);
+    reply_bulk_text(c->reply, "name");
+    reply_bulk_text(c->reply, "search");
+    reply_bulk_text(c->reply, "ver");
+    reply_i64(c->reply, 21005);
+    reply_bulk_text(c->reply, "path");
+    reply_bulk_text(c->reply, "");
+    reply_bulk_text(c->reply, "args");
+    reply_array(c->reply, 0);
+}
+
+static void run_module_refused(struct call *c)
+{
+    reply_error(c->reply, "ERR modules cannot be loaded");
+}
+
+static void run_module_unload(struct call *c)
+{
+    reply_error(c->reply, "ERR Error unloading module: no such module with that name");
+}
+
+static void run_module_help(struct call *c)
+{
+    static const char *const lines[] = {
+        "MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        "LIST",
+        "    Return what is built in and clients look for as a module.",
+        "LOAD, LOADEX, UNLOAD",
+        "    Refused.",
+        "HELP",
+        "    Print this help.",
+    };
+    reply_text_lines(c->reply, lines, COUNT_OF(lines));
+}
+
+#define MODULES                                                                                    \
+    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING, .group = "server",                   \
+    .complexity = "O(1)"
+
+// clang-format off
+static const struct cmd_spec module_subs[] = {
+    {.name = "HELP", .run_conn = run_module_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "LIST", .run_conn = run_module_list, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT, .group = "server", .since = "4.0.0", .complexity = "O(1)", .summary = "Returns the loaded modules: none.", .syntax = "", .tips = "nondeterministic_output_order"},
+    {.name = "LOAD", .run_conn = run_module_refused, .arity = -3, MODULES, .since = "4.0.0", .summary = "Refused.", .syntax = "path [arg [arg ...]]"},
+    {.name = "LOADEX", .run_conn = run_module_refused, .arity = -3, MODULES, .since = "7.0.0", .summary = "Refused.", .syntax = "path [CONFIG name value [CONFIG name value ...]] [ARGS args [args ...]]"},
+    {.name = "UNLOAD", .run_conn = run_module_unload, .arity = 3, MODULES, .since = "4.0.0", .summary = "Refused.", .syntax = "name"},
+};
+static const struct cmd_spec rows[] = {
+    {.name = "MODULE", .arity = -2, .group = "server", .since = "4.0.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about modules.", .syntax = "", .subs = module_subs, .subs_count = COUNT_OF(module_subs)},
+};
+// clang-format on
+
+const struct cmd_table module_cmds = {.rows = rows, .count = COUNT_OF(rows)};

@@ -1,0 +1,86 @@
+/* The commands of replication. */
+#include "node/commands.h"
+#include "node/replication/role.h"
+#include "node/replication/wait.h"
+
+/* ---- ROLE */
+
+struct listing {
+    struct reply *reply;
+    int64_t count;
+};
+
+static void list_replica(void *ctx, const struct role_replica *r)
+{
+    struct listing *l = ctx;
+    char text[NUM_I64_TEXT_MAX];
+    if (r->state != ROLE_ONLINE) return;
+    reply_array(l->reply, 3);
+    reply_bulk_text(l->reply, r->host);
+    reply_bulk(l->reply, bytes_view(text, num_format_u64(text, r->port)));
+    reply_bulk(l->reply, bytes_view(text, num_format_u64(text, r->offset)));
+    l->count++;
+}
+
+static void run_role(struct call *c)
+{
+    static const char *const links[] = {"connect", "connecting", "sync", "connected"};
+    if (role_is_replica()) {
+        struct role_primary p;
+        (void)role_primary(&p);
+        reply_array(c->reply, 5);
+        reply_bulk_text(c->reply, "slave");
+        reply_bulk_text(c->reply, p.host);
+        reply_i64(c->reply, p.port);
+        reply_bulk_text(c->reply, links[p.link]);
+        reply_i64(c->reply, p.link == ROLE_CONNECTED ? (int64_t)role_offset() : -1);
+        return;
+    }
+    struct listing l = {.reply = c->reply};
+    reply_array(c->reply, 3);
+    reply_bulk_text(c->reply, "master");
+    reply_i64(c->reply, (int64_t)role_offset());
+    struct reply_later list = reply_later(c->reply, '*');
+    role_each_replica(list_replica, &l);
+    reply_later_done(c->reply, list, l.count);
+}
+
+static void run_replicaof(struct call *c)
+{
+    if (bytes_is(c->argv[1], "no") && bytes_is(c->argv[2], "one"))
+        reply_ok(c->reply);
+    else
+        reply_error(c->reply,
+                    "ERR this node cannot follow another one: replication is not there yet");
+}
+
+static void run_failover(struct call *c)
+{
+    if (c->argc == 2 && bytes_is(c->argv[1], "abort"))
+        reply_error(c->reply, "ERR No failover in progress.");
+    else if (c->argc == 1 || bytes_is(c->argv[1], "to") || bytes_is(c->argv[1], "timeout"))
+        reply_error(c->reply, "ERR FAILOVER requires connected replicas.");
+    else
+        reply_error(c->reply, ERR_SYNTAX);
+}
+
+#define REPLICATION .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .complexity = "O(1)"
+#define REPLICAOF                                                                                  \
+    .run_conn = run_replicaof, .arity = 3,                                                         \
+    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_ASYNC_LOADING, REPLICATION
+#define WAITS                                                                                      \
+    .flags = CMD_BLOCKING | CMD_IN_SCRIPTS, .acl = ACL_CONNECTION, .group = "generic",             \
+    .complexity = "O(1)"
+
+// clang-format off
+static const struct cmd_spec rows[] = {
+    {.name = "FAILOVER", .run_conn = run_failover, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .since = "6.2.0", .summary = "Hands over to a replica; there is none.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
+    {.name = "REPLICAOF", REPLICAOF, .since = "5.0.0", .summary = "Makes the node a master, which it is.", .syntax = "<host port | NO ONE>"},
+    {.name = "ROLE", .run_conn = run_role, .arity = 1, .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_FAST, REPLICATION, .since = "2.8.12", .summary = "Returns the node's part in replication.", .syntax = ""},
+    {.name = "SLAVEOF", REPLICAOF, .since = "1.0.0", .summary = "The old name of REPLICAOF.", .syntax = "<host port | NO ONE>"},
+    {.name = "WAIT", .run_conn = wait_run, .arity = 3, WAITS, .since = "3.0.0", .summary = "Returns how many replicas have the writes of this connection.", .syntax = "numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
+    {.name = "WAITAOF", .run_conn = wait_run_aof, .arity = 4, WAITS, .since = "7.2.0", .summary = "Waits until the writes of this connection are on the disk.", .syntax = "numlocal numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
+};
+// clang-format on
+
+const struct cmd_table replication_cmds = {.rows = rows, .count = COUNT_OF(rows)};

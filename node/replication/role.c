@@ -1,0 +1,158 @@
+#include "node/replication/role.h"
+
+#include "node/dispatch/dispatch.h"
+#include "node/replication/options.h"
+#include "node/replication/part.h"
+#include "shard/base/log.h"
+
+#define SOURCES_MAX 2u /* PSYNC and the cluster */
+
+_Atomic uint32_t role_limits = ROLE_STARTING;
+static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* then NULL */
+
+void role_set_limit(enum role_limit limit, bool on)
+{
+    if (((atomic_load(&role_limits) & limit) != 0) == on) return;
+    if (on)
+        atomic_fetch_or(&role_limits, limit);
+    else
+        atomic_fetch_and(&role_limits, ~(uint32_t)limit);
+}
+
+void role_set_replica(bool replica)
+{
+    uint32_t before = replica ? atomic_fetch_or(&role_limits, ROLE_REPLICA)
+                              : atomic_fetch_and(&role_limits, ~(uint32_t)ROLE_REPLICA);
+    if (((before & ROLE_REPLICA) != 0) == replica) return;
+    atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
+    log_set_role(replica ? 'S' : 'M');
+    if (replica) replication_wake(UINT64_MAX, WAKE_DEMOTED);
+}
+
+bool role_is_replica(void)
+{
+    return atomic_load(&role_limits) & ROLE_REPLICA;
+}
+
+/* ---- refusals */
+
+struct needs {
+    bool writes, fresh_data, loaded_data;
+};
+
+static void add_needs(struct conn *c, const struct request *rq, void *ctx)
+{
+    struct needs *n = ctx;
+    (void)c;
+    n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
+    n->fresh_data |= !(rq->spec->flags & CMD_STALE);
+    n->loaded_data |= !(rq->spec->flags & CMD_LOADING);
+}
+
+const char *role_refusal(struct conn *c, const struct request *rq)
+{
+    struct needs n = {.writes = false};
+    if (!node_loading()) role_set_limit(ROLE_STARTING, false);
+    uint32_t limits = atomic_load(&role_limits);
+    add_needs(c, rq, &n);
+    if (c != NULL) multi_each_of_exec(c, rq, add_needs, &n);
+    if (limits & ROLE_REPLICA) {
+        if (n.writes && (replication_opts.read_only || worker_self()->map != NULL))
+            return "READONLY You can't write against a read only replica.";
+        if (n.fresh_data && (limits & ROLE_LINK_DOWN) && !replication_opts.serve_stale)
+            return "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to "
+                   "'no'.";
+    } else if (n.writes && (limits & ROLE_FEW_REPLICAS) && !(limits & ROLE_STARTING)) {
+        return "NOREPLICAS Not enough good replicas to write.";
+    }
+    if (c != NULL && n.loaded_data && (limits & (ROLE_STARTING | ROLE_LOADING)))
+        return "LOADING Redis is loading the dataset in memory";
+    return NULL;
+}
+
+/* ---- sources */
+
+void role_add_source(const struct role_source *source)
+{
+    for (uint32_t i = 0; i < SOURCES_MAX; i++) {
+        const struct role_source *found = NULL;
+        if (atomic_compare_exchange_strong(&sources[i], &found, source) || found == source) return;
+    }
+    assert(false);
+}
+
+bool role_primary(struct role_primary *out)
+{
+    *out = (struct role_primary){.link = ROLE_CONNECT, .down_s = -1};
+    for (uint32_t i = 0; sources[i] != NULL; i++)
+        if (sources[i]->primary(out)) return true;
+    return false;
+}
+
+void role_each_replica(role_visit *visit, void *ctx)
+{
+    for (uint32_t i = 0; sources[i] != NULL; i++)
+        sources[i]->each_replica(visit, ctx);
+}
+
+uint64_t role_offset(void)
+{
+    uint64_t most = 0;
+    for (uint32_t i = 0; sources[i] != NULL; i++) {
+        uint64_t offset = sources[i]->offset();
+        if (offset > most) most = offset;
+    }
+    return most;
+}
+
+static void count_good(void *count, const struct role_replica *r)
+{
+    *(uint32_t *)count += r->state == ROLE_ONLINE && r->lag_s <= replication_opts.max_lag_s;
+}
+
+uint32_t role_good_replicas(void)
+{
+    uint32_t count = 0;
+    role_each_replica(count_good, &count);
+    return count;
+}
+
+void role_count_replicas(void)
+{
+    const struct replication_opts *o = &replication_opts;
+    role_set_limit(ROLE_FEW_REPLICAS, o->min_replicas > 0 && o->max_lag_s > 0 &&
+                                          role_good_replicas() < o->min_replicas);
+}
+
+/* Another shard publishes its position before it answers. */
+void role_mark_logs(struct role_mark *out)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct worker *w = node.workers[i];
+        out->lsn[i] =
+            w == worker_self() ? shard_newest_lsn(&w->shard) : stat_get(&w->shard.log_stats.lsn);
+    }
+}
+
+void role_mark_replicas(struct role_mark *mark)
+{
+    for (uint32_t i = 0; sources[i] != NULL; i++)
+        if (sources[i]->mark != NULL) sources[i]->mark(mark);
+}
+
+bool role_is_durable(const struct role_mark *mark)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct shard_log_stats *log = &node.workers[i]->shard.log_stats;
+        if (!stat_get(&log->is_on) || stat_get(&log->durable_lsn) < mark->lsn[i]) return false;
+    }
+    return true;
+}
+
+uint32_t role_count(const struct role_mark *mark, bool durable)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; sources[i] != NULL; i++)
+        count += sources[i]->count(mark, durable);
+    return count;
+}
