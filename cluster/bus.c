@@ -98,6 +98,11 @@ static struct bus_peer *peer_find(const struct bus *b, struct topo_id id)
     return i < b->peers_count && topo_id_equal(b->peers[i]->id, id) ? b->peers[i] : NULL;
 }
 
+const struct bus_peer *bus__peer(const struct bus *b, struct topo_id id)
+{
+    return peer_find(b, id);
+}
+
 static struct bus_peer *peer_make(struct bus *b, struct topo_id id)
 {
     if (b->peers_count == b->peers_cap) {

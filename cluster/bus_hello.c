@@ -13,6 +13,7 @@
 
 #include <stdio.h>
 
+#include "cluster/bus_bulk.h"
 #include "shard/base/assert.h"
 
 /* ---- messages out */
@@ -247,7 +248,7 @@ static bool on_challenge(struct feed *f, struct bytes body)
                                     .nonce = t->nonce,
                                     .version_min = self->version_min,
                                     .version_max = self->version_max,
-                                    .kind = BUS_KIND_CONTROL,
+                                    .kind = t->kind,
                                     .cluster = self->cluster,
                                     .node = self->node,
                                     .incarnation = self->incarnation,
@@ -272,7 +273,8 @@ static bool judge_hello(struct feed *f, const struct bus_hello *h)
                        h->version_min, h->version_max, self->version_min, self->version_max);
         return reject(f, BUS_REFUSED_VERSION, t->why);
     }
-    if (h->kind != BUS_KIND_CONTROL)
+    t->kind = h->kind;
+    if (h->kind != BUS_KIND_CONTROL && !(self->takes_bulk && bus_kind_is_bulk(h->kind) && !h->meet))
         return reject(f, BUS_REFUSED_VERSION, "a kind of connection that is not known here");
     return judge_node(f, h->meet);
 }
@@ -306,7 +308,7 @@ static bool on_hello(struct feed *f, struct bytes body)
                                     .address = bytes_of(self->address)};
     put_message(f->out, BUS_HELLO_OK, &bus_hello_ok_wire, &ok);
     go_up(f);
-    return true;
+    return t->phase == BUS_UP;
 }
 
 static bool on_hello_ok(struct feed *f, struct bytes body)
@@ -335,7 +337,7 @@ static bool on_hello_ok(struct feed *f, struct bytes body)
         return refuse(f, BUS_REFUSED_VERSION, "it chose a version that we do not speak");
     if (!judge_node(f, t->meet)) return false;
     go_up(f);
-    return true;
+    return t->phase == BUS_UP;
 }
 
 static bool on_hello_reject(struct feed *f, struct bytes body)

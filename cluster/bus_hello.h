@@ -68,6 +68,7 @@ struct bus_self {
     uint64_t incarnation, meta_version;
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint32_t version_min, version_max;
+    bool takes_bulk; /* bus_bulk.h */
 };
 
 enum bus_phase {
@@ -83,6 +84,7 @@ struct bus_talk {
     enum bus_phase phase;
     bool dialled, meet;
     bool pong_owed;
+    uint32_t kind;
     struct topo_id expected; /* who should answer; none: anybody */
     struct bus_nonce nonce;  /* ours */
     struct bus_node node;    /* the other end: from its hello on */

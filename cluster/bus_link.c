@@ -154,8 +154,10 @@ static enum bus_refusal on_judge(void *ctx, struct bus_talk *t, const char **why
 
 static void on_up(void *ctx, struct bus_talk *t)
 {
-    (void)t;
-    bus__link_up(ctx);
+    if (t->kind == BUS_KIND_CONTROL)
+        bus__link_up(ctx);
+    else
+        bus__bulk_up(ctx);
 }
 
 static bool on_message(void *ctx, struct bus_talk *t, uint16_t channel, uint8_t type,
@@ -246,6 +248,7 @@ static void on_gone(struct io_stream *s)
 {
     struct bus_link *l = link_of(s);
     l->bus->dying--;
+    if (l->bulk_fd >= 0) bus__bulk_gone(l);
     bus_talk_free(&l->talk);
     tls_free(l->tls);
     buf_free(&l->out);
@@ -294,6 +297,7 @@ struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled, struct topo
     l->begun_ms = l->heard_ms = l->asked_ms = b->now_ms;
     l->stream.events = &stream_events;
     l->accepted = !dialled;
+    l->bulk_fd = -1;
     l->turn = LANE_RAFT;
     buf_init(&l->out, MEM_CLUSTER);
     buf_init(&l->wire, MEM_CLUSTER);

@@ -5,6 +5,7 @@
 #ifndef MOON_CLUSTER_BUS_PRIV_H
 #define MOON_CLUSTER_BUS_PRIV_H
 
+#include "cluster/bus_bulk.h"
 #include "cluster/bus_hello.h"
 #include "shard/base/rng.h"
 #include "shard/rt/io.h"
@@ -43,6 +44,8 @@ struct bus_link {
     uint64_t
         retire_at_ms; /* 0: no; another link took over, this one sends and hears what is under way */
     bool accepted;
+    int bulk_fd; /* -1, or it is given away when it is gone */
+    uint64_t bulk_tag;
     uint64_t begun_ms, up_ms, heard_ms, asked_ms, send_ms;
     size_t counted; /* of its half received messages, in bus.assembly */
     char name[64];  /* of the other end's socket */
@@ -96,6 +99,7 @@ struct bus {
     uint32_t accepts; /* in this tick, of strangers */
     size_t assembly, queued_bytes;
     uint64_t queued_messages;
+    bus_bulk_taker *bulk_taker;
     struct bus_stats stats;
     struct bus_quiet quiet[BUS_REFUSALS];
 };
@@ -119,6 +123,12 @@ void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, cons
 enum bus_refusal bus__judge(struct bus_link *l, const char **why_out);
 void bus__link_up(struct bus_link *l);
 void bus__link_over(struct bus_link *l); /* l has ended, is in no list any more */
+const struct bus_peer *bus__peer(const struct bus *b, struct topo_id id);
+
+/* ---- bus_bulk.c */
+
+void bus__bulk_up(struct bus_link *l);
+void bus__bulk_gone(struct bus_link *l);
 
 /* ---- bus_address.c */
 
