@@ -290,7 +290,7 @@ void checkpoint_facts(struct checkpoint_facts *out)
     out->bytes = out->base_bytes + atomic_load(&run.before_bytes) + log_bytes() -
                  atomic_load(&run.since_bytes);
     for (uint32_t i = 0; runs && i < node.shards; i++) {
-        out->keys += stat_get(&part_of(node.workers[i])->keys);
-        out->keys_total += stat_get(&part_of(node.workers[i])->keys_total);
+        out->keys += stat_get(&part_of(node.workers[i])->walk.keys);
+        out->keys_total += stat_get(&part_of(node.workers[i])->walk.keys_total);
     }
 }

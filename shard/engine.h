@@ -112,6 +112,8 @@ struct engine {
     /* A checkpoint begins, after which the log before it goes: says again what `apply` has to know and no key tells. Little:
      * all shards wait. */
     void (*restate)(const struct engine_state *e, engine_put *put, void *to);
+    /* The node is about to become a copy of another: forgets all that `restate` would say, and logs that it did. */
+    void (*clear)(struct engine_state *e);
     /* A slice of what engine_wake() asked for; true: call again. */
     bool (*work)(struct engine_state *e, uint32_t budget_us);
     /* A slice of this shard's part of an answer (engine_ask); true: call again. */

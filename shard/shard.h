@@ -2,12 +2,15 @@
  * thread that works on the shard.
  *
  *     log_cursor_open(s, &from, &c), shard_on_log(s, &me)        the log, while it is written: journal/cursor.h
+ *     shard_tap_add(s, &tap), snap_effects_begin(&walk)          effects as they are made; all keys as effects
  *     log_decoder_next(d, &unit, &why), shard_apply(t, &unit, …)  into another shard that serves: exec/replay.h */
 #ifndef MOON_SHARD_H
 #define MOON_SHARD_H
 
 #include "shard/exec/replay.h"
+#include "shard/exec/tap.h"
 #include "shard/journal/cursor.h"
+#include "shard/snapshot/effects.h"
 
 /* As journal_cursor_open(), of this shard's log or any of an ended generation; who listens by shard_on_log() is told of
  * what files bring. Shows no part of a transaction before all its parts are safe. RC_UNSUPPORTED: there is no log. */

@@ -13,6 +13,7 @@ enum {                    /* kinds of units; arguments */
        UNIT_WORDS = 5,    /* number, dictionary, words: they are in it */
        UNIT_UNWORDS = 6,  /* likewise: they are no more */
        UNIT_SYNONYMS = 7, /* number, index, group, words: they are in it */
+       UNIT_CLEAR = 15,   /* none: all is gone, and numbers begin again */
 };
 
 /* ---- finding */
@@ -167,6 +168,7 @@ static enum rc change(struct engine_state *e, const struct engine_unit *u, uint6
         buf_free(&why);
         if (def == NULL) return RC_UNSUPPORTED;
         define(e, def);
+        if (def->skips_scan) engine_listen(e->host, true); /* no scan will find what follows */
     } else if (u->kind == UNIT_DROP) {
         drop_index(e, u->db, v[1]);
     } else if (u->kind == UNIT_ALIAS && u->argc == 3) {
@@ -189,9 +191,28 @@ static enum rc change(struct engine_state *e, const struct engine_unit *u, uint6
     return RC_OK;
 }
 
+static void clear(struct engine_state *e)
+{
+    while (e->indexes != NULL)
+        drop_index(e, e->indexes->def->db, e->indexes->def->name);
+    dicts_free(e);
+    e->version = 0;
+}
+
+void catalog_clear(struct engine_state *e)
+{
+    if (e->version == 0) return;
+    engine_log(e->host, &(struct engine_unit){.kind = UNIT_CLEAR, .slot = ENGINE_SLOT_ALL});
+    clear(e);
+}
+
 enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u)
 {
     uint64_t version;
+    if (u->kind == UNIT_CLEAR) {
+        clear(e);
+        return RC_OK;
+    }
     if (u->argc < 2 || !num_parse_u64(u->args[0], &version)) return RC_CORRUPT;
     return is_known(e, u, version) ? RC_OK : change(e, u, version);
 }
@@ -237,6 +258,9 @@ static void restate_synonyms(const struct index *ix, engine_put *put, void *to, 
 
 void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
 {
+    /* The number is kept even if nothing else is left: a primary and its replicas must count alike. */
+    if (e->version > 0 && e->indexes == NULL)
+        log_unit(put, to, e->version, UNIT_DROP, 0, &BYTES_LIT(""), 1);
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         log_unit(put, to, e->version, UNIT_DEFINE, ix->def->db, ix->def->argv, ix->def->argc);
     for (const struct alias *a = e->aliases; a != NULL; a = a->next) {

@@ -347,6 +347,7 @@ const struct engine search_engine = {
     .flushed = flushed,
     .apply = catalog_apply,
     .restate = catalog_restate,
+    .clear = catalog_clear,
     .work = work,
     .answer = search__answer,
     .memory = memory,

@@ -54,6 +54,7 @@ struct index *catalog_look(const struct engine_state *e, uint8_t db, struct byte
 void catalog_restart(struct engine_state *e, struct index **link);
 void catalog_free(struct engine_state *e);
 enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u);
+void catalog_clear(struct engine_state *e);
 void catalog_restate(const struct engine_state *e, engine_put *put, void *to);
 
 /* argv: the name of a dictionary, then words. */

@@ -206,7 +206,7 @@ bool engine_reserve(struct engine_host *h, size_t bytes)
 void engine_log(struct engine_host *h, const struct engine_unit *u)
 {
     static_assert(ENGINE_SLOT_ALL == JOURNAL_SLOT_ALL, "a slot means the same in both");
-    if (h->shard->journal == NULL) return;
+    if (!shard_has_effects(h->shard)) return;
     struct journal_head head = {
         .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = h->engine->id};
     shard__log(h->shard, head, u->args, u->argc);
@@ -265,6 +265,14 @@ void engines_restate(const struct shard *s, engines_told *told, void *to)
         const struct engine_host *h = &s->engines->host[i];
         struct restating r = {.told = told, .to = to, .engine = h->engine->id};
         if (h->engine->restate != NULL) h->engine->restate(h->state, tell_unit, &r);
+    }
+}
+
+void engines_clear(struct shard *s)
+{
+    for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        if (h->engine->clear != NULL) h->engine->clear(h->state);
     }
 }
 

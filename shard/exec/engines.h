@@ -14,6 +14,8 @@ MUST_CHECK bool engine_apply(struct shard *s, const struct journal_unit *u, cons
 /* What a checkpoint or a dump has to hold of all engines beside the keys (engine.h, `restate`). */
 typedef void engines_told(void *to, uint8_t engine, const struct engine_unit *u);
 void engines_restate(const struct shard *s, engines_told *told, void *to);
+/* Drops all of that, logged. On all shards in one transaction. */
+void engines_clear(struct shard *s);
 
 /* This shard's part of an answer: `done` is called when all of it is in `out`, there and then or from a later turn of
  * the reactor. Question and out stay until then. */

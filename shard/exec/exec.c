@@ -540,6 +540,10 @@ HOT_INLINE void log_unit(struct shard *s, struct journal_head head, const struct
 {
     head.txid = s->tx.txid;
     head.shards_mask = s->tx.shards_mask;
+    if (unlikely(s->taps.first != NULL)) {
+        shard__tell_taps(s, &head, args, argc);
+        if (s->journal == NULL) return;
+    }
     journal_append(s->journal, &head, args, argc);
     if (unlikely(s->gated)) gate_unit(s, head.slot);
 }
@@ -553,7 +557,7 @@ void exec_log(struct exec *x, const struct change *c, enum opcode op, const stru
               uint32_t argc)
 {
     struct shard *shard = shard_of_slot(x, c->key.slot);
-    if (shard->journal == NULL || (x->replay & REPLAY_UNLOGGED)) return;
+    if (!shard_has_effects(shard) || (x->replay & REPLAY_UNLOGGED)) return;
     struct journal_head head = {.opcode = op, .slot = c->key.slot, .db = c->key.db};
     log_unit(shard, head, args, argc);
 }
@@ -566,25 +570,25 @@ void exec_log_same(struct exec *x, const struct change *c)
 
 static bool has_own_group(const struct exec *x)
 {
-    return x->shard->journal != NULL && !(x->replay & REPLAY_UNLOGGED) && !x->shard->tx.open &&
+    return shard_has_effects(x->shard) && !(x->replay & REPLAY_UNLOGGED) && !x->shard->tx.open &&
            x->cross == NULL;
 }
 
 void exec_log_group_begin(struct exec *x)
 {
-    if (has_own_group(x)) journal_group_begin(x->shard->journal);
+    if (has_own_group(x)) shard__group_begin(x->shard);
 }
 
 void exec_log_group_end(struct exec *x)
 {
-    if (has_own_group(x)) journal_group_end(x->shard->journal);
+    if (has_own_group(x)) shard__group_end(x->shard);
 }
 
 void exec_log_all(struct exec *x, uint8_t db, enum opcode op, const struct bytes *args,
                   uint32_t argc)
 {
     struct shard *shard = x->shard;
-    if (shard->journal == NULL || (x->replay & REPLAY_UNLOGGED)) return;
+    if (!shard_has_effects(shard) || (x->replay & REPLAY_UNLOGGED)) return;
     if (unlikely(x->replay) && op != OP_SOME && !exec__means_all(x)) {
         exec__log_some(x, db, op, args, argc);
         return;

@@ -41,6 +41,11 @@ bool exec__is_meant(const struct exec *x, uint16_t slot);
 bool exec__means_all(const struct exec *x);
 void exec__log_some(struct exec *x, uint8_t db, enum opcode op, const struct bytes *args,
                     uint32_t argc);
+/* tap.c: a unit for the taps; a group of units for the log and the taps. */
+void shard__tell_taps(struct shard *s, const struct journal_head *head, const struct bytes *args,
+                      uint32_t argc);
+void shard__group_begin(struct shard *s);
+void shard__group_end(struct shard *s);
 /* What the reply of a command that just ran waits for, if shard.waits. */
 void shard__gate(struct shard *s, const struct cmd_spec *spec);
 /* While commands span shards (cross.c): the shard of a slot; x works on it from now on; room in all logs. */

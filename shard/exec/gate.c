@@ -16,20 +16,31 @@
 
 #define TX_MARK_BYTES 64u
 
+/* Moves with every unit. */
+static uint64_t position(const struct shard *s)
+{
+    return s->journal != NULL ? journal_lsn(s->journal) : s->taps.units;
+}
+
+/* A log that refuses gets its marker all the same: it waits in memory like all that was appended. */
+static void reserve_mark(struct shard *s)
+{
+    enum rc rc = s->journal != NULL ? journal_reserve(s->journal, TX_MARK_BYTES) : RC_OK;
+    (void)rc;
+}
+
 void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
 {
     assert(!s->tx.open);
     assert((txid == 0) == (shards_mask == 0));
-    if (s->journal == NULL) return;
-    /* A log that refuses gets its marker all the same: it waits in memory like all that was appended. */
-    enum rc rc = journal_reserve(s->journal, TX_MARK_BYTES);
-    (void)rc;
+    if (!shard_has_effects(s)) return;
+    reserve_mark(s);
     s->tx = (struct shard_tx){.txid = txid,
                               .shards_mask = shards_mask,
-                              .begin_lsn = journal_lsn(s->journal),
-                              .since_lsn = journal_lsn(s->journal),
+                              .begin_lsn = position(s),
+                              .since_lsn = position(s),
                               .open = true};
-    journal_group_begin(s->journal);
+    shard__group_begin(s);
 }
 
 /* The other shards' parts name this one: without a part here recovery would drop theirs. */
@@ -39,45 +50,44 @@ static void mark_part(struct shard *s)
                                 .slot = JOURNAL_SLOT_ALL,
                                 .txid = s->tx.txid,
                                 .shards_mask = s->tx.shards_mask};
-    journal_append(s->journal, &head, NULL, 0);
+    if (s->taps.first != NULL) shard__tell_taps(s, &head, NULL, 0);
+    if (s->journal != NULL) journal_append(s->journal, &head, NULL, 0);
 }
 
 static bool lacks_part(const struct shard *s)
 {
-    return s->tx.txid != 0 && journal_lsn(s->journal) == s->tx.since_lsn;
+    return s->tx.txid != 0 && position(s) == s->tx.since_lsn;
 }
 
 /* Beyond the one for which shard_tx_begin() took room. */
 static void mark_more(struct shard *s)
 {
-    enum rc rc = journal_reserve(s->journal, TX_MARK_BYTES);
-    (void)rc; /* as there */
+    reserve_mark(s);
     mark_part(s);
 }
 
 void shard_tx_widen(struct shard *s, uint64_t txid, uint64_t shards_mask)
 {
-    if (s->journal == NULL) return;
+    if (!shard_has_effects(s)) return;
     assert(s->tx.open);
     s->tx.txid = txid;
     s->tx.shards_mask = shards_mask;
-    s->tx.since_lsn = journal_lsn(s->journal);
+    s->tx.since_lsn = position(s);
 }
 
 void shard_tx_mark(struct shard *s)
 {
-    if (s->journal != NULL && lacks_part(s)) mark_more(s);
+    if (shard_has_effects(s) && lacks_part(s)) mark_more(s);
 }
 
 void shard_tx_end(struct shard *s)
 {
-    if (s->journal == NULL) return;
+    if (!shard_has_effects(s)) return;
     assert(s->tx.open);
     if (lacks_part(s)) mark_more(s);
-    journal_group_end(s->journal);
-    if (s->tx.txid != 0)
-        journal_tail_part(&s->tail, s->tx.txid, s->tx.shards_mask, s->tx.begin_lsn,
-                          journal_lsn(s->journal));
+    shard__group_end(s);
+    if (s->tx.txid != 0 && s->journal != NULL)
+        journal_tail_part(&s->tail, s->tx.txid, s->tx.shards_mask, s->tx.begin_lsn, position(s));
     s->waits = s->gated || s->tail.unfinished;
     s->gate_lsn = shard_gate(s);
     s->tx = (struct shard_tx){.open = false};
@@ -85,15 +95,15 @@ void shard_tx_end(struct shard *s)
 
 bool shard_tx_has_logged(const struct shard *s)
 {
-    return s->journal != NULL && journal_lsn(s->journal) != s->tx.begin_lsn;
+    return shard_has_effects(s) && position(s) != s->tx.begin_lsn;
 }
 
 void shard_tx_cancel(struct shard *s)
 {
-    if (s->journal == NULL) return;
+    if (!shard_has_effects(s)) return;
     assert(s->tx.open);
     assert(!shard_tx_has_logged(s));
-    journal_group_end(s->journal);
+    shard__group_end(s);
     s->tx = (struct shard_tx){.open = false};
 }
 

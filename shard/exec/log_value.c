@@ -211,30 +211,30 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
 void exec_log_value(struct exec *x, const struct change *c)
 {
     struct value_pieces p = {.begun = false};
-    if (x->shard->journal == NULL || (x->replay & REPLAY_UNLOGGED)) return;
+    if (!shard_has_effects(x->shard) || (x->replay & REPLAY_UNLOGGED)) return;
     while (exec_log_piece(x, c, &p))
         continue;
 }
 
-bool shard_save_piece(struct shard *s, struct journal *to, uint8_t db, uint16_t slot,
+bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,
                       const struct record *r, struct value_pieces *p)
 {
     struct journal *own = s->journal;
     struct shard_tx tx = s->tx;
-    bool gated = s->gated;
+    struct shard_taps taps = s->taps;
     struct reply reply = {.muted = true};
     struct exec x;
     shard__exec_init(s, &x, &reply);
     struct change c = {.key = {.name = record_key(r), .slot = slot, .db = db}};
     c.e.record = (struct record *)(uintptr_t)r; /* only read */
     /* Nobody waits for what is written there, and no transaction has a part in it. */
-    s->journal = to;
+    s->journal = NULL;
     s->tx = (struct shard_tx){.txid = 0};
-    s->gated = false;
+    s->taps = (struct shard_taps){.first = to};
     bool more = exec_log_piece(&x, &c, p);
     s->journal = own;
     s->tx = tx;
-    s->gated = gated;
+    s->taps = taps;
     return more;
 }
 

@@ -10,7 +10,7 @@
 #include "shard/types/set.h"
 #include "shard/types/zset.h"
 
-struct journal;
+struct shard_tap;
 
 struct value_times { /* of the fields of a hash, behind them; what comes next */
     struct hash_times_iter it;
@@ -33,8 +33,8 @@ struct value_pieces {
 };
 /* The next unit of c->e.record, of about 64 KiB (a string: 256 KiB) at most, and the expiry with the last. True: more. */
 MUST_CHECK bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces *p);
-/* The same outside of any command, or in the midst of one, into another log than the shard's: a checkpoint's. */
-MUST_CHECK bool shard_save_piece(struct shard *s, struct journal *to, uint8_t db, uint16_t slot,
+/* The same outside of any command, or in the midst of one, for `to` alone: not for the shard's log or taps. */
+MUST_CHECK bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,
                                  const struct record *r, struct value_pieces *p);
 
 #endif

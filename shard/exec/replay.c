@@ -121,7 +121,7 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
 static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
 {
     if (s->tx.open) {
-        enum rc rc = journal_reserve(s->journal, bytes);
+        enum rc rc = s->journal != NULL ? journal_reserve(s->journal, bytes) : RC_OK;
         (void)rc; /* it waits in memory like all that was appended */
         return RC_OK;
     }
@@ -206,7 +206,7 @@ static enum rc apply_engine(struct shard *s, const struct journal_unit *u, struc
         buf_addf(why, "%s: engine %u, kind %u", bad, u->engine, u->opcode);
         return RC_UNSUPPORTED;
     }
-    if (s->journal != NULL) shard__log(s, head, u->args, u->argc);
+    if (shard_has_effects(s)) shard__log(s, head, u->args, u->argc);
     return RC_OK;
 }
 
@@ -287,6 +287,7 @@ static bool replay_unit(void *ctx, const struct journal_unit *unit)
     struct shard_replay *p = ctx;
     struct shard *s = p->shard;
     p->bad_opcode = unit->opcode;
+    if (s->on_replay != NULL) s->on_replay(s, unit);
     if (unlikely(unit->engine != 0)) return engine_apply(s, unit, &p->bad);
     if (unlikely(unit->opcode == OP_TX)) return true;
     struct journal_unit u = *unit;

@@ -118,12 +118,18 @@ struct log_listener;
 struct waiter_part;
 struct script;
 struct serving;
+struct shard_tap;
 struct tx_shard;
 struct shard {
     struct reactor reactor;
     struct io *io;
     struct keyspace *ks;
     struct journal *journal; /* NULL: appendonly no */
+    struct shard_taps {      /* tap.h */
+        struct shard_tap *first;
+        uint64_t units;       /* told so far */
+        bool in_group, joins; /* a group is open; it has a unit */
+    } taps;
     struct shard_shared *shared;
     struct slab *slab;
     struct arena scratch;
@@ -180,10 +186,18 @@ struct shard {
     void *on_event_ctx;
     /* Told that more of the log can be read: replay.h. */
     struct log_listener *listeners;
+    /* NULL, or told of every unit that is replayed from the log, before it runs. */
+    void (*on_replay)(struct shard *s, const struct journal_unit *u);
     /* A command reached a threshold of shared->notable. */
     void (*on_notable)(struct shard *c, const struct request *rq, uint64_t duration_ns,
                        uint64_t reply_bytes);
 };
+
+/* Does anybody take its effects: a log or a tap? */
+static inline bool shard_has_effects(const struct shard *s)
+{
+    return s->journal != NULL || s->taps.first != NULL;
+}
 
 struct shard_opts {
     uint32_t index, count;
@@ -225,7 +239,7 @@ void shard_run_part(struct shard *s, const struct request *rq, struct reply *rep
  * unit naming txid and the shards that have a part: recovery replays all parts of it or none. Every shard
  * of the mask must begin and end it, once; if it changed nothing there a marker stands for its part. With
  * txid 0 and mask 0: one group on this shard alone (EXEC). On the thread that works on c, not across the end
- * of a pass; only for transactions that may write. Without a log nothing happens. After shard_tx_end()
+ * of a pass; only for transactions that may write. Without a log or a tap nothing happens. After shard_tx_end()
  * c->gate_lsn is what the reply of this part waits for: the part is unfinished until all of them lie inside the
  * durable cut, and while a shard has an unfinished part all that is seen of it waits, reads too. */
 void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask);

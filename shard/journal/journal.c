@@ -159,6 +159,11 @@ uint64_t journal_safe_lsn(const struct journal *j)
     return j->fsync == JOURNAL_ALWAYS ? j->synced : j->written_frames;
 }
 
+void journal_sync_now(struct journal *j)
+{
+    journal__sync(j, j->written);
+}
+
 uint64_t journal_generation(const struct journal *j)
 {
     return j->generation;

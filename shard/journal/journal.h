@@ -147,6 +147,8 @@ uint64_t journal_lsn(const struct journal *j);
 uint64_t journal_durable_lsn(const struct journal *j);
 /* What the policy promises to keep: under `always` what is durable, else what the kernel has (whole groups). */
 uint64_t journal_safe_lsn(const struct journal *j);
+/* Syncs what the kernel has, whatever the policy; on_durable tells. */
+void journal_sync_now(struct journal *j);
 uint64_t journal_generation(const struct journal *j);
 void journal_set_fsync(struct journal *j, enum journal_fsync fsync); /* CONFIG SET, each shard */
 /* Must who tells of this log wait for journal_safe_lsn()? Under `always`; after a change from it, until the

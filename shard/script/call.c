@@ -186,7 +186,7 @@ static void begin_writing(struct script *s)
     struct run *r = s->run;
     r->wrote = true;
     s->shard->pressure = PRESSURE_NONE;
-    if (s->shard->journal == NULL || s->shard->tx.open || s->shard->run.cross != NULL) return;
+    if (!shard_has_effects(s->shard) || s->shard->tx.open || s->shard->run.cross != NULL) return;
     shard_tx_begin(s->shard, 0, 0);
     r->own_group = true;
 }

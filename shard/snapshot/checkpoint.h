@@ -9,10 +9,8 @@
 
 #include "shard/exec/shard.h"
 #include "shard/journal/checkpoint.h"
+#include "shard/snapshot/effects.h"
 
-#define SNAP_HELD_MAX 16u /* big values read at a time; more are read at once */
-
-struct snap_held;
 struct snap_checkpoint { /* the caller's memory, for as long as the shard lives */
     struct shard *shard;
     /* From the task: nothing of it is under way any more. rc: its part is whole; or why not (RC_CLOSED: given up). */
@@ -23,10 +21,8 @@ struct snap_checkpoint { /* the caller's memory, for as long as the shard lives 
     struct journal *log; /* NULL: none is under way */
     struct task task;
     struct timer tick; /* while it waits for the disk */
-    struct snap_held *held;
-    uint32_t held_count;
+    struct snap_effects walk;
     bool walked, gives_up;
-    uint64_t keys, keys_total; /* saved, and there at the begin; others read them with stat_get() */
 };
 /* shard, over and stops are set. */
 void snap_checkpoint_init(struct snap_checkpoint *c);

@@ -1,0 +1,41 @@
+#include "shard/exec/tap.h"
+
+#include "shard/exec/exec_priv.h"
+#include "shard/exec/shard.h"
+
+void shard_tap_add(struct shard *s, struct shard_tap *t)
+{
+    assert(!s->tx.open);
+    t->next = s->taps.first;
+    s->taps.first = t;
+}
+
+void shard_tap_remove(struct shard *s, struct shard_tap *t)
+{
+    struct shard_tap **link = &s->taps.first;
+    assert(!s->tx.open);
+    while (*link != t)
+        link = &(*link)->next;
+    *link = t->next;
+}
+
+void shard__tell_taps(struct shard *s, const struct journal_head *head, const struct bytes *args,
+                      uint32_t argc)
+{
+    for (struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
+        t->unit(t, head, s->taps.joins, args, argc);
+    s->taps.joins = s->taps.in_group;
+    s->taps.units++;
+}
+
+void shard__group_begin(struct shard *s)
+{
+    s->taps.in_group = true;
+    if (s->journal != NULL) journal_group_begin(s->journal);
+}
+
+void shard__group_end(struct shard *s)
+{
+    s->taps.in_group = s->taps.joins = false;
+    if (s->journal != NULL) journal_group_end(s->journal);
+}

@@ -1,0 +1,21 @@
+/* shard/exec/tap.h: a tap is told every effect of a shard as it is made, whether or not the shard has a log. Replication
+ * is fed by taps. All calls are on the thread that works on the shard, which may be one that borrowed it. */
+#ifndef MOON_EXEC_TAP_H
+#define MOON_EXEC_TAP_H
+
+#include "shard/journal/journal.h"
+
+struct shard;
+
+struct shard_tap {
+    struct shard_tap *next;
+    /* In the middle of a command: copy the unit, change nothing, wake a task. `joined`: it is in one group with the unit
+     * before it. No group is open while tasks run. Of several txids in a group the last one counts. */
+    void (*unit)(struct shard_tap *t, const struct journal_head *head, bool joined,
+                 const struct bytes *args, uint32_t argc);
+};
+/* Between commands. To see transactions whole, tap all shards while none is under way: txn_when_alone(). */
+void shard_tap_add(struct shard *s, struct shard_tap *t);
+void shard_tap_remove(struct shard *s, struct shard_tap *t);
+
+#endif
