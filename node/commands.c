@@ -1,6 +1,5 @@
-/* The registry: rows of all tables copied side by side (ids are places in it), and a perfect hash over
- * the names of the top-level ones: a seed is searched at start under which no two names share a place, so
- * a look-up is one multiplication chain and one comparison. */
+/* The registry: rows of all tables copied side by side (ids are places in it), and a sparse hash table over
+ * the names of the top-level ones: a look-up is one multiplication chain and, for 19 names of 20, one comparison. */
 #include "node/commands.h"
 
 #include <ctype.h>
@@ -11,8 +10,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 
-#define PLACES                                                                                     \
-    4096u /* 16 per name keeps the search short; 32 KiB, of which the used lines are few */
+#define PLACES 4096u /* about ten per name: few have to take the next one */
 #define NAME_MAX_BYTES 24u
 
 static const struct cmd_table *const tables[] = {
@@ -26,7 +24,6 @@ static uint32_t all_count;
 static struct cmd_spec *rows;
 static char (*full_names)[2 * NAME_MAX_BYTES];
 static uint32_t rows_count, top_count; /* top-level rows first, then all subcommands */
-static uint64_t seed;
 static const struct cmd_spec *opcode_rows[256];
 
 /* The first and the last 8 bytes of a name, which overlap or hold less if it is short: all of it up to 16
@@ -50,41 +47,46 @@ static inline struct ends ends_of(const uint8_t *name, size_t len)
     return e;
 }
 
-/* By perfect hash, with the ends of the name in both cases: clients send one or the other, and the row
+/* By hash, or in the next free place, with the ends of the name in both cases: clients send one or the other, and the row
  * itself need not be looked at. */
 static struct place {
-    const struct cmd_spec *spec; /* NULL: nothing hashes to here */
+    const struct cmd_spec *spec; /* NULL: free */
     struct ends lower, upper;
-    size_t len;
+    size_t len; /* 0: renamed */
 } places[PLACES];
 
 #define FOLD 0x2020202020202020u /* letters differ from their capitals by this bit only */
 
-static inline uint32_t place_of(struct ends e, size_t len, uint64_t with_seed)
+static inline uint32_t place_of(struct ends e, size_t len)
 {
-    uint64_t h = (len * 0x9E3779B97F4A7C15u) ^ (e.first | FOLD);
-    h = (h ^ with_seed) * 0xD6E8FEB86659FD93u;
-    h ^= (h >> 32) ^ (e.last | FOLD);
-    h = (h ^ with_seed) * 0xD6E8FEB86659FD93u;
-    return (uint32_t)(h >> 52);
+    uint64_t h = ((e.first | FOLD) + len) * 0xD6E8FEB86659FD93u;
+    return (uint32_t)((h ^ (e.last | FOLD)) * 0xD6E8FEB86659FD93u >> 52);
 }
 static_assert(PLACES == 1u << (64 - 52), "place_of gives this many");
 
+static inline bool place_holds(const struct place *p, struct bytes name, struct ends e)
+{
+    if (unlikely(p->len != name.len)) return false;
+    bool same = (e.first == p->lower.first && e.last == p->lower.last) ||
+                (e.first == p->upper.first && e.last == p->upper.last);
+    if (likely(same) && name.len <= 16) return true;
+    return bytes_is(name, p->spec->name); /* long, or letters of both cases */
+}
+
+/* The place that holds the name, else the free one that would. */
 static inline struct place *place_by(struct bytes name)
 {
-    return &places[place_of(ends_of(name.data, name.len), name.len, seed)];
+    struct ends e = ends_of(name.data, name.len);
+    uint32_t at = place_of(e, name.len);
+    while (unlikely(!place_holds(&places[at], name, e)) && places[at].spec != NULL)
+        at = (at + 1) % PLACES;
+    return &places[at];
 }
 
 static const struct cmd_spec *find_own(struct bytes name)
 {
     if (unlikely(name.len == 0 || name.len > NAME_MAX_BYTES)) return NULL;
-    struct ends e = ends_of(name.data, name.len);
-    const struct place *p = &places[place_of(e, name.len, seed)];
-    if (unlikely(p->len != name.len)) return NULL;
-    bool same = (e.first == p->lower.first && e.last == p->lower.last) ||
-                (e.first == p->upper.first && e.last == p->upper.last);
-    if (likely(same) && name.len <= 16) return p->spec;
-    return bytes_is(name, p->spec->name) ? p->spec : NULL; /* long, or letters of both cases */
+    return place_by(name)->spec;
 }
 
 static struct ends ends_in_case(const char *name, bool upper)
@@ -96,35 +98,17 @@ static struct ends ends_in_case(const char *name, bool upper)
     return ends_of(text, len);
 }
 
-static uint32_t place_of_row(uint32_t row, uint64_t with_seed)
-{
-    const char *name = rows[row].name;
-    size_t len = strlen(name);
-    return place_of(ends_of((const uint8_t *)name, len), len, with_seed);
-}
-
-/* Thousands are tried, more with each command: a bit a place is all that they need. */
-static bool seed_fits(uint64_t with_seed)
-{
-    uint64_t taken[PLACES / 64] = {0};
-    for (uint32_t i = 0; i < top_count; i++) {
-        uint32_t place = place_of_row(i, with_seed);
-        uint64_t bit = 1ull << (place % 64);
-        if (taken[place / 64] & bit) return false;
-        taken[place / 64] |= bit;
-    }
-    return true;
-}
-
 static void fill_places(void)
 {
     memset(places, 0, sizeof places);
     for (uint32_t i = 0; i < top_count; i++) {
         const char *name = rows[i].name;
-        places[place_of_row(i, seed)] = (struct place){.spec = &rows[i],
-                                                       .lower = ends_in_case(name, false),
-                                                       .upper = ends_in_case(name, true),
-                                                       .len = strlen(name)};
+        struct place *place = place_by(bytes_of(name));
+        assert(place->spec == NULL); /* else two families have a command of this name */
+        *place = (struct place){.spec = &rows[i],
+                                .lower = ends_in_case(name, false),
+                                .upper = ends_in_case(name, true),
+                                .len = strlen(name)};
     }
 }
 
@@ -368,8 +352,7 @@ void commands_init(void)
     join_tables();
     copy_rows();
     name_rows();
-    for (seed = 1; !seed_fits(seed); seed++)
-        assert(seed < 1000000);
+    assert(top_count <= PLACES / 4);
     fill_places();
     map_opcodes();
 }

@@ -1,4 +1,4 @@
-/* node/commands.h: the registry: all command tables joined, found by a perfect hash over the name in any
+/* node/commands.h: the registry: all command tables joined, found by a hash table over the name in any
  * case. Filled once at start; read by every thread. COMMAND and its subcommands answer from it. */
 #ifndef MOON_NODE_COMMANDS_H
 #define MOON_NODE_COMMANDS_H
