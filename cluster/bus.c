@@ -175,6 +175,12 @@ enum rc bus_peer_add(struct bus *b, struct topo_id id, const char *address)
     return RC_OK;
 }
 
+bool bus_peer_is_added(const struct bus *b, struct topo_id id)
+{
+    const struct bus_peer *p = peer_find(b, id);
+    return p != NULL && p->wanted;
+}
+
 void bus_peer_remove(struct bus *b, struct topo_id id)
 {
     struct bus_peer *p = peer_find(b, id);
@@ -259,6 +265,9 @@ enum bus_refusal bus__judge(struct bus_link *l, const char **why_out)
         *why_out = "an earlier life of a node that has a later one";
         return BUS_REFUSED_INCARNATION;
     }
+    const struct bus_events *events = &l->bus->opts.events;
+    *why_out = events->veto != NULL ? events->veto(events->ctx, &l->talk.node) : NULL;
+    if (*why_out != NULL) return BUS_REFUSED_NODE;
     return judge_guest(l, p, why_out);
 }
 
@@ -293,10 +302,18 @@ static void settle(struct bus_link *l)
     if (reborn) tell(b, p, false);
 }
 
+static void tell_meet(struct bus *b, const struct bus_seed *s, const struct bus_node *node,
+                      const char *why)
+{
+    const struct bus_events *events = &b->opts.events;
+    if (events->on_meet != NULL && !b->closing) events->on_meet(events->ctx, s->address, node, why);
+}
+
 static void seed_met(struct bus *b, const struct bus_link *l)
 {
     for (uint32_t i = 0; i < b->seeds_count; i++) {
         if (b->seeds[i].dial != l) continue;
+        tell_meet(b, &b->seeds[i], &l->talk.node, "");
         b->seeds[i] = b->seeds[--b->seeds_count];
         return;
     }
@@ -307,6 +324,10 @@ void bus__link_up(struct bus_link *l)
     struct bus *b = l->bus;
     struct bus_peer *p = peer_find(b, l->talk.node.id);
     if (p == NULL) p = peer_make(b, l->talk.node.id);
+    uint16_t port;
+    if (!bus__address_split(l->local_name, l->talk.node.local_ip, sizeof l->talk.node.local_ip,
+                            &port))
+        l->talk.node.local_ip[0] = '\0';
     seed_met(b, l);
     if (p->dial == l) p->dial = NULL;
     struct bus_link *former = p->link;
@@ -336,13 +357,15 @@ static struct bus_link *other_link(const struct bus *b, const struct bus_peer *p
     return NULL;
 }
 
-static void seed_over(struct bus *b, const struct bus_link *l)
+void bus__seed_failed(struct bus_link *l, const char *why)
 {
+    struct bus *b = l->bus;
     for (uint32_t i = 0; i < b->seeds_count; i++) {
         struct bus_seed *s = &b->seeds[i];
         if (s->dial != l) continue;
         s->dial = NULL;
         s->retry_at_ms = b->now_ms + retry_after(b, &s->retry_ms);
+        tell_meet(b, s, NULL, why);
     }
 }
 
@@ -352,7 +375,7 @@ void bus__link_over(struct bus_link *l)
     struct bus_peer *p = l->peer;
     if (l->up) b->stats.lost++;
     if (p == NULL) {
-        seed_over(b, l);
+        bus__seed_failed(l, "");
         return;
     }
     if (p->dial == l) {
@@ -502,13 +525,17 @@ static void seeds_tick(struct bus *b)
     for (uint32_t i = 0; i < b->seeds_count; i++) {
         struct bus_seed *s = &b->seeds[i];
         if (s->dial != NULL) continue;
-        if (b->now_ms >= s->give_up_at_ms) {
-            log_notice("bus", "nobody to meet at %s: given up", s->address);
+        if (s->tried && b->now_ms >= s->give_up_at_ms) {
+            if (b->opts.events.on_meet == NULL)
+                log_notice("bus", "nobody to meet at %s: given up", s->address);
             *s = b->seeds[--b->seeds_count];
             i--;
         } else if (b->now_ms >= s->retry_at_ms) {
             s->dial = dial(b, s->address, (struct topo_id){{0}}, true);
-            if (s->dial == NULL) s->retry_at_ms = b->now_ms + SEED_RETRY_MS;
+            s->tried = true;
+            if (s->dial != NULL) continue;
+            s->retry_at_ms = b->now_ms + SEED_RETRY_MS;
+            tell_meet(b, s, NULL, "");
         }
     }
 }
@@ -600,6 +627,16 @@ void bus_set_cluster(struct bus *b, struct topo_cluster_id cluster)
         bool of_new = memcmp(&l->talk.node.cluster, &cluster, sizeof cluster) == 0;
         if (l->up && of_former && !of_new) l->broken = true;
     }
+}
+
+void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
+                  uint64_t incarnation)
+{
+    b->self.cluster = cluster;
+    b->self.node = node;
+    b->self.incarnation = incarnation;
+    for (struct bus_link *l = b->oldest; l != NULL; l = l->newer)
+        l->broken = true;
 }
 
 void bus_set_tls(struct bus *b, struct tls_context *tls)

@@ -42,6 +42,7 @@ struct bus_node {
     uint64_t meta_version;                /* at its hello */
     uint32_t version;                     /* of the protocol on this link: the lower of both */
     char address[RAFT_ADDRESS_BYTES_MAX]; /* where it says that it can be dialled; "": nowhere */
+    char local_ip[48];                    /* of our end of the link */
     bool dialled;                         /* by us */
 };
 
@@ -55,8 +56,14 @@ struct bus_events {
     /* Whether a node that is no peer of ours, or (bus_node.cluster) of another cluster that wants to be
      * met, may have a link. NULL: nodes of our cluster may, others not. */
     bool (*admit)(void *ctx, const struct bus_node *node);
+    /* A reason to refuse any node, peers too; NULL: none. May be NULL. */
+    const char *(*veto)(void *ctx, const struct bus_node *node);
+    /* How an attempt of bus_meet() went: who answered; or NULL, and why the link was refused ("": no answer). May be NULL. */
+    void (*on_meet)(void *ctx, const char *address, const struct bus_node *node, const char *why);
     void *ctx;
 };
+
+#define BUS_WHY_SELF "that is this node itself" /* is in `why` when a node has dialled itself */
 
 struct bus_opts {
     struct io *io;
@@ -97,12 +104,19 @@ void bus_tick(struct bus *b, uint64_t now_ms);
 
 /* ---- peers */
 
+/* "ip:port", an IPv6 address in brackets. */
+struct bus_address {
+    char text[RAFT_ADDRESS_BYTES_MAX];
+};
+struct bus_address bus_address_of(struct bytes ip, uint16_t port);
+
 /* Wants a link to that node; again with another address: moves it there. RC_FULL: BUS_PEERS_MAX.
  * RC_INVALID: ourselves, or no "ip:port" (numeric; "[::1]:7000" and "::1:7000" are the same). */
 MUST_CHECK enum rc bus_peer_add(struct bus *b, struct topo_id id, const char *address);
+bool bus_peer_is_added(const struct bus *b, struct topo_id id);
 /* Closes the link, if there is one (on_link says so in a later tick or turn). */
 void bus_peer_remove(struct bus *b, struct topo_id id);
-/* Dials an address whose node is not known (CLUSTER MEET), once in a while for `give_up_ms`: its hello
+/* Dials an address whose node is not known (CLUSTER MEET), once in a while for `give_up_ms` (0: once): its hello
  * makes it a guest as if it had dialled us, admit() and on_link() tell. Both ends may be of different
  * clusters: each asks its admit(). RC_FULL: BUS_SEEDS_MAX. */
 MUST_CHECK enum rc bus_meet(struct bus *b, const char *address, uint32_t give_up_ms);
@@ -111,6 +125,8 @@ MUST_CHECK enum rc bus_meet(struct bus *b, const char *address, uint32_t give_up
  * counted, and a sender that repeats what is not answered need not look. */
 enum rc bus_send(struct bus *b, struct topo_id to, uint16_t channel, uint8_t type,
                  struct bytes body);
+/* Messages that a new one of that channel would wait behind. */
+uint32_t bus_queued(const struct bus *b, struct topo_id to, uint16_t channel);
 /* NULL: no link. Valid until the next call of io_turn() or bus_tick(). */
 const struct bus_node *bus_find(const struct bus *b, struct topo_id id);
 
@@ -118,6 +134,9 @@ const struct bus_node *bus_find(const struct bus *b, struct topo_id id);
 void bus_set_meta_version(struct bus *b, uint64_t version);
 /* Closes links to nodes of other clusters that were not admitted as such. */
 void bus_set_cluster(struct bus *b, struct topo_cluster_id cluster);
+/* Closes all links: the node is another one, or of another cluster. */
+void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
+                  uint64_t incarnation);
 /* For links that begin from now on. The former context may be freed when this returns. */
 void bus_set_tls(struct bus *b, struct tls_context *tls);
 

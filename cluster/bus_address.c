@@ -6,6 +6,16 @@
 #include "shard/base/num.h"
 #include "shard/rt/sock.h"
 
+struct bus_address bus_address_of(struct bytes ip, uint16_t port)
+{
+    struct bus_address a = {""};
+    if (ip.len == 0) return a;
+    (void)snprintf(a.text, sizeof a.text,
+                   memchr(ip.data, ':', ip.len) != NULL ? "[%.*s]:%u" : "%.*s:%u", (int)ip.len,
+                   (const char *)ip.data, port);
+    return a;
+}
+
 bool bus__address_split(const char *address, char *ip_out, size_t ip_bytes, uint16_t *port_out)
 {
     const char *colon = strrchr(address, ':');

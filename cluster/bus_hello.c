@@ -196,8 +196,7 @@ static bool judge_node(struct feed *f, bool meet)
     struct bus_talk *t = f->t;
     const char *why = NULL;
     if (topo_id_is_none(t->node.id)) return reject(f, BUS_REFUSED_FRAME, "a node without an id");
-    if (topo_id_equal(t->node.id, t->self->node))
-        return reject(f, BUS_REFUSED_NODE, "that is this node itself");
+    if (topo_id_equal(t->node.id, t->self->node)) return reject(f, BUS_REFUSED_NODE, BUS_WHY_SELF);
     if (!judge_cluster(f, meet)) return false;
     if (!topo_id_is_none(t->expected) && !topo_id_equal(t->expected, t->node.id)) {
         struct topo_hex hex = topo_id_hex(t->node.id);
@@ -276,7 +275,7 @@ static bool judge_hello(struct feed *f, const struct bus_hello *h)
     t->kind = h->kind;
     if (h->kind != BUS_KIND_CONTROL && !(self->takes_bulk && bus_kind_is_bulk(h->kind) && !h->meet))
         return reject(f, BUS_REFUSED_VERSION, "a kind of connection that is not known here");
-    return judge_node(f, h->meet);
+    return judge_node(f, h->meet && h->kind == BUS_KIND_CONTROL);
 }
 
 static bool on_hello(struct feed *f, struct bytes body)

@@ -144,6 +144,12 @@ enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t type, struc
     return RC_OK;
 }
 
+uint32_t bus_queued(const struct bus *b, struct topo_id to, uint16_t channel)
+{
+    const struct bus_peer *p = bus__peer(b, to);
+    return p != NULL && p->link != NULL ? p->link->lanes[lane_of(channel)].messages : 0;
+}
+
 /* ---- receiving */
 
 static enum bus_refusal on_judge(void *ctx, struct bus_talk *t, const char **why_out)
@@ -305,6 +311,7 @@ struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled, struct topo
         l->lanes[i].tail = &l->lanes[i].head;
     sock_set_nodelay(fd);
     sock_peer_name(fd, l->name, sizeof l->name);
+    sock_local_name(fd, l->local_name, sizeof l->local_name);
     if (b->opts.tls != NULL) {
         l->tls = tls_new(b->opts.tls, !dialled);
         if (l->tls == NULL) goto out_free;
@@ -344,6 +351,7 @@ void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *
         bus__link_end(l);
         return;
     }
+    bus__seed_failed(l, why);
     l->goodbye = true; /* hello_ms bounds how long that takes */
     pump(l);
 }

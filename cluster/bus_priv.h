@@ -47,8 +47,9 @@ struct bus_link {
     int bulk_fd; /* -1, or it is given away when it is gone */
     uint64_t bulk_tag;
     uint64_t begun_ms, up_ms, heard_ms, asked_ms, send_ms;
-    size_t counted; /* of its half received messages, in bus.assembly */
-    char name[64];  /* of the other end's socket */
+    size_t counted;      /* of its half received messages, in bus.assembly */
+    char name[64];       /* of the other end's socket */
+    char local_name[64]; /* of ours */
 };
 
 /* A node that we want, or that has a link. */
@@ -69,6 +70,7 @@ struct bus_seed {
     uint64_t retry_at_ms, give_up_at_ms;
     uint32_t retry_ms;
     struct bus_link *dial;
+    bool tried;
 };
 
 struct bus_listener {
@@ -121,6 +123,8 @@ MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t 
 
 void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, const char *why);
 enum bus_refusal bus__judge(struct bus_link *l, const char **why_out);
+/* If a seed is dialled by that link, on_meet hears that it has failed. */
+void bus__seed_failed(struct bus_link *l, const char *why);
 void bus__link_up(struct bus_link *l);
 void bus__link_over(struct bus_link *l); /* l has ended, is in no list any more */
 const struct bus_peer *bus__peer(const struct bus *b, struct topo_id id);

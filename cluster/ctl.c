@@ -31,11 +31,13 @@ void ctl__show_map(struct ctl *c)
 {
     struct slotmap *map;
     if (c->starting || c->opts.on_map == NULL || c->shown == topology_map_version(c->t)) return;
+    if (ctl_is_forgotten(c)) return; /* clients that still ask it get the last map */
     if (slotmap_build(c->t, &map) != RC_OK) {
         log_warning("cluster", "no memory for a new slot map: the old one stays for now");
         return; /* the next tick tries again */
     }
     if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c); /* CLUSTER RESET HARD */
+    map->unconfirmed = ctl_life(c) == 0;
     c->shown = map->map_version;
     c->opts.on_map(c->opts.ctx, map, slotmap_node_find(map, c->me));
 }
@@ -55,13 +57,16 @@ static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
     struct ctl *c = ctx;
     struct ctl_kept *kept = &c->kept[index % CTL_KEPT];
     if (c->stop != NULL) return TOPOLOGY_TOO_NEW;
-    enum rc rc = topology_apply(c->t, index, payload, &kept->result);
+    struct ctl_delta delta = {
+        .after = topology_version(c->applied), .index = index, .entry = payload};
+    enum rc rc = topology_apply(c->applied, index, payload, &kept->result);
     if (rc != RC_OK) {
         kept->index = 0;
         return cannot_apply(c, index, rc);
     }
     kept->index = index;
-    ctl__show_map(c);
+    ctl__use_newest(c);
+    if (c->opts.net.on_apply != NULL) c->opts.net.on_apply(c->opts.net.ctx, &delta);
     return kept->result.verdict;
 }
 
@@ -74,7 +79,7 @@ const struct topology_result *ctl__result_at(const struct ctl *c, uint64_t index
 static void save(void *ctx, struct buf *out)
 {
     struct ctl *c = ctx;
-    enum rc rc = topology_snapshot(c->t, out);
+    enum rc rc = topology_snapshot(c->applied, out);
     assert(rc == RC_OK); /* buffers grow or the process ends */
 }
 
@@ -82,18 +87,11 @@ static enum rc restore(void *ctx, uint64_t index, struct bytes saved)
 {
     struct ctl *c = ctx;
     struct topology *t;
-    struct buf why;
     (void)index;
-    buf_init(&why, MEM_CLUSTER);
-    enum rc rc = topology_restore(saved, &t, &why);
-    if (rc != RC_OK) {
-        log_warning("cluster", "the saved topology: %.*s", (int)why.len, (const char *)why.data);
-    } else {
-        topology_free(c->t);
-        c->t = t;
-        ctl__show_map(c);
-    }
-    buf_free(&why);
+    enum rc rc = ctl__restore(saved, &t);
+    if (rc != RC_OK) return rc;
+    ctl__set_applied(c, t);
+    ctl__use_newest(c);
     return rc;
 }
 
@@ -106,7 +104,14 @@ struct rl_machine ctl__machine(struct ctl *c)
 
 const char *ctl_failure(const struct ctl *c)
 {
-    return c->stop != NULL ? c->stop : c->driver->failure(c->log);
+    if (c->stop != NULL) return c->stop;
+    return c->log != NULL ? c->driver->failure(c->log) : "the control log is closed";
+}
+
+static uint64_t leader_of(const struct ctl *c)
+{
+    const struct ctl_net *net = &c->opts.net;
+    return c->is_member && net->leader != NULL ? net->leader(net->ctx) : c->driver->leader(c->log);
 }
 
 void ctl__call_ends(struct ctl *c, struct ctl_call *call, enum ctl_outcome outcome, uint64_t value,
@@ -175,7 +180,7 @@ uint64_t ctl__done_below(const struct ctl *c)
 /* RC_OK: it is under way, or waits for who leads. */
 static enum rc call_try(struct ctl *c, struct ctl_call *call)
 {
-    uint64_t leader = c->driver->leader(c->log);
+    uint64_t leader = leader_of(c);
     if (leader == c->raft_id) {
         struct rl_request request = {.node = c->raft_id,
                                      .incarnation = c->incarnation,
@@ -217,14 +222,26 @@ static void call_take_back(struct ctl *c, struct ctl_call *call)
     buf_free(&call->entry);
 }
 
+static const char *why_no_change(const struct ctl *c)
+{
+    if (ctl_failure(c) != NULL) return ctl_failure(c);
+    if (c->ending) return "the node stops";
+    if (ctl_is_forgotten(c)) return CTL_FORGOTTEN;
+    return c->calls >= CTL_CALLS_MAX ? "too many changes are under way" : c->frozen;
+}
+
+void ctl_freeze(struct ctl *c, const char *why)
+{
+    c->frozen = why;
+}
+
 bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type, const void *body,
                  const char **why_out)
 {
     struct topology_entry entry = {.type = type, .hlc = topology_hlc(c->t)};
     uint64_t now_us = (uint64_t)clock_wall_us(c->opts.clock);
     if (now_us > entry.hlc) entry.hlc = now_us;
-    *why_out = ctl_failure(c);
-    if (*why_out == NULL && c->calls >= CTL_CALLS_MAX) *why_out = "too many changes are under way";
+    *why_out = why_no_change(c);
     if (*why_out != NULL) return false;
     buf_init(&call->entry, MEM_CLUSTER);
     enum rc rc = topology_entry_encode(&entry, body, &call->entry);
@@ -248,16 +265,16 @@ static void call_look(struct ctl *c, struct ctl_call *call)
         return;
     }
     if (call->place == CALL_SENT &&
-        (c->driver->leader(c->log) != call->sent_to || c->now_ms - call->sent_ms >= ANSWER_MS))
+        (leader_of(c) != call->sent_to || c->now_ms - call->sent_ms >= ANSWER_MS))
         call->place = CALL_WAITS;
-    if (call->place != CALL_WAITS && call->place != CALL_SENT) return;
+    if (call->place == CALL_IN_LOG) return;
     if (c->now_ms >= call->until_ms)
-        call_fails(c, call, "nobody leads the control log (no quorum?)");
+        call_fails(c, call, CTL_NO_QUORUM);
     else if (call->place == CALL_WAITS && call_try(c, call) == RC_CLOSED)
         call_fails(c, call, "the control log has stopped");
 }
 
-static void look_at_calls(struct ctl *c)
+void ctl__look_at_calls(struct ctl *c)
 {
     for (struct ctl_call *call = c->first, *next; call != NULL; call = next) {
         next = call->next; /* a call that ends may add others, behind all; never takes them away */
@@ -282,11 +299,21 @@ void ctl_set_self(struct ctl *c, const struct ctl_self *self)
     c->self = copy;
 }
 
+void ctl_set_found_ip(struct ctl *c, const char *ip)
+{
+    (void)snprintf(c->found_ip, sizeof c->found_ip, "%s", ip);
+}
+
+static struct bytes own_ip(const struct ctl *c)
+{
+    return c->self.ip.len > 0 ? c->self.ip : bytes_of(c->found_ip);
+}
+
 struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation)
 {
     return (struct topo_node_info){.id = c->me,
                                    .incarnation = incarnation,
-                                   .ip = c->self.ip,
+                                   .ip = own_ip(c),
                                    .hostname = c->self.hostname,
                                    .port = c->self.port,
                                    .tls_port = c->self.tls_port,
@@ -297,7 +324,7 @@ struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation)
 bool ctl__says(const struct ctl *c, const struct topo_node_info *old)
 {
     const struct ctl_self *self = &c->self;
-    return bytes_equal(old->ip, self->ip) && bytes_equal(old->hostname, self->hostname) &&
+    return bytes_equal(old->ip, own_ip(c)) && bytes_equal(old->hostname, self->hostname) &&
            old->port == self->port && old->tls_port == self->tls_port &&
            old->bus_port == self->bus_port && old->level == TOPOLOGY_LEVEL;
 }
@@ -306,18 +333,30 @@ static void update_done(struct ctl_call *call, const struct ctl_result *result)
 {
     struct ctl *c = container_of(call, struct ctl, update);
     c->updating = false;
+    if (result->outcome == CTL_APPLIED || c->ending) return;
     c->update_at_ms = c->now_ms + UPDATE_REST_MS;
-    if (result->outcome != CTL_APPLIED)
-        log_warning("cluster", "this node's addresses were not stored: %s", result->text);
+    log_warning("cluster", "this node could not register its start or its addresses: %s",
+                result->text);
+}
+
+static bool is_registered(const struct ctl *c)
+{
+    return ctl_life(c) != 0 && ctl__says(c, &topology_node_find(c->t, c->me)->info);
+}
+
+bool ctl_is_idle(const struct ctl *c)
+{
+    return c->calls == 0 && is_registered(c);
 }
 
 static void look_at_self(struct ctl *c)
 {
     const struct topo_node *node = topology_node_find(c->t, c->me);
     const char *why;
-    if (c->updating || node == NULL || ctl_failure(c) != NULL || ctl__says(c, &node->info)) return;
+    if (c->updating || node == NULL || ctl_failure(c) != NULL || is_registered(c)) return;
     if (c->now_ms < c->update_at_ms) return;
-    struct topo_node_update update = {.node = ctl__info(c, node->info.incarnation)};
+    struct topo_node_update update = {
+        .node = ctl__info(c, c->is_member ? c->life : node->info.incarnation)};
     if (topology__info_fault(&update.node) != NULL) return; /* the settings refuse such words */
     c->update.done = update_done;
     c->updating = ctl_propose(c, &c->update, TOPO_NODE_UPDATE, &update, &why);
@@ -331,6 +370,7 @@ struct ctl *ctl__new(const struct ctl_opts *opts)
     c->opts = *opts;
     c->now_ms = opts->now_ms;
     c->lock_fd = -1;
+    member_file_init(&c->file, opts->io, opts->dir);
     c->kept = mem_zalloc(MEM_CLUSTER, CTL_KEPT * sizeof *c->kept);
     ctl_set_self(c, &opts->self);
     return c;
@@ -339,22 +379,24 @@ struct ctl *ctl__new(const struct ctl_opts *opts)
 void ctl_tick(struct ctl *c, uint64_t now_ms)
 {
     c->now_ms = now_ms;
+    if (c->log == NULL) return;
     c->driver->tick(c->log, now_ms);
     ctl__show_map(c);
-    look_at_calls(c);
+    ctl__look_at_calls(c);
     look_at_self(c);
+    ctl__save_copy(c);
 }
 
 void ctl_run(struct ctl *c)
 {
-    if (c->driver->run != NULL) c->driver->run(c->log);
+    if (c->log != NULL && c->driver->run != NULL) c->driver->run(c->log);
 }
 
 bool ctl_receive(struct ctl *c, uint64_t now_ms, uint64_t from, uint16_t channel, uint8_t type,
                  struct bytes body)
 {
     bool known = false;
-    if (c->driver->receive == NULL) return false;
+    if (c->log == NULL || c->driver->receive == NULL) return false;
     c->now_ms = now_ms;
     if (channel == BUS_RAFT && type == BUS_RAFT_MESSAGE && rl_message_from(body) == from) {
         known = true;
@@ -362,19 +404,31 @@ bool ctl_receive(struct ctl *c, uint64_t now_ms, uint64_t from, uint16_t channel
     } else if (channel == BUS_META) {
         known = ctl__forward_receive(c, from, type, body);
     }
-    look_at_calls(c);
+    ctl__look_at_calls(c);
     return known;
+}
+
+void ctl__close_log(struct ctl *c)
+{
+    c->ending = true;
+    if (c->log != NULL) c->driver->close(c->log);
+    c->log = NULL;
+    while (c->first != NULL)
+        ctl__call_ends(c, c->first, CTL_UNKNOWN, 0, "the node stops");
+    assert(c->remote == NULL); /* the log told all */
+    c->ending = false;
 }
 
 void ctl_close(struct ctl *c)
 {
     c->ending = true;
-    if (c->log != NULL) c->driver->close(c->log);
-    while (c->first != NULL)
-        ctl__call_ends(c, c->first, CTL_UNKNOWN, 0, "the node stops");
-    assert(c->remote == NULL); /* the log told all */
+    member_file_wait(&c->file);
+    ctl__save_copy(c);
+    member_file_wait(&c->file);
+    ctl__close_log(c);
     rl_unlock(c->opts.io, c->lock_fd);
-    topology_free(c->t);
+    ctl__set_copy(c, NULL);
+    topology_free(c->applied);
     mem_free(MEM_CLUSTER, c->kept, CTL_KEPT * sizeof *c->kept);
     mem_free(MEM_CLUSTER, c, sizeof *c);
 }
@@ -397,11 +451,25 @@ uint64_t ctl_incarnation(const struct ctl *c)
 uint64_t ctl_life(const struct ctl *c)
 {
     const struct topo_node *node = topology_node_find(c->t, c->me);
-    return node != NULL ? node->info.incarnation : 0;
+    if (node == NULL || (c->is_member && node->info.incarnation != c->life)) return 0;
+    return node->info.incarnation;
+}
+
+bool ctl_is_member(const struct ctl *c)
+{
+    return c->is_member;
+}
+
+bool ctl_is_forgotten(const struct ctl *c)
+{
+    return c->is_member && topology_node_find(c->t, c->me) == NULL;
 }
 
 void ctl_status(const struct ctl *c, struct rl_status *out)
 {
-    c->driver->status(c->log, out);
-    if (c->stop != NULL) out->failure = c->stop;
+    if (c->log != NULL)
+        c->driver->status(c->log, out);
+    else
+        *out = (struct rl_status){.state = RL_STOPPED, .id = c->raft_id};
+    out->failure = ctl_failure(c);
 }

@@ -18,12 +18,20 @@ struct ctl_self {
     struct bytes ip, hostname;
     uint16_t port, tls_port, bus_port;
 };
+/* A committed entry, and the version of the topology that it follows. */
+struct ctl_delta {
+    uint64_t after, index;
+    struct bytes entry;
+};
 /* The way to other members. Messages are borrowed for the call; they may be lost, repeated, reordered. */
 struct ctl_net {
     /* `address`: as the members' list of the log has it; "": not known. */
     void (*send)(void *ctx, uint64_t to, const char *address, uint16_t channel, uint8_t type,
                  struct bytes body);
     void (*on_change)(void *ctx); /* leader, members or health; may be NULL */
+    void (*on_apply)(void *ctx, const struct ctl_delta *delta); /* may be NULL */
+    uint64_t (*leader)(
+        void *ctx); /* where changes go; NULL: to the leader that the own log knows */
     void *ctx;
 };
 struct ctl_opts {
@@ -49,7 +57,8 @@ struct ctl_opts {
  * solo_open(); why_out names file and offset. */
 MUST_CHECK enum rc ctl_open_solo(const struct ctl_opts *opts, struct ctl **out, char *why_out,
                                  size_t why_bytes);
-/* The same with Raft and this node as its only voter; a log that a node alone wrote goes on. */
+/* The same with Raft and this node as its only voter; a log that a node alone wrote goes on. A node that has met
+ * others goes on as their member, with the last topology that it knew. */
 MUST_CHECK enum rc ctl_open_voter(const struct ctl_opts *opts, struct ctl **out, char *why_out,
                                   size_t why_bytes);
 /* One of the voters `first`, the same list at each of them, with `id`; later starts go by the log. It makes no
@@ -100,6 +109,35 @@ struct ctl_call {
 MUST_CHECK bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type, const void *body,
                             const char **why_out);
 
+/* Texts of changes that did not happen. */
+#define CTL_FORGOTTEN "this node was removed from its cluster: send it CLUSTER RESET"
+#define CTL_JOINING "this node is joining a cluster: try again in a moment"
+#define CTL_NO_QUORUM "nobody leads the control log: most of its voters cannot be reached"
+
+/* ---- what is committed, as other nodes tell it */
+MUST_CHECK bool ctl_observe_entry(struct ctl *c,
+                                  const struct ctl_delta *delta); /* false: a snapshot is needed */
+void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
+
+/* ---- changing clusters. Those with why_out turn io until they are done: not from a callback. */
+
+/* The address of this node while ctl_self has none. */
+void ctl_set_found_ip(struct ctl *c, const char *ip);
+/* Refuses proposals with that text; NULL: takes them again. */
+void ctl_freeze(struct ctl *c, const char *why);
+/* No change of this node is under way, and the topology has its present addresses. */
+bool ctl_is_idle(const struct ctl *c);
+/* Whether it has met others. A node must be made a member before it takes in another one. */
+bool ctl_is_member(const struct ctl *c);
+MUST_CHECK enum rc ctl_become_member(struct ctl *c, char *why_out, size_t why_bytes);
+/* Gives up its own log for the cluster of that snapshot, which has absorbed this node. */
+MUST_CHECK enum rc ctl_join(struct ctl *c, struct bytes snapshot, char *why_out, size_t why_bytes);
+/* Gives up its log and becomes the only node, without slots, of a new cluster. */
+MUST_CHECK enum rc ctl_leave(struct ctl *c, struct topo_id as_node, char *why_out,
+                             size_t why_bytes);
+/* For changes of voters. NULL: there is no Raft. */
+struct rl *ctl_raft(struct ctl *c);
+
 /* ---- reading, between callbacks */
 const struct topology *ctl_topology(const struct ctl *c);
 struct topo_id ctl_me(const struct ctl *c);
@@ -109,6 +147,7 @@ uint64_t ctl_incarnation(const struct ctl *c); /* of this start: rising */
 /* The incarnation under which the topology knows this process. 0: it does not, because the node was restarted
  * and has not reached a majority yet, or was forgotten: the topology may be out of date, or lack this node. */
 uint64_t ctl_life(const struct ctl *c);
+bool ctl_is_forgotten(const struct ctl *c);
 void ctl_status(const struct ctl *c, struct rl_status *out);
 
 #endif

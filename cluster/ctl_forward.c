@@ -126,9 +126,11 @@ static void take_proposal(struct ctl *c, uint64_t from, const struct meta_propos
 
 /* ---- */
 
-static bool is_member(const struct ctl *c, uint64_t id)
+/* Where nodes come and go, observers propose too: the owner of the links has checked that the sender is a node. */
+static bool may_propose(const struct ctl *c, uint64_t id)
 {
     struct rl_status s;
+    if (c->is_member) return true;
     c->driver->status(c->log, &s);
     for (uint32_t i = 0; i < s.members.count; i++)
         if (s.members.at[i].id == id) return true;
@@ -141,7 +143,7 @@ bool ctl__forward_receive(struct ctl *c, uint64_t from, uint8_t type, struct byt
     struct meta_propose propose;
     struct meta_result result;
     const char *why;
-    if ((type != META_PROPOSE && type != META_RESULT) || !is_member(c, from)) return false;
+    if ((type != META_PROPOSE && type != META_RESULT) || !may_propose(c, from)) return false;
     wire_pool_init(&pool);
     if (type == META_PROPOSE) {
         if (wire_decode(&meta_propose_wire, body, &pool, &propose, &why) == RC_OK)

@@ -1,9 +1,11 @@
-/* cluster/ctl_priv.h: the inside of ctl: ctl.c (machine, calls, life), ctl_start.c (a cluster of one),
+/* cluster/ctl_priv.h: the inside of ctl: ctl.c (machine, calls, life), ctl_start.c (opening; joining and leaving), ctl_copy.c,
  * ctl_solo.c and ctl_raft.c (the drivers), ctl_forward.c (changes on their way to who leads). */
 #ifndef MOON_CLUSTER_CTL_PRIV_H
 #define MOON_CLUSTER_CTL_PRIV_H
 
 #include "cluster/ctl.h"
+#include "cluster/member_file.h"
+#include "cluster/meta.h"
 #include "cluster/topology_priv.h"
 
 /* What a driver of the log gives; raftlog.h has the words. */
@@ -42,10 +44,17 @@ struct ctl_kept {
 
 struct ctl {
     const struct ctl_driver *driver;
-    void *log;
+    void *log; /* NULL: between two logs, or the next one could not be opened */
     int lock_fd;
     struct ctl_opts opts;
-    struct topology *t;
+    struct topology *applied; /* what the log has built */
+    struct topology *t;       /* the same, or a copy that is newer */
+    bool is_member;           /* it has a member file */
+    struct member_file file;
+    uint64_t saved, save_at_ms; /* version in that file; not saved again before */
+    uint64_t life;      /* of a member: the incarnation that the topology should have of it */
+    const char *frozen; /* why no change is taken for now */
+    char found_ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
     struct topo_id me;
     uint64_t raft_id, incarnation, counter, now_ms;
     struct ctl_call *first, *last; /* not done, oldest first */
@@ -75,6 +84,16 @@ uint64_t ctl__done_below(const struct ctl *c);
 struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation);
 bool ctl__says(const struct ctl *c, const struct topo_node_info *old);
 struct topo_id ctl__find_me(const struct ctl *c);
+void ctl__look_at_calls(struct ctl *c);
+void ctl__close_log(struct ctl *c); /* ends all calls */
+
+/* ---- ctl_copy.c; the setters take the topology */
+void ctl__set_copy(struct ctl *c, struct topology *copy); /* NULL: none */
+void ctl__set_applied(struct ctl *c, struct topology *applied);
+void ctl__use_newest(struct ctl *c);
+enum rc ctl__restore(struct bytes snapshot, struct topology **out); /* logs why not */
+struct member ctl__member(const struct ctl *c);
+void ctl__save_copy(struct ctl *c); /* if it has changed */
 
 /* ---- ctl_start.c: with either driver, while it starts */
 enum rc ctl__settle(struct ctl *c, char *why, size_t why_bytes);
@@ -85,22 +104,6 @@ enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *firs
                        size_t why_bytes);
 
 /* ---- ctl_forward.c */
-enum meta_message_type { META_PROPOSE = 1, META_RESULT = 2 };
-struct meta_propose {
-    uint64_t incarnation, counter, done_below; /* the node is whoever sent it */
-    struct bytes entry;
-};
-/* Numbers on the wire. */
-enum meta_outcome { META_APPLIED = 1, META_NOT_LEADER = 2, META_UNKNOWN = 3, META_STALE = 4 };
-struct meta_result {
-    uint64_t incarnation, counter;
-    uint32_t outcome;
-    uint64_t index;
-    uint32_t verdict;
-    uint64_t value;
-    struct bytes text;
-};
-extern const struct wire_type meta_propose_wire, meta_result_wire;
 void ctl__forward(struct ctl *c, struct ctl_call *call, uint64_t leader);
 bool ctl__forward_receive(struct ctl *c, uint64_t from, uint8_t type, struct bytes body);
 

@@ -39,6 +39,7 @@ static void status(const void *log, struct rl_status *out)
 static void run(void *log)
 {
     rl_run(log);
+    rl_announce_commit(log);
 }
 
 static void receive(void *log, uint64_t now_ms, struct bytes message)
@@ -54,6 +55,11 @@ static const struct ctl_driver driver = {.propose = propose,
                                          .status = status,
                                          .run = run,
                                          .receive = receive};
+
+struct rl *ctl_raft(struct ctl *c)
+{
+    return c->driver == &driver ? c->log : NULL;
+}
 
 static void send(void *ctx, uint64_t to, const char *address, struct bytes message)
 {
@@ -72,6 +78,8 @@ static void changed(void *ctx)
 static uint64_t new_incarnation(const struct ctl *c, const struct rl *rl)
 {
     uint64_t by_log = rl_incarnation(rl, c->raft_id) + 1;
+    const struct topo_node *node = topology_node_find(c->t, c->me);
+    if (node != NULL && node->info.incarnation >= by_log) by_log = node->info.incarnation + 1;
     uint64_t by_clock = (uint64_t)clock_wall_us(c->opts.clock);
     return by_clock > by_log ? by_clock : by_log;
 }

@@ -1,6 +1,6 @@
-/* A turn: completions and messages → posts → what they proposed begins → timers. The members' list of the log
- * says who has a link; a peer's messages count as those of the member that its node id stands for. */
-#include "cluster/loop.h"
+/* A turn: completions and messages → posts → timers → what they proposed begins. A message goes to membership, to the
+ * control log or to a part; from a node of another cluster only those of a meeting are taken. */
+#include "cluster/loop_priv.h"
 
 #include <sched.h>
 #include <stdio.h>
@@ -10,122 +10,197 @@
 #include "shard/base/rng.h"
 
 #define TICK_MS 25u
-#define ALONE_TICK_MS 250u /* nobody to send heartbeats to: only marks in the log, addresses */
-
-struct peer_member {
-    uint64_t raft_id;
-    struct topo_id node;
-};
-struct loop {
-    struct io *io;
-    struct ctl *ctl;
-    struct bus *bus;
-    struct loop_opts opts;
-    struct peer_member peer[RAFT_MEMBERS_MAX];
-    uint32_t peers;
-    bool members_changed;
-    uint64_t now_ms, tick_at_ms, version;
-    bool is_open;
-    struct inbox posts;
-    atomic_bool stop, stop_told; /* the latter: loop_stop() touches nothing more */
-};
+#define CHORE_REST_MS 500u /* after one that failed */
 
 #define EACH_PART(l, callback, ...)                                                                \
     for (uint32_t part_ = 0; part_ < (l)->opts.parts_count; part_++)                               \
         if ((l)->opts.parts[part_]->callback != NULL) (l)->opts.parts[part_]->callback(__VA_ARGS__)
 
-/* ---- members and links */
-
-void loop_address(struct topo_id node, const char *bus, char *out, size_t out_bytes)
+static bool has_membership(const struct loop *l)
 {
-    (void)snprintf(out, out_bytes, "%s@%s", topo_id_hex(node).text, bus);
+    return l->opts.members == NULL;
 }
 
-static bool parse_address(const char *address, struct topo_id *node_out, const char **bus_out)
+bool loop__is_ours(const struct loop *l, const struct bus_node *node)
 {
-    const char *at = strchr(address, '@');
-    if (at == NULL || !topo_id_parse(bytes_view(address, (size_t)(at - address)), node_out))
-        return false;
-    *bus_out = at + 1;
-    return true;
+    return topo_cluster_equal(node->cluster, l->opts.bus.cluster);
 }
 
-static bool is_listed(const struct peer_member *list, uint32_t count, struct topo_id node)
-{
-    for (uint32_t i = 0; i < count; i++)
-        if (topo_id_equal(list[i].node, node)) return true;
-    return false;
-}
+/* ---- out. What is lost is counted by the bus and sent again by who needs an answer. */
 
-static void take_members(struct loop *l)
+void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
+                const void *message)
 {
-    struct rl_status s;
-    struct peer_member old[RAFT_MEMBERS_MAX];
-    uint32_t old_count = l->peers;
-    memcpy(old, l->peer, sizeof old);
-    l->members_changed = false;
-    if (l->bus == NULL) return;
-    ctl_status(l->ctl, &s);
-    l->peers = 0;
-    for (uint32_t i = 0; i < s.members.count; i++) {
-        const struct rl_member *m = &s.members.at[i];
-        struct topo_id node;
-        const char *bus;
-        if (m->id == s.id || !parse_address(m->address, &node, &bus)) continue;
-        l->peer[l->peers++] = (struct peer_member){.raft_id = m->id, .node = node};
-        enum rc rc = bus_peer_add(l->bus, node, bus);
-        if (rc != RC_OK) log_warning("cluster", "no link to %s: %s", m->address, rc_text(rc));
-    }
-    for (uint32_t i = 0; i < old_count; i++)
-        if (!is_listed(l->peer, l->peers, old[i].node)) bus_peer_remove(l->bus, old[i].node);
+    struct buf body;
+    buf_init(&body, MEM_CLUSTER);
+    if (l->bus != NULL && (table == NULL || wire_encode(table, message, &body) == RC_OK))
+        (void)bus_send(l->bus, to, BUS_META, type, buf_bytes(&body));
+    buf_free(&body);
 }
 
 static void net_send(void *ctx, uint64_t to, const char *address, uint16_t channel, uint8_t type,
                      struct bytes body)
 {
     struct loop *l = ctx;
+    const struct peer *p = peers__by_raft_id(l, to);
     (void)address;
-    for (uint32_t i = 0; i < l->peers; i++)
-        if (l->peer[i].raft_id == to) {
-            /* What is lost is counted by the bus and sent again by who needs an answer. */
-            enum rc rc = bus_send(l->bus, l->peer[i].node, channel, type, body);
-            (void)rc;
-        }
+    if (p != NULL && peers__is_linked(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
 }
 
-static void net_changed(void *ctx)
+static uint64_t net_leader(void *ctx)
 {
     struct loop *l = ctx;
-    l->members_changed = true; /* not from within the log's callback */
+    const struct peer *p = peers__find(l, l->quorum.leader);
+    return p != NULL ? p->raft_id : rl_leader(ctl_raft(l->ctl));
+}
+
+struct topo_id loop_leader(const struct loop *l)
+{
+    return l->quorum.leader;
+}
+
+static void chore_done(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct chore *chore = container_of(call, struct chore, call);
+    chore->busy = false;
+    if (result->outcome != CTL_APPLIED) chore->rest_until_ms = chore->loop->now_ms + CHORE_REST_MS;
+}
+
+bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const void *body)
+{
+    const char *why;
+    if (chore->busy || l->now_ms < chore->rest_until_ms) return false;
+    chore->loop = l;
+    chore->call.done = chore_done;
+    chore->busy = ctl_propose(l->ctl, &chore->call, type, body, &why);
+    return chore->busy;
+}
+
+/* ---- in */
+
+enum sender { OURS = 1, FOREIGN = 2 };
+static const struct handling {
+    uint16_t channel;
+    uint8_t type, senders;
+    const struct wire_type *table; /* NULL: the body as it is */
+    loop_handler *handle;
+} handlings[] = {
+    {BUS_HEALTH, HEALTH_STATUS, OURS, &meta_status_wire, health__on_status},
+    {BUS_META, META_DELTA, OURS, &ctl_delta_wire, observe__on_delta},
+    {BUS_META, META_PULL, OURS | FOREIGN, &meta_pull_wire, observe__on_pull},
+    {BUS_META, META_PIECE, OURS | FOREIGN, &meta_piece_wire, observe__on_piece},
+    {BUS_META, META_ASK_OFFER, FOREIGN, NULL, meet__on_ask_offer},
+    {BUS_META, META_OFFER, FOREIGN, &meta_offer_wire, meet__on_offer},
+    {BUS_META, META_INVITE, FOREIGN, NULL, join__on_invite},
+    {BUS_META, META_JOIN, FOREIGN, &topo_absorb_wire, join__on_join},
+    {BUS_META, META_WELCOME, FOREIGN, NULL, join__on_welcome},
+    {BUS_META, META_REFUSE, FOREIGN, NULL, join__on_refuse},
+    {BUS_META, META_RETIRE, OURS, &meta_name_wire, voters__on_retire},
+};
+
+static bool handle(struct loop *l, const struct handling *h, struct peer *from, struct bytes body)
+{
+    struct wire_pool pool;
+    union meta_message m = {.text = body};
+    const char *why;
+    wire_pool_init(&pool);
+    bool readable = h->table == NULL || wire_decode(h->table, body, &pool, &m, &why) == RC_OK;
+    if (readable) h->handle(l, from, &m);
+    wire_pool_free(&pool);
+    return readable;
 }
 
 static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body)
 {
     struct loop *l = ctx;
+    bool ours = loop__is_ours(l, from);
+    /* The link of a meeting stays for as long as it is used; that of a forgotten node does not. */
+    struct peer *p = ours ? peers__find(l, from->id) : peers__note(l, from->id);
+    if (p == NULL || (!ours && !l->data_loaded)) return false;
+    for (const struct handling *h = handlings;
+         h < handlings + COUNT_OF(handlings) && has_membership(l); h++)
+        if (h->channel == channel && h->type == type)
+            return (h->senders & (ours ? OURS : FOREIGN)) != 0 && handle(l, h, p, body);
+    if (!ours || (!p->listed && channel != BUS_RAFT)) return false;
     for (uint32_t i = 0; i < l->opts.parts_count; i++) {
         const struct loop_part *part = l->opts.parts[i];
         if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
     }
-    for (uint32_t i = 0; i < l->peers; i++)
-        if (topo_id_equal(l->peer[i].node, from->id))
-            return ctl_receive(l->ctl, l->now_ms, l->peer[i].raft_id, channel, type, body);
-    return false;
+    return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
 }
+
+/* ---- links */
 
 static void on_link(void *ctx, const struct bus_node *node, bool up)
 {
     struct loop *l = ctx;
+    const struct peer *p = up && has_membership(l) ? peers__note(l, node->id) : NULL;
+    if (!loop__is_ours(l, node)) return;
+    if (p != NULL) {
+        peers__learn_ip(l, node->id);
+        health__send_status(l, p);
+    }
     EACH_PART(l, on_link, l, node, up);
 }
 
-struct topo_id loop_leader(const struct loop *l)
+/* A node of this cluster that is not known here has joined since our version, or was forgotten before it. */
+static bool admit(void *ctx, const struct bus_node *node)
 {
-    struct rl_status s;
-    ctl_status(l->ctl, &s);
-    for (uint32_t i = 0; i < l->peers; i++)
-        if (l->peer[i].raft_id == s.leader) return l->peer[i].node;
-    return s.leader == s.id ? ctl_me(l->ctl) : (struct topo_id){{0}};
+    const struct loop *l = ctx;
+    const struct topology *t = loop__topology(l);
+    if (!loop__is_ours(l, node)) return has_membership(l);
+    return topology_node_find(t, node->id) != NULL || node->meta_version > topology_version(t);
+}
+
+static const char *veto(void *ctx, const struct bus_node *node)
+{
+    const struct loop *l = ctx;
+    if (l->changing) return "this node is changing clusters";
+    const struct peer *p = peers__find(l, node->id);
+    if (p == NULL || !health__is_alive(l, p)) return NULL;
+    const struct bus_node *running = bus_find(l->bus, node->id);
+    bool same_place = node->address[0] != '\0' && strcmp(running->address, node->address) == 0;
+    if (running->incarnation == node->incarnation || same_place) return NULL;
+    return "another process runs with the same node id: was a data directory copied?";
+}
+
+static void take_topology(struct loop *l, bool dial_now)
+{
+    l->version = topology_version(loop__topology(l));
+    bus_set_meta_version(l->bus, l->version);
+    if (!has_membership(l)) return;
+    peers__take_topology(l, dial_now);
+    health__take_own_log(l);
+}
+
+void loop__before_change(struct loop *l)
+{
+    l->changing = true;
+    peers__drop_all(l);
+    bus_tick(l->bus, l->now_ms); /* ends their links */
+    observe__end_pull(l);
+    l->quorum = (struct quorum){0};
+    l->retiring_until_ms = 0;
+}
+
+void loop__after_change(struct loop *l)
+{
+    l->changing = false;
+    l->opts.bus.cluster = topology_cluster_id(loop__topology(l));
+    bus_set_self(l->bus, l->opts.bus.cluster, ctl_me(l->ctl), ctl_incarnation(l->ctl));
+    take_topology(l, true);
+    EACH_PART(l, on_topology, l);
+}
+
+void membership_data_loaded(struct loop *l)
+{
+    l->data_loaded = true;
+}
+
+void membership_configure(struct loop *l, const struct membership_settings *settings)
+{
+    l->settings = *settings;
 }
 
 /* ---- life */
@@ -141,7 +216,8 @@ static enum rc open_ctl(struct loop *l, char *why, size_t why_bytes)
     struct rng rng;
     rng_seed_random(&rng);
     o.io = l->io;
-    o.net = (struct ctl_net){.send = net_send, .on_change = net_changed, .ctx = l};
+    o.net = (struct ctl_net){
+        .send = net_send, .on_apply = observe__push, .leader = net_leader, .ctx = l};
     o.now_ms = l->now_ms;
     o.seed = rng_next(&rng);
     if (l->opts.members == NULL) return ctl_open_voter(&o, &l->ctl, why, why_bytes);
@@ -156,7 +232,6 @@ static bool all_zero(struct topo_cluster_id id)
 static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
 {
     struct bus_opts o = l->opts.bus;
-    if (o.binds_count == 0) return RC_OK;
     o.io = l->io;
     o.now_ms = l->now_ms;
     o.cluster = topology_cluster_id(ctl_topology(l->ctl));
@@ -165,7 +240,13 @@ static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
     o.node = ctl_me(l->ctl);
     o.incarnation = ctl_incarnation(l->ctl);
     o.meta_version = topology_version(ctl_topology(l->ctl));
-    o.events = (struct bus_events){.on_message = on_message, .on_link = on_link, .ctx = l};
+    o.events = (struct bus_events){.on_message = on_message,
+                                   .on_link = on_link,
+                                   .admit = admit,
+                                   .veto = veto,
+                                   .on_meet = meet__on_dialled,
+                                   .ctx = l};
+    l->opts.bus.cluster = o.cluster;
     return bus_open(&o, &l->bus, why, why_bytes);
 }
 
@@ -175,6 +256,7 @@ enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out
     struct io_opts io = {.kind = opts->io, .entries = 256, .buffers = 64, .buffer_bytes = 16384};
     const char *why_not = NULL;
     l->opts = *opts;
+    buf_init(&l->pull.snapshot, MEM_CLUSTER);
     l->now_ms = l->tick_at_ms = read_clock(l);
     enum rc rc = io_open(&io, &l->io, &why_not);
     if (rc != RC_OK) {
@@ -189,7 +271,8 @@ enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out
         loop_close(l);
         return rc;
     }
-    take_members(l);
+    if (!has_membership(l)) peers__take_fixed(l, opts->members);
+    take_topology(l, true);
     l->is_open = true;
     EACH_PART(l, open, l);
     *out = l;
@@ -206,24 +289,45 @@ static void run_posts(struct loop *l)
     }
 }
 
+static void tick(struct loop *l)
+{
+    l->tick_at_ms = l->now_ms + TICK_MS;
+    bus_tick(l->bus, l->now_ms);
+    ctl_tick(l->ctl, l->now_ms);
+    if (has_membership(l)) {
+        peers__tick(l);
+        health__tick(l);
+        observe__tick(l);
+        join__tick(l);
+        meet__tick(l);
+        leave__tick(l);
+        voters__tick(l);
+        form__tick(l);
+    }
+    EACH_PART(l, tick, l);
+}
+
 static void turn(struct loop *l)
 {
-    uint64_t rest_ms = l->tick_at_ms > l->now_ms ? l->tick_at_ms - l->now_ms : 0;
+    uint64_t until_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;
+    uint64_t rest_ms = until_ms > l->now_ms ? until_ms - l->now_ms : 0;
+    l->wake_at_ms = UINT64_MAX;
     (void)io_turn(l->io, inbox_pending(&l->posts) ? 0 : (int64_t)rest_ms * 1000);
     l->now_ms = read_clock(l);
     run_posts(l);
-    ctl_run(l->ctl);
-    if (l->members_changed) take_members(l);
-    if (l->version != topology_version(ctl_topology(l->ctl))) {
-        l->version = topology_version(ctl_topology(l->ctl));
+    if (l->version != topology_version(loop__topology(l))) {
+        take_topology(l, false);
         EACH_PART(l, on_topology, l);
     }
+    if (l->now_ms >= l->tick_at_ms) tick(l);
+    EACH_PART(l, on_turn, l);
+    ctl_run(l->ctl);
     if (l->opts.on_turn != NULL) l->opts.on_turn(l->opts.ctx, l);
-    if (l->now_ms < l->tick_at_ms) return;
-    l->tick_at_ms = l->now_ms + (l->bus != NULL ? TICK_MS : ALONE_TICK_MS);
-    if (l->bus != NULL) bus_tick(l->bus, l->now_ms);
-    EACH_PART(l, tick, l);
-    ctl_tick(l->ctl, l->now_ms);
+}
+
+void loop_wake_in(struct loop *l, uint32_t ms)
+{
+    if (l->now_ms + ms < l->wake_at_ms) l->wake_at_ms = l->now_ms + ms;
 }
 
 void loop_run(struct loop *l)
@@ -239,12 +343,16 @@ void loop_close(struct loop *l)
         (void)sched_yield();
     if (l->bus != NULL) bus_close(l->bus);
     l->bus = NULL;
-    l->peers = 0;
+    peers__drop_all(l);
     if (l->ctl != NULL) {
         run_posts(l);
         ctl_run(l->ctl);
         ctl_close(l->ctl);
     }
+    meet__cancel(l, "the node stops");
+    join__close(l);
+    leave__close(l);
+    observe__end_pull(l);
     if (l->is_open) EACH_PART(l, close, l);
     io_free(l->io);
     mem_free(MEM_CLUSTER, l, sizeof *l);

@@ -17,6 +17,7 @@ struct loop_part {
     void (*tick)(struct loop *l); /* every 25 ms */
     void (*on_topology)(
         struct loop *l); /* it has changed; after MEET or RESET it is another cluster's */
+    void (*on_turn)(struct loop *l); /* after the messages and posts of each turn */
     /* False: not a message of this part. */
     bool (*on_message)(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body);
@@ -27,10 +28,13 @@ struct loop_part {
 struct loop_opts {
     enum io_kind io;
     struct ctl_opts ctl; /* io, net, now_ms and seed are the loop's */
-    /* Several voters, each with its address as loop_address() writes it; NULL: this node alone votes. */
+    /* Fixed voters, each with the address "<node id>@<ip:port of its bus>"; NULL: as cluster/membership.h keeps them. */
     const struct rl_members *members;
     uint64_t id; /* of this node among them */
-    /* binds_count 0: no bus. io, now_ms, cluster, node, incarnation and events are the loop's. */
+    /* For membership, of the node's data: whether there is any; its replication offset, 0 for a replica without data. */
+    bool (*has_keys)(void);
+    uint64_t (*offset)(void);
+    /* Its pointers are borrowed for good. io, now_ms, cluster, node, incarnation and events are the loop's. */
     struct bus_opts bus;
     const struct loop_part *const *parts; /* borrowed */
     uint32_t parts_count;
@@ -38,8 +42,6 @@ struct loop_opts {
     void (*on_turn)(void *ctx, struct loop *l);
     void *ctx;
 };
-/* "<node id, 40 hex>@<ip:port of its bus>", for rl_member.address. */
-void loop_address(struct topo_id node, const char *bus, char *out, size_t out_bytes);
 
 /* Blocking. Errors as ctl_open_…() and bus_open(). */
 MUST_CHECK enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out,
@@ -48,8 +50,10 @@ void loop_run(struct loop *l); /* until loop_stop() */
 void loop_close(struct loop *l);
 
 struct ctl *loop_ctl(struct loop *l);
-struct bus *loop_bus(struct loop *l); /* NULL: none */
+struct bus *loop_bus(struct loop *l); /* NULL: the loop is closing */
 uint64_t loop_now_ms(const struct loop *l);
+/* The next turn begins by then at the latest. */
+void loop_wake_in(struct loop *l, uint32_t ms);
 /* The node that leads the control log, as far as is known here; none: nobody. */
 struct topo_id loop_leader(const struct loop *l);
 

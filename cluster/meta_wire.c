@@ -1,5 +1,5 @@
-/* The tables between meta.proto and the structs of ctl_priv.h. */
-#include "cluster/ctl_priv.h"
+/* The tables between meta.proto and the structs of meta.h. */
+#include "cluster/meta.h"
 
 #include "cluster/meta.pb-c.h"
 #include "cluster/wire_tables.h"
@@ -20,4 +20,18 @@ TABLE(meta_result, result,
       U32(meta_result, verdict),
       U64(meta_result, value),
       BYTES(meta_result, text));
+TABLE(ctl_delta, delta, U64(ctl_delta, after), U64(ctl_delta, index), BYTES(ctl_delta, entry));
+TABLE(meta_pull, pull, U64(meta_pull, offset));
+TABLE(meta_piece, piece, U64(meta_piece, offset), U64(meta_piece, total), BYTES(meta_piece, data));
+TABLE(meta_offer, offer, U32(meta_offer, nodes), BOOL(meta_offer, has_keys), U32(meta_offer, seeds));
+TABLE(meta_name, name, FIXED(meta_name, node));
+TABLE(meta_status, status,
+      U64(meta_status, raft_id),
+      U64(meta_status, version),
+      U64(meta_status, offset),
+      MANY(meta_status, suspects, meta_name, META_SUSPECTS_MAX),
+      U64(meta_status, term),
+      MANY(meta_status, voters, meta_name, RAFT_MEMBERS_MAX),
+      BOOL(meta_status, settled),
+      BOOL(meta_status, log_failed));
 // clang-format on

@@ -4,7 +4,7 @@
 
 static bool is_up(const struct slotmap *m, const struct route_rules *rules)
 {
-    return !rules->full_coverage || m->slots_count == SLOT_COUNT;
+    return !m->unconfirmed && (!rules->full_coverage || m->slots_up == SLOT_COUNT);
 }
 
 enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_rules *rules,
@@ -21,7 +21,8 @@ enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_
     return group == m->nodes[me].group ? ROUTE_HERE : ROUTE_MOVED;
 }
 
-void route_reply(enum route route, const struct slotmap *m, uint16_t slot, struct reply *r)
+void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
+                 struct cluster_client client, struct reply *r)
 {
     switch (route) {
     case ROUTE_HERE:
@@ -43,6 +44,7 @@ void route_reply(enum route route, const struct slotmap *m, uint16_t slot, struc
         break;
     }
     const struct topo_node_info *to = &m->nodes[slotmap_owner(m, slot)->primary].info;
-    reply_errorf(r, "MOVED %u %.*s:%u", slot, (int)to->ip.len,
-                 to->ip.len > 0 ? (const char *)to->ip.data : "", to->port);
+    struct bytes host = cluster_host_for(client, to);
+    reply_errorf(r, "MOVED %u %.*s:%u", slot, (int)host.len,
+                 host.len > 0 ? (const char *)host.data : "", cluster_port_for(client, to));
 }

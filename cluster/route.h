@@ -3,7 +3,7 @@
 #ifndef MOON_CLUSTER_ROUTE_H
 #define MOON_CLUSTER_ROUTE_H
 
-#include "cluster/slotmap.h"
+#include "cluster/show.h"
 #include "shard/resp/reply.h"
 
 enum route {
@@ -12,7 +12,7 @@ enum route {
     ROUTE_CROSSSLOT,  /* keys of several slots */
     ROUTE_DOWN,       /* not all slots are served */
     ROUTE_DOWN_WRITE, /* … and this is a write: reads are allowed */
-    ROUTE_MOVED,      /* another group owns the slot */
+    ROUTE_MOVED,      /* another node is the primary of the slot */
 };
 struct route_rules {
     bool full_coverage;   /* cluster-require-full-coverage */
@@ -23,6 +23,7 @@ struct route_rules {
 enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_rules *rules,
                        const uint16_t *slots, uint32_t count, bool writes);
 /* The error for anything but ROUTE_HERE. */
-void route_reply(enum route route, const struct slotmap *m, uint16_t slot, struct reply *r);
+void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
+                 struct cluster_client client, struct reply *r);
 
 #endif

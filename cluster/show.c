@@ -20,10 +20,14 @@ static bool is_master(const struct cluster_view *v, uint16_t node)
     return g == NULL || g->primary == node;
 }
 
+uint16_t cluster_port_for(struct cluster_client client, const struct topo_node_info *info)
+{
+    return (client.tls || info->port == 0) && info->tls_port != 0 ? info->tls_port : info->port;
+}
+
 static uint16_t port_of(const struct cluster_view *v, uint16_t node)
 {
-    const struct topo_node_info *info = &v->map->nodes[node].info;
-    return v->tls && info->tls_port != 0 ? info->tls_port : info->port;
+    return cluster_port_for((struct cluster_client){.tls = v->tls}, &v->map->nodes[node].info);
 }
 
 static void add_id(struct buf *b, struct topo_id id)
@@ -206,10 +210,9 @@ void cluster_show_slots(const struct cluster_view *v, struct reply *r)
 
 /* ---- SHARDS */
 
-static struct bytes preferred_endpoint(const struct cluster_view *v,
-                                       const struct topo_node_info *info)
+struct bytes cluster_host_for(struct cluster_client client, const struct topo_node_info *info)
 {
-    switch (v->endpoint) {
+    switch (client.endpoint) {
     case CLUSTER_BY_IP:
         return info->ip;
     case CLUSTER_BY_HOSTNAME:
@@ -247,7 +250,8 @@ static void reply_member(const struct cluster_view *v, uint16_t node, struct rep
         reply_i64(r, info->tls_port);
     }
     reply_pair(r, "ip", info->ip);
-    reply_pair(r, "endpoint", preferred_endpoint(v, info));
+    reply_pair(r, "endpoint",
+               cluster_host_for((struct cluster_client){.endpoint = v->endpoint}, info));
     if (info->hostname.len > 0) reply_pair(r, "hostname", info->hostname);
     reply_pair(r, "role", is_master(v, node) ? BYTES_LIT("master") : BYTES_LIT("replica"));
     reply_bulk_text(r, "replication-offset");
@@ -310,6 +314,7 @@ static struct served count_served(const struct cluster_view *v)
 
 static bool is_ok(const struct cluster_view *v, const struct served *s)
 {
+    if (v->map->unconfirmed) return false;
     return !v->full_coverage || (v->map->slots_count == SLOT_COUNT && s->down == 0);
 }
 

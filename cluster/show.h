@@ -9,12 +9,21 @@
 /* cluster-preferred-endpoint-type */
 enum cluster_endpoint { CLUSTER_BY_IP, CLUSTER_BY_HOSTNAME, CLUSTER_BY_NOTHING };
 
+/* How a client is told where a node is. */
+struct cluster_client {
+    enum cluster_endpoint endpoint;
+    bool tls; /* it came by TLS */
+};
+struct bytes cluster_host_for(struct cluster_client client, const struct topo_node_info *info);
+uint16_t cluster_port_for(struct cluster_client client, const struct topo_node_info *info);
+
 /* What this node sees of another one. Of itself: pings 0, connected. */
 struct cluster_peer {
     int64_t ping_ms, pong_ms; /* wall clock: a ping unanswered since, 0 for none; the last answer */
     bool connected;
-    bool suspected;  /* by this node, not by consensus */
-    uint64_t offset; /* replication, as last heard; 0: a replica that is still loading */
+    bool suspected;   /* by this node, not by consensus */
+    uint32_t reports; /* other nodes that suspect it */
+    uint64_t offset;  /* replication, as last heard; 0: a replica that is still loading */
 };
 
 struct cluster_messages {

@@ -112,6 +112,7 @@ static void fill_ranges(struct filler *f)
         f->groups[g].ranges_count++;
         f->groups[g].slots_count = (uint16_t)(f->groups[g].slots_count + slots);
         f->m->slots_count += slots;
+        if (!f->nodes[f->groups[g].primary].down) f->m->slots_up += slots;
     }
     uint16_t at = 0;
     for (uint32_t g = 0; g < f->m->groups_count; g++) {
@@ -158,7 +159,8 @@ enum rc slotmap_build(const struct topology *t, struct slotmap **out)
     f.m->groups_count = (uint32_t)s.groups;
     f.m->ranges_count = (uint32_t)s.ranges;
     f.m->marks_count = (uint32_t)s.marks;
-    f.m->slots_count = 0;
+    f.m->slots_count = f.m->slots_up = 0;
+    f.m->unconfirmed = false;
     f.m->epoch = 0;
     memset(f.m->group_of, 0xff, sizeof f.m->group_of);
     fill_nodes(&f);

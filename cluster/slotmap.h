@@ -33,8 +33,10 @@ struct slotmap {
     struct topo_cluster_id cluster_id;
     uint16_t group_of[SLOT_COUNT]; /* SLOTMAP_NONE: unowned */
     uint32_t nodes_count, groups_count, ranges_count, marks_count;
-    uint32_t slots_count;               /* owned ones */
-    uint64_t epoch;                     /* the largest of all groups */
+    uint32_t slots_count; /* owned ones */
+    uint32_t slots_up;    /* … whose primary is not down */
+    bool unconfirmed;     /* what a restarted node knew before: it may not serve by it */
+    uint64_t epoch;       /* the largest of all groups */
     const struct slotmap_node *nodes;   /* rising ids */
     const struct slotmap_group *groups; /* rising ids */
     const uint16_t *members;            /* nodes; the primary first, then rising */

@@ -77,6 +77,8 @@ struct topo_node {
 uint32_t topology_nodes(const struct topology *t);
 const struct topo_node *topology_node_at(const struct topology *t, uint32_t i);
 const struct topo_node *topology_node_find(const struct topology *t, struct topo_id id);
+/* Whether it is among the last TOPOLOGY_FORGOTTEN_KEPT that were forgotten. */
+bool topology_forgot(const struct topology *t, struct topo_id id);
 
 enum topo_standing { TOPO_OUTSIDE = 0, TOPO_IN_SYNC = 1, TOPO_ELIGIBLE = 2 };
 struct topo_group_member {

@@ -39,6 +39,11 @@ struct topo_cluster_id {
     uint8_t bytes[16];
 };
 
+static inline bool topo_cluster_equal(struct topo_cluster_id a, struct topo_cluster_id b)
+{
+    return memcmp(a.bytes, b.bytes, sizeof a.bytes) == 0;
+}
+
 struct topo_range {
     uint16_t first, last; /* last included */
 };

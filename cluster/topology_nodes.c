@@ -346,3 +346,10 @@ const struct topo_node *topology_node_find(const struct topology *t, struct topo
 {
     return topology__node(t, id);
 }
+
+bool topology_forgot(const struct topology *t, struct topo_id id)
+{
+    for (uint32_t i = 0; i < t->forgotten_count; i++)
+        if (topo_id_equal(t->forgotten[i].node, id)) return true;
+    return false;
+}

@@ -456,6 +456,23 @@ void rl_tick(struct rl *rl, uint64_t now_ms)
     rl__pump(rl);
 }
 
+void rl_announce_commit(struct rl *rl)
+{
+    struct raft *r = &rl->raft;
+    bool due = false;
+    if (rl->failed || r->state != RAFT_LEADER) return;
+    for (uint32_t i = 0; i < r->configuration.n; i++) {
+        struct raft_progress *p = &r->leader_state.progress[i];
+        /* A follower commits only what it has stored: one that is slower than the majority is told again. */
+        uint64_t commit = p->match_index < r->commit_index ? p->match_index : r->commit_index;
+        if (r->configuration.servers[i].id == r->id || commit == rl->announced[i]) continue;
+        rl->announced[i] = commit;
+        p->last_send = rl->now_ms - rl->opts.heartbeat_ms;
+        due = true;
+    }
+    if (due) rl_tick(rl, rl->now_ms);
+}
+
 /* ---- calls */
 
 static enum rc call_start(struct rl *rl, struct rl_call *call)
@@ -567,7 +584,8 @@ enum rc rl_change(struct rl *rl, struct rl_call *call, const struct rl_change *c
         return RC_OK;
     }
     if (!change_is_sane(rl, change)) return RC_INVALID;
-    if (rl->change_call != NULL || rl->raft.transfer != NULL || rl__change_refused(rl) != NULL)
+    if (rl->change_call != NULL || rl->raft.transfer != NULL ||
+        rl__change_refused(rl, change) != NULL)
         return RC_AGAIN;
     if (guard_on(GUARD_CHANGE) && rl->raft.last_applied < rl->flight_last) return RC_AGAIN;
     uint64_t before = rl__last_index(rl);

@@ -297,7 +297,7 @@ void rl__after_call(struct rl *rl)
 
 /* NULL: allowed. A majority of the new members must overlap one of the old, so the last change must be
  * surely committed, and known to every voter: one that does not know it refuses its vote. */
-const char *rl__change_refused(const struct rl *rl)
+const char *rl__change_refused(const struct rl *rl, const struct rl_change *change)
 {
     const struct raft *r = &rl->raft;
     if (r->configuration_uncommitted_index != 0 || r->leader_state.promotee_id != 0)
@@ -305,6 +305,8 @@ const char *rl__change_refused(const struct rl *rl)
     if (!guard_on(GUARD_CHANGE)) return NULL;
     if (rl->lead_from == 0 || r->last_applied < rl->lead_from)
         return "this leader has not committed anything yet";
+    if (change->some_failed)
+        return NULL; /* one that returns with an old list votes all the same: guard 17 */
     for (uint32_t i = 0; i < r->configuration.n; i++)
         if (r->configuration.servers[i].role == RAFT_VOTER &&
             r->leader_state.progress[i].match_index < r->configuration_index)

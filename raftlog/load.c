@@ -49,7 +49,7 @@ static enum rc refuse_io(struct store *s, const char *path, const char *what, in
     return rc_from_errno(err);
 }
 
-int store__read_file(struct io *io, const char *path, struct buf *out)
+int rl_read_file(struct io *io, const char *path, struct buf *out)
 {
     int fd = io->ops->file_open(io, path, O_RDONLY, 0);
     if (fd < 0) return fd;
@@ -143,7 +143,7 @@ static enum rc metas_read(struct store *s, const struct names *names, bool *pris
     for (int i = 0; i < 2; i++) {
         struct buf file;
         buf_init(&file, MEM_RAFT);
-        int err = names->meta[i] ? store__read_file(s->io, s->path[TARGET_META0 + i], &file) : 0;
+        int err = names->meta[i] ? rl_read_file(s->io, s->path[TARGET_META0 + i], &file) : 0;
         if (err < 0) {
             buf_free(&file);
             return refuse_io(s, s->path[TARGET_META0 + i], "read", err);
@@ -209,7 +209,7 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
             continue;
         }
         if (load->has_snapshot) continue;
-        int err = store__read_file(s->io, path, &file);
+        int err = rl_read_file(s->io, path, &file);
         if (err < 0) {
             rc = refuse_io(s, path, "read", err);
             break;
@@ -312,7 +312,7 @@ static enum rc segment_load(struct store *s, struct name_seg name, bool newest,
     char path[STORE_PATH_MAX];
     uint64_t at = 0;
     store__segment_path(s, name.sequence, name.first_index, path);
-    int err = store__read_file(s->io, path, file);
+    int err = rl_read_file(s->io, path, file);
     if (err < 0) return refuse_io(s, path, "read", err);
     struct bytes bytes = buf_bytes(file);
     const char *why = segment_head_get(bytes, &s->ids, &s->head, &at);

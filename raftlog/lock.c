@@ -21,11 +21,7 @@ static int sync_parent(struct io *io, const char *dir)
     char *slash = strrchr(path, '/');
     if (slash == NULL) return -EINVAL;
     *slash = '\0';
-    int fd = io->ops->file_open(io, path, O_RDONLY | O_DIRECTORY, 0);
-    if (fd < 0) return fd;
-    int err = io->ops->file_sync(io, fd);
-    (void)io->ops->file_close(io, fd);
-    return err;
+    return rl_sync_dir(io, path);
 }
 
 enum rc rl_lock(struct io *io, const char *dir, int *fd_out, char *why_out, size_t why_bytes)

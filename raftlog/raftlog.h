@@ -71,6 +71,14 @@ MUST_CHECK enum rc rl_lock(struct io *io, const char *dir, int *fd_out, char *wh
                            size_t why_bytes);
 void rl_unlock(struct io *io, int fd); /* -1 is fine */
 
+/* Blocking, on a directory whose log is not open. Those with an int return 0 or -errno. */
+bool rl_identity(struct io *io, const char *dir, uint8_t cluster_out[16],
+                 uint8_t node_out[20]); /* false: no log */
+/* Its identity goes last: after a crash in between, rl_identity() still tells that the rest is to be erased. */
+int rl_erase(struct io *io, const char *dir);
+int rl_sync_dir(struct io *io, const char *dir);
+int rl_read_file(struct io *io, const char *path, struct buf *out);
+
 /* Reads the directory (blocking) and begins to follow. RC_CORRUPT, RC_IO, RC_INVALID (of another node
  * or cluster): why_out names file and offset. A lone voter leads when this returns. */
 MUST_CHECK enum rc rl_open(const struct rl_opts *opts, struct rl **out, char *why_out,
@@ -87,6 +95,8 @@ void rl_abandon(struct rl *rl);
 void rl_receive(struct rl *rl, uint64_t now_ms, struct bytes message);
 /* Starts at once what was proposed since the last of these calls; else the next tick or message does. */
 void rl_run(struct rl *rl);
+/* A leader tells followers of new commits now, not with its next heartbeat. Not from a callback. */
+void rl_announce_commit(struct rl *rl);
 /* Every 25 ms or so: the grain of all timers. */
 void rl_tick(struct rl *rl, uint64_t now_ms);
 
@@ -132,6 +142,8 @@ struct rl_change {
     uint64_t id;
     const char *address; /* RL_ADD: as a spare; then RL_ASSIGN */
     enum rl_role role;   /* RL_ASSIGN */
+    bool
+        some_failed; /* do not wait for every voter to have the earlier change: a majority has it */
 };
 /* One step at a time. RC_AGAIN: an earlier one is not complete on all voters, or this leader is new.
  * RC_INVALID: unknown, the same already, the leader itself (transfer first), or fewer voters than one. */

@@ -151,6 +151,8 @@ struct rl {
         uint64_t to, next; /* member whose message was cut, and what it gets next */
     } cut[RAFT_MEMBERS_MAX];
     uint32_t cut_count;
+    uint64_t announced
+        [RAFT_MEMBERS_MAX]; /* commit index, by the place of a member in the configuration */
     struct piece_out piece_out[RAFT_MEMBERS_MAX];
     struct piece_in piece_in;
 
@@ -217,7 +219,7 @@ uint64_t rl__back_track(const struct rl *rl, uint64_t rejected, uint64_t last);
 void rl__after_call(struct rl *rl);
 void rl__note_members(struct rl *rl);
 void rl__start_members(struct rl *rl);
-const char *rl__change_refused(const struct rl *rl);
+const char *rl__change_refused(const struct rl *rl, const struct rl_change *change);
 
 /* ---- members.c: libraft's coding of configurations, decoded with care */
 bool members_decode(struct bytes in, struct rl_members *out);

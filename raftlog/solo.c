@@ -57,16 +57,7 @@ static enum rc complain(enum rc rc, char *why, size_t why_bytes, const char *dir
  * store's to find. */
 static void read_ids(const struct solo *s, struct store_ids *ids)
 {
-    struct buf file;
-    char path[STORE_PATH_MAX];
-    bool found = false;
-    buf_init(&file, MEM_RAFT);
-    for (int i = 0; i < 2 && !found; i++) {
-        (void)snprintf(path, sizeof path, "%s/meta.%d", s->opts.dir, i);
-        if (store__read_file(s->opts.io, path, &file) == 0) found = meta_ids(buf_bytes(&file), ids);
-    }
-    buf_free(&file);
-    if (found) return;
+    if (store__read_ids(s->opts.io, s->opts.dir, ids)) return;
     *ids = (struct store_ids){.raft_id = MEMBER_ID};
     memcpy(ids->cluster, s->opts.new_cluster_id, sizeof ids->cluster);
     memcpy(ids->node, s->opts.new_node_id, sizeof ids->node);

@@ -350,7 +350,7 @@ enum rc store_read_snapshot(struct store *s, struct buf *body, struct store_snap
     buf_init(&file, MEM_RAFT);
     uint64_t at = 0;
     const char *why = NULL;
-    int err = store__read_file(s->io, path, &file);
+    int err = rl_read_file(s->io, path, &file);
     if (err == 0) why = snapshot_get(buf_bytes(&file), &s->ids, body, out, &at);
     buf_free(&file);
     if (err < 0) {

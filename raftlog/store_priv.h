@@ -7,6 +7,7 @@
 #ifndef MOON_RAFTLOG_STORE_PRIV_H
 #define MOON_RAFTLOG_STORE_PRIV_H
 
+#include "raftlog/raftlog.h"
 #include "shard/base/buf.h"
 #include "shard/base/limits.h"
 #include "shard/base/rc.h"
@@ -226,7 +227,8 @@ bool store__run_blocking(struct store *s);
 void store__segment_path(const struct store *s, uint32_t sequence, uint64_t first_index, char *out);
 void store__snapshot_path(const struct store *s, uint64_t index, uint64_t term, char *out);
 void store__segment_add(struct store *s, struct segment segment);
-int store__read_file(struct io *io, const char *path, struct buf *out); /* 0 or -errno */
-bool store__unlink(struct store *s);                                    /* segments that are gone */
+bool store__read_ids(struct io *io, const char *dir,
+                     struct store_ids *out); /* of either copy of meta */
+bool store__unlink(struct store *s);         /* segments that are gone */
 
 #endif

@@ -11,8 +11,10 @@
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
+static char bind_texts[CONFIG_BIND_MAX]
+                      [64]; /* copies: the ctl thread reads them, and CONFIG SET may change bind */
 static const char *binds[CONFIG_BIND_MAX];
-static char announce[RAFT_ADDRESS_BYTES_MAX];
+static struct bus_address announce;
 static struct tls_context *tls; /* the bus has it: the ctl thread's while that runs */
 static bool reload, speaks_tls; /* worker 0's */
 
@@ -34,7 +36,8 @@ static uint32_t take_binds(void)
     bool own = cluster_opts.bus_bind_count > 0;
     uint32_t count = own ? cluster_opts.bus_bind_count : config.bind_count;
     for (uint32_t i = 0; i < count; i++)
-        binds[i] = own ? cluster_opts.bus_bind[i] : config.bind[i];
+        binds[i] = memcpy(bind_texts[i], own ? cluster_opts.bus_bind[i] : config.bind[i],
+                          sizeof bind_texts[i]);
     return count;
 }
 
@@ -45,10 +48,9 @@ static void take_announce(uint32_t binds_count)
     if (ip[0] == '\0' && binds_count > 0) ip = binds[0][0] == '-' ? binds[0] + 1 : binds[0];
     enum sock_scope scope = sock_scope_of(ip);
     uint32_t port = cluster_opts.announce_bus_port;
-    announce[0] = '\0';
+    announce.text[0] = '\0';
     if (scope == SOCK_NO_ADDRESS || scope == SOCK_ANY) return;
-    (void)snprintf(announce, sizeof announce, strchr(ip, ':') != NULL ? "[%s]:%u" : "%s:%u", ip,
-                   port != 0 ? port : cluster_bus_port());
+    announce = bus_address_of(bytes_of(ip), port != 0 ? (uint16_t)port : cluster_bus_port());
 }
 
 static struct tls_context *read_tls(char *why_out, size_t why_bytes)
@@ -70,7 +72,7 @@ bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes)
     speaks_tls = tls != NULL;
     reload = false;
     take_announce(count);
-    *out = (struct bus_opts){.announce = announce,
+    *out = (struct bus_opts){.announce = announce.text,
                              .binds = binds,
                              .binds_count = count,
                              .port = cluster_bus_port(),

@@ -10,13 +10,12 @@
 
 _Atomic uint64_t cluster_map_version;
 
-/* The newest map, and how the control log does. Locked for the time of a copy. */
+/* The newest map. Locked for the time of a copy. */
 static struct {
     pthread_mutex_t lock;
     struct slotmap *map;
     uint16_t me;
-    struct cluster_control control;
-} newest = {.lock = PTHREAD_MUTEX_INITIALIZER, .control.raft_role = "none"};
+} newest = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static const struct cmd_spec *swapdb, *move, *copy, *select_db; /* of several databases */
 
@@ -64,20 +63,6 @@ void cluster__begin_pass(struct worker *w)
         take_map(w);
 }
 
-void cluster_control(struct cluster_control *out)
-{
-    (void)pthread_mutex_lock(&newest.lock);
-    *out = newest.control;
-    (void)pthread_mutex_unlock(&newest.lock);
-}
-
-void cluster__set_control(const struct cluster_control *control)
-{
-    (void)pthread_mutex_lock(&newest.lock);
-    newest.control = *control;
-    (void)pthread_mutex_unlock(&newest.lock);
-}
-
 void cluster__find_specs(void)
 {
     swapdb = commands_by_own_name("swapdb");
@@ -103,6 +88,16 @@ void cluster_self(struct ctl_self *out)
 bool cluster_settings_fit(void)
 {
     uint32_t port = config.port != 0 ? config.port : config.tls_port;
+    if (!config.cluster_enabled &&
+        (cluster_opts.seeds_count > 0 || cluster_opts.initial_nodes > 0)) {
+        log_warning("start", "cluster-join and cluster-initial-nodes need cluster-enabled yes");
+        return false;
+    }
+    if (config.cluster_enabled && cluster_opts.endpoint == CLUSTER_BY_HOSTNAME &&
+        cluster_opts.announce_hostname[0] == '\0')
+        log_warning("start",
+                    "cluster-preferred-endpoint-type is hostname: set cluster-announce-hostname, "
+                    "or clients are told '?' as the address of this node");
     if (!config.cluster_enabled || cluster_opts.port != 0 || port <= 55535) return true;
     log_warning("start",
                 "port %u is too high for cluster mode: the cluster bus port is 10,000 above it. "
@@ -208,8 +203,15 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     return r;
 }
 
-bool cluster_admits(struct worker *w, const struct request *rq, struct reply *reply)
+struct cluster_client cluster_client_of(const struct conn *c)
 {
+    return (struct cluster_client){.endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
+                                   .tls = (c->flags & CONN_TLS) != 0};
+}
+
+bool cluster_admits(const struct conn *c, const struct request *rq, struct reply *reply)
+{
+    struct worker *w = c->worker;
     const struct cmd_spec *spec = rq->spec;
     bool has_keys = spec->keys.first > 0 || spec->key_specs_count > 0;
     if (!has_keys && (spec->flags & CMD_WRITE) == 0) return true;
@@ -220,7 +222,7 @@ bool cluster_admits(struct worker *w, const struct request *rq, struct reply *re
         if (likely(error == NULL)) return true;
         reply_error(reply, error);
     } else {
-        route_reply(r, w->map, slot, reply);
+        route_reply(r, w->map, slot, cluster_client_of(c), reply);
         stat_bump(&w->shard.cmd_stats[spec->id].rejected, 1);
     }
     return false;
@@ -248,15 +250,16 @@ const char *cluster_refuses_script(struct worker *w, const struct request *rq, u
                         : "Script attempted to access keys that do not hash to the same slot";
 }
 
-bool cluster_admits_next(struct worker *w, const struct request *rq, uint16_t *slot,
+bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_t *slot,
                          struct reply *reply)
 {
+    struct worker *w = c->worker;
     uint16_t own = *slot;
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return true;
     enum route r = route(w, rq, &own);
     if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot) r = ROUTE_CROSSSLOT;
     if (r != ROUTE_HERE) {
-        route_reply(r, w->map, own, reply);
+        route_reply(r, w->map, own, cluster_client_of(c), reply);
         return false;
     }
     *slot = own;

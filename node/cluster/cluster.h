@@ -10,6 +10,12 @@
 #include "node/config/config.h"
 #include "node/worker.h"
 
+#define CLUSTER_SEEDS_MAX 32u
+struct cluster_seed {
+    char host[256];
+    uint16_t bus_port; /* 0: as this node's */
+};
+
 /* Settings; cluster-enabled itself is config.cluster_enabled. */
 struct cluster_opts {
     bool full_coverage, reads_when_down;
@@ -19,6 +25,10 @@ struct cluster_opts {
     char announce_ip[256], announce_hostname[264]; /* rows bound them at 255 */
     uint32_t announce_port, announce_tls_port, announce_bus_port;
     uint32_t endpoint; /* enum cluster_endpoint */
+    int64_t node_timeout_ms;
+    uint32_t voter_timeout_ms, initial_nodes, initial_replicas;
+    struct cluster_seed seeds[CLUSTER_SEEDS_MAX];
+    uint32_t seeds_count;
 };
 extern struct cluster_opts cluster_opts;
 
@@ -43,11 +53,11 @@ bool cluster_data_fits(void); /* false: why was logged */
 /* Rises with each new map. */
 extern _Atomic uint64_t cluster_map_version;
 /* In cluster mode (w->map): false: the request may not run here, `reply` says why. */
-bool cluster_admits(struct worker *w, const struct request *rq, struct reply *reply);
+bool cluster_admits(const struct conn *c, const struct request *rq, struct reply *reply);
 /* A command of a script: in cluster mode there is database 0 only. NULL: it may run; else the error. */
 const char *cluster_refuses(const struct request *rq);
 /* The same of requests that run together: *slot is that of all keys so far, SLOTMAP_NONE at first. */
-bool cluster_admits_next(struct worker *w, const struct request *rq, uint16_t *slot,
+bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_t *slot,
                          struct reply *reply);
 /* The same of a command that a script calls: why not, in Redis's words, or NULL. *slot as above; slot NULL: any. */
 const char *cluster_refuses_script(struct worker *w, const struct request *rq, uint16_t *slot);
@@ -56,5 +66,14 @@ uint64_t cluster_keys(void);
 void cluster_self(struct ctl_self *out);           /* by the settings */
 void cluster_control(struct cluster_control *out); /* of the control log, as last told */
 struct route_rules cluster_rules(void);
+/* In cluster mode: the worker's map with what this node sees of the others, for a client that came by TLS or not. */
+struct cluster_view cluster_view_open(const struct worker *w, bool tls);
+void cluster_view_close(const struct cluster_view *v);
+struct cluster_client cluster_client_of(const struct conn *c); /* for route_reply() */
+/* In cluster mode: a published message goes on to all other nodes; a sharded one to those of this group. */
+void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
+                     struct bytes message);
+/* Any thread: the replication offset that other nodes show of this one. 0: a replica without data. */
+void cluster_set_offset(uint64_t offset);
 
 #endif

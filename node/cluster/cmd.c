@@ -1,14 +1,14 @@
-/* CLUSTER, READONLY, READWRITE, ASKING, for a cluster of one. What only tells is made from the worker's slot
- * map (cluster/show.h); what changes something is checked against it in Redis's order and then proposed to
- * the control log on its thread, by way of worker 0: the reply comes when the entry is on the disk, and from
- * then on every worker routes by it. */
+/* CLUSTER, READONLY, READWRITE, ASKING. What only tells is made from the worker's slot map (cluster/show.h); what
+ * changes something is checked against it in Redis's order and then handed to change.h. */
 #include <stdio.h>
 
 #include "cluster/show.h"
 #include "node/admin/info.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/change.h"
+#include "node/cluster/cluster_priv.h"
 #include "node/commands.h"
 #include "node/text.h"
+#include "shard/rt/sock.h"
 
 #define SHOWN_BYTES 128 /* of an argument, in an error */
 
@@ -27,9 +27,21 @@ static const struct slotmap_node *me_of(const struct call *c)
     return &map_of(c)->nodes[call_conn(c)->worker->map_me];
 }
 
+static const struct slotmap_group no_group; /* of a replica whose primary was reset, for a second */
+
+static const struct slotmap_group *group_at(const struct call *c, const struct slotmap_node *n)
+{
+    return n->group != SLOTMAP_NONE ? &map_of(c)->groups[n->group] : &no_group;
+}
+
 static const struct slotmap_group *group_of(const struct call *c)
 {
-    return &map_of(c)->groups[me_of(c)->group];
+    return group_at(c, me_of(c));
+}
+
+static bool is_replica(const struct call *c, const struct slotmap_node *n)
+{
+    return n->group != SLOTMAP_NONE && &map_of(c)->nodes[group_at(c, n)->primary] != n;
 }
 
 /* False: replied. */
@@ -42,37 +54,9 @@ static bool is_on(struct call *c)
 
 /* ---- what only tells */
 
-/* What this node sees of the others, by the nodes of the map: there are others only for the moment of a
- * CLUSTER RESET HARD. */
-static size_t peers_bytes(const struct slotmap *m)
-{
-    return m->nodes_count * sizeof(struct cluster_peer);
-}
-
 static struct cluster_view open_view(const struct call *c)
 {
-    const struct worker *w = call_conn(c)->worker;
-    struct cluster_peer *peers = mem_zalloc(MEM_CLUSTER, peers_bytes(w->map));
-    for (uint32_t i = 0; i < w->map->nodes_count; i++)
-        peers[i].connected = true;
-    struct cluster_view v = {
-        .map = w->map,
-        .me = w->map_me,
-        .peers = peers,
-        .endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
-        .full_coverage = cluster_opts.full_coverage,
-        .tls = (call_conn(c)->flags & CONN_TLS) != 0,
-    };
-    cluster_control(&v.control);
-    v.control.version = w->map->version;
-    for (uint32_t i = 0; i < w->map->groups_count; i++)
-        v.control.groups_async += w->map->groups[i].mode == TOPO_ASYNC;
-    return v;
-}
-
-static void close_view(const struct cluster_view *v)
-{
-    mem_free(MEM_CLUSTER, (void *)(uintptr_t)v->peers, peers_bytes(v->map));
+    return cluster_view_open(call_conn(c)->worker, cluster_client_of(call_conn(c)).tls);
 }
 
 static void with_view(struct call *c, void (*show)(const struct cluster_view *v, struct reply *r))
@@ -80,7 +64,7 @@ static void with_view(struct call *c, void (*show)(const struct cluster_view *v,
     if (!is_on(c)) return;
     struct cluster_view v = open_view(c);
     show(&v, c->reply);
-    close_view(&v);
+    cluster_view_close(&v);
 }
 
 static void run_info(struct call *c)
@@ -115,7 +99,7 @@ static void run_myshardid(struct call *c)
 
 static void run_links(struct call *c)
 {
-    if (is_on(c)) cluster_show_links(NULL, 0, c->reply);
+    if (is_on(c)) cluster__show_links(c->reply);
 }
 
 static void run_keyslot(struct call *c)
@@ -140,7 +124,10 @@ static bool known_node(struct call *c, struct bytes text)
 
 static void run_count_failure_reports(struct call *c)
 {
-    if (is_on(c) && known_node(c, c->argv[2])) reply_i64(c->reply, 0);
+    if (!is_on(c) || !known_node(c, c->argv[2])) return;
+    struct cluster_view v = open_view(c);
+    reply_i64(c->reply, v.peers[find_node(c, c->argv[2])].reports);
+    cluster_view_close(&v);
 }
 
 static void run_replicas(struct call *c)
@@ -148,7 +135,7 @@ static void run_replicas(struct call *c)
     if (!is_on(c)) return;
     struct cluster_view v = open_view(c);
     cluster_show_replicas(&v, c->argv[2], c->reply);
-    close_view(&v);
+    cluster_view_close(&v);
 }
 
 /* ---- keys of a slot: asked of the worker that has it, as these replies are its alone to make */
@@ -215,139 +202,6 @@ static void run_getkeysinslot(struct call *c)
         ask_slot(c, q);
 }
 
-/* ---- changes: entries proposed one after the other; the first refusal ends them */
-
-enum { STEPS_MAX = 4 };
-struct step {
-    uint32_t type;
-    union {
-        struct topo_slot_assign assign;
-        struct topo_group_epoch epoch;
-        struct topo_node_join join;
-        struct topo_node_forget forget;
-        struct topo_group_create create;
-    };
-};
-
-struct cluster_change {
-    struct loop_post post;
-    struct cluster_answer answer;
-    struct ctl_call call;
-    struct ctl *ctl;
-    struct everywhere *ask;
-    struct step step[STEPS_MAX];
-    uint32_t count, at;
-    bool failed;
-    char text[256];
-    bool bumps; /* BUMPEPOCH: its reply names the epoch */
-    uint64_t value;
-    struct ctl_self self;
-    struct topo_range *ranges; /* of TOPOLOGY_RANGES_MAX; NULL: none */
-};
-
-static struct cluster_change *change_new(void)
-{
-    return mem_zalloc(MEM_CLUSTER, sizeof(struct cluster_change));
-}
-
-static void change_free(struct cluster_change *g)
-{
-    mem_free(MEM_CLUSTER, g->ranges,
-             g->ranges == NULL ? 0 : TOPOLOGY_RANGES_MAX * sizeof *g->ranges);
-    mem_free(MEM_CLUSTER, g, sizeof *g);
-}
-
-/* On the ctl thread, until it answers. */
-static void change_next(struct cluster_change *g);
-
-static void change_fails(struct cluster_change *g, const char *why)
-{
-    g->failed = true;
-    (void)snprintf(g->text, sizeof g->text, "%s", why);
-}
-
-static void step_done(struct ctl_call *call, const struct ctl_result *result)
-{
-    struct cluster_change *g = container_of(call, struct cluster_change, call);
-    if (result->outcome != CTL_APPLIED) {
-        change_fails(g, result->text);
-        cluster_answer(&g->answer);
-        return;
-    }
-    g->value = result->value;
-    g->at++;
-    change_next(g);
-}
-
-static void change_next(struct cluster_change *g)
-{
-    const struct step *s = &g->step[g->at];
-    const char *why = NULL;
-    if (g->at < g->count && ctl_propose(g->ctl, &g->call, s->type, &s->assign, &why)) return;
-    if (why != NULL) change_fails(g, why);
-    cluster_answer(&g->answer);
-}
-
-static void change_arrives(struct loop_post *post, struct loop *l)
-{
-    struct cluster_change *g = container_of(post, struct cluster_change, post);
-    g->ctl = loop_ctl(l);
-    g->call.done = step_done;
-    change_next(g);
-}
-
-/* On worker 0. */
-static void change_answered(struct cluster_answer *answer, struct worker *w)
-{
-    worker_answer(w, container_of(answer, struct cluster_change, answer)->ask);
-}
-
-static void change_begin(struct worker *w, struct everywhere *ask, void *arg)
-{
-    struct cluster_change *g = arg;
-    g->ask = ask;
-    g->post.run = change_arrives;
-    g->answer.run = change_answered;
-    if (cluster_post(&g->post)) return;
-    change_fails(g, "the node stops");
-    worker_answer(w, ask);
-}
-
-static void reply_epoch(struct call *c, const char *what, uint64_t epoch)
-{
-    char text[40];
-    (void)snprintf(text, sizeof text, "%s %llu", what, (unsigned long long)epoch);
-    reply_status(c->reply, text);
-}
-
-static void change_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    struct cluster_change *g = arg;
-    (void)parts;
-    (void)count;
-    if (g->failed) {
-        reply_errorf(c->reply, "ERR %s", g->text);
-    } else if (g->bumps) {
-        reply_epoch(c, "BUMPED", g->value);
-    } else {
-        reply_ok(c->reply);
-    }
-    change_free(g);
-}
-
-static void propose(struct call *c, struct cluster_change *g)
-{
-    worker_ask(c, 0, change_begin, change_join, g);
-}
-
-static struct step *add_step(struct cluster_change *g, uint32_t type)
-{
-    assert(g->count < STEPS_MAX);
-    struct step *s = &g->step[g->count++];
-    s->type = type;
-    return s;
-}
-
 /* ---- slots by number */
 
 struct slot_set {
@@ -394,26 +248,43 @@ static bool take_range(struct call *c, bool del, uint16_t first, uint16_t last,
     return true;
 }
 
-static void add_assign(struct call *c, struct cluster_change *g, bool del,
-                       const struct slot_set *set)
+/* From and to: groups, or none. */
+static void assign(struct call *c, const struct slot_set *set, struct topo_id from,
+                   struct topo_id to)
 {
-    struct topo_slot_assign *a = &add_step(g, TOPO_SLOT_ASSIGN)->assign;
-    g->ranges = mem_alloc(MEM_CLUSTER, TOPOLOGY_RANGES_MAX * sizeof *g->ranges);
-    a->ranges = g->ranges;
-    *(del ? &a->expect_owner : &a->group) = group_of(c)->id;
+    struct topo_range ranges[TOPOLOGY_RANGES_MAX];
+    struct topo_slot_assign a = {.ranges = ranges, .group = to, .expect_owner = from};
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         if (!set_has(set, slot)) continue;
-        if (slot == 0 || !set_has(set, slot - 1))
-            g->ranges[a->ranges_count++].first = (uint16_t)slot;
-        g->ranges[a->ranges_count - 1].last = (uint16_t)slot;
+        if (slot == 0 || !set_has(set, slot - 1)) ranges[a.ranges_count++].first = (uint16_t)slot;
+        ranges[a.ranges_count - 1].last = (uint16_t)slot;
     }
+    cluster_change(c, &(struct cluster_change){.type = TOPO_SLOT_ASSIGN, .assign = a});
 }
 
-static void assign(struct call *c, bool del, const struct slot_set *set)
+/* In Redis DELSLOTS changes what one node believes; here it changes the cluster. So it takes no slot from a node that serves it. */
+static void delete_slots(struct call *c, const struct slot_set *set)
 {
-    struct cluster_change *g = change_new();
-    add_assign(c, g, del, set);
-    propose(c, g);
+    uint16_t slot = 0;
+    while (!set_has(set, slot))
+        slot++;
+    const struct slotmap_group *owner = slotmap_owner(map_of(c), slot);
+    const struct slotmap_node *primary = &map_of(c)->nodes[owner->primary];
+    if (primary == me_of(c) || primary->down)
+        assign(c, set, owner->id, no_group.id);
+    else
+        reply_errorf(c->reply, "ERR Slot %u is served by node %s: send the command there", slot,
+                     topo_id_hex(primary->info.id).text);
+}
+
+static void change_set(struct call *c, bool del, const struct slot_set *set)
+{
+    if (del)
+        delete_slots(c, set);
+    else if (is_replica(c, me_of(c)))
+        reply_error(c->reply, "ERR A replica cannot have slots: send the command to a master");
+    else
+        assign(c, set, no_group.id, group_of(c)->id);
 }
 
 static void change_slots(struct call *c, bool del)
@@ -425,7 +296,7 @@ static void change_slots(struct call *c, bool del)
         if (!parse_slot(c, i, &slot)) return;
     for (uint32_t i = 2; i < c->argc; i++)
         if (!parse_slot(c, i, &slot) || !take_range(c, del, slot, slot, &set)) return;
-    assign(c, del, &set);
+    change_set(c, del, &set);
 }
 
 static void change_ranges(struct call *c, bool del)
@@ -447,7 +318,7 @@ static void change_ranges(struct call *c, bool del)
         }
         if (!take_range(c, del, first, last, &set)) return;
     }
-    assign(c, del, &set);
+    change_set(c, del, &set);
 }
 
 static void run_addslots(struct call *c)
@@ -476,7 +347,7 @@ static bool own_slots(const struct call *c, struct slot_set *set)
     *set = (struct slot_set){{0}};
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         if (map_of(c)->group_of[slot] == me_of(c)->group) set_add(set, slot);
-    return group_of(c)->slots_count > 0;
+    return group_of(c)->slots_count > 0 && !is_replica(c, me_of(c));
 }
 
 static void run_flushslots(struct call *c)
@@ -486,7 +357,7 @@ static void run_flushslots(struct call *c)
     if (cluster_keys() != 0)
         reply_error(c->reply, "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.");
     else if (own_slots(c, &set))
-        assign(c, true, &set);
+        delete_slots(c, &set);
     else
         reply_ok(c->reply);
 }
@@ -499,7 +370,9 @@ static void reply_usage(struct call *c)
         shown_len(c->argv[1]), (const char *)c->argv[1].data);
 }
 
-/* ---- SETSLOT: there is nobody to migrate to or to import from */
+/* ---- SETSLOT */
+
+#define ERR_NO_MIGRATION "ERR moving a slot between two nodes is not supported yet"
 
 static void reply_bad_setslot(struct call *c)
 {
@@ -517,6 +390,8 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
     else if (find_node(c, c->argv[4]) == SLOTMAP_NONE)
         reply_errorf(c->reply, "ERR I don't know about node %.*s", shown_len(c->argv[4]),
                      (const char *)c->argv[4].data);
+    else if (find_node(c, c->argv[4]) != call_conn(c)->worker->map_me)
+        reply_error(c->reply, ERR_NO_MIGRATION);
     else
         reply_errorf(c->reply, "ERR hash slot %u: both groups are the same", slot);
 }
@@ -524,13 +399,18 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
 static void set_slot_node(struct call *c, uint16_t slot)
 {
     if (!known_node(c, c->argv[4])) return;
-    if (map_of(c)->group_of[slot] != SLOTMAP_NONE) {
-        reply_ok(c->reply); /* mine: there is no other node */
-        return;
-    }
+    const struct slotmap_node *to = &map_of(c)->nodes[find_node(c, c->argv[4])];
+    const struct slotmap_group *owner = slotmap_owner(map_of(c), slot);
     struct slot_set set = {{0}};
     set_add(&set, slot);
-    assign(c, false, &set);
+    if (is_replica(c, to))
+        reply_error(c->reply, "ERR Target node is not a master");
+    else if (owner == group_at(c, to))
+        reply_ok(c->reply);
+    else if (owner == NULL || map_of(c)->nodes[owner->primary].down)
+        assign(c, &set, (owner != NULL ? owner : &no_group)->id, group_at(c, to)->id);
+    else
+        reply_error(c->reply, ERR_NO_MIGRATION);
 }
 
 static void run_setslot(struct call *c)
@@ -538,7 +418,9 @@ static void run_setslot(struct call *c)
     uint16_t slot;
     if (!is_on(c) || !parse_slot(c, 2, &slot)) return;
     struct bytes action = c->argv[3];
-    if (c->argc == 5 && bytes_is(action, "migrating"))
+    if (is_replica(c, me_of(c)))
+        reply_error(c->reply, "ERR Please use SETSLOT only with masters.");
+    else if (c->argc == 5 && bytes_is(action, "migrating"))
         set_slot_peer(c, slot, true);
     else if (c->argc == 5 && bytes_is(action, "importing"))
         set_slot_peer(c, slot, false);
@@ -554,11 +436,12 @@ static void run_setslot(struct call *c)
 
 static void set_epoch(struct call *c, uint64_t epoch, bool initial)
 {
-    struct cluster_change *g = change_new();
-    g->bumps = !initial;
-    add_step(g, TOPO_GROUP_EPOCH)->epoch =
-        (struct topo_group_epoch){.group = group_of(c)->id, .epoch = epoch, .initial = initial};
-    propose(c, g);
+    char bumped[32];
+    (void)snprintf(bumped, sizeof bumped, "BUMPED %llu", (unsigned long long)epoch);
+    struct topo_group_epoch entry = {.group = group_of(c)->id, .epoch = epoch, .initial = initial};
+    cluster_change(c, &(struct cluster_change){.type = TOPO_GROUP_EPOCH,
+                                               .epoch = entry,
+                                               .status = initial ? NULL : bumped});
 }
 
 static void run_set_config_epoch(struct call *c)
@@ -581,40 +464,18 @@ static void run_bumpepoch(struct call *c)
 {
     if (!is_on(c)) return;
     uint64_t epoch = group_of(c)->epoch;
-    if (epoch == 0)
+    char still[32];
+    (void)snprintf(still, sizeof still, "STILL %llu", (unsigned long long)epoch);
+    if (epoch == 0 || epoch < map_of(c)->epoch)
         set_epoch(c, map_of(c)->epoch + 1, false);
     else
-        reply_epoch(c, "STILL", epoch);
+        reply_status(c->reply, still);
 }
 
 /* ---- RESET */
 
-/* Another node in the place of this one: a new id, epoch 0. */
-static void add_rebirth(struct call *c, struct cluster_change *g)
-{
-    struct topo_id node_id, group_id;
-    rng_secret(node_id.bytes, sizeof node_id.bytes);
-    rng_secret(group_id.bytes, sizeof group_id.bytes);
-    cluster_self(&g->self);
-    add_step(g, TOPO_NODE_JOIN)->join.node = (struct topo_node_info){.id = node_id,
-                                                                     .incarnation = 1,
-                                                                     .ip = g->self.ip,
-                                                                     .hostname = g->self.hostname,
-                                                                     .port = g->self.port,
-                                                                     .tls_port = g->self.tls_port,
-                                                                     .bus_port = g->self.bus_port,
-                                                                     .level = TOPOLOGY_LEVEL};
-    add_step(g, TOPO_NODE_FORGET)->forget.node = me_of(c)->info.id;
-    add_step(g, TOPO_GROUP_CREATE)->create =
-        (struct topo_group_create){.group = group_id,
-                                   .mode = TOPO_ASYNC,
-                                   .min_isr = 1,
-                                   .primary = {.node = node_id, .incarnation = 1}};
-}
-
 static void run_reset(struct call *c)
 {
-    struct slot_set set;
     if (!is_on(c)) return;
     bool hard = c->argc == 3 && bytes_is(c->argv[2], "hard");
     if (c->argc > 3) {
@@ -624,11 +485,10 @@ static void run_reset(struct call *c)
     } else if (cluster_keys() != 0) {
         reply_error(c->reply,
                     "ERR CLUSTER RESET can't be called with master nodes containing keys");
+    } else if (hard || map_of(c)->nodes_count > 1) {
+        cluster_change(c, &(struct cluster_change){.kind = CHANGE_RESET, .reset_id = hard});
     } else {
-        struct cluster_change *g = change_new();
-        if (own_slots(c, &set)) add_assign(c, g, true, &set);
-        if (hard) add_rebirth(c, g);
-        propose(c, g);
+        run_flushslots(c); /* there is nobody to forget */
     }
 }
 
@@ -639,36 +499,71 @@ static void run_saveconfig(struct call *c)
     if (is_on(c)) reply_ok(c->reply); /* what was answered is on the disk */
 }
 
-static bool is_port(struct bytes text)
+static void meet(struct call *c, int64_t port, int64_t bus_port)
 {
-    int64_t port;
-    return num_parse_i64(text, &port);
+    char ip[64] = "";
+    if (c->argv[2].len < sizeof ip) memcpy(ip, c->argv[2].data, c->argv[2].len);
+    enum sock_scope scope = sock_scope_of(ip);
+    bool is_port = port > 0 && port <= UINT16_MAX;
+    if (is_port && c->argc == 4) bus_port = port + 10000;
+    if (scope == SOCK_NO_ADDRESS || scope == SOCK_ANY || !is_port || bus_port <= 0 ||
+        bus_port > UINT16_MAX)
+        reply_errorf(c->reply, "ERR Invalid node address specified: %.*s:%lld",
+                     shown_len(c->argv[2]), (const char *)c->argv[2].data, (long long)port);
+    else
+        cluster_change(
+            c, &(struct cluster_change){.kind = CHANGE_MEET,
+                                        .meet = bus_address_of(bytes_of(ip), (uint16_t)bus_port)});
 }
 
 static void run_meet(struct call *c)
 {
+    int64_t port, bus_port = 0;
     if (!is_on(c)) return;
     if (c->argc > 5)
         reply_usage(c);
-    else if (!is_port(c->argv[3]))
+    else if (!num_parse_i64(c->argv[3], &port))
         reply_errorf(c->reply, "ERR Invalid TCP base port specified: %.*s", shown_len(c->argv[3]),
                      (const char *)c->argv[3].data);
-    else if (c->argc == 5 && !is_port(c->argv[4]))
+    else if (c->argc == 5 && !num_parse_i64(c->argv[4], &bus_port))
         reply_errorf(c->reply, "ERR Invalid TCP bus port specified: %.*s", shown_len(c->argv[4]),
                      (const char *)c->argv[4].data);
     else
-        reply_error(c->reply, "ERR CLUSTER MEET is not there yet: a cluster has one node so far");
+        meet(c, port, bus_port);
 }
 
 static void run_forget(struct call *c)
 {
-    if (is_on(c) && known_node(c, c->argv[2]))
+    struct cluster_change change = {.kind = CHANGE_FORGET};
+    if (!is_on(c)) return;
+    uint16_t at = find_node(c, c->argv[2]);
+    if (!topo_id_parse(c->argv[2], &change.forget))
+        (void)known_node(c, c->argv[2]);
+    else if (at == call_conn(c)->worker->map_me)
         reply_error(c->reply, "ERR I tried hard but I can't forget myself...");
+    else if (is_replica(c, me_of(c)) && at == group_of(c)->primary)
+        reply_error(c->reply, "ERR Can't forget my master!");
+    else
+        cluster_change(c, &change);
 }
 
 static void run_replicate(struct call *c)
 {
-    if (is_on(c) && known_node(c, c->argv[2])) reply_error(c->reply, "ERR Can't replicate myself");
+    if (!is_on(c) || !known_node(c, c->argv[2])) return;
+    const struct slotmap_node *me = me_of(c),
+                              *primary = &map_of(c)->nodes[find_node(c, c->argv[2])];
+    struct topo_replica_add add = {.group = group_at(c, primary)->id, .node = me->info.id};
+    if (primary == me)
+        reply_error(c->reply, "ERR Can't replicate myself");
+    else if (is_replica(c, primary))
+        reply_error(c->reply, "ERR I can only replicate a master, not a replica.");
+    else if (!is_replica(c, me) && (group_of(c)->slots_count > 0 || cluster_keys() > 0))
+        reply_error(c->reply,
+                    "ERR To set a master the node must be empty and without assigned slots.");
+    else if (is_replica(c, me) && me->group == primary->group)
+        reply_ok(c->reply);
+    else
+        cluster_change(c, &(struct cluster_change){.type = TOPO_REPLICA_ADD, .replica = add});
 }
 
 static void run_failover(struct call *c)

@@ -9,6 +9,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include "cluster/membership.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/config/config.h"
@@ -16,7 +17,6 @@
 #include "shard/base/log.h"
 
 #define CTL_NICE (-5)
-#define TELL_MS 100 /* how old may be what CLUSTER INFO says of Raft */
 
 static char dir[sizeof node.dir + 8];
 static struct ctl *solo; /* worker 0's */
@@ -26,34 +26,23 @@ static struct {
     sem_t started;
     enum rc rc;
     char why[768];
-    uint64_t told_ms;
 } control;
 static struct inbox answers;
 
 /* ---- the ctl thread */
 
-static void tell(struct loop *l)
+static bool has_keys(void)
 {
-    struct rl_status s;
-    ctl_status(loop_ctl(l), &s);
-    struct cluster_control c = {.raft_role = rl_state_name(s.state),
-                                .raft_term = s.term,
-                                .raft_commit = s.commit_index,
-                                .raft_applied = s.applied_index,
-                                .raft_snapshot = s.snapshot_index,
-                                .raft_members = s.members.count};
-    if (s.failure != NULL) (void)snprintf(c.raft_failure, sizeof c.raft_failure, "%s", s.failure);
-    if (s.leader == s.id && s.leader != 0) c.raft_leader = ctl_me(loop_ctl(l));
-    cluster__set_control(&c);
-    control.told_ms = loop_now_ms(l);
+    return cluster_keys() > 0;
 }
 
-static void tick(struct loop *l)
+static struct membership_settings membership_settings(void)
 {
-    if (loop_now_ms(l) - control.told_ms >= TELL_MS) tell(l);
+    return (struct membership_settings){.node_timeout_ms = (uint64_t)cluster_opts.node_timeout_ms,
+                                        .voter_timeout_ms = cluster_opts.voter_timeout_ms,
+                                        .initial_nodes = cluster_opts.initial_nodes,
+                                        .initial_replicas = cluster_opts.initial_replicas};
 }
-
-const struct loop_part cluster_report_part = {.open = tell, .tick = tick};
 
 #define LOOP_PART(name) extern const struct loop_part name;
 #include "node/cluster/loop_parts.def"
@@ -89,6 +78,8 @@ static void *ctl_main(void *arg)
     struct loop_opts opts = {.io = config.io,
                              .ctl = log_opts(),
                              .bus = *(const struct bus_opts *)arg,
+                             .has_keys = has_keys,
+                             .offset = cluster__offset,
                              .parts = loop_parts,
                              .parts_count = COUNT_OF(loop_parts)};
     struct loop *l = NULL;
@@ -96,6 +87,8 @@ static void *ctl_main(void *arg)
     (void)pthread_setname_np(pthread_self(), "ctl");
     take_place();
     control.rc = loop_open(&opts, &l, control.why, sizeof control.why);
+    struct membership_settings settings = membership_settings();
+    if (control.rc == RC_OK) membership_configure(l, &settings);
     control.loop = l;
     (void)sem_post(&control.started);
     if (control.rc != RC_OK) return NULL;
@@ -186,6 +179,7 @@ void cluster__take_answers(struct worker *w)
 
 struct self_post {
     struct loop_post post;
+    struct membership_settings settings;
     struct ctl_self self;
     char ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1], hostname[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
 };
@@ -194,6 +188,7 @@ static void self_arrives(struct loop_post *post, struct loop *l)
 {
     struct self_post *p = container_of(post, struct self_post, post);
     ctl_set_self(loop_ctl(l), &p->self);
+    membership_configure(l, &p->settings);
     mem_free(MEM_CLUSTER, p, sizeof *p);
 }
 
@@ -218,6 +213,7 @@ static void cron(struct worker *w, int64_t now_ms)
     cluster_bus_cron();
     struct self_post *p = mem_zalloc(MEM_CLUSTER, sizeof *p);
     p->post.run = self_arrives;
+    p->settings = membership_settings();
     p->self = self;
     p->self.ip = keep(p->ip, self.ip);
     p->self.hostname = keep(p->hostname, self.hostname);
@@ -275,10 +271,8 @@ static void find_claims(const struct slotmap *map, struct claim *c)
     }
 }
 
-bool cluster_claim_slots(struct worker *w)
+static bool claim_slots(struct worker *w)
 {
-    if (!config.cluster_enabled) return true;
-    cluster__begin_pass(w);
     struct claim *c = mem_zalloc(MEM_CLUSTER, sizeof *c);
     find_claims(w->map, c);
     c->post.run = claim_begins;
@@ -297,6 +291,24 @@ bool cluster_claim_slots(struct worker *w)
     bool ok = c->ok;
     mem_free(MEM_CLUSTER, c, sizeof *c);
     return ok;
+}
+
+static void data_is_loaded(struct loop_post *post, struct loop *l)
+{
+    (void)post;
+    membership_data_loaded(l);
+}
+
+bool cluster_claim_slots(struct worker *w)
+{
+    static struct loop_post loaded = {.run = data_is_loaded};
+    if (!config.cluster_enabled) return true;
+    cluster__begin_pass(w);
+    /* Among others a node takes nothing by itself: its map may be old. */
+    bool alone = w->map->nodes_count == 1 && w->map->groups_count == 1;
+    if (alone && !claim_slots(w)) return false;
+    loop_post(control.loop, &loaded);
+    return true;
 }
 
 /* Its map is w->map: asked for each request. */

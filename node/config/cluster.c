@@ -40,11 +40,74 @@ static bool check_hostname(struct bytes text, const char **error_out)
     return true;
 }
 
+/* ---- cluster-join: host[:port][@bus-port], with blanks or commas between them */
+
+static char seeds_text[CLUSTER_SEEDS_MAX * 272];
+
+/* Takes `mark` and the port behind it off the end of a seed. False: what stands there is no port. */
+static bool take_port(struct bytes *seed, const uint8_t *mark, uint64_t *port_out)
+{
+    if (mark == NULL) return true;
+    struct bytes digits = bytes_view(mark + 1, (size_t)(seed->data + seed->len - mark - 1));
+    seed->len = (size_t)(mark - seed->data);
+    return num_parse_u64(digits, port_out) && *port_out > 0 && *port_out <= UINT16_MAX;
+}
+
+static bool parse_seed(struct bytes seed, struct cluster_seed *out)
+{
+    uint64_t port = 0, bus_port = 0;
+    if (!take_port(&seed, memrchr(seed.data, '@', seed.len), &bus_port)) return false;
+    const uint8_t *colon = memrchr(seed.data, ':', seed.len);
+    bool is_bare_ipv6 = colon != memchr(seed.data, ':', seed.len) && colon[-1] != ']';
+    if (!take_port(&seed, is_bare_ipv6 ? NULL : colon, &port)) return false;
+    if (seed.len > 2 && seed.data[0] == '[' && seed.data[seed.len - 1] == ']')
+        seed = bytes_view(seed.data + 1, seed.len - 2);
+    if (bus_port == 0 && port != 0) bus_port = port + 10000;
+    if (seed.len == 0 || seed.len >= sizeof out->host || bus_port > UINT16_MAX) return false;
+    for (size_t i = 0; i < seed.len; i++)
+        if (!isalnum(seed.data[i]) && memchr("-._:", seed.data[i], 4) == NULL) return false;
+    *out = (struct cluster_seed){.bus_port = (uint16_t)bus_port};
+    memcpy(out->host, seed.data, seed.len);
+    return true;
+}
+
+static bool parse_seeds(struct bytes text, bool apply, const char **error_out)
+{
+    struct cluster_seed seeds[CLUSTER_SEEDS_MAX];
+    uint32_t count = 0;
+    for (size_t at = 0, end = 0; at < text.len; at = ++end) {
+        while (end < text.len && !isspace(text.data[end]) && text.data[end] != ',' &&
+               text.data[end] != '"')
+            end++;
+        if (end == at) continue;
+        *error_out = "at most 32 seeds; a few are enough for a cluster of any size";
+        if (count == CLUSTER_SEEDS_MAX || text.len >= sizeof seeds_text) return false;
+        *error_out =
+            "a seed is written host, host:port or host:port@bus-port; an IPv6 address in brackets";
+        if (!parse_seed(bytes_view(text.data + at, end - at), &seeds[count++])) return false;
+    }
+    if (!apply) return true;
+    memcpy(cluster_opts.seeds, seeds, count * sizeof seeds[0]);
+    cluster_opts.seeds_count = count;
+    memset(seeds_text, 0, sizeof seeds_text);
+    if (count > 0) memcpy(seeds_text, text.data, text.len);
+    return true;
+}
+
+static void print_seeds(struct buf *out)
+{
+    buf_addf(out, "%s", seeds_text);
+}
+
 // clang-format off
 static const struct directive rows[] = {
     BOOL("cluster-enabled", config.cluster_enabled, "no", START, FIXED),
     WORDS("cluster-config-file", "nodes.conf", FIXED),
-    NUMBER("cluster-node-timeout", "15000", I64, NONE),
+    {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX},
+    U32("cluster-voter-timeout", cluster_opts.voter_timeout_ms, "60000", 0, INT32_MAX, LIVE),
+    {.name = "cluster-join", .type = CONFIG_LIST, START, .preset = "", .parse = parse_seeds, .print = print_seeds},
+    U32("cluster-initial-nodes", cluster_opts.initial_nodes, "0", 0, TOPOLOGY_NODES_MAX, START),
+    U32("cluster-initial-replicas", cluster_opts.initial_replicas, "0", 0, TOPOLOGY_MEMBERS_MAX - 1, START),
     U32("cluster-port", cluster_opts.port, "0", 0, 65535, START, FIXED),
     {.name = "cluster-bus-bind", .type = CONFIG_LIST, START, .preset = "", .parse = parse_bus_bind, .print = print_bus_bind},
     NUMBER("cluster-replica-validity-factor", "10", I32, ALSO("cluster-slave-validity-factor")),

@@ -83,11 +83,11 @@ static void refuse_browser(struct conn *c)
 }
 
 /* In cluster mode. False: replied. */
-static bool is_served_here(struct worker *w, struct conn *c, const struct request *rq)
+static bool is_served_here(struct conn *c, const struct request *rq)
 {
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    if (cluster_admits(w, rq, &reply)) return true;
+    if (cluster_admits(c, rq, &reply)) return true;
     dispatch__refusal_end(c, &reply, start);
     return false;
 }
@@ -217,7 +217,7 @@ bool admit__request(struct worker *w, struct conn *c, const struct request *rq)
         return false;
     }
     if (unlikely(!acl_may_all(c->session.user)) && !is_allowed(c, rq)) return false;
-    if (unlikely(w->map != NULL) && !is_served_here(w, c, rq)) return false;
+    if (unlikely(w->map != NULL) && !is_served_here(c, rq)) return false;
     if (role_is_limited() && !fits_role(c, rq)) return false;
     if (unlikely(c->flags & CONN_HEEDED)) return heed_request(w, c, rq);
     return true;

@@ -965,7 +965,7 @@ static bool is_served_here(struct conn *c, struct multi *m, struct reply *reply)
         struct entry *e = entry_at(&m->queue, at);
         struct arena_mark mark = arena_mark(&w->args);
         struct request rq = request_of(w, e);
-        served = cluster_admits_next(w, &rq, &slot, reply);
+        served = cluster_admits_next(c, &rq, &slot, reply);
         arena_rewind(&w->args, mark);
         at += e->bytes;
     }

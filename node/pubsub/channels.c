@@ -2,6 +2,7 @@
  * first. */
 #include "node/pubsub/channels.h"
 
+#include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
@@ -100,13 +101,20 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
     return a.subscribers;
 }
 
+uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
+                                    struct bytes message)
+{
+    if (w->map != NULL) cluster_publish(w, kind == CHANNEL_SHARD, channel, message);
+    return channel_publish(w, kind, channel, message);
+}
+
 bool channel_run_in_script(struct shard *s, const struct request *rq, struct reply *reply)
 {
     if (rq->spec->run_conn != channel__publish && rq->spec->run_conn != channel__spublish)
         return false;
     enum channel_kind kind = rq->spec->run_conn == channel__publish ? CHANNEL_PLAIN : CHANNEL_SHARD;
-    reply_i64(reply,
-              (int64_t)channel_publish(node.workers[s->index], kind, rq->argv[1], rq->argv[2]));
+    reply_i64(reply, (int64_t)channel_publish_everywhere(node.workers[s->index], kind, rq->argv[1],
+                                                         rq->argv[2]));
     return true;
 }
 

@@ -67,6 +67,21 @@ static int resolve(const char *address, uint16_t port, bool passive, struct addr
     return rc == 0 ? 0 : resolve_errno(rc);
 }
 
+void sock_resolve(const char *name, void (*each)(void *ctx, const char *ip), void *ctx)
+{
+    struct addrinfo *list = NULL;
+    char ip[NI_MAXHOST];
+    int family = AF_INET6;
+    if (resolve(name, 0, false, &list) < 0) return;
+    for (const struct addrinfo *a = list; a != NULL; a = a->ai_next)
+        if (a->ai_family == AF_INET) family = AF_INET;
+    for (const struct addrinfo *a = list; a != NULL; a = a->ai_next)
+        if (a->ai_family == family &&
+            getnameinfo(a->ai_addr, a->ai_addrlen, ip, sizeof ip, NULL, 0, NI_NUMERICHOST) == 0)
+            each(ctx, ip);
+    freeaddrinfo(list);
+}
+
 int sock_listen_tcp(const char *address, uint16_t port, int backlog)
 {
     struct addrinfo *list = NULL;

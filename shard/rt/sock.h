@@ -19,6 +19,8 @@ int sock_listen_tcp_wait(const char *address, uint16_t port, int backlog, uint32
 /* Removes a stale socket file. mode 0, group SOCK_GROUP_SAME: as files get it. */
 int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlog);
 int sock_connect_tcp(const char *address, uint16_t port); /* non-blocking; -errno */
+/* Blocks on DNS. The numeric addresses of a name: those of IPv4 if it has any, so that a host is named once. */
+void sock_resolve(const char *name, void (*each)(void *ctx, const char *ip), void *ctx);
 int sock_pair(int ends_out[2]); /* connected to each other, non-blocking; 0 or -errno */
 void sock_set_nodelay(int fd);
 void sock_set_keepalive(int fd, uint32_t seconds); /* 0: off; interval and count as Redis */

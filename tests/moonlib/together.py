@@ -29,10 +29,10 @@ def client_of(node, work, timeout=30):
     return run
 
 
-def until(happens, seconds=60):
+def until(happens, seconds=60, pause=0.002):
     """Waits for what will happen, however busy the machine is; the time bounds a hang."""
     end = time.monotonic() + seconds
     while not (found := happens()):
         assert time.monotonic() < end, "it does not happen"
-        time.sleep(0.002)
+        time.sleep(pause)
     return found

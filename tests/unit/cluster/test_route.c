@@ -69,7 +69,7 @@ static void expect_text(const struct slotmap *m, enum route route, uint16_t slot
     struct buf out;
     buf_init(&out, MEM_TEST);
     struct reply r = {.out = &out, .proto = 2};
-    route_reply(route, m, slot, &r);
+    route_reply(route, m, slot, (struct cluster_client){0}, &r);
     if (!bytes_equal(buf_bytes(&out), bytes_of(text)))
         fail_msg("%.*s", (int)out.len, (const char *)out.data);
     buf_free(&out);

@@ -116,7 +116,7 @@ void rfix_read(struct rworld *w, struct rfiles *out)
     for (uint32_t i = 0; i < out->count; i++) {
         char path[128];
         (void)snprintf(path, sizeof path, RFIX_DIR "/%s", out->at[i].name);
-        err = store__read_file(w->io, path, &out->at[i].bytes);
+        err = rl_read_file(w->io, path, &out->at[i].bytes);
         assert(err == 0);
     }
 }

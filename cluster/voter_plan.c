@@ -1,0 +1,95 @@
+#include "cluster/voter_plan.h"
+
+#include <stddef.h>
+
+#include "shard/base/limits.h"
+
+struct census {
+    uint32_t wanted, voters, staying,
+        alive; /* voters: that should be, that are, that do not retire, that are alive */
+    uint32_t candidates;
+    const struct voter_node *voter[RAFT_MEMBERS_MAX];
+    const struct voter_node *candidate, *learner;
+};
+
+/* One that is on its way in already; then one on a host with few voters; then the oldest. */
+static uint32_t cost_of(const struct census *c, const struct voter_node *n)
+{
+    uint32_t cost = 1;
+    for (uint32_t i = 0; i < c->voters; i++)
+        cost += c->voter[i]->host == n->host;
+    return n->role == VOTER_LEARNER ? 0 : cost;
+}
+
+static bool is_better(const struct census *c, const struct voter_node *n,
+                      const struct voter_node *than)
+{
+    uint32_t a = cost_of(c, n), b = cost_of(c, than);
+    return a != b ? a < b : n->raft_id < than->raft_id;
+}
+
+static struct census take_census(const struct voter_node *nodes, uint32_t count)
+{
+    struct census c = {0};
+    uint32_t size = 0;
+    for (const struct voter_node *n = nodes; n < nodes + count; n++) {
+        size += !n->retiring;
+        if (n->role == VOTER_LEARNER) c.learner = n;
+        if (n->role != VOTER_VOTES) continue;
+        c.voter[c.voters++] = n;
+        c.staying += !n->retiring;
+        c.alive += n->alive;
+    }
+    c.wanted = size < 3 ? 1 : size < 5 ? 3 : 5;
+    for (const struct voter_node *n = nodes; n < nodes + count; n++) {
+        if (n->role == VOTER_VOTES || !n->alive || n->retiring) continue;
+        c.candidates++;
+        if (c.candidate == NULL || is_better(&c, n, c.candidate)) c.candidate = n;
+    }
+    return c;
+}
+
+static struct voter_step step(const struct census *c, enum voter_action action,
+                              const struct voter_node *n)
+{
+    return (struct voter_step){
+        .action = action, .raft_id = n->raft_id, .some_failed = c->alive < c->voters};
+}
+
+/* A dead voter goes before its successor comes: the other order would raise the majority that is needed. */
+static const struct voter_node *dead_voter_to_remove(const struct census *c)
+{
+    for (uint32_t i = 1; i < c->voters; i++) {
+        const struct voter_node *n = c->voter[i];
+        bool replaced = n->failed && c->candidates > 0 && c->staying >= c->wanted;
+        if (!n->alive && (n->retiring || replaced || c->staying > c->wanted)) return n;
+    }
+    return NULL;
+}
+
+static const struct voter_node *live_follower(const struct census *c, bool retiring)
+{
+    for (uint32_t i = 1; i < c->voters; i++)
+        if (c->voter[i]->alive && c->voter[i]->retiring == retiring) return c->voter[i];
+    return NULL;
+}
+
+struct voter_step voter_plan(const struct voter_node *nodes, uint32_t count)
+{
+    struct census c = take_census(nodes, count);
+    const struct voter_node *n = dead_voter_to_remove(&c);
+    if (n != NULL) return step(&c, VOTER_REMOVE, n);
+    bool would_stop_at_two =
+        c.voters == 1 && c.staying == 1 && c.candidates == 1; /* less available than one */
+    if (c.staying < c.wanted && c.candidate != NULL && !would_stop_at_two)
+        return step(&c, c.candidate->role == VOTER_LEARNER ? VOTER_PROMOTE : VOTER_ADD,
+                    c.candidate);
+    if (c.learner != NULL) return step(&c, VOTER_REMOVE, c.learner);
+    const struct voter_node *stays = live_follower(&c, false);
+    if (nodes[0].retiring && stays != NULL) return step(&c, VOTER_TRANSFER, stays);
+    /* A live voter becomes a learner first: so it hears that it has no vote, and starts no elections. */
+    n = live_follower(&c, true);
+    if (n == NULL && c.staying > c.wanted) n = stays;
+    bool majority_stays = 2 * (c.alive - 1) > c.voters - 1;
+    return n != NULL && majority_stays ? step(&c, VOTER_DEMOTE, n) : step(&c, VOTER_WAIT, nodes);
+}

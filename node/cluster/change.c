@@ -1,0 +1,114 @@
+#include "node/cluster/change.h"
+
+#include <stdio.h>
+
+#include "node/cluster/cluster_priv.h"
+
+struct running {
+    struct cluster_change change;
+    struct buf ranges;
+    struct everywhere *ask;
+    struct loop_post post;
+    struct ctl_call entry_call;
+    struct membership_call membership_call;
+    struct cluster_answer answer;
+    bool failed;
+    char text[600]; /* of the reply */
+};
+
+static void set_error(struct running *r, const char *error)
+{
+    r->failed = true;
+    (void)snprintf(r->text, sizeof r->text, "%s %s",
+                   strcmp(error, CTL_NO_QUORUM) == 0 ? "NOQUORUM" : "ERR", error);
+}
+
+/* ---- on the ctl thread */
+
+static void finish(struct running *r, const char *error)
+{
+    if (error != NULL) set_error(r, error);
+    cluster_answer(&r->answer);
+}
+
+static void entry_done(struct ctl_call *call, const struct ctl_result *result)
+{
+    finish(container_of(call, struct running, entry_call),
+           result->outcome == CTL_APPLIED ? NULL : result->text);
+}
+
+static void membership_done(struct membership_call *call, const char *error)
+{
+    finish(container_of(call, struct running, membership_call), error);
+}
+
+static void arrives(struct loop_post *post, struct loop *l)
+{
+    struct running *r = container_of(post, struct running, post);
+    const struct cluster_change *change = &r->change;
+    const char *why;
+    switch (change->kind) {
+    case CHANGE_ENTRY:
+        if (!ctl_propose(loop_ctl(l), &r->entry_call, change->type, &change->assign, &why))
+            finish(r, why);
+        break;
+    case CHANGE_MEET:
+        membership_meet(l, &r->membership_call, change->meet.text);
+        break;
+    case CHANGE_FORGET:
+        membership_forget(l, &r->membership_call, change->forget);
+        break;
+    case CHANGE_RESET:
+        membership_reset(l, &r->membership_call, change->reset_id);
+        break;
+    }
+}
+
+/* ---- on worker 0 */
+
+static void answered(struct cluster_answer *answer, struct worker *w)
+{
+    worker_answer(w, container_of(answer, struct running, answer)->ask);
+}
+
+static void begin(struct worker *w, struct everywhere *ask, void *arg)
+{
+    struct running *r = arg;
+    r->ask = ask;
+    if (cluster_post(&r->post)) return;
+    set_error(r, "the node stops");
+    worker_answer(w, ask);
+}
+
+/* ---- on the worker of the connection */
+
+static void reply(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct running *r = arg;
+    (void)parts;
+    (void)count;
+    if (r->failed)
+        reply_error(c->reply, r->text);
+    else
+        reply_status(c->reply, r->text);
+    buf_free(&r->ranges);
+    mem_free(MEM_CLUSTER, r, sizeof *r);
+}
+
+void cluster_change(struct call *c, const struct cluster_change *change)
+{
+    struct running *r = mem_alloc(MEM_CLUSTER, sizeof *r);
+    *r = (struct running){.change = *change,
+                          .post.run = arrives,
+                          .entry_call.done = entry_done,
+                          .membership_call.done = membership_done,
+                          .answer.run = answered};
+    (void)snprintf(r->text, sizeof r->text, "%s", change->status != NULL ? change->status : "OK");
+    buf_init(&r->ranges, MEM_CLUSTER);
+    if (change->type == TOPO_SLOT_ASSIGN) {
+        buf_add(&r->ranges, change->assign.ranges,
+                change->assign.ranges_count * sizeof(struct topo_range));
+        r->change.assign.ranges = (const void *)r->ranges.data;
+    }
+    worker_ask(c, 0, begin, reply, r);
+}

@@ -1,0 +1,142 @@
+/* PUBLISH reaches the subscribers of all nodes, SPUBLISH those of the publisher's group. Workers append messages to an
+ * outbox; the ctl thread takes all that has gathered as one batch for cluster/broadcast.h; on the other node worker 0
+ * publishes the messages of a batch. As in Redis a node without a link misses them. */
+#include "cluster/broadcast.h"
+#include "node/cluster/cluster_priv.h"
+#include "node/pubsub/channels.h"
+
+struct record_head { /* channel and message follow */
+    uint32_t sharded, channel_bytes, message_bytes;
+};
+
+static struct {
+    pthread_mutex_t lock;
+    struct loop *loop;   /* NULL: closed */
+    struct buf batch[2]; /* by `sharded` */
+    bool posted;
+    struct loop_post post;
+} outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
+static struct broadcast broadcast;   /* the ctl thread's */
+static _Atomic size_t arrived_bytes; /* that worker 0 has yet to publish */
+
+/* ---- out */
+
+void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
+                     struct bytes message)
+{
+    const struct slotmap *m = w->map;
+    uint16_t group = m->nodes[w->map_me].group;
+    if (m->nodes_count == 1 ||
+        (sharded && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))
+        return;
+    struct record_head head = {sharded, (uint32_t)channel.len, (uint32_t)message.len};
+    struct buf *batch = &outbox.batch[sharded];
+    (void)pthread_mutex_lock(&outbox.lock);
+    if (outbox.loop != NULL && batch->len < BROADCAST_BACKLOG_BYTES) {
+        buf_add(batch, &head, sizeof head);
+        buf_add_bytes(batch, channel);
+        buf_add_bytes(batch, message);
+        if (!outbox.posted) loop_post(outbox.loop, &outbox.post);
+        outbox.posted = true;
+    }
+    (void)pthread_mutex_unlock(&outbox.lock);
+}
+
+static void take_outbox(struct loop_post *post, struct loop *l)
+{
+    struct buf batch[2];
+    (void)post;
+    (void)l;
+    (void)pthread_mutex_lock(&outbox.lock);
+    outbox.posted = false;
+    for (uint32_t i = 0; i < 2; i++) {
+        batch[i] = outbox.batch[i];
+        buf_init(&outbox.batch[i], MEM_CLUSTER);
+    }
+    (void)pthread_mutex_unlock(&outbox.lock);
+    for (uint32_t i = 0; i < 2; i++)
+        if (batch[i].len > 0) broadcast_add(&broadcast, batch[i], i == 1);
+}
+
+/* ---- in */
+
+struct arrival {
+    struct cluster_answer answer;
+    struct buf batch;
+};
+
+static void publish_batch(struct cluster_answer *answer, struct worker *w)
+{
+    struct arrival *a = container_of(answer, struct arrival, answer);
+    struct record_head head;
+    for (size_t at = 0; a->batch.len - at >= sizeof head;) {
+        memcpy(&head, a->batch.data + at, sizeof head);
+        const uint8_t *channel = a->batch.data + at + sizeof head;
+        at += sizeof head + head.channel_bytes + head.message_bytes;
+        if (at > a->batch.len) break;
+        (void)channel_publish(w, head.sharded ? CHANNEL_SHARD : CHANNEL_PLAIN,
+                              bytes_view(channel, head.channel_bytes),
+                              bytes_view(channel + head.channel_bytes, head.message_bytes));
+    }
+    atomic_fetch_sub(&arrived_bytes, a->batch.len);
+    buf_free(&a->batch);
+    mem_free(MEM_CLUSTER, a, sizeof *a);
+}
+
+static void arrives(struct buf batch)
+{
+    if (atomic_load(&arrived_bytes) >=
+        BROADCAST_BACKLOG_BYTES) { /* worker 0 is held up, by a script perhaps */
+        buf_free(&batch);
+        return;
+    }
+    struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
+    *a = (struct arrival){.answer.run = publish_batch, .batch = batch};
+    atomic_fetch_add(&arrived_bytes, batch.len);
+    cluster_answer(&a->answer);
+}
+
+/* ---- the part */
+
+static void set_loop(struct loop *l)
+{
+    (void)pthread_mutex_lock(&outbox.lock);
+    outbox.loop = l;
+    outbox.post.run = take_outbox;
+    for (uint32_t i = 0; i < 2; i++) {
+        buf_free(&outbox.batch[i]);
+        buf_init(&outbox.batch[i], MEM_CLUSTER);
+    }
+    (void)pthread_mutex_unlock(&outbox.lock);
+}
+
+static void on_turn(struct loop *l)
+{
+    broadcast_send(&broadcast, l);
+}
+
+static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    (void)l;
+    return broadcast_receive(&broadcast, from->id, channel, type, body, arrives);
+}
+
+static void on_link(struct loop *l, const struct bus_node *peer, bool up)
+{
+    (void)l;
+    broadcast_link(&broadcast, peer->id, up);
+}
+
+static void close_part(struct loop *l)
+{
+    (void)l;
+    set_loop(NULL);
+    broadcast_free(&broadcast);
+}
+
+const struct loop_part cluster_publish_part = {.open = set_loop,
+                                               .on_turn = on_turn,
+                                               .on_message = on_message,
+                                               .on_link = on_link,
+                                               .close = close_part};

@@ -1,0 +1,156 @@
+/* What the ctl thread sees of the control log, the other nodes and its links, copied to where the workers can read it
+ * for CLUSTER INFO, NODES and LINKS. */
+#include "cluster/membership.h"
+#include "node/cluster/cluster_priv.h"
+
+#define REPORT_MS 100u /* how old it may be */
+
+struct seen {
+    struct topo_id node;
+    struct cluster_peer peer;
+};
+struct report {
+    struct cluster_control control;
+    struct cluster_messages messages;
+    struct buf nodes; /* struct seen, by rising ids */
+    struct buf links; /* struct cluster_link */
+};
+static struct report newest = {.control.raft_role = "none", .messages.type = "bus"};
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static _Atomic uint64_t own_offset;
+
+void cluster_set_offset(uint64_t offset)
+{
+    atomic_store_explicit(&own_offset, offset, memory_order_relaxed);
+}
+
+uint64_t cluster__offset(void)
+{
+    return atomic_load_explicit(&own_offset, memory_order_relaxed);
+}
+
+/* ---- the ctl thread */
+
+static uint64_t reported_ms;
+
+static void replace(struct report fresh)
+{
+    (void)pthread_mutex_lock(&lock);
+    struct report old = newest;
+    newest = fresh;
+    (void)pthread_mutex_unlock(&lock);
+    buf_free(&old.nodes);
+    buf_free(&old.links);
+}
+
+static void add_link(void *links, const struct bus_link_info *info)
+{
+    struct cluster_link link = {.node = info->node->id,
+                                .outgoing = info->node->dialled,
+                                .created_ms = clock_wall_us(&clock_real) / 1000 -
+                                              (int64_t)(reported_ms - info->since_ms),
+                                .reads = true,
+                                .writes = info->queued_bytes > 0,
+                                .buffer_allocated = info->queued_bytes,
+                                .buffer_used = info->queued_bytes};
+    buf_add(links, &link, sizeof link);
+}
+
+static void report(struct loop *l)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    struct bus_stats stats;
+    bus_stats(loop_bus(l), &stats);
+    struct report r = {.messages = {"bus", stats.messages_out, stats.messages_in}};
+    reported_ms = loop_now_ms(l);
+    buf_init(&r.nodes, MEM_CLUSTER);
+    buf_init(&r.links, MEM_CLUSTER);
+    membership_control(l, &r.control);
+    for (uint32_t i = 0; i < topology_nodes(t); i++) {
+        struct topo_id id = topology_node_at(t, i)->info.id;
+        struct seen seen = {.node = id, .peer = membership_peer(l, id)};
+        buf_add(&r.nodes, &seen, sizeof seen);
+    }
+    bus_each_link(loop_bus(l), add_link, &r.links);
+    replace(r);
+}
+
+static void tick(struct loop *l)
+{
+    if (loop_now_ms(l) - reported_ms >= REPORT_MS) report(l);
+}
+
+static void on_link(struct loop *l, const struct bus_node *peer, bool up)
+{
+    (void)peer;
+    (void)up;
+    report(l);
+}
+
+static void close_part(struct loop *l)
+{
+    (void)l;
+    replace((struct report){.control = newest.control, .messages = newest.messages});
+}
+
+const struct loop_part cluster_report_part = {
+    .open = report, .tick = tick, .on_topology = report, .on_link = on_link, .close = close_part};
+
+/* ---- any worker */
+
+void cluster_control(struct cluster_control *out)
+{
+    (void)pthread_mutex_lock(&lock);
+    *out = newest.control;
+    (void)pthread_mutex_unlock(&lock);
+}
+
+static size_t view_bytes(const struct slotmap *m)
+{
+    return sizeof(struct cluster_messages) + m->nodes_count * sizeof(struct cluster_peer);
+}
+
+struct cluster_view cluster_view_open(const struct worker *w, bool tls)
+{
+    const struct slotmap *m = w->map;
+    struct cluster_messages *messages = mem_zalloc(MEM_CLUSTER, view_bytes(m));
+    struct cluster_peer *peers = (struct cluster_peer *)(messages + 1);
+    struct cluster_view v = {.map = m,
+                             .me = w->map_me,
+                             .peers = peers,
+                             .endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
+                             .tls = tls,
+                             .full_coverage = cluster_opts.full_coverage,
+                             .messages = messages,
+                             .messages_count = 1};
+    (void)pthread_mutex_lock(&lock);
+    v.control = newest.control;
+    *messages = newest.messages;
+    const struct seen *seen = (const void *)newest.nodes.data;
+    for (size_t i = 0; i < newest.nodes.len / sizeof *seen; i++) {
+        uint16_t at = slotmap_node_find(m, seen[i].node);
+        if (at != SLOTMAP_NONE) peers[at] = seen[i].peer;
+    }
+    (void)pthread_mutex_unlock(&lock);
+    peers[v.me] = (struct cluster_peer){.connected = true, .offset = cluster__offset()};
+    v.control.version = m->version;
+    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
+        v.control.groups_async += g->mode == TOPO_ASYNC;
+        v.control.groups_sync += g->mode != TOPO_ASYNC;
+        v.control.groups_down += m->nodes[g->primary].down;
+    }
+    return v;
+}
+
+void cluster_view_close(const struct cluster_view *v)
+{
+    mem_free(MEM_CLUSTER, (void *)(uintptr_t)v->messages, view_bytes(v->map));
+}
+
+void cluster__show_links(struct reply *r)
+{
+    (void)pthread_mutex_lock(&lock);
+    cluster_show_links((const void *)newest.links.data,
+                       (uint32_t)(newest.links.len / sizeof(struct cluster_link)), r);
+    (void)pthread_mutex_unlock(&lock);
+}

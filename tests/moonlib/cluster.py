@@ -1,0 +1,189 @@
+"""Clusters of real nodes on loopback.
+
+    with start_cluster(primaries=3, replicas=1) as cluster:
+        primary = cluster.primaries[0]
+        replica, = cluster.replicas_of(primary)
+        primary.kill()
+        primary.start()
+"""
+import os
+import shutil
+import tempfile
+from typing import NamedTuple
+
+from moonlib.resp import ReplyError
+from moonlib.server import start_moon
+from moonlib.together import until
+
+SLOTS = 16384
+CALL_SECONDS = 60
+
+
+def soon(happens):
+    """until() for what takes messages between nodes: asked less often."""
+    return until(happens, pause=0.025)
+
+
+class Line(NamedTuple):
+    """Of CLUSTER NODES."""
+    address: str
+    flags: set
+    primary: str
+    connected: bool
+    slots: list
+
+
+class Node:
+    """A node in cluster mode. It keeps its folder and port from start to start."""
+
+    def __init__(self, folder, port=None, **options):
+        self.folder, self.port, self.options = folder, port, options
+        self.server = self.connection = self.id = None
+        os.makedirs(folder, exist_ok=True)
+
+    def __repr__(self):
+        return f"<node {self.id} at port {self.port}>"
+
+    def start(self, **options):
+        """Options of start_moon() that are to be other ones from now on."""
+        self.options.update(options)
+        args = ["--cluster-enabled", "yes", "--save", "", *self.options.get("args", ())]
+        self.server = start_moon(**{**self.options, "args": args}, folder=self.folder, port=self.port)
+        self.port = self.server.port
+        self.connection = self.client(timeout=CALL_SECONDS)
+        self.id = self.text("CLUSTER", "MYID")
+        return self
+
+    def kill(self):
+        self.server.kill()
+        self.server.stop()  # closes its clients, and reads what sanitizers said
+
+    def stop(self):
+        return self.server.stop()
+
+    def signal(self, number):
+        self.server.signal(number)
+
+    def is_alive(self):
+        return self.server is not None and self.server.is_alive()
+
+    def client(self, **options):
+        return self.server.client(**options)
+
+    def call(self, *words):
+        return self.connection.call(*words)
+
+    def text(self, *words):
+        return self.call(*words).decode()
+
+    def error(self, *words):
+        """The error that the command gets; "": none."""
+        try:
+            self.call(*words)
+        except ReplyError as error:
+            return error.text.decode()
+        return ""
+
+    def log(self):
+        with open(self.server.log_path, encoding="utf-8", errors="replace") as file:
+            return file.read()
+
+    def info(self):
+        return dict(line.removeprefix("cluster_").split(":", 1) for line in self.text("CLUSTER", "INFO").splitlines())
+
+    def view(self):
+        """CLUSTER NODES, by id."""
+        lines = map(str.split, self.text("CLUSTER", "NODES").splitlines())
+        return {w[0]: Line(w[1], set(w[2].split(",")) - {"myself"}, w[3], w[7] == "connected", w[8:]) for w in lines}
+
+    def meet(self, other):
+        self.call("CLUSTER", "MEET", "127.0.0.1", other.port)
+        soon(lambda: other.id in self.view() and self.id in other.view())
+
+
+class Cluster:
+    """Nodes that end together. `options` are those of start_moon(), for each node."""
+
+    def __init__(self, **options):
+        self.options = options
+        self.folder = tempfile.mkdtemp(prefix="moon-cluster-")
+        self.started = []
+        self.nodes = []  # members
+        self.primaries = []  # as start_cluster() made them, by rising slots
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        self.close(show_logs=kind is not None)
+
+    def close(self, show_logs=False):
+        for node in self.started:
+            if show_logs:
+                print(f"{node}, status {node.server.process.poll()}:\n{node.server.log_tail()}")
+            node.server.kill()
+        for node in self.started:
+            node.stop()
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+    def start_node(self, **options):
+        """One that has met nobody."""
+        node = Node(os.path.join(self.folder, str(len(self.started))), **{**self.options, **options}).start()
+        self.started.append(node)
+        return node
+
+    def add(self, primary=None, **options):
+        """A new member: a replica of `primary`, or a primary without slots."""
+        node = self.start_node(**options)
+        if self.nodes:
+            node.meet(primary or self.alive()[0])
+        self.nodes.append(node)
+        if primary:
+            node.call("CLUSTER", "REPLICATE", primary.id)
+            soon(lambda: node in self.replicas_of(primary))
+        return node
+
+    def alive(self):
+        return [node for node in self.nodes if node.is_alive()]
+
+    def replicas_of(self, primary):
+        view = (primary if primary.is_alive() else self.alive()[0]).view()
+        return [node for node in self.nodes if node.id in view and view[node.id].primary == primary.id]
+
+    def with_role(self, *roles):
+        """In the control log: leader, follower, observer."""
+        return [node for node in self.alive() if node.info()["raft_role"] in roles]
+
+    def leader(self):
+        return soon(lambda: self.with_role("leader"))[0]
+
+    def is_settled(self):
+        count = len(self.nodes)
+        voters = 1 if count < 3 else 3 if count < 5 else 5
+        views = [node.view() for node in self.nodes]
+        return (set(views[0]) == {node.id for node in self.nodes} and all(view == views[0] for view in views)
+                and all(node.info()["raft_members"] == str(voters) for node in self.nodes)
+                and len(self.with_role("leader", "follower")) == voters)
+
+    def settle(self):
+        """Until all members have links to each other and the same view, and as many vote as should."""
+        soon(self.is_settled)
+
+    def wait_ok(self):
+        soon(lambda: all(node.info()["state"] == "ok" for node in self.alive()))
+
+
+def start_cluster(primaries=3, replicas=0, **options):
+    """All slots are dealt evenly; each primary has `replicas`, which may still be loading."""
+    cluster = Cluster(**options)
+    try:
+        for i in range(primaries):
+            cluster.primaries.append(cluster.add())
+            cluster.primaries[i].call("CLUSTER", "ADDSLOTSRANGE", i * SLOTS // primaries, (i + 1) * SLOTS // primaries - 1)
+        for primary in cluster.primaries * replicas:
+            cluster.add(primary)
+        cluster.settle()
+    except BaseException:
+        cluster.close(show_logs=True)
+        raise
+    return cluster
