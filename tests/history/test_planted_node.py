@@ -12,6 +12,7 @@ from campaign import Campaign, Settings, Violation, start_drawn_moon
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import encode
 from moonlib.server import start_moon
+from moonlib.setups import usually
 from moonlib.slots import key_on
 from workload import EVERYTHING
 
@@ -41,7 +42,7 @@ def laps_of(folder, kinds, shards):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("mistake", MISTAKES)
+@pytest.mark.parametrize("mistake", usually("skip-lock", "lose-part", "watch-unchecked", of=MISTAKES))
 def test_a_planted_mistake_is_found(plant, tmp_path, monkeypatch, mistake):
     plant(mistake)
     monkeypatch.setattr(campaign, "FAILED_FOLDER", str(tmp_path / "failed"))

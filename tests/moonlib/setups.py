@@ -41,6 +41,12 @@ def crossing(*parameters):
     return few(itertools.product(*parameters))
 
 
+def usually(*choices, of):
+    """These in the usual run; all `of` them in the full one, where the others repeat the same path."""
+    assert set(choices) <= set(of)
+    return list(of if FULL else choices)
+
+
 def seconds(usual):
     """How long to draw at random."""
     return 3 * usual if FULL else usual

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from moonlib.server import ROOT, free_port, start_moon
-from moonlib.setups import crossing
+from moonlib.setups import crossing, usually
 from test_checkpoint import STARTED, Mover, wait_rewritten
 from test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
@@ -123,7 +123,7 @@ def test_refusals(tmp_path, small_disk):
     assert code == 0, err
 
 
-@pytest.mark.parametrize("shards", (1, 3))
+@pytest.mark.parametrize("shards", usually(3, of=(1, 3)))
 def test_back_to_a_moment(shards, tmp_path):
     """Through checkpoints, a kill and another number of shards, from the node's own checkpoint or from a backup."""
     moments, folder, args = [], tmp_path / "backups", ["--log-retention", "3600"]

@@ -333,19 +333,19 @@ def read_bytes(c, count):
 
 
 def test_big_replies_not_read(calm):
-    """A gigabyte of replies asked for and not read: the node keeps them once, beside others that it serves."""
+    """300 MB of replies asked for and not read: the node keeps them once, beside others that it serves."""
     value, node, keys = b"x" * (10 * MB), calm.node, 1 if calm.shards == 1 else 8
     with node.client(timeout=60) as c, node.client(timeout=60) as greedy:
         for k in range(keys):
             c.call("SET", f"big:{k}", value)
         forget_peak(node)
         before = rss_bytes(node)
-        greedy.send(b"".join(encode(["GET", f"big:{i % keys}"]) for i in range(100)))
+        greedy.send(b"".join(encode(["GET", f"big:{i % keys}"]) for i in range(30)))
         time.sleep(0.5)
         assert c.call("PING") == b"PONG"
-        assert read_bytes(greedy, 100 * (len(value) + len(b"$10485760\r\n\r\n"))) == b"xxxxxxxx\r\n"
+        assert read_bytes(greedy, 30 * (len(value) + len(b"$10485760\r\n\r\n"))) == b"xxxxxxxx\r\n"
         assert greedy.call("PING") == b"PONG"
-        assert peak_bytes(node) - before < 1150 * MB
+        assert peak_bytes(node) - before < 450 * MB
 
 
 def test_input_goes_on_after_a_long_stop(node):

@@ -148,6 +148,7 @@ def test_bench_of_the_reference_beside_itself(tmp_path):
     assert all(float(row.split("|")[4]) > 0 for row in rows)
 
 
+@pytest.mark.full
 def test_growth_adds_little_to_a_pass():
     """300,000 keys of tests/bench/growth.py in three steps. What a pass does for growth is bounded whatever the machine:
     a table copied at once would add 10 ms and more here in two of them (at 131,072 and 262,144 keys). One pass of one

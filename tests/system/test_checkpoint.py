@@ -334,6 +334,7 @@ def test_a_log_that_is_switched_off_without_save_points(tmp_path):
 
 
 @pytest.mark.parametrize("command, count", (("BGREWRITEAOF", "aof_rewrites"), ("BGSAVE", "rdb_saves")))
+@pytest.mark.full
 def test_a_change_of_a_large_value_holds_nobody_up(command, count, tmp_path, monkeypatch):
     """The time of a pass is CPU time. Whole, each of these would take a tenth of a second."""
     monkeypatch.setenv("MOON_PASS_CPU_EVERY", "1")

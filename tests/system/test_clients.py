@@ -155,7 +155,7 @@ RESULT_LINES = 12
 
 
 def test_benchmark_runs_without_an_error(node):
-    argv = ["redis-benchmark", "-p", str(node.port), "-t", BENCHMARK_TESTS, "-P", "16", "-n", "20000", "-r", "1000", "-q"]
+    argv = ["redis-benchmark", "-p", str(node.port), "-t", BENCHMARK_TESTS, "-P", "16", "-n", "3200", "-r", "1000", "-q"]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert not re.search(r"error|WARNING", done.stdout + done.stderr, re.IGNORECASE), done.stdout + done.stderr

@@ -9,6 +9,7 @@ import pytest
 
 from moonlib.resp import ReplyError, parse, to_python
 from moonlib.server import start_moon, start_oracle
+from moonlib.setups import usually
 
 MIB = 1 << 20
 SLACK = 1 << 16  # the answer that is being written
@@ -54,7 +55,8 @@ def all_keys(client):
             return keys
 
 
-@pytest.mark.parametrize("shards,policy", [(4, "allkeys-lru")] + [(1, policy) for policy in POLICIES])
+@pytest.mark.parametrize("shards,policy", [(4, "allkeys-lru")] +
+                         [(1, policy) for policy in usually("volatile-lfu", "allkeys-random", "allkeys-lrm", of=POLICIES)])
 def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
     """What was evicted is gone after a restart, too."""
     args = ["--maxmemory", "6mb", "--maxmemory-policy", policy]
@@ -242,6 +244,7 @@ def hit_ratio(client, trace):
     return hits / len(trace)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("policy", ("allkeys-lru", "allkeys-lfu"))
 def test_as_many_hits_as_redis(policy):
     args = ["--maxmemory", "5mb", "--maxmemory-policy", policy]

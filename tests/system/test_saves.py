@@ -8,7 +8,7 @@ import pytest
 from moonlib.contents import contents
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
-from moonlib.setups import IOS, crossing
+from moonlib.setups import IOS, crossing, usually
 from test_checkpoint import STARTED, Mover, facts
 
 SHARDS = (1, 2, 4)
@@ -76,7 +76,7 @@ def test_of_one_moment(shards, tmp_path):
         assert c.call("DBSIZE") > 20000
 
 
-@pytest.mark.parametrize("shards", (1, 3))
+@pytest.mark.parametrize("shards", usually(3, of=(1, 3)))
 def test_large_values_come_in_pieces(shards, tmp_path):
     """While they are saved others change, and at the end they do, too: the file has them as they were."""
     names = [f"{kind}{i}" for kind in ("list", "set", "hash", "zset", "string") for i in range(2)]

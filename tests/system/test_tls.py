@@ -14,6 +14,7 @@ import redis
 from moonlib.certs import Certificates, run
 from moonlib.resp import Client, Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, free_port, start_moon
+from moonlib.setups import crossing
 from moonlib.slots import key_on
 from moonlib.together import together, until
 
@@ -61,8 +62,7 @@ def wait_log(node, pattern):
 
 # ---- ordinary work
 
-@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-@pytest.mark.parametrize("io", ["epoll", None])
+@pytest.mark.parametrize("io, version", crossing(["epoll", None], [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]))
 def test_requests_of_all_sizes(certs, pair, io, version):
     context = certs.context(pair)
     context.minimum_version = context.maximum_version = version
