@@ -27,6 +27,8 @@
     X(LOSE_PART, "lose-part", "recovery loses a part of a transaction now and then") \
     X(KEEP_HALVES, "keep-halves", "recovery replays transactions that lack a part") \
     X(SAME_GENERATION, "same-generation", "a start after an unclean end goes on in its generation") \
+    X(CHECKPOINT_UNSYNCED, "checkpoint-unsynced", "a checkpoint counts before it is on the disk") \
+    X(CUT_FORGOTTEN, "cut-forgotten", "a checkpoint does not note where the log goes on") \
     X(WATCH_UNCHECKED, "watch-unchecked", "EXEC runs whatever became of the watched keys") \
     X(LAST_WAITER_FIRST, "last-waiter-first", "who came last to a key is served first") \
     X(NO_MEMORY_ALONE, "no-memory-alone", "who wants all shards to itself finds no memory on another") /* no mistake, but rare */

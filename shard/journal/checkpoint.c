@@ -61,7 +61,7 @@ struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const stru
 {
     const struct journal_events none = {.ctx = NULL};
     assert(j->sealed == journal__lsn(j));
-    cp->open->log[j->log].start = j->sealed;
+    cp->open->log[j->log].start = planted(CUT_FORGOTTEN) ? 0 : j->sealed;
     cp->open->log[j->log].start_crc = j->crc;
     struct journal *k = journal__new(cp->set, cp->keys, j->log, io, timers, &none);
     k->background = true;
@@ -118,11 +118,11 @@ static enum rc note_files(struct journal__log *log, uint32_t segment_bytes)
 /* Writes what is left, then lets all files go. */
 static enum rc wind_up(struct journal *k, bool give_up)
 {
-    bool whole = k->synced == journal__lsn(k);
+    bool whole = (planted(CHECKPOINT_UNSYNCED) ? k->written : k->synced) == journal__lsn(k);
     if (!whole && !give_up && !k->refusing) {
         journal__prepare(k);
         journal__flush(k);
-        if (!k->syncing) journal__sync(k, k->written);
+        if (!k->syncing && !planted(CHECKPOINT_UNSYNCED)) journal__sync(k, k->written);
         return RC_AGAIN;
     }
     if (k->writing || k->syncing || k->step_busy) return RC_AGAIN;
@@ -207,7 +207,7 @@ static enum rc cut_last(struct journal_checkpoint *cp, struct io *io, uint32_t l
     int fd = io->ops->file_open(io, path, O_WRONLY, 0);
     if (fd < 0) return journal__error(why, fd, "cannot open", path);
     int err = want < f->bytes ? io->ops->file_truncate(io, fd, want) : 0;
-    if (err == 0) err = io->ops->file_sync(io, fd);
+    if (err == 0 && !planted(CHECKPOINT_UNSYNCED)) err = io->ops->file_sync(io, fd);
     (void)io->ops->file_close(io, fd);
     if (err < 0) return journal__error(why, err, "cannot cut", path);
     if (want < f->bytes) f->bytes = want;

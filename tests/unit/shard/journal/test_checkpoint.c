@@ -3,13 +3,17 @@
 #include "shard/journal/checkpoint.h"
 
 #include <setjmp.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
 #include "shard/base/log.h"
+#include "shard/base/planted.h"
 #include "shard/base/slot.h"
 #include "shard/journal/cursor.h"
 #include "tests/lib/draws.h"
@@ -232,8 +236,8 @@ static void live(struct campaign *c)
 static void test_power_loss(void **state)
 {
     (void)state;
-    uint32_t done = 0, off = 0, lost = 0;
-    for (uint64_t seed = 1; seed <= draws_of(100); seed++) {
+    uint32_t done = 0, off = 0, lost = 0, seeds = draws_usual_or_full(25, 1000);
+    for (uint64_t seed = 1; seed <= seeds; seed++) {
         struct campaign *c = mem_zalloc(MEM_TEST, sizeof *c);
         const struct io_sim_opts opts = {.check_direct = true, .short_io = seed % 2 == 0};
         c->seed = seed;
@@ -252,8 +256,27 @@ static void test_power_loss(void **state)
     }
     print_message("%u checkpoints, %u power losses, %u of them while one became valid\n", done,
                   lost, off);
-    assert_true(done > draws_of(200));
-    assert_true(off > draws_of(20));
+    assert_true(done > seeds * 2);
+    assert_true(off > seeds / 5);
+}
+
+/* Each in a process of its own, which the first assertion that fails ends. */
+static void test_power_loss_finds_a_missing_safeguard(void **state)
+{
+    static const enum plant mistakes[] = {PLANT_CHECKPOINT_UNSYNCED, PLANT_CUT_FORGOTTEN};
+    for (size_t i = 0; i < COUNT_OF(mistakes); i++) {
+        pid_t child = fork();
+        if (child == 0) {
+            setenv("CMOCKA_TEST_ABORT", "1", 1);
+            plant(mistakes[i]);
+            test_power_loss(state);
+            _exit(0);
+        }
+        int status;
+        assert_int_equal(waitpid(child, &status, 0), child);
+        if (!WIFSIGNALED(status) || WTERMSIG(status) != SIGABRT)
+            fail_msg("not found: %s", plant_text(mistakes[i]));
+    }
 }
 
 /* ---- who reads along */
@@ -352,6 +375,7 @@ int main(void)
 {
     log_set_level(LOG_NOTHING);
     const struct CMUnitTest tests[] = {cmocka_unit_test(test_readers_keep_their_files),
-                                       cmocka_unit_test(test_power_loss)};
+                                       cmocka_unit_test(test_power_loss),
+                                       cmocka_unit_test(test_power_loss_finds_a_missing_safeguard)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
