@@ -43,12 +43,10 @@ static bool is_better(const struct group *g, const struct peer *p)
 {
     struct group_position theirs = p->beat.position, ours = g->beat.position;
     if (p->beat.claim != g->beat.claim) return p->beat.claim > g->beat.claim;
-    /* Of restarted members the primary has most: it writes to its log before it answers. */
-    if (is_primary_node(g, p->who.node)) return true;
-    if (is_primary_node(g, g->in.me.node)) return false;
     if (theirs.history != ours.history) return theirs.history > ours.history;
     if (theirs.offset != ours.offset) return theirs.offset > ours.offset;
-    return topo_id_compare(p->who.node, g->in.me.node) < 0;
+    if (is_primary_node(g, g->in.me.node)) return false;
+    return is_primary_node(g, p->who.node) || topo_id_compare(p->who.node, g->in.me.node) < 0;
 }
 
 static uint32_t better_candidates(const struct group *g)

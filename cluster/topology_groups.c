@@ -213,15 +213,18 @@ static void leave_isr(const struct topo_group *g, struct topo_group_member *m, u
     if (m->standing == TOPO_OUTSIDE) m->incarnation = 0;
 }
 
-/* Enough in sync: commits go on without those who were eligible. */
-static void settle_eligible(struct topo_group *g)
+/* Enough in sync: commits go on without those who were eligible. True: there were some. */
+static bool settle_eligible(struct topo_group *g)
 {
-    if (topo_group_isr(g) < g->min_isr) return;
+    bool any = false;
+    if (topo_group_isr(g) < g->min_isr) return false;
     for (uint32_t i = 0; i < g->members_count; i++) {
         if (g->members[i].standing != TOPO_ELIGIBLE) continue;
         g->members[i].standing = TOPO_OUTSIDE;
         g->members[i].incarnation = 0;
+        any = true;
     }
+    return any;
 }
 
 static bool is_named(const struct topo_member *list, uint32_t count, struct topo_member m)
@@ -308,7 +311,7 @@ enum rc topology__apply_GROUP_MODE(struct change *c, const void *body)
                                 topo_id_hex(g->id).text, topo_group_isr(g), b->min_isr);
     g->mode = b->mode;
     g->min_isr = b->min_isr;
-    settle_eligible(g);
+    if (settle_eligible(g)) g->epoch++; /* a promotion of one of them may be on its way */
     return RC_OK;
 }
 

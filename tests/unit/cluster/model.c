@@ -252,7 +252,9 @@ static bool group_mode(struct model *m, const struct topo_group_mode *b)
     if (b->mode != TOPO_ASYNC && members_in(m, g, IN_SYNC) < (int)b->min_isr) return false;
     m->group[g].mode = b->mode;
     m->group[g].min_isr = (int)b->min_isr;
+    int eligible = members_in(m, g, ELIGIBLE);
     settle(m, g);
+    if (members_in(m, g, ELIGIBLE) < eligible) m->group[g].epoch++;
     return true;
 }
 

@@ -1,0 +1,394 @@
+/* tests/sim/group_world.c: nodes, network, control log and faults of group_world.h. */
+#include "tests/sim/group_world.h"
+
+#include <stdio.h>
+
+#include "shard/base/assert.h"
+
+#define FAULTY_MS 20000u
+#define HEAL_MS 30000u /* after the last fault began: all are in sync and writes are answered */
+#define PATIENCE_MS 2500u
+
+const char world_not_healed[] = "the group has not healed";
+static const struct topo_id group_id = {{0x77}};
+
+#define SAY(w, format, ...)                                                                        \
+    ((w)->loud ? (void)printf("%6u " format "\n", (unsigned)(w)->now_ms, __VA_ARGS__) : (void)0)
+
+uint64_t world_clock(const struct world_node *n)
+{
+    return UINT64_C(100000) * (n->index + 1) + n->world->now_ms * n->clock_permille / 1000;
+}
+
+static const struct topo_group *the_group(const struct world *w)
+{
+    return topology_group_find(w->topology, group_id);
+}
+
+static struct world_node *node_of(struct world *w, struct topo_id id)
+{
+    return &w->nodes[id.bytes[0] - 1];
+}
+
+/* ---- the network */
+
+void world_send(struct world *w, struct packet packet)
+{
+    const struct world_node *from = &w->nodes[packet.from];
+    if (w->now_ms < from->cut_ms[packet.to]) return;
+    if (packet.kind == PACKET_DATA && w->now_ms < w->nodes[packet.to].stream_cut_ms) return;
+    if (w->faulty && world_draw(w, 100) < w->loss_percent) return;
+    uint32_t copies = w->faulty && world_draw(w, 100) == 0 ? 2 : 1;
+    for (uint32_t i = 0; i < copies && w->packets_count < COUNT_OF(w->packets); i++) {
+        bool slow = i > 0 || w->now_ms < from->slow_ms[packet.to];
+        packet.due_ms = w->now_ms + (slow ? world_draw(w, 2000) : 0);
+        w->packets[w->packets_count++] = packet;
+    }
+}
+
+static void deliver(struct world *w)
+{
+    for (uint32_t i = w->packets_count; i-- > 0;) {
+        struct world_node *to = &w->nodes[w->packets[i].to];
+        if (w->packets[i].due_ms > w->now_ms || w->now_ms < to->paused_ms) continue;
+        struct packet p = w->packets[i];
+        w->packets[i] = w->packets[--w->packets_count];
+        if (to->group == NULL) continue;
+        if (p.kind == PACKET_BEAT)
+            group_receive(to->group, w->nodes[p.from].me.node, &p.beat);
+        else
+            data_receive(to, &p);
+    }
+}
+
+/* ---- the control log */
+
+static struct buf encode(uint32_t type, const void *body)
+{
+    struct buf entry;
+    buf_init(&entry, MEM_CLUSTER);
+    enum rc rc = topology_entry_encode(&(struct topology_entry){.type = type}, body, &entry);
+    assert(rc == RC_OK);
+    return entry;
+}
+
+static bool apply_next(struct world *w, struct topology *t)
+{
+    struct topology_result result;
+    uint64_t index = topology_version(t) + 1;
+    enum rc rc = topology_apply(t, index, buf_bytes(&w->entries[index]), &result);
+    assert(rc == RC_OK && result.verdict != TOPOLOGY_UNREADABLE);
+    return result.verdict == TOPOLOGY_APPLIED;
+}
+
+static bool commit(struct world *w, struct buf entry)
+{
+    assert(topology_version(w->topology) + 1 < COUNT_OF(w->entries));
+    w->entries[topology_version(w->topology) + 1] = entry;
+    return apply_next(w, w->topology);
+}
+
+/* Whether the mode allows that a promotion of this cause loses what clients have seen. */
+static bool may_lose(struct world *w, uint32_t cause)
+{
+    const struct topo_group *g = the_group(w);
+    if (w->mode == TOPO_ASYNC) return cause != TOPO_PLANNED;
+    if (w->mode == TOPO_SYNC_FSYNC || cause != TOPO_RECOVER) return false;
+    for (uint32_t i = 0; i < g->members_count; i++)
+        if (g->members[i].standing != TOPO_OUTSIDE &&
+            data_contains(w, node_of(w, g->members[i].node)->version, w->seen))
+            return false;
+    return true; /* every in-sync copy went with the power */
+}
+
+static void decide(struct world *w, const struct world_proposal *p)
+{
+    bool loses = p->type == TOPO_PROMOTE && may_lose(w, p->cause);
+    if (p->type == TOPO_PROMOTE && w->faulty && world_draw(w, 3) == 0) /* it is the last to know */
+        node_of(w, the_group(w)->primary)->log_deaf_ms = w->now_ms + world_draw(w, 3000);
+    bool applied = commit(w, p->entry);
+    if (w->nodes[p->node].proposal == p->number)
+        w->nodes[p->node].proposal_index = topology_version(w->topology);
+    if (!applied) return;
+    SAY(w, "log: %s (cause %u) of node %u: epoch %u, %u in sync", topology_entry_name(p->type),
+        p->cause, p->node, (unsigned)the_group(w)->epoch, topo_group_isr(the_group(w)));
+    w->counts->shrinks += p->type == TOPO_ISR_SHRINK;
+    w->counts->grows += p->type == TOPO_ISR_GROW;
+    w->counts->promotions[p->cause] += p->type == TOPO_PROMOTE;
+    w->counts->beyond_promise += loses && w->mode != TOPO_ASYNC;
+    if (loses) w->seen = 0;
+}
+
+static void run_log(struct world *w)
+{
+    for (uint32_t i = w->proposals_count; i-- > 0 && w->now_ms >= w->no_quorum_ms;) {
+        struct world_proposal p = w->proposals[i];
+        if (p.due_ms > w->now_ms) continue;
+        w->proposals[i] = w->proposals[--w->proposals_count];
+        decide(w, &p);
+    }
+}
+
+static void register_node(struct world_node *n)
+{
+    struct topo_node_join join = {
+        .node = {.id = n->me.node, .incarnation = n->me.incarnation, .level = TOPOLOGY_LEVEL}};
+    n->registered = commit(n->world, encode(TOPO_NODE_JOIN, &join));
+}
+
+static void follow_log(struct world_node *n)
+{
+    struct world *w = n->world;
+    if (!n->registered && w->now_ms >= n->log_mute_ms && w->now_ms >= w->no_quorum_ms)
+        register_node(n);
+    while (topology_version(n->topology) < topology_version(w->topology) &&
+           w->now_ms >= n->log_deaf_ms && world_draw(w, 4) != 0)
+        (void)apply_next(w, n->topology);
+    bool decided = topology_version(n->topology) >= n->proposal_index;
+    if (!n->proposing || (!decided && w->now_ms < n->proposal_until_ms)) return;
+    n->proposing = false;
+    group_proposed(n->group, decided);
+}
+
+/* ---- faults */
+
+// clang-format off
+#define FAULTS(X) \
+    X(KILL) X(POWER_LOSS) X(POWER_LOSS_OF_ALL) X(PAUSE) X(PAUSE_CTL) X(ISOLATE) X(CUT) X(CUT_ONE_WAY) X(SLOW) \
+    X(CUT_FROM_GROUP) X(CUT_STREAM) X(LOG_DEAF) X(LOG_MUTE) X(NO_QUORUM) X(DISK_FULL) X(HANDOVER) X(FORCE) X(NEW_EPOCH) X(NEW_MINIMUM)
+#define FAULT_ENUM(name) FAULT_##name,
+#define FAULT_NAME(name) #name,
+enum fault { FAULTS(FAULT_ENUM) FAULT_COUNT };
+static const char *const fault_names[] = {FAULTS(FAULT_NAME)};
+// clang-format on
+
+static void kill_node(struct world_node *n, bool power_loss, uint64_t until_ms)
+{
+    if (n->group != NULL) group_free(n->group);
+    n->group = NULL;
+    n->dead_ms = until_ms;
+    if (power_loss) n->version = n->durable;
+    if (!n->world->persistent) n->loads_until_ms = n->version = n->durable = 0;
+}
+
+static void cut_from_group(struct world_node *n, uint64_t until_ms)
+{
+    for (uint32_t i = 0; i < n->world->nodes_count; i++)
+        n->cut_ms[i] = n->world->nodes[i].cut_ms[n->index] = until_ms;
+}
+
+static uint32_t draw_minimum(struct world *w)
+{
+    return w->mode == TOPO_ASYNC ? 1 : 1 + world_draw(w, w->nodes_count == 4 ? 3 : 2);
+}
+
+static void strike(struct world_node *n, enum fault fault)
+{
+    struct world *w = n->world;
+    uint32_t other = (n->index + 1 + world_draw(w, w->nodes_count - 1)) % w->nodes_count;
+    uint64_t until = w->now_ms + world_draw(w, world_draw(w, 3) == 0 ? 1000 : 6000);
+    struct topo_group_epoch epoch = {.group = group_id, .epoch = the_group(w)->epoch + 1};
+    struct topo_group_mode mode = {group_id, (uint8_t)w->mode, draw_minimum(w)};
+    SAY(w, "%s of node %u (other: %u) until %u", fault_names[fault], n->index, other,
+        (unsigned)until);
+    w->counts->faults++;
+    // clang-format off
+    switch (fault) {
+    case FAULT_KILL:        kill_node(n, false, until); break;
+    case FAULT_POWER_LOSS:  kill_node(n, true, until); break;
+    case FAULT_PAUSE:       n->paused_ms = until; break;
+    case FAULT_PAUSE_CTL:   n->ctl_paused_ms = until; break;
+    case FAULT_ISOLATE:     cut_from_group(n, until); n->log_deaf_ms = n->log_mute_ms = until; break;
+    case FAULT_CUT_FROM_GROUP: cut_from_group(n, until); break;
+    case FAULT_CUT:         n->cut_ms[other] = w->nodes[other].cut_ms[n->index] = until; break;
+    case FAULT_CUT_ONE_WAY: n->cut_ms[other] = until; break;
+    case FAULT_SLOW:        w->nodes[other].slow_ms[n->index] = until; break;
+    case FAULT_CUT_STREAM:  w->nodes[other].stream_cut_ms = until; break;
+    case FAULT_LOG_DEAF:    n->log_deaf_ms = until; break;
+    case FAULT_LOG_MUTE:    n->log_mute_ms = until; break;
+    case FAULT_NO_QUORUM:   w->no_quorum_ms = until; break;
+    case FAULT_DISK_FULL:   n->disk_full_ms = until; break;
+    case FAULT_NEW_EPOCH:   (void)commit(w, encode(TOPO_GROUP_EPOCH, &epoch)); break;
+    case FAULT_NEW_MINIMUM: (void)commit(w, encode(TOPO_GROUP_MODE, &mode)); break;
+    case FAULT_HANDOVER:
+    case FAULT_FORCE:
+        if (w->nodes[other].group != NULL)
+            group_request(w->nodes[other].group, fault == FAULT_FORCE ? GROUP_FORCE : GROUP_HANDOVER);
+        break;
+    default:
+        for (uint32_t i = 0; i < w->nodes_count; i++)
+            kill_node(&w->nodes[i], world_draw(w, 3) != 0, w->now_ms + world_draw(w, 4000));
+    }
+    // clang-format on
+}
+
+/* Half of them hit the primary. */
+static void strike_some(struct world *w, uint32_t kinds)
+{
+    for (uint32_t count = 1 + world_draw(w, 3); count > 0; count--) {
+        enum fault fault = (enum fault)world_draw(w, FAULT_COUNT);
+        struct world_node *any = &w->nodes[world_draw(w, w->nodes_count)];
+        if ((kinds >> fault & 1) != 0)
+            strike(world_draw(w, 2) == 0 ? any : node_of(w, the_group(w)->primary), fault);
+    }
+}
+
+/* ---- what a node's group puts out */
+
+static void send_beat(void *ctx, struct topo_id to, const struct group_beat *beat)
+{
+    struct world_node *n = ctx;
+    world_send(n->world, (struct packet){.kind = PACKET_BEAT,
+                                         .from = n->index,
+                                         .to = node_of(n->world, to)->index,
+                                         .beat = *beat});
+}
+
+static bool propose(void *ctx, uint32_t type, const void *body)
+{
+    struct world_node *n = ctx;
+    struct world *w = n->world;
+    if (w->proposals_count == COUNT_OF(w->proposals)) return false;
+    n->proposing = true;
+    n->proposal++;
+    n->proposal_index = UINT64_MAX;
+    n->proposal_until_ms = w->now_ms + PATIENCE_MS;
+    if (n->log_mute_ms > n->proposal_until_ms) return true;
+    bool late = w->faulty && type != TOPO_GROUP_EPOCH && world_draw(w, 6) == 0;
+    uint64_t due_ms = w->now_ms + (late ? world_draw(w, 2 * PATIENCE_MS) : 0);
+    w->proposals[w->proposals_count++] = (struct world_proposal){
+        .entry = encode(type, body),
+        .node = n->index,
+        .type = type,
+        .cause = type == TOPO_PROMOTE ? ((const struct topo_promote *)body)->cause : 0,
+        .number = n->proposal,
+        .due_ms = due_ms > n->log_mute_ms ? due_ms : n->log_mute_ms};
+    w->in_transition |= type != TOPO_GROUP_EPOCH;
+    return true;
+}
+
+static void obey(void *ctx, const struct group_orders *orders)
+{
+    struct world_node *n = ctx;
+    n->given = *orders;
+    SAY(n->world, "node %u: %s, role %u, service %u, epoch %u; has version %u, seen is %u", n->index,
+        group_status(n->group).state, orders->role, orders->service, (unsigned)orders->epoch,
+        n->version, n->world->seen);
+}
+
+static void set_lease(void *ctx, uint64_t until_ms)
+{
+    ((struct world_node *)ctx)->lease_until_ms = until_ms;
+}
+
+/* ---- nodes */
+
+static void start_node(struct world_node *n)
+{
+    n->group = group_new(&(struct group_outputs){send_beat, propose, obey, set_lease, n});
+    n->me.incarnation++;
+    n->registered = n->proposing = false;
+    n->given = n->orders = (struct group_orders){0};
+    n->lease_until_ms = n->stream_ms = n->held_count = 0;
+}
+
+static void step_node(struct world_node *n)
+{
+    struct world *w = n->world;
+    struct group_report report;
+    if (w->now_ms < n->dead_ms || w->now_ms < n->paused_ms) return;
+    if (n->group == NULL) start_node(n);
+    data_step(n);
+    if (w->now_ms < n->ctl_paused_ms) return;
+    follow_log(n);
+    data_report(n, &report);
+    struct group_inputs in = {.now_ms = world_clock(n),
+                              .topology = n->topology,
+                              .me = n->me,
+                              .settings = {.lease_ms = WORLD_LEASE_MS, .restart_wait_ms = 2000},
+                              .report = &report};
+    (void)group_step(n->group, &in);
+}
+
+/* ---- a run */
+
+static struct topology *new_topology(void)
+{
+    struct topology *t;
+    enum rc rc = topology_new(&t);
+    assert(rc == RC_OK);
+    return t;
+}
+
+static void build(struct world *w)
+{
+    w->mode = (enum topo_mode)(TOPO_ASYNC + world_draw(w, 3));
+    w->persistent = w->mode != TOPO_ASYNC || world_draw(w, 2) == 0;
+    w->nodes_count = 2 + world_draw(w, WORLD_NODES_MAX - 1);
+    w->loss_percent = world_draw(w, 3) == 0 ? world_draw(w, 30) : 0;
+    w->topology = new_topology();
+    (void)commit(w, encode(TOPO_CLUSTER_INIT, &(struct topo_cluster_init){{{1}}, TOPOLOGY_LEVEL}));
+    for (uint32_t i = 0; i < w->nodes_count; i++) {
+        struct world_node *n = &w->nodes[i];
+        *n = (struct world_node){.world = w,
+                                 .index = i,
+                                 .me.node = {{(uint8_t)(i + 1)}},
+                                 .clock_permille = 1000 + 100 * world_draw(w, 2),
+                                 .topology = new_topology()};
+        start_node(n);
+        register_node(n);
+        struct topo_group_create create = {group_id, (uint8_t)w->mode, draw_minimum(w), n->me};
+        struct topo_replica_add add = {group_id, n->me.node};
+        (void)commit(w, i == 0 ? encode(TOPO_GROUP_CREATE, &create) : encode(TOPO_REPLICA_ADD, &add));
+    }
+    SAY(w, "mode %u, %u nodes, at least %u in sync", w->mode, w->nodes_count, the_group(w)->min_isr);
+}
+
+static void tear_down(struct world *w)
+{
+    for (uint32_t i = 0; i < w->nodes_count; i++) {
+        kill_node(&w->nodes[i], false, 0);
+        topology_free(w->nodes[i].topology);
+    }
+    for (uint64_t i = 1; i <= topology_version(w->topology); i++)
+        buf_free(&w->entries[i]);
+    for (uint32_t i = 0; i < w->proposals_count; i++)
+        buf_free(&w->proposals[i].entry);
+    topology_free(w->topology);
+    mem_free(MEM_CLUSTER, w, sizeof *w);
+}
+
+static bool is_healed(const struct world *w)
+{
+    for (uint32_t i = 0; i < w->nodes_count; i++)
+        if (w->nodes[i].group == NULL || w->nodes[i].version != w->seen) return false;
+    return w->written_ms > FAULTY_MS && topo_group_isr(the_group(w)) == w->nodes_count;
+}
+
+const char *world_run(uint64_t seed, bool loud, struct world_counts *counts)
+{
+    struct world *w = mem_zalloc(MEM_CLUSTER, sizeof *w);
+    rng_seed(&w->rng, seed);
+    w->loud = loud;
+    w->counts = counts;
+    build(w);
+    /* Each seed has its own half of the kinds of faults, so that rare ones meet. */
+    uint32_t kinds = (uint32_t)rng_next(&w->rng), steps_per_fault = 30 + world_draw(w, 100);
+    while (w->violation == NULL && !is_healed(w)) {
+        w->now_ms += WORLD_STEP_MS;
+        w->faulty = w->now_ms < FAULTY_MS;
+        if (w->faulty && world_draw(w, w->in_transition ? 3 : steps_per_fault) == 0)
+            strike_some(w, kinds);
+        w->in_transition = false;
+        for (uint32_t i = 0; i < w->nodes_count; i++) {
+            step_node(&w->nodes[i]);
+            deliver(w);
+            run_log(w);
+        }
+        if (w->now_ms > FAULTY_MS + HEAL_MS) w->violation = world_not_healed;
+    }
+    const char *violation = w->violation;
+    SAY(w, "%s", violation != NULL ? violation : "healed");
+    tear_down(w);
+    return violation;
+}
