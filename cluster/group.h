@@ -39,7 +39,7 @@ struct group_outputs {
 struct group_settings {
     uint32_t lease_ms; /* all other times of the protocol are multiples of it */
     /* async: so long restarted members wait for others that may have more data. */
-    uint64_t restart_wait_ms;
+    uint32_t restart_wait_ms;
     bool no_failover; /* as a replica it is promoted on request only */
 };
 

@@ -107,6 +107,15 @@ static bool is_successor(struct group *g)
            topo_id_equal(p->beat.successor, g->in.me.node);
 }
 
+/* An eligible member that could not serve either would only take the place from one that can, again and again. */
+static bool could_serve(const struct group *g)
+{
+    uint32_t reached = 1;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++)
+        reached += group__hears(g, &g->tenure.peers[i]);
+    return reached >= g->topo->min_isr;
+}
+
 #define NO_CAUSE ((enum topo_cause)0)
 
 static enum topo_cause cause_to_stand(struct group *g)
@@ -116,6 +125,7 @@ static enum topo_cause cause_to_stand(struct group *g)
     if (g->beat.claim == CLAIM_IN_MEMORY) {
         if (is_successor(g)) return TOPO_PLANNED;
         if (g->request.kind >= GROUP_FORCE) return TOPO_FAILOVER;
+        if (self(g)->standing == TOPO_ELIGIBLE && !could_serve(g)) return NO_CAUSE;
         uint64_t turn_ms = g->tenure.gone_ms + tenths(g, RANK_TENTHS * better_candidates(g));
         return willing && g->in.now_ms >= turn_ms ? TOPO_FAILOVER : NO_CAUSE;
     }

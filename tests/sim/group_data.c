@@ -48,7 +48,8 @@ static void run_command(struct world_node *n)
 {
     struct world *w = n->world;
     if (n->orders.service != GROUP_SERVE || n->held_count == COUNT_OF(n->held)) return;
-    if (!n->orders.too_few && w->now_ms >= n->disk_full_ms && world_draw(w, 6) == 0) {
+    bool writes = world_draw(w, w->faulty ? w->commands_per_write : 6) == 0;
+    if (!n->orders.too_few && w->now_ms >= n->disk_full_ms && writes) {
         w->versions[++w->versions_count] =
             (struct version){n->version, w->versions[n->version].depth + 1, n->orders.history};
         store(n, w->versions_count);

@@ -325,6 +325,7 @@ static void build(struct world *w)
     w->mode = (enum topo_mode)(TOPO_ASYNC + world_draw(w, 3));
     w->persistent = w->mode != TOPO_ASYNC || world_draw(w, 2) == 0;
     w->nodes_count = 2 + world_draw(w, WORLD_NODES_MAX - 1);
+    w->commands_per_write = world_draw(w, 4) == 0 ? 200 : 6; /* reads wait behind writes */
     w->loss_percent = world_draw(w, 3) == 0 ? world_draw(w, 30) : 0;
     w->topology = new_topology();
     (void)commit(w, encode(TOPO_CLUSTER_INIT, &(struct topo_cluster_init){{{1}}, TOPOLOGY_LEVEL}));

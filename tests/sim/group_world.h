@@ -71,7 +71,7 @@ struct world {
     bool loud, faulty, persistent;
     bool in_transition; /* a change was just proposed: faults are drawn far more often then */
     enum topo_mode mode;
-    uint32_t nodes_count;
+    uint32_t nodes_count, commands_per_write;
     struct world_node nodes[WORLD_NODES_MAX];
     struct packet packets[1024];
     uint32_t packets_count, loss_percent;

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from moonlib.certs import Certificates
+from moonlib.network import network
 from moonlib.raft import PROGRAM, RaftCluster, Writers
 
 ROUNDS = int(os.environ.get("MOON_RAFT_ROUNDS", "0"))
@@ -114,76 +115,24 @@ def test_all_at_once(tmp_path):
 
 # ---- link cuts: each member in a network namespace of its own, joined by a bridge
 
-def ip(*words, check=True):
-    return subprocess.run(["ip", *words], capture_output=True, text=True, check=check)
-
-
-class Network:
-    """Namespaces mraft<pid>-1 … with addresses 10.231.0.1 …; False in `can` says why there is none."""
-
-    def __init__(self, count):
-        self.names = [f"mraft{os.getpid() % 10000}-{n + 1}" for n in range(count)]
-        self.bridge = f"mr{os.getpid() % 10000}"
-        self.hosts = [f"10.231.0.{n + 1}" for n in range(count)]
-
-    def __enter__(self):
-        ip("link", "add", self.bridge, "type", "bridge")
-        ip("link", "set", self.bridge, "up")
-        for name, host in zip(self.names, self.hosts):
-            end = name.replace("mraft", "v")
-            ip("netns", "add", name)
-            ip("link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", name)
-            ip("link", "set", end, "master", self.bridge, "up")
-            ip("-n", name, "addr", "add", f"{host}/24", "dev", "eth0")
-            ip("-n", name, "link", "set", "eth0", "up")
-            ip("-n", name, "link", "set", "lo", "up")
-        return self
-
-    def __exit__(self, *_):
-        for name in self.names:
-            ip("link", "del", name.replace("mraft", "v"), check=False)
-            ip("netns", "del", name, check=False)
-        ip("link", "del", self.bridge, check=False)
-
-    def cut(self, number, cut):
-        ip("link", "set", self.names[number - 1].replace("mraft", "v"), "down" if cut else "up")
-
-    def prefixes(self):
-        return [["ip", "netns", "exec", name] for name in self.names]
-
-
-def network(count):
-    if os.geteuid() != 0:
-        pytest.skip("network namespaces need root")
-    net = Network(count)
-    try:
-        return net.__enter__()
-    except (OSError, subprocess.CalledProcessError) as e:
-        net.__exit__()
-        pytest.skip(f"no network namespaces here: {getattr(e, 'stderr', e)}")
-
-
 def test_link_cuts(tmp_path):
     """A leader that is cut off is replaced, acknowledges nothing more, and follows when it is back."""
     rng, took, report = random.Random(3), [], []
-    net = network(3)
-    try:
-        with RaftCluster(3, str(tmp_path), hosts=net.hosts, prefix=net.prefixes()) as cluster:
+    with network(3) as net:
+        with RaftCluster(3, str(tmp_path), hosts=net.hosts, prefix=[net.prefix(host) for host in net.hosts]) as cluster:
             cluster.begin()
             writers = begin_writers(cluster, 11)
             for _ in range(ROUNDS // 10 or 2):
                 leader = cluster.leader()
                 victim = leader if rng.random() < 0.7 else rng.choice([m for m in cluster.members if m is not leader])
-                net.cut(victim.number, True)
+                net.isolate(net.hosts[victim.number - 1])
                 if victim is leader:
                     wait_for_leader(cluster, victim, took)
                 time.sleep(0.3 + rng.random())
-                net.cut(victim.number, False)
+                net.heal()
                 time.sleep(0.2)
             report.append(f"link cuts: new leader {[round(t, 3) for t in took]} s")
             check_all(cluster, writers, report)
-    finally:
-        net.__exit__()
 
 
 # ---- full disks

@@ -1,0 +1,82 @@
+"""Several hosts on one machine: a network namespace each, joined by a bridge that lies in one more. The thread that enters
+`network()`, and threads that it starts, live in that one meanwhile; the machine's own network is not touched."""
+import contextlib
+import os
+import subprocess
+
+import pytest
+
+from moonlib.server import LIBC
+
+NOBODY = "02:00:00:00:00:ff"  # a hardware address that no host has
+
+
+def ip(*words, check=True):
+    subprocess.run(["ip", *words], capture_output=True, text=True, check=check)
+
+
+def enter(namespace_file):
+    assert LIBC.setns(namespace_file.fileno(), 0) == 0
+
+
+class Network:
+    """Cuts are silent, and between hosts only: the test reaches every host at all times."""
+
+    def __init__(self, count):
+        self.hub = f"moon{os.getpid()}"
+        self.hosts = [f"10.231.0.{n + 1}" for n in range(count)]
+        self.names = {host: f"{self.hub}-{n + 1}" for n, host in enumerate(self.hosts)}
+        self.cuts = set()
+
+    def build(self):
+        ip("netns", "add", self.hub)
+        ip("-n", self.hub, "link", "add", "hub", "up", "type", "bridge")
+        ip("-n", self.hub, "link", "set", "lo", "up")
+        ip("-n", self.hub, "addr", "add", "10.231.0.254/24", "dev", "hub")
+        for n, (host, name) in enumerate(self.names.items()):
+            ip("netns", "add", name)
+            ip("-n", self.hub, "link", "add", f"v{n}", "type", "veth", "peer", "name", "eth0", "netns", name)
+            ip("-n", self.hub, "link", "set", f"v{n}", "master", "hub", "up")
+            ip("-n", name, "addr", "add", f"{host}/24", "dev", "eth0")
+            ip("-n", name, "link", "set", "eth0", "up")
+            ip("-n", name, "link", "set", "lo", "up")
+
+    def remove(self):
+        for name in (*self.names.values(), self.hub):
+            with contextlib.suppress(FileNotFoundError):
+                ip("netns", "del", name, check=False)
+
+    def prefix(self, host):
+        """Of a command that is to run there."""
+        return ["ip", "netns", "exec", self.names[host]]
+
+    def drop(self, source, *targets):
+        """Packets of that direction are lost."""
+        lines = "".join(f"neigh replace {target} lladdr {NOBODY} dev eth0 nud permanent\n" for target in targets)
+        subprocess.run(["ip", "-n", self.names[source], "-batch", "-"], input=lines, text=True, check=True)
+        self.cuts.add(source)
+
+    def isolate(self, host):
+        others = [other for other in self.hosts if other != host]
+        self.drop(host, *others)
+        for other in others:
+            self.drop(other, host)
+
+    def heal(self):
+        while self.cuts:
+            ip("-n", self.names[self.cuts.pop()], "neigh", "flush", "dev", "eth0", "nud", "permanent")
+
+
+@contextlib.contextmanager
+def network(count):
+    net = Network(count)
+    with contextlib.ExitStack() as stack:
+        stack.callback(net.remove)
+        try:
+            net.build()
+        except (OSError, subprocess.CalledProcessError) as error:
+            pytest.skip(f"no network namespaces here (they need root and iproute2): {getattr(error, 'stderr', error)}")
+        stack.callback(enter, stack.enter_context(open("/proc/thread-self/ns/net", "rb")))
+        with open(f"/run/netns/{net.hub}", "rb") as hub:
+            enter(hub)
+        yield net
