@@ -305,7 +305,8 @@ bool group_step(struct group *g, const struct group_inputs *in)
         .role = GROUP_FENCED, .service = GROUP_HOLD, .mode = TOPO_ASYNC, .me = in->me};
     g->next_lease_ms = 0;
     g->state = "starting";
-    bool active = g->topo != NULL && !in->loading && same_life(in->me, present_life(g, in->me.node));
+    bool active =
+        g->topo != NULL && !in->loading && same_life(in->me, present_life(g, in->me.node));
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);

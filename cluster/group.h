@@ -83,7 +83,8 @@ struct group_status {
     bool request_pending;
     const char *request_error; /* of the last request; NULL: none */
     uint64_t promotions;       /* of this process */
-    uint64_t lost_bytes; /* the most that another member is known to have had beyond it, at the last one */
+    uint64_t
+        lost_bytes; /* the most that another member is known to have had beyond it, at the last one */
 };
 struct group_status group_status(const struct group *g);
 

@@ -61,7 +61,8 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     /* One that stands grants nothing; to expel it would undo CLUSTER FAILOVER FORCE. */
     bool stands = group__hears(g, p) && p->beat.stamp_ms == 0;
     uint32_t extra = stands ? 2 * ATTEMPT_TENTHS : 0;
-    if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra)) return "does not answer";
+    if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
+        return "does not answer";
     if (group__since(g, p->synced_ms) > tenths(g, lag_max + extra) && !g->in.report->disk_failed)
         return "lags too far behind";
     return NULL;
@@ -76,10 +77,14 @@ static void shrink(struct group *g)
         const struct peer *p = &g->tenure.peers[i];
         why[count] = is_in_sync(g, p) ? reason_to_expel(g, p) : NULL;
         if (why[count] == NULL) continue;
-        out[count++] = (struct topo_member){p->who.node, group__member(g, p->who.node)->incarnation};
+        out[count++] =
+            (struct topo_member){p->who.node, group__member(g, p->who.node)->incarnation};
     }
-    struct topo_isr_shrink entry = {
-        .group = g->topo->id, .epoch = g->topo->epoch, .out = out, .out_count = count, .by = g->in.me};
+    struct topo_isr_shrink entry = {.group = g->topo->id,
+                                    .epoch = g->topo->epoch,
+                                    .out = out,
+                                    .out_count = count,
+                                    .by = g->in.me};
     if (count == 0 || !group__propose(g, TOPO_ISR_SHRINK, &entry)) return;
     for (uint32_t i = 0; i < count; i++)
         log_warning("group", "replica %s %s: proposing to take it out of the in-sync set",
@@ -141,8 +146,11 @@ static void attempt_bind(const struct group *g, struct attempt *a)
 static void grow(struct group *g)
 {
     struct attempt *a = &g->tenure.join;
-    struct topo_isr_grow entry = {
-        .group = g->topo->id, .epoch = g->topo->epoch, .in = &a->with, .in_count = 1, .by = g->in.me};
+    struct topo_isr_grow entry = {.group = g->topo->id,
+                                  .epoch = g->topo->epoch,
+                                  .in = &a->with,
+                                  .in_count = 1,
+                                  .by = g->in.me};
     if (attempt_advance(g, a) && group__propose(g, TOPO_ISR_GROW, &entry)) {
         attempt_bind(g, a);
         log_notice("group", "replica %s has caught up: proposing it for the in-sync set",
@@ -190,9 +198,9 @@ static struct group_replica order_for(const struct group *g, const struct peer *
     const struct topo_group_member *m = group__member(g, p->who.node);
     const struct attempt *join = &g->tenure.join;
     if (m->standing == TOPO_IN_SYNC)
-        return (struct group_replica){
-            .who = {m->node, m->incarnation},
-            .awaited = guard(SHRINK_FIRST) || reason_to_expel(g, p) == NULL};
+        return (struct group_replica){.who = {m->node, m->incarnation},
+                                      .awaited =
+                                          guard(SHRINK_FIRST) || reason_to_expel(g, p) == NULL};
     if (join->stage != ATTEMPT_NONE && topo_id_equal(join->with.node, m->node))
         return (struct group_replica){
             .who = join->with, .awaited = guard(JOINER_STAYS) || join->stage != ATTEMPT_BOUND};

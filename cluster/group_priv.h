@@ -63,7 +63,7 @@ struct tenure {
     struct attempt join, handover;
     /* Of the others: */
     uint64_t gone_ms; /* since when the primary counts as gone; 0: it does not */
-    bool bound;        /* its promotion may be applied at any time, until the group leaves bound_epoch */
+    bool bound; /* its promotion may be applied at any time, until the group leaves bound_epoch */
     uint64_t bound_epoch;
     enum topo_cause cause;
     bool was_in_sync;

@@ -171,8 +171,9 @@ static bool propose_promotion(struct group *g, enum topo_cause cause)
                                  .fenced_count = 1,
                                  .log_intact = cause == TOPO_RESTART};
     if (cause == TOPO_RECOVER)
-        entry.note = bytes_of(g->request.kind == GROUP_TAKEOVER ? "CLUSTER FAILOVER TAKEOVER"
-                                                                : "the best member after a restart");
+        entry.note =
+            bytes_of(g->request.kind == GROUP_TAKEOVER ? "CLUSTER FAILOVER TAKEOVER"
+                                                       : "the best member after a restart");
     for (uint32_t i = 0; i < g->topo->members_count && cause < TOPO_RESTART; i++) {
         const struct topo_group_member *m = &g->topo->members[i];
         if (m != self(g) && m->standing == TOPO_IN_SYNC)

@@ -215,7 +215,8 @@ static void strike(struct world_node *n, enum fault fault)
         if (w->nodes[other].group != NULL)
             group_request(w->nodes[other].group, fault == FAULT_FORCE ? GROUP_FORCE : GROUP_HANDOVER);
         break;
-    default:
+    case FAULT_COUNT: break;
+    case FAULT_POWER_LOSS_OF_ALL:
         for (uint32_t i = 0; i < w->nodes_count; i++)
             kill_node(&w->nodes[i], world_draw(w, 3) != 0, w->now_ms + world_draw(w, 4000));
     }
@@ -271,9 +272,9 @@ static void obey(void *ctx, const struct group_orders *orders)
 {
     struct world_node *n = ctx;
     n->given = *orders;
-    SAY(n->world, "node %u: %s, role %u, service %u, epoch %u; has version %u, seen is %u", n->index,
-        group_status(n->group).state, orders->role, orders->service, (unsigned)orders->epoch,
-        n->version, n->world->seen);
+    SAY(n->world, "node %u: %s, role %u, service %u, epoch %u; has version %u, seen is %u",
+        n->index, group_status(n->group).state, orders->role, orders->service,
+        (unsigned)orders->epoch, n->version, n->world->seen);
 }
 
 static void set_lease(void *ctx, uint64_t until_ms)
@@ -340,9 +341,11 @@ static void build(struct world *w)
         register_node(n);
         struct topo_group_create create = {group_id, (uint8_t)w->mode, draw_minimum(w), n->me};
         struct topo_replica_add add = {group_id, n->me.node};
-        (void)commit(w, i == 0 ? encode(TOPO_GROUP_CREATE, &create) : encode(TOPO_REPLICA_ADD, &add));
+        (void)commit(w,
+                     i == 0 ? encode(TOPO_GROUP_CREATE, &create) : encode(TOPO_REPLICA_ADD, &add));
     }
-    SAY(w, "mode %u, %u nodes, at least %u in sync", w->mode, w->nodes_count, the_group(w)->min_isr);
+    SAY(w, "mode %u, %u nodes, at least %u in sync", w->mode, w->nodes_count,
+        the_group(w)->min_isr);
 }
 
 static void tear_down(struct world *w)
