@@ -186,7 +186,7 @@ static bool same_orders(const struct group_orders *a, const struct group_orders 
 static void limit_hold(struct group *g)
 {
     uint64_t *since = &g->tenure.unserved_ms;
-    if (g->next.service == GROUP_SERVE || g->in.loading)
+    if (g->next.service == GROUP_SERVE)
         *since = 0;
     else if (*since == 0)
         *since = g->in.now_ms;
@@ -305,8 +305,7 @@ bool group_step(struct group *g, const struct group_inputs *in)
         .role = GROUP_FENCED, .service = GROUP_HOLD, .mode = TOPO_ASYNC, .me = in->me};
     g->next_lease_ms = 0;
     g->state = "starting";
-    bool active =
-        g->topo != NULL && !in->loading && same_life(in->me, present_life(g, in->me.node));
+    bool active = g->topo != NULL && same_life(in->me, present_life(g, in->me.node));
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);

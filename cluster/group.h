@@ -39,7 +39,7 @@ struct group_outputs {
 struct group_settings {
     uint32_t lease_ms; /* all other times of the protocol are multiples of it */
     /* async: so long restarted members wait for others that may have more data. */
-    uint32_t restart_wait_ms;
+    uint64_t restart_wait_ms;
     bool no_failover; /* as a replica it is promoted on request only */
 };
 
@@ -47,7 +47,6 @@ struct group_inputs {
     uint64_t now_ms; /* above 0; read after the last group_receive() */
     const struct topology *topology;
     struct topo_member me; /* it does nothing until the topology knows this incarnation */
-    bool loading;          /* nor until the node has read its own files */
     struct group_settings settings;
     const struct group_report *report; /* fetched after now_ms was read */
 };

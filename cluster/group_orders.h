@@ -4,17 +4,14 @@
 #ifndef MOON_CLUSTER_GROUP_ORDERS_H
 #define MOON_CLUSTER_GROUP_ORDERS_H
 
-#include <time.h>
-
 #include "cluster/topology_entry.h"
+#include "shard/base/boot_clock.h"
 #include "shard/base/limits.h"
 
-/* The clock of leases in a real node. It goes on while the machine is suspended. */
+/* The clock of leases in a real node. */
 static inline uint64_t group_clock_ms(void)
 {
-    struct timespec now;
-    (void)clock_gettime(CLOCK_BOOTTIME, &now);
-    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+    return clock_boot_ms();
 }
 
 /* A reply that depends on data leaves a primary only if, after its command ran, the clock was read below the end of

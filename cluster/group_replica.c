@@ -27,6 +27,11 @@ static bool is_primary_node(const struct group *g, struct topo_id node)
 
 /* ---- who should be next */
 
+static bool is_known(struct group_position at)
+{
+    return at.history != 0 || at.offset != 0;
+}
+
 static enum claim own_claim(const struct group *g)
 {
     const struct group_report *r = g->in.report;
@@ -36,13 +41,16 @@ static enum claim own_claim(const struct group *g)
         return CLAIM_IN_MEMORY;
     if (m->standing != TOPO_OUTSIDE && r->persistent) return CLAIM_ON_DISK;
     if (is_primary_node(g, m->node)) return CLAIM_EMPTY;
-    return r->position.history != 0 || r->position.offset != 0 ? CLAIM_BEHIND : CLAIM_NONE;
+    return is_known(r->position) ? CLAIM_BEHIND : CLAIM_NONE;
 }
 
 static bool is_better(const struct group *g, const struct peer *p)
 {
     struct group_position theirs = p->beat.position, ours = g->beat.position;
     if (p->beat.claim != g->beat.claim) return p->beat.claim > g->beat.claim;
+    /* A primary that restarts with another number of shards has all its data, and no position. */
+    if (is_primary_node(g, p->who.node) && !is_known(theirs)) return true;
+    if (is_primary_node(g, g->in.me.node) && !is_known(ours)) return false;
     if (theirs.history != ours.history) return theirs.history > ours.history;
     if (theirs.offset != ours.offset) return theirs.offset > ours.offset;
     if (is_primary_node(g, g->in.me.node)) return false;

@@ -2,6 +2,7 @@
  * The counter is used only where the processor says that it runs at one rate on all cores;
  * elsewhere a tick is a nanosecond of the monotonic clock. */
 #include "shard/base/clock.h"
+#include "shard/base/boot_clock.h"
 
 #include <stddef.h>
 #include <time.h>
@@ -34,6 +35,11 @@ static uint64_t real_mono_ns(void *ctx)
 }
 
 const struct clock clock_real = {.wall_us = real_wall_us, .mono_ns = real_mono_ns, .ctx = NULL};
+
+uint64_t clock_boot_ms(void)
+{
+    return read_ns(CLOCK_BOOTTIME) / 1000000;
+}
 
 uint64_t clock_thread_cpu_ns(void)
 {

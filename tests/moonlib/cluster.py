@@ -97,7 +97,7 @@ class Node:
         return {w[0]: Line(w[1], set(w[2].split(",")) - {"myself"}, w[3], w[7] == "connected", w[8:]) for w in lines}
 
     def meet(self, other):
-        self.call("CLUSTER", "MEET", "127.0.0.1", other.port)
+        self.call("CLUSTER", "MEET", other.server.host, other.port)
         soon(lambda: other.id in self.view() and self.id in other.view())
 
 

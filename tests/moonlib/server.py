@@ -83,9 +83,9 @@ def free_port():
 class Server:
     """One running process. Its folder goes with it unless it was given."""
 
-    def __init__(self, argv, port, folder, own_folder):
+    def __init__(self, argv, port, folder, own_folder, host="127.0.0.1"):
         self.port, self.folder, self.own_folder = port, folder, own_folder
-        self.argv = argv
+        self.argv, self.host = argv, host
         self.log_path = os.path.join(folder, "stderr.log")
         self.clients = []
         with open(self.log_path, "ab") as log:
@@ -109,7 +109,7 @@ class Server:
 
     def client(self, resp=2, timeout=10.0):
         """A new connection, closed with the server at the latest."""
-        client = Client(self.port, resp=resp, timeout=timeout, pid=self.pid)
+        client = Client(self.port, self.host, resp=resp, timeout=timeout, pid=self.pid)
         self.clients.append(client)
         return client
 
@@ -131,7 +131,7 @@ class Server:
             if not self.is_alive():
                 break
             try:
-                with Client(self.port, timeout=1.0) as client:
+                with Client(self.port, self.host, timeout=1.0) as client:
                     client.call("PING")
                     return
             except ReplyError as error:
@@ -177,7 +177,7 @@ class Server:
             shutil.rmtree(self.folder, ignore_errors=True)
 
 
-def start(argv_of, folder, port):
+def start(argv_of, folder, port, host="127.0.0.1"):
     """argv_of(port, folder) → argv. A port that someone took meanwhile is another try."""
     own_folder = folder is None
     if own_folder:
@@ -185,7 +185,7 @@ def start(argv_of, folder, port):
     tries = 1 if port else 3
     for left in reversed(range(tries)):
         chosen = port or free_port()
-        server = Server(argv_of(chosen, folder), chosen, folder, own_folder and not left)
+        server = Server(argv_of(chosen, folder), chosen, folder, own_folder and not left, host)
         try:
             server.wait_ready()
             server.own_folder = own_folder
@@ -198,17 +198,17 @@ def start(argv_of, folder, port):
     raise AssertionError("not reached")
 
 
-def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no"):
-    """Moon on 127.0.0.1; `io`: epoll, uring or None for what it chooses (or MOON_TEST_IO says)."""
+def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=()):
+    """Moon on 127.0.0.1, or on a host of network.py with its prefix; `io`: epoll, uring or None for what it chooses (or MOON_TEST_IO says)."""
     io = io or os.environ.get("MOON_TEST_IO")
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))  # no dump at its end
 
     def argv(chosen, where):
-        return [moon_binary(), "--port", str(chosen), "--bind", "127.0.0.1", "--dir", where,
+        return [*prefix, moon_binary(), "--port", str(chosen), "--bind", host, "--dir", where,
                 "--shards", str(shards), "--appendonly", appendonly,
                 *(["--io", io] if io else []), *(["--save", ""] if thrown_away else []), *map(str, args)]
 
-    return start(argv, folder, port)
+    return start(argv, folder, port, host)
 
 
 def start_oracle(args=(), folder=None, port=None):

@@ -154,7 +154,8 @@ void data_report(const struct world_node *n, struct group_report *out)
     out->intact = n->loads_until_ms == 0;
     out->persistent = w->persistent;
     out->disk_failed = w->now_ms < n->disk_full_ms;
-    out->position = (struct group_position){v->history, v->depth};
+    out->position =
+        (struct group_position){v->history, v->depth + w->persistent}; /* not 0: known */
     out->replicas_count = 0;
     for (uint32_t i = 0; i < w->nodes_count && n->orders.role == GROUP_PRIMARY; i++) {
         const struct world_ack *ack = &n->acks[i];
