@@ -1,0 +1,54 @@
+"""Groups of a cluster (moonlib/cluster.py), each as the list of its members. On a busy machine a failover may come that no
+test asked for, so nothing here remembers who is primary."""
+import contextlib
+
+from moonlib.cluster import soon
+from moonlib.resp import Disconnected, ReplyError
+
+NOT_NOW = (b"MOVED", b"CLUSTERDOWN", b"LOADING", b"NOREPLICAS", b"MISCONF", b"TRYAGAIN")  # the command has not run
+
+
+def group_info(node):
+    return dict(line.split(":", 1) for line in node.text("CLUSTER", "GROUP", "INFO").splitlines())
+
+
+def groups_of(cluster):
+    ids = {node: node.text("CLUSTER", "MYSHARDID") for node in cluster.nodes}
+    return [[node for node in cluster.nodes if ids[node] == ids[primary]] for primary in cluster.primaries]
+
+
+def serving(members):
+    """Waits until one of them serves as primary; returns it."""
+    return soon(lambda: [node for node in members if node.is_alive() and group_info(node)["state"] == "serving"])[0]
+
+
+def in_sync(members):
+    """Waits until all of them are in sync and know it; returns them, the primary first."""
+    def ordered():
+        infos = {node: group_info(node) for node in members}
+        order = sorted(members, key=lambda node: infos[node]["state"] != "serving")
+        agreed = len({info["epoch"] for info in infos.values()}) == 1
+        whole = all(str(info).count("standing=in-sync") == len(members) for info in infos.values())
+        calm = [infos[node]["state"] for node in order] == ["serving"] + ["following"] * (len(members) - 1)
+        return agreed and whole and calm and order
+    return soon(ordered)
+
+
+def set_mode(members, *words):
+    soon(lambda: in_sync(members)[0].error("CLUSTER", "GROUP", "MODE", *words) == "")
+
+
+def hand_over(replica):
+    soon(lambda: replica.error("CLUSTER", "FAILOVER") == "" or group_info(replica)["primary"] == replica.id)
+
+
+def ask(members, *words):
+    """The reply of whoever is primary, to a command that may be repeated."""
+    def reply():
+        with contextlib.suppress(Disconnected), serving(members).client() as client:
+            try:
+                return [client.call(*words)]
+            except ReplyError as error:
+                assert error.text.startswith(NOT_NOW), error
+        return None
+    return soon(reply)[0]
