@@ -260,8 +260,11 @@ static void join_tables(void)
 {
     for (size_t t = 0; t < COUNT_OF(tables); t++)
         all[all_count++] = tables[t];
-    for (const struct engine *const *e = engines; *e != NULL; e++)
+    for (const struct engine *const *e = engines; *e != NULL; e++) {
         if ((*e)->cmds != NULL) all[all_count++] = (*e)->cmds;
+        for (uint32_t t = 0; t < (*e)->types_count; t++)
+            engine_type_register(&(*e)->types[t]);
+    }
 }
 
 /* A row without arity adds its subcommands to the container of its name, which is another family's. */

@@ -20,11 +20,11 @@
 #include "shard/base/rc.h"
 #include "shard/db/db.h"
 #include "shard/exec/spec.h"
+#include "shard/types/engine_value.h"
 
 struct exec;
 struct engine_host;  /* its shard, as one engine sees it: exec/engine.c */
 struct engine_state; /* what an engine keeps for a shard: its own */
-struct engine_type;  /* to come, with the first engine that has key types of its own */
 struct snap_out;     /* to come, with snapshots */
 struct snap_in;
 
@@ -85,10 +85,11 @@ struct engine {
         id; /* in every unit and snapshot section: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
     uint8_t format; /* of its snapshot sections: newest version written; nobody reads it yet */
     const struct cmd_table *cmds;    /* NULL: none */
-    const struct engine_type *types; /* of keys; nobody reads them yet */
+    const struct engine_type *types; /* of keys: types/engine_value.h */
     uint8_t types_count;
 
-    /* On the shard's thread. The state lives from before the first replayed unit to after the last command. */
+    /* On the shard's thread. The state lives from before the first replayed unit to after the last command. Both
+     * NULL: it has no state. */
     struct engine_state *(*open)(
         struct engine_host *host); /* small and fixed: cannot fail, as mem_alloc() */
     void (*close)(struct engine_state *e);

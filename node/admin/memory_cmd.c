@@ -6,6 +6,7 @@
 #include "node/config/config.h"
 #include "node/text.h"
 #include "node/worker.h"
+#include "shard/types/engine_value.h"
 
 #define MIB (UINT64_C(1) << 20)
 /* What a key takes of its table, on the average: 7 in a bucket of 64 bytes, at the usual load. */
@@ -57,10 +58,14 @@ static void run_usage(struct exec *x)
     if (!usage_options(x)) return;
     struct db_key key = exec_key(x, x->argv[2]);
     const struct record *r = exec_peek(x, &key);
-    if (r == NULL)
+    if (r == NULL) {
         reply_null(x->reply);
-    else
-        reply_i64(x->reply, (int64_t)(value_bytes(r) + TABLE_BYTES_PER_KEY));
+        return;
+    }
+    /* A value of an engine may have grown in the background since it was last counted. */
+    const struct engine_value *v = record_is_engine(r) ? engine_value_of(r) : NULL;
+    size_t bytes = v != NULL ? record_block_bytes(r) + v->type->bytes(v) : value_bytes(r);
+    reply_i64(x->reply, (int64_t)(bytes + TABLE_BYTES_PER_KEY));
 }
 
 /* ---- the node */

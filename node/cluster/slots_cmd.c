@@ -193,10 +193,8 @@ struct scan_options {
 
 static bool parse_type(struct call *c, struct bytes name, enum value_type *out)
 {
-    for (unsigned t = VALUE_STRING; t <= VALUE_STREAM; t++) {
-        *out = (enum value_type)t;
-        if (bytes_is(name, value_type_name(*out))) return true;
-    }
+    *out = value_type_by_name(name);
+    if (*out != VALUE_NONE) return true;
     reply_errorf(c->reply, "ERR unknown type name '%.*s'", (int)(name.len < 64 ? name.len : 64),
                  (const char *)name.data);
     return false;

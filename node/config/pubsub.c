@@ -3,10 +3,9 @@
 #include "node/pubsub/events.h"
 #include "node/pubsub/tracked.h"
 
-#define EVENTS_OF_MODULES (1u << 13) /* there are none */
 #define EVENTS_ALL                                                                                 \
     (NOTIFY_GENERIC | NOTIFY_STRING | NOTIFY_LIST | NOTIFY_SET | NOTIFY_HASH | NOTIFY_ZSET |       \
-     NOTIFY_EXPIRED | NOTIFY_EVICTED | NOTIFY_STREAM | EVENTS_OF_MODULES)
+     NOTIFY_EXPIRED | NOTIFY_EVICTED | NOTIFY_STREAM | NOTIFY_MODULE)
 
 /* In the order in which Redis shows them. */
 static const struct {
@@ -16,7 +15,7 @@ static const struct {
     {'A', EVENTS_ALL},         {'g', NOTIFY_GENERIC},      {'$', NOTIFY_STRING},
     {'l', NOTIFY_LIST},        {'s', NOTIFY_SET},          {'h', NOTIFY_HASH},
     {'z', NOTIFY_ZSET},        {'x', NOTIFY_EXPIRED},      {'e', NOTIFY_EVICTED},
-    {'t', NOTIFY_STREAM},      {'d', EVENTS_OF_MODULES},   {'n', NOTIFY_NEW},
+    {'t', NOTIFY_STREAM},      {'d', NOTIFY_MODULE},       {'n', NOTIFY_NEW},
     {'o', NOTIFY_OVERWRITTEN}, {'c', NOTIFY_TYPE_CHANGED}, {'K', EVENTS_BY_KEY},
     {'E', EVENTS_BY_NAME},     {'m', NOTIFY_KEY_MISS},     {'S', FIELDS_BY_KEY},
     {'T', FIELDS_BY_NAME},     {'I', FIELDS_BY_ITEM},      {'V', FIELDS_BY_EVENT},

@@ -275,6 +275,12 @@ int64_t mem_thread_data_bytes(void)
            atomic_load_explicit(&t->live[MEM__SLAB], memory_order_relaxed);
 }
 
+void mem_retag(enum mem_tag from, enum mem_tag to, int64_t bytes)
+{
+    mem__count(from, -bytes);
+    mem__count(to, bytes);
+}
+
 const char *mem_tag_name(enum mem_tag tag)
 {
     static const char *const names[MEM_TAG_COUNT] = {

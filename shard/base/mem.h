@@ -55,6 +55,8 @@ const char *mem_tag_name(enum mem_tag tag);
 /* Bytes this thread has live under MEM_DATA + MEM_TABLE, slabs included: before/after differences
  * give the cost of a change. May be negative in a thread that frees what another allocated. */
 int64_t mem_thread_data_bytes(void);
+/* Counts so many live bytes under another tag, until they are moved back, which is before they are freed. */
+void mem_retag(enum mem_tag from, enum mem_tag to, int64_t bytes);
 /* Allocator totals (jemalloc: stats.allocated, resident, ...; zeros under sanitizers). */
 struct mem_stats {
     uint64_t allocated_bytes, active_bytes, resident_bytes, mapped_bytes, retained_bytes;

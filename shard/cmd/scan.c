@@ -94,13 +94,6 @@ static void delete_expired(struct walk *w)
     }
 }
 
-static enum value_type type_by_name(struct bytes name)
-{
-    for (unsigned t = VALUE_STRING; t <= VALUE_STREAM; t++)
-        if (bytes_is(name, value_type_name((enum value_type)t))) return (enum value_type)t;
-    return VALUE_NONE;
-}
-
 /* The end of this shard's slots is the start of the next shard's: only the last one ends the scan. The
  * node finds the shard of a cursor by its slot. */
 static uint64_t cursor_after_shard(const struct exec *x)
@@ -115,7 +108,7 @@ static void run_scan(struct exec *x)
     struct walk w = {.x = x, .kept_tail = &w.kept};
     struct scan_args *args = &w.filter.args;
     if (!scan_parse_cursor(x, 1, &cursor) || !scan_parse_options(x, 2, SCAN_TYPE, args)) return;
-    w.filter.type = type_by_name(args->type);
+    w.filter.type = value_type_by_name(args->type);
     uint64_t steps = scan_steps_max(args);
     do {
         cursor = db_scan(x->ks, x->key.db, cursor, scan_record, &w);

@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 
+#include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 
@@ -24,11 +25,44 @@ struct answering;
 struct engines {
     struct task answers; /* one task for all questions under way, each its slice */
     struct answering *asked, **asked_tail;
+    struct task upkeep;       /* of the values in `queue`, a slice each in turn */
+    struct engine_link queue; /* the head of a ring */
     uint32_t count;
     struct engine_host host[];
 };
 
 static engine_ask_all *ask_all;
+
+/* ---- upkeep of values */
+
+static struct engine_value *first_queued(struct engines *all)
+{
+    struct engine_link *first = all->queue.next;
+    return first == &all->queue ? NULL : container_of(first, struct engine_value, queue);
+}
+
+static void enqueue(struct engines *all, struct engine_value *v)
+{
+    v->queue = (struct engine_link){.next = &all->queue, .prev = all->queue.prev};
+    v->queue.prev->next = v->queue.next->prev = &v->queue;
+}
+
+static bool run_upkeep(struct task *t, uint32_t budget_us)
+{
+    struct engines *all = container_of(t, struct engines, upkeep);
+    struct engine_value *v = first_queued(all);
+    if (v == NULL) return false;
+    engine_value_dequeue(v);
+    if (v->type->work(v, budget_us)) enqueue(all, v);
+    return first_queued(all) != NULL;
+}
+
+void engine__schedule(struct shard *s, struct engine_value *v)
+{
+    if (v->type->work == NULL || v->queue.next != NULL) return;
+    enqueue(s->engines, v);
+    task_wake(&s->reactor.tasks, &s->engines->upkeep);
+}
 
 /* ---- life */
 
@@ -54,13 +88,15 @@ void engine__open_all(struct shard *s, const struct engine *const *table)
     s->engines = mem_zalloc(MEM_ENGINE, engines_bytes(count));
     s->engines->answers = (struct task){.run = run_answers, .name = "answers of engines"};
     s->engines->asked_tail = &s->engines->asked;
+    s->engines->upkeep = (struct task){.run = run_upkeep, .name = "values of engines"};
+    s->engines->queue.next = s->engines->queue.prev = &s->engines->queue;
     for (uint32_t i = 0; i < count; i++) {
         struct engine_host *h = &s->engines->host[i];
         assert(table[i]->id != 0);
         assert(table[i]->id <= ENGINE_ID_MAX);
         *h = (struct engine_host){
             .shard = s, .engine = table[i], .work = {.run = run_work, .name = table[i]->name}};
-        h->state = table[i]->open(h);
+        if (table[i]->open != NULL) h->state = table[i]->open(h);
         s->engines->count++;
     }
 }
@@ -69,9 +105,11 @@ void engine__close_all(struct shard *s)
 {
     struct engines *all = s->engines;
     if (all == NULL) return;
+    while (first_queued(all) != NULL)
+        engine_value_dequeue(first_queued(all));
     for (uint32_t i = all->count; i-- > 0;) {
         engine_listen(&all->host[i], false);
-        all->host[i].engine->close(all->host[i].state);
+        if (all->host[i].engine->close != NULL) all->host[i].engine->close(all->host[i].state);
     }
     mem_free(MEM_ENGINE, all, engines_bytes(all->count));
     s->engines = NULL;
@@ -362,6 +400,7 @@ void engines_write_info(const struct shard *const *shards, uint32_t count, struc
     for (uint32_t i = 0; all != NULL && i < all->count; i++) {
         const struct engine *e = all->host[i].engine;
         uint64_t bytes = 0;
+        if (e->memory == NULL && e->info == NULL) continue;
         for (uint32_t s = 0; s < count; s++) {
             states[s] = shards[s]->engines->host[i].state;
             if (e->memory != NULL) bytes += e->memory(states[s]);

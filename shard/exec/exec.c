@@ -3,6 +3,7 @@
 #include <limits.h>
 #include <math.h>
 
+#include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 #include "shard/types/hash.h"
@@ -395,20 +396,19 @@ void exec_touch_removed(struct exec *x, struct change *c)
     note_change(x, c, ENGINE_WRITTEN, NULL, false);
 }
 
-static bool is_empty_collection(const struct record *r)
-{
-    return record_type(r) != VALUE_STRING && record_type(r) != VALUE_STREAM && value_len(r) == 0;
-}
-
 bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const char *event)
 {
     struct record *r = c->e.record;
     assert(r != NULL);
     assert_slow(is_on_shard(x, c->key.slot));
-    if (unlikely(is_empty_collection(r))) {
-        tell(x, &c->key, cls, event);
-        exec_delete(x, c, NOTIFY_GENERIC, "del");
-        return true;
+    if (record_type(r) != VALUE_STRING) {
+        if (unlikely(record_type(r) >= VALUE_STREAM)) { /* these may be empty */
+            if (record_is_engine(r)) engine__schedule(x->shard, engine_value_of(r));
+        } else if (unlikely(value_len(r) == 0)) {
+            tell(x, &c->key, cls, event);
+            exec_delete(x, c, NOTIFY_GENERIC, "del");
+            return true;
+        }
     }
     bool added = c->e.was == NULL;
     if (unlikely(!db_commit(x->ks, &c->key, &c->e))) {

@@ -37,6 +37,7 @@ enum notify_class { /* keyspace events, as notify-keyspace-events letters */
                     NOTIFY_EVICTED = 1 << 9,
                     NOTIFY_STREAM = 1 << 10,
                     NOTIFY_KEY_MISS = 1 << 11,
+                    NOTIFY_MODULE = 1 << 13, /* key types of engines */
                     NOTIFY_NEW = 1 << 14,
                     NOTIFY_OVERWRITTEN = 1 << 15,
                     NOTIFY_TYPE_CHANGED = 1 << 16,

@@ -2,6 +2,7 @@
  * so that a value of any size is a group of small units. */
 #include "shard/exec/log_value.h"
 
+#include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 #include "shard/types/str.h"
@@ -201,6 +202,9 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
         break;
     case VALUE_NONE:
         assert(false);
+        break;
+    default:
+        engine__log_value(x, c);
     }
     chunk_flush(&k);
     p->begun = true;
@@ -258,6 +262,9 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
 {
     if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key);
+    if (record_is_engine(r)) /* its pieces, and the expiry */
+        return engine_value_saved_bytes(engine_value_of(r), key.len + 64) + key.len + 64 +
+               EXEC_RESERVE_SLACK;
     uint64_t elements = record_type(r) == VALUE_STRING ? 1 : value_len(r);
     size_t bytes = value_bytes(r);
     /* A unit is closed when it has enough arguments or enough bytes; the last one and the expiry's beside. */

@@ -31,7 +31,8 @@ struct value_pieces {
         struct stream_pieces stream;
     } at;
 };
-/* The next unit of c->e.record, of about 64 KiB (a string: 256 KiB) at most, and the expiry with the last. True: more. */
+/* The next unit of c->e.record, of about 64 KiB (a string: 256 KiB) at most, and the expiry with the last. True: more.
+ * A value of an engine comes whole: walk a large one (types/value_walk.h). */
 MUST_CHECK bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces *p);
 /* The same outside of any command, or in the midst of one, for `to` alone: not for the shard's log or taps. */
 MUST_CHECK bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,

@@ -6,6 +6,7 @@
  * first argument { opcode u16, { log u16, logs u16 } … } names in which logs those slots lay. */
 #include "shard/exec/replay.h"
 
+#include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
@@ -98,6 +99,7 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
     x->parts_count = 0;
     if (u->opcode == OP_SOME && !unwrap(r, u)) return "a unit about no such slots";
     const struct cmd_spec *spec = u->opcode < s->opcodes ? s->by_opcode[u->opcode] : NULL;
+    if (u->opcode == OP_EFFECT) spec = &engine__effect_spec;
     if (spec == NULL) return "an opcode this version does not know";
     argv[0] = bytes_of(spec->name);
     if (u->argc > 0) memcpy(argv + 1, u->args, u->argc * sizeof *u->args);
@@ -158,7 +160,9 @@ static void count(struct shard *s, const struct cmd_spec *spec)
 {
     uint64_t now = clock_ticks();
     stat_bump(&s->stats.commands, 1);
-    shard_count_call(&s->cmd_stats[spec->id], now - s->ticks, clock_ticks_to_ns(now - s->ticks));
+    if (spec != &engine__effect_spec) /* it has no row in the statistics */
+        shard_count_call(&s->cmd_stats[spec->id], now - s->ticks,
+                         clock_ticks_to_ns(now - s->ticks));
     s->ticks = now;
 }
 

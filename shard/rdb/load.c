@@ -260,14 +260,7 @@ static bool load_chunks(struct build *b, bool ziplists)
 
 static bool refuse(struct rdb_in *in, uint8_t type)
 {
-    uint64_t id;
-    char name[10];
     uint64_t at = rdb_offset(in);
-    if (type == RDB_MODULE || type == RDB_MODULE_1) {
-        if (!rdb_take_length(in, &id)) return false;
-        rdb_module_name(id, name);
-        return rdb_fail_at(in, at, RC_UNSUPPORTED, "a value of the module type %s", name);
-    }
     if (type == RDB_HASH_TIMES_1 || type == RDB_HASH_LISTPACK_TIMES_1)
         return rdb_fail_at(in, at, RC_UNSUPPORTED,
                            "a hash whose fields expire, as test versions of Redis 7.4 wrote it");
@@ -320,6 +313,9 @@ static bool load(struct build *b, uint8_t type)
         return load_packed(b, VALUE_ZSET, RDB_ZIPLIST);
     case RDB_ZSET_LISTPACK:
         return load_packed(b, VALUE_ZSET, RDB_LISTPACK);
+    case RDB_MODULE:
+    case RDB_MODULE_1:
+        return rdb_load_module(b->in, b->key, b->expire_ms, &b->r);
     default:
         return refuse(b->in, type);
     }
@@ -363,6 +359,7 @@ static bool make_empty(struct build *b, uint8_t type)
 
 static bool is_empty(const struct record *r)
 {
+    if (record_is_engine(r) && engine_value_of(r)->type->may_be_empty) return false;
     return record_type(r) != VALUE_STRING && record_type(r) != VALUE_STREAM && value_len(r) == 0;
 }
 

@@ -1,11 +1,19 @@
-/* shard/rdb/module.h: values of modules, which only say of which module they are. */
+/* shard/rdb/module.h: values of modules. Those of Moon's engines are written as such, an effect in each string; all others
+ * are refused by their name. */
 #ifndef MOON_RDB_MODULE_H
 #define MOON_RDB_MODULE_H
 
 #include "shard/rdb/in.h"
+#include "shard/types/engine_value.h"
 
-/* A number that spells 9 letters and a version. */
-void rdb_module_name(uint64_t id, char out[static 10]);
+/* A value is this number as a length, its effects, and the end. */
+uint64_t rdb_module_id(const struct engine_type *type);
+void rdb_save_module_effect(struct buf *out, struct bytes effect);
+void rdb_save_module_end(struct buf *out);
+void rdb_save_module(struct buf *out, struct engine_value *v);
+/* *out is the caller's to free, also after a failure. */
+MUST_CHECK bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t expire_ms,
+                                struct record **out);
 /* From its number on; `aux`: data that is no key's. */
 MUST_CHECK bool rdb_skip_module(struct rdb_in *in, bool aux);
 

@@ -70,8 +70,9 @@ struct rdb_pieces {
     } at;
     int64_t first_ms; /* the earliest time of a field; -1: none has one */
 };
-/* Or element by element (types/value_walk.h), behind their number as a length. */
+/* Or element by element (types/value_walk.h), behind their head. */
 struct value_walk;
+void rdb_save_elements_head(struct buf *out, const struct record *r);
 void rdb_save_elements(struct buf *out, const struct value_walk *w, void *const *nodes,
                        uint32_t count);
 /* Appends the next `bytes` or a little more. True: that was not all. Long strings are not packed. */

@@ -1,6 +1,7 @@
 /* Values as elements one after the other, whatever Moon keeps them in: forms that Redis reads since version 4 (RDB 8), and
  * turns into its packed ones as its settings say. */
 #include "shard/base/crc.h"
+#include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 #include "shard/types/hash.h"
@@ -180,6 +181,7 @@ static bool save_string(struct buf *out, const struct record *r, struct rdb_piec
 
 uint8_t rdb_type_of(const struct record *r)
 {
+    if (record_is_engine(r)) return RDB_MODULE;
     switch (record_type(r)) {
     case VALUE_STRING:
         return RDB_STRING;
@@ -211,6 +213,7 @@ bool rdb_save_piece(struct buf *out, const struct record *r, struct rdb_pieces *
     if (type == VALUE_STRING) more = save_string(out, r, p, end);
     if (type == VALUE_STREAM)
         more = rdb_save_stream(out, stream_of(r), &p->at.stream, p->begun, end);
+    if (record_is_engine(r)) rdb_save_module(out, engine_value_of(r));
     if (type == VALUE_LIST) more = save_list(out, r, p, end);
     if (type == VALUE_SET) more = save_set(out, r, p, end);
     if (type == VALUE_HASH) more = save_hash(out, r, p, end);
@@ -219,12 +222,22 @@ bool rdb_save_piece(struct buf *out, const struct record *r, struct rdb_pieces *
     return more;
 }
 
+void rdb_save_elements_head(struct buf *out, const struct record *r)
+{
+    rdb_add_length(out,
+                   record_is_engine(r) ? rdb_module_id(engine_value_of(r)->type) : value_len(r));
+}
+
 void rdb_save_elements(struct buf *out, const struct value_walk *w, void *const *nodes,
                        uint32_t count)
 {
+    if (value_walk_is_engine(w) && count == 0) rdb_save_module_end(out);
     for (uint32_t i = 0; i < count; i++) {
         struct value_element e = value_walk_element(w, nodes[i]);
-        rdb_add_text(out, e.name);
+        if (value_walk_is_engine(w))
+            rdb_save_module_effect(out, e.name);
+        else
+            rdb_add_text(out, e.name);
         if (w->type == VALUE_HASH) rdb_add_text(out, e.value);
         if (w->type == VALUE_ZSET) buf_add(out, &e.score, sizeof e.score);
     }
@@ -242,6 +255,9 @@ void rdb_save_value(struct buf *out, const struct record *r)
  * time no longer than a length. */
 size_t rdb_value_bytes_max(const struct record *r)
 {
+    if (record_is_engine(r))
+        return engine_value_saved_bytes(engine_value_of(r), 1 + LENGTH_BYTES_MAX) +
+               LENGTH_BYTES_MAX + 1;
     size_t elements = record_type(r) == VALUE_STRING ? 1 : (size_t)value_len(r);
     size_t each = 2 * (LENGTH_BYTES_MAX + NUM_I64_TEXT_MAX) + LENGTH_BYTES_MAX;
     if (record_type(r) == VALUE_STREAM) elements *= 2; /* what is pending is named twice */

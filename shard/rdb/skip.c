@@ -1,4 +1,5 @@
 /* Past a value, without a look at more of it than where it ends. */
+#include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 
@@ -79,6 +80,9 @@ bool rdb_skip_value(struct rdb_in *in, uint8_t type)
         return skip_text_scores(in);
     case RDB_LIST_LISTPACKS:
         return skip_chunks(in);
+    case RDB_MODULE:
+    case RDB_MODULE_1:
+        return rdb_skip_module(in, false);
     default: /* of no kind that could be loaded: the refusal names it */
         return rdb_load_value(in, type, bytes_view("", 0), -1, &none);
     }

@@ -1,7 +1,5 @@
 #include "shard/snapshot/dump.h"
 
-#include "shard/types/value.h"
-
 #define PIECE_BYTES (16u << 10)
 
 /* How a key was used is said where the policy keeps it, as Redis does. */
@@ -26,7 +24,7 @@ static void begin(struct snap_out *to, struct buf *out, const struct record *r, 
 {
     int32_t none = -1;
     save_head(container_of(to, struct snap_dump, out), out, &none, db, r);
-    rdb_add_length(out, value_len(r));
+    rdb_save_elements_head(out, r);
 }
 
 void snap_dump_init(struct snap_dump *d, int64_t now_ms)

@@ -63,6 +63,17 @@ static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count
     }
 }
 
+static void on_effects(struct value_walk *w, void *const *nodes, uint32_t count)
+{
+    const struct snap_held *h = container_of(w, struct snap_held, walk);
+    uint8_t type = (uint8_t)w->type;
+    for (uint32_t i = 0; i < count; i++) {
+        const struct bytes args[] = {buf_bytes(&h->key), bytes_view(&type, 1),
+                                     value_walk_element(w, nodes[i]).name};
+        save_unit(h, OP_EFFECT, args, COUNT_OF(args));
+    }
+}
+
 static bool save_walked(struct snap_held *h, uint32_t buckets)
 {
     char when[NUM_I64_TEXT_MAX];
@@ -133,7 +144,7 @@ static void walk(struct snap_effects *c, uint8_t db, uint16_t slot, const struct
     h->expire_ms = record_expire_ms(r);
     buf_init(&h->key, MEM_JOURNAL);
     buf_add_bytes(&h->key, key);
-    h->walk.see = on_elements;
+    h->walk.see = record_is_engine(r) ? on_effects : on_elements;
     value_walk_begin(&h->walk, r);
     h->next = c->held;
     c->held = h;

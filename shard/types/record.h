@@ -23,6 +23,7 @@ enum value_type {
     VALUE_ZSET,
     VALUE_HASH,
     VALUE_STREAM,
+    /* 6 to 14: types of engines (engine_value.h) */
     VALUE_NONE = 15
 };
 enum value_encoding {
@@ -34,7 +35,8 @@ enum value_encoding {
     ENC_INTSET,
     ENC_HASHTABLE,
     ENC_SKIPLIST,
-    ENC_STREAM
+    ENC_STREAM,
+    ENC_ENGINE
 };
 enum {
     RECORD_EXPIRES = 1,
@@ -137,7 +139,7 @@ static inline struct bytes record_blob(const struct record *r)
 static inline bool record_is_full(const struct record *r)
 {
     enum value_encoding e = record_encoding(r);
-    return e == ENC_QUICKLIST || e == ENC_HASHTABLE || e == ENC_SKIPLIST || e == ENC_STREAM;
+    return e == ENC_QUICKLIST || e >= ENC_HASHTABLE;
 }
 /* Whether a value of value_len bytes lies inside the record: the whole stays within
  * RECORD_INLINE_MAX, or the value is no larger than the record_out it would need instead. */

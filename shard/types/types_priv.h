@@ -17,12 +17,18 @@ struct full_ops {
     bool (*check)(const void *full);
 };
 extern const struct full_ops list_full_ops, hash_full_ops, set_full_ops, zset_full_ops,
-    stream_full_ops;
+    stream_full_ops, engine_full_ops;
 
 /* Of the type of a full record. Defined in value.c. */
 const struct full_ops *full_ops_of(const struct record *r);
 /* Frees the structure at record_out.ptr, whatever its size; not the record. */
 void full_free(struct record *r);
+
+/* value_walk_begin() and value_walk_step() for a value of an engine. */
+struct engine_value;
+struct value_walk;
+void engine_walk_begin(struct value_walk *w, struct engine_value *v);
+bool engine_walk_step(struct value_walk *w);
 
 /* Is the list a quicklist by Redis's rules (list.c)? */
 bool list_is_quick(const struct record *r);

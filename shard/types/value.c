@@ -39,9 +39,11 @@ const struct full_ops *full_ops_of(const struct record *r)
         return &zset_full_ops;
     case VALUE_STREAM:
         return &stream_full_ops;
-    default:
-        assert(record_type(r) == VALUE_HASH);
+    case VALUE_HASH:
         return &hash_full_ops;
+    default:
+        assert(record_is_engine(r));
+        return &engine_full_ops;
     }
 }
 
@@ -65,8 +67,16 @@ const char *value_type_name(enum value_type t)
         [VALUE_ZSET] = "zset",     [VALUE_HASH] = "hash", [VALUE_STREAM] = "stream",
     };
     if (t == VALUE_NONE) return "none";
-    assert((size_t)t < COUNT_OF(names));
-    return names[t];
+    return (size_t)t < COUNT_OF(names) ? names[t] : engine_type_by_id(t)->name;
+}
+
+enum value_type value_type_by_name(struct bytes name)
+{
+    for (unsigned t = VALUE_STRING; t <= ENGINE_TYPE_LAST; t++) {
+        if (t >= ENGINE_TYPE_FIRST && engine_type_by_id(t) == NULL) continue;
+        if (bytes_is(name, value_type_name((enum value_type)t))) return (enum value_type)t;
+    }
+    return VALUE_NONE;
 }
 
 /* Redis packs a small hash with times of fields, too, under a name of its own. */
@@ -96,6 +106,7 @@ const char *value_encoding_name(const struct record *r)
         [ENC_HASHTABLE] = "hashtable",
         [ENC_SKIPLIST] = "skiplist",
         [ENC_STREAM] = "stream",
+        [ENC_ENGINE] = "raw", /* as values of modules in Redis */
     };
     enum value_encoding e = record_encoding(r);
     assert((size_t)e < COUNT_OF(names));
@@ -327,9 +338,10 @@ uint64_t value_digest(const struct record *r)
         return mix(type, digest_zset(r));
     case VALUE_STREAM:
         return mix(type, digest_stream(r));
-    default:
-        assert(type == VALUE_HASH);
+    case VALUE_HASH:
         return mix(type, digest_hash(r));
+    default:
+        return mix(type, engine_value_of(r)->type->digest(engine_value_of(r)));
     }
 }
 

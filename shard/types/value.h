@@ -18,6 +18,7 @@ extern struct type_limits type_limits; /* Redis 7.4's defaults */
 
 const char *value_type_name(enum value_type t);          /* "string", "none", … as TYPE */
 const char *value_encoding_name(const struct record *r); /* as OBJECT ENCODING */
+enum value_type value_type_by_name(struct bytes name);   /* VALUE_NONE: no such type */
 /* Elements of a collection, bytes of a string. */
 uint64_t value_len(const struct record *r);
 /* Memory of record, blob and full structures; O(1). */

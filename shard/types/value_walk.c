@@ -76,6 +76,9 @@ static void on_change(struct table *t, uint32_t home_index)
 bool value_walk_fits(const struct record *r)
 {
     const struct table *t = table_of(r);
+    if (record_is_engine(r))
+        return engine_value_of(r)->walk == NULL && value_len(r) > 0 &&
+               value_bytes(r) > ENGINE_PIECE_BYTES;
     if (t == NULL || t->count < VALUE_WALK_LEN_MIN || (t->flags & TABLE_WATCHED)) return false;
     return record_type(r) != VALUE_HASH || hash_times(r) == 0;
 }
@@ -88,6 +91,11 @@ void value_walk_begin(struct value_walk *w, const struct record *r)
     w->len = value_len(r);
     w->bucket = w->count = 0;
     w->quiet = false;
+    w->engine = NULL;
+    if (record_is_engine(r)) {
+        engine_walk_begin(w, engine_value_of(r));
+        return;
+    }
     w->mark = table_bucket_mark(t, 0) ^ TABLE__WALK_A; /* all buckets have the same between walks */
     lock();
     table_watcher = on_change;
@@ -111,6 +119,7 @@ static void end(struct value_walk *w)
 
 bool value_walk_step(struct value_walk *w, uint32_t buckets)
 {
+    if (w->engine != NULL) return engine_walk_step(w);
     if (w->table == NULL) return false;
     for (; buckets > 0 && w->bucket < w->table->buckets; w->bucket++, buckets--)
         see_bucket(w, w->bucket);
@@ -131,6 +140,7 @@ bool value_walk_lets_go(const struct record *r, uint32_t max)
 
 struct value_element value_walk_element(const struct value_walk *w, const void *node)
 {
+    if (value_walk_is_engine(w)) return (struct value_element){.name = *(const struct bytes *)node};
     if (w->type == VALUE_HASH)
         return (struct value_element){hash_node_field(node), hash_node_value(node), 0};
     if (w->type == VALUE_ZSET)

@@ -1,0 +1,186 @@
+/* Values of engines as one more full encoding (types_priv.h), and the walk over a frozen one (value_walk.h). */
+#include "shard/types/engine_value.h"
+
+#include "shard/types/types_priv.h"
+#include "shard/types/value_walk.h"
+
+#define SAVES_PER_STEP 64u
+
+static const struct engine_type *types[ENGINE_TYPE_LAST + 1];
+
+void engine_type_register(const struct engine_type *type)
+{
+    assert(type->id >= ENGINE_TYPE_FIRST);
+    assert(type->id <= ENGINE_TYPE_LAST);
+    assert(types[type->id] == NULL || types[type->id] == type);
+    assert(strlen(type->dump_name) == 9);
+    types[type->id] = type;
+}
+
+const struct engine_type *engine_type_by_id(uint32_t id)
+{
+    return id < COUNT_OF(types) ? types[id] : NULL;
+}
+
+/* ---- making and changing */
+
+/* Slots and eviction measure a value by what the thread's data bytes did, and expect value_bytes() to agree. */
+void engine_value_recount(struct engine_value *v, int64_t data_before)
+{
+    int64_t bytes = (int64_t)v->type->bytes(v);
+    int64_t missing = bytes - v->counted - (mem_thread_data_bytes() - data_before);
+    mem_retag(MEM_ENGINE, MEM_DATA, missing);
+    v->retagged += missing;
+    v->counted = bytes;
+}
+
+static struct engine_value *create(const struct engine_type *type)
+{
+    int64_t before = mem_thread_data_bytes();
+    struct engine_value *v = type->create();
+    *v = (struct engine_value){.type = type};
+    engine_value_recount(v, before);
+    return v;
+}
+
+struct record *engine_record_try_new(const struct engine_type *type, struct bytes key,
+                                     int64_t expire_ms)
+{
+    struct record *r =
+        record_try_new(key, (enum value_type)type->id, ENC_ENGINE, 0, true, expire_ms);
+    if (r != NULL) record_out(r)->ptr = create(type);
+    return r;
+}
+
+enum rc engine_value_apply(struct engine_value *v, struct bytes effect)
+{
+    int64_t before = mem_thread_data_bytes();
+    enum rc rc = v->type->apply(v, effect);
+    engine_value_recount(v, before);
+    return rc;
+}
+
+void engine_value_dequeue(struct engine_value *v)
+{
+    if (v->queue.next == NULL) return;
+    v->queue.next->prev = v->queue.prev;
+    v->queue.prev->next = v->queue.next;
+    v->queue = (struct engine_link){.next = NULL};
+}
+
+/* ---- saving */
+
+bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
+                       void *ctx)
+{
+    struct engine_cursor cursor = {.frozen = false};
+    struct buf piece;
+    bool more = true, ok = true;
+    buf_init(&piece, MEM_EXEC);
+    (void)buf_room(&piece, 1); /* an empty piece has an address too */
+    while (more && ok) {
+        more = v->type->save(v, &cursor, &piece);
+        if (more && piece.len < ENGINE_PIECE_BYTES) continue;
+        ok = each(ctx, buf_bytes(&piece));
+        piece.len = 0;
+    }
+    buf_free(&piece);
+    return ok;
+}
+
+size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead)
+{
+    size_t bytes = v->type->saved_bytes(v);
+    return bytes + (bytes / ENGINE_PIECE_BYTES + 1) * overhead;
+}
+
+void engine_value_save_early(struct engine_value *v, struct bytes effect)
+{
+    void *node = &effect;
+    if (!v->walk->quiet) v->walk->see(v->walk, &node, 1);
+}
+
+void engine_walk_begin(struct value_walk *w, struct engine_value *v)
+{
+    w->engine = v;
+    w->cursor = (struct engine_cursor){.frozen = true};
+    v->walk = w;
+    v->type->freeze(v, true);
+}
+
+bool engine_walk_step(struct value_walk *w)
+{
+    struct engine_value *v = w->engine;
+    struct buf piece;
+    bool more = !w->quiet;
+    buf_init(&piece, MEM_EXEC);
+    for (uint32_t i = 0; more && i < SAVES_PER_STEP && piece.len < ENGINE_PIECE_BYTES; i++)
+        more = v->type->save(v, &w->cursor, &piece);
+    if (piece.len > 0) engine_value_save_early(v, buf_bytes(&piece));
+    buf_free(&piece);
+    if (more) return true;
+    if (!w->quiet) w->see(w, NULL, 0);
+    v->type->freeze(v, false);
+    v->walk = NULL;
+    w->engine = NULL;
+    return false;
+}
+
+/* ---- as a full encoding */
+
+static uint64_t full_len(const void *full)
+{
+    const struct engine_value *v = full;
+    return v->type->len(v);
+}
+
+static size_t full_bytes(const void *full)
+{
+    return (size_t)((const struct engine_value *)full)->counted;
+}
+
+/* Few elements may hold much: old versions, or an index that has not shrunk. */
+static uint64_t full_cost(const void *full)
+{
+    return full_len(full) + full_bytes(full) / 4096;
+}
+
+static bool full_free_slice(void *full, uint32_t max)
+{
+    struct engine_value *v = full;
+    engine_value_dequeue(v);
+    if (v->walk != NULL && engine_walk_step(v->walk)) return false;
+    mem_retag(MEM_DATA, MEM_ENGINE, v->retagged);
+    v->retagged = 0;
+    return v->type->free_slice(v, max);
+}
+
+static bool apply_to_copy(void *copy, struct bytes effect)
+{
+    return engine_value_apply(copy, effect) == RC_OK;
+}
+
+static void *full_try_copy(const void *full)
+{
+    struct engine_value *v = (struct engine_value *)(uintptr_t)full; /* only read */
+    struct engine_value *copy = create(v->type);
+    if (engine_value_save(v, apply_to_copy, copy)) return copy;
+    while (!full_free_slice(copy, UINT32_MAX))
+        continue;
+    return NULL;
+}
+
+static bool full_check(const void *full)
+{
+    const struct engine_value *v = full;
+    return v->type->check(v);
+}
+
+const struct full_ops engine_full_ops = {
+    .len = full_len,
+    .bytes = full_bytes,
+    .cost = full_cost,
+    .free_slice = full_free_slice,
+    .try_copy = full_try_copy,
+    .check = full_check,
+};
