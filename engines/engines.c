@@ -1,12 +1,15 @@
 #include "engines/engines.h"
 
 #include "engines/search/search.h"
+#include "engines/vset/vset.h"
 
 /* A line each. An engine's number in the log (engine.id) is never given again:
  *
  *    1  search
+ *    2  vector sets; key type 6
  *   63  of tests (tests/lib/probe_engine.c) */
 const struct engine *const engines[] = {
     &search_engine,
+    &vset_engine,
     NULL,
 };

@@ -1,0 +1,208 @@
+/* Every effect may be applied twice, as a replica does that ran out of memory in the midst of several. */
+#include "engines/vset/effects.h"
+
+#include "shard/base/assert.h"
+#include "shard/base/xxh3.h"
+
+enum effect_kind { EFFECT_SHAPE = 1, EFFECT_PUT, EFFECT_ATTRIBUTES, EFFECT_REMOVE };
+static_assert(sizeof(struct vset_shape) == 16, "frozen, and without padding");
+
+/* ---- writing */
+
+static void add_text(struct buf *out, struct bytes text)
+{
+    uint32_t len = (uint32_t)text.len;
+    buf_add(out, &len, sizeof len);
+    buf_add_bytes(out, text);
+}
+
+void vset_effect_shape(struct buf *out, const struct vset_shape *shape)
+{
+    buf_add_byte(out, EFFECT_SHAPE);
+    buf_add(out, shape, sizeof *shape);
+}
+
+void vset_effect_put(struct buf *out, const struct vset_shape *shape, struct bytes name,
+                     const struct embedding *vector, struct bytes attributes)
+{
+    buf_add_byte(out, EFFECT_PUT);
+    add_text(out, name);
+    add_text(out, attributes);
+    buf_add(out, &vector->norm, sizeof vector->norm);
+    buf_add(out, &vector->range, sizeof vector->range);
+    buf_add(out, vector->data, embedding_bytes(shape));
+}
+
+void vset_effect_attributes(struct buf *out, struct bytes name, struct bytes attributes)
+{
+    buf_add_byte(out, EFFECT_ATTRIBUTES);
+    add_text(out, name);
+    add_text(out, attributes);
+}
+
+void vset_effect_remove(struct buf *out, struct bytes name)
+{
+    buf_add_byte(out, EFFECT_REMOVE);
+    add_text(out, name);
+}
+
+/* ---- saving */
+
+static void add_element(struct buf *out, const struct vset *s, const struct vset_element *e)
+{
+    vset_effect_put(out, &s->shape, vset_name(e), &e->vector, vset_attributes(e));
+}
+
+static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
+{
+    const struct vset *s = vset_of(v);
+    uint64_t *next = &cursor->at[0], *end = &cursor->at[1];
+    if (*next == 0) {
+        if (s->shape.dim != 0) vset_effect_shape(out, &s->shape);
+        *end = s->slots_count;
+    }
+    if (*next == *end) return false;
+    struct vset_element *e = vset_at(s, (uint32_t)(*next)++);
+    if (e != NULL && (!cursor->frozen || e->epoch != s->epoch)) add_element(out, s, e);
+    if (e != NULL && cursor->frozen) e->epoch = s->epoch;
+    return *next < *end;
+}
+
+static void freeze(struct engine_value *v, bool on)
+{
+    vset_of(v)->frozen = on;
+    vset_of(v)->epoch += on;
+}
+
+static void save_before_change(struct vset *s, struct vset_element *e)
+{
+    struct buf effect;
+    if (!s->frozen || e->epoch == s->epoch) return;
+    e->epoch = s->epoch;
+    buf_init(&effect, MEM_EXEC);
+    vset_effect_shape(&effect, &s->shape); /* save() may not have begun yet */
+    add_element(&effect, s, e);
+    engine_value_save_early(&s->value, buf_bytes(&effect));
+    buf_free(&effect);
+}
+
+/* An element takes more in memory than as an effect. */
+static size_t saved_bytes(const struct engine_value *v)
+{
+    return 1 + sizeof(struct vset_shape) + vset_of(v)->elements_bytes;
+}
+
+static uint64_t digest(const struct engine_value *v)
+{
+    const struct vset *s = vset_of(v);
+    uint64_t sum = xxh3(bytes_view(&s->shape, sizeof s->shape));
+    struct buf effect;
+    buf_init(&effect, MEM_EXEC);
+    for (uint32_t i = 0; i < s->slots_count; i++) {
+        if (vset_at(s, i) == NULL) continue;
+        effect.len = 0;
+        add_element(&effect, s, vset_at(s, i));
+        sum += xxh3(buf_bytes(&effect));
+    }
+    buf_free(&effect);
+    return sum;
+}
+
+/* ---- applying */
+
+static bool take(struct bytes *in, size_t len, struct bytes *out)
+{
+    if (in->len < len) return false;
+    *out = bytes_view(in->data, len);
+    *in = bytes_view(in->data + len, in->len - len);
+    return true;
+}
+
+static bool take_copy(struct bytes *in, void *out, size_t len)
+{
+    struct bytes taken;
+    if (!take(in, len, &taken)) return false;
+    memcpy(out, taken.data, len);
+    return true;
+}
+
+static bool take_text(struct bytes *in, struct bytes *out)
+{
+    uint32_t len;
+    return take_copy(in, &len, sizeof len) && take(in, len, out);
+}
+
+static bool take_vector(struct bytes *in, const struct vset_shape *shape, struct embedding *out)
+{
+    struct bytes data;
+    if (!take_copy(in, &out->norm, sizeof out->norm) ||
+        !take_copy(in, &out->range, sizeof out->range) || !take(in, embedding_bytes(shape), &data))
+        return false;
+    out->data = data.data;
+    return embedding_is_valid(shape, out);
+}
+
+static enum rc apply_shape(struct vset *s, struct bytes *in)
+{
+    struct vset_shape shape;
+    if (!take_copy(in, &shape, sizeof shape)) return RC_CORRUPT;
+    if (shape.dim == 0 || shape.dim > VSET_DIM_MAX || shape.input_dim > VSET_DIM_MAX ||
+        shape.quant > QUANT_BIN || shape.m < VSET_M_MIN || shape.m > VSET_M_MAX)
+        return RC_CORRUPT;
+    if (s->shape.dim == 0) s->shape = shape;
+    return memcmp(&s->shape, &shape, sizeof shape) == 0 ? RC_OK : RC_CORRUPT;
+}
+
+static enum rc apply_to_element(struct vset *s, uint8_t kind, struct bytes *in)
+{
+    struct bytes name, attributes;
+    struct embedding vector = {.data = NULL};
+    if (s->shape.dim == 0 || !take_text(in, &name)) return RC_CORRUPT;
+    struct vset_element *e = vset_find(s, name);
+    if (e != NULL) save_before_change(s, e);
+    switch (kind) {
+    case EFFECT_PUT:
+        if (!take_text(in, &attributes) || !take_vector(in, &s->shape, &vector)) return RC_CORRUPT;
+        return vset_try_put(s, e, name, &vector, attributes) ? RC_OK : RC_NOMEM;
+    case EFFECT_ATTRIBUTES:
+        if (!take_text(in, &attributes)) return RC_CORRUPT;
+        return e == NULL || vset_try_set_attributes(s, e, attributes) ? RC_OK : RC_NOMEM;
+    case EFFECT_REMOVE:
+        if (e != NULL) vset_remove(s, e);
+        return RC_OK;
+    default:
+        return RC_CORRUPT;
+    }
+}
+
+static enum rc apply(struct engine_value *v, struct bytes effect)
+{
+    struct vset *s = vset_of(v);
+    enum rc rc = RC_OK;
+    uint8_t kind;
+    while (rc == RC_OK && take_copy(&effect, &kind, 1))
+        rc = kind == EFFECT_SHAPE ? apply_shape(s, &effect) : apply_to_element(s, kind, &effect);
+    return rc;
+}
+
+static uint64_t count_elements(const struct engine_value *v)
+{
+    return vset_of(v)->names.count;
+}
+
+const struct engine_type vset_type = {
+    .name = "vectorset",
+    .dump_name = "moon-vset",
+    .id = 6,
+    .create = vset_create,
+    .free_slice = vset_free_slice,
+    .apply = apply,
+    .save = save,
+    .freeze = freeze,
+    .work = vset_work,
+    .len = count_elements,
+    .bytes = vset_bytes,
+    .saved_bytes = saved_bytes,
+    .digest = digest,
+    .check = vset_check,
+};

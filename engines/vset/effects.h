@@ -1,0 +1,16 @@
+/* engines/vset/effects.h: the key type, and the effects that change a set (docs/formats/engine-values.md). */
+#ifndef MOON_VSET_EFFECTS_H
+#define MOON_VSET_EFFECTS_H
+
+#include "engines/vset/set.h"
+
+extern const struct engine_type vset_type;
+
+/* Each appends one. The shape comes before all others; empty attributes are none. */
+void vset_effect_shape(struct buf *out, const struct vset_shape *shape);
+void vset_effect_put(struct buf *out, const struct vset_shape *shape, struct bytes name,
+                     const struct embedding *vector, struct bytes attributes);
+void vset_effect_attributes(struct buf *out, struct bytes name, struct bytes attributes);
+void vset_effect_remove(struct buf *out, struct bytes name);
+
+#endif

@@ -1,0 +1,43 @@
+/* engines/vset/embedding.h: one vector as a set stores it, which is as VEMB RAW shows it: scaled to length 1, then quantized. */
+#ifndef MOON_VSET_EMBEDDING_H
+#define MOON_VSET_EMBEDDING_H
+
+#include "shard/base/arena.h"
+#include "shard/base/bytes.h"
+
+#define VSET_DIM_MAX 32768u
+#define VSET_M_MIN 4
+#define VSET_M_MAX 4096
+#define VSET_EF_MAX 1000000
+
+enum quantization { QUANT_F32, QUANT_INT8, QUANT_BIN };
+
+struct vset_shape {     /* fixed by the first VADD; stands in effects as it is */
+    uint32_t dim;       /* 0: not set yet */
+    uint32_t input_dim; /* before REDUCE; 0: there is no projection */
+    uint32_t ef;
+    uint16_t m;
+    uint16_t quant; /* enum quantization */
+};
+
+struct embedding {
+    const void *data; /* embedding_bytes(), aligned to 8 */
+    float norm;       /* the length that the vector had */
+    float range;      /* QUANT_INT8: what 127 stands for */
+    float square;     /* embedding_dot() with itself */
+};
+
+uint32_t embedding_bytes(const struct vset_shape *shape);
+/* Of shape->dim numbers, or of shape->input_dim, which are projected. False: not finite, or too long for a float. */
+MUST_CHECK bool embedding_make(const struct vset_shape *shape, const float *numbers, bool project,
+                               struct arena *arena, struct embedding *out);
+/* Could embedding_make() have made these bytes? They need not be aligned. */
+bool embedding_is_valid(const struct vset_shape *shape, const struct embedding *e);
+/* Number i of the vector, as far as quantization has kept it. */
+float embedding_at(const struct vset_shape *shape, const struct embedding *e, uint32_t i);
+float embedding_dot(const struct vset_shape *shape, const void *a, const void *b);
+/* 1 - cosine: from 0 to 2. */
+float embedding_distance(const struct vset_shape *shape, const struct embedding *a,
+                         const struct embedding *b);
+
+#endif

@@ -1,0 +1,17 @@
+/* engines/vset/filter.h: expressions of VSIM FILTER, such as `.year >= 1980 and .genre in ["drama", "crime"]`. */
+#ifndef MOON_VSET_FILTER_H
+#define MOON_VSET_FILTER_H
+
+#include "shard/base/arena.h"
+#include "shard/base/bytes.h"
+
+#define VSET_FILTER_BYTES_MAX 65536u
+
+struct vset_filter;
+/* It lies in the arena and borrows the text, which is within the limit. NULL: a syntax error, where *rest_out begins. */
+MUST_CHECK struct vset_filter *vset_filter_compile(struct bytes text, struct arena *arena,
+                                                   struct bytes *rest_out);
+/* Not without attributes, nor if they lack a field that is named anywhere in the expression. */
+bool vset_filter_passes(struct vset_filter *f, struct bytes attributes);
+
+#endif

@@ -1,0 +1,179 @@
+#include "engines/vset/json.h"
+
+#include <ctype.h>
+
+#include "shard/base/num.h"
+
+int json_peek(struct json_reader *r)
+{
+    while (r->at < r->end && *r->at <= ' ' && isspace(*r->at))
+        r->at++;
+    return r->at < r->end ? *r->at : -1;
+}
+
+static bool take_byte(struct json_reader *r, int byte)
+{
+    if (json_peek(r) != byte) return false;
+    r->at++;
+    return true;
+}
+
+bool json_take(struct json_reader *r, const char *token)
+{
+    if (json_peek(r) != (uint8_t)token[0]) return false;
+    size_t len = strlen(token), left = (size_t)(r->end - r->at);
+    if (left < len || memcmp(r->at, token, len) != 0) return false;
+    if (left > len && isalpha(r->at[0]) && isalpha(r->at[len])) return false;
+    r->at += len;
+    return true;
+}
+
+/* ---- strings */
+
+/* From the opening quote to behind the closing one. */
+static bool skip_string(struct json_reader *r, bool *escapes_out)
+{
+    *escapes_out = false;
+    for (const uint8_t *p = r->at + 1; p < r->end; p++) {
+        if (*p == *r->at) {
+            r->at = p + 1;
+            return true;
+        }
+        if (*p != '\\') continue;
+        *escapes_out = true;
+        if (++p == r->end) break;
+    }
+    return false;
+}
+
+/* \uXXXX at text.data[at]; -1: there is none. */
+static int32_t code_unit(struct bytes text, size_t at)
+{
+    int32_t unit = 0;
+    if (at + 6 > text.len || text.data[at] != '\\' || text.data[at + 1] != 'u') return -1;
+    for (size_t i = at + 2; i < at + 6; i++) {
+        int c = tolower(text.data[i]);
+        if (!isxdigit(c)) return -1;
+        unit = unit * 16 + (c <= '9' ? c - '0' : c - 'a' + 10);
+    }
+    return unit;
+}
+
+static size_t put_utf8(uint8_t *out, int32_t point)
+{
+    static const uint8_t lead[] = {0, 0, 0xc0, 0xe0, 0xf0};
+    size_t len = point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4;
+    for (size_t i = len - 1; i > 0; i--, point >>= 6)
+        out[i] = (uint8_t)(0x80 | (point & 0x3f));
+    out[0] = (uint8_t)(lead[len] | point);
+    return len;
+}
+
+static struct bytes unescape(struct bytes text, struct arena *arena)
+{
+    static const uint8_t controls[UINT8_MAX + 1] = {
+        ['b'] = '\b', ['f'] = '\f', ['n'] = '\n', ['r'] = '\r', ['t'] = '\t'};
+    uint8_t *out = arena_alloc(arena, text.len);
+    size_t len = 0;
+    for (size_t at = 0; at < text.len;) {
+        int32_t unit = code_unit(text, at);
+        if (unit >= 0) {
+            int32_t low = code_unit(text, at + 6);
+            bool pair = unit / 0x400 == 0x36 && low / 0x400 == 0x37; /* of surrogates */
+            len += put_utf8(out + len, pair ? 0x10000 + unit % 0x400 * 0x400 + low % 0x400 : unit);
+            at += pair ? 12 : 6;
+        } else if (text.data[at] == '\\') {
+            uint8_t c = text.data[at + 1];
+            out[len++] = controls[c] != 0 ? controls[c] : c;
+            at += 2;
+        } else {
+            out[len++] = text.data[at++];
+        }
+    }
+    return bytes_view(out, len);
+}
+
+static bool read_string(struct json_reader *r, struct bytes *out)
+{
+    const uint8_t *first = r->at + 1;
+    bool escapes;
+    if (!skip_string(r, &escapes)) return false;
+    *out = bytes_view(first, (size_t)(r->at - 1 - first));
+    if (escapes) *out = unescape(*out, r->arena);
+    return true;
+}
+
+/* ---- values */
+
+static bool read_number(struct json_reader *r, double *out)
+{
+    const uint8_t *first = r->at++;
+    for (; r->at < r->end; r->at++) {
+        uint8_t c = *r->at;
+        bool exponent_sign = (c == '-' || c == '+') && tolower(r->at[-1]) == 'e';
+        if (!isdigit(c) && c != '.' && tolower(c) != 'e' && !exponent_sign) break;
+    }
+    return num_parse_double(bytes_view(first, (size_t)(r->at - first)), out);
+}
+
+static bool read_scalar(struct json_reader *r, struct json_value *out)
+{
+    int c = json_peek(r);
+    *out = (struct json_value){.kind = JSON_NUMBER, .number = 0};
+    if (c == '-' || isdigit(c)) return read_number(r, &out->number);
+    if (c == '"' || c == '\'') {
+        out->kind = JSON_STRING;
+        return read_string(r, &out->string);
+    }
+    if (json_take(r, "true"))
+        out->number = 1;
+    else if (json_take(r, "null"))
+        out->kind = JSON_NULL;
+    else
+        return json_take(r, "false");
+    return true;
+}
+
+bool json_read(struct json_reader *r, struct json_value *out)
+{
+    uint32_t count = 0;
+    if (!take_byte(r, '[')) return read_scalar(r, out);
+    *out = (struct json_value){.kind = JSON_LIST, .list = NULL};
+    if (take_byte(r, ']')) return true;
+    do {
+        struct json_item *item = arena_alloc(r->arena, sizeof *item);
+        if (++count > JSON_LIST_MAX || !read_scalar(r, &item->value)) return false;
+        item->next = out->list;
+        out->list = item;
+    } while (take_byte(r, ','));
+    return take_byte(r, ']');
+}
+
+/* To behind the comma that follows a field's value. False: it is the last one. */
+static bool skip_field(struct json_reader *r)
+{
+    bool escapes;
+    for (int64_t depth = 0; r->at < r->end && depth >= 0;) {
+        if (*r->at == '"') {
+            if (!skip_string(r, &escapes)) return false;
+            continue;
+        }
+        uint8_t c = *r->at++;
+        if (c == ',' && depth == 0) return true;
+        depth += (c == '[' || c == '{') - (c == ']' || c == '}');
+    }
+    return false;
+}
+
+bool json_field(struct bytes object, struct bytes name, struct arena *arena, struct json_value *out)
+{
+    struct json_reader r = {.at = object.data, .end = object.data + object.len, .arena = arena};
+    struct bytes field;
+    (void)json_take(&r, "\xef\xbb\xbf"); /* the byte order mark of a file */
+    if (!take_byte(&r, '{')) return false;
+    do {
+        if (json_peek(&r) != '"' || !read_string(&r, &field) || !take_byte(&r, ':')) return false;
+        if (bytes_equal(field, name)) return json_read(&r, out);
+    } while (skip_field(&r));
+    return false;
+}

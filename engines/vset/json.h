@@ -1,0 +1,39 @@
+/* engines/vset/json.h: as much of JSON as filters need: one field of an object, without building the others. The literals of
+ * filters are read by the same code, so a string may stand in single quotes. */
+#ifndef MOON_VSET_JSON_H
+#define MOON_VSET_JSON_H
+
+#include "shard/base/arena.h"
+#include "shard/base/bytes.h"
+
+#define JSON_LIST_MAX 65536u
+
+struct json_value {
+    enum { JSON_NULL, JSON_NUMBER, JSON_STRING, JSON_LIST } kind; /* true and false are 1 and 0 */
+    union {
+        double number;
+        struct bytes string;
+        const struct json_item *list; /* the last item first */
+    };
+};
+struct json_item {
+    const struct json_item *next;
+    struct json_value value;
+};
+
+struct json_reader {
+    const uint8_t *at, *end;
+    struct arena *arena; /* values lie here, or borrow from the text */
+};
+
+/* Skips white space, and returns the byte behind it; -1: the text ends. */
+int json_peek(struct json_reader *r);
+/* Skips white space, and `token` if that comes next; a word must be whole. */
+bool json_take(struct json_reader *r, const char *token);
+/* A scalar or a list of scalars. False: anything else. */
+MUST_CHECK bool json_read(struct json_reader *r, struct json_value *out);
+/* False: no object, no such field, or json_read() refuses it. */
+MUST_CHECK bool json_field(struct bytes object, struct bytes name, struct arena *arena,
+                           struct json_value *out);
+
+#endif

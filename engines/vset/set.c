@@ -1,0 +1,256 @@
+#include "engines/vset/set.h"
+
+#include "shard/base/assert.h"
+
+#define ELEMENTS_MAX (1u << 29)
+#define UNINDEXED_MAX 256u /* a scan of so many costs no more than a search */
+#define PUTS_PER_SLICE 8u
+#define CODED_DIM_MIN 33u /* shorter vectors lie too close together for codes of 4 bits */
+/* A VADD may have to wait for one insertion, whose cost grows with these. */
+#define INDEX_M_MAX 128u
+#define INDEX_EF_MAX 1000u
+
+static_assert(offsetof(struct vset, value) == 0, "vset_of()");
+static_assert(offsetof(struct vset_element, name) % 8 == 0, "vectors are aligned");
+
+struct vset_element *vset_by_rank(const struct vset *s, uint64_t rank)
+{
+    struct bptree_cursor cursor;
+    double score;
+    void *element;
+    bptree_seek(&s->names, rank, 1, &cursor);
+    return bptree_next(&cursor, 1, &score, &element) ? element : NULL;
+}
+
+struct vset_element *vset_find(const struct vset *s, struct bytes name)
+{
+    if (s == NULL) return NULL;
+    struct vset_element *e = vset_by_rank(s, bptree_count_keys(&s->names, name, false, vset_name));
+    return e != NULL && bytes_equal(vset_name(e), name) ? e : NULL;
+}
+
+/* ---- the index */
+
+struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,
+                             int8_t room[static VSET_DIM_MAX])
+{
+    if (s->shape.quant != QUANT_BIN) return bytes_view(vector->data, embedding_bytes(&s->shape));
+    for (uint32_t i = 0; i < s->shape.dim; i++)
+        room[i] = (int8_t)embedding_at(&s->shape, vector, i);
+    return bytes_view(room, s->shape.dim);
+}
+
+static bool index_put(struct vset *s, uint32_t number, const struct embedding *vector)
+{
+    int8_t room[VSET_DIM_MAX];
+    return vectors_put(s->index, number, vset_index_blob(s, vector, room)) == RC_OK;
+}
+
+static struct vectors *index_new(const struct vset_shape *shape)
+{
+    const struct vector_opts opts = {
+        .dim = shape->dim,
+        .metric = VECTOR_COSINE,
+        .type = shape->quant == QUANT_F32 ? VECTOR_FLOAT32 : VECTOR_INT8,
+        .bits = shape->dim < CODED_DIM_MIN ? 0 : 4,
+        .m = (uint16_t)(shape->m < INDEX_M_MAX ? shape->m : INDEX_M_MAX),
+        .ef_construction = (uint16_t)(shape->ef < INDEX_EF_MAX ? shape->ef : INDEX_EF_MAX),
+        .seed = 1,
+    };
+    return vectors_new(&opts);
+}
+
+bool vset_index_next(struct vset *s)
+{
+    if (s->indexed == s->slots_count || s->slots_count <= UNINDEXED_MAX) return false;
+    if (s->index == NULL) s->index = index_new(&s->shape);
+    const struct vset_element *e = vset_at(s, s->indexed);
+    if (e != NULL && !index_put(s, e->number, &e->vector)) return false;
+    s->indexed++;
+    return true;
+}
+
+bool vset_work(struct engine_value *v, uint32_t budget_us)
+{
+    struct vset *s = vset_of(v);
+    uint32_t given = 0;
+    if (s->index != NULL && vectors_work(s->index, budget_us)) return true;
+    while (given < PUTS_PER_SLICE && vset_index_next(s))
+        given++;
+    return given > 0;
+}
+
+/* ---- memory of elements */
+
+static void *block_try_new(struct vset *s, size_t bytes)
+{
+    void *p = slab_try_alloc(slab_good_size(bytes));
+    if (p != NULL) s->elements_bytes += slab_good_size(bytes);
+    return p;
+}
+
+static void block_free(struct vset *s, void *p, size_t bytes)
+{
+    slab_free(p, slab_good_size(bytes));
+    s->elements_bytes -= slab_good_size(bytes);
+}
+
+static size_t vector_offset(size_t name_len)
+{
+    return sizeof(struct vset_element) + (name_len + 7) / 8 * 8;
+}
+
+static void drop_attributes(struct vset *s, struct vset_element *e)
+{
+    if (e->attributes == NULL) return;
+    block_free(s, e->attributes, e->attributes_len);
+    s->with_attributes--;
+}
+
+bool vset_try_set_attributes(struct vset *s, struct vset_element *e, struct bytes text)
+{
+    uint8_t *copy = NULL;
+    if (text.len > 0) {
+        copy = block_try_new(s, text.len);
+        if (copy == NULL) return false;
+        memcpy(copy, text.data, text.len);
+        s->with_attributes++;
+    }
+    drop_attributes(s, e);
+    e->attributes = copy;
+    e->attributes_len = (uint32_t)text.len;
+    return true;
+}
+
+static void element_free(struct vset *s, struct vset_element *e)
+{
+    drop_attributes(s, e);
+    block_free(s, e, vector_offset(e->name_len) + embedding_bytes(&s->shape));
+}
+
+static struct vset_element *element_try_new(struct vset *s, struct bytes name,
+                                            const struct embedding *vector)
+{
+    size_t offset = vector_offset(name.len), bytes = embedding_bytes(&s->shape);
+    struct vset_element *e = block_try_new(s, offset + bytes);
+    if (e == NULL) return NULL;
+    *e =
+        (struct vset_element){.vector = *vector, .name_len = (uint32_t)name.len, .epoch = s->epoch};
+    memcpy(e->name, name.data, name.len);
+    e->vector.data = memcpy((uint8_t *)e + offset, vector->data, bytes);
+    e->vector.square = embedding_dot(&s->shape, e->vector.data, e->vector.data);
+    return e;
+}
+
+/* ---- changes */
+
+static bool reserve_slot(struct vset *s)
+{
+    if (s->first_free != 0 || s->slots_count < s->slots_cap) return true;
+    if (s->slots_cap == ELEMENTS_MAX) return false;
+    uint32_t cap = s->slots_cap == 0 ? 4 : 2 * s->slots_cap;
+    uintptr_t *slots =
+        mem_try_resize(MEM_ENGINE, s->slots, s->slots_cap * sizeof *slots, cap * sizeof *slots);
+    if (slots == NULL) return false;
+    s->slots = slots;
+    s->slots_cap = cap;
+    return true;
+}
+
+static bool insert(struct vset *s, struct vset_element *e)
+{
+    if (!reserve_slot(s) || !bptree_try_insert(&s->names, 0, e, vset_name)) return false;
+    e->number = s->first_free != 0 ? s->first_free - 1 : s->slots_count;
+    if (e->number < s->indexed && !index_put(s, e->number, &e->vector)) {
+        bptree_remove(&s->names, 0, e, vset_name);
+        return false;
+    }
+    if (s->first_free != 0)
+        s->first_free = (uint32_t)(s->slots[e->number] >> 1);
+    else
+        s->slots_count++;
+    return true;
+}
+
+static bool replace(struct vset *s, struct vset_element *old, struct vset_element *e)
+{
+    bool moves = memcmp(old->vector.data, e->vector.data, embedding_bytes(&s->shape)) != 0;
+    e->number = old->number;
+    if (moves && e->number < s->indexed && !index_put(s, e->number, &e->vector)) return false;
+    bool replaced = bptree_try_move(&s->names, 0, old, 0, e, vset_name);
+    assert(replaced); /* the score stays */
+    element_free(s, old);
+    return true;
+}
+
+bool vset_try_put(struct vset *s, struct vset_element *e, struct bytes name,
+                  const struct embedding *vector, struct bytes attributes)
+{
+    struct vset_element *fresh = element_try_new(s, name, vector);
+    if (fresh == NULL) return false;
+    if (!vset_try_set_attributes(s, fresh, attributes) ||
+        !(e != NULL ? replace(s, e, fresh) : insert(s, fresh))) {
+        element_free(s, fresh);
+        return false;
+    }
+    s->slots[fresh->number] = (uintptr_t)fresh;
+    return true;
+}
+
+void vset_remove(struct vset *s, struct vset_element *e)
+{
+    if (e->number < s->indexed) vectors_remove(s->index, e->number);
+    bptree_remove(&s->names, 0, e, vset_name);
+    s->slots[e->number] = (uintptr_t)s->first_free << 1 | 1;
+    s->first_free = e->number + 1;
+    element_free(s, e);
+}
+
+/* ---- the whole set */
+
+struct engine_value *vset_create(void)
+{
+    struct vset *s = mem_zalloc(MEM_ENGINE, sizeof *s);
+    bptree_init(&s->names);
+    return &s->value;
+}
+
+bool vset_free_slice(struct engine_value *v, uint32_t max)
+{
+    struct vset *s = vset_of(v);
+    if (s->index != NULL && !vectors_free_slice(s->index, &s->index_freed, max)) return false;
+    s->index = NULL;
+    if (!bptree_free_slice(&s->names, max)) return false;
+    while (s->slots_count > 0) {
+        if (max-- == 0) return false;
+        struct vset_element *e = vset_at(s, --s->slots_count);
+        if (e != NULL) element_free(s, e);
+    }
+    mem_free(MEM_ENGINE, s->slots, s->slots_cap * sizeof *s->slots);
+    mem_free(MEM_ENGINE, s, sizeof *s);
+    return true;
+}
+
+size_t vset_bytes(const struct engine_value *v)
+{
+    const struct vset *s = vset_of(v);
+    return sizeof *s + s->elements_bytes + s->names.bytes + s->slots_cap * sizeof *s->slots +
+           (s->index != NULL ? vectors_bytes(s->index) : 0);
+}
+
+bool vset_check(const struct engine_value *v)
+{
+    const struct vset *s = vset_of(v);
+    uint64_t count = 0, indexed = 0, with_attributes = 0;
+    for (uint32_t i = 0; i < s->slots_count; i++) {
+        const struct vset_element *e = vset_at(s, i);
+        if (e == NULL) continue;
+        if (e->number != i || vset_find(s, vset_name(e)) != e) return false;
+        count++;
+        indexed += i < s->indexed;
+        with_attributes += e->attributes != NULL;
+    }
+    return count == s->names.count && with_attributes == s->with_attributes &&
+           indexed == (s->index != NULL ? vectors_count(s->index) : 0) &&
+           bptree_check(&s->names, vset_name);
+}

@@ -1,0 +1,78 @@
+/* engines/vset/set.h: a vector set in memory. Elements are found by name in a B+ tree, and by number in an array; the index
+ * knows the numbers. It holds those below `indexed` and takes the others in the background, so that loading or copying a set
+ * does not wait for a graph. Searches scan what it lacks. */
+#ifndef MOON_VSET_SET_H
+#define MOON_VSET_SET_H
+
+#include "engines/search/vector/inspect.h"
+#include "engines/vset/embedding.h"
+#include "shard/ds/bptree.h"
+#include "shard/types/engine_value.h"
+
+struct vset_element {
+    struct embedding vector; /* its data lies behind the name */
+    uint8_t *attributes;     /* NULL: none */
+    uint32_t attributes_len, name_len;
+    uint32_t number;
+    uint32_t epoch; /* the set's: it is no unsaved part of the frozen version */
+    uint8_t name[];
+};
+
+struct vset {
+    struct engine_value value;
+    struct vset_shape shape;
+    struct bptree names;
+    uintptr_t *slots; /* by number: an element, or (odd) a link in the list of free numbers */
+    uint32_t slots_count, slots_cap;
+    uint32_t first_free;   /* its number + 1; 0: none */
+    struct vectors *index; /* NULL: the set has always been small */
+    uint32_t indexed, index_freed;
+    uint32_t epoch; /* how often it was frozen */
+    bool frozen;
+    uint64_t with_attributes;
+    size_t elements_bytes;
+};
+
+static inline struct vset *vset_of(const struct engine_value *v)
+{
+    return (struct vset *)(uintptr_t)v;
+}
+/* NULL: that number is free. */
+static inline struct vset_element *vset_at(const struct vset *s, uint32_t number)
+{
+    return s->slots[number] & 1 ? NULL : (struct vset_element *)s->slots[number];
+}
+static inline struct bytes vset_name(const void *element)
+{
+    const struct vset_element *e = element;
+    return bytes_view(e->name, e->name_len);
+}
+static inline struct bytes vset_attributes(const struct vset_element *e)
+{
+    return bytes_view(e->attributes, e->attributes_len);
+}
+
+struct vset_element *vset_by_rank(const struct vset *s,
+                                  uint64_t rank); /* NULL: rank is the count */
+struct vset_element *vset_find(const struct vset *s, struct bytes name); /* s may be NULL */
+
+/* Commands change a set through effects.h. False: out of memory, nothing changed. `e`: what vset_find() gave. */
+MUST_CHECK bool vset_try_put(struct vset *s, struct vset_element *e, struct bytes name,
+                             const struct embedding *vector, struct bytes attributes);
+MUST_CHECK bool vset_try_set_attributes(struct vset *s, struct vset_element *e, struct bytes text);
+void vset_remove(struct vset *s, struct vset_element *e);
+
+/* Gives the index one more element. False: there is none to give, or no memory. */
+bool vset_index_next(struct vset *s);
+/* The vector as the index takes it; it may lie in `room`. */
+struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,
+                             int8_t room[static VSET_DIM_MAX]);
+
+/* Hooks of the key type. */
+struct engine_value *vset_create(void);
+bool vset_free_slice(struct engine_value *v, uint32_t max);
+bool vset_work(struct engine_value *v, uint32_t budget_us);
+size_t vset_bytes(const struct engine_value *v);
+bool vset_check(const struct engine_value *v);
+
+#endif
