@@ -134,6 +134,23 @@ static bool read_scalar(struct json_reader *r, struct json_value *out)
     return true;
 }
 
+/* To the comma or the bracket behind it. */
+static bool skip_value(struct json_reader *r)
+{
+    bool escapes;
+    for (int64_t depth = 0; r->at < r->end;) {
+        uint8_t c = *r->at;
+        bool closes = c == ']' || c == '}';
+        if (depth == 0 && (c == ',' || closes)) return true;
+        depth += (c == '[' || c == '{') - closes;
+        if (c != '"')
+            r->at++;
+        else if (!skip_string(r, &escapes))
+            return false;
+    }
+    return false;
+}
+
 bool json_read(struct json_reader *r, struct json_value *out)
 {
     uint32_t count = 0;
@@ -141,28 +158,16 @@ bool json_read(struct json_reader *r, struct json_value *out)
     *out = (struct json_value){.kind = JSON_LIST, .list = NULL};
     if (take_byte(r, ']')) return true;
     do {
+        if (json_peek(r) == '[' || json_peek(r) == '{') {
+            if (!skip_value(r)) return false;
+            continue;
+        }
         struct json_item *item = arena_alloc(r->arena, sizeof *item);
         if (++count > JSON_LIST_MAX || !read_scalar(r, &item->value)) return false;
         item->next = out->list;
         out->list = item;
     } while (take_byte(r, ','));
     return take_byte(r, ']');
-}
-
-/* To behind the comma that follows a field's value. False: it is the last one. */
-static bool skip_field(struct json_reader *r)
-{
-    bool escapes;
-    for (int64_t depth = 0; r->at < r->end && depth >= 0;) {
-        if (*r->at == '"') {
-            if (!skip_string(r, &escapes)) return false;
-            continue;
-        }
-        uint8_t c = *r->at++;
-        if (c == ',' && depth == 0) return true;
-        depth += (c == '[' || c == '{') - (c == ']' || c == '}');
-    }
-    return false;
 }
 
 bool json_field(struct bytes object, struct bytes name, struct arena *arena, struct json_value *out)
@@ -174,6 +179,6 @@ bool json_field(struct bytes object, struct bytes name, struct arena *arena, str
     do {
         if (json_peek(&r) != '"' || !read_string(&r, &field) || !take_byte(&r, ':')) return false;
         if (bytes_equal(field, name)) return json_read(&r, out);
-    } while (skip_field(&r));
+    } while (skip_value(&r) && take_byte(&r, ','));
     return false;
 }

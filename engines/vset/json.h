@@ -30,7 +30,7 @@ struct json_reader {
 int json_peek(struct json_reader *r);
 /* Skips white space, and `token` if that comes next; a word must be whole. */
 bool json_take(struct json_reader *r, const char *token);
-/* A scalar or a list of scalars. False: anything else. */
+/* A scalar, or the scalars of a list. False: anything else. */
 MUST_CHECK bool json_read(struct json_reader *r, struct json_value *out);
 /* False: no object, no such field, or json_read() refuses it. */
 MUST_CHECK bool json_field(struct bytes object, struct bytes name, struct arena *arena,

@@ -1,0 +1,270 @@
+"""Vector sets, and through them what the keyspace does for every key type of an engine."""
+import ast
+import json
+import math
+import random
+import shlex
+import shutil
+import struct
+from pathlib import Path
+
+import pytest
+import redis
+
+from moonlib.resp import ReplyError, parse
+from moonlib.server import ROOT, start_moon
+from moonlib.slots import key_on
+from moonlib.together import until
+
+FIXTURES = Path(ROOT, "tests/fixtures")
+DEBUG = ["--enable-debug-command", "yes"]
+HERE, NEAR, FAR = key_on(0, 2), key_on(0, 2, "near"), key_on(1, 2)
+
+
+@pytest.fixture(name="node", scope="module")
+def fixture_node():
+    with start_moon(shards=2, args=DEBUG) as node:
+        yield node
+
+
+@pytest.fixture(name="c")
+def fixture_client(node):
+    with node.client(resp=3, timeout=120) as client:
+        client.call("FLUSHALL")
+        yield client
+
+
+def vector(seed, dim=40):
+    rng = random.Random(seed)
+    return [rng.gauss(0, 1) for _ in range(dim)]
+
+
+def blob(seed, dim=40):
+    return struct.pack(f"<{dim}f", *vector(seed, dim))
+
+
+def fill(c, key, count, *options):
+    assert c.pipeline([("VADD", key, "FP32", blob(i), i, "SETATTR", f'{{"n": {i}}}', *options) for i in range(count)]) == [1] * count
+
+
+def digest(c, key):
+    return c.call("DEBUG", "DIGEST-VALUE", key)
+
+
+def info(c, name):
+    return c.call("INFO", "everything").decode().split(f"\n{name}:")[1].split()[0]
+
+
+def alike(ours, theirs):
+    """Equal in kind and content, but for the rounding of floats and the case of a command's name."""
+    if ours == theirs or ours.kind != theirs.kind or None in (ours.held, theirs.held):
+        return ours == theirs
+    if ours.is_aggregate:
+        return len(ours.held) == len(theirs.held) and all(map(alike, ours.held, theirs.held))
+    if ours.is_error:
+        return b"number of arguments" in ours.held and ours.held.lower() == theirs.held.lower()
+    try:
+        return ours.kind != ":" and math.isclose(float(ours.held), float(theirs.held), abs_tol=1e-3)
+    except ValueError:
+        return False
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_replies_are_those_of_redis(node, resp):
+    different = []
+    with node.client(resp=resp) as c:
+        for line in (FIXTURES / "vset-redis-8.2.3/replies.txt").read_text().splitlines():
+            command, _, replies = line.partition(" => ")
+            ours, theirs = c.call_node(*shlex.split(command)), parse(ast.literal_eval(replies)[resp - 2])
+            if command.startswith("VINFO") and theirs.held:  # without the values that describe its own graph
+                ours.held, theirs.held = ([*r.held[:11], *r.held[12:15], r.held[16]] for r in (ours, theirs))
+            if not alike(ours, theirs):
+                different.append((command, ours, theirs))
+    assert different == []
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_redis_py(node, c, protocol):
+    with redis.Redis(host="127.0.0.1", port=node.port, protocol=protocol, decode_responses=True) as client:
+        v = client.vset()
+        assert v.vadd("k", [1, 0], "east", attributes={"city": "Zürich 🌙", "open": True})
+        assert v.vadd("k", struct.pack("<2f", 0, 2), "north")
+        assert (v.vcard("k"), v.vdim("k"), v.vinfo("k")["quant-type"]) == (2, 2, "int8")
+        assert v.vsim("k", [1, 0], with_scores=True) == {"east": 1, "north": 0.5}
+        assert v.vsim("k", "north", filter=".city == 'Zürich 🌙' and .open == true") == ["east"]
+        assert v.vemb("k", "north") == [0, 2]
+        assert v.vemb("k", "north", raw=True)["l2"] == 2
+        assert v.vlinks("k", "east", with_scores=True) == [{"north": 0.5}]
+        assert v.vsetattr("k", "north", {"a": 1}) and v.vgetattr("k", "north") == {"a": 1}
+        assert v.vrange("k", "-", "+") == sorted(v.vrandmember("k", 5)) == ["east", "north"]
+        assert v.vrem("k", "east") and not v.vrem("k", "east")
+
+
+def test_ranges_and_samples(c):
+    fill(c, "k", 200)
+    names = sorted(b"%d" % i for i in range(200))
+    assert c.call("VRANGE", "k", "-", "+", -1) == names
+    assert c.call("VRANGE", "k", "(10", "[102") == [b"100", b"101", b"102"]
+    assert c.call("VRANGE", "k", "[10", "(102", 2) == [b"10", b"100"]
+    assert c.call("VRANGE", "k", "[5", "[4") == c.call("VRANGE", "none", "-", "+") == c.call("VRANGE", "k", "-", "+", 0) == []
+    for count in (1, 50, 199, 200):
+        assert len(set(c.call("VRANDMEMBER", "k", count)) & set(names)) == count
+
+
+def test_limits(c):
+    fill(c, "k", 1)
+    assert c.call("VSIM", "k", "ELE", 0, "COUNT", 2**63 - 1, "FILTER", "(" * 30000 + "1" + ")" * 30000) == [b"0"]
+    for says, *command in [
+        ("finite", "VADD", "new", "FP32", struct.pack("<2f", 1, math.nan), "a"),
+        ("finite", "VADD", "new", "VALUES", 1, "1e300", "a"),
+        ("32768", "VADD", "new", "FP32", bytes(4 * 32769), "a"),
+        ("32768", "VADD", "new", "REDUCE", 2**40, "VALUES", 1, 1, "a"),
+        ("65536", "VSIM", "k", "ELE", 0, "FILTER", "1" * 65537),
+        ("below", "VRANDMEMBER", "k", -2**63),
+        ("start", "VRANGE", "k", "a", "+"),
+    ]:
+        with pytest.raises(ReplyError, match=says):
+            c.call(*command)
+    assert c.call("EXISTS", "new") == 0
+
+
+def test_scores_are_cosines(c):
+    fill(c, "k", 100, "NOQUANT")
+    q = vector("query")
+    scores = {b"%d" % i: (1 + sum(a * b for a, b in zip(q, vector(i))) / math.hypot(*q) / math.hypot(*vector(i))) / 2 for i in range(100)}
+    found = c.call("VSIM", "k", "VALUES", 40, *q, "WITHSCORES", "COUNT", 100, "EPSILON", 0.45)
+    assert list(found) == sorted((name for name in scores if scores[name] >= 0.55), key=scores.get, reverse=True)
+    assert found == pytest.approx({name: scores[name] for name in found}, abs=1e-5)
+
+
+def recall(c, key, *options):
+    hits = 0
+    for seed in range(10):
+        asked = ("VSIM", key, "FP32", blob(f"query {seed}"), "WITHSCORES", *options)
+        found, truth = c.call(*asked), c.call(*asked, "TRUTH")
+        assert len(found) == len(truth) == 10
+        hits += sum(score >= min(truth.values()) for score in found.values())
+    return hits / 100
+
+
+@pytest.mark.parametrize("quantization", ["Q8", "BIN", "NOQUANT"])
+def test_the_index_follows_changes(c, quantization):
+    fill(c, "first", 1200, quantization)
+    c.call("COPY", "first", "k")
+    until(lambda: c.call("VINFO", "k")[b"indexed"] == 1200)
+    c.pipeline([("VREM", "k", i) for i in range(0, 600, 2)])
+    c.pipeline([("VADD", "k", "FP32", blob(f"moved {i}"), i, quantization) for i in range(300)])
+    assert recall(c, "k") >= 0.95
+    for every in (3, 50):
+        assert recall(c, "k", "FILTER", f".n % {every} == 1") >= 0.95
+        found = c.call("VSIM", "k", "ELE", 1, "WITHATTRIBS", "FILTER", f".n % {every} == 1")
+        assert [json.loads(text)["n"] % every for text in found.values()] == [1] * 10
+
+
+def test_links_of_a_graph(c):
+    fill(c, "k", 2100, "EF", 20)
+    until(lambda: c.call("VINFO", "k")[b"max-level"] > 0)
+    c.pipeline([("VREM", "k", i) for i in range(1, 2100, 2)])
+    linked = {int(name) for levels in c.pipeline([("VLINKS", "k", i) for i in range(2000, 2100, 2)]) for level in levels for name in level}
+    assert {i % 2 for i in linked} == {0}
+
+
+def test_generic_commands(c):
+    fill(c, HERE, 700)
+    c.pipeline([("SET", "other", "v"), ("EXPIRE", HERE, 10000)])
+    was = digest(c, HERE)
+    assert 700 * 40 < c.call("MEMORY", "USAGE", HERE) < 700 * 1000
+    cursor, keys = c.call("SCAN", 0, "TYPE", "vectorset")
+    while cursor != b"0":
+        cursor, more = c.call("SCAN", cursor, "TYPE", "vectorset")
+        keys += more
+    assert keys == [HERE.encode()]
+    for command in [("RENAME", HERE, NEAR), ("RENAME", NEAR, FAR), ("COPY", FAR, HERE), ("DEBUG", "RELOAD")]:
+        assert c.call(*command)
+    c.call("RESTORE", "other", 10**7, c.call("DUMP", FAR), "REPLACE")
+    assert c.call("VSETATTR", FAR, 5, "{}")
+    assert digest(c, HERE) == digest(c, "other") == was != digest(c, FAR)
+    assert c.call("MOVE", HERE, 1) and c.call("SELECT", 1)
+    assert digest(c, HERE) == was and c.call("TTL", HERE) > 0
+    until(lambda: info(c, "lazyfree_pending_objects") == "0")
+    freed = int(info(c, "lazyfreed_objects"))
+    c.call("PEXPIRE", HERE, 1)
+    until(lambda: int(info(c, "lazyfreed_objects")) > freed)
+    assert c.call("VCARD", HERE) == 0
+
+
+def test_transactions_scripts_and_events(node, c):
+    c.call("CONFIG", "SET", "notify-keyspace-events", "Kdg")
+    with node.client() as listener:
+        listener.call("SUBSCRIBE", f"__keyspace@0__:{HERE}")
+        c.call("WATCH", HERE)
+        assert c.call("EVAL", "return redis.call('VADD', KEYS[1], 'VALUES', 1, 1, 'a')", 1, HERE) == 1
+        commands = [("MULTI",), ("VADD", FAR, "VALUES", 1, 1, "b"), ("VSIM", FAR, "ELE", "b"), ("VREM", HERE, "a"), ("EXEC",)]
+        assert c.pipeline(commands)[-1] is None
+        assert c.pipeline(commands)[-1] == [True, [b"b"], True]
+        assert [parse(listener.read_raw()).held[2].held for _ in range(3)] == [b"vadd", b"vrem", b"del"]
+
+
+def test_sets_are_evicted():
+    with start_moon() as node, node.client() as c:
+        wide = blob(0, 8000)
+        c.pipeline([("VADD", f"k{i % 50}", "FP32", wide, i, "NOQUANT") for i in range(500)])
+        limit = int(info(c, "used_memory")) - 8_000_000
+        c.call("CONFIG", "SET", "maxmemory", limit)
+        until(lambda: isinstance(c.pipeline([("VADD", "k0", "FP32", wide, 0, "NOQUANT")])[0], ReplyError))
+        assert c.call("VREM", "k0", 0) == 1
+        c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+        until(lambda: int(info(c, "used_memory")) <= limit)
+        assert 0 < c.call("DBSIZE") < 50
+
+
+def changes(seed, count):
+    rng = random.Random(seed)
+    for i in range(count):
+        key, name = rng.choice([(HERE, rng.randrange(1500))] * 4 + [(FAR, rng.randrange(2))])
+        yield rng.choice([("VADD", key, "FP32", blob(f"{seed} {i}"), name), ("VREM", key, name), ("VSETATTR", key, name, f'{{"n": {i}}}')])
+
+
+def state(c):
+    return [(digest(c, key), c.call("VCARD", key), c.call("PEXPIRETIME", key)) for key in (HERE, NEAR, FAR)]
+
+
+def test_kill_loses_nothing(tmp_path):
+    """From the log alone, then from a checkpoint that was written beside changes, each time with other shards."""
+    was = None
+    for turn, shards in enumerate([2, 3, 1]):
+        with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, node.client(timeout=120) as c:
+            if was is None:
+                fill(c, HERE, 1500)
+                c.pipeline([("EXPIRE", HERE, 10000), ("COPY", HERE, NEAR)])
+            else:
+                assert state(c) == was
+                assert c.call("VSIM", NEAR, "FP32", blob(7), "COUNT", 1) == [b"7"]
+                c.call("BGREWRITEAOF")
+            assert set(c.pipeline(list(changes(turn, 500)))) == {0, 1}
+            until(lambda c=c: info(c, "aof_rewrite_in_progress") == "0")
+            assert info(c, "aof_last_bgrewrite_status") == "ok"
+            was = state(c)
+            node.kill()
+
+
+def test_a_dump_is_read_back(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path), args=DEBUG) as node, node.client(timeout=120) as c:
+        fill(c, HERE, 1000)
+        fill(c, FAR, 2, "BIN")
+        c.call("EXPIRE", HERE, 10000)
+        c.call("SAVE")
+        was = state(c)
+        node.kill()
+    with start_moon(shards=3, folder=str(tmp_path), args=DEBUG) as node, node.client(resp=3) as c:
+        assert state(c) == was
+        until(lambda: c.call("VINFO", HERE)[b"indexed"] == 1000)
+
+
+@pytest.mark.parametrize("form, appendonly", [("logged", "yes"), ("dumped", "no")])
+def test_the_first_format_still_opens(tmp_path, form, appendonly):
+    shutil.copytree(FIXTURES / "engine-values-v1" / form, tmp_path / "data")
+    with start_moon(folder=str(tmp_path / "data"), appendonly=appendonly) as node, node.client(resp=3) as c:
+        assert c.call("VSIM", "int8", "VALUES", 2, 0, 1, "WITHSCORES", "WITHATTRIBS") == {b"a": [1, b'{"n":1}']}
+        assert c.call("VEMB", "bin", "a") == [1, -1]
+        assert c.call("VEMB", "reduced", "a") == pytest.approx([5, -1])
