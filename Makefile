@@ -268,6 +268,7 @@ bench:
 ifeq ($(T),)
 	@$(MAKE) -s MODE=release all
 	@python3 tests/bench/bench.py $(BENCH)
+	$(if $(MOON_SEARCH_CORPUS),@python3 tests/bench/search.py)
 else
 	$(call none_named,$(BENCH_SRCS))
 	@$(MAKE) -s MODE=release bench-programs

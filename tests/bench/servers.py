@@ -35,6 +35,15 @@ def encode(words):
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(p), p) for p in parts)
 
 
+def cpu_us_of(pid):
+    """User and system time of all threads so far."""
+    total = 0
+    for task in os.listdir(f"/proc/{pid}/task"):
+        with open(f"/proc/{pid}/task/{task}/schedstat", encoding="ascii") as f:
+            total += int(f.read().split()[0])
+    return total / 1000
+
+
 class Server:
     """side: "moon" or "reference". cpus: the set it may run on."""
 
@@ -107,12 +116,7 @@ class Server:
         self.must("FLUSHALL")
 
     def cpu_us(self):
-        """User and system time of all threads so far."""
-        total = 0
-        for task in os.listdir(f"/proc/{self.process.pid}/task"):
-            with open(f"/proc/{self.process.pid}/task/{task}/schedstat", encoding="ascii") as f:
-                total += int(f.read().split()[0])
-        return total / 1000
+        return cpu_us_of(self.process.pid)
 
     def spin_us(self):
         """What Moon's shards have spent waiting for each other's answers without sleeping."""
