@@ -13,6 +13,7 @@ PROGRAMS = {
     "go-redis": ("go", "bin/goredis"),
     "jedis": ("java", "clients.JedisWork"),
     "celery, rq, dramatiq, huey, channels": ("python", "frameworks.py"),
+    "redisvl, langchain": ("python", "vector_stores.py"),
     "bullmq, bull, socket.io, rate-limiter-flexible": ("node", "frameworks.mjs"),
     "asynq, redis_rate, redsync": ("go", "bin/frameworks"),
     "redisson, spring-session": ("java", "clients.FrameworksWork"),
