@@ -72,6 +72,7 @@ typedef void engine_put(void *to, const struct engine_unit *u);
 struct engine_answer {
     struct bytes question;
     struct buf *out; /* this shard's part */
+    bool cancelled;  /* the client has gone: long work should end now, with an error */
     void *
         job; /* the engine's own, NULL at first: what it keeps from slice to slice, and frees in the last */
 };

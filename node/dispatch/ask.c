@@ -7,7 +7,40 @@ struct question {
     struct buf text;
     engine_join *join;
     void *arg;
+    struct question *next, **link; /* of the worker that asked */
+    const struct conn *conn;       /* NULL: closed */
+    bool saw_eof;
+    _Atomic bool cancelled;
 };
+
+struct questions {
+    struct question *first; /* under way */
+};
+
+static void cancel_closed(struct conn *c)
+{
+    const struct questions *all = part_state(c->worker, questions);
+    for (struct question *q = all->first; q != NULL; q = q->next) {
+        if (q->conn != c) continue;
+        q->conn = NULL;
+        atomic_store_explicit(&q->cancelled, true, memory_order_relaxed);
+    }
+}
+
+/* A client that has closed its socket looks like one that only sends no more and still reads. That one gets a second. */
+static void cancel_after_eof(struct worker *w, int64_t now_ms)
+{
+    const struct questions *all = part_state(w, questions);
+    (void)now_ms;
+    for (struct question *q = all->first; q != NULL; q = q->next) {
+        if (q->saw_eof) atomic_store_explicit(&q->cancelled, true, memory_order_relaxed);
+        q->saw_eof = q->conn != NULL && (q->conn->flags & CONN_EOF);
+    }
+}
+
+const struct worker_part questions_part = {.state_bytes = sizeof(struct questions),
+                                           .cron = cancel_after_eof,
+                                           .conn_closed = cancel_closed};
 
 static void answered(struct shard *s, void *ctx)
 {
@@ -17,13 +50,15 @@ static void answered(struct shard *s, void *ctx)
 static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct question *q = arg;
-    engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), worker_answer_out(w, ask),
-                        answered, ask);
+    engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), &q->cancelled,
+                        worker_answer_out(w, ask), answered, ask);
 }
 
 static void join_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct question *q = arg;
+    *q->link = q->next;
+    if (q->next != NULL) q->next->link = q->link;
     q->join(c, q->arg, parts, count);
     buf_free(&q->text);
     mem_free(MEM_REPLY, q, sizeof *q);
@@ -33,7 +68,18 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                           engine_join *join, void *arg)
 {
     struct question *q = mem_alloc(MEM_REPLY, sizeof *q);
-    *q = (struct question){.engine = engine, .join = join, .arg = arg};
+    const struct conn *conn = call_conn(c);
+    struct questions *all = part_state(conn->worker, questions);
+    bool closed = (conn->flags & CONN_CLOSING) != 0;
+    *q = (struct question){.engine = engine,
+                           .join = join,
+                           .arg = arg,
+                           .next = all->first,
+                           .link = &all->first,
+                           .conn = closed ? NULL : conn,
+                           .cancelled = closed};
+    if (q->next != NULL) q->next->link = &q->next;
+    all->first = q;
     buf_init(&q->text, MEM_REPLY);
     buf_add_bytes(&q->text, question);
     worker_ask_all(c, begin_part, join_parts, q);

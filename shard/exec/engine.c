@@ -321,6 +321,7 @@ struct answering {
     struct shard *shard;
     const struct engine_host *host;
     struct engine_answer answer;
+    const _Atomic bool *cancelled;
     engine_answered *done;
     void *ctx;
 };
@@ -328,6 +329,7 @@ struct answering {
 /* True: more to do. */
 static bool answer_slice(struct answering *a, uint32_t budget_us)
 {
+    a->answer.cancelled = atomic_load_explicit(a->cancelled, memory_order_relaxed);
     if (a->host->engine->answer(a->host->state, &a->answer, budget_us)) return true;
     a->done(a->shard, a->ctx);
     return false;
@@ -354,11 +356,13 @@ static bool run_answers(struct task *t, uint32_t budget_us)
 }
 
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
-                         struct buf *out, engine_answered *done, void *ctx)
+                         const _Atomic bool *cancelled, struct buf *out, engine_answered *done,
+                         void *ctx)
 {
     struct answering first = {.shard = s,
                               .host = find_host(s, engine),
                               .answer = {.question = question, .out = out},
+                              .cancelled = cancelled,
                               .done = done,
                               .ctx = ctx};
     assert(first.host != NULL);

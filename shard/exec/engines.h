@@ -18,10 +18,11 @@ void engines_restate(const struct shard *s, engines_told *told, void *to);
 void engines_clear(struct shard *s);
 
 /* This shard's part of an answer: `done` is called when all of it is in `out`, there and then or from a later turn of
- * the reactor. Question and out stay until then. */
+ * the reactor. Question, out and `cancelled`, which any thread may set, stay until then. */
 typedef void engine_answered(struct shard *s, void *ctx);
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
-                         struct buf *out, engine_answered *done, void *ctx);
+                         const _Atomic bool *cancelled, struct buf *out, engine_answered *done,
+                         void *ctx);
 
 /* How engine_ask() reaches the shards; set once, before any shard runs. */
 typedef void engine_ask_all(struct call *c, const struct engine *engine, struct bytes question,
