@@ -31,6 +31,13 @@ MUST_CHECK static inline bool args_take(struct args *a, struct bytes *out)
     *out = a->v[a->at++];
     return true;
 }
+/* The name of a field, with or without its @. */
+MUST_CHECK static inline bool args_field(struct args *a, struct bytes *out)
+{
+    if (!args_take(a, out)) return false;
+    if (out->len > 1 && out->data[0] == '@') *out = bytes_view(out->data + 1, out->len - 1);
+    return true;
+}
 MUST_CHECK static inline bool args_u32(struct args *a, uint32_t max, uint32_t *out)
 {
     uint64_t n;

@@ -138,11 +138,9 @@ static bool read_vector(struct args *a, struct field *f, struct buf *why)
 
 /* ---- fields */
 
-static const struct choice kinds[] = {{"TEXT", FIELD_TEXT},
-                                      {"TAG", FIELD_TAG},
-                                      {"NUMERIC", FIELD_NUMERIC},
-                                      {"GEO", FIELD_GEO},
-                                      {"VECTOR", FIELD_VECTOR}};
+static const struct choice kinds[] = {{"TEXT", FIELD_TEXT},       {"TAG", FIELD_TAG},
+                                      {"NUMERIC", FIELD_NUMERIC}, {"GEO", FIELD_GEO},
+                                      {"VECTOR", FIELD_VECTOR},   {"SPARSE", FIELD_SPARSE}};
 
 const char *field_kind_name(enum field_kind kind)
 {
@@ -197,6 +195,10 @@ static bool read_field_option(struct args *a, struct field *f, struct buf *why)
         {"WITHSUFFIXTRIE", offsetof(struct field, with_suffixes)},
     };
     if (take_flag(a, flags, COUNT_OF(flags), f)) return true;
+    if (f->kind == FIELD_SPARSE && args_word(a, "DIM")) {
+        if (args_u32(a, UINT32_MAX, &f->vector.dim) && f->vector.dim > 0) return true;
+        buf_addf(why, "Bad arguments for SPARSE: DIM needs a positive number");
+    }
     if (f->kind == FIELD_TAG) return read_tag_option(a, f, why);
     return f->kind == FIELD_TEXT && read_text_option(a, f, why);
 }
@@ -438,13 +440,20 @@ size_t definition_bytes(const struct definition *d)
            d->text_bytes;
 }
 
+bool definition_within(const struct definition *d, struct bytes prefix)
+{
+    for (uint32_t i = 0; i < d->prefixes.count; i++)
+        if (bytes_is(d->prefixes.v[i], "*") || !begins_with(d->prefixes.v[i], prefix)) return false;
+    return d->prefixes.count > 0;
+}
+
 bool definition_covers(const struct definition *d, uint8_t db, struct bytes key)
 {
     if (db != d->db) return false;
     for (uint32_t i = 0; i < d->prefixes.count; i++) {
         struct bytes p = d->prefixes.v[i];
         if (p.len == 1 && p.data[0] == '*') return true;
-        if (p.len <= key.len && (p.len == 0 || memcmp(p.data, key.data, p.len) == 0)) return true;
+        if (begins_with(key, p)) return true;
     }
     return d->prefixes.count == 0;
 }

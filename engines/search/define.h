@@ -12,7 +12,7 @@
 #define INDEX_FIELDS_MAX 1024u /* as RediSearch */
 #define FILTER_NAMES_MAX 32u
 
-enum field_kind { FIELD_TEXT, FIELD_TAG, FIELD_NUMERIC, FIELD_GEO, FIELD_VECTOR };
+enum field_kind { FIELD_TEXT, FIELD_TAG, FIELD_NUMERIC, FIELD_GEO, FIELD_VECTOR, FIELD_SPARSE };
 
 struct field {
     struct bytes path, name; /* in the hash; in queries */
@@ -22,7 +22,7 @@ struct field {
     bool no_stem, case_sensitive;
     char separator;
     double weight;
-    struct vector_opts vector;
+    struct vector_opts vector; /* SPARSE: its dim alone; 0: any */
     uint32_t ef_runtime;
     double epsilon;
 };
@@ -59,6 +59,12 @@ size_t definition_bytes(const struct definition *d);
 const struct field *definition_field(const struct definition *d, struct bytes name);
 /* By its name; whether FILTER wants it, index_wants() says. */
 bool definition_covers(const struct definition *d, uint8_t db, struct bytes key);
+/* Do all keys that it covers begin so? */
+bool definition_within(const struct definition *d, struct bytes prefix);
+static inline bool begins_with(struct bytes key, struct bytes prefix)
+{
+    return prefix.len <= key.len && bytes_equal(bytes_view(key.data, prefix.len), prefix);
+}
 const char *field_kind_name(enum field_kind kind);
 
 #endif

@@ -35,7 +35,14 @@ static struct docs_page *make_page(struct docs *d, uint32_t number)
         d->pages_cap = cap;
     }
     d->bytes += sizeof **d->pages;
-    return d->pages[at] = mem_zalloc(MEM_ENGINE, sizeof **d->pages);
+    d->pages[at] = mem_zalloc(MEM_ENGINE, sizeof **d->pages);
+    d->pages[at]->soonest_ms = INT64_MAX;
+    return d->pages[at];
+}
+
+static void note_expiry(struct docs_page *p, const struct doc *doc)
+{
+    if (doc->expire_ms >= 0 && doc->expire_ms < p->soonest_ms) p->soonest_ms = doc->expire_ms;
 }
 
 static void enter(struct docs *d, struct doc *doc, uint32_t number)
@@ -44,11 +51,14 @@ static void enter(struct docs *d, struct doc *doc, uint32_t number)
     if (p == NULL) p = make_page(d, number);
     p->at[number % WINDOW_DOCS] = doc;
     p->used++;
+    if (number != doc->first) p->moved[number % WINDOW_DOCS / 64] |= UINT64_C(1) << number % 64;
+    note_expiry(p, doc);
 }
 
 static void leave(struct docs *d, uint32_t number)
 {
     struct docs_page *p = page_of(d, number);
+    assert(p != NULL);
     p->at[number % WINDOW_DOCS] = NULL;
     if (--p->used > 0) return;
     d->pages[number / WINDOW_DOCS] = NULL;
@@ -115,6 +125,7 @@ void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms)
 {
     d->timed += (uint32_t)(expire_ms >= 0) - (uint32_t)(doc->expire_ms >= 0);
     doc->expire_ms = expire_ms;
+    note_expiry(page_of(d, doc->number), doc);
 }
 
 struct doc *docs_at(const struct docs *d, uint32_t number)
@@ -135,6 +146,34 @@ const uint64_t *docs_live(const struct docs *d, uint32_t base)
 {
     const struct docs_page *p = page_of(d, base);
     return p == NULL ? NULL : p->live;
+}
+
+void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits)
+{
+    struct docs_page *p = page_of(d, base);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        bits[i] &= p == NULL ? 0 : p->live[i];
+    if (p == NULL || p->soonest_ms > now_ms) return;
+    p->soonest_ms = INT64_MAX; /* that document may have gone since */
+    for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
+        const struct doc *doc = p->at[i];
+        if (doc == NULL || doc->expire_ms < 0) continue;
+        note_expiry(p, doc);
+        if (doc->expire_ms <= now_ms) bits[i / 64] &= ~(UINT64_C(1) << i % 64);
+    }
+}
+
+uint64_t docs_moved(const struct docs *d, uint32_t number)
+{
+    const struct docs_page *p = page_of(d, number);
+    return p == NULL ? 0 : p->moved[number % WINDOW_DOCS / 64];
+}
+
+bool docs_may_have_expired(const struct docs *d, int64_t now_ms)
+{
+    for (uint32_t i = 0; i < d->pages_cap && d->timed > 0; i++)
+        if (d->pages[i] != NULL && d->pages[i]->soonest_ms <= now_ms) return true;
+    return false;
 }
 
 uint32_t docs_next(const struct docs *d, uint32_t base)

@@ -21,7 +21,9 @@ static inline struct bytes doc_key(const struct doc *d)
 }
 
 struct docs_page {
-    uint64_t live[WINDOW_WORDS]; /* who has this number now */
+    uint64_t live[WINDOW_WORDS];  /* who has this number now */
+    uint64_t moved[WINDOW_WORDS]; /* who had another number first */
+    int64_t soonest_ms;           /* none of them expires earlier */
     uint32_t used;
     struct doc *at[WINDOW_DOCS]; /* by number, and by their first ones */
 };
@@ -47,6 +49,11 @@ struct doc *docs_at(const struct docs *d, uint32_t number);
 struct doc *docs_by_first(const struct docs *d, uint32_t first);
 /* Bits of a window; NULL: none. */
 const uint64_t *docs_live(const struct docs *d, uint32_t base);
+/* Clears the bits of a window's documents that are gone or have expired. */
+void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits);
+/* Of the 64 documents from `number` on, those whose first number was another one. */
+uint64_t docs_moved(const struct docs *d, uint32_t number);
+bool docs_may_have_expired(const struct docs *d, int64_t now_ms);
 uint32_t docs_next(const struct docs *d, uint32_t base); /* as part_ops.next */
 uint64_t docs_bytes(const struct docs *d);
 

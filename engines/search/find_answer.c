@@ -49,6 +49,7 @@ static void end(struct work *w, struct buf *out)
 struct counting {
     struct work w;
     struct match_counts counts;
+    uint64_t end_ns; /* of TIMEOUT */
 };
 
 bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -59,7 +60,12 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     if (c == NULL) {
         a->job = c = mem_zalloc(MEM_ENGINE, sizeof *c);
         ok = begin(&c->w, a->question);
+        c->end_ns = until + c->w.find.timeout_ms * UINT64_C(1000000);
         buf_add_byte(a->out, '+');
+    }
+    if (ok && (a->cancelled || (c->w.find.timeout_ms > 0 && slice_over(c->end_ns)))) {
+        buf_addf(&c->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
+        ok = false;
     }
     const struct index *ix = ok ? index_of(e, &c->w) : NULL;
     if (ix == NULL)
@@ -106,6 +112,7 @@ struct finding {
     struct hits hits;
     uint64_t total;
     uint32_t yields;
+    double unread;
     struct buf text;
 };
 
@@ -140,7 +147,6 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
 {
     struct finding *f = ctx;
     f->total++;
-    if (f->hits.keep == 0) return;
     struct hit one = {.place = doc->number,
                       .key = doc_key(doc),
                       .score = score * f->ix->def->score,
@@ -149,6 +155,10 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
     if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
     hits_add(&f->hits, &one);
+    /* Later documents lose ties. Sparse vectors are nearer the more they score; dense ones are never skipped. */
+    bool by_score = f->hits.order.by == BY_SCORE || f->hits.order.by == BY_DISTANCE;
+    if (by_score && f->hits.full && f->ix->def->score == 1)
+        match_skip_up_to(f->match, f->hits.worst.score);
 }
 
 static bool begin_finding(struct finding *f, struct engine_state *e, struct bytes question)
@@ -164,6 +174,9 @@ static bool begin_finding(struct finding *f, struct engine_state *e, struct byte
     if (!find_sorting(&w->find, f->ix->def, &w->query, names, f->yields, &f->sorting, &w->why))
         return false;
     struct bytes counts = read_bytes(&w->asked.rest);
+    w->query.knn.k = read_u32(&w->asked.rest);
+    w->query.key_prefix = read_bytes(&w->asked.rest);
+    f->unread = search_unread(f->ix);
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     match_set_timeout(f->match, w->find.timeout_ms);
     /* Of the nearest all are needed: those of other shards may be nearer. */
@@ -174,6 +187,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, struct byte
         keep = w->query.knn.k;
     }
     hits_init(&f->hits, order, keep);
+    if (keep == 0) match_skip_up_to(f->match, INFINITY);
     f->ix->uses++;
     return true;
 }
@@ -183,7 +197,9 @@ static void end_finding(struct finding *f, struct engine_answer *a)
     if (f->match != NULL) {
         hits_sort(&f->hits);
         buf_add_byte(a->out, '+');
-        write_u64(a->out, f->total);
+        write_u64(a->out, f->total + match_skipped(f->match));
+        write_double(a->out, f->unread);
+        write_u32(a->out, match_metric(f->match));
         buf_add_byte(a->out, (uint8_t)f->sorting.order.by);
         hits_write(&f->hits, a->out);
         hits_free(&f->hits);
@@ -206,8 +222,8 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
         }
     }
     bool more = match_step(f->match, until, on_match, f);
-    if (more && !match_is_late(f->match)) return true;
-    if (more) buf_addf(&f->w.why, ERR_LATE);
+    if (more && !a->cancelled && !match_is_late(f->match)) return true;
+    if (more) buf_addf(&f->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
     end_finding(f, a);
     return false;
 }

@@ -25,8 +25,15 @@ static struct node *add_filter(struct find *f, struct arena *arena, enum node_ki
     return n;
 }
 
+/* FILTER takes a query, or the bare name of a NUMERIC field and two bounds. */
+static bool is_query(struct bytes text)
+{
+    return text.len > 0 && (text.data[0] == '(' || memchr(text.data, '@', text.len) != NULL);
+}
+
 static bool read_filter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
+    if (args_left(a) && is_query(a->v[a->at])) return args_take(a, &f->filter);
     if (a->count - a->at < 3) return refuse(why, "FILTER requires 3 arguments");
     struct node *n = add_filter(f, arena, NODE_RANGE);
     n->fields = (struct args){.v = a->v + a->at++, .count = 1};
@@ -84,9 +91,7 @@ static bool read_limit(struct find *f, struct args *a, struct buf *why)
 
 static bool read_sort(struct find *f, struct args *a, struct buf *why)
 {
-    if (!args_take(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
-    if (f->sort_by.len > 1 && f->sort_by.data[0] == '@')
-        f->sort_by = bytes_view(f->sort_by.data + 1, f->sort_by.len - 1);
+    if (!args_field(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
     f->descending = args_word(a, "DESC");
     if (!f->descending) (void)args_word(a, "ASC");
     return true;
@@ -148,7 +153,7 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     return why->len == 0;
 }
 
-static bool read_option(struct find *f, struct args *a, struct arena *arena, struct buf *why)
+bool find_read_option(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
     bool is_show;
     if (!show_read(&f->show, a, why, &is_show)) return false;
@@ -162,6 +167,11 @@ static bool read_option(struct find *f, struct args *a, struct arena *arena, str
     if (args_word(a, "RETURN")) {
         f->has_return = true;
         return read_list(a, &f->returns, why, "RETURN");
+    }
+    if (args_word(a, "SPARSE")) { /* hybrid_args.c reads it */
+        if (a->count - a->at < 2) return refuse(why, "SPARSE needs @field and a vector");
+        a->at += 2;
+        return f->has_sparse = true;
     }
     if (args_word(a, "SLOP")) {
         f->has_slop = true;
@@ -186,20 +196,31 @@ bool find_read(struct find *f, const struct bytes *argv, uint32_t argc, struct a
                        .slop = -1,
                        .timeout_ms = search_timeout_ms()};
     while (args_left(&a))
-        if (!read_option(f, &a, arena, why)) return false;
+        if (!find_read_option(f, &a, arena, why)) return false;
     if (f->has_return && f->returns.count == 0) f->no_content = true;
     return true;
 }
 
 bool find_next_shown(struct args *returns, struct shown *out)
 {
-    if (!args_take(returns, &out->name)) return false;
-    if (out->name.len > 1 && out->name.data[0] == '@')
-        out->name = bytes_view(out->name.data + 1, out->name.len - 1);
+    if (!args_field(returns, &out->name)) return false;
     out->as = out->name;
     if (returns->count - returns->at >= 2 && args_word(returns, "AS"))
         return args_take(returns, &out->as);
     return true;
+}
+
+struct args params_with(struct args params, struct bytes value, struct arena *arena)
+{
+    char count[NUM_I64_TEXT_MAX];
+    struct bytes *v = arena_alloc(arena, (params.count + 4) * sizeof *v);
+    v[0] = BYTES_LIT("PARAMS");
+    v[1] = copy_bytes(bytes_view(count, num_format_u64(count, params.count + 2)), arena);
+    v[2] = BYTES_LIT(OWN_PARAM);
+    v[3] = value;
+    for (uint32_t i = 0; i < params.count; i++)
+        v[4 + i] = params.v[i];
+    return (struct args){.v = v, .count = params.count + 4};
 }
 
 /* ---- the query with them */
@@ -281,6 +302,28 @@ static void set_exact_in_nots(struct node *n)
     }
 }
 
+static void number_words_from(struct node *n, uint32_t first)
+{
+    for (; n != NULL; n = n->next) {
+        n->number += first;
+        number_words_from(n->kids, first);
+    }
+}
+
+/* The query of FILTER must match too, and adds nothing to the score. */
+static bool add_filter_query(const struct find *f, struct query *q, struct arena *arena,
+                             struct buf *why)
+{
+    struct query filter;
+    if (!query_read(&filter, f->filter, f->params, arena, why)) return false;
+    if (filter.knn.k > 0) return refuse(why, "KNN stands in the query, not in FILTER");
+    number_words_from(filter.root, q->words);
+    filter.root->weight = 0;
+    q->words += filter.words;
+    q->root = wrap(arena, q->root, filter.root);
+    return true;
+}
+
 bool find_read_query(const struct find *f, struct query *q, struct arena *arena, struct buf *why)
 {
     if (!query_read(q, f->text, f->params, arena, why)) return false;
@@ -291,6 +334,7 @@ bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
         q->root->slop = f->slop;
         q->root->in_order = f->in_order;
     }
+    if (f->filter.len > 0 && !add_filter_query(f, q, arena, why)) return false;
     join_all_words(q->root, arena);
     if (f->verbatim) set_exact(q->root);
     set_exact_in_nots(q->root);

@@ -32,9 +32,6 @@ static void reply_sort_key(struct reply *r, const struct asking *a, const struct
     }
 }
 
-/* Clients of another server know the distance of KNN by this name, whatever the field. */
-#define ANY_SCORE "__vec_score"
-
 static bool has_any_score(const struct asking *a)
 {
     return a->query.knn.k > 0 && a->query.knn.score_as.len == 0;
@@ -82,11 +79,13 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
         add_yield(r, a->yields[i], one->yields[i], &pairs);
     if (has_any_score(a) && !a->find.has_return)
         add_yield(r, BYTES_LIT(ANY_SCORE), one->yields[0], &pairs);
+    if (a->cache_hit != NULL) add_pair(r, BYTES_LIT("cache_hit"), bytes_of(a->cache_hit), &pairs);
     struct args returns = a->find.returns;
     struct shown s = {0};
     for (struct reader in = {fields.data, fields.data + fields.len}; in.at < in.end;) {
         struct bytes name = read_bytes(&in), value = read_bytes(&in);
         bool returned = find_next_shown(&returns, &s);
+        if (returned && a->shows_scores && yield_of(a, s.as, &at)) continue; /* it stands above */
         if (returned && yield_of(a, s.name, &at))
             add_yield(r, s.as, one->yields[at], &pairs);
         else if (value.data != NULL)
@@ -95,11 +94,14 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
     reply_later_done(r, later, pairs);
 }
 
-void asking_reply_flat(struct reply *r, const struct asking *a, const struct bytes *fields)
+void asking_reply_resp2(struct reply *r, const struct asking *a, const struct bytes *fields,
+                        uint32_t more)
 {
+    uint8_t proto = r->proto;
+    r->proto = 2;
     const struct find *f = &a->find;
     int64_t each = 1 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content;
-    reply_array(r, 1 + each * a->hits.count);
+    reply_array(r, 1 + each * a->hits.count + more);
     reply_i64(r, (int64_t)a->total);
     for (uint32_t i = 0; i < a->hits.count; i++) {
         const struct hit *one = &a->hits.v[i];
@@ -109,6 +111,7 @@ void asking_reply_flat(struct reply *r, const struct asking *a, const struct byt
         if (f->with_sort_keys) reply_sort_key(r, a, one);
         if (!f->no_content) asking_reply_fields(r, a, one, fields[i]);
     }
+    r->proto = proto;
 }
 
 static void reply_maps(struct reply *r, const struct asking *a, const struct bytes *fields)
@@ -148,7 +151,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
         reply_array(r, 0);
     }
     reply_status(r, "warning");
-    reply_array(r, 0);
+    reply_warnings(r, a->unread);
 }
 
 static void reply_found(struct call *c, const struct asking *a, const struct bytes *fields)
@@ -161,7 +164,7 @@ static void reply_found(struct call *c, const struct asking *a, const struct byt
     if (c->reply->proto == 3)
         reply_maps(c->reply, a, fields);
     else
-        asking_reply_flat(c->reply, a, fields);
+        asking_reply_resp2(c->reply, a, fields, 0);
     profile_end_reply(&a->profile, c->reply);
 }
 
@@ -221,8 +224,16 @@ static void cut(struct asking *a)
     struct hits *h = &a->hits;
     uint32_t skipped = a->find.offset < h->count ? a->find.offset : h->count;
     h->count -= skipped;
-    memmove(h->v, h->v + skipped, h->count * sizeof *h->v);
+    if (skipped > 0) memmove(h->v, h->v + skipped, h->count * sizeof *h->v);
     if (h->count > a->find.count) h->count = a->find.count;
+}
+
+void asking_show_page(struct call *c, struct asking *a)
+{
+    hits_sort(&a->hits);
+    a->total = a->hits.count;
+    cut(a);
+    asking_show(c, a);
 }
 
 static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
@@ -232,6 +243,8 @@ static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
     for (uint32_t i = 0; i < count; i++) {
         r[i] = (struct reader){parts[i].data, parts[i].data + parts[i].len};
         a->total += read_u64(&r[i]);
+        a->unread += read_double(&r[i]) / count;
+        a->metric = (enum vector_metric)read_u32(&r[i]);
         a->order.by = (enum order_by) * r[i].at++;
     }
     a->order.descending = a->find.descending && a->find.sort_by.len > 0;
@@ -261,7 +274,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
         asking_show(c, a);
         return;
     }
-    a->then(c, a->arg, &a->hits);
+    a->then(c, a->arg, a);
     asking_free(a);
 }
 
@@ -271,6 +284,8 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_init(&question, MEM_ENGINE);
     question_write(&question, ASK_FIND, a->db, a->argv, a->argc);
     write_bytes(&question, counts);
+    write_u32(&question, a->query.knn.k); /* commands built on a search may have set these two */
+    write_bytes(&question, a->query.key_prefix);
     engine_ask(c, &search_engine, buf_bytes(&question), join_find, a);
     buf_free(&question);
 }
@@ -339,6 +354,14 @@ void search__find(struct call *c, bool profiles)
 {
     struct asking *a = asking_new(c, c->argv, c->argc);
     if (a == NULL) return;
+    if (a->find.has_sparse) {
+        if (profiles)
+            reply_error(c->reply, "FT.PROFILE does not take SPARSE: profile KNN on each field");
+        else
+            search__sparse_find(c, a);
+        asking_free(a);
+        return;
+    }
     profile_start(&a->profile, profiles);
     asking_begin(c, a);
 }

@@ -89,6 +89,7 @@ static void make_stores(struct index *ix)
         if (f->kind == FIELD_TAG) ix->stores[i].tags = tags_new(&tags);
         if (f->kind == FIELD_NUMERIC) ix->stores[i].numbers = numbers_new();
         if (f->kind == FIELD_GEO) ix->stores[i].places = places_new();
+        if (f->kind == FIELD_SPARSE) ix->stores[i].sparse = sparse_new();
         if (f->kind != FIELD_VECTOR) continue;
         ix->stores[i].vectors = vectors_new(&f->vector);
         ix->docs.keeps_first = true;
@@ -108,13 +109,15 @@ struct index *index_new(struct definition *def)
     return ix;
 }
 
-static void free_store(struct index *ix, uint32_t i)
+/* True: call again. */
+static bool free_store(struct index *ix, uint32_t i)
 {
     enum field_kind kind = ix->def->fields[i].kind;
     if (kind == FIELD_TAG) tags_free(ix->stores[i].tags);
     if (kind == FIELD_NUMERIC) numbers_free(ix->stores[i].numbers);
     if (kind == FIELD_GEO) places_free(ix->stores[i].places);
     if (kind == FIELD_VECTOR) vectors_free(ix->stores[i].vectors);
+    return kind == FIELD_SPARSE && sparse_free_some(ix->stores[i].sparse);
 }
 
 bool index_free_some(struct index *ix)
@@ -125,7 +128,7 @@ bool index_free_some(struct index *ix)
         return true;
     }
     if (ix->freed < ix->def->fields_count) {
-        free_store(ix, ix->freed++);
+        if (!free_store(ix, ix->freed)) ix->freed++;
         return true;
     }
     if (docs_free_some(&ix->docs, FREED_DOCS)) return true;
@@ -161,6 +164,9 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
     case FIELD_VECTOR:
         vectors_remove(ix->stores[i].vectors, doc->first);
         return;
+    case FIELD_SPARSE:
+        sparse_remove(ix->stores[i].sparse, doc->number, was);
+        return;
     }
 }
 
@@ -187,6 +193,10 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
         return true;
     case FIELD_VECTOR:
         return vectors_put(ix->stores[i].vectors, doc->first, v) == RC_OK;
+    case FIELD_SPARSE:
+        if (!sparse_is_valid(v, f->vector.dim)) return false;
+        sparse_put(ix->stores[i].sparse, doc->number, v);
+        return true;
     }
     return false;
 }
@@ -244,6 +254,19 @@ static bool text_changes(const struct index *ix, const struct values *was, const
     return false;
 }
 
+/* A paused query tells of a renumbered document once. It does not look at its window again, so a match that stays in that
+ * window moves to the new number. */
+static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
+{
+    uint32_t from = old - r->base, to = now - r->base;
+    if (old < r->told_below || docset_has(&r->told, old)) {
+        docset_add(&r->told, now);
+    } else if (from < WINDOW_DOCS && to < WINDOW_DOCS) {
+        r->found[to / 64] |= (r->found[from / 64] >> from % 64 & 1) << to % 64;
+        if (r->scores != NULL) r->scores[to] = r->scores[from];
+    }
+}
+
 /* A new number for a new text: what the other fields said of the old one goes with it, but for vectors. */
 static void move_doc(struct index *ix, struct doc *doc, struct values *was)
 {
@@ -255,7 +278,7 @@ static void move_doc(struct index *ix, struct doc *doc, struct values *was)
     uint32_t old = doc->number;
     docs_renumber(&ix->docs, doc);
     for (struct reading *r = ix->readings; r != NULL; r = r->next)
-        if (old < r->told_below || docset_has(&r->told, old)) docset_add(&r->told, doc->number);
+        follow_doc(r, old, doc->number);
 }
 
 static void add_doc(struct index *ix, const struct db_key *key, const struct values *now,
@@ -347,6 +370,7 @@ uint64_t index_bytes(const struct index *ix)
         if (kind == FIELD_NUMERIC) bytes += numbers_bytes(ix->stores[i].numbers);
         if (kind == FIELD_GEO) bytes += places_bytes(ix->stores[i].places);
         if (kind == FIELD_VECTOR) bytes += vectors_bytes(ix->stores[i].vectors);
+        if (kind == FIELD_SPARSE) bytes += sparse_bytes(ix->stores[i].sparse);
     }
     return bytes;
 }

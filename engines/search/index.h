@@ -13,13 +13,17 @@ union store { /* of a field that is not TEXT; by its kind */
     struct numbers *numbers;
     struct places *places;
     struct vectors *vectors;
+    struct sparse *sparse;
 };
 
-/* A query that pauses. A document whose text changes meanwhile gets a new number, and would be told of twice. */
+/* A query that pauses. A document whose text changes meanwhile gets a new number, and would be told of twice, or never. */
 struct reading {
     struct reading *next;
-    uint32_t told_below; /* documents with lower numbers were told of … */
-    struct docset told;  /* … and these, which had such numbers */
+    uint32_t told_below;          /* documents with lower numbers were told of … */
+    struct docset told;           /* … and these, which had such numbers */
+    uint32_t base;                /* the window at hand */
+    uint64_t found[WINDOW_WORDS]; /* who matched in it and is still to be told of */
+    double *scores;               /* of that window; NULL: nobody asks */
 };
 
 struct index {

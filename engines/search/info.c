@@ -52,7 +52,7 @@ bool answer_info(struct engine_state *e, struct engine_answer *a)
     };
     buf_add_byte(a->out, '+');
     buf_add(a->out, counts, sizeof counts);
-    write_double(a->out, ix->scans ? (double)db_scan_slot(ix->cursor) / SLOT_COUNT : 1);
+    write_double(a->out, 1 - search_unread(ix));
     write_bytes(a->out, buf_bytes(&ix->error));
     write_bytes(a->out, buf_bytes(&ix->error_key));
     write_u32(a->out, ix->def->argc);
@@ -239,6 +239,7 @@ static void say_errors(struct reply *r, const struct told *t)
 
 static void reply_told(struct reply *r, const struct told *t)
 {
+    assert(t->def != NULL);
     reply_map(r, 16);
     say_definition(r, t->def); /* 4 */
     say_count(r, "num_docs", t->counts[COUNT_DOCS]);

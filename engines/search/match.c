@@ -7,7 +7,10 @@
 
 #include "engines/search/field/docset.h"
 #include "engines/search/find.h"
+#include "engines/search/vector/blob.h"
 #include "shard/types/hash.h"
+
+#define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
 
 struct near { /* vectors within a distance */
     struct near *next;
@@ -27,7 +30,6 @@ struct match {
     struct query *q;
     struct arena arena;
     struct text_scorer scorer;
-    struct reader counts; /* of words */
     struct bytes *word_counts;
     bool has_scores;
     enum stage stage;
@@ -39,10 +41,11 @@ struct match {
     float *only_scores; /* and how well; NULL: nobody asks */
     uint32_t only_docs;
     uint64_t only_count;
-    uint32_t base, next; /* windows: the one at hand, and where to go on */
-    uint32_t word;       /* of `found`, told up to here; WINDOW_WORDS: all */
-    uint64_t found[WINDOW_WORDS];
-    double scores[WINDOW_DOCS];
+    const struct sparse *sparse; /* KNN of such a field: scored window by window */
+    uint32_t next;               /* the window to go on with */
+    uint32_t word;               /* of reading.found, told up to here; WINDOW_WORDS: all */
+    double skip_score;
+    uint64_t skipped;
 };
 
 /* ---- which field */
@@ -69,11 +72,7 @@ static uint64_t text_fields(const struct definition *d, const struct args *names
 
 static size_t blob_bytes(const struct vector_opts *v)
 {
-    static const uint8_t sizes[] = {
-        [VECTOR_FLOAT32] = 4,  [VECTOR_FLOAT64] = 8, [VECTOR_FLOAT16] = 2,
-        [VECTOR_BFLOAT16] = 2, [VECTOR_INT8] = 1,    [VECTOR_UINT8] = 1,
-    };
-    return (size_t)v->dim * sizes[v->type];
+    return (size_t)v->dim * blob_item_bytes(v->type);
 }
 
 static bool check_blob(const struct field *f, struct bytes blob, struct buf *why)
@@ -337,7 +336,7 @@ static void eval(struct match *m, struct node *n, struct doc_window *w)
         look_not(m, n, w);
         return;
     case NODE_OPTIONAL:
-        if (w->scores != NULL && n->kids != NULL) eval(m, n->kids, &one);
+        if (w->scores != NULL && n->kids != NULL) look_or(m, n, &one);
         look_all(m, w);
         return;
     case NODE_WORD:
@@ -398,51 +397,94 @@ struct visit {
     int64_t now_ms;
 };
 
-static void keep_for_nearest(struct match *m, const struct doc *doc, double score)
+static void keep_with_prefix(const struct match *m, struct doc_window *w)
 {
-    if (doc->first >= m->only_docs) return; /* it came later */
-    m->only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
-    m->only_count++;
-    if (m->only_scores != NULL) m->only_scores[doc->first] = (float)score;
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
+            uint32_t b = (uint32_t)__builtin_ctzll(bits);
+            const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
+            if (!begins_with(doc_key(doc), m->q->key_prefix)) w->bits[i] &= ~(UINT64_C(1) << b);
+        }
 }
 
-static void tell(struct match *m, const struct visit *v, const struct doc *doc, double score,
-                 double distance)
+/* Who matches in the window at hand, before anybody is told. */
+static void find_in_window(struct match *m, int64_t now_ms)
 {
-    if (doc->expire_ms >= 0 && doc->expire_ms <= v->now_ms) return;
-    if (m->stage == IN_WINDOWS && m->reading.told.docs > 0 &&
-        docset_has(&m->reading.told, doc->number))
-        return;
-    if (m->stage == IN_WINDOWS && m->q->knn.k > 0)
-        keep_for_nearest(m, doc, score);
-    else
-        v->each(v->ctx, doc, score, distance);
-}
-
-/* Who matches in the window at m->base, before anybody is told. */
-static void find_in_window(struct match *m)
-{
-    struct doc_window w = {.base = m->base, .scores = m->has_scores ? m->scores : NULL};
-    if (m->has_scores) memset(m->scores, 0, sizeof m->scores);
+    struct reading *r = &m->reading;
+    struct doc_window w = {.base = r->base, .scores = m->sparse == NULL ? r->scores : NULL};
+    if (r->scores != NULL) memset(r->scores, 0, WINDOW_DOCS * sizeof *r->scores);
     eval(m, m->q->root, &w);
-    memcpy(m->found, w.bits, sizeof m->found);
+    docs_keep_alive(&m->ix->docs, w.base, now_ms, w.bits);
+    if (m->q->key_prefix.len > 0) keep_with_prefix(m, &w);
+    if (m->sparse != NULL && !is_empty(&w)) {
+        struct doc_window shares = {.base = w.base, .scores = r->scores};
+        sparse_look(m->sparse, m->q->knn.blob, &shares);
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            w.bits[i] &= shares.bits[i];
+    }
+    struct doc_window told = {.base = w.base};
+    docset_look(&r->told, &told);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        r->found[i] = w.bits[i] & ~told.bits[i];
     m->word = 0;
 }
 
-/* What is done with each may take longer than finding them. True: time is over, and there are more. In the last window there is no
- * pause: documents that change would come into it when it has been looked at. */
+/* The 64 documents from `at` on in the window, for the filter of KNN. Most still have their first number and go as one word. */
+static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
+{
+    const struct reading *r = &m->reading;
+    uint32_t number = r->base + at;
+    if (m->only_scores == NULL && number + 64 <= m->only_docs) {
+        uint64_t unmoved = bits & ~docs_moved(&m->ix->docs, number);
+        m->only[number / 64] |= unmoved;
+        m->only_count += (uint64_t)__builtin_popcountll(unmoved);
+        bits &= ~unmoved;
+    }
+    for (; bits != 0; bits &= bits - 1) {
+        uint32_t b = (uint32_t)__builtin_ctzll(bits);
+        const struct doc *doc = docs_at(&m->ix->docs, number + b);
+        if (doc->first >= m->only_docs) continue; /* it came later */
+        m->only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
+        m->only_count++;
+        if (m->only_scores != NULL) m->only_scores[doc->first] = (float)r->scores[at + b];
+    }
+}
+
+/* Likewise, for whoever asked. Returns how many were not skipped. */
+static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
+{
+    const double *scores = m->reading.scores;
+    uint32_t told = 0, count = 0;
+    for (; bits != 0; bits &= bits - 1, count++) {
+        uint32_t i = at + (uint32_t)__builtin_ctzll(bits);
+        double score = scores != NULL ? scores[i] : 0;
+        if (score <= m->skip_score) continue;
+        v->each(v->ctx, docs_at(&m->ix->docs, m->reading.base + i), score,
+                m->sparse != NULL ? 1 - score : 0);
+        told++;
+    }
+    m->skipped += count - told;
+    return told;
+}
+
+/* What is done with each may take longer than finding them. True: time is over. */
 static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
 {
-    bool may_pause = m->ix->docs.end - m->base >= WINDOW_DOCS;
+    struct reading *r = &m->reading;
+    const uint64_t *live = docs_live(&m->ix->docs, r->base); /* some may have gone in a pause */
+    uint32_t told = 0;
     while (m->word < WINDOW_WORDS) {
         uint32_t i = m->word++;
-        for (uint64_t bits = m->found[i]; bits != 0; bits &= bits - 1) {
-            uint32_t at = i * 64 + (uint32_t)__builtin_ctzll(bits);
-            const struct doc *doc = docs_at(&m->ix->docs, m->base + at);
-            if (doc != NULL) tell(m, v, doc, m->has_scores ? m->scores[at] : 0, 0);
-        }
-        m->reading.told_below = m->base + m->word * 64;
-        if (may_pause && m->found[i] != 0 && slice_over(until)) return true;
+        uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
+        r->told_below = r->base + m->word * 64;
+        if (bits == 0) continue;
+        if (m->only != NULL)
+            keep_for_nearest(m, i * 64, bits);
+        else
+            told += tell_some(m, v, i * 64, bits);
+        if (told < TOLD_AT_ONCE) continue;
+        if (slice_over(until)) return true;
+        told = 0;
     }
     return false;
 }
@@ -452,13 +494,24 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
 {
     while (true) {
         if (m->word == WINDOW_WORDS) {
-            m->base = m->next == NO_DOC ? NO_DOC : next(m, m->q->root, m->next);
-            if (m->base == NO_DOC) return false;
-            m->next = m->base > NO_DOC - 2 * WINDOW_DOCS ? NO_DOC : m->base + WINDOW_DOCS;
-            find_in_window(m);
+            uint32_t base = m->next == NO_DOC ? NO_DOC : next(m, m->q->root, m->next);
+            if (base == NO_DOC) return false;
+            m->next = base > NO_DOC - 2 * WINDOW_DOCS ? NO_DOC : base + WINDOW_DOCS;
+            m->reading.base = base;
+            find_in_window(m, v->now_ms);
         }
         if (tell_window(m, v, until) || slice_over(until)) return true;
     }
+}
+
+void match_skip_up_to(struct match *m, double score)
+{
+    m->skip_score = score;
+}
+
+uint64_t match_skipped(const struct match *m)
+{
+    return m->skipped;
 }
 
 /* ---- vectors */
@@ -487,6 +540,11 @@ static void begin_search(struct match *m, uint32_t field, struct vector_query *q
     m->searched = field;
     enum rc rc = vector_search_new(m->ix->stores[field].vectors, q, &m->search);
     if (rc != RC_OK) m->search = NULL; /* a blob of no numbers is near to nothing */
+}
+
+enum vector_metric match_metric(const struct match *m)
+{
+    return m->ix->def->fields[m->searched].vector.metric;
 }
 
 static uint32_t us_left(uint64_t until)
@@ -563,7 +621,7 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
     for (uint32_t i = 0; i < count; i++) {
         const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
         double score = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
-        if (doc != NULL) tell(m, v, doc, score, distance_of(m, m->knn_field, &hits[i]));
+        if (doc != NULL) v->each(v->ctx, doc, score, distance_of(m, m->knn_field, &hits[i]));
     }
     vector_search_free(m->search);
     m->search = NULL;
@@ -736,18 +794,33 @@ static void read_counts(struct match *m, struct bytes counts)
 
 /* ---- life */
 
+static bool open_sparse(struct match *m, const struct field *f, struct buf *why)
+{
+    m->sparse = m->ix->stores[m->knn_field].sparse;
+    if (sparse_is_valid(m->q->knn.blob, f->vector.dim)) return true;
+    buf_addf(why,
+             "ERR invalid sparse query blob (must be pairs of u32+f32 LE): up to %u, with finite "
+             "weights and dimensions below DIM",
+             SPARSE_PAIRS_MAX);
+    return false;
+}
+
 static bool open_nearest(struct match *m, struct buf *why)
 {
     const struct knn *knn = &m->q->knn;
     if (knn->k == 0) return true;
-    const struct field *f = field_of(m, knn->field, FIELD_VECTOR, &m->knn_field);
+    const struct field *f = field_of(m, knn->field, FIELD_SPARSE, &m->knn_field);
+    if (f != NULL) return open_sparse(m, f, why);
+    f = field_of(m, knn->field, FIELD_VECTOR, &m->knn_field);
     if (f == NULL) {
-        buf_addf(why, "Error parsing vector similarity query: `%.*s` is no VECTOR field",
+        buf_addf(why, "Error parsing vector similarity query: `%.*s` is no VECTOR or SPARSE field",
                  (int)knn->field.len, (const char *)knn->field.data);
         return false;
     }
     if (!check_blob(f, knn->blob, why)) return false;
-    if (m->q->root->kind == NODE_ALL && m->ix->docs.timed == 0) return true;
+    if (m->q->root->kind == NODE_ALL && m->q->key_prefix.len == 0 &&
+        !docs_may_have_expired(&m->ix->docs, engine_now_ms(m->host)))
+        return true;
     m->only_docs = m->ix->docs.end;
     m->only = mem_zalloc(MEM_ENGINE, (m->only_docs / 64 + 1) * sizeof *m->only);
     if (m->has_scores)
@@ -763,6 +836,8 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->word = WINDOW_WORDS;
     m->ix = ix;
     m->q = q;
+    m->skip_score = NAN;
+    if (definition_within(ix->def, q->key_prefix)) q->key_prefix.len = 0;
     arena_init(&m->arena);
     m->reading.next = ix->readings;
     ix->readings = &m->reading;
@@ -772,6 +847,8 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
         return false;
     }
     if (is_ignored(m, q->root)) q->root->kind = NODE_NONE;
+    if (m->has_scores || m->sparse != NULL)
+        m->reading.scores = mem_alloc(MEM_ENGINE, WINDOW_DOCS * sizeof *m->reading.scores);
     m->near = m->nears;
     *out = m;
     return true;
@@ -790,6 +867,8 @@ void match_close(struct match *m)
         link = &(*link)->next;
     *link = m->reading.next;
     docset_free(&m->reading.told);
+    if (m->reading.scores != NULL)
+        mem_free(MEM_ENGINE, m->reading.scores, WINDOW_DOCS * sizeof *m->reading.scores);
     if (m->ix->dropped) engine_wake(m->host); /* it waits to be freed */
     mem_free(MEM_ENGINE, m, sizeof *m);
 }
@@ -807,13 +886,14 @@ bool match_is_late(const struct match *m)
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx)
 {
     struct visit v = {.each = each, .ctx = ctx, .now_ms = engine_now_ms(m->host)};
+    bool dense = m->q->knn.k > 0 && m->sparse == NULL;
     if (m->stage == IN_NEARS) {
         if (do_nears(m, until)) return true;
-        m->stage = m->q->knn.k > 0 && m->only == NULL ? IN_NEAREST : IN_WINDOWS;
+        m->stage = dense && m->only == NULL ? IN_NEAREST : IN_WINDOWS;
     }
     if (m->stage == IN_WINDOWS) {
         if (do_windows(m, &v, until)) return true;
-        m->stage = m->q->knn.k > 0 ? IN_NEAREST : OVER;
+        m->stage = dense ? IN_NEAREST : OVER;
     }
     if (m->stage == IN_NEAREST) {
         if (do_nearest(m, &v, until)) return true;

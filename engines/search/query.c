@@ -677,7 +677,19 @@ bool query_read(struct query *q, struct bytes text, struct args params, struct a
     }
     q->root = read_any(&p, all);
     if (q->root == NULL) return false;
+    q->knn_at = p.at;
     if (is_arrow(&p) && !read_knn(&p, &q->knn)) return false;
     q->words = p.words;
     return p.at == p.len || syntax(&p) != NULL;
+}
+
+void query_escape(struct bytes text, struct buf *out)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
+                     c == '_' || c >= 0x80;
+        if (!plain) buf_add_byte(out, '\\');
+        buf_add_byte(out, c);
+    }
 }

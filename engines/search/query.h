@@ -61,7 +61,9 @@ struct knn { /* =>[KNN k @field $blob]; k 0: there is none */
 struct query {
     struct node *root;
     struct knn knn;
-    uint32_t words; /* nodes of that kind */
+    size_t knn_at;           /* where =>[KNN begins in the text, or the text ends */
+    struct bytes key_prefix; /* only keys that begin so match */
+    uint32_t words;          /* nodes of that kind */
     enum text_scoring scoring;
 };
 
@@ -73,7 +75,7 @@ MUST_CHECK bool query_read(struct query *q, struct bytes text, struct args param
 /* Of a distance, in meters. */
 MUST_CHECK bool query_unit(struct bytes name, double *meters);
 
-/* As EXPLAIN shows it. */
-void query_explain(const struct query *q, struct buf *out);
+/* Writes a name or a tag so that a query reads it as it is. */
+void query_escape(struct bytes text, struct buf *out);
 
 #endif

@@ -1,5 +1,7 @@
 #include "engines/search/question.h"
 
+#include <stdio.h>
+
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
                     uint32_t argc)
 {
@@ -23,15 +25,30 @@ void question_read(struct asked *q, struct bytes question, struct arena *arena)
     }
 }
 
+struct bytes copy_bytes(struct bytes text, struct arena *arena)
+{
+    uint8_t *to = arena_alloc(arena, text.len + 1);
+    if (text.len > 0) memcpy(to, text.data, text.len);
+    return bytes_view(to, text.len);
+}
+
 struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *arena)
 {
     struct bytes *copy = arena_alloc(arena, argc * sizeof *copy);
-    for (uint32_t i = 0; i < argc; i++) {
-        uint8_t *to = arena_alloc(arena, argv[i].len + 1);
-        if (argv[i].len > 0) memcpy(to, argv[i].data, argv[i].len);
-        copy[i] = bytes_view(to, argv[i].len);
-    }
+    for (uint32_t i = 0; i < argc; i++)
+        copy[i] = copy_bytes(argv[i], arena);
     return copy;
+}
+
+void reply_warnings(struct reply *r, double unread)
+{
+    char text[96];
+    reply_array(r, unread > 0);
+    if (unread <= 0) return;
+    (void)snprintf(text, sizeof text,
+                   "The index is being built, results may be missing: percent_indexed %.4f",
+                   1 - unread);
+    reply_status(r, text);
 }
 
 void answer_error(struct buf *out, const char *text)
@@ -62,6 +79,8 @@ bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t bu
         return answer_find(e, a, budget_us);
     case ASK_LOAD:
         return answer_load(e, a, budget_us);
+    case ASK_LOOKUP:
+        return answer_lookup(e, a, budget_us);
     case ASK_INFO:
         return answer_info(e, a);
     case ASK_ROWS:

@@ -14,6 +14,7 @@ enum question {
     ASK_TAGS = 't',
     ASK_ROWS = 'r',
     ASK_SPELL = 's',
+    ASK_LOOKUP = 'k',
 };
 
 struct asked { /* as it is read; borrowed from the question */
@@ -29,6 +30,7 @@ void question_read(struct asked *q, struct bytes question, struct arena *arena);
 
 /* Of a command, to be there when its parts are joined. */
 struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *arena);
+struct bytes copy_bytes(struct bytes text, struct arena *arena);
 /* Asks what FT.INFO asks: an error if there is no such index. */
 void ask_info(struct call *c, struct bytes index, engine_join *join, void *arg);
 
@@ -37,6 +39,9 @@ void answer_error(struct buf *out, const char *text);
 /* If a part is an error it is replied, and true. Else the parts go on behind their first byte. */
 bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                     uint32_t count);
+
+/* The warnings of a reply, as an array. unread: the share of the keys that the index has still to read. */
+void reply_warnings(struct reply *r, double unread);
 
 /* ---- FT.PROFILE (profile.c): how long the questions took */
 #define PROFILE_NOTES_MAX 8u
@@ -60,6 +65,7 @@ void search__aggregate(struct call *c, bool profiles);
 bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_info(struct engine_state *e, struct engine_answer *a);
 bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_tags(struct engine_state *e, struct engine_answer *a);

@@ -16,7 +16,7 @@ struct column {
     bool loaded;               /* from the document, at the begin */
     bool lowers;               /* as the index has texts that can be sorted by */
     uint32_t yield;            /* a distance, from 1 on */
-    bool is_score;
+    bool is_score, is_key;
 };
 struct columns {
     struct column *v;

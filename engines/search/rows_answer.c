@@ -8,12 +8,14 @@ struct making {
     struct engine_state *e;
     struct index *ix;
     struct arena arena;
+    struct arena row_arena; /* gives back each row that is filtered out or goes into a group */
     struct asked asked;
     struct aggregate a;
     struct match *match;
     struct rows rows;
     struct groups *groups;
     uint64_t total;
+    double unread;
     bool needs_hash;
     struct buf why;
 };
@@ -73,15 +75,17 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
                      const struct doc *doc, double score, const double *yields)
 {
     const struct columns *c = m->a.first;
-    if (c->takes_all) one[0] = take_all(r, &m->arena);
+    if (c->takes_all) one[0] = take_all(r, &m->row_arena);
     for (uint32_t i = 1; i < c->count; i++) {
         if (c->v[i].yield > 0)
             one[i] = value_number(yields[c->v[i].yield - 1]);
         else if (c->v[i].is_score)
             one[i] = value_number(score);
+        else if (c->v[i].is_key)
+            one[i] = value_text(copy_bytes(doc_key(doc), &m->row_arena));
         else if (c->v[i].loaded)
             one[i] = is_number(&c->v[i]) ? number_of(m->ix, &c->v[i], doc)
-                                         : load(&c->v[i], r, &m->arena);
+                                         : load(&c->v[i], r, &m->row_arena);
     }
 }
 
@@ -97,7 +101,7 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
         if (r == NULL || record_type(r) != VALUE_HASH) return NULL;
     }
     uint32_t count = m->a.first->count;
-    struct value *one = arena_alloc(&m->arena, (count + 1) * sizeof *one);
+    struct value *one = arena_alloc(&m->row_arena, (count + 1) * sizeof *one);
     memset(one, 0, count * sizeof *one);
     one[count] = value_number(distance);
     if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
@@ -117,14 +121,17 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
         m->total++;
         return;
     }
+    struct arena_mark mark = arena_mark(&m->row_arena);
     struct value *one = make_row(m, doc, score, distance);
     if (one == NULL) return;
-    if (!nearest && !steps_take(m->a.steps, shared, one, &m->arena, &m->why)) return;
-    m->total++;
-    if (m->groups != NULL)
-        groups_add(m->groups, one);
-    else
+    bool taken = nearest || steps_take(m->a.steps, shared, one, &m->row_arena, &m->why);
+    m->total += taken;
+    if (taken && m->groups == NULL) {
         rows_add(&m->rows, one, &m->arena);
+        return;
+    }
+    if (taken) groups_add(m->groups, one);
+    arena_rewind(&m->row_arena, mark);
 }
 
 /* ---- all of them */
@@ -144,6 +151,7 @@ static bool begin(struct making *m, struct bytes question)
     if (a->query.knn.k == 0 && a->shared != NULL && a->shared->kind == STEP_GROUP)
         m->groups = groups_new(a->shared, &m->arena);
     m->needs_hash = needs_hash(a->first);
+    m->unread = search_unread(m->ix);
     m->ix->uses++;
     if (!match_open(m->e->host, m->ix, &a->query, read_bytes(&m->asked.rest), &m->match, &m->why))
         return false;
@@ -173,6 +181,7 @@ static void end(struct making *m, struct buf *out)
     } else {
         buf_add_byte(out, '+');
         write_u64(out, m->total);
+        write_double(out, m->unread);
         if (m->groups != NULL)
             groups_write(m->groups, out);
         else
@@ -182,6 +191,7 @@ static void end(struct making *m, struct buf *out)
     if (m->groups != NULL) groups_free(m->groups);
     buf_free(&m->why);
     arena_free(&m->arena);
+    arena_free(&m->row_arena);
     mem_free(MEM_ENGINE, m, sizeof *m);
 }
 
@@ -193,6 +203,7 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         a->job = m = mem_zalloc(MEM_ENGINE, sizeof *m);
         m->e = e;
         arena_init(&m->arena);
+        arena_init(&m->row_arena);
         buf_init(&m->why, MEM_ENGINE);
         if (!begin(m, a->question)) {
             end(m, a->out);
@@ -200,8 +211,8 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         }
     }
     bool more = match_step(m->match, until, on_match, m) && m->why.len == 0;
-    if (more && !match_is_late(m->match)) return true;
-    if (more) buf_addf(&m->why, ERR_LATE);
+    if (more && !a->cancelled && !match_is_late(m->match)) return true;
+    if (more) buf_addf(&m->why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
     end(m, a->out);
     return false;
 }

@@ -17,7 +17,8 @@ struct result {
     struct buf parts; /* where texts of rows lie */
     struct rows rows;
     uint64_t total;
-    uint32_t at; /* rows that were replied */
+    double unread; /* search_unread() of all shards */
+    uint32_t at;   /* rows that were replied */
     struct profile profile;
 };
 
@@ -67,20 +68,27 @@ static void drop_old(void)
         result_free(old);
 }
 
-static bool put_cursor(struct result *s)
+static bool cursors_are_full(void)
 {
     drop_old();
     (void)pthread_mutex_lock(&cursors.lock);
-    bool fits = cursors.count < CURSORS_MAX;
-    if (fits) {
-        if (s->id == 0) s->id = ++cursors.last;
-        s->until_ms = now_ms() + s->a.cursor_idle_ms;
-        s->next = cursors.all;
-        cursors.all = s;
-        cursors.count++;
-    }
+    bool full = cursors.count >= CURSORS_MAX;
     (void)pthread_mutex_unlock(&cursors.lock);
-    return fits;
+    return full;
+}
+
+/* Returns its id; from then on another thread may take it. */
+static uint64_t put_cursor(struct result *s)
+{
+    (void)pthread_mutex_lock(&cursors.lock);
+    if (s->id == 0) s->id = ++cursors.last;
+    uint64_t id = s->id;
+    s->until_ms = now_ms() + s->a.cursor_idle_ms;
+    s->next = cursors.all;
+    cursors.all = s;
+    cursors.count++;
+    (void)pthread_mutex_unlock(&cursors.lock);
+    return id;
 }
 
 /* ---- the reply */
@@ -100,8 +108,9 @@ static void reply_row(struct reply *r, const struct columns *c, const struct val
         reply_field(r, one[0].items[i].text, &one[0].items[i + 1], &pairs);
     for (uint32_t i = c->first; i < c->count; i++) {
         bool absent =
-            c->v[i].loaded && (value_is_null(&one[i]) || (c->takes_all && c->v[i].yield == 0 &&
-                                                          bytes_equal(c->v[i].name, c->v[i].path)));
+            c->v[i].loaded && (value_is_null(&one[i]) ||
+                               (c->takes_all && c->v[i].yield == 0 && !c->v[i].is_score &&
+                                !c->v[i].is_key && bytes_equal(c->v[i].name, c->v[i].path)));
         if (!absent) reply_field(r, c->v[i].name, &one[i], &pairs);
     }
     reply_later_done(r, later, pairs);
@@ -135,7 +144,7 @@ static void reply_rows(struct reply *r, const struct result *s, uint32_t count)
     }
     if (r->proto != 3) return;
     reply_status(r, "warning");
-    reply_array(r, 0);
+    reply_warnings(r, s->unread);
 }
 
 /* s is taken. */
@@ -150,11 +159,19 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
         result_free(s);
         return;
     }
+    if (s->id == 0 && count < left && cursors_are_full()) {
+        reply_errorf(
+            c->reply,
+            "Too many cursors allocated: %u are open; read them to their end or use FT.CURSOR DEL",
+            CURSORS_MAX);
+        result_free(s);
+        return;
+    }
     reply_array(c->reply, 2);
     reply_rows(c->reply, s, count);
     s->at += count;
-    if (s->at < s->rows.count && put_cursor(s)) {
-        reply_i64(c->reply, (int64_t)s->id);
+    if (s->at < s->rows.count) {
+        reply_i64(c->reply, (int64_t)put_cursor(s));
         return;
     }
     reply_i64(c->reply, 0);
@@ -193,6 +210,7 @@ static bool run(struct result *s, const struct bytes *parts, uint32_t count, str
     for (uint32_t i = 0; i < count; i++) {
         struct reader r = {parts[i].data, parts[i].data + parts[i].len};
         s->total += read_u64(&r);
+        s->unread += read_double(&r) / count;
         if (groups != NULL)
             groups_merge(groups, &r);
         else

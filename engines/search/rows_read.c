@@ -66,6 +66,7 @@ static uint32_t load(struct parser *p, struct bytes path, struct bytes name, boo
     for (uint32_t i = 0; i < p->a->yields_count; i++)
         if (bytes_equal(p->a->yields[i], path)) c->yield = i + 1;
     c->is_score = bytes_is(path, "__score");
+    c->is_key = bytes_is(path, "__key");
     return at;
 }
 
@@ -338,6 +339,7 @@ bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc
     (void)add_column(&p, bytes_view(NULL, 0)); /* all fields, or nothing */
     while (args_left(&v))
         if (!read_step(&p, &v)) return false;
+    a->query.scoring = a->find.scoring;
     a->last = p.columns;
     a->shared = a->steps;
     while (a->query.knn.k == 0 && a->shared != NULL &&

@@ -1,6 +1,7 @@
 /* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
 #include "engines/search/search.h"
 
+#include "shard/base/limits.h"
 #include "shard/base/stat.h"
 
 #define SCAN_BUCKETS 8u /* between two looks at the clock */
@@ -120,6 +121,11 @@ void search_scan(struct engine_state *e, struct index *ix)
     engine_wake(e->host);
 }
 
+double search_unread(const struct index *ix)
+{
+    return ix->scans ? 1 - (double)db_scan_slot(ix->cursor) / SLOT_COUNT : 0;
+}
+
 /* An index stays with the number of its database: what lies there from now on is read anew. */
 static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots)
 {
@@ -192,8 +198,8 @@ static bool work(struct engine_state *e, uint32_t budget_us)
         if (ix->scans && !slice_over(until)) scan_some(e, ix, until);
         more |= ix->scans;
     }
-    for (struct index *ix = e->indexes; ix != NULL && !slice_over(until); ix = ix->next)
-        more |= index_work(ix, budget_us);
+    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        if (!more || !slice_over(until)) more |= index_work(ix, budget_us);
     more |= free_dropped(e, until);
     count_docs(e);
     if (!more || engine_now_ms(e->host) > e->measured_ms + MEASURE_MS) measure(e);
@@ -237,6 +243,7 @@ static void info(const struct engine_state *const *shards, uint32_t count, struc
         docs += stat_get(&shards[i]->docs_count);
     info_u64(w, "search_number_of_indexes", stat_get(&shards[0]->indexes_count));
     info_u64(w, "search_documents", docs);
+    search_cache_info(w);
 }
 
 /* Each document is a key that an index covers, and each such key a document if nothing is being read. */
@@ -277,12 +284,16 @@ static const struct cmd_spec rows[] = {
     {.name = "FT.ALTER", .run = search__run_alter, .arity = -5, CHANGES,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Adds fields to an index.",
      .syntax = "index [SKIPINITIALSCAN] SCHEMA ADD field options [field options ...]"},
+    {.name = "FT.CACHESEARCH", .run_conn = search__run_cache, .arity = -6, ASKS,
+     .complexity = "O(log N), N the documents; O(N) if not all have the prefix", .summary = "Returns the nearest document under a prefix if it is near enough, else the nearest of all.",
+     .syntax = "index prefix query THRESHOLD distance [FALLBACK KNN k] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
+               "PARAMS count name value [name value ...]"},
     {.name = "FT.CONFIG", .run_conn = search__run_config, .arity = -3, .flags = CMD_ADMIN, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0",
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | SET option value>"},
     {.name = "FT.CREATE", .run = search__run_create, .arity = -5, CHANGES,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Makes an index over hashes.",
      .syntax = "index [ON HASH] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] "
-               "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
+               "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
     {.name = "FT.CURSOR", .run_conn = search__run_cursor, .arity = -4, ASKS,
      .complexity = "O(N), N the rows", .summary = "Returns more rows of FT.AGGREGATE, or gives them up.", .syntax = "<READ | DEL> index cursor [COUNT count]"},
     {.name = "FT.DICTADD", .run = search__run_dict_add, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM, .spread = SPREAD_EVERY_SUM, .group = "search", .since = "1.0.0",
@@ -299,14 +310,21 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(1)", .summary = "Returns how a query is understood, line by line.", .syntax = "index query [DIALECT dialect]"},
     {.name = "FT.HYBRID", .run_conn = search__run_hybrid, .arity = -7, ASKS,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents by words and by a vector, in one order.",
-     .syntax = "index SEARCH query VSIM @field vector [KNN count K k [EF_RUNTIME ef]] [RANGE count RADIUS radius] [FILTER query] "
-               "[COMBINE <RRF count [CONSTANT constant] [WINDOW window] | LINEAR count [ALPHA alpha] [BETA beta] [WINDOW window]>] "
+     .syntax = "index SEARCH query VSIM @field vector [KNN count K k [EF_RUNTIME ef]] [RANGE count RADIUS radius] [FILTER query] [SPARSE @field vector] "
+               "[COMBINE <RRF count [CONSTANT constant] [WINDOW window] | LINEAR count [ALPHA alpha] [BETA beta] [GAMMA gamma] [WINDOW window]>] "
                "[LOAD <count field [field ...] | *>] [LIMIT offset count] [PARAMS count name value [name value ...]]"},
     {.name = "FT.INFO", .run_conn = search__run_info, .arity = 2, ASKS,
      .complexity = "O(1)", .summary = "Tells how an index is made and what is in it.", .syntax = "index"},
+    {.name = "FT.NAVIGATE", .run_conn = search__run_navigate, .arity = -5, ASKS,
+     .complexity = "O(log N + L), N the documents, L the links followed", .summary = "Finds the nearest documents and those that they link to.",
+     .syntax = "index query LINKS field [HOPS hops] [HOP_PENALTY penalty] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
+               "PARAMS count name value [name value ...]"},
     {.name = "FT.PROFILE", .run_conn = search__run_profile, .arity = -5, ASKS,
      .complexity = "O(N), N the documents that match", .summary = "Runs FT.SEARCH or FT.AGGREGATE and returns also how long its parts took.",
      .syntax = "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option ...]"},
+    {.name = "FT.RECOMMEND", .run_conn = search__run_recommend, .arity = -4, ASKS,
+     .complexity = "O(log N + E), N the documents, E the examples", .summary = "Finds documents that are like some and unlike others.",
+     .syntax = "index POSITIVE key [key ...] [NEGATIVE key [key ...]] [K count] [FIELD field] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count]"},
     {.name = "FT.SEARCH", .run_conn = search__run_find, .arity = -3, ASKS,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents.",
      .syntax = "index query [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "

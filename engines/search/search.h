@@ -75,6 +75,11 @@ bool dict_has(const struct dictionary *d, struct bytes word);
 /* ---- search.c */
 /* All keys are read into it, in `work`. */
 void search_scan(struct engine_state *e, struct index *ix);
+/* The share of the keys that it has still to read. */
+double search_unread(const struct index *ix);
+
+/* ---- cache.c */
+void search_cache_info(struct info_writer *w);
 
 /* ---- commands */
 void search__run_create(struct exec *x);
@@ -91,6 +96,9 @@ void search__run_profile(struct call *c);
 void search__run_config(struct call *c);
 void search__run_hybrid(struct call *c);
 void search__run_mixed_find(struct call *c);
+void search__run_cache(struct call *c);
+void search__run_recommend(struct call *c);
+void search__run_navigate(struct call *c);
 void search__run_aggregate(struct call *c);
 void search__run_cursor(struct call *c);
 void search__run_tagvals(struct call *c);

@@ -39,11 +39,6 @@ static void write_key(struct bytes text, struct buf *out)
     buf_add_byte(out, 0);
 }
 
-static bool begins_with(struct bytes v, struct bytes start)
-{
-    return v.len >= start.len && (start.len == 0 || memcmp(v.data, start.data, start.len) == 0);
-}
-
 /* From the first member on that is not below `start`. */
 static void iterate(const struct record *r, struct bytes start, struct zset_iter *it)
 {

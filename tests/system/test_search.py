@@ -1,5 +1,6 @@
 """FT.* as redis-py uses it, and what others fell into."""
 import itertools
+import socket
 import struct
 import threading
 import time
@@ -12,6 +13,7 @@ from redis.commands.search.field import GeoField, NumericField, TagField, TextFi
 from redis.commands.search.index_definition import IndexDefinition
 from redis.commands.search.query import Query
 
+from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.together import until
 
@@ -341,8 +343,8 @@ def test_who_may_not_read_all_keys_may_not_search(node, db):
     db.acl_deluser("some", "reads")
 
 
-def test_documents_that_change_under_a_query_are_there_once(node, db):
-    count = 12000
+@pytest.mark.parametrize("count", [1500, 12000], ids=["one window", "several"])
+def test_documents_that_change_under_a_query_are_there_once(node, db, count):
     ft = db.ft("t")
     ft.create_index([TextField("t"), TagField("g")])
     with db.pipeline(transaction=False) as p:
@@ -367,3 +369,63 @@ def test_documents_that_change_under_a_query_are_there_once(node, db):
     finally:
         stop.set()
         thread.join()
+
+
+def test_a_cursor_too_many_is_an_error_not_a_short_answer(db):
+    make_fruit(db)
+    ask = "FT.AGGREGATE fruit * LOAD 1 @price WITHCURSOR COUNT 1".split()
+    cursors = []
+    with pytest.raises(redis.ResponseError, match="Too many cursors"):
+        for _ in range(129):
+            cursors.append(db.execute_command(*ask)[1])
+    for cursor in cursors:
+        db.execute_command("FT.CURSOR", "DEL", "fruit", cursor)
+    assert len(cursors) > 100
+
+
+def test_rows_have_their_key_and_the_score_of_their_scorer(db):
+    ft = make_fruit(db)
+    row = db.execute_command(*"FT.AGGREGATE fruit kiwi SCORER TFIDF ADDSCORES LOAD 1 @__key".split())[1]
+    assert row[2:] == ["__key", "fruit:kiwi"]
+    assert float(row[1]) == pytest.approx(ft.search(Query("kiwi").scorer("TFIDF").with_scores()).docs[0].score)
+
+
+def test_what_is_optional_scores_only_if_all_of_it_matches(db):
+    ft = make_fruit(db)
+    assert len({doc.score for doc in ft.search(Query("ripe ~(kiwi melon)").with_scores()).docs}) == 1
+
+
+def test_expired_documents_are_not_counted_before_they_are_removed(db):
+    make_films(db)
+    db.hset("f:a", "t", "war again")  # it has a second number now
+    db.pexpire("f:b", 600_000)
+    db.pexpire("f:c", 1)
+    time.sleep(0.005)
+    assert db.ft("films").search(Query("war").paging(0, 0)).total == 2
+    for only, want in (("*", ["f:b", "f:d"]), ("war", ["f:b", "f:a"])):
+        assert ids(db.ft("films").search(Query(f"({only})=>[KNN 2 @v $b]").no_content(), {"b": vector(3.1, 0)})) == want
+
+
+def test_an_answer_of_an_index_under_construction_says_so(node, db):
+    with node.client(resp=3) as c:
+        c.pipeline([("HSET", i, "n", i) for i in range(3000)])
+        for reply in c.pipeline([("FT.CREATE", "i", "SCHEMA", "n", "TEXT"), ("FT.SEARCH", "i", "*"), ("FT.AGGREGATE", "i", "*", "LIMIT", 0, 1)])[1:]:
+            assert reply[b"total_results"] == 3000 or b"percent_indexed" in reply[b"warning"][0]
+        until(lambda: db.ft("i").info()["indexing"] == 0)
+        assert c.call("FT.SEARCH", "i", "*")[b"warning"] == []
+
+
+def test_a_remainder_has_the_sign_of_the_dividend(db):
+    make_fruit(db)
+    assert db.execute_command("FT.AGGREGATE", "fruit", "kiwi", "APPLY", "(0 - 25) % 7", "AS", "r")[1] == ["r", "-4"]
+
+
+@pytest.mark.full
+def test_a_query_ends_when_its_client_has_gone(node, db):
+    """The query would copy 400 GB."""
+    db.ft("t").create_index([NumericField("n")])
+    with node.client(timeout=60) as c:
+        c.pipeline([("HSET", i, "n", i, "t", "x" * 10_000) for i in range(10_000)])
+        c.send(encode(["FT.AGGREGATE", "t", "*", "LOAD", 1, "t", *["APPLY", "upper(@t)", "AS", "u"] * 4000, "GROUPBY", 0]))
+        c.socket.shutdown(socket.SHUT_WR)
+        assert c.read_raw().startswith(b"-Query was cancelled")

@@ -1,4 +1,4 @@
-/* engines/search/field/field.h: tags, numbers and places of one field of an index in one shard. */
+/* engines/search/field/field.h: tags, numbers, places or sparse vectors of one field of an index in one shard. */
 #ifndef MOON_SEARCH_FIELD_H
 #define MOON_SEARCH_FIELD_H
 
@@ -18,6 +18,8 @@ struct tags *tags_new(const struct tags_opts *opts);
 void tags_free(struct tags *t);
 void tags_put(struct tags *t, uint32_t doc, struct bytes value); /* the whole field: several tags */
 void tags_remove(struct tags *t, uint32_t doc, struct bytes was);
+/* Takes the next tag off the front of a field's value. False: there is none. */
+bool tags_split(struct bytes *rest, char separator, struct bytes *tag);
 enum tags_how { TAGS_EXACT, TAGS_PREFIX, TAGS_SUFFIX, TAGS_INFIX, TAGS_WILDCARD };
 /* Tags may come and go while it is there. */
 struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag);
@@ -51,5 +53,19 @@ void places_put(struct places *p, uint32_t doc, double longitude, double latitud
 void places_remove(struct places *p, uint32_t doc);
 struct part *places_part(struct places *p, double longitude, double latitude, double radius_m);
 uint64_t places_bytes(const struct places *p);
+
+/* ---- sparse vectors: blobs of pairs, a dimension (u32) and its weight (f32), little-endian */
+
+#define SPARSE_PAIRS_MAX 32768u
+struct sparse;
+/* dim 0: any dimension. The other functions take valid blobs only. */
+bool sparse_is_valid(struct bytes blob, uint32_t dim);
+struct sparse *sparse_new(void);
+bool sparse_free_some(struct sparse *s); /* true: call again */
+void sparse_put(struct sparse *s, uint32_t doc, struct bytes blob);
+void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was);
+/* Sets the bits of those that share a dimension with the query, and adds their dot products to the scores. */
+void sparse_look(const struct sparse *s, struct bytes query, struct doc_window *w);
+uint64_t sparse_bytes(const struct sparse *s);
 
 #endif

@@ -115,19 +115,26 @@ static struct bytes fold(struct tags *t, struct bytes v)
     return bytes_view(to, v.len);
 }
 
+bool tags_split(struct bytes *rest, char separator, struct bytes *tag)
+{
+    while (rest->len > 0) {
+        const uint8_t *end = memchr(rest->data, separator, rest->len);
+        size_t len = end == NULL ? rest->len : (size_t)(end - rest->data);
+        *tag = trim(bytes_view(rest->data, len));
+        len += end != NULL;
+        *rest = bytes_view(rest->data + len, rest->len - len);
+        if (tag->len > 0) return true;
+    }
+    return false;
+}
+
 static void each_of(struct tags *t, uint32_t doc, struct bytes value,
                     void (*each)(struct tags *t, uint32_t doc, struct bytes tag))
 {
     struct bytes rest = fold(t, value);
     if (trim(rest).len == 0 && t->opts.keeps_empty) each(t, doc, BYTES_LIT(""));
-    while (rest.len > 0) {
-        const uint8_t *end = memchr(rest.data, t->opts.separator, rest.len);
-        size_t len = end == NULL ? rest.len : (size_t)(end - rest.data);
-        struct bytes tag = trim(bytes_view(rest.data, len));
-        if (tag.len > 0) each(t, doc, tag);
-        len += end != NULL;
-        rest = bytes_view(rest.data + len, rest.len - len);
-    }
+    for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag);)
+        each(t, doc, tag);
 }
 
 static void put_one(struct tags *t, uint32_t doc, struct bytes name)

@@ -3,6 +3,7 @@
 #include <float.h>
 #include <math.h>
 
+#include "engines/search/vector/kernels.h"
 #include "shard/base/assert.h"
 
 #define PIECE 64u /* numbers made wide at a time: they stay in the first cache */
@@ -106,4 +107,43 @@ float blob_distance(const struct kernels *kernels, enum vector_metric metric, en
     double lengths = norm * sqrt(s.square);
     /* A vector of zeros has no direction: as far from all as what is at right angles. */
     return lengths > 0 ? (float)(1 - s.first / lengths) : 1.0f;
+}
+
+static uint32_t to_bits(double x)
+{
+    float f = (float)fmax(-(double)FLT_MAX, fmin(x, (double)FLT_MAX));
+    uint32_t bits;
+    memcpy(&bits, &f, sizeof bits);
+    return bits;
+}
+
+/* The bits of the nearest number of that type. */
+static uint64_t narrow(enum vector_type type, double x)
+{
+    uint64_t bits;
+    switch (type) {
+    case VECTOR_FLOAT32:
+        return to_bits(x);
+    case VECTOR_FLOAT16: /* from_half(), backwards */
+        return (x < 0 ? 0x8000u : 0) | (to_bits(fmin(fabs(x), 65504) * 0x1p-112) + 0x1000) >> 13;
+    case VECTOR_BFLOAT16:
+        return (to_bits(x) + 0x8000) >> 16;
+    case VECTOR_INT8:
+        return (uint64_t)lrint(fmax(INT8_MIN, fmin(x, INT8_MAX)));
+    case VECTOR_UINT8:
+        return (uint64_t)lrint(fmax(0, fmin(x, UINT8_MAX)));
+    case VECTOR_FLOAT64:
+        break;
+    }
+    memcpy(&bits, &x, sizeof bits);
+    return bits;
+}
+
+void blob_write(enum vector_type type, uint32_t dim, const double *x, uint8_t *out)
+{
+    size_t size = blob_item_bytes(type);
+    for (uint32_t i = 0; i < dim; i++) {
+        uint64_t bits = narrow(type, x[i]);
+        memcpy(out + i * size, &bits, size);
+    }
 }

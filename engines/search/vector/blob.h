@@ -2,8 +2,9 @@
 #ifndef MOON_SEARCH_VECTOR_BLOB_H
 #define MOON_SEARCH_VECTOR_BLOB_H
 
-#include "engines/search/vector/kernels.h"
 #include "engines/search/vector/vector.h"
+
+struct kernels;
 
 /* Bytes of one number. */
 uint32_t blob_item_bytes(enum vector_type type);
@@ -14,5 +15,7 @@ MUST_CHECK enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes b
 /* As vector_hit.distance. `blob` has the right size; `norm` is that of `query`. */
 float blob_distance(const struct kernels *kernels, enum vector_metric metric, enum vector_type type,
                     uint32_t dim, const double *query, double norm, const uint8_t *blob);
+/* The reverse of blob_read(): each number becomes the nearest one that the type has. */
+void blob_write(enum vector_type type, uint32_t dim, const double *x, uint8_t *out);
 
 #endif

@@ -103,6 +103,7 @@ static void look_at(struct vector_search *s, const uint32_t *ids, uint32_t count
 {
     const struct node *nodes[BATCH];
     float distances[BATCH];
+    if (count == 0) return;
     for (uint32_t i = 0; i < count; i++)
         nodes[i] = store_node(&s->v->store, ids[i]);
     graph_distances(s->v, &s->walk.probe, nodes, count, distances);
