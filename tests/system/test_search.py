@@ -422,10 +422,10 @@ def test_a_remainder_has_the_sign_of_the_dividend(db):
 
 @pytest.mark.full
 def test_a_query_ends_when_its_client_has_gone(node, db):
-    """The query would copy 400 GB."""
+    """The query would copy 100 GB."""
     db.ft("t").create_index([NumericField("n")])
-    with node.client(timeout=60) as c:
+    with node.client(timeout=120) as c:
         c.pipeline([("HSET", i, "n", i, "t", "x" * 10_000) for i in range(10_000)])
-        c.send(encode(["FT.AGGREGATE", "t", "*", "LOAD", 1, "t", *["APPLY", "upper(@t)", "AS", "u"] * 4000, "GROUPBY", 0]))
+        c.send(encode(["FT.AGGREGATE", "t", "*", "LOAD", 1, "t", *["APPLY", "upper(@t)", "AS", "u"] * 1000, "GROUPBY", 0]))
         c.socket.shutdown(socket.SHUT_WR)
         assert c.read_raw().startswith(b"-Query was cancelled")

@@ -142,7 +142,7 @@ def test_a_semantic_cache(node, c):
     assert column(ask(0, "FILTER", "@kind:{odd}", "LIMIT", 1, 5), "__vec_score") == [("d:3", 9), ("d:5", 25)]
     c.call("DEL", "cache:a")
     assert column(ask(5), "cache_hit", bytes)[0] == ("d:5", b"false")
-    assert re.findall(rb"search_cache_\w+:(\d+)", c.call("INFO", "engines")) == [b"2", b"4"]
+    assert re.findall(rb"search_cache_\w+:(\d+)", c.call("INFO", "modules")) == [b"2", b"4"]
 
 
 def test_recommendations(c):
