@@ -113,6 +113,7 @@ LIBS_shard/script := -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := -l:libstemmer.a -l:libutf8proc.a
 LIBS_cluster := -l:libprotobuf-c.a
 LIBS_raftlog := -l:libraft.a
+LIBS_node := -l:libhttp_parser.a -l:libjansson.a
 third_party = $(foreach r,$1,$(LIBS_$r))
 
 # ---- what there is to build
@@ -184,6 +185,15 @@ $(OUT)/version.h: FORCE
 	@{ echo '#define MOON_VERSION "$(VERSION)"'; \
 	   commit=$$(git rev-parse --short=12 HEAD 2>/dev/null) && echo "#define MOON_COMMIT \"$$commit\""; :; } >$@.$$$$ && \
 	 if cmp -s $@.$$$$ $@; then rm -f $@.$$$$; else mv -f $@.$$$$ $@; fi
+
+# The console's built files. Their names change with their content, and so does index.html.
+CONSOLE_FILES := $(sort $(wildcard node/console/dist/*.* node/console/dist/assets/*))
+$(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
+	$(if $(V),,@echo '  CC   $@')
+	@mkdir -p $(@D)
+	$(Q)sh $< node/console/dist $(OUT)/console $(if $(filter release,$(MODE)),11,4) $(CONSOLE_FILES) >$(@:.o=.s)
+	$(Q)$(CC) -c -o $@ $(@:.o=.s)
+$(call lib_of,node): $(OUT)/console_files.o
 
 define archive_rule
 $(call lib_of,$1): $(call objs_of,$(call room_srcs,$1)) $(call protos_of,$1) $(OUT)/.sources

@@ -54,6 +54,11 @@ static uint32_t take_index(struct worker *w)
     return w->conns_free[--w->conns_free_count];
 }
 
+bool conn_is_local(const struct conn *c)
+{
+    return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 || strncmp(c->peer, "[::1]", 5) == 0;
+}
+
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
 {
     struct conn *c = mem_zalloc(MEM_CONN, sizeof *c);

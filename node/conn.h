@@ -154,6 +154,8 @@ static inline struct conn *call_conn(const struct call *c)
     return c->conn;
 }
 
+/* The client is on this machine. Its socket does not tell: the admin port passes on those of others. */
+bool conn_is_local(const struct conn *c);
 /* Closes as soon as what was written so far has been sent. */
 void conn_close_after_reply(struct conn *c);
 /* Closes at once, unsent output is lost. The memory lives until the kernel lets go. */

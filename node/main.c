@@ -19,6 +19,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/dump.h"
 #include "node/dump_file.h"
+#include "node/http/http.h"
 #include "node/load.h"
 #include "node/log_check.h"
 #include "node/log_copy.h"
@@ -342,16 +343,18 @@ int main(int argc, char **argv)
     if (config.check_log) return log_check_run(io);
     raise_file_limit();
     if (!acl_start() || !secure_load() || !cluster_settings_fit()) return 1;
-    if (!listen__bind() || !start_shards(&usable)) return 1;
+    if (!listen__bind() || !http_bind() || !start_shards(&usable)) return 1;
     write_pid_file();
     background_started();
     memory_started();
+    http_start();
     bool failed;
     if (load_node(io, &signals, &failed)) {
         log_ready();
         wait_for_stop(&signals);
     }
     notify_service("STOPPING=1\nSTATUS=Writing the log to its end");
+    http_stop();
     stop_shards();
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);
     if (failed) return 1;

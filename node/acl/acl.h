@@ -31,10 +31,12 @@ static inline bool acl_may_all(uint16_t user)
 void acl_begin_session(struct session *s); /* as a new connection, and after RESET */
 /* What AUTH and HELLO … AUTH do. False: replied why not. */
 bool acl_log_in(struct call *c, struct bytes name, struct bytes password);
+/* The same without a reply, for who keeps only the sha256_text() of the password. */
+bool acl_log_in_by_hash(struct conn *c, struct bytes name, const char *hash);
 /* What something better than a password has shown, a certificate. False: nobody has that name, or he is off. */
 bool acl_become(struct session *s, struct bytes name);
 bool acl_default_is_open(void); /* who says nothing is the default user */
-bool acl_default_has_no_password(void);
+bool acl_has_no_password(uint16_t user);
 /* The same for the commands behind it in a transaction, before it has run. */
 bool acl_try(struct session *s, struct bytes name, struct bytes password);
 /* For CLIENT LIST, by NUL-terminated text; ACL_NOBODY is shown as default. */

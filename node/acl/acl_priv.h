@@ -79,6 +79,7 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
                      struct buf *why_out);
 /* NULL, or why not. */
 const char *user__refuse_name(struct bytes name);
+bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum);
 bool user__may_log_in(const struct acl_user *u, struct bytes password);
 void user__print(const struct acl_user *u, struct buf *out); /* "user name on …" */
 static inline struct bytes user_name(const struct acl_user *u)

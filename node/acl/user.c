@@ -97,13 +97,18 @@ static const char *apply_password(struct acl_user *u, struct bytes rule)
 bool user__may_log_in(const struct acl_user *u, struct bytes password)
 {
     char sum[SHA256_TEXT];
+    if (password.len > PASSWORD_MAX) return u->no_password && u->on;
+    sha256_text(password, sum);
+    return user__may_log_in_by_hash(u, sum);
+}
+
+bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum)
+{
     const struct acl_item *i;
     bool same = u->no_password;
-    if (password.len > PASSWORD_MAX) return same && u->on;
-    sha256_text(password, sum);
     for (size_t at = 0; (i = list__next(&u->passwords, &at)) != NULL;) {
         uint8_t differs = 0;
-        for (size_t k = 0; k < sizeof sum; k++)
+        for (size_t k = 0; k < SHA256_TEXT; k++)
             differs |= (uint8_t)(i->text[k] ^ (uint8_t)sum[k]);
         same |= differs == 0;
     }

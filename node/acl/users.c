@@ -147,9 +147,9 @@ bool acl_default_is_open(void)
     return u->on && u->no_password;
 }
 
-bool acl_default_has_no_password(void)
+bool acl_has_no_password(uint16_t user)
 {
-    return by_id[ACL_DEFAULT]->no_password;
+    return by_id[user]->no_password;
 }
 
 static void become(struct session *s, uint16_t user)
@@ -184,6 +184,14 @@ bool acl_log_in(struct call *c, struct bytes name, struct bytes password)
     if (acl_try(&call_conn(c)->session, name, password)) return true;
     acl__note_login(call_conn(c), name, c->argv[0]);
     reply_error(c->reply, "WRONGPASS invalid username-password pair or user is disabled.");
+    return false;
+}
+
+bool acl_log_in_by_hash(struct conn *c, struct bytes name, const char *hash)
+{
+    const struct acl_user *u = users__find(&acl__users, name);
+    if (u != NULL && user__may_log_in_by_hash(u, hash)) return acl_become(&c->session, name);
+    acl__note_login(c, name, BYTES_LIT("AUTH"));
     return false;
 }
 

@@ -97,7 +97,7 @@ static void run_auth(struct call *c)
         reply_error(c->reply, ERR_SYNTAX);
         return;
     }
-    if (c->argc == 2 && acl_default_has_no_password()) {
+    if (c->argc == 2 && acl_has_no_password(ACL_DEFAULT)) {
         reply_error(c->reply, "ERR AUTH <password> called without any password configured for the "
                               "default user. Are you "
                               "sure your configuration is correct?");

@@ -12,7 +12,6 @@
 #include "node/worker.h"
 #include "shard/base/glob.h"
 #include "shard/base/log.h"
-#include "shard/rt/sock.h"
 
 /* ---- GET: several patterns, the union, in the table's order */
 
@@ -76,7 +75,7 @@ static void reply_failed(struct call *c, struct bytes name, const char *error)
 static bool may_set_guarded(struct call *c)
 {
     if (config.enable_protected_configs == DEBUG_LOCAL)
-        return sock_peer_is_loopback(call_conn(c)->stream.fd);
+        return conn_is_local(call_conn(c));
     return config.enable_protected_configs == DEBUG_YES;
 }
 

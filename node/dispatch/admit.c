@@ -9,7 +9,6 @@
 #include "node/pubsub/heed.h"
 #include "node/replication/role.h"
 #include "shard/base/log.h"
-#include "shard/rt/sock.h"
 
 #define NO_DEBUG                                                                                   \
     "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you "  \
@@ -67,7 +66,7 @@ static void reply_arity(struct conn *c, const struct cmd_spec *spec)
 /* DEBUG is the only protected command so far: its directive decides for all rows of that flag. */
 static bool may_debug(const struct conn *c)
 {
-    if (config.enable_debug_command == DEBUG_LOCAL) return sock_peer_is_loopback(c->stream.fd);
+    if (config.enable_debug_command == DEBUG_LOCAL) return conn_is_local(c);
     return config.enable_debug_command == DEBUG_YES;
 }
 

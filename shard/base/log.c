@@ -27,6 +27,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 #include "shard/base/num.h"
+#include "shard/base/utf8.h"
 
 #define MESSAGE_BYTES_MAX 2048 /* longer messages are cut */
 #define LINE_BYTES_MAX 8192 /* holds any message but one that is mostly escapes: that is cut too */
@@ -192,21 +193,6 @@ static void put_tail(struct line *l, const char *text)
     l->len += len;
 }
 
-/* Length of the well-formed UTF-8 sequence at p, 0 if there is none. */
-static size_t utf8_length(const uint8_t *p, size_t left)
-{
-    size_t n = p[0] < 0x80 ? 1 : p[0] < 0xc2 ? 0 : p[0] < 0xe0 ? 2 : p[0] < 0xf0 ? 3 : 4;
-    if (n == 0 || n > left || p[0] > 0xf4) return 0;
-    for (size_t i = 1; i < n; i++) {
-        if ((p[i] & 0xc0) != 0x80) return 0;
-    }
-    if (p[0] == 0xe0 && p[1] < 0xa0) return 0; /* overlong */
-    if (p[0] == 0xed && p[1] > 0x9f) return 0; /* surrogate */
-    if (p[0] == 0xf0 && p[1] < 0x90) return 0; /* overlong */
-    if (p[0] == 0xf4 && p[1] > 0x8f) return 0; /* above U+10FFFF */
-    return n;
-}
-
 static void put_hex_byte(struct line *l, const char *prefix, uint8_t c)
 {
     static const char hex[] = "0123456789abcdef";
@@ -251,7 +237,7 @@ static void put_message(struct line *l, const char *text, enum log_format format
     const uint8_t *p = (const uint8_t *)text, *end = p + strlen(text);
     while (p != end) {
         bool quoted = format != LOG_TEXT && (*p == '"' || *p == '\\');
-        size_t n = *p < 0x20 || *p == 0x7f || quoted ? 0 : utf8_length(p, (size_t)(end - p));
+        size_t n = *p < 0x20 || *p == 0x7f || quoted ? 0 : utf8_char_len(p, (size_t)(end - p));
         if (n != 0)
             put(l, (const char *)p, n);
         else

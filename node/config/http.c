@@ -1,0 +1,43 @@
+/* Settings of the admin port. */
+#include "node/http/http.h"
+
+#include "node/config/rows.h"
+
+static void note_asked_for(void)
+{
+    http_opts.asked_for = config__source_of("admin-port") != FROM_PRESET ||
+                          config__source_of("admin-bind") != FROM_PRESET || http_opts.tls;
+}
+
+static bool parse_bind(struct bytes text, bool apply, const char **error_out)
+{
+    return config__parse_addresses(text, apply, http_opts.bind, &http_opts.bind_count, error_out);
+}
+
+static void print_bind(struct buf *out)
+{
+    config__print_addresses(out, (const char(*)[64])http_opts.bind, http_opts.bind_count);
+}
+
+static bool check_origins(struct bytes text, const char **error_out)
+{
+    *error_out = "name each origin in full, as https://tools.example.com: with * any web site could run commands";
+    return text.len == 0 || (memchr(text.data, '*', text.len) == NULL && memmem(text.data, text.len, "://", 3) != NULL);
+}
+
+// clang-format off
+static const struct directive rows[] = {
+    U32("admin-port", http_opts.port, "9100", 0, 65535, START, .applied = note_asked_for),
+    {.name = "admin-bind", .type = CONFIG_LIST, START, .preset = "127.0.0.1", .parse = parse_bind, .print = print_bind},
+    BOOL("admin-tls", http_opts.tls, "no", START),
+    BOOL("admin-protected-mode", http_opts.policy.protected_mode, "yes", LIVE),
+    BOOL("admin-metrics-login", http_opts.policy.metrics_login, "yes", LIVE),
+    TEXT("admin-hosts", http_opts.policy.hosts, "", LIVE, .several = true),
+    TEXT("admin-cors-origins", http_opts.policy.origins, "", LIVE, .several = true, .check = check_origins),
+    U32("admin-rate-limit", http_opts.policy.rate_limit, "1000", 0, INT32_MAX, LIVE),
+    U32("admin-session-seconds", http_opts.policy.session_s, "28800", 1, INT32_MAX, LIVE),
+    BOOL("metrics-redis-names", http_opts.policy.redis_names, "yes", LIVE),
+};
+// clang-format on
+
+CONFIG_SUBJECT(http);

@@ -1,0 +1,148 @@
+#include "node/http/http_priv.h"
+
+#include "node/commands.h"
+#include "shard/base/base64.h"
+#include "shard/resp/reply.h"
+
+#define BATCH_COMMANDS_MAX 10000u
+
+json_t *http_json_parse(struct bytes text, json_error_t *error_out)
+{
+    (void)fields_skip(&text, "\xef\xbb\xbf"); /* the byte order mark of a file saved on Windows */
+    return json_loadb(text.len > 0 ? (const char *)text.data : "", text.len, JSON_ALLOW_NUL,
+                      error_out);
+}
+
+static struct bytes string_of(const json_t *string)
+{
+    return bytes_view(json_string_value(string), json_string_length(string));
+}
+
+struct bytes http_json_text(const json_t *object, const char *name, const char *preset)
+{
+    const json_t *member = json_object_get(object, name);
+    return json_is_string(member) ? string_of(member) : bytes_of(preset);
+}
+
+static bool read_argument(const json_t *word, struct buf *out)
+{
+    char number[NUM_DOUBLE_TEXT_MAX];
+    const json_t *encoded = json_object_get(word, "base64");
+    out->len = 0;
+    if (json_is_string(word))
+        buf_add_bytes(out, string_of(word));
+    else if (json_is_integer(word))
+        buf_add(out, number, num_format_i64(number, json_integer_value(word)));
+    else if (json_is_real(word))
+        buf_add(out, number, num_format_double(number, json_real_value(word)));
+    else
+        return json_is_string(encoded) && base64_decode(out, string_of(encoded));
+    return true;
+}
+
+/* Commands that would change the user behind the login's back, or break the rule of one RESP3 reply for each. */
+static const char *why_refused(const struct http_command *c, bool lasting)
+{
+    struct bytes name = bytes_of(c->name);
+    if (bytes_is(name, "auth") || bytes_is(name, "reset") ||
+        (bytes_is(name, "hello") && c->argc > 1))
+        return "the admin port always speaks RESP3 as the user who logged in; log in again to be "
+               "another";
+    if (bytes_is(name, "client|reply") || bytes_is(name, "sync") || bytes_is(name, "psync") ||
+        bytes_is(name, "replconf"))
+        return "this command needs a Redis client";
+    if (!lasting && (c->subscribes || bytes_is(name, "monitor")))
+        return "this command needs a connection that lasts: the WebSocket /api/v1/ws";
+    return NULL;
+}
+
+const char *http_command_encode(const json_t *words, bool lasting, struct buf *out,
+                                struct http_command *command_out)
+{
+    uint32_t argc = (uint32_t)json_array_size(words);
+    const char *why =
+        argc == 0 ? "a command is an array of words, as in {\"command\": [\"GET\", \"key\"]}"
+                  : NULL;
+    const struct cmd_spec *spec = NULL;
+    size_t start = out->len;
+    struct reply writer = {.out = out, .proto = 2};
+    struct buf word;
+    buf_init(&word, MEM_CONN);
+    reply_array(&writer, argc);
+    for (uint32_t i = 0; i < argc && why == NULL; i++) {
+        if (!read_argument(json_array_get(words, i), &word))
+            why = "an argument is a string, a number or {\"base64\": \"…\"}";
+        if (i == 0) spec = commands_find(buf_bytes(&word));
+        if (i == 1 && spec != NULL && spec->subs_count > 0)
+            spec = commands_find_sub(spec, buf_bytes(&word));
+        reply_bulk(&writer, buf_bytes(&word));
+    }
+    buf_free(&word);
+    *command_out =
+        (struct http_command){.name = spec != NULL ? commands_full_name(spec) : "", .argc = argc};
+    command_out->subscribes = spec != NULL && (spec->flags & CMD_PUBSUB) &&
+                              strstr(command_out->name, "subscribe") != NULL;
+    if (why == NULL) why = why_refused(command_out, lasting);
+    if (why != NULL) out->len = start;
+    return why;
+}
+
+/* Waits for the answer, so that no command runs in database 0 because SELECT failed. */
+bool http__select_db(struct exchange *x)
+{
+    char number[NUM_I64_TEXT_MAX];
+    struct resp_value reply;
+    const json_t *db = json_object_get(x->json, "db");
+    if (db != NULL && !json_is_integer(db))
+        return http__refuse(x, 400, "\"db\" must be a whole number.");
+    if (json_integer_value(db) == 0) return true;
+    LINK_ADD(&x->upstream, BYTES_LIT("SELECT"),
+             bytes_view(number, num_format_i64(number, json_integer_value(db))));
+    return http__good_reply(x, &reply);
+}
+
+static bool add_command(struct exchange *x, const json_t *words, size_t index)
+{
+    struct http_command command;
+    const char *why = http_command_encode(words, false, &x->upstream.out, &command);
+    return why == NULL || http__refuse(x, 400, "Nothing was run. Command %zu: %s.", index + 1, why);
+}
+
+static void respond_with_replies(struct exchange *x, const char *before, size_t count,
+                                 const char *after)
+{
+    struct resp_value reply;
+    buf_add_bytes(&x->body, bytes_of(before));
+    for (size_t i = 0; i < count && x->body.len <= HTTP_REPLIES_BYTES_MAX; i++) {
+        if (!http__reply(x, &reply)) return;
+        if (i > 0) buf_add_byte(&x->body, ',');
+        to_json_reply(&x->body, &reply);
+    }
+    buf_add_bytes(&x->body, bytes_of(after));
+    if (x->body.len > HTTP_REPLIES_BYTES_MAX)
+        (void)http__refuse_large_reply(x);
+    else
+        http__respond_json(x);
+}
+
+void http__command(struct exchange *x)
+{
+    if (http__select_db(x) && add_command(x, json_object_get(x->json, "command"), 0))
+        respond_with_replies(x, "{\"reply\":", 1, "}");
+}
+
+void http__batch(struct exchange *x)
+{
+    const json_t *commands = json_object_get(x->json, "commands");
+    size_t count = json_array_size(commands);
+    if (!json_is_array(commands) || count > BATCH_COMMANDS_MAX) {
+        (void)http__refuse(x, 400,
+                           "Send {\"commands\": [[\"GET\", \"a\"], …]} with at most %u commands.",
+                           BATCH_COMMANDS_MAX);
+        return;
+    }
+    if (!http__select_db(x)) return;
+    for (size_t i = 0; i < count; i++)
+        if (!add_command(x, json_array_get(commands, i), i)) return;
+    respond_with_replies(x, "{\"replies\":[", count, "]}");
+}

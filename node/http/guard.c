@@ -1,0 +1,109 @@
+/* What keeps web pages and floods away from the admin port, whether or not there is a password. */
+#include "node/http/http_priv.h"
+
+#include <math.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "shard/base/glob.h"
+#include "shard/base/hash.h"
+#include "shard/rt/sock.h"
+
+#define BUCKETS 4096u /* addresses that share one share their limit */
+#define BURST_MS 2000.0
+#define FAILED_LOGIN_MS 200.0
+
+/* A leaky bucket: a request adds its share of a second, and time drains it. Stored is when it will be empty. */
+static double empty_at_ms[BUCKETS];
+static pthread_mutex_t buckets_lock = PTHREAD_MUTEX_INITIALIZER;
+
+/* "name:80" → "name", "[::1]:80" → "::1". */
+static struct bytes without_port(struct bytes authority)
+{
+    return fields_cut(&authority, fields_skip(&authority, "[") ? ']' : ':');
+}
+
+/* False: the bucket of the peer's address is full. Then only what is `forced` is added. */
+static bool charge(const struct exchange *x, double ms, bool forced)
+{
+    double *bucket = &empty_at_ms[hash_bytes(without_port(bytes_of(x->stream->peer))) % BUCKETS];
+    double now_ms = (double)http__now_ms();
+    pthread_mutex_lock(&buckets_lock);
+    bool fits = *bucket - now_ms < BURST_MS;
+    if (fits || forced) *bucket = fmax(*bucket, now_ms) + ms;
+    pthread_mutex_unlock(&buckets_lock);
+    return fits;
+}
+
+void http__count_failed_login(const struct exchange *x)
+{
+    if (x->policy.rate_limit > 0) (void)charge(x, FAILED_LOGIN_MS, true);
+}
+
+/* Of a setting whose items stand between blanks or commas. Empty: no more. */
+static struct bytes next_item(const char **list)
+{
+    *list += strspn(*list, " ,");
+    struct bytes item = bytes_view(*list, strcspn(*list, " ,"));
+    *list += item.len;
+    return item;
+}
+
+/* The owner of a foreign name can point it at this machine, and his pages then count as the console's own. */
+static bool is_known_host(const struct exchange *x, struct bytes name)
+{
+    char text[256], own[256] = "";
+    (void)snprintf(text, sizeof text, "%.*s", (int)name.len, (const char *)name.data);
+    (void)gethostname(own, sizeof own - 1);
+    if (name.len == 0 || sock_scope_of(text) != SOCK_NO_ADDRESS || bytes_is(name, "localhost") ||
+        bytes_is(name, own))
+        return true;
+    const char *list = x->policy.hosts;
+    for (struct bytes item; (item = next_item(&list)).len > 0;)
+        if (glob_match(without_port(item), name, true)) return true;
+    return false;
+}
+
+static bool is_listed_origin(const struct exchange *x, struct bytes origin)
+{
+    const char *list = x->policy.origins;
+    for (struct bytes item; (item = next_item(&list)).len > 0;) {
+        if (item.data[item.len - 1] == '/') item.len--;
+        if (origin.len > 0 && bytes_equal_nocase(item, origin)) return true;
+    }
+    return false;
+}
+
+/* A proxy in front may have added TLS; none takes it away. */
+static bool is_own_origin(struct bytes origin, struct bytes host)
+{
+    return (fields_skip(&origin, "https://") ||
+            (!http_opts.tls && fields_skip(&origin, "http://"))) &&
+           bytes_equal_nocase(origin, host);
+}
+
+bool http__guard(struct exchange *x)
+{
+    struct bytes host = http_request_header(&x->request, "Host"), name = without_port(host);
+    struct bytes origin = http_request_header(&x->request, "Origin");
+    if (is_listed_origin(x, origin))
+        buf_addf(&x->headers, "Access-Control-Allow-Origin: %.*s\r\n", (int)origin.len,
+                 (const char *)origin.data);
+    else if (origin.len > 0 && !is_own_origin(origin, host))
+        return http__refuse(x, 403,
+                            "Pages of %.*s may not use this port. If they should, add that origin "
+                            "to admin-cors-origins.",
+                            (int)origin.len, (const char *)origin.data);
+    if (!is_known_host(x, name))
+        return http__refuse(x, 403,
+                            "This node does not go by the name %.*s. Use its IP address, or add "
+                            "the name to admin-hosts.",
+                            (int)name.len, (const char *)name.data);
+    if (x->policy.rate_limit == 0 || charge(x, 1000.0 / x->policy.rate_limit, false)) return true;
+    buf_addf(&x->headers, "Retry-After: 1\r\n");
+    return http__refuse(
+        x, 429,
+        "Too many requests or failed logins from this address (admin-rate-limit %u a second).",
+        x->policy.rate_limit);
+}

@@ -1,0 +1,186 @@
+/* Who a request is. A session remembers a user's name and the hash of the password he gave; a worker checks both anew
+ * for every request, so a changed password or a deleted user ends it. Sessions live in memory only. */
+#include "node/http/http_priv.h"
+
+#include <pthread.h>
+#include <stdio.h>
+
+#include "shard/base/base64.h"
+#include "shard/base/rng.h"
+
+#define SESSIONS_MAX 1024u /* one more ends the oldest */
+/* Browsers share cookies between the ports of a host. */
+#define COOKIE_NAME "moon_session_%u"
+
+static struct http_session {
+    struct http_credentials who;
+    int64_t ends_ms;
+} sessions[SESSIONS_MAX];
+static pthread_mutex_t sessions_lock = PTHREAD_MUTEX_INITIALIZER;
+
+/* Under the lock. The time it takes says nothing about how much of a token is right. */
+static struct http_session *find_session(struct bytes token)
+{
+    int64_t now_ms = http__now_ms();
+    for (uint32_t i = 0; i < SESSIONS_MAX && token.len == HTTP_TOKEN_CHARS; i++) {
+        if (sessions[i].ends_ms <= now_ms) continue;
+        int differs = 0;
+        for (size_t k = 0; k < HTTP_TOKEN_CHARS; k++)
+            differs |= token.data[k] ^ sessions[i].who.token[k];
+        if (differs == 0) return &sessions[i];
+    }
+    return NULL;
+}
+
+static bool read_session(struct bytes token, struct http_credentials *out)
+{
+    pthread_mutex_lock(&sessions_lock);
+    const struct http_session *s = find_session(token);
+    if (s != NULL) *out = s->who;
+    pthread_mutex_unlock(&sessions_lock);
+    return s != NULL;
+}
+
+static void add_session(struct exchange *x)
+{
+    rng_hex(x->who.token, HTTP_TOKEN_CHARS);
+    pthread_mutex_lock(&sessions_lock);
+    struct http_session *oldest = sessions;
+    for (uint32_t i = 1; i < SESSIONS_MAX; i++)
+        if (sessions[i].ends_ms < oldest->ends_ms) oldest = &sessions[i];
+    *oldest = (struct http_session){
+        .who = x->who, .ends_ms = http__now_ms() + (int64_t)x->policy.session_s * 1000};
+    pthread_mutex_unlock(&sessions_lock);
+}
+
+bool http__session_is_over(const struct exchange *x)
+{
+    struct http_credentials unused;
+    return x->who.token[0] != 0 && !read_session(bytes_of(x->who.token), &unused);
+}
+
+/* ---- credentials of a request */
+
+static bool set_password(struct http_credentials *who, struct bytes user, struct bytes password)
+{
+    if (user.len == 0) user = BYTES_LIT("default");
+    if (user.len >= sizeof who->user || memchr(user.data, 0, user.len) != NULL) return false;
+    *who = (struct http_credentials){.kind = HTTP_PASSWORD};
+    memcpy(who->user, user.data, user.len);
+    sha256_text(password, who->password_hash);
+    return true;
+}
+
+static bool read_basic(struct bytes encoded, struct http_credentials *out)
+{
+    struct buf pair;
+    buf_init(&pair, MEM_CONN);
+    bool ok = base64_decode(&pair, encoded) && pair.len > 0;
+    struct bytes password = buf_bytes(&pair), user = fields_cut(&password, ':');
+    ok = ok && set_password(out, user, password);
+    buf_free(&pair);
+    return ok;
+}
+
+/* False: the Authorization header names nobody. A stale cookie counts as none: browsers keep it over a restart. */
+static bool read_credentials(struct exchange *x)
+{
+    struct bytes given = http_request_header(&x->request, "Authorization");
+    if (fields_skip(&given, "Bearer ")) return read_session(fields_cut(&given, '\n'), &x->who);
+    if (fields_skip(&given, "Basic ")) return read_basic(fields_cut(&given, '\n'), &x->who);
+    char prefix[32];
+    (void)snprintf(prefix, sizeof prefix, COOKIE_NAME "=", http_opts.port);
+    for (struct bytes rest = http_request_header(&x->request, "Cookie"); rest.len > 0;) {
+        struct bytes cookie = fields_cut(&rest, ';');
+        if (fields_skip(&cookie, prefix) && read_session(cookie, &x->who)) break;
+    }
+    return given.len == 0;
+}
+
+static bool accept_or_refuse(struct exchange *x, enum http_admission admission)
+{
+    if (admission == HTTP_ADMITTED || admission == HTTP_UNAVAILABLE)
+        return admission == HTTP_ADMITTED;
+    if (admission == HTTP_PROTECTED)
+        return http__refuse(
+            x, 401,
+            "From other machines only users with a password are served. Set one (requirepass), or "
+            "set admin-protected-mode no if the network is trusted.");
+    if (x->who.kind != HTTP_PASSWORD || x->who.token[0] != 0)
+        return http__refuse(
+            x, 401,
+            "Log in: the request has no valid session. Use POST /api/v1/session, or curl -u USER.");
+    http__count_failed_login(x);
+    return http__refuse(x, 401, "Wrong user or password, or the user is disabled.");
+}
+
+bool http__log_in(struct exchange *x)
+{
+    return accept_or_refuse(x, read_credentials(x) ? http__connect(x) : HTTP_DENIED);
+}
+
+/* ---- /api/v1/session */
+
+static void set_cookie(struct exchange *x, const char *token, uint32_t seconds)
+{
+    struct bytes origin = http_request_header(&x->request, "Origin");
+    bool secure = http_opts.tls || fields_skip(&origin, "https:");
+    buf_addf(&x->headers,
+             "Set-Cookie: " COOKIE_NAME "=%s; Max-Age=%u; Path=/; HttpOnly; SameSite=Strict%s\r\n",
+             http_opts.port, token, seconds, secure ? "; Secure" : "");
+}
+
+static void respond_nobody(struct exchange *x)
+{
+    buf_addf(&x->body, "{\"user\":null,\"logged_in\":false}");
+    http__respond_json(x);
+}
+
+static void respond_user(struct exchange *x, bool with_token)
+{
+    buf_addf(&x->body, "{\"user\":");
+    to_json_text(&x->body, bytes_of(x->who.kind == HTTP_PASSWORD ? x->who.user : "default"));
+    buf_addf(&x->body, ",\"logged_in\":%s", x->who.token[0] != 0 ? "true" : "false");
+    if (with_token)
+        buf_addf(&x->body, ",\"token\":\"%s\",\"expires_in\":%u", x->who.token,
+                 x->policy.session_s);
+    buf_add_byte(&x->body, '}');
+    http__respond_json(x);
+}
+
+void http__session_show(struct exchange *x)
+{
+    enum http_admission admission = read_credentials(x) ? http__connect(x) : HTTP_DENIED;
+    if (admission == HTTP_DENIED && x->who.kind == HTTP_PASSWORD) http__count_failed_login(x);
+    if (admission == HTTP_ADMITTED)
+        respond_user(x, false);
+    else if (admission != HTTP_UNAVAILABLE)
+        respond_nobody(x);
+}
+
+void http__session_begin(struct exchange *x)
+{
+    if (!json_is_string(json_object_get(x->json, "password")) ||
+        !set_password(&x->who, http_json_text(x->json, "user", ""),
+                      http_json_text(x->json, "password", ""))) {
+        (void)http__refuse(
+            x, 400,
+            "Send {\"user\": \"…\", \"password\": \"…\"}, with a name of at most 255 bytes.");
+        return;
+    }
+    if (!accept_or_refuse(x, http__connect(x))) return;
+    add_session(x);
+    set_cookie(x, x->who.token, x->policy.session_s);
+    respond_user(x, true);
+}
+
+void http__session_end(struct exchange *x)
+{
+    (void)read_credentials(x);
+    pthread_mutex_lock(&sessions_lock);
+    struct http_session *s = find_session(bytes_of(x->who.token));
+    if (s != NULL) *s = (struct http_session){.ends_ms = 0};
+    pthread_mutex_unlock(&sessions_lock);
+    set_cookie(x, "", 0);
+    respond_nobody(x);
+}

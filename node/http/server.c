@@ -1,0 +1,249 @@
+/* The listeners of the admin port, the thread that accepts, and a thread for each connection. */
+#include "node/http/http_priv.h"
+
+#include <errno.h>
+#include <unistd.h>
+
+#include "node/admin/info.h"
+#include "node/cluster/cluster.h"
+#include "node/config/tls.h"
+#include "shard/base/log.h"
+#include "shard/rt/sock.h"
+#include "shard/rt/tls.h"
+
+#define CONNECTIONS_MAX 256u
+#define STACK_BYTES (2u << 20)
+#define BIND_WAIT_MS 2000u      /* for the listener of a node that was killed just before */
+#define ACCEPT_PAUSE_MS 100     /* when no file descriptor is left */
+#define CERTIFICATE_AGE_MS 2000 /* then the next connection reads the files again */
+
+struct http_opts http_opts;
+
+struct connection {
+    pthread_t thread;
+    bool joinable;
+    atomic_bool busy;
+    struct http_stream stream;
+};
+
+/* Written by the main thread before the start, afterwards by the thread that accepts. */
+static struct {
+    struct pollfd listeners[CONFIG_BIND_MAX + 1]; /* behind the last one: stop[0] */
+    uint32_t listener_count;
+    int stop[2]; /* [0] becomes readable when the node stops */
+    pthread_t thread;
+    bool runs;
+    struct tls_context *certificate;
+    int64_t certificate_read_ms;
+    bool certificate_failed;
+    struct connection connections[CONNECTIONS_MAX];
+} server;
+
+int64_t http__now_ms(void)
+{
+    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
+}
+
+int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms)
+{
+    struct pollfd all[3] = {{.fd = server.stop[0], .events = POLLIN}};
+    for (uint32_t i = 0; i < count; i++)
+        all[i + 1] = fds[i];
+    int ready;
+    do {
+        int64_t left_ms = deadline_ms - http__now_ms();
+        ready = poll(all, count + 1, left_ms > 0 ? (int)left_ms : 0);
+    } while (ready < 0 && errno == EINTR);
+    for (uint32_t i = 0; i < count; i++)
+        fds[i] = all[i + 1];
+    return ready < 0 || all[0].revents != 0 ? -1 : ready > 0;
+}
+
+/* Files that cannot be used leave the certificate as it was. */
+static bool read_certificate(void)
+{
+    char why[400] = "out of memory";
+    config_lock();
+    const struct tls_opts t = tls_opts;
+    config_unlock();
+    const struct tls_files files = {
+        .cert = t.cert, .key = t.key, .key_pass = t.key_pass, .ciphersuites = t.ciphersuites};
+    const struct tls_clients rules = {
+        .ask = TLS_ASK_NO, .protocols = t.protocols, .ciphers = t.ciphers};
+    struct tls_context *fresh = NULL;
+    bool failed = tls_clients_new(&files, &rules, &fresh, why, sizeof why) != RC_OK;
+    if (failed && !server.certificate_failed) log_warning("admin", "admin-tls: %s", why);
+    server.certificate_failed = failed;
+    server.certificate_read_ms = http__now_ms();
+    if (failed) return false;
+    tls_context_free(server.certificate);
+    server.certificate = fresh;
+    return true;
+}
+
+static void *serve_connection(void *arg)
+{
+    struct connection *c = arg;
+    while (http__exchange(&c->stream))
+        continue;
+    http__close(&c->stream);
+    atomic_store(&c->busy, false);
+    return NULL;
+}
+
+static void join_connection(struct connection *c)
+{
+    if (c->joinable) (void)pthread_join(c->thread, NULL);
+    c->joinable = false;
+}
+
+static struct connection *free_connection(void)
+{
+    struct connection *first = NULL;
+    for (struct connection *c = server.connections; c < server.connections + CONNECTIONS_MAX; c++) {
+        if (atomic_load(&c->busy)) continue;
+        join_connection(c);
+        if (first == NULL) first = c;
+    }
+    return first;
+}
+
+static bool start_connection(int fd)
+{
+    struct connection *c = free_connection();
+    if (c == NULL) return false;
+    struct http_stream *s = &c->stream;
+    *s = (struct http_stream){.fd = fd, .loopback = sock_peer_is_loopback(fd)};
+    buf_init(&s->in, MEM_CONN);
+    sock_peer_name(fd, s->peer, sizeof s->peer);
+    sock_local_name(fd, s->local, sizeof s->local);
+    sock_set_nodelay(fd);
+    if (http_opts.tls) {
+        if (http__now_ms() - server.certificate_read_ms > CERTIFICATE_AGE_MS)
+            (void)read_certificate();
+        s->tls = tls_new(server.certificate, true);
+        if (s->tls == NULL) return false;
+    }
+    pthread_attr_t attributes;
+    (void)pthread_attr_init(&attributes);
+    (void)pthread_attr_setstacksize(&attributes, STACK_BYTES);
+    atomic_store(&c->busy, true);
+    c->joinable = pthread_create(&c->thread, &attributes, serve_connection, c) == 0;
+    (void)pthread_attr_destroy(&attributes);
+    if (c->joinable) return true;
+    atomic_store(&c->busy, false);
+    tls_free(s->tls);
+    return false;
+}
+
+static void accept_one(int listener)
+{
+    static const char full[] =
+        "HTTP/1.1 503 Service Unavailable\r\nContent-Type: " HTTP_JSON
+        "\r\nConnection: close\r\n\r\n"
+        "{\"error\":\"The admin port has too many connections. Try again later.\"}\n";
+    int fd = sock_take_connection(listener);
+    if (fd < 0) (void)http__poll(NULL, 0, http__now_ms() + ACCEPT_PAUSE_MS);
+    if (fd < 0 || start_connection(fd)) return;
+    if (!http_opts.tls) sock_try_send(fd, full, sizeof full - 1);
+    sock_end_output(fd);
+    (void)close(fd);
+}
+
+static void *accept_connections(void *unused)
+{
+    (void)unused;
+    log_set_thread("admin");
+    (void)pthread_setname_np(pthread_self(), "moon-admin");
+    struct pollfd *stop = &server.listeners[server.listener_count];
+    *stop = (struct pollfd){.fd = server.stop[0], .events = POLLIN};
+    while (stop->revents == 0) {
+        if (poll(server.listeners, server.listener_count + 1, -1) <= 0) continue;
+        for (struct pollfd *l = server.listeners; l < stop; l++)
+            if (l->revents != 0) accept_one(l->fd);
+    }
+    for (uint32_t i = 0; i < CONNECTIONS_MAX; i++)
+        join_connection(&server.connections[i]);
+    return NULL;
+}
+
+/* A node that is guarded by the rights of its Unix socket, or by client certificates, gets no other way in unasked. */
+static bool serves_plain_loopback(void)
+{
+    for (uint32_t i = 0; i < config.bind_count && config.port != 0; i++) {
+        const char *address = config.bind[i] + (config.bind[i][0] == '-');
+        enum sock_scope scope = sock_scope_of(address);
+        if (scope == SOCK_LOOPBACK || scope == SOCK_ANY || strcmp(address, "localhost") == 0)
+            return true;
+    }
+    return false;
+}
+
+static bool listen_on(const char *address)
+{
+    bool optional = address[0] == '-';
+    address += optional;
+    int fd = sock_listen_tcp_wait(address, (uint16_t)http_opts.port, (int)config.tcp_backlog,
+                                  http_opts.asked_for ? BIND_WAIT_MS : 0);
+    if (fd >= 0) {
+        char name[64];
+        sock_local_name(fd, name, sizeof name);
+        log_notice("admin", "Console and metrics at http%s://%s/", http_opts.tls ? "s" : "", name);
+        server.listeners[server.listener_count++] = (struct pollfd){.fd = fd, .events = POLLIN};
+    } else if (!http_opts.asked_for) {
+        log_notice("admin",
+                   "No console and no metrics: port %u is taken. Choose another with --admin-port.",
+                   http_opts.port);
+    } else if (!optional) {
+        log_warning(
+            "admin",
+            "cannot listen on %s port %u: %s. Choose another with --admin-port, or 0 for none.",
+            address, http_opts.port, strerror(-fd));
+        return false;
+    }
+    return true;
+}
+
+bool http_bind(void)
+{
+    bool left_to_bus = config.cluster_enabled && cluster_opts.port == http_opts.port;
+    if (http_opts.port == 0 || (!http_opts.asked_for && (left_to_bus || !serves_plain_loopback())))
+        return true;
+    if (http_opts.tls && !read_certificate()) return false;
+    for (uint32_t i = 0; i < http_opts.bind_count; i++)
+        if (!listen_on(http_opts.bind[i])) return false;
+    return true;
+}
+
+static void close_listeners(void)
+{
+    for (uint32_t i = 0; i < server.listener_count; i++)
+        (void)close(server.listeners[i].fd);
+}
+
+void http_start(void)
+{
+    if (server.listener_count == 0) return;
+    json_object_seed(0); /* before several threads use the library */
+    int error = -sock_pair(server.stop);
+    if (error == 0) error = pthread_create(&server.thread, NULL, accept_connections, NULL);
+    server.runs = error == 0;
+    if (server.runs) return;
+    log_warning("admin", "the admin port is closed: its thread did not start: %s", strerror(error));
+    close_listeners();
+}
+
+void http_stop(void)
+{
+    if (!server.runs) return;
+    sock_end_output(server.stop[1]);
+    (void)pthread_join(server.thread, NULL);
+    close_listeners();
+}
+
+void admin_port_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    info_u64(w, "admin_port", server.listener_count > 0 ? http_opts.port : 0);
+    info_u64(w, "admin_tls", http_opts.tls);
+}
