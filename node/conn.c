@@ -56,7 +56,8 @@ static uint32_t take_index(struct worker *w)
 
 bool conn_is_local(const struct conn *c)
 {
-    return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 || strncmp(c->peer, "[::1]", 5) == 0;
+    return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 ||
+           strncmp(c->peer, "[::1]", 5) == 0;
 }
 
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind)

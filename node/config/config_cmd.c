@@ -74,8 +74,7 @@ static void reply_failed(struct call *c, struct bytes name, const char *error)
 
 static bool may_set_guarded(struct call *c)
 {
-    if (config.enable_protected_configs == DEBUG_LOCAL)
-        return conn_is_local(call_conn(c));
+    if (config.enable_protected_configs == DEBUG_LOCAL) return conn_is_local(call_conn(c));
     return config.enable_protected_configs == DEBUG_YES;
 }
 

@@ -21,8 +21,10 @@ static void print_bind(struct buf *out)
 
 static bool check_origins(struct bytes text, const char **error_out)
 {
-    *error_out = "name each origin in full, as https://tools.example.com: with * any web site could run commands";
-    return text.len == 0 || (memchr(text.data, '*', text.len) == NULL && memmem(text.data, text.len, "://", 3) != NULL);
+    *error_out = "name each origin in full, as https://tools.example.com: with * any web site "
+                 "could run commands";
+    return text.len == 0 || (memchr(text.data, '*', text.len) == NULL &&
+                             memmem(text.data, text.len, "://", 3) != NULL);
 }
 
 // clang-format off

@@ -109,8 +109,9 @@ static bool read_body(struct exchange *x)
 {
     const struct http_request *r = &x->request;
     bool is_post = r->parser.method == HTTP_POST;
+    struct bytes type = http_request_header(r, "Content-Type");
     /* No form can send this type, and a script of another site has to ask first. */
-    if (is_post && !http_request_lists(r, "Content-Type", HTTP_JSON))
+    if (is_post && !bytes_is(fields_cut(&type, ';'), HTTP_JSON))
         return http__refuse(
             x, 415, "Send JSON with the header Content-Type: application/json (curl --json).");
     if (http_request_announces_too_much(r)) return refuse_large_body(x);

@@ -1,0 +1,57 @@
+"""The admin port of a node, as tests use it."""
+import base64
+import collections
+import http.client
+import json
+
+from moonlib.server import free_port, start_moon
+
+Answer = collections.namedtuple("Answer", "status headers body")
+SECONDS_MAX = 60
+
+
+def basic(user, password):
+    return {"Authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}
+
+
+class Admin:
+    def __init__(self, port, host="127.0.0.1", tls=None):
+        self.host, self.port, self.tls = host, port, tls
+
+    def connect(self):
+        if self.tls:
+            return http.client.HTTPSConnection(self.host, self.port, timeout=SECONDS_MAX, context=self.tls)
+        return http.client.HTTPConnection(self.host, self.port, timeout=SECONDS_MAX)
+
+    def ask(self, path, body=None, headers=(), method=None):
+        """A dict is posted as JSON, and an answer in JSON comes parsed."""
+        connection = self.connect()
+        try:
+            connection.request(method or ("GET" if body is None else "POST"), path, json.dumps(body) if isinstance(body, dict) else body,
+                               {"Content-Type": "application/json", **dict(headers)})
+            response = connection.getresponse()
+            content = response.read()
+        finally:
+            connection.close()
+        is_json = response.headers["Content-Type"] == "application/json"
+        return Answer(response.status, response.headers, json.loads(content) if is_json else content)
+
+    def call(self, *words, headers=(), **more):
+        answer = self.ask("/api/v1/command", {"command": words, **more}, headers)
+        assert answer.status == 200, answer.body
+        return answer.body["reply"]
+
+    def metrics(self, headers=()):
+        answer = self.ask("/metrics", headers=headers)
+        assert answer.status == 200, answer.body
+        samples = [line.rsplit(" ", 1) for line in answer.body.decode().splitlines() if not line.startswith("#")]
+        assert len(dict(samples)) == len(samples), "a series comes twice"
+        return {name: float(value) for name, value in samples}
+
+
+def start_with_admin(args=(), **more):
+    """As start_moon(); the node's `admin` is its admin port."""
+    port = free_port()
+    node = start_moon(args=["--admin-port", port, *args], **more)
+    node.admin = Admin(port)
+    return node
