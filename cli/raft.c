@@ -125,7 +125,7 @@ static enum cli_exit show(struct bytes info, bool json)
     if (role.len == 0)
         return cli_fail(CLI_REFUSED, NULL, "raft: this server has no control log: is it Moon?");
     print_all(info, json);
-    bool led = field(info, "cluster_raft_leader").len > 0 || bytes_is(role, "follower");
+    bool led = field(info, "cluster_raft_leader").len > 0;
     bool healthy = field(info, "cluster_raft_failure").len == 0;
     return led && healthy ? CLI_OK : CLI_UNHEALTHY;
 }

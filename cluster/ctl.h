@@ -28,7 +28,6 @@ struct ctl_net {
     /* `address`: as the members' list of the log has it; "": not known. */
     void (*send)(void *ctx, uint64_t to, const char *address, uint16_t channel, uint8_t type,
                  struct bytes body);
-    void (*on_change)(void *ctx); /* leader, members or health; may be NULL */
     void (*on_apply)(void *ctx, const struct ctl_delta *delta); /* may be NULL */
     uint64_t (*leader)(
         void *ctx); /* where changes go; NULL: to the leader that the own log knows */

@@ -68,12 +68,6 @@ static void send(void *ctx, uint64_t to, const char *address, struct bytes messa
     if (net->send != NULL) net->send(net->ctx, to, address, BUS_RAFT, BUS_RAFT_MESSAGE, message);
 }
 
-static void changed(void *ctx)
-{
-    struct ctl *c = ctx;
-    if (c->opts.net.on_change != NULL && c->log != NULL) c->opts.net.on_change(c->opts.net.ctx);
-}
-
 /* Higher than that of any earlier start: by the clock, and should it have gone back, by the log. */
 static uint64_t new_incarnation(const struct ctl *c, const struct rl *rl)
 {
@@ -93,7 +87,7 @@ enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *firs
                            .now_ms = c->opts.now_ms,
                            .seed = c->opts.seed,
                            .machine = ctl__machine(c),
-                           .link = {.send = send, .changed = changed, .ctx = c}};
+                           .link = {.send = send, .ctx = c}};
     struct rl *rl;
     if (first == NULL) opts.segment_bytes = LONE_SEGMENT_BYTES;
     memcpy(opts.cluster_id, c->opts.new_cluster.bytes, sizeof opts.cluster_id);

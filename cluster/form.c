@@ -1,6 +1,6 @@
 /* Groups that come about without a command. By `cluster-initial-nodes` the leader deals slots and replicas to the first
  * nodes, one entry at a time; an item of the topology says that this has begun or is over, so another leader completes
- * it and it never happens twice. And a node whose group has ended makes itself the primary of an empty one. */
+ * it and it never happens twice. And an empty node whose group has ended makes itself the primary of an empty one. */
 #include <stdlib.h>
 
 #include "cluster/loop_priv.h"
@@ -24,12 +24,33 @@ static int by_number(const void *a, const void *b)
     return (*x)->number < (*y)->number ? -1 : 1;
 }
 
+static bool same_host(const struct topo_node *a, const struct topo_node *b)
+{
+    return bytes_equal(a->info.ip, b->info.ip);
+}
+
+/* Place i is in group i % primaries. A replica on the host of its primary changes places with one for which that helps. */
+static void spread(const struct topo_node **nodes, uint32_t count, uint32_t primaries)
+{
+    for (uint32_t i = primaries; i < count; i++) {
+        const struct topo_node *replica = nodes[i];
+        if (!same_host(replica, nodes[i % primaries])) continue;
+        for (uint32_t k = primaries; k < count; k++) {
+            if (same_host(replica, nodes[k]) || same_host(replica, nodes[k % primaries])) continue;
+            nodes[i] = nodes[k];
+            nodes[k] = replica;
+            break;
+        }
+    }
+}
+
 /* Replicas come first: the cluster serves only when all is in place. False: nothing is left to do. */
 static bool deal_next(struct loop *l, const struct topo_node **nodes, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
     uint32_t primaries = count / (l->settings.initial_replicas + 1);
     if (primaries == 0) primaries = 1;
+    spread(nodes, count, primaries);
     for (uint32_t i = count; i-- > 0;) {
         const struct topo_group *g = topology_group_of(t, nodes[i % primaries]->info.id);
         if (g == NULL) return true; /* it will have one soon */
@@ -56,6 +77,7 @@ static void form(struct loop *l, uint32_t count)
     const struct topo_node *nodes[TOPOLOGY_NODES_MAX];
     const struct topo_group *owner;
     struct topo_range range;
+    if (l->forming.busy) return;
     if (state == NULL) (void)mark(l, topology_next_range(t, 0, &range, &owner) ? OVER : BEGUN);
     if (state == NULL || bytes_is(state->value, OVER)) return;
     for (uint32_t i = 0; i < topology_nodes(t); i++)
@@ -82,6 +104,7 @@ void form__tick(struct loop *l)
     uint32_t count = l->settings.initial_nodes;
     if (ctl_life(l->ctl) == 0) return;
     if (topology_group_of(t, ctl_me(l->ctl)) != NULL) l->in_group_ms = l->now_ms;
-    if (l->now_ms - l->in_group_ms >= NO_GROUP_MS) make_own_group(l);
+    if (l->now_ms - l->in_group_ms >= NO_GROUP_MS && l->data_loaded && !l->opts.has_keys())
+        make_own_group(l);
     if (count > 0 && l->data_loaded && topology_nodes(t) >= count && loop__leads(l)) form(l, count);
 }

@@ -156,7 +156,7 @@ static bool admit(void *ctx, const struct bus_node *node)
 static const char *veto(void *ctx, const struct bus_node *node)
 {
     const struct loop *l = ctx;
-    if (l->changing) return "this node is changing clusters";
+    if (l->changing) return LOOP_WHY_CHANGING;
     const struct peer *p = peers__find(l, node->id);
     if (p == NULL || !health__is_alive(l, p)) return NULL;
     const struct bus_node *running = bus_find(l->bus, node->id);

@@ -7,6 +7,7 @@
 #include "cluster/topology_priv.h"
 
 #define LOOP_REPEAT_MS 200u /* a message that is not answered is sent again */
+#define LOOP_WHY_CHANGING "this node is changing clusters"
 #define LOOP_WHY_BYTES 400u
 
 /* Another node: one of the topology, or one that has a link. */

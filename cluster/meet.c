@@ -7,6 +7,7 @@
 #include "shard/base/log.h"
 
 #define NO_ANSWER_MS 1000u /* then the caller does not wait any longer */
+#define REJECTIONS_MAX 3u  /* one may be due to a former link that is just closing */
 #define MEETING_MS 15000u  /* at least */
 
 struct meeting {
@@ -15,6 +16,7 @@ struct meeting {
     struct bus_address address;
     struct topo_id node; /* none: nobody has answered yet */
     uint64_t begun_ms, send_at_ms;
+    uint32_t rejections; /* of links, in a row */
     bool dialling, is_self, refused;
     char why[LOOP_WHY_BYTES]; /* of a refusal, or of the last dial that failed */
 };
@@ -99,6 +101,9 @@ void meet__on_dialled(void *loop, const char *address, const struct bus_node *no
         if (m->refused || strcmp(m->address.text, address) != 0) continue;
         m->dialling = false;
         m->is_self = strstr(why, BUS_WHY_SELF) != NULL;
+        bool rejected = why[0] != '\0' && strstr(why, LOOP_WHY_CHANGING) == NULL;
+        m->rejections = rejected ? m->rejections + 1 : 0;
+        m->refused = m->rejections == REJECTIONS_MAX;
         (void)snprintf(m->why, sizeof m->why, "%s", why);
         if (node == NULL) continue;
         m->node = node->id;
@@ -134,7 +139,7 @@ static bool has_ended(const struct loop *l, struct meeting *m)
     bool unanswered = topo_id_is_none(m->node) && age_ms >= NO_ANSWER_MS;
     if (m->is_self || (p != NULL && p->listed && health__is_alive(l, p))) {
         answer(m, NULL);
-    } else if (m->refused || (unanswered && m->why[0] != '\0')) {
+    } else if (m->refused) {
         answer(m, m->why);
     } else if (age_ms >= MEETING_MS && age_ms >= l->settings.node_timeout_ms) {
         answer(m, unanswered ? "nobody answers at this bus address" : "it has stopped answering");

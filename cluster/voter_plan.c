@@ -12,13 +12,18 @@ struct census {
     const struct voter_node *candidate, *learner;
 };
 
-/* One that is on its way in already; then one on a host with few voters; then the oldest. */
+static uint32_t voters_beside(const struct census *c, const struct voter_node *n)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < c->voters; i++)
+        count += c->voter[i] != n && c->voter[i]->host == n->host;
+    return count;
+}
+
+/* One on a host with few voters; then one that is on its way in already; then the oldest. */
 static uint32_t cost_of(const struct census *c, const struct voter_node *n)
 {
-    uint32_t cost = 1;
-    for (uint32_t i = 0; i < c->voters; i++)
-        cost += c->voter[i]->host == n->host;
-    return n->role == VOTER_LEARNER ? 0 : cost;
+    return 2 * voters_beside(c, n) + (n->role != VOTER_LEARNER);
 }
 
 static bool is_better(const struct census *c, const struct voter_node *n,
@@ -67,11 +72,29 @@ static const struct voter_node *dead_voter_to_remove(const struct census *c)
     return NULL;
 }
 
+/* Of several, one on the host with the most voters. */
 static const struct voter_node *live_follower(const struct census *c, bool retiring)
 {
-    for (uint32_t i = 1; i < c->voters; i++)
-        if (c->voter[i]->alive && c->voter[i]->retiring == retiring) return c->voter[i];
-    return NULL;
+    const struct voter_node *found = NULL;
+    for (uint32_t i = 1; i < c->voters; i++) {
+        const struct voter_node *n = c->voter[i];
+        if (!n->alive || n->retiring != retiring) continue;
+        if (found == NULL || voters_beside(c, n) > voters_beside(c, found)) found = n;
+    }
+    return found;
+}
+
+/* Also for an exchange that spreads the votes over more hosts: the voter that is then too many goes next. */
+static bool needs_candidate(const struct census *c)
+{
+    if (c->candidate == NULL) return false;
+    if (c->voters == 1 && c->staying == 1 && c->candidates == 1)
+        return false; /* two are less available than one */
+    if (c->staying != c->wanted) return c->staying < c->wanted;
+    const struct voter_node *crowded = live_follower(c, false);
+    bool all_well = c->alive == c->voters && c->staying == c->voters;
+    return all_well && crowded != NULL &&
+           voters_beside(c, c->candidate) < voters_beside(c, crowded);
 }
 
 struct voter_step voter_plan(const struct voter_node *nodes, uint32_t count)
@@ -79,9 +102,7 @@ struct voter_step voter_plan(const struct voter_node *nodes, uint32_t count)
     struct census c = take_census(nodes, count);
     const struct voter_node *n = dead_voter_to_remove(&c);
     if (n != NULL) return step(&c, VOTER_REMOVE, n);
-    bool would_stop_at_two =
-        c.voters == 1 && c.staying == 1 && c.candidates == 1; /* less available than one */
-    if (c.staying < c.wanted && c.candidate != NULL && !would_stop_at_two)
+    if (needs_candidate(&c))
         return step(&c, c.candidate->role == VOTER_LEARNER ? VOTER_PROMOTE : VOTER_ADD,
                     c.candidate);
     if (c.learner != NULL) return step(&c, VOTER_REMOVE, c.learner);

@@ -27,7 +27,8 @@ static const struct slotmap_node *me_of(const struct call *c)
     return &map_of(c)->nodes[call_conn(c)->worker->map_me];
 }
 
-static const struct slotmap_group no_group; /* of a replica whose primary was reset, for a second */
+static const struct slotmap_group
+    no_group; /* of a replica that was forgotten, or whose primary was reset */
 
 static const struct slotmap_group *group_at(const struct call *c, const struct slotmap_node *n)
 {
@@ -482,7 +483,7 @@ static void run_reset(struct call *c)
         reply_usage(c);
     } else if (c->argc == 3 && !hard && !bytes_is(c->argv[2], "soft")) {
         reply_error(c->reply, ERR_SYNTAX);
-    } else if (cluster_keys() != 0) {
+    } else if (cluster_keys() != 0 && group_of(c) != &no_group && !is_replica(c, me_of(c))) {
         reply_error(c->reply,
                     "ERR CLUSTER RESET can't be called with master nodes containing keys");
     } else if (hard || map_of(c)->nodes_count > 1) {

@@ -24,10 +24,10 @@ def setup(*words, **env):
 class Run:
     """`sh deploy/setup run` in a process group of its own, as a terminal starts it."""
 
-    def __init__(self, port, **more):
+    def __init__(self, port, *words, **more):
         # The build it finds is the one under test: MOON_… of the runner are not for the node.
         env = {k: v for k, v in os.environ.items() if not k.startswith(("MOON", "MAKE"))}
-        self.process = subprocess.Popen(["sh", "deploy/setup", "run"], cwd=ROOT, start_new_session=True,
+        self.process = subprocess.Popen(["sh", "deploy/setup", "run", *words], cwd=ROOT, start_new_session=True,
                                         stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                                         env={**env, "MOON_PORT": str(port), **more})
         self.output = ""
@@ -67,8 +67,8 @@ def fixture_start():
     """Starts runs; ends them, and removes their data, whatever happens."""
     runs = []
 
-    def start(port, **more):
-        runs.append(Run(port, **more))
+    def start(port, *words, **more):
+        runs.append(Run(port, *words, **more))
         return runs[-1]
 
     yield start
@@ -102,6 +102,25 @@ def test_ctrl_c_stops_the_node_and_the_data_is_there_again(start):
     again = start(run.port)
     assert again.port == run.port
     assert again.client.get("greeting") == b"hello"
+
+
+def test_run_3_is_a_cluster_with_replicas(start):
+    run = start(free_ports(6), "3")
+    nodes = run.client.execute_command("CLUSTER NODES")
+    assert sorted(node["flags"].removeprefix("myself,") for node in nodes.values()) == ["master"] * 3 + ["slave"] * 3
+    pids = [redis.Redis(port=run.port + i).info("server")["process_id"] for i in range(6)]
+    with redis.RedisCluster("127.0.0.1", run.port) as client:
+        assert [client.incr(key) for key in "abca"] == [1, 1, 1, 2]
+    assert run.interrupt() == 0, run.output
+    assert not any(map(is_alive, pids))
+
+
+def free_ports(count):
+    """The first of so many in a row."""
+    while True:
+        ports = [free_port() for _ in range(count)]
+        if ports[-1] - ports[0] == count - 1:
+            return ports[0]
 
 
 def without(program, folder):
@@ -150,7 +169,7 @@ def test_a_shutdown_by_a_client_ends_the_script(start):
 
 
 @pytest.mark.parametrize("words, env, status, text", [
-    (["run", "3"], {}, 2, "cluster"),
+    (["run", "300"], {}, 2, "cluster"),
     (["run", "many"], {}, 2, "how many"),
     (["run"], {"MOON_PORT": "six"}, 2, "no port"),
     (["deps", "everything"], {}, 2, "run, test or full"),

@@ -344,6 +344,64 @@ static void test_either_driver_goes_on_where_the_other_was(void **state)
     end(&w);
 }
 
+/* ---- changing clusters */
+
+/* A snapshot of another cluster that has absorbed the node of `w`. */
+static void absorb_elsewhere(const struct cworld *w, struct buf *snapshot)
+{
+    static struct topo_range ranges[TOPOLOGY_RANGES_MAX];
+    struct cworld host = {.sim = io_sim_new(8, NULL), .self = w->self};
+    struct change_call change = {.call.done = on_done, .w = &host};
+    struct topo_absorb absorb;
+    const char *why;
+    host.io = io_sim_open(host.sim);
+    assert_int_equal(open_ctl(&host, 2), RC_OK);
+    assert_true(topology_absorb_body(ctl_topology(w->ctl), ranges, &absorb));
+    assert_true(ctl_propose(host.ctl, &change.call, TOPO_ABSORB, &absorb, &why));
+    turn_until(&host, &change.done);
+    assert_int_equal(topology_snapshot(ctl_topology(host.ctl), snapshot), RC_OK);
+    ctl_close(host.ctl);
+    slotmap_release(host.map);
+    io_free(host.io);
+    io_sim_free(host.sim);
+}
+
+/* The disk fails at the nth operation, then power is lost. False: there were fewer. */
+static bool change_clusters_until(uint64_t nth, bool leaves)
+{
+    struct cworld w;
+    struct buf snapshot = {.tag = MEM_TEST};
+    begin(&w);
+    absorb_elsewhere(&w, &snapshot);
+    if (leaves) assert_int_equal(ctl_join(w.ctl, buf_bytes(&snapshot), w.why, sizeof w.why), RC_OK);
+    io_sim_fault(w.sim, UINT32_MAX, nth, -EIO, true);
+    enum rc rc = leaves ? ctl_leave(w.ctl, nid(1), w.why, sizeof w.why)
+                        : ctl_join(w.ctl, buf_bytes(&snapshot), w.why, sizeof w.why);
+    say(&w); /* it lives on without a log */
+    ctl_close(w.ctl);
+    bool failed = io_sim_heal(w.sim);
+    io_sim_crash(w.sim);
+    if (open_ctl(&w, 9) != RC_OK) fail_msg("operation %u: %s", (unsigned)nth, w.why);
+    assert_true(topo_id_equal(ctl_me(w.ctl), nid(1)));
+    assert_int_equal(w.map->nodes_count, ctl_is_member(w.ctl) ? 2 : 1);
+    assert_int_equal(w.map->unconfirmed, ctl_is_member(w.ctl));
+    if (rc == RC_OK) assert_int_equal(ctl_is_member(w.ctl), !leaves);
+    buf_free(&snapshot);
+    end(&w);
+    return failed;
+}
+
+static void test_a_crash_leaves_a_node_in_one_cluster_or_the_other(void **state)
+{
+    (void)state;
+    for (int leaves = 0; leaves < 2; leaves++) {
+        uint64_t nth = 1;
+        while (change_clusters_until(nth, leaves))
+            nth++;
+        assert_true(nth > 10);
+    }
+}
+
 int main(void)
 {
     log_set_level(LOG_NOTHING);
@@ -360,5 +418,8 @@ int main(void)
     };
     int failed = cmocka_run_group_tests_name("alone", tests, NULL, NULL);
     with_raft = true;
+    const struct CMUnitTest of_members[] = {
+        cmocka_unit_test(test_a_crash_leaves_a_node_in_one_cluster_or_the_other)};
+    failed += cmocka_run_group_tests_name("members", of_members, NULL, NULL);
     return failed + cmocka_run_group_tests_name("raft", tests, NULL, NULL);
 }
