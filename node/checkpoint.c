@@ -12,6 +12,7 @@
 #include "node/config/config.h"
 #include "node/late_log.h"
 #include "node/saving.h"
+#include "node/flow/flow.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
@@ -160,6 +161,7 @@ static enum rc cut_logs(struct worker *leader)
         struct worker *w = node.workers[i];
         shard_pass_end(&w->shard);
         snap_checkpoint_begin(part_of(w), run.cp);
+        flow_restate(w, part_of(w)->log);
         engines_restate(&w->shard, save_unit, part_of(w)->log);
     }
     script_each_library(save_library, part_of(node.workers[0])->log);

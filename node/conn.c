@@ -14,6 +14,7 @@
 #include "node/pubsub/heed.h"
 #include "node/push.h"
 #include "node/secure.h"
+#include "node/flow/flow.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"
@@ -716,6 +717,7 @@ static void send_prefix(struct conn *c, size_t len)
 static void set_aside(struct conn *c)
 {
     if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0) return;
+    if ((c->flags & CONN_COMMITS) && flow_gate(c, c->out.len) < c->out.len) return;
     struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
     size_t cap = mem_good_size(c->out.len);
     *p = (struct out_piece){.bytes = c->out};
@@ -773,6 +775,7 @@ void conn_flush(struct conn *c)
     }
     if (is_answered_soon(c)) return;
     size_t may = c->marks_count > 0 ? (size_t)(c->open_end - c->out_begin) : c->out.len;
+    if (unlikely(c->flags & CONN_COMMITS)) may = flow_gate(c, may);
     if (unlikely(c->pieces != NULL)) {
         take_piece(c);
         send(c);

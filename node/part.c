@@ -1,6 +1,7 @@
 /* The list of parts, and for the steps of a pass the functions of those who have them. */
 #include "node/part.h"
 
+#include "node/config/config.h"
 #include "node/worker.h"
 
 #define PART(name) extern const struct worker_part name##_part;
@@ -37,6 +38,7 @@ static void list_steps(void)
     part_steps = (struct part_steps){.pending = {NULL}};
     for (uint32_t i = 0; i < parts_count; i++) {
         const struct worker_part *p = parts[i];
+        if (p->cluster_only && !config.cluster_enabled) continue;
         LIST(pass_begin);
         LIST(go_on);
         LIST(pass_end);

@@ -12,6 +12,7 @@
 #include "node/pubsub/tracking.h"
 #include "node/replication/role.h"
 #include "node/text.h"
+#include "node/flow/flow.h"
 #include "version.h"
 
 /* ---- PING, ECHO, QUIT, SELECT, RESET */
@@ -76,6 +77,7 @@ static void run_reset(struct call *c)
 {
     struct session *s = &call_conn(c)->session;
     multi_reset(call_conn(c));
+    flow_reset_client(call_conn(c));
     tracking_leave(call_conn(c));
     channel_leave_all(call_conn(c));
     monitor_leave(call_conn(c));
@@ -355,6 +357,10 @@ static void run_help(struct call *c)
         "    Report tracking status for the current connection.",
         "NO-EVICT (ON|OFF)",
         "    Protect current client connection from eviction.",
+        "DURABILITY [ASYNC|SYNC|SYNC-FSYNC]",
+        "    Make replies wait for the in-sync replicas of a cluster group.",
+        "TOKEN",
+        "    Return the replication position, for READONLY AFTER on a replica.",
         "NO-TOUCH (ON|OFF)",
         "    Will not touch LRU/LFU stats when this mode is on.",
         "HELP",
@@ -386,6 +392,8 @@ static const struct cmd_spec client_subs[] = {
     {.name = "LIST", .run_conn = client_run_list, .arity = -2, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(N), N the number of connections", .since = "2.4.0", .summary = "Lists the connections.",
      .syntax = "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [IDLE idle] " MORE_FILTERS, .tips = "nondeterministic_output"},
     {.name = "NO-EVICT", .run_conn = run_no_evict, .arity = 3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(1)", .since = "7.0.0", .summary = "Protects the connection from being closed for its memory.", .syntax = "<ON | OFF>"},
+    {.name = "DURABILITY", .run_conn = flow_run_durability, .arity = -2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Sets or returns what the connection's replies wait for in a cluster.", .syntax = "[ASYNC | SYNC | SYNC-FSYNC]"},
+    {.name = "TOKEN", .run_conn = flow_run_token, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Returns the node's replication position, for READONLY AFTER.", .syntax = ""},
     {.name = "NO-TOUCH", .run_conn = run_no_touch, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "7.2.0", .summary = "Keeps the connection's reads from touching the age of keys.", .syntax = "<ON | OFF>"},
     {.name = "PAUSE", .run_conn = pause_run, .arity = -3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(1)", .since = "2.9.50", .summary = "Lets commands of all connections wait.", .syntax = "timeout [WRITE | ALL]"},
     {.name = "REPLY", .run_conn = run_reply, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "3.2.0", .summary = "Tells the server whether to reply.", .syntax = "<ON | OFF | SKIP>"},

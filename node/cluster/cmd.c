@@ -8,6 +8,7 @@
 #include "node/cluster/cluster_priv.h"
 #include "node/commands.h"
 #include "node/text.h"
+#include "node/flow/flow.h"
 #include "shard/rt/sock.h"
 
 #define SHOWN_BYTES 128 /* of an argument, in an error */
@@ -580,13 +581,6 @@ static void run_failover(struct call *c)
 
 /* ---- the session */
 
-static void run_readonly(struct call *c)
-{
-    if (!is_on(c)) return;
-    call_conn(c)->session.readonly = true;
-    reply_ok(c->reply);
-}
-
 static void run_readwrite(struct call *c)
 {
     if (!is_on(c)) return;
@@ -708,7 +702,7 @@ static const struct cmd_spec cluster_subs[] = {
 static const struct cmd_spec rows[] = {
     {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
     {.name = "CLUSTER", .arity = -2, .group = "cluster", .since = "3.0.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about the cluster.", .syntax = "", .subs = cluster_subs, .subs_count = COUNT_OF(cluster_subs)},
-    {.name = "READONLY", .run_conn = run_readonly, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = ""},
+    {.name = "READONLY", .run_conn = flow_run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
     {.name = "READWRITE", .run_conn = run_readwrite, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Ends READONLY.", .syntax = ""},
 };
 // clang-format on

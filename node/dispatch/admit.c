@@ -8,6 +8,7 @@
 #include "node/dispatch/dispatch_priv.h"
 #include "node/pubsub/heed.h"
 #include "node/replication/role.h"
+#include "node/flow/flow.h"
 #include "shard/base/log.h"
 
 #define NO_DEBUG                                                                                   \
@@ -86,7 +87,7 @@ static bool is_served_here(struct conn *c, const struct request *rq)
 {
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    if (cluster_admits(c, rq, &reply)) return true;
+    if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);
     dispatch__refusal_end(c, &reply, start);
     return false;
 }
