@@ -568,15 +568,14 @@ static void run_replicate(struct call *c)
         cluster_change(c, &(struct cluster_change){.type = TOPO_REPLICA_ADD, .replica = add});
 }
 
-static void run_failover(struct call *c)
+bool cluster__is_on(struct call *c)
 {
-    if (!is_on(c)) return;
-    if (c->argc > 3)
-        reply_usage(c);
-    else if (c->argc == 3 && !bytes_is(c->argv[2], "force") && !bytes_is(c->argv[2], "takeover"))
-        reply_error(c->reply, ERR_SYNTAX);
-    else
-        reply_error(c->reply, "ERR You should send CLUSTER FAILOVER to a replica");
+    return is_on(c);
+}
+
+void cluster__reply_usage(struct call *c)
+{
+    reply_usage(c);
 }
 
 /* ---- the session */
@@ -618,6 +617,8 @@ static void run_help(struct call *c)
         "    Remove a node from the cluster.",
         "GETKEYSINSLOT <slot> <count>",
         "    Return key names stored by current node in a slot.",
+        "GROUP (INFO|MODE <async|sync|sync-fsync> [MIN-IN-SYNC <count>])",
+        "    Show who is in sync in this node's group, or set when its writes are acknowledged.",
         "FLUSHSLOTS",
         "    Delete current node own slots information.",
         "INFO",
@@ -677,7 +678,6 @@ static const struct cmd_spec cluster_subs[] = {
     {.name = "COUNTKEYSINSLOT", .run_conn = run_countkeysinslot, .arity = 3, .flags = CMD_STALE, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Returns the number of keys in a slot.", .syntax = "slot"},
     {.name = "DELSLOTS", .run_conn = run_delslots, .arity = -3, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "3.0.0", .complexity = "O(N) where N is the total number of hash slot arguments", .summary = "Takes slots away from this node.", .syntax = "slot [slot ...]"},
     {.name = "DELSLOTSRANGE", .run_conn = run_delslotsrange, .arity = -4, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "7.0.0", .complexity = "O(N) where N is the total number of the slots between the start slot and end slot arguments.", .summary = "Takes ranges of slots away from this node.", .syntax = "start-slot end-slot [start-slot end-slot ...]"},
-    {.name = "FAILOVER", .run_conn = run_failover, .arity = -2, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Makes a replica the master of its group.", .syntax = "[FORCE | TAKEOVER]"},
     {.name = "FLUSHSLOTS", .run_conn = run_flushslots, .arity = 2, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Takes all slots away from this node.", .syntax = ""},
     {.name = "FORGET", .run_conn = run_forget, .arity = 3, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Removes a node from the cluster.", .syntax = "node-id"},
     {.name = "GETKEYSINSLOT", .run_conn = run_getkeysinslot, .arity = 4, .flags = CMD_STALE, .group = "cluster", .since = "3.0.0", .complexity = "O(log(N)) where N is the number of requested keys", .summary = "Returns names of keys in a slot.", .syntax = "slot count", .tips = "nondeterministic_output"},

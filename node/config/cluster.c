@@ -2,6 +2,7 @@
 #include <ctype.h>
 
 #include "node/cluster/cluster.h"
+#include "node/cluster/group.h"
 #include "node/config/rows.h"
 
 struct cluster_opts cluster_opts;
@@ -103,7 +104,8 @@ static void print_seeds(struct buf *out)
 static const struct directive rows[] = {
     BOOL("cluster-enabled", config.cluster_enabled, "no", START, FIXED),
     WORDS("cluster-config-file", "nodes.conf", FIXED),
-    {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX},
+    {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX, .applied = cluster_group_settings_changed},
+    U32("cluster-lease-time", cluster_group_settings.lease_ms, "1000", GROUP_LEASE_MS_MIN, GROUP_LEASE_MS_MAX, LIVE, .applied = cluster_group_settings_changed),
     U32("cluster-voter-timeout", cluster_opts.voter_timeout_ms, "60000", 0, INT32_MAX, LIVE),
     {.name = "cluster-join", .type = CONFIG_LIST, START, .preset = "", .parse = parse_seeds, .print = print_seeds},
     U32("cluster-initial-nodes", cluster_opts.initial_nodes, "0", 0, TOPOLOGY_NODES_MAX, START),
@@ -116,7 +118,7 @@ static const struct directive rows[] = {
     BOOL("cluster-require-full-coverage", cluster_opts.full_coverage, "yes", LIVE),
     BOOL("cluster-allow-reads-when-down", cluster_opts.reads_when_down, "no", LIVE),
     FLAG("cluster-allow-pubsubshard-when-down", "yes", NONE),
-    FLAG("cluster-replica-no-failover", "no", ALSO("cluster-slave-no-failover")),
+    BOOL("cluster-replica-no-failover", cluster_group_settings.no_failover, "no", LIVE, .applied = cluster_group_settings_changed, ALSO("cluster-slave-no-failover")),
     TEXT("cluster-announce-ip", cluster_opts.announce_ip, "", LIVE, .check = check_announced),
     U32("cluster-announce-port", cluster_opts.announce_port, "0", 0, 65535, LIVE),
     U32("cluster-announce-tls-port", cluster_opts.announce_tls_port, "0", 0, 65535, LIVE),

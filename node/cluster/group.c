@@ -1,0 +1,135 @@
+/* The state machine of the group takes one step at the end of every turn of the ctl thread. */
+#include "node/cluster/group.h"
+
+#include "node/flow/flow.h"
+
+struct group_settings cluster_group_settings;
+
+static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct group_settings settings;
+
+/* The ctl thread's. */
+static struct group *group;
+static struct ctl_call proposal;
+static struct group_wait *waits;
+static bool has_loaded;
+
+void cluster_group_settings_changed(void)
+{
+    (void)pthread_mutex_lock(&settings_lock);
+    settings = cluster_group_settings;
+    settings.restart_wait_ms = (uint64_t)cluster_opts.node_timeout_ms;
+    (void)pthread_mutex_unlock(&settings_lock);
+}
+
+struct group *cluster_group(void)
+{
+    return group;
+}
+
+void cluster_group_wait(struct group_wait *wait)
+{
+    wait->next = waits;
+    waits = wait;
+}
+
+static void ask_waits(const struct group_inputs *in)
+{
+    for (struct group_wait **at = &waits; *at != NULL;) {
+        struct group_wait *wait = *at, *next = wait->next;
+        if (wait->is_over(wait, in))
+            *at = next;
+        else
+            at = &wait->next;
+    }
+}
+
+/* ---- outputs */
+
+static void send_beat(void *ctx, struct topo_id to, const struct group_beat *beat)
+{
+    struct bus *bus = loop_bus(ctx);
+    struct buf body;
+    if (bus == NULL) return;
+    buf_init(&body, MEM_CLUSTER);
+    group_beat_encode(beat, &body);
+    (void)bus_send(bus, to, BUS_GROUP, GROUP_BEAT, buf_bytes(&body));
+    buf_free(&body);
+}
+
+static void proposed(struct ctl_call *call, const struct ctl_result *result)
+{
+    (void)call;
+    group_proposed(group, result->outcome != CTL_UNKNOWN);
+}
+
+static bool propose(void *ctx, uint32_t type, const void *body)
+{
+    const char *why;
+    proposal = (struct ctl_call){.done = proposed};
+    return ctl_propose(loop_ctl(ctx), &proposal, type, body, &why);
+}
+
+static void obey(void *ctx, const struct group_orders *orders)
+{
+    (void)ctx;
+    flow_obey(orders);
+}
+
+static void set_lease(void *ctx, uint64_t until_ms)
+{
+    (void)ctx;
+    flow_set_lease(until_ms);
+}
+
+/* ---- inputs */
+
+static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    struct group_beat beat;
+    (void)l;
+    if (channel != BUS_GROUP || type != GROUP_BEAT || !group_beat_decode(body, &beat)) return false;
+    group_receive(group, from->id, &beat);
+    return true;
+}
+
+static void turn(struct loop *l)
+{
+    const struct ctl *ctl = loop_ctl(l);
+    struct group_report report;
+    has_loaded |= !node_loading(); /* a later load is a full sync, which the report tells of */
+    if (!has_loaded) return;
+    struct group_inputs in = {.now_ms = group_clock_ms(),
+                              .topology = ctl_topology(ctl),
+                              .me = {ctl_me(ctl), ctl_life(ctl)},
+                              .report = &report};
+    (void)pthread_mutex_lock(&settings_lock);
+    in.settings = settings;
+    (void)pthread_mutex_unlock(&settings_lock);
+    flow_report(&report);
+    /* Without its control log a node can neither be promoted nor change the in-sync set. */
+    report.disk_failed |= ctl_failure(ctl) != NULL;
+    bool hurry = group_step(group, &in);
+    ask_waits(&in);
+    if (hurry || (waits != NULL && report.serial != group_status(group).orders->serial))
+        loop_wake_in(l, 1);
+}
+
+static void open_part(struct loop *l)
+{
+    cluster_group_settings_changed();
+    group = group_new(&(struct group_outputs){
+        .send = send_beat, .propose = propose, .obey = obey, .set_lease = set_lease, .ctx = l});
+}
+
+static void close_part(struct loop *l)
+{
+    (void)l;
+    ask_waits(NULL);
+    if (group != NULL) group_free(group);
+    group = NULL;
+}
+
+const struct loop_part cluster_group_part = {
+    .open = open_part, .on_turn = turn, .on_message = on_message, .close = close_part};

@@ -1,0 +1,23 @@
+/* node/cluster/group.h: this node in its group. Runs cluster/group.h on the ctl thread, between the bus, the control
+ * log and the data plane (node/flow). */
+#ifndef MOON_NODE_CLUSTER_GROUP_H
+#define MOON_NODE_CLUSTER_GROUP_H
+
+#include "cluster/group.h"
+#include "node/cluster/cluster.h"
+
+/* As the rows of node/config/cluster.c write them; the ctl thread gets a copy by the call below. */
+extern struct group_settings cluster_group_settings;
+void cluster_group_settings_changed(void);
+
+/* ---- the ctl thread */
+struct group *cluster_group(void);
+/* A command that waits for the group. `is_over` is asked after every step, with NULL when the node stops; once it
+ * says true, the wait is not touched again. */
+struct group_wait {
+    bool (*is_over)(struct group_wait *wait, const struct group_inputs *in);
+    struct group_wait *next;
+};
+void cluster_group_wait(struct group_wait *wait);
+
+#endif
