@@ -10,9 +10,9 @@
 
 #include "engines/engines.h"
 #include "node/config/config.h"
+#include "node/flow/flow.h"
 #include "node/late_log.h"
 #include "node/saving.h"
-#include "node/flow/flow.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"

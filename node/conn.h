@@ -62,7 +62,8 @@ enum conn_flag {
     CONN_HEEDED = 1 << 17,     /* its requests are looked at once more: pubsub/heed.h */
     CONN_WAIT_PAUSE = 1 << 18, /* CLIENT PAUSE (admin/pause.h): not parsed */
     CONN_TLS = 1 << 19,        /* secure.h */
-    CONN_COMMITS = 1 << 24, /* its replies may have to wait for replicas or the lease: flow/flow.h */
+    CONN_COMMITS =
+        1 << 24, /* its replies may have to wait for replicas or the lease: flow/flow.h */
 };
 /* What is under way for a connection: requests of one shard (its number), or … */
 enum pends_kind {

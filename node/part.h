@@ -25,7 +25,8 @@ typedef void part_conn(struct conn *c);
 struct worker_part {
     /* Of its state on each worker: zeroed, in cache lines of its own, there as long as the worker is. */
     size_t state_bytes;
-    bool cluster_only; /* outside of cluster mode the steps of a pass and conn_closed are left out, and cost nothing */
+    bool
+        cluster_only; /* outside of cluster mode the steps of a pass and conn_closed are left out, and cost nothing */
     /* The shard is there, its data is not. False: why was logged, and the node does not start. */
     bool (*open)(struct worker *w);
 

@@ -7,12 +7,12 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
+#include "node/flow/flow.h"
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/replication/role.h"
 #include "node/text.h"
-#include "node/flow/flow.h"
 #include "version.h"
 
 /* ---- PING, ECHO, QUIT, SELECT, RESET */

@@ -7,8 +7,8 @@
 #include "node/cluster/change.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/commands.h"
-#include "node/text.h"
 #include "node/flow/flow.h"
+#include "node/text.h"
 #include "shard/rt/sock.h"
 
 #define SHOWN_BYTES 128 /* of an argument, in an error */

@@ -6,9 +6,9 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "node/flow/flow.h"
 #include "node/pubsub/heed.h"
 #include "node/replication/role.h"
-#include "node/flow/flow.h"
 #include "shard/base/log.h"
 
 #define NO_DEBUG                                                                                   \

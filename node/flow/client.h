@@ -43,7 +43,7 @@ static inline enum topo_mode flow__level(const struct flow_client *fc)
 
 /* ---- admit.c */
 const char *flow__write_refusal(enum topo_mode level); /* NULL: a write at that level can commit */
-bool flow__redirect_blocked(struct conn *c); /* false: c does not wait for a key */
+bool flow__redirect_blocked(struct conn *c);           /* false: c does not wait for a key */
 
 /* ---- client_cmd.c */
 bool flow__token_is_applied(const struct flow_token *t);

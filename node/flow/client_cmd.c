@@ -43,7 +43,8 @@ void flow_run_token(struct call *c)
 {
     struct buf text = {.tag = MEM_REPLY};
     if (needs_cluster(c)) return;
-    buf_addf(&text, "%" PRIu64 "-%" PRIu64 "-%" PRIu64, group_number(), flows.history, flows.stream);
+    buf_addf(&text, "%" PRIu64 "-%" PRIu64 "-%" PRIu64, group_number(), flows.history,
+             flows.stream);
     for (uint32_t i = 0; i < flows.count; i++) {
         uint64_t most = 0; /* on a replica, some shards may have shown more than others */
         for (uint32_t shard = 0; shard < node.shards; shard++) {

@@ -17,7 +17,8 @@ static struct group_orders next_orders; /* under flows.lock */
 static atomic_bool pause_wanted = true; /* the first one recovers the position */
 static bool pause_asked;                /* worker 0's */
 static atomic_bool diverged, damaged;
-static _Atomic uint64_t open_workers; /* bits; the ctl thread starts before some and ends after some */
+static _Atomic uint64_t
+    open_workers; /* bits; the ctl thread starts before some and ends after some */
 
 void flow__wake(uint64_t workers)
 {
@@ -227,8 +228,8 @@ static bool is_alone(const struct worker *w)
     const struct group_orders *o = &flows.orders;
     uint16_t group = w->map != NULL ? w->map->nodes[w->map_me].group : SLOTMAP_NONE;
     if (group == SLOTMAP_NONE || w->map->groups[group].members_count > 1) return false;
-    return flows.stream == 0 &&
-           (o->serial == 0 || (o->role == GROUP_PRIMARY && o->service == GROUP_SERVE && !o->too_few));
+    return flows.stream == 0 && (o->serial == 0 || (o->role == GROUP_PRIMARY &&
+                                                    o->service == GROUP_SERVE && !o->too_few));
 }
 
 static void pass_begin(struct worker *w)

@@ -18,12 +18,12 @@ struct flow_node {
     struct group_orders orders;                    /* that are obeyed; serial 0: none yet */
     /* The stream of which the data is a copy, or the source. 0: none. */
     uint64_t stream, history;
-    uint32_t count;               /* of its flows */
-    uint64_t readers[SHARDS_MAX]; /* by flow: the shards that hold its slots */
-    bool leads;                   /* this node writes that stream */
-    bool loading;                 /* the data is no whole copy of any moment */
-    bool unplaced;                /* some changes are at FLOW_UNKNOWN */
-    bool started;                 /* the position was recovered from the log */
+    uint32_t count;                               /* of its flows */
+    uint64_t readers[SHARDS_MAX];                 /* by flow: the shards that hold its slots */
+    bool leads;                                   /* this node writes that stream */
+    bool loading;                                 /* the data is no whole copy of any moment */
+    bool unplaced;                                /* some changes are at FLOW_UNKNOWN */
+    bool started;                                 /* the position was recovered from the log */
     uint64_t resyncs[FLOW_KINDS], slots_repaired; /* as a replica */
     _Alignas(64) pthread_mutex_t lock;
     _Atomic uint64_t fsync_wanted[SHARDS_MAX]; /* by flow: up to there without delay */
@@ -37,7 +37,7 @@ struct flow_worker {
     bool tapped, applying, stopped;
     struct task output; /* after the pass and its write to the log */
     struct timer tick, retry;
-    uint64_t stop_ms; /* the node stops, and waits for replicas until then */
+    uint64_t stop_ms;        /* the node stops, and waits for replicas until then */
     _Atomic uint64_t obeyed; /* serial of the orders */
     /* By flow, of those that this shard reads. On a primary that is its own. */
     uint64_t applied[SHARDS_MAX];
@@ -76,11 +76,11 @@ static inline bool flow__is_wide(uint8_t engine, uint32_t opcode, uint16_t slot)
 }
 
 /* ---- flow.c */
-void flow__wake(uint64_t workers);        /* any thread: they make a pass */
-void flow__ask_pause(void);               /* any thread: the …_paused() functions are called soon */
+void flow__wake(uint64_t workers); /* any thread: they make a pass */
+void flow__ask_pause(void);        /* any thread: the …_paused() functions are called soon */
 void flow__retry(struct flow_worker *fw); /* another pass in a millisecond */
 void flow__want_output(struct flow_worker *fw);
-void flow__tap_shards(void); /* paused: while there is a stream, and only then */
+void flow__tap_shards(void);     /* paused: while there is a stream, and only then */
 void flow__hold_keys(bool hold); /* against expiry and eviction */
 /* Any worker: the data is no longer what its position says. `damaged`: nor a whole copy of anything. */
 void flow__diverge(bool damaged);

@@ -1,6 +1,7 @@
 #include "node/flow/plan.h"
 
-#define REPAIR_SLOTS_MAX (SLOT_COUNT / 4 * 3) /* beyond it one flush is quicker than deleting keys */
+#define REPAIR_SLOTS_MAX                                                                           \
+    (SLOT_COUNT / 4 * 3) /* beyond it one flush is quicker than deleting keys */
 
 static bool same_stream(const struct flow_position *a, const struct flow_position *b)
 {

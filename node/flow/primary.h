@@ -31,7 +31,8 @@ struct flow_feed {
     struct flow_lane *lanes; /* by flow */
     struct flow_have have;   /* worker 0's, as the next */
     bool needs_snapshot;
-    struct { /* the ctl thread's: it had all that was written at caught_ms, and is yet to reach `ends`, taken at ends_ms */
+    struct
+    { /* the ctl thread's: it had all that was written at caught_ms, and is yet to reach `ends`, taken at ends_ms */
         uint64_t caught_ms, ends_ms, ends[SHARDS_MAX];
     } lag;
 };

@@ -34,9 +34,10 @@ struct flow_inlet { /* one flow, on the worker that receives it */
 };
 extern struct flow_replica {
     struct flow_inlet inlets[SHARDS_MAX];
-    _Atomic uint32_t stage; /* enum replica_stage; up to PLANNED worker 0 moves it without a pause */
-    uint64_t attempt;       /* links of earlier ones are closed */
-    uint64_t down_ms;       /* when it last ceased to stream; 0: it never streamed */
+    _Atomic uint32_t
+        stage;        /* enum replica_stage; up to PLANNED worker 0 moves it without a pause */
+    uint64_t attempt; /* links of earlier ones are closed */
+    uint64_t down_ms; /* when it last ceased to stream; 0: it never streamed */
     struct flow_plan plan;
 } flow_replica;
 

@@ -9,7 +9,7 @@
 #define SNAPSHOT_SEND_BYTES (128u << 10) /* gathered before any is sent */
 #define SNAPSHOT_AHEAD_BYTES (2u << 20)  /* then the walk waits for the network */
 #define KEPT_BYTES (256u << 10)          /* of the backlog, though all replicas have them */
-#define ABSENT_MS 60000u                 /* so long the backlog is kept for a replica without a link */
+#define ABSENT_MS 60000u /* so long the backlog is kept for a replica without a link */
 #define HURRY_FACTOR 20u
 
 static struct flow_source *source_of(const struct flow_worker *fw)

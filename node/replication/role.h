@@ -51,8 +51,8 @@ struct role_replica {
 };
 /* Lies behind every write that was answered when it was taken. */
 struct role_mark {
-    uint64_t lsn[SHARDS_MAX]; /* in the log of each shard; 0: there is none */
-    uint64_t ticket;          /* in the PSYNC stream */
+    uint64_t lsn[SHARDS_MAX];                    /* in the log of each shard; 0: there is none */
+    uint64_t ticket;                             /* in the PSYNC stream */
     uint64_t flow_stream, flow_ends[SHARDS_MAX]; /* in a cluster group */
 };
 typedef void role_visit(void *ctx, const struct role_replica *replica);

@@ -5,6 +5,7 @@ INFO_DIFFERENCES = {
     ("command|getkeysandflags", "arity"): "-3 since 7.2: a command may have no arguments",
     ("config|resetstat", "tips"): "told to all nodes since 7.2",
     ("config|rewrite", "tips"): "told to all nodes since 7.2",
+    ("readonly", "arity"): "Moon takes MAXLAG and AFTER",
     ("wait", "flags"): "scripts may call it since 7.2",
     ("wait", "acl categories"): "it blocks since 7.2",
 }
