@@ -1,5 +1,7 @@
 /* Ties the folder to the node: orders and connections from the ctl thread, the pause in which worker 0 acts on them, the tap,
  * and the steps of a worker's pass. */
+#include "node/flow/flow.h"
+
 #include "node/cluster/cluster.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
