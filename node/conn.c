@@ -14,6 +14,7 @@
 #include "node/flow/flow.h"
 #include "node/pubsub/heed.h"
 #include "node/push.h"
+#include "node/replication/replicas.h"
 #include "node/secure.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
@@ -797,6 +798,7 @@ static void on_sent(struct io_stream *s, int32_t err)
         return;
     }
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
+    if (unlikely(c->part[CONN_PART(replication)] != NULL)) replicas_sent(c);
     if (c->sending.cap > OUT_RESUME_BYTES) buf_shrink(&c->sending, 0);
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (unlikely(c->returned_count > 0))

@@ -1,6 +1,8 @@
 /* How much of the memory connections may have together. Clients write whole pipelines before they read a reply, so what
  * they did not read is kept, as Redis keeps it, while there is memory for it: a quarter of what the process may have. Over
  * that, who has more than a little unread is not run until others have read, or it is closed (client-write-timeout-ms). */
+#include "node/conn_memory.h"
+
 #include <stdio.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -43,7 +45,7 @@ static uint64_t read_memory_bytes(void)
 }
 
 /* Limits may be changed while the process runs. */
-static uint64_t memory_bytes(int64_t now_ms)
+uint64_t process_memory_bytes(int64_t now_ms)
 {
     static _Thread_local uint64_t most;
     static _Thread_local int64_t looked_ms;
@@ -57,7 +59,7 @@ static uint64_t memory_bytes(int64_t now_ms)
 bool conn__memory_is_short(const struct conn *c)
 {
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
-    return mem_live_bytes(MEM_CONN) > memory_bytes(now_ms) / CONNS_SHARE;
+    return mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
 }
 
 bool conn__look_at_memory(struct conn *c)

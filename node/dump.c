@@ -16,8 +16,11 @@
 #include "node/config/config.h"
 #include "node/dump_file.h"
 #include "node/dump_unit.h"
+#include "node/replication/role.h"
+#include "node/replication/staging.h"
 #include "node/saving.h"
 #include "node/text.h"
+#include "shard/base/cpu.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"
 #include "shard/rdb/rdb.h"
@@ -43,6 +46,8 @@ struct told {
 static enum rc begin_walks(struct worker *w);
 static void cannot_begin(enum rc rc);
 static const struct saving dump = {.begin = begin_walks, .failed = cannot_begin};
+static void cannot_send(enum rc rc);
+static const struct saving sending = {.begin = begin_walks, .failed = cannot_send};
 
 static struct {
     pthread_mutex_t mutex;
@@ -55,6 +60,7 @@ static struct {
     struct snap_dump out[SHARDS_MAX];
     struct buf libraries; /* of functions, and what engines keep beside the keys */
     uint64_t begin_dirty;
+    const struct dump_sink *sink; /* NULL: the file */
 
     /* Others read these. */
     atomic_bool failed; /* for a reason: not if it was cancelled */
@@ -161,6 +167,10 @@ static void fail(struct file *f, int err)
 static void write_out(struct file *f, struct bytes b, bool sums)
 {
     if (sums) f->sum = crc64(f->sum, b.data, b.len);
+    if (run.sink != NULL) {
+        if (atomic_load(&run.stops) || !run.sink->write(b)) fail(f, ECANCELED);
+        return;
+    }
     int err = f->err == 0 ? dump_file_write(&f->out, b) : 0;
     if (err != 0) fail(f, err);
     f->bytes += b.len;
@@ -194,7 +204,7 @@ static void write_all(struct file *f)
     rdb_save_end(&around, f->sum);
     write_out(f, buf_bytes(&around), false);
     buf_free(&around);
-    int err = f->err == 0 ? dump_file_end(&f->out) : 0;
+    int err = f->err == 0 && run.sink == NULL ? dump_file_end(&f->out) : 0;
     if (err != 0) fail(f, err);
 }
 
@@ -247,7 +257,25 @@ static void *write_file(void *arg)
     return NULL;
 }
 
+static void *write_to_sink(void *arg)
+{
+    (void)arg;
+    struct file f = {.fd = -1};
+    log_set_thread("dump");
+    cpu_unpin_thread();
+    write_all(&f);
+    run.sink->end(f.err == 0);
+    saving_over();
+    return NULL;
+}
+
 /* ---- 1 */
+
+static bool is_data(uint8_t db, const struct record *r)
+{
+    (void)r;
+    return !staging_owns(db);
+}
 
 static enum rc begin_walks(struct worker *leader)
 {
@@ -263,10 +291,13 @@ static enum rc begin_walks(struct worker *leader)
     int64_t now_ms = reactor_now_ms(&leader->shard.reactor);
     for (uint32_t i = 0; i < node.shards; i++) {
         snap_dump_init(&run.out[i], now_ms);
-        snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, now_ms);
+        run.out[i].out.wants = is_data;
     }
+    if (run.sink != NULL) run.sink->begin(&run.libraries, run.out);
+    for (uint32_t i = 0; i < node.shards; i++)
+        snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, run.sink != NULL ? 0 : now_ms);
     /* Without a thread there is nobody to write, nor to end it. */
-    int err = pthread_create(&thread, NULL, write_file, NULL);
+    int err = pthread_create(&thread, NULL, run.sink != NULL ? write_to_sink : write_file, NULL);
     assert(err == 0);
     (void)pthread_detach(thread);
     return RC_OK;
@@ -280,7 +311,21 @@ static void cannot_begin(enum rc rc)
     saving_over();
 }
 
+static void cannot_send(enum rc rc)
+{
+    (void)rc;
+    run.sink->end(false);
+    saving_over();
+}
+
 /* ---- worker 0 */
+
+bool dump_send(struct worker *w, const struct dump_sink *sink)
+{
+    if (!saving_begin(w, &sending)) return false;
+    run.sink = sink;
+    return true;
+}
 
 static void arm(struct worker *w)
 {
@@ -290,6 +335,7 @@ static void arm(struct worker *w)
 enum dump_begin dump_begin(struct worker *w)
 {
     if (saving_begin(w, &dump)) {
+        run.sink = NULL;
         run.tried_ms = (int64_t)reactor_mono_ms(&w->shard.reactor);
         return DUMP_BEGINS;
     }
@@ -369,7 +415,8 @@ bool dump_is_due_at_stop(void)
 {
     char points[256];
     config_text("save", points);
-    return !config.appendonly && points[0] != 0 && !node_loading();
+    return !config.appendonly && points[0] != 0 && !node_loading() &&
+           !(atomic_load(&role_limits) & ROLE_LOADING);
 }
 
 void dump_and_stop(void)
@@ -417,9 +464,9 @@ static bool open_part(struct worker *w)
 
 static bool owes(const struct worker *w)
 {
-    if (saving_now() == &dump) atomic_store(&run.stops, true);
-    return part_of(w)->out != NULL ||
-           (w->index == 0 && (saving_now() == &dump || run.waiters != NULL));
+    bool runs = saving_now() == &dump || saving_now() == &sending;
+    if (runs) atomic_store(&run.stops, true);
+    return part_of(w)->out != NULL || (w->index == 0 && (runs || run.waiters != NULL));
 }
 
 const struct worker_part dump_part = {

@@ -21,6 +21,17 @@ void dump_schedule(struct worker *w);
 enum dump_cancelled { DUMP_NONE, DUMP_CANCELLED, DUMP_UNSCHEDULED };
 enum dump_cancelled dump_cancel(struct worker *w);
 
+/* The same bytes for somebody else than the file. Keys past their time are among them. */
+struct snap_dump;
+struct dump_sink {
+    /* All shards are paused: it may add fields about the file, and change the format of each shard. */
+    void (*begin)(struct buf *about, struct snap_dump *formats);
+    /* On a thread of their own, which may wait. False: no more is wanted. */
+    bool (*write)(struct bytes b);
+    void (*end)(bool whole); /* also if it could not begin */
+};
+MUST_CHECK bool dump_send(struct worker *w, const struct dump_sink *sink); /* false: hindered */
+
 /* Without a log, and with save points, all keys are saved before the node stops, as redis-server does. Any thread. */
 bool dump_is_due_at_stop(void);
 /* Saves them, then the node stops; it goes on if that fails. Any thread. */

@@ -9,6 +9,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/pubsub/subscribers.h"
+#include "node/replication/replicas.h"
 
 enum { IS, IS_NOT, SIDES };
 enum text {
@@ -125,6 +126,7 @@ static int64_t number_of(const struct conn *c, enum number n)
     const struct session *s = &c->session;
     switch (n) {
     case NUMBER_CLASS:
+        if (replicas_has(c)) return CLIENT_REPLICA;
         return channel_any(c) ? CLIENT_PUBSUB : CLIENT_NORMAL;
     case NUMBER_USER:
         return s->authenticated ? s->user : ACL_DEFAULT;
@@ -189,7 +191,7 @@ static bool read_class(struct call *c, struct bytes type, int64_t *out)
         enum client_class class;
     } classes[] = {{"normal", CLIENT_NORMAL},   {"pubsub", CLIENT_PUBSUB},
                    {"replica", CLIENT_REPLICA}, {"slave", CLIENT_REPLICA},
-                   {"master", CLIENT_REPLICA},  {"primary", CLIENT_REPLICA}};
+                   {"master", CLIENT_CLASSES},  {"primary", CLIENT_CLASSES}};
     for (size_t i = 0; i < COUNT_OF(classes); i++) {
         if (!bytes_is(type, classes[i].word)) continue;
         *out = classes[i].class;

@@ -8,6 +8,8 @@
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
+#include "node/replication/follow.h"
+#include "node/replication/replicas.h"
 #include "node/replication/wait.h"
 
 /* ---- a line of LIST */
@@ -19,6 +21,7 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
         bool on;
         char flag;
     } shown[] = {{monitor_is(c), 'O'},
+                 {replicas_has(c), 'S'},
                  {channel_any(c), 'P'},
                  {c->flags & CONN_MULTI, 'x'},
                  {block_shown(c) || (c->flags & CONN_WAIT_PAUSE), 'b'},
@@ -151,6 +154,11 @@ static void kill_join(struct call *c, void *arg, const struct bytes *parts, uint
 void client_run_kill(struct call *c)
 {
     bool one = c->argc == 3;
+    if (c->argc == 4 && bytes_is(c->argv[2], "type") &&
+        (bytes_is(c->argv[3], "master") || bytes_is(c->argv[3], "primary"))) {
+        reply_i64(c->reply, follow_reconnect()); /* the link to the primary is no connection here */
+        return;
+    }
     struct client_filter *f =
         one ? client_filter_address(c->argv[2]) : client_filter_new(c, 2, true);
     if (f == NULL) return;

@@ -4,11 +4,13 @@
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/book.h"
 #include "node/pubsub/heed.h"
+#include "node/replication/replicas.h"
 #include "shard/script/script.h"
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* who changes the three below */
 static _Atomic uint64_t until_ms;                        /* monotonic; 0: there is none */
 static atomic_bool all;                                  /* reads wait, too */
+static atomic_bool writes_held;                          /* by pause_writes() */
 
 struct pausing {          /* of a worker */
     struct idset waiting; /* connection's id → its index */
@@ -23,7 +25,8 @@ static struct pausing *pausing_of(const struct worker *w)
 
 bool pause_on(void)
 {
-    return atomic_load_explicit(&until_ms, memory_order_relaxed) != 0;
+    return atomic_load_explicit(&until_ms, memory_order_relaxed) != 0 ||
+           atomic_load_explicit(&writes_held, memory_order_relaxed);
 }
 
 /* ---- who waits */
@@ -46,7 +49,7 @@ static bool may_write(struct conn *c, const struct request *rq)
 
 bool pause_holds(struct worker *w, struct conn *c, const struct request *rq)
 {
-    if (!pause_on()) return false;
+    if (!pause_on() || replicas_has(c)) return false;
     if (!atomic_load_explicit(&all, memory_order_relaxed) && !may_write(c, rq)) return false;
     c->flags |= CONN_WAIT_PAUSE;
     c->skip_batch = w->batch_id;
@@ -88,8 +91,15 @@ static void end_if_due(uint64_t now_ms)
     (void)pthread_mutex_unlock(&lock);
 }
 
-/* It began, ended, or may be over. */
-static void look(struct worker *w)
+void pause_writes(bool on)
+{
+    if (atomic_exchange(&writes_held, on) == on) return;
+    atomic_fetch_add(&node.shared.key_holds, on ? 1 : UINT32_MAX);
+    for (uint32_t i = 0; on && i < node.shards; i++)
+        heed_everyone(node.workers[i]);
+}
+
+void pause_look(struct worker *w)
 {
     uint64_t now_ms = clock_mono_ns(w->shard.reactor.clock) / 1000000;
     end_if_due(now_ms);
@@ -104,14 +114,14 @@ static void look(struct worker *w)
 
 static void fire(struct timer *t)
 {
-    look(container_of(t, struct pausing, timer)->worker);
+    pause_look(container_of(t, struct pausing, timer)->worker);
 }
 
 static void look_part(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
-    look(w);
+    pause_look(w);
 }
 
 static void done(struct call *c, void *arg, const struct bytes *parts, uint32_t count)

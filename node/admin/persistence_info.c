@@ -5,13 +5,16 @@
 #include "node/dump.h"
 #include "node/import/import.h"
 #include "node/load.h"
+#include "node/replication/role.h"
+#include "node/replication/staging.h"
 #include "node/saving.h"
 
 void loading_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    info_i64(w, "loading", node_loading());
-    info_i64(w, "async_loading", 0);
+    bool syncs = atomic_load(&role_limits) & ROLE_LOADING;
+    info_i64(w, "loading", node_loading() || syncs);
+    info_i64(w, "async_loading", staging_loads() && !syncs);
     struct checkpoint_facts c;
     struct dump_facts d;
     checkpoint_facts(&c);

@@ -1,50 +1,61 @@
 /* Settings of replicas and of who they follow. */
 #include "node/config/rows.h"
 #include "node/replication/options.h"
+#include "node/replication/part.h"
 #include "node/replication/role.h"
-#include "shard/base/num.h"
 
 struct replication_opts replication_opts;
 
+NAMES(diskless_names, {"disabled", LOAD_DISABLED}, {"on-empty-db", LOAD_ON_EMPTY},
+      {"swapdb", LOAD_SWAPDB});
 /* Without effect here: only the names count. */
-NAMES(diskless_names, {"disabled", 0}, {"on-empty-db", 0}, {"swapdb", 0});
 NAMES(propagation_names, {"ignore", 0}, {"panic", 0}, {"panic-on-replicas", 0});
 
-static bool check_replicaof(struct bytes text, const char **error_out)
+static bool parse_replicaof(struct bytes text, bool apply, const char **error_out)
 {
     struct bytes words[2];
-    int64_t port;
+    char host[ROLE_HOST_BYTES] = "";
+    uint32_t port = 0;
     int n = config__words(text, words, 2);
     *error_out = "wrong number of arguments: a host and a port";
-    if (n == 0) return true;
-    if (n != 2) return false;
+    if (n != 0 && n != 2) return false;
     *error_out = "Invalid master port";
-    return num_parse_i64(words[1], &port) && port >= 0 && port <= 65535;
+    if (n == 2 && !replication_read_port(words[1], &port)) return false;
+    *error_out = "Invalid master host: give a host name or an address";
+    if (n == 2 && !replication_read_host(words[0], host)) return false;
+    if (!apply) return true;
+    memcpy(replication_opts.host, host, sizeof host);
+    replication_opts.port = port;
+    return true;
 }
 
-#define LATER "replication is not there yet"
+static void print_replicaof(struct buf *out)
+{
+    if (replication_opts.host[0] != 0)
+        buf_addf(out, "%s %u", replication_opts.host, replication_opts.port);
+}
 
 // clang-format off
 static const struct directive rows[] = {
-    WORDS("replicaof", "", FIXED, ALSO("slaveof"), REFUSED(LATER), .several = true, .off = "no one", .check = check_replicaof),
-    WORDS("primaryauth", "", ALSO("masterauth"), .sensitive = true),
-    WORDS("primaryuser", "", ALSO("masteruser"), .sensitive = true),
+    {.name = "replicaof", .type = CONFIG_LIST, .preset = "", START, FIXED, ALSO("slaveof"), .off = "no one", .parse = parse_replicaof, .print = print_replicaof},
+    TEXT("primaryauth", replication_opts.password, "", LIVE, ALSO("masterauth"), .sensitive = true),
+    TEXT("primaryuser", replication_opts.user, "", LIVE, ALSO("masteruser"), .sensitive = true),
     BOOL("replica-serve-stale-data", replication_opts.serve_stale, "yes", LIVE, ALSO("slave-serve-stale-data")),
     BOOL("replica-read-only", replication_opts.read_only, "yes", LIVE, ALSO("slave-read-only")),
     FLAG("repl-diskless-sync", "yes", NONE),
     NUMBER("repl-diskless-sync-delay", "5", I32, NONE),
     NUMBER("repl-diskless-sync-max-replicas", "0", I32, NONE),
-    CHOICE("repl-diskless-load", diskless_names, "disabled", .denied_loading = true),
+    ENUM("repl-diskless-load", replication_opts.load, diskless_names, "disabled", LIVE, .denied_loading = true),
     FLAG("dual-channel-replication-enabled", "no", NONE),
-    NUMBER("repl-ping-replica-period", "10", 1, INT32_MAX, ALSO("repl-ping-slave-period")),
-    NUMBER("repl-timeout", "60", 1, INT32_MAX, NONE),
+    U32("repl-ping-replica-period", replication_opts.ping_s, "10", 1, INT32_MAX, LIVE, ALSO("repl-ping-slave-period")),
+    U32("repl-timeout", replication_opts.timeout_s, "60", 1, INT32_MAX, LIVE),
     FLAG("repl-disable-tcp-nodelay", "no", NONE),
-    BYTES("repl-backlog-size", "10485760", 1, INT64_MAX, .least = 16384, .most = INT64_MAX),
-    NUMBER("repl-backlog-ttl", "3600", I64, NONE),
+    SIZE("repl-backlog-size", replication_opts.backlog_bytes, "10485760", 1, INT64_MAX, LIVE, .least = 16384, .most = INT64_MAX),
+    NUMBER("repl-backlog-ttl", "3600", I64, LIVE, .target = &replication_opts.backlog_ttl_s),
     U32("replica-priority", replication_opts.priority, "100", 0, INT32_MAX, LIVE, ALSO("slave-priority")),
     BOOL("replica-announced", replication_opts.announced, "yes", LIVE),
-    WORDS("replica-announce-ip", "", ALSO("slave-announce-ip")),
-    NUMBER("replica-announce-port", "0", 0, 65535, ALSO("slave-announce-port")),
+    TEXT("replica-announce-ip", replication_opts.announce_ip, "", LIVE, ALSO("slave-announce-ip")),
+    U32("replica-announce-port", replication_opts.announce_port, "0", 0, 65535, LIVE, ALSO("slave-announce-port")),
     U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = role_count_replicas),
     U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),

@@ -3,6 +3,7 @@
 
 #include "node/cluster/bus.h"
 #include "node/config/rows.h"
+#include "node/replication/options.h"
 #include "shard/rt/tls.h"
 
 struct tls_opts tls_opts;
@@ -29,7 +30,6 @@ static void apply_tls_cluster(void)
     tls_opts.cluster_given = config__source_of("tls-cluster") != FROM_PRESET;
 }
 
-#define LATER "there are no replicas yet"
 /* The bus reads them, too. */
 #define FILE_OF_BOTH(n, field, ...)                                                                \
     TEXT(n, tls_opts.field, "", LIVE, .applied = cluster_bus_reload, __VA_ARGS__)
@@ -55,7 +55,7 @@ static const struct directive rows[] = {
     BOOL("tls-session-caching", tls_opts.resume, "yes", LIVE),
     U32("tls-session-cache-size", tls_opts.sessions_max, "20480", 0, INT32_MAX, LIVE),
     U32("tls-session-cache-timeout", tls_opts.session_s, "300", 0, INT32_MAX, LIVE),
-    FLAG("tls-replication", "no", REFUSED(LATER)),
+    BOOL("tls-replication", replication_opts.tls, "no", LIVE),
     BOOL("tls-cluster", tls_opts.cluster, "no", START, .applied = apply_tls_cluster),
     TEXT("tls-cluster-name", tls_opts.cluster_name, "", START),
 };

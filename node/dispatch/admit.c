@@ -2,12 +2,14 @@
 #include "node/dispatch/admit.h"
 
 #include "node/acl/acl.h"
+#include "node/admin/pause.h"
 #include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/flow/flow.h"
 #include "node/pubsub/heed.h"
+#include "node/replication/failover.h"
 #include "node/replication/role.h"
 #include "shard/base/log.h"
 
@@ -184,6 +186,7 @@ const char *admit_call(const struct request *rq)
 
 static COLD bool fits_role(struct conn *c, const struct request *rq)
 {
+    if (failover_runs() && pause_holds(c->worker, c, rq)) return false; /* it may be given up */
     const char *error = role_refusal(c, rq);
     if (error != NULL) dispatch_refuse(c, rq, error);
     return error == NULL;

@@ -6,6 +6,7 @@
 
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/txn_priv.h"
+#include "node/replication/feed.h"
 
 void barrier_idle(struct worker *w, uint32_t *spins)
 {
@@ -88,6 +89,7 @@ void barrier_begin_inside(struct worker *w)
 void barrier_end(void)
 {
     uint64_t asleep = node.barrier.asleep, paused = node.barrier.paused;
+    feed_flush();
     for (uint64_t left = asleep; left != 0; left &= left - 1) {
         struct worker *peer = node.workers[__builtin_ctzll(left)];
         bool wake = borrow__settle(peer);
@@ -117,6 +119,7 @@ void barrier_pause(void)
     uint32_t spins = 0;
     uint64_t turn = atomic_load_explicit(&node.barrier.turn, memory_order_acquire);
     if (!(turn & 1)) return;
+    feed_flush();
     reactor_give(r, TOKEN_PAUSED);
     while (atomic_load_explicit(&node.barrier.turn, memory_order_acquire) == turn ||
            !reactor_try_take(r, TOKEN_PAUSED))

@@ -26,6 +26,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/txn_priv.h"
+#include "node/replication/feed.h"
 
 #define HOLD_NS_MAX 50000u /* what a wake takes; in ticks, too, or less */
 /* Of one command over several shards: more is done sooner side by side. */
@@ -279,6 +280,7 @@ void borrow__run_all(struct worker *w, struct conn *c, const struct txn_plan *pl
 
 bool borrow__settle(struct worker *owner)
 {
+    feed_flush();
     shard_pass_end(&owner->shard);
     if (unlikely(owner->owes_publish || block_served(owner))) dispatch__publish_for(owner);
     return reactor_owed(&owner->shard.reactor) || owner->dirty != NULL ||

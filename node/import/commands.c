@@ -123,7 +123,7 @@ static bool select_db(struct replay *p, const struct resp_request *r)
 }
 
 /* From now on: the few commands that say so count from the time at which they are read, as in Redis. */
-static int64_t time_of(const struct resp_request *r)
+int64_t import_time_of(const struct resp_request *r)
 {
     static const char *const relative[] = {"expire", "pexpire", "setex", "psetex",
                                            "eval",   "evalsha", NULL};
@@ -159,7 +159,7 @@ static bool run(struct replay *p, const struct resp_request *r)
         rq.key = db_key(p->db, r->argv[spec->keys.first]);
     struct reply reply = {.out = &p->said, .proto = 2};
     p->said.len = 0;
-    cross->home_ms = cross->others_ms = cross->home->run.now_ms = time_of(r);
+    cross->home_ms = cross->others_ms = cross->home->run.now_ms = import_time_of(r);
     multi_run_spread(cross, &rq, &reply);
     if (!reply.errored) return true;
     return rdb_fail_at(&p->file->in, p->at, RC_CORRUPT, "%.*s is refused: %.*s",

@@ -16,6 +16,9 @@ MUST_CHECK bool import_run(struct io *io, const sigset_t *signals);
 /* A worker, meanwhile. False: the node stops. */
 MUST_CHECK bool import_follow(struct worker *w);
 
+/* The time at which a command that Redis has logged or replicated is to run; mostly 0, so that no key counts as expired. */
+int64_t import_time_of(const struct resp_request *r);
+
 /* ---- for INFO: files that were read, and that are there but were not; empty: none */
 const char *import_read_files(void);
 const char *import_unread_files(void);

@@ -6,6 +6,7 @@
 #include "node/commands.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
+#include "node/replication/feed.h"
 #include "shard/base/hash.h"
 
 #define KEEP_BYTES (16u << 10) /* of buffers for messages */
@@ -104,6 +105,7 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
                                     struct bytes message)
 {
+    feed_publish(kind == CHANNEL_SHARD, channel, message);
     if (w->map != NULL) cluster_publish(w, kind == CHANNEL_SHARD, channel, message);
     return channel_publish(w, kind, channel, message);
 }

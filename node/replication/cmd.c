@@ -1,5 +1,8 @@
 /* The commands of replication. */
 #include "node/commands.h"
+#include "node/replication/failover.h"
+#include "node/replication/follow.h"
+#include "node/replication/replicas.h"
 #include "node/replication/role.h"
 #include "node/replication/wait.h"
 
@@ -45,39 +48,26 @@ static void run_role(struct call *c)
     reply_later_done(c->reply, list, l.count);
 }
 
-static void run_replicaof(struct call *c)
-{
-    if (bytes_is(c->argv[1], "no") && bytes_is(c->argv[2], "one"))
-        reply_ok(c->reply);
-    else
-        reply_error(c->reply,
-                    "ERR this node cannot follow another one: replication is not there yet");
-}
-
-static void run_failover(struct call *c)
-{
-    if (c->argc == 2 && bytes_is(c->argv[1], "abort"))
-        reply_error(c->reply, "ERR No failover in progress.");
-    else if (c->argc == 1 || bytes_is(c->argv[1], "to") || bytes_is(c->argv[1], "timeout"))
-        reply_error(c->reply, "ERR FAILOVER requires connected replicas.");
-    else
-        reply_error(c->reply, ERR_SYNTAX);
-}
-
 #define REPLICATION .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .complexity = "O(1)"
 #define REPLICAOF                                                                                  \
-    .run_conn = run_replicaof, .arity = 3,                                                         \
+    .run_conn = follow_run_replicaof, .arity = 3,                                                  \
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_ASYNC_LOADING, REPLICATION
+#define SYNCS                                                                                      \
+    .run_conn = replicas_run_sync,                                                                 \
+    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING | CMD_NO_MULTI, REPLICATION
 #define WAITS                                                                                      \
     .flags = CMD_BLOCKING | CMD_IN_SCRIPTS, .acl = ACL_CONNECTION, .group = "generic",             \
     .complexity = "O(1)"
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "FAILOVER", .run_conn = run_failover, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .since = "6.2.0", .summary = "Hands over to a replica; there is none.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
-    {.name = "REPLICAOF", REPLICAOF, .since = "5.0.0", .summary = "Makes the node a master, which it is.", .syntax = "<host port | NO ONE>"},
+    {.name = "FAILOVER", .run_conn = failover_run, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .since = "6.2.0", .summary = "Changes places with a replica, losing no write.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
+    {.name = "PSYNC", SYNCS, .arity = -3, .since = "2.8.0", .summary = "Asks for the replication stream from an offset on.", .syntax = "replicationid offset"},
+    {.name = "REPLCONF", .run_conn = replicas_run_replconf, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ALLOW_BUSY, REPLICATION, .since = "3.0.0", .summary = "Tells a primary about its replica.", .syntax = "[option value [option value ...]]"},
+    {.name = "REPLICAOF", REPLICAOF, .since = "5.0.0", .summary = "Makes the node a replica of another, or a primary.", .syntax = "<host port | NO ONE>"},
     {.name = "ROLE", .run_conn = run_role, .arity = 1, .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_FAST, REPLICATION, .since = "2.8.12", .summary = "Returns the node's part in replication.", .syntax = ""},
     {.name = "SLAVEOF", REPLICAOF, .since = "1.0.0", .summary = "The old name of REPLICAOF.", .syntax = "<host port | NO ONE>"},
+    {.name = "SYNC", SYNCS, .arity = 1, .since = "1.0.0", .summary = "Asks for a snapshot and the replication stream.", .syntax = ""},
     {.name = "WAIT", .run_conn = wait_run, .arity = 3, WAITS, .since = "3.0.0", .summary = "Returns how many replicas have the writes of this connection.", .syntax = "numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
     {.name = "WAITAOF", .run_conn = wait_run_aof, .arity = 4, WAITS, .since = "7.2.0", .summary = "Waits until the writes of this connection are on the disk.", .syntax = "numlocal numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
 };

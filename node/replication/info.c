@@ -1,17 +1,21 @@
 /* What INFO says about replication, in Redis's fields: Sentinel and operators read them. */
 #include "node/admin/info.h"
 
-#include <stdio.h>
-
+#include "node/replication/apply.h"
+#include "node/replication/backlog.h"
+#include "node/replication/failover.h"
+#include "node/replication/feed.h"
 #include "node/replication/options.h"
 #include "node/replication/role.h"
 
 void sync_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    info_i64(w, "sync_full", 0);
-    info_i64(w, "sync_partial_ok", 0);
-    info_i64(w, "sync_partial_err", 0);
+    backlog_lock();
+    info_u64(w, "sync_full", backlog.full_syncs);
+    info_u64(w, "sync_partial_ok", backlog.partial_syncs);
+    info_u64(w, "sync_partial_err", backlog.partial_refusals);
+    backlog_unlock();
 }
 
 static void write_primary(struct info_writer *w)
@@ -34,6 +38,7 @@ static void write_primary(struct info_writer *w)
     info_u64(w, "slave_priority", replication_opts.priority);
     info_i64(w, "slave_read_only", replication_opts.read_only);
     info_i64(w, "replica_announced", replication_opts.announced);
+    info_u64(w, "replica_refused_commands", apply_refusals());
 }
 
 struct listing {
@@ -69,13 +74,16 @@ void replication_info(struct info_writer *w, const struct info_sums *t)
     info_str(w, "role", replica ? "slave" : "master");
     if (replica) write_primary(w);
     write_replicas(w);
-    info_str(w, "master_failover_state", "no-failover");
-    info_str(w, "master_replid", node.run_id);
-    info_str(w, "master_replid2", "0000000000000000000000000000000000000000");
-    info_u64(w, "master_repl_offset", role_offset());
-    info_i64(w, "second_repl_offset", -1);
-    info_i64(w, "repl_backlog_active", 0);
-    info_i64(w, "repl_backlog_size", 0);
-    info_i64(w, "repl_backlog_first_byte_offset", 0);
-    info_i64(w, "repl_backlog_histlen", 0);
+    uint64_t offset = role_offset();
+    info_str(w, "master_failover_state", failover_state());
+    backlog_lock();
+    info_str(w, "master_replid", backlog.id);
+    info_str(w, "master_replid2", backlog.previous_id);
+    info_u64(w, "master_repl_offset", offset);
+    info_i64(w, "second_repl_offset", backlog.previous_end < 0 ? -1 : backlog.previous_end + 1);
+    info_i64(w, "repl_backlog_active", feed_on);
+    info_u64(w, "repl_backlog_size", replication_opts.backlog_bytes);
+    info_u64(w, "repl_backlog_first_byte_offset", feed_on ? backlog.ring.first + 1 : 0);
+    info_u64(w, "repl_backlog_histlen", backlog.ring.end - backlog.ring.first);
+    backlog_unlock();
 }

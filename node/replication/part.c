@@ -1,7 +1,18 @@
 #include "node/replication/part.h"
 
+#include <ctype.h>
+
+#include "node/admin/pause.h"
+#include "node/config/config.h"
+#include "node/conn_memory.h"
 #include "node/dispatch/block.h"
+#include "node/replication/backlog.h"
+#include "node/replication/control.h"
+#include "node/replication/feed.h"
+#include "node/replication/follow.h"
+#include "node/replication/replicas.h"
 #include "node/replication/role.h"
+#include "node/replication/staging.h"
 #include "node/replication/wait.h"
 
 static _Atomic uint32_t *due_of(const struct worker *w)
@@ -26,24 +37,94 @@ static void release_writer(struct conn *c, void *ctx)
         conn_close_after_reply(c);
 }
 
+static void on_demoted(struct worker *w)
+{
+    worker_each_conn(w, release_writer, NULL);
+    if (w->index != 0 || !config.cluster_enabled) return;
+    backlog_lock(); /* what the cluster replicates to this node is not in its stream */
+    backlog_restart(NULL, backlog.ring.end);
+    backlog_unlock();
+}
+
 static bool pending(const struct worker *w)
 {
     return atomic_load(due_of(w)) != 0;
 }
 
+/* Out of line: a pass without news pays for one test. */
+__attribute__((noinline)) static void see_to_due(struct worker *w)
+{
+    feed_flush(); /* first, so that replicas of this worker get it in this pass */
+    uint32_t due = atomic_exchange(due_of(w), 0);
+    if (due & WAKE_DEMOTED) on_demoted(w);
+    if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
+    if (due & WAKE_PAUSE) pause_look(w);
+    if (due & WAKE_STAGING) staging_wake(w);
+    if (due & WAKE_CONTROL) control_step(w);
+    if (due & WAKE_REPLICAS) replicas_send(w);
+}
+
 static void end_pass(struct worker *w)
 {
-    if (likely(!pending(w))) return;
-    uint32_t due = atomic_exchange(due_of(w), 0);
-    if (due & WAKE_DEMOTED) worker_each_conn(w, release_writer, NULL);
-    if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
+    if (unlikely(pending(w))) see_to_due(w);
 }
 
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (w->index == 0) role_count_replicas();
+    replicas_cron(w);
+    if (w->index == 0) control_cron();
 }
 
-const struct worker_part replication_part = {
-    .state_bytes = sizeof(uint32_t), .pass_end = end_pass, .pending = pending, .cron = cron};
+static bool open_part(struct worker *w)
+{
+    staging_open(w);
+    return w->index != 0 || control_open();
+}
+
+static bool owes(const struct worker *w)
+{
+    follow_notify();
+    return follow_has_threads() || replicas_owed(w);
+}
+
+static void close_part(struct worker *w)
+{
+    (void)w;
+    feed_close();
+}
+
+const struct worker_part replication_part = {.state_bytes = sizeof(uint32_t),
+                                             .open = open_part,
+                                             .pass_end = end_pass,
+                                             .pending = pending,
+                                             .cron = cron,
+                                             .conn_closed = replicas_forget,
+                                             .owes = owes,
+                                             .close = close_part};
+
+/* ---- shared */
+
+bool replication_read_host(struct bytes text, char out[static ROLE_HOST_BYTES])
+{
+    if (text.len == 0 || text.len >= ROLE_HOST_BYTES) return false;
+    for (size_t i = 0; i < text.len; i++)
+        if (!isalnum(text.data[i]) && memchr(".-_:%", text.data[i], 5) == NULL) return false;
+    memcpy(out, text.data, text.len);
+    out[text.len] = 0;
+    return true;
+}
+
+bool replication_read_port(struct bytes text, uint32_t *out)
+{
+    uint64_t port;
+    if (!num_parse_u64(text, &port) || port > UINT16_MAX) return false;
+    *out = (uint32_t)port;
+    return true;
+}
+
+bool replication_memory_fits(uint64_t more_bytes)
+{
+    uint64_t most = process_memory_bytes(clock_wall_us(&clock_real) / 1000);
+    return mem_live_bytes_all() + more_bytes < most - most / 10;
+}

@@ -1,6 +1,7 @@
 #include "node/replication/role.h"
 
 #include "node/dispatch/dispatch.h"
+#include "node/replication/follow.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "shard/base/log.h"
@@ -26,7 +27,7 @@ void role_set_replica(bool replica)
     if (((before & ROLE_REPLICA) != 0) == replica) return;
     atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
     log_set_role(replica ? 'S' : 'M');
-    if (replica) replication_wake(UINT64_MAX, WAKE_DEMOTED);
+    if (replica && !node_loading()) replication_wake(UINT64_MAX, WAKE_DEMOTED);
 }
 
 bool role_is_replica(void)
@@ -46,7 +47,9 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
     (void)c;
     n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
     n->fresh_data |= !(rq->spec->flags & CMD_STALE);
-    n->loaded_data |= !(rq->spec->flags & CMD_LOADING);
+    /* A full sync can be called off. */
+    if (rq->spec->run_conn != follow_run_replicaof || node_loading())
+        n->loaded_data |= !(rq->spec->flags & CMD_LOADING);
 }
 
 const char *role_refusal(struct conn *c, const struct request *rq)

@@ -3,6 +3,7 @@
 #include "node/replication/wait.h"
 
 #include "node/config/config.h"
+#include "node/replication/feed.h"
 #include "node/replication/part.h"
 #include "node/replication/role.h"
 
@@ -81,6 +82,7 @@ static void check(struct wait *x)
 {
     struct reactor *r = &x->conn->worker->shard.reactor;
     uint64_t now_ms = reactor_mono_ms(r), next_ms = now_ms + (x->logs > 0 ? DISK_POLL_MS : POLL_MS);
+    feed_settle(&x->mark);
     if (role_is_replica())
         (void)wait_release(x->conn, BYTES_LIT(WAIT_DEMOTED));
     else if (is_met(x) || now_ms >= x->until_ms || atomic_load(&node.stopping) ||

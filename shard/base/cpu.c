@@ -189,3 +189,10 @@ bool cpu_may_choose(void)
     if (told == 0) told = child_may_choose() ? 1 : -1;
     return told > 0;
 }
+
+void cpu_unpin_thread(void)
+{
+    cpu_set_t usable;
+    if (sched_getaffinity(getpid(), sizeof usable, &usable) == 0)
+        (void)sched_setaffinity(0, sizeof usable, &usable);
+}

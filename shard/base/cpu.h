@@ -19,5 +19,7 @@ MUST_CHECK bool cpu_parse_list(const char *text, cpu_set_t *out);
 /* False: asking the kernel for CPUs or priorities would be refused, or end the process: system call filters of
  * services do that. */
 bool cpu_may_choose(void);
+/* A thread that a pinned one has started may run on all CPUs of the process again. */
+void cpu_unpin_thread(void);
 
 #endif

@@ -205,12 +205,18 @@ static bool flush_options(struct exec *x)
     return false;
 }
 
+/* A tap hears of it from every shard: one shard may speak for the others. */
+static bool is_told(const struct exec *x, uint64_t keys)
+{
+    return keys > 0 || x->shard->taps.first != NULL;
+}
+
 static void run_flushdb(struct exec *x)
 {
     if (!flush_options(x)) return;
     exec_touch_db(x, x->key.db, -1);
     uint64_t keys = flush(x, x->key.db);
-    if (keys > 0) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
+    if (is_told(x, keys)) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
     stat_bump(&x->shard->stats.dirty, keys);
     reply_ok(x->reply);
 }
@@ -225,7 +231,7 @@ static void run_flushall(struct exec *x)
         exec_touch_db(x, (uint8_t)db, -1);
         keys += flush(x, (uint8_t)db);
     }
-    if (keys > 0) exec_log_all(x, 0, OP_FLUSHALL, NULL, 0);
+    if (is_told(x, keys)) exec_log_all(x, 0, OP_FLUSHALL, NULL, 0);
     stat_bump(&x->shard->stats.dirty, keys);
     reply_ok(x->reply);
 }

@@ -6,6 +6,7 @@
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
+#include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
 /* A value of up to this many elements is freed at once; more goes to the free task. 64 elements are a
@@ -184,7 +185,10 @@ static void name_due_fields(struct exec *x, const struct record *r, uint64_t max
 void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
 {
     char when[NUM_I64_TEXT_MAX], many[NUM_I64_TEXT_MAX];
-    if (unlikely(x->shard->events & NOTIFY_FIELDS)) name_due_fields(x, c->e.record, max);
+    if (unlikely((x->shard->events & NOTIFY_FIELDS) || x->shard->taps.first != NULL))
+        name_due_fields(x, c->e.record, max);
+    for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
+        if (t->fields_expire != NULL) t->fields_expire(&c->key, x->fields.first, x->fields.count);
     uint64_t dropped = hash_drop_due(c->e.record, x->now_ms, max);
     stat_bump(&x->shard->stats.expired_fields, dropped);
     struct bytes args[3] = {c->key.name, bytes_view(when, num_format_i64(when, x->now_ms)),

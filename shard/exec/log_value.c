@@ -5,6 +5,7 @@
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
+#include "shard/exec/tap.h"
 #include "shard/types/str.h"
 #include "shard/types/value.h"
 
@@ -212,12 +213,20 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
     return more;
 }
 
+static void tell_value(const struct exec *x, const struct change *c, bool begins)
+{
+    for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
+        if (t->value != NULL) t->value(&c->key, c->e.record, begins);
+}
+
 void exec_log_value(struct exec *x, const struct change *c)
 {
     struct value_pieces p = {.begun = false};
     if (!shard_has_effects(x->shard) || (x->replay & REPLAY_UNLOGGED)) return;
+    tell_value(x, c, true);
     while (exec_log_piece(x, c, &p))
         continue;
+    tell_value(x, c, false);
 }
 
 bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,

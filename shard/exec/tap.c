@@ -28,14 +28,22 @@ void shard__tell_taps(struct shard *s, const struct journal_head *head, const st
     s->taps.units++;
 }
 
+static void tell_group(const struct shard *s, bool begins)
+{
+    for (const struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
+        if (t->group != NULL) t->group(begins);
+}
+
 void shard__group_begin(struct shard *s)
 {
+    tell_group(s, true);
     s->taps.in_group = true;
     if (s->journal != NULL) journal_group_begin(s->journal);
 }
 
 void shard__group_end(struct shard *s)
 {
+    tell_group(s, false);
     s->taps.in_group = s->taps.joins = false;
     if (s->journal != NULL) journal_group_end(s->journal);
 }

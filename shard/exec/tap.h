@@ -5,6 +5,8 @@
 
 #include "shard/journal/journal.h"
 
+struct db_key;
+struct record;
 struct shard;
 
 struct shard_tap {
@@ -13,6 +15,12 @@ struct shard_tap {
      * before it. No group is open while tasks run. Of several txids in a group the last one counts. */
     void (*unit)(struct shard_tap *t, const struct journal_head *head, bool joined,
                  const struct bytes *args, uint32_t argc);
+    /* The rest may be NULL; it serves a tap that says effects in other words. Around each group: */
+    void (*group)(bool begins);
+    /* Around the units that build a whole value. */
+    void (*value)(const struct db_key *key, const struct record *r, bool begins);
+    /* Before the unit of expired fields, which only counts them. */
+    void (*fields_expire)(const struct db_key *key, const struct bytes *fields, uint32_t count);
 };
 /* Between commands. To see transactions whole, tap all shards while none is under way: txn_when_alone(). */
 void shard_tap_add(struct shard *s, struct shard_tap *t);

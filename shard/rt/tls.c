@@ -272,6 +272,31 @@ enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients 
     return rc;
 }
 
+enum rc tls_dialer_new(const struct tls_files *f, struct tls_context **out, char *why_out,
+                       size_t why_bytes)
+{
+    if (!is_set(f->ca_file) && !is_set(f->ca_dir)) {
+        (void)snprintf(why_out, why_bytes, "TLS needs tls-ca-cert-file or tls-ca-cert-dir");
+        return RC_INVALID;
+    }
+    ERR_clear_error();
+    struct tls_context *c = mem_zalloc(MEM_RT, sizeof *c);
+    c->client = SSL_CTX_new(TLS_client_method());
+    enum rc rc = c->client == NULL ? RC_NOMEM : set_rules(c->client, f, why_out, why_bytes);
+    if (rc == RC_OK && is_set(f->client_cert) && is_set(f->client_key))
+        rc = load_pair(c->client, f->client_cert, f->client_key, f->client_key_pass, why_out,
+                       why_bytes);
+    else if (rc == RC_OK && is_set(f->cert) && is_set(f->key))
+        rc = load_pair(c->client, f->cert, f->key, f->key_pass, why_out, why_bytes);
+    if (rc != RC_OK) {
+        tls_context_free(c);
+        return rc;
+    }
+    (void)SSL_CTX_set_min_proto_version(c->client, TLS1_2_VERSION);
+    *out = c;
+    return RC_OK;
+}
+
 void tls_context_free(struct tls_context *c)
 {
     if (c == NULL) return;

@@ -37,6 +37,9 @@ struct tls_clients {
 /* Of files, ca_* are needed only if clients are asked, client_* not at all. Else as above. */
 MUST_CHECK enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients *rules,
                                    struct tls_context **out, char *why_out, size_t why_bytes);
+/* For connecting to a server of any make: TLS 1.2 or 1.3, and a certificate is shown if files name one. Else as above. */
+MUST_CHECK enum rc tls_dialer_new(const struct tls_files *files, struct tls_context **out,
+                                  char *why_out, size_t why_bytes);
 /* Sessions made of it live on. NULL is fine. */
 void tls_context_free(struct tls_context *c);
 

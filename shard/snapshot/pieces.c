@@ -129,7 +129,7 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     struct snap_key k; /* not zeroed as a whole: its iterators are large */
     struct buf large;
     stat_bump(&p->keys, 1);
-    if (record_expired(r, p->now_ms)) return;
+    if (record_expired(r, p->now_ms) || (p->out->wants != NULL && !p->out->wants(db, r))) return;
     if (unlikely(record_is_full(r)) && value_walk_fits(r)) {
         walk(p, db, r);
         return;

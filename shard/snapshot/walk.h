@@ -29,6 +29,7 @@ struct snap_key {
     } at;
 };
 struct snap_out {
+    bool (*wants)(uint8_t db, const struct record *r); /* NULL: every key */
     /* Appends the key, its expiry and its value, or as much of them as may be done at once. True: there is more. Called in
      * slices, and in the midst of a command that is about to change the key: so it never waits, changes nothing and cannot
      * fail. Keys come in no order, each once; those past their time at the cut are left out. Pieces of other keys may come

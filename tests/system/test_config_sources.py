@@ -277,12 +277,12 @@ def test_a_check_tells_what_has_no_effect(tmp_path):
 def test_every_fault_is_told_once(tmp_path):
     config, part = tmp_path / "moon.conf", tmp_path / "part.conf"
     part.write_text("\nhz abc\n")
-    config.write_text(f"timeuot 5\ninclude {part}\nreplicaof h 1\nlogfile \"x\ntimeout 1 2\nport 99999\nport 70000\n")
+    config.write_text(f"timeuot 5\ninclude {part}\nreplicaof h x\nlogfile \"x\ntimeout 1 2\nport 99999\nport 70000\n")
     status, said = check(config, "--maxclients", "0", "--check-config", env={"MOON_DATABASES": "x"})
     lines = said.splitlines()
     assert status == 1 and len(lines) == 8 and all(line.startswith("moon: ") for line in lines), said
     for start in (f"{config}:1: unknown directive 'timeuot'; did you mean 'timeout'?", f"{part}:2: 'hz abc': ",
-                  f"{config}:3: 'replicaof h 1': ", f"{config}:4: quotes do not match", f"{config}:5: 'timeout 1 2': wrong number of arguments",
+                  f"{config}:3: 'replicaof h x': ", f"{config}:4: quotes do not match", f"{config}:5: 'timeout 1 2': wrong number of arguments",
                   f"{config}:7: 'port 70000': ", "MOON_DATABASES: 'databases x': ", "--maxclients: 'maxclients \"0\"': "):
         assert sum(line.startswith("moon: " + start) for line in lines) == 1, (start, said)
 

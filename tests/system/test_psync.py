@@ -1,0 +1,278 @@
+"""REPLICAOF between real nodes. Equal data after random commands: tests/compat/test_replicated.py."""
+import random
+import signal
+import subprocess
+import threading
+
+import pytest
+
+from moonlib.certs import Certificates
+from moonlib.contents import contents
+from moonlib.psync import AT_ONCE, assert_equal, catch_up, follow, info, is_up, syncs
+from moonlib.resp import ReplyError, encode
+from moonlib.server import free_port, start_moon, start_oracle
+from moonlib.setups import FULL
+from moonlib.together import client_of, together, until
+
+DEBUG = ["--enable-debug-command", "yes"]
+
+
+class Two:
+    def __init__(self, primary, replica):
+        self.primary, self.replica = primary, replica
+        self.p, self.r = primary.client(timeout=60), replica.client(timeout=60)
+
+
+@pytest.fixture(scope="module", name="servers")
+def fixture_servers():
+    with start_moon(shards=3, args=DEBUG) as a, start_moon(shards=2, appendonly="yes", args=DEBUG) as b, start_oracle(AT_ONCE) as redis:
+        yield {"moon": a, "logged": b, "redis": redis}
+
+
+@pytest.fixture(name="two")
+def fixture_two(request, servers):
+    """Empty, and the replica follows."""
+    two = Two(*(servers[name] for name in getattr(request, "param", "moon-logged").split("-")))
+    two.p.call("FLUSHALL")
+    two.p.call("SET", "a history", "of its own")
+    follow(two.r, two.primary.port)
+    until(lambda: two.p.call("ROLE")[2])
+    yield two
+    for node in servers.values():
+        node.client(timeout=60).call("REPLICAOF", "NO", "ONE")
+    for node in (two.replica, two.primary):
+        until(lambda c=node.client(timeout=60): info(c)["connected_slaves"] == "0")  # noqa: B008
+
+
+either_way = pytest.mark.parametrize("two", ["moon-logged", "moon-redis", "redis-moon"], indirect=True)
+
+
+def refused(client, *words):
+    with pytest.raises(ReplyError) as error:
+        client.call(*words)
+    return error.value.text.decode()
+
+
+def test_what_clients_see(two):
+    p, r = two.p, two.r
+    assert p.pipeline([("SET", "k", "v"), ("WAIT", 1, 0), ("WAIT", 2, 20), ("WAITAOF", 0, 1, 0)]) == [b"OK", 1, 1, [0, 1]]
+    assert p.pipeline([("MULTI",), ("WAIT", 2, 0), ("EXEC",)])[2] == [1]
+    assert r.call("GET", "k") == b"v"
+    assert r.call("ROLE")[:4] == [b"slave", b"127.0.0.1", two.primary.port, b"connected"]
+    assert p.call("ROLE")[2][0][:2] == [b"127.0.0.1", b"%d" % two.replica.port]
+    assert b"flags=S" in p.call("CLIENT", "LIST", "TYPE", "replica")
+    assert info(p)["master_replid"] == info(r)["master_replid"]
+    until(lambda: info(p)["master_repl_offset"] == info(r)["slave_repl_offset"])
+    for words in (("DEL", "k"), ("EVAL", "return redis.call('DEL', 'k')", 0), ("FUNCTION", "FLUSH"), ("FT.CREATE", "i", "SCHEMA", "t", "TAG")):
+        assert refused(r, *words).startswith("READONLY")
+    assert r.call("EVAL", "return redis.call('GET', 'k')", 0) == b"v"
+    assert "replica" in refused(r, "WAIT", 0, 0)
+    assert r.call("REPLICAOF", "127.0.0.1", two.primary.port).startswith(b"OK Already")
+    assert "host" in refused(r, "REPLICAOF", "a\r\nrole:master", 1)
+    listener, reader = two.replica.client(timeout=60), two.replica.client(timeout=60)
+    listener.call("SUBSCRIBE", "news")
+    reader.send(encode(("XREAD", "BLOCK", 0, "STREAMS", "s", "$")))
+    until(lambda: info(r, "clients")["blocked_clients"] == "1")
+    p.pipeline([("PUBLISH", "news", "hello"), ("XADD", "s", "7-1", "f", "v")])
+    assert b"hello" in listener.read_raw() and b"7-1" in reader.read_raw()
+
+
+def test_a_client_in_wait_can_be_released_or_leave(two):
+    waiter = two.primary.client(timeout=60)
+    name = waiter.call("CLIENT", "ID")
+    waiter.send(encode(("WAIT", 5, 0)) * 2)
+    until(lambda: two.p.call("CLIENT", "UNBLOCK", name, "ERROR"))
+    assert waiter.read_raw().startswith(b"-UNBLOCKED")
+    until(lambda: info(two.p, "clients")["blocked_clients"] == "1")
+    waiter.close()
+    until(lambda: info(two.p, "clients")["blocked_clients"] == "0")
+
+
+def test_the_primary_decides_what_expires_and_fits(two):
+    p, r = two.p, two.r
+    r.call("CONFIG", "SET", "maxmemory", 1, "maxmemory-policy", "allkeys-random")
+    p.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    p.pipeline([("MULTI",), ("SET", "saved", 1, "PX", 1), ("PERSIST", "saved"), ("EXEC",), ("SET", "brief", 1, "PX", 1),
+                ("HSET", "h", "a", 1, "b", 2), ("HPEXPIRE", "h", 1, "FIELDS", 1, "a")])
+    catch_up(p, r)
+    until(lambda: r.call("GET", "brief") is None)
+    assert r.call("DBSIZE") == 5
+    p.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+    until(lambda: r.call("DBSIZE") == 4 and r.call("HKEYS", "h") == [b"b"])
+    assert_equal(p, r)
+    r.call("CONFIG", "SET", "maxmemory", 0)
+
+
+@either_way
+def test_a_cut_heals_from_the_backlog(two):
+    p, r = two.p, two.r
+    full, partial = syncs(p)
+    p.pipeline([("SELECT", 2), ("INCR", "n"), ("WAIT", 1, 0)])
+    assert p.pipeline([("CLIENT", "KILL", "TYPE", "replica"), *[("INCR", "n")] * 100])[0] == 1
+    assert_equal(p, r)
+    assert r.call("CLIENT", "KILL", "TYPE", "master") == 1
+    until(lambda: syncs(p) == (full, partial + 2))
+
+
+def test_beyond_the_backlog_a_full_sync_replaces_keys_and_indexes(two):
+    p, r = two.p, two.r
+
+    def found(index):
+        return r.call("FT.SEARCH", index, "@t:{x}", "NOCONTENT") == [1, b"doc"]
+
+    p.call("CONFIG", "SET", "repl-backlog-size", 16384)
+    p.pipeline([("SET", "larger than the backlog", "x" * 1000000), ("FT.CREATE", "old", "SCHEMA", "t", "TAG"), ("HSET", "doc", "t", "x")])
+    full, partial = syncs(p)
+    assert_equal(p, r)
+    until(lambda: found("old"))
+    two.replica.signal(signal.SIGSTOP)
+    for words in (("CLIENT", "KILL", "TYPE", "replica"), ("DEL", "a history"), ("SET", "much", "y" * 100000), ("FT.DROPINDEX", "old"),
+                  ("FT.CREATE", "new", "SCHEMA", "t", "TAG")):
+        p.call(*words)
+    two.replica.signal(signal.SIGCONT)
+    assert_equal(p, r)
+    assert syncs(p) == (full + 1, partial) and r.call("FT._LIST") == [b"new"]
+    until(lambda: found("new"))
+    p.pipeline([("FT.DROPINDEX", "new"), ("CONFIG", "SET", "repl-backlog-size", "10mb"), ("WAIT", 1, 0)])
+    assert r.call("FT._LIST") == []
+
+
+@pytest.mark.parametrize("two", ["moon-logged", pytest.param("logged-moon", marks=pytest.mark.full), "moon-redis"], indirect=True)
+@pytest.mark.parametrize("lending", ["no", pytest.param("yes", marks=pytest.mark.full)])
+def test_transactions_stay_whole_and_in_order_through_a_full_sync(two, lending):
+    keys = [f"k{i}" for i in range(8)]
+    done = threading.Event()
+
+    def write(c, seed):
+        rng = random.Random(seed)
+        while not done.is_set():
+            value = rng.randrange(10 ** 9)
+            c.pipeline([*[("APPEND", f"log{rng.randrange(12)}", seed) for _ in range(6)], *rng.choice([
+                [("MSET", *[word for key in keys for word in (key, value)])], [("MULTI",), *[("INCR", key) for key in keys], ("EXEC",)],
+                [("EVAL", "for _, key in ipairs(ARGV) do redis.call('INCR', key) end", 0, *keys)], [("DEL", *keys)]])])
+
+    def read():
+        try:
+            two.r.call("REPLICAOF", "NO", "ONE")
+            follow(two.r, two.primary.port)
+            seen = set()
+            while len(seen) < (1000 if FULL else 30):
+                values = set(two.r.call("MGET", *keys))
+                assert len(values) == 1
+                seen |= values
+                assert two.p.call("WAIT", 1, 0) == 1
+        finally:
+            done.set()
+
+    two.p.call("CONFIG", "SET", "shard-lending", lending)
+    together(read, *[client_of(two.primary, lambda c, seed=seed: write(c, seed), 60) for seed in range(3)])
+    two.p.call("CONFIG", "SET", "shard-lending", "yes")
+    assert_equal(two.p, two.r)
+
+
+@either_way
+def test_failover_loses_no_write(two):
+    p, r = two.p, two.r
+    catch_up(p, r)
+    popper, counted = two.primary.client(timeout=60), []
+    popper.send(encode(("BLPOP", "queue", 0)))
+    until(lambda: info(p, "clients")["blocked_clients"] == "1")
+    full, partial = syncs(r)
+
+    def count(c):
+        with pytest.raises(ReplyError, match="READONLY"):
+            while True:
+                counted.append(c.call("INCR", "n"))
+
+    together(client_of(two.primary, count, 60), lambda: until(lambda: counted) and p.call("FAILOVER"))
+    until(lambda: is_up(p))
+    assert popper.read_raw().startswith(b"-UNBLOCKED")
+    assert r.call("INCR", "n") == counted[-1] + 1
+    assert_equal(r, p)
+    assert syncs(r) == (full, partial + 1)
+
+
+def test_a_failover_that_cannot_end_is_given_up(two):
+    p = two.p
+    assert "not a replica" in refused(p, "FAILOVER", "TO", "127.0.0.1", 1)
+    two.replica.signal(signal.SIGSTOP)
+    try:
+        assert p.pipeline([("INCR", "n"), ("FAILOVER", "TIMEOUT", 30), ("INCR", "n"), ("FAILOVER",)]) == [1, b"OK", 2, b"OK"]
+        assert info(p)["master_failover_state"] == "waiting-for-sync"
+        assert p.pipeline([("FAILOVER", "ABORT"), ("INCR", "n")]) == [b"OK", 3]
+    finally:
+        two.replica.signal(signal.SIGCONT)
+    two.r.call("ACL", "SETUSER", "default", "-psync")
+    assert p.pipeline([("FAILOVER",), ("INCR", "n")]) == [b"OK", 4]
+    two.r.call("ACL", "SETUSER", "default", "+@all")
+    assert_equal(p, two.r)
+
+
+def test_min_replicas_and_stale_data(two):
+    p, r = two.p, two.r
+    p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
+    r.call("CONFIG", "SET", "replica-serve-stale-data", "no")
+    catch_up(p, r)
+    r.call("REPLICAOF", "127.0.0.1", two.replica.port)  # itself: that link never comes up
+    assert refused(r, "GET", "mark").startswith("MASTERDOWN")
+    until(lambda: isinstance(p.pipeline([("SET", "k", 1)])[0], ReplyError))
+    assert refused(p, "SET", "k", 1).startswith("NOREPLICAS") and p.call("GET", "mark")
+    p.call("CONFIG", "SET", "min-replicas-to-write", 0)
+    r.call("CONFIG", "SET", "replica-serve-stale-data", "yes")
+
+
+def test_a_sibling_follows_the_promoted_replica_without_a_full_sync(two, servers):
+    sibling = servers["redis"].client(timeout=60)
+    follow(sibling, two.primary.port)
+    catch_up(two.p, sibling)
+    sibling.call("REPLICAOF", "127.0.0.1", servers["redis"].port)  # it stays behind
+    catch_up(two.p, two.r)
+    full, partial = syncs(two.r)
+    two.r.call("REPLICAOF", "NO", "ONE")
+    follow(sibling, two.replica.port)
+    assert_equal(two.r, sibling)
+    assert syncs(two.r) == (full, partial + 1)
+    sibling.call("REPLICAOF", "NO", "ONE")
+
+
+def test_vector_sets_reach_moon_and_do_not_disturb_redis(two, servers):
+    p, redis = two.p, servers["redis"].client(timeout=60)
+    two.r.call("REPLICAOF", "NO", "ONE")
+    p.call("VADD", "v", "VALUES", 2, 1, 0, "a")
+    for replica in (two.r, redis):
+        follow(replica, two.primary.port)
+    p.pipeline([("MULTI",), ("VADD", "v", "VALUES", 2, 0, 1, "b"), ("RENAME", "v", "w"), ("SET", "beside", 1), ("EXEC",)])
+    catch_up(p, two.r, redis)
+    assert two.r.call("VSIM", "w", "ELE", "b") == [b"b", b"a"]
+    assert redis.pipeline([("EXISTS", "v", "w"), ("GET", "beside"), ("REPLICAOF", "NO", "ONE")]) == [0, b"1", b"OK"]
+    assert "1 keys of types that only Moon has" in two.primary.log_tail()
+
+
+def test_redis_cli_fetches_a_dump(two, tmp_path):
+    two.p.call("DEBUG", "POPULATE", 500)
+    subprocess.run(["redis-cli", "-p", str(two.primary.port), "--rdb", tmp_path / "dump.rdb"], check=True, capture_output=True, timeout=60)
+    with start_oracle(folder=str(tmp_path)) as redis:
+        assert contents(redis.client()) == contents(two.p)
+
+
+def test_from_the_start_over_tls_as_a_user_until_the_primary_stops(tmp_path):
+    certs, tls_port, conf = Certificates(tmp_path), free_port(), tmp_path / "moon.conf"
+    tls = certs.args(certs.make("node", "DNS:node"))
+    conf.write_text(f"replicaof 127.0.0.1 {tls_port}\ntls-replication yes\nmasteruser copy\nmasterauth wrong\nreplica-announce-ip db.example\n")
+    with start_moon(shards=2, args=[*tls, *DEBUG, "--tls-port", tls_port]) as primary:
+        p = primary.client(timeout=60)
+        p.pipeline([("ACL", "SETUSER", "copy", "on", ">secret", "+psync", "+replconf", "+ping"), ("DEBUG", "POPULATE", 20000)])
+        with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=[*tls, "--config", conf]) as replica:
+            r = replica.client(timeout=60)
+            until(lambda: "masterauth is refused" in replica.log_tail())
+            r.call("CONFIG", "SET", "masterauth", "secret")
+            catch_up(p, r)
+            assert info(p)["slave0"].startswith("ip=db.example,")
+            p.call("SET", "last", "x" * 2000000)
+            primary.signal(signal.SIGTERM)
+            assert primary.process.wait(60) == 0
+            until(lambda: r.call("EXISTS", "last"))
+            assert r.pipeline([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])[3] == [b"OK", b"OK"]
+            replica.kill()
+    with start_moon(shards=3, appendonly="yes", folder=str(tmp_path), args=["--config", conf]) as again:
+        assert again.client().pipeline([("DBSIZE",), ("SET", "k", 1)]) == [20002, b"OK"]

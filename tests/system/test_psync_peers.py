@@ -1,0 +1,187 @@
+"""PSYNC byte by byte, with peers that the test plays: old ones, slow ones and broken ones."""
+import random
+import socket
+
+import pytest
+
+from moonlib.psync import info, is_up
+from moonlib.resp import encode
+from moonlib.server import start_moon, start_oracle
+from moonlib.setups import FULL
+from moonlib.together import until
+
+ID, MARK = b"a" * 40, b"m" * 40
+FULLRESYNC = b"+FULLRESYNC " + ID + b" 100\r\n"
+HEAD, END = b"REDIS0009", b"\xff" + bytes(8)
+RDB = HEAD + b"\x00\x03new\x01v" + END
+SYNCED = FULLRESYNC + b"\n\n$%d\r\n" % len(RDB) + RDB
+MANY_KEYS = b"".join(b"\x00\x06%06d\x01v" % i for i in range(20000))
+
+
+def read_command(stream):
+    while (line := stream.readline()) == b"\n":
+        pass
+    return [stream.read(int(stream.readline()[1:]) + 2)[:-2] for _ in range(int(line[1:]))]
+
+
+class Primary:
+    """Has the client's node follow it, and answers the handshake up to PSYNC."""
+
+    def __init__(self, client):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.listener.settimeout(60)
+        self.port = self.listener.getsockname()[1]
+        self.client = client
+        client.call("REPLICAOF", "127.0.0.1", self.port)
+        self.accept()
+
+    def accept(self):
+        self.link = self.listener.accept()[0]
+        self.link.settimeout(60)
+        self.stream = self.link.makefile("rb")
+        while (words := read_command(self.stream))[0] != b"PSYNC":
+            self.link.sendall(b"+OK\r\n")
+        return words[1:]
+
+    def say_last(self, data):
+        """Returns when the node has hung up."""
+        try:
+            self.link.sendall(data)
+            self.link.shutdown(socket.SHUT_WR)
+            self.stream.read()
+        except OSError as error:
+            assert not isinstance(error, TimeoutError)
+
+
+@pytest.fixture(scope="module", name="node")
+def fixture_node():
+    with start_moon(shards=2, args=["--enable-debug-command", "yes", "--repl-ping-replica-period", 10 ** 6]) as node:
+        yield node
+
+
+@pytest.fixture(name="c")
+def fixture_c(node):
+    with node.client(timeout=60) as c:
+        until(lambda: c.pipeline([("FLUSHALL",), ("SET", "old", 1)]) == [b"OK", b"OK"])
+        yield c
+        c.call("REPLICAOF", "NO", "ONE")
+
+
+@pytest.mark.parametrize("said, logged", [
+    (b"HTTP/1.1 400 Bad Request\r\n", "does not speak the Redis protocol"), (b"+" + b"x" * 100000, "it answers"),
+    (b"+FULLRESYNC short 1\r\n", "answers PSYNC with"), (FULLRESYNC + b"$-5\r\n", "instead of a snapshot"),
+    (FULLRESYNC + b"$100\r\nREDIS0099", "RDB version 99"), (SYNCED[:-4], "closed the connection"), (SYNCED[:-1] + b"x", "checksum"),
+    (FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + RDB + ID, "does not end as announced"),
+    (FULLRESYNC + b"$100\r\n" + HEAD + b"\xfe\x20\x00\x01k\x01v", "raise `databases`"),
+    (FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + b"\x10\x01k\x03bad" + END + MARK, "cannot be stored"),
+], ids=lambda value: value if isinstance(value, str) else "")
+def test_a_bad_primary_costs_no_data(node, c, said, logged):
+    primary = Primary(c)
+    primary.say_last(said)
+    until(lambda: any(f":{primary.port}: " in line and logged in line for line in node.log_tail().splitlines()))
+    assert c.call("KEYS", "*") == [b"old"] and not is_up(c)
+    assert primary.accept()[0] != ID
+
+
+def test_half_a_transaction_is_neither_applied_nor_counted(c):
+    primary = Primary(c)
+    whole = encode(("SELECT", 0)) + encode(("SETEX", "a", 1000, 1)) + encode(("SHUTDOWN",)) + encode(("NO.SUCH", "k"))
+    half = encode(("MULTI",)) + encode(("INCR", "a"))
+    refused = int(info(c)["replica_refused_commands"])
+    primary.say_last(SYNCED + whole + half)
+    assert primary.accept() == [ID, b"%d" % (101 + len(whole))]
+    assert c.call("MGET", "old", "new", "a") == [None, b"v", b"1"]
+    assert int(info(c)["replica_refused_commands"]) == refused + 2
+    primary.link.sendall(b"+CONTINUE\r\n" + half + encode(("EXEC",)))
+    until(lambda: c.call("GET", "a") == b"2")
+
+
+def test_a_silent_primary_is_left(node, c):
+    primary = Primary(c)
+    c.call("CONFIG", "SET", "repl-timeout", 1)
+    until(lambda: f"{primary.port}: nothing came within repl-timeout" in node.log_tail())
+    c.call("CONFIG", "SET", "repl-timeout", 60)
+
+
+def test_an_empty_replica_says_loading_and_can_be_called_off(c):
+    c.call("FLUSHALL")
+    primary = Primary(c)
+    primary.link.sendall(FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + MANY_KEYS)
+    until(lambda: c.call_raw("DBSIZE").startswith(b"-LOADING"))
+    c.call("REPLICAOF", "NO", "ONE")
+    until(lambda: c.pipeline([("DBSIZE",)]) == [0])
+
+
+def test_old_data_is_served_saved_and_recovered_while_new_data_loads(tmp_path):
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path)) as node:
+        c = node.client(timeout=60)
+        c.call("SET", "old", 1)
+        primary = Primary(c)
+        primary.link.sendall(FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + MANY_KEYS)
+        until(lambda: int(info(c, "persistence")["rdb_changes_since_last_save"]) > 10000)
+        assert c.pipeline([("KEYS", "*"), ("SAVE",)]) == [[b"old"], b"OK"] and info(c, "persistence")["async_loading"] == "1"
+        node.kill()
+    with start_oracle(folder=str(tmp_path)) as redis:
+        assert redis.client().call("KEYS", "*") == [b"old"]
+    with start_moon(shards=1, appendonly="yes", folder=str(tmp_path)) as node:
+        c = node.client(timeout=60)
+        assert c.call("KEYS", "*") == [b"old"]
+        until(lambda: int(info(c, "everything")["lazyfreed_objects"]) > 1000)
+
+
+def next_line(stream):
+    while (line := stream.readline()) == b"\n":
+        pass
+    return line
+
+
+def replica_link(node, *commands):
+    link = socket.create_connection(("127.0.0.1", node.port), timeout=60)
+    link.sendall(b"".join(map(encode, commands)))
+    return link, link.makefile("rb")
+
+
+def test_an_old_replica_gets_a_length_and_then_effects(node, c):
+    link, stream = replica_link(node, ("SYNC",), ("PING",))
+    with link, stream:
+        assert b"\x03old" in stream.read(int(next_line(stream)[1:]))
+        for words in (("SET", "k", "v", "EX", 1000), ("RPUSH", "l", "a"), ("BLPOP", "l", 0)):
+            c.call(*words)
+        assert read_command(stream) == [b"SET", b"k", b"v", b"PXAT", b"%d" % c.call("PEXPIRETIME", "k")]
+        assert [read_command(stream)[0] for _ in range(2)] == [b"RPUSH", b"LPOP"]
+
+
+def test_a_replica_that_lies_or_does_not_read(node, c):
+    assert c.call_raw("REPLCONF", "ip-address", "a,port=1\r\n").startswith(b"-ERR")
+    assert c.call_raw("PSYNC", "?", "x").startswith(b"-ERR")
+    link, stream = replica_link(node, ("PSYNC", info(c)["master_replid"], 10 ** 15))
+    with link, stream:
+        assert next_line(stream).startswith(b"+FULLRESYNC")
+        stream.read(int(next_line(stream)[1:]))
+        link.sendall(encode(("REPLCONF", "ACK", 10 ** 15)))
+        assert c.pipeline([("SET", "k", 1), ("WAIT", 1, 50)])[1] == 0
+        c.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0", "repl-backlog-size", "1mb", "repl-backlog-ttl", 1)
+        for _ in range(24):
+            c.call("SET", "k", "x" * 1000000)
+        until(lambda: "client-output-buffer-limit replica" in node.log_tail())
+    until(lambda: info(c)["repl_backlog_active"] == info(c)["repl_backlog_histlen"] == "0")
+
+
+def test_damaged_streams_leave_the_node_alive(node, c):
+    """A real stream with a few bytes changed."""
+    commands = [("XADD", "s", "IDMP", "p", "i", "*", "f", "v"), ("HSETEX", "h", "EX", 999, "FIELDS", 1, "f", 1), ("MSET", "a", 1, "b", 2),
+                ("FT.CREATE", "i", "SCHEMA", "f", "TAG"), ("COPY", "s", "t", "DB", 1), ("ZADD", "z", 1, "m")]
+    c.pipeline(commands)
+    link, stream = replica_link(node, ("SYNC",))
+    with link, stream:
+        rdb = stream.read(int(next_line(stream)[1:]))[:-8] + bytes(8)  # without its checksum
+        c.pipeline([("FLUSHALL",), ("FT.DROPINDEX", "i"), *commands, ("PUBLISH", "the", "end")])
+        good = FULLRESYNC + b"$%d\r\n" % len(rdb) + rdb + b"".join(map(encode, iter(lambda: read_command(stream), [b"PUBLISH", b"the", b"end"])))
+    rng = random.Random(1)
+    for _ in range(1500 if FULL else 25):
+        bad = bytearray(good)
+        for _ in range(rng.randint(1, 3)):
+            bad[rng.randrange(len(bad))] = rng.choice([0, 1, 48, 57, 128, 255, rng.randrange(256)])
+        primary = Primary(c)
+        primary.say_last(bad)
+        assert c.call("REPLICAOF", "NO", "ONE") == b"OK"
