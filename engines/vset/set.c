@@ -32,18 +32,22 @@ struct vset_element *vset_find(const struct vset *s, struct bytes name)
 /* ---- the index */
 
 struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,
-                             int8_t room[static VSET_DIM_MAX])
+                             struct buf *room)
 {
     if (s->shape.quant != QUANT_BIN) return bytes_view(vector->data, embedding_bytes(&s->shape));
+    int8_t *signs = buf_room(room, s->shape.dim);
     for (uint32_t i = 0; i < s->shape.dim; i++)
-        room[i] = (int8_t)embedding_at(&s->shape, vector, i);
-    return bytes_view(room, s->shape.dim);
+        signs[i] = (int8_t)embedding_at(&s->shape, vector, i);
+    return bytes_view(signs, s->shape.dim);
 }
 
 static bool index_put(struct vset *s, uint32_t number, const struct embedding *vector)
 {
-    int8_t room[VSET_DIM_MAX];
-    return vectors_put(s->index, number, vset_index_blob(s, vector, room)) == RC_OK;
+    struct buf room;
+    buf_init(&room, MEM_ENGINE);
+    enum rc rc = vectors_put(s->index, number, vset_index_blob(s, vector, &room));
+    buf_free(&room);
+    return rc == RC_OK;
 }
 
 static struct vectors *index_new(const struct vset_shape *shape)

@@ -66,7 +66,7 @@ void vset_remove(struct vset *s, struct vset_element *e);
 bool vset_index_next(struct vset *s);
 /* The vector as the index takes it; it may lie in `room`. */
 struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,
-                             int8_t room[static VSET_DIM_MAX]);
+                             struct buf *room);
 
 /* Hooks of the key type. */
 struct engine_value *vset_create(void);

@@ -33,12 +33,15 @@ static bool consider(const struct vset *s, const struct vset_query *q, uint32_t 
 static uint64_t ask_index(struct vset *s, const struct vset_query *q, uint32_t candidates,
                           uint64_t enough, struct nearest *best)
 {
-    int8_t room[VSET_DIM_MAX];
+    struct buf room;
+    buf_init(&room, MEM_ENGINE);
     const struct vector_query query = {
-        .blob = vset_index_blob(s, &q->vector, room), .k = candidates, .ef = candidates};
+        .blob = vset_index_blob(s, &q->vector, &room), .k = candidates, .ef = candidates};
     struct vector_search *search;
     uint32_t count, passed = 0;
-    if (vector_search_new(s->index, &query, &search) != RC_OK)
+    enum rc rc = vector_search_new(s->index, &query, &search);
+    buf_free(&room);
+    if (rc != RC_OK)
         return 0; /* a scan needs no memory */
     while (vector_search_step(search, UINT32_MAX))
         continue;
