@@ -31,8 +31,7 @@ struct vset_element *vset_find(const struct vset *s, struct bytes name)
 
 /* ---- the index */
 
-struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,
-                             struct buf *room)
+struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector, struct buf *room)
 {
     if (s->shape.quant != QUANT_BIN) return bytes_view(vector->data, embedding_bytes(&s->shape));
     int8_t *signs = buf_room(room, s->shape.dim);

@@ -41,8 +41,7 @@ static uint64_t ask_index(struct vset *s, const struct vset_query *q, uint32_t c
     uint32_t count, passed = 0;
     enum rc rc = vector_search_new(s->index, &query, &search);
     buf_free(&room);
-    if (rc != RC_OK)
-        return 0; /* a scan needs no memory */
+    if (rc != RC_OK) return 0; /* a scan needs no memory */
     while (vector_search_step(search, UINT32_MAX))
         continue;
     const struct vector_hit *hits = vector_search_hits(search, &count);

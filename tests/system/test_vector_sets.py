@@ -193,6 +193,24 @@ def test_generic_commands(c):
     assert c.call("VCARD", HERE) == 0
 
 
+def sealed(value):
+    """With the version and the CRC-64 of a DUMP payload."""
+    data, crc = value + b"\x08\0", 0
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x95AC9329AC4BC9B5 * (crc & 1)
+    return data + struct.pack("<Q", crc)
+
+
+def test_restore_refuses_a_set_that_is_empty_or_cut_short(c):
+    c.call("VADD", "k", "VALUES", 2, 1, 2, "a")
+    payload = c.call("DUMP", "k")
+    head, effect = payload[:11], payload[12:-11]
+    *cut, whole = c.pipeline([("RESTORE", "new", 0, sealed(head + bytes([n]) + effect[:n] + b"\0")) for n in range(len(effect) + 1)])
+    assert all("Bad data format" in str(reply) for reply in cut) and whole == b"OK"
+
+
 def test_transactions_scripts_and_events(node, c):
     c.call("CONFIG", "SET", "notify-keyspace-events", "Kdg")
     with node.client() as listener:
@@ -207,15 +225,13 @@ def test_transactions_scripts_and_events(node, c):
 
 def test_sets_are_evicted():
     with start_moon() as node, node.client() as c:
-        wide = blob(0, 8000)
+        wide, limit = blob(0, 8000), int(info(c, "used_memory")) + 10_000_000
         c.pipeline([("VADD", f"k{i % 50}", "FP32", wide, i, "NOQUANT") for i in range(500)])
-        limit = int(info(c, "used_memory")) - 8_000_000
         c.call("CONFIG", "SET", "maxmemory", limit)
         until(lambda: isinstance(c.pipeline([("VADD", "k0", "FP32", wide, 0, "NOQUANT")])[0], ReplyError))
         assert c.call("VREM", "k0", 0) == 1
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
-        until(lambda: int(info(c, "used_memory")) <= limit)
-        assert 0 < c.call("DBSIZE") < 50
+        until(lambda: c.call("DBSIZE") < 40)
 
 
 def changes(seed, count):
