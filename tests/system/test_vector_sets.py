@@ -264,6 +264,16 @@ def test_kill_loses_nothing(tmp_path):
             node.kill()
 
 
+def test_a_replica_has_the_same_sets():
+    with start_moon(shards=2, args=DEBUG) as primary, start_moon(args=DEBUG) as replica:
+        with primary.client(timeout=120) as c, replica.client(timeout=120) as r:
+            fill(c, HERE, 600)
+            r.call("REPLICAOF", "127.0.0.1", primary.port)
+            until(lambda: info(r, "master_link_status") == "up")
+            c.pipeline([*changes(0, 200), ("COPY", HERE, NEAR)])
+            until(lambda: state(r) == state(c))
+
+
 def test_a_dump_is_read_back(tmp_path):
     with start_moon(shards=2, folder=str(tmp_path), args=DEBUG) as node, node.client(timeout=120) as c:
         fill(c, HERE, 1000)
