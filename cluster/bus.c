@@ -471,6 +471,18 @@ static enum rc listen_one(struct bus *b, const char *bind, char *why_out, size_t
 
 /* ---- dialling */
 
+static const char why_not_plain[] = "plain text would go to another machine: give tls-cert-file, "
+                                    "tls-key-file and tls-ca-cert-file, or write 'tls-cluster no'";
+
+static bool may_dial(const struct bus *b, const char *address)
+{
+    char ip[64];
+    uint16_t port;
+    return b->opts.tls != NULL || b->opts.plain_anywhere ||
+           (bus__address_split(address, ip, sizeof ip, &port) &&
+            sock_scope_of(ip) == SOCK_LOOPBACK);
+}
+
 /* NULL: it did not even begin. */
 static struct bus_link *dial(struct bus *b, const char *address, struct topo_id expected, bool meet)
 {
@@ -479,10 +491,8 @@ static struct bus_link *dial(struct bus *b, const char *address, struct topo_id 
     bool parsed = bus__address_split(address, ip, sizeof ip, &port);
     assert(parsed); /* looked at when it was given */
     b->stats.dialled++;
-    if (b->opts.tls == NULL && !b->opts.plain_anywhere && sock_scope_of(ip) != SOCK_LOOPBACK) {
-        bus__refused(b, BUS_REFUSED_TLS, address,
-                     "plain text would go to another machine: give tls-cert-file, tls-key-file and "
-                     "tls-ca-cert-file, or write 'tls-cluster no'");
+    if (!may_dial(b, address)) {
+        bus__refused(b, BUS_REFUSED_TLS, address, why_not_plain);
         return NULL;
     }
     int fd = sock_connect_tcp(ip, port);
@@ -535,7 +545,7 @@ static void seeds_tick(struct bus *b)
             s->tried = true;
             if (s->dial != NULL) continue;
             s->retry_at_ms = b->now_ms + SEED_RETRY_MS;
-            tell_meet(b, s, NULL, "");
+            tell_meet(b, s, NULL, may_dial(b, s->address) ? "" : why_not_plain);
         }
     }
 }
@@ -616,17 +626,6 @@ const struct bus_node *bus_find(const struct bus *b, struct topo_id id)
 void bus_set_meta_version(struct bus *b, uint64_t version)
 {
     b->self.meta_version = version;
-}
-
-void bus_set_cluster(struct bus *b, struct topo_cluster_id cluster)
-{
-    struct topo_cluster_id former = b->self.cluster;
-    b->self.cluster = cluster;
-    for (struct bus_link *l = b->oldest; l != NULL; l = l->newer) {
-        bool of_former = memcmp(&l->talk.node.cluster, &former, sizeof former) == 0;
-        bool of_new = memcmp(&l->talk.node.cluster, &cluster, sizeof cluster) == 0;
-        if (l->up && of_former && !of_new) l->broken = true;
-    }
 }
 
 void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,

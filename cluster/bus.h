@@ -132,8 +132,6 @@ const struct bus_node *bus_find(const struct bus *b, struct topo_id id);
 
 /* ---- what may change while it runs */
 void bus_set_meta_version(struct bus *b, uint64_t version);
-/* Closes links to nodes of other clusters that were not admitted as such. */
-void bus_set_cluster(struct bus *b, struct topo_cluster_id cluster);
 /* Closes all links: the node is another one, or of another cluster. */
 void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
                   uint64_t incarnation);

@@ -351,7 +351,9 @@ void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *
         bus__link_end(l);
         return;
     }
-    bus__seed_failed(l, why);
+    char of_tls[256];
+    (void)snprintf(of_tls, sizeof of_tls, "TLS: %s; both nodes need certificates of one CA", why);
+    bus__seed_failed(l, refusal == BUS_REFUSED_TLS ? of_tls : why);
     l->goodbye = true; /* hello_ms bounds how long that takes */
     pump(l);
 }

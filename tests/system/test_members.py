@@ -265,6 +265,7 @@ def test_clients_are_sent_to_the_address_that_fits_them(tmp_path):
         other = cluster.add(args=[*tls, tls_ports[1], "--cluster-announce-hostname", "localhost"])
         other.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         cluster.wait_ok()
+        assert "need certificates" in refusal(asked, cluster.start_node())
         assert asked.error("GET", FIRST) == f"MOVED 3300 {at(other)}"
         with Client(tls_ports[0], tls=certs.context(pair)) as client:
             assert client.call_raw("GET", FIRST) == b"-MOVED 3300 127.0.0.1:%d\r\n" % tls_ports[1]

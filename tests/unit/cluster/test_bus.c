@@ -382,14 +382,12 @@ static void test_meeting_a_node_of_another_cluster(void **state)
     assert_int_equal(bus_meet(f.at[0].bus, f.at[1].address, 5000), RC_OK);
     busfix_link(&f, 0, 1);
     assert_int_equal(bus_find(f.at[0].bus, f.at[1].id)->cluster.bytes[5], 1);
-    /* It has joined ours: links that are of both clusters by now stay, of none go. */
-    bus_set_cluster(f.at[1].bus, (struct topo_cluster_id){{1}});
+    /* It changes clusters: its links end. */
+    uint64_t incarnation = bus_find(f.at[0].bus, f.at[1].id)->incarnation + 1;
+    bus_set_self(f.at[1].bus, (struct topo_cluster_id){{9}}, f.at[1].id, incarnation);
     busfix_steps(&f, 50);
-    assert_true(busfix_linked(&f, 0, 1));
-    bus_peer_remove(f.at[0].bus, f.at[1].id);
-    busfix_steps(&f, 50);
+    assert_false(busfix_linked(&f, 0, 1));
     f.at[1].refuse_all = true;
-    bus_set_cluster(f.at[1].bus, (struct topo_cluster_id){{9}});
     assert_int_equal(bus_meet(f.at[0].bus, f.at[1].address, 2000), RC_OK);
     busfix_steps(&f, 1000);
     assert_false(busfix_linked(&f, 0, 1));
