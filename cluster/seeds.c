@@ -4,6 +4,7 @@
 #include "cluster/loop_priv.h"
 #include "shard/base/log.h"
 
+#define FIRST_LOG_MS 3000u
 #define LOG_EVERY_MS 10000u
 #define REFUSED_REST_MS 10000u
 
@@ -106,6 +107,7 @@ static void take_addresses(struct loop *l, const struct bus_address *addresses, 
 static void log_progress(struct loop *l)
 {
     const struct seed *s = awaited(l);
+    if (l->seeds.log_at_ms == 0) l->seeds.log_at_ms = l->now_ms + FIRST_LOG_MS;
     if (s == NULL || l->now_ms < l->seeds.log_at_ms) return;
     l->seeds.log_at_ms = l->now_ms + LOG_EVERY_MS;
     log_notice(
