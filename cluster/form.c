@@ -48,6 +48,10 @@ static void spread(const struct topo_node **nodes, uint32_t count, uint32_t prim
 static bool deal_next(struct loop *l, const struct topo_node **nodes, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
+    /* A node that is listed may not have completed its joining, for which it needs its own group. */
+    for (uint32_t i = 0; i < count; i++)
+        if (!loop__is_me(l, nodes[i]->info.id) && !peers__is_linked(l, nodes[i]->info.id))
+            return true;
     uint32_t primaries = count / (l->settings.initial_replicas + 1);
     if (primaries == 0) primaries = 1;
     spread(nodes, count, primaries);
@@ -74,20 +78,19 @@ static void form(struct loop *l, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
     const struct topo_item *state = topology_item_find(t, TOPO_CONFIG, 0, MARK);
-    const struct topo_node *nodes[TOPOLOGY_NODES_MAX];
     const struct topo_group *owner;
     struct topo_range range;
     if (l->forming.busy) return;
     if (state == NULL) (void)mark(l, topology_next_range(t, 0, &range, &owner) ? OVER : BEGUN);
     if (state == NULL || bytes_is(state->value, OVER)) return;
+    size_t bytes = topology_nodes(t) * sizeof(struct topo_node *);
+    const struct topo_node **nodes = mem_alloc(MEM_CLUSTER, bytes);
     for (uint32_t i = 0; i < topology_nodes(t); i++)
         nodes[i] = topology_node_at(t, i);
     qsort(nodes, topology_nodes(t), sizeof nodes[0], by_number);
-    /* A node that is listed may not have completed its joining, for which it needs its own group. */
-    for (uint32_t i = 0; i < count; i++)
-        if (!loop__is_me(l, nodes[i]->info.id) && !peers__is_linked(l, nodes[i]->info.id)) return;
     if (!deal_next(l, nodes, count) && mark(l, OVER))
         log_notice("cluster", "slots and replicas were dealt to the first %u nodes", count);
+    mem_free(MEM_CLUSTER, nodes, bytes);
 }
 
 static void make_own_group(struct loop *l)

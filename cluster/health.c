@@ -125,7 +125,7 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
 
 static void encode_status(const struct loop *l, struct buf *out)
 {
-    struct meta_name suspects[META_SUSPECTS_MAX];
+    struct meta_name *suspects = mem_alloc(MEM_CLUSTER, l->peers.count * sizeof *suspects);
     struct rl_status log;
     ctl_status(l->ctl, &log);
     struct meta_status s = {.raft_id = log.id,
@@ -144,6 +144,7 @@ static void encode_status(const struct loop *l, struct buf *out)
         s.settled = l->quorum.settled;
     }
     if (wire_encode(&meta_status_wire, &s, out) != RC_OK) out->len = 0;
+    mem_free(MEM_CLUSTER, suspects, l->peers.count * sizeof *suspects);
 }
 
 void health__send_status(struct loop *l, const struct peer *to)

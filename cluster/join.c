@@ -60,14 +60,15 @@ void join__on_refuse(struct loop *l, struct peer *from, const union meta_message
 
 static void send_join(struct loop *l)
 {
-    struct topo_range ranges[TOPOLOGY_RANGES_MAX];
+    struct topo_range *ranges = mem_alloc(MEM_CLUSTER, TOPOLOGY_RANGES_MAX * sizeof *ranges);
     struct topo_absorb join;
-    if (!topology_absorb_body(loop__topology(l), ranges, &join)) return;
+    bool alone = topology_absorb_body(loop__topology(l), ranges, &join);
     join.node.incarnation =
         ctl_incarnation(l->ctl); /* later than any that the cluster has forgotten */
     ctl_freeze(l->ctl, CTL_JOINING);
     l->joining.send_at_ms = l->now_ms + LOOP_REPEAT_MS;
-    loop__send(l, l->joining.host, META_JOIN, &topo_absorb_wire, &join);
+    if (alone) loop__send(l, l->joining.host, META_JOIN, &topo_absorb_wire, &join);
+    mem_free(MEM_CLUSTER, ranges, TOPOLOGY_RANGES_MAX * sizeof *ranges);
 }
 
 static void change_cluster(struct loop *l)

@@ -75,13 +75,15 @@ static void propose(struct loop *l, struct removal *r, uint32_t type, const void
 
 static void release_slots(struct loop *l, struct removal *r, const struct topo_group *g)
 {
-    struct topo_range ranges[TOPOLOGY_RANGES_MAX], range;
+    struct topo_range *ranges = mem_alloc(MEM_CLUSTER, TOPOLOGY_RANGES_MAX * sizeof *ranges);
+    struct topo_range range;
     struct topo_slot_assign release = {.ranges = ranges, .expect_owner = g->id};
     const struct topo_group *owner;
     for (uint32_t from = 0; topology_next_range(loop__topology(l), from, &range, &owner);
          from = range.last + 1u)
         if (owner == g) ranges[release.ranges_count++] = range;
     propose(l, r, TOPO_SLOT_ASSIGN, &release);
+    mem_free(MEM_CLUSTER, ranges, TOPOLOGY_RANGES_MAX * sizeof *ranges);
 }
 
 /* Slots are taken only from a primary that has failed and that nobody could succeed. */

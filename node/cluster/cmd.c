@@ -254,7 +254,7 @@ static bool take_range(struct call *c, bool del, uint16_t first, uint16_t last,
 static void assign(struct call *c, const struct slot_set *set, struct topo_id from,
                    struct topo_id to)
 {
-    struct topo_range ranges[TOPOLOGY_RANGES_MAX];
+    struct topo_range *ranges = mem_alloc(MEM_CLUSTER, TOPOLOGY_RANGES_MAX * sizeof *ranges);
     struct topo_slot_assign a = {.ranges = ranges, .group = to, .expect_owner = from};
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         if (!set_has(set, slot)) continue;
@@ -262,6 +262,7 @@ static void assign(struct call *c, const struct slot_set *set, struct topo_id fr
         ranges[a.ranges_count - 1].last = (uint16_t)slot;
     }
     cluster_change(c, &(struct cluster_change){.type = TOPO_SLOT_ASSIGN, .assign = a});
+    mem_free(MEM_CLUSTER, ranges, TOPOLOGY_RANGES_MAX * sizeof *ranges);
 }
 
 /* In Redis DELSLOTS changes what one node believes; here it changes the cluster. So it takes no slot from a node that serves it. */
@@ -270,7 +271,7 @@ static void delete_slots(struct call *c, const struct slot_set *set)
     uint16_t slot = 0;
     while (!set_has(set, slot))
         slot++;
-    const struct slotmap_group *owner = slotmap_owner(map_of(c), slot);
+    const struct slotmap_group *owner = &map_of(c)->groups[map_of(c)->group_of[slot]];
     const struct slotmap_node *primary = &map_of(c)->nodes[owner->primary];
     if (primary == me_of(c) || primary->down)
         assign(c, set, owner->id, no_group.id);

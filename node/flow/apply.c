@@ -402,6 +402,11 @@ static void clear_shard(struct flow_worker *fw, uint64_t unused)
     memcpy(fw->wide, flow_replica.plan.cut, sizeof fw->wide);
 }
 
+void flow__apply_clear(struct worker *w)
+{
+    on_all_shards(w, clear_shard, 0);
+}
+
 void flow__apply_begin(struct worker *w)
 {
     const struct flow_plan *plan = &flow_replica.plan;
@@ -425,7 +430,7 @@ void flow__apply_begin(struct worker *w)
             appliers[__builtin_ctzll(left)].readers[i] =
                 (struct reader){.block = in->newest, .written = plan->start.offset[i]};
     }
-    if (plan->kind == FLOW_FULL) on_all_shards(w, clear_shard, 0);
+    if (plan->kind == FLOW_FULL) flow__apply_clear(w);
 }
 
 bool flow__apply_loaded(void)

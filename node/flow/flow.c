@@ -162,8 +162,22 @@ static bool same_term(const struct group_orders *a, const struct group_orders *b
            flow__same_member(a->me, b->me) && flow__same_member(a->primary, b->primary);
 }
 
-static void take_orders(void)
+/* A replica that finds itself the primary of another group was reset (CLUSTER RESET): its copy is of no use there. */
+static void drop_copy_after_reset(struct worker *w, const struct group_orders *o)
 {
+    static struct topo_id replica_in;
+    if (topo_id_is_none(o->group) || topo_id_is_none(o->primary.node)) return;
+    bool primary = topo_id_equal(o->primary.node, o->me.node);
+    if (primary && !topo_id_is_none(replica_in) && !topo_id_equal(replica_in, o->group)) {
+        flow__apply_clear(w);
+        flow__place(NULL, false);
+    }
+    replica_in = primary ? (struct topo_id){{0}} : o->group;
+}
+
+static void take_orders(struct worker *w)
+{
+    drop_copy_after_reset(w, &next_orders);
     const struct group_orders before = flows.orders, *o = &flows.orders;
     bool led = flows.leads;
     flows.orders = next_orders;
@@ -187,7 +201,7 @@ static void while_paused(struct worker *w)
         log_notice("flow", "this node's data has left its primary's stream");
         flow__place(NULL, atomic_exchange(&damaged, false) || flows.loading);
     }
-    if ((idle || !leave) && next_orders.serial != flows.orders.serial) take_orders();
+    if ((idle || !leave) && next_orders.serial != flows.orders.serial) take_orders(w);
     flow__primary_paused();
     flow__tap_shards();
     (void)pthread_mutex_unlock(&flows.lock);

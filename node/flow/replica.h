@@ -53,6 +53,7 @@ void flow__replica_fail(const char *why); /* any worker: ends the session */
 
 /* ---- apply.c: the queues */
 void flow__apply_begin(struct worker *w); /* paused: by flow_replica.plan */
+void flow__apply_clear(struct worker *w); /* paused: drops all data */
 void flow__apply_end(void);               /* paused */
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type); /* takes in->partial */
 void flow__apply_pass(struct flow_worker *fw);

@@ -115,6 +115,20 @@ def test_run_3_is_a_cluster_with_replicas(start):
     assert not any(map(is_alive, pids))
 
 
+@pytest.mark.full
+def test_the_data_of_a_cluster_is_there_again(start):
+    port = free_ports(6)
+    for count in (1, 2, 3):
+        began = time.monotonic()
+        run = start(port, "3")
+        with redis.RedisCluster("127.0.0.1", port) as client:
+            assert [client.incr(key) for key in "abc"] == [count] * 3
+        print(f"start {count}: served after {time.monotonic() - began:.1f} s")
+        began = time.monotonic()
+        assert run.interrupt() == 0, run.output
+        print(f"stopped after {time.monotonic() - began:.1f} s")
+
+
 def free_ports(count):
     """The first of so many in a row."""
     while True:
