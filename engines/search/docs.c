@@ -169,6 +169,13 @@ uint64_t docs_moved(const struct docs *d, uint32_t number)
     return p == NULL ? 0 : p->moved[number % WINDOW_DOCS / 64];
 }
 
+void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits)
+{
+    const struct docs_page *p = page_of(d, number);
+    for (; p != NULL && bits != 0; bits &= bits - 1)
+        __builtin_prefetch(p->at[number % WINDOW_DOCS + (uint32_t)__builtin_ctzll(bits)]);
+}
+
 bool docs_may_have_expired(const struct docs *d, int64_t now_ms)
 {
     for (uint32_t i = 0; i < d->pages_cap && d->timed > 0; i++)

@@ -53,6 +53,7 @@ const uint64_t *docs_live(const struct docs *d, uint32_t base);
 void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits);
 /* Of the 64 documents from `number` on, those whose first number was another one. */
 uint64_t docs_moved(const struct docs *d, uint32_t number);
+void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits); /* some of these 64 */
 bool docs_may_have_expired(const struct docs *d, int64_t now_ms);
 uint32_t docs_next(const struct docs *d, uint32_t base); /* as part_ops.next */
 uint64_t docs_bytes(const struct docs *d);

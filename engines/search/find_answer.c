@@ -116,16 +116,27 @@ struct finding {
     struct buf text;
 };
 
+/* data NULL: it has none. */
+static struct bytes sort_value(const struct finding *f, const struct doc *doc,
+                               char tmp[NUM_I64_TEXT_MAX])
+{
+    const struct labels *labels = index_labels(f->ix, f->sorting.field);
+    if (labels != NULL) return labels_get(labels, doc->number);
+    struct db_key key = db_key(f->ix->def->db, doc_key(doc));
+    const struct record *r = engine_find(f->e->host, &key);
+    struct bytes v;
+    if (r == NULL || record_type(r) != VALUE_HASH || !hash_get(r, f->sorting.field->path, tmp, &v))
+        return bytes_view(NULL, 0);
+    return v.len > 0 ? v : BYTES_LIT("");
+}
+
 /* As the hash has it; texts of sortable fields in lower case, so that `b` comes behind `A`. */
 static struct bytes text_of(struct finding *f, const struct doc *doc)
 {
-    struct db_key key = db_key(f->ix->def->db, doc_key(doc));
-    const struct record *r = engine_find(f->e->host, &key);
     const struct field *by = f->sorting.field;
     char tmp[NUM_I64_TEXT_MAX];
-    struct bytes v;
-    if (r == NULL || record_type(r) != VALUE_HASH || !hash_get(r, by->path, tmp, &v))
-        return bytes_view(NULL, 0);
+    struct bytes v = sort_value(f, doc, tmp);
+    if (v.data == NULL) return v;
     f->text.len = 0;
     buf_add_bytes(&f->text, v);
     buf_add_byte(&f->text, 0);

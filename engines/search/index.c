@@ -87,6 +87,7 @@ static void make_stores(struct index *ix)
         const struct field *f = &d->fields[i];
         struct tags_opts tags = {f->separator, f->case_sensitive, f->knows_empty};
         if (f->kind == FIELD_TAG) ix->stores[i].tags = tags_new(&tags);
+        if (f->kind == FIELD_TAG && f->sortable) ix->stores[i].labels = labels_new();
         if (f->kind == FIELD_NUMERIC) ix->stores[i].numbers = numbers_new();
         if (f->kind == FIELD_GEO) ix->stores[i].places = places_new();
         if (f->kind == FIELD_SPARSE) ix->stores[i].sparse = sparse_new();
@@ -113,6 +114,8 @@ struct index *index_new(struct definition *def)
 static bool free_store(struct index *ix, uint32_t i)
 {
     enum field_kind kind = ix->def->fields[i].kind;
+    if (index_labels(ix, &ix->def->fields[i]) != NULL && labels_free_some(ix->stores[i].labels))
+        return true;
     if (kind == FIELD_TAG) tags_free(ix->stores[i].tags);
     if (kind == FIELD_NUMERIC) numbers_free(ix->stores[i].numbers);
     if (kind == FIELD_GEO) places_free(ix->stores[i].places);
@@ -147,6 +150,7 @@ bool index_free_some(struct index *ix)
 static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes was)
 {
     const struct field *f = &ix->def->fields[i];
+    if (index_labels(ix, f) != NULL) labels_remove(ix->stores[i].labels, doc->number);
     if (was.data == NULL || f->unindexed) return;
     switch (f->kind) {
     case FIELD_TEXT:
@@ -175,6 +179,8 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
 {
     const struct field *f = &ix->def->fields[i];
     double a, b;
+    if (v.data != NULL && index_labels(ix, f) != NULL)
+        labels_put(ix->stores[i].labels, doc->number, v);
     if (v.data == NULL || f->unindexed) return true;
     switch (f->kind) {
     case FIELD_TEXT:
@@ -367,6 +373,8 @@ uint64_t index_bytes(const struct index *ix)
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         enum field_kind kind = ix->def->fields[i].kind;
         if (kind == FIELD_TAG) bytes += tags_bytes(ix->stores[i].tags);
+        if (index_labels(ix, &ix->def->fields[i]) != NULL)
+            bytes += labels_bytes(ix->stores[i].labels);
         if (kind == FIELD_NUMERIC) bytes += numbers_bytes(ix->stores[i].numbers);
         if (kind == FIELD_GEO) bytes += places_bytes(ix->stores[i].places);
         if (kind == FIELD_VECTOR) bytes += vectors_bytes(ix->stores[i].vectors);

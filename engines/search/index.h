@@ -9,7 +9,10 @@
 #include "engines/search/text/synonyms.h"
 
 union store { /* of a field that is not TEXT; by its kind */
-    struct tags *tags;
+    struct {
+        struct tags *tags;
+        struct labels *labels; /* NULL unless it is SORTABLE */
+    };
     struct numbers *numbers;
     struct places *places;
     struct vectors *vectors;
@@ -65,6 +68,11 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r);
  * no more. */
 void index_change(struct index *ix, const struct db_key *key, struct values *was,
                   const struct values *now, int64_t expire_ms);
+/* The values of a field, if the index keeps them; else NULL, as for no field. */
+static inline struct labels *index_labels(const struct index *ix, const struct field *f)
+{
+    return f != NULL && f->kind == FIELD_TAG ? ix->stores[f - ix->def->fields].labels : NULL;
+}
 /* Vectors into their graph, words of the dead out. True: more to do. */
 bool index_work(struct index *ix, uint32_t budget_us);
 uint64_t index_bytes(const struct index *ix);

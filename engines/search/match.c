@@ -44,7 +44,7 @@ struct match {
     const struct sparse *sparse; /* KNN of such a field: scored window by window */
     uint32_t next;               /* the window to go on with */
     uint32_t word;               /* of reading.found, told up to here; WINDOW_WORDS: all */
-    double skip_score;
+    double skip_score;           /* NaN: nobody is skipped */
     uint64_t skipped;
 };
 
@@ -261,7 +261,7 @@ static void look_and(struct match *m, const struct node *n, struct doc_window *w
 {
     eval(m, n->kids, w);
     for (struct node *kid = n->kids->next; kid != NULL && !is_empty(w); kid = kid->next) {
-        struct doc_window one = {.base = w->base, .scores = w->scores};
+        struct doc_window one = {.base = w->base, .scores = w->scores, .among = w->bits};
         eval(m, kid, &one);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] &= one.bits[i];
@@ -455,6 +455,7 @@ static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, u
 {
     const double *scores = m->reading.scores;
     uint32_t told = 0, count = 0;
+    if (isnan(m->skip_score)) docs_prefetch(&m->ix->docs, m->reading.base + at, bits);
     for (; bits != 0; bits &= bits - 1, count++) {
         uint32_t i = at + (uint32_t)__builtin_ctzll(bits);
         double score = scores != NULL ? scores[i] : 0;

@@ -130,9 +130,13 @@ static void join_numbers(struct acc *a, const struct acc *b)
 
 static void add_number(ADD)
 {
-    struct acc one = {.count = 1};
+    double x;
     UNUSED, (void)by;
-    if (value_as_number(v, &one.sum)) join_numbers(a, &one);
+    if (!value_as_number(v, &x)) return;
+    double apart = x * a->count - a->sum; /* from the mean, times the count */
+    if (a->count > 0) a->spread += apart * apart / (a->count * (a->count + 1));
+    a->sum += x;
+    a->count++;
 }
 
 static void merge_numbers(MERGE)

@@ -38,13 +38,15 @@ static struct value take_all(const struct record *r, struct arena *arena)
     return all;
 }
 
-static struct value load(const struct column *c, const struct record *r, struct arena *arena)
+static struct value load(struct making *m, const struct column *c, const struct doc *doc,
+                         const struct record *r)
 {
     char tmp[NUM_I64_TEXT_MAX];
-    struct bytes text;
-    if (r == NULL || !hash_get(r, c->path, tmp, &text)) return (struct value){0};
-    struct value v = value_text(text);
-    v = value_copy(&v, arena);
+    const struct labels *labels = index_labels(m->ix, c->field);
+    struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
+    if (text.data == NULL && (r == NULL || !hash_get(r, c->path, tmp, &text)))
+        return (struct value){0};
+    struct value v = value_text(copy_bytes(text, &m->row_arena));
     uint8_t *at = (uint8_t *)(uintptr_t)v.text.data; /* the copy is ours */
     for (size_t i = 0; c->lowers && i < v.text.len; i++)
         if (at[i] >= 'A' && at[i] <= 'Z') at[i] |= 0x20;
@@ -56,12 +58,13 @@ static bool is_number(const struct column *c)
     return c->field != NULL && c->field->kind == FIELD_NUMERIC && !c->field->unindexed;
 }
 
-/* The index has the numbers: the hash, which lies elsewhere in memory, is looked up for others only. */
-static bool needs_hash(const struct columns *c)
+/* The index has numbers and sortable tags: the hash, which lies elsewhere in memory, is looked up for others only. */
+static bool needs_hash(const struct index *ix, const struct columns *c)
 {
     bool needs = c->takes_all;
     for (uint32_t i = 1; i < c->count; i++)
-        needs |= c->v[i].loaded && c->v[i].yield == 0 && !c->v[i].is_score && !is_number(&c->v[i]);
+        needs |= c->v[i].loaded && c->v[i].yield == 0 && !c->v[i].is_score && !c->v[i].is_key &&
+                 !is_number(&c->v[i]) && index_labels(ix, c->v[i].field) == NULL;
     return needs;
 }
 
@@ -84,8 +87,8 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
         else if (c->v[i].is_key)
             one[i] = value_text(copy_bytes(doc_key(doc), &m->row_arena));
         else if (c->v[i].loaded)
-            one[i] = is_number(&c->v[i]) ? number_of(m->ix, &c->v[i], doc)
-                                         : load(&c->v[i], r, &m->row_arena);
+            one[i] =
+                is_number(&c->v[i]) ? number_of(m->ix, &c->v[i], doc) : load(m, &c->v[i], doc, r);
     }
 }
 
@@ -150,7 +153,7 @@ static bool begin(struct making *m, struct bytes question)
         return false;
     if (a->query.knn.k == 0 && a->shared != NULL && a->shared->kind == STEP_GROUP)
         m->groups = groups_new(a->shared, &m->arena);
-    m->needs_hash = needs_hash(a->first);
+    m->needs_hash = needs_hash(m->ix, a->first);
     m->unread = search_unread(m->ix);
     m->ix->uses++;
     if (!match_open(m->e->host, m->ix, &a->query, read_bytes(&m->asked.rest), &m->match, &m->why))

@@ -13,6 +13,8 @@ struct doc_window {
     uint32_t base;               /* its first document, a multiple of WINDOW_DOCS */
     uint64_t bits[WINDOW_WORDS]; /* who matches: document base + i is bit i % 64 of word i / 64 */
     double *scores;              /* WINDOW_DOCS of them, for parts to add to; NULL: nobody asks */
+    const uint64_t
+        *among; /* bits of those that matter; a part may leave out the others; NULL: all */
 };
 
 /* A part of a query that knows documents itself: a word, a tag, a range of numbers. Its state begins with this. */

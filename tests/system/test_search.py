@@ -422,10 +422,34 @@ def test_a_remainder_has_the_sign_of_the_dividend(db):
 
 @pytest.mark.full
 def test_a_query_ends_when_its_client_has_gone(node, db):
-    """The query would copy 100 GB."""
+    """The query would copy 50 GB."""
     db.ft("t").create_index([NumericField("n")])
     with node.client(timeout=120) as c:
-        c.pipeline([("HSET", i, "n", i, "t", "x" * 10_000) for i in range(10_000)])
-        c.send(encode(["FT.AGGREGATE", "t", "*", "LOAD", 1, "t", *["APPLY", "upper(@t)", "AS", "u"] * 1000, "GROUPBY", 0]))
+        c.pipeline([("HSET", i, "n", i) for i in range(50_000)])
+        c.send(encode(["FT.AGGREGATE", "t", "*", "APPLY", repr("x" * 10_000), "AS", "t", *["APPLY", "upper(@t)", "AS", "u"] * 100, "GROUPBY", 0]))
         c.socket.shutdown(socket.SHUT_WR)
         assert c.read_raw().startswith(b"-Query was cancelled")
+
+
+def test_sorting_by_a_sortable_tag(db):
+    ft = db.ft("t")
+    ft.create_index([TagField("g", sortable=True), TextField("t")])
+    for key, tag in zip("abcde", ("b", "C", "A", "b", "")):
+        db.hset(key, mapping={"g": tag, "t": "old"})
+    db.hset("a", "t", "new")
+    db.hset("d", "g", "z")
+    db.hdel("c", "g")
+    assert ids(ft.search(Query("*").sort_by("g"))) == list("eabdc")
+
+
+def test_a_write_refused_for_memory_leaves_the_index_as_it_was(db):
+    ft = make_fruit(db)
+    db.config_set("maxmemory", 1)
+    try:
+        with pytest.raises(redis.exceptions.OutOfMemoryError):
+            until(lambda: db.hset("fruit:kiwi", "price", 3))  # until its shard has seen the limit
+        with pytest.raises(redis.exceptions.OutOfMemoryError):
+            db.hset("fruit:kiwi", "name", "pear")
+        assert ft.search("pear").total == 0 and ids(ft.search("kiwi")) == ["fruit:kiwi"]
+    finally:
+        db.config_set("maxmemory", 0)

@@ -205,12 +205,12 @@ def test_an_index_stays_in_its_database():
         assert c.call("FT.SEARCH", "i", "kiwi", "NOCONTENT") == [1, b"one"]
 
 
-@pytest.mark.parametrize("shards", [1, 3])
-def test_groups_are_those_of_all_documents(shards):
+@pytest.mark.parametrize("shards, tag", [(1, "TAG SORTABLE"), (3, "TAG")])
+def test_groups_are_those_of_all_documents(shards, tag):
     rng = random.Random(shards)
     docs = Documents()
     with start_moon(shards=shards) as node, node.client() as c:
-        c.call("FT.CREATE", "i", "PREFIX", 1, "d:", *SCHEMA)
+        c.call("FT.CREATE", "i", "PREFIX", 1, "d:", *" ".join(SCHEMA).replace("TAG", tag).split())
         for round_ in range(40):
             for _ in range(8):
                 change(rng, c, docs)

@@ -29,6 +29,16 @@ void tags_each(const struct tags *t, bool (*each)(void *ctx, struct bytes tag, u
 uint64_t tags_count(const struct tags *t);
 uint64_t tags_bytes(const struct tags *t);
 
+/* ---- labels: the whole value of a field, one for each document */
+
+struct labels;
+struct labels *labels_new(void);
+bool labels_free_some(struct labels *l);                             /* true: call again */
+void labels_put(struct labels *l, uint32_t doc, struct bytes value); /* it has none so far */
+void labels_remove(struct labels *l, uint32_t doc);
+struct bytes labels_get(const struct labels *l, uint32_t doc); /* data NULL: none */
+uint64_t labels_bytes(const struct labels *l);
+
 /* ---- numbers: one for each document */
 
 struct numbers;

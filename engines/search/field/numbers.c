@@ -136,18 +136,28 @@ static uint32_t next_page(const struct column *c, uint32_t base, double min, dou
     return NO_DOC;
 }
 
+/* Bits of 64 values, compared two at a time. */
+static uint64_t in_range(const double *values, double min, double max)
+{
+    __attribute__((vector_size(16))) double two;
+    __attribute__((vector_size(16))) uint64_t bits = {0, 0}, bit = {1, 2};
+#pragma GCC unroll 8
+    for (uint32_t i = 0; i < 64; i += 2) {
+        memcpy(&two, values + i, sizeof two);
+        bits |= bit & (__typeof__(bit))(two >= min) & (__typeof__(bit))(two <= max);
+        bit <<= 2;
+    }
+    return bits[0] | bits[1];
+}
+
 static void numbers_look(struct part *part, struct doc_window *w)
 {
     const struct numbers_part *q = (const struct numbers_part *)part;
     const struct page *p = page_at(q->column, w->base);
     if (!may_have(p, q->min, q->max)) return;
-    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
-        const double *v = p->value + i * 64u;
-        uint64_t bits = 0;
-        for (uint32_t b = 0; b < 64; b++)
-            bits |= (uint64_t)((v[b] >= q->min) & (v[b] <= q->max)) << b;
-        w->bits[i] |= bits;
-    }
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        if (w->among == NULL || w->among[i] != 0)
+            w->bits[i] |= in_range(p->value + i * 64u, q->min, q->max);
 }
 
 static uint32_t numbers_next(struct part *part, uint32_t base)

@@ -2,45 +2,35 @@
 
 /* ---- a leg in a window */
 
-/* Of each document of the run. With a count known here the compiler makes vectors of it. */
-static inline void compute(const struct leg *leg, const struct worth *worth, const struct run *run,
-                           const uint32_t *words, uint32_t count, double *out)
-{
-    for (uint32_t i = 0; i < count; i++)
-        out[i] = worth_of(worth, leg->idf, (int32_t)run->tfs[i], (int32_t)words[i]);
-}
-
 static void add_scores(const struct leg *leg, const struct worth *worth, const struct chunk *c,
                        const struct run *run, uint32_t from, uint32_t to, double *scores)
 {
-    uint32_t words[BLOCK_DOCS] = {0};
-    UNINITIALIZED double values[BLOCK_DOCS];
+    const struct worth own = *worth; /* copies, which a store to `scores` cannot change */
+    const double idf = leg->idf;
     for (uint32_t i = from; i < to; i++)
-        words[i] = worth_words(worth, c, run->docs[i]);
-    if (run->count == BLOCK_DOCS) {
-        compute(leg, worth, run, words, BLOCK_DOCS, values);
-    } else {
-        compute(leg, worth, run, words, run->count, values);
-    }
+        __builtin_prefetch(&c->words[run->docs[i]]);
     for (uint32_t i = from; i < to; i++)
-        scores[run->docs[i]] += values[i];
+        scores[run->docs[i]] +=
+            worth_of(&own, idf, run->tfs[i], worth_words(&own, c, run->docs[i]));
 }
 
-/* A word of bits is written once for all its documents. */
+/* Drops those of run[from, to) that are not among the bits, and returns the new end. */
+static uint32_t only_among(const uint64_t *among, struct run *run, uint32_t from, uint32_t to)
+{
+    uint32_t kept = from;
+    for (uint32_t i = from; i < to; i++) {
+        uint32_t doc = run->docs[kept] = run->docs[i];
+        run->tfs[kept] = run->tfs[i];
+        kept += among[doc / 64] >> doc % 64 & 1;
+    }
+    return kept;
+}
+
+/* Without a branch for where a word of bits ends, which could not be predicted. */
 static void add_bits(const uint32_t *at, uint32_t from, uint32_t to, uint64_t *bits)
 {
-    if (from == to) return;
-    uint64_t some = 0;
-    uint32_t word = at[from] / 64;
-    for (uint32_t i = from; i < to; i++) {
-        if (at[i] / 64 != word) {
-            bits[word] |= some;
-            some = 0;
-            word = at[i] / 64;
-        }
-        some |= UINT64_C(1) << at[i] % 64;
-    }
-    bits[word] |= some;
+    for (uint32_t i = from; i < to; i++)
+        bits[at[i] / 64] |= UINT64_C(1) << at[i] % 64;
 }
 
 /* Drops those without the word in one of the fields. */
@@ -69,6 +59,7 @@ static void look_at_run(const struct leg *leg, uint32_t block, uint64_t fields,
         to--;
     for (uint32_t i = from; i < to; i++)
         run->docs[i] -= w->base;
+    if (w->among != NULL) to = only_among(w->among, run, from, to);
     add_bits(run->docs, from, to, w->bits);
     if (w->scores != NULL) add_scores(leg, worth, c, run, from, to, w->scores);
 }
@@ -86,6 +77,7 @@ void text__look(const struct text *t, struct leg *leg, uint64_t fields, const st
         UNINITIALIZED struct run run;
         leg->next = postings_first(in, k);
         if (leg->next > last) return;
+        postings_prefetch(in, k + 1);
         postings_read(in, k, &run);
         bool goes_on = run.docs[run.count - 1] > last;
         leg->next = goes_on ? last + 1 : NO_DOC;
@@ -97,6 +89,7 @@ void text__look(const struct text *t, struct leg *leg, uint64_t fields, const st
 struct leg text__leg(struct counts *counts, struct term *term)
 {
     term->pins++;
+    postings_prefetch(&term->in, 0);
     return (struct leg){.term = term,
                         .next = term->in.docs == 0 ? NO_DOC : postings_first(&term->in, 0),
                         .idf = text__idf(counts, term)};

@@ -12,15 +12,18 @@ struct record {
     uint32_t places_at; /* their length is there */
 };
 
-static const uint8_t *take(const uint8_t *at, const uint8_t *end, uint64_t *out)
+HOT_INLINE const uint8_t *take(const uint8_t *at, const uint8_t *end, uint64_t *out)
 {
+    *out = *at;
+    if (likely(*out < 0x80)) return at + 1;
     at = varint_get(at, end, out);
     assert(at != NULL); /* our own bytes */
     return at;
 }
 
 /* `out` holds the record before it. */
-static const uint8_t *next_record(const struct postings *p, const uint8_t *at, struct record *out)
+HOT_INLINE const uint8_t *next_record(const struct postings *p, const uint8_t *at,
+                                      struct record *out)
 {
     const uint8_t *end = p->tail + p->tail_len;
     uint64_t head, v = 0;
@@ -172,6 +175,14 @@ void postings_free(struct postings *p, uint64_t *bytes)
 
 /* ---- reading */
 
+void postings_prefetch(const struct postings *p, uint32_t block)
+{
+    if (block >= full_blocks(p)) return;
+    const struct block *b = &p->blocks[block];
+    for (size_t at = 0; at <= BLOCK_DOCS * (size_t)(b->doc_bytes + b->tf_bytes); at += 64)
+        __builtin_prefetch(b->data + at);
+}
+
 uint32_t postings_first(const struct postings *p, uint32_t block)
 {
     if (block < full_blocks(p)) return p->blocks[block].first;
@@ -209,7 +220,8 @@ uint32_t postings_seek(const struct postings *p, uint32_t from, uint32_t doc)
         (out)[i] = (base) + v;                                                                     \
     }
 
-static void widen(const uint8_t *column, uint32_t bytes, uint32_t base, uint32_t *out)
+static void widen(const uint8_t *restrict column, uint32_t bytes, uint32_t base,
+                  uint32_t *restrict out)
 {
     switch (bytes) {
     case 0:

@@ -53,5 +53,7 @@ void postings_read_fields(const struct postings *p, uint32_t block, uint64_t *ou
 /* Where the places of each document begin, for postings_places(). */
 void postings_read_places(const struct postings *p, uint32_t block, uint32_t *out);
 struct bytes postings_places(const struct postings *p, uint32_t block, uint32_t at);
+/* Starts loading what postings_read() needs of a block, if there is one. */
+void postings_prefetch(const struct postings *p, uint32_t block);
 
 #endif
