@@ -21,7 +21,7 @@ static uint32_t only_among(const uint64_t *among, struct run *run, uint32_t from
     for (uint32_t i = from; i < to; i++) {
         uint32_t doc = run->docs[kept] = run->docs[i];
         run->tfs[kept] = run->tfs[i];
-        kept += among[doc / 64] >> doc % 64 & 1;
+        kept += (among[doc / 64] >> doc % 64 & 1) != 0;
     }
     return kept;
 }
@@ -79,10 +79,11 @@ void text__look(const struct text *t, struct leg *leg, uint64_t fields, const st
         if (leg->next > last) return;
         postings_prefetch(in, k + 1);
         postings_read(in, k, &run);
-        bool goes_on = run.docs[run.count - 1] > last;
-        leg->next = goes_on ? last + 1 : NO_DOC;
+        leg->next = NO_DOC; /* exactly, so that a rare term is not read again in each window */
+        for (uint32_t i = run.count; i > 0 && run.docs[i - 1] > last; i--)
+            leg->next = run.docs[i - 1];
         if (c != NULL) look_at_run(leg, k, fields, worth, c, &run, w);
-        if (goes_on) return;
+        if (leg->next != NO_DOC) return;
     }
 }
 
