@@ -264,9 +264,6 @@ static bool refuse(struct rdb_in *in, uint8_t type)
     if (type == RDB_HASH_TIMES_1 || type == RDB_HASH_LISTPACK_TIMES_1)
         return rdb_fail_at(in, at, RC_UNSUPPORTED,
                            "a hash whose fields expire, as test versions of Redis 7.4 wrote it");
-    if (type == RDB_STREAM_4 || type == RDB_STREAM_5)
-        return rdb_fail_at(in, at, RC_UNSUPPORTED,
-                           "a stream in the form of Redis 8.8, which is not read yet");
     return rdb_fail_at(in, at, RC_CORRUPT, "0x%02x is no kind of value", type);
 }
 
@@ -293,6 +290,8 @@ static bool load(struct build *b, uint8_t type)
     case RDB_STREAM_1:
     case RDB_STREAM_2:
     case RDB_STREAM_3:
+    case RDB_STREAM_4:
+    case RDB_STREAM_5:
         return rdb_load_stream(b->in, type, stream_of(b->r));
     case RDB_HASH_ZIPMAP:
         return load_packed(b, VALUE_HASH, RDB_ZIPMAP);
@@ -349,6 +348,8 @@ static bool make_empty(struct build *b, uint8_t type)
     case RDB_STREAM_1:
     case RDB_STREAM_2:
     case RDB_STREAM_3:
+    case RDB_STREAM_4:
+    case RDB_STREAM_5:
         b->r = stream_try_new(b->key, b->expire_ms);
         break;
     default:

@@ -69,6 +69,8 @@ bool rdb_skip_value(struct rdb_in *in, uint8_t type)
     case RDB_STREAM_1:
     case RDB_STREAM_2:
     case RDB_STREAM_3:
+    case RDB_STREAM_4:
+    case RDB_STREAM_5:
         return rdb_skip_stream(in, type);
     case RDB_HASH_TIMES:
         return skip_timed_hash(in);

@@ -194,6 +194,19 @@ static bool load_consumer(struct rdb_in *in, uint8_t type, struct stream *s, str
     return load_owned(in, s, g, c, all);
 }
 
+/* Pending for nobody: stream_nobody(). */
+static bool load_released(struct rdb_in *in, struct stream *s, struct stream_group *g,
+                          const struct buf *all)
+{
+    struct stream_consumer *c = stream_consumer_find(g, BYTES_LIT(""));
+    bool is_new = c == NULL;
+    if (is_new) c = stream_consumer_try_new(s, g, BYTES_LIT(""), -1);
+    if (c == NULL) return no_memory(in);
+    if (!load_owned(in, s, g, c, all)) return false;
+    if (is_new && c->pending.count == 0) stream_consumer_remove(s, g, c);
+    return true;
+}
+
 static bool load_group(struct rdb_in *in, uint8_t type, struct stream *s, struct buf *all)
 {
     struct bytes name;
@@ -210,7 +223,46 @@ static bool load_group(struct rdb_in *in, uint8_t type, struct stream *s, struct
     if (!load_pending(in, all, &pending) || !rdb_take_length(in, &consumers)) return false;
     for (; consumers > 0; consumers--)
         if (!load_consumer(in, type, s, g, all)) return false;
+    if (type >= RDB_STREAM_5 && !load_released(in, s, g, all)) return false;
     return g->pending.count == pending || damaged(in, "what is pending");
+}
+
+/* ---- producers: duration | size | count { name | count { iid | ID } } | added | duplicates. s NULL: they are skipped. */
+
+static bool take_producer(struct rdb_in *in, struct stream *s)
+{
+    struct bytes name, iid;
+    struct stream_id id;
+    uint64_t count;
+    if (!rdb_take_text(in, RDB_KEPT, &name) || !rdb_take_length(in, &count)) return false;
+    for (; count > 0; count--) {
+        if (!rdb_take_text(in, RDB_VALUE, &iid) || !take_id(in, &id)) return false;
+        if (s == NULL) continue;
+        if (name.len == 0 || iid.len == 0)
+            return damaged(in, "a producer");
+        if (!stream_idmp_try_add(s, name, iid, id)) return no_memory(in);
+    }
+    return true;
+}
+
+static bool take_producers(struct rdb_in *in, struct stream *s)
+{
+    uint64_t duration_s, size, count, added, duplicates;
+    if (!rdb_take_length(in, &duration_s) || !rdb_take_length(in, &size) ||
+        !rdb_take_length(in, &count))
+        return false;
+    if (duration_s < 1 || duration_s > 86400 || size < 1 || size > 10000) /* as XCFGSET */
+        return damaged(in, "the settings for producers");
+    bool preset = duration_s == STREAM_IDMP_DURATION_S && size == STREAM_IDMP_SIZE && count == 0;
+    if (s != NULL && !preset && !stream_idmp_try_set(s, (uint32_t)duration_s, (uint32_t)size))
+        return no_memory(in);
+    for (; count > 0; count--)
+        if (!take_producer(in, s)) return false;
+    if (!rdb_take_length(in, &added) || !rdb_take_length(in, &duplicates)) return false;
+    if (s == NULL || s->idmp == NULL) return true;
+    s->idmp->added = added;
+    s->idmp->duplicates = duplicates;
+    return true;
 }
 
 bool rdb_load_stream(struct rdb_in *in, uint8_t type, struct stream *s)
@@ -224,7 +276,7 @@ bool rdb_load_stream(struct rdb_in *in, uint8_t type, struct stream *s)
     for (; groups > 0 && ok; groups--)
         ok = load_group(in, type, s, &all);
     buf_free(&all);
-    return ok;
+    return ok && (type < RDB_STREAM_4 || take_producers(in, s));
 }
 
 /* ---- passing */
@@ -259,7 +311,7 @@ static bool skip_group(struct rdb_in *in, uint8_t type)
         if (!rdb_skip_text(in) || !rdb_skip(in, type >= RDB_STREAM_3 ? 16 : 8) ||
             !skip_pairs(in, ID_BYTES, 0))
             return false;
-    return true;
+    return type < RDB_STREAM_5 || skip_pairs(in, ID_BYTES, 0);
 }
 
 bool rdb_skip_stream(struct rdb_in *in, uint8_t type)
@@ -272,7 +324,7 @@ bool rdb_skip_stream(struct rdb_in *in, uint8_t type)
         return false;
     for (; count > 0; count--)
         if (!skip_group(in, type)) return false;
-    return true;
+    return type < RDB_STREAM_4 || take_producers(in, NULL);
 }
 
 /* ---- writing: RDB_STREAM_2 */

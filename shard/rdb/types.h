@@ -28,8 +28,8 @@ enum rdb_type {
     RDB_HASH_LISTPACK_TIMES_1 = 23,
     RDB_HASH_TIMES = 24,
     RDB_HASH_LISTPACK_TIMES = 25,
-    RDB_STREAM_4 = 26, /* with what Redis 8.2 and 8.6 know of entries; not read */
-    RDB_STREAM_5 = 27,
+    RDB_STREAM_4 = 26, /* with the IDs of producers: Redis 8.6 */
+    RDB_STREAM_5 = 27, /* and with released entries (XNACK): Redis 8.8 */
     RDB_TYPE_COUNT,
     RDB_HASH_TIMES_VALKEY =
         128, /* so named here only: Valkey gave it a number that Redis had used */

@@ -96,6 +96,19 @@ def test_half_a_transaction_is_neither_applied_nor_counted(c):
     until(lambda: c.call("GET", "a") == b"2")
 
 
+def test_a_stream_of_redis_8_8_with_producers_and_released_entries(c):
+    value = bytes.fromhex(  # as its DUMP has it
+        "011000000000000000010000000000000001c34042406d116d0000002300060100010101816602000102200a05000181760204200a4000a00a4001a0"
+        "0a0cf4fe3f7a10f35a000009dfff02e00813e0003ce0012680440101ff068100005af3107a3fff020101000006010167030303030000000000000001"
+        "00000000000000010000000000000000010000000000000002000000000000000237648baca201000001000000000000000300000000000000030000"
+        "0000000000000101016337648baca201000037648baca201000001000000000000000200000000000000020200000000000000030000000000000003"
+        "00000000000000010000000000000001404d0901027070020269698100005af3107a3fff01026a6a8100005af3107a3fff020203")
+    Primary(c).say_last(FULLRESYNC + b"$EOF:" + MARK + b"\r\nREDIS0014\x1b\x01s" + value + END + MARK)
+    c.call("REPLICAOF", "NO", "ONE")
+    assert [entry[:2] for entry in c.call("XPENDING", "s", "g", "-", "+", 9)] == [[b"1-1", b""], [b"2-2", b"c"], [b"3-3", b""]]
+    assert c.call("XADD", "s", "IDMP", "pp", "ii", "*", "f", "v") == b"99999999999999-1"
+
+
 def test_a_silent_primary_is_left(node, c):
     primary = Primary(c)
     c.call("CONFIG", "SET", "repl-timeout", 1)
