@@ -79,7 +79,10 @@ static void run_on_its_shard(struct worker *w, const struct request *rq, int64_t
     }
     all->home_ms = all->others_ms = now_ms;
     s->ticks = w->shard.ticks;
+    /* Like the log, a primary names the ID beside IDMP, which a client must not. */
+    s->run.replay = rq->spec->opcode == OP_XADD ? REPLAY_UNIT : 0;
     cross_run_on(all, s->index, rq, reply, false);
+    s->run.replay = 0;
     w->shard.ticks = s->ticks;
     all->home_ms = all->others_ms = s->run.now_ms = own_ms;
 }

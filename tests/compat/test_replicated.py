@@ -34,6 +34,7 @@ def write(client, seed):
     rng = random.Random(seed)
     commands = [("SELECT", rng.choice([0, 0, 3]))]
     drawn = draw_sequence(seed, 500, DATA) + draw_sequence(seed, 120, FAMILIES["stream"])
+    drawn = [words for words in drawn if words[0].upper() != "LSET" or "4294967296" not in words]  # index 0 to Valkey 9.1
     for at in range(0, len(drawn), 4):
         some = drawn[at:at + 4]
         together = rng.random() < 0.1 or any(is_blocking(words[0].upper()) for words in some)
