@@ -22,13 +22,18 @@ static void save_record(void *ctx, void *item)
     s->walk->save(s->walk->ctx, s->db, s->slot, item);
 }
 
-/* Their records come from all over the memory. */
-static void fetch(const struct table *t, uint32_t bucket)
+/* Their records come from all over the memory. Inlined by force: gcc drops the call of a function that only prefetches. */
+HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
 {
     if (bucket >= t->buckets) return;
-    const struct table_bucket *b = table__bucket(t, bucket);
-    for (uint32_t e = 0; e < TABLE__ENTRIES; e++)
-        __builtin_prefetch(table__entry_item(b->entry[e]));
+    if (bucket + 1 < t->buckets) __builtin_prefetch(table__next(table__bucket(t, bucket + 1)));
+    for (const struct table_bucket *b = table__bucket(t, bucket); b != NULL; b = table__next(b))
+        for (uint32_t e = 0; e < TABLE__ENTRIES; e++) {
+            const char *item = table__entry_item(b->entry[e]);
+            if (item == NULL) break;
+            __builtin_prefetch(item);
+            __builtin_prefetch(item + 64);
+        }
 }
 
 static void save_bucket(struct keyspace *ks, const struct database *db, uint32_t slot,
@@ -100,6 +105,7 @@ bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets)
         const struct table *t = &db->slots[at->slot];
         for (; at->bucket < t->buckets; at->bucket++, --*buckets) {
             if (*buckets == 0) return true;
+            if (at->bucket == 0) fetch(t, 0);
             fetch(t, at->bucket + 1);
             save_bucket(ks, db, at->slot, at->bucket);
         }
