@@ -11,6 +11,7 @@
 #include "shard/types/engine_value.h"
 
 #define AHEAD_BYTES (8u << 20) /* of the slowest replica */
+#define PLAIN_BELOW 256u /* packing shorter texts takes longer than sending them */
 
 enum form {
     FORM_WHOLE,
@@ -53,11 +54,9 @@ static bool wants(uint8_t db, const struct record *r)
 
 /* Redis 7.0, Redis 7.4 and Valkey share no RDB type for hashes with times. The hash goes without them, and they follow in the
  * stream: the key has not changed since the snapshot began, so there they precede every change of it. */
-static bool save_portable(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k)
+static void save_without_times(struct buf *out, int32_t *db, const struct snap_key *k)
 {
     const struct record *r = k->record;
-    if (record_type(r) != VALUE_HASH || hash_times(r) == 0)
-        return snapshot.rdb.piece(to, out, db, k);
     char field_text[NUM_I64_TEXT_MAX], value_text[NUM_I64_TEXT_MAX];
     struct bytes field, value;
     struct hash_iter it;
@@ -72,7 +71,19 @@ static bool save_portable(struct snap_out *to, struct buf *out, int32_t *db, str
         rdb_add_text(out, value);
     }
     feed_field_times(k->db, r);
-    return false;
+}
+
+static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k)
+{
+    bool more = false;
+    rdb_plain_below = PLAIN_BELOW;
+    if (snapshot.form == FORM_PORTABLE && record_type(k->record) == VALUE_HASH &&
+        hash_times(k->record) > 0)
+        save_without_times(out, db, k);
+    else
+        more = snapshot.rdb.piece(to, out, db, k);
+    rdb_plain_below = 0;
+    return more;
 }
 
 /* ---- the sink */
@@ -102,7 +113,7 @@ static void on_begin(struct buf *about, struct snap_dump *formats)
     snapshot.rdb = formats[0].out;
     for (uint32_t i = 0; i < node.shards; i++) {
         formats[i].out.wants = wants;
-        if (snapshot.form == FORM_PORTABLE) formats[i].out.piece = save_portable;
+        formats[i].out.piece = save_piece;
     }
 }
 

@@ -76,21 +76,23 @@ void staging_send(uint32_t shard, struct staged_batch *b)
     replication_wake(UINT64_C(1) << shard, WAKE_STAGING);
 }
 
-static enum rc build_key(struct shard *s, struct staged_key *k, const uint8_t *bytes)
+static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *in)
 {
-    struct rdb_in in;
     struct record *r = NULL;
     int64_t now_ms = reactor_now_ms(&s->reactor);
-    k->key.name.data = bytes;
-    rdb_in_init(&in, bytes_view(bytes + k->key.name.len, k->value_len));
-    enum rc rc = rdb_load_value(&in, k->type, k->key.name, k->expire_ms, &r) ? RC_OK : in.rc;
-    if (rc != RC_OK) log_warning("replication", "a value of the primary is refused: %s", in.bad);
-    rdb_in_free(&in);
-    if (rc != RC_OK || r == NULL) return rc;
+    k->key.name.data = in->at;
+    in->at += k->key.name.len;
+    const uint8_t *end = in->at + k->value_len;
+    if (!rdb_load_value(in, k->type, k->key.name, k->expire_ms, &r)) {
+        log_warning("replication", "a value of the primary is refused: %s", in->bad);
+        return in->rc;
+    }
+    in->at = end;
+    if (r == NULL) return RC_OK;
     db_touch(r, now_ms, &s->rng);
     if (k->idle_s >= 0) db_set_idle(r, (uint64_t)k->idle_s * 1000, now_ms);
     if (k->frequency >= 0) db_set_frequency(r, (uint8_t)k->frequency, now_ms);
-    rc = shard_put(s, &k->key, r);
+    enum rc rc = shard_put(s, &k->key, r);
     if (rc != RC_OK && rc != RC_NOMEM) record_free(r);
     return rc;
 }
@@ -108,13 +110,17 @@ static enum rc build_some(struct shard *s, struct staged_batch *b)
     for (uint32_t i = 0; i < count; i++)
         ahead[i] = keys[i].key;
     exec_load(s->ks, ahead, count, true);
+    struct rdb_in in;
+    enum rc rc = RC_OK;
+    rdb_in_init(&in, bytes_view(b->bytes.data + b->bytes_done, b->bytes.len - b->bytes_done));
     for (uint32_t i = 0; i < count; i++) {
-        enum rc rc = build_key(s, &keys[i], b->bytes.data + b->bytes_done);
-        if (rc != RC_OK) return rc;
+        rc = build_key(s, &keys[i], &in);
+        if (rc != RC_OK) break;
         b->bytes_done += keys[i].key.name.len + keys[i].value_len;
         b->keys_done++;
     }
-    return RC_OK;
+    rdb_in_free(&in);
+    return rc;
 }
 
 static bool build(struct task *t, uint32_t budget_us)

@@ -55,6 +55,7 @@ MUST_CHECK bool rdb_save_stream(struct buf *out, const struct stream *s, struct 
 
 /* The other way: what stands before the key, and what follows it. */
 extern bool rdb_compression; /* of long texts; changed only by the owner of the settings */
+extern _Thread_local size_t rdb_plain_below; /* shorter texts are not packed, to save time */
 uint8_t rdb_type_of(const struct record *r);
 void rdb_save_value(struct buf *out, const struct record *r);
 /* The same in pieces, for a value that does not change between them. */

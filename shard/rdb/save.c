@@ -50,6 +50,7 @@ static void add_int(struct buf *out, int32_t v)
 }
 
 bool rdb_compression = true;
+_Thread_local size_t rdb_plain_below;
 
 /* Shorter texts gain nothing. */
 #define PACK_BYTES_MIN 21u
@@ -79,7 +80,7 @@ void rdb_add_text(struct buf *out, struct bytes v)
         add_int(out, (int32_t)number);
         return;
     }
-    if (v.len >= PACK_BYTES_MIN && rdb_compression && add_packed(out, v)) return;
+    if (v.len >= PACK_BYTES_MIN && v.len >= rdb_plain_below && rdb_compression && add_packed(out, v)) return;
     rdb_add_length(out, v.len);
     buf_add_bytes(out, v);
 }
