@@ -11,7 +11,7 @@
 #include "shard/types/engine_value.h"
 
 #define AHEAD_BYTES (8u << 20) /* of the slowest replica */
-#define PLAIN_BELOW 256u /* packing shorter texts takes longer than sending them */
+#define PLAIN_BELOW 256u       /* packing shorter texts takes longer than sending them */
 
 enum form {
     FORM_WHOLE,

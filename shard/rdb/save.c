@@ -80,7 +80,9 @@ void rdb_add_text(struct buf *out, struct bytes v)
         add_int(out, (int32_t)number);
         return;
     }
-    if (v.len >= PACK_BYTES_MIN && v.len >= rdb_plain_below && rdb_compression && add_packed(out, v)) return;
+    if (v.len >= PACK_BYTES_MIN && v.len >= rdb_plain_below && rdb_compression &&
+        add_packed(out, v))
+        return;
     rdb_add_length(out, v.len);
     buf_add_bytes(out, v);
 }

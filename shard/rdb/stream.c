@@ -238,8 +238,7 @@ static bool take_producer(struct rdb_in *in, struct stream *s)
     for (; count > 0; count--) {
         if (!rdb_take_text(in, RDB_VALUE, &iid) || !take_id(in, &id)) return false;
         if (s == NULL) continue;
-        if (name.len == 0 || iid.len == 0)
-            return damaged(in, "a producer");
+        if (name.len == 0 || iid.len == 0) return damaged(in, "a producer");
         if (!stream_idmp_try_add(s, name, iid, id)) return no_memory(in);
     }
     return true;

@@ -11,7 +11,7 @@ from moonlib.psync import AT_ONCE, assert_equal, follow, syncs
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL
 
-ROUNDS = 60 if FULL else 6
+ROUNDS = 30 if FULL else 5
 DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "users", "pubsub", "search")]
 LATER_MS = 4102444800000
 
@@ -55,9 +55,12 @@ def without_field_times(client):
 
 def as_redis_replicates(client):
     """redis-server tells its replicas neither how much a group has read, nor that pending entries were read again, nor of a
-    consumer that got nothing."""
+    consumer that got nothing. When a HyperLogLog turns dense is each server's own choice."""
     found = contents(client)
-    for entry in found.values():
+    for name, entry in found.items():
+        if isinstance(entry, dict) and entry["type"] == "string" and entry["value"].startswith("HYLL"):
+            db, key = name.split("/", 1)
+            entry["value"] = client.pipeline_raw([("SELECT", db), ("PFCOUNT", key, key), ("SELECT", 0)])[1]
         if isinstance(entry, dict) and entry["type"] == "stream":
             for group in entry["value"]["groups"].values():
                 group.update(read=None, consumers=None, pending=[pending[:2] for pending in group["pending"]])

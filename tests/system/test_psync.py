@@ -10,7 +10,7 @@ from moonlib.certs import Certificates
 from moonlib.contents import contents
 from moonlib.psync import AT_ONCE, assert_equal, catch_up, follow, info, is_up, syncs
 from moonlib.resp import ReplyError, encode
-from moonlib.server import free_port, start_moon, start_oracle
+from moonlib.server import free_port, reference_binary, start, start_moon, start_oracle
 from moonlib.setups import FULL
 from moonlib.together import client_of, together, until
 
@@ -248,11 +248,40 @@ def test_vector_sets_reach_moon_and_do_not_disturb_redis(two, servers):
     assert "1 keys of types that only Moon has" in two.primary.log_tail()
 
 
+def test_redis_follows_a_primary_of_a_cluster(two, servers):
+    redis = servers["redis"].client(timeout=60)
+    with start_moon(shards=2, args=["--cluster-enabled", "yes"]) as member:
+        c = member.client(timeout=60)
+        c.call_raw("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        until(lambda: c.pipeline([("SET", "before", 1)]) == [b"OK"])
+        assert "cluster mode" in refused(c, "REPLICAOF", "127.0.0.1", two.primary.port)
+        follow(redis, member.port)
+        assert c.pipeline([("SET", "after", 2), ("WAIT", 1, 0)]) == [b"OK", 1]
+        assert redis.call("MGET", "before", "after") == [b"1", b"2"]
+
+
 def test_redis_cli_fetches_a_dump(two, tmp_path):
     two.p.call("DEBUG", "POPULATE", 500)
     subprocess.run(["redis-cli", "-p", str(two.primary.port), "--rdb", tmp_path / "dump.rdb"], check=True, capture_output=True, timeout=60)
     with start_oracle(folder=str(tmp_path)) as redis:
         assert contents(redis.client()) == contents(two.p)
+
+
+@pytest.mark.full
+def test_sentinel_promotes_a_replica(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path)) as primary, start_moon(shards=2) as replica:
+        def sentinel_argv(port, _):
+            (tmp_path / "sentinel.conf").write_text(f"port {port}\nbind 127.0.0.1\nsentinel monitor m 127.0.0.1 {primary.port} 1\n"
+                                                    "sentinel down-after-milliseconds m 3000\n")
+            return [reference_binary(), str(tmp_path / "sentinel.conf"), "--sentinel"]
+
+        primary.client().call("SET", "n", 1)
+        follow(replica.client(), primary.port)
+        with start(sentinel_argv, None, None) as sentinel:
+            until(lambda: "+slave" in sentinel.log_tail())
+            primary.kill()
+            until(lambda: "+switch-master" in sentinel.log_tail())
+        assert replica.client().call("INCR", "n") == 2
 
 
 def test_from_the_start_over_tls_as_a_user_until_the_primary_stops(tmp_path):
