@@ -1,0 +1,49 @@
+/* engines/graph/plan/query.h: a Cypher statement as commands run it. All of it, parsing too, runs on a stack of its own
+ * and is suspended when its slice is used up.
+ *
+ *     q = gquery_new(…);
+ *     gquery_step(q) until GQUERY_PARSED;  begin a transaction as gquery_writes(q) says;  gquery_context(q)->txn = it;
+ *     gquery_step(q) until GQUERY_DONE;    commit (roll back after GQUERY_FAILED);        gquery_free(q);
+ */
+#ifndef MOON_GRAPH_QUERY_H
+#define MOON_GRAPH_QUERY_H
+
+#include "engines/graph/value/value.h"
+
+/* Cached plans and spare stacks: one for each shard, for all of its graphs. It outlives its queries. */
+struct gquery_cache;
+struct gquery_cache *gquery_cache_new(void);
+void gquery_cache_free(struct gquery_cache *cache);
+
+enum gquery_mode { GQUERY_RUN, GQUERY_EXPLAIN, GQUERY_PROFILE };
+struct gquery_options {
+    enum gquery_mode mode;
+    bool no_indexes, no_optimizer; /* the same rows the slow way */
+    uint64_t timeout_ms;           /* since gquery_new(); 0: none */
+    size_t memory_bytes_max;       /* 0: no cap */
+    int64_t now_us;
+    uint64_t seed;
+    /* Takes each row, borrowed for the call; of EXPLAIN and PROFILE each line instead, as one string. It runs on the
+     * query's stack. False: stop, with an error if it called gctx_fail(). */
+    bool (*row)(void *arg, struct gctx *c, const struct gvalue *values, uint32_t count);
+    void *arg;
+};
+enum gquery_state { GQUERY_SUSPENDED, GQUERY_PARSED, GQUERY_DONE, GQUERY_FAILED };
+
+struct gquery;
+/* Copies the text, which may begin with `CYPHER a=1 …`. */
+struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
+                          const struct gquery_options *options);
+/* Works for about budget_us; 0: without a pause. */
+enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us);
+/* In any state. A suspended query is unwound first, so its transaction must not have ended yet. */
+void gquery_free(struct gquery *q);
+struct gctx *gquery_context(struct gquery *q); /* its `error` after GQUERY_FAILED */
+
+/* From GQUERY_PARSED on. No columns: there is no RETURN. */
+bool gquery_writes(const struct gquery *q);
+bool gquery_was_cached(const struct gquery *q);
+uint32_t gquery_column_count(const struct gquery *q);
+struct bytes gquery_column(const struct gquery *q, uint32_t index);
+
+#endif

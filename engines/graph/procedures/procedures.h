@@ -1,0 +1,26 @@
+/* engines/graph/procedures/procedures.h: what CALL can call. */
+#ifndef MOON_GRAPH_PROCEDURES_H
+#define MOON_GRAPH_PROCEDURES_H
+
+#include "engines/graph/value/value.h"
+
+#define GPROCEDURE_COLUMNS_MAX 12
+
+struct gprocedure_call {
+    const struct gvalue *args;
+    uint32_t count;
+    uint32_t wanted; /* bit i: column i is yielded; the others may be left null */
+    /* Runs the rest of the query for one row, and may suspend it. What the procedure allocated before stays valid.
+     * False (an error, or LIMIT has enough): the procedure cleans up and returns false. */
+    bool (*yield)(struct gprocedure_call *call, const struct gvalue *columns);
+};
+struct gprocedure {
+    const char *name;
+    uint8_t args_min, args_max; /* 255: any number */
+    bool writes;
+    const char *columns[GPROCEDURE_COLUMNS_MAX + 1]; /* up to the first NULL */
+    bool (*run)(struct gctx *c, struct gprocedure_call *call);
+};
+const struct gprocedure *gprocedure_find(struct bytes name); /* any case */
+
+#endif

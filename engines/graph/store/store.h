@@ -1,0 +1,90 @@
+/* engines/graph/store/store.h: a graph as one statement sees it. A transaction sees the version at its start and its own
+ * writes. Values and names that it hands out stay valid until it ends, also if they are overwritten or deleted. Cursors
+ * need no closing and survive a suspension of the query. The planner finishes all cursors before the statement writes. */
+#ifndef MOON_GRAPH_STORE_H
+#define MOON_GRAPH_STORE_H
+
+#include "engines/graph/value/value.h"
+
+struct graph_txn;
+
+#define GRAPH_NONE UINT32_MAX      /* an unknown name: nothing has it */
+#define GRAPH_ANY (UINT32_MAX - 1) /* any label or type */
+
+enum graph_names { GRAPH_LABELS, GRAPH_TYPES, GRAPH_KEYS };
+uint32_t graph_name_find(const struct graph_txn *t, enum graph_names kind, struct bytes name);
+bool graph_name_add(struct gctx *c, enum graph_names kind, struct bytes name,
+                    uint32_t *id_out); /* or finds it */
+struct bytes graph_name(const struct graph_txn *t, enum graph_names kind, uint32_t id);
+uint32_t graph_name_count(const struct graph_txn *t, enum graph_names kind);
+/* Changes when a name or an index comes or goes (by a rollback too), to a number that no graph of the process has had.
+ * Plans are cached under it. */
+uint64_t graph_schema_stamp(const struct graph_txn *t);
+
+/* ---- reading. `entity` is a GV_NODE or GV_EDGE. What this statement deleted may be asked for: an edge keeps its ends and
+ * type, and no id is given out again before the statement ends. */
+struct graph_edge {
+    uint32_t source, target, type;
+};
+bool graph_exists(const struct graph_txn *t, struct gvalue entity); /* any id */
+struct graph_edge graph_edge(const struct graph_txn *t, uint32_t edge);
+bool graph_has_label(const struct graph_txn *t, uint32_t node, uint32_t label);
+uint32_t graph_label_at(const struct graph_txn *t, uint32_t node,
+                        uint32_t index); /* GRAPH_NONE past the last */
+/* Null if it has none. May unpack into gctx_alloc(). */
+bool graph_property(struct gctx *c, struct gvalue entity, uint32_t key, struct gvalue *out);
+uint32_t graph_key_at(const struct graph_txn *t, struct gvalue entity,
+                      uint32_t index); /* GRAPH_NONE past the last */
+/* Exact as long as the query has not been suspended. */
+uint64_t graph_node_count(const struct graph_txn *t, uint32_t label);
+uint64_t graph_edge_count(const struct graph_txn *t, uint32_t type);
+
+/* Cursors begin at 0. Each call fills up to `room` places and returns how many; fewer than `room`: that was the end. */
+uint32_t graph_scan_nodes(const struct graph_txn *t, uint32_t label, uint64_t *cursor,
+                          uint32_t *nodes, uint32_t room);
+struct graph_hop {
+    uint32_t node, edge;
+};
+uint32_t graph_scan_hops(const struct graph_txn *t, uint32_t node, bool incoming, uint32_t type,
+                         uint64_t *cursor, struct graph_hop *hops, uint32_t room);
+
+/* ---- range indexes, of nodes by label or of edges by type */
+struct graph_index_key {
+    bool edges;
+    uint32_t label, key;
+};
+bool graph_has_index(const struct graph_txn *t, struct graph_index_key index);
+/* Ids, in gctx_alloc(), each once, of existing entities with the label: at least all whose value v has low <= v <= high.
+ * A null end is open; for v = x both ends are x, of any type. The caller tests its predicate again. */
+bool graph_index_seek(struct gctx *c, struct graph_index_key index, struct gvalue low,
+                      struct gvalue high, const uint32_t **ids_out, uint32_t *count_out);
+
+/* ---- writing, to entities that exist. The store copies values, refuses those that cannot be stored, counts the
+ * statistics of the reply, and checks constraints at commit. */
+struct graph_property {
+    uint32_t key;
+    struct gvalue value;
+};
+/* Labels and keys come once each, in any order; no value is null. */
+bool graph_create_node(struct gctx *c, const uint32_t *labels, uint32_t label_count,
+                       const struct graph_property *properties, uint32_t count, uint32_t *id_out);
+bool graph_create_edge(struct gctx *c, struct graph_edge edge,
+                       const struct graph_property *properties, uint32_t count, uint32_t *id_out);
+bool graph_set_property(struct gctx *c, struct gvalue entity, uint32_t key,
+                        struct gvalue value); /* null removes */
+bool graph_set_label(struct gctx *c, uint32_t node, uint32_t label, bool present);
+bool graph_delete(struct gctx *c, struct gvalue entity); /* a node with its edges */
+
+/* CREATE INDEX and DROP INDEX, one call for each property. */
+enum graph_index_kind { GRAPH_INDEX_RANGE, GRAPH_INDEX_FULLTEXT, GRAPH_INDEX_VECTOR };
+struct graph_index_spec {
+    enum graph_index_kind kind;
+    bool edges;
+    bool lenient; /* IF NOT EXISTS, IF EXISTS */
+    struct bytes label, key;
+    struct gvalue options; /* a map or null */
+};
+bool graph_create_index(struct gctx *c, const struct graph_index_spec *spec);
+bool graph_drop_index(struct gctx *c, const struct graph_index_spec *spec);
+
+#endif

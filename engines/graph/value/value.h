@@ -1,0 +1,157 @@
+/* engines/graph/value/value.h: the values of Cypher. 16 bytes, immutable, passed by value. What they point to is borrowed:
+ * from a pool of the query, from its plan, or from the store until the transaction ends. */
+#ifndef MOON_GRAPH_VALUE_H
+#define MOON_GRAPH_VALUE_H
+
+#include "engines/graph/value/context.h"
+
+#define GV_DEPTH_MAX 200 /* of lists and maps in each other: walks of values recurse */
+
+enum gv_type {
+    GV_NULL,
+    GV_BOOL,
+    GV_INT,
+    GV_FLOAT,
+    GV_STRING,
+    GV_LIST,
+    GV_MAP,
+    GV_NODE,
+    GV_EDGE,
+    GV_PATH,
+    GV_POINT,
+    GV_VECTOR,
+    GV_DATE,
+    GV_LOCAL_TIME,
+    GV_TIME,
+    GV_LOCAL_DATETIME,
+    GV_DATETIME,
+    GV_DURATION,
+    GV_TYPE_COUNT
+};
+/* Sets of types, for checks at compile time. */
+#define GV_BIT(type) (1u << (type))
+#define GV_ANY (GV_BIT(GV_TYPE_COUNT) - 1)
+#define GV_NUMBER (GV_BIT(GV_INT) | GV_BIT(GV_FLOAT))
+
+struct gvalue {
+    uint8_t type;  /* enum gv_type; all zero is null */
+    uint8_t depth; /* no less than the levels of lists and maps inside this list or map */
+    uint32_t len;  /* bytes of a string or blob, items, entries, ids, floats */
+    union {
+        bool b;
+        int64_t i;
+        double f;
+        uint32_t id; /* node, edge */
+        const uint8_t *text;
+        const struct gvalue *items;
+        const struct gv_entry *entries; /* in the order written, each key once */
+        const uint32_t *ids;            /* path: node, edge, node, … */
+        const float *floats;            /* vector */
+        const void *blob;               /* point and temporal types: `len` bytes without pointers */
+    };
+};
+struct gv_entry {
+    struct bytes key;
+    struct gvalue value;
+};
+
+static inline struct gvalue gv_null(void)
+{
+    return (struct gvalue){.i = 0};
+}
+static inline struct gvalue gv_bool(bool b)
+{
+    return (struct gvalue){.type = GV_BOOL, .b = b};
+}
+static inline struct gvalue gv_int(int64_t i)
+{
+    return (struct gvalue){.type = GV_INT, .i = i};
+}
+static inline struct gvalue gv_float(double f)
+{
+    return (struct gvalue){.type = GV_FLOAT, .f = f};
+}
+static inline struct gvalue gv_node(uint32_t id)
+{
+    return (struct gvalue){.type = GV_NODE, .id = id};
+}
+static inline struct gvalue gv_edge(uint32_t id)
+{
+    return (struct gvalue){.type = GV_EDGE, .id = id};
+}
+static inline struct gvalue gv_string(struct bytes s)
+{
+    return (struct gvalue){.type = GV_STRING, .len = (uint32_t)s.len, .text = s.data};
+}
+static inline struct bytes gv_bytes(struct gvalue string)
+{
+    return bytes_view(string.text, string.len);
+}
+/* These two leave `depth` 0: where users' values are put inside, gv_nest() follows. */
+static inline struct gvalue gv_list(const struct gvalue *items, uint32_t count)
+{
+    return (struct gvalue){.type = GV_LIST, .len = count, .items = items};
+}
+static inline struct gvalue gv_map(const struct gv_entry *entries, uint32_t count)
+{
+    return (struct gvalue){.type = GV_MAP, .len = count, .entries = entries};
+}
+/* Sets the depth of a new list or map from its members. Fails past GV_DEPTH_MAX. */
+bool gv_nest(struct gctx *c, struct gvalue *v);
+
+const char *gv_type_name(enum gv_type type); /* "Integer" */
+/* Replaces what *v points to by a deep copy in `pool`. */
+bool gv_copy(struct gctx *c, struct gpool *pool, struct gvalue *v);
+
+/* The next three count their work in lists and maps (c may be NULL). If that fails they return anything, at once. */
+enum gv_comparison { GV_EQ, GV_NE, GV_LT, GV_LE, GV_GT, GV_GE };
+/* True, false or null. */
+struct gvalue gv_compare(struct gctx *c, enum gv_comparison op, struct gvalue a, struct gvalue b);
+/* The total order of ORDER BY, min and max, null last. 0: the same for DISTINCT and grouping. */
+int gv_order(struct gctx *c, struct gvalue a, struct gvalue b);
+/* Equal where gv_order() is 0; all 64 bits are mixed. */
+uint64_t gv_hash(struct gctx *c, struct gvalue v);
+
+enum gv_operator {
+    GV_ADD,
+    GV_SUBTRACT,
+    GV_MULTIPLY,
+    GV_DIVIDE,
+    GV_MODULO,
+    GV_POWER,
+    GV_IN,
+    GV_STARTS_WITH,
+    GV_ENDS_WITH,
+    GV_CONTAINS,
+    GV_MATCHES,  /* =~ */
+    GV_SUBSCRIPT /* a[b]: list, map, node, edge */
+};
+bool gv_operate(struct gctx *c, enum gv_operator op, struct gvalue a, struct gvalue b,
+                struct gvalue *out);
+bool gv_negate(struct gctx *c, struct gvalue a, struct gvalue *out);
+/* list[from..to]; for an end left out the caller passes 0 or INT64_MAX. */
+bool gv_slice(struct gctx *c, struct gvalue list, struct gvalue from, struct gvalue to,
+              struct gvalue *out);
+/* v.key of null, a map, node, edge, point or temporal value; fails for other types and deleted entities. */
+bool gv_property(struct gctx *c, struct gvalue v, struct bytes key, struct gvalue *out);
+/* properties(v): of null, a map, node or edge. */
+bool gv_properties(struct gctx *c, struct gvalue v, struct gvalue *out);
+
+/* A scalar function. Aggregates, exists(), reduce(), quantifiers and shortestPath() belong to the planner. */
+struct gfunction {
+    const char *name;
+    uint8_t args_min, args_max; /* 255: any number */
+    uint32_t takes
+        [3]; /* types of the arguments, the third for all later ones too; 0: any. Null always fits. */
+    uint32_t returns; /* 0: any */
+    bool random;      /* differs from call to call */
+    bool takes_null;  /* else a null argument gives null without a call */
+    bool (*run)(struct gctx *c, const struct gvalue *args, uint32_t count, struct gvalue *out);
+};
+/* Any case; with its namespace: "date.truncate". */
+const struct gfunction *gfunction_find(struct bytes name);
+/* Checks the types of the arguments, then runs it. */
+bool gfunction_call(struct gctx *c, const struct gfunction *f, const struct gvalue *args,
+                    uint32_t count, struct gvalue *out);
+
+#endif
