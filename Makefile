@@ -43,8 +43,8 @@ ifeq ($(ROOMS),)
 $(error no rooms in $(FLOORS))
 endif
 
-# Sources of a room: its folder and one level below, without what belongs to a room inside it.
-room_all = $(filter-out $(foreach r,$(filter $1/%,$(ROOMS)),$r/%),$(sort $(wildcard $1/*.c $1/*/*.c)))
+# Sources of a room: its folder and two levels below, without what belongs to a room inside it.
+room_all = $(filter-out $(foreach r,$(filter $1/%,$(ROOMS)),$r/%),$(sort $(wildcard $1/*.c $1/*/*.c $1/*/*/*.c)))
 room_srcs = $(filter-out node/main.c cli/main.c,$(call room_all,$1))
 room_of = $(lastword $(sort $(foreach r,$(ROOMS),$(if $(filter $r $r/%,$1),$r))))
 lib_of = $(OUT)/lib$(subst /,_,$1).a

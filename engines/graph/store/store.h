@@ -35,13 +35,17 @@ uint32_t graph_label_at(const struct graph_txn *t, uint32_t node,
 bool graph_property(struct gctx *c, struct gvalue entity, uint32_t key, struct gvalue *out);
 uint32_t graph_key_at(const struct graph_txn *t, struct gvalue entity,
                       uint32_t index); /* GRAPH_NONE past the last */
-/* Exact as long as the query has not been suspended. */
+/* Every id of a node, or of an edge, is below this. */
+uint32_t graph_id_bound(const struct graph_txn *t, bool edges);
 uint64_t graph_node_count(const struct graph_txn *t, uint32_t label);
 uint64_t graph_edge_count(const struct graph_txn *t, uint32_t type);
 
 /* Cursors begin at 0. Each call fills up to `room` places and returns how many; fewer than `room`: that was the end. */
 uint32_t graph_scan_nodes(const struct graph_txn *t, uint32_t label, uint64_t *cursor,
                           uint32_t *nodes, uint32_t room);
+/* Edges of all types. */
+uint32_t graph_scan_edges(const struct graph_txn *t, uint64_t *cursor, uint32_t *edges,
+                          uint32_t room);
 struct graph_hop {
     uint32_t node, edge;
 };
@@ -76,7 +80,13 @@ bool graph_set_label(struct gctx *c, uint32_t node, uint32_t label, bool present
 bool graph_delete(struct gctx *c, struct gvalue entity); /* a node with its edges */
 
 /* CREATE INDEX and DROP INDEX, one call for each property. */
-enum graph_index_kind { GRAPH_INDEX_RANGE, GRAPH_INDEX_FULLTEXT, GRAPH_INDEX_VECTOR };
+enum graph_index_kind {
+    GRAPH_INDEX_RANGE,
+    GRAPH_INDEX_FULLTEXT,
+    GRAPH_INDEX_VECTOR,
+    GRAPH_UNIQUE,
+    GRAPH_MANDATORY
+};
 struct graph_index_spec {
     enum graph_index_kind kind;
     bool edges;
@@ -86,5 +96,19 @@ struct graph_index_spec {
 };
 bool graph_create_index(struct gctx *c, const struct graph_index_spec *spec);
 bool graph_drop_index(struct gctx *c, const struct graph_index_spec *spec);
+
+/* An index, which has one key, or a constraint (GRAPH_UNIQUE, GRAPH_MANDATORY). */
+#define GRAPH_CONSTRAINT_KEYS_MAX 16
+struct graph_index {
+    enum graph_index_kind kind;
+    bool edges;
+    uint32_t label, key_count, keys[GRAPH_CONSTRAINT_KEYS_MAX];
+    struct gvalue options;    /* a map or null */
+    struct gderived *derived; /* of a full-text or vector index: derived.h */
+};
+/* The cursor begins at 0; options lie in gctx_alloc(). False: that was all, or c->failed. */
+bool graph_next_index(struct gctx *c, uint32_t *cursor, struct graph_index *out);
+bool graph_create_constraint(struct gctx *c, const struct graph_index *constraint);
+bool graph_drop_constraint(struct gctx *c, const struct graph_index *constraint);
 
 #endif

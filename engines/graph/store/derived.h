@@ -1,0 +1,20 @@
+/* engines/graph/store/derived.h: full-text and vector indexes. The store keeps their definitions; their content is derived
+ * from the properties, has no versions and is never saved. The store calls these functions, ../procedures defines them. */
+#ifndef MOON_GRAPH_DERIVED_H
+#define MOON_GRAPH_DERIVED_H
+
+#include "engines/graph/store/store.h"
+
+/* An empty index. NULL: its options are refused. `index` is borrowed for the call. */
+struct gderived *gderived_new(struct gctx *c, const struct graph_index *index);
+/* The entity got, lost or changed the indexed property or the label, or was there when the index was made. Called at the
+ * write, which may yet be rolled back: it only notes the id. Never suspends. */
+void gderived_changed(struct gderived *d, uint32_t id);
+/* Background work on noted ids. c->txn reads the newest version and no writer is under way; readers may be suspended.
+ * True: call again. */
+bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us);
+size_t gderived_bytes(const struct gderived *d);
+/* When no transaction can see the index any more. */
+void gderived_free(struct gderived *d);
+
+#endif
