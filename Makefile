@@ -111,6 +111,7 @@ LIBS_shard/base := $(if $(filter release debug,$(MODE)),-l:libjemalloc_pic.a) -l
 LIBS_shard/rt := -l:liburing.a -l:libssl.a -l:libcrypto.a
 LIBS_shard/script := -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := -l:libstemmer.a -l:libutf8proc.a
+LIBS_engines := -l:libpcre2-8.a
 LIBS_cluster := -l:libprotobuf-c.a
 LIBS_raftlog := -l:libraft.a
 LIBS_node := -l:libhttp_parser.a -l:libjansson.a

@@ -103,6 +103,33 @@ const char *gv_type_name(enum gv_type type); /* "Integer" */
 /* Replaces what *v points to by a deep copy in `pool`. */
 bool gv_copy(struct gctx *c, struct gpool *pool, struct gvalue *v);
 
+/* toString() of a boolean, number, string, point or temporal value. */
+bool gv_to_string(struct gctx *c, struct gvalue v, struct gvalue *out);
+/* vecf32() of a vector or a list of numbers; the Euclidean or cosine distance of two such. */
+bool gv_to_vector(struct gctx *c, struct gvalue v, struct gvalue *out);
+bool gv_vector_distance(struct gctx *c, struct gvalue a, struct gvalue b, bool cosine,
+                        struct gvalue *out);
+/* NULL if the map has no such key, or is no map. */
+const struct gvalue *gv_map_find(struct gvalue map, struct bytes key);
+static inline bool gv_is_number(struct gvalue v)
+{
+    return v.type == GV_INT || v.type == GV_FLOAT;
+}
+static inline double gv_double(struct gvalue number)
+{
+    return number.type == GV_INT ? (double)number.i : number.f;
+}
+
+/* Blobs are logged and saved byte for byte, and may lie at any alignment. */
+struct gv_point {
+    double latitude, longitude;
+};
+/* Whether the blob of a point or temporal value that was read from outside is well formed. */
+bool gv_blob_valid(struct gvalue v);
+/* Unix seconds of a date or local datetime, seconds since midnight of a local time, Unix seconds of 1970-01-01 plus a
+ * duration. False for other types, and if the value could not be made again from that number. */
+bool gv_whole_seconds(struct gvalue temporal, int64_t *out);
+
 /* The next three count their work in lists and maps (c may be NULL). If that fails they return anything, at once. */
 enum gv_comparison { GV_EQ, GV_NE, GV_LT, GV_LE, GV_GT, GV_GE };
 /* True, false or null. */

@@ -1,0 +1,14 @@
+/* engines/graph/value/zone.h: named time zones, from the system's tzdata. Any thread may call. */
+#ifndef MOON_GRAPH_ZONE_H
+#define MOON_GRAPH_ZONE_H
+
+#include "shard/base/bytes.h"
+
+#define ZONE_NAME_MAX 48
+
+/* "Europe/Stockholm". The first use reads a small file; the zone then stays until the process ends. NULL: unknown. */
+const struct zone *zone_find(struct bytes name);
+/* Seconds east of UTC. */
+int32_t zone_offset(const struct zone *z, int64_t unix_seconds);
+
+#endif
