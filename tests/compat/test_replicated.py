@@ -29,11 +29,11 @@ def newer_commands(rng):
             ("XADD", "new", "IDMP", "p", "i", "*", "f", "v")]
 
 
-def write(client, seed):
+def write(client, seed, exclude=()):
     """Blocking commands do not wait inside MULTI."""
     rng = random.Random(seed)
     commands = [("SELECT", rng.choice([0, 0, 3]))]
-    drawn = draw_sequence(seed, 500, DATA) + draw_sequence(seed, 120, FAMILIES["stream"])
+    drawn = draw_sequence(seed, 500, DATA, exclude) + draw_sequence(seed, 120, FAMILIES["stream"])
     drawn = [words for words in drawn if words[0].upper() != "LSET" or "4294967296" not in words]  # index 0 to Valkey 9.1
     for at in range(0, len(drawn), 4):
         some = drawn[at:at + 4]
@@ -98,5 +98,5 @@ def test_moon_between_two_of_redis(diskless, shards, log):
         primary.call("SET", "still in", "five")  # no SELECT precedes it in the stream
         for seed in range(ROUNDS):
             assert_equal(primary, moon, redis, read=as_redis_replicates)
-            write(primary, 100 + seed)
+            write(primary, 100 + seed, exclude={"SORT"})  # which redis-server may refuse by chance, also as a replica: families/sort.py
         assert syncs(primary) == syncs(moon) == (1, 0)

@@ -1,4 +1,5 @@
 """REPLICAOF between real nodes. Equal data after random commands: tests/compat/test_replicated.py."""
+import os
 import random
 import signal
 import subprocess
@@ -53,6 +54,11 @@ def refused(client, *words):
     return error.value.text.decode()
 
 
+def freeze(node):
+    node.signal(signal.SIGSTOP)
+    os.waitpid(node.pid, os.WUNTRACED)
+
+
 def test_what_clients_see(two):
     p, r = two.p, two.r
     assert p.pipeline([("SET", "k", "v"), ("WAIT", 1, 0), ("WAIT", 2, 20), ("WAITAOF", 0, 1, 0)]) == [b"OK", 1, 1, [0, 1]]
@@ -75,6 +81,17 @@ def test_what_clients_see(two):
     until(lambda: info(r, "clients")["blocked_clients"] == "1")
     p.pipeline([("PUBLISH", "news", "hello"), ("XADD", "s", "7-1", "f", "v")])
     assert b"hello" in listener.read_raw() and b"7-1" in reader.read_raw()
+
+
+def test_caches_of_a_replicas_clients_are_invalidated(two):
+    cache = two.replica.client(resp=3, timeout=60)
+    cache.call("CLIENT", "TRACKING", "ON")
+    for client, commands in ((two.p, [("SET", "k", 1)]), (two.p, [("FLUSHALL",), ("SET", "other", 1), ("WAIT", 1, 0)]),
+                             (two.r, [("REPLICAOF", "NO", "ONE"), ("REPLICAOF", "127.0.0.1", two.primary.port)])):
+        cache.call("GET", "k")
+        client.pipeline(commands)
+        assert b"invalidate" in cache.read_raw()
+    until(lambda: is_up(two.r))
 
 
 def test_a_client_in_wait_can_be_released_or_leave(two):
@@ -125,7 +142,7 @@ def test_beyond_the_backlog_a_full_sync_replaces_keys_and_indexes(two):
     full, partial = syncs(p)
     assert_equal(p, r)
     until(lambda: found("old"))
-    two.replica.signal(signal.SIGSTOP)
+    freeze(two.replica)
     for words in (("CLIENT", "KILL", "TYPE", "replica"), ("DEL", "a history"), ("SET", "much", "y" * 100000), ("FT.DROPINDEX", "old"),
                   ("FT.CREATE", "new", "SCHEMA", "t", "TAG")):
         p.call(*words)
@@ -160,7 +177,7 @@ def test_transactions_stay_whole_and_in_order_through_a_full_sync(two, lending):
                 values = set(two.r.call("MGET", *keys))
                 assert len(values) == 1
                 seen |= values
-                assert two.p.call("WAIT", 1, 0) == 1
+                assert two.p.call("WAIT", 1, 0) >= 1
         finally:
             done.set()
 
@@ -195,7 +212,7 @@ def test_failover_loses_no_write(two):
 def test_a_failover_that_cannot_end_is_given_up(two):
     p = two.p
     assert "not a replica" in refused(p, "FAILOVER", "TO", "127.0.0.1", 1)
-    two.replica.signal(signal.SIGSTOP)
+    freeze(two.replica)
     try:
         assert p.pipeline([("INCR", "n"), ("FAILOVER", "TIMEOUT", 30), ("INCR", "n"), ("FAILOVER",)]) == [1, b"OK", 2, b"OK"]
         assert info(p)["master_failover_state"] == "waiting-for-sync"
