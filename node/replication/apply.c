@@ -66,23 +66,25 @@ bool apply_has_room(void)
     return true;
 }
 
+static bool stamps_consumers(const struct cmd_spec *spec)
+{
+    return (spec->acl & ACL_STREAM) && spec->opcode != OP_XADD && spec->opcode != OP_XTRIM;
+}
+
 static void run_on_its_shard(struct worker *w, const struct request *rq, int64_t now_ms,
                              struct reply *reply)
 {
     struct cross *all = &w->cross;
     struct shard *s = all->shard[slot_shard(rq->key.slot, all->count)];
     int64_t own_ms = all->home_ms;
-    if (unlikely(rq->spec->acl & ACL_STREAM)) { /* consumers are stamped with the time */
+    if (unlikely(stamps_consumers(rq->spec))) {
         const struct record *r = db_find(s->ks, &rq->key);
         if (now_ms < own_ms) now_ms = own_ms;
         if (r != NULL && record_expired(r, now_ms)) now_ms = record_expire_ms(r) - 1;
     }
     all->home_ms = all->others_ms = now_ms;
     s->ticks = w->shard.ticks;
-    /* Like the log, a primary names the ID beside IDMP, which a client must not. */
-    s->run.replay = rq->spec->opcode == OP_XADD ? REPLAY_UNIT : 0;
     cross_run_on(all, s->index, rq, reply, false);
-    s->run.replay = 0;
     w->shard.ticks = s->ticks;
     all->home_ms = all->others_ms = s->run.now_ms = own_ms;
 }

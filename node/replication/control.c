@@ -13,6 +13,7 @@
 #include "node/replication/staging.h"
 #include "node/saving.h"
 #include "shard/base/log.h"
+#include "shard/journal/bound.h"
 
 #define AGAIN_MS 5u
 
@@ -49,6 +50,12 @@ static void free_backlog(void)
     backlog_unlock();
 }
 
+static void lift_bounds(const struct cross *all, bool lifted)
+{
+    for (uint32_t i = 0; i < all->count; i++)
+        if (all->shard[i]->journal != NULL) journal_lift_bound(all->shard[i]->journal, lifted);
+}
+
 /* A replica holds what its primary holds, whatever its own limits are. */
 static enum job_result run_job(struct worker *w)
 {
@@ -61,8 +68,10 @@ static enum job_result run_job(struct worker *w)
         w->cross.shard[i]->pressure = PRESSURE_NONE;
     }
     feed_mute(true);
+    lift_bounds(&w->cross, true);
     if (staging_needs_sweep()) staging_sweep(w);
     enum job_result result = follow_run_job(w);
+    lift_bounds(&w->cross, false);
     feed_mute(false);
     for (uint32_t i = 0; i < count; i++)
         w->cross.shard[i]->pressure = pressure[i];

@@ -87,7 +87,8 @@ void failover_step(void)
     int64_t waited_ms = replication_now_ms() - plan.begin_ms;
     bool late = plan.timeout_ms > 0 && waited_ms >= plan.timeout_ms;
     feed_mark(&mark);
-    struct search s = {.plan = &plan, .offset = role_offset()}; /* pings too, or it cannot continue */
+    struct search s = {.plan = &plan,
+                       .offset = role_offset()}; /* pings too, or it cannot continue */
     if (mark.ticket > s.offset) s.offset = mark.ticket;
     if (are_shards_idle() || waited_ms >= DRAIN_MS) role_each_replica(consider, &s);
     if (s.found || (late && plan.force)) {

@@ -63,7 +63,7 @@ static bool read_options(struct exec *x, struct add *a)
     }
     a->place = i;
     if (error == NULL) error = stream_trim_close(x, &a->trim);
-    if (error == NULL && a->idempotent && !a->any_ms && i < x->argc && !x->replay)
+    if (error == NULL && a->idempotent && !a->any_ms && i < x->argc && !stream_ran_before(x))
         error = "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs";
     if (error != NULL) reply_error(x->reply, error);
     return error == NULL;
@@ -183,7 +183,7 @@ static size_t pairs_bytes(const struct exec *x, uint32_t place)
 /* It was sent before: it has the ID it got then. */
 static bool is_known(struct exec *x, struct change *c, struct add *a)
 {
-    if (c->e.record == NULL || x->replay) return false;
+    if (c->e.record == NULL || stream_ran_before(x)) return false;
     struct stream *s = stream_of(c->e.record);
     if (!stream_idmp_find(s, a->producer, a->iid, x->now_ms, &a->id)) return false;
     s->idmp->duplicates++;

@@ -261,7 +261,9 @@ const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t)
         return "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy";
     if (t->wanted && !t->given)
         return "ERR syntax error, XTRIM must be called with a trimming strategy";
-    if (t->limit_given && !t->how.blocks)
+    if (!t->how.blocks && stream_ran_before(x))
+        t->how.limit = 0; /* Redis rewrites ~ to the exact result, and leaves LIMIT standing */
+    else if (t->limit_given && !t->how.blocks)
         return "ERR syntax error, LIMIT cannot be used without the special ~ option";
     if (t->how.blocks && !t->limit_given && !x->replay) { /* about a hundred blocks */
         uint64_t limit = UINT64_C(100) * type_limits.stream_node_entries;

@@ -64,5 +64,11 @@ const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t);
 /* What was trimmed as options of an effect: down to which length. Returns their number. */
 uint32_t stream_trim_effect(struct exec *x, const struct stream_trim_args *t, uint64_t left,
                             struct bytes out[4]);
+/* It has run elsewhere before: it comes from a log, from Redis's append-only file, or from a primary. Those run without a time,
+ * and have forms that a client must not use. */
+static inline bool stream_ran_before(const struct exec *x)
+{
+    return x->now_ms == 0;
+}
 
 #endif

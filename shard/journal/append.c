@@ -10,6 +10,7 @@
  * at its start, so that a busy log cycles through memory that is in the cache; unless somebody reads along
  * (cursor.c): then it is filled, and some written ones are kept. */
 #include "shard/base/assert.h"
+#include "shard/journal/bound.h"
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u
@@ -374,7 +375,8 @@ void journal_group_end(struct journal *j)
 static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
 {
     if (j->refusing) return j->refuse_rc;
-    if (journal__lsn(j) - j->written > JOURNAL_GATHER_BYTES_MAX) return RC_AGAIN;
+    if (journal__lsn(j) - j->written > JOURNAL_GATHER_BYTES_MAX && !j->bound_lifted)
+        return RC_AGAIN;
     /* A unit that does not fit behind another takes a chunk of its own, so half of each may be lost. */
     size_t chunks = body_bytes / (FRAME_BODY_MAX / 2) + 1;
     while (j->spare_count < chunks) {
@@ -384,6 +386,11 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
     }
     j->grant = JOURNAL_RESERVE_FAST_MAX;
     return RC_OK;
+}
+
+void journal_lift_bound(struct journal *j, bool lifted)
+{
+    j->bound_lifted = lifted;
 }
 
 static bool is_behind(const struct journal *j)

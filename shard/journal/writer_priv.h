@@ -85,6 +85,7 @@ struct journal {
     bool background; /* a checkpoint's: nobody waits for its writes, so the ring does them */
     const struct journal *beside; /* the checkpoint's log of this shard, while there is one */
     bool refusing, failed;        /* failed: for good */
+    bool bound_lifted;            /* bound.h */
     enum rc refuse_rc;
 
     /* Writing (flush.c). */

@@ -34,12 +34,15 @@ def write(client, seed, exclude=()):
     rng = random.Random(seed)
     commands = [("SELECT", rng.choice([0, 0, 3]))]
     drawn = draw_sequence(seed, 500, DATA, exclude) + draw_sequence(seed, 120, FAMILIES["stream"])
-    drawn = [words for words in drawn if words[0].upper() != "LSET" or "4294967296" not in words]  # index 0 to Valkey 9.1
+    # Redis 8 and Valkey cut the index of LSET to 32 bits, where Redis 7.0 and Moon refuse it.
+    drawn = [words for words in drawn if words[0].upper() != "LSET" or all(len(str(index)) < 10 for index in words[2:3])]
     for at in range(0, len(drawn), 4):
         some = drawn[at:at + 4]
         together = rng.random() < 0.1 or any(is_blocking(words[0].upper()) for words in some)
         commands += [("MULTI",), *some, ("EXEC",)] if together else some
-    commands += [("EVAL", "for i = 1, 8 do redis.call('RPUSH', 'script' .. i, math.random(99)) end", 0),
+    commands += [("XADD", "trimmed", "MAXLEN", "~", 0, "LIMIT", 9, "*", "f", 1), ("XADD", "trimmed", "*", "f", 2),
+                 ("XTRIM", "trimmed", "MAXLEN", "~", 0, "LIMIT", 9),
+                 ("EVAL", "for i = 1, 8 do redis.call('RPUSH', 'script' .. i, math.random(99)) end", 0),
                  ("FUNCTION", "LOAD", "REPLACE", f"#!lua name=l{seed % 3}\nredis.register_function('f{seed % 3}', function() return {seed} end)"),
                  ("FUNCTION", "FLUSH") if seed % 5 == 4 else ("FUNCTION", "DELETE", "l1")]
     client.pipeline_raw(commands + newer_commands(rng))

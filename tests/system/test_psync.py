@@ -285,6 +285,30 @@ def test_redis_cli_fetches_a_dump(two, tmp_path):
 
 
 @pytest.mark.full
+def test_evictions_large_values_and_many_databases():
+    many = ["--databases", 200]
+    with start_moon(shards=3, args=[*many, "--shard-lending", "no"]) as primary, start_moon(shards=2, appendonly="yes", args=many) as replica:
+        p, r = primary.client(timeout=60), replica.client(timeout=60)
+        r.call("SET", "old", 1)
+        p.pipeline([("SELECT", 199), ("SADD", "set", *range(100000)), ("RPUSH", "list", *range(100000)), ("SETRANGE", "text", 5 * 10 ** 7, "x")])
+        follow(r, primary.port)
+        p.pipeline([("MULTI",), *[("COPY", "text", f"copy{i}") for i in range(3)], ("DEL", "copy0", "copy1", "text"), ("EXEC",)])
+        assert_equal(p, r, read=lambda c: contents(c, 200))
+        p.call("FLUSHALL")
+        until(lambda: info(p, "memory")["lazyfree_pending_objects"] == "0")
+        p.call("CONFIG", "SET", "maxmemory", "40mb", "maxmemory-policy", "allkeys-random")
+
+        def write(c):
+            for start_at in range(0, 8000, 20):
+                c.pipeline([("APPEND", i, "x" * 3000) for i in range(start_at, start_at + 20)])
+
+        together(*[client_of(primary, write, 60)] * 3)
+        p.call("CONFIG", "SET", "maxmemory", 0)
+        assert len(assert_equal(p, r)) > 1 and int(info(p, "stats")["evicted_keys"]) > 0
+        assert syncs(p) == (1, 0)
+
+
+@pytest.mark.full
 def test_sentinel_promotes_a_replica(tmp_path):
     with start_moon(shards=2, folder=str(tmp_path)) as primary, start_moon(shards=2) as replica:
         def sentinel_argv(port, _):
