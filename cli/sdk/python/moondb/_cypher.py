@@ -1,0 +1,98 @@
+"""Writes Cypher parameters, and reads compact replies: each value comes with its type, and names come as numbers."""
+
+import math
+import numbers
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from ._operation import Steps
+from ._search import decode
+from .types import GraphEdge, GraphNode, GraphPath, QueryResult
+
+Params = Mapping[str, Any] | None
+
+_BOOLEAN, _DOUBLE, _ARRAY, _EDGE, _NODE, _PATH, _MAP, _POINT, _VECTOR = range(4, 13)
+_SCALARS: dict[int, Callable[[Any], Any]] = {
+    _BOOLEAN: lambda value: value in (b"true", True),
+    _DOUBLE: float,
+    _POINT: lambda value: {"latitude": float(value[0]), "longitude": float(value[1])},
+    _VECTOR: lambda value: [float(item) for item in value],
+}
+
+
+def identifier(name: str) -> str:
+    return name if name.isascii() and name.isidentifier() else "`" + name.replace("`", "``") + "`"
+
+
+def literal(value: Any) -> str:
+    if value is None:
+        return "null"
+    if isinstance(value, str):
+        return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    if isinstance(value, numbers.Integral):
+        return str(value).lower() if isinstance(value, bool) else str(int(value))
+    if isinstance(value, numbers.Real) and math.isfinite(value):
+        return repr(float(value)).replace("e+", "e")
+    if isinstance(value, Mapping):
+        return "{" + ", ".join(f"{identifier(name)}: {literal(item)}" for name, item in value.items()) + "}"
+    if isinstance(value, Iterable) and not isinstance(value, bytes):
+        return "[" + ", ".join(map(literal, value)) + "]"
+    raise ValueError(f"{value!r:.60} cannot be a Cypher parameter: use None, bool, a finite number, str, list or dict")
+
+
+def with_params(query: str, params: Params) -> str:
+    if not params:
+        return query
+    return " ".join(["CYPHER", *(f"{identifier(name)}={literal(value)}" for name, value in params.items()), query])
+
+
+class _Reader:
+    """Asks for names when it first meets one. They are not kept between queries: a graph can be deleted and built again."""
+
+    def __init__(self, graph: str) -> None:
+        self._graph = graph
+        self._names: dict[str, list[str]] = {}
+
+    def _name(self, procedure: str, number: int) -> Steps[str]:
+        if procedure not in self._names:
+            reply = yield ["GRAPH.RO_QUERY", self._graph, f"CALL db.{procedure}()"]
+            self._names[procedure] = [decode(row[0]) for row in reply[1]]
+        return self._names[procedure][number]
+
+    def _properties(self, triples: list[Any]) -> Steps[dict[str, Any]]:
+        properties = {}
+        for number, kind, value in triples:
+            name = yield from self._name("propertyKeys", number)
+            properties[name] = yield from self._value(kind, value)
+        return properties
+
+    def _value(self, kind: int, value: Any) -> Steps[Any]:
+        if kind == _ARRAY:
+            return (yield from self.values(value))
+        if kind == _MAP:
+            return dict(zip(decode(value[::2]), (yield from self.values(value[1::2])), strict=True))
+        if kind == _PATH:
+            return GraphPath(*(yield from self.values(value)))
+        if kind == _EDGE:
+            edge_type = yield from self._name("relationshipTypes", value[1])
+            return GraphEdge(value[0], edge_type, value[2], value[3], (yield from self._properties(value[4])))
+        if kind == _NODE:
+            labels = []
+            for number in value[1]:
+                labels.append((yield from self._name("labels", number)))
+            return GraphNode(value[0], labels, (yield from self._properties(value[2])))
+        return _SCALARS.get(kind, decode)(value)
+
+    def values(self, cells: Iterable[Any]) -> Steps[list[Any]]:
+        values = []
+        for kind, value in cells:
+            values.append((yield from self._value(kind, value)))
+        return values
+
+
+def run(command: str, graph: str, query: str, params: Params = None) -> Steps[QueryResult]:
+    *table, statistics = yield [command, graph, with_params(query, params), "--compact"]
+    header, body = table or ([], [])
+    rows = yield from _Reader(graph).values((_ARRAY, row) for row in body)
+    stats = {name: float(value.split()[0]) for name, value in (line.split(": ", 1) for line in decode(statistics))}
+    return QueryResult([decode(name) for _, name in header], rows, stats)

@@ -1,0 +1,70 @@
+"""One implementation for the blocking and the asyncio client.
+
+An operation is a generator: it yields a command, is sent the reply, and returns its result. A runner does the I/O.
+"""
+
+import functools
+from collections.abc import Callable, Coroutine, Generator
+from types import MethodType
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
+
+from redis.client import NEVER_DECODE
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Steps = Generator[list[Any], Any, T]
+
+# Replies hold vectors, which decode_responses=True would fail on.
+_RAW = {NEVER_DECODE: True}
+
+
+class Blocking:
+    def __init__(self, execute: Callable[..., Any]) -> None:
+        self._execute = execute
+
+    def run(self, steps: Steps[T]) -> T:
+        reply = None
+        try:
+            while True:
+                reply = self._execute(*steps.send(reply), **_RAW)
+        except StopIteration as end:
+            return cast(T, end.value)
+
+
+class Async:
+    def __init__(self, execute: Callable[..., Any]) -> None:
+        self._execute = execute
+
+    async def run(self, steps: Steps[T]) -> T:
+        reply = None
+        try:
+            while True:
+                reply = await self._execute(*steps.send(reply), **_RAW)
+        except StopIteration as end:
+            return cast(T, end.value)
+
+
+Runner = TypeVar("Runner", bound=Blocking | Async)
+
+
+class Namespace(Generic[Runner]):
+    def __init__(self, runner: Runner) -> None:
+        self._runner: Runner = runner
+
+
+class operation(Generic[P, T]):
+    """Makes a generator a method that returns T on the blocking client and a coroutine of T on the asyncio one."""
+
+    def __init__(self, steps: Callable[Concatenate[Any, P], Steps[T]]) -> None:
+        @functools.wraps(steps)
+        def method(namespace: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
+            return namespace._runner.run(steps(namespace, *args, **kwargs))
+
+        self._method = method
+
+    @overload
+    def __get__(self, namespace: Namespace[Blocking], owner: type) -> Callable[P, T]: ...
+    @overload
+    def __get__(self, namespace: Namespace[Async], owner: type) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    def __get__(self, namespace: Any, owner: type) -> Any:
+        return self._method if namespace is None else MethodType(self._method, namespace)

@@ -1,0 +1,86 @@
+"""Arguments and replies that the FT.* commands share. Replies come in RESP2 or RESP3."""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from .encoding import escape
+from .types import SearchResult
+
+# {"title": "TEXT WEIGHT 2"} or [("title", "TEXT WEIGHT 2")]
+Schema = Mapping[str, str] | Sequence[tuple[str, str]]
+
+
+def names(items: Sequence[str]) -> list[str]:
+    """A single string is one name, not a sequence of letters."""
+    return [items] if isinstance(items, str) else list(items)
+
+
+def option(word: str, value: object) -> list[Any]:
+    return [] if value is None else [word, value]
+
+
+def counted(word: str, items: Sequence[Any]) -> list[Any]:
+    return [word, len(names(items)), *names(items)]
+
+
+def returning(fields: Sequence[str] | None, *always: str) -> list[Any]:
+    return [] if fields is None else counted("RETURN", [*names(fields), *always])
+
+
+def create_command(name: str, prefix: str, schema: Schema, on: str = "HASH", language: str | None = None) -> list[Any]:
+    fields = [word for field, kind in dict(schema).items() for word in (field, *shlex.split(kind))]
+    return ["FT.CREATE", name, "ON", on, "PREFIX", 1, prefix, *option("LANGUAGE", language), "SCHEMA", *fields]
+
+
+def knn_query(k: int, field: str, filter_expr: str | None = None) -> str:
+    among = f"({filter_expr})" if filter_expr and filter_expr != "*" else "*"
+    return f"{among}=>[KNN {k:d} @{escape(field)} $vector]"
+
+
+def decode(value: Any) -> Any:
+    """Bytes become str if they are UTF-8, also inside lists and maps."""
+    if isinstance(value, list):
+        return [decode(item) for item in value]
+    if isinstance(value, dict):
+        return as_map(value)
+    try:
+        return value.decode() if isinstance(value, bytes) else value
+    except UnicodeDecodeError:
+        return value
+
+
+def as_map(reply: Any) -> dict[str, Any]:
+    """Of a map, or of a list in which names and values alternate."""
+    pairs = reply.items() if isinstance(reply, dict) else zip(reply[::2], reply[1::2], strict=False)
+    return {decode(name): decode(value) for name, value in pairs}
+
+
+def documents(reply: Any, *, scores: bool = False, content: bool = True) -> list[tuple[str, float, dict[str, Any]]]:
+    """Key, score and fields of each hit. A key that expired during the search is left out."""
+    if isinstance(reply, dict):
+        rows = [(row[b"id"], row.get(b"score", 0), row.get(b"extra_attributes", {})) for row in reply[b"results"]]
+    else:
+        items = iter(reply[1:])
+        rows = [(key, next(items) if scores else 0, next(items) if content else []) for key in items]
+    return [(decode(key), float(score), as_map(fields)) for key, score, fields in rows if fields is not None]
+
+
+def nearest(reply: Any, field: str, return_fields: Sequence[str] | None = None) -> list[SearchResult]:
+    """The hits of a vector search. The vector is among the fields only if it was asked for, and is always bytes."""
+    results = []
+    for key, _, fields in documents(reply):
+        score = float(fields.pop("__final_score", fields.pop("__vec_score", "nan")))
+        hops, hit = fields.pop("__hop_depth", None), fields.pop("cache_hit", None)
+        fields.pop(f"__{field}_score", None)
+        if return_fields is None:
+            fields.pop(field, None)
+        elif isinstance(fields.get(field), str):
+            fields[field] = fields[field].encode()
+        results.append(SearchResult(key, score, fields, None if hops is None else int(hops), None if hit is None else hit == "true"))
+    return results
+
+
+def knn_command(index: str, blob: bytes, k: int, field: str, filter_expr: str | None, return_fields: Sequence[str] | None) -> list[Any]:
+    query = knn_query(k, field, filter_expr)
+    return ["FT.SEARCH", index, query, *returning(return_fields, "__vec_score"), "LIMIT", 0, k, "PARAMS", 2, "vector", blob]

@@ -1,0 +1,66 @@
+"""client.cache: entries are hashes in a vector index."""
+
+import re
+
+from ._operation import Namespace, Runner, Steps, operation
+from ._search import knn_query, nearest
+from .encoding import Vector, encode_vector
+from .types import CacheSearchResult
+
+# One step, so that no entry is ever seen without its TTL or with fields of the entry before it.
+_STORE = """#!lua
+redis.call('UNLINK', KEYS[1])
+redis.call('HSET', KEYS[1], unpack(ARGV, 2))
+if ARGV[1] ~= '0' then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end"""
+
+
+def cache_search(
+    _namespace: object,
+    index: str,
+    cache_prefix: str,
+    vector: Vector,
+    *,
+    threshold: float = 0.05,
+    fallback_k: int = 10,
+    field_name: str = "vec",
+) -> Steps[CacheSearchResult]:
+    """The nearest entry under `cache_prefix` if it is near enough, else the `fallback_k` nearest documents.
+
+    `threshold` is a distance: 0 takes only exact matches, and with COSINE 0.05 means a similarity of 0.95.
+    """
+    options = ["PARAMS", 2, "vector", encode_vector(vector), "THRESHOLD", threshold, "FALLBACK", "KNN", fallback_k]
+    results = nearest((yield ["FT.CACHESEARCH", index, cache_prefix, knn_query(fallback_k, field_name), *options]), field_name)
+    return CacheSearchResult(results, any(result.cache_hit for result in results))
+
+
+class CacheCommands(Namespace[Runner]):
+    lookup = operation(cache_search)
+
+    @operation
+    def store(
+        self, /, key: str, vector: Vector, ttl: float | None = None, *, field_name: str = "vec", **fields: str | bytes | float
+    ) -> Steps[None]:
+        """Creates or replaces an entry, which expires after `ttl` seconds."""
+        if ttl is not None and ttl < 0.001:
+            raise ValueError("ttl is at least 0.001 seconds, or None for no expiry")
+        words = [word for pair in fields.items() for word in pair]
+        yield ["EVAL", _STORE, 1, key, round((ttl or 0) * 1000), field_name, encode_vector(vector), *words]
+
+    @operation
+    def invalidate(self, key: str) -> Steps[bool]:
+        """False if there was no such entry."""
+        return bool((yield ["UNLINK", key]))
+
+    @operation
+    def invalidate_prefix(self, prefix: str, count: int = 1000) -> Steps[int]:
+        """Deletes all keys that begin with `prefix`, scanning `count` at a time, and returns how many."""
+        if not prefix:
+            raise ValueError("an empty prefix would delete every key: use flushdb() for that")
+        pattern = re.sub(r"[*?\[\]\\]", r"\\\g<0>", prefix) + "*"
+        cursor = deleted = 0
+        while True:
+            cursor, keys = yield ["SCAN", cursor, "MATCH", pattern, "COUNT", count]
+            if keys:
+                deleted += yield ["UNLINK", *keys]
+            if not cursor:
+                return deleted

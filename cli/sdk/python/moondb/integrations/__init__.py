@@ -1,0 +1,1 @@
+"""Vector stores for LangChain (the extra `langchain`) and LlamaIndex (the extra `llamaindex`)."""

@@ -1,0 +1,137 @@
+"""client.vector"""
+
+import math
+from collections.abc import Sequence
+
+from . import _cypher, _search
+from ._operation import Namespace, Runner, Steps, operation
+from ._search import Schema, as_map, decode, option
+from .cache import cache_search
+from .encoding import Vector, encode_vector
+from .session import search_unseen
+from .types import IndexInfo, SearchResult
+
+
+def _expand(graph: str, keys: Sequence[str], depth: int) -> Steps[list[SearchResult]]:
+    query = "MATCH (a)--(b) WHERE id(a) IN $ids RETURN DISTINCT id(b), b._key"
+    start = yield from _cypher.run("GRAPH.RO_QUERY", graph, "MATCH (a) WHERE a._key IN $keys RETURN id(a)", {"keys": _search.names(keys)})
+    frontier = [node for (node,) in start.rows]
+    seen, results = set(frontier), []
+    for hops in range(1, depth + 1):
+        if not frontier:
+            break
+        found = yield from _cypher.run("GRAPH.RO_QUERY", graph, query, {"ids": frontier})
+        results += [SearchResult(key, math.inf, {}, hops) for node, key in found.rows if node not in seen and key is not None]
+        frontier = [node for node, _ in found.rows if node not in seen]
+        seen.update(frontier)
+    return results
+
+
+class VectorCommands(Namespace[Runner]):
+    cache_search = operation(cache_search)
+
+    @operation
+    def create_index(
+        self,
+        name: str,
+        *,
+        prefix: str = "doc:",
+        field_name: str = "vec",
+        algorithm: str = "HNSW",
+        dim: int = 384,
+        dtype: str = "FLOAT32",
+        metric: str = "L2",
+        m: int = 16,
+        ef_construction: int = 200,
+        ef_runtime: int | None = None,
+        quantization: str | None = None,
+        extra_schema: Schema = (),
+    ) -> Steps[None]:
+        """Indexes the hashes under `prefix`. `extra_schema` adds fields to filter by: {"topic": "TAG"}."""
+        options = ["TYPE", dtype, "DIM", dim, "DISTANCE_METRIC", metric, *option("QUANTIZATION", quantization)]
+        if algorithm.upper() == "HNSW":
+            options += ["M", m, "EF_CONSTRUCTION", ef_construction, *option("EF_RUNTIME", ef_runtime)]
+        yield [*_search.create_command(name, prefix, extra_schema), field_name, "VECTOR", *_search.counted(algorithm, options)]
+
+    @operation
+    def drop_index(self, name: str, delete_docs: bool = False) -> Steps[None]:
+        """`delete_docs` also deletes the hashes, so other indexes over them lose them too."""
+        yield ["FT.DROPINDEX", name, *(["DD"] if delete_docs else [])]
+
+    @operation
+    def list_indexes(self) -> Steps[list[str]]:
+        return sorted(map(decode, (yield ["FT._LIST"])))
+
+    @operation
+    def index_info(self, name: str) -> Steps[IndexInfo]:
+        info = as_map((yield ["FT.INFO", name]))
+        fields = [as_map(field) for field in info["attributes"]]
+        vector = next((field for field in fields if field["type"] == "VECTOR"), {})
+        return IndexInfo(
+            name=info["index_name"],
+            num_docs=int(info["num_docs"]),
+            prefixes=as_map(info["index_definition"])["prefixes"],
+            fields={field["attribute"]: field["type"] for field in fields},
+            dimension=vector.get("dim"),
+            metric=vector.get("distance_metric"),
+            percent_indexed=float(info["percent_indexed"]),
+            indexing_failures=int(info["hash_indexing_failures"]),
+        )
+
+    @operation
+    def search(
+        self,
+        index: str,
+        vector: Vector,
+        k: int = 10,
+        *,
+        field_name: str = "vec",
+        filter_expr: str | None = None,
+        return_fields: Sequence[str] | None = None,
+        session_key: str | None = None,
+        expand_graph: str | None = None,
+        expand_depth: int = 2,
+    ) -> Steps[list[SearchResult]]:
+        """The k nearest documents among those that match `filter_expr`, nearest first.
+
+        `session_key` leaves out what that session has seen. `expand_graph` appends what expand() finds from the hits.
+        For a field that is not FLOAT32, pass encode_vector(vector, dtype).
+        """
+        results = yield from search_unseen(index, session_key, encode_vector(vector), k, field_name, filter_expr, return_fields)
+        if expand_graph is not None:
+            results += yield from _expand(expand_graph, [result.key for result in results], expand_depth)
+        return results
+
+    @operation
+    def recommend(
+        self, index: str, positive: Sequence[str], negative: Sequence[str] = (), k: int = 10, *, field_name: str = "vec"
+    ) -> Steps[list[SearchResult]]:
+        """Documents like those with the keys `positive` and unlike `negative`, without these examples."""
+        unlike = ["NEGATIVE", *_search.names(negative)] if negative else []
+        reply = yield ["FT.RECOMMEND", index, "POSITIVE", *_search.names(positive), *unlike, "K", k, "FIELD", field_name]
+        return _search.nearest(reply, field_name)
+
+    @operation
+    def navigate(
+        self,
+        index: str,
+        vector: Vector,
+        k: int = 10,
+        *,
+        hops: int = 2,
+        hop_penalty: float = 0.1,
+        links: str | None = None,
+        field_name: str = "vec",
+    ) -> Steps[list[SearchResult]]:
+        """Ranks the nearest documents together with those they link to. `links` is a TAG field that holds keys."""
+        walk = ["HOPS", hops, "HOP_PENALTY", hop_penalty, *option("LINKS", links)]
+        reply = yield ["FT.NAVIGATE", index, _search.knn_query(k, field_name), *walk, "PARAMS", 2, "vector", encode_vector(vector)]
+        return _search.nearest(reply, field_name)
+
+    @operation
+    def expand(self, keys: Sequence[str], depth: int = 2, *, graph_name: str) -> Steps[list[SearchResult]]:
+        """Keys within `depth` edges of `keys`, in a graph whose nodes name their documents in the property `_key`.
+
+        The results have `graph_hops`, no fields, and an infinite score.
+        """
+        return _expand(graph_name, keys, depth)
