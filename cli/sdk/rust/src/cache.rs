@@ -1,0 +1,64 @@
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use redis::cmd;
+
+use crate::encoding::backslash;
+use crate::reply::nearest;
+use crate::vector::{DEFAULT_FIELD, DISTANCE};
+use crate::{MoonClient, Result, SearchOptions, SearchResult, encode_vector};
+
+/// The outcome of [`CacheCommands::lookup`].
+#[derive(Debug, Clone, PartialEq)]
+pub enum CacheLookup {
+    /// The cached entry.
+    Hit(SearchResult),
+    /// The nearest documents of the index.
+    Miss(Vec<SearchResult>),
+}
+
+/// See [`MoonClient::cache`]. Entries are hashes in an index whose vector field is `vec`.
+pub struct CacheCommands(pub(crate) MoonClient);
+
+impl CacheCommands {
+    /// The nearest entry under `prefix` if its distance is at most `threshold`, else the `k` nearest documents.
+    pub async fn lookup(&self, index: &str, prefix: &str, vector: &[f32], threshold: f64, k: usize) -> Result<CacheLookup> {
+        let mut command = cmd("FT.CACHESEARCH");
+        SearchOptions::default().knn(command.arg((index, prefix)), vector, k).arg(("THRESHOLD", threshold, "FALLBACK", "KNN", k));
+        let mut found = nearest(&self.0.run(&command).await?, DISTANCE)?;
+        Ok(match found.first() {
+            Some(first) if first.fields.get::<String>("cache_hit")? == "true" => CacheLookup::Hit(found.remove(0)),
+            _ => CacheLookup::Miss(found),
+        })
+    }
+
+    /// Creates or replaces an entry, in one transaction with its TTL.
+    pub async fn store(&self, key: &str, vector: &[f32], fields: &[(&str, &str)], ttl: Option<Duration>) -> Result<()> {
+        let mut transaction = redis::pipe();
+        transaction.atomic().unlink(key).cmd("HSET").arg((key, DEFAULT_FIELD, encode_vector(vector), fields));
+        if let Some(ttl) = ttl {
+            transaction.cmd("PEXPIRE").arg((key, ttl.as_millis().to_string()));
+        }
+        transaction.exec_async(&mut self.0.clone()).await
+    }
+
+    /// False if there was no such entry.
+    pub async fn invalidate(&self, key: &str) -> Result<bool> {
+        self.0.run(cmd("UNLINK").arg(key)).await
+    }
+
+    /// All keys that begin with `prefix`.
+    pub async fn scan_keys(&self, prefix: &str) -> Result<BTreeSet<String>> {
+        let pattern = backslash(prefix, |c| "*?[]\\".contains(c)) + "*";
+        let (mut cursor, mut keys) = (0, BTreeSet::new());
+        loop {
+            let (next, page): (u64, Vec<String>) =
+                self.0.run(cmd("SCAN").arg((cursor, "MATCH", &pattern, "COUNT", 1000))).await?;
+            keys.extend(page);
+            if next == 0 {
+                return Ok(keys);
+            }
+            cursor = next;
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Vectors as bytes, and users' text as part of a query.
+
+/// Little-endian FLOAT32, as a vector field holds it.
+pub fn encode_vector(vector: &[f32]) -> Vec<u8> {
+    vector.iter().flat_map(|value| value.to_le_bytes()).collect()
+}
+
+/// The reverse of [`encode_vector`]; `None` if the length is not a multiple of four.
+pub fn decode_vector(blob: &[u8]) -> Option<Vec<f32>> {
+    let (values, rest) = blob.as_chunks();
+    rest.is_empty().then(|| values.iter().copied().map(f32::from_le_bytes).collect())
+}
+
+fn is_syntax(c: char) -> bool {
+    c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_'
+}
+
+pub(crate) fn backslash(text: &str, is_special: impl Fn(char) -> bool) -> String {
+    text.chars().flat_map(|c| is_special(c).then_some('\\').into_iter().chain([c])).collect()
+}
+
+/// Makes a tag or a field name literal in a query.
+pub fn escape(text: &str) -> String {
+    backslash(text, is_syntax)
+}
+
+/// A query for documents with any word of a free text; its punctuation is not syntax. Empty if there is no word.
+pub fn any_word(text: &str) -> String {
+    text.split(is_syntax).filter(|word| word.contains(char::is_alphanumeric)).collect::<Vec<_>>().join("|")
+}

@@ -1,0 +1,40 @@
+use std::collections::HashSet;
+use std::time::{Duration, UNIX_EPOCH};
+
+use redis::cmd;
+
+use crate::{MoonClient, Result, SearchResult};
+
+/// See [`MoonClient::session`]. A session is a sorted set of the keys that it was given, by time.
+pub struct SessionCommands(pub(crate) MoonClient);
+
+impl SessionCommands {
+    /// The `k` nearest documents that the session has not seen. Searches that run at the same time may overlap.
+    pub async fn search(&self, index: &str, session: &str, vector: &[f32], k: usize) -> Result<Vec<SearchResult>> {
+        let seen: HashSet<_> = self.history(session).await?.into_iter().collect();
+        let mut hits = self.0.vector().search(index, vector, k + seen.len()).await?;
+        hits.retain(|hit| !seen.contains(&hit.key));
+        hits.truncate(k);
+        if !hits.is_empty() {
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+            let members: Vec<_> = hits.iter().map(|hit| (now, &hit.key)).collect();
+            self.0.run::<()>(cmd("ZADD").arg(session).arg(members)).await?;
+        }
+        Ok(hits)
+    }
+
+    /// The keys that the session has seen, those of earlier searches first.
+    pub async fn history(&self, session: &str) -> Result<Vec<String>> {
+        self.0.run(cmd("ZRANGE").arg((session, 0, -1))).await
+    }
+
+    /// Forgets what the session has seen. False if that was nothing.
+    pub async fn clear(&self, session: &str) -> Result<bool> {
+        self.0.run(cmd("UNLINK").arg(session)).await
+    }
+
+    /// False if the session has seen nothing yet.
+    pub async fn expire(&self, session: &str, ttl: Duration) -> Result<bool> {
+        self.0.run(cmd("PEXPIRE").arg((session, ttl.as_millis().to_string()))).await
+    }
+}
