@@ -1,0 +1,43 @@
+// Commands as redis-cli reads and writes them.
+import { type Bytes, escapeBytes, unescapeBytes } from "./bytes";
+
+export type Command = (Bytes | number)[];
+
+/** What a line copied from MONITOR or from a session of redis-cli begins with. */
+const PROMPT = /[ \t]*(?:\d+\.\d+ \[\d+ \S+\] |[\w.:-]+(?:\[\d+\])?> )?/y;
+const COMMENT = /#.*/y;
+const BLANKS = /[^\S\n]*/y;
+const WORD = /([^\s"']*)(?:"([^"\\]*(?:\\.[^"\\]*)*)"|'((?:\\'|[^'])*)')?(?=\s|$)/sy;
+
+/** One command a line; a quoted argument may span lines. */
+export function parseCommands(source: string): Bytes[][] {
+  const commands: Bytes[][] = [];
+  let at = 0;
+  const take = (pattern: RegExp) => {
+    pattern.lastIndex = at;
+    const match = pattern.exec(source);
+    if (match) at = pattern.lastIndex;
+    return match;
+  };
+  for (; at < source.length; at++) {
+    const words: Bytes[] = [];
+    [BLANKS, PROMPT, COMMENT, BLANKS].forEach(take);
+    while (at < source.length && source[at] !== "\n") {
+      const match = take(WORD);
+      if (!match) throw new Error(`A quote is not closed, or no space follows it: ${source.slice(at, at + 40)}`);
+      const [, bare = "", double, single = ""] = match;
+      words.push(double === undefined ? bare + single.replaceAll("\\'", "'") : unescapeBytes(escapeBytes(bare) + double));
+      take(BLANKS);
+    }
+    if (words.length) commands.push(words);
+  }
+  return commands;
+}
+
+function quote(word: Bytes | number): string {
+  if (typeof word === "number") return String(word);
+  const escaped = escapeBytes(word);
+  return /^[^\s'\\]+$/.test(escaped) ? escaped : `"${escaped}"`;
+}
+
+export const formatCommand = (command: Command) => command.map(quote).join(" ");

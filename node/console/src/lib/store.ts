@@ -1,0 +1,38 @@
+import { useSyncExternalStore } from "react";
+
+/** A value that lives outside of components and redraws those that use it. */
+export class Store<T> {
+  private listeners = new Set<() => void>();
+  constructor(private value: T) {}
+
+  get = (): T => this.value;
+
+  set = (value: T): void => {
+    this.value = value;
+    this.listeners.forEach((listener) => listener());
+  };
+
+  subscribe = (listener: () => void): (() => void) => {
+    this.listeners.add(listener);
+    return () => this.listeners.delete(listener);
+  };
+}
+
+export const useStore = <T>(store: Store<T>): T => useSyncExternalStore(store.subscribe, store.get);
+
+/** A store that survives a reload, where the browser allows local storage. */
+export function persisted<T>(name: string, initial: T): Store<T> {
+  const store = new Store(initial);
+  const key = `moon.${name}`;
+  tryStorage(() => store.set((JSON.parse(localStorage.getItem(key) ?? "null") as T | null) ?? initial));
+  store.subscribe(() => tryStorage(() => localStorage.setItem(key, JSON.stringify(store.get()))));
+  return store;
+}
+
+function tryStorage(access: () => void) {
+  try {
+    access();
+  } catch {
+    // Storage is blocked or full: the value lasts until the page closes.
+  }
+}

@@ -1,0 +1,87 @@
+// The frame around all views.
+import { Component, Fragment, type ReactNode, Suspense, useEffect } from "react";
+import { database, isClusterReplica, refreshSession, session } from "../lib/api";
+import { messageOf } from "../lib/format";
+import { useQuery } from "../lib/hooks";
+import { followEvents } from "../lib/live";
+import { href, route } from "../lib/route";
+import { useStore } from "../lib/store";
+import { Empty, Icon, Loaded, Spinner } from "../ui/basics";
+import { Overlays } from "../ui/dialogs";
+import { Brand, Header } from "./Header";
+import { LoginForm } from "./LoginForm";
+import { listenForPalette } from "./Palette";
+import { VIEWS } from "./views";
+
+export function App() {
+  const asked = useQuery(refreshSession);
+  const current = useStore(session);
+  if (!current)
+    return (
+      <main className="login">
+        <Loaded query={asked}>{() => null}</Loaded>
+      </main>
+    );
+  if (current.user !== null) return <Frame />;
+  return (
+    <main className="login">
+      <div className="card">
+        <Brand />
+        <h1>Log in to {location.hostname}</h1>
+        <LoginForm />
+      </div>
+    </main>
+  );
+}
+
+function Frame() {
+  const { view: id } = useStore(route);
+  // A view starts over when what its commands reach changes.
+  const target = `${useStore(database)} ${useStore(isClusterReplica)}`;
+  const view = VIEWS.find((other) => other.id === id);
+  useEffect(() => followEvents(), []);
+  useEffect(() => listenForPalette(), []);
+  useEffect(() => {
+    document.title = `${view?.title ?? "Not found"} · Moon`;
+  }, [view]);
+  return (
+    <div className="frame">
+      <Header />
+      <nav aria-label="Views">
+        {VIEWS.map((item) => (
+          <Fragment key={item.id}>
+            {item.section && <small>{item.section}</small>}
+            <a href={href(item.id)} aria-label={item.title} aria-current={item === view ? "page" : undefined}>
+              <Icon path={item.icon} />
+              <span>{item.title}</span>
+            </a>
+          </Fragment>
+        ))}
+      </nav>
+      <main>
+        <ErrorBoundary key={`${id} ${target}`}>
+          <Suspense fallback={<Spinner />}>
+            {view ? <view.component /> : <Empty title="There is no such view">Choose one on the left.</Empty>}
+          </Suspense>
+        </ErrorBoundary>
+      </main>
+      <Overlays />
+    </div>
+  );
+}
+
+/** Keeps the frame alive when a view fails, as it does when an upgrade of the node has replaced its file. */
+class ErrorBoundary extends Component<{ children: ReactNode }, { error: string }> {
+  state = { error: "" };
+  static getDerivedStateFromError = (error: unknown) => ({ error: messageOf(error) });
+
+  render() {
+    if (!this.state.error) return this.props.children;
+    return (
+      <Empty title="This view could not be shown">
+        {this.state.error}
+        <button onClick={() => location.reload()}>Reload the console</button>
+      </Empty>
+    );
+  }
+}

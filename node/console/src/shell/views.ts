@@ -1,0 +1,58 @@
+// The views, in the order of the navigation. A new view is one line here; all but the first load on demand.
+import { type ComponentType, lazy } from "react";
+import Overview from "../views/overview/Overview";
+
+interface View {
+  id: string;
+  title: string;
+  section?: string;
+  icon: string;
+  component: ComponentType;
+}
+
+const RING = "M2 8a6 6 0 1 0 12 0A6 6 0 1 0 2 8";
+
+export const VIEWS: View[] = [
+  { id: "overview", title: "Overview", icon: "M2 9h3l2-6 2 10 2-4h3", component: Overview },
+  {
+    id: "cluster",
+    title: "Cluster",
+    icon: "M2.5 2.5h11v4h-11zM2.5 9.5h11v4h-11zM5 4.5h.1M5 11.5h.1",
+    component: lazy(() => import("../views/cluster/Cluster")),
+  },
+  {
+    id: "browser",
+    title: "Browser",
+    section: "Data",
+    icon: "M2 4h12M2 8h12M2 12h8",
+    component: lazy(() => import("../views/browser/Browser")),
+  },
+  { id: "console", title: "Console", icon: "m3 5 3 3-3 3M8 11h5", component: lazy(() => import("../views/terminal/Terminal")) },
+  {
+    id: "search",
+    title: "Search & vectors",
+    icon: "M2.5 7a4.5 4.5 0 1 0 9 0 4.5 4.5 0 1 0-9 0M10.5 10.5 14 14",
+    component: lazy(() => import("../views/search/Search")),
+  },
+  {
+    id: "graph",
+    title: "Graph",
+    icon: "M6 4a2 2 0 1 0 4 0 2 2 0 1 0-4 0M1 12a2 2 0 1 0 4 0 2 2 0 1 0-4 0M11 12a2 2 0 1 0 4 0 2 2 0 1 0-4 0M7 6l-3 4M9 6l3 4M5 12h6",
+    component: lazy(() => import("../views/graph/Graph")),
+  },
+  {
+    id: "memory",
+    title: "Memory & hot keys",
+    section: "Operate",
+    icon: "M2 2h12v12H2zM9 2v12M9 8h5M2 10h7",
+    component: lazy(() => import("../views/memory/Memory")),
+  },
+  { id: "activity", title: "Slow log & clients", icon: `${RING}M8 5v3l2 2`, component: lazy(() => import("../views/activity/Activity")) },
+  {
+    id: "settings",
+    title: "Settings & ACL",
+    icon: "M2 5h12M2 11h12M6 3v4M10 9v4",
+    component: lazy(() => import("../views/settings/Settings")),
+  },
+  { id: "help", title: "Help", icon: `${RING}M8 8v3M8 5v.2`, component: lazy(() => import("../views/help/Help")) },
+];

@@ -1,0 +1,126 @@
+// Lines over time, as SVG.
+import { useId, useState } from "react";
+import { clock } from "../lib/format";
+import { useSize } from "../lib/hooks";
+import { color } from "../lib/theme";
+import { Card, Segments, Swatch } from "./basics";
+import { type Column, Table } from "./Table";
+
+interface Chart {
+  times: number[];
+  series: { name: string; values: number[] }[];
+  format: (value: number) => string;
+}
+
+const HEIGHT = 176;
+const AXIS = { left: 62, top: 8, bottom: HEIGHT - 22 };
+
+export const peak = (values: number[]) => values.reduce((most, value) => (value > most ? value : most), 0);
+
+function Area({ points, floor, stroke }: { points: [number, number][]; floor: number; stroke: string }) {
+  const id = useId();
+  const known = points.filter(([x, y]) => Number.isFinite(x + y));
+  if (!known[0]) return null;
+  const line = "M" + known.map(([x, y]) => `${x.toFixed(1)},${y.toFixed(1)}`).join("L");
+  return (
+    <>
+      <linearGradient id={id} x2="0" y2="1">
+        <stop stopColor={stroke} stopOpacity=".3" />
+        <stop offset="1" stopColor={stroke} stopOpacity=".02" />
+      </linearGradient>
+      <path d={`${line}V${floor}H${known[0][0]}Z`} fill={`url(#${id})`} />
+      <path className="line" d={line} stroke={stroke} />
+    </>
+  );
+}
+
+export function Sparkline({ values }: { values: number[] }) {
+  const top = peak(values) || 1;
+  return (
+    <svg className="sparkline" viewBox="0 0 300 36" preserveAspectRatio="none" aria-hidden>
+      <Area points={values.map((value, i) => [(i * 300) / (values.length - 1), 35 - (value / top) * 30])} floor={36} stroke={color(0)} />
+    </svg>
+  );
+}
+
+/** A round distance between four grid lines that reach `top`. */
+function gridStep(top: number): number {
+  const least = Math.max(1, top / 4);
+  const power = 10 ** Math.floor(Math.log10(least));
+  return power * ([1, 1.5, 2, 3, 5, 8].find((factor) => factor * power >= least) ?? 10);
+}
+
+function Plot({ times, series, format, title }: Chart & { title: string }) {
+  const { ref, width } = useSize<HTMLDivElement>();
+  const [pointer, setPointer] = useState<number>();
+  const [first = 0, last = 0] = [times[0], times.at(-1)];
+  const step = gridStep(peak(series.flatMap(({ values }) => values)));
+  const x = (time = 0) => AXIS.left + ((time - first) / (last - first || 1)) * (width - AXIS.left);
+  const y = (value: number) => AXIS.bottom - (value / (4 * step)) * (AXIS.bottom - AXIS.top);
+  const at = pointer === undefined ? -1 : times.findIndex((time) => x(time) >= pointer);
+  return (
+    <div ref={ref}>
+      <svg
+        className="plot"
+        height={HEIGHT}
+        role="img"
+        aria-label={`${title} over time`}
+        onPointerMove={(event) => setPointer(event.nativeEvent.offsetX)}
+        onPointerLeave={() => setPointer(undefined)}
+      >
+        {[0, 1, 2, 3, 4].map((i) => (
+          <g key={i} transform={`translate(0 ${y(i * step)})`}>
+            <line x1={AXIS.left} x2={width} />
+            <text x={AXIS.left - 10} y={4} textAnchor="end">
+              {format(i * step)}
+            </text>
+          </g>
+        ))}
+        {last > first &&
+          (["start", "middle", "end"] as const).map((anchor, i) => {
+            const time = first + ((last - first) * i) / 2;
+            return (
+              <text key={anchor} x={x(time)} y={HEIGHT - 4} textAnchor={anchor}>
+                {clock(time)}
+              </text>
+            );
+          })}
+        {series.map(({ name, values }, i) => (
+          <Area key={name} points={values.map((value, n) => [x(times[n]), y(value)])} floor={AXIS.bottom} stroke={color(i)} />
+        ))}
+        {at >= 0 && <path d={`M${x(times[at])},0V${AXIS.bottom}`} stroke="var(--dim)" />}
+      </svg>
+      <div className="legend">
+        {series.map(({ name, values }, i) => (
+          <span key={name}>
+            <Swatch color={color(i)} />
+            {name} <b>{format(values.at(at) ?? NaN)}</b>
+          </span>
+        ))}
+        {at >= 0 && <span>at {clock(times[at] ?? 0)}</span>}
+      </div>
+    </div>
+  );
+}
+
+export function ChartCard({ title, hint, span, ...chart }: Chart & { title: string; hint: string; span: number }) {
+  const [form, setForm] = useState("Chart");
+  const columns: Column<number>[] = [
+    ["Time", (i) => clock(chart.times[i] ?? 0)],
+    ...chart.series.map(({ name, values }): Column<number> => [name, (i) => chart.format(values[i] ?? NaN), "right"]),
+  ];
+  return (
+    <Card
+      title={title}
+      hint={hint}
+      span={span}
+      actions={<Segments label="Show as" options={["Chart", "Table"]} value={form} onChange={setForm} />}
+    >
+      {form === "Chart" ? (
+        <Plot title={title} {...chart} />
+      ) : (
+        <Table rows={[...chart.times.keys()].reverse()} columns={columns} height={HEIGHT + 26} />
+      )}
+    </Card>
+  );
+}

@@ -1,0 +1,125 @@
+import { useState } from "react";
+import { call, transaction } from "../../lib/api";
+import { type Bytes, display } from "../../lib/bytes";
+import { clip, duration, plural } from "../../lib/format";
+import { useQuery } from "../../lib/hooks";
+import { num } from "../../lib/reply";
+import { Loaded, QueryBar } from "../../ui/basics";
+import { Form, openDialog, toast } from "../../ui/dialogs";
+import { type Column, Table } from "../../ui/Table";
+import type { Collection, Item, Page } from "./collections";
+import { readValues, ValueInput } from "./ValueInput";
+
+interface Props {
+  name: Bytes;
+  kind: Collection;
+  onEdit: () => void;
+}
+
+function addItem({ name, kind, onEdit }: Props) {
+  async function add(values: Item) {
+    const reply = await call(...kind.add(name, values));
+    if (reply === 0) throw new Error(`This ${kind.noun} exists already. Edit it instead.`);
+    onEdit();
+  }
+  openDialog(
+    `Add ${kind.noun}`,
+    <Form action="Add" onSubmit={(field) => add(readValues(field, kind.inputs))}>
+      {kind.inputs.map((label) => (
+        <ValueInput key={label} label={label} />
+      ))}
+    </Form>,
+  );
+}
+
+function openItem({ name, kind, onEdit }: Props, item: Item) {
+  const { update, columns } = kind;
+  const label = columns.at(-1) ?? "";
+  openDialog(
+    `${columns[0]} ${clip(display(item[0]), 50)}`,
+    <Form
+      action="Save"
+      disabled={!update}
+      onSubmit={(field) => update && transaction(update(name, item, readValues(field, [label])[0])).then(onEdit)}
+    >
+      <ValueInput label={label} initial={item[columns.length - 1]} rows={10} readOnly={!update} />
+    </Form>,
+  );
+}
+
+function removeItem({ name, kind, onEdit }: Props, item: Item) {
+  openDialog(
+    `Remove this ${kind.noun}`,
+    <Form danger action="Remove" onSubmit={() => call(...kind.remove(name, item)).then(onEdit)}>
+      <code>{clip(item.map(display).join("  "))}</code>
+    </Form>,
+  );
+}
+
+function Items({ page: { items, ttls = [] }, ...props }: Props & { page: Page }) {
+  const { columns: titles, update } = props.kind;
+  const columns = titles.map((title, i): Column<Item> => [
+    title,
+    (item) => display(item[i] ?? ""),
+    i === titles.length - 1 ? "mono wide" : "mono",
+  ]);
+  const expiries = ttls.map((ttl) => (ttl < 0 ? "" : duration(ttl / 1000)));
+  if (expiries.some(Boolean)) columns.push(["Expires", (_, i) => expiries[i], "right"]);
+  columns.push([
+    "",
+    (item) => (
+      <>
+        <button className="link" onClick={() => openItem(props, item)}>
+          {update ? "Edit" : "View"}
+        </button>
+        <button className="link" onClick={() => removeItem(props, item)}>
+          Remove
+        </button>
+      </>
+    ),
+    "right",
+  ]);
+  return (
+    <div className="card">
+      <Table rows={items} columns={columns} empty="Nothing on this page" />
+    </div>
+  );
+}
+
+export function CollectionEditor({ name, kind, onEdit }: Props) {
+  const [{ pattern, cursors }, setPlace] = useState({ pattern: "", cursors: [] as Bytes[] });
+  const length = useQuery(async () => num(await call(kind.lengthCommand, name)), [name]);
+  const page = useQuery(() => kind.read(name, cursors.at(-1), pattern), [name, cursors, pattern]);
+  const next = page.data?.next;
+  const props = {
+    name,
+    kind,
+    onEdit() {
+      toast("Saved");
+      length.reload();
+      page.reload();
+      onEdit();
+    },
+  };
+  const find = (typed: string) => setPlace({ pattern: !typed || /[*?[]/.test(typed) ? typed : `*${typed}*`, cursors: [] });
+  return (
+    <>
+      <div className="toolbar">
+        <span className="dim grow">{plural(length.data ?? NaN, kind.noun)}</span>
+        {kind.searchable && <QueryBar label={`Find a ${kind.noun}`} initial="" action="Find" onSubmit={find} />}
+        {(next || cursors.length > 0) && (
+          <>
+            <button disabled={!cursors.length} onClick={() => setPlace({ pattern, cursors: cursors.slice(0, -1) })}>
+              Previous
+            </button>
+            <button disabled={!next} onClick={() => next && setPlace({ pattern, cursors: [...cursors, next] })}>
+              Next
+            </button>
+          </>
+        )}
+        <button onClick={() => addItem(props)}>Add {kind.noun}</button>
+      </div>
+      <Loaded query={page}>{(data) => <Items page={data} {...props} />}</Loaded>
+    </>
+  );
+}

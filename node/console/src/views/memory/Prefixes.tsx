@@ -1,0 +1,147 @@
+// Which prefixes and keys take the memory, from MEMORY USAGE of scanned keys.
+import { hierarchy, treemap } from "d3-hierarchy";
+import { useMemo, useState } from "react";
+import { batch, call, checked } from "../../lib/api";
+import { display, fromRaw, toRaw } from "../../lib/bytes";
+import { clip, count, percent, plural, size } from "../../lib/format";
+import { useQuery, useSize } from "../../lib/hooks";
+import { buildTree, type Folder, keyHref, scan } from "../../lib/keys";
+import { num } from "../../lib/reply";
+import { go } from "../../lib/route";
+import { color, COLORS } from "../../lib/theme";
+import { Card, Empty, Loaded, Spinner, Swatch } from "../../ui/basics";
+import { KeyLink, Table } from "../../ui/Table";
+
+interface Part {
+  label: string;
+  size: number;
+  count: number;
+  color: string;
+  open?: () => void;
+}
+
+const FIRST_SAMPLE = 10_000;
+const SAMPLE_MAX = 1_000_000;
+const PARTS_MAX = 60;
+
+async function measure(limit: number, signal: AbortSignal, onProgress: (keys: number) => void) {
+  const sizes = new Map<string, number>();
+  for await (const keys of scan("*", signal)) {
+    const replies = await batch(keys.map((key) => ["MEMORY", "USAGE", key]));
+    keys.forEach((key, i) => num(replies[i]) > 0 && sizes.set(toRaw(key), num(replies[i])));
+    if (!sizes.size) checked(replies[0]);
+    onProgress(sizes.size);
+    if (sizes.size >= limit) break;
+  }
+  const largest = [...sizes].sort((a, b) => b[1] - a[1]).slice(0, 50);
+  return { sizes, largest, total: num(await call("DBSIZE")), root: buildTree(sizes.keys(), (key) => sizes.get(key) ?? 0) };
+}
+
+/** The largest folders and keys in a folder, and one part for the rest. */
+function partsOf(folder: Folder, sizes: Map<string, number>, enter: (child: Folder) => void): Part[] {
+  const all = [
+    ...Array.from(folder.folders.values(), (child) => ({ ...child, name: `${child.prefix}*`, open: () => enter(child) })),
+    ...folder.keys.map((name) => ({ name, size: sizes.get(name) ?? 0, count: 1, open: () => go(keyHref(fromRaw(name))) })),
+  ].sort((a, b) => b.size - a.size);
+  const parts: Part[] = all
+    .slice(0, PARTS_MAX)
+    .map((part, i) => ({ ...part, label: clip(display(fromRaw(part.name))) || '""', color: color(i % (COLORS - 1)) }));
+  const rest = (field: "size" | "count") => parts.reduce((left, part) => left - part[field], folder[field]);
+  return all.length > PARTS_MAX
+    ? [...parts, { label: "All others", size: rest("size"), count: rest("count"), color: color(COLORS - 1) }]
+    : parts;
+}
+
+export function Prefixes() {
+  const [limit, setLimit] = useState(FIRST_SAMPLE);
+  const [progress, setProgress] = useState(0);
+  const [path, setPath] = useState<Folder[]>([]);
+  const query = useQuery((signal) => measure(limit, signal, setProgress), [limit]);
+  const { sizes, root, total = 0, largest = [] } = query.data ?? {};
+  const folder = path.at(-1) ?? root;
+  const parts = useMemo(() => (folder && sizes ? partsOf(folder, sizes, (child) => setPath([...path, child])) : []), [folder, sizes, path]);
+  const canGrow = sizes && sizes.size >= limit && sizes.size < total && limit < SAMPLE_MAX;
+  const action = path.length ? (
+    <button onClick={() => setPath(path.slice(0, -1))}>Up</button>
+  ) : (
+    <button disabled={query.loading} onClick={canGrow ? () => setLimit(limit * 10) : query.reload}>
+      {canGrow ? "Measure more" : "Measure again"}
+    </button>
+  );
+  return (
+    <>
+      <Card title="Memory by prefix" hint={sizes && `${count(sizes.size)} of ${plural(total, "key")} measured`} span={7} actions={action}>
+        {query.loading ? (
+          <Spinner>Measuring: {plural(progress, "key")}</Spinner>
+        ) : (
+          <Loaded query={query}>{() => (parts.length ? <Treemap parts={parts} /> : <Empty title="This database has no keys" />)}</Loaded>
+        )}
+      </Card>
+      <Card title="Prefixes" hint={folder?.prefix && `in ${clip(display(fromRaw(folder.prefix)), 40)}`} span={5}>
+        <Table
+          rows={parts}
+          height={340}
+          columns={[
+            [
+              "Name",
+              (part) => (
+                <>
+                  <Swatch color={part.color} />
+                  {part.open ? (
+                    <button className="link" onClick={part.open}>
+                      {part.label}
+                    </button>
+                  ) : (
+                    part.label
+                  )}
+                </>
+              ),
+              "mono wide",
+            ],
+            ["Keys", (part) => count(part.count), "right"],
+            ["Size", (part) => size(part.size), "right"],
+            ["Share", (part) => percent(part.size / (folder?.size ?? NaN)), "right dim"],
+          ]}
+        />
+      </Card>
+      <Card title="Largest keys" hint="of those measured" span={5}>
+        <Table
+          rows={largest}
+          height={300}
+          columns={[
+            ["Key", ([name]) => <KeyLink name={fromRaw(name)} />, "mono wide"],
+            ["Size", ([, bytes]) => size(bytes), "right"],
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
+function Treemap({ parts }: { parts: Part[] }) {
+  const { ref, width, height } = useSize<HTMLDivElement>();
+  type Item = Partial<Part> & { children?: Part[] };
+  const tiles = treemap<Item>().size([width, height]).paddingInner(3).round(true)(
+    hierarchy<Item>({ children: parts }).sum((part) => part.size ?? 0),
+  );
+  return (
+    <div ref={ref} className="treemap" role="img" aria-label="Treemap of the table Prefixes">
+      {tiles.leaves().map(({ x0, y0, x1, y1, data, value = 0 }, i) => (
+        <div
+          key={i}
+          title={`${data.label}: ${size(value)}`}
+          onClick={data.open}
+          style={{ left: x0, top: y0, width: x1 - x0, height: y1 - y0, color: data.color }}
+        >
+          {x1 - x0 > 64 && y1 - y0 > 48 && (
+            <span>
+              <b className="mono">{data.label}</b>
+              <br />
+              {size(value)}
+            </span>
+          )}
+        </div>
+      ))}
+    </div>
+  );
+}

@@ -1,0 +1,94 @@
+// A tab of the console: one WebSocket and the transcript of what went over it. It outlives the view.
+import { API } from "../../lib/api";
+import type { Bytes } from "../../lib/bytes";
+import { formatCommand } from "../../lib/commandLine";
+import { has, list, type Reply, text } from "../../lib/reply";
+import { persisted, Store } from "../../lib/store";
+
+export interface Entry {
+  id: number;
+  line: string;
+  reply?: Reply;
+  ms?: number;
+}
+
+const ENTRIES_MAX = 100;
+const PUSHES_MAX = 300;
+const HISTORY_MAX = 200;
+const HISTORY_LINE_MAX = 10_000;
+const MAY_HOLD_SECRET = /^(auth|acl setuser|(hello|migrate)(?= .*auth)|config set(?= .*(pass|auth|secret)))\b/i;
+
+export const history = persisted<string[]>("history", []);
+
+function remember(line: string) {
+  if (line.length <= HISTORY_LINE_MAX) history.set([line, ...history.get().filter((old) => old !== line)].slice(0, HISTORY_MAX));
+}
+
+export class Connection {
+  readonly entries = new Store<Entry[]>([]);
+  readonly pushes = new Store<string[]>([]);
+  readonly db: Store<number>;
+  private socket?: WebSocket;
+  private unsent: string[] = [];
+  private waiting: ((reply: Reply) => void)[] = [];
+  private arrived: string[] = [];
+  private nextId = 0;
+
+  constructor(
+    readonly name: string,
+    db: number,
+  ) {
+    this.db = new Store(db);
+  }
+
+  run(command: Bytes[]) {
+    const line = formatCommand(command);
+    const secret = MAY_HOLD_SECRET.exec(line);
+    const entry = { id: this.nextId++, line: secret ? `${secret[0]} ••••••` : line };
+    const started = performance.now();
+    if (!secret) remember(line);
+    this.entries.set([...this.entries.get().slice(1 - ENTRIES_MAX), entry]);
+    this.send(command, (reply) => {
+      if (/^select /i.test(line) && !has(reply, "error")) this.db.set(Number(command[1]));
+      this.entries.set(this.entries.get().map((other) => (other === entry ? { ...entry, reply, ms: performance.now() - started } : other)));
+    });
+  }
+
+  /** Ends blocked commands, subscriptions and MONITOR. The next command connects again. */
+  close(why = "Stopped: the connection was closed.") {
+    if (this.socket) Object.assign(this.socket, { onopen: null, onmessage: null, onclose: null }).close();
+    this.socket = undefined;
+    this.unsent = [];
+    this.waiting.splice(0).forEach((finish) => finish({ error: why }));
+  }
+
+  private send(command: Bytes[], finish: (reply: Reply) => void) {
+    const socket = this.socket ?? this.connect();
+    this.waiting.push(finish);
+    if (socket.readyState === WebSocket.OPEN) socket.send(JSON.stringify({ command }));
+    else this.unsent.push(JSON.stringify({ command }));
+  }
+
+  private connect(): WebSocket {
+    const socket = (this.socket = new WebSocket(`${location.origin.replace("http", "ws")}${API}/ws`));
+    socket.onopen = () => this.unsent.splice(0).forEach((message) => socket.send(message));
+    socket.onclose = ({ reason }) => {
+      this.close("No reply came. The command may have run.");
+      const reply = { error: `${reason || "The connection was lost."} MULTI, WATCH and subscriptions have ended.` };
+      this.entries.set([...this.entries.get(), { id: this.nextId++, line: "(disconnected)", reply }]);
+    };
+    socket.onmessage = ({ data }: MessageEvent<string>) => {
+      const { push, reply = null, error } = JSON.parse(data) as { push?: Reply; reply?: Reply; error?: string };
+      if (push) this.addPush(list(push).map(text).join("  "));
+      else this.waiting.shift()?.(error ? { error } : reply);
+    };
+    if (this.db.get()) this.send(["SELECT", String(this.db.get())], (reply) => has(reply, "error") && this.close(reply.error));
+    return socket;
+  }
+
+  /** MONITOR can send thousands of lines a second, so they are drawn ten times a second. */
+  private addPush(line: string) {
+    if (this.arrived.push(line) > 1) return;
+    setTimeout(() => this.pushes.set([...this.pushes.get(), ...this.arrived.splice(0)].slice(-PUSHES_MAX)), 100);
+  }
+}
