@@ -1,0 +1,40 @@
+"""`ui`: a fresh page on a node with the demo data. A test fails if its page logged an error or made a foreign request."""
+import os
+import shutil
+
+import pytest
+from playwright.sync_api import sync_playwright
+
+from driver import Driver, start_node
+from moonlib.packages import run_example
+from moonlib.setups import FULL
+
+
+@pytest.fixture(name="browser", scope="session")
+def fixture_browser():
+    path = os.environ.get("MOON_CHROMIUM") or shutil.which("chromium")
+    if not path:
+        (pytest.fail if FULL else pytest.skip)("no chromium on PATH or in MOON_CHROMIUM: `sh deploy/setup deps full` installs it")
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=path, args=["--disable-gpu", "--disable-quic", "--disable-software-rasterizer"])
+
+
+@pytest.fixture(name="node", scope="session")
+def fixture_node():
+    with start_node() as node:
+        if FULL:
+            run_example("demo_data", node)
+        yield node
+
+
+@pytest.fixture(name="db")
+def fixture_db(node):
+    return node.db
+
+
+@pytest.fixture(name="ui")
+def fixture_ui(browser, node):
+    with browser.new_context(viewport={"width": 1440, "height": 900}, color_scheme="dark", reduced_motion="reduce") as context:
+        ui = Driver(context.new_page(), node)
+        yield ui
+        assert not ui.problems, "\n".join(ui.problems)

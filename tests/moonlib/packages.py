@@ -1,0 +1,46 @@
+"""Where the console, the SDKs and the examples are, and how their tools are run."""
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+CONSOLE, PYTHON_SDK, RUST_SDK = ROOT / "node/console", ROOT / "cli/sdk/python", ROOT / "cli/sdk/rust"
+
+
+def run(*argv, cwd=None, **env):
+    """Returns what the program printed; a failure raises with that."""
+    argv = list(map(str, argv))
+    if not shutil.which(argv[0]):
+        raise subprocess.SubprocessError(f"{argv[0]} is not installed: `sh deploy/setup deps full` brings it")
+    done = subprocess.run(argv, cwd=cwd, env={**os.environ, **env}, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise subprocess.SubprocessError(f"{' '.join(argv)} ended with status {done.returncode}\n{done.stdout[-6000:]}{done.stderr[-6000:]}")
+    return done.stdout
+
+
+def cargo(*args, **more):
+    """With the first cargo that has clippy: one of rustup may lack it, and then deploy/setup has installed Debian's."""
+    try:
+        run("cargo", "clippy", "--version")
+    except subprocess.SubprocessError:
+        more["PATH"] = f"/usr/bin:{os.environ['PATH']}"
+    return run("cargo", "--quiet", *args, CARGO_TARGET_DIR=str(ROOT / "build/cargo"), **more)
+
+
+def node_modules():
+    """The console's packages, installed anew when its lock file has changed."""
+    stamp, wanted = CONSOLE / "node_modules/.made-from", (CONSOLE / "package-lock.json").read_bytes()
+    if not stamp.exists() or stamp.read_bytes() != wanted:
+        run("npm", "ci", "--prefer-offline", cwd=CONSOLE)
+        stamp.write_bytes(wanted)
+    return stamp.parent
+
+
+def url_of(node):
+    return f"redis://127.0.0.1:{node.port}"
+
+
+def run_example(name, node, *args):
+    return run(sys.executable, ROOT / f"cli/examples/{name}.py", *args, MOON_URL=url_of(node), PYTHONPATH=str(PYTHON_SDK))

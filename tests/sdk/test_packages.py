@@ -1,0 +1,64 @@
+"""The SDKs as users get them: installed outside the checkout, from a built package and from a git URL (the last commit)."""
+import re
+import sys
+
+import pytest
+
+from moonlib.packages import PYTHON_SDK, ROOT, RUST_SDK, cargo, run, url_of
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
+
+FRAMEWORKS = ["langchain-core==1.9.6", "langchain-tests", "llama-index-core==0.14.26", "mypy==2.5.0"]
+RUST_MAIN = "fn main() { tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(demo()).unwrap() }"
+
+
+def python_with(folder, *packages):
+    run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
+    run(sys.executable, "-m", "pip", "--python", folder / "venv/bin/python", "install", "--quiet", "--no-compile", *packages)
+    return folder / "venv/bin/python"
+
+
+def readme_code(sdk, node):
+    return re.search(r"```.*?\n(.*?)```", (sdk / "README.md").read_text(), re.S)[1].replace("6379", str(node.port))
+
+
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_python_readme(node, tmp_path, source):
+    if source == "wheel":  # with the oldest redis-py that the package accepts
+        run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", tmp_path, PYTHON_SDK)
+        python = python_with(tmp_path, *tmp_path.glob("*.whl"), "redis==6.0.0")
+    else:
+        python = python_with(tmp_path, f"git+{ROOT.as_uri()}#subdirectory=cli/sdk/python")
+    key, score, fields = run(python, "-c", readme_code(PYTHON_SDK, node), cwd=tmp_path).split(" ", 2)
+    assert (key, float(score), fields) == ("doc:1", pytest.approx(0, abs=0.01), "{'title': 'Hello'}\n")
+
+
+def test_vector_stores(node):
+    python = python_with(ROOT / "build/frameworks", f"{PYTHON_SDK}[langchain,llamaindex]", *FRAMEWORKS)
+    run(python, "-m", "pytest", "-q", "--noconftest", "--asyncio-mode=auto", ROOT / "tests/sdk/stores.py", MOON_URL=url_of(node))
+    run(python, "-m", "mypy", "--cache-dir", ROOT / "build/frameworks/mypy", "moondb", cwd=PYTHON_SDK)
+
+
+@pytest.mark.parametrize("protocol", ["resp2", "resp3"])
+class TestRust:
+    def test_search(self, node, protocol):
+        cargo("test", "--locked", "--test=live", "--", "--skip=graph", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
+
+    @pytest.mark.usefixtures("graphs")
+    def test_graph(self, node, protocol):
+        cargo("test", "--locked", "--test=live", "graph", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
+
+
+@pytest.mark.parametrize("source", ["crate", "git"])
+def test_rust_readme(node, tmp_path, source):
+    where = ["--git", ROOT.as_uri()]
+    if source == "crate":
+        cargo("package", "--no-verify", "--allow-dirty", cwd=RUST_SDK)
+        run("tar", "-xf", max(ROOT.glob("build/cargo/package/moondb-*.crate")), cwd=tmp_path)
+        where = ["--path", *tmp_path.glob("moondb-*")]
+    app = tmp_path / "app"
+    cargo("new", "--vcs=none", app)
+    (app / "src/main.rs").write_text(readme_code(RUST_SDK, node) + RUST_MAIN)
+    cargo("add", "moondb", *where, cwd=app)
+    cargo("add", "tokio", "--features=rt", cwd=app)
+    assert cargo("run", cwd=app, CARGO_PROFILE_DEV_DEBUG="false").startswith("doc:1 ")
