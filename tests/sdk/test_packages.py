@@ -8,7 +8,7 @@ from moonlib.packages import PYTHON_SDK, ROOT, RUST_SDK, cargo, run, url_of
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
 
-FRAMEWORKS = ["langchain-core==1.9.6", "langchain-tests", "llama-index-core==0.14.26", "mypy==2.5.0"]
+FRAMEWORKS = ["langchain-core==1.9.6", "langchain-tests==1.1.9", "llama-index-core==0.14.26", "mypy==2.5.0"]
 RUST_MAIN = "fn main() { tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(demo()).unwrap() }"
 
 
