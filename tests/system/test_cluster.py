@@ -398,10 +398,12 @@ def test_transactions(pair):
             c.call("CONFIG", "SET", "cluster-require-full-coverage", "yes")
 
 
-def test_help_is_redis_with_one_more_line(pair):
+def test_help_is_redis_with_two_more_commands(pair):
     theirs, ours = [server.client().call("CLUSTER", "HELP") for server in pair]
-    at = ours.index(b"MYSHARDID")
-    assert ours[:at] + ours[at + 2:] == theirs
+    for added in (b"MYSHARDID", b"GROUP"):
+        at = [line.split()[0] for line in ours].index(added)
+        del ours[at:at + 2]
+    assert ours == theirs
 
 
 def test_what_hello_and_info_say(moons):

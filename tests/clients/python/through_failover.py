@@ -1,0 +1,17 @@
+"""redis-py as a cluster client while primaries change; test_failover_clients.py says what it must do."""
+import sys
+import time
+
+import redis
+
+KEYS = 12
+cluster = redis.RedisCluster(host="127.0.0.1", port=int(sys.argv[1]), socket_timeout=2, socket_connect_timeout=2)
+done = 0
+while True:
+    try:
+        cluster.sadd(f"redis-py:{done % KEYS}", done)
+        print("ok", done, flush=True)
+        done += 1
+    except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
+        print("error", repr(error), flush=True)
+    time.sleep(0.02)

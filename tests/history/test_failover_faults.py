@@ -1,0 +1,264 @@
+"""Groups in sync modes, each node in a network namespace and on a small disk of its own, under load and one fault after the
+other: every key's history is linearizable, so no acknowledged write is missing and no read is stale.
+
+Every node has clients of its own that never follow MOVED and are never cut off: a deposed primary is asked all the time.
+MOON_FAILOVER_ROUNDS sets the rounds of the long form; `-s` shows how long groups were not served."""
+import collections
+import contextlib
+import itertools
+import os
+import random
+import signal
+import subprocess
+import threading
+import time
+
+import pytest
+
+import linear
+from moonlib.cluster import SLOTS, Cluster, soon
+from moonlib.groups import NOT_NOW, ask, group_info, groups_of, hand_over, in_sync, set_mode
+from moonlib.network import network
+from moonlib.resp import Client, Disconnected, ReplyError
+from moonlib.slots import crc16
+
+KEYS = 4  # of a group, in one round
+
+
+def keys_in(slots, prefix):
+    names = (f"{prefix}:{n}".encode() for n in itertools.count())
+    return list(itertools.islice((name for name in names if crc16(name) % SLOTS in slots), KEYS))
+
+
+class Load:
+    """A writer and a reader at each member. GETSET of unique values chains all writes of a key, so none can vanish unseen."""
+
+    def __init__(self, members, keys):
+        self.keys, self.ops, self.wrong = keys, [], []
+        self.writes = []  # acknowledged: (sent, answered, by whom)
+        self.numbers = itertools.count()
+        self.over = threading.Event()
+        self.threads = [threading.Thread(target=self.run, args=(node, writes)) for node in members for writes in (True, False)]
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.over.set()
+        for thread in self.threads:
+            thread.join()
+
+    def run(self, node, writes):
+        while not self.over.wait(0.02):
+            with contextlib.suppress(OSError, Disconnected), Client(node.port, node.server.host) as client:
+                while not self.over.is_set():
+                    time.sleep(0.004 if self.one(node, client, writes) else 0.02)
+
+    def one(self, node, client, writes):
+        number = next(self.numbers)
+        key = random.choice(self.keys)
+        op = linear.Op(number, time.monotonic_ns(), None, ("GETSET", key, b"%d" % number) if writes else ("GET", key), None)
+        try:
+            reply = client.call(*op.command)
+        except Disconnected:
+            self.ops.append(op)
+            raise
+        except ReplyError as error:
+            if error.text.startswith(b"IOERR"):  # outcome unknown
+                self.ops.append(op)
+            elif not error.text.startswith(NOT_NOW):
+                self.wrong.append(error)
+            return False
+        op = op._replace(done=time.monotonic_ns(), reply=reply)
+        self.ops.append(op)
+        if writes:
+            self.writes.append((op.sent, op.done, node))
+        return True
+
+    def served(self, by=None):
+        """Waits for some writes that are sent from now on; returns when the first was answered."""
+        since, old = time.monotonic_ns(), len(self.writes)
+
+        def answered():
+            return [done for sent, done, node in self.writes[old:] if sent > since and (by is None or node in by)]
+        soon(lambda: len(answered()) >= 20)
+        return min(answered())
+
+    def judge(self, final):
+        assert not self.wrong
+        seen = {op.reply for op in self.ops} | set(final.values())
+        for key in self.keys:
+            # A write without a reply that nobody saw explains nothing, and doubles the search.
+            ops = [op for op in self.ops if op.command[1] == key and (op.done is not None or op.command[-1] in seen)]
+            complaint = linear.check([key], {}, ops, {key: final[key]})
+            assert complaint is None, complaint
+
+
+# ---- faults: each strikes, yields who is to serve meanwhile, and is undone
+
+Scene = collections.namedtuple("Scene", "net victim others members key")
+
+
+def kill(s):
+    s.victim.kill()
+    yield s.others
+    s.victim.start()
+
+
+def restart_at_once(s):
+    s.victim.kill()
+    s.victim.start()
+    yield s.members
+
+
+def restart_group(s):
+    for node in s.members:
+        node.signal(signal.SIGKILL)
+    for node in s.members:
+        node.kill()
+        node.start()
+    yield s.members
+
+
+def pause(s):
+    s.victim.signal(signal.SIGSTOP)
+    yield s.others
+    s.victim.signal(signal.SIGCONT)
+
+
+def isolate(s):
+    s.net.isolate(s.victim.server.host)
+    yield s.others
+    s.net.heal()
+
+
+def mute(s):
+    """It hears all, and nobody hears it."""
+    s.net.drop(s.victim.server.host, *(host for host in s.net.hosts if host != s.victim.server.host))
+    yield s.others
+    s.net.heal()
+
+
+def cut_in_group(s):
+    """One way, and both ends still reach the other nodes."""
+    for other in s.others:
+        s.net.drop(other.server.host, s.victim.server.host)
+    yield s.members
+    s.net.heal()
+
+
+def full_disk(s):
+    ballast = os.path.join(s.victim.folder, "ballast")
+    with open(ballast, "wb", buffering=0) as file:
+        while f"id={s.victim.id}" in "".join(line for line in group_info(s.others[0]).values() if "in-sync" in line):
+            with contextlib.suppress(OSError):
+                while True:
+                    file.write(bytes(1 << 20))
+            ask(s.members, "SET", b"{%s}filler" % s.key, bytes(1 << 19))  # uses up what its log has reserved
+    yield s.others
+    os.unlink(ballast)
+    ask(s.members, "DEL", b"{%s}filler" % s.key)
+
+
+def planned(s):
+    hand_over(in_sync(s.members)[-1])
+    yield s.members
+
+
+TIMED = (kill, pause, isolate, mute, cut_in_group)
+FAULTS = (*TIMED, restart_at_once, restart_group, full_disk, planned)
+
+
+# ---- a campaign
+
+@contextlib.contextmanager
+def small_disk(folder):
+    os.makedirs(folder)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=600m", "tmpfs", folder], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "-l", folder], check=True)
+
+
+class Campaign:
+    def __init__(self, net, cluster, layout):
+        """layout: of each group, the shards of its members and its mode."""
+        self.net, self.cluster = net, cluster
+        self.slots = [range(i * SLOTS // len(layout), (i + 1) * SLOTS // len(layout)) for i in range(len(layout))]
+        self.times, self.finals, self.operations = collections.defaultdict(list), [], 0
+        for slots, (shards, _) in zip(self.slots, layout):
+            primary = self.add(None, shards[0])
+            primary.call("CLUSTER", "ADDSLOTSRANGE", slots[0], slots[-1])
+            cluster.primaries.append(primary)
+            for count in shards[1:]:
+                self.add(primary, count)
+        cluster.settle()
+        self.groups = groups_of(cluster)
+        for members, (_, mode) in zip(self.groups, layout):
+            set_mode(members, *mode.split())
+
+    def add(self, primary, shards):
+        host = self.net.hosts[len(self.cluster.nodes)]
+        return self.cluster.add(primary, shards=shards, host=host, prefix=self.net.prefix(host), appendonly="yes",
+                                args=["--protected-mode", "no", "--tls-cluster", "no"])
+
+    def round(self, fault, group, at_primary):
+        self.cluster.settle()
+        members = in_sync(self.groups[group])
+        victim = members[0 if at_primary else -1]
+        keys = keys_in(self.slots[group], len(self.finals))
+        name = f"{fault.__name__} of a {'primary' if at_primary else 'replica'}"
+        print(f"round {len(self.finals)}: {name}, {victim.server.host}, {victim.info()['raft_role']}", end=" ", flush=True)
+        scene = Scene(self.net, victim, [node for node in members if node is not victim], members, keys[0])
+        with Load(members, keys) as load:
+            load.served()
+            began = time.monotonic_ns()
+            with contextlib.contextmanager(fault)(scene) as servers:
+                took = (load.served(servers) - began) / 1e9
+            in_sync(members)
+            load.served()
+        print(f"{took:.2f} s")
+        if fault in TIMED:
+            self.times[name].append(took)
+        final = {key: ask(members, "GET", key) for key in keys}
+        load.judge(final)
+        self.finals.append((members, final))
+        self.operations += len(load.ops)
+
+    def finish(self):
+        for members, final in self.finals:
+            assert {key: ask(members, "GET", key) for key in final} == final, "a later fault has changed old keys"
+        print(f"{len(self.finals)} rounds, {self.operations} operations judged. Served again after:")
+        for name, times in sorted(self.times.items()):
+            print(f"  {name}: {len(times)} times, median {sorted(times)[len(times) // 2]:.2f} s, longest {max(times):.2f} s")
+
+
+@contextlib.contextmanager
+def campaign(layout, small_disks=False):
+    count = sum(len(shards) for shards, _ in layout)
+    with network(count) as net, contextlib.ExitStack() as disks, Cluster() as cluster:
+        for n in range(count if small_disks else 0):
+            disks.enter_context(small_disk(os.path.join(cluster.folder, str(n))))
+        running = Campaign(net, cluster, layout)
+        yield running
+        running.finish()
+
+
+def test_a_primary_is_killed_paused_and_cut_off():
+    with campaign([((2, 1, 1), "sync")]) as c:
+        for fault in (kill, pause, isolate, planned):
+            c.round(fault, 0, at_primary=True)
+        c.round(mute, 0, at_primary=False)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(3000)
+def test_many_rounds():
+    rng = random.Random(int(os.environ.get("MOON_SEED", "1")))
+    layout = [((2, 1), "sync"), ((1, 2), "sync-fsync"), ((1, 2, 1), "sync min-in-sync 2")]
+    with campaign(layout, small_disks=True) as c:
+        for _ in range(int(os.environ.get("MOON_FAILOVER_ROUNDS", "100"))):
+            c.round(rng.choice((kill, kill, pause, *FAULTS)), rng.randrange(len(layout)), at_primary=rng.random() < 0.75)

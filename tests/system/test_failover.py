@@ -1,0 +1,169 @@
+"""Failover as an operator meets it: docs/failover.md. Histories under faults: tests/history/test_failover_faults.py."""
+import signal
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.groups import ask, group_info, hand_over, in_sync, serving, set_mode
+from moonlib.resp import Disconnected, ReplyError
+
+
+def one_group(members=2, others=1, appendonly="yes", args=()):
+    """A group with all slots, and nodes beside it that only vote."""
+    cluster = start_cluster(primaries=1, replicas=members - 1, appendonly=appendonly, args=args)
+    cluster.group = list(cluster.nodes)
+    cluster.others = [cluster.add() for _ in range(others)]
+    cluster.settle()
+    return cluster
+
+
+def wait_state(node, state):
+    soon(lambda: group_info(node)["state"] == state)
+
+
+def refusal(node, *words):
+    """As Node.error(), on a connection that may be closed instead."""
+    with node.client(timeout=60) as client:
+        try:
+            client.call(*words)
+        except (ReplyError, Disconnected) as error:
+            return str(error)
+    return ""
+
+
+@pytest.fixture(name="steady", scope="module")
+def fixture_steady():
+    """With leases that outlast any stall of the machine: only what a test asks for happens."""
+    with one_group(others=3, appendonly="no", args=["--cluster-lease-time", "30000"]) as cluster:
+        yield cluster
+
+
+def test_wrong_commands_say_what_is_right(steady):
+    primary, replica = in_sync(steady.group)
+    for node, words, error in (
+            (primary, "FAILOVER", "to a replica"), (replica, "FAILOVER NOW", "syntax"), (replica, "GROUP MODE sync", "to the primary"),
+            (primary, "GROUP MODE fast", "async, sync or sync-fsync"), (primary, "GROUP MODE sync MIN-IN-SYNC 0", "from 1 to 32"),
+            (primary, "GROUP MODE sync MIN-IN-SYNC 3", "2 members in sync"), (primary, "GROUP MODE async MIN-IN-SYNC 2", "needs mode sync"),
+            (primary, "GROUP MODE sync 2", "syntax"), (primary, "GROUP MODE", "Try CLUSTER GROUP INFO"),
+            (primary, "GROUP MODE sync-fsync", "appendonly yes")):
+        assert error in node.error("CLUSTER", *words.split()), words
+
+
+def test_a_planned_failover_loses_nothing_and_redirects_who_waits(steady):
+    primary, replica = in_sync(steady.group)
+    steady.wait_ok()
+    with primary.client(timeout=60) as blocked, replica.client(timeout=60) as operator:
+        blocked.send(b"BLPOP nothing 0\r\n")
+        soon(lambda: "blocked_clients:1" in primary.text("INFO", "clients"))
+        count = primary.call("INCR", "count")
+        operator.send(b"CLUSTER FAILOVER\r\n")
+        while not (error := primary.error("INCR", "count")):
+            count += 1
+        assert error.startswith("MOVED") and error.endswith(f":{replica.port}")
+        assert operator.read_raw() == b"+OK\r\n"
+        assert int(replica.call("GET", "count")) == count
+        assert blocked.read_raw().startswith(b"-MOVED")
+    assert in_sync(steady.group) == [replica, primary]
+
+
+def test_a_primary_that_restarts_empty_is_replaced(steady):
+    set_mode(steady.group, "SYNC")
+    primary, replica = in_sync(steady.group)
+    ask(steady.group, "SET", "kept", "yes")
+    primary.kill()
+    primary.start()
+    assert in_sync(steady.group) == [replica, primary]
+    hand_over(primary)
+    assert ask(steady.group, "GET", "kept") == b"yes"
+    assert group_info(primary)["mode"] == "sync"
+
+
+@pytest.mark.full
+def test_without_a_majority_data_is_served_and_nothing_changes():
+    with one_group(others=3) as cluster:
+        set_mode(cluster.group, "sync")
+        primary, replica = in_sync(cluster.group)
+        for node in cluster.others:
+            node.kill()
+        assert replica.error("CLUSTER", "FAILOVER", "FORCE").startswith("NOQUORUM")
+        assert primary.error("CLUSTER", "GROUP", "MODE", "sync").startswith("NOQUORUM")
+        primary.signal(signal.SIGSTOP)  # a false alarm must not end the group
+        wait_state(replica, "primary-gone")
+        primary.signal(signal.SIGCONT)
+        ask([primary], "SET", "k", "v")
+        replica.kill()
+        soon(lambda: refusal(primary, "GET", "k").startswith("CLUSTERDOWN"))
+        for node in cluster.others:
+            node.start()
+        assert ask([primary], "GET", "k") == b"v"
+
+
+@pytest.mark.full
+def test_too_few_in_sync_refuse_writes_and_serve_reads():
+    with one_group() as cluster:
+        set_mode(cluster.group, "sync", "MIN-IN-SYNC", 2)
+        ask(cluster.group, "SET", "k", "v")
+        primary, replica = in_sync(cluster.group)
+        replica.kill()
+        soon(lambda: group_info(primary)["in_sync"] == "1")
+        soon(lambda: refusal(primary, "SET", "k", "w").startswith("NOREPLICAS"))
+        soon(lambda: refusal(primary, "GET", "k") == "")
+        replica.start()
+        primary, replica = in_sync(cluster.group)
+        replica.kill()
+        for words in (("SET", "k", "undecided"), ("GET", "k")):  # nobody waits for ever
+            assert "no answer in time" not in refusal(primary, *words)
+        set_mode_alone = ("CLUSTER", "GROUP", "MODE", "sync")
+        soon(lambda: primary.error(*set_mode_alone) == "")
+        ask([primary], "SET", "k", "alone")
+
+
+@pytest.mark.full
+def test_a_replica_that_fell_behind_is_promoted_only_by_takeover():
+    with one_group() as cluster:
+        set_mode(cluster.group, "sync")
+        ask(cluster.group, "SET", "k", "old")
+        primary, replica = in_sync(cluster.group)
+        replica.kill()
+        ask([primary], "SET", "k", "new")
+        primary.kill()
+        replica.start()
+        wait_state(replica, "primary-gone")
+        assert "TAKEOVER" in replica.error("CLUSTER", "FAILOVER", "FORCE")
+        replica.call("CLUSTER", "FAILOVER", "TAKEOVER")
+        assert ask([replica], "GET", "k") == b"old"
+        primary.start()
+        in_sync(cluster.group)
+        assert int(group_info(replica)["failover_lost_bytes"]) > 0
+        hand_over(primary)
+        assert ask(cluster.group, "GET", "k") == b"old"
+
+
+@pytest.mark.full
+def test_no_failover_waits_for_force():
+    with one_group(args=["--cluster-replica-no-failover", "yes"]) as cluster:
+        primary, replica = in_sync(cluster.group)
+        replica.call("CLUSTER", "FAILOVER", "FORCE")  # also beside a primary that lives
+        assert in_sync(cluster.group) == [replica, primary]
+        replica.kill()
+        assert "please use CLUSTER FAILOVER FORCE" in primary.error("CLUSTER", "FAILOVER")
+        primary.call("CLUSTER", "FAILOVER", "FORCE")
+        assert serving(cluster.group) is primary
+
+
+@pytest.mark.parametrize("mode", ["async", *(pytest.param(mode, marks=pytest.mark.full) for mode in ("sync", "sync-fsync"))])
+def test_a_whole_cluster_restarts(mode):
+    with one_group(args=["--cluster-replica-no-failover", "yes"] if mode == "async" else []) as cluster:
+        set_mode(cluster.group, mode)
+        ask(cluster.group, "SET", "k", "v")
+        primary, replica = in_sync(cluster.group)
+        for node in cluster.nodes:
+            node.signal(signal.SIGKILL)
+        for node in cluster.nodes:
+            node.kill()
+        for node in (replica, *cluster.others):
+            node.start()
+        if mode == "sync-fsync":
+            assert ask([replica], "GET", "k") == b"v"
+        primary.start()
+        assert ask(in_sync(cluster.group), "GET", "k") == b"v"
