@@ -14,6 +14,7 @@ from built import HERE, command
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import groups_of, hand_over, in_sync, set_mode
 from moonlib.server import die_with_parent
+from moonlib.together import until
 
 KEYS = 12
 BUILT = {"ioredis": ("node", "through_failover.mjs"), "go-redis": ("go", "bin/throughfailover"),
@@ -52,7 +53,7 @@ def test_clients_work_through_failovers(tmp_path):
             set_mode(members, "sync")
         for output in outputs:
             programs.enter_context(running(output.name, cluster.nodes[0].port, output))
-        all_go_on(outputs, "the start")
+            until(lambda output=output: count(output, "ok"), seconds=300, pause=0.1)
         for members in groups * 2:
             hand_over(in_sync(members)[1])
             all_go_on(outputs, "a planned failover")
