@@ -17,6 +17,7 @@ struct ctl;
 struct ctl_self {
     struct bytes ip, hostname;
     uint16_t port, tls_port, bus_port;
+    uint32_t flags; /* TOPO_NODE_… */
 };
 /* A committed entry, and the version of the topology that it follows. */
 struct ctl_delta {

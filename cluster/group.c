@@ -94,7 +94,7 @@ static void update_peers(struct group *g)
 
 static void count_lost(struct group *g, struct group_position other)
 {
-    if (g->promotions > 0 && other.history == g->promoted_at.history &&
+    if (g->promoted_at.offset > 0 && other.history == g->promoted_at.history &&
         other.offset > g->promoted_at.offset)
         g->lost_bytes = later(g->lost_bytes, other.offset - g->promoted_at.offset);
 }
@@ -193,7 +193,7 @@ static void limit_hold(struct group *g)
     else if (g->in.now_ms - *since > tenths(g, HOLD_TENTHS))
         g->next.service = GROUP_REFUSE;
     if (g->next.service == GROUP_REFUSE && g->orders.service != GROUP_REFUSE)
-        log_warning("group", "this primary answers CLUSTERDOWN: its state is %s", g->state);
+        log_warning("group", "this primary answers CLUSTERDOWN (%s); CLUSTER GROUP INFO shows the members that it waits for", g->state);
 }
 
 static void give_orders(struct group *g)
@@ -244,7 +244,6 @@ static void begin_tenure(struct group *g)
         /* The former primary needed no lease of this member; the one of the control log ends now. */
         if (!old->was_in_sync && guard(ELIGIBLE_WAITS))
             opens_ms = g->in.now_ms + grace_ms(later(g->primary_lease_ms, tenths(g, 10)));
-        g->promotions++;
         g->promoted_at = g->in.report->position;
         g->lost_bytes = 0;
         for (uint32_t i = 0; i < old->peers_count; i++)
@@ -320,6 +319,5 @@ struct group_status group_status(const struct group *g)
                                  .lease_until_ms = g->lease_until_ms,
                                  .request_pending = g->request.kind != GROUP_NO_REQUEST,
                                  .request_error = g->request.error,
-                                 .promotions = g->promotions,
                                  .lost_bytes = g->lost_bytes};
 }

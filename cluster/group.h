@@ -81,9 +81,8 @@ struct group_status {
     uint64_t lease_until_ms;
     bool request_pending;
     const char *request_error; /* of the last request; NULL: none */
-    uint64_t promotions;       /* of this process */
-    uint64_t
-        lost_bytes; /* the most that another member is known to have had beyond it, at the last one */
+    /* The most that another member is known to have had beyond this one, when it was last promoted. */
+    uint64_t lost_bytes;
 };
 struct group_status group_status(const struct group *g);
 

@@ -10,6 +10,7 @@
 #define LAG_TENTHS_SYNC 10u   /* of lag: it leaves the in-sync set, as clients wait for it */
 #define LAG_TENTHS_ASYNC 100u /* the same where nobody waits */
 #define ATTEMPT_TENTHS 10u    /* a join or a handover is given up */
+#define TAKE_OVER_TENTHS 20u /* a replica that stands has been promoted by then */
 #define RESIGN_TENTHS 10u     /* without a lease: another member may do better */
 
 /* ---- what is known of the replicas */
@@ -60,12 +61,25 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     if ((p->beat.flags & BEAT_DISK_FAILED) != 0) return "cannot write to its disk";
     /* One that stands grants nothing; to expel it would undo CLUSTER FAILOVER FORCE. */
     bool stands = group__hears(g, p) && p->beat.stamp_ms == 0;
-    uint32_t extra = stands ? 2 * ATTEMPT_TENTHS : 0;
+    uint32_t extra = stands ? TAKE_OVER_TENTHS : 0;
     if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
         return "does not answer";
     if (group__since(g, p->synced_ms) > tenths(g, lag_max + extra) && !g->in.report->disk_failed)
         return "lags too far behind";
     return NULL;
+}
+
+/* Those who have just fallen silent may be enough to go on, while the rest is not. If so they get the time to: out
+ * of the set, their new primary would have to wait one more lease. */
+static bool others_may_take_over(const struct group *g)
+{
+    uint32_t silent = 0;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        uint64_t ms = group__since(g, p->granted_ms);
+        silent += is_in_sync(g, p) && ms > tenths(g, NEAR_TENTHS) && ms < tenths(g, TAKE_OVER_TENTHS);
+    }
+    return silent >= g->topo->min_isr && topo_group_isr(g->topo) - silent < g->topo->min_isr;
 }
 
 static void shrink(struct group *g)
@@ -85,7 +99,7 @@ static void shrink(struct group *g)
                                     .out = out,
                                     .out_count = count,
                                     .by = g->in.me};
-    if (count == 0 || !group__propose(g, TOPO_ISR_SHRINK, &entry)) return;
+    if (count == 0 || others_may_take_over(g) || !group__propose(g, TOPO_ISR_SHRINK, &entry)) return;
     for (uint32_t i = 0; i < count; i++)
         log_warning("group", "replica %s %s: proposing to take it out of the in-sync set",
                     topo_id_hex(out[i].node).text, why[i]);

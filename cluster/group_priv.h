@@ -101,7 +101,7 @@ struct group {
         uint64_t since_ms;
         const char *error;
     } request;
-    uint64_t promotions, lost_bytes;
+    uint64_t lost_bytes;
     struct group_position promoted_at;
 };
 

@@ -4,6 +4,7 @@
 
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/group.h"
 #include "node/commands.h"
 #include "shard/base/log.h"
 #include "shard/script/script.h"
@@ -80,7 +81,8 @@ void cluster_self(struct ctl_self *out)
     uint32_t bus = cluster_opts.announce_bus_port;
     *out = (struct ctl_self){.ip = bytes_of(cluster_opts.announce_ip),
                              .hostname = bytes_of(cluster_opts.announce_hostname),
-                             .port = (uint16_t)port,
+                             .flags = cluster_group_settings.no_failover ? TOPO_NODE_NOFAILOVER : 0,
+.port = (uint16_t)port,
                              .tls_port = (uint16_t)(tls != 0 ? tls : config.tls_port),
                              .bus_port = bus != 0 ? (uint16_t)bus : cluster_bus_port()};
 }

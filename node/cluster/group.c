@@ -4,6 +4,7 @@
 #include "node/flow/flow.h"
 
 struct group_settings cluster_group_settings;
+_Atomic uint64_t cluster_group_lost_bytes;
 
 static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct group_settings settings;
@@ -111,6 +112,7 @@ static void turn(struct loop *l)
     /* Without its control log a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
     bool hurry = group_step(group, &in);
+    cluster_group_lost_bytes = group_status(group).lost_bytes;
     ask_waits(&in);
     if (hurry || (waits != NULL && report.serial != group_status(group).orders->serial))
         loop_wake_in(l, 1);

@@ -10,6 +10,9 @@
 extern struct group_settings cluster_group_settings;
 void cluster_group_settings_changed(void);
 
+/* ---- any thread */
+extern _Atomic uint64_t cluster_group_lost_bytes; /* of group_status, for INFO */
+
 /* ---- the ctl thread */
 struct group *cluster_group(void);
 /* A command that waits for the group. `is_over` is asked after every step, with NULL when the node stops; once it

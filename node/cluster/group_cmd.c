@@ -207,9 +207,9 @@ static bool info_is_over(struct group_wait *wait, const struct group_inputs *in)
              topo_group_isr(topo), topo_id_hex(topo->primary).text);
     buf_addf(&g->text,
              "epoch:%" PRIu64 "\r\npromotions:%" PRIu64 "\r\nlease_ms:%" PRId64
-             "\r\nposition:%" PRIu64 "-%" PRIu64 "\r\nfailover_lost_bytes:%" PRIu64 "\r\n",
+             "\r\nposition:%" PRIu64 "-%" PRIu64 "\r\n",
              topo->epoch, topo->history, s.lease_until_ms == GROUP_LEASE_FOREVER ? -1 : lease_ms,
-             in->report->position.history, in->report->position.offset, s.lost_bytes);
+             in->report->position.history, in->report->position.offset);
     for (uint32_t i = 0; i < topo->members_count; i++)
         describe_member(&g->text, in, topo, i);
     return finish(g, NULL);

@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "node/admin/info.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/group.h"
 #include "node/flow/primary.h"
 #include "node/flow/replica.h"
 #include "node/replication/role.h"
@@ -167,6 +167,7 @@ void flow_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
     if (!config.cluster_enabled) return;
+    info_u64(w, "failover_lost_bytes", cluster_group_lost_bytes);
     info_u64(w, "flows", flows.count);
     info_u64(w, "flow_backlog_bytes", flow__backlog_bytes());
     info_u64(w, "flow_uncommitted_bytes", uncommitted_bytes());

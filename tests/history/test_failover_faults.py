@@ -17,7 +17,7 @@ import pytest
 
 import linear
 from moonlib.cluster import SLOTS, Cluster, soon
-from moonlib.groups import NOT_NOW, ask, group_info, groups_of, hand_over, in_sync, set_mode
+from moonlib.groups import NOT_NOW, ask, group_info, groups_of, hand_over, in_sync, lost_bytes, set_mode
 from moonlib.network import network
 from moonlib.resp import Client, Disconnected, ReplyError
 from moonlib.slots import crc16
@@ -28,6 +28,14 @@ KEYS = 4  # of a group, in one round
 def keys_in(slots, prefix):
     names = (f"{prefix}:{n}".encode() for n in itertools.count())
     return list(itertools.islice((name for name in names if crc16(name) % SLOTS in slots), KEYS))
+
+
+def other_work(tag, n):
+    """A pipeline whose replies nobody judges: all members must end with the same data, however it was cut short."""
+    a, b, c, d, e, f = (b"{%s}%d" % (tag, i) for i in range(6))
+    return [("RPUSH", a, n, n), ("BLMOVE", a, b, "LEFT", "RIGHT", 0.01), ("SADD", c, n, -n), ("SPOP", c), ("MULTI",), ("HINCRBY", d, n % 7, 1),
+            ("LTRIM", b, -20, -1), ("EXEC",), ("EVAL", "redis.call('XADD', KEYS[1], 'MAXLEN', 20, '*', 'n', math.random())", 1, e),
+            ("SET", f, bytes(n % 5 * 20000), "PX", 30), ("EXPIRE", d, 100000)]
 
 
 class Load:
@@ -54,6 +62,8 @@ class Load:
         while not self.over.wait(0.02):
             with contextlib.suppress(OSError, Disconnected), Client(node.port, node.server.host) as client:
                 while not self.over.is_set():
+                    if writes and random.random() < 0.2:
+                        client.pipeline_raw(other_work(random.choice(self.keys), next(self.numbers)))
                     time.sleep(0.004 if self.one(node, client, writes) else 0.02)
 
     def one(self, node, client, writes):
@@ -94,6 +104,10 @@ class Load:
             ops = [op for op in self.ops if op.command[1] == key and (op.done is not None or op.command[-1] in seen)]
             complaint = linear.check([key], {}, ops, {key: final[key]})
             assert complaint is None, complaint
+
+
+def all_equal(members):
+    soon(lambda: len({node.connection.call_raw("DEBUG", "DIGEST") for node in members}) == 1)
 
 
 # ---- faults: each strikes, yields who is to serve meanwhile, and is undone
@@ -176,7 +190,7 @@ FAULTS = (*TIMED, restart_at_once, restart_group, full_disk, planned)
 @contextlib.contextmanager
 def small_disk(folder):
     os.makedirs(folder)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=600m", "tmpfs", folder], check=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", folder], check=True)
     try:
         yield
     finally:
@@ -203,7 +217,7 @@ class Campaign:
     def add(self, primary, shards):
         host = self.net.hosts[len(self.cluster.nodes)]
         return self.cluster.add(primary, shards=shards, host=host, prefix=self.net.prefix(host), appendonly="yes",
-                                args=["--protected-mode", "no", "--tls-cluster", "no"])
+                                args=["--protected-mode", "no", "--tls-cluster", "no", "--enable-debug-command", "yes"])
 
     def round(self, fault, group, at_primary):
         self.cluster.settle()
@@ -225,6 +239,7 @@ class Campaign:
             self.times[name].append(took)
         final = {key: ask(members, "GET", key) for key in keys}
         load.judge(final)
+        all_equal(members)
         self.finals.append((members, final))
         self.operations += len(load.ops)
 
@@ -252,6 +267,27 @@ def test_a_primary_is_killed_paused_and_cut_off():
         for fault in (kill, pause, isolate, planned):
             c.round(fault, 0, at_primary=True)
         c.round(mute, 0, at_primary=False)
+
+
+@pytest.mark.full
+def test_async_loses_only_the_tail_that_info_names():
+    with campaign([((2, 1, 1), "async")]) as c:
+        members = in_sync(c.groups[0])
+        primary, acknowledged = members[0], []
+        with contextlib.suppress(ReplyError, Disconnected), primary.client() as client:
+            for n in itertools.count():
+                if n == 100:
+                    assert client.call("WAIT", 2, 0) == 2
+                    c.net.isolate(primary.server.host)
+                client.call("RPUSH", "list", b"%01000d" % n)  # until its lease ends
+                acknowledged.append(n)
+                time.sleep(0.005)
+        kept = [int(n) for n in ask(members[1:], "LRANGE", "list", 0, -1)]
+        c.net.heal()
+        named, lost = lost_bytes(in_sync(members)[0]), len(acknowledged) - len(kept)
+        print(f"{lost} writes of 1,000 bytes lost, {named} bytes named")
+        assert kept == acknowledged[:100] and 1000 * lost <= named <= 1100 * (lost + 1)
+        all_equal(members)
 
 
 @pytest.mark.full

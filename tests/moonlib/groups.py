@@ -12,6 +12,10 @@ def group_info(node):
     return dict(line.split(":", 1) for line in node.text("CLUSTER", "GROUP", "INFO").splitlines())
 
 
+def lost_bytes(node):
+    return int(node.text("INFO", "replication").split("failover_lost_bytes:")[1].split()[0])
+
+
 def groups_of(cluster):
     ids = {node: node.text("CLUSTER", "MYSHARDID") for node in cluster.nodes}
     return [[node for node in cluster.nodes if ids[node] == ids[primary]] for primary in cluster.primaries]

@@ -4,7 +4,7 @@ import signal
 import pytest
 
 from moonlib.cluster import soon, start_cluster
-from moonlib.groups import ask, group_info, hand_over, in_sync, serving, set_mode
+from moonlib.groups import ask, group_info, hand_over, in_sync, lost_bytes, serving, set_mode
 from moonlib.resp import Disconnected, ReplyError
 
 
@@ -80,7 +80,7 @@ def test_a_primary_that_restarts_empty_is_replaced(steady):
 
 @pytest.mark.full
 def test_without_a_majority_data_is_served_and_nothing_changes():
-    with one_group(others=3) as cluster:
+    with one_group(others=3, args=["--cluster-node-timeout", "1000"]) as cluster:
         set_mode(cluster.group, "sync")
         primary, replica = in_sync(cluster.group)
         for node in cluster.others:
@@ -113,8 +113,7 @@ def test_too_few_in_sync_refuse_writes_and_serve_reads():
         replica.kill()
         for words in (("SET", "k", "undecided"), ("GET", "k")):  # nobody waits for ever
             assert "no answer in time" not in refusal(primary, *words)
-        set_mode_alone = ("CLUSTER", "GROUP", "MODE", "sync")
-        soon(lambda: primary.error(*set_mode_alone) == "")
+        soon(lambda: primary.error("CLUSTER", "GROUP", "MODE", "sync") == "")
         ask([primary], "SET", "k", "alone")
 
 
@@ -134,7 +133,7 @@ def test_a_replica_that_fell_behind_is_promoted_only_by_takeover():
         assert ask([replica], "GET", "k") == b"old"
         primary.start()
         in_sync(cluster.group)
-        assert int(group_info(replica)["failover_lost_bytes"]) > 0
+        assert lost_bytes(replica) > 0
         hand_over(primary)
         assert ask(cluster.group, "GET", "k") == b"old"
 
@@ -143,6 +142,7 @@ def test_a_replica_that_fell_behind_is_promoted_only_by_takeover():
 def test_no_failover_waits_for_force():
     with one_group(args=["--cluster-replica-no-failover", "yes"]) as cluster:
         primary, replica = in_sync(cluster.group)
+        assert "nofailover" in primary.view()[replica.id].flags
         replica.call("CLUSTER", "FAILOVER", "FORCE")  # also beside a primary that lives
         assert in_sync(cluster.group) == [replica, primary]
         replica.kill()
@@ -151,9 +151,9 @@ def test_no_failover_waits_for_force():
         assert serving(cluster.group) is primary
 
 
-@pytest.mark.parametrize("mode", ["async", *(pytest.param(mode, marks=pytest.mark.full) for mode in ("sync", "sync-fsync"))])
+@pytest.mark.parametrize("mode", ["sync", *(pytest.param(mode, marks=pytest.mark.full) for mode in ("async", "sync-fsync"))])
 def test_a_whole_cluster_restarts(mode):
-    with one_group(args=["--cluster-replica-no-failover", "yes"] if mode == "async" else []) as cluster:
+    with one_group() as cluster:
         set_mode(cluster.group, mode)
         ask(cluster.group, "SET", "k", "v")
         primary, replica = in_sync(cluster.group)
