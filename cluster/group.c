@@ -11,6 +11,7 @@
 #define PROBE_TENTHS 3u    /* between two probes of the control log */
 #define HOLD_TENTHS 20u    /* commands are held so long, then refused */
 #define REQUEST_TENTHS 50u /* a CLUSTER FAILOVER is given up */
+#define BEAT_MS_MAX 100u /* others may still have a shorter lease time, and expect beats by it */
 #define RETRY_MS 100u      /* between two proposals of one type */
 
 #ifdef MOON_TEST
@@ -114,7 +115,8 @@ static void send_beats(struct group *g)
     const struct group_beat *b = &g->beat, *sent = &g->sent;
     bool news = b->history != sent->history || b->epoch != sent->epoch || b->flags != sent->flags ||
                 b->claim != sent->claim || !topo_id_equal(b->successor, sent->successor);
-    bool due = news || g->in.now_ms - g->sent_ms >= tenths(g, 1);
+    uint64_t quiet_ms = g->in.now_ms - g->sent_ms;
+    bool due = news || quiet_ms >= tenths(g, 1) || quiet_ms >= BEAT_MS_MAX;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         struct peer *p = &g->tenure.peers[i];
         /* The primary's beat is answered at once; so is a replica that has not yet heard of it. */

@@ -105,7 +105,7 @@ struct group {
     struct group_position promoted_at;
 };
 
-/* So many tenths of a lease: the unit of all times here. Beats go once a tenth. */
+/* So many tenths of a lease: the unit of all times here. */
 static inline uint64_t tenths(const struct group *g, uint32_t n)
 {
     return (uint64_t)g->in.settings.lease_ms * n / 10;

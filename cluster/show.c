@@ -314,7 +314,7 @@ static struct served count_served(const struct cluster_view *v)
 
 static bool is_ok(const struct cluster_view *v, const struct served *s)
 {
-    if (v->map->unconfirmed) return false;
+    if (v->map->unconfirmed || v->refusing) return false;
     return !v->full_coverage || (v->map->slots_count == SLOT_COUNT && s->down == 0);
 }
 

@@ -4,6 +4,7 @@
 #include "node/flow/flow.h"
 
 struct group_settings cluster_group_settings;
+atomic_bool cluster_group_refusing;
 _Atomic uint64_t cluster_group_lost_bytes;
 
 static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
@@ -74,6 +75,7 @@ static bool propose(void *ctx, uint32_t type, const void *body)
 static void obey(void *ctx, const struct group_orders *orders)
 {
     (void)ctx;
+    cluster_group_refusing = orders->service == GROUP_REFUSE;
     flow_obey(orders);
 }
 

@@ -2,6 +2,7 @@
  * for CLUSTER INFO, NODES and LINKS. */
 #include "cluster/membership.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/group.h"
 
 #define REPORT_MS 100u /* how old it may be */
 
@@ -121,7 +122,8 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
                              .endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
                              .tls = tls,
                              .full_coverage = cluster_opts.full_coverage,
-                             .messages = messages,
+                             .refusing = cluster_group_refusing,
+.messages = messages,
                              .messages_count = 1};
     (void)pthread_mutex_lock(&lock);
     v.control = newest.control;

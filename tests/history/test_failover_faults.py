@@ -263,7 +263,8 @@ def campaign(layout, small_disks=False):
 
 
 def test_a_primary_is_killed_paused_and_cut_off():
-    with campaign([((2, 1, 1), "sync")]) as c:
+    # With a minimum of 2 a replica can be promoted even if a busy machine has just made it leave the set.
+    with campaign([((2, 1, 1), "sync min-in-sync 2")]) as c:
         for fault in (kill, pause, isolate, planned):
             c.round(fault, 0, at_primary=True)
         c.round(mute, 0, at_primary=False)

@@ -1,5 +1,6 @@
 """Failover as an operator meets it: docs/failover.md. Histories under faults: tests/history/test_failover_faults.py."""
 import signal
+import time
 
 import pytest
 
@@ -79,6 +80,15 @@ def test_a_primary_that_restarts_empty_is_replaced(steady):
 
 
 @pytest.mark.full
+def test_the_lease_time_can_be_raised_node_by_node():
+    with one_group(args=["--cluster-lease-time", "5000"]) as cluster:
+        primary, replica = in_sync(cluster.group)
+        primary.call("CONFIG", "SET", "cluster-lease-time", 600000)
+        time.sleep(4)  # longer than the replica bears silence
+        assert group_info(replica)["state"] == "following"
+
+
+@pytest.mark.full
 def test_without_a_majority_data_is_served_and_nothing_changes():
     with one_group(others=3, args=["--cluster-node-timeout", "1000"]) as cluster:
         set_mode(cluster.group, "sync")
@@ -93,6 +103,7 @@ def test_without_a_majority_data_is_served_and_nothing_changes():
         ask([primary], "SET", "k", "v")
         replica.kill()
         soon(lambda: refusal(primary, "GET", "k").startswith("CLUSTERDOWN"))
+        assert primary.info()["state"] == "fail"
         for node in cluster.others:
             node.start()
         assert ask([primary], "GET", "k") == b"v"
