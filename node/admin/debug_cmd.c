@@ -5,6 +5,7 @@
 #include "node/log_reload.h"
 #include "node/text.h"
 #include "node/worker.h"
+#include "shard/base/crc.h"
 #include "shard/types/value.h"
 
 /* ---- DIGEST: a sum over all keys, so their order does not matter */
@@ -23,7 +24,9 @@ struct digest {
 static void digest_record(void *ctx, struct record *r)
 {
     struct digest *d = ctx;
-    uint64_t h = mix(d->db + 1u, hash_bytes(record_key(r)));
+    struct bytes key = record_key(r);
+    /* Not the hash of tables, which has another key in each process. */
+    uint64_t h = mix(mix(d->db + 1u, key.len), crc64(0, key.data, key.len));
     d->sum +=
         mix(mix(h, value_digest(r)), record_expire_ms(r) != -1); /* that it expires, not when */
 }

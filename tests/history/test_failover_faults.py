@@ -107,7 +107,16 @@ class Load:
 
 
 def all_equal(members):
-    soon(lambda: len({node.connection.call_raw("DEBUG", "DIGEST") for node in members}) == 1)
+    try:
+        soon(lambda: len({node.call("DEBUG", "DIGEST") for node in members}) == 1)
+    except AssertionError:
+        for node in members:
+            node.call("READONLY")
+        for key in {key for node in members for key in node.call("KEYS", "*")}:
+            if len({node.call("DEBUG", "DIGEST-VALUE", key)[0] for node in members}) > 1:
+                print("members differ in", key, *(node.call("DUMP", key) for node in members), sep="\n  ")
+        print("keys:", [node.call("DBSIZE") for node in members])
+        raise
 
 
 # ---- faults: each strikes, yields who is to serve meanwhile, and is undone

@@ -177,6 +177,12 @@ static void cut_from_group(struct world_node *n, uint64_t until_ms)
         n->cut_ms[i] = n->world->nodes[i].cut_ms[n->index] = until_ms;
 }
 
+static void pause_others(struct world_node *n, uint32_t ms)
+{
+    for (uint32_t i = 0; i < n->world->nodes_count; i++)
+        if (i != n->index) n->world->nodes[i].paused_ms = n->world->now_ms + ms;
+}
+
 static uint32_t draw_minimum(struct world *w)
 {
     return w->mode == TOPO_ASYNC ? 1 : 1 + world_draw(w, w->nodes_count == 4 ? 3 : 2);
@@ -199,7 +205,7 @@ static void strike(struct world_node *n, enum fault fault)
     case FAULT_PAUSE:       n->paused_ms = until; break;
     case FAULT_PAUSE_CTL:   n->ctl_paused_ms = until; break;
     case FAULT_ISOLATE:     cut_from_group(n, until); n->log_deaf_ms = n->log_mute_ms = until; break;
-    case FAULT_CUT_FROM_GROUP: cut_from_group(n, until); break;
+    case FAULT_CUT_FROM_GROUP: cut_from_group(n, until); pause_others(n, world_draw(w, 2) * 2200); break;
     case FAULT_CUT:         n->cut_ms[other] = w->nodes[other].cut_ms[n->index] = until; break;
     case FAULT_CUT_ONE_WAY: n->cut_ms[other] = until; break;
     case FAULT_SLOW:        w->nodes[other].slow_ms[n->index] = until; break;
@@ -217,8 +223,10 @@ static void strike(struct world_node *n, enum fault fault)
         break;
     case FAULT_COUNT: break;
     case FAULT_POWER_LOSS_OF_ALL:
-        for (uint32_t i = 0; i < w->nodes_count; i++)
-            kill_node(&w->nodes[i], world_draw(w, 3) != 0, w->now_ms + world_draw(w, 4000));
+        for (uint32_t i = 0; i < w->nodes_count; i++) {
+            until = w->now_ms + world_draw(w, 4000);
+            kill_node(&w->nodes[i], world_draw(w, 3) != 0, until);
+        }
     }
     // clang-format on
 }

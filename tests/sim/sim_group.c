@@ -12,12 +12,12 @@
 #include "tests/sim/group_world.h"
 
 #define SEEDS (getenv("MOON_TEST_FULL") != NULL ? 20000u : 300u)
-#define GUARD_SEEDS 5000u /* tried at most, until one fails without the guard */
+#define GUARD_SEEDS 20000u /* tried at most, until one fails without the guard */
 
 #define GUARD_RULE(name, rule) rule,
 static const char *const rules[] = {GROUP_GUARDS(GUARD_RULE)};
-/* Where the search begins for guards that few seeds need. It only saves time. */
-static const uint64_t first_seed[GROUP_GUARD_COUNT] = {0};
+/* Where the search begins for guards that few seeds need. It only saves time: after a change, put here what is printed. */
+static const uint64_t first_seed[GROUP_GUARD_COUNT] = {[GROUP_GUARD_LOG_LEASE] = 430, [GROUP_GUARD_CLOCK_MARGIN] = 37, [GROUP_GUARD_FENCE] = 35, [GROUP_GUARD_ELIGIBLE_WAITS] = 4455, [GROUP_GUARD_INTACT] = 39, [GROUP_GUARD_RESTART_WAITS] = 65, [GROUP_GUARD_CATCH_UP] = 206, [GROUP_GUARD_JOINER_STAYS] = 56,};
 
 static uint32_t passed, failed;
 
