@@ -317,7 +317,8 @@ struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation)
                                    .hostname = c->self.hostname,
                                    .port = c->self.port,
                                    .tls_port = c->self.tls_port,
-                                   .bus_port = c->self.bus_port, .flags = c->self.flags,
+                                   .bus_port = c->self.bus_port,
+                                   .flags = c->self.flags,
                                    .level = TOPOLOGY_LEVEL};
 }
 
@@ -326,7 +327,8 @@ bool ctl__says(const struct ctl *c, const struct topo_node_info *old)
     const struct ctl_self *self = &c->self;
     return bytes_equal(old->ip, own_ip(c)) && bytes_equal(old->hostname, self->hostname) &&
            old->port == self->port && old->tls_port == self->tls_port &&
-           old->bus_port == self->bus_port && old->flags == self->flags && old->level == TOPOLOGY_LEVEL;
+           old->bus_port == self->bus_port && old->flags == self->flags &&
+           old->level == TOPOLOGY_LEVEL;
 }
 
 static void update_done(struct ctl_call *call, const struct ctl_result *result)

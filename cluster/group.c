@@ -11,7 +11,7 @@
 #define PROBE_TENTHS 3u    /* between two probes of the control log */
 #define HOLD_TENTHS 20u    /* commands are held so long, then refused */
 #define REQUEST_TENTHS 50u /* a CLUSTER FAILOVER is given up */
-#define BEAT_MS_MAX 100u /* others may still have a shorter lease time, and expect beats by it */
+#define BEAT_MS_MAX 100u   /* others may still have a shorter lease time, and expect beats by it */
 #define RETRY_MS 100u      /* between two proposals of one type */
 
 #ifdef MOON_TEST
@@ -195,7 +195,10 @@ static void limit_hold(struct group *g)
     else if (g->in.now_ms - *since > tenths(g, HOLD_TENTHS))
         g->next.service = GROUP_REFUSE;
     if (g->next.service == GROUP_REFUSE && g->orders.service != GROUP_REFUSE)
-        log_warning("group", "this primary answers CLUSTERDOWN (%s); CLUSTER GROUP INFO shows the members that it waits for", g->state);
+        log_warning("group",
+                    "this primary answers CLUSTERDOWN (%s); CLUSTER GROUP INFO shows the members "
+                    "that it waits for",
+                    g->state);
 }
 
 static void give_orders(struct group *g)

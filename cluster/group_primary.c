@@ -10,7 +10,7 @@
 #define LAG_TENTHS_SYNC 10u   /* of lag: it leaves the in-sync set, as clients wait for it */
 #define LAG_TENTHS_ASYNC 100u /* the same where nobody waits */
 #define ATTEMPT_TENTHS 10u    /* a join or a handover is given up */
-#define TAKE_OVER_TENTHS 20u /* a replica that stands has been promoted by then */
+#define TAKE_OVER_TENTHS 20u  /* a replica that stands has been promoted by then */
 #define RESIGN_TENTHS 10u     /* without a lease: another member may do better */
 
 /* ---- what is known of the replicas */
@@ -77,7 +77,8 @@ static bool others_may_take_over(const struct group *g)
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
         uint64_t ms = group__since(g, p->granted_ms);
-        silent += is_in_sync(g, p) && ms > tenths(g, NEAR_TENTHS) && ms < tenths(g, TAKE_OVER_TENTHS);
+        silent +=
+            is_in_sync(g, p) && ms > tenths(g, NEAR_TENTHS) && ms < tenths(g, TAKE_OVER_TENTHS);
     }
     return silent >= g->topo->min_isr && topo_group_isr(g->topo) - silent < g->topo->min_isr;
 }
@@ -99,7 +100,8 @@ static void shrink(struct group *g)
                                     .out = out,
                                     .out_count = count,
                                     .by = g->in.me};
-    if (count == 0 || others_may_take_over(g) || !group__propose(g, TOPO_ISR_SHRINK, &entry)) return;
+    if (count == 0 || others_may_take_over(g) || !group__propose(g, TOPO_ISR_SHRINK, &entry))
+        return;
     for (uint32_t i = 0; i < count; i++)
         log_warning("group", "replica %s %s: proposing to take it out of the in-sync set",
                     topo_id_hex(out[i].node).text, why[i]);

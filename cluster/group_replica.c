@@ -60,7 +60,8 @@ static bool is_better(const struct group *g, const struct peer *p)
 static uint32_t better_candidates(const struct group *g)
 {
     /* Even one that does not stand is waited for, if it may be the only one with the data. */
-    bool all_count = g->beat.claim == CLAIM_EMPTY || (g->topo->mode == TOPO_SYNC && g->beat.claim != CLAIM_IN_MEMORY);
+    bool all_count = g->beat.claim == CLAIM_EMPTY ||
+                     (g->topo->mode == TOPO_SYNC && g->beat.claim != CLAIM_IN_MEMORY);
     uint32_t count = 0;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];

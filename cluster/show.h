@@ -48,7 +48,7 @@ struct cluster_view {
     enum cluster_endpoint endpoint;
     bool tls;           /* the asking client came by TLS: it is told those ports */
     bool full_coverage; /* cluster-require-full-coverage */
-    bool refusing; /* this node is a primary that may not answer (cluster/group.h) */
+    bool refusing;      /* this node is a primary that may not answer (cluster/group.h) */
     const struct cluster_messages *messages;
     uint32_t messages_count;
     uint64_t links_limit_exceeded;

@@ -82,7 +82,7 @@ void cluster_self(struct ctl_self *out)
     *out = (struct ctl_self){.ip = bytes_of(cluster_opts.announce_ip),
                              .hostname = bytes_of(cluster_opts.announce_hostname),
                              .flags = cluster_group_settings.no_failover ? TOPO_NODE_NOFAILOVER : 0,
-.port = (uint16_t)port,
+                             .port = (uint16_t)port,
                              .tls_port = (uint16_t)(tls != 0 ? tls : config.tls_port),
                              .bus_port = bus != 0 ? (uint16_t)bus : cluster_bus_port()};
 }

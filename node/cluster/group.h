@@ -11,7 +11,7 @@ extern struct group_settings cluster_group_settings;
 void cluster_group_settings_changed(void);
 
 /* ---- any thread */
-extern atomic_bool cluster_group_refusing; /* GROUP_REFUSE, for CLUSTER INFO */
+extern atomic_bool cluster_group_refusing;        /* GROUP_REFUSE, for CLUSTER INFO */
 extern _Atomic uint64_t cluster_group_lost_bytes; /* of group_status, for INFO */
 
 /* ---- the ctl thread */

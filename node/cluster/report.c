@@ -123,7 +123,7 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
                              .tls = tls,
                              .full_coverage = cluster_opts.full_coverage,
                              .refusing = cluster_group_refusing,
-.messages = messages,
+                             .messages = messages,
                              .messages_count = 1};
     (void)pthread_mutex_lock(&lock);
     v.control = newest.control;

@@ -17,7 +17,12 @@
 #define GUARD_RULE(name, rule) rule,
 static const char *const rules[] = {GROUP_GUARDS(GUARD_RULE)};
 /* Where the search begins for guards that few seeds need. It only saves time: after a change, put here what is printed. */
-static const uint64_t first_seed[GROUP_GUARD_COUNT] = {[GROUP_GUARD_LOG_LEASE] = 430, [GROUP_GUARD_CLOCK_MARGIN] = 37, [GROUP_GUARD_FENCE] = 35, [GROUP_GUARD_ELIGIBLE_WAITS] = 4455, [GROUP_GUARD_INTACT] = 39, [GROUP_GUARD_RESTART_WAITS] = 65, [GROUP_GUARD_CATCH_UP] = 206, [GROUP_GUARD_JOINER_STAYS] = 56,};
+static const uint64_t first_seed[GROUP_GUARD_COUNT] = {
+    [GROUP_GUARD_LOG_LEASE] = 430, [GROUP_GUARD_CLOCK_MARGIN] = 37,
+    [GROUP_GUARD_FENCE] = 35,      [GROUP_GUARD_ELIGIBLE_WAITS] = 4455,
+    [GROUP_GUARD_INTACT] = 39,     [GROUP_GUARD_RESTART_WAITS] = 65,
+    [GROUP_GUARD_CATCH_UP] = 206,  [GROUP_GUARD_JOINER_STAYS] = 56,
+};
 
 static uint32_t passed, failed;
 
