@@ -264,7 +264,8 @@ static bool choose_change(struct net *n, const struct rl_status *s, struct rl_ch
     for (uint32_t i = 0; i < s->members.count; i++)
         voters += s->members.at[i].role == RL_VOTER;
     const struct rl_member *m = find_member(&s->members, node->id);
-    *c = (struct rl_change){.id = node->id};
+    /* Whether voters have failed is a guess of the leader: it must be safe when it is wrong. */
+    *c = (struct rl_change){.id = node->id, .some_failed = s->term % 2 == 0};
     if (m == NULL) {
         (void)snprintf(address, address_bytes, "n%llu", (unsigned long long)node->id);
         c->kind = RL_ADD;
