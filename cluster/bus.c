@@ -628,6 +628,11 @@ void bus_set_meta_version(struct bus *b, uint64_t version)
     b->self.meta_version = version;
 }
 
+void bus_set_secret(struct bus *b, struct bus_secret secret)
+{
+    b->self.secret = secret;
+}
+
 void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
                   uint64_t incarnation)
 {
@@ -703,6 +708,7 @@ static enum rc set_opts(struct bus *b, const struct bus_opts *opts, char *why_ou
                                 .node = opts->node,
                                 .incarnation = opts->incarnation,
                                 .meta_version = opts->meta_version,
+                                .secret = opts->secret,
                                 .version_min = BUS_VERSION_MIN,
                                 .version_max = BUS_VERSION_MAX};
     set_default(&b->opts.hello_ms, 3000);

@@ -65,6 +65,13 @@ struct bus_events {
 
 #define BUS_WHY_SELF "that is this node itself" /* is in `why` when a node has dialled itself */
 
+/* What both ends of a link prove to know in their hello. */
+struct bus_secret {
+    bool is_set;
+    uint8_t key[32];
+};
+struct bus_secret bus_secret_of(struct bytes password); /* empty: none */
+
 struct bus_opts {
     struct io *io;
     uint64_t now_ms; /* monotonic, as in bus_tick() */
@@ -83,6 +90,7 @@ struct bus_opts {
     /* Of names in certificates: one that matches this glob may be any node ("moon-*.example.net"). NULL or
      * "": a certificate must name the node's id, 40 hex digits, as DNS name or URI. Copied. */
     const char *tls_name_pattern;
+    struct bus_secret secret;
     bool plain_anywhere; /* plain text also with others than loopback: `tls-cluster no` */
     /* 0: the default. */
     uint32_t hello_ms; /* 3,000: from a connection to the end of its hello */
@@ -137,6 +145,7 @@ void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id 
                   uint64_t incarnation);
 /* For links that begin from now on. The former context may be freed when this returns. */
 void bus_set_tls(struct bus *b, struct tls_context *tls);
+void bus_set_secret(struct bus *b, struct bus_secret secret); /* for links that begin from now on */
 
 /* ---- numbers */
 
@@ -146,7 +155,7 @@ enum bus_refusal {
     BUS_REFUSED_NAME,        /* a certificate that names another node */
     BUS_REFUSED_CLUSTER,     /* another cluster */
     BUS_REFUSED_VERSION,     /* no version that both know, in its hello or in a frame */
-    BUS_REFUSED_REPLAY,      /* a hello that answers the challenge of another connection */
+    BUS_REFUSED_REPLAY,      /* a hello that answers another challenge, or with another secret */
     BUS_REFUSED_INCARNATION, /* an earlier life of a node that has a later one */
     BUS_REFUSED_NODE,        /* not admitted, or ourselves */
     BUS_REFUSED_OVERSIZED,   /* a frame or message over its limit */

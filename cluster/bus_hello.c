@@ -7,7 +7,8 @@
  *      (or HELLO_REJECT, and the end)
  *
  * A hello that was recorded on another connection answers another nonce: that is how a replay is known,
- * in both directions. Without TLS this is no proof against somebody who sits between the two; that is why
+ * in both directions. With a secret, an answer is an HMAC of the nonce.
+ * Without TLS neither is a proof against somebody who sits between the two; that is why
  * plain text stays on the loopback interface unless it is asked for. */
 #include "cluster/bus_hello.h"
 
@@ -15,6 +16,39 @@
 
 #include "cluster/bus_bulk.h"
 #include "shard/base/assert.h"
+#include "shard/rt/cipher.h"
+
+#define OR_PASSWORD ", or its password (masterauth, else requirepass) differs"
+
+/* ---- answers to nonces */
+
+struct bus_secret bus_secret_of(struct bytes password)
+{
+    struct bus_secret secret = {.is_set = password.len > 0};
+    if (secret.is_set) cipher_hmac(password, bytes_of("moon bus"), secret.key);
+    return secret;
+}
+
+/* Type and sender are part of it, so that nobody can hand a node its own answer. */
+static struct bus_nonce answer_to(const struct bus_self *self, struct bus_nonce nonce, uint8_t type,
+                                  struct topo_id sender)
+{
+    if (!self->secret.is_set) return nonce;
+    uint8_t text[1 + sizeof nonce + sizeof sender] = {type}, mac[CIPHER_HMAC_BYTES];
+    memcpy(text + 1, &nonce, sizeof nonce);
+    memcpy(text + 1 + sizeof nonce, &sender, sizeof sender);
+    cipher_hmac(bytes_view(self->secret.key, sizeof self->secret.key),
+                bytes_view(text, sizeof text), mac);
+    memcpy(&nonce, mac, sizeof nonce);
+    return nonce;
+}
+
+/* A nonce is good for one try, so the time that this takes tells nothing. */
+static bool is_answer(const struct bus_talk *t, struct bus_nonce answer, uint8_t type)
+{
+    struct bus_nonce right = answer_to(t->self, t->nonce, type, t->node.id);
+    return memcmp(&answer, &right, sizeof right) == 0;
+}
 
 /* ---- messages out */
 
@@ -243,7 +277,7 @@ static bool on_challenge(struct feed *f, struct bytes body)
                        c.version_min, c.version_max, self->version_min, self->version_max);
         return refuse(f, BUS_REFUSED_VERSION, t->why);
     }
-    const struct bus_hello hello = {.answer = c.nonce,
+    const struct bus_hello hello = {.answer = answer_to(self, c.nonce, BUS_HELLO, self->node),
                                     .nonce = t->nonce,
                                     .version_min = self->version_min,
                                     .version_max = self->version_max,
@@ -263,9 +297,9 @@ static bool judge_hello(struct feed *f, const struct bus_hello *h)
 {
     struct bus_talk *t = f->t;
     const struct bus_self *self = t->self;
-    if (!same(&h->answer, &t->nonce, sizeof h->answer))
+    if (!is_answer(t, h->answer, BUS_HELLO))
         return reject(f, BUS_REFUSED_REPLAY,
-                      "its hello answers the challenge of another connection");
+                      "its hello answers the challenge of another connection" OR_PASSWORD);
     t->node.version = version_of_both(self, h->version_min, h->version_max);
     if (t->node.version == 0) {
         (void)snprintf(t->why, sizeof t->why, "it speaks versions %u to %u, we %u to %u",
@@ -298,7 +332,7 @@ static bool on_hello(struct feed *f, struct bytes body)
     wire_pool_free(&pool);
     if (!good) return unreadable(f);
     if (!judge_hello(f, &h)) return false;
-    const struct bus_hello_ok ok = {.answer = h.nonce,
+    const struct bus_hello_ok ok = {.answer = answer_to(self, h.nonce, BUS_HELLO_OK, self->node),
                                     .version = t->node.version,
                                     .cluster = self->cluster,
                                     .node = self->node,
@@ -330,8 +364,9 @@ static bool on_hello_ok(struct feed *f, struct bytes body)
     }
     wire_pool_free(&pool);
     if (!good) return unreadable(f);
-    if (!same(&ok.answer, &t->nonce, sizeof ok.answer))
-        return refuse(f, BUS_REFUSED_REPLAY, "its answer is to the hello of another connection");
+    if (!is_answer(t, ok.answer, BUS_HELLO_OK))
+        return refuse(f, BUS_REFUSED_REPLAY,
+                      "its answer is to the hello of another connection" OR_PASSWORD);
     if (ok.version < t->self->version_min || ok.version > t->self->version_max)
         return refuse(f, BUS_REFUSED_VERSION, "it chose a version that we do not speak");
     if (!judge_node(f, t->meet)) return false;

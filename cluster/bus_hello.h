@@ -68,6 +68,7 @@ struct bus_self {
     uint64_t incarnation, meta_version;
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint32_t version_min, version_max;
+    struct bus_secret secret;
     bool takes_bulk; /* bus_bulk.h */
 };
 

@@ -29,13 +29,18 @@ struct cipher {
     uint8_t head[CIPHER_HEAD_BYTES];
 };
 
+void cipher_hmac(struct bytes key, struct bytes text, uint8_t out[static CIPHER_HMAC_BYTES])
+{
+    const uint8_t *done =
+        HMAC(EVP_sha256(), key.data, (int)key.len, text.data, text.len, out, NULL);
+    assert(done != NULL);
+}
+
 /* ---- the file */
 
 static void derive(const struct key *k, const void *from, size_t len, uint8_t out[static KEY_BYTES])
 {
-    unsigned int n = KEY_BYTES;
-    const uint8_t *done = HMAC(EVP_sha256(), k->bytes, KEY_BYTES, from, len, out, &n);
-    assert(done != NULL);
+    cipher_hmac(bytes_view(k->bytes, KEY_BYTES), bytes_view(from, len), out);
 }
 
 static int digit(uint8_t c)

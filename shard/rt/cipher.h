@@ -32,4 +32,8 @@ MUST_CHECK enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static C
                                   const uint8_t tag[static CIPHER_TAG_BYTES], uint8_t *out);
 void cipher_free(struct cipher *c); /* NULL: nothing */
 
+#define CIPHER_HMAC_BYTES 32u
+void cipher_hmac(struct bytes key, struct bytes text,
+                 uint8_t out[static CIPHER_HMAC_BYTES]); /* with SHA-256 */
+
 #endif

@@ -161,6 +161,21 @@ def test_clusters_are_never_merged(six):
         assert (len(lone.view()), len(six.nodes[0].view()), lone.call("GET", FIRST)) == (2, 6, b"1")
 
 
+def test_a_plain_bus_asks_for_the_password():
+    with start_cluster(primaries=1, args=["--masterauth", "sesame"]) as cluster:
+        member, = cluster.nodes
+        for args in ([], ["--masterauth", "guess"]):
+            stranger = cluster.start_node(args=args)
+            stranger.client().send(encode(["CLUSTER", "MEET", "127.0.0.1", member.port]))
+            soon(lambda stranger=stranger: "its password" in stranger.log())
+            assert len(member.view()) == 1
+        stranger.call("CONFIG", "SET", "masterauth", "", "requirepass", "sesame")
+        stranger.call("AUTH", "sesame")
+        soon(lambda: not stranger.error("CLUSTER", "MEET", "127.0.0.1", member.port) and member.id in stranger.view())
+        stranger.call("CLUSTER", "REPLICATE", member.id)
+        soon(lambda: "master_link_status:up" in stranger.text("INFO", "replication"))
+
+
 def test_what_is_no_node_costs_one_line(six):
     node = six.nodes[0]
     with socket.create_connection(("127.0.0.1", node.port + 10000)) as s:
