@@ -39,14 +39,19 @@ def other_work(tag, n):
 
 
 class Load:
-    """A writer and a reader at each member. GETSET of unique values chains all writes of a key, so none can vanish unseen."""
+    """A writer and two readers at each member. GETSET of unique values chains all writes of a key, so none can vanish unseen."""
 
     def __init__(self, members, keys):
         self.keys, self.ops, self.wrong = keys, [], []
         self.writes = []  # acknowledged: (sent, answered, by whom)
         self.numbers = itertools.count()
         self.over = threading.Event()
-        self.threads = [threading.Thread(target=self.run, args=(node, writes)) for node in members for writes in (True, False)]
+        self.threads = []
+        for node, spared in zip(members, keys):
+            # Reads wait behind writes that cannot be committed; a stale one shows at a key that this node does not write.
+            written = [key for key in keys if key != spared]
+            for work in ((written, True), (written, False), ([spared], False)):
+                self.threads.append(threading.Thread(target=self.run, args=(node, *work)))
 
     def __enter__(self):
         for thread in self.threads:
@@ -58,17 +63,16 @@ class Load:
         for thread in self.threads:
             thread.join()
 
-    def run(self, node, writes):
+    def run(self, node, keys, writes):
         while not self.over.wait(0.02):
             with contextlib.suppress(OSError, Disconnected), Client(node.port, node.server.host) as client:
                 while not self.over.is_set():
                     if writes and random.random() < 0.2:
-                        client.pipeline_raw(other_work(random.choice(self.keys), next(self.numbers)))
-                    time.sleep(0.004 if self.one(node, client, writes) else 0.02)
+                        client.pipeline_raw(other_work(random.choice(keys), next(self.numbers)))
+                    time.sleep(0.004 if self.one(node, client, random.choice(keys), writes) else 0.02)
 
-    def one(self, node, client, writes):
+    def one(self, node, client, key, writes):
         number = next(self.numbers)
-        key = random.choice(self.keys)
         op = linear.Op(number, time.monotonic_ns(), None, ("GETSET", key, b"%d" % number) if writes else ("GET", key), None)
         try:
             reply = client.call(*op.command)
