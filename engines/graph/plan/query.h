@@ -26,6 +26,9 @@ struct gquery_options {
     /* Takes each row, borrowed for the call; of EXPLAIN and PROFILE each line instead, as one string. It runs on the
      * query's stack. False: stop, with an error if it called gctx_fail(). */
     bool (*row)(void *arg, struct gctx *c, const struct gvalue *values, uint32_t count);
+    /* If set, runs on the query's stack after the last row. */
+    bool (*finish)(void *arg, struct gctx *c);
+    bool no_statement; /* there is no text: only `finish` runs, in slices and under the limits */
     void *arg;
 };
 enum gquery_state { GQUERY_SUSPENDED, GQUERY_PARSED, GQUERY_DONE, GQUERY_FAILED };

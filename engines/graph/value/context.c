@@ -73,6 +73,12 @@ void gpool_drop_blocks(struct gctx *c, struct gpool *p, const struct gpool_block
     }
 }
 
+bool gpool_drop_block(struct gctx *c, struct gpool *p)
+{
+    if (p->head != NULL) gpool_rewind(c, p, (struct gpool){.head = p->head->prev});
+    return p->head != NULL;
+}
+
 void gctx_free(struct gctx *c)
 {
     gpool_free(c, &c->scratch);

@@ -52,6 +52,8 @@ static inline void *gpool_alloc(struct gctx *c, struct gpool *p, size_t bytes)
     p->next += (bytes + 7) & ~(size_t)7;
     return at;
 }
+/* Frees the newest block of a pool that is no longer used. False: it is empty now. */
+bool gpool_drop_block(struct gctx *c, struct gpool *p);
 void gpool_drop_blocks(struct gctx *c, struct gpool *p, const struct gpool_block *until);
 static inline void gpool_rewind(struct gctx *c, struct gpool *p, struct gpool mark)
 {

@@ -1,0 +1,265 @@
+/* engines/graph/cypher/ast.h: a statement as a tree. The parser builds it, the checker gives every variable a slot of the
+ * row; after that it never changes and belongs to no particular graph. */
+#ifndef MOON_GRAPH_AST_H
+#define MOON_GRAPH_AST_H
+
+#include "engines/graph/cypher/compiler.h"
+#include "engines/graph/store/store.h"
+
+/* A name of the statement; the same text is the same symbol. */
+struct symbol {
+    struct bytes text;
+    struct symbol *same_bucket;
+    struct variable *variable; /* while checking: its latest declaration */
+    struct name *names[3];     /* by enum graph_names */
+    uint32_t parameter;        /* 1 + its index in statement.parameters, or 0 */
+    uint32_t position;         /* while duplicates are dropped from a list: 1 + where it stands */
+};
+struct symbols {
+    struct symbol **buckets;
+    uint32_t count, capacity;
+};
+struct symbol *symbol_find(const struct symbols *table, struct bytes text);
+struct symbol *symbol_intern(struct compiler *cc, struct symbols *table, struct bytes text);
+
+/* A label, type or property key. Plans look its id up once, by `index`. */
+struct name {
+    struct symbol *symbol;
+    enum graph_names kind;
+    uint32_t index;
+};
+struct names {
+    struct name **at;
+    uint32_t count;
+};
+
+struct variable {
+    struct symbol *symbol; /* NULL: anonymous */
+    uint32_t slot;         /* rises in the order of declaration */
+    uint32_t origin;       /* the slot of the variable that it only renames, else its own */
+    uint32_t types;
+    uint32_t last_use; /* a clause's `step`; 0: never read */
+    bool local;        /* of a comprehension */
+    struct variable *previous, *shadowed;
+};
+/* The variables from `last` backwards, as long as their slots are at least `floor`. */
+struct scope {
+    struct variable *last;
+    uint32_t floor;
+};
+
+enum expr_kind {
+    EXPR_LITERAL,   /* value */
+    EXPR_VARIABLE,  /* symbol, variable */
+    EXPR_PARAMETER, /* symbol */
+    EXPR_PROPERTY,  /* args[0].name */
+    EXPR_HAS_LABEL, /* args[0]:name */
+    EXPR_LIST,
+    EXPR_MAP,            /* keys, a value for each */
+    EXPR_MAP_PROJECTION, /* the same, and last the subject; op: with .* */
+    EXPR_OR,
+    EXPR_XOR,
+    EXPR_AND,
+    EXPR_NOT,
+    EXPR_IS_NULL,
+    EXPR_COMPARE, /* op: enum gv_comparison */
+    EXPR_OPERATE, /* op: enum gv_operator */
+    EXPR_NEGATE,
+    EXPR_SLICE,
+    EXPR_CASE,      /* (subject if op), when, then, …, else */
+    EXPR_FUNCTION,  /* function */
+    EXPR_AGGREGATE, /* op: enum aggregate; the result is in `variable` */
+    EXPR_ITERATE,   /* op: enum iteration; args by ITERATE_… */
+    EXPR_SUBQUERY,  /* op: enum subquery; query; args: the outer variables that it reads */
+    EXPR_KIND_COUNT
+};
+enum aggregate {
+    AGG_COUNT,
+    AGG_SUM,
+    AGG_AVG,
+    AGG_MIN,
+    AGG_MAX,
+    AGG_COLLECT,
+    AGG_STDEV,
+    AGG_STDEVP,
+    AGG_PERCENTILE_CONT,
+    AGG_PERCENTILE_DISC
+};
+enum iteration { EACH_ALL, EACH_ANY, EACH_NONE, EACH_SINGLE, EACH_REDUCE, EACH_COLLECT };
+enum { ITERATE_ITEM, ITERATE_LIST, ITERATE_WHERE, ITERATE_RESULT, ITERATE_TOTAL, ITERATE_INITIAL };
+enum subquery {
+    SUBQUERY_EXISTS,
+    SUBQUERY_COUNT,
+    SUBQUERY_COLLECT,
+    SUBQUERY_FIRST,
+    SUBQUERY_PATTERN
+};
+
+struct exprs {
+    struct expr **at;
+    uint32_t count;
+};
+struct expr {
+    enum expr_kind kind;
+    uint8_t op;
+    bool distinct;
+    bool aggregates, random; /* itself or something below it */
+    uint32_t at, height;
+    uint32_t types; /* that it may have; 0 until it is checked */
+    struct exprs args;
+    union {
+        struct gvalue value;
+        struct {
+            struct symbol *symbol;
+            struct variable *variable;
+        };
+        struct name *name;
+        struct names keys;
+        const struct gfunction *function;
+        struct {
+            struct query *query;
+            uint32_t index; /* in statement.subqueries */
+        };
+    };
+};
+/* `first` and `second` are its first arguments, or NULL. */
+struct expr *expr_new(struct compiler *cc, enum expr_kind kind, uint32_t at, struct expr *first,
+                      struct expr *second);
+void expr_add(struct compiler *cc, struct expr *e, struct expr *arg);
+struct expr *expr_of_variable(struct compiler *cc, struct variable *v);
+/* Whether it is a call of this function. */
+bool expr_calls(const struct expr *e, const char *function);
+
+enum direction { DIRECTION_OUT = 1, DIRECTION_IN = 2, DIRECTION_BOTH = 3 };
+#define HOPS_UNBOUNDED UINT32_MAX
+
+/* A node or a relationship of a pattern. */
+struct element {
+    uint32_t at;
+    struct symbol *symbol;
+    struct variable *variable;
+    bool declares;       /* its variable is new here */
+    struct names labels; /* or types */
+    bool any_label;      /* A|B */
+    struct expr *properties, *where;
+    enum direction direction;
+    bool variable_length;
+    uint32_t hops_min, hops_max;
+    struct variable *hop;   /* variable length: each relationship in turn, while it is tested */
+    struct variable *given; /* variable length: the list that was bound before */
+};
+enum shortest { SHORTEST_NO, SHORTEST_ONE, SHORTEST_ALL };
+struct path {
+    uint32_t at;
+    struct symbol *symbol;
+    struct variable *variable;
+    enum shortest shortest;
+    ARRAY(struct element *) elements; /* node, relationship, node, … */
+};
+
+/* A column of WITH, RETURN or YIELD. */
+struct item {
+    uint32_t at;
+    struct expr *expr;
+    struct symbol *symbol;
+    bool named; /* by AS, or by being a variable */
+    struct variable *variable;
+    uint32_t column; /* YIELD: of the procedure */
+};
+struct sort_key {
+    struct expr *expr;
+    bool descending;
+};
+
+enum update_kind {
+    UPDATE_PROPERTY,
+    UPDATE_REPLACE,
+    UPDATE_MERGE,
+    UPDATE_ADD_LABELS,
+    UPDATE_REMOVE_LABELS
+};
+struct update {
+    enum update_kind kind;
+    struct expr *entity, *value;
+    struct name *key;
+    struct expr *computed_key; /* n[key], in place of `key` */
+    struct names labels;
+};
+struct updates {
+    struct update *at;
+    uint32_t count;
+};
+
+enum clause_kind {
+    CLAUSE_MATCH,
+    CLAUSE_UNWIND,
+    CLAUSE_WITH,
+    CLAUSE_RETURN,
+    CLAUSE_PROCEDURE,
+    CLAUSE_SUBQUERY,
+    /* These always write. */
+    CLAUSE_CREATE,
+    CLAUSE_MERGE,
+    CLAUSE_SET,
+    CLAUSE_DELETE,
+    CLAUSE_FOREACH,
+    CLAUSE_CREATE_INDEX,
+    CLAUSE_DROP_INDEX,
+    CLAUSE_KIND_COUNT
+};
+struct clause {
+    enum clause_kind kind;
+    uint32_t at;
+    struct clause *next;
+    bool optional, distinct, star, writes;
+    bool scoped; /* CALL (a, b) { … } */
+    ARRAY(struct path *) paths;
+    ARRAY(struct item) items; /* UNWIND and FOREACH have one: the list and its variable */
+    ARRAY(struct sort_key) order;
+    struct expr *where, *skip, *limit;
+    struct exprs exprs; /* what DELETE deletes; arguments of CALL; options of an index */
+    struct updates updates, on_create; /* MERGE: `updates` is ON MATCH */
+    struct query *query;
+    const struct gprocedure *procedure;
+    ARRAY(struct graph_index_spec) indexes;
+
+    /* From the checker. */
+    struct scope scope;            /* before it */
+    uint32_t step, where_step;     /* rise through the statement */
+    uint32_t first_slot, end_slot; /* what it declares */
+    struct variable *declared;     /* the last in scope after it */
+    struct exprs aggregates;
+};
+
+struct branch {
+    struct clause *first, *last;
+};
+/* Branches joined by UNION. Each leaves its row in the variables of `result`. */
+struct query {
+    ARRAY(struct branch) branches;
+    bool distinct, writes;
+    const struct clause *result; /* the first branch's RETURN; NULL: no columns */
+};
+
+struct statement {
+    struct query *query;
+    struct symbols symbols;
+    struct names names;
+    ARRAY(struct symbol *) parameters;
+    struct exprs subqueries;
+    uint32_t slot_count;
+};
+
+/* `CYPHER a=1 b='x'` in front of a statement. */
+struct parameters {
+    struct gv_entry *at;
+    uint32_t count;
+    uint32_t end; /* where the statement begins in the text */
+};
+
+/* The passes, over cc->text, which must outlive their results. `out` is all zero at first. */
+void cypher_read_parameters(struct compiler *cc, struct parameters *out);
+void cypher_parse(struct compiler *cc, struct statement *out);
+void cypher_check(struct compiler *cc, struct statement *s);
+
+#endif

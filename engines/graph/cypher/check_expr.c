@@ -1,0 +1,221 @@
+/* engines/graph/cypher/check_expr.c: resolves the variables of an expression and works out the set of types that it may
+ * have. Only what can never be right is refused here; the rest is tested when it runs. */
+#include <stdio.h>
+
+#include "engines/graph/cypher/checker_priv.h"
+
+#define BOOL GV_BIT(GV_BOOL)
+#define LIST GV_BIT(GV_LIST)
+#define SCALABLE (GV_NUMBER | GV_BIT(GV_DURATION))
+#define HAS_PROPERTIES                                                                             \
+    (GV_ANY & ~(GV_BIT(GV_NULL) | BOOL | GV_NUMBER | GV_BIT(GV_STRING) | LIST | GV_BIT(GV_PATH) |  \
+                GV_BIT(GV_VECTOR)))
+
+static void check_args(struct checker *k, struct expr *e, uint32_t types)
+{
+    for (uint32_t i = 0; i < e->args.count; i++)
+        check__expr(k, e->args.at[i], types);
+}
+
+static uint32_t types_of_value(struct gvalue v)
+{
+    return v.type == GV_NULL ? GV_ANY : GV_BIT(v.type);
+}
+
+static uint32_t check_literal(struct checker *k, struct expr *e)
+{
+    (void)k;
+    return types_of_value(e->value);
+}
+
+static uint32_t check_variable(struct checker *k, struct expr *e)
+{
+    e->variable = check__use(k, e->symbol);
+    if (e->variable == NULL)
+        compiler_fail(k->cc, e->at, "'%.*s' not defined", QUOTED(e->symbol->text));
+    return e->variable->types;
+}
+
+/* A list of literals becomes one literal, so that `x IN [1, 2, 3]` builds nothing for each row. */
+static uint32_t check_list(struct checker *k, struct expr *e)
+{
+    check_args(k, e, GV_ANY);
+    for (uint32_t i = 0; i < e->args.count; i++)
+        if (e->args.at[i]->kind != EXPR_LITERAL) return LIST;
+    struct gvalue *items = compiler_alloc(k->cc, e->args.count * sizeof *items);
+    for (uint32_t i = 0; i < e->args.count; i++)
+        items[i] = e->args.at[i]->value;
+    e->kind = EXPR_LITERAL;
+    e->value = gv_list(items, e->args.count);
+    e->args.count = 0;
+    if (!gv_nest(k->cc->c, &e->value)) compiler_abort(k->cc);
+    return LIST;
+}
+
+static uint32_t check_operator(struct checker *k, struct expr *e)
+{
+    bool arithmetic = e->op >= GV_MULTIPLY && e->op <= GV_POWER;
+    check_args(k, e, arithmetic ? SCALABLE : GV_ANY);
+    if (e->op == GV_IN) check__expr(k, e->args.at[1], LIST);
+    if (e->op == GV_SUBSCRIPT) return GV_ANY;
+    if (e->op >= GV_IN) return BOOL;
+    return ((e->args.at[0]->types | e->args.at[1]->types) & ~GV_NUMBER) == 0 ? GV_NUMBER : GV_ANY;
+}
+
+static uint32_t check_case(struct checker *k, struct expr *e)
+{
+    for (uint32_t i = 0; i < e->args.count; i++) {
+        bool condition = !e->op && i % 2 == 0 && i + 1 < e->args.count;
+        check__expr(k, e->args.at[i], condition ? BOOL : GV_ANY);
+    }
+    return GV_ANY;
+}
+
+static uint32_t check_function(struct checker *k, struct expr *e)
+{
+    for (uint32_t i = 0; i < e->args.count; i++) {
+        uint32_t takes = e->function->takes[i < 2 ? i : 2];
+        check__expr(k, e->args.at[i], takes != 0 ? takes : GV_ANY);
+    }
+    e->random = e->function->random;
+    for (struct frame *f = k->frame; e->random && f != NULL; f = f->outer)
+        if (f->subquery != NULL) f->subquery->random = true;
+    return e->function->returns != 0 ? e->function->returns : GV_ANY;
+}
+
+static uint32_t check_aggregate(struct checker *k, struct expr *e)
+{
+    struct exprs *list = k->aggregates;
+    if (list == NULL)
+        compiler_fail(
+            k->cc, e->at,
+            "Invalid use of an aggregating function: compute it in a WITH or RETURN first");
+    k->aggregates = NULL;
+    check_args(k, e, GV_ANY);
+    k->aggregates = list;
+    if (e->args.count > 0 && e->args.at[0]->random)
+        compiler_fail(k->cc, e->at,
+                      "A random value cannot be aggregated directly: name it in a WITH first");
+    e->aggregates = true;
+    e->variable = check__declare(k, NULL, GV_ANY);
+    APPEND(k->cc, *list, e);
+    return e->op == AGG_COUNT ? GV_BIT(GV_INT) : e->op == AGG_COLLECT ? LIST : GV_ANY;
+}
+
+static void declare_local(struct checker *k, struct expr *name, uint32_t types)
+{
+    name->variable = check__declare(k, name->symbol, types);
+    name->variable->local = true;
+    name->types = types;
+}
+
+static uint32_t types_of_items(const struct expr *list)
+{
+    uint32_t types = 0;
+    for (uint32_t i = 0; list->kind == EXPR_LITERAL && i < list->value.len; i++)
+        types |= types_of_value(list->value.items[i]);
+    return types != 0 ? types : GV_ANY;
+}
+
+static uint32_t check_iteration(struct checker *k, struct expr *e)
+{
+    struct expr **args = e->args.at;
+    const struct variable *last = k->last;
+    struct exprs *aggregates = k->aggregates;
+    check__expr(k, args[ITERATE_LIST], LIST);
+    if (e->op == EACH_REDUCE) {
+        check__expr(k, args[ITERATE_INITIAL], GV_ANY);
+        declare_local(k, args[ITERATE_TOTAL], GV_ANY);
+    }
+    declare_local(k, args[ITERATE_ITEM], types_of_items(args[ITERATE_LIST]));
+    k->aggregates = NULL;
+    check__expr(k, args[ITERATE_WHERE], BOOL);
+    check__expr(k, args[ITERATE_RESULT], GV_ANY);
+    k->aggregates = aggregates;
+    check__forget(k, last);
+    return e->op == EACH_REDUCE ? GV_ANY : e->op == EACH_COLLECT ? LIST : BOOL;
+}
+
+static uint32_t check_subquery(struct checker *k, struct expr *e)
+{
+    struct exprs *aggregates = k->aggregates;
+    k->aggregates = NULL;
+    check__query(k, e->query, NULL, e);
+    k->aggregates = aggregates;
+    if (e->query->writes)
+        compiler_fail(k->cc, e->at, "A subquery in an expression cannot write: use CALL { … }");
+    if (e->op == SUBQUERY_COLLECT &&
+        (e->query->result == NULL || e->query->result->items.count != 1))
+        compiler_fail(k->cc, e->at, "COLLECT { … } must end with a RETURN of one column");
+    e->index = k->statement->subqueries.count;
+    APPEND(k->cc, k->statement->subqueries, e);
+    static const uint32_t types[] = {[SUBQUERY_EXISTS] = BOOL,
+                                     [SUBQUERY_COUNT] = GV_BIT(GV_INT),
+                                     [SUBQUERY_COLLECT] = LIST,
+                                     [SUBQUERY_FIRST] = GV_BIT(GV_PATH),
+                                     [SUBQUERY_PATTERN] = BOOL};
+    return types[e->op];
+}
+
+/* A kind has a function of its own, or takes and gives fixed types. */
+static const struct rule {
+    uint32_t (*check)(struct checker *k, struct expr *e);
+    uint32_t takes, gives;
+} rules[EXPR_KIND_COUNT] = {
+    [EXPR_LITERAL] = {.check = check_literal},
+    [EXPR_VARIABLE] = {.check = check_variable},
+    [EXPR_PARAMETER] = {.gives = GV_ANY},
+    [EXPR_PROPERTY] = {.takes = HAS_PROPERTIES, .gives = GV_ANY},
+    [EXPR_HAS_LABEL] = {.takes = TYPES_ENTITY, .gives = BOOL},
+    [EXPR_LIST] = {.check = check_list},
+    [EXPR_MAP] = {.takes = GV_ANY, .gives = GV_BIT(GV_MAP)},
+    [EXPR_MAP_PROJECTION] = {.takes = GV_ANY, .gives = GV_BIT(GV_MAP)},
+    [EXPR_OR] = {.takes = BOOL, .gives = BOOL},
+    [EXPR_XOR] = {.takes = BOOL, .gives = BOOL},
+    [EXPR_AND] = {.takes = BOOL, .gives = BOOL},
+    [EXPR_NOT] = {.takes = BOOL, .gives = BOOL},
+    [EXPR_IS_NULL] = {.takes = GV_ANY, .gives = BOOL},
+    [EXPR_COMPARE] = {.takes = GV_ANY, .gives = BOOL},
+    [EXPR_OPERATE] = {.check = check_operator},
+    [EXPR_NEGATE] = {.takes = SCALABLE, .gives = SCALABLE},
+    [EXPR_SLICE] = {.takes = GV_ANY, .gives = LIST},
+    [EXPR_CASE] = {.check = check_case},
+    [EXPR_FUNCTION] = {.check = check_function},
+    [EXPR_AGGREGATE] = {.check = check_aggregate},
+    [EXPR_ITERATE] = {.check = check_iteration},
+    [EXPR_SUBQUERY] = {.check = check_subquery},
+};
+
+static const char *describe_types(struct checker *k, uint32_t types)
+{
+    const size_t room = (size_t)GV_TYPE_COUNT * 24;
+    char *text = compiler_alloc(k->cc, room);
+    for (size_t len = 0; types != 0; types &= types - 1) {
+        const char *joint = len == 0 ? "" : (types & (types - 1)) != 0 ? ", " : " or ";
+        len += (size_t)snprintf(text + len, room - len, "%s%.18s", joint,
+                                gv_type_name((enum gv_type)__builtin_ctz(types)));
+    }
+    return text;
+}
+
+void check__expr(struct checker *k, struct expr *e, uint32_t types)
+{
+    if (e == NULL) return;
+    compiler_work(k->cc, 1);
+    if (e->kind == EXPR_SUBQUERY && e->op == SUBQUERY_PATTERN && types != BOOL)
+        compiler_fail(k->cc, e->at,
+                      "A pattern can only be a condition: write EXISTS { … }, COUNT { … } or "
+                      "[pattern | value]");
+    if (e->types == 0) { /* the b of a < b < c comes by twice */
+        const struct rule *rule = &rules[e->kind];
+        if (rule->check == NULL) check_args(k, e, rule->takes);
+        e->types = rule->check != NULL ? rule->check(k, e) : rule->gives;
+        for (uint32_t i = 0; i < e->args.count; i++) {
+            e->aggregates |= e->args.at[i]->aggregates;
+            e->random |= e->args.at[i]->random;
+        }
+    }
+    if ((e->types & types) == 0)
+        compiler_fail(k->cc, e->at, "Type mismatch: expected %s but was %s",
+                      describe_types(k, types), describe_types(k, e->types));
+}

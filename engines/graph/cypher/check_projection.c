@@ -1,0 +1,158 @@
+/* engines/graph/cypher/check_projection.c: WITH and RETURN. ORDER BY and WHERE see the variables of before beside the new
+ * columns. After grouping or DISTINCT the old ones are gone: expressions that repeat a column are made to read it. */
+#include <stdlib.h>
+
+#include "engines/graph/cypher/checker_priv.h"
+
+static bool same_head(const struct expr *a, const struct expr *b)
+{
+    if (a->kind != b->kind || a->op != b->op || a->distinct != b->distinct ||
+        a->args.count != b->args.count)
+        return false;
+    if (a->kind == EXPR_LITERAL)
+        return a->value.type == b->value.type && gv_order(NULL, a->value, b->value) == 0;
+    if (a->kind == EXPR_VARIABLE)
+        return a->variable->local && b->variable->local
+                   ? a->symbol == b->symbol
+                   : a->variable->origin == b->variable->origin;
+    if (a->kind == EXPR_PARAMETER) return a->symbol == b->symbol;
+    if (a->kind == EXPR_PROPERTY || a->kind == EXPR_HAS_LABEL) return a->name == b->name;
+    if (a->kind == EXPR_FUNCTION) return a->function == b->function;
+    if (a->kind == EXPR_MAP || a->kind == EXPR_MAP_PROJECTION)
+        return a->keys.count == 0 ||
+               memcmp(a->keys.at, b->keys.at, a->keys.count * sizeof *a->keys.at) == 0;
+    return a->kind != EXPR_SUBQUERY;
+}
+
+static bool same_expr(struct checker *k, const struct expr *a, const struct expr *b)
+{
+    compiler_work(k->cc, 1);
+    if (!same_head(a, b)) return false;
+    for (uint32_t i = 0; i < a->args.count; i++)
+        if (!same_expr(k, a->args.at[i], b->args.at[i])) return false;
+    return true;
+}
+
+/* The grouping key or aggregate that `e` repeats. Beside an aggregate only variables and properties count as keys. */
+static struct variable *find_computed(struct checker *k, const struct clause *c,
+                                      const struct expr *e, bool beside_aggregate)
+{
+    for (uint32_t i = 0; e->kind == EXPR_AGGREGATE && i < c->aggregates.count; i++)
+        if (same_expr(k, e, c->aggregates.at[i]) || e == c->aggregates.at[i])
+            return c->aggregates.at[i]->variable;
+    if (beside_aggregate && e->kind != EXPR_VARIABLE && e->kind != EXPR_PROPERTY) return NULL;
+    for (uint32_t i = 0; !e->aggregates && i < c->items.count; i++)
+        if (same_expr(k, e, c->items.at[i].expr)) return c->items.at[i].variable;
+    return NULL;
+}
+
+static void read_columns(struct checker *k, const struct clause *c, struct expr **place,
+                         bool beside_aggregate)
+{
+    struct expr *e = *place;
+    compiler_work(k->cc, 1);
+    if (e->kind == EXPR_VARIABLE &&
+        (e->variable->slot >= c->first_slot || e->variable->slot < k->frame->first_slot))
+        return;
+    struct variable *computed = find_computed(k, c, e, beside_aggregate);
+    if (computed != NULL) {
+        *place = expr_of_variable(k->cc, computed);
+        (*place)->aggregates = e->aggregates;
+        return;
+    }
+    if (e->kind == EXPR_AGGREGATE)
+        compiler_fail(k->cc, e->at, "ORDER BY can only use an aggregate that is also a column");
+    if (e->kind == EXPR_VARIABLE)
+        compiler_fail(k->cc, e->at,
+                      "'%.*s' not defined after grouping or DISTINCT: make it a column of its own",
+                      QUOTED(e->symbol->text));
+    for (uint32_t i = 0; i < e->args.count; i++)
+        read_columns(k, c, &e->args.at[i], beside_aggregate);
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return bytes_compare(((const struct item *)a)->symbol->text,
+                         ((const struct item *)b)->symbol->text);
+}
+
+/* Puts the variables in scope before the written columns, in the order of their names. */
+static void expand_star(struct checker *k, struct clause *c)
+{
+    typeof(c->items) written = c->items;
+    c->items.count = 0;
+    for (uint32_t i = 0; i < written.count; i++)
+        written.at[i].symbol->position = i + 1;
+    uint32_t floor = k->frame->floor > k->frame->first_slot ? k->frame->floor : 0;
+    for (struct variable *v = k->last; v != NULL && v->slot >= floor; v = v->previous) {
+        compiler_work(k->cc, 1);
+        if (v->symbol->position != 0 || check__use(k, v->symbol) != v) continue;
+        APPEND(k->cc, c->items,
+               ((struct item){.at = c->at,
+                              .expr = expr_of_variable(k->cc, v),
+                              .symbol = v->symbol,
+                              .named = true}));
+    }
+    if (c->items.count > 0) qsort(c->items.at, c->items.count, sizeof *c->items.at, by_name);
+    for (uint32_t i = 0; i < written.count; i++) {
+        written.at[i].symbol->position = 0;
+        APPEND(k->cc, c->items, written.at[i]);
+    }
+    if (c->items.count == 0 && c->kind == CLAUSE_RETURN)
+        compiler_fail(k->cc, c->at, "RETURN * is not allowed when there are no variables in scope");
+}
+
+/* The columns get neighbouring slots. */
+static void declare_columns(struct checker *k, struct clause *c)
+{
+    uint32_t first = k->statement->slot_count;
+    for (uint32_t i = 0; i < c->items.count; i++) {
+        struct item *item = &c->items.at[i];
+        if (!item->named && (c->kind == CLAUSE_WITH || k->frame->owner != NULL))
+            compiler_fail(k->cc, item->at, "This expression must be given a name with AS");
+        if (item->symbol != NULL && item->symbol->variable != NULL &&
+            item->symbol->variable->slot >= first)
+            compiler_fail(k->cc, item->at, "Two columns are named '%.*s': rename one with AS",
+                          QUOTED(item->symbol->text));
+        item->variable = check__declare(k, item->symbol, item->expr->types);
+        if (item->expr->kind == EXPR_VARIABLE)
+            item->variable->origin = item->expr->variable->origin;
+    }
+}
+
+/* SKIP and LIMIT are worked out before the first row, so they see no variable of this query. */
+static void check_count(struct checker *k, struct expr *e)
+{
+    k->frame->floor = k->statement->slot_count;
+    check__expr(k, e, GV_BIT(GV_INT));
+    if (e != NULL && e->kind == EXPR_LITERAL && e->value.i < 0)
+        compiler_fail(k->cc, e->at, "SKIP and LIMIT take an integer that is not negative");
+}
+
+void check__projection(struct checker *k, struct clause *c)
+{
+    if (c->star) expand_star(k, c);
+    for (uint32_t i = 0; i < c->items.count; i++) {
+        /* The value of a pattern comprehension has no name, and cannot aggregate. */
+        k->aggregates = c->items.at[i].symbol != NULL ? &c->aggregates : NULL;
+        check__expr(k, c->items.at[i].expr, GV_ANY);
+    }
+    declare_columns(k, c);
+    bool groups = c->aggregates.count > 0;
+    struct exprs repeated = {0};
+    k->aggregates = groups ? &repeated : NULL;
+    for (uint32_t i = 0; i < c->order.count; i++) {
+        struct expr **key = &c->order.at[i].expr;
+        check__expr(k, *key, GV_ANY);
+        if (groups || c->distinct) read_columns(k, c, key, (*key)->aggregates);
+    }
+    k->aggregates = NULL;
+    c->where_step = ++k->step;
+    check__expr(k, c->where, GV_BIT(GV_BOOL));
+    if (c->where != NULL && (groups || c->distinct)) read_columns(k, c, &c->where, false);
+    for (uint32_t i = 0; i < c->items.count; i++)
+        if (c->items.at[i].expr->aggregates) read_columns(k, c, &c->items.at[i].expr, true);
+    check_count(k, c->skip);
+    check_count(k, c->limit);
+    k->frame->floor = c->first_slot;
+}

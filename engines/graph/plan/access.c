@@ -1,0 +1,149 @@
+/* engines/graph/plan/access.c: the ways to find an entity, and what they are guessed to cost. Counts of labels and types are
+ * the graph's; the shares that pass a condition are the customary guesses. */
+#include "engines/graph/plan/planner_priv.h"
+
+#define SHARE_EQUAL 0.02
+#define SHARE_OTHER 0.3
+#define ROWS_AMONG 10
+
+double plan__count(const struct planner *p, bool edges, const struct name *name)
+{
+    uint32_t id = name != NULL ? p->plan->name_ids[name->index] : GRAPH_ANY;
+    /* Never 0: the statement may add some, and ratios must stay finite. */
+    return 1 + (double)(edges ? graph_edge_count : graph_node_count)(p->cc->c->txn, id);
+}
+
+bool plan__is_ready(const struct planner *p, const struct expr *e)
+{
+    compiler_work(p->cc, 1);
+    if (e->kind == EXPR_VARIABLE) return !p->bindings[e->variable->slot].pending;
+    for (uint32_t i = 0; i < e->args.count; i++)
+        if (!plan__is_ready(p, e->args.at[i])) return false;
+    return !e->random;
+}
+
+static bool is_label_of(const struct expr *e, const struct variable *v)
+{
+    return e->kind == EXPR_HAS_LABEL && expr_is(e->args.at[0], v);
+}
+
+double plan__selectivity(const struct planner *p, const struct variable *v)
+{
+    struct conditions uses = p->bindings[v->slot].uses;
+    double share = 1;
+    compiler_work(p->cc, uses.count);
+    for (uint32_t i = 0; i < uses.count; i++) {
+        const struct expr *e = uses.at[i]->expr;
+        if (uses.at[i]->waits != 1) continue;
+        if (is_label_of(e, v))
+            share *= plan__count(p, false, e->name) / plan__count(p, false, NULL);
+        else
+            share *= e->kind == EXPR_COMPARE && e->op == GV_EQ ? SHARE_EQUAL : SHARE_OTHER;
+    }
+    return share;
+}
+
+/* Reads a condition as "v.key, or id(v), against a value that is known", into the key and one bound of `s`. */
+static bool read_bound(const struct planner *p, const struct expr *e, struct seek *s)
+{
+    bool compares = e->kind == EXPR_COMPARE && e->op != GV_NE;
+    if (!compares && !(e->kind == EXPR_OPERATE && (e->op == GV_IN || e->op == GV_STARTS_WITH)))
+        return false;
+    for (int side = 0; side <= compares; side++) {
+        const struct expr *subject = e->args.at[side], *value = e->args.at[!side];
+        if (subject->kind != EXPR_PROPERTY && !expr_calls(subject, "id")) continue;
+        if (!expr_is(subject->args.at[0], s->variable) || !plan__is_ready(p, value)) continue;
+        s->key = subject->kind == EXPR_PROPERTY ? subject->name : NULL;
+        if (!compares)
+            *(e->op == GV_IN ? &s->among : &s->prefix) = value;
+        else if (e->op == GV_EQ)
+            s->equal = value;
+        else
+            *((e->op == GV_GT || e->op == GV_GE) == (side == 0) ? &s->low : &s->high) = value;
+        return true;
+    }
+    return false;
+}
+
+static void close_range(const struct planner *p, struct seek *s)
+{
+    struct conditions uses = p->bindings[s->variable->slot].uses;
+    compiler_work(p->cc, uses.count);
+    for (uint32_t i = 0; i < uses.count; i++) {
+        struct seek other = {.variable = s->variable};
+        if (!read_bound(p, uses.at[i]->expr, &other) || other.key != s->key) continue;
+        if (s->low == NULL) s->low = other.low;
+        if (s->high == NULL) s->high = other.high;
+    }
+}
+
+static bool has_index(const struct planner *p, const struct seek *s)
+{
+    const uint32_t *ids = p->plan->name_ids;
+    return !p->plan->no_indexes && s->label != NULL &&
+           graph_has_index(p->cc->c->txn, (struct graph_index_key){s->edges, ids[s->label->index],
+                                                                   ids[s->key->index]});
+}
+
+/* What the condition makes of a scan; no type if it does not help. A seek is always rated below the scan, however few
+ * entities there are now: the statement may be about to add millions. */
+static struct access narrow(const struct builder *b, struct access a, struct condition *condition)
+{
+    const struct planner *p = b->p;
+    struct seek *s = &a.seek;
+    a.type = NULL;
+    if (!read_bound(p, condition->expr, s)) return a;
+    double few = s->equal != NULL ? SHARE_EQUAL : SHARE_EQUAL * ROWS_AMONG;
+    bool points = s->equal != NULL || s->among != NULL;
+    if (s->among != NULL) a.implied[1] = condition;
+    if (s->key == NULL) {
+        if (points && !p->plan->no_optimizer) a.type = s->edges ? &op_edge_id_seek : &op_id_seek;
+        s->label = NULL;
+        a.implied[0] = NULL;
+        a.cost = few / 2;
+    } else if (has_index(p, s)) {
+        a.type = s->edges ? &op_edge_index_scan : &op_index_scan;
+        if (s->low != NULL || s->high != NULL) close_range(p, s);
+        bool closed = s->prefix != NULL || (s->low != NULL && s->high != NULL);
+        a.cost = points ? few : a.cost * SHARE_OTHER * (closed ? SHARE_OTHER : 1);
+    } else if (s->equal != NULL && !s->edges && b->stable && (b->many || b->repeated) &&
+               !p->plan->no_optimizer) {
+        a.type = &op_hash_join;
+        a.cost *= SHARE_OTHER;
+    }
+    return a;
+}
+
+static void keep_cheaper(struct access *best, struct access a)
+{
+    if (a.type != NULL && (best->type == NULL || a.cost < best->cost)) *best = a;
+}
+
+static void try_label(const struct builder *b, struct seek seek, struct condition *label_test,
+                      struct access *best)
+{
+    struct access scan = {
+        .seek = seek, .cost = plan__count(b->p, seek.edges, seek.label), .implied = {label_test}};
+    if (!seek.edges) scan.type = seek.label != NULL ? &op_label_scan : &op_all_scan;
+    keep_cheaper(best, scan);
+    struct conditions uses = b->p->bindings[seek.variable->slot].uses;
+    for (uint32_t i = 0; i < uses.count; i++) {
+        compiler_work(b->p->cc, 2);
+        keep_cheaper(best, narrow(b, scan, uses.at[i]));
+    }
+}
+
+struct access plan__access(const struct builder *b, const struct element *e, bool is_edge)
+{
+    struct access best = {0};
+    struct seek seek = {.variable = e->variable, .edges = is_edge};
+    struct conditions uses = b->p->bindings[e->variable->slot].uses;
+    for (uint32_t i = 0; !is_edge && i < uses.count; i++) {
+        if (!is_label_of(uses.at[i]->expr, e->variable)) continue;
+        seek.label = uses.at[i]->expr->name;
+        try_label(b, seek, uses.at[i], &best);
+    }
+    seek.label = is_edge && e->labels.count == 1 ? e->labels.at[0] : NULL;
+    if (best.type == NULL) try_label(b, seek, NULL, &best);
+    return best;
+}

@@ -1,0 +1,130 @@
+/* engines/graph/plan/cache.c: a plan is used again until a name or an index of its graph changes, or the graph has
+ * doubled or halved. */
+#include "engines/graph/plan/cache.h"
+
+#include "shard/base/mem.h"
+#include "shard/base/xxh3.h"
+
+/* A larger statement carries its data in its text, and will not come again. */
+#define CACHED_BYTES_MAX ((size_t)128 << 10)
+#define SMALL_GRAPH_ENTITIES 16
+
+/* The query that was charged for the pool may be long gone. */
+static void free_pool(struct gpool pool)
+{
+    struct gctx owner = {.scratch = pool, .bytes = SIZE_MAX};
+    gctx_free(&owner);
+}
+
+void cache_release_plan(struct cached_plan *p)
+{
+    if (p == NULL || --p->references > 0) return;
+    free_pool(p->pool);
+    mem_free(MEM_EXEC, p, sizeof *p);
+}
+
+void cache_release_statement(struct cached_statement *s)
+{
+    if (s == NULL || --s->references > 0) return;
+    for (size_t i = 0; i < CACHE_PLANS; i++)
+        cache_release_plan(s->plans[i]);
+    free_pool(s->pool);
+    mem_free(MEM_EXEC, s, sizeof *s);
+}
+
+void cache_clear(struct statement_cache *cache)
+{
+    for (size_t set = 0; set < CACHE_SETS; set++)
+        for (size_t way = 0; way < CACHE_WAYS; way++)
+            cache_release_statement(cache->sets[set][way]);
+    memset(cache, 0, sizeof *cache);
+}
+
+static void compile_statement(struct compiler *cc, void *arg)
+{
+    struct cached_statement *s = arg;
+    cc->text.data = memcpy(compiler_alloc(cc, cc->text.len), cc->text.data, cc->text.len);
+    s->text = cc->text;
+    cypher_parse(cc, &s->statement);
+    cypher_check(cc, &s->statement);
+}
+
+/* Takes a reference. What stood at `way` is overwritten. */
+static struct cached_statement *put_first(struct cached_statement **set, size_t way,
+                                          struct cached_statement *s)
+{
+    for (; way > 0; way--)
+        set[way] = set[way - 1];
+    s->references++;
+    return set[0] = s;
+}
+
+static COLD struct cached_statement *new_statement(struct gctx *c, struct bytes text)
+{
+    struct cached_statement *s = mem_zalloc(MEM_EXEC, sizeof *s);
+    s->references = 1;
+    if (compiler_run(&(struct compiler){.c = c, .pool = &s->pool, .text = text}, compile_statement,
+                     s))
+        return s;
+    cache_release_statement(s);
+    return NULL;
+}
+
+struct cached_statement *cache_statement(struct gctx *c, struct statement_cache *cache,
+                                         struct bytes text, bool *found_out)
+{
+    uint64_t hash = text.len < CACHED_BYTES_MAX ? xxh3(text) : 0;
+    struct cached_statement **set = cache->sets[hash % CACHE_SETS];
+    *found_out = true;
+    for (size_t way = 0; way < CACHE_WAYS && set[way] != NULL; way++)
+        if (set[way]->hash == hash && bytes_equal(set[way]->text, text))
+            return put_first(set, way, set[way]);
+    *found_out = false;
+    size_t before = c->bytes;
+    struct cached_statement *s = new_statement(c, text);
+    if (s == NULL || c->bytes - before > CACHED_BYTES_MAX) return s;
+    s->hash = hash;
+    cache_release_statement(set[CACHE_WAYS - 1]);
+    return put_first(set, CACHE_WAYS - 1, s);
+}
+
+static void compile_plan(struct compiler *cc, void *plan)
+{
+    plan_build(cc, plan);
+}
+
+struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,
+                               const struct gquery_options *options)
+{
+    uint64_t stamp = graph_schema_stamp(c->txn);
+    uint64_t entities = SMALL_GRAPH_ENTITIES + graph_node_count(c->txn, GRAPH_ANY) +
+                        graph_edge_count(c->txn, GRAPH_ANY);
+    for (size_t i = 0; i < CACHE_PLANS && s->plans[i] != NULL; i++) {
+        struct cached_plan *p = s->plans[i];
+        if (p->schema_stamp != stamp || entities > 2 * p->entities || p->entities > 2 * entities)
+            continue;
+        if (p->plan.no_indexes != options->no_indexes ||
+            p->plan.no_optimizer != options->no_optimizer)
+            continue;
+        p->references++;
+        return p;
+    }
+    struct cached_plan *p = mem_alloc(MEM_EXEC, sizeof *p);
+    *p = (struct cached_plan){
+        .plan = {.statement = &s->statement,
+                 .no_indexes = options->no_indexes,
+                 .no_optimizer = options->no_optimizer},
+        .references = 1,
+        .schema_stamp = stamp,
+        .entities = entities,
+    };
+    if (!compiler_run(&(struct compiler){.c = c, .pool = &p->pool, .text = s->text}, compile_plan,
+                      &p->plan)) {
+        cache_release_plan(p);
+        return NULL;
+    }
+    struct cached_plan **place = &s->plans[s->plans_made++ % CACHE_PLANS];
+    cache_release_plan(*place);
+    p->references++;
+    return *place = p;
+}

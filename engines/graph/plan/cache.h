@@ -1,0 +1,42 @@
+/* engines/graph/plan/cache.h: statements by their text, each with its plans for the graphs it last ran on. Both are
+ * counted references, so a suspended query keeps what the cache has dropped. */
+#ifndef MOON_GRAPH_CACHE_H
+#define MOON_GRAPH_CACHE_H
+
+#include "engines/graph/plan/plan.h"
+#include "engines/graph/plan/query.h"
+
+#define CACHE_SETS 64
+#define CACHE_WAYS 4
+#define CACHE_PLANS 4 /* of one statement */
+
+struct cached_plan {
+    struct plan plan;
+    struct gpool pool;
+    uint32_t references;
+    uint64_t schema_stamp;
+    uint64_t entities; /* of the graph, when it was made */
+};
+struct cached_statement {
+    struct statement statement;
+    struct gpool pool;
+    uint32_t references, plans_made;
+    uint64_t hash;
+    struct bytes text;
+    struct cached_plan *plans[CACHE_PLANS];
+};
+/* All zero is empty. In each set the one used last comes first. */
+struct statement_cache {
+    struct cached_statement *sets[CACHE_SETS][CACHE_WAYS];
+};
+
+void cache_clear(struct statement_cache *cache);
+/* These find or compile; NULL after an error. The caller releases the plan, then the statement. */
+struct cached_statement *cache_statement(struct gctx *c, struct statement_cache *cache,
+                                         struct bytes text, bool *found_out);
+struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,
+                               const struct gquery_options *options);
+void cache_release_plan(struct cached_plan *p);
+void cache_release_statement(struct cached_statement *s);
+
+#endif

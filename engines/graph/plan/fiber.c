@@ -1,0 +1,99 @@
+/* engines/graph/plan/fiber.c: setcontext() enters a new stack once. Later switches are _longjmp(), which unlike
+ * swapcontext() makes no system call. Its fortified form refuses to jump between stacks. */
+#undef _FORTIFY_SOURCE
+#include "engines/graph/plan/fiber.h"
+
+#include <setjmp.h>
+#include <sys/mman.h>
+#include <ucontext.h>
+
+#include "shard/base/assert.h"
+#include "shard/base/mem.h"
+
+#if defined(__SANITIZE_ADDRESS__) || defined(MOON_FUZZ)
+#include <sanitizer/common_interface_defs.h>
+#define LEAVING(...) __sanitizer_start_switch_fiber(__VA_ARGS__)
+#define ARRIVED(...) __sanitizer_finish_switch_fiber(__VA_ARGS__)
+#else
+#define LEAVING(...) ((void)0)
+#define ARRIVED(...) ((void)0)
+#endif
+
+/* Address space, of which a usual query touches a few pages. PLAN_OPERATORS_MAX operators with an expression of
+ * CYPHER_HEIGHT_MAX on top fit several times. */
+#define STACK_BYTES ((size_t)32 << 20)
+#define GUARD_BYTES ((size_t)64 << 10)
+
+struct fiber {
+    jmp_buf inside, outside;
+    void (*main)(void *arg);
+    void *arg, *stack;
+    bool started;
+    /* For AddressSanitizer. */
+    void *inside_frames, *outside_frames;
+    const void *outside_stack;
+    size_t outside_bytes;
+};
+
+static _Thread_local struct fiber *starting; /* makecontext() passes no pointers */
+
+struct fiber *fiber_new(void (*main)(void *arg), void *arg)
+{
+    void *stack = mmap(NULL, STACK_BYTES, PROT_READ | PROT_WRITE,
+                       MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_STACK, -1, 0);
+    if (stack == MAP_FAILED) return NULL;
+    if (mprotect(stack, GUARD_BYTES, PROT_NONE) != 0) {
+        munmap(stack, STACK_BYTES);
+        return NULL;
+    }
+    madvise(stack, STACK_BYTES, MADV_NOHUGEPAGE);
+    struct fiber *f = mem_alloc(MEM_EXEC, sizeof *f);
+    *f = (struct fiber){.main = main, .arg = arg, .stack = stack};
+    return f;
+}
+
+void fiber_free(struct fiber *f)
+{
+    if (f == NULL) return;
+    munmap(f->stack, STACK_BYTES);
+    mem_free(MEM_EXEC, f, sizeof *f);
+}
+
+static void enter(void)
+{
+    struct fiber *f = starting;
+    ARRIVED(NULL, &f->outside_stack, &f->outside_bytes);
+    f->main(f->arg);
+    assert(false);
+}
+
+static COLD __attribute__((no_sanitize_address)) void start(struct fiber *f)
+{
+    ucontext_t context;
+    getcontext(&context);
+    context.uc_stack = (stack_t){.ss_sp = f->stack, .ss_size = STACK_BYTES};
+    context.uc_link = NULL;
+    makecontext(&context, enter, 0);
+    f->started = true;
+    starting = f;
+    setcontext(&context);
+}
+
+void fiber_resume(struct fiber *f)
+{
+    if (_setjmp(f->outside) == 0) {
+        LEAVING(&f->outside_frames, f->stack, STACK_BYTES);
+        if (!f->started) start(f);
+        _longjmp(f->inside, 1);
+    }
+    ARRIVED(f->outside_frames, NULL, NULL);
+}
+
+void fiber_suspend(struct fiber *f)
+{
+    if (_setjmp(f->inside) == 0) {
+        LEAVING(&f->inside_frames, f->outside_stack, f->outside_bytes);
+        _longjmp(f->outside, 1);
+    }
+    ARRIVED(f->inside_frames, &f->outside_stack, &f->outside_bytes);
+}

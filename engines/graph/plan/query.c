@@ -1,0 +1,253 @@
+/* engines/graph/plan/query.c: the life of a query on its fiber: slices, the timeout, parameters. A finished query is kept,
+ * with its stack and some blocks of memory, to be the next one. */
+#include "engines/graph/plan/query.h"
+
+#include <inttypes.h>
+
+#include "engines/graph/plan/cache.h"
+#include "engines/graph/plan/fiber.h"
+#include "engines/graph/plan/rows.h"
+#include "shard/base/clock.h"
+#include "shard/base/mem.h"
+
+#define WORK_BETWEEN_CLOCKS 512
+#define IDLE_QUERIES_MAX 16
+#define TEXT_BYTES_MAX ((size_t)1 << 30) /* places in it are 32 bits */
+#define SHALLOW_OPERATORS_MAX 500        /* the stack of a larger plan goes back to the system */
+
+struct gquery_cache {
+    struct statement_cache statements;
+    struct gquery *idle[IDLE_QUERIES_MAX];
+    size_t idle_count;
+};
+
+struct gquery {
+    struct gctx c;
+    struct gquery_cache *cache;
+    struct fiber *fiber;
+    struct gquery_options options;
+    struct bytes text;
+    struct parameters parameters;
+    struct cached_statement *statement;
+    struct cached_plan *plan;
+    struct run run;
+    enum gquery_state state;
+    bool was_cached;
+    bool under_way;                  /* it has frames on its stack */
+    uint64_t started, slice_started; /* clock_ticks() */
+    uint32_t budget_us;
+};
+
+static uint64_t microseconds_between(uint64_t from, uint64_t to)
+{
+    return to > from ? clock_ticks_to_ns(to - from) / 1000 : 0;
+}
+
+static void suspend(struct gquery *q, enum gquery_state state)
+{
+    q->state = state;
+    if (q->run.profile != NULL) run_charge(&q->run);
+    fiber_suspend(q->fiber);
+    q->run.profiled_since = q->slice_started;
+}
+
+/* A query that has failed is still suspended from time to time, while it frees its memory. */
+static bool refuel(struct gctx *c)
+{
+    struct gquery *q = container_of(c, struct gquery, c);
+    uint64_t now = clock_ticks(), limit_ms = q->options.timeout_ms;
+    if (limit_ms > 0 && microseconds_between(q->started, now) / 1000 >= limit_ms)
+        gctx_fail(c,
+                  "Query timed out after %" PRIu64
+                  " ms: narrow the pattern, or allow more with TIMEOUT",
+                  limit_ms);
+    if (q->budget_us > 0 && microseconds_between(q->slice_started, now) >= q->budget_us)
+        suspend(q, GQUERY_SUSPENDED);
+    c->fuel = c->failed ? 0 : WORK_BETWEEN_CLOCKS;
+    return !c->failed;
+}
+
+static void read_parameters(struct compiler *cc, void *out)
+{
+    cypher_read_parameters(cc, out);
+}
+
+static bool parse(struct gquery *q)
+{
+    if (!compiler_run(&(struct compiler){.c = &q->c, .pool = &q->c.scratch, .text = q->text},
+                      read_parameters, &q->parameters))
+        return false;
+    struct bytes text =
+        bytes_view(q->text.data + q->parameters.end, q->text.len - q->parameters.end);
+    q->statement = cache_statement(&q->c, &q->cache->statements, text, &q->was_cached);
+    return q->statement != NULL;
+}
+
+static bool bind_parameters(struct gquery *q, struct gvalue *values)
+{
+    const struct statement *s = &q->statement->statement;
+    for (uint32_t i = 0; i < s->parameters.count; i++)
+        values[i].type = GV_TYPE_COUNT;
+    for (uint32_t i = 0; i < q->parameters.count; i++) {
+        const struct symbol *name = symbol_find(&s->symbols, q->parameters.at[i].key);
+        if (name != NULL && name->parameter > 0)
+            values[name->parameter - 1] = q->parameters.at[i].value;
+        if (!gctx_work(&q->c, 2)) return false;
+    }
+    for (uint32_t i = 0; i < s->parameters.count; i++) {
+        struct bytes name = s->parameters.at[i]->text;
+        if (values[i].type == GV_TYPE_COUNT)
+            return gctx_fail(&q->c,
+                             "ParameterMissing: Missing parameters: put `CYPHER %.*s=value` in "
+                             "front of the query",
+                             QUOTED(name));
+    }
+    return true;
+}
+
+static bool execute(struct gquery *q)
+{
+    struct gctx *c = &q->c;
+    struct run *r = &q->run;
+    q->plan = cache_plan(c, q->statement, &q->options);
+    if (q->plan == NULL) return false;
+    *r = (struct run){.c = c, .plan = &q->plan->plan, .options = &q->options};
+    if (q->options.mode == GQUERY_EXPLAIN) return run_explain(r);
+    const struct statement *s = r->plan->statement;
+    r->row = gpool_zeroed(c, &c->scratch, s->slot_count * sizeof *r->row);
+    r->states = gpool_zeroed(c, &c->scratch, r->plan->op_count * sizeof *r->states);
+    r->parameters = gctx_alloc(c, s->parameters.count * sizeof *r->parameters);
+    if (q->options.mode == GQUERY_PROFILE) {
+        r->profile = gpool_zeroed(c, &c->scratch, r->plan->op_count * sizeof *r->profile);
+        r->profiled_since = clock_ticks();
+    }
+    if (c->failed || !bind_parameters(q, r->parameters)) return false;
+    bool ok = run_op(r, r->plan->main.first) && (r->profile == NULL || run_explain(r));
+    return ok && !c->failed;
+}
+
+static void run_to_end(struct gquery *q)
+{
+    if (!q->options.no_statement && !parse(q)) return;
+    suspend(q, GQUERY_PARSED);
+    if (!q->c.failed && !q->options.no_statement) execute(q);
+    if (!q->c.failed && q->options.finish != NULL) q->options.finish(q->options.arg, &q->c);
+}
+
+static void fiber_main(void *arg)
+{
+    for (struct gquery *q = arg;;) {
+        q->under_way = true;
+        run_to_end(q);
+        q->run.profile = NULL;
+        q->options.timeout_ms = 0; /* the work is done */
+        pool_release(&q->c, &q->run.pool);
+        pool_release(&q->c, &q->c.scratch);
+        q->under_way = false;
+        suspend(q, q->c.failed ? GQUERY_FAILED : GQUERY_DONE);
+    }
+}
+
+struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
+                          const struct gquery_options *options)
+{
+    struct gquery *q =
+        cache->idle_count > 0 ? cache->idle[--cache->idle_count] : mem_zalloc(MEM_EXEC, sizeof *q);
+    struct fiber *fiber = q->fiber != NULL ? q->fiber : fiber_new(fiber_main, q);
+    struct gpool_block *spare = q->c.spare;
+    *q = (struct gquery){
+        .c = {.spare = spare,
+              .bytes_max = options->memory_bytes_max,
+              .fuel = WORK_BETWEEN_CLOCKS,
+              .refuel = refuel,
+              .now_us = options->now_us,
+              .random = options->seed},
+        .cache = cache,
+        .fiber = fiber,
+    };
+    q->options = *options;
+    q->started = clock_ticks();
+    if (fiber == NULL)
+        gctx_fail(&q->c, "There is no memory for another query: try again when others have ended");
+    if (text.len > TEXT_BYTES_MAX)
+        gctx_fail(&q->c, "The query is longer than 1 GiB: send it in parts");
+    uint8_t *copy = q->c.failed ? NULL : gctx_alloc(&q->c, text.len);
+    if (copy == NULL)
+        q->state = GQUERY_FAILED;
+    else if (text.len > 0)
+        memcpy(copy, text.data, text.len);
+    q->text = bytes_view(copy, text.len);
+    return q;
+}
+
+enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us)
+{
+    if (q->state == GQUERY_DONE || q->state == GQUERY_FAILED) return q->state;
+    q->budget_us = budget_us;
+    q->slice_started = clock_ticks();
+    fiber_resume(q->fiber);
+    return q->state;
+}
+
+static void destroy(struct gquery *q)
+{
+    gctx_free(&q->c);
+    fiber_free(q->fiber);
+    mem_free(MEM_EXEC, q, sizeof *q);
+}
+
+void gquery_free(struct gquery *q)
+{
+    while (q->under_way) {
+        gctx_fail(&q->c, "The query was cancelled");
+        gquery_step(q, 0);
+    }
+    bool deep = q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX;
+    gpool_free(&q->c, &q->c.scratch);
+    cache_release_plan(q->plan);
+    cache_release_statement(q->statement);
+    if (deep || q->cache->idle_count == IDLE_QUERIES_MAX)
+        destroy(q);
+    else
+        q->cache->idle[q->cache->idle_count++] = q;
+}
+
+struct gquery_cache *gquery_cache_new(void)
+{
+    return mem_zalloc(MEM_EXEC, sizeof(struct gquery_cache));
+}
+
+void gquery_cache_free(struct gquery_cache *cache)
+{
+    while (cache->idle_count > 0)
+        destroy(cache->idle[--cache->idle_count]);
+    cache_clear(&cache->statements);
+    mem_free(MEM_EXEC, cache, sizeof *cache);
+}
+
+struct gctx *gquery_context(struct gquery *q)
+{
+    return &q->c;
+}
+
+bool gquery_writes(const struct gquery *q)
+{
+    return q->statement != NULL && q->statement->statement.query->writes;
+}
+
+bool gquery_was_cached(const struct gquery *q)
+{
+    return q->was_cached;
+}
+
+uint32_t gquery_column_count(const struct gquery *q)
+{
+    const struct clause *result =
+        q->statement != NULL ? q->statement->statement.query->result : NULL;
+    return result != NULL ? result->items.count : 0;
+}
+
+struct bytes gquery_column(const struct gquery *q, uint32_t index)
+{
+    return q->statement->statement.query->result->items.at[index].symbol->text;
+}
