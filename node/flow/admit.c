@@ -133,6 +133,10 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
+    if (flows.loading && !writes && strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
+        dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
+        return false;
+    }
     if (fc == NULL || !c->session.readonly) return true;
     if (fc->max_lag_ms != 0 && !is_fresh(fc->max_lag_ms, now_ms)) return redirect(c, rq, a->slot);
     if (fc->after == NULL || flow__token_is_applied(fc->after)) return true;

@@ -125,8 +125,11 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
     struct flow_worker *fw = container_of(t, struct flow_worker, tap);
     if (unlikely(head->txid != 0)) stat_bump(&fw->tx_units, 1);
     if (!flows.leads) {
-        /* A command that was under way when this node ceased to be the primary. */
-        if (unlikely(!fw->applying)) flow__diverge(false);
+        if (likely(fw->applying)) return;
+        if (head->engine == 0 && head->opcode == OP_TX)
+            fw->moved = true; /* no effect: a script has read several shards */
+        else
+            flow__diverge(false); /* a write that was under way when this node was demoted */
         return;
     }
     uint32_t flow = fw->worker->shard.index;

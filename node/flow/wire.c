@@ -130,7 +130,7 @@ static bool is_joined(const uint8_t *at, const uint8_t *end)
 bool flow_group_scan(struct bytes units, const struct flow_layout *layout, struct flow_group *out)
 {
     struct journal_unit_raw later, *u = &out->first;
-    out->bytes = out->units = 0;
+    out->bytes = 0;
     out->shards = out->txid = 0;
     out->flows = UINT64_C(1) << layout->flow;
     do {
@@ -147,7 +147,6 @@ bool flow_group_scan(struct bytes units, const struct flow_layout *layout, struc
             out->flows = u->shards_mask;
         }
         out->bytes += u->bytes;
-        out->units++;
         u = &later;
     } while (is_joined(units.data + out->bytes, units.data + units.len));
     return (out->flows >> layout->flow & 1) && out->flows >> (layout->flows - 1) <= 1;

@@ -98,7 +98,6 @@ MUST_CHECK enum rc flow_message_take(struct bytes *in, struct flow_message *out,
 /* Units that are applied together. */
 struct flow_group {
     size_t bytes;
-    uint32_t units;
     uint64_t shards; /* bits: those of the replica that it concerns */
     uint64_t txid;   /* 0, or it is a part of a transaction … */
     uint64_t flows;  /* … over these flows; else its own */

@@ -153,6 +153,7 @@ static uint8_t *merge_all(struct exec *x, uint32_t first, bool *any_dense)
 static void keep_estimate(struct exec *x, uint64_t count)
 {
     struct bytes key = x->argv[1];
+    if (shard_keeps_keys(x->shard->shared)) return; /* a replica changes nothing by itself */
     if (x->replay || !exec_try_reserve(x, key.len + 64)) return;
     struct change c;
     exec_open(x, key, &c);

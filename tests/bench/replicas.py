@@ -1,0 +1,143 @@
+#!/usr/bin/env python3
+"""What a replica in a cluster costs, beside redis-server. The primary has the first CPU; replica and generator share the last.
+
+    tests/bench/replicas.py full-sync | latency | modes | cut
+
+full-sync  seconds until a new replica has all keys, of an idle primary
+latency    p99 of GET at a fixed rate, without and during a full sync
+modes      SET at pipeline 16: alone, with an async replica, in sync mode
+cut        the flows are cut for 10 s under writes: what is copied afterwards
+"""
+import argparse
+import contextlib
+import json
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import time
+
+from servers import binaries, cpu_us_of
+
+sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+from moonlib.cluster import Cluster, soon, start_cluster
+from moonlib.flows import STEADY, BusProxy, add_proxied_primary, add_replica, caught_up, copies, replication
+from moonlib.groups import set_mode
+from moonlib.server import start_oracle
+
+FIRST, LAST = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
+
+
+def pin(server, cpu):
+    for thread in os.listdir(f"/proc/{server.pid}/task"):
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setaffinity(int(thread), {cpu})
+    return server
+
+
+def bench(server, *options):
+    argv = [binaries()[1], "bench", "-p", server.port, "--cpu", LAST, "--warmup", 0, "-o", "json", *options]
+    before = cpu_us_of(server.pid)
+    result = json.loads(subprocess.run(list(map(str, argv)), capture_output=True, check=True).stdout)["tests"][0]
+    return {**result, "cpu_us": (cpu_us_of(server.pid) - before) / result["requests"]}
+
+
+def load(server, keys):
+    bench(pin(server, FIRST), "-t", "load", "-r", keys, "-P", 64)
+
+
+@contextlib.contextmanager
+def moon_pair(args, keys):
+    """A primary with data, and a node that is no replica yet."""
+    with start_cluster(primaries=1, appendonly=args.appendonly, args=[*STEADY, "--auto-aof-rewrite-percentage", 0]) as cluster:
+        pin(cluster.add().server, LAST)
+        load(cluster.nodes[0].server, keys)
+        yield cluster.nodes
+
+
+@contextlib.contextmanager
+def redis_pair(keys):
+    settings = ["--repl-diskless-sync-delay", 0, "--repl-diskless-load", "on-empty-db", "--rdbcompression", "no"]  # its fastest
+    with start_oracle(settings) as primary, start_oracle(settings) as replica:
+        load(primary, keys)
+        yield primary, pin(replica, LAST)
+
+
+def seconds_to_follow(replica, *command):
+    with replica.client(timeout=120) as client:
+        begun = time.monotonic()
+        client.call(*command)
+        soon(lambda: b"master_link_status:up" in client.call("INFO", "replication"))
+        return time.monotonic() - begun
+
+
+def full_sync(args):
+    with moon_pair(args, args.keys) as (primary, replica):
+        ours = seconds_to_follow(replica, "CLUSTER", "REPLICATE", primary.id)
+        assert replica.call("DBSIZE") == args.keys
+    with redis_pair(args.keys) as (primary, replica):
+        theirs = seconds_to_follow(replica, "REPLICAOF", "127.0.0.1", primary.port)
+    print(f"{args.keys:,} keys: moon {ours:.2f} s, redis-server {theirs:.2f} s: {theirs / ours:.1f} times the rate")
+
+
+def latency(args):
+    with moon_pair(args, args.keys) as (primary, replica):
+        for thread in os.listdir(f"/proc/{replica.server.pid}/task"):  # it must not delay the generator
+            os.sched_setscheduler(int(thread), os.SCHED_IDLE, os.sched_param(0))
+        reads = ["-t", "get", "-r", args.keys, "--rate", 20000, "-d", 1]
+        print("without, µs:", bench(primary.server, *reads)["latency_us"])
+        replica.call("CLUSTER", "REPLICATE", primary.id)
+        soon(lambda: copies(replica)[0])
+        print("during, µs: ", bench(primary.server, *reads)["latency_us"])
+        assert replication(replica)["master_sync_in_progress"], "the sync ended first: take more keys"
+
+
+def print_sets(name, server):
+    runs = [bench(server, "-t", "set", "-P", 16, "-d", 1) for _ in range(3)]
+    rate, cpu = (statistics.median(run[field] for run in runs) for field in ("ops_per_s", "cpu_us"))
+    print(f"{name:26} {rate:10,.0f} SET/s  {cpu:.3f} µs of the primary's CPU each", flush=True)
+
+
+def modes(args):
+    with moon_pair(args, 1_000_000) as (primary, replica):
+        print_sets("moon alone", primary.server)
+        seconds_to_follow(replica, "CLUSTER", "REPLICATE", primary.id)
+        for mode in ("async", "sync", "sync-fsync")[:3 if args.appendonly == "yes" else 2]:
+            set_mode([primary, replica], mode)
+            print_sets(f"moon {mode}", primary.server)
+        assert copies(replica) == (1, 0)
+    with redis_pair(1_000_000) as (primary, replica):
+        print_sets("redis-server alone", primary)
+        seconds_to_follow(replica, "REPLICAOF", "127.0.0.1", primary.port)
+        print_sets("redis-server with replica", primary)
+
+
+def cut(args):
+    with contextlib.closing(BusProxy()) as proxy, Cluster(appendonly=args.appendonly, args=STEADY) as cluster:
+        primary = add_proxied_primary(cluster, proxy)
+        load(primary.server, args.keys)
+        replica = add_replica(cluster, primary, proxy)
+        pin(replica.server, LAST)
+        caught_up(primary, replica)
+        with proxy.cut():
+            bench(primary.server, "-t", "set", "-r", args.keys, "-P", 16, "--rate", 200000, "-d", 10)
+            backlog, begun = replication(primary)["flow_backlog_bytes"], time.monotonic()
+        caught_up(primary, replica)
+        full, repairs = copies(replica)
+        print(f"{backlog >> 20} MiB caught up in {time.monotonic() - begun:.1f} s, by {full - 1} full syncs and {repairs} repairs")
+
+
+def main():
+    parts = {"full-sync": full_sync, "latency": latency, "modes": modes, "cut": cut}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("part", choices=parts)
+    parser.add_argument("--keys", type=int, default=5_000_000)
+    parser.add_argument("--appendonly", choices=("no", "yes"), default="no", help="of Moon; redis-server has no log")
+    args = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the servers end too
+    parts[args.part](args)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,287 @@
+"""Replicas in a cluster: docs/durability.md. Random commands of all families: tests/compat/test_group_replicas.py."""
+import contextlib
+import select
+import struct
+
+import pytest
+
+from moonlib.certs import Certificates
+from moonlib.cluster import Cluster, soon, start_cluster
+from moonlib.faulty import fixture_library  # noqa: F401
+from moonlib.flows import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, reader, replication, write
+from moonlib.groups import ask, hand_over, in_sync, set_mode
+from moonlib.resp import ReplyError, encode
+from moonlib.slots import key_on
+from moonlib.together import together
+
+LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return 1 end)"
+INCR_ALL = "#!lua flags=allow-cross-slot-keys\nfor _, k in ipairs(ARGV) do redis.call('INCR', k) end"
+GET_ALL = "#!lua flags=allow-cross-slot-keys,no-writes\nlocal r = {} for i, k in ipairs(ARGV) do r[i] = redis.call('GET', k) end return r"
+
+
+def samples():
+    many = range(1500)  # saved in pieces
+    return [*(("SET", f"k{i}", i) for i in range(200)), ("SET", "long", "x" * 1_200_000), ("SET", "timed", 1, "EX", 9000),
+            ("RPUSH", "list", *many), ("SADD", "set", *many), ("HSET", "hash", *many), ("ZADD", "zset", *many),
+            ("HSET", "doc:1", "t", "moon"), ("HEXPIRE", "doc:1", 9000, "FIELDS", 1, "t"), ("XADD", "stream", "*", "a", 1),
+            ("XGROUP", "CREATE", "stream", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "stream", ">"),
+            ("FUNCTION", "LOAD", LIBRARY % ("old", "old")), ("FT.CREATE", "old", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")]
+
+
+@contextlib.contextmanager
+def proxied(shards, **options):
+    with contextlib.closing(BusProxy()) as proxy, Cluster(**options) as cluster:
+        cluster.proxy, cluster.primary = proxy, add_proxied_primary(cluster, proxy, shards=shards)
+        yield cluster
+
+
+@pytest.fixture(name="pair", scope="module")
+def fixture_pair(library, tmp_path_factory):
+    """A primary of two shards and a replica of more, whose disk can be told to hang."""
+    order = tmp_path_factory.mktemp("disk") / "order"
+    with proxied(2, appendonly="yes", args=[*STEADY, "--appendfsync", "no"]) as cluster:
+        cluster.disk = order
+        cluster.replica = add_replica(cluster, cluster.primary, cluster.proxy, shards=4, io="epoll", prefix=[
+            "env", f"LD_PRELOAD={library}", f"MOON_FAULT={order}", "ASAN_OPTIONS=verify_asan_link_order=0"])
+        yield cluster
+
+
+@pytest.fixture(name="group")
+def fixture_group(pair):
+    set_mode(pair.nodes, "async")
+    pair.primary.call("FLUSHALL")
+    caught_up(pair.primary, pair.replica)
+    return pair.primary, pair.replica, pair.proxy
+
+
+def send_write(primary, client, *words):
+    """Returns when the command has run."""
+    before = replication(primary)["master_repl_offset"]
+    client.send(encode(words))
+    soon(lambda: replication(primary)["master_repl_offset"] > before)
+
+
+def are_silent(*clients):
+    return not select.select([client.socket for client in clients], [], [], 0.05)[0]
+
+
+def test_a_full_sync_replaces_keys_functions_and_indexes(group):
+    primary, replica, _ = group
+    write(primary, samples())
+    assert_equal(primary, replica)
+    replica.stop()
+    write(primary, [("FUNCTION", "DELETE", "old"), ("FUNCTION", "LOAD", LIBRARY % ("new", "new")), ("DEL", "k1"),
+                    ("FT.DROPINDEX", "old"), ("FT.CREATE", "new", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")])
+    replica.start(shards=3)  # with another number of shards it has no position
+    assert_equal(primary, replica)
+    assert copies(replica)[0] >= 1
+    soon(lambda: replica.call("FT.SEARCH", "new", "moon", "NOCONTENT") == [1, b"doc:1"])
+    primary.call("FT.DROPINDEX", "new", "DD")
+    assert_equal(primary, replica)
+
+
+def test_a_cut_link_and_a_killed_replica_copy_nothing(group):
+    primary, replica, proxy = group
+    before = copies(replica)
+    with proxy.cut():
+        write(primary, (("INCR", f"k{i % 50}") for i in range(500)))
+        soon(lambda: replication(replica)["master_link_status"] == "down")
+        assert primary.call("WAIT", 1, 10) == 0 and replication(primary)["flow_uncommitted_bytes"] > 0
+    assert_equal(primary, replica)
+    assert copies(replica) == before
+    replica.call("BGREWRITEAOF")
+    soon(lambda: "aof_rewrites:1" in replica.text("INFO", "persistence"))
+    replica.kill()
+    write(primary, (("INCR", f"k{i}") for i in range(100)))
+    replica.start()
+    assert_equal(primary, replica)
+    assert copies(replica) == (0, 0)
+
+
+def test_beyond_the_backlog_only_changed_slots_are_copied(group):
+    primary, replica, proxy = group
+    write(primary, (("SET", f"k{i}", i) for i in range(100)))
+    caught_up(primary, replica)
+    before = replication(replica)
+    primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
+    with proxy.cut():
+        write(primary, [("DEL", "k1"), *(("SET", "hot", str(i) * 50_000) for i in range(60))])
+        soon(lambda: replication(primary)["flow_backlog_bytes"] < 2 << 20)
+    primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 256mb 0 0")
+    assert_equal(primary, replica)
+    assert replication(replica)["flow_repaired_slots"] == before["flow_repaired_slots"] + 2
+
+
+def test_a_reader_sees_no_half_of_a_transaction(group):
+    primary, replica, _ = group
+    keys, rounds = [key_on(shard, 6) for shard in range(6)], 10
+    before = copies(replica)
+
+    def read():
+        with reader(replica) as client:
+            while (seen := set(client.call("EVAL", GET_ALL, 0, *keys))) != {b"%d" % rounds}:
+                assert len(seen) == 1
+
+    together(read, lambda: [primary.call("EVAL", INCR_ALL, 0, *keys) for _ in range(rounds)])
+    assert copies(replica) == before
+
+
+def test_in_sync_mode_a_write_and_its_readers_wait_for_the_replica(group):
+    primary, replica, proxy = group
+    set_mode([primary, replica], "sync")
+    with primary.client(timeout=60) as writer, primary.client(timeout=60) as looker, primary.client(timeout=60) as popper:
+        popper.send(encode(["BLPOP", "list", 0]))
+        soon(lambda: "blocked_clients:1" in primary.text("INFO", "clients"))
+        assert writer.call("CLIENT", "DURABILITY", "async") == b"OK" and writer.call("CLIENT", "DURABILITY") == b"sync"
+        with proxy.stalled():
+            send_write(primary, writer, "RPUSH", "list", "a", "b")
+            looker.send(encode(["LLEN", "list"]))
+            assert primary.call("GET", "other") is None and are_silent(writer, looker, popper)
+        assert [writer.read_raw(), looker.read_raw()] == [b":2\r\n", b":1\r\n"] and popper.read_raw().endswith(b"a\r\n")
+        assert reader(replica).call("LLEN", "list") == 1
+
+
+def test_a_connection_may_ask_for_more_than_its_group(group, pair):
+    primary, _, proxy = group
+    with primary.client(timeout=60) as sync, primary.client(timeout=60) as fsync:
+        sync.call("CLIENT", "DURABILITY", "SYNC")
+        fsync.call("CLIENT", "DURABILITY", "sync-fsync")
+        with proxy.stalled():
+            send_write(primary, sync, "INCR", "a")
+            assert primary.call("INCR", "a") == 2 and are_silent(sync)
+        assert sync.read_raw() == b":1\r\n"
+        pair.disk.write_text("hang log-\n")
+        try:
+            send_write(primary, fsync, "INCR", "a")
+            assert sync.call("INCR", "a") == 4 and are_silent(fsync)
+        finally:
+            pair.disk.unlink()
+        assert fsync.read_raw() == b":3\r\n" and fsync.call("FLUSHALL") == b"OK"
+        assert fsync.call("WAITAOF", 0, 1, 0)[1] == 1
+        assert fsync.pipeline([["RESET"], ["CLIENT", "DURABILITY"]])[1] == b"async"
+
+
+def test_reads_on_a_replica(group):
+    primary, replica, proxy = group
+    primary.call("SET", "a", 1)
+    assert replica.error("GET", "a") == f"MOVED 15495 127.0.0.1:{primary.port}" and replica.error("FLUSHALL").startswith("READONLY")
+    caught_up(primary, replica)
+
+    def get(*options):
+        with reader(replica, *options) as client:
+            return client.call_raw("GET", "a")[:6]
+
+    assert reader(replica).call_raw("SET", "a", 2).startswith(b"-MOVED")
+    soon(lambda: get("MAXLAG", 60000) == b"$1\r\n1\r")
+    with proxy.stalled():
+        primary.call("SET", "a", 2)
+        token = primary.call("CLIENT", "TOKEN")
+        assert [get(), get("AFTER", token), get("maxlag", 500)] == [b"$1\r\n1\r", b"-MOVED", b"-MOVED"]
+    soon(lambda: get("AFTER", token) == b"$1\r\n2\r")
+    for words, error in (("READONLY AFTER 1-", "CLIENT TOKEN"), ("READONLY AFTER " + "1-" * 99 + "1", "CLIENT TOKEN"),
+                         ("READONLY AFTER 1-2-3", "another group"), ("READONLY MAXLAG -1", "positive"),
+                         ("READONLY MAXLAG", "wrong number"), ("CLIENT DURABILITY fast", "sync-fsync")):
+        assert error in replica.error(*words.split()), words
+
+
+def test_a_replica_changes_nothing_by_itself(group):
+    primary, replica, _ = group
+    before = copies(replica)
+    write(primary, [("SET", "a", 1, "PX", 50), ("HSET", "h", "f", 1), ("HPEXPIRE", "h", 50, "FIELDS", 1, "f"),
+                    ("PFADD", "p", 1), ("CLIENT", "PAUSE", 60000, "WRITE")])
+    caught_up(primary, replica)
+    with reader(replica) as client:
+        soon(lambda: client.pipeline([("GET", "a"), ("HGETALL", "h")])[0] is None)
+        assert client.call("PFCOUNT", "p") == 1
+    primary.call("CLIENT", "UNPAUSE")
+    soon(lambda: replica.call("DBSIZE") == 1)
+    assert_equal(primary, replica)
+    assert copies(replica) == before
+
+
+def message(kind, body):
+    head, crc = struct.pack("<BBHI", kind, 0, 0, len(body)), 0xFFFFFFFF
+    for byte in head + body:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return head + struct.pack("<I", crc ^ 0xFFFFFFFF) + body
+
+
+@pytest.mark.parametrize("instead, reason", [
+    (message(1, struct.pack("<I", 2)), "another version"), (message(1, struct.pack("<I44x", 1)), "same topology"),
+    (message(10, bytes(24)), "out of order"), (b"\1\0\0\0" + b"\xff" * 99, "too long"), (message(1, b"ab")[:-1] + b"x", "checksum")])
+def test_a_bad_handshake_is_refused_with_its_reason(group, instead, reason):
+    _, replica, proxy = group
+    seen = len(replica.log())
+    proxy.to_primary = lambda _: instead
+    try:
+        proxy.break_flows()
+        soon(lambda: reason in replica.log()[seen:])
+    finally:
+        proxy.to_primary = None
+
+
+def test_changed_bytes_are_not_applied(group):
+    primary, replica, proxy = group
+    proxy.to_replica = lambda data: data.replace(b"right", b"wrong")
+    primary.call("SET", "a", "right")
+    soon(lambda: f"{primary.id}: a message with a wrong checksum" in replica.log())
+    proxy.to_replica = None
+    assert_equal(primary, replica)
+
+
+def test_half_a_copy_is_never_read_nor_taken_for_whole(group):
+    primary, replica, proxy = group
+    with proxy.cut():
+        primary.call("SET", "a", "right")
+        replica.stop()
+        proxy.to_replica = lambda data: data.replace(b"right", b"wrong")
+        replica.start(shards=2)
+    soon(lambda: copies(replica)[0] > 0)
+    with proxy.cut():
+        replica.stop()
+        replica.start()
+        soon(lambda: replica.error("KEYS", "*").startswith("LOADING"))
+        soon(lambda: reader(replica).call_raw("GET", "a").startswith(b"-MOVED"))
+        proxy.to_replica = None
+    assert_equal(primary, replica)
+
+
+def test_planned_failovers_over_tls_copy_nothing(tmp_path):
+    certs = Certificates(tmp_path)
+    args = [*STEADY, "--tls-cluster-name", "node", *certs.args(certs.make("node", "DNS:node"))]
+    with start_cluster(primaries=1, args=args) as cluster:
+        write(cluster.nodes[0], samples())
+        cluster.add(cluster.nodes[0], shards=2)
+        before = {node: copies(node) for node in in_sync(cluster.nodes)}
+        for i in range(2):
+            hand_over(in_sync(cluster.nodes)[1])
+            ask(cluster.nodes, "INCR", f"k{i}")
+        assert_equal(*in_sync(cluster.nodes))
+        assert {node: copies(node) for node in cluster.nodes} == before
+
+
+def test_a_killed_primary_returns_and_drops_what_only_it_had():
+    with proxied(2, appendonly="yes", args=["--cluster-replica-no-failover", "yes"]) as cluster:
+        old = cluster.primary
+        write(old, (("SET", key, "kept") for key in "abcd"))
+        new, other = (add_replica(cluster, old, cluster.proxy, shards=shards) for shards in (1, 2))
+        cluster.settle()
+        in_sync(cluster.nodes)
+        before = copies(other)
+        with cluster.proxy.cut():
+            for words in (("SET", "a", "lost"), ("DEL", "b"), ("SET", "e", "lost")):
+                ask([old], *words)
+            old.kill()
+        soon(lambda: new.error("CLUSTER", "FAILOVER", "TAKEOVER") == "" or new.call("ROLE")[0] == b"master")
+        for key in "ac":
+            ask([new], "APPEND", key, "+")
+        old.start()
+        in_sync(cluster.nodes)
+        expected = [ask([new], "GET", key) for key in "abcde"]
+        assert expected[0].startswith(b"kept+") and expected[1::3] == [b"kept", None]
+        for client in map(reader, (old, other)):
+            replies = soon(lambda c=client: (r := c.pipeline([("GET", k) for k in "abcde"])) and not isinstance(r[0], ReplyError) and r)
+            assert replies == expected
+        assert replication(old)["flow_repaired_slots"] == 3 and copies(other) == before
