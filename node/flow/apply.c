@@ -7,6 +7,7 @@
 
 #define SLICE_NS 500000u /* of a pass */
 #define BATCH_GROUPS 16u /* prefetched together; between two looks at the clock */
+#define BATCH_STRINGS 128u
 
 /* Whole groups. Each reader holds the block that it is in; the last to leave one frees it. */
 struct flow_block {
@@ -203,6 +204,16 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
         (void)db_prefetch_record(s->ks, &keys[i]);
 }
 
+static bool load_strings(struct shard *s, struct reader *r)
+{
+    const struct buf *b = &r->block->bytes;
+    shard_tx_begin(s, 0, 0);
+    size_t done = shard_load_strings(s, bytes_view(b->data + r->at, b->len - r->at), BATCH_STRINGS);
+    shard_tx_end(s);
+    r->at += done;
+    return done > 0;
+}
+
 /* False: there was nothing to do. A batch is one group of the own log, so none of its units is told to wait. */
 static bool apply_batch(struct flow_worker *fw, uint32_t flow)
 {
@@ -211,6 +222,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     struct flow_group groups[BATCH_GROUPS];
     uint32_t count = 0;
     if (!flow__reads(fw, flow) || r->stands || !has_units(r, flow)) return false;
+    if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
     for (size_t at = r->at; count < BATCH_GROUPS && at < r->block->bytes.len; count++) {
         if (!scan(r, at, flow, &groups[count])) {
             damage("a malformed unit", &(struct buf){.len = 0});

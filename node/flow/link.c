@@ -5,6 +5,7 @@
 #include "shard/rt/tls.h"
 
 #define IN_BYTES_MAX (64u << 20) /* far more than arrives between two passes */
+#define SEND_MS_MAX 60000u /* a replica that takes nothing must not hold up checkpoints for ever */
 
 static struct flow_link *link_of(struct io_stream *s)
 {
@@ -92,6 +93,8 @@ bool flow_link_next(struct flow_link *l, struct flow_message *out)
     uint64_t now_ms = reactor_mono_ms(l->reactor);
     if (l->heard_ms == 0 || l->paused) l->heard_ms = now_ms;
     if (now_ms > l->heard_ms + FLOW_SILENCE_MS) l->broken = "the other end is silent";
+    if (flow_link_busy(l) && now_ms > l->send_ms + SEND_MS_MAX)
+        l->broken = "the other end takes nothing";
     if (l->in.len == 0) return false;
     const char *why = NULL;
     struct bytes rest = bytes_view(l->in.data + l->taken, l->in.len - l->taken);
@@ -123,5 +126,6 @@ void flow_link_flush(struct flow_link *l)
         l->broken = "the TLS session failed";
     }
     l->out.len = 0;
+    l->send_ms = reactor_mono_ms(l->reactor);
     if (l->wire.len > 0) io_stream_send(l->reactor->io, &l->stream, l->wire.data, l->wire.len);
 }

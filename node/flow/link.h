@@ -15,7 +15,7 @@ struct flow_link {
     struct tls *tls;
     struct buf in, out, wire; /* received; to be sent; with the kernel */
     size_t taken;             /* of `in` */
-    uint64_t heard_ms;
+    uint64_t heard_ms, send_ms;
     bool paused, closing;
     const char *broken; /* NULL, or why it is of no use any more */
 };

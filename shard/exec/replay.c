@@ -10,6 +10,8 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
+#include "shard/journal/record.h"
+#include "shard/types/str.h"
 
 #define PARTS_MAX 8u /* of a copy of a copy …, each with another number of shards */
 
@@ -231,6 +233,44 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
     enum rc rc = apply_command(s, &r, &u, why);
     arena_rewind(&s->scratch, mark);
     return rc;
+}
+
+static bool load_string(struct exec *x, struct journal_unit_raw *u)
+{
+    struct bytes args[2];
+    struct change c;
+    if (u->flags != 0 || u->opcode != OP_SET || u->slot == JOURNAL_SLOT_ALL) return false;
+    if (x->shards > 1 && slot_shard(u->slot, x->shards) != x->shard_index) return true;
+    if (!journal_unit_arg(&u->args, &args[0]) || !journal_unit_arg(&u->args, &args[1]) ||
+        u->args.len > 0)
+        return false;
+    x->key = (struct db_key){.name = args[0], .hash = hash_bytes(args[0]), .slot = u->slot};
+    exec_open_at(x, x->key, &c);
+    if (c.e.record != NULL || (c.e.record = str_try_new(args[0], args[1], -1)) == NULL) {
+        exec_put_back(x, &c);
+        return false;
+    }
+    if (!exec_commit(x, &c, NOTIFY_STRING, NULL)) return false;
+    exec_log(x, &c, OP_SET, args, 2);
+    return true;
+}
+
+size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max)
+{
+    struct buf none = {.tag = MEM_EXEC};
+    struct reply reply = {.out = &none, .proto = 2, .muted = true};
+    struct journal_unit_raw u;
+    struct run r;
+    size_t at = 0;
+    begin(s, &r, &reply, REPLAY_UNIT);
+    r.x.spec = s->by_opcode[OP_SET];
+    struct arena_mark mark = arena_mark(&s->scratch);
+    while (max-- > 0 && journal_unit_decode(units.data + at, units.len - at, &u) == RC_OK &&
+           load_string(&r.x, &u))
+        at += u.bytes;
+    if (unlikely(r.x.events != NULL)) exec__tell_events(&r.x);
+    arena_rewind(&s->scratch, mark);
+    return at;
 }
 
 enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)

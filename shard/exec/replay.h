@@ -24,6 +24,10 @@ struct shard;
  * no copy of where it was logged. The last two say why; nothing was changed. */
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_unit *u, struct buf *why);
 
+/* The bulk of a snapshot, quicker than by shard_apply(): of encoded units (journal/record.h), at most `max` as long as they
+ * are plain SETs of new keys; those of other shards are passed over. Returns the bytes that are done. Inside shard_tx_begin(). */
+size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max);
+
 /* A value that was built elsewhere, by this thread: it becomes the key's, as if a command had written it. RC_AGAIN, RC_NOSPACE,
  * RC_IO: as above, and r is still the caller's; else it is taken. */
 MUST_CHECK enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r);

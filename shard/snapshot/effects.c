@@ -5,6 +5,7 @@
 
 #include "shard/exec/log_value.h"
 #include "shard/snapshot/list_copy.h"
+#include "shard/types/str.h"
 #include "shard/types/value_walk.h"
 
 #define HELD_MAX 16u     /* big values read at a time; more are read at once */
@@ -152,14 +153,10 @@ static void walk(struct snap_effects *c, uint8_t db, uint16_t slot, const struct
     db_walk_hold(c->shard->ks, &h->held);
 }
 
-/* Expired keys, too: what runs at an earlier time than the snapshot's may still have seen them. */
-static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *r)
+static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const struct record *r)
 {
-    struct snap_effects *c = ctx;
     struct snap_held h; /* not zeroed as a whole: its iterators are large */
-    if (c->slots != NULL && !(c->slots[slot / 64] >> slot % 64 & 1)) return;
     if (unlikely(record_is_full(r)) && value_walk_fits(r)) {
-        stat_bump(&c->keys, 1);
         walk(c, db, slot, r);
         return;
     }
@@ -170,10 +167,25 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     h.db = db;
     h.walks = h.detached = false;
     h.copy = NULL;
-    stat_bump(&c->keys, 1);
     for (uint32_t i = 0; i < PIECES_AT_ONCE || c->held_count == HELD_MAX; i++)
         if (!save_piece(&h)) return;
     hold(&h);
+}
+
+/* Expired keys, too: what runs at an earlier time than the snapshot's may still have seen them. */
+static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *r)
+{
+    struct snap_effects *c = ctx;
+    char digits[NUM_I64_TEXT_MAX];
+    if (c->slots != NULL && !(c->slots[slot / 64] >> slot % 64 & 1)) return;
+    stat_bump(&c->keys, 1);
+    if (record_type(r) != VALUE_STRING || record_expire_ms(r) >= 0 || str_len(r) > UNIT_BYTES) {
+        save_value(c, db, slot, r);
+        return;
+    }
+    /* The commonest key needs none of the state for pieces. */
+    const struct journal_head head = {.opcode = OP_SET, .slot = slot, .db = db};
+    c->out.unit(&c->out, &head, false, (struct bytes[]){record_key(r), str_view(r, digits)}, 2);
 }
 
 /* ---- steps */

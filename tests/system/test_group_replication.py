@@ -70,9 +70,15 @@ def test_a_full_sync_replaces_keys_functions_and_indexes(group):
     write(primary, samples())
     assert_equal(primary, replica)
     replica.stop()
+    write(primary, [("VADD", "vectors", "VALUES", 2, 1, 0, "east"), ("FT.SUGADD", "words", "moon", 1)])
     write(primary, [("FUNCTION", "DELETE", "old"), ("FUNCTION", "LOAD", LIBRARY % ("new", "new")), ("DEL", "k1"),
                     ("FT.DROPINDEX", "old"), ("FT.CREATE", "new", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")])
     replica.start(shards=3)  # with another number of shards it has no position
+    caught_up(primary, replica)
+    primary.call("VADD", "vectors", "VALUES", 2, 0, 1, "north")
+    caught_up(primary, replica)
+    assert reader(replica).pipeline([("VSIM", "vectors", "ELE", "east"), ("FT.SUGGET", "words", "mo")]) == [[b"east", b"north"], [b"moon"]]
+    write(primary, [("DEL", "vectors"), ("DEL", "words")])
     assert_equal(primary, replica)
     assert copies(replica)[0] >= 1
     soon(lambda: replica.call("FT.SEARCH", "new", "moon", "NOCONTENT") == [1, b"doc:1"])
@@ -100,7 +106,7 @@ def test_a_cut_link_and_a_killed_replica_copy_nothing(group):
 
 def test_beyond_the_backlog_only_changed_slots_are_copied(group):
     primary, replica, proxy = group
-    write(primary, (("SET", f"k{i}", i) for i in range(100)))
+    write(primary, (("RPUSH", f"{tag}k{i}", i) for i in range(200) for tag in ("", "{k1}")))
     caught_up(primary, replica)
     before = replication(replica)
     primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
