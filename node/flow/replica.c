@@ -47,7 +47,9 @@ static void begin_streaming(void)
         in->received = plan->start.offset[i];
         in->snapshot_due = plan->kind != FLOW_CONTINUE;
         in->told = (struct flow_ack){.applied = 0};
-        in->pong.stamp = in->snapshot_bytes = in->fresh_ms = 0;
+        in->pong.stamp = 0;
+        in->snapshot_bytes = 0;
+        in->fresh_ms = 0;
     }
     flow__apply_begin(node.workers[0]);
     flows.resyncs[plan->kind]++;
