@@ -10,7 +10,7 @@ from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.faulty import fixture_library  # noqa: F401
 from moonlib.flows import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, reader, replication, write
 from moonlib.groups import ask, hand_over, in_sync, set_mode
-from moonlib.resp import ReplyError, encode
+from moonlib.resp import encode
 from moonlib.slots import key_on
 from moonlib.together import together
 
@@ -288,6 +288,5 @@ def test_a_killed_primary_returns_and_drops_what_only_it_had():
         expected = [ask([new], "GET", key) for key in "abcde"]
         assert expected[0].startswith(b"kept+") and expected[1::3] == [b"kept", None]
         for client in map(reader, (old, other)):
-            replies = soon(lambda c=client: (r := c.pipeline([("GET", k) for k in "abcde"])) and not isinstance(r[0], ReplyError) and r)
-            assert replies == expected
+            soon(lambda c=client: c.pipeline([("GET", key) for key in "abcde"]) == expected)
         assert replication(old)["flow_repaired_slots"] == 3 and copies(other) == before
