@@ -133,7 +133,8 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
-    if (flows.loading && !writes && strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
+    if (flows.loading && !writes &&
+        strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
         return false;
     }

@@ -35,8 +35,8 @@ static struct stream draw_stream(struct rng *rng, uint32_t id)
 static void enter(struct member *m, const struct stream *s)
 {
     memset(m->slot, 0, sizeof m->slot);
-    m->changes = (struct flow_changes){.at = {s->id, s->flows, {FLOW_BEGIN, FLOW_BEGIN, FLOW_BEGIN}},
-                                       .slot = m->slot};
+    m->changes = (struct flow_changes){
+        .at = {s->id, s->flows, {FLOW_BEGIN, FLOW_BEGIN, FLOW_BEGIN}}, .slot = m->slot};
 }
 
 static void advance(struct member *m, const struct stream *s, uint32_t flow, uint64_t end)
