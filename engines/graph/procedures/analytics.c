@@ -1,0 +1,296 @@
+/* engines/graph/procedures/analytics.c: algorithms over a whole graph. Each first copies the chosen nodes and edges into
+ * compressed sparse rows, where parallel edges count once. */
+#include "engines/graph/procedures/procedures_priv.h"
+
+#include <math.h>
+
+#include "shard/base/rng.h"
+
+#define DAMPING 0.85
+#define PAGERANK_ROUNDS_MAX 100
+#define PAGERANK_TOLERANCE 1e-7 /* the sum of all changes in a round */
+
+/* Nodes are numbered from 0 in the order of their ids. Node v leads to targets[starts[v]] … targets[starts[v + 1] - 1]. */
+struct csr {
+    uint32_t count;
+    uint32_t *ids, *starts, *targets;
+};
+
+/* Sets numbers[id] to the node's number plus one. */
+static bool choose_nodes(struct gctx *c, const struct gidset *labels, uint32_t *numbers,
+                         struct csr *g)
+{
+    uint32_t ids[64], chosen = 0;
+    for (uint32_t l = 0; l < labels->count; l++) {
+        uint64_t cursor = 0;
+        for (uint32_t got = COUNT_OF(ids); got == COUNT_OF(ids);) {
+            if (!gctx_work(c, got)) return false;
+            got = graph_scan_nodes(c->txn, labels->items[l].id, &cursor, ids, COUNT_OF(ids));
+            for (uint32_t i = 0; i < got; i++)
+                chosen += numbers[ids[i]]++ == 0;
+        }
+    }
+    g->ids = garray_zeroed(c, NULL, chosen, sizeof *g->ids);
+    if (g->ids == NULL) return false;
+    for (uint32_t id = 0; g->count < chosen && gctx_work(c, 1); id++) {
+        if (numbers[id] == 0) continue;
+        g->ids[g->count++] = id;
+        numbers[id] = g->count;
+    }
+    return !c->failed;
+}
+
+static bool csr_build(struct gctx *c, struct gvalue label_names, struct gvalue type_names,
+                      enum gdirection direction, struct csr *g)
+{
+    struct gidset labels = {0}, types = {0};
+    if (!gfollow_names(c, GRAPH_LABELS, label_names, &labels) ||
+        !gfollow_names(c, GRAPH_TYPES, type_names, &types))
+        return false;
+    uint32_t *numbers = garray_zeroed(c, NULL, graph_id_bound(c->txn, false), sizeof *numbers);
+    if (numbers == NULL || !choose_nodes(c, &labels, numbers, g)) return false;
+    uint64_t room = 0;
+    for (uint32_t i = 0; i < types.count; i++)
+        room +=
+            graph_edge_count(c->txn, types.items[i].id) * (direction == GDIRECTION_BOTH ? 2 : 1);
+    if (room > UINT32_MAX)
+        return gctx_fail(c, "ArgumentError: too many edges for this algorithm: choose fewer with "
+                            "relationshipTypes");
+    uint32_t *last_source = garray_zeroed(c, NULL, g->count, sizeof *last_source);
+    g->starts = garray_zeroed(c, NULL, (size_t)g->count + 1, sizeof *g->starts);
+    g->targets = gctx_alloc(c, room * sizeof *g->targets);
+    if (last_source == NULL || g->starts == NULL || g->targets == NULL) return false;
+    for (uint32_t v = 0, used = 0; v < g->count && !c->failed; v++) {
+        struct gfollow edges = {.types = &types, .direction = direction, .node = g->ids[v]};
+        for (struct graph_hop hop; gfollow_next(c, &edges, &hop);) {
+            uint32_t w = numbers[hop.node] - 1;
+            if (numbers[hop.node] == 0 || last_source[w] == v + 1) continue;
+            last_source[w] = v + 1;
+            g->targets[used++] = w;
+        }
+        g->starts[v + 1] = used;
+    }
+    return !c->failed;
+}
+
+/* Reads nodeLabels, relationshipTypes and up to two options of the algorithm's own. */
+static bool csr_by_options(struct gctx *c, struct gprocedure_call *call,
+                           const struct goption own[2], enum gdirection direction, struct csr *g)
+{
+    struct gvalue labels = gv_null(), types = gv_null();
+    const struct goption options[] = {{"nodeLabels", GV_LIST, &labels},
+                                      {"relationshipTypes", GV_LIST, &types},
+                                      own[0],
+                                      own[1],
+                                      {0}};
+    return gproc__options(c, gproc__arg(call, 0), options) &&
+           csr_build(c, labels, types, direction, g);
+}
+
+/* The condition of a loop over the edges of v. It counts work, since one node may have most of them. */
+static inline bool within(struct gctx *c, const struct csr *g, uint32_t v, uint32_t edge)
+{
+    return edge < g->starts[v + 1] && (edge % 16 != 0 || gctx_work(c, 8));
+}
+
+/* Likewise, of a loop over nodes. */
+static inline bool below(struct gctx *c, uint32_t v, uint32_t count)
+{
+    return v < count && !c->failed && gctx_work(c, 1);
+}
+
+static bool yield_scores(struct gctx *c, struct gprocedure_call *call, const struct csr *g,
+                         const double *scores)
+{
+    for (uint32_t v = 0; below(c, v, g->count); v++)
+        if (!call->yield(call, (struct gvalue[]){gv_node(g->ids[v]), gv_float(scores[v])}))
+            return false;
+    return !c->failed;
+}
+
+/* A group is named by the id of a node. */
+static bool yield_groups(struct gctx *c, struct gprocedure_call *call, const struct csr *g,
+                         const uint32_t *groups)
+{
+    for (uint32_t v = 0; below(c, v, g->count); v++)
+        if (!call->yield(call, (struct gvalue[]){gv_node(g->ids[v]), gv_int(g->ids[groups[v]])}))
+            return false;
+    return !c->failed;
+}
+
+static uint32_t *own_groups(struct gctx *c, const struct csr *g)
+{
+    uint32_t *groups = garray_zeroed(c, NULL, g->count, sizeof *groups);
+    for (uint32_t v = 0; groups != NULL && below(c, v, g->count); v++)
+        groups[v] = v;
+    return groups;
+}
+
+/* ---- PageRank: power iteration. A node without outgoing edges gives its rank to all. */
+
+static double pagerank_round(struct gctx *c, const struct csr *g, double *ranks, double *received)
+{
+    double to_all = 0, change = 0;
+    for (uint32_t v = 0; below(c, v, g->count); v++) {
+        uint32_t degree = g->starts[v + 1] - g->starts[v];
+        double share = ranks[v] / (degree > 0 ? degree : g->count);
+        if (degree == 0) to_all += share;
+        for (uint32_t e = g->starts[v]; within(c, g, v, e); e++)
+            received[g->targets[e]] += share;
+    }
+    for (uint32_t v = 0; below(c, v, g->count); v++) {
+        double rank = (1 - DAMPING) / g->count + DAMPING * (received[v] + to_all);
+        change += fabs(rank - ranks[v]);
+        ranks[v] = rank;
+        received[v] = 0;
+    }
+    return change;
+}
+
+bool gproc__pagerank(struct gctx *c, struct gprocedure_call *call)
+{
+    struct csr g = {0};
+    if (!csr_build(c, gproc__arg(call, 0), gproc__arg(call, 1), GDIRECTION_OUT, &g)) return false;
+    double *ranks = garray_zeroed(c, NULL, g.count, 2 * sizeof *ranks);
+    if (ranks == NULL) return false;
+    for (uint32_t v = 0; below(c, v, g.count); v++)
+        ranks[v] = 1.0 / g.count;
+    for (int round = 0; round < PAGERANK_ROUNDS_MAX; round++)
+        if (pagerank_round(c, &g, ranks, ranks + g.count) < PAGERANK_TOLERANCE) break;
+    return yield_scores(c, call, &g, ranks);
+}
+
+/* ---- weakly connected components: union-find in which the least node is the root */
+
+static uint32_t root_of(struct gctx *c, uint32_t *parents, uint32_t v)
+{
+    for (; parents[v] != v && gctx_work(c, 1); v = parents[v])
+        parents[v] = parents[parents[v]];
+    return v;
+}
+
+bool gproc__components(struct gctx *c, struct gprocedure_call *call)
+{
+    struct csr g = {0};
+    if (!csr_by_options(c, call, (struct goption[2]){{0}}, GDIRECTION_OUT, &g)) return false;
+    uint32_t *parents = own_groups(c, &g);
+    if (parents == NULL) return false;
+    for (uint32_t v = 0; below(c, v, g.count); v++) {
+        for (uint32_t e = g.starts[v]; within(c, &g, v, e); e++) {
+            uint32_t a = root_of(c, parents, v), b = root_of(c, parents, g.targets[e]);
+            parents[a > b ? a : b] = a > b ? b : a;
+        }
+    }
+    for (uint32_t v = 0; below(c, v, g.count); v++)
+        parents[v] = parents[parents[v]];
+    return yield_groups(c, call, &g, parents);
+}
+
+/* ---- betweenness (Brandes 2001), along the direction of edges */
+
+struct reached {
+    long double
+        paths; /* shortest ones from the source: a large grid has more than a double holds */
+    double dependency;
+    uint32_t level; /* 0: not reached */
+} __attribute__((packed, aligned(8)));
+
+/* `nodes` is all zero before and after. */
+static void add_dependencies(struct gctx *c, const struct csr *g, uint32_t source,
+                             struct reached *nodes, uint32_t *queue, double *scores)
+{
+    uint32_t count = 1;
+    queue[0] = source;
+    nodes[source] = (struct reached){.paths = 1, .level = 1};
+    for (uint32_t i = 0; below(c, i, count); i++) {
+        uint32_t v = queue[i];
+        for (uint32_t e = g->starts[v]; within(c, g, v, e); e++) {
+            struct reached *next = &nodes[g->targets[e]];
+            if (next->level == 0) {
+                next->level = nodes[v].level + 1;
+                queue[count++] = g->targets[e];
+            }
+            if (next->level == nodes[v].level + 1) next->paths += nodes[v].paths;
+        }
+    }
+    for (uint32_t i = 1; below(c, i, count); i++) {
+        uint32_t v = queue[count - i];
+        for (uint32_t e = g->starts[v]; within(c, g, v, e); e++) {
+            const struct reached *next = &nodes[g->targets[e]];
+            if (next->level == nodes[v].level + 1)
+                nodes[v].dependency +=
+                    (double)(nodes[v].paths / next->paths) * (1 + next->dependency);
+        }
+        scores[v] += nodes[v].dependency;
+    }
+    for (uint32_t i = 0; below(c, i, count); i++)
+        nodes[queue[i]] = (struct reached){0};
+}
+
+bool gproc__betweenness(struct gctx *c, struct gprocedure_call *call)
+{
+    struct csr g = {0};
+    struct gvalue samples = gv_int(INT64_MAX), seed = gv_int(0);
+    const struct goption own[2] = {{"samplingSize", GV_INT, &samples},
+                                   {"samplingSeed", GV_INT, &seed}};
+    if (!csr_by_options(c, call, own, GDIRECTION_OUT, &g) ||
+        !gproc__expect_range(c, "samplingSize", samples, 1, INT64_MAX))
+        return false;
+    struct reached *nodes = garray_zeroed(c, NULL, g.count, sizeof *nodes);
+    uint32_t *queue = garray_zeroed(c, NULL, g.count, sizeof *queue);
+    double *scores = garray_zeroed(c, NULL, g.count, sizeof *scores);
+    if (nodes == NULL || queue == NULL || scores == NULL) return false;
+    struct rng rng;
+    rng_seed(&rng, (uint64_t)seed.i);
+    for (uint32_t v = 0; below(c, v, g.count); v++) {
+        if (rng_below(&rng, g.count - v) >= (uint64_t)samples.i) continue;
+        samples.i--;
+        add_dependencies(c, &g, v, nodes, queue, scores);
+    }
+    return yield_scores(c, call, &g, scores);
+}
+
+/* ---- label propagation: in each round all nodes at once take the commonest label around them, of equals the least. A
+ * node's own label has a vote, else two neighbours would swap theirs for ever. */
+
+/* `votes` is all zero before and after. */
+static uint32_t commonest(struct gctx *c, const struct csr *g, uint32_t v, const uint32_t *labels,
+                          uint32_t *votes)
+{
+    uint32_t best = labels[v];
+    votes[best] = 1;
+    for (uint32_t e = g->starts[v]; within(c, g, v, e); e++) {
+        uint32_t label = labels[g->targets[e]];
+        votes[label] += g->targets[e] != v;
+        if (votes[label] > votes[best] || (votes[label] == votes[best] && label < best))
+            best = label;
+    }
+    for (uint32_t e = g->starts[v]; within(c, g, v, e); e++)
+        votes[labels[g->targets[e]]] = 0;
+    votes[labels[v]] = 0;
+    return best;
+}
+
+bool gproc__label_propagation(struct gctx *c, struct gprocedure_call *call)
+{
+    struct csr g = {0};
+    struct gvalue rounds = gv_int(10);
+    const struct goption own[2] = {{"maxIterations", GV_INT, &rounds}};
+    if (!csr_by_options(c, call, own, GDIRECTION_BOTH, &g) ||
+        !gproc__expect_range(c, "maxIterations", rounds, 1, INT64_MAX))
+        return false;
+    uint32_t *labels = own_groups(c, &g), *next = own_groups(c, &g),
+             *votes = garray_zeroed(c, NULL, g.count, sizeof *votes);
+    if (labels == NULL || next == NULL || votes == NULL) return false;
+    for (bool changed = true; changed && rounds.i > 0; rounds.i--) {
+        changed = false;
+        for (uint32_t v = 0; below(c, v, g.count); v++) {
+            next[v] = commonest(c, &g, v, labels, votes);
+            changed |= next[v] != labels[v];
+        }
+        uint32_t *old = labels;
+        labels = next;
+        next = old;
+    }
+    return yield_groups(c, call, &g, labels);
+}

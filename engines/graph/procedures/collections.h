@@ -1,0 +1,47 @@
+/* engines/graph/procedures/collections.h: containers in a pool of the query. They grow in counted steps, so they may
+ * suspend it. All zero but for `pool` is empty; a NULL pool means gctx_alloc(). */
+#ifndef MOON_GRAPH_COLLECTIONS_H
+#define MOON_GRAPH_COLLECTIONS_H
+
+#include "engines/graph/value/value.h"
+
+void *garray_zeroed(struct gctx *c, struct gpool *pool, size_t count, size_t size);
+/* Room for one more item in an array that has only ever grown by this call. Returns the array, which may have moved. */
+void *garray_grow(struct gctx *c, struct gpool *pool, void *items, uint32_t count, size_t size);
+
+/* Ids in the order in which they were added, each with a value that begins as zero. */
+struct gid {
+    uint32_t id;
+    union {
+        double score;
+        uint32_t edge;
+        const void *item;
+    };
+};
+struct gidset {
+    struct gpool *pool;
+    struct gid *items;
+    uint32_t *slots; /* position in `items` plus one */
+    uint32_t count;
+    size_t slot_count;
+};
+/* Valid until the next id is added. */
+struct gid *gidset_find(const struct gidset *s, uint32_t id);
+struct gid *gidset_add(struct gctx *c, struct gidset *s, uint32_t id); /* or finds it */
+
+/* Gives back the least first: by `first`, then `second`, then `third`. */
+struct gqueued {
+    double first, second;
+    uint32_t third;
+    const void *item;
+};
+struct gqueue {
+    struct gpool *pool;
+    struct gqueued *items;
+    uint32_t count, count_max;
+};
+bool gqueue_push(struct gctx *c, struct gqueue *q, struct gqueued item);
+/* False: it is empty, or c->failed. */
+bool gqueue_pop(struct gctx *c, struct gqueue *q, struct gqueued *out);
+
+#endif

@@ -1,0 +1,275 @@
+/* engines/graph/procedures/derived.c: keeps full-text and vector indexes in step with the graph.
+ *
+ * A write only marks an id as pending. Background work indexes the committed value and clears the mark. A query first
+ * indexes pending ids as it sees them, and leaves the marks, since its view may be old or be rolled back. It checks each
+ * hit against its own snapshot. */
+#include "engines/graph/procedures/derived_priv.h"
+
+#include <stdio.h>
+
+#include "shard/base/clock.h"
+#include "shard/base/hash.h"
+
+#define PAGE_IDS 128
+#define PAGE_BYTES (PAGE_IDS * sizeof(struct entry))
+#define DIMENSION_MAX 32768
+#define STOP_WORDS_MAX 4096
+
+struct entry {
+    union {
+        uint8_t *text; /* a copy: the text index needs it to remove the document */
+        uint64_t hash; /* of the vector */
+    };
+    uint32_t len, doc; /* len 0: not in the index */
+    bool pending;
+};
+
+static uint32_t id_at(const struct buf *ids, size_t i)
+{
+    return ((const uint32_t *)(const void *)ids->data)[i];
+}
+
+static struct entry **page_of(const struct gderived *d, size_t id)
+{
+    return (struct entry **)(void *)d->pages.data + id / PAGE_IDS;
+}
+
+static size_t id_bound(const struct gderived *d)
+{
+    return d->pages.len / sizeof(void *) * PAGE_IDS;
+}
+
+static struct entry *entry_of(const struct gderived *d, uint32_t id)
+{
+    return *page_of(d, id) + id % PAGE_IDS;
+}
+
+/* ---- options */
+
+static bool make_text(struct gctx *c, struct gderived *d, struct gvalue given)
+{
+    struct gvalue language = gv_string(BYTES_LIT("english")), stop_words = gv_null(),
+                  weight = gv_int(1), no_stem = gv_bool(false);
+    const struct goption options[] = {{"language", GV_STRING, &language},
+                                      {"stopwords", GV_LIST, &stop_words},
+                                      {"weight", GV_FLOAT, &weight},
+                                      {"nostem", GV_BOOL, &no_stem},
+                                      {0}};
+    if (!gproc__options(c, given, options) ||
+        !gproc__expect_range(c, "the number of stopwords", gv_int(stop_words.len), 0,
+                             STOP_WORDS_MAX))
+        return false;
+    char name[32];
+    snprintf(name, sizeof name, "%.*s", (int)language.len, (const char *)language.text);
+    if (!text_knows_language(gv_bytes(language)))
+        return gctx_fail(
+            c, "ArgumentError: unknown language '%s': give its English name, like 'german'", name);
+    d->weight = gv_double(weight);
+    if (!(d->weight >= 0 && d->weight <= 1e9))
+        return gctx_fail(c, "ArgumentError: weight must be from 0 to 1e9");
+    struct bytes *words = gctx_alloc(c, stop_words.len * sizeof *words);
+    if (words == NULL) return false;
+    for (uint32_t i = 0; i < stop_words.len; i++) {
+        if (!gproc__expect(c, "a stopword", stop_words.items[i], GV_STRING)) return false;
+        words[i] = gv_bytes(stop_words.items[i]);
+    }
+    d->text = text_new(&(struct text_opts){.language = name,
+                                           .stop_words = stop_words.type == GV_LIST ? words : NULL,
+                                           .stop_words_count = stop_words.len,
+                                           .fields = 1,
+                                           .weights = {1},
+                                           .no_stem = no_stem.b,
+                                           .k1 = 1.2,
+                                           .b = 0.75});
+    return true;
+}
+
+static bool make_vectors(struct gctx *c, struct gderived *d, struct gvalue given)
+{
+    struct gvalue dimension = gv_null(), metric = gv_string(BYTES_LIT("euclidean")), m = gv_int(16),
+                  ef_build = gv_int(200), ef = gv_int(0);
+    const struct goption options[] = {{"dimension", GV_INT, &dimension},
+                                      {"similarityFunction", GV_STRING, &metric},
+                                      {"M", GV_INT, &m},
+                                      {"efConstruction", GV_INT, &ef_build},
+                                      {"efRuntime", GV_INT, &ef},
+                                      {0}};
+    if (!gproc__options(c, given, options) ||
+        !gproc__expect_range(c, "the option dimension", dimension, 1, DIMENSION_MAX) ||
+        !gproc__expect_range(c, "M", m, 2, 128) ||
+        !gproc__expect_range(c, "efConstruction", ef_build, 1, 4096) ||
+        !gproc__expect_range(c, "efRuntime", ef, 0, 4096))
+        return false;
+    d->cosine = bytes_is(gv_bytes(metric), "cosine");
+    if (!d->cosine && !bytes_is(gv_bytes(metric), "euclidean"))
+        return gctx_fail(c, "ArgumentError: similarityFunction must be 'euclidean' or 'cosine'");
+    d->dimension = (uint32_t)dimension.i;
+    d->ef_runtime = (uint32_t)ef.i;
+    d->vectors = vectors_new(&(struct vector_opts){.dim = d->dimension,
+                                                   .metric = d->cosine ? VECTOR_COSINE : VECTOR_L2,
+                                                   .type = VECTOR_FLOAT32,
+                                                   .m = (uint16_t)m.i,
+                                                   .ef_construction = (uint16_t)ef_build.i});
+    return true;
+}
+
+struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
+{
+    struct gderived *d = mem_zalloc(MEM_ENGINE, sizeof *d);
+    d->on = (struct graph_index_key){index->edges, index->label, index->keys[0]};
+    buf_init(&d->pages, MEM_ENGINE);
+    buf_init(&d->pending, MEM_ENGINE);
+    buf_init(&d->owners, MEM_ENGINE);
+    if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options))
+        return d;
+    mem_free(MEM_ENGINE, d, sizeof *d);
+    return NULL;
+}
+
+void gderived_free(struct gderived *d)
+{
+    for (size_t id = 0; id < id_bound(d); id += PAGE_IDS) {
+        struct entry *page = *page_of(d, id);
+        for (size_t i = 0; page != NULL && d->text != NULL && i < PAGE_IDS; i++)
+            mem_free(MEM_ENGINE, page[i].text, page[i].len);
+        mem_free(MEM_ENGINE, page, PAGE_BYTES);
+    }
+    if (d->text != NULL)
+        text_free(d->text);
+    else
+        vectors_free(d->vectors);
+    buf_free(&d->pages);
+    buf_free(&d->pending);
+    buf_free(&d->owners);
+    mem_free(MEM_ENGINE, d, sizeof *d);
+}
+
+size_t gderived_bytes(const struct gderived *d)
+{
+    return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->entry_bytes +
+           (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
+}
+
+/* ---- content */
+
+void gderived_changed(struct gderived *d, uint32_t id)
+{
+    const void *none = NULL;
+    while (id >= id_bound(d))
+        buf_add(&d->pages, &none, sizeof none);
+    if (*page_of(d, id) == NULL) {
+        *page_of(d, id) = mem_zalloc(MEM_ENGINE, PAGE_BYTES);
+        d->entry_bytes += PAGE_BYTES;
+    }
+    if (!entry_of(d, id)->pending) buf_add(&d->pending, &id, sizeof id);
+    entry_of(d, id)->pending = true;
+}
+
+struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id)
+{
+    struct gvalue entity = gderived__entity(d, id), v = gv_null();
+    if (!graph_exists(c->txn, entity)) return v;
+    if (d->on.edges ? graph_edge(c->txn, id).type != d->on.label
+                    : !graph_has_label(c->txn, id, d->on.label))
+        return v;
+    if (!graph_property(c, entity, d->on.key, &v)) return gv_null();
+    return (d->text != NULL ? v.type == GV_STRING : v.type == GV_VECTOR && v.len == d->dimension)
+               ? v
+               : gv_null();
+}
+
+static void put_text(struct gderived *d, uint32_t id, struct bytes text)
+{
+    struct entry *e = entry_of(d, id);
+    if (bytes_equal(text, bytes_view(e->text, e->len))) return;
+    if (e->len > 0) text_remove(d->text, e->doc, 0, bytes_view(e->text, e->len));
+    mem_free(MEM_ENGINE, e->text, e->len);
+    d->entry_bytes += text.len - e->len;
+    e->text = NULL;
+    e->len = (uint32_t)text.len;
+    if (text.len == 0) return;
+    e->text = memcpy(mem_alloc(MEM_ENGINE, text.len), text.data, text.len);
+    e->doc = (uint32_t)(d->owners.len / sizeof id);
+    buf_add(&d->owners, &id, sizeof id);
+    text_put(d->text, e->doc, 0, text);
+}
+
+static void put_vector(struct gderived *d, uint32_t id, struct bytes blob)
+{
+    struct entry *e = entry_of(d, id);
+    uint64_t hash = blob.len > 0 ? hash_bytes(blob) : 0;
+    if (e->len == blob.len && e->hash == hash) return;
+    enum rc rc = blob.len > 0 ? vectors_put(d->vectors, id, blob) : RC_INVALID;
+    if (rc == RC_NOMEM) mem_die(blob.len);
+    if (rc != RC_OK && e->len > 0) vectors_remove(d->vectors, id);
+    e->len = rc == RC_OK ? (uint32_t)blob.len : 0;
+    e->hash = hash;
+}
+
+static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
+{
+    struct gpool mark = c->scratch;
+    struct gvalue v = gderived__value(c, d, id);
+    if (c->failed) return false;
+    gderived_changed(
+        d, id); /* if reading paused the query, background work may have cleared the mark */
+    if (d->text != NULL)
+        put_text(d, id, gv_bytes(v));
+    else
+        put_vector(d, id, bytes_view(v.floats, v.len * sizeof(float)));
+    gpool_rewind(c, &c->scratch, mark);
+    return gctx_work(c, 20 + v.len);
+}
+
+bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us)
+{
+    if (d->pending.len == 0)
+        return d->text != NULL ? text_work(d->text, budget_us)
+                               : vectors_work(d->vectors, budget_us);
+    uint64_t began = clock_ticks();
+    do {
+        uint32_t id = id_at(&d->pending, d->pending.len / sizeof id - 1);
+        if (!refresh(c, d, id)) break;
+        entry_of(d, id)->pending = false;
+        d->pending.len -= sizeof id;
+    } while (d->pending.len > 0 && clock_ticks_to_ns(clock_ticks() - began) / 1000 < budget_us);
+    buf_shrink(&d->pending, 4096);
+    return true;
+}
+
+uint32_t gderived__owner(struct gctx *c, const struct gderived *d, uint32_t doc)
+{
+    uint32_t id = id_at(&d->owners, doc);
+    struct gvalue seen = gderived__value(c, d, id);
+    const struct entry *e = entry_of(d, id);
+    bool same =
+        e->len > 0 && e->doc == doc && bytes_equal(gv_bytes(seen), bytes_view(e->text, e->len));
+    return gctx_work(c, 8 + seen.len / 256) && same ? id : GRAPH_NONE;
+}
+
+bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
+                    struct gvalue key, struct gidset *out)
+{
+    if (!gproc__expect(c, "the label", label, GV_STRING)) return false;
+    uint32_t label_id =
+        graph_name_find(c->txn, edges ? GRAPH_TYPES : GRAPH_LABELS, gv_bytes(label));
+    struct graph_index index;
+    for (uint32_t cursor = 0; graph_next_index(c, &cursor, &index);) {
+        if (index.kind != kind || index.edges != edges || index.label != label_id) continue;
+        if (key.type != GV_NULL &&
+            index.keys[0] != graph_name_find(c->txn, GRAPH_KEYS, gv_bytes(key)))
+            continue;
+        struct gid *found = gidset_add(c, out, index.keys[0]);
+        if (found == NULL) return false;
+        struct gderived *d = index.derived;
+        found->item = d;
+        for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
+            if (!refresh(c, d, id_at(&d->pending, i))) return false;
+    }
+    if (out->count > 0) return !c->failed;
+    const char *word = kind == GRAPH_INDEX_VECTOR ? "VECTOR" : "FULLTEXT";
+    return gctx_fail(c,
+                     "ArgumentError: there is no such %s index on :%.*s: see CALL db.indexes(), or "
+                     "make it with CREATE %s INDEX",
+                     word, (int)label.len, (const char *)label.text, word);
+}

@@ -1,0 +1,27 @@
+/* engines/graph/procedures/follow.h: the edges of a node that an algorithm follows, one by one. */
+#ifndef MOON_GRAPH_FOLLOW_H
+#define MOON_GRAPH_FOLLOW_H
+
+#include "engines/graph/procedures/collections.h"
+#include "engines/graph/store/store.h"
+
+enum gdirection { GDIRECTION_OUT, GDIRECTION_IN, GDIRECTION_BOTH };
+struct gfollow {
+    const struct gidset *types; /* may hold GRAPH_ANY */
+    enum gdirection direction;
+    uint32_t node;
+    /* The rest begins as zero. */
+    uint32_t scan, at, count;
+    uint64_t cursor;
+    struct graph_hop hops[16];
+};
+/* False: that was all, or c->failed. With GDIRECTION_BOTH a self-loop comes twice. */
+bool gfollow_next(struct gctx *c, struct gfollow *f, struct graph_hop *out);
+/* One level of a breadth-first search: adds the neighbours of the nodes from *at on, each with the edge that led to it
+ * first. *at is then the first of the new level. */
+bool gfollow_level(struct gctx *c, const struct gidset *types, enum gdirection direction,
+                   struct gidset *seen, uint32_t *at);
+/* Adds the ids of a name or a list of names; GRAPH_ANY for null or an empty list. */
+bool gfollow_names(struct gctx *c, enum graph_names kind, struct gvalue names, struct gidset *out);
+
+#endif

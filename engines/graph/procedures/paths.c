@@ -1,0 +1,286 @@
+/* engines/graph/procedures/paths.c: searches from one node. They read the store itself, so they cost what they reach. */
+#include "engines/graph/procedures/procedures_priv.h"
+
+#include <math.h>
+
+bool gproc__bfs(struct gctx *c, struct gprocedure_call *call)
+{
+    struct gvalue source = call->args[0], levels = gproc__arg(call, 1);
+    struct gidset types = {0}, seen = {0};
+    if (source.type == GV_NULL) return true;
+    if (levels.type == GV_NULL) levels = gv_int(0);
+    if (!gproc__expect(c, "the start", source, GV_NODE) ||
+        !gproc__expect(c, "the depth", levels, GV_INT) ||
+        !gfollow_names(c, GRAPH_TYPES, gproc__arg(call, 2), &types) ||
+        gidset_add(c, &seen, source.id) == NULL)
+        return false;
+    for (uint32_t at = 0, level = 0; at < seen.count && (levels.i <= 0 || level < levels.i);
+         level++)
+        if (!gfollow_level(c, &types, GDIRECTION_OUT, &seen, &at)) return false;
+    uint32_t count = seen.count - 1;
+    struct gvalue *items = garray_zeroed(c, NULL, count, 2 * sizeof *items);
+    if (items == NULL) return false;
+    for (size_t i = 0; i < count; i++) {
+        if (!gctx_work(c, 1)) return false;
+        items[i] = gv_node(seen.items[i + 1].id);
+        items[count + i] = gv_edge(seen.items[i + 1].edge);
+    }
+    return count == 0 || call->yield(call, (struct gvalue[]){gv_list(items, count),
+                                                             gv_list(items + count, count)});
+}
+
+/* ---- the best paths that visit no node twice: by weight, then cost, then length */
+
+/* A path, as its last step. */
+struct step {
+    const struct step *previous;
+    uint32_t node, edge, length;
+    double weight, cost;
+};
+struct step_list {
+    const struct step *step;
+    const struct step_list *next;
+};
+struct search {
+    struct gctx *c;
+    struct gprocedure_call *call;
+    struct step start;
+    struct gidset types;
+    enum gdirection direction;
+    uint32_t target, weight_key, cost_key;
+    int64_t length_max, wanted, yielded; /* wanted 0: all of the least weight */
+    double cost_max, least_weight;
+};
+
+static uint32_t key_named(struct gctx *c, struct gvalue name)
+{
+    return name.type == GV_NULL ? GRAPH_NONE : graph_name_find(c->txn, GRAPH_KEYS, gv_bytes(name));
+}
+
+static bool read_search(struct gctx *c, struct gprocedure_call *call, bool has_target,
+                        struct search *s)
+{
+    static const char *const directions[] = {"outgoing", "incoming", "both"};
+    struct gvalue source = gv_null(), target = source, types = source, weight = source,
+                  cost = source;
+    struct gvalue direction = gv_string(bytes_of(directions[0])), length = gv_int(INT64_MAX),
+                  cost_max = gv_float(HUGE_VAL), wanted = gv_int(1);
+    const struct goption options[] = {{"sourceNode", GV_NODE, &source},
+                                      {"relTypes", GV_LIST, &types},
+                                      {"relDirection", GV_STRING, &direction},
+                                      {"maxLen", GV_INT, &length},
+                                      {"weightProp", GV_STRING, &weight},
+                                      {"costProp", GV_STRING, &cost},
+                                      {"maxCost", GV_FLOAT, &cost_max},
+                                      {"pathCount", GV_INT, &wanted},
+                                      {has_target ? "targetNode" : NULL, GV_NODE, &target},
+                                      {0}};
+    if (!gproc__options(c, call->args[0], options) ||
+        !gproc__expect(c, "sourceNode", source, GV_NODE) ||
+        (has_target && !gproc__expect(c, "targetNode", target, GV_NODE)) ||
+        !gproc__expect_range(c, "pathCount", wanted, 0, INT64_MAX))
+        return false;
+    *s = (struct search){.c = c,
+                         .call = call,
+                         .start.node = source.id,
+                         .target = target.id,
+                         .weight_key = key_named(c, weight),
+                         .cost_key = key_named(c, cost),
+                         .length_max = length.i,
+                         .wanted = wanted.i,
+                         .cost_max = gv_double(cost_max)};
+    while (!bytes_is(gv_bytes(direction), directions[s->direction]))
+        if (s->direction++ == GDIRECTION_BOTH)
+            return gctx_fail(
+                c, "ArgumentError: relDirection must be 'outgoing', 'incoming' or 'both'");
+    return gfollow_names(c, GRAPH_TYPES, types, &s->types);
+}
+
+/* An edge without a number there counts 1. */
+static double amount(struct gctx *c, uint32_t edge, uint32_t key)
+{
+    struct gvalue v = gv_null();
+    if (key == GRAPH_NONE || !gctx_work(c, 4) || !graph_property(c, gv_edge(edge), key, &v) ||
+        !gv_is_number(v))
+        return 1;
+    if (!(gv_double(v) >= 0))
+        gctx_fail(c, "ArgumentError: weights and costs must not be negative, but edge %u has %g",
+                  edge, gv_double(v));
+    return gv_double(v);
+}
+
+static struct step step_along(const struct search *s, const struct step *from, struct graph_hop hop)
+{
+    return (struct step){from,
+                         hop.node,
+                         hop.edge,
+                         from->length + 1,
+                         from->weight + amount(s->c, hop.edge, s->weight_key),
+                         from->cost + amount(s->c, hop.edge, s->cost_key)};
+}
+
+/* Queues a copy, unless it is over a limit. */
+static bool offer(const struct search *s, struct gqueue *queue, struct step step)
+{
+    if (step.length > s->length_max || step.cost > s->cost_max) return true;
+    struct step *copy = garray_zeroed(s->c, queue->pool, 1, sizeof *copy);
+    if (copy == NULL) return false;
+    *copy = step;
+    return gqueue_push(s->c, queue, (struct gqueued){step.weight, step.cost, step.length, copy});
+}
+
+static bool is_wanted(const struct search *s, const struct step *path)
+{
+    return s->wanted > 0 ? s->yielded < s->wanted
+                         : s->yielded == 0 || path->weight <= s->least_weight;
+}
+
+static bool yield_path(struct search *s, const struct step *path)
+{
+    if (s->yielded++ == 0) s->least_weight = path->weight;
+    uint32_t len = 2 * path->length + 1, *ids = garray_zeroed(s->c, NULL, len, sizeof *ids);
+    if (ids == NULL) return false;
+    uint32_t *at = ids + len;
+    for (const struct step *step = path; step != NULL; step = step->previous) {
+        if (!gctx_work(s->c, 1)) return false;
+        *--at = step->node;
+        if (step->previous != NULL) *--at = step->edge;
+    }
+    struct gvalue row[] = {
+        {.type = GV_PATH, .len = len, .ids = ids}, gv_float(path->weight), gv_float(path->cost)};
+    return s->call->yield(s->call, row);
+}
+
+static bool visits(struct gctx *c, const struct step *path, uint32_t node)
+{
+    while (path != NULL && path->node != node && gctx_work(c, 1))
+        path = path->previous;
+    return path != NULL;
+}
+
+/* To any node: each path that leaves the queue is the next result. */
+bool gproc__source_paths(struct gctx *c, struct gprocedure_call *call)
+{
+    struct search s;
+    struct gqueue queue = {0};
+    if (!read_search(c, call, false, &s) || !offer(&s, &queue, s.start)) return false;
+    for (struct gqueued best; gqueue_pop(c, &queue, &best) && is_wanted(&s, best.item);) {
+        const struct step *path = best.item;
+        if (path->length > 0 && !yield_path(&s, path)) return false;
+        struct gfollow edges = {.types = &s.types, .direction = s.direction, .node = path->node};
+        for (struct graph_hop hop; gfollow_next(c, &edges, &hop);)
+            if (!visits(c, path, hop.node) && !offer(&s, &queue, step_along(&s, path, hop)))
+                return false;
+    }
+    return !c->failed;
+}
+
+/* Whether a better path has been at this node, with no less room under the limits. */
+static bool is_dominated(const struct search *s, const struct gidset *settled,
+                         const struct step *path)
+{
+    const struct gid *node = gidset_find(settled, path->node);
+    for (const struct step_list *l = node != NULL ? node->item : NULL;
+         l != NULL && gctx_work(s->c, 1); l = l->next)
+        if ((s->length_max == INT64_MAX || l->step->length <= path->length) &&
+            (isinf(s->cost_max) || l->step->cost <= path->cost))
+            return true;
+    return false;
+}
+
+static bool settle(struct gctx *c, struct gidset *settled, const struct step *path)
+{
+    struct gid *node = gidset_add(c, settled, path->node);
+    struct step_list *l = gpool_alloc(c, settled->pool, sizeof *l);
+    if (node == NULL || l == NULL) return false;
+    *l = (struct step_list){path, node->item};
+    node->item = l;
+    return true;
+}
+
+/* The paths that begin with `prefix` and do not go on by one of the steps in `taken`; and the best of them. */
+struct branch {
+    const struct step *prefix, *best;
+    const struct step_list *taken;
+};
+
+static bool is_taken(struct gctx *c, const struct step_list *l, uint32_t edge)
+{
+    while (l != NULL && l->step->edge != edge && gctx_work(c, 1))
+        l = l->next;
+    return l != NULL;
+}
+
+/* Dijkstra's algorithm, in `pool`. Under a limit a node may be settled several times. */
+static const struct step *best_of(const struct search *s, struct branch b, struct gpool *pool)
+{
+    struct gidset settled = {.pool = pool};
+    struct gqueue queue = {.pool = pool};
+    for (const struct step *step = b.prefix->previous; step != NULL; step = step->previous)
+        if (!settle(s->c, &settled, step)) return NULL;
+    if (!offer(s, &queue, *b.prefix)) return NULL;
+    for (struct gqueued best; gqueue_pop(s->c, &queue, &best);) {
+        const struct step *path = best.item;
+        if (path->node == s->target) return path;
+        if (is_dominated(s, &settled, path)) continue;
+        if (!settle(s->c, &settled, path)) return NULL;
+        struct gfollow edges = {.types = &s->types, .direction = s->direction, .node = path->node};
+        for (struct graph_hop hop; gfollow_next(s->c, &edges, &hop);) {
+            if (path->length == b.prefix->length && is_taken(s->c, b.taken, hop.edge)) continue;
+            struct step next = step_along(s, path, hop);
+            if (!is_dominated(s, &settled, &next) && !offer(s, &queue, next)) return NULL;
+        }
+    }
+    return NULL;
+}
+
+/* Copies the steps behind the prefix out of the pool of a search. */
+static const struct step *keep(struct gctx *c, const struct step *path, const struct step *prefix)
+{
+    uint32_t count = path->length - prefix->length;
+    struct step *steps = gctx_alloc(c, count * sizeof *steps);
+    for (uint32_t i = 0; steps != NULL && i < count; i++, path = path->previous) {
+        if (!gctx_work(c, 1)) return NULL;
+        steps[i] = *path;
+        steps[i].previous = i + 1 < count ? &steps[i + 1] : prefix;
+    }
+    return steps;
+}
+
+static bool add_branch(const struct search *s, struct gqueue *branches, struct branch b)
+{
+    struct gpool pool = {0};
+    b.best = best_of(s, b, &pool);
+    if (b.best != NULL) b.best = keep(s->c, b.best, b.prefix);
+    gpool_free(s->c, &pool);
+    struct branch *copy = b.best != NULL ? gctx_alloc(s->c, sizeof *copy) : NULL;
+    if (copy == NULL) return !s->c->failed;
+    *copy = b;
+    return gqueue_push(s->c, branches,
+                       (struct gqueued){b.best->weight, b.best->cost, b.best->length, copy});
+}
+
+/* Yen's algorithm in Lawler's form: once the best path of a branch is out, the rest is split by where it leaves that path. */
+bool gproc__pair_paths(struct gctx *c, struct gprocedure_call *call)
+{
+    struct search s;
+    struct gqueue branches = {0};
+    if (!read_search(c, call, true, &s)) return false;
+    if (s.start.node == s.target) return true;
+    if (!add_branch(&s, &branches, (struct branch){.prefix = &s.start})) return false;
+    for (struct gqueued next; gqueue_pop(c, &branches, &next);) {
+        const struct branch *b = next.item;
+        if (!is_wanted(&s, b->best)) break;
+        if (!yield_path(&s, b->best)) return false;
+        for (const struct step *step = b->best; step != b->prefix && s.yielded != s.wanted;
+             step = step->previous) {
+            struct step_list *taken = gctx_alloc(c, sizeof *taken);
+            if (taken == NULL) return false;
+            *taken = (struct step_list){step, step->previous == b->prefix ? b->taken : NULL};
+            if (!add_branch(&s, &branches,
+                            (struct branch){.prefix = step->previous, .taken = taken}))
+                return false;
+        }
+    }
+    return !c->failed;
+}

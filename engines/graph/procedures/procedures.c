@@ -1,0 +1,96 @@
+/* engines/graph/procedures/procedures.c: the table of procedures. Names, arguments and columns are FalkorDB's. */
+#include "engines/graph/procedures/procedures_priv.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+static gproc_run list_procedures;
+
+// clang-format off
+static const struct gprocedure procedures[] = {
+    {"db.labels", 0, 0, false, {"label"}, gproc__labels},
+    {"db.relationshipTypes", 0, 0, false, {"relationshipType"}, gproc__types},
+    {"db.propertyKeys", 0, 0, false, {"propertyKey"}, gproc__keys},
+    {"db.indexes", 0, 0, false,
+     {"label", "properties", "types", "options", "language", "stopwords", "entitytype", "status", "info"},
+     gproc__indexes},
+    {"db.constraints", 0, 0, false, {"type", "label", "properties", "entitytype", "status"}, gproc__constraints},
+    {"db.meta.stats", 0, 0, false,
+     {"labels", "relTypes", "relCount", "nodeCount", "labelCount", "relTypeCount", "propertyKeyCount"},
+     gproc__stats},
+    {"dbms.procedures", 0, 0, false, {"name", "mode"}, list_procedures},
+    {"db.idx.fulltext.createNodeIndex", 2, 255, true, {NULL}, gproc__fulltext_create},
+    {"db.idx.fulltext.drop", 1, 1, true, {NULL}, gproc__fulltext_drop},
+    {"db.idx.fulltext.queryNodes", 2, 2, false, {"node", "score"}, gproc__fulltext_nodes},
+    {"db.idx.fulltext.queryRelationships", 2, 2, false, {"relationship", "score"}, gproc__fulltext_edges},
+    {"db.idx.vector.queryNodes", 4, 4, false, {"node", "score"}, gproc__nearest_nodes},
+    {"db.idx.vector.queryRelationships", 4, 4, false, {"relationship", "score"}, gproc__nearest_edges},
+    {"algo.BFS", 1, 3, false, {"nodes", "edges"}, gproc__bfs},
+    {"algo.SPpaths", 1, 1, false, {"path", "pathWeight", "pathCost"}, gproc__pair_paths},
+    {"algo.SSpaths", 1, 1, false, {"path", "pathWeight", "pathCost"}, gproc__source_paths},
+    {"algo.pageRank", 0, 2, false, {"node", "score"}, gproc__pagerank},
+    {"algo.WCC", 0, 1, false, {"node", "componentId"}, gproc__components},
+    {"algo.betweenness", 0, 1, false, {"node", "score"}, gproc__betweenness},
+    {"algo.labelPropagation", 0, 1, false, {"node", "communityId"}, gproc__label_propagation},
+};
+// clang-format on
+
+const struct gprocedure *gprocedure_find(struct bytes name)
+{
+    for (size_t i = 0; i < COUNT_OF(procedures); i++)
+        if (bytes_is(name, procedures[i].name)) return &procedures[i];
+    return NULL;
+}
+
+static bool list_procedures(struct gctx *c, struct gprocedure_call *call)
+{
+    for (size_t i = 0; i < COUNT_OF(procedures); i++) {
+        struct gvalue row[] = {gv_string(bytes_of(procedures[i].name)),
+                               gv_string(bytes_of(procedures[i].writes ? "WRITE" : "READ"))};
+        if (!gctx_work(c, 1) || !call->yield(call, row)) return false;
+    }
+    return true;
+}
+
+bool gproc__expect(struct gctx *c, const char *what, struct gvalue v, enum gv_type type)
+{
+    return v.type == type || (type == GV_FLOAT && v.type == GV_INT) ||
+           gctx_fail(c, "TypeError: Type mismatch: expected %s for %s but was %s",
+                     gv_type_name(type), what, gv_type_name(v.type));
+}
+
+bool gproc__expect_range(struct gctx *c, const char *what, struct gvalue v, int64_t min,
+                         int64_t max)
+{
+    if (!gproc__expect(c, what, v, GV_INT)) return false;
+    return (v.i >= min && v.i <= max) ||
+           gctx_fail(c, "ArgumentError: %s must be at %s %" PRId64, what,
+                     v.i < min ? "least" : "most", v.i < min ? min : max);
+}
+
+static bool unknown_option(struct gctx *c, struct bytes key, const struct goption *options)
+{
+    char names[GRAPH_ERROR_BYTES] = "";
+    for (size_t len = 0; options->name != NULL; options++)
+        len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", len > 0 ? ", " : "",
+                                options->name);
+    return gctx_fail(c, "ArgumentError: unknown option '%.*s': there are %s", (int)key.len,
+                     (const char *)key.data, names);
+}
+
+bool gproc__options(struct gctx *c, struct gvalue map, const struct goption *options)
+{
+    if (map.type == GV_NULL) return true;
+    if (!gproc__expect(c, "the options", map, GV_MAP)) return false;
+    for (uint32_t i = 0; i < map.len; i++) {
+        const struct gv_entry *entry = &map.entries[i];
+        const struct goption *o = options;
+        while (o->name != NULL && !bytes_is(entry->key, o->name))
+            o++;
+        if (o->name == NULL) return unknown_option(c, entry->key, options);
+        if (entry->value.type == GV_NULL) continue;
+        if (!gproc__expect(c, o->name, entry->value, o->type)) return false;
+        *o->value = entry->value;
+    }
+    return true;
+}
