@@ -115,6 +115,7 @@ LIBS_engines := -l:libpcre2-8.a
 LIBS_cluster := -l:libprotobuf-c.a
 LIBS_raftlog := -l:libraft.a
 LIBS_node := -l:libhttp_parser.a -l:libjansson.a
+LIBS_cli := -l:libedit.a -l:libtinfo.a -l:libbsd.a
 third_party = $(foreach r,$1,$(LIBS_$r))
 
 # ---- what there is to build

@@ -5,10 +5,13 @@
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 
+#include <ctype.h>
 #include <math.h>
 #include <stdio.h>
 
 #define OPTIONS_MAX 64u
+#define ACTIONS_MAX 16u
+#define SECONDS_MAX 2e6 /* as milliseconds it fits an int */
 #define NAME_BYTES_MAX 64u
 
 static const char *value_name(const struct args_option *o)
@@ -22,6 +25,8 @@ static const char *value_name(const struct args_option *o)
         return "N";
     case ARGS_DOUBLE:
         return "X";
+    case ARGS_SECONDS:
+        return "TIME";
     case ARGS_TEXT:
         return "TEXT";
     case ARGS_CHOICE:
@@ -30,19 +35,63 @@ static const char *value_name(const struct args_option *o)
     __builtin_unreachable();
 }
 
-static void print_help(const struct args *a)
+static void print_options(const struct args *a, bool shared, const char *title)
 {
-    printf("usage: %s\n\n", a->usage);
     for (size_t i = 0; i < a->options_count; i++) {
         const struct args_option *o = &a->options[i];
         char letter[5] = "    ";
         char left[64];
+        if (o->shared != shared) continue;
         if (o->letter != 0) snprintf(letter, sizeof letter, "-%c, ", o->letter);
         snprintf(left, sizeof left, "%s--%s %s", letter, o->name, value_name(o));
-        printf("  %-28s %s\n", left, o->help);
+        printf("%s  %-28s %s\n", title, left, o->help);
+        title = "";
     }
+}
+
+static void print_help(const struct args *a)
+{
+    printf("usage: %s\n\n", a->usage);
+    print_options(a, false, "");
     printf("  %-28s %s\n", "    --help", "this text");
     if (a->epilogue != NULL) printf("\n%s", a->epilogue);
+    print_options(a, true, "\ncommon options:\n");
+}
+
+/* The words in lower case of the usage line, behind the verb and outside of brackets. */
+static size_t find_actions(const struct args *a, const char *actions[ACTIONS_MAX])
+{
+    char *rest = cli_keep(bytes_of(a->usage)), *word;
+    size_t count = 0;
+    bool optional = false;
+    for (size_t i = 0; count < ACTIONS_MAX && (word = strsep(&rest, " |")) != NULL; i++) {
+        if (i >= 2 && !optional && islower((uint8_t)word[0])) actions[count++] = word;
+        optional = (optional || word[0] == '[') && strchr(word, ']') == NULL;
+    }
+    return count;
+}
+
+/* For completion.c. */
+static void print_words(const struct args *a)
+{
+    const char *actions[ACTIONS_MAX];
+    for (size_t i = 0, count = find_actions(a, actions); i < count; i++)
+        puts(actions[i]);
+    for (size_t i = 0; i < a->options_count; i++)
+        printf("--%s\n", a->options[i].name);
+}
+
+int args_action(const struct args *a, const char *word)
+{
+    const char *actions[ACTIONS_MAX];
+    size_t count = find_actions(a, actions);
+    for (size_t i = 0; i < count && word != NULL; i++)
+        if (bytes_is(bytes_of(word), actions[i])) return (int)i;
+    if (word == NULL)
+        cli_fail(CLI_USAGE, a->usage, "a word is missing");
+    else
+        cli_fail(CLI_USAGE, a->usage, "unknown word \"%.64s\"", word);
+    return -1;
 }
 
 static bool in_range(const struct args_option *o, double v)
@@ -62,6 +111,23 @@ static bool read_number(const struct args_option *o, struct bytes text)
     if (v > UINT32_MAX) return false;
     *(uint32_t *)o->target = (uint32_t)v;
     return true;
+}
+
+static bool read_seconds(const struct args_option *o, const char *text)
+{
+    static const struct {
+        const char *name;
+        double seconds;
+    } units[] = {{"", 1}, {"ms", 1e-3}, {"s", 1}, {"m", 60}, {"min", 60}, {"h", 3600}};
+    size_t digits = strspn(text, "0123456789.");
+    double v = 0;
+    if (!num_parse_double(bytes_view(text, digits), &v)) return false;
+    for (size_t i = 0; i < COUNT_OF(units); i++) {
+        if (!bytes_is(bytes_of(text + digits), units[i].name)) continue;
+        *(double *)o->target = v *= units[i].seconds;
+        return v <= SECONDS_MAX && in_range(o, v);
+    }
+    return false;
 }
 
 static bool read_choice(const struct args_option *o, const char *text)
@@ -85,6 +151,8 @@ static bool read_value(const struct args_option *o, const char *text)
         if (!num_parse_double(bytes_of(text), &v) || !isfinite(v) || !in_range(o, v)) return false;
         *(double *)o->target = v;
         return true;
+    case ARGS_SECONDS:
+        return read_seconds(o, text);
     case ARGS_TEXT:
         *(const char **)o->target = text;
         return true;
@@ -108,6 +176,8 @@ static enum args_result refuse_value(const struct args *a, const struct args_opt
         }
     } else if (o->min != 0 || o->max != 0) {
         snprintf(next, sizeof next, "A number from %.15g to %.15g.", o->min, o->max);
+    } else if (o->kind == ARGS_SECONDS) {
+        snprintf(next, sizeof next, "A time such as 500ms, 30s, 2m or 1h.");
     } else {
         snprintf(next, sizeof next, "See `%.*s --help`.", (int)strcspn(a->usage, "["), a->usage);
     }
@@ -184,6 +254,12 @@ enum args_result args_parse(struct args *a, int argc, char **argv)
     int at = 1;
     assert(argc >= 1);
     while (at < argc && argv[at][0] == '-' && argv[at][1] != '\0') {
+        if (isdigit((uint8_t)argv[at][1]) && find_short(a, argv[at][1]) == NULL)
+            break; /* a negative number */
+        if (strcmp(argv[at], "--words") == 0) {
+            print_words(a);
+            return ARGS_HELPED;
+        }
         if (strcmp(argv[at], "--help") == 0) {
             print_help(a);
             return ARGS_HELPED;
@@ -217,4 +293,14 @@ enum args_result args_parse_words(struct args *a, int argc, char **argv, const c
     }
     *count_out = count;
     return ARGS_DONE;
+}
+
+bool args_read(struct args *a, int argc, char **argv, const char *words[], uint32_t max,
+               enum cli_exit *code_out)
+{
+    uint32_t count = 0;
+    enum args_result result = args_parse_words(a, argc, argv, words, max, &count);
+    *code_out = result == ARGS_BAD ? CLI_USAGE : CLI_OK;
+    if (count > max) *code_out = cli_fail(CLI_USAGE, a->usage, "%s: too many words", argv[0]);
+    return result == ARGS_DONE && count <= max;
 }

@@ -3,16 +3,16 @@
 #ifndef MOON_CLI_ARGS_H
 #define MOON_CLI_ARGS_H
 
-#include "shard/base/attr.h"
-#include "shard/base/bytes.h"
+#include "cli/cli.h"
 
 enum args_kind {
     ARGS_FLAG, /* bool *target = true; takes no value */
     ARGS_U64,  /* uint64_t; "100", "4k" = 4000, "4kb" = 4096, "1m" */
     ARGS_U32,
-    ARGS_DOUBLE, /* double, finite */
-    ARGS_TEXT,   /* const char *, borrowed from argv */
-    ARGS_CHOICE  /* uint32_t: index into choices */
+    ARGS_DOUBLE,  /* double, finite */
+    ARGS_SECONDS, /* double; "1.5", "500ms", "30s", "2m", "1h" */
+    ARGS_TEXT,    /* const char *, borrowed from argv */
+    ARGS_CHOICE   /* uint32_t: index into choices */
 };
 struct args_option {
     char letter;      /* 0: long form only */
@@ -23,6 +23,7 @@ struct args_option {
     const char *const *choices; /* NULL-terminated */
     const char *value;          /* what the help calls the value; NULL: from the kind */
     const char *help;
+    bool shared; /* with other verbs: the help lists it apart */
 };
 struct args {
     const char *usage;    /* "moonctl bench [OPTION…]" */
@@ -32,6 +33,12 @@ struct args {
     char **rest; /* out: the first word that is no option, and all that follow it */
     uint32_t rest_count;
 };
+// clang-format off
+#define ARGS(usage_, options_, epilogue_) {.usage = (usage_), .epilogue = (epilogue_), .options = (options_), .options_count = COUNT_OF(options_)}
+#define CONSENT_OPTIONS(of) \
+    {.name = "dry-run", .kind = ARGS_FLAG, .target = &(of)->dry_run, .help = "only show what would change"}, \
+    {.name = "yes", .kind = ARGS_FLAG, .target = &(of)->yes, .help = "do not ask"}
+// clang-format on
 enum args_result {
     ARGS_DONE,
     ARGS_HELPED, /* --help was asked for and printed */
@@ -45,5 +52,10 @@ MUST_CHECK enum args_result args_parse(struct args *a, int argc, char **argv);
 MUST_CHECK enum args_result args_parse_words(struct args *a, int argc, char **argv,
                                              const char *words[], uint32_t max,
                                              uint32_t *count_out);
+/* The same, and more than `max` words are refused. False: the verb ends with *code_out. */
+MUST_CHECK bool args_read(struct args *a, int argc, char **argv, const char *words[], uint32_t max,
+                          enum cli_exit *code_out);
+/* Which of the actions in the usage line ("moonctl node list|drain") the word is, from 0. -1: none, which was said. */
+int args_action(const struct args *a, const char *word);
 
 #endif

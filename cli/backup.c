@@ -87,10 +87,9 @@ size_t backup_list(const char *folder, struct buf *out)
 
 static enum cli_exit find_node(struct log_source *s)
 {
-    struct resp_value v;
-    enum cli_exit code = peer_ask(&s->node, (const char *const[]){"INFO", "persistence", NULL}, &v);
+    bool logs = fields_number(PEER_CALL(&s->node, "INFO", "persistence")->text, "aof_enabled") != 0;
+    enum cli_exit code = peer_check(&s->node);
     if (code != CLI_OK) return code;
-    bool logs = memmem(v.text.data, v.text.len, "aof_enabled:1", 13) != NULL;
     if (!logs)
         return cli_fail(CLI_REFUSED, "`moonctl export rdb` writes its keys to a file.",
                         "%s: the node keeps no log (appendonly no)", s->node.verb);

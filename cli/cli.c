@@ -1,8 +1,13 @@
-/* How a failure is said, and which word was probably meant. */
+/* How a failure is said, which word was probably meant, and small helpers of all verbs. */
 #include "cli/cli.h"
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <time.h>
+
+#include "shard/base/arena.h"
+#include "shard/base/clock.h"
+#include "shard/resp/fields.h"
 
 #define WORD_BYTES_MAX 32u
 
@@ -10,6 +15,7 @@ enum cli_exit cli_fail(enum cli_exit code, const char *next, const char *fmt, ..
 {
     va_list args;
     fflush(stdout); /* what was already said comes first, also when both go to one file */
+    cli_progress_end();
     fputs("moonctl: ", stderr);
     va_start(args, fmt);
     vfprintf(stderr, fmt, args);
@@ -59,4 +65,36 @@ const char *cli_nearest(const char *word, const char *const *candidates, size_t 
         limit = distance - 1;
     }
     return best;
+}
+
+char *cli_keep(struct bytes text)
+{
+    static struct arena kept;
+    char *copy = arena_alloc(&kept, text.len + 1);
+    if (text.len > 0) memcpy(copy, text.data, text.len);
+    copy[text.len] = 0;
+    return copy;
+}
+
+char *cli_read_file(const char *path)
+{
+    static char content[1u << 20];
+    FILE *file = fopen(path, "r");
+    if (file == NULL) return NULL;
+    struct bytes text = bytes_view(content, fread(content, 1, sizeof content, file));
+    bool failed = ferror(file);
+    fclose(file);
+    (void)fields_skip(&text, "\xef\xbb\xbf");
+    return failed ? NULL : cli_keep(text);
+}
+
+double cli_now_s(void)
+{
+    return (double)clock_mono_ns(&clock_real) / 1e9;
+}
+
+void cli_sleep(double seconds)
+{
+    int64_t ns = (int64_t)(seconds * 1e9);
+    if (ns > 0) (void)nanosleep(&(struct timespec){ns / 1000000000, ns % 1000000000}, NULL);
 }

@@ -3,6 +3,8 @@
 #ifndef MOON_CLI_CLI_H
 #define MOON_CLI_CLI_H
 
+#include <signal.h>
+
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 
@@ -28,10 +30,21 @@ struct cli_verb {
 
 enum cli_exit cli_backup(int argc, char **argv);
 enum cli_exit cli_bench(int argc, char **argv);
+enum cli_exit cli_completion(int argc, char **argv);
+enum cli_exit cli_config(int argc, char **argv);
 enum cli_exit cli_data(int argc, char **argv);
+enum cli_exit cli_doctor(int argc, char **argv);
 enum cli_exit cli_export(int argc, char **argv);
+enum cli_exit cli_failover(int argc, char **argv);
+enum cli_exit cli_health(int argc, char **argv);
+enum cli_exit cli_keys(int argc, char **argv);
+enum cli_exit cli_node(int argc, char **argv);
+enum cli_exit cli_ping(int argc, char **argv);
 enum cli_exit cli_pitr(int argc, char **argv);
 enum cli_exit cli_raft(int argc, char **argv);
+enum cli_exit cli_shell(int argc, char **argv);
+enum cli_exit cli_status(int argc, char **argv);
+enum cli_exit cli_top(int argc, char **argv);
 
 /* Prints to stderr "moonctl: what: why" and, if not NULL, the next step on a line of its own;
  * returns code so that a verb can end with it. */
@@ -41,5 +54,27 @@ COLD enum cli_exit cli_fail(enum cli_exit code, const char *next, const char *fm
 /* The candidate nearest to `word` by edit distance, or NULL if none is near enough to be meant.
  * candidates: an array of count names. */
 const char *cli_nearest(const char *word, const char *const *candidates, size_t count);
+
+#define BYTES_ARG(b) (int)(b).len, (const char *)(b).data /* for "%.*s" */
+
+/* A copy with a NUL, for the life of the process. */
+char *cli_keep(struct bytes text);
+/* A small file, without a byte order mark, kept likewise. NULL: errno. */
+char *cli_read_file(const char *path);
+
+double cli_now_s(void); /* monotonic */
+void cli_sleep(double seconds);
+
+/* ---- terminal.c */
+
+/* On stderr, once the work has lasted a second: a line that is redrawn on a terminal, else one every ten seconds. */
+void cli_progress(const char *fmt, ...) PRINTF_LIKE(1, 2);
+void cli_progress_end(void);
+/* Whether there is a terminal to ask at; whether the answer is yes. If not, they say so. */
+bool cli_can_confirm(void);
+bool cli_confirm(const char *question);
+/* From now on Ctrl-C sets the flag and ends a wait, not the process. */
+void cli_catch_interrupt(void);
+extern volatile sig_atomic_t cli_interrupted;
 
 #endif

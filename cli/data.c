@@ -1,8 +1,5 @@
 /* moonctl data: check, repair. The log is the journal's to read, and this room may not know it: the program
  * `moon` beside this one does the work (moon --check-log) and its lines and exit status pass through. */
-#include <stdio.h>
-#include <unistd.h>
-
 #include "cli/args.h"
 #include "cli/cli.h"
 #include "cli/moon.h"
@@ -65,13 +62,6 @@ static enum cli_exit run_moon(const char *dir, bool repair)
         (const char *const[]){"--log-repair", repair ? "yes" : "no", "--check-log", dir, NULL});
 }
 
-static bool asked(void)
-{
-    char line[16];
-    fputs("Cut the log there? What is named above is lost. Type yes: ", stderr);
-    return fgets(line, sizeof line, stdin) != NULL && strcmp(line, "yes\n") == 0;
-}
-
 enum cli_exit cli_data(int argc, char **argv)
 {
     struct data d = {0};
@@ -79,12 +69,11 @@ enum cli_exit cli_data(int argc, char **argv)
     enum cli_exit code = parse(&d, argc, argv, &helped);
     if (code != CLI_OK || helped) return code;
     bool check = strcmp(d.action, "check") == 0;
-    if (!check && !d.yes && !d.dry_run && !isatty(STDIN_FILENO))
-        return cli_fail(CLI_REFUSED, "Look with --dry-run, then add --yes.",
-                        "data repair: this is no terminal to ask at, and --yes is missing");
+    if (!check && !d.yes && !d.dry_run && !cli_can_confirm()) return CLI_REFUSED;
     code = run_moon(d.dir, false); /* the plan */
     if (check || code != CLI_UNHEALTHY) return code;
     if (d.dry_run) return CLI_OK;
-    if (!d.yes && !asked()) return cli_fail(CLI_REFUSED, NULL, "data repair: nothing was changed");
+    if (!d.yes && !cli_confirm("Cut the log there? What is named above is lost."))
+        return CLI_REFUSED;
     return run_moon(d.dir, true);
 }

@@ -53,21 +53,13 @@ static enum cli_exit parse(struct export *e, int argc, char **argv, bool *helped
 
 static enum cli_exit save(struct export *e)
 {
-    static const char busy[] = "ERR Background save already in progress";
-    for (;;) {
-        struct resp_value v;
-        const char *why = ask_node(e->node.fd, (const char *const[]){"SAVE", NULL}, -1, &e->node.in,
-                                   &e->node.arena, &v);
-        bool is_busy = why == NULL && v.type == RESP_ERROR && v.text.len >= sizeof busy - 1 &&
-                       memcmp(v.text.data, busy, sizeof busy - 1) == 0;
-        if (is_busy) {
-            (void)usleep(AGAIN_US);
-            continue;
-        }
-        if (why != NULL) return cli_fail(CLI_FAILED, NULL, "export: %s", why);
-        if (v.type != RESP_ERROR) return CLI_OK;
-        return cli_fail(CLI_FAILED, NULL, "export: %.*s", (int)v.text.len,
-                        (const char *)v.text.data);
+    e->node.target.timeout_s = 0;
+    for (;; (void)usleep(AGAIN_US)) {
+        const struct resp_value *reply = PEER_TRY(&e->node, "SAVE");
+        struct bytes error = reply->text;
+        if (reply->type != RESP_ERROR) return peer_check(&e->node);
+        if (!fields_skip(&error, "ERR Background save already in progress"))
+            return cli_fail(CLI_FAILED, NULL, "export: %.*s", BYTES_ARG(error));
     }
 }
 

@@ -4,28 +4,32 @@
 
 #include "version.h"
 
+#include <locale.h>
 #include <stdio.h>
 
 static enum cli_exit verb_version(int argc, char **argv);
 static enum cli_exit verb_help(int argc, char **argv);
 
 static const struct cli_verb verbs[] = {
-    {.name = "backup",
-     .summary = "Make, list, check and restore backups of a node",
-     .run = cli_backup},
-    {.name = "bench",
-     .summary = "Measure a server: throughput, latency, CPU per command",
-     .run = cli_bench},
-    {.name = "data", .summary = "Check or repair the files of a stopped node", .run = cli_data},
-    {.name = "export",
-     .summary = "Write the keys of a node to a file for Redis",
-     .run = cli_export},
-    {.name = "help", .summary = "Show this text, or that of a verb", .run = verb_help},
-    {.name = "pitr",
-     .summary = "Restore the data of a node as it was at a moment",
-     .run = cli_pitr},
-    {.name = "raft", .summary = "Show how the control log of a node does", .run = cli_raft},
-    {.name = "version", .summary = "Print the version of moonctl", .run = verb_version},
+    {"backup", "Make, list, check and restore backups of a node", cli_backup},
+    {"bench", "Measure a server: throughput, latency, CPU per command", cli_bench},
+    {"completion", "Print the completion script for bash, zsh or fish", cli_completion},
+    {"config", "Show, change, compare and check settings", cli_config},
+    {"data", "Check or repair the files of a stopped node", cli_data},
+    {"doctor", "Look for trouble in the settings and the machine of a node", cli_doctor},
+    {"export", "Write the keys of a node to a file for Redis", cli_export},
+    {"failover", "Make a replica the primary of its group", cli_failover},
+    {"health", "Exit 0 if all nodes can work, else say why not", cli_health},
+    {"help", "Show this text, or that of a verb", verb_help},
+    {"keys", "Find keys, the biggest and the hottest; delete by prefix", cli_keys},
+    {"node", "List the members of a cluster; drain one before a stop", cli_node},
+    {"ping", "Exit 0 if the node answers", cli_ping},
+    {"pitr", "Restore the data of a node as it was at a moment", cli_pitr},
+    {"raft", "Show how the control log of a node does", cli_raft},
+    {"shell", "Run commands, with hints and completion", cli_shell},
+    {"status", "Show a node or its cluster on one screen", cli_status},
+    {"top", "Watch the busiest commands and keys", cli_top},
+    {"version", "Print the version of moonctl", verb_version},
 };
 
 static const struct cli_verb *find_verb(const char *name)
@@ -43,9 +47,9 @@ static void print_usage(FILE *to)
         fprintf(to, "  %-10s %s\n", verbs[i].name, verbs[i].summary);
     }
     fputs("\nexamples:\n"
-          "  moonctl bench -t get,set -P 16         measure the server on port 6379\n"
-          "  moonctl bench --help                   all options of one verb\n"
-          "  moonctl version -o json                the version, for a program\n"
+          "  moonctl status                  the node on port 6379, or its cluster\n"
+          "  moonctl shell -h 10.0.0.5       type commands\n"
+          "  moonctl keys --help             all options of one verb\n"
           "\nexit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 auth, 5 refused, 6 timeout, 7 no\n"
           "quorum, 10 unhealthy. A password is read from the variable MOONCTL_AUTH "
           "([user:]password).\n",
@@ -60,6 +64,7 @@ static enum cli_exit unknown_verb(const char *word)
         names[i] = verbs[i].name;
     const char *nearest = cli_nearest(word, names, COUNT_OF(names));
     if (nearest != NULL) snprintf(next, sizeof next, "Did you mean `moonctl %s`?", nearest);
+    if (word[0] == '-') snprintf(next, sizeof next, "The verb comes first: moonctl status -p 7000");
     return cli_fail(CLI_USAGE, next, "unknown verb \"%.64s\"", word);
 }
 
@@ -118,14 +123,20 @@ int main(int argc, char **argv)
         print_usage(stderr);
         return CLI_USAGE;
     }
+    (void)setlocale(LC_CTYPE, "C.UTF-8"); /* widths of characters; numbers stay as in C */
     const char *word = argv[1];
+    if (strcmp(word, "--words") == 0) { /* for completion.c */
+        for (size_t i = 0; i < COUNT_OF(verbs); i++)
+            puts(verbs[i].name);
+        return CLI_OK;
+    }
     if (strcmp(word, "--help") == 0 || strcmp(word, "-h") == 0) word = "help";
     if (strcmp(word, "--version") == 0) word = "version";
     const struct cli_verb *verb = find_verb(word);
     if (verb == NULL) return (int)unknown_verb(word);
     enum cli_exit code = verb->run(argc - 1, argv + 1);
     /* A full disk or a closed pipe behind stdout is a failure: what was asked for did not arrive. */
-    if (fflush(stdout) != 0 && code == CLI_OK)
+    if ((fflush(stdout) != 0 || ferror(stdout)) && code == CLI_OK)
         code = cli_fail(CLI_FAILED, NULL, "cannot write the output");
     return (int)code;
 }

@@ -1,32 +1,52 @@
-/* cli/peer.h: the node that a verb talks to: the options that say which, one connection, questions. */
+/* cli/peer.h: a connection to a node, in RESP3. The first failure sticks, as in stdio: later calls do nothing and
+ * return a null reply, so a verb asks what it needs and looks once, with peer_check(). */
 #ifndef MOON_CLI_PEER_H
 #define MOON_CLI_PEER_H
 
-#include "cli/args.h"
-#include "cli/ask.h"
-#include "cli/cli.h"
+#include "cli/target.h"
+#include "shard/resp/fields.h"
 
 struct peer {
     const char *verb; /* for what is told */
-    const char *host, *socket;
-    uint32_t port;
-    int fd; /* -1: not connected */
-    struct buf in;
-    struct arena arena; /* answers lie there */
+    struct target target;
+    char address[300]; /* for people */
+    int fd;            /* -1: not connected */
+    struct tls *tls;
+    struct buf in, out;
+    size_t used;        /* of `in` */
+    struct arena arena; /* replies lie there until peer_forget() or peer_close() */
+    enum cli_exit failure;
+    char why[512];
+    const char *next_step;
 };
-#define PEER(name) ((struct peer){.verb = (name), .host = "127.0.0.1", .port = 6379, .fd = -1})
-// clang-format off
-#define PEER_OPTIONS(p) \
-    {.letter = 'h', .name = "host", .kind = ARGS_TEXT, .target = &(p)->host, .help = "of the node (127.0.0.1)"}, \
-    {.letter = 'p', .name = "port", .kind = ARGS_U32, .target = &(p)->port, .min = 1, .max = 65535, .help = "of the node (6379)"}, \
-    {.letter = 's', .name = "socket", .kind = ARGS_TEXT, .target = &(p)->socket, .help = "Unix socket instead of host and port"}
-// clang-format on
+#define PEER(name) ((struct peer){.verb = (name), .target = TARGET_PRESET, .fd = -1})
+#define PEER_OPTIONS(p) TARGET_OPTIONS(&(p)->target)
 
-/* All of them say what is wrong. */
+/* Resolves the target, connects and logs in. Says what is wrong. */
 enum cli_exit peer_open(struct peer *p);
+/* Connects, or does so again, to a resolved target. Says nothing. */
+bool peer_connect(struct peer *p);
 void peer_close(struct peer *p); /* also one that was not opened */
-enum cli_exit peer_ask(struct peer *p, const char *const *words, struct resp_value *out);
-/* A directive, as CONFIG GET has it. */
+void peer_forget(struct peer *p);
+enum cli_exit peer_check(const struct peer *p); /* says the failure, if there is one */
+enum cli_exit peer_exit_of(struct bytes error); /* of an error reply */
+
+/* Queues a command; the next read sends the queue. */
+void peer_send(struct peer *p, const struct bytes *argv, size_t argc);
+#define PEER_SEND(p, ...)                                                                          \
+    peer_send(p, (const struct bytes[]){__VA_ARGS__},                                              \
+              sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+const struct resp_value *peer_read(struct peer *p);
+/* Makes an error reply a failure; returns other replies as they are. */
+const struct resp_value *peer_expect(struct peer *p, const struct resp_value *reply);
+/* One command of words up to NULL, and its reply. For PEER_CALL an error reply is a failure. */
+const struct resp_value *peer_try(struct peer *p, const char *const *words);
+#define PEER_TRY(p, ...) peer_try(p, (const char *const[]){__VA_ARGS__, NULL})
+#define PEER_CALL(p, ...) peer_expect(p, PEER_TRY(p, __VA_ARGS__))
+
+/* INFO everything and, in a cluster, CLUSTER INFO behind it. */
+struct bytes peer_info(struct peer *p);
+/* A directive, as CONFIG GET has it. Says what is wrong. */
 enum cli_exit peer_setting(struct peer *p, const char *name, char *out, size_t size);
 
 #endif

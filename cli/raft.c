@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "cli/peer.h"
+#include "shard/resp/to_json.h"
 
 #define USAGE "moonctl raft status [OPTION…]"
 #define NEXT_USAGE "`moonctl raft --help` shows the form."
@@ -69,41 +70,19 @@ static enum cli_exit parse(struct raft_args *r, int argc, char **argv, bool *hel
 
 /* ---- showing */
 
-/* "": not there. */
-static struct bytes field(struct bytes info, const char *name)
-{
-    size_t len = strlen(name);
-    for (const uint8_t *line = info.data, *end = info.data + info.len; line < end;) {
-        const uint8_t *stop = memchr(line, '\r', (size_t)(end - line));
-        size_t bytes = (size_t)((stop != NULL ? stop : end) - line);
-        if (bytes > len && memcmp(line, name, len) == 0 && line[len] == ':')
-            return bytes_view(line + len + 1, bytes - len - 1);
-        if (stop == NULL) break;
-        line = stop + 2 <= end ? stop + 2 : end;
-    }
-    return bytes_view("", 0);
-}
-
 static void print_json_text(struct bytes text)
 {
-    putchar('"');
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t c = text.data[i];
-        if (c == '"' || c == '\\')
-            printf("\\%c", c);
-        else if (c < 0x20)
-            printf("\\u%04x", c);
-        else
-            putchar(c);
-    }
-    putchar('"');
+    struct buf json = {.tag = MEM_BASE};
+    to_json_text(&json, text);
+    printf("%.*s", BYTES_ARG(json));
+    buf_free(&json);
 }
 
 static void print_all(struct bytes info, bool json)
 {
     if (json) fputs("{\"schema\": \"moonctl.raft.status/1\"", stdout);
     for (size_t i = 0; i < COUNT_OF(rows); i++) {
-        struct bytes value = field(info, rows[i].field);
+        struct bytes value = fields_text(info, rows[i].field);
         if (!json) {
             printf("%-16s %.*s\n", rows[i].title, value.len > 0 ? (int)value.len : 1,
                    value.len > 0 ? (const char *)value.data : "-");
@@ -121,39 +100,27 @@ static void print_all(struct bytes info, bool json)
 
 static enum cli_exit show(struct bytes info, bool json)
 {
-    struct bytes role = field(info, "cluster_raft_role");
+    struct bytes role = fields_text(info, "cluster_raft_role");
     if (role.len == 0)
         return cli_fail(CLI_REFUSED, NULL, "raft: this server has no control log: is it Moon?");
     print_all(info, json);
-    bool led = field(info, "cluster_raft_leader").len > 0;
-    bool healthy = field(info, "cluster_raft_failure").len == 0;
+    bool led = fields_text(info, "cluster_raft_leader").len > 0;
+    bool healthy = fields_text(info, "cluster_raft_failure").len == 0;
     return led && healthy ? CLI_OK : CLI_UNHEALTHY;
-}
-
-static enum cli_exit refused(const struct resp_value *v)
-{
-    if (ask_wants_login(v))
-        return cli_fail(CLI_AUTH, "Set MOONCTL_AUTH to [user:]password.", "raft: %.*s",
-                        (int)v->text.len, (const char *)v->text.data);
-    return cli_fail(CLI_REFUSED, "A node has one with `cluster-enabled yes`.", "raft: %.*s",
-                    (int)v->text.len, (const char *)v->text.data);
 }
 
 enum cli_exit cli_raft(int argc, char **argv)
 {
     struct raft_args r = {.node = PEER("raft")};
-    struct resp_value value;
     bool helped = false;
     enum cli_exit code = parse(&r, argc, argv, &helped);
     if (code != CLI_OK || helped) return code;
     code = peer_open(&r.node);
     if (code != CLI_OK) return code;
-    const char *why = ask_node(r.node.fd, (const char *const[]){"CLUSTER", "INFO", NULL},
-                               ASK_WAIT_MS, &r.node.in, &r.node.arena, &value);
-    if (why != NULL)
-        code = cli_fail(CLI_FAILED, NULL, "raft: %s", why);
-    else
-        code = value.type == RESP_ERROR ? refused(&value) : show(value.text, r.output == 1);
+    struct bytes info = PEER_CALL(&r.node, "CLUSTER", "INFO")->text;
+    if (r.node.failure == CLI_REFUSED)
+        r.node.next_step = "A node has one with `cluster-enabled yes`.";
+    code = r.node.failure == CLI_OK ? show(info, r.output == 1) : peer_check(&r.node);
     peer_close(&r.node);
     return code;
 }

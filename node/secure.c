@@ -6,6 +6,7 @@
 #include "node/secure.h"
 
 #include "node/acl/acl.h"
+#include "node/admin/info.h"
 #include "node/config/config.h"
 #include "node/config/tls.h"
 #include "node/worker.h"
@@ -78,6 +79,12 @@ bool secure_load(void)
     secure_unload();
     context = made;
     return true;
+}
+
+void certificate_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    if (config.tls_port != 0 && context != NULL) info_i64(w, "tls_certificate_expires_in_seconds", tls_seconds_left(context));
 }
 
 void secure_unload(void)

@@ -144,16 +144,9 @@ static void add_replica_lag(struct buf *out, struct bytes info)
 {
     struct family f = {out, "moon", "replication_lag_bytes",
                        .help = "Changes that a replica has not confirmed."};
-    double offset = fields_number(info, "master_repl_offset");
-    for (struct bytes name, list; fields_next(&info, &name, &list);) {
-        struct bytes ip = fields_item_text(list, "ip");
-        char address[300];
-        if (!fields_skip(&name, "slave") || ip.len == 0) continue;
-        (void)snprintf(address, sizeof address, "%.*s:%.0f", (int)ip.len, (const char *)ip.data,
-                       fields_item(list, "port"));
-        add_labelled(&f, "replica", bytes_of(address),
-                     fmax(0, offset - fields_item(list, "offset")));
-    }
+    struct fields_replica replica;
+    for (uint32_t i = 0; fields_replica(info, i, &replica); i++)
+        add_labelled(&f, "replica", bytes_of(replica.address), replica.lag_bytes);
 }
 
 static void add_readiness(struct buf *out, struct bytes info)

@@ -2,6 +2,7 @@
 #include "node/http/http_priv.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <unistd.h>
 
 #include "node/admin/info.h"
@@ -72,6 +73,11 @@ static bool read_certificate(void)
         .ask = TLS_ASK_NO, .protocols = t.protocols, .ciphers = t.ciphers};
     struct tls_context *fresh = NULL;
     bool failed = tls_clients_new(&files, &rules, &fresh, why, sizeof why) != RC_OK;
+    if (!failed && tls_seconds_left(fresh) <= 0) {
+        (void)snprintf(why, sizeof why, "the certificate %s has expired", t.cert);
+        tls_context_free(fresh);
+        failed = true;
+    }
     if (failed && !server.certificate_failed) log_warning("admin", "admin-tls: %s", why);
     server.certificate_failed = failed;
     server.certificate_read_ms = http__now_ms();

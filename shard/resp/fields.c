@@ -1,6 +1,8 @@
 #include "shard/resp/fields.h"
 
 #include <ctype.h>
+#include <math.h>
+#include <stdio.h>
 
 #include "shard/base/num.h"
 
@@ -78,6 +80,17 @@ double fields_keys(struct bytes info)
     for (struct bytes name, list; fields_next(&info, &name, &list);)
         if (fields_skip(&name, "db")) keys += fields_item(list, "keys");
     return keys;
+}
+
+bool fields_replica(struct bytes info, uint32_t index, struct fields_replica *out)
+{
+    char name[24];
+    (void)snprintf(name, sizeof name, "slave%u", index);
+    struct bytes list = fields_text(info, name), ip = fields_item_text(list, "ip");
+    (void)snprintf(out->address, sizeof out->address, "%.*s:%.0f", (int)ip.len, (const char *)ip.data, fields_item(list, "port"));
+    out->state = fields_item_text(list, "state");
+    out->lag_bytes = fmax(0, fields_number(info, "master_repl_offset") - fields_item(list, "offset"));
+    return list.len > 0;
 }
 
 const struct resp_value *fields_get(const struct resp_value *map, const char *key)

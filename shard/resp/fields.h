@@ -20,6 +20,14 @@ double fields_keys(struct bytes info); /* of all databases */
 struct bytes fields_item_text(struct bytes list, const char *name);
 double fields_item(struct bytes list, const char *name);
 
+struct fields_replica {
+    char address[300];
+    struct bytes state;
+    double lag_bytes;
+};
+/* The replica of that number, from 0, in a primary's INFO. False: it has fewer. */
+bool fields_replica(struct bytes info, uint32_t index, struct fields_replica *out);
+
 /* The value of a key in a map, or in an array of keys and values. A null reply if there is none. */
 const struct resp_value *fields_get(const struct resp_value *map, const char *key);
 

@@ -297,6 +297,13 @@ enum rc tls_dialer_new(const struct tls_files *f, struct tls_context **out, char
     return RC_OK;
 }
 
+int64_t tls_seconds_left(const struct tls_context *c)
+{
+    int days = 0, seconds = 0;
+    (void)ASN1_TIME_diff(&days, &seconds, NULL, X509_get0_notAfter(SSL_CTX_get0_certificate(c->server)));
+    return (int64_t)days * 86400 + seconds;
+}
+
 void tls_context_free(struct tls_context *c)
 {
     if (c == NULL) return;
@@ -329,6 +336,14 @@ out_free:
     BIO_free(t->out);
     mem_free(MEM_RT, t, sizeof *t);
     return NULL;
+}
+
+bool tls_expect_name(struct tls *t, const char *name)
+{
+    char copy[256]; /* OpenSSL's macro casts const away */
+    (void)snprintf(copy, sizeof copy, "%s", name);
+    if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(t->ssl), name) == 1) return true;
+    return SSL_set1_host(t->ssl, name) == 1 && SSL_set_tlsext_host_name(t->ssl, copy) == 1;
 }
 
 void tls_free(struct tls *t)

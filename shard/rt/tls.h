@@ -40,11 +40,15 @@ MUST_CHECK enum rc tls_clients_new(const struct tls_files *files, const struct t
 /* For connecting to a server of any make: TLS 1.2 or 1.3, and a certificate is shown if files name one. Else as above. */
 MUST_CHECK enum rc tls_dialer_new(const struct tls_files *files, struct tls_context **out,
                                   char *why_out, size_t why_bytes);
+/* Until the certificate that a server shows expires; negative: it has. */
+int64_t tls_seconds_left(const struct tls_context *c);
 /* Sessions made of it live on. NULL is fine. */
 void tls_context_free(struct tls_context *c);
 
 /* One side of one connection. NULL: no memory. */
 MUST_CHECK struct tls *tls_new(struct tls_context *c, bool server);
+/* Before the handshake: the server's certificate must be made out to this host name or IP address. */
+MUST_CHECK bool tls_expect_name(struct tls *t, const char *name);
 void tls_free(struct tls *t); /* NULL is fine */
 
 /* What the network brought; plain text goes to `plain` piece by piece, borrowed for the call, until it

@@ -16,12 +16,12 @@ class Certificates:
         run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
             "-subj", f"/CN={folder.name}", "-keyout", folder / "ca.key", "-out", self.ca)
 
-    def make(self, name, alt, subject="/CN=node"):
+    def make(self, name, alt, subject="/CN=node", days=2):
         cert, key, request = (self.folder / f"{name}.{end}" for end in ("pem", "key", "csr"))
         (self.folder / "alt").write_text(f"subjectAltName={alt}\n")
         run("openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", subject,
             "-keyout", key, "-out", request)
-        run("openssl", "x509", "-req", "-days", "2", "-in", request, "-CA", self.ca, "-CAkey", self.folder / "ca.key",
+        run("openssl", "x509", "-req", "-days", str(days), "-in", request, "-CA", self.ca, "-CAkey", self.folder / "ca.key",
             "-CAcreateserial", "-extfile", self.folder / "alt", "-out", cert)
         return str(cert), str(key)
 

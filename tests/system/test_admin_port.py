@@ -292,6 +292,8 @@ def test_tls_follows_renewed_files(tmp_path):
         assert shown() == "old"
         certs.make("node", "DNS:new")
         until(lambda: shown() == "new", pause=0.1)
+        certs.make("node", "DNS:expired", days=-1)
+        until(lambda: shown() == "new" and "has expired" in node.log_tail(), pause=0.1)
 
 
 # ---- streams

@@ -35,6 +35,7 @@ class Run:
         self.port = int(re.search(r"Moon answers on 127\.0\.0\.1:(\d+)\.", self.output).group(1))
         self.folder = os.path.join(ROOT, re.search(r"Data: +(\S+)", self.output).group(1))
         self.client = redis.Redis(port=self.port)
+        assert f"Console:  http://127.0.0.1:{self.client.info('server')['admin_port']}/" in self.output
         self.node_pid = int(self.client.info("server")["process_id"])
 
     def wait_for(self, text, seconds=60):

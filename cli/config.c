@@ -1,0 +1,186 @@
+/* moonctl config: settings of one node or of all, and the check of a file. */
+#include <stdio.h>
+
+#include "cli/members.h"
+#include "cli/moon.h"
+#include "cli/output.h"
+#include "shard/base/glob.h"
+
+#define WORDS_MAX 65u
+
+enum action { GET, SET, DIFF, CHECK };
+struct config_args {
+    struct peer node;
+    const char *words[WORDS_MAX + 1]; /* the action first; up to NULL */
+    size_t count;
+    bool all, dry_run, rewrite, show_secrets;
+};
+
+static bool matches_any(struct bytes name, const char *patterns)
+{
+    for (struct bytes rest = bytes_of(patterns); rest.len > 0;)
+        if (glob_match(fields_cut(&rest, ' '), name, true)) return true;
+    return false;
+}
+
+static struct cell shown(const struct config_args *c, struct bytes name, struct bytes value)
+{
+    bool hidden = !c->show_secrets && value.len > 0 && matches_any(name, "*pass *auth *secret");
+    return hidden ? AS_WORDS("(hidden)", STYLE_DIM) : AS_TEXT(value);
+}
+
+static enum cli_exit check_all(struct members *members)
+{
+    EACH_MEMBER (m, members) {
+        if (member_peer(m)->failure != CLI_OK) return peer_check(m->peer);
+    }
+    return CLI_OK;
+}
+
+/* Of each member, a map of the settings that the patterns name. */
+static const struct resp_value **read_settings(struct config_args *c, struct members *members)
+{
+    const struct resp_value **maps = arena_alloc(&c->node.arena, members->count * sizeof(void *));
+    const char *command[WORDS_MAX + 2] = {"CONFIG", "GET", "*"};
+    memcpy(command + 2, c->words + 1, (c->count - 1) * sizeof *command);
+    EACH_MEMBER (m, members) {
+        maps[m - members->all] = peer_expect(m->peer, peer_try(m->peer, command));
+    }
+    return maps;
+}
+
+static bool differs(const struct resp_value **maps, size_t count, const char *name)
+{
+    if (matches_any(
+            bytes_of(name),
+            "port *-port *bind *-announce-* dir pidfile logfile unixsocket replicaof slaveof"))
+        return false;
+    for (size_t i = 1; i < count; i++)
+        if (!bytes_equal(fields_get(maps[i], name)->text, fields_get(maps[0], name)->text))
+            return true;
+    return false;
+}
+
+static enum cli_exit show(struct config_args *c, struct members *members, bool only_different)
+{
+    const struct resp_value **maps = read_settings(c, members);
+    enum cli_exit code = check_all(members);
+    if (code != CLI_OK) return code;
+    if (maps[0]->count == 0)
+        return cli_fail(CLI_NOT_FOUND, "Patterns work: moonctl config get '*memory*'",
+                        "config: no such setting");
+    output_begin(only_different ? "config.diff" : "config.get");
+    output_table("settings", c->all ? "name value node" : "name value");
+    for (size_t i = 0; i < maps[0]->count; i++) {
+        struct bytes key = maps[0]->items[2 * i].text;
+        const char *name = cli_keep(key);
+        if (only_different && !differs(maps, members->count, name)) continue;
+        if (only_different) code = CLI_UNHEALTHY;
+        EACH_MEMBER (m, members) {
+            OUTPUT_ROW(AS_TEXT(key), shown(c, key, fields_get(maps[m - members->all], name)->text),
+                       AS_WORDS(m->address, STYLE_PLAIN));
+        }
+    }
+    output_end();
+    if (only_different && code == CLI_OK)
+        fprintf(stderr, "No differences among %zu node%s.\n", members->count,
+                members->count == 1 ? "" : "s");
+    return code;
+}
+
+/* All pairs or none, as CONFIG SET does. Returns the name of a setting that the node does not know, or NULL. */
+static const char *set_on(const struct config_args *c, struct member *m)
+{
+    const char *command[WORDS_MAX + 2] = {"CONFIG", "SET"};
+    struct bytes before[WORDS_MAX];
+    memcpy(command + 2, c->words + 1, (c->count - 1) * sizeof *command);
+    for (size_t i = 1; i < c->count; i += 2) {
+        const struct resp_value *value =
+            fields_get(PEER_CALL(m->peer, "CONFIG", "GET", c->words[i]), c->words[i]);
+        if (value->null) return m->peer->failure == CLI_OK ? c->words[i] : NULL;
+        before[i] = value->text;
+    }
+    if (!c->dry_run) peer_expect(m->peer, peer_try(m->peer, command));
+    for (size_t i = 1; i < c->count && m->peer->failure == CLI_OK; i += 2) {
+        struct bytes name = bytes_of(c->words[i]);
+        OUTPUT_ROW(AS_TEXT(name), shown(c, name, before[i]),
+                   shown(c, name, bytes_of(c->words[i + 1])), AS_WORDS(m->address, STYLE_PLAIN));
+    }
+    if (!c->dry_run && c->rewrite) PEER_CALL(m->peer, "CONFIG", "REWRITE");
+    return NULL;
+}
+
+static enum cli_exit set(struct config_args *c, struct members *members)
+{
+    const char *unknown = NULL;
+    output_begin("config.set");
+    output_table(c->dry_run ? "planned" : "changed", "name before after node");
+    EACH_MEMBER (m, members) {
+        if ((unknown = set_on(c, m)) != NULL || m->peer->failure != CLI_OK) break;
+    }
+    output_end();
+    if (unknown != NULL)
+        return cli_fail(CLI_NOT_FOUND, "`moonctl config get` lists them.",
+                        "config: no setting \"%s\"", unknown);
+    if (c->dry_run) fputs("Dry run: nothing was changed.\n", stderr);
+    return check_all(members);
+}
+
+static enum cli_exit run(struct config_args *c, enum action action)
+{
+    if (action == CHECK && c->count == 2)
+        return moon_run((const char *const[]){"--check-config", c->words[1], NULL});
+    if (action == CHECK || (action == SET && (c->count == 1 || c->count % 2 == 0)))
+        return cli_fail(CLI_USAGE, "`moonctl config --help` shows the form.", "config: %s",
+                        action == CHECK
+                            ? "check takes one file"
+                            : "set takes pairs of name and value; quote a value with blanks");
+    enum cli_exit code = peer_open(&c->node);
+    if (code != CLI_OK) return code;
+    c->all |= action == DIFF;
+    struct members members = members_read(&c->node, !c->all);
+    code = check_all(&members); /* nothing is set unless all answer */
+    if (code == CLI_OK) code = action == SET ? set(c, &members) : show(c, &members, action == DIFF);
+    members_free(&members);
+    return code;
+}
+
+enum cli_exit cli_config(int argc, char **argv)
+{
+    struct config_args c = {.node = PEER("config")};
+    const struct args_option options[] = {
+        {.name = "all", .kind = ARGS_FLAG, .target = &c.all, .help = "on all nodes of the cluster"},
+        {.name = "rewrite",
+         .kind = ARGS_FLAG,
+         .target = &c.rewrite,
+         .help = "set: also in the node's file, to last over a restart"},
+        {.name = "dry-run",
+         .kind = ARGS_FLAG,
+         .target = &c.dry_run,
+         .help = "set: only show what would change"},
+        {.name = "show-secrets",
+         .kind = ARGS_FLAG,
+         .target = &c.show_secrets,
+         .help = "do not hide passwords"},
+        PEER_OPTIONS(&c.node),
+        OUTPUT_OPTIONS,
+    };
+    struct args args = ARGS("moonctl config get|set|diff|check [WORD…] [OPTION…]", options,
+                            "get [PATTERN…]    shows settings\n"
+                            "set NAME VALUE…   changes them; on each node all or none\n"
+                            "diff [PATTERN…]   where the nodes of a cluster differ, addresses and "
+                            "paths aside; exit 10 if they do\n"
+                            "check FILE        whether a node would start with that file\n"
+                            "\nexamples:\n"
+                            "  moonctl config get 'maxmemory*'\n"
+                            "  moonctl config set maxmemory 4gb --all --rewrite\n"
+                            "  moonctl config check /etc/moon/moon.conf\n");
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, c.words, WORDS_MAX, &code)) return code;
+    int action = args_action(&args, c.words[0]);
+    while (c.words[c.count] != NULL)
+        c.count++;
+    code = action < 0 ? CLI_USAGE : run(&c, (enum action)action);
+    peer_close(&c.node);
+    return code;
+}

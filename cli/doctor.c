@@ -1,0 +1,207 @@
+/* moonctl doctor: what will hurt later. This half asks the nodes; doctor_host.c looks at the machine. */
+#include "cli/doctor.h"
+
+#include <math.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "cli/members.h"
+#include "cli/output.h"
+#include "shard/base/clock.h"
+#include "shard/rt/sock.h"
+
+#define CERTIFICATE_DAYS_MIN 14
+#define FSYNC_MS_MAX 100
+#define SKEW_S_MAX 1
+
+static enum verdict worst;
+
+void doctor_report(const char *check, enum verdict verdict, const char *advice, const char *fmt,
+                   ...)
+{
+    static const char *const names[] = {"ok", "skipped", "warning", "problem"};
+    static const enum style styles[] = {STYLE_GREEN, STYLE_DIM, STYLE_YELLOW, STYLE_RED};
+    char finding[600];
+    va_list args;
+    va_start(args, fmt);
+    vsnprintf(finding, sizeof finding, fmt, args);
+    va_end(args);
+    if (verdict > worst) worst = verdict;
+    if (verdict == VERDICT_OK) advice = "";
+    struct cell empty = AS_WORDS("", STYLE_PLAIN), next = AS_WORDS(advice, STYLE_BOLD);
+    OUTPUT_ROW(AS_WORDS(names[verdict], styles[verdict]), AS_WORDS(check, STYLE_PLAIN),
+               AS_WORDS(finding, STYLE_PLAIN), next);
+    if (output_format == OUTPUT_TABLE && advice[0] != 0) OUTPUT_ROW(empty, empty, next);
+}
+
+static void check_node(struct bytes info)
+{
+    struct bytes io = fields_text(info, "multiplexing_api");
+    doctor_report("io", warn_if(!bytes_is(io, "io_uring")),
+                  "io_uring needs less CPU. It takes `io auto`, Linux 6.1, and no seccomp filter "
+                  "against it; the node's log says what is missing.",
+                  "shards use %.*s", BYTES_ARG(io));
+    double clients = fields_number(info, "connected_clients"),
+           most = fields_number(info, "maxclients");
+    doctor_report("clients", warn_if(clients > 0.8 * most),
+                  "More are turned away: raise maxclients, or look for a leak with CLIENT LIST.",
+                  "%.0f of %.0f connections", clients, most);
+    bool logs = fields_number(info, "aof_enabled") != 0;
+    doctor_report("durability", warn_if(!logs),
+                  "Unless this is a cache: moonctl config set appendonly yes --rewrite", "%s",
+                  logs ? "every change is logged"
+                       : "a crash loses all changes since the last save");
+    double fsync_ms = fields_number(info, "journal_last_sync_usec") / 1000;
+    if (fsync_ms > 0)
+        doctor_report("fsync", warn_if(fsync_ms > FSYNC_MS_MAX),
+                      "Writes wait for a slow disk: put `dir` on a faster or less busy one.",
+                      "the last took %.1f ms", fsync_ms);
+    double days = fields_number(info, "tls_certificate_expires_in_seconds") / 86400;
+    if (days != 0)
+        doctor_report("certificate",
+                      days < 0 ? VERDICT_PROBLEM : warn_if(days < CERTIFICATE_DAYS_MIN),
+                      "Clients refuse an expired one. Renew the files, then: moonctl config set "
+                      "tls-cert-file FILE",
+                      "%.1f days left", days);
+}
+
+static bool binds_beyond_loopback(const struct resp_value *settings, const char *name)
+{
+    for (struct bytes rest = fields_get(settings, name)->text; rest.len > 0;) {
+        struct bytes address = fields_cut(&rest, ' ');
+        (void)fields_skip(&address, "-");
+        if (!bytes_is(address, "localhost") && sock_scope_of(cli_keep(address)) != SOCK_LOOPBACK)
+            return true;
+    }
+    return false;
+}
+
+static bool is(const struct resp_value *settings, const char *name, const char *value)
+{
+    return bytes_is(fields_get(settings, name)->text, value);
+}
+
+static void check_access(struct peer *node, const struct resp_value *s)
+{
+    const struct resp_value *flags =
+        fields_get(PEER_TRY(node, "ACL", "GETUSER", "default"), "flags");
+    int signs = 0;
+    for (uint32_t i = 0; i < flags->count; i++)
+        signs += bytes_is(flags->items[i].text, "on") || bytes_is(flags->items[i].text, "nopass");
+    bool needs_certificate = is(s, "port", "0") && is(s, "tls-auth-clients", "yes");
+    bool exposed =
+        (is(s, "protected-mode", "no") && binds_beyond_loopback(s, "bind") && !needs_certificate) ||
+        (is(s, "admin-protected-mode", "no") && binds_beyond_loopback(s, "admin-bind") &&
+         !is(s, "admin-port", "0"));
+    bool open = exposed && signs == 2;
+    if (flags->null)
+        doctor_report("access", VERDICT_SKIPPED, "Log in as a user who may run ACL GETUSER.",
+                      "users cannot be read");
+    else
+        doctor_report("access", open ? VERDICT_PROBLEM : VERDICT_OK,
+                      "Whoever reaches the port owns the data: set requirepass.",
+                      "other machines %s in without a login", open ? "get" : "do not get");
+    if (is(s, "enable-debug-command", "yes") || is(s, "enable-protected-configs", "yes"))
+        doctor_report("debug", VERDICT_WARNING,
+                      "Set enable-debug-command and enable-protected-configs to no.",
+                      "clients may crash the node or choose its files");
+}
+
+static void check_settings(const struct resp_value *settings, struct bytes info)
+{
+    bool unlimited = is(settings, "maxmemory", "0");
+    struct bytes limit = unlimited ? BYTES_LIT("no limit") : fields_text(info, "maxmemory_human"),
+                 used = fields_text(info, "used_memory_human");
+    doctor_report("maxmemory", warn_if(unlimited),
+                  "The kernel kills a node that outgrows the machine: moonctl config set maxmemory "
+                  "SIZE --rewrite",
+                  "%.*s, %.*s in use", BYTES_ARG(limit), BYTES_ARG(used));
+}
+
+/* The node's clock was read between two readings of ours. */
+static double clock_skew_s(struct peer *node)
+{
+    double before = (double)clock_wall_us(&clock_real);
+    double theirs = fields_number(PEER_CALL(node, "INFO", "server")->text, "server_time_usec");
+    return theirs == 0 ? 0
+                       : fmax(before - theirs, theirs - (double)clock_wall_us(&clock_real)) / 1e6;
+}
+
+static void check_member(const struct members *members, struct member *m, struct bytes own_version)
+{
+    struct bytes info = peer_info(member_peer(m)), version = fields_text(info, "moon_version");
+    struct buf reasons;
+    buf_init(&reasons, MEM_BASE);
+    if (m->peer->failure != CLI_OK) buf_addf(&reasons, "%s", m->peer->why);
+    fields_why_not_ready(info, &reasons);
+    struct bytes rest = buf_bytes(&reasons),
+                 first = reasons.len > 0 ? fields_cut(&rest, '\n') : BYTES_LIT("ready");
+    doctor_report("node", reasons.len > 0 ? VERDICT_PROBLEM : VERDICT_OK,
+                  "See `moonctl status` and that node's log.", "%s: %.*s", m->address,
+                  BYTES_ARG(first));
+    buf_free(&reasons);
+    if (info.len > 0 && !bytes_equal(version, own_version))
+        doctor_report("version", VERDICT_WARNING, "Finish the upgrade, replicas first.",
+                      "%s runs %.*s, this node %.*s", m->address, BYTES_ARG(version),
+                      BYTES_ARG(own_version));
+    double skew_s = clock_skew_s(m->peer);
+    if (skew_s > SKEW_S_MAX)
+        doctor_report("clock", VERDICT_WARNING,
+                      "Keys expire by the clock: timedatectl set-ntp true",
+                      "%s is %.1f s off this machine", m->address, skew_s);
+    bool has_replica =
+        m + 1 < members->all + members->count && members_primary_of(members, m + 1) == m;
+    if (members->cluster && m->slots > 0 && !has_replica)
+        doctor_report("replicas", VERDICT_WARNING,
+                      "Its slots go down with it: run CLUSTER REPLICATE on another node.",
+                      "%s has none", m->address);
+}
+
+static enum cli_exit examine(struct peer *node, bool strict)
+{
+    struct bytes info = peer_info(node);
+    const struct resp_value *settings = PEER_CALL(node, "CONFIG", "GET", "*");
+    if (node->failure != CLI_OK) return peer_check(node);
+    struct members members = members_read(node, false);
+    output_begin("doctor");
+    output_table("findings", output_format == OUTPUT_TABLE ? "result check finding"
+                                                           : "result check finding advice");
+    EACH_MEMBER (m, &members) {
+        check_member(&members, m, fields_text(info, "moon_version"));
+    }
+    check_node(info);
+    check_access(node, settings);
+    check_settings(settings, info);
+    doctor_check_host(info, cli_keep(fields_get(settings, "dir")->text));
+    output_end();
+    members_free(&members);
+    return worst >= (strict ? VERDICT_WARNING : VERDICT_PROBLEM) ? CLI_UNHEALTHY : CLI_OK;
+}
+
+enum cli_exit cli_doctor(int argc, char **argv)
+{
+    struct peer node = PEER("doctor");
+    bool strict = false;
+    const struct args_option options[] = {
+        {.name = "strict",
+         .kind = ARGS_FLAG,
+         .target = &strict,
+         .help = "exit 10 for warnings, too"},
+        PEER_OPTIONS(&node),
+        OUTPUT_OPTIONS,
+    };
+    struct args args = ARGS("moonctl doctor [OPTION…]", options,
+                            "Checks settings, certificate, clocks and versions; on the node's "
+                            "machine also kernel, limits\n"
+                            "and disk. It changes nothing. Exit 10 if there is a problem.\n"
+                            "\nexamples:\n"
+                            "  sudo moonctl doctor\n"
+                            "  moonctl doctor -h 10.0.0.5\n"
+                            "  moonctl doctor --strict -o json\n");
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, NULL, 0, &code)) return code;
+    code = peer_open(&node);
+    if (code == CLI_OK) code = examine(&node, strict);
+    peer_close(&node);
+    return code;
+}

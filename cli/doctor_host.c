@@ -1,0 +1,138 @@
+/* moonctl doctor: the machine of the node, from /proc and /sys. What cannot be read is not reported. */
+#include "cli/doctor.h"
+
+#include <limits.h>
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+
+#include "shard/base/cpu.h"
+#include "shard/resp/fields.h"
+
+#define GIB 0x1p30
+#define MEMORY_SHARE_MAX 0.8
+#define FILES_MIN 10000
+
+/* "" if it cannot be read. */
+static const char *text_of(const char *folder, const char *name)
+{
+    char path[PATH_MAX + 64];
+    snprintf(path, sizeof path, "%s/%s", folder, name);
+    const char *text = cli_read_file(path);
+    return text != NULL ? text : "";
+}
+
+/* NAN if there is no number behind the label. */
+static double number_behind(const char *text, const char *label)
+{
+    const char *at = strstr(text, label);
+    char *end = NULL;
+    double number = at != NULL ? strtod(at += strlen(label), &end) : 0;
+    return end != at ? number : (double)NAN;
+}
+
+/* The least of the machine's memory and the limits of the process's control group and those above, version 1 or 2. */
+static double memory_limit(const char *process)
+{
+    double limit = number_behind(text_of("/proc", "meminfo"), "MemTotal:") * 1024;
+    for (struct bytes lines = bytes_of(text_of(process, "cgroup")); lines.len > 0;) {
+        char folder[PATH_MAX];
+        struct bytes line = fields_cut(&lines, '\n');
+        (void)fields_cut(&line, ':');
+        struct bytes controller = fields_cut(&line, ':');
+        snprintf(folder, sizeof folder, "/sys/fs/cgroup/%.*s%.*s", BYTES_ARG(controller),
+                 BYTES_ARG(line));
+        for (char *slash; (slash = strrchr(folder, '/')) != NULL; *slash = 0)
+            limit = fmin(limit,
+                         number_behind(text_of(folder, controller.len > 0 ? "memory.limit_in_bytes"
+                                                                          : "memory.max"),
+                                       ""));
+    }
+    return limit;
+}
+
+static void check_process(const char *process, struct bytes info)
+{
+    double limit = memory_limit(process),
+           wanted = fmax(fields_number(info, "maxmemory"), fields_number(info, "used_memory_rss"));
+    doctor_report(
+        "memory", wanted > limit ? VERDICT_PROBLEM : warn_if(wanted > limit * MEMORY_SHARE_MAX),
+        "Buffers need room too, or the kernel kills the node: keep maxmemory under 80 % of it.",
+        "%.1f GiB are available to the process, %.1f GiB used or allowed", limit / GIB,
+        wanted / GIB);
+    double swapped_kib = number_behind(text_of(process, "status"), "VmSwap:");
+    if (!isnan(swapped_kib))
+        doctor_report("swap", warn_if(swapped_kib > 0),
+                      "A swapped page stalls its shard: MemorySwapMax=0 in the unit, or swapoff -a",
+                      "%.0f KiB of the node are swapped out", swapped_kib);
+    double files = number_behind(text_of(process, "limits"), "Max open files");
+    if (!isnan(files))
+        doctor_report("files", warn_if(files < FILES_MIN),
+                      "Each client needs one: LimitNOFILE=1048576 in the unit, or ulimit -n",
+                      "%.0f may be open", files);
+    cpu_set_t cpus;
+    if (sched_getaffinity((pid_t)fields_number(info, "process_id"), sizeof cpus, &cpus) != 0)
+        return;
+    double usable = fmin(CPU_COUNT(&cpus), cpu_quota(text_of(process, "cgroup"), "/sys/fs/cgroup")),
+           shards = fields_number(info, "shards");
+    doctor_report("cpus", warn_if(shards > usable),
+                  "Shards that share a CPU wait for each other: start with `shards 0`.",
+                  "%.0f usable, shards %.0f", usable, shards);
+}
+
+static void check_kernel(void)
+{
+    const char *release = text_of("/proc/sys/kernel", "osrelease"),
+               *huge = text_of("/sys/kernel/mm/transparent_hugepage", "enabled");
+    double version = number_behind(release, ""),
+           backlog = number_behind(text_of("/proc/sys/net/core", "somaxconn"), "");
+    doctor_report("kernel", warn_if(version < 6.1), "Moon uses io_uring from Linux 6.1 on.",
+                  "Linux %.*s", (int)strcspn(release, "\n"), release);
+    if (huge[0] != 0)
+        doctor_report("huge pages", warn_if(strstr(huge, "[always]") != NULL),
+                      "They waste memory and cause pauses: echo madvise > "
+                      "/sys/kernel/mm/transparent_hugepage/enabled",
+                      "%.*s", (int)strcspn(huge, "\n"), huge);
+    double overcommit = number_behind(text_of("/proc/sys/vm", "overcommit_memory"), "");
+    if (!isnan(overcommit))
+        doctor_report("overcommit", warn_if(overcommit == 2),
+                      "Allocations fail while memory is free: sysctl vm.overcommit_memory=0",
+                      "mode %.0f", overcommit);
+    if (!isnan(backlog))
+        doctor_report("backlog", warn_if(backlog < 511),
+                      "Bursts of new clients are dropped: sysctl net.core.somaxconn=4096",
+                      "%.0f connections may wait", backlog);
+}
+
+static void check_disk(const char *dir, struct bytes info)
+{
+    struct statvfs disk;
+    if (statvfs(dir, &disk) != 0) return;
+    double free_bytes = (double)disk.f_bavail * (double)disk.f_frsize,
+           needed = fields_number(info, "used_memory");
+    doctor_report("disk",
+                  free_bytes < needed ? VERDICT_PROBLEM : warn_if(free_bytes < 2 * needed + GIB),
+                  "A checkpoint needs room for all keys, and a full disk stops writes: make room.",
+                  "%.1f GiB free in %s", free_bytes / GIB, dir);
+}
+
+/* A node works in its data directory. On another machine its process id means another process, or none. */
+void doctor_check_host(struct bytes info, const char *dir)
+{
+    char process[32], cwd[40];
+    struct stat works_in, data;
+    snprintf(process, sizeof process, "/proc/%d", (int)fields_number(info, "process_id"));
+    snprintf(cwd, sizeof cwd, "%s/cwd", process);
+    if (stat(cwd, &works_in) != 0 || stat(dir, &data) != 0 || works_in.st_ino != data.st_ino ||
+        works_in.st_dev != data.st_dev) {
+        doctor_report("machine", VERDICT_SKIPPED,
+                      "Run this on the node's machine, as root or as the node's user.",
+                      "kernel, limits and disk cannot be seen from here");
+        return;
+    }
+    check_process(process, info);
+    check_disk(dir, info);
+    check_kernel();
+}

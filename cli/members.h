@@ -1,0 +1,32 @@
+/* cli/members.h: the nodes of a cluster as one of them lists them, each with a connection on demand. A node without
+ * cluster mode is a list of one. */
+#ifndef MOON_CLI_MEMBERS_H
+#define MOON_CLI_MEMBERS_H
+
+#include "cli/peer.h"
+
+struct member {
+    char id[41], primary_id[41]; /* empty: no cluster; no replica */
+    char address[300];
+    bool failed;
+    uint32_t slots;
+    struct peer *peer; /* NULL until member_peer() */
+    struct peer own;
+};
+struct members {
+    struct member *all, *self; /* each primary is followed by its replicas */
+    size_t count;
+    bool cluster;
+};
+#define EACH_MEMBER(m, list)                                                                       \
+    for (struct member *m = (list)->all; m < (list)->all + (list)->count; m++)
+
+/* `node` is borrowed, as the connection of `self`. `alone`: leave the others out. A failure sticks to `node`. */
+struct members members_read(struct peer *node, bool alone);
+void members_free(struct members *list);
+/* Connects at the first call; a failure sticks to the result. */
+struct peer *member_peer(struct member *m);
+const struct member *members_primary_of(const struct members *list,
+                                        const struct member *m); /* or NULL */
+
+#endif

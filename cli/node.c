@@ -1,0 +1,171 @@
+/* moonctl node and failover: who is in the cluster, and planned changes of a group's primary. */
+#include <stdio.h>
+
+#include "cli/members.h"
+#include "cli/output.h"
+
+#define RETRY_S 0.2
+
+struct change {
+    struct peer node;
+    bool yes, dry_run;
+    double wait_s;
+};
+
+static enum cli_exit list(const struct change *c, struct members *members)
+{
+    (void)c;
+    output_begin("node.list");
+    output_table("nodes", "node id state slots replica_of");
+    EACH_MEMBER (m, members) {
+        const struct member *primary = members_primary_of(members, m);
+        OUTPUT_ROW(AS_WORDS(m->address, STYLE_PLAIN), AS_WORDS(m->id, STYLE_PLAIN),
+                   m->failed ? AS_WORDS("failed", STYLE_RED) : AS_WORDS("up", STYLE_GREEN),
+                   AS_NUMBER(m->slots),
+                   AS_WORDS(primary != NULL ? primary->address : "", STYLE_PLAIN));
+    }
+    output_end();
+    return CLI_OK;
+}
+
+static enum cli_exit show_result(const char *result, const struct member *primary)
+{
+    output_begin("failover");
+    output_fact("result", AS_WORDS(result, STYLE_PLAIN));
+    output_fact("primary", AS_WORDS(primary->address, STYLE_PLAIN));
+    output_end();
+    return CLI_OK;
+}
+
+/* Of this node's replicas that answer, the one with most data. NULL: there is none. */
+static struct member *best_replica(struct members *members)
+{
+    struct member *best = NULL;
+    double most = -1;
+    EACH_MEMBER (m, members) {
+        if (m->failed || members_primary_of(members, m) != members->self) continue;
+        struct bytes info = peer_info(member_peer(m));
+        double offset = bytes_is(fields_text(info, "master_link_status"), "up")
+                            ? 1 + fields_number(info, "master_repl_offset")
+                            : 0;
+        if (peer_check(m->peer) != CLI_OK || offset <= most) continue;
+        best = m;
+        most = offset;
+    }
+    return best;
+}
+
+/* In the view of `asked`. */
+static bool is_primary(struct peer *asked, const struct member *who)
+{
+    struct members now = members_read(asked, false);
+    bool is = false;
+    EACH_MEMBER (m, &now) {
+        is |= strcmp(m->id, who->id) == 0 && m->primary_id[0] == 0;
+    }
+    members_free(&now);
+    return is;
+}
+
+/* A replica refuses until it has caught up. Done only when the node that was named knows it, for it may be stopped next. */
+static enum cli_exit promote(const struct change *c, struct members *members,
+                             const struct member *from, struct member *to)
+{
+    fprintf(stderr,
+            "%s takes over %u slots from %s. Their clients wait until it has all writes, and are "
+            "then redirected.\n",
+            to->address, from->slots, from->address);
+    if (c->dry_run) return show_result("dry run", to);
+    if (!c->yes && !cli_confirm("Go on?")) return CLI_REFUSED;
+    struct peer *replica = member_peer(to), *named = members->self->peer;
+    for (double deadline_s = cli_now_s() + c->wait_s;; cli_sleep(RETRY_S)) {
+        const struct resp_value *answer = PEER_TRY(replica, "CLUSTER", "FAILOVER");
+        if (is_primary(named, to) && is_primary(replica, to)) break;
+        bool late = cli_now_s() > deadline_s;
+        if (late || peer_exit_of(answer->text) == CLI_AUTH) peer_expect(replica, answer);
+        if (replica->failure != CLI_OK) return peer_check(replica);
+        if (named->failure != CLI_OK) return peer_check(named);
+        if (late)
+            return cli_fail(CLI_TIMEOUT, "See `moonctl status`.",
+                            "the failover has not ended after %g seconds", c->wait_s);
+        cli_progress("waiting for %s: %.*s", to->address, BYTES_ARG(answer->text));
+    }
+    cli_progress_end();
+    return show_result("done", to);
+}
+
+static enum cli_exit fail_over(const struct change *c, struct members *members)
+{
+    const struct member *primary = members_primary_of(members, members->self);
+    if (primary != NULL) return promote(c, members, primary, members->self);
+    struct member *replica = best_replica(members);
+    if (replica != NULL) return promote(c, members, members->self, replica);
+    return cli_fail(CLI_REFUSED, "CLUSTER REPLICATE on another node gives it one.",
+                    "%s has no replica that could take over", members->self->address);
+}
+
+static enum cli_exit drain(const struct change *c, struct members *members)
+{
+    const struct member *primary = members_primary_of(members, members->self);
+    if (primary == NULL && members->self->slots > 0) return fail_over(c, members);
+    return show_result("nothing to hand over", primary != NULL ? primary : members->self);
+}
+
+typedef enum cli_exit action(const struct change *c, struct members *members);
+
+static enum cli_exit run(struct change *c, action *act)
+{
+    enum cli_exit code = peer_open(&c->node);
+    if (code == CLI_OK) {
+        struct members members = members_read(&c->node, false);
+        code = peer_check(&c->node);
+        if (code == CLI_OK && !members.cluster)
+            code = cli_fail(CLI_REFUSED, "`moonctl status` shows a node that stands alone.",
+                            "%s is not in cluster mode", c->node.address);
+        if (code == CLI_OK) code = act(c, &members);
+        members_free(&members);
+    }
+    peer_close(&c->node);
+    return code;
+}
+
+// clang-format off
+#define CHANGE_OPTIONS(c) CONSENT_OPTIONS(c), \
+    {.name = "wait", .kind = ARGS_SECONDS, .target = &(c)->wait_s, .help = "so long for the replica to catch up (30s)"}, \
+    PEER_OPTIONS(&(c)->node), OUTPUT_OPTIONS
+// clang-format on
+
+enum cli_exit cli_node(int argc, char **argv)
+{
+    struct change c = {.node = PEER("node"), .wait_s = 30};
+    const struct args_option options[] = {CHANGE_OPTIONS(&c)};
+    struct args args =
+        ARGS("moonctl node list|drain [OPTION…]", options,
+             "list shows the members of the cluster as this node knows them.\n"
+             "drain prepares the node for a stop: if it is a primary, a replica takes over.\n"
+             "\nexamples:\n"
+             "  moonctl node list\n"
+             "  moonctl node drain -h 10.0.0.5 --dry-run\n"
+             "  moonctl node drain --yes && systemctl restart moon\n");
+    const char *word;
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, &word, 1, &code)) return code;
+    int chosen = args_action(&args, word);
+    return chosen < 0 ? CLI_USAGE : run(&c, chosen == 0 ? list : drain);
+}
+
+enum cli_exit cli_failover(int argc, char **argv)
+{
+    struct change c = {.node = PEER("failover"), .wait_s = 30};
+    const struct args_option options[] = {CHANGE_OPTIONS(&c)};
+    struct args args = ARGS(
+        "moonctl failover [OPTION…]", options,
+        "A replica becomes the primary of its group; a primary hands over to its best replica.\n"
+        "No write is lost.\n"
+        "\nexamples:\n"
+        "  moonctl failover -h 10.0.0.6\n"
+        "  moonctl failover -p 7003 --dry-run\n"
+        "  moonctl failover --yes --wait 2m\n");
+    enum cli_exit code;
+    return args_read(&args, argc, argv, NULL, 0, &code) ? run(&c, fail_over) : code;
+}

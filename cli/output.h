@@ -1,0 +1,55 @@
+/* cli/output.h: what a verb prints, said once for all formats: named facts and tables.
+ *
+ *   table        for people: aligned, with units
+ *   json         one object: "schema", the facts, and an array of objects for each table; sizes in bytes, times in seconds
+ *   jsonl, tsv   a line for each row of the first table */
+#ifndef MOON_CLI_OUTPUT_H
+#define MOON_CLI_OUTPUT_H
+
+#include "cli/args.h"
+#include "shard/base/buf.h"
+
+enum output_format { OUTPUT_TABLE, OUTPUT_JSON, OUTPUT_JSONL, OUTPUT_TSV };
+extern uint32_t output_format, output_color;
+extern const char *const output_formats[], *const output_colors[];
+// clang-format off
+#define OUTPUT_OPTIONS \
+    {.letter = 'o', .name = "output", .kind = ARGS_CHOICE, .target = &output_format, .choices = output_formats, .help = "table, json, jsonl or tsv", .shared = true}, \
+    {.name = "color", .kind = ARGS_CHOICE, .target = &output_color, .choices = output_colors, .value = "WHEN", .help = "auto, always or never (NO_COLOR)", .shared = true}
+// clang-format on
+
+enum style {
+    STYLE_PLAIN = 0,
+    STYLE_BOLD = 1,
+    STYLE_DIM = 2,
+    STYLE_RED = 31,
+    STYLE_GREEN = 32,
+    STYLE_YELLOW = 33
+};
+struct cell {
+    enum { CELL_TEXT, CELL_NUMBER, CELL_BYTES, CELL_SECONDS } kind;
+    struct bytes text;
+    double number; /* NAN: unknown */
+    enum style style;
+};
+#define AS_TEXT(text_) ((struct cell){.kind = CELL_TEXT, .text = (text_)})
+#define AS_WORDS(words, style_)                                                                    \
+    ((struct cell){.kind = CELL_TEXT, .text = bytes_of(words), .style = (style_)})
+#define AS_NUMBER(n) ((struct cell){.kind = CELL_NUMBER, .number = (double)(n)})
+#define AS_BYTES(n) ((struct cell){.kind = CELL_BYTES, .number = (double)(n)})
+#define AS_SECONDS(n) ((struct cell){.kind = CELL_SECONDS, .number = (double)(n)})
+
+void output_begin(const char *schema); /* "status" gives "moonctl.status/1" */
+void output_fact(const char *name, struct cell value);
+/* Columns: names between blanks. People see them without a last "_bytes" or "_seconds", and no table without rows. */
+void output_table(const char *name, const char *columns);
+void output_row(const struct cell *cells);
+#define OUTPUT_ROW(...) output_row((const struct cell[]){__VA_ARGS__})
+void output_end(void);
+
+void output_clear_screen(void);      /* if tables go to a terminal */
+void output_style(enum style style); /* for what is printed next, if colours are on */
+/* Appends bytes so that they cannot steer a terminal: UTF-8 stays, the rest becomes \n, \xff. `quoted`: as the shell reads it. */
+void output_escape(struct buf *out, struct bytes text, bool quoted);
+
+#endif

@@ -1,0 +1,175 @@
+/* Hints, completion and help, all from the node's COMMAND DOCS. */
+#include "cli/shell.h"
+
+#include <ctype.h>
+#include <stdio.h>
+
+#include "cli/output.h"
+
+static bool has_flag(const struct resp_value *argument, const char *flag)
+{
+    const struct resp_value *flags = fields_get(argument, "flags");
+    for (uint32_t i = 0; i < flags->count; i++)
+        if (bytes_is(flags->items[i].text, flag)) return true;
+    return false;
+}
+
+static void add_arguments(struct buf *out, const struct resp_value *list, uint32_t from,
+                          const char *between);
+
+static void add_once(struct buf *out, const struct resp_value *argument, bool with_token)
+{
+    const struct resp_value *parts = fields_get(argument, "arguments"),
+                            *shown = fields_get(argument, "display_text");
+    struct bytes token = fields_get(argument, "token")->text,
+                 type = fields_get(argument, "type")->text;
+    bool is_token = bytes_is(type, "pure-token"), is_choice = bytes_is(type, "oneof");
+    bool brackets = is_choice && (token.len > 0 || !has_flag(argument, "optional"));
+    if (token.len > 0 && (with_token || is_token))
+        buf_addf(out, "%.*s%s", BYTES_ARG(token), is_token ? "" : " ");
+    if (brackets) buf_add_byte(out, '<');
+    add_arguments(out, parts, 0, is_choice ? " | " : " ");
+    if (brackets) buf_add_byte(out, '>');
+    if (!is_token && parts->count == 0)
+        buf_add_bytes(out, (shown->null ? fields_get(argument, "name") : shown)->text);
+}
+
+static void add_arguments(struct buf *out, const struct resp_value *list, uint32_t from,
+                          const char *between)
+{
+    for (uint32_t i = from; i < list->count; i++) {
+        const struct resp_value *argument = &list->items[i];
+        bool optional = has_flag(argument, "optional");
+        buf_addf(out, "%s%s", i > from ? between : "", optional ? "[" : "");
+        add_once(out, argument, true);
+        if (has_flag(argument, "multiple")) {
+            buf_addf(out, " [");
+            add_once(out, argument, has_flag(argument, "multiple_token"));
+            buf_addf(out, " ...]");
+        }
+        if (optional) buf_add_byte(out, ']');
+    }
+}
+
+/* The entry of the command that the words begin with, and how many of them name it. */
+static const struct resp_value *find(const struct resp_value *docs,
+                                     const struct resp_request *words, uint32_t *used_out)
+{
+    char name[128] = "";
+    if (words->argc > 0) snprintf(name, sizeof name, "%.*s", BYTES_ARG(words->argv[0]));
+    const struct resp_value *doc = fields_get(docs, name),
+                            *subcommands = fields_get(doc, "subcommands");
+    *used_out = words->argc > 1 && !subcommands->null ? 2 : 1;
+    if (*used_out == 1) return doc;
+    snprintf(name, sizeof name, "%.*s|%.*s", BYTES_ARG(words->argv[0]), BYTES_ARG(words->argv[1]));
+    return fields_get(subcommands, name);
+}
+
+/* Plain arguments that were typed are left out; from the first optional or repeated one on, all is shown. */
+void shell_hint(const struct resp_value *docs, const struct resp_request *typed, struct buf *out)
+{
+    uint32_t used, done = 0;
+    const struct resp_value *list = fields_get(find(docs, typed, &used), "arguments");
+    for (; done < list->count && used + done < typed->argc; done++) {
+        const struct resp_value *a = &list->items[done];
+        if (!fields_get(a, "flags")->null || !fields_get(a, "token")->null ||
+            !fields_get(a, "arguments")->null)
+            break;
+    }
+    add_arguments(out, list, done, " ");
+}
+
+/* "config|get" as "CONFIG GET". */
+static void add_upper(struct buf *out, struct bytes name)
+{
+    for (size_t i = 0; i < name.len; i++)
+        buf_add_byte(out, (uint8_t)(name.data[i] == '|' ? ' ' : toupper(name.data[i])));
+}
+
+static void offer(struct bytes word, struct bytes start, struct buf *out)
+{
+    if (word.len == 0 || word.len < start.len ||
+        !bytes_equal_nocase(bytes_view(word.data, start.len), start))
+        return;
+    add_upper(out, word);
+    buf_add_byte(out, '\n');
+}
+
+static void offer_tokens(const struct resp_value *entry, struct bytes start, struct buf *out)
+{
+    const struct resp_value *list = fields_get(entry, "arguments");
+    offer(fields_get(entry, "token")->text, start, out);
+    for (uint32_t i = 0; i < list->count; i++)
+        offer_tokens(&list->items[i], start, out);
+}
+
+void shell_candidates(const struct resp_value *docs, const struct resp_request *before,
+                      struct bytes start, struct buf *out)
+{
+    uint32_t used;
+    const struct resp_value *doc = find(docs, before, &used),
+                            *names = before->argc == 0 ? docs : fields_get(doc, "subcommands");
+    for (size_t i = 0; i < names->count; i++) {
+        struct bytes name = names->items[2 * i].text;
+        if (before->argc > 0) (void)fields_cut(&name, '|');
+        offer(name, start, out);
+    }
+    offer_tokens(doc, start, out);
+}
+
+static void show_entry(struct bytes name, const struct resp_value *doc)
+{
+    struct buf title = {.tag = MEM_BASE}, syntax = {.tag = MEM_BASE};
+    struct bytes summary = fields_get(doc, "summary")->text;
+    add_upper(&title, name);
+    add_arguments(&syntax, fields_get(doc, "arguments"), 0, " ");
+    if (output_format == OUTPUT_TABLE) {
+        output_style(STYLE_BOLD);
+        printf("%.*s", BYTES_ARG(title));
+        output_style(STYLE_PLAIN);
+        if (syntax.len > 0) printf(" %.*s", BYTES_ARG(syntax));
+        printf("\n    %.*s\n", BYTES_ARG(summary));
+    } else {
+        OUTPUT_ROW(AS_TEXT(buf_bytes(&title)), AS_TEXT(buf_bytes(&syntax)), AS_TEXT(summary),
+                   AS_TEXT(fields_get(doc, "group")->text));
+    }
+    buf_free(&title);
+    buf_free(&syntax);
+}
+
+/* Those that are `wanted` or of the group, with their subcommands. Returns how many. */
+static uint32_t show_entries(const struct resp_value *entries, const struct resp_value *wanted,
+                             struct bytes group)
+{
+    uint32_t count = 0;
+    for (size_t i = 0; i < entries->count; i++) {
+        const struct resp_value *doc = &entries->items[2 * i + 1];
+        bool chosen = doc == wanted || bytes_is(group, "all") ||
+                      bytes_equal_nocase(group, fields_get(doc, "group")->text);
+        if (chosen) show_entry(entries->items[2 * i].text, doc);
+        count += chosen + show_entries(fields_get(doc, "subcommands"), wanted,
+                                       doc == wanted ? BYTES_LIT("all") : group);
+    }
+    return count;
+}
+
+enum cli_exit shell_help(const struct resp_value *docs, const struct resp_request *topic)
+{
+    if (topic->argc == 0) {
+        puts("help COMMAND   its arguments and what it does\n"
+             "help @GROUP    all commands of a group: @string, @hash, @server, … @all\n"
+             "Tab completes, Ctrl-R searches the history, Ctrl-C ends a wait, Ctrl-D or `exit` "
+             "leaves.");
+        return CLI_OK;
+    }
+    uint32_t used;
+    struct bytes group = topic->argv[0];
+    if (!fields_skip(&group, "@")) group = BYTES_LIT("-");
+    output_begin("shell.help");
+    output_table("commands", "name arguments summary group");
+    uint32_t count = show_entries(docs, find(docs, topic, &used), group);
+    output_end();
+    return count > 0
+               ? CLI_OK
+               : cli_fail(CLI_NOT_FOUND, "`help @all` lists them.", "no such command or group");
+}

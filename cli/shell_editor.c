@@ -1,0 +1,160 @@
+/* Line editing by libedit. It has no hints, so they are drawn behind the cursor whenever it asks for a key. */
+#include "cli/shell.h"
+
+#include <histedit.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/ioctl.h>
+#include <unistd.h>
+#include <wchar.h>
+
+#include "cli/output.h"
+
+#define HISTORY_LINES 1000
+
+static struct {
+    EditLine *line;
+    History *history;
+    char history_path[PATH_MAX], prompt[400];
+    const struct resp_value *docs;
+} editor;
+
+static char *give_prompt(EditLine *line)
+{
+    (void)line;
+    return editor.prompt;
+}
+
+static bool draw_hint(EditLine *line)
+{
+    const LineInfo *info = el_line(line);
+    struct bytes text = bytes_view(info->buffer, (size_t)(info->lastchar - info->buffer));
+    struct winsize screen = {.ws_col = 0};
+    (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &screen);
+    int room =
+        (screen.ws_col > 0 ? screen.ws_col : 80) - (int)(strlen(editor.prompt) + text.len) - 1;
+    if (text.len == 0 || info->cursor != info->lastchar || room < 2) return false;
+    struct arena arena;
+    struct resp_request typed;
+    struct buf hint = {.tag = MEM_BASE};
+    arena_init(&arena);
+    if (text.data[text.len - 1] != ' ') buf_add_byte(&hint, ' ');
+    if (shell_split(&arena, text, &typed)) shell_hint(editor.docs, &typed, &hint);
+    int len = hint.len < (size_t)room ? (int)hint.len : room;
+    if (len > 1) {
+        output_style(STYLE_DIM);
+        printf("%.*s\033[%dD", len, (const char *)hint.data, len);
+        output_style(STYLE_PLAIN);
+        fflush(stdout);
+    }
+    buf_free(&hint);
+    arena_free(&arena);
+    return len > 1;
+}
+
+/* 1: a character; 0: the end; -1: Ctrl-C. */
+static int read_key(EditLine *line, wchar_t *key_out)
+{
+    bool drawn = draw_hint(line);
+    mbstate_t state = {0};
+    ssize_t n;
+    for (char byte; (n = read(STDIN_FILENO, &byte, 1)) == 1;) {
+        size_t used = mbrtowc(key_out, &byte, 1, &state);
+        if (used <= 1) break;
+        if (used == (size_t)-1) state = (mbstate_t){0};
+    }
+    if (drawn) fputs("\033[K", stdout);
+    return (int)n;
+}
+
+/* Types what all candidates begin with; if that is nothing new, lists them. */
+static void apply_candidates(EditLine *line, struct bytes candidates, size_t typed)
+{
+    struct bytes rest = candidates, common = fields_cut(&rest, '\n');
+    bool unique = true;
+    while (rest.len > 0) {
+        struct bytes other = fields_cut(&rest, '\n');
+        unique &= bytes_equal(common, other);
+        while (common.len > other.len || memcmp(common.data, other.data, common.len) != 0)
+            common.len--;
+    }
+    if (unique || common.len > typed) {
+        char word[128];
+        snprintf(word, sizeof word, "%.*s%s", BYTES_ARG(common), unique ? " " : "");
+        el_deletestr(line, (int)typed);
+        (void)el_insertstr(line, word);
+        return;
+    }
+    putchar('\n');
+    for (size_t i = 0; i < candidates.len; i++)
+        putchar(candidates.data[i] == '\n' && i + 1 < candidates.len ? ' ' : candidates.data[i]);
+}
+
+static unsigned char complete(EditLine *line, int key)
+{
+    (void)key;
+    const LineInfo *info = el_line(line);
+    const char *word = info->cursor;
+    while (word > info->buffer && word[-1] != ' ')
+        word--;
+    struct bytes start = bytes_view(word, (size_t)(info->cursor - word));
+    struct arena arena;
+    struct resp_request before;
+    struct buf candidates = {.tag = MEM_BASE};
+    arena_init(&arena);
+    if (shell_split(&arena, bytes_view(info->buffer, (size_t)(word - info->buffer)), &before))
+        shell_candidates(editor.docs, &before, start, &candidates);
+    if (candidates.len > 0) apply_candidates(line, buf_bytes(&candidates), start.len);
+    buf_free(&candidates);
+    arena_free(&arena);
+    return CC_REDISPLAY;
+}
+
+void editor_open(const struct resp_value *docs)
+{
+    HistEvent event;
+    const char *home = getenv("HOME");
+    if (home != NULL)
+        snprintf(editor.history_path, sizeof editor.history_path, "%s/.moonctl_history", home);
+    editor.docs = docs;
+    editor.history = history_init();
+    history(editor.history, &event, H_SETSIZE, HISTORY_LINES);
+    history(editor.history, &event, H_SETUNIQUE, 1);
+    history(editor.history, &event, H_LOAD, editor.history_path);
+    editor.line = el_init("moonctl", stdin, stdout, stderr);
+    el_set(editor.line, EL_EDITOR, "emacs");
+    el_set(editor.line, EL_PROMPT, give_prompt);
+    el_set(editor.line, EL_HIST, history, editor.history);
+    el_set(editor.line, EL_GETCFN, read_key);
+    el_set(editor.line, EL_ADDFN, "complete", "Complete a command or an option", complete);
+    el_set(editor.line, EL_BIND, "^I", "complete", NULL);
+    el_set(editor.line, EL_BIND, "^R", "em-inc-search-prev", NULL);
+    el_set(editor.line, EL_BIND, "^W", "ed-delete-prev-word", NULL);
+    el_set(editor.line, EL_BIND, "\033[3~", "ed-delete-next-char", NULL);
+}
+
+const char *editor_read(const char *prompt)
+{
+    int count;
+    snprintf(editor.prompt, sizeof editor.prompt, "%s", prompt);
+    cli_interrupted = false;
+    el_resize(editor.line);
+    const char *line = el_gets(editor.line, &count);
+    if (line == NULL) putchar('\n');
+    return line == NULL && cli_interrupted ? "" : line;
+}
+
+/* libedit makes the file readable for its owner only. */
+void editor_remember(const char *line)
+{
+    HistEvent event;
+    history(editor.history, &event, H_ENTER, line);
+    history(editor.history, &event, H_SAVE, editor.history_path);
+}
+
+void editor_close(void)
+{
+    el_end(editor.line);
+    history_end(editor.history);
+}

@@ -1,0 +1,105 @@
+/* Text to commands, and replies to text. */
+#include "cli/shell.h"
+
+#include <stdio.h>
+
+#include "cli/output.h"
+
+/* By the parser of inline commands; the blank in front keeps it from taking '*' for RESP. */
+bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out)
+{
+    static const struct resp_limits limits = {
+        .multibulk_max = INT32_MAX, .bulk_max = INT32_MAX, .authenticated = true};
+    struct resp_parser parser = {.resume_at = 0};
+    uint8_t *text = arena_alloc(arena, line.len + 2);
+    text[0] = ' ';
+    memcpy(text + 1, line.data, line.len);
+    text[line.len + 1] = '\n';
+    return resp_parse(&parser, &limits, arena, text, line.len + 2, out) == RESP_DONE;
+}
+
+bool shell_has_secret(const struct resp_request *command)
+{
+    static const char *const signs[] = {
+        "AUTH",       "AUTH2",       "SETUSER",           "requirepass",
+        "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass"};
+    for (uint32_t i = 0; i + 1 < command->argc; i++)
+        for (size_t k = 0; k < COUNT_OF(signs); k++)
+            if (bytes_is(command->argv[i], signs[k])) return true;
+    return false;
+}
+
+static void add_value(struct buf *out, const struct resp_value *v, int indent);
+
+static void add_aggregate(struct buf *out, const struct resp_value *v, int indent)
+{
+    bool is_map = v->type == RESP_MAP;
+    int digits = snprintf(NULL, 0, "%u", v->count), inner = indent + digits + 2;
+    if (v->count == 0)
+        buf_addf(out, "(empty %s)", is_map ? "map" : v->type == RESP_SET ? "set" : "array");
+    for (size_t i = 0; i < v->count; i++) {
+        if (i > 0) buf_addf(out, "\n%*s", indent, "");
+        buf_addf(out, "%*zu%c ", digits, i + 1,
+                 is_map                  ? '#'
+                 : v->type == RESP_ARRAY ? ')'
+                                         : (char)v->type);
+        add_value(out, &v->items[is_map ? 2 * i : i], inner);
+        if (!is_map) continue;
+        const struct resp_value *value = &v->items[2 * i + 1];
+        buf_addf(out, " =>%s%*s", value->count > 0 ? "\n" : "", value->count > 0 ? inner : 1, "");
+        add_value(out, value, inner);
+    }
+}
+
+static void add_lines(struct buf *out, struct bytes text, int indent)
+{
+    while (text.len > 0) {
+        while (fields_skip(&text, " "))
+            buf_add_byte(out, ' ');
+        output_escape(out, fields_cut(&text, '\n'), false);
+        if (text.len > 0) buf_addf(out, "\n%*s", indent, "");
+    }
+}
+
+static void add_value(struct buf *out, const struct resp_value *v, int indent)
+{
+    switch (v->null ? RESP_NULL : v->type) {
+    case RESP_NULL:
+        buf_addf(out, "(nil)");
+        break;
+    case RESP_BOOL:
+        buf_addf(out, v->integer ? "(true)" : "(false)");
+        break;
+    case RESP_INTEGER:
+    case RESP_BIGNUM:
+    case RESP_DOUBLE:
+        buf_addf(out, "(%s) %.*s", v->type == RESP_DOUBLE ? "double" : "integer",
+                 BYTES_ARG(v->text));
+        break;
+    case RESP_BULK:
+        output_escape(out, v->text, true);
+        break;
+    case RESP_ERROR:
+    case RESP_BLOB_ERROR:
+        buf_addf(out, "(error) ");
+        add_lines(out, v->text, indent);
+        break;
+    case RESP_SIMPLE:
+    case RESP_VERBATIM:
+        add_lines(out, v->text, indent);
+        break;
+    case RESP_ARRAY:
+    case RESP_MAP:
+    case RESP_SET:
+    case RESP_PUSH:
+    case RESP_ATTRIBUTE:
+        add_aggregate(out, v, indent);
+        break;
+    }
+}
+
+void shell_format(struct buf *out, const struct resp_value *reply)
+{
+    add_value(out, reply, 0);
+    buf_add_byte(out, '\n');
+}

@@ -1,0 +1,260 @@
+/* moonctl status, health and ping: how the nodes are, for people and for scripts. */
+#include <math.h>
+#include <stdio.h>
+
+#include "cli/members.h"
+#include "cli/output.h"
+
+#define RETRY_S 0.25
+#define WATCH_S 2
+#define FULL_SHARE 0.99 /* of maxmemory: the use hovers around it while writes are refused */
+
+struct survey {
+    struct members members;
+    struct bytes *infos; /* of each member; empty if it does not answer */
+    struct buf problems; /* lines: the address, a tab, a sentence */
+};
+
+static void find_problems(struct survey *s, struct member *m, struct bytes info,
+                          bool readiness_only)
+{
+    struct buf found;
+    buf_init(&found, MEM_BASE);
+    double limit = fields_number(info, "maxmemory"),
+           used = fields_number(info, "used_memory") -
+                  fields_number(info, "mem_not_counted_for_evict");
+    if (m->peer->failure != CLI_OK)
+        buf_addf(&found, "%s\n", m->peer->why);
+    else if (m->failed)
+        buf_addf(&found,
+                 "the cluster has marked it as failed; if it is gone for good: CLUSTER FORGET %s\n",
+                 m->id);
+    fields_why_not_ready(info, &found);
+    if (!readiness_only) {
+        if (limit > 0 && used >= limit * FULL_SHARE &&
+            bytes_is(fields_text(info, "maxmemory_policy"), "noeviction"))
+            buf_addf(&found, "memory is full and writes are refused: see `moonctl keys big`, or "
+                             "raise maxmemory\n");
+        if (bytes_is(fields_text(info, "rdb_last_bgsave_status"), "err") ||
+            bytes_is(fields_text(info, "aof_last_bgrewrite_status"), "err"))
+            buf_addf(
+                &found,
+                "the last save or checkpoint failed: see the node's log and `moonctl doctor`\n");
+        if (fields_text(info, "cluster_raft_role").len > 0 &&
+            fields_text(info, "cluster_raft_leader").len == 0)
+            buf_addf(&found, "the control log has no leader, so no failover can happen: see "
+                             "`moonctl raft status`\n");
+    }
+    for (struct bytes rest = buf_bytes(&found); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        buf_addf(&s->problems, "%s\t%.*s\n", m->address, BYTES_ARG(line));
+    }
+    buf_free(&found);
+}
+
+static struct survey take_survey(struct peer *node, bool local)
+{
+    (void)peer_connect(node);
+    struct survey s = {.members = members_read(node, local)};
+    s.infos = arena_alloc(&node->arena, s.members.count * sizeof *s.infos);
+    for (size_t i = 0; i < s.members.count; i++) {
+        s.infos[i] = peer_info(member_peer(&s.members.all[i]));
+        find_problems(&s, &s.members.all[i], s.infos[i], local);
+    }
+    return s;
+}
+
+static void free_survey(struct survey *s)
+{
+    members_free(&s->members);
+    buf_free(&s->problems);
+}
+
+static void show_state(const struct survey *s)
+{
+    output_fact("state", s->problems.len == 0 ? AS_WORDS("healthy", STYLE_GREEN)
+                                              : AS_WORDS("unhealthy", STYLE_RED));
+}
+
+static void show_problems(const struct survey *s)
+{
+    output_table("problems", "node problem");
+    for (struct bytes rest = buf_bytes(&s->problems); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), address = fields_cut(&line, '\t');
+        OUTPUT_ROW(AS_TEXT(address), AS_TEXT(line));
+    }
+}
+
+/* ---- status */
+
+static double number_if_known(struct bytes info, const char *name)
+{
+    return fields_text(info, name).len > 0 ? fields_number(info, name) : (double)NAN;
+}
+
+static void show_nodes(const struct survey *s)
+{
+    output_table("nodes",
+                 "node role slots shards keys memory_bytes clients ops_per_s uptime_seconds");
+    for (size_t i = 0; i < s->members.count; i++) {
+        const struct member *m = &s->members.all[i];
+        struct bytes info = s->infos[i];
+        bool replica = m->primary_id[0] != 0 || bytes_is(fields_text(info, "role"), "slave");
+        OUTPUT_ROW(AS_WORDS(m->address, info.len > 0 ? STYLE_PLAIN : STYLE_RED),
+                   AS_WORDS(replica ? "replica" : "primary", STYLE_PLAIN),
+                   AS_NUMBER(s->members.cluster && !replica ? m->slots : (double)NAN),
+                   AS_NUMBER(number_if_known(info, "shards")),
+                   AS_NUMBER(info.len > 0 ? fields_keys(info) : (double)NAN),
+                   AS_BYTES(number_if_known(info, "used_memory")),
+                   AS_NUMBER(number_if_known(info, "connected_clients")),
+                   AS_NUMBER(number_if_known(info, "instantaneous_ops_per_sec")),
+                   AS_SECONDS(number_if_known(info, "uptime_in_seconds")));
+    }
+}
+
+/* As each primary sees them: both offsets are then of one moment. */
+static void show_replicas(const struct survey *s)
+{
+    output_table("replicas", "replica primary link lag_bytes");
+    for (size_t i = 0; i < s->members.count; i++) {
+        struct fields_replica r;
+        for (uint32_t k = 0; fields_replica(s->infos[i], k, &r); k++)
+            OUTPUT_ROW(AS_WORDS(r.address, STYLE_PLAIN),
+                       AS_WORDS(s->members.all[i].address, STYLE_PLAIN), AS_TEXT(r.state),
+                       AS_BYTES(r.lag_bytes));
+    }
+}
+
+static void show_status(const struct survey *s, const struct peer *node)
+{
+    struct bytes info = s->infos[s->members.self - s->members.all];
+    double admin_port = fields_number(info, "admin_port");
+    char console[320];
+    snprintf(console, sizeof console,
+             strchr(node->target.host, ':') != NULL ? "http%s://[%s]:%.0f/" : "http%s://%s:%.0f/",
+             fields_number(info, "admin_tls") != 0 ? "s" : "", node->target.host, admin_port);
+    output_begin("status");
+    show_state(s);
+    output_fact("mode", AS_TEXT(fields_text(info, "redis_mode")));
+    output_fact("version", AS_TEXT(fields_text(info, "moon_version")));
+    if (admin_port != 0) output_fact("console", AS_WORDS(console, STYLE_PLAIN));
+    show_nodes(s);
+    show_replicas(s);
+    show_problems(s);
+    output_end();
+}
+
+enum cli_exit cli_status(int argc, char **argv)
+{
+    struct peer node = PEER("status");
+    bool watch = false;
+    const struct args_option options[] = {
+        {.letter = 'w',
+         .name = "watch",
+         .kind = ARGS_FLAG,
+         .target = &watch,
+         .help = "again every two seconds"},
+        PEER_OPTIONS(&node),
+        OUTPUT_OPTIONS,
+    };
+    struct args args =
+        ARGS("moonctl status [OPTION…]", options,
+             "Shows the node, or all nodes of its cluster, and what is wrong with them.\n"
+             "\nexamples:\n"
+             "  moonctl status\n"
+             "  moonctl status -h 10.0.0.5 --watch\n"
+             "  moonctl status -o json\n");
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, NULL, 0, &code)) return code;
+    for (code = target_resolve(&node.target); code == CLI_OK; cli_sleep(WATCH_S)) {
+        struct survey s = take_survey(&node, false);
+        if (!watch || node.failure == CLI_AUTH) code = peer_check(&node);
+        if (code == CLI_OK && watch) output_clear_screen();
+        if (code == CLI_OK) show_status(&s, &node);
+        free_survey(&s);
+        if (!watch || code != CLI_OK) break;
+    }
+    peer_close(&node);
+    return code;
+}
+
+/* ---- health and ping */
+
+static enum cli_exit wait_for_health(struct peer *node, bool local, double wait_s)
+{
+    double deadline_s = cli_now_s() + wait_s;
+    struct survey s = take_survey(node, local);
+    while (s.problems.len > 0 && node->failure != CLI_AUTH && cli_now_s() < deadline_s) {
+        struct bytes rest = buf_bytes(&s.problems), problem = fields_cut(&rest, '\n');
+        (void)fields_cut(&problem, '\t');
+        cli_progress("waiting, %.0f s left: %.*s", deadline_s - cli_now_s(), BYTES_ARG(problem));
+        free_survey(&s);
+        cli_sleep(RETRY_S);
+        s = take_survey(node, local);
+    }
+    cli_progress_end();
+    enum cli_exit code = node->failure == CLI_AUTH ? peer_check(node)
+                         : s.problems.len > 0      ? CLI_UNHEALTHY
+                                                   : CLI_OK;
+    if (code != CLI_AUTH) {
+        output_begin("health");
+        show_state(&s);
+        show_problems(&s);
+        output_end();
+    }
+    free_survey(&s);
+    return code;
+}
+
+enum cli_exit cli_health(int argc, char **argv)
+{
+    struct peer node = PEER("health");
+    bool local = false;
+    double wait_s = 0;
+    const struct args_option options[] = {
+        {.name = "wait",
+         .kind = ARGS_SECONDS,
+         .target = &wait_s,
+         .help = "so long for it to become healthy"},
+        {.name = "local",
+         .kind = ARGS_FLAG,
+         .target = &local,
+         .help = "only whether this node is ready, as /readyz"},
+        PEER_OPTIONS(&node),
+        OUTPUT_OPTIONS,
+    };
+    struct args args = ARGS("moonctl health [OPTION…]", options,
+                            "Exit 0 if all nodes answer and can work; else 10, and the reasons.\n"
+                            "\nexamples:\n"
+                            "  moonctl health\n"
+                            "  moonctl health --wait 60s && ./deploy\n"
+                            "  moonctl health --local -o json\n");
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, NULL, 0, &code)) return code;
+    code = target_resolve(&node.target);
+    if (code == CLI_OK) code = wait_for_health(&node, local, wait_s);
+    peer_close(&node);
+    return code;
+}
+
+enum cli_exit cli_ping(int argc, char **argv)
+{
+    struct peer node = PEER("ping");
+    const struct args_option options[] = {PEER_OPTIONS(&node)};
+    struct args args = ARGS("moonctl ping [OPTION…]", options,
+                            "Exit 0 only if the node answers PONG: any error reply is a failure.\n"
+                            "\nexamples:\n"
+                            "  moonctl ping\n"
+                            "  moonctl ping --password-file /run/secrets/moon\n"
+                            "  moonctl ping -u rediss://moon.example --cacert ca.pem\n");
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, NULL, 0, &code)) return code;
+    code = peer_open(&node);
+    if (code == CLI_OK) {
+        struct bytes answer = PEER_CALL(&node, "PING")->text;
+        code = peer_check(&node);
+        if (code == CLI_OK) printf("%.*s\n", BYTES_ARG(answer));
+    }
+    peer_close(&node);
+    return code;
+}

@@ -1,0 +1,46 @@
+/* cli/target.h: which node a verb talks to, and as whom: options, a URL, a named context, the environment. */
+#ifndef MOON_CLI_TARGET_H
+#define MOON_CLI_TARGET_H
+
+#include "cli/args.h"
+#include "cli/cli.h"
+
+struct target { /* texts are NULL unless given, and live as long as the process */
+    const char *host, *socket, *url, *context;
+    uint32_t port, db;
+    const char *user, *password, *password_file;
+    bool ask_password, tls;
+    const char *ca_file, *cert_file, *key_file, *server_name;
+    double timeout_s; /* to connect, and for each reply; 0: none */
+};
+#define TARGET_NO_DB UINT32_MAX
+#define TARGET_PRESET                                                                              \
+    {                                                                                              \
+        .db = TARGET_NO_DB, .timeout_s = 10                                                        \
+    }
+// clang-format off
+#define TARGET_DB_OPTION(t) {.letter = 'n', .name = "db", .kind = ARGS_U32, .target = &(t)->db, .max = 255, .help = "database (0)"}
+#define TARGET_TEXT(letter_, name_, field, value_, help_) {.letter = letter_, .name = name_, .kind = ARGS_TEXT, .target = &(field), .value = value_, .help = help_, .shared = true}
+#define TARGET_OPTIONS(t) \
+    TARGET_TEXT('h', "host", (t)->host, "HOST", "of the node (127.0.0.1)"), \
+    {.letter = 'p', .name = "port", .kind = ARGS_U32, .target = &(t)->port, .min = 1, .max = 65535, .help = "of the node (6379)", .shared = true}, \
+    TARGET_TEXT('s', "socket", (t)->socket, "PATH", "Unix socket instead of host and port"), \
+    TARGET_TEXT('u', "url", (t)->url, "URL", "redis[s]://[user@]host[:port][/db] (MOON_URL)"), \
+    TARGET_TEXT('c', "context", (t)->context, "NAME", "the URL of that name in ~/.config/moon/contexts"), \
+    TARGET_TEXT(0, "user", (t)->user, "NAME", "ACL user (default)"), \
+    TARGET_TEXT(0, "password-file", (t)->password_file, "FILE", "its first line is the password (MOONCTL_AUTH)"), \
+    {.name = "askpass", .kind = ARGS_FLAG, .target = &(t)->ask_password, .help = "ask for the password", .shared = true}, \
+    {.name = "tls", .kind = ARGS_FLAG, .target = &(t)->tls, .help = "use TLS", .shared = true}, \
+    TARGET_TEXT(0, "cacert", (t)->ca_file, "FILE", "who signed the node's certificate (the system's list)"), \
+    TARGET_TEXT(0, "cert", (t)->cert_file, "FILE", "client certificate"), \
+    TARGET_TEXT(0, "key", (t)->key_file, "FILE", "its private key"), \
+    TARGET_TEXT(0, "sni", (t)->server_name, "NAME", "name in the node's certificate (the host)"), \
+    {.name = "timeout", .kind = ARGS_SECONDS, .target = &(t)->timeout_s, .help = "to connect and for each reply (10s; 0: none)", .shared = true}
+// clang-format on
+
+/* Fills in what the options left open. Says what is wrong. */
+enum cli_exit target_resolve(struct target *t);
+/* "host", "host:port", "[::1]:port" or "::1:port"; an empty host stays as it is. False: the port is none. */
+bool target_set_address(struct target *t, struct bytes address);
+
+#endif
