@@ -137,7 +137,7 @@ bins = $(patsubst %.c,$(OUT)/%,$(call one,$1))
 none_named = $(if $(and $(T),$(if $(call one,$1),,x)),$(error no test named $(T)))
 
 .PHONY: all run test check check-tsan unit-programs tsan-programs sim sim-programs fuzz fuzz-programs \
-    bench bench-programs proc-programs headers lint format install install-service clean help FORCE
+    bench bench-programs proc-programs headers lint format install install-service deb docs kustomize clean help FORCE
 
 all: $(PROGRAMS) $(call libs_of,$(ROOMS))
 
@@ -154,6 +154,9 @@ help:
 	@echo 'make lint                the rules of the tree; make format rewrites by .clang-format'
 	@echo 'make install [PREFIX=/usr/local] [DESTDIR=…]'
 	@echo 'make install-service                         also the unit for systemd, and /etc/moon/moon.conf'
+	@echo 'make deb                 a Debian package in build/deb/'
+	@echo 'make docs                writes docs/commands.md and docs/configuration.md'
+	@echo 'make kustomize           writes deploy/kustomize/moon.yaml from the chart'
 	@echo 'make clean               removes what was compiled; build/venv and build/run stay'
 
 # ---- compile
@@ -294,19 +297,45 @@ lint:
 format:
 	@git ls-files -co --exclude-standard '*.c' '*.h' | xargs clang-format -i
 
-install: all
-	install -d $(DESTDIR)$(PREFIX)/bin
-	$(if $(PROGRAMS),install -m 755 $(PROGRAMS) $(DESTDIR)$(PREFIX)/bin/)
+# ---- packages and generated pages
+
+SHARE = $(DESTDIR)$(PREFIX)/share
+UNIT_DIR ?= $(PREFIX)/lib/systemd/system
+# Where the programs are taken from; those of another folder are not built.
+BIN := $(OUT)
+BINARIES := $(BIN)/moon $(BIN)/moonctl
+# install_output: command, file
+install_output = install -d $(dir $2) && $1 >$2 && chmod 644 $2
+
+install: $(BINARIES)
+	install -D -m 755 -t $(DESTDIR)$(PREFIX)/bin $^
+	$(Q)$(call install_output,sh deploy/manual/man-page $(BIN) moon.1,$(SHARE)/man/man1/moon.1)
+	$(Q)$(call install_output,sh deploy/manual/man-page $(BIN) moonctl.1,$(SHARE)/man/man1/moonctl.1)
+	$(Q)$(call install_output,sh deploy/manual/man-page $(BIN) moon.conf.5,$(SHARE)/man/man5/moon.conf.5)
+	$(Q)$(call install_output,$(BIN)/moonctl completion bash,$(SHARE)/bash-completion/completions/moonctl)
+	$(Q)$(call install_output,$(BIN)/moonctl completion zsh,$(SHARE)/zsh/site-functions/_moonctl)
+	$(Q)$(call install_output,$(BIN)/moonctl completion fish,$(SHARE)/fish/vendor_completions.d/moonctl.fish)
+	install -D -m 644 -t $(SHARE)/moon deploy/helm/files/alerts.yaml deploy/helm/files/dashboard.json
 
 # A service of systemd; settings that are there already stay.
 install-service: install
-	install -d $(DESTDIR)/etc/moon $(DESTDIR)$(PREFIX)/lib/systemd/system $(DESTDIR)$(PREFIX)/lib/sysusers.d
-	sed 's|/usr/local/|$(PREFIX)/|g' deploy/moon.service >$(DESTDIR)$(PREFIX)/lib/systemd/system/moon.service
-	install -m 644 deploy/moon.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/moon.conf
-	test -e $(DESTDIR)/etc/moon/moon.conf || install -m 640 deploy/moon.conf $(DESTDIR)/etc/moon/
+	$(call install_output,sed 's|/usr/local/|$(PREFIX)/|g' deploy/moon.service,$(DESTDIR)$(UNIT_DIR)/moon.service)
+	install -D -m 644 deploy/moon.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/moon.conf
+	test -e $(DESTDIR)/etc/moon/moon.conf || install -D -m 640 -t $(DESTDIR)/etc/moon deploy/moon.conf
+
+deb: $(BINARIES)
+	@rm -rf build/deb
+	@$(MAKE) -s install-service DESTDIR=build/deb/root PREFIX=/usr UNIT_DIR=/lib/systemd/system
+	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(patsubst -l:%,%,$(filter -l:%,$(call third_party,$(ROOMS))))
+
+docs: $(BINARIES)
+	python3 deploy/manual/reference $(BIN) docs
+
+kustomize:
+	helm template moon deploy/helm --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
 
 clean:
-	rm -rf build/release build/debug build/asan build/tsan build/fuzz build/lint build/test-logs
+	rm -rf build/release build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
     $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \

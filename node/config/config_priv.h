@@ -71,6 +71,7 @@ struct config_subject {
 /* All of them, in that order. */
 extern const struct directive *config__table;
 extern uint32_t config__count;
+void config__list(void); /* prints it for the manual */
 void config__join(void); /* makes the table; before all else */
 
 /* Checks text; with apply it becomes the value. False: *error_out says why, in Redis's words (static text,

@@ -322,6 +322,10 @@ static void answer(const char *option)
         print_help();
         exit(0);
     }
+    if (strcmp(option, "--list-settings") == 0) {
+        config__list();
+        exit(0);
+    }
     if (strcmp(option, "--version") == 0 || strcmp(option, "-v") == 0) {
         (void)printf("Moon server v=%s\n", MOON_VERSION);
         exit(0);

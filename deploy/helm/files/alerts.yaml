@@ -1,0 +1,73 @@
+# Alert rules for Prometheus. MoonDown expects "moon" in the name of the scrape job.
+groups:
+  - name: moon
+    rules:
+      - alert: MoonDown
+        expr: up{job=~".*moon.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes. See its log."
+      - alert: MoonNotReady
+        expr: avg_over_time(moon_ready[10m]) < 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} was not ready for most of ten minutes. `moonctl health` says why."
+      - alert: MoonRestarting
+        expr: changes(moon_start_time_seconds[30m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps restarting. See its log, and `moonctl doctor` for its memory limit."
+      - alert: MoonWritesRefused
+        expr: moon_aof_last_write_status == 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its log and refuses writes. Check the disk."
+      - alert: MoonSaveFailing
+        expr: moon_aof_last_bgrewrite_status == 0 or moon_rdb_last_bgsave_status == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write a checkpoint or RDB file. Check the disk."
+      - alert: MoonMemoryNearlyFull
+        expr: moon_used_memory_bytes / (moon_max_memory_bytes > 0) > 0.9 and moon_eviction_disabled == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse writes. Raise maxmemory, or see `moonctl keys big`."
+      - alert: MoonTooManyClients
+        expr: moon_connected_clients / moon_max_clients > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon turn clients away. Raise maxclients, or see CLIENT LIST."
+      - alert: MoonSlowCommands
+        expr: histogram_quantile(0.99, sum without (cmd) (rate(moon_command_duration_seconds_bucket[5m]))) > 0.016
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes over 16 ms for one command in a hundred. See SLOWLOG GET."
+      - alert: MoonReplicaDisconnected
+        expr: moon_primary_link_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not follow its primary. See `moonctl status`."
+      - alert: MoonReplicaLagging
+        expr: moon_replication_lag_bytes > 64 * 2^20
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a replica over 64 MiB behind. See `moonctl status`."
+      - alert: MoonClusterDown
+        expr: moon_cluster_state == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees slots that nobody serves. See `moonctl status`."
+      - alert: MoonCertificateExpiring
+        expr: moon_tls_certificate_expires_in_seconds < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} shows a certificate that ends within two weeks. Renew and reload it."

@@ -1,0 +1,38 @@
+{{- $name := include "moon.name" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "moon.labels" . | nindent 4 }}
+data:
+  moon.conf: |
+    dir /data
+    shards {{ .Values.shards }}
+    maxmemory {{ .Values.maxmemory }}
+    admin-bind * -::*
+    admin-hosts {{ concat (list $name "*.svc" (print "*.svc." .Values.clusterDomain)) .Values.admin.hosts | join " " }}
+    admin-metrics-login {{ ternary "yes" "no" .Values.metrics.login }}
+    {{- if not .Values.auth.enabled }}
+    protected-mode no
+    admin-protected-mode no
+    {{- end }}
+    {{- if .Values.tls.existingSecret }}
+    port 0
+    tls-port 6379
+    admin-tls yes
+    tls-cert-file /etc/moon-tls/tls.crt
+    tls-key-file /etc/moon-tls/tls.key
+    tls-ca-cert-file /etc/moon-tls/ca.crt
+    tls-auth-clients {{ ternary "yes" "no" .Values.tls.clientCertificates }}
+    tls-cluster-name *.{{ $name }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+    {{- end }}
+    {{- if .Values.cluster.enabled }}
+    tls-cluster {{ ternary "no" "yes" (empty .Values.tls.existingSecret) }}
+    cluster-enabled yes
+    cluster-initial-nodes {{ include "moon.pods" . }}
+    cluster-initial-replicas {{ .Values.cluster.replicas }}
+    cluster-preferred-endpoint-type hostname
+    {{- end }}
+    {{- with .Values.config }}
+    {{- . | nindent 4 }}
+    {{- end }}

@@ -1,0 +1,111 @@
+{{- $name := include "moon.name" . -}}
+{{- $domain := printf "%s-headless.$(POD_NAMESPACE).svc.%s" $name .Values.clusterDomain -}}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "moon.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-headless
+  replicas: {{ include "moon.pods" . }}
+  podManagementPolicy: Parallel # no pod is ready before all have met
+  minReadySeconds: 5
+  selector:
+    matchLabels: {{- include "moon.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "moon.labels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      enableServiceLinks: false # their MOON_… variables look like settings
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      affinity:
+        {{- with .Values.affinity }}{{ toYaml . | nindent 8 }}{{ else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "moon.selector" . | nindent 20 }}
+        {{- end }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "moon.selector" . | nindent 14 }}
+      containers:
+        - name: moon
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [/etc/moon/moon.conf]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            {{- if .Values.cluster.enabled }}
+            - {name: MOON_CLUSTER_BUS_BIND, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: MOON_CLUSTER_ANNOUNCE_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: MOON_CLUSTER_ANNOUNCE_HOSTNAME, value: "$(POD_NAME).{{ $domain }}"}
+            - name: MOON_CLUSTER_JOIN
+              value: {{- range until (min 3 (include "moon.pods" .) | int) }} {{ $name }}-{{ . }}.{{ $domain }}{{ end }}
+            {{- end }}
+            {{- if .Values.auth.enabled }}
+            - {name: MOON_REQUIREPASS, valueFrom: {secretKeyRef: {name: {{ include "moon.secret" . | quote }}, key: password}}}
+            - {name: MOONCTL_AUTH, value: "default:$(MOON_REQUIREPASS)"}
+            {{- end }}
+          ports:
+            - {name: redis, containerPort: 6379}
+            - {name: admin, containerPort: 9100}
+            - {name: bus, containerPort: 16379}
+          livenessProbe: # answers while the data is loaded, too
+            httpGet: {path: /healthz, port: admin, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 3
+            timeoutSeconds: 3
+          {{- if and .Values.cluster.enabled .Values.cluster.replicas }}
+          lifecycle:
+            preStop:
+              exec:
+                command: {{ printf "moonctl node drain --yes --wait=%ds%s" (div .Values.terminationGracePeriodSeconds 3) (include "moon.tlsOptions" .) | splitList " " | toJson }}
+          {{- end }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/moon, readOnly: true}
+            {{- if .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /etc/moon-tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}}}
+        {{- with .Values.tls.existingSecret }}
+        - {name: tls, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+  {{- if not .Values.persistence.enabled }}
+        - {name: data, emptyDir: {}}
+  {{- else }}
+  volumeClaimTemplates: # they outlast the release
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .Values.persistence.size }}}
+  {{- end }}

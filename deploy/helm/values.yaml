@@ -1,0 +1,59 @@
+image:
+  repository: moon # build deploy/Containerfile, and push it to your registry
+  tag: "" # the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # [{name: …}]
+
+cluster:
+  enabled: true # false: one node
+  primaries: 3
+  replicas: 1 # of each primary
+
+auth:
+  enabled: true # false: whoever reaches the pods has all rights
+  password: "" # random at the first install, and kept afterwards
+  existingSecret: "" # with the key `password`
+
+tls:
+  # A secret with tls.crt, tls.key and ca.crt turns TLS on for clients, nodes and the admin port. The certificate must be
+  # good for servers and clients, and name *.RELEASE-headless.NAMESPACE.svc.cluster.local and the service.
+  existingSecret: ""
+  clientCertificates: false
+
+shards: 1 # threads; request as many CPUs
+maxmemory: 1500mb # keep it under 80 % of the memory limit
+config: "" # more lines of moon.conf
+resources:
+  requests: {cpu: 500m, memory: 2Gi}
+  limits: {memory: 2Gi}
+
+persistence:
+  enabled: true
+  size: 8Gi
+  storageClass: "" # the default class
+
+admin:
+  hosts: [] # more names by which the console is reached, such as that of an Ingress
+
+metrics:
+  login: false # true: scrapers need a user; the ServiceMonitor then takes it from scrapeSecret
+  scrapeSecret: "" # with the keys `username` and `password`
+  serviceMonitor: false
+  rules: false # a PrometheusRule with files/alerts.yaml
+  dashboard: false # a ConfigMap with files/dashboard.json, for Grafana's sidecar
+  labels: {} # by which your Prometheus selects the first two
+
+networkPolicy: true # only Moon's pods reach the cluster bus
+terminationGracePeriodSeconds: 120
+clusterDomain: cluster.local
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+nodeSelector: {}
+tolerations: []
+affinity: {} # unless given, pods prefer different machines

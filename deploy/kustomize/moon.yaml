@@ -1,0 +1,217 @@
+---
+# Source: moon/templates/policies.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: moon
+  labels:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: moon
+      app.kubernetes.io/instance: "moon"
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 6379}, {port: 9100}]
+    - ports: [{port: 16379}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: moon
+              app.kubernetes.io/instance: "moon"
+
+---
+# Source: moon/templates/policies.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: moon
+  labels:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: moon
+      app.kubernetes.io/instance: "moon"
+---
+# Source: moon/templates/configmap.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: moon
+  labels:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+    app.kubernetes.io/version: "0.1.0"
+data:
+  moon.conf: |
+    dir /data
+    shards 1
+    maxmemory 1500mb
+    admin-bind * -::*
+    admin-hosts moon *.svc *.svc.cluster.local
+    admin-metrics-login no
+    tls-cluster no
+    cluster-enabled yes
+    cluster-initial-nodes 6
+    cluster-initial-replicas 1
+    cluster-preferred-endpoint-type hostname
+
+---
+# Source: moon/templates/services.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: moon
+  labels:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  selector:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+  sessionAffinity: ClientIP # a login of the console holds on one node
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+    - {name: admin, port: 9100, targetPort: admin}
+---
+# Source: moon/templates/services.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: moon-headless
+  labels:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/component: members
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true # pods must find each other to become ready
+  selector:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+    - {name: admin, port: 9100, targetPort: admin}
+    - {name: bus, port: 16379, targetPort: bus}
+
+---
+# Source: moon/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: moon
+  labels:
+    app.kubernetes.io/name: moon
+    app.kubernetes.io/instance: "moon"
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  serviceName: moon-headless
+  replicas: 6
+  podManagementPolicy: Parallel # no pod is ready before all have met
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: moon
+      app.kubernetes.io/instance: "moon"
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: moon
+        app.kubernetes.io/instance: "moon"
+        app.kubernetes.io/version: "0.1.0"
+      annotations:
+        checksum/config: d7f03c6a8bba72edc428e8869165326eae01e91ced2af25ef14f7edd305ac8a0
+    spec:
+      enableServiceLinks: false # their MOON_… variables look like settings
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 120
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      imagePullSecrets: []
+      nodeSelector: {}
+      tolerations: []
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: moon
+                    app.kubernetes.io/instance: "moon"
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: moon
+              app.kubernetes.io/instance: "moon"
+      containers:
+        - name: moon
+          image: "moon:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args: [/etc/moon/moon.conf]
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: MOON_CLUSTER_BUS_BIND, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: MOON_CLUSTER_ANNOUNCE_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: MOON_CLUSTER_ANNOUNCE_HOSTNAME, value: "$(POD_NAME).moon-headless.$(POD_NAMESPACE).svc.cluster.local"}
+            - name: MOON_CLUSTER_JOIN
+              value: moon-0.moon-headless.$(POD_NAMESPACE).svc.cluster.local moon-1.moon-headless.$(POD_NAMESPACE).svc.cluster.local moon-2.moon-headless.$(POD_NAMESPACE).svc.cluster.local
+            - {name: MOON_REQUIREPASS, valueFrom: {secretKeyRef: {name: "moon", key: password}}}
+            - {name: MOONCTL_AUTH, value: "default:$(MOON_REQUIREPASS)"}
+          ports:
+            - {name: redis, containerPort: 6379}
+            - {name: admin, containerPort: 9100}
+            - {name: bus, containerPort: 16379}
+          livenessProbe: # answers while the data is loaded, too
+            httpGet: {path: /healthz, port: admin, scheme: HTTP}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin, scheme: HTTP}
+            periodSeconds: 3
+            timeoutSeconds: 3
+          lifecycle:
+            preStop:
+              exec:
+                command: ["moonctl","node","drain","--yes","--wait=40s"]
+          resources:
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 2Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/moon, readOnly: true}
+      volumes:
+        - {name: config, configMap: {name: moon}}
+  volumeClaimTemplates: # they outlast the release
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: "8Gi"}

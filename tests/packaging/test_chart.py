@@ -1,0 +1,68 @@
+"""The Helm chart and the kustomize base: valid for Kubernetes, and their pods work (pods.py)."""
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import zipfile
+
+import pytest
+import yaml
+
+from moonlib.server import ROOT
+
+pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("tools")]
+CHART = f"{ROOT}/deploy/helm"
+VALUES = {
+    "defaults": {},
+    "one-open-node": {"cluster": {"enabled": False}, "auth": {"enabled": False}, "persistence": {"enabled": False}},
+    "everything": {"cluster": {"primaries": 1, "replicas": 2}, "auth": {"password": 'a "b" #c:\\'}, "config": "hz 20\r\ntimeout 300\n",
+                   "tls": {"existingSecret": "certs", "clientCertificates": True}, "persistence": {"storageClass": "fast"},
+                   "podAnnotations": {"a": "b"}, "tolerations": [{"operator": "Exists"}], "admin": {"hosts": ["moon.example"]},
+                   "metrics": {"serviceMonitor": True, "rules": True, "dashboard": True, "login": True, "scrapeSecret": "s", "labels": {"a": "b"}}},
+}
+
+
+def helm(*words, values):
+    return subprocess.check_output(["helm", *words, CHART, "-n", "shop", "-f", "-"], input=json.dumps(values), text=True)
+
+
+@pytest.fixture(scope="module", name="conform")
+def fixture_conform(tools, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("schemas")
+    with zipfile.ZipFile(next(pathlib.Path(ROOT, "build/packaging/schemas").glob("*.whl"))) as wheel:
+        for name in (n for n in wheel.namelist() if "/v1.37.0-local-strict/" in n):
+            schema = json.loads(wheel.read(name).replace(b"/api/_definitions.json#", b"_definitions.json#"))
+            schema.pop("$id", None)  # references are then looked up beside the file
+            (folder / os.path.basename(name)).write_text(json.dumps(schema))
+    argv = ["kubeconform", "-strict", "-summary", "-skip", "ServiceMonitor,PrometheusRule",  # no part of Kubernetes: no schema
+            "-schema-location", f"{folder}/" + "{{.ResourceKind}}{{.KindSuffix}}.json"]
+    return lambda objects: subprocess.run(argv, input=objects, text=True, check=False).returncode == 0
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_helm_and_kubeconform_accept_it(name, conform):
+    helm("lint", "--strict", values=VALUES[name])
+    objects = helm("template", "cache", values=VALUES[name])
+    assert conform(objects) and not conform(objects.replace("readinessProbe", "readyProbe"))
+
+
+@pytest.mark.parametrize("values", [{"replicaCount": 3}, {"maxmemory": "2Gi"}, {"cluster": {"primaries": 0}}], ids=str)
+def test_the_schema_refuses_mistakes(values):
+    with pytest.raises(subprocess.CalledProcessError):
+        helm("template", "cache", values=values)
+
+
+def test_the_kustomize_base_is_the_chart_in_any_namespace(conform):
+    def by_name(objects):
+        return {(o["kind"], o["metadata"]["name"]): o for o in yaml.safe_load_all(objects) if o}
+
+    base = subprocess.check_output(["kustomize", "build", f"{ROOT}/deploy/kustomize"], text=True)
+    assert conform(base)
+    assert by_name(base) == by_name(helm("template", "moon", values={"auth": {"existingSecret": "moon"}})), "run `make kustomize`"
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_its_pods_keep_the_data_over_restarts(name, tmp_path):
+    subprocess.run(["unshare", "-rnmp", "--kill-child", "--mount-proc", sys.executable, f"{ROOT}/tests/packaging/pods.py", tmp_path],
+                   input=helm("template", "cache", values=VALUES[name]), text=True, check=True, env={**os.environ, "PYTHONPATH": f"{ROOT}/tests"})

@@ -1,0 +1,48 @@
+"""make deb, make install-service and make docs."""
+import pathlib
+import subprocess
+
+import pytest
+
+from moonlib.server import ROOT
+
+pytestmark = pytest.mark.timeout(1800)
+
+
+def said(*argv):
+    done = subprocess.run(argv, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-4000:]
+    return done.stdout
+
+
+@pytest.fixture(scope="module", name="package")
+def fixture_package(programs):
+    said("make", "deb", f"BIN={programs}")
+    return next(pathlib.Path(ROOT, "build/deb").glob("moon_*.deb"))
+
+
+def test_lintian_finds_nothing(package):
+    said("lintian", "--fail-on", "error,warning", package)
+
+
+def test_the_life_of_the_package_in_a_clean_debian(package):
+    assert "the data is still there" in said(
+        "mmdebstrap", "--variant=apt", "--format=null", "--skip=chroot/mount", f"--customize-hook=upload {package} /tmp/moon.deb",
+        "--customize-hook=copy-in tests/packaging/in-debian /tmp",
+        '--customize-hook=APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install -y --download-only "$1/tmp/moon.deb"',
+        '--customize-hook=unshare --net --pid --fork --mount-proc="$1/proc" sh -c \'ip link set lo up && chroot "$0" sh /tmp/in-debian\' "$1"',
+        "bookworm")
+
+
+def test_systemd_has_nothing_to_say_about_the_unit(programs, tmp_path):
+    said("make", "install-service", f"BIN={programs}", f"DESTDIR={tmp_path}", "PREFIX=/opt")
+    unit = tmp_path / "opt/lib/systemd/system/moon.service"
+    unit.write_text(unit.read_text().replace("/opt/", f"{tmp_path}/opt/"))
+    assert said("systemd-analyze", "verify", unit) == ""  # it exits with 0 on unknown keys
+    said("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit)
+
+
+def test_the_generated_pages_are_fresh(programs, tmp_path):
+    assert said("deploy/manual/reference", programs, tmp_path) == ""
+    for page in ("commands.md", "configuration.md"):
+        assert pathlib.Path(ROOT, "docs", page).read_text().splitlines() == (tmp_path / page).read_text().splitlines(), "run `make docs`"
