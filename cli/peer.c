@@ -134,7 +134,7 @@ const struct resp_value *peer_read(struct peer *p)
             p->used < p->in.len ? resp_value_skip(p->in.data + p->used, p->in.len - p->used) : 0;
         if (len < 0)
             fail(p, CLI_FAILED, "Is it the port for clients? One with TLS needs --tls.",
-                 "%s is no Redis server", p->address);
+                 "%s is no Redis server, or its reply is nested over 64 deep", p->address);
         if (len == 0) receive_more(p);
         if (len <= 0) continue;
         size_t size = (size_t)len;

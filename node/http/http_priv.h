@@ -87,10 +87,11 @@ MUST_CHECK bool http__reply(struct exchange *x, struct resp_value *out);
 MUST_CHECK bool http__good_reply(struct exchange *x, struct resp_value *out);
 bool http__refuse_large_reply(struct exchange *x);
 /* For callers with a loop of their own: what to wait for; send and receive (false: the connection has ended, or its
- * reply is too large); a whole reply, if one is there. */
+ * reply is too large); the next reply (1: whole, 0: not yet, -1: HTTP_UNREADABLE). */
+#define HTTP_UNREADABLE "The reply is nested over 64 deep, or has a line over 64 KiB. Use a Redis client."
 struct pollfd http__upstream_events(const struct link *l);
 bool http__upstream_pump(struct link *l);
-bool http__upstream_take(struct link *l, struct resp_value *out);
+int http__upstream_take(struct link *l, struct resp_value *out);
 
 /* ---- health.c. Appends INFO and, in a cluster, CLUSTER INFO. False: refused. */
 bool http__read_info(struct exchange *x, const char *section, struct buf *out);

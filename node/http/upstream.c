@@ -135,17 +135,17 @@ bool http__upstream_pump(struct link *l)
     return true;
 }
 
-bool http__upstream_take(struct link *l, struct resp_value *out)
+int http__upstream_take(struct link *l, struct resp_value *out)
 {
     size_t used;
     do {
         arena_rewind(&l->values, l->empty);
-        if (l->used == l->in.len || resp_value_parse(&l->values, l->in.data + l->used,
-                                                     l->in.len - l->used, out, &used) <= 0)
-            return false;
+        if (l->used == l->in.len) return 0;
+        int found = resp_value_parse(&l->values, l->in.data + l->used, l->in.len - l->used, out, &used);
+        if (found <= 0) return found;
         l->used += used;
     } while (out->type == RESP_ATTRIBUTE);
-    return true;
+    return 1;
 }
 
 bool http__refuse_large_reply(struct exchange *x)
@@ -176,8 +176,10 @@ static bool wait_for_input(struct exchange *x)
 bool http__reply(struct exchange *x, struct resp_value *out)
 {
     do {
-        while (!http__upstream_take(&x->upstream, out))
+        int found;
+        while ((found = http__upstream_take(&x->upstream, out)) == 0)
             if (!wait_for_input(x)) return false;
+        if (found < 0) return http__refuse(x, 422, HTTP_UNREADABLE);
     } while (out->type == RESP_PUSH);
     return true;
 }

@@ -100,8 +100,10 @@ static void read_node(struct websocket *ws)
     struct link *upstream = &ws->x->upstream;
     struct resp_value value;
     if (http__upstream_pump(upstream)) {
-        while (http__upstream_take(upstream, &value))
+        int found;
+        while ((found = http__upstream_take(upstream, &value)) > 0)
             pass_on_value(ws, &value);
+        if (found < 0) close_with(ws, TOO_BIG, HTTP_UNREADABLE);
     } else if (upstream->in.len > HTTP_REPLIES_BYTES_MAX) {
         close_with(ws, TOO_BIG, "The reply is larger than 64 MiB.");
     } else {

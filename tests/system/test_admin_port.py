@@ -111,6 +111,14 @@ def test_large_requests_and_replies(admin):
     assert "64 MiB" in admin.ask("/api/v1/command", {"command": ["GET", "big"]}).body["error"]
 
 
+@pytest.mark.parametrize("script", ["local t = {} for i = 1, 99 do t = {t} end return t", "return {ok = string.rep('x', 70000)}"])
+def test_a_reply_that_cannot_be_read_is_refused_at_once(admin, script):
+    assert admin.ask("/api/v1/command", {"command": ["EVAL", script, 0]}).status == 422
+    with open_socket(admin) as ws:
+        say(ws, "EVAL", script, 0, answers=0)
+        assert close_code(ws) == 1009
+
+
 @pytest.mark.parametrize("more, why", [
     ({"db": 99}, "out of range"), ({"db": "1"}, "whole number"), ([[]], "array of words"), (["GET k"], "array of words"),
     ([["GET", None]], "argument"), ([["GET", {"base64": "a!"}]], "argument"), ([["subscribe", "c"]], "WebSocket"),
