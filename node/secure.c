@@ -84,7 +84,8 @@ bool secure_load(void)
 void certificate_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    if (config.tls_port != 0 && context != NULL) info_i64(w, "tls_certificate_expires_in_seconds", tls_seconds_left(context));
+    if (config.tls_port != 0 && context != NULL)
+        info_i64(w, "tls_certificate_expires_in_seconds", tls_seconds_left(context));
 }
 
 void secure_unload(void)

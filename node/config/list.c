@@ -5,7 +5,8 @@
 
 static const char *mode_of(const struct directive *d)
 {
-    if (d->mode == MODE_LIVE || d->mode == MODE_START) return d->mode == MODE_START || d->immutable ? "start" : "live";
+    if (d->mode == MODE_LIVE || d->mode == MODE_START)
+        return d->mode == MODE_START || d->immutable ? "start" : "live";
     return d->mode == MODE_REFUSED ? "refused" : "ignored";
 }
 

@@ -88,7 +88,8 @@ MUST_CHECK bool http__good_reply(struct exchange *x, struct resp_value *out);
 bool http__refuse_large_reply(struct exchange *x);
 /* For callers with a loop of their own: what to wait for; send and receive (false: the connection has ended, or its
  * reply is too large); the next reply (1: whole, 0: not yet, -1: HTTP_UNREADABLE). */
-#define HTTP_UNREADABLE "The reply is nested over 64 deep, or has a line over 64 KiB. Use a Redis client."
+#define HTTP_UNREADABLE                                                                            \
+    "The reply is nested over 64 deep, or has a line over 64 KiB. Use a Redis client."
 struct pollfd http__upstream_events(const struct link *l);
 bool http__upstream_pump(struct link *l);
 int http__upstream_take(struct link *l, struct resp_value *out);

@@ -141,7 +141,8 @@ int http__upstream_take(struct link *l, struct resp_value *out)
     do {
         arena_rewind(&l->values, l->empty);
         if (l->used == l->in.len) return 0;
-        int found = resp_value_parse(&l->values, l->in.data + l->used, l->in.len - l->used, out, &used);
+        int found =
+            resp_value_parse(&l->values, l->in.data + l->used, l->in.len - l->used, out, &used);
         if (found <= 0) return found;
         l->used += used;
     } while (out->type == RESP_ATTRIBUTE);

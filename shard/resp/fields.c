@@ -87,9 +87,11 @@ bool fields_replica(struct bytes info, uint32_t index, struct fields_replica *ou
     char name[24];
     (void)snprintf(name, sizeof name, "slave%u", index);
     struct bytes list = fields_text(info, name), ip = fields_item_text(list, "ip");
-    (void)snprintf(out->address, sizeof out->address, "%.*s:%.0f", (int)ip.len, (const char *)ip.data, fields_item(list, "port"));
+    (void)snprintf(out->address, sizeof out->address, "%.*s:%.0f", (int)ip.len,
+                   (const char *)ip.data, fields_item(list, "port"));
     out->state = fields_item_text(list, "state");
-    out->lag_bytes = fmax(0, fields_number(info, "master_repl_offset") - fields_item(list, "offset"));
+    out->lag_bytes =
+        fmax(0, fields_number(info, "master_repl_offset") - fields_item(list, "offset"));
     return list.len > 0;
 }
 

@@ -300,7 +300,8 @@ enum rc tls_dialer_new(const struct tls_files *f, struct tls_context **out, char
 int64_t tls_seconds_left(const struct tls_context *c)
 {
     int days = 0, seconds = 0;
-    (void)ASN1_TIME_diff(&days, &seconds, NULL, X509_get0_notAfter(SSL_CTX_get0_certificate(c->server)));
+    (void)ASN1_TIME_diff(&days, &seconds, NULL,
+                         X509_get0_notAfter(SSL_CTX_get0_certificate(c->server)));
     return (int64_t)days * 86400 + seconds;
 }
 
