@@ -23,6 +23,7 @@ struct http_stream {
     struct buf in;   /* received and decrypted */
     char peer[64], local[64];
     bool loopback;
+    _Atomic int64_t idle_since_ms; /* 0 while a worker serves it. A full port drops the oldest */
 };
 
 struct http_credentials {
@@ -55,7 +56,7 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms);
 bool http__receive(struct http_stream *s, int64_t deadline_ms); /* may add nothing to s->in */
 bool http__send(struct http_stream *s, struct bytes data);
 bool http__peer_left(const struct http_stream *s);
-void http__close(struct http_stream *s);
+void http__finish(struct http_stream *s); /* frees all but the descriptor */
 
 /* ---- routes.c. Reads and answers one request. True: another may follow. */
 bool http__exchange(struct http_stream *s);

@@ -159,6 +159,7 @@ bool http__exchange(struct http_stream *s)
     buf_init(&x.headers, MEM_CONN);
     buf_init(&x.body, MEM_CONN);
     answer(&x);
+    s->idle_since_ms = http__now_ms();
     json_decref(x.json);
     buf_free(&x.body);
     buf_free(&x.headers);

@@ -39,6 +39,8 @@ static struct {
     bool certificate_failed;
     struct connection connections[CONNECTIONS_MAX];
 } server;
+/* Keeps a connection from closing its descriptor while the thread that accepts ends it. */
+static pthread_mutex_t close_lock = PTHREAD_MUTEX_INITIALIZER;
 
 int64_t http__now_ms(void)
 {
@@ -92,8 +94,11 @@ static void *serve_connection(void *arg)
     struct connection *c = arg;
     while (http__exchange(&c->stream))
         continue;
-    http__close(&c->stream);
+    http__finish(&c->stream);
+    pthread_mutex_lock(&close_lock);
+    (void)close(c->stream.fd);
     atomic_store(&c->busy, false);
+    pthread_mutex_unlock(&close_lock);
     return NULL;
 }
 
@@ -101,6 +106,25 @@ static void join_connection(struct connection *c)
 {
     if (c->joinable) (void)pthread_join(c->thread, NULL);
     c->joinable = false;
+}
+
+/* Else silent connections would keep the liveness probe out, and the node would be killed. NULL: all are being served. */
+static struct connection *drop_longest_idle(void)
+{
+    struct connection *oldest = NULL;
+    int64_t oldest_ms = INT64_MAX;
+    for (struct connection *c = server.connections; c < server.connections + CONNECTIONS_MAX; c++) {
+        int64_t since_ms = c->stream.idle_since_ms;
+        if (since_ms == 0 || since_ms >= oldest_ms) continue;
+        oldest = c;
+        oldest_ms = since_ms;
+    }
+    if (oldest == NULL) return NULL;
+    pthread_mutex_lock(&close_lock);
+    if (atomic_load(&oldest->busy)) sock_end_both(oldest->stream.fd);
+    pthread_mutex_unlock(&close_lock);
+    join_connection(oldest);
+    return oldest;
 }
 
 static struct connection *free_connection(void)
@@ -111,7 +135,7 @@ static struct connection *free_connection(void)
         join_connection(c);
         if (first == NULL) first = c;
     }
-    return first;
+    return first != NULL ? first : drop_longest_idle();
 }
 
 static bool start_connection(int fd)
@@ -119,7 +143,7 @@ static bool start_connection(int fd)
     struct connection *c = free_connection();
     if (c == NULL) return false;
     struct http_stream *s = &c->stream;
-    *s = (struct http_stream){.fd = fd, .loopback = sock_peer_is_loopback(fd)};
+    *s = (struct http_stream){.fd = fd, .loopback = sock_peer_is_loopback(fd), .idle_since_ms = http__now_ms()};
     buf_init(&s->in, MEM_CONN);
     sock_peer_name(fd, s->peer, sizeof s->peer);
     sock_local_name(fd, s->local, sizeof s->local);

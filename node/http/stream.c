@@ -79,7 +79,7 @@ bool http__peer_left(const struct http_stream *s)
 }
 
 /* Closing with unread input resets the connection, and a peer that is still sending would never see its refusal. */
-void http__close(struct http_stream *s)
+void http__finish(struct http_stream *s)
 {
     uint8_t dropped[READ_BYTES];
     if (s->tls != NULL && tls_ready(s->tls) && wait_for(s->fd, POLLOUT, 0)) {
@@ -92,5 +92,4 @@ void http__close(struct http_stream *s)
     int64_t deadline_ms = http__now_ms() + LINGER_MS;
     while (http__now_ms() < deadline_ms && wait_for(s->fd, POLLIN, deadline_ms))
         if (read(s->fd, dropped, sizeof dropped) <= 0) break;
-    (void)close(s->fd);
 }

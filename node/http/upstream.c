@@ -102,6 +102,7 @@ enum http_admission http__connect(struct exchange *x)
     memcpy(h->peer, x->stream->peer, sizeof h->peer);
     memcpy(h->local, x->stream->local, sizeof h->local);
     x->upstream.fd = ends[1];
+    x->stream->idle_since_ms = 0;
     struct worker *w = next_worker();
     inbox_add(part_state(w, http), &h->link);
     reactor_wake(&w->shard.reactor);

@@ -196,6 +196,11 @@ void sock_set_keepalive(int fd, uint32_t seconds)
     set_int(fd, IPPROTO_TCP, TCP_KEEPCNT, 3);
 }
 
+void sock_end_both(int fd)
+{
+    (void)shutdown(fd, SHUT_RDWR);
+}
+
 void sock_end_output(int fd)
 {
     (void)shutdown(fd, SHUT_WR);

@@ -29,6 +29,8 @@ void sock_peer_name(int fd, char *out, size_t cap);
 void sock_local_name(int fd, char *out, size_t cap);
 /* The peer reads the end after what was written; it may still be read from. */
 void sock_end_output(int fd);
+/* Whoever waits to read or write it, on any thread, finds it ended. */
+void sock_end_both(int fd);
 /* After sock_end_output(): the peer's machine has all that was written. True also if nobody knows. */
 bool sock_all_received(int fd);
 int sock_take_connection(int listening_fd); /* non-blocking; -1: nobody waits */

@@ -355,6 +355,14 @@ def test_stuck_peers_delay_neither_others_nor_the_stop():
         deaf.shutdown()
 
 
+def test_silent_connections_do_not_keep_a_probe_out(admin):
+    with open_socket(admin) as ws, contextlib.ExitStack() as silent:
+        for _ in range(260):
+            silent.enter_context(socket.create_connection((admin.host, admin.port)))
+        assert admin.ask("/healthz").status == 200
+        assert say(ws, "DBSIZE") == [{"reply": 0}]
+
+
 # ---- probes and metrics
 
 def test_metrics_say_what_happened(admin):

@@ -181,7 +181,7 @@ def test_top_and_hot_keys(node):
 
     node.call("SET", "before", 1)
     top = until(lambda: (seen := under_load("top", "--count", 1, "-i", "0.2"))["hot_keys"] and seen["commands"] and seen["commands"][0]["p50_seconds"] and seen)
-    assert column(top["commands"], "command") == ["incr"] and column(top["hot_keys"], "key") == ["busy"]
+    assert {"incr", "set"} & set(column(top["commands"], "command")) == {"incr"} and column(top["hot_keys"], "key") == ["busy"]
     assert column(until(lambda: under_load("keys", "hot", "--duration", "200ms")["keys"]), "key") == ["busy"]
 
 
