@@ -143,7 +143,8 @@ static bool start_connection(int fd)
     struct connection *c = free_connection();
     if (c == NULL) return false;
     struct http_stream *s = &c->stream;
-    *s = (struct http_stream){.fd = fd, .loopback = sock_peer_is_loopback(fd), .idle_since_ms = http__now_ms()};
+    *s = (struct http_stream){
+        .fd = fd, .loopback = sock_peer_is_loopback(fd), .idle_since_ms = http__now_ms()};
     buf_init(&s->in, MEM_CONN);
     sock_peer_name(fd, s->peer, sizeof s->peer);
     sock_local_name(fd, s->local, sizeof s->local);
