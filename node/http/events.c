@@ -66,30 +66,58 @@ static void add_history(struct buf *out)
     buf_addf(out, "]\n\n");
 }
 
-static bool add_sample(struct exchange *x)
+static void add_event(struct buf *out, struct bytes info)
+{
+    uint64_t sample[VALUES];
+    for (int i = 0; i < KEYS; i++)
+        sample[i] = (uint64_t)fields_number(info, values[i].info_field);
+    sample[TIME] /= 1000;
+    sample[KEYS] = (uint64_t)fields_keys(info);
+    buf_addf(out, "event: sample\ndata: ");
+    add_values(out, sample);
+    buf_addf(out, ",\"info\":");
+    to_json_text(out, info);
+    buf_addf(out, "}\n\n");
+}
+
+/* The last event of any stream. Others send it too, so that many consoles cost the shards about one INFO a second. */
+static struct {
+    pthread_mutex_t lock;
+    struct buf event;
+    int64_t taken_ms;
+} newest = {.lock = PTHREAD_MUTEX_INITIALIZER, .event.tag = MEM_NODE};
+
+/* *taken_ms: of this stream's last sample. */
+static bool add_sample(struct exchange *x, int64_t *taken_ms)
 {
     struct resp_value info;
-    uint64_t sample[VALUES];
-    x->deadline_ms = http__now_ms() + HTTP_COMMANDS_MS;
-    LINK_ADD(&x->upstream, BYTES_LIT("INFO"), BYTES_LIT("everything"));
+    int64_t now_ms = http__now_ms();
+    pthread_mutex_lock(&newest.lock);
+    bool shared = newest.taken_ms > *taken_ms + INTERVAL_MS / 2 &&
+                  newest.taken_ms > now_ms - 2 * (int64_t)INTERVAL_MS;
+    pthread_mutex_unlock(&newest.lock);
+    x->deadline_ms = now_ms + HTTP_COMMANDS_MS;
+    /* An INFO of no section still shows that the user has the right to see it. */
+    LINK_ADD(&x->upstream, BYTES_LIT("INFO"), bytes_of(shared ? "none" : "everything"));
     if (!http__good_reply(x, &info)) return false;
-    for (int i = 0; i < KEYS; i++)
-        sample[i] = (uint64_t)fields_number(info.text, values[i].info_field);
-    sample[TIME] /= 1000;
-    sample[KEYS] = (uint64_t)fields_keys(info.text);
-    buf_addf(&x->body, "event: sample\ndata: ");
-    add_values(&x->body, sample);
-    buf_addf(&x->body, ",\"info\":");
-    to_json_text(&x->body, info.text);
-    buf_addf(&x->body, "}\n\n");
+    pthread_mutex_lock(&newest.lock);
+    if (!shared) {
+        newest.event.len = 0;
+        newest.taken_ms = now_ms;
+        add_event(&newest.event, info.text);
+    }
+    buf_add_bytes(&x->body, buf_bytes(&newest.event));
+    *taken_ms = newest.taken_ms;
+    pthread_mutex_unlock(&newest.lock);
     return true;
 }
 
 /* A sample is taken only when the last one has left: nothing piles up for a slow reader. */
 void http__events(struct exchange *x)
 {
+    int64_t taken_ms = http__now_ms();
     add_history(&x->body);
-    if (!add_sample(x)) return;
+    if (!add_sample(x, &taken_ms)) return;
     buf_addf(&x->headers,
              "Content-Type: text/event-stream\r\nConnection: close\r\nX-Accel-Buffering: no\r\n");
     if (!http__begin_stream(x, 200)) return;
@@ -97,6 +125,6 @@ void http__events(struct exchange *x)
     while (http__send(x->stream, buf_bytes(&x->body))) {
         buf_free(&x->body);
         if (http__poll(&peer, 1, http__now_ms() + INTERVAL_MS) != 0) return;
-        if (http__session_is_over(x) || !add_sample(x)) return;
+        if (http__session_is_over(x) || !add_sample(x, &taken_ms)) return;
     }
 }

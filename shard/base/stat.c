@@ -38,7 +38,7 @@ void stat_merge(struct stat_histogram *into, const struct stat_histogram *from)
     into->count += stat_get(&from->count);
     into->sum_ns += stat_get(&from->sum_ns);
     if (max_ns > into->max_ns) into->max_ns = max_ns;
-    for (uint32_t i = 0; i < STAT_BUCKETS; i++)
+    for (uint32_t i = 0, last = bucket_of(max_ns); i <= last; i++)
         into->bucket[i] += stat_get32(&from->bucket[i]);
 }
 
@@ -64,11 +64,10 @@ uint64_t stat_percentile(const struct stat_histogram *h, double percent)
 uint64_t stat_count_below(const struct stat_histogram *h, uint64_t ns)
 {
     uint64_t sum = 0;
-    for (uint32_t i = 0; i < STAT_BUCKETS - 1; i++) {
-        if (upper_edge(i) >= ns) return sum;
+    uint32_t end = bucket_of(ns);
+    for (uint32_t i = 0; i < end; i++)
         sum += h->bucket[i];
-    }
-    return h->max_ns < ns ? h->count : sum;
+    return end == STAT_BUCKETS - 1 && h->max_ns < ns ? h->count : sum;
 }
 
 void stat_clear(struct stat_histogram *h)

@@ -245,6 +245,14 @@ def test_logging_out_ends_token_and_streams(locked):
     assert locked.admin.ask("/api/v1/command", PING, token).status == 401
 
 
+def test_a_stream_ends_with_the_right_to_it_while_others_go_on(locked):
+    locked.root.call("ACL", "SETUSER", "watcher", "on", ">pw", "+info")
+    other, stream = events(locked.admin, basic("", PASSWORD)), events(locked.admin, basic("watcher", "pw"))
+    assert next(other)[0] == next(stream)[0] == "history"
+    locked.root.call("ACL", "SETUSER", "watcher", "-info")
+    assert all("used_memory" in sample["info"] for _, sample in stream)
+
+
 def test_tokens_expire(locked):
     locked.root.call("CONFIG", "SET", "admin-session-seconds", 1)
     token = log_in(locked.admin, password=PASSWORD)
