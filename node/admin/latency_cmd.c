@@ -95,12 +95,12 @@ static void histogram_join(struct call *c, void *arg, const struct bytes *parts,
 {
     struct wanted *wanted = arg;
     struct bytes rest[SHARDS_MAX];
-    struct stat_histogram sum;
+    struct stat_histogram sum = {.count = 0};
     memcpy(rest, parts, count * sizeof *rest);
     struct reply_later map = reply_later(c->reply, '%');
     int64_t shown = 0;
     for (uint32_t i = 0; i < wanted->count; i++) {
-        stat_clear(&sum);
+        if (sum.count > 0) stat_clear(&sum); /* most commands never ran */
         for (uint32_t s = 0; s < count; s++)
             merge_one(&sum, &rest[s], wanted->ids[i]);
         if (sum.count == 0) continue;
@@ -155,12 +155,12 @@ static void run_help(struct call *c)
 void latencystats_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    struct stat_histogram sum;
+    struct stat_histogram sum = {.count = 0};
     for (uint32_t id = 0; id < commands_count() && latency_opts.tracking; id++) {
-        stat_clear(&sum);
+        if (sum.count > 0) stat_clear(&sum); /* most commands never ran */
         for (uint32_t i = 0; i < node.shards; i++) {
             const struct stat_histogram *h = shard_latency(&node.workers[i]->shard.cmd_stats[id]);
-            if (h != NULL) stat_merge(&sum, h);
+            if (h != NULL && stat_get(&h->count) > 0) stat_merge(&sum, h);
         }
         if (sum.count == 0) continue;
         char name[96];
