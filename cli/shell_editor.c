@@ -127,7 +127,7 @@ void editor_open(const struct resp_value *docs)
     el_set(editor.line, EL_PROMPT, give_prompt);
     el_set(editor.line, EL_HIST, history, editor.history);
     el_set(editor.line, EL_GETCFN, read_key);
-    el_set(editor.line, EL_ADDFN, "complete", "Complete a command or an option", complete);
+    el_wset(editor.line, EL_ADDFN, L"complete", L"Complete a command or an option", complete);
     el_set(editor.line, EL_BIND, "^I", "complete", NULL);
     el_set(editor.line, EL_BIND, "^R", "em-inc-search-prev", NULL);
     el_set(editor.line, EL_BIND, "^W", "ed-delete-prev-word", NULL);
@@ -142,7 +142,9 @@ const char *editor_read(const char *prompt)
     el_resize(editor.line);
     const char *line = el_gets(editor.line, &count);
     if (line == NULL) putchar('\n');
-    return line == NULL && cli_interrupted ? "" : line;
+    if (line == NULL && cli_interrupted) line = "";
+    cli_interrupted = false; /* it was meant for the line, not for its command */
+    return line;
 }
 
 /* libedit makes the file readable for its owner only. */

@@ -2,26 +2,7 @@
  * accepted is read the same again after CONFIG REWRITE has written it. */
 #include "node/config/config_priv.h" /* lint: allow private-headers, readers are not public */
 #include "node/log_check.h"
-#include "node/node.h"
-
-/* Of main.c; nothing is started here. */
-struct node node;
-
-void node_stop(void)
-{
-    assert(false);
-}
-
-void node_ring(int signal_number)
-{
-    assert(signal_number < 0);
-}
-
-struct journal_opts node_journal_opts(bool repair)
-{
-    assert(repair && !repair);
-    return (struct journal_opts){0};
-}
+#include "tests/fuzz/without_main.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -4,19 +4,11 @@
 #include "node/http/commands.h"
 #include "node/http/frame.h"
 #include "node/http/request.h"
-#include "node/node.h"
 #include "shard/base/assert.h"
 #include "shard/base/base64.h"
 #include "shard/resp/fields.h"
 #include "shard/resp/to_json.h"
-
-/* Of main.c, which the rows of the registry refer to. */
-struct node node;
-void node_stop(void) {}
-void node_ring(int signal_number)
-{
-    (void)signal_number;
-}
+#include "tests/fuzz/without_main.h"
 
 static void parse_in_pieces(struct http_request *r, struct bytes data, size_t piece, struct buf *in)
 {

@@ -199,7 +199,7 @@ def test_the_rate_limit_spares_probes():
 
 
 def test_the_console_is_in_the_binary(admin):
-    assert admin.ask("/").headers["Location"] == "ui/"
+    assert admin.ask("/").headers["Location"] == "ui/" and admin.ask("/ui/").headers["Content-Type"].startswith("text/html")
     dist = pathlib.Path(ROOT, "node/console/dist")
     for file in dist.rglob("*.*"):
         path = f"/ui/{file.relative_to(dist)}".removesuffix("index.html")
