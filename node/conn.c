@@ -286,6 +286,7 @@ void conn__hear(struct conn *c, struct bytes text)
  * before the end; then the connection closes. */
 void conn__close_if_drained(struct conn *c)
 {
+    if (block_outlasts_eof(c)) return;
     if (c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE))
         conn_close_now(c); /* nobody is there to be given what comes */
     else if (!(c->flags & (CONN_READY | CONN_WAITS)))

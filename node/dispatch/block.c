@@ -24,10 +24,12 @@
 #include "node/dispatch/block.h"
 
 #include "node/admin/slowlog.h"
+#include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/txn_priv.h"
+#include "shard/exec/job.h"
 
 struct block_note {
     struct inbox_link link;
@@ -284,6 +286,21 @@ static void on_timeout(struct timer *t)
     reply_null_array(&reply);
     if (block_let_go(c, buf_bytes(&text))) conn_flush(c); /* no pass may come for long */
     buf_free(&text);
+}
+
+static void on_eof_timeout(struct timer *t)
+{
+    conn_close_now(container_of(t, struct blocked, timer)->conn);
+}
+
+/* A client that has closed its socket looks like one that only sends no more and still reads. */
+bool block_outlasts_eof(struct conn *c)
+{
+    struct blocked *b = blocked_of(c);
+    if (b == NULL || b->waiter.rq.spec->spread != SPREAD_JOB) return false;
+    b->timer.fire = on_eof_timeout;
+    if (!timer_armed(&b->timer)) reactor_arm(&c->worker->shard.reactor, &b->timer, 1000);
+    return true;
 }
 
 /* As finish(); what the connection sent behind it is not parsed before it is answered. */
@@ -564,6 +581,7 @@ void block_take(struct worker *w)
 /* What the run found out goes over to b, which may be NULL. */
 static void take_kept(struct blocked *b, struct block_run *run)
 {
+    if (b == NULL && run->job != NULL) run->job->release(run->job);
     if (b == NULL)
         block_kept_free(&run->kept);
     else
@@ -593,6 +611,25 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
         reply_error(&reply, ERR_WAIT_NOMEM);
     }
     dispatch__reply_end(w, c, &reply, begin);
+}
+
+/* Most jobs end in their first run, so a shard that sleeps is not woken for it. False: it is to begin on that shard's thread. */
+static bool ran_borrowed(struct worker *w, struct conn *c, const struct request *rq)
+{
+    uint32_t shard = slot_shard(rq->key.slot, node.shards);
+    if (shard == w->index || !borrow__take(w, shard)) return false;
+    size_t begin;
+    struct reply reply = conn__reply_begin(c, &begin);
+    struct block_run run = {.waiter = NULL};
+    borrow__run_waiter(w, shard, rq, &run, &reply);
+    if (run.waits) {
+        take_kept(NULL, &run);
+        return false;
+    }
+    if (reply.errored)
+        shard_count_error(borrow__core(w, shard), reply.out->data + begin, reply.out->len - begin);
+    conn_reply_end(c, &reply, begin);
+    return true;
 }
 
 static void wait_apart(struct worker *w, struct conn *c, const struct request *rq, uint32_t first,
@@ -709,7 +746,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     else if ((moves && shard_of_arg(rq, at[0]) != shard_of_arg(rq, at[1])) ||
              (shards & (shards - 1)) != 0)
         run_paused(w, c, rq, moves);
-    else
+    else if (rq->spec->spread != SPREAD_JOB || !ran_borrowed(w, c, rq))
         wait_apart(w, c, rq, at[0], at[0] + (moves ? 1 : n));
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }

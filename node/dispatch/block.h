@@ -17,10 +17,12 @@ static inline struct block_work *block_work(const struct worker *w)
     return part_state(w, block);
 }
 
-/* A command of SPREAD_WAIT, SPREAD_WAIT_MOVE, or SPREAD_WAIT_READ with BLOCK: runs it, or makes c wait. */
+/* A command of SPREAD_WAIT, SPREAD_WAIT_MOVE, SPREAD_JOB, or SPREAD_WAIT_READ with BLOCK: runs it, or makes c wait. */
 void block__place(struct worker *w, struct conn *c, struct request *rq);
 /* Ends a wait with this reply (empty: none). False: c does not wait, or its answer is on the way. */
 bool block_let_go(struct conn *c, struct bytes wire);
+/* The client sends no more. True: it waits for a job, and is closed if that takes another second. */
+bool block_outlasts_eof(struct conn *c);
 bool block_shown(const struct conn *c); /* "b" in CLIENT LIST */
 bool block_waits(const struct conn *c); /* and nobody is about to answer it */
 const struct request *

@@ -96,6 +96,16 @@ void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, str
     leave(w, owner, own);
 }
 
+void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *rq,
+                        struct block_run *run, struct reply *reply)
+{
+    struct worker *owner = w->peers[shard].worker;
+    struct slab *own = enter(w, owner);
+    shard_run_waiter(&owner->shard, rq, run, reply);
+    if (shard_has_ready(&owner->shard)) shard_serve_waiters(&owner->shard);
+    leave(w, owner, own);
+}
+
 /* ---- a command in parts, on several shards */
 
 static bool looks_free(const struct worker *w, uint32_t shard)

@@ -21,6 +21,9 @@ static inline struct shard *borrow__core(const struct worker *w, uint32_t shard)
     return &w->peers[shard].worker->shard;
 }
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply);
+struct block_run;
+void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *rq,
+                        struct block_run *run, struct reply *reply);
 /* A command over several shards (keys: how many of it each has): true: it may run in place and at one time, for all of them
  * but ours sleep and nothing is under way on any. */
 MUST_CHECK bool borrow__take_all(struct worker *w, const struct request *rq, const uint32_t *keys);

@@ -323,6 +323,7 @@ static uint8_t kind_of(struct worker *w, struct request *rq)
         return one_shard(w, rq, &shard) ? (uint8_t)shard : PENDS_MIXED;
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
+    case SPREAD_JOB:
     case SPREAD_SCRIPT:
     case SPREAD_EVERY_SUM:
     case SPREAD_EVERY_CONCAT:
@@ -415,6 +416,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         return;
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
+    case SPREAD_JOB:
         block__place(w, c, rq);
         return;
     case SPREAD_SUM:

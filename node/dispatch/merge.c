@@ -182,6 +182,7 @@ void merge__views(const struct merge_parts *m, struct reply *reply)
     case SPREAD_CONN:
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
+    case SPREAD_JOB:
     case SPREAD_WAIT_READ:
     case SPREAD_SCRIPT:
     case SPREAD_CURSOR:

@@ -231,6 +231,7 @@ static void meet_keys(struct worker *w, struct multi *m, const struct request *r
     case SPREAD_KEY:
     case SPREAD_WAIT: /* waits for nothing in here */
     case SPREAD_WAIT_MOVE:
+    case SPREAD_JOB:
     case SPREAD_WAIT_READ:
     case SPREAD_SUM:
     case SPREAD_GATHER:
@@ -454,6 +455,7 @@ void multi_run_spread(struct cross *s, const struct request *rq, struct reply *r
     case SPREAD_KEY:
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
+    case SPREAD_JOB:
     case SPREAD_WAIT_READ:
     case SPREAD_SCRIPT:
     case SPREAD_SUM:

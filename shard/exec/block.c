@@ -5,6 +5,7 @@
 #include "shard/base/num.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/job.h"
 
 /* ---- what the command calls */
 
@@ -125,6 +126,8 @@ uint32_t block_read_place(const struct request *rq)
 
 const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *ms_out)
 {
+    *ms_out = 0;
+    if (rq->spec->spread == SPREAD_JOB) return NULL; /* it minds its own time */
     if (rq->spec->spread == SPREAD_WAIT_READ)
         return block_timeout_ms(rq->argv[block_read_place(rq)], now_ms, ms_out);
     /* BLMPOP and BZMPOP: in front */
@@ -168,6 +171,10 @@ bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq
 {
     p->in.type = run->type;
     p->in.any = run->waits_any;
+    if (run->job != NULL) {
+        p->waiter->job = run->job;
+        run->job->key = db_key(rq->key.db, rq->argv[run->first]);
+    }
     for (uint32_t i = run->first; i < run->first + run->count; i++) {
         struct db_key key = db_key(rq->key.db, rq->argv[i]);
         if (waiters_try_add(&s->waiters, &p->in, &key, i)) continue;
@@ -179,6 +186,11 @@ bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq
 
 void shard_unwait(struct shard *s, struct waiter_part *p)
 {
+    struct exec_job *job = p->waiter->job;
+    if (job != NULL) {
+        p->waiter->job = NULL;
+        job->release(job);
+    }
     waiters_drop(&s->waiters, &p->in);
     if (unlikely(s->serving.keys != NULL)) shard__serve_again(s); /* it may have been its turn */
 }

@@ -15,8 +15,9 @@
 struct waiter {
     atomic_bool taken;
     uint8_t proto;
-    struct request rq; /* its arguments live as long as it */
-    struct bytes kept; /* exec_keep(): likewise; block_kept_free() */
+    struct request rq;    /* its arguments live as long as it */
+    struct bytes kept;    /* exec_keep(): likewise; block_kept_free() */
+    struct exec_job *job; /* exec_defer(): released when it is registered no more */
 };
 /* Its place in the registry of one shard. */
 struct waiter_part {
@@ -44,7 +45,8 @@ struct block_run {
     bool waits_any;        /* or for them to go */
     enum value_type type;
     uint32_t first, count;
-    struct bytes kept; /* if there is no waiter yet: to be its */
+    struct bytes kept;    /* if there is no waiter yet: to be its */
+    struct exec_job *job; /* the waiter's from shard_wait() on */
 };
 void block_kept_free(struct bytes *kept);
 

@@ -208,7 +208,8 @@ static bool serve(struct shard *s, struct waiter_part *p, uint32_t place, const 
     arena_rewind(&s->scratch, mark);
     if (unlikely(s->waits)) shard__gate(s, rq->spec);
     if (run.waits) {
-        assert(rq->spec->spread == SPREAD_WAIT_READ); /* for others the key's value is enough */
+        /* For others the key's value is enough. */
+        assert(rq->spec->spread == SPREAD_WAIT_READ || rq->spec->spread == SPREAD_JOB);
         return false;
     }
     shard_unwait(s, p);
@@ -253,7 +254,8 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
         s->on_served(s, p, NULL);
         return SERVED;
     }
-    if (!may_write(s, rq)) return NOT_NOW;
+    /* A job may only read; if it writes, it asks for itself. */
+    if (rq->spec->spread != SPREAD_JOB && !may_write(s, rq)) return NOT_NOW;
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (unlikely(!sched_is_empty(&s->sched)) && !has_source(s, k, key->hash)) return KEPT;
     if (!serve(s, p, place, key)) waiters_pass(k, &p->in);

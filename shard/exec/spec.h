@@ -80,11 +80,12 @@ enum cmd_spread {
     SPREAD_WAIT, /* waits until one of its keys, on one or several shards, has what it pops: BLPOP */
     SPREAD_WAIT_MOVE, /* waits for its first key; the second is changed, too: BLMOVE */
     SPREAD_WAIT_READ, /* as SPREAD_KEY; with BLOCK it waits until there is something to read: XREAD */
-    SPREAD_SUM,       /* keys are split by shard, integers added: DEL EXISTS TOUCH UNLINK */
-    SPREAD_GATHER,    /* keys are split, elements put back in the keys' order: MGET */
-    SPREAD_ALL_OK,    /* keys (with their values: step) are split, +OK when all did: MSET */
-    SPREAD_ALL_NEW,   /* as ALL_OK if none of the keys exists, then :1, else :0: MSETNX */
-    SPREAD_SCRIPT,    /* as SPREAD_KEY; it may turn out to need further shards: EVAL */
+    SPREAD_JOB, /* on the shard of its one key, where it may go on in slices (job.h): GRAPH.QUERY */
+    SPREAD_SUM, /* keys are split by shard, integers added: DEL EXISTS TOUCH UNLINK */
+    SPREAD_GATHER,       /* keys are split, elements put back in the keys' order: MGET */
+    SPREAD_ALL_OK,       /* keys (with their values: step) are split, +OK when all did: MSET */
+    SPREAD_ALL_NEW,      /* as ALL_OK if none of the keys exists, then :1, else :0: MSETNX */
+    SPREAD_SCRIPT,       /* as SPREAD_KEY; it may turn out to need further shards: EVAL */
     SPREAD_EVERY_SUM,    /* on every shard, integers added: DBSIZE */
     SPREAD_EVERY_CONCAT, /* on every shard, arrays joined: KEYS */
     SPREAD_EVERY_OK,     /* on every shard, +OK: FLUSHALL FLUSHDB SWAPDB */
