@@ -284,6 +284,7 @@ ifeq ($(T),)
 	@$(MAKE) -s MODE=release all
 	@python3 tests/bench/bench.py $(BENCH)
 	$(if $(MOON_SEARCH_CORPUS),@python3 tests/bench/search.py)
+	$(if $(MOON_GRAPH_PEER),@python3 tests/bench/graph.py)
 else
 	$(call none_named,$(BENCH_SRCS))
 	@$(MAKE) -s MODE=release bench-programs

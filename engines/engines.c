@@ -1,5 +1,6 @@
 #include "engines/engines.h"
 
+#include "engines/graph/graph.h"
 #include "engines/search/search.h"
 #include "engines/vset/vset.h"
 
@@ -7,9 +8,11 @@
  *
  *    1  search
  *    2  vector sets; key type 6
+ *    3  graphs; key type 7
  *   63  of tests (tests/lib/probe_engine.c) */
 const struct engine *const engines[] = {
     &search_engine,
     &vset_engine,
+    &graph_engine,
     NULL,
 };

@@ -1,0 +1,87 @@
+/* The graph engine and its commands. */
+#include "engines/graph/job.h"
+
+// clang-format off
+#define OF_GRAPH .group = "graph", .since = "1.0.0"
+#define KEYS(first, last) .keys = {first, last, 1}, .spread = SPREAD_KEY, OF_GRAPH
+#define JOB(key) .keys = {key, key, 1}, .spread = SPREAD_JOB, OF_GRAPH
+#define READS .flags = CMD_READONLY, .key_flags = KEY_RO | KEY_ACCESS
+#define WRITES .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE
+#define DELETES .flags = CMD_WRITE | CMD_SHRINKS, .key_flags = KEY_RW | KEY_DELETE
+static const struct cmd_spec rows[] = {
+    {.name = "GRAPH.ADDEDGE", .run = graph__run_addedge, .arity = -5, WRITES, JOB(1),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Adds an edge and returns its id.",
+     .syntax = "key source target type [property value [property value ...]] [WEIGHT weight]"},
+    {.name = "GRAPH.ADDNODE", .run = graph__run_addnode, .arity = -3, WRITES, JOB(1),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Adds a node and returns its id.",
+     .syntax = "key label [property value [property value ...]] [VECTOR field vector]"},
+    {.name = "GRAPH.CONFIG", .run_conn = graph__run_config, .arity = -3, .flags = CMD_ADMIN | CMD_NOSCRIPT, OF_GRAPH,
+     .complexity = "O(1)", .summary = "Reads or changes the limits of graph queries.", .syntax = "<GET name | SET name value>"},
+    {.name = "GRAPH.CONSTRAINT", .run = graph__run_constraint, .arity = -9, WRITES, JOB(2),
+     .complexity = "O(N log N), N the entities covered", .summary = "Creates or drops a constraint.",
+     .syntax = "<CREATE | DROP> key <UNIQUE | MANDATORY> <NODE label | RELATIONSHIP type> PROPERTIES count property [property ...]"},
+    {.name = "GRAPH.COPY", .run = graph__run_copy, .arity = 3, .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_ACCESS | KEY_INSERT, KEYS(1, 2),
+     .complexity = "O(N), N the nodes and edges", .summary = "Copies a graph to a new key.", .syntax = "source destination"},
+    {.name = "GRAPH.CREATE", .run = graph__run_create, .arity = 2, WRITES, KEYS(1, 1),
+     .complexity = "O(1)", .summary = "Creates an empty graph.", .syntax = "key"},
+    {.name = "GRAPH.DEGREE", .run = graph__run_degree, .arity = -3, READS, JOB(1),
+     .complexity = "O(N), N the edges walked", .summary = "Counts the edges of a node.",
+     .syntax = "key id [TYPE type] [DIRECTION <IN | OUT | BOTH>]"},
+    {.name = "GRAPH.DELEDGE", .run = graph__run_del, .arity = 3, DELETES, JOB(1),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Deletes an edge.", .syntax = "key id"},
+    {.name = "GRAPH.DELETE", .run = graph__run_delete, .arity = 2, DELETES, KEYS(1, 1),
+     .complexity = "O(1)", .summary = "Deletes a graph.", .syntax = "key"},
+    {.name = "GRAPH.DELNODE", .run = graph__run_del, .arity = 3, DELETES, JOB(1),
+     .complexity = "O(N), N its edges", .summary = "Deletes a node and its edges.", .syntax = "key id"},
+    {.name = "GRAPH.DROP", .run = graph__run_delete, .arity = 2, DELETES, KEYS(1, 1),
+     .complexity = "O(1)", .summary = "Deletes a graph.", .syntax = "key"},
+    {.name = "GRAPH.EXPLAIN", .run = graph__run_explain, .arity = -3, READS, JOB(1),
+     .complexity = "Depends on the query.", .summary = "Returns the plan of a query without running it.", .syntax = "key query"},
+    {.name = "GRAPH.GETEDGE", .run = graph__run_get, .arity = 3, READS, JOB(1),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Returns an edge.", .syntax = "key id"},
+    {.name = "GRAPH.GETNODE", .run = graph__run_get, .arity = 3, READS, JOB(1),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Returns a node.", .syntax = "key id"},
+    {.name = "GRAPH.HYBRID", .run = graph__run_hybrid, .arity = -7, READS, JOB(1),
+     .complexity = "O(N), N the edges walked; with RERANK all nodes", .summary = "Ranks nodes by vector similarity and by their distance from a node.",
+     .syntax = "key <FILTER start hops count | WALK start depth beam similarity | RERANK start hops alpha count> vector [FIELD field] [TYPE type] [DIRECTION <IN | OUT | BOTH>]"},
+    {.name = "GRAPH.INFO", .run = graph__run_info, .arity = 2, READS, KEYS(1, 1),
+     .complexity = "O(1)", .summary = "Returns the counts of a graph.", .syntax = "key"},
+    {.name = "GRAPH.LIST", .run_conn = graph__run_list, .arity = 1, .flags = CMD_READONLY | CMD_NOSCRIPT, .acl = ACL_KEYSPACE, OF_GRAPH,
+     .complexity = "O(N), N the keys of the database", .summary = "Returns the names of the graphs on this node.", .syntax = ""},
+    {.name = "GRAPH.MEMORY", .run = graph__run_memory, .arity = -3, READS, KEYS(2, 2),
+     .complexity = "O(1)", .summary = "Returns the memory that a graph takes.", .syntax = "USAGE key [SAMPLES count]"},
+    {.name = "GRAPH.NEIGHBORS", .run = graph__run_neighbors, .arity = -3, READS, JOB(1),
+     .complexity = "O(N), N the edges walked", .summary = "Returns the nodes near a node, and the edges that lead there.",
+     .syntax = "key id [TYPE type] [DIRECTION <IN | OUT | BOTH>] [DEPTH depth] [TIMEOUT milliseconds]"},
+    {.name = "GRAPH.PROFILE", .run = graph__run_profile, .arity = -3, WRITES, JOB(1),
+     .complexity = "Depends on the query.", .summary = "Runs a query and returns its plan with rows and times.",
+     .syntax = "key query [TIMEOUT milliseconds]"},
+    {.name = "GRAPH.QUERY", .run = graph__run_query, .arity = -3, WRITES, JOB(1),
+     .complexity = "Depends on the query.", .summary = "Runs a Cypher query.",
+     .syntax = "key query [TIMEOUT milliseconds] [VERSION version] [--compact]"},
+    {.name = "GRAPH.RO_QUERY", .run = graph__run_query, .arity = -3, READS, JOB(1),
+     .complexity = "Depends on the query.", .summary = "Runs a Cypher query that only reads.",
+     .syntax = "key query [TIMEOUT milliseconds] [VERSION version] [--compact]"},
+    {.name = "GRAPH.SETPROP", .run = graph__run_setprop, .arity = -6, WRITES, JOB(1),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Sets properties of a node or an edge.",
+     .syntax = "key <NODE | EDGE> id property value [property value ...]"},
+    {.name = "GRAPH.SLOWLOG", .run = graph__run_slowlog, .arity = -2, READS, KEYS(1, 1),
+     .complexity = "O(1)", .summary = "Returns or forgets the slowest queries of a graph.", .syntax = "key [RESET]"},
+    {.name = "GRAPH.VSEARCH", .run = graph__run_vsearch, .arity = -6, READS, JOB(1),
+     .complexity = "O(N), N the edges walked", .summary = "Returns the nodes near a node whose vectors are most similar to one.",
+     .syntax = "key start hops count vector [FIELD field] [TYPE type] [DIRECTION <IN | OUT | BOTH>]"},
+};
+// clang-format on
+static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
+
+const struct engine graph_engine = {
+    .name = "graph",
+    .id = 3,
+    .cmds = &cmds,
+    .types = &graph_type,
+    .types_count = 1,
+    .open = gjob_open,
+    .close = gjob_close,
+    .work = gjob_work,
+    .answer = graph__answer_list,
+};

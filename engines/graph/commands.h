@@ -1,0 +1,32 @@
+/* engines/graph/commands.h: what the files of the commands share. */
+#ifndef MOON_GRAPH_COMMANDS_H
+#define MOON_GRAPH_COMMANDS_H
+
+#include "engines/graph/graph.h"
+#include "engines/graph/store/graph.h"
+#include "shard/exec/engine_key.h"
+
+#define ERR_NO_GRAPH "ERR Invalid graph operation on empty key: graph not found"
+
+struct graph_value {
+    struct engine_value value; /* first */
+    struct graph *graph;
+    struct graph_txn *frozen; /* what a checkpoint or dump is saving */
+    struct gslowlog *slowlog; /* NULL: empty */
+};
+/* Of the command's first key. NULL: the error was replied. */
+struct graph_value *graph__require(struct exec *x);
+
+cmd_run graph__run_query, graph__run_explain, graph__run_profile;
+cmd_run graph__run_addnode, graph__run_addedge, graph__run_get, graph__run_del, graph__run_setprop,
+    graph__run_constraint;
+cmd_run graph__run_neighbors, graph__run_degree, graph__run_vsearch, graph__run_hybrid;
+cmd_run graph__run_create, graph__run_delete, graph__run_copy, graph__run_info, graph__run_memory,
+    graph__run_slowlog;
+cmd_run_conn graph__run_list, graph__run_config;
+bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+
+void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns);
+void gslowlog_reset(struct graph_value *v);
+
+#endif

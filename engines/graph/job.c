@@ -1,0 +1,301 @@
+/* A job has its first slice inside its command, and most end there. A longer one is deferred (shard/exec/job.h) and gets
+ * further slices between passes. Only runs of the command touch the key: to begin the transaction, and to commit it.
+ *
+ * Writers of a graph queue. One that cannot wait (in EXEC or a script) goes first, and the overtaken one begins again; so does
+ * one whose key was deleted or replaced. A reader keeps its version whatever happens to the key. */
+#include "engines/graph/job.h"
+
+#include "shard/base/clock.h"
+
+#define FIRST_SLICE_US 250u
+#define FREES_PER_SLICE 256u
+
+/* A reference to a graph that has to be tidied or freed before it is dropped. */
+struct gchore {
+    struct gchore *next;
+    struct graph *graph;
+};
+
+static struct gjob *job_at(struct engine_link *link)
+{
+    return container_of(link, struct gjob, link);
+}
+
+/* To the end of a ring; NULL: into none. */
+static void move_to(struct gjob *j, struct engine_link *ring)
+{
+    if (j->ring != NULL) {
+        j->link.next->prev = j->link.prev;
+        j->link.prev->next = j->link.next;
+    }
+    j->ring = ring;
+    if (ring == NULL) return;
+    j->link = (struct engine_link){.next = ring, .prev = ring->prev};
+    j->link.prev->next = ring->prev = &j->link;
+}
+
+static void drop_graph(struct engine_state *e, struct graph *g)
+{
+    bool needs_chore = graph_needs_upkeep(g);
+    for (const struct gchore *c = e->chores; needs_chore && c != NULL; c = c->next)
+        needs_chore = c->graph != g;
+    if (!needs_chore && graph_release(g, FREES_PER_SLICE)) return;
+    struct gchore *chore = mem_alloc(MEM_EXEC, sizeof *chore);
+    *chore = (struct gchore){.next = e->chores, .graph = g};
+    e->chores = chore;
+    engine_wake(e->host);
+}
+
+/* ---- one attempt */
+
+uint64_t gjob_elapsed_ns(const struct gjob *j)
+{
+    return clock_ticks_to_ns(clock_ticks() - j->began_ticks);
+}
+
+bool gjob_arg_timeout(struct exec *x, uint32_t i, struct gjob_request *request)
+{
+    int64_t ms, max = graph_settings.timeout_max_ms;
+    if (!exec_arg_range(x, i, 0, INT64_MAX,
+                        "ERR Failed to parse query timeout value: it is a number of milliseconds",
+                        &ms))
+        return false;
+    request->options.timeout_ms = (uint64_t)(ms < INT32_MAX ? ms : INT32_MAX);
+    if (max == 0 || ms <= max) return true;
+    reply_error(x->reply, "ERR The query TIMEOUT parameter value cannot exceed the TIMEOUT_MAX "
+                          "configuration parameter value");
+    return false;
+}
+
+static bool finish_on_stack(void *arg, struct gctx *c)
+{
+    struct gjob *j = arg;
+    struct gargs args = {.c = c,
+                         .argv = j->argv,
+                         .argc = j->argc,
+                         .command = j->spec->name,
+                         .at = (uint32_t)j->spec->keys.first + 1};
+    if (j->request.native != NULL && !j->request.native(&args, &j->out)) return false;
+    return graph_check_constraints(c);
+}
+
+static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
+{
+    struct gquery_options o = j->request.options;
+    uint64_t max_ms = (uint64_t)graph_settings.timeout_max_ms;
+    if (o.timeout_ms == 0) o.timeout_ms = (uint64_t)graph_settings.timeout_ms;
+    if (max_ms != 0 && (o.timeout_ms == 0 || o.timeout_ms > max_ms)) o.timeout_ms = max_ms;
+    if (o.timeout_ms != 0) o.timeout_ms = o.timeout_ms > used_ms ? o.timeout_ms - used_ms : 1;
+    o.memory_bytes_max = (size_t)graph_settings.query_bytes;
+    o.now_us = x->now_ms * 1000;
+    o.seed = rng_next(x->rng);
+    o.no_statement = j->request.native != NULL;
+    o.finish = finish_on_stack;
+    o.arg = j;
+    j->query = gquery_new(j->engine->cache, o.no_statement ? BYTES_LIT("") : x->argv[2], &o);
+    j->state = GQUERY_SUSPENDED;
+    j->rows = 0;
+    greply_init(&j->out, gquery_context(j->query), x->reply->proto, j->request.compact);
+}
+
+static void end_attempt(struct gjob *j)
+{
+    struct engine_state *e = j->engine;
+    move_to(j, NULL);
+    gquery_free(j->query);
+    buf_free(&j->out.wire);
+    if (j->txn == NULL) return;
+    graph_end(j->txn);
+    j->txn = NULL;
+    drop_graph(e, j->graph);
+    if (!j->writes || e->queued.next == &e->queued) return;
+    e->writer_ended = true;
+    engine_wake(e->host);
+}
+
+static void release(struct exec_job *deferred)
+{
+    struct gjob *j = (struct gjob *)deferred;
+    end_attempt(j);
+    mem_free(MEM_EXEC, j, j->bytes);
+}
+
+static struct gjob *job_try_new(struct exec *x, const struct gjob_request *request)
+{
+    uint32_t argc = request->native != NULL ? x->argc : 0;
+    size_t bytes = sizeof(struct gjob) + argc * sizeof(struct bytes);
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += x->argv[i].len;
+    struct gjob *j = mem_try_alloc(MEM_EXEC, bytes);
+    if (j == NULL) return NULL;
+    *j = (struct gjob){.deferred.release = release,
+                       .engine = engine_state_of(x, &graph_engine),
+                       .request = *request,
+                       .began_ticks = clock_ticks(),
+                       .bytes = bytes,
+                       .argc = argc,
+                       .spec = x->spec};
+    uint8_t *text = (uint8_t *)(j->argv + argc);
+    for (uint32_t i = 0; i < argc; text += x->argv[i++].len) {
+        j->argv[i] = bytes_view(text, x->argv[i].len);
+        if (x->argv[i].len > 0) memcpy(text, x->argv[i].data, x->argv[i].len);
+    }
+    begin_attempt(x, j, 0);
+    return j;
+}
+
+/* ---- runs of the command. `v` is what the key holds now, NULL if nothing. */
+
+static void fail(struct gjob *j, const char *error)
+{
+    gctx_fail(gquery_context(j->query), "%s", error);
+    j->state = GQUERY_FAILED;
+}
+
+/* Leaves it GQUERY_PARSED if it has to queue. */
+static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value *v)
+{
+    bool may_write = (x->spec->flags & CMD_WRITE) != 0;
+    j->writes = j->request.native != NULL
+                    ? may_write
+                    : gquery_writes(j->query) && j->request.options.mode != GQUERY_EXPLAIN;
+    j->is_new = v == NULL;
+    if (j->writes && !may_write) {
+        fail(j, "ERR graph.RO_QUERY is to be executed only on read-only queries: use GRAPH.QUERY");
+    } else if (v == NULL && !j->request.creates) {
+        fail(j, ERR_NO_GRAPH);
+    } else if (v == NULL || !j->writes || !graph_has_writer(v->graph) || !exec_may_defer(x)) {
+        j->graph = v == NULL ? graph_new() : v->graph;
+        if (v != NULL) graph_retain(j->graph);
+        j->txn = gquery_context(j->query)->txn = graph_begin(j->graph, j->writes);
+        j->state = GQUERY_SUSPENDED;
+    }
+}
+
+static bool was_overtaken(const struct gjob *j, const struct graph_value *v)
+{
+    if (j->txn == NULL || !j->writes || j->state == GQUERY_FAILED) return false;
+    return j->is_new ? v != NULL : v == NULL || v->graph != j->graph || !graph_can_commit(j->txn);
+}
+
+/* NULL: the error was replied. */
+static struct graph_value *commit(struct exec *x, struct gjob *j)
+{
+    struct bytes key = x->argv[x->spec->keys.first], effect = graph_effect(j->txn);
+    struct engine_key k;
+    if (!exec_job_may_write(x) || !exec_reserve(x, key.len + effect.len) ||
+        !engine_key_open(x, key, &graph_type, &k) || !engine_key_create(x, &k))
+        return NULL;
+    struct graph_value *v = (struct graph_value *)k.value;
+    if (j->is_new) {
+        graph_release(v->graph, UINT32_MAX);
+        graph_retain(v->graph = j->graph);
+    }
+    graph_commit(j->txn);
+    return engine_key_commit(x, &k, effect, "graph.modified") ? v : NULL;
+}
+
+static void answer(struct exec *x, struct gjob *j, struct graph_value *v)
+{
+    if (!exec_claim(x)) return;
+    if (j->state == GQUERY_FAILED) {
+        reply_error(x->reply, gquery_context(j->query)->error);
+    } else {
+        bool changes = graph_effect(j->txn).len > 0 || (j->is_new && v == NULL);
+        if (changes) v = commit(x, j);
+        if (changes && v == NULL) return;
+        if (j->request.answer != NULL)
+            j->request.answer(j, x->reply);
+        else
+            reply_raw(x->reply, buf_bytes(&j->out.wire));
+    }
+    if (v != NULL && j->request.native == NULL) gslowlog_note(v, x, gjob_elapsed_ns(j));
+}
+
+/* True: it has ended. */
+static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool first_run)
+{
+    uint32_t budget_us = exec_may_defer(x) ? FIRST_SLICE_US : 0;
+    if (first_run) j->state = gquery_step(j->query, budget_us);
+    if (was_overtaken(j, v)) {
+        end_attempt(j);
+        begin_attempt(x, j, gjob_elapsed_ns(j) / 1000000);
+    }
+    if (j->state == GQUERY_PARSED) {
+        begin_transaction(x, j, v);
+        /* A suspended stack is resumed by the thread that began it: it may hold addresses of thread-local variables. */
+        if (j->state == GQUERY_SUSPENDED && (first_run || exec_job_on_own_thread(&j->deferred)))
+            j->state = gquery_step(j->query, budget_us);
+    }
+    return j->state == GQUERY_DONE || j->state == GQUERY_FAILED;
+}
+
+void gjob_run(struct exec *x, const struct gjob_request *request)
+{
+    struct gjob *j = (struct gjob *)exec_deferred(x);
+    struct engine_value *value;
+    bool first_run = j == NULL;
+    if (!engine_key_read(x, x->argv[x->spec->keys.first], &graph_type, &value)) return;
+    if (first_run) j = job_try_new(x, request);
+    if (j == NULL) {
+        exec_reply_nomem(x);
+    } else if (advance(x, j, (struct graph_value *)value, first_run)) {
+        answer(x, j, (struct graph_value *)value);
+        if (first_run) release(&j->deferred);
+    } else {
+        struct engine_link *ring =
+            j->state == GQUERY_PARSED ? &j->engine->queued : &j->engine->running;
+        if (j->ring != ring) move_to(j, ring);
+        engine_wake(j->engine->host);
+        exec_defer(x, &j->deferred);
+    }
+}
+
+/* ---- between passes */
+
+static void end_chore(struct engine_state *e)
+{
+    struct gchore *chore = e->chores;
+    e->chores = chore->next;
+    mem_free(MEM_EXEC, chore, sizeof *chore);
+}
+
+static void work_on_chore(struct engine_state *e, uint32_t budget_us)
+{
+    struct graph *g = e->chores->graph;
+    if (graph_is_shared(g) && graph_upkeep(g, budget_us)) return;
+    if (graph_release(g, FREES_PER_SLICE)) end_chore(e);
+}
+
+bool gjob_work(struct engine_state *e, uint32_t budget_us)
+{
+    for (struct engine_link *l = e->queued.next; e->writer_ended && l != &e->queued; l = l->next)
+        exec_job_wake(&job_at(l)->deferred);
+    e->writer_ended = false;
+    if (e->chores != NULL) work_on_chore(e, budget_us);
+    if (e->running.next != &e->running) {
+        struct gjob *j = job_at(e->running.next);
+        j->state = gquery_step(j->query, budget_us);
+        move_to(j, j->state == GQUERY_SUSPENDED ? &e->running : NULL);
+        if (j->state != GQUERY_SUSPENDED) exec_job_wake(&j->deferred);
+    }
+    return e->chores != NULL || e->running.next != &e->running;
+}
+
+struct engine_state *gjob_open(struct engine_host *host)
+{
+    struct engine_state *e = mem_alloc(MEM_ENGINE, sizeof *e);
+    *e = (struct engine_state){.host = host,
+                               .cache = gquery_cache_new(),
+                               .running = {&e->running, &e->running},
+                               .queued = {&e->queued, &e->queued}};
+    return e;
+}
+
+void gjob_close(struct engine_state *e)
+{
+    while (e->chores != NULL)
+        if (graph_release(e->chores->graph, UINT32_MAX)) end_chore(e);
+    gquery_cache_free(e->cache);
+    mem_free(MEM_ENGINE, e, sizeof *e);
+}

@@ -1,0 +1,220 @@
+/* Commands about whole graphs, and GRAPH.CONFIG. */
+#include <inttypes.h>
+#include <stdlib.h>
+
+#include "engines/graph/job.h"
+#include "shard/types/value.h"
+
+struct graph_value *graph__require(struct exec *x)
+{
+    struct engine_value *v;
+    if (!engine_key_read(x, x->argv[x->spec->keys.first], &graph_type, &v)) return NULL;
+    if (v == NULL) reply_error(x->reply, ERR_NO_GRAPH);
+    return (struct graph_value *)v;
+}
+
+void graph__run_create(struct exec *x)
+{
+    struct engine_key k;
+    if (!engine_key_open(x, x->argv[1], &graph_type, &k)) return;
+    if (k.value != NULL)
+        reply_error(x->reply, "ERR graph already exists");
+    else if (engine_key_apply(x, &k, BYTES_LIT(""), "graph.modified"))
+        reply_ok(x->reply);
+}
+
+void graph__run_delete(struct exec *x)
+{
+    struct engine_key k;
+    if (graph__require(x) == NULL || !engine_key_open(x, x->argv[1], &graph_type, &k)) return;
+    engine_key_delete(x, &k, "graph.deleted");
+    reply_ok(x->reply);
+}
+
+void graph__run_copy(struct exec *x)
+{
+    struct db_key from = exec_key(x, x->argv[1]), to = exec_key(x, x->argv[2]);
+    if (graph__require(x) == NULL) return;
+    if (exec_peek(x, &to) != NULL) {
+        reply_error(x->reply, "ERR destination key already exists");
+        return;
+    }
+    const struct record *source = exec_peek(x, &from);
+    if (!exec_reserve(x, exec_value_log_bytes_as(source, to.name) + 2 * to.name.len)) return;
+    exec_build_for(x, to.name);
+    struct record *copy = value_try_copy(source, to.name);
+    if (copy == NULL)
+        exec_reply_nomem(x);
+    else if (exec_put_value(x, to, copy, NOTIFY_GENERIC, "copy_to"))
+        reply_ok(x->reply);
+}
+
+static void reply_number(struct reply *r, const char *name, uint64_t n)
+{
+    reply_bulk_text(r, name);
+    reply_i64(r, (int64_t)n);
+}
+
+void graph__run_info(struct exec *x)
+{
+    const struct graph_value *v = graph__require(x);
+    if (v == NULL) return;
+    struct graph_summary s = graph_summary(v->graph);
+    reply_map(x->reply, 8);
+    reply_bulk_text(x->reply, "name");
+    reply_bulk(x->reply, x->argv[1]);
+    reply_number(x->reply, "node_count", s.nodes);
+    reply_number(x->reply, "edge_count", s.edges);
+    reply_number(x->reply, "label_count", s.labels);
+    reply_number(x->reply, "relationship_type_count", s.types);
+    reply_number(x->reply, "property_key_count", s.keys);
+    reply_number(x->reply, "index_count", s.indexes);
+    reply_number(x->reply, "memory_bytes", s.bytes + graph_derived_bytes(v->graph));
+}
+
+void graph__run_memory(struct exec *x)
+{
+    if (!bytes_is(x->argv[1], "USAGE") ||
+        (x->argc > 3 && (x->argc != 5 || !bytes_is(x->argv[3], "SAMPLES")))) {
+        reply_error(x->reply, "ERR syntax error: use GRAPH.MEMORY USAGE key");
+        return;
+    }
+    const struct graph_value *v = graph__require(x);
+    if (v == NULL) return;
+    struct graph_summary s = graph_summary(v->graph);
+    size_t derived = graph_derived_bytes(v->graph);
+    reply_map(x->reply, 4);
+    reply_number(x->reply, "total_graph_sz_mb", (s.bytes + derived) >> 20);
+    reply_number(x->reply, "indices_sz_mb", (s.index_bytes + derived) >> 20);
+    reply_number(x->reply, "total_bytes", s.bytes + derived);
+    reply_number(x->reply, "index_bytes", s.index_bytes + derived);
+}
+
+/* ---- GRAPH.LIST. Each shard scans its keys in slices; its part is names, each behind its length. */
+
+struct listing {
+    struct buf *out;
+    int64_t now_ms;
+    uint64_t cursor;
+};
+
+static void list_record(void *ctx, struct record *r)
+{
+    const struct listing *l = ctx;
+    struct bytes name = record_key(r);
+    if (record_type(r) != graph_type.id || record_expired(r, l->now_ms)) return;
+    buf_add(l->out, &name.len, sizeof name.len);
+    buf_add_bytes(l->out, name);
+}
+
+bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    if (a->job == NULL) a->job = mem_zalloc(MEM_EXEC, sizeof(struct listing));
+    struct listing *l = a->job;
+    l->out = a->out;
+    l->now_ms = engine_now_ms(e->host);
+    for (uint32_t buckets = 0; !a->cancelled; buckets++) {
+        if (buckets > 2 * budget_us) return true;
+        l->cursor = engine_scan(e->host, a->question.data[0], l->cursor, list_record, l);
+        if (l->cursor == 0) break;
+    }
+    mem_free(MEM_EXEC, l, sizeof *l);
+    return false;
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+static void join_list(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct buf found;
+    struct bytes name;
+    (void)arg;
+    buf_init(&found, MEM_EXEC);
+    for (uint32_t i = 0; i < count; i++)
+        for (size_t at = 0; at < parts[i].len; at += sizeof name.len + name.len) {
+            memcpy(&name.len, parts[i].data + at, sizeof name.len);
+            name.data = parts[i].data + at + sizeof name.len;
+            buf_add(&found, &name, sizeof name);
+        }
+    struct bytes *names = (void *)found.data;
+    size_t total = found.len / sizeof name, distinct = 0;
+    if (total > 0) qsort(names, total, sizeof name, by_name);
+    for (size_t i = 0; i < total; i++) /* a scan may meet a key twice */
+        if (i == 0 || !bytes_equal(names[i], names[distinct - 1])) names[distinct++] = names[i];
+    reply_array(c->reply, (int64_t)distinct);
+    for (size_t i = 0; i < distinct; i++)
+        reply_bulk(c->reply, names[i]);
+    buf_free(&found);
+}
+
+void graph__run_list(struct call *c)
+{
+    engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, NULL);
+}
+
+/* ---- GRAPH.CONFIG: the settings of node/config/graph.c by FalkorDB's names */
+
+struct graph_settings graph_settings = {.result_rows = -1};
+
+static const struct setting {
+    const char *name;
+    _Atomic int64_t *value;
+    int64_t min, max;
+} settings[] = {
+    {"TIMEOUT", &graph_settings.timeout_ms, 0, INT32_MAX},
+    {"TIMEOUT_DEFAULT", &graph_settings.timeout_ms, 0, INT32_MAX},
+    {"TIMEOUT_MAX", &graph_settings.timeout_max_ms, 0, INT32_MAX},
+    {"QUERY_MEM_CAPACITY", &graph_settings.query_bytes, 0, INT64_MAX},
+    {"RESULTSET_SIZE", &graph_settings.result_rows, -1, INT64_MAX},
+};
+
+/* NULL: the error was replied. */
+static const struct setting *find_setting(struct call *c, uint32_t arg)
+{
+    for (uint32_t i = 0; i < COUNT_OF(settings); i++)
+        if (bytes_is(c->argv[arg], settings[i].name)) return &settings[i];
+    reply_errorf(c->reply, "ERR Unknown configuration field '%.*s': GRAPH.CONFIG GET * lists them",
+                 GARGS_SHOWN(c->argv[arg]));
+    return NULL;
+}
+
+static void get_settings(struct call *c)
+{
+    bool all = bytes_is(c->argv[2], "*");
+    const struct setting *first = all ? settings : find_setting(c, 2);
+    if (all) reply_array(c->reply, COUNT_OF(settings));
+    for (size_t i = 0; first != NULL && i < (all ? COUNT_OF(settings) : 1); i++) {
+        reply_array(c->reply, 2);
+        reply_bulk_text(c->reply, first[i].name);
+        reply_i64(c->reply, *first[i].value);
+    }
+}
+
+static bool set_settings(struct call *c, bool dry_run)
+{
+    for (uint32_t i = 2; i < c->argc; i += 2) {
+        const struct setting *s = find_setting(c, i);
+        int64_t n;
+        if (s == NULL) return false;
+        if (!num_parse_i64(c->argv[i + 1], &n) || n < s->min || n > s->max) {
+            reply_errorf(c->reply, "ERR %s must be an integer from %" PRId64 " to %" PRId64,
+                         s->name, s->min, s->max);
+            return false;
+        }
+        if (!dry_run) *s->value = n;
+    }
+    return true;
+}
+
+void graph__run_config(struct call *c)
+{
+    if (bytes_is(c->argv[1], "GET") && c->argc == 3)
+        get_settings(c);
+    else if (!bytes_is(c->argv[1], "SET") || c->argc % 2 != 0)
+        reply_error(c->reply, "ERR syntax error: use GRAPH.CONFIG GET name, or SET name value");
+    else if (set_settings(c, true) && set_settings(c, false))
+        reply_ok(c->reply);
+}

@@ -1,0 +1,148 @@
+/* Commands about one node or edge, and GRAPH.CONSTRAINT. */
+#include <math.h>
+
+#include "engines/graph/job.h"
+
+/* A float needs its point, so that "007" and "12e4" stay the strings they are. */
+static struct gvalue guess_value(struct bytes text)
+{
+    int64_t i;
+    double f;
+    if (num_parse_i64(text, &i)) return gv_int(i);
+    if (memchr(text.data, '.', text.len) != NULL && num_parse_double(text, &f) && isfinite(f))
+        return gv_float(f);
+    return gv_string(text);
+}
+
+static bool take_name(struct gargs *a, enum graph_names kind, uint32_t *id_out)
+{
+    struct bytes name = gargs_text(a, "a name");
+    if (name.len == 0) gctx_fail(a->c, "ERR a label, type or property name cannot be empty");
+    return !a->c->failed && graph_name_add(a->c, kind, name, id_out);
+}
+
+/* All remaining arguments. */
+static bool set_properties(struct gargs *a, struct gvalue entity)
+{
+    while (gargs_more(a)) {
+        struct gvalue value;
+        uint32_t key;
+        if (entity.type == GV_EDGE && gargs_take(a, "WEIGHT")) {
+            if (!graph_name_add(a->c, GRAPH_KEYS, BYTES_LIT("weight"), &key)) return false;
+            value = gv_float(gargs_float(a, "the weight"));
+        } else {
+            bool vector = gargs_take(a, "VECTOR");
+            if (!take_name(a, GRAPH_KEYS, &key)) return false;
+            value =
+                vector ? gargs_vector(a) : guess_value(gargs_text(a, "the value of a property"));
+        }
+        if (a->c->failed || !graph_set_property(a->c, entity, key, value)) return false;
+    }
+    return gargs_end(a);
+}
+
+static bool add_node(struct gargs *a, struct greply *out)
+{
+    uint32_t label, id;
+    if (!take_name(a, GRAPH_LABELS, &label) || !graph_create_node(a->c, &label, 1, NULL, 0, &id))
+        return false;
+    reply_i64(&out->r, id);
+    return set_properties(a, gv_node(id));
+}
+
+static bool add_edge(struct gargs *a, struct greply *out)
+{
+    struct graph_edge e;
+    uint32_t id;
+    e.source = gargs_existing(a, false).id;
+    e.target = gargs_existing(a, false).id;
+    if (!take_name(a, GRAPH_TYPES, &e.type) || !graph_create_edge(a->c, e, NULL, 0, &id))
+        return false;
+    reply_i64(&out->r, id);
+    return set_properties(a, gv_edge(id));
+}
+
+static bool get_entity(struct gargs *a, struct greply *out)
+{
+    struct gvalue entity = gargs_entity(a, strcmp(a->command, "GRAPH.GETEDGE") == 0);
+    if (!gargs_end(a)) return false;
+    if (graph_exists(a->c->txn, entity)) return greply_native(out, entity);
+    reply_null(&out->r);
+    return true;
+}
+
+static bool delete_entity(struct gargs *a, struct greply *out)
+{
+    struct gvalue entity = gargs_entity(a, strcmp(a->command, "GRAPH.DELEDGE") == 0);
+    reply_i64(&out->r, graph_exists(a->c->txn, entity));
+    return gargs_end(a) && graph_delete(a->c, entity);
+}
+
+static bool take_is_edge(struct gargs *a)
+{
+    if (gargs_take(a, "EDGE") || gargs_take(a, "RELATIONSHIP")) return true;
+    if (!gargs_take(a, "NODE"))
+        gctx_fail(a->c, "ERR syntax error: expected NODE, EDGE or RELATIONSHIP");
+    return false;
+}
+
+static bool set_property(struct gargs *a, struct greply *out)
+{
+    reply_ok(&out->r);
+    return set_properties(a, gargs_existing(a, take_is_edge(a)));
+}
+
+static bool change_constraint(struct gargs *a, struct greply *out)
+{
+    bool create = bytes_is(a->argv[1], "CREATE");
+    struct graph_index constraint = {.kind =
+                                         gargs_take(a, "UNIQUE") ? GRAPH_UNIQUE : GRAPH_MANDATORY};
+    if (constraint.kind != GRAPH_UNIQUE && !gargs_take(a, "MANDATORY"))
+        return gctx_fail(a->c, "ERR Invalid constraint type: use UNIQUE or MANDATORY");
+    constraint.edges = take_is_edge(a);
+    if (!take_name(a, constraint.edges ? GRAPH_TYPES : GRAPH_LABELS, &constraint.label))
+        return false;
+    if (!gargs_take(a, "PROPERTIES"))
+        return gctx_fail(a->c, "ERR syntax error: expected PROPERTIES");
+    constraint.key_count =
+        (uint32_t)gargs_integer(a, "the number of properties", 1, GRAPH_CONSTRAINT_KEYS_MAX);
+    for (uint32_t i = 0; i < constraint.key_count; i++)
+        if (!take_name(a, GRAPH_KEYS, &constraint.keys[i])) return false;
+    reply_status(&out->r,
+                 create ? "PENDING" : "OK"); /* FalkorDB's word, though it is in force by then */
+    return gargs_end(a) &&
+           (create ? graph_create_constraint : graph_drop_constraint)(a->c, &constraint);
+}
+
+void graph__run_addnode(struct exec *x)
+{
+    gjob_run(x, &(struct gjob_request){.native = add_node, .creates = true});
+}
+
+void graph__run_addedge(struct exec *x)
+{
+    gjob_run(x, &(struct gjob_request){.native = add_edge});
+}
+
+void graph__run_get(struct exec *x)
+{
+    gjob_run(x, &(struct gjob_request){.native = get_entity});
+}
+
+void graph__run_del(struct exec *x)
+{
+    gjob_run(x, &(struct gjob_request){.native = delete_entity});
+}
+
+void graph__run_setprop(struct exec *x)
+{
+    gjob_run(x, &(struct gjob_request){.native = set_property});
+}
+
+void graph__run_constraint(struct exec *x)
+{
+    if (bytes_is(x->argv[1], "CREATE") || bytes_is(x->argv[1], "DROP"))
+        gjob_run(x, &(struct gjob_request){.native = change_constraint, .creates = true});
+    else
+        reply_error(x->reply, "ERR Invalid constraint operation: use CREATE or DROP");
+}

@@ -1,0 +1,21 @@
+/* engines/graph/reply.h: values in replies. A job writes into a buffer of its own, which counts as memory of the query. */
+#ifndef MOON_GRAPH_REPLY_H
+#define MOON_GRAPH_REPLY_H
+
+#include "engines/graph/store/store.h"
+#include "shard/resp/reply.h"
+
+struct greply {
+    struct reply r; /* writes to `wire` */
+    struct buf wire;
+    struct gctx *c;
+    size_t charged;
+    bool compact; /* [type, value] cells and ids for names, as FalkorDB's clients read them */
+};
+void greply_init(struct greply *out, struct gctx *c, uint8_t proto, bool compact);
+/* These may suspend. */
+MUST_CHECK bool greply_cell(struct greply *out, struct gvalue v);
+/* As the native commands show it: a plain map. */
+MUST_CHECK bool greply_native(struct greply *out, struct gvalue entity);
+
+#endif

@@ -1,0 +1,77 @@
+/* GRAPH.SLOWLOG: the slowest statements of a graph. It is neither saved nor replicated. */
+#include "engines/graph/commands.h"
+
+#define ENTRIES 10u
+#define SLOW_NS 10000000u
+#define TEXT_BYTES 2048u
+
+struct entry {
+    int64_t time_s;
+    uint64_t took_ns;
+    const char *command;
+    size_t len;
+    uint8_t text[TEXT_BYTES];
+};
+struct gslowlog {
+    uint32_t count;
+    struct entry entries[ENTRIES];
+};
+
+/* That of the same statement, an empty one, or the fastest. */
+static struct entry *entry_for(struct gslowlog *log, struct bytes text)
+{
+    struct entry *fastest = log->entries;
+    for (struct entry *e = log->entries; e < log->entries + log->count; e++) {
+        if (bytes_equal(bytes_view(e->text, e->len), text)) return e;
+        if (e->took_ns < fastest->took_ns) fastest = e;
+    }
+    return log->count < ENTRIES ? &log->entries[log->count++] : fastest;
+}
+
+void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns)
+{
+    struct bytes text = x->argv[2];
+    if (took_ns < SLOW_NS) return;
+    if (text.len > TEXT_BYTES) /* cut between characters */
+        for (text.len = TEXT_BYTES; text.len > 0 && (text.data[text.len] & 0xC0) == 0x80;)
+            text.len--;
+    if (v->slowlog == NULL) v->slowlog = mem_zalloc(MEM_ENGINE, sizeof *v->slowlog);
+    struct entry *e = entry_for(v->slowlog, text);
+    if (e->took_ns >= took_ns) return;
+    *e = (struct entry){
+        .time_s = x->now_ms / 1000, .took_ns = took_ns, .command = x->spec->name, .len = text.len};
+    memcpy(e->text, text.data, text.len);
+}
+
+void gslowlog_reset(struct graph_value *v)
+{
+    if (v->slowlog != NULL) mem_free(MEM_ENGINE, v->slowlog, sizeof *v->slowlog);
+    v->slowlog = NULL;
+}
+
+static void reply_entry(struct reply *r, const struct entry *e)
+{
+    char ms[NUM_DOUBLE_TEXT_MAX];
+    reply_array(r, 4);
+    reply_bulk_i64(r, e->time_s);
+    reply_bulk_text(r, e->command);
+    reply_bulk(r, bytes_view(e->text, e->len));
+    reply_bulk(r, bytes_view(ms, num_format_double(ms, (double)e->took_ns / 1e6)));
+}
+
+void graph__run_slowlog(struct exec *x)
+{
+    struct graph_value *v = graph__require(x);
+    if (v == NULL) return;
+    if (x->argc == 2) {
+        uint32_t count = v->slowlog != NULL ? v->slowlog->count : 0;
+        reply_array(x->reply, count);
+        for (uint32_t i = 0; i < count; i++)
+            reply_entry(x->reply, &v->slowlog->entries[i]);
+    } else if (x->argc == 3 && bytes_is(x->argv[2], "RESET")) {
+        gslowlog_reset(v);
+        reply_ok(x->reply);
+    } else {
+        reply_error(x->reply, ERR_SYNTAX);
+    }
+}

@@ -1,0 +1,145 @@
+/* GRAPH.QUERY, RO_QUERY, EXPLAIN and PROFILE: their options and the frame of their replies. */
+#include "engines/graph/job.h"
+
+#define COLUMN_SCALAR 1 /* the only kind of column in a compact header */
+
+static const char *const counter_names[GRAPH_COUNTER_COUNT] = {
+    [GRAPH_LABELS_ADDED] = "Labels added: ",
+    [GRAPH_LABELS_REMOVED] = "Labels removed: ",
+    [GRAPH_NODES_CREATED] = "Nodes created: ",
+    [GRAPH_PROPERTIES_SET] = "Properties set: ",
+    [GRAPH_PROPERTIES_REMOVED] = "Properties removed: ",
+    [GRAPH_EDGES_CREATED] = "Relationships created: ",
+    [GRAPH_NODES_DELETED] = "Nodes deleted: ",
+    [GRAPH_EDGES_DELETED] = "Relationships deleted: ",
+    [GRAPH_INDEXES_CREATED] = "Indices created: ",
+    [GRAPH_INDEXES_DELETED] = "Indices deleted: ",
+};
+
+static void reply_statistic(struct reply *r, const char *name, uint64_t n, const char *tail)
+{
+    char text[96], *end = mempcpy(text, name, strlen(name));
+    end += num_format_u64(end, n);
+    end = mempcpy(end, tail, strlen(tail));
+    reply_bulk(r, bytes_view(text, (size_t)(end - text)));
+}
+
+static void reply_statistics(const struct gjob *j, struct reply *r)
+{
+    int64_t count = 2;
+    for (uint32_t i = 0; i < GRAPH_COUNTER_COUNT; i++)
+        count += graph_counter(j->txn, i) > 0;
+    reply_array(r, count);
+    for (uint32_t i = 0; i < GRAPH_COUNTER_COUNT; i++)
+        if (graph_counter(j->txn, i) > 0)
+            reply_statistic(r, counter_names[i], graph_counter(j->txn, i), "");
+    reply_statistic(r, "Cached execution: ", gquery_was_cached(j->query), "");
+    char fraction[] = ".000000 milliseconds";
+    uint64_t time = gjob_elapsed_ns(j);
+    for (uint32_t digit = 6; digit > 0; digit--, time /= 10)
+        fraction[digit] = (char)('0' + time % 10);
+    reply_statistic(r, "Query internal execution time: ", time, fraction);
+}
+
+static void reply_rows(const struct gjob *j, struct reply *r)
+{
+    reply_array(r, (int64_t)j->rows);
+    reply_raw(r, buf_bytes(&j->out.wire));
+}
+
+static void reply_result(const struct gjob *j, struct reply *r)
+{
+    uint32_t columns = gquery_column_count(j->query);
+    reply_array(r, columns > 0 ? 3 : 1);
+    if (columns > 0) reply_array(r, columns);
+    for (uint32_t i = 0; i < columns; i++) {
+        if (j->request.compact) {
+            reply_array(r, 2);
+            reply_i64(r, COLUMN_SCALAR);
+        }
+        reply_bulk(r, gquery_column(j->query, i));
+    }
+    if (columns > 0) reply_rows(j, r);
+    reply_statistics(j, r);
+}
+
+static bool take_row(void *arg, struct gctx *c, const struct gvalue *values, uint32_t count)
+{
+    struct gjob *j = arg;
+    (void)c;
+    if (j->rows >= (uint64_t)graph_settings.result_rows)
+        return j->writes; /* writes go on to their end */
+    j->rows++;
+    reply_array(&j->out.r, count);
+    for (uint32_t i = 0; i < count; i++)
+        if (!greply_cell(&j->out, values[i])) return false;
+    return true;
+}
+
+static bool take_line(void *arg, struct gctx *c, const struct gvalue *values, uint32_t count)
+{
+    struct gjob *j = arg;
+    j->rows++;
+    reply_bulk(&j->out.r, gv_bytes(values[0]));
+    return gctx_work(c, count);
+}
+
+/* A client that caches the ids of names says under which version it did. */
+static bool check_version(struct exec *x, uint32_t i)
+{
+    struct engine_value *v;
+    int64_t given;
+    if (exec_deferred(x) != NULL) return true;
+    if (!exec_arg_i64(x, i, &given) || !engine_key_read(x, x->argv[1], &graph_type, &v))
+        return false;
+    int64_t version = v != NULL ? graph_summary(graph_of(v)).names_version : 0;
+    if (given == version) return true;
+    reply_array(x->reply, 2);
+    reply_raw(x->reply, BYTES_LIT("-version mismatch\r\n"));
+    reply_i64(x->reply, version);
+    return false;
+}
+
+static void run_statement(struct exec *x, enum gquery_mode mode)
+{
+    struct gjob_request request = {
+        .answer = mode == GQUERY_RUN ? reply_result : reply_rows,
+        .options = {.mode = mode, .row = mode == GQUERY_RUN ? take_row : take_line},
+        .creates = (x->spec->flags & CMD_WRITE) != 0};
+    for (uint32_t i = 3; i < x->argc; i++) {
+        struct bytes word = x->argv[i];
+        if (bytes_is(word, "--compact")) {
+            request.compact = true;
+        } else if (bytes_is(word, "--no-indexes")) {
+            request.options.no_indexes = true;
+        } else if (bytes_is(word, "--no-optimizer")) {
+            request.options.no_optimizer = true;
+        } else if (bytes_is(word, "TIMEOUT") && i + 1 < x->argc) {
+            if (!gjob_arg_timeout(x, ++i, &request)) return;
+        } else if (bytes_is(word, "VERSION") && i + 1 < x->argc) {
+            if (!check_version(x, ++i)) return;
+        } else {
+            reply_errorf(x->reply,
+                         "ERR unknown or incomplete option '%.*s': the query is one argument, in "
+                         "quotes; TIMEOUT ms and --compact may follow it",
+                         GARGS_SHOWN(word));
+            return;
+        }
+    }
+    gjob_run(x, &request);
+}
+
+void graph__run_query(struct exec *x)
+{
+    run_statement(x, GQUERY_RUN);
+}
+
+void graph__run_explain(struct exec *x)
+{
+    run_statement(x, GQUERY_EXPLAIN);
+}
+
+void graph__run_profile(struct exec *x)
+{
+    run_statement(x, GQUERY_PROFILE);
+}

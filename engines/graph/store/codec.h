@@ -1,0 +1,29 @@
+/* engines/graph/store/codec.h: values as bytes, the same in memory and in the log (docs/formats/graph.md). */
+#ifndef MOON_GRAPH_CODEC_H
+#define MOON_GRAPH_CODEC_H
+
+#include "engines/graph/value/value.h"
+#include "shard/base/buf.h"
+
+#define GCODEC_BYTES_MAX (512u << 20) /* of all properties of an entity */
+
+void gcodec_put_number(struct buf *out, uint64_t n);
+void gcodec_put_bytes(struct buf *out, struct bytes text);
+/* Refuses what a property cannot hold. Options of an index may be maps and null as well. */
+MUST_CHECK bool gcodec_put_value(struct gctx *c, struct buf *out, struct gvalue v, bool is_options);
+
+/* The bytes may be a client's. After a failure `bad` stays set, and all reads give zero. */
+struct gcodec_reader {
+    const uint8_t *at, *end;
+    bool bad;
+};
+static inline struct gcodec_reader gcodec_reader(struct bytes b)
+{
+    return (struct gcodec_reader){.at = b.data, .end = b.len > 0 ? b.data + b.len : b.data};
+}
+uint32_t gcodec_below(struct gcodec_reader *r, uint64_t bound);
+struct bytes gcodec_bytes(struct gcodec_reader *r);
+/* Strings are borrowed from the bytes; the rest lies in gctx_alloc(). Never suspends. */
+struct gvalue gcodec_value(struct gctx *c, struct gcodec_reader *r);
+
+#endif

@@ -1,0 +1,317 @@
+/* Transactions, and freeing of old versions. A retired block is kept by the newest transaction that can see it, and passed
+ * on when that ends. So a long reader holds the blocks of its own version, not of all those that came after. */
+#include "engines/graph/store/graph.h"
+
+#include "engines/graph/store/derived.h"
+#include "engines/graph/store/store_priv.h"
+
+#define FREES_AT_END 256 /* the rest is left to upkeep */
+#define FREES_PER_US 8
+#define WORK_PER_WRITE 40
+
+struct garbage {
+    struct garbage *next;
+    struct buf refs;
+    uint64_t unseen_from; /* versions from this serial on hold none of them */
+};
+struct derived {
+    struct derived *next;
+    struct gderived *content;
+    uint32_t index;
+};
+struct graph {
+    struct gversion version;
+    struct graph_txn *newest;
+    struct garbage *garbage;
+    struct derived *derived;
+    uint32_t references, writers;
+    bool derived_due;
+};
+
+void graph__schema_changed(struct gversion *v)
+{
+    static _Atomic uint64_t stamps;
+    v->schema_stamp = ++stamps;
+}
+
+struct graph *graph_new(void)
+{
+    struct graph *g = mem_zalloc(MEM_ENGINE, sizeof *g);
+    g->references = 1;
+    g->version.bytes = sizeof *g;
+    graph__schema_changed(&g->version);
+    return g;
+}
+
+struct graph_summary graph_summary(const struct graph *g)
+{
+    const struct gversion *v = &g->version;
+    return (struct graph_summary){.nodes = v->entities[0].count,
+                                  .edges = v->entities[1].count,
+                                  .labels = v->names[GRAPH_LABELS].count,
+                                  .types = v->names[GRAPH_TYPES].count,
+                                  .keys = v->names[GRAPH_KEYS].count,
+                                  .indexes = v->indexes.count,
+                                  .bytes = v->bytes,
+                                  .index_bytes = v->index_bytes,
+                                  .names_version = v->names_version};
+}
+
+/* ---- garbage */
+
+/* Takes the refs. */
+static void discard(struct graph *g, const struct buf *refs, uint64_t unseen_from)
+{
+    if (refs->cap == 0) return;
+    struct garbage *batch = mem_alloc(MEM_EXEC, sizeof *batch);
+    *batch = (struct garbage){.next = g->garbage, .refs = *refs, .unseen_from = unseen_from};
+    g->garbage = batch;
+}
+
+/* True: none is left. */
+static bool collect(struct graph *g, int64_t budget)
+{
+    while (g->garbage != NULL) {
+        struct garbage *batch = g->garbage;
+        struct graph_txn *reader = g->newest;
+        while (reader != NULL && reader->base.serial >= batch->unseen_from)
+            reader = reader->older;
+        while (batch->refs.len > 0) {
+            struct gblock_ref ref;
+            if (budget-- <= 0) return false;
+            batch->refs.len -= sizeof ref;
+            memcpy(&ref, batch->refs.data + batch->refs.len, sizeof ref);
+            if (ref.block == NULL) continue;
+            if (reader != NULL && ref.block->serial < reader->base.serial)
+                buf_add(&reader->kept, &ref, sizeof ref);
+            else
+                gblock_free(ref.block, ref.bytes);
+        }
+        g->garbage = batch->next;
+        buf_free(&batch->refs);
+        mem_free(MEM_EXEC, batch, sizeof *batch);
+    }
+    return true;
+}
+
+void graph_collect(struct graph *g)
+{
+    collect(g, INT64_MAX);
+}
+
+/* ---- derived indexes */
+
+void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index)
+{
+    struct derived *link = mem_alloc(MEM_ENGINE, sizeof *link);
+    *link = (struct derived){.next = g->derived, .content = d, .index = index};
+    g->derived = link;
+}
+
+static bool is_current(const struct graph *g, const struct derived *d)
+{
+    const union gslot *slot = gslots_find(&g->version.indexes, d->index);
+    return slot != NULL && slot->index.definition->index.derived == d->content;
+}
+
+static void free_dropped_derived(struct graph *g)
+{
+    for (struct derived **link = &g->derived; *link != NULL;) {
+        struct derived *d = *link;
+        if (is_current(g, d)) {
+            link = &d->next;
+            continue;
+        }
+        *link = d->next;
+        gderived_free(d->content);
+        mem_free(MEM_ENGINE, d, sizeof *d);
+    }
+}
+
+size_t graph_derived_bytes(const struct graph *g)
+{
+    size_t bytes = 0;
+    for (const struct derived *d = g->derived; d != NULL; d = d->next)
+        bytes += gderived_bytes(d->content);
+    return bytes;
+}
+
+bool graph_needs_upkeep(const struct graph *g)
+{
+    return g->garbage != NULL || (g->derived_due && g->writers == 0);
+}
+
+bool graph_upkeep(struct graph *g, uint32_t budget_us)
+{
+    if (!collect(g, (int64_t)budget_us * FREES_PER_US)) return true;
+    if (!graph_needs_upkeep(g)) return false;
+    struct gctx c = {.txn = graph_begin(g, false)};
+    g->derived_due = false;
+    for (struct derived *d = g->derived; d != NULL && !g->derived_due; d = d->next)
+        g->derived_due = is_current(g, d) && gderived_work(d->content, &c, budget_us);
+    graph_end(c.txn);
+    gctx_free(&c);
+    return g->derived_due;
+}
+
+/* ---- the end of a graph */
+
+static bool free_node(union gslot *slot, int64_t *budget)
+{
+    if (!gtree_free_slice(&slot->node.hops, budget)) return false;
+    gblock_free(&slot->node.record->head, grecord_bytes(slot->node.record));
+    return true;
+}
+
+static bool free_edge(union gslot *slot, int64_t *budget)
+{
+    struct grecord *r = graph__slot_record(slot, true);
+    (void)budget;
+    if (r != NULL) gblock_free(&r->head, grecord_bytes(r));
+    return true;
+}
+
+static bool free_name(union gslot *slot, int64_t *budget)
+{
+    (void)budget;
+    gblock_free(&slot->name.text->head, sizeof(struct gname) + slot->name.text->len);
+    return true;
+}
+
+static bool free_index(union gslot *slot, int64_t *budget)
+{
+    struct gdefinition *d = slot->index.definition;
+    if (!gtree_free_slice(&slot->index.entries, budget)) return false;
+    gblock_free(&d->head, sizeof *d + d->options_len);
+    return true;
+}
+
+static bool free_version(struct gversion *v, int64_t budget)
+{
+    for (uint32_t i = 0; i < COUNT_OF(v->names); i++)
+        if (!gslots_free_slice(&v->names[i], &budget, free_name) ||
+            !gtree_free_slice(&v->names_by_hash[i], &budget))
+            return false;
+    return gslots_free_slice(&v->entities[0], &budget, free_node) &&
+           gslots_free_slice(&v->entities[1], &budget, free_edge) &&
+           gslots_free_slice(&v->indexes, &budget, free_index) &&
+           gtree_free_slice(&v->labelled, &budget);
+}
+
+void graph_retain(struct graph *g)
+{
+    g->references++;
+}
+
+bool graph_is_shared(const struct graph *g)
+{
+    return g->references > 1;
+}
+
+bool graph_release(struct graph *g, uint32_t max)
+{
+    if (g->references > 1) {
+        g->references--;
+        return true;
+    }
+    assert(g->newest == NULL);
+    if (!collect(g, max) || !free_version(&g->version, max)) return false;
+    free_dropped_derived(g);
+    mem_free(MEM_ENGINE, g, sizeof *g);
+    return true;
+}
+
+/* ---- transactions */
+
+struct graph_txn *graph_begin(struct graph *g, bool writes)
+{
+    struct graph_txn *t = mem_zalloc(MEM_EXEC, sizeof *t);
+    t->now = t->base = g->version;
+    t->graph = g;
+    t->writes = writes;
+    t->older = g->newest;
+    if (t->older != NULL) t->older->newer = t;
+    g->newest = t;
+    g->writers += writes;
+    gheap_init(&t->heap, t->base.serial);
+    grecord_draft_init(&t->draft);
+    buf_init(&t->kept, MEM_EXEC);
+    buf_init(&t->effect, MEM_EXEC);
+    buf_init(&t->created_edges, MEM_EXEC);
+    buf_init(&t->unchecked, MEM_EXEC);
+    return t;
+}
+
+bool graph_has_writer(const struct graph *g)
+{
+    return g->writers > 0;
+}
+
+bool graph__charge(struct gctx *c)
+{
+    struct graph_txn *t = c->txn;
+    assert(t->writes);
+    size_t bytes = t->heap.fresh_bytes + t->heap.fresh.len + t->heap.retired.len + t->effect.len +
+                   t->created_edges.len + t->unchecked.len;
+    c->bytes += bytes - t->charged;
+    t->charged = bytes;
+    if (c->bytes_max != 0 && c->bytes > c->bytes_max)
+        return gctx_fail(c,
+                         "Query's mem consumption exceeded capacity (%zu bytes): write in smaller "
+                         "batches, or raise QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
+                         c->bytes_max);
+    return gctx_work(c, WORK_PER_WRITE);
+}
+
+bool graph_can_commit(const struct graph_txn *t)
+{
+    return t->base.serial == t->graph->version.serial;
+}
+
+void graph_commit(struct graph_txn *t)
+{
+    assert(graph_can_commit(t));
+    t->now.serial += t->heap.fresh.len / sizeof(struct gblock_ref) + 1;
+    t->now.bytes += t->heap.fresh_bytes - t->heap.retired_bytes;
+    t->graph->version = t->now;
+    t->committed = true;
+}
+
+static void end_writer(struct graph *g, struct graph_txn *t)
+{
+    g->writers--;
+    g->derived_due = g->derived != NULL;
+    if (t->committed) {
+        discard(g, &t->heap.retired, t->now.serial);
+        buf_free(&t->heap.fresh);
+    } else {
+        discard(g, &t->heap.fresh, 0);
+        buf_free(&t->heap.retired);
+    }
+    grecord_draft_free(&t->draft);
+    buf_free(&t->effect);
+    buf_free(&t->created_edges);
+    buf_free(&t->unchecked);
+}
+
+void graph_end(struct graph_txn *t)
+{
+    struct graph *g = t->graph;
+    *(t->newer != NULL ? &t->newer->older : &g->newest) = t->older;
+    if (t->older != NULL) t->older->newer = t->newer;
+    discard(g, &t->kept, t->base.serial + 1);
+    if (t->writes) end_writer(g, t);
+    mem_free(MEM_EXEC, t, sizeof *t);
+    collect(g, FREES_AT_END);
+    if (g->newest == NULL) free_dropped_derived(g);
+}
+
+struct bytes graph_effect(const struct graph_txn *t)
+{
+    return t->effect.len > 0 ? buf_bytes(&t->effect) : BYTES_LIT("");
+}
+
+uint64_t graph_counter(const struct graph_txn *t, enum graph_counter counter)
+{
+    return t->counters[counter];
+}

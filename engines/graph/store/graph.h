@@ -1,0 +1,60 @@
+/* engines/graph/store/graph.h: a graph and its transactions, for commands. Any number may be open, writers too; a writer
+ * can commit only if no other has since it began. */
+#ifndef MOON_GRAPH_STORE_GRAPH_H
+#define MOON_GRAPH_STORE_GRAPH_H
+
+#include "engines/graph/store/store.h"
+#include "shard/base/buf.h"
+#include "shard/base/rc.h"
+
+struct graph;
+struct graph *graph_new(void); /* with one reference */
+void graph_retain(struct graph *g);
+bool graph_is_shared(const struct graph *g); /* it has more than one reference */
+/* Drops a reference. The last one frees about `max` blocks a call. False: call again. */
+bool graph_release(struct graph *g, uint32_t max);
+/* Frees old versions and updates derived indexes. True: call again. */
+bool graph_upkeep(struct graph *g, uint32_t budget_us);
+bool graph_needs_upkeep(const struct graph *g);
+void graph_collect(struct graph *g); /* frees now all that no transaction sees */
+bool graph_has_writer(const struct graph *g);
+
+struct graph_summary { /* of the newest version */
+    uint64_t nodes, edges, labels, types, keys, indexes;
+    size_t bytes, index_bytes; /* the first includes the second */
+    uint32_t names_version;    /* clients cache the ids of names under it */
+};
+struct graph_summary graph_summary(const struct graph *g);
+size_t graph_derived_bytes(const struct graph *g);
+
+/* The caller keeps a reference to the graph until graph_end(). */
+struct graph_txn *graph_begin(struct graph *g, bool writes);
+/* After the last write. May suspend. */
+bool graph_check_constraints(struct gctx *c);
+bool graph_can_commit(const struct graph_txn *t);
+void graph_commit(struct graph_txn *t);
+void graph_end(struct graph_txn *t);                  /* rolls back unless it was committed */
+struct bytes graph_effect(const struct graph_txn *t); /* of its writes; empty: it changed nothing */
+
+enum graph_counter {
+    GRAPH_LABELS_ADDED,
+    GRAPH_LABELS_REMOVED,
+    GRAPH_NODES_CREATED,
+    GRAPH_PROPERTIES_SET,
+    GRAPH_PROPERTIES_REMOVED,
+    GRAPH_EDGES_CREATED,
+    GRAPH_NODES_DELETED,
+    GRAPH_EDGES_DELETED,
+    GRAPH_INDEXES_CREATED,
+    GRAPH_INDEXES_DELETED,
+    GRAPH_COUNTER_COUNT
+};
+uint64_t graph_counter(const struct graph_txn *t, enum graph_counter counter);
+
+/* Whole or not at all. The bytes may be a client's. */
+MUST_CHECK enum rc graph_apply(struct graph *g, struct bytes effect);
+/* Appends the effect that makes the next element. The cursor begins as zero. False: there was none. */
+bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out);
+bool graph_check(struct graph *g);
+
+#endif

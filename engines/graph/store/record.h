@@ -1,0 +1,56 @@
+/* engines/graph/store/record.h: the labels and properties of one entity, in one immutable block. NULL has none.
+ *
+ *     head | field count | labels | fields: key, end of its value | encoded values */
+#ifndef MOON_GRAPH_RECORD_H
+#define MOON_GRAPH_RECORD_H
+
+#include "engines/graph/store/heap.h"
+
+#define GRECORD_LABELS_MAX 2047u
+#define GRECORD_FIELDS_MAX 4096u /* they are searched one by one */
+
+struct grecord {
+    struct gblock head; /* count: labels */
+    uint16_t field_count, labels[];
+};
+struct __attribute__((packed)) gfield {
+    uint16_t key;
+    uint32_t end;
+};
+struct grecord_view {
+    const uint16_t *labels;
+    const struct gfield *fields;
+    const uint8_t *values;
+    uint32_t label_count, field_count;
+};
+
+static inline struct grecord_view grecord_view(const struct grecord *r)
+{
+    if (r == NULL) return (struct grecord_view){.labels = NULL};
+    const struct gfield *fields = (const struct gfield *)(r->labels + r->head.count);
+    return (struct grecord_view){r->labels, fields, (const uint8_t *)(fields + r->field_count),
+                                 r->head.count, r->field_count};
+}
+static inline struct bytes grecord_value_at(const struct grecord_view *v, uint32_t index)
+{
+    uint32_t start = index == 0 ? 0 : v->fields[index - 1].end;
+    return bytes_view(v->values + start, v->fields[index].end - start);
+}
+struct bytes grecord_find(const struct grecord *r, uint32_t key); /* empty: it has none */
+bool grecord_has_label(const struct grecord *r, uint32_t label);
+size_t grecord_bytes(const struct grecord *r);
+
+/* The parts of the next record. */
+struct grecord_draft {
+    struct buf labels, fields, values;
+};
+void grecord_draft_init(struct grecord_draft *d);
+void grecord_draft_free(struct grecord_draft *d);
+void grecord_add_label(struct grecord_draft *d, uint32_t label);
+/* After its value was appended to d->values. */
+void grecord_end_field(struct grecord_draft *d, uint32_t key);
+/* Empties the draft. NULL: the error is in c. */
+struct gctx;
+struct grecord *grecord_build(struct gctx *c, struct gheap *h, struct grecord_draft *d);
+
+#endif

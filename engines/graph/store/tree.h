@@ -1,0 +1,46 @@
+/* engines/graph/store/tree.h: a copy-on-write B+ tree of (48-bit key, id). NULL is the empty tree. A block is only as large
+ * as its entries, so the same tree serves a node with one edge and an index of millions, and blocks need no merging. */
+#ifndef MOON_GRAPH_TREE_H
+#define MOON_GRAPH_TREE_H
+
+#include "engines/graph/store/heap.h"
+
+#define GTREE_KEY_MAX (UINT64_MAX >> 16)
+#define GTREE_HEIGHT_MAX 16 /* each level takes 14 times as many inserts */
+
+struct __attribute__((packed)) gtree_entry {
+    uint32_t id;
+    uint64_t key : 48;
+};
+struct gtree;
+
+/* Entries are ordered by key, then by `tie` if there is one, then by id. */
+struct gtree_probe {
+    uint64_t key;
+    uint32_t id;
+    int (*tie)(const struct gtree_probe *probe,
+               uint32_t id); /* sees only ids that are in the tree */
+};
+void gtree_insert(struct gheap *h, struct gtree **root, const struct gtree_probe *absent);
+void gtree_remove(struct gheap *h, struct gtree **root, const struct gtree_probe *present);
+void gtree_retire(struct gheap *h, struct gtree *root);
+/* Frees blocks in place while *budget lasts. True: all are gone. */
+bool gtree_free_slice(struct gtree **root, int64_t *budget);
+
+struct gtree_cursor { /* valid until its transaction changes the tree */
+    const struct gtree_entry *at, *end;
+    uint32_t depth, index[GTREE_HEIGHT_MAX];
+    const struct gtree *path[GTREE_HEIGHT_MAX];
+};
+/* To the first entry that is not below the probe; with NULL, to the very first. */
+void gtree_seek(const struct gtree *root, const struct gtree_probe *probe,
+                struct gtree_cursor *out);
+bool gtree_next_leaf(struct gtree_cursor *c);
+/* NULL: there is no further entry with a key up to last_key. */
+static inline const struct gtree_entry *gtree_next(struct gtree_cursor *c, uint64_t last_key)
+{
+    if (c->at == c->end && !gtree_next_leaf(c)) return NULL;
+    return c->at->key <= last_key ? c->at++ : NULL;
+}
+
+#endif

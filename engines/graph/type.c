@@ -1,0 +1,102 @@
+/* Graphs as a key type (shard/types/engine_value.h). */
+#include "engines/graph/commands.h"
+#include "shard/base/xxh3.h"
+
+struct graph *graph_of(const struct engine_value *v)
+{
+    return ((const struct graph_value *)v)->graph;
+}
+
+static struct engine_value *create(void)
+{
+    struct graph_value *v = mem_zalloc(MEM_ENGINE, sizeof *v);
+    v->graph = graph_new();
+    return &v->value;
+}
+
+/* Queries that still read the graph hold references of their own. */
+static bool free_slice(struct engine_value *value, uint32_t max)
+{
+    struct graph_value *v = (struct graph_value *)value;
+    if (!graph_release(v->graph, max)) return false;
+    gslowlog_reset(v);
+    mem_free(MEM_ENGINE, v, sizeof *v);
+    return true;
+}
+
+static enum rc apply(struct engine_value *v, struct bytes effect)
+{
+    return graph_apply(graph_of(v), effect);
+}
+
+static bool save(struct engine_value *value, struct engine_cursor *cursor, struct buf *out)
+{
+    struct graph_value *v = (struct graph_value *)value;
+    if (cursor->frozen) return graph_save(v->frozen, &cursor->at[0], out);
+    struct graph_txn *t = graph_begin(v->graph, false);
+    bool more = true;
+    for (size_t end = out->len + ENGINE_PIECE_BYTES; more && out->len < end;)
+        more = graph_save(t, &cursor->at[0], out);
+    graph_end(t);
+    return more;
+}
+
+static void freeze(struct engine_value *value, bool on)
+{
+    struct graph_value *v = (struct graph_value *)value;
+    if (!on) graph_end(v->frozen);
+    v->frozen = on ? graph_begin(v->graph, false) : NULL;
+}
+
+static bool work(struct engine_value *v, uint32_t budget_us)
+{
+    return graph_upkeep(graph_of(v), budget_us);
+}
+
+static uint64_t len(const struct engine_value *v)
+{
+    struct graph_summary s = graph_summary(graph_of(v));
+    return s.nodes + s.edges;
+}
+
+/* It bounds the saved form too: every element is larger in memory. */
+static size_t bytes(const struct engine_value *v)
+{
+    return sizeof(struct graph_value) + graph_summary(graph_of(v)).bytes;
+}
+
+static uint64_t digest(const struct engine_value *v)
+{
+    struct graph_txn *t = graph_begin(graph_of(v), false);
+    struct buf element;
+    uint64_t sum = 0;
+    buf_init(&element, MEM_EXEC);
+    for (uint64_t cursor = 0; graph_save(t, &cursor, &element); element.len = 0)
+        sum += xxh3(buf_bytes(&element));
+    buf_free(&element);
+    graph_end(t);
+    return sum;
+}
+
+static bool check(const struct engine_value *v)
+{
+    return graph_check(graph_of(v));
+}
+
+const struct engine_type graph_type = {
+    .name = "graphdata",
+    .dump_name = "moongraph",
+    .id = 7,
+    .may_be_empty = true,
+    .create = create,
+    .free_slice = free_slice,
+    .apply = apply,
+    .save = save,
+    .freeze = freeze,
+    .work = work,
+    .len = len,
+    .bytes = bytes,
+    .saved_bytes = bytes,
+    .digest = digest,
+    .check = check,
+};

@@ -1,0 +1,14 @@
+/* Settings of graphs. */
+#include "engines/graph/graph.h"
+#include "node/config/rows.h"
+
+// clang-format off
+static const struct directive rows[] = {
+    {.name = "graph-timeout-ms", .type = CONFIG_I64, LIVE, .preset = "30000", .target = &graph_settings.timeout_ms, .max = INT32_MAX},
+    {.name = "graph-timeout-max-ms", .type = CONFIG_I64, LIVE, .preset = "0", .target = &graph_settings.timeout_max_ms, .max = INT32_MAX},
+    {.name = "graph-query-memory", .type = CONFIG_SIZE, LIVE, .preset = "1073741824", .target = &graph_settings.query_bytes, .max = INT64_MAX},
+    {.name = "graph-result-rows", .type = CONFIG_I64, LIVE, .preset = "-1", .target = &graph_settings.result_rows, .min = -1, .max = INT64_MAX},
+};
+// clang-format on
+
+CONFIG_SUBJECT(graph);

@@ -1,0 +1,19 @@
+/* The input as effects, as RESTORE gives them: they are applied whole or not at all, and the result can be copied. */
+#include "engines/graph/graph.h"
+#include "shard/base/assert.h"
+#include "shard/types/value.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct record *r = engine_record_try_new(&graph_type, BYTES_LIT("k"), -1);
+    uint64_t empty = value_digest(r);
+    if (engine_value_apply(engine_value_of(r), bytes_view(data, size)) != RC_OK) assert(value_digest(r) == empty);
+    struct record *copy = value_try_copy(r, BYTES_LIT("copy"));
+    assert(value_check(r));
+    assert(value_digest(copy) == value_digest(r));
+    record_free(copy);
+    record_free(r);
+    return 0;
+}
