@@ -1,4 +1,6 @@
 /* The graph engine and its commands. */
+#include "engines/graph/commands.h"
+
 #include "engines/graph/job.h"
 
 // clang-format off

@@ -164,18 +164,6 @@ static struct ranking take_count(struct gargs *a, uint32_t times)
                             .hits = gctx_alloc(a->c, sizeof(struct hit) * room * times)};
 }
 
-static double cosine(struct gvalue a, struct gvalue b)
-{
-    double ab = 0, aa = 0, bb = 0;
-    for (uint32_t i = 0; i < a.len; i++) {
-        double x = (double)a.floats[i], y = (double)b.floats[i];
-        ab += x * y;
-        aa += x * x;
-        bb += y * y;
-    }
-    return aa * bb > 0 ? ab / sqrt(aa * bb) : 0;
-}
-
 /* NaN: the node has no such vector. */
 static double similarity(const struct walk *w, struct ranking *r, uint32_t node)
 {
@@ -188,10 +176,10 @@ static double similarity(const struct walk *w, struct ranking *r, uint32_t node)
         if ((w->field != GRAPH_ANY && key != w->field) ||
             !graph_property(c, gv_node(node), key, &v) || v.type != GV_VECTOR)
             continue;
-        if (v.len == r->query.len)
-            score = cosine(v, r->query);
-        else
+        if (v.len != r->query.len)
             r->other_length = v.len;
+        else if (gv_vector_distance(c, v, r->query, true, &v))
+            score = 1 - v.f;
     }
     gpool_rewind(c, &c->scratch, mark);
     r->compared |= !isnan(score);

@@ -14,7 +14,6 @@ PROGRAMS = {
     "jedis": ("java", "clients.JedisWork"),
     "celery, rq, dramatiq, huey, channels": ("python", "frameworks.py"),
     "redisvl, langchain": ("python", "vector_stores.py"),
-    "falkordb, langchain": ("python", "graphs.py"),
     "bullmq, bull, socket.io, rate-limiter-flexible": ("node", "frameworks.mjs"),
     "asynq, redis_rate, redsync": ("go", "bin/frameworks"),
     "redisson, spring-session": ("java", "clients.FrameworksWork"),
@@ -26,4 +25,11 @@ PROGRAMS = {
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_library(served, name):
     argv, folder = command(*PROGRAMS[name])
+    served.passes(argv, cwd=folder)
+
+
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no graphs
+def test_falkordb_and_langchain(served):
+    argv, folder = command("python", "graphs.py")
     served.passes(argv, cwd=folder)

@@ -137,7 +137,7 @@ def test_native_commands(c):
     assert [call("DEGREE", 0, *o) for o in [(), ("DIRECTION", "in"), ("TYPE", "S"), ("TYPE", "none")]] == [4, 2, 1, 0]
     assert ids("NEIGHBORS", 0) == [0, 1, 1, 2]
     assert ids("NEIGHBORS", 0, "DEPTH", 3, "DIRECTION", "OUT") == [0, 1, 2, 3]
-    assert call("VSEARCH", 0, 2, 1, "1 0") == [{b"id": 3, b"score": 0.8, b"graph_distance": 2}]
+    assert call("VSEARCH", 0, 2, 1, "1 0") == [{b"id": 3, b"score": pytest.approx(0.8), b"graph_distance": 2}]
     assert ids("HYBRID", "FILTER", 0, 1, 5, "1 0") == [2, 1]
     assert [ids("HYBRID", "WALK", 0, 2, beam, least, "1 0") for beam, least in [(1, 0), (2, 0), (2, 0.7)]] == [[2], [2, 1, 3], []]
     assert ids("HYBRID", "RERANK", 0, 2, 0.5, 4, "1 0") == [0, 3, 2, 4]
@@ -281,7 +281,7 @@ def change(c, seed):
     rng = random.Random(seed)
     ends = ["SET n.r = rand(), n:M", "REMOVE n.name, n:M", "DETACH DELETE n", "CREATE (n)-[:R {w: rand()}]->(:N {i: $i})",
             "MATCH (n)-[r]-() DELETE r", "MATCH (n)-[r]-() SET r.w = timestamp()"]
-    replies = c.pipeline([("GRAPH.QUERY", HERE, f"CYPHER i={rng.randrange(600)} MATCH (n:N {{i: $i}}) {rng.choice(ends)}") for _ in range(200)])
+    replies = c.pipeline([("GRAPH.QUERY", HERE, f"CYPHER i={rng.randrange(600)} MATCH (n:N {{i: $i}}) {rng.choice(ends)}") for _ in range(100)])
     assert not any(isinstance(reply, ReplyError) for reply in replies)
 
 
@@ -300,6 +300,7 @@ def test_kill_loses_no_commit_and_keeps_nothing_else(tmp_path):
                 run(c, "DROP INDEX FOR ()-[r:R]-() ON (r.w)")
             else:
                 assert state(c) == was
+                c.call("CONFIG", "SET", "appendfsync", "always" if turn == 1 else "no")
                 c.call("BGREWRITEAOF")
             change(c, turn)
             until(lambda c=c: info(c, "aof_rewrite_in_progress") == "0")

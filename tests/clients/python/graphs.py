@@ -10,7 +10,7 @@ from langchain_core.embeddings import DeterministicFakeEmbedding
 from langchain_falkordb import FalkorDBChatMessageHistory, FalkorDBGraph, FalkorDBVector, SearchType
 from langchain_falkordb.graphs import GraphDocument, Node, Relationship
 
-from checks import Skip, check, main, restart, until
+from checks import check, main, restart, until
 
 HOST = "127.0.0.1"
 ROAD = "CREATE (:City {name: 'Bonn', v: vecf32([1, 0])})-[:ROAD {km: 28.5}]->(:City:Large {name: 'Köln', v: vecf32([0, 1])})"
@@ -18,8 +18,6 @@ ROAD = "CREATE (:City {name: 'Bonn', v: vecf32([1, 0])})-[:ROAD {km: 28.5}]->(:C
 
 def prepare(server):
     with redis.Redis(HOST, server.port) as r:
-        if "unknown command" in error_of(r.execute_command, "GRAPH.LIST"):
-            raise Skip("no graphs")
         r.flushall()
 
 
