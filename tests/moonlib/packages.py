@@ -1,6 +1,8 @@
 """Where the console, the SDKs and the examples are, and how their tools are run."""
+import contextlib
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -20,13 +22,21 @@ def run(*argv, cwd=None, **env):
     return done.stdout
 
 
+class NoRust(subprocess.SubprocessError):
+    pass
+
+
+def rust_path():
+    """A PATH with a Rust that is new enough and has clippy: the user's own, or the system's from deploy/setup."""
+    for path in (os.environ["PATH"], f"/usr/bin:{os.environ['PATH']}"):
+        with contextlib.suppress(subprocess.SubprocessError):
+            if int(re.search(r"0\.1\.(\d+)", run("cargo", "clippy", "--version", PATH=path))[1]) >= 88:
+                return path
+    raise NoRust("no Rust 1.88 or later with clippy: on Debian 12 `sh deploy/setup deps test` brings it, elsewhere rustup")
+
+
 def cargo(*args, **more):
-    """With the first cargo that has clippy: one of rustup may lack it, and then deploy/setup has installed Debian's."""
-    try:
-        run("cargo", "clippy", "--version")
-    except subprocess.SubprocessError:
-        more["PATH"] = f"/usr/bin:{os.environ['PATH']}"
-    return run("cargo", "--quiet", *args, CARGO_TARGET_DIR=str(ROOT / "build/cargo"), **more)
+    return run("cargo", "--quiet", *args, PATH=rust_path(), CARGO_TARGET_DIR=str(ROOT / "build/cargo"), **more)
 
 
 def node_modules():
