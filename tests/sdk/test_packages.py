@@ -1,5 +1,6 @@
 """The SDKs as users get them: installed outside the checkout, from a built package and from a git URL (the last commit)."""
 import re
+import shutil
 import sys
 
 import pytest
@@ -59,6 +60,7 @@ def test_rust_readme(node, tmp_path, source):
     app = tmp_path / "app"
     cargo("new", "--vcs=none", app)
     (app / "src/main.rs").write_text(readme_code(RUST_SDK, node) + RUST_MAIN)
+    shutil.copy(RUST_SDK / "Cargo.lock", app)  # so that the dependencies are not built a second time
     cargo("add", "moondb", *where, cwd=app)
     cargo("add", "tokio", "--features=rt", cwd=app)
     assert cargo("run", cwd=app, CARGO_PROFILE_DEV_DEBUG="false").startswith("doc:1 ")

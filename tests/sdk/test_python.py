@@ -1,5 +1,6 @@
 """The namespaces vector, text, session and cache of the Python SDK, and the examples that use them."""
 import array
+import math
 import string
 
 import pytest
@@ -103,6 +104,15 @@ def test_cache(docs):
     missed = docs.cache.lookup("docs", "doc:*", [0, 0], fallback_k=2)
     assert not missed.cache_hit and numbers(missed.results) == [0, 1]
     assert (docs.cache.invalidate_prefix("doc:*", count=3), docs.cache.invalidate("doc:*1"), docs.dbsize()) == (1, False, 20)
+
+
+def test_threshold_zero_takes_the_same_vector_under_cosine(client):
+    client.vector.create_index("docs", metric="COSINE")
+    for n in range(1, 9):
+        vector = [math.sin(n * i) for i in range(384)]
+        assert not client.cache.lookup("docs", "doc:", vector, threshold=0).cache_hit
+        client.cache.store(f"doc:{n}", vector)
+        assert client.cache.lookup("docs", "doc:", vector, threshold=0).cache_hit
 
 
 @pytest.mark.parametrize(("name", "expected"), [
