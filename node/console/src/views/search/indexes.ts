@@ -49,7 +49,8 @@ export async function describeIndex(name: string) {
   };
 }
 
-export const readableFields = (index: Index) => index.fields.filter(({ type }) => type !== "VECTOR").map(({ name }) => name);
+export const readableFields = (index: Index) =>
+  index.fields.filter(({ type }) => !["VECTOR", "SPARSE"].includes(type)).map(({ name }) => name);
 
 async function search(index: Index, query: string, fields: string[], options: Command) {
   const reply = record(await call("FT.SEARCH", index.name, query, "RETURN", fields.length, ...fields, ...options, "DIALECT", 2));
