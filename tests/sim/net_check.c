@@ -222,6 +222,7 @@ static void check_members(struct net *n, uint32_t place, const struct rl *rl)
     uint64_t index = n->node[place].seen_members;
     const struct raft_entry *e = rl__entry(rl, index);
     struct rl_members in_log, in_use;
+    if (rl->meta_done != rl->meta_number) return; /* check_log() has not read the newest entries */
     if (e == NULL || index > rl->raft.last_stored || rl__disk_appends(rl)) return;
     if (!members_decode(bytes_view(e->buf.base, e->buf.len), &in_log))
         net_fail(n, "node %u has a configuration that cannot be read", place);

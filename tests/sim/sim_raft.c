@@ -29,6 +29,7 @@ const char *__asan_default_options(void)
 
 /* Seeds beyond the first ones that failed once. */
 static const uint64_t failed_once[] = {
+    351,   /* new members arrive while a term is on its way to the disk */
     44612, /* a removed member's power goes while it stops */
     55302, /* two power losses in the start that mends a torn copy of meta */
     98268, /* as 44612 */
