@@ -194,7 +194,7 @@ void cluster_show_slots(const struct cluster_view *v, struct reply *r)
     reply_array(r, m->ranges_count);
     for (uint32_t i = 0; i < m->ranges_count; i++) {
         struct topo_range range = m->ranges[m->rising[i]];
-        const struct slotmap_group *g = slotmap_owner(m, range.first);
+        const struct slotmap_group *g = &m->groups[m->group_of[range.first]];
         const uint16_t *members = m->members + g->first_member;
         uint32_t replicas = 0;
         for (uint32_t k = 1; k < g->members_count; k++)
