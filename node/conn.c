@@ -322,7 +322,7 @@ static struct queued *queue(struct worker *w, struct conn *c)
     q->end = c->parsed;
     q->rq.argc = 0;
     q->rq.spec = NULL;
-    q->rq.no_touch = false;
+    q->rq.access = 0;
     return q;
 }
 

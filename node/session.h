@@ -12,7 +12,8 @@ struct session {
     uint8_t proto;      /* 2 or 3 */
     uint16_t user;      /* whose rights it has (acl/acl.h) */
     bool authenticated; /* it has a user */
-    bool no_touch, no_evict;
+    uint8_t access;     /* enum exec_access */
+    bool no_evict;
     bool readonly;        /* READONLY: may be answered by a replica */
     bool takes_redirects; /* CLIENT CAPA redirect */
     uint8_t reply_mode;   /* enum reply_mode */

@@ -11,6 +11,7 @@
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
+#include "node/replication/options.h"
 #include "node/replication/role.h"
 #include "node/text.h"
 #include "version.h"
@@ -85,7 +86,8 @@ static void run_reset(struct call *c)
     s->db = 0;
     s->proto = 2;
     acl_begin_session(s);
-    s->no_touch = s->no_evict = s->readonly = false;
+    s->access = 0;
+    s->no_evict = s->readonly = false;
     s->reply_mode = REPLY_ON;
     c->reply->proto = 2;
     reply_status(c->reply, "RESET");
@@ -273,9 +275,26 @@ static void run_no_evict(struct call *c)
     if (on_or_off(c, &call_conn(c)->session.no_evict)) reply_ok(c->reply);
 }
 
+static void set_access(struct call *c, enum exec_access bit)
+{
+    struct session *s = &call_conn(c)->session;
+    bool on;
+    if (!on_or_off(c, &on)) return;
+    s->access = (uint8_t)(on ? s->access | bit : s->access & ~bit);
+    reply_ok(c->reply);
+}
+
 static void run_no_touch(struct call *c)
 {
-    if (on_or_off(c, &call_conn(c)->session.no_touch)) reply_ok(c->reply);
+    set_access(c, ACCESS_NO_TOUCH);
+}
+
+static void run_import_source(struct call *c)
+{
+    if (!replication_opts.import_mode && !bytes_is(c->argv[2], "off"))
+        reply_error(c->reply, "ERR Server is not in import mode: CONFIG SET import-mode yes first");
+    else
+        set_access(c, ACCESS_EXPIRED);
 }
 
 /* What it can do is noted; others than these are for later versions. */
@@ -361,6 +380,8 @@ static void run_help(struct call *c)
         "    Make replies wait for the in-sync replicas of a cluster group.",
         "TOKEN",
         "    Return the replication position, for READONLY AFTER on a replica.",
+        "IMPORT-SOURCE (ON|OFF)",
+        "    In import-mode: this connection sees keys that have expired.",
         "NO-TOUCH (ON|OFF)",
         "    Will not touch LRU/LFU stats when this mode is on.",
         "HELP",
@@ -394,6 +415,7 @@ static const struct cmd_spec client_subs[] = {
     {.name = "NO-EVICT", .run_conn = run_no_evict, .arity = 3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(1)", .since = "7.0.0", .summary = "Protects the connection from being closed for its memory.", .syntax = "<ON | OFF>"},
     {.name = "DURABILITY", .run_conn = flow_run_durability, .arity = -2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Sets or returns what the connection's replies wait for in a cluster.", .syntax = "[ASYNC | SYNC | SYNC-FSYNC]"},
     {.name = "TOKEN", .run_conn = flow_run_token, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Returns the node's replication position, for READONLY AFTER.", .syntax = ""},
+    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
     {.name = "NO-TOUCH", .run_conn = run_no_touch, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "7.2.0", .summary = "Keeps the connection's reads from touching the age of keys.", .syntax = "<ON | OFF>"},
     {.name = "PAUSE", .run_conn = pause_run, .arity = -3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(1)", .since = "2.9.50", .summary = "Lets commands of all connections wait.", .syntax = "timeout [WRITE | ALL]"},
     {.name = "REPLY", .run_conn = run_reply, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "3.2.0", .summary = "Tells the server whether to reply.", .syntax = "<ON | OFF | SKIP>"},

@@ -32,7 +32,8 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
                  {c->flags & CONN_UNIX, 'U'},
                  {c->session.readonly, 'r'},
                  {c->session.no_evict, 'e'},
-                 {c->session.no_touch, 'T'}};
+                 {c->session.access & ACCESS_NO_TOUCH, 'T'},
+                 {c->session.access & ACCESS_EXPIRED, 'I'}};
     char *to = flags;
     static_assert(COUNT_OF(shown) < CLIENT_FLAGS_MAX, "and the end");
     for (size_t i = 0; i < COUNT_OF(shown); i++)

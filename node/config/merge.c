@@ -166,10 +166,10 @@ static const char *const ignored_words[] = {
     "active-defrag-cycle-us", "cluster-announce-client-port", "cluster-announce-client-tls-port",
     "cluster-config-save-behavior", "cluster-manual-failover-timeout",
     "cluster-message-gossip-perc", "cluster-slot-migration-log-max-len", "debug-context",
-    "enable-debug-assert", "hash-seed", "import-mode", "io-threads-always-active",
-    "lua-enable-insecure-api", "min-io-threads-avoid-copy-reply",
-    "min-string-size-avoid-copy-reply", "min-string-size-avoid-copy-reply-threaded", "mptcp",
-    "rdb-version-check", "rdma-completion-vector", "rdma-rx-size", "repl-mptcp",
+    "enable-debug-assert", "hash-seed", "io-threads-always-active", "lua-enable-insecure-api",
+    "min-io-threads-avoid-copy-reply", "min-string-size-avoid-copy-reply",
+    "min-string-size-avoid-copy-reply-threaded", "mptcp", "rdb-version-check",
+    "rdma-completion-vector", "rdma-rx-size", "repl-mptcp",
     "slot-migration-max-failover-repl-bytes", "tcp-keepalive-probes", "tls-auto-reload-interval",
     /* of old; redis-server ignores them, too */
     "list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"};

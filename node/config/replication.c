@@ -35,6 +35,14 @@ static void print_replicaof(struct buf *out)
         buf_addf(out, "%s %u", replication_opts.host, replication_opts.port);
 }
 
+static void apply_import_mode(void)
+{
+    static bool holds;
+    if (holds == replication_opts.import_mode) return;
+    holds = replication_opts.import_mode;
+    atomic_fetch_add(&node.shared.key_holds, holds ? 1 : UINT32_MAX);
+}
+
 // clang-format off
 static const struct directive rows[] = {
     {.name = "replicaof", .type = CONFIG_LIST, .preset = "", START, FIXED, ALSO("slaveof"), .off = "no one", .parse = parse_replicaof, .print = print_replicaof},
@@ -58,6 +66,7 @@ static const struct directive rows[] = {
     U32("replica-announce-port", replication_opts.announce_port, "0", 0, 65535, LIVE, ALSO("slave-announce-port")),
     U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = role_count_replicas),
     U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
+    BOOL("import-mode", replication_opts.import_mode, "no", LIVE, .applied = apply_import_mode),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),
     FLAG("replica-ignore-maxmemory", "yes", ALSO("slave-ignore-maxmemory")),
     FLAG("replica-ignore-disk-write-errors", "no", NONE),

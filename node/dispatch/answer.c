@@ -84,7 +84,7 @@ static void give_back(struct worker *w, const struct queued *q)
                            .m = {.kind = q->block != NULL ? MSG_BLOCK : MSG_REQUEST,
                                  .db = q->rq.key.db,
                                  .proto = q->proto,
-                                 .no_touch = q->rq.no_touch,
+                                 .access = q->rq.access,
                                  .argc = q->rq.argc,
                                  .conn_index = q->conn_index,
                                  .pend = q->pend,

@@ -733,7 +733,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at), here = 0;
     uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
     rq->key = db_key(c->session.db, n > 0 ? rq->argv[at[0]] : rq->argv[0]);
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     for (uint32_t i = 0; i < n; i++)
         here += shard_of_arg(rq, at[i]) == w->index;
     if (n > 0) assert(at[n - 1] - at[0] == n - 1);

@@ -151,7 +151,7 @@ static struct request part_of(const struct conn *c, const struct txn_plan *plan,
                                     .hash = plan->hashes[shard][0],
                                     .slot = plan->slots[shard][0],
                                     .db = c->session.db},
-                            .no_touch = c->session.no_touch};
+                            .access = c->session.access};
 }
 
 /* Asked of all before any part runs, and takes their time: the latest, for what one of them has told is not later. */

@@ -142,7 +142,7 @@ static void run(struct worker *w, struct conn *c, struct request *rq)
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     rq->key.db = c->session.db;
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     run_one(w, rq, &reply);
     cross__reply(w, c, &reply, start);
 }

@@ -55,7 +55,7 @@ static void run_here(struct worker *w, struct conn *c, struct request *rq)
 {
     size_t start;
     rq->key.db = c->session.db;
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     if (unlikely(!sched_is_empty(&w->shard.sched)) && wait__here(w, c, rq)) return;
     struct reply reply = conn__reply_begin(c, &start);
     shard_run(&w->shard, rq, &reply);
@@ -70,7 +70,7 @@ static void run_there(struct worker *w, struct conn *c, struct request *rq, uint
         return;
     }
     rq->key.db = c->session.db;
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     bool alone = c->pends_count == 0 || c->pends_shard == shard;
     uint32_t pend = conn_pend(c, 1, NULL);
     if (alone) c->pends_shard = (uint8_t)shard;
@@ -84,7 +84,7 @@ static void run_borrowed(struct worker *w, struct conn *c, struct request *rq, u
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     rq->key.db = c->session.db;
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     borrow__run(w, shard, rq, &reply);
     if (unlikely(reply.errored))
         shard_count_error(owner, reply.out->data + start, reply.out->len - start);
@@ -277,7 +277,7 @@ static void run_script(struct worker *w, struct conn *c, struct request *rq)
         return;
     }
     rq->key.db = c->session.db;
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     bool quiet = sched_is_empty(&w->shard.sched);
     if (shard == w->index && unlikely(!quiet)) {
         cross__dispatch(w, c, rq, dispatch__shards_of(w, rq) | UINT64_C(1) << w->index);

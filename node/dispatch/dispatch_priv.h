@@ -24,7 +24,7 @@ enum msg_kind {
 
 struct
     msg_request { /* then: uint32_t lengths[argc], the arguments' bytes; or (MSG_BLOCK) in block */
-    uint8_t kind, db, proto, no_touch;
+    uint8_t kind, db, proto, access;
     uint32_t argc;
     uint32_t conn_index, pend, part;
     uint32_t wire_bytes;

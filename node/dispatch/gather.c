@@ -51,7 +51,7 @@ struct gather { /* then its parts and what is pointed to, in that order */
     uint32_t elements, wire_bytes, parts, left; /* left: parts that have not answered */
     uint32_t calls, calls_done, elements_done;
     uint8_t proto, db;
-    bool no_touch;
+    uint8_t access;          /* enum exec_access */
     bool loaded;             /* the keys of the own part */
     bool one_by_one;         /* together they did not hold */
     struct gather_part *own; /* this shard's; NULL: it has none */
@@ -235,7 +235,7 @@ static void send(struct conn *c, const struct gather *k, const struct gather_par
     *m = (struct msg_request){.kind = MSG_GATHER,
                               .db = k->db,
                               .proto = k->proto,
-                              .no_touch = k->no_touch,
+                              .access = k->access,
                               .argc = p->count,
                               .conn_index = c->index,
                               .conn_id = c->id,
@@ -275,7 +275,7 @@ static void start(struct worker *w, struct conn *c, struct queued *q, uint32_t c
     struct gather *k = gather_new(c, all, d, calls);
     k->db = c->session.db;
     k->proto = c->session.proto;
-    k->no_touch = c->session.no_touch;
+    k->access = c->session.access;
     fill_keys(k, d);
     stat_bump(&w->txn.gathers, calls);
     *c->gathers_tail = k;
@@ -374,7 +374,7 @@ void gather__take(struct worker *w, uint32_t from, const struct msg_request *m)
         .rq = {.spec = m->spec,
                .argc = m->argc + 1,
                .wire_bytes = m->wire_bytes,
-               .no_touch = m->no_touch},
+               .access = m->access},
     };
     struct bytes *argv = arena_alloc(&w->args, (m->argc + 1) * sizeof *argv);
     argv[0] = bytes_of(m->spec->name);
@@ -712,7 +712,7 @@ static struct bytes run_own(struct worker *w, struct conn *c, const struct gathe
         .argv = argv,
         .argc = k->own->now + 1,
         .wire_bytes = k->wire_bytes,
-        .no_touch = k->no_touch,
+        .access = k->access,
         .key = {.name = argv[1], .hash = known.hashes[0], .slot = known.slots[0], .db = k->db}};
     struct reply reply = {.out = &w->part_reply, .proto = k->proto};
     w->running = c;
@@ -805,7 +805,7 @@ static void glance_here(struct worker *w, struct conn *c, const struct gather *k
     if (i % EXEC_KEYS_AHEAD == 0 && !known.loaded)
         load_some(shard->ks, &known, i, k->own->now, k->db);
     struct request all = {
-        .spec = k->spec, .argv = k->argv, .wire_bytes = k->wire_bytes, .no_touch = k->no_touch};
+        .spec = k->spec, .argv = k->argv, .wire_bytes = k->wire_bytes, .access = k->access};
     struct db_key key = {.name = key_of(k, k->own->first + k->own->done + i),
                          .hash = known.hashes[i],
                          .slot = known.slots[i],

@@ -77,7 +77,7 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
         .kind = inline_args ? MSG_REQUEST : MSG_BLOCK,
         .db = rq->key.db,
         .proto = c->session.proto,
-        .no_touch = rq->no_touch,
+        .access = rq->access,
         .argc = rq->argc,
         .conn_index = c->index,
         .conn_id = c->id,
@@ -133,10 +133,7 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
         .proto = m->proto,
         .block = m->block,
         .block_bytes = m->block_bytes,
-        .rq = {.spec = m->spec,
-               .argc = m->argc,
-               .wire_bytes = m->wire_bytes,
-               .no_touch = m->no_touch},
+        .rq = {.spec = m->spec, .argc = m->argc, .wire_bytes = m->wire_bytes, .access = m->access},
     };
     const uint8_t *lengths = m->kind == MSG_BLOCK ? m->block : (const uint8_t *)(m + 1);
     struct bytes *argv = arena_alloc(&w->args, m->argc * sizeof *argv);

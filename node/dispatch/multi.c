@@ -37,7 +37,7 @@ struct entry {
     size_t bytes; /* to the next one: then lengths and data, as message__write_args */
     uint16_t slot;
     uint8_t db, proto;
-    bool no_touch;
+    uint8_t access; /* enum exec_access */
     uint8_t denied; /* enum acl_denied: since it was queued */
 };
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
@@ -372,7 +372,7 @@ static struct request request_of(struct worker *w, const struct entry *e)
                          .argc = e->argc,
                          .wire_bytes = e->wire_bytes,
                          .key = {.hash = e->hash, .slot = e->slot, .db = e->db},
-                         .no_touch = e->no_touch};
+                         .access = e->access};
     if (e->spec->keys.first > 0 && (uint32_t)e->spec->keys.first < e->argc)
         rq.key.name = argv[e->spec->keys.first];
     return rq;
@@ -835,8 +835,8 @@ static void follow_session(struct conn *c, struct entry *e, struct session *s)
         struct bytes user = rq.argc == 3 ? rq.argv[1] : BYTES_LIT("default");
         (void)acl_try(s, user, rq.argv[rq.argc - 1]);
     } else if (strcmp(name, "client|no-touch") == 0) {
-        if (bytes_is(rq.argv[2], "on")) s->no_touch = true;
-        if (bytes_is(rq.argv[2], "off")) s->no_touch = false;
+        if (bytes_is(rq.argv[2], "on")) s->access |= ACCESS_NO_TOUCH;
+        if (bytes_is(rq.argv[2], "off")) s->access &= (uint8_t)~ACCESS_NO_TOUCH;
     }
     arena_rewind(&w->args, mark);
 }
@@ -863,7 +863,7 @@ static void fill_in(struct conn *c, struct multi *m)
         struct entry *e = entry_at(&m->queue, at);
         e->db = s.db;
         e->proto = s.proto;
-        e->no_touch = s.no_touch;
+        e->access = s.access;
         if (unlikely(!acl_may_all(s.user))) check_again(c, e, &s);
         if (e->spec->spread == SPREAD_CONN && e->denied == ACL_OK) follow_session(c, e, &s);
     }

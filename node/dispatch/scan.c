@@ -182,7 +182,7 @@ void scan__start(struct worker *w, struct conn *c, struct request *rq)
 {
     uint32_t shard = dispatch__shard_of_cursor(w, rq);
     rq->key.db = c->session.db;
-    rq->no_touch = c->session.no_touch;
+    rq->access = c->session.access;
     if (shard != w->index && !room__has(w, shard)) {
         room__stall(w, c, shard);
         return;

@@ -51,7 +51,8 @@ struct txn {
     uint32_t conn_index, pend, keys_count, calls, wire_bytes, round;
     uint16_t user;
     uint8_t db, proto;
-    bool no_touch, global;
+    uint8_t access; /* enum exec_access */
+    bool global;
 };
 
 static struct worker *worker_of(void *ctx)
@@ -129,7 +130,7 @@ static COLD void run_again(struct shard *s, struct request *rq, int64_t now_ms, 
                            bool part)
 {
     uint64_t hits = s->stats.hits, misses = s->stats.misses;
-    rq->no_touch = true;
+    rq->access |= ACCESS_NO_TOUCH;
     shard_run_admitted(s, rq, now_ms, reply, part);
     stat_set(&s->stats.hits, hits);
     stat_set(&s->stats.misses, misses);
@@ -160,7 +161,7 @@ static void run_calls(struct worker *w, const struct txn *t, struct part *p)
                              .argv = argv,
                              .argc = call->argc,
                              .wire_bytes = call->wire_bytes,
-                             .no_touch = t->no_touch,
+                             .access = t->access,
                              .key = {.name = argv[1],
                                      .hash = p->known.hashes[i],
                                      .slot = p->known.slots[i],
@@ -192,7 +193,7 @@ static void run_request(struct worker *w, struct txn *t, struct part *p)
                          .argc = p->argc,
                          .wire_bytes = t->wire_bytes,
                          .key = {.db = t->db},
-                         .no_touch = t->no_touch};
+                         .access = t->access};
     if (p->part.count > 0) {
         rq.key = (struct db_key){.name = p->argv[t->spec->keys.first],
                                  .hash = p->known.hashes[0],
@@ -763,7 +764,7 @@ void txn__start(struct worker *w, struct conn *c, const struct txn_plan *plan)
     t->db = c->session.db;
     t->user = c->session.user;
     t->proto = c->session.proto;
-    t->no_touch = c->session.no_touch;
+    t->access = c->session.access;
     t->wire_bytes = plan->rq->wire_bytes;
     t->counted = plan->counted;
     t->txid = node_txid(w);

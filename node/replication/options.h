@@ -17,6 +17,7 @@ struct replication_opts {
     uint32_t ping_s, timeout_s, min_replicas, max_lag_s;
     uint64_t backlog_bytes;
     int64_t backlog_ttl_s;
+    bool import_mode; /* a tool copies another server, which says when keys go */
 };
 extern struct replication_opts replication_opts;
 

@@ -133,7 +133,7 @@ static void run_restore(struct exec *x)
     if (!parse_ttl(x, &o)) return;
     struct record *r = build(x, &o);
     if (r == NULL) return;
-    if (o.expire_ms == -1 || o.expire_ms > x->now_ms) {
+    if (o.expire_ms == -1 || o.expire_ms > exec_passed_ms(x)) {
         put(x, &o, r);
         return;
     }

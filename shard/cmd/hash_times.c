@@ -222,7 +222,7 @@ static bool set_or_drop(struct done *d, struct bytes field, int64_t time_ms, boo
 
 static bool is_past(const struct exec *x, int64_t time_ms)
 {
-    return !x->replay && time_ms <= x->now_ms;
+    return !x->replay && time_ms <= exec_passed_ms(x);
 }
 
 /* ---- HEXPIRE and its relatives */

@@ -119,7 +119,7 @@ static bool put(struct increx *o, struct change *c, struct bytes value)
     char when[NUM_I64_TEXT_MAX];
     int64_t had_ms = c->e.record == NULL ? -1 : record_expire_ms(c->e.record);
     int64_t expire_ms = expiry_for(o, c->e.record);
-    if (expire_ms >= 0 && expire_ms <= x->now_ms) {
+    if (expire_ms >= 0 && expire_ms <= exec_passed_ms(x)) {
         log_delete(x, c);
         return true;
     }

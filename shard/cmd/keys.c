@@ -46,7 +46,7 @@ static void run_exists(struct exec *x)
 static void run_touch(struct exec *x)
 {
     int64_t found = 0;
-    x->no_touch = false; /* CLIENT NO-TOUCH is about all commands but this one */
+    x->access &= (uint8_t)~ACCESS_NO_TOUCH; /* CLIENT NO-TOUCH is about all commands but this one */
     struct exec_keys keys;
     exec_keys_begin(&keys, 1, 1);
     while (exec_keys_next(x, &keys))
@@ -137,7 +137,7 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
     exec_open(x, x->argv[1], &c);
     if (c.e.record == NULL || !expire_allowed(c.e.record, flags, when_ms)) {
         reply_i64(x->reply, 0);
-    } else if (when_ms <= x->now_ms) {
+    } else if (when_ms <= exec_passed_ms(x)) {
         delete_open(x, &c);
         reply_i64(x->reply, 1);
     } else {
@@ -174,6 +174,7 @@ static void reply_deadline(struct exec *x, bool in_ms, bool absolute)
         return;
     }
     int64_t ms = absolute ? when_ms : when_ms - x->now_ms;
+    if (ms < 0) ms = 0; /* an import source sees it past its time */
     reply_i64(x->reply, in_ms ? ms : ms / 1000 + (ms % 1000 >= 500));
 }
 

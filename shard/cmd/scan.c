@@ -68,7 +68,7 @@ static void scan_record(void *ctx, struct record *r)
 {
     struct walk *w = ctx;
     w->seen++;
-    if (record_expired(r, w->x->now_ms))
+    if (record_expired(r, exec_passed_ms(w->x)))
         keep_expired(w, r);
     else if (passes(&w->filter, r))
         keep(w, r);
@@ -124,7 +124,7 @@ static void run_scan(struct exec *x)
 static void keys_record(void *ctx, struct record *r)
 {
     struct walk *w = ctx;
-    if (record_expired(r, w->x->now_ms) || !passes(&w->filter, r)) return;
+    if (record_expired(r, exec_passed_ms(w->x)) || !passes(&w->filter, r)) return;
     reply_bulk(w->x->reply, record_key(r));
     w->kept_count++;
 }

@@ -222,7 +222,7 @@ static void set_plain(struct exec *x, struct bytes key, struct bytes value, int6
 /* A deadline that has passed already deletes instead: SET … PXAT in the past. */
 static bool in_the_past(const struct exec *x, int64_t expire_ms)
 {
-    return expire_ms >= 0 && expire_ms <= x->now_ms;
+    return expire_ms >= 0 && expire_ms <= exec_passed_ms(x);
 }
 
 /* The value of an open key, as GET tells of it. */

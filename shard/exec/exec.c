@@ -148,6 +148,7 @@ static void see_to_due(struct exec *x, struct change *c)
  * as absent, a hash as it is. */
 COLD static struct record *find_due(struct exec *x, const struct db_key *key, struct record *r)
 {
+    if (x->access & ACCESS_EXPIRED) return r;
     bool expired = record_expired(r, x->now_ms);
     if (must_stay(x, key->hash) || !exec_try_reserve(x, key->name.len + 64))
         return expired ? NULL : r;
@@ -240,7 +241,7 @@ struct record *exec_look_at(struct exec *x, const struct db_key *key)
 struct record *exec_read_at(struct exec *x, const struct db_key *key)
 {
     struct record *r = exec_look_at(x, key);
-    if (likely(r != NULL) && !x->no_touch) db_touch_read(r, x->now_ms, x->rng);
+    if (likely(r != NULL) && !(x->access & ACCESS_NO_TOUCH)) db_touch_read(r, x->now_ms, x->rng);
     return r;
 }
 
@@ -345,7 +346,8 @@ HOT_INLINE void open_key(struct exec *x, struct change *c)
     switch_shard(x, c->key.slot);
     gate_on(x->shard, c->key.slot);
     db_open(x->ks, &c->key, &c->e);
-    if (unlikely(c->e.record != NULL && record_is_due(c->e.record, x->now_ms))) {
+    if (unlikely(c->e.record != NULL && record_is_due(c->e.record, x->now_ms)) &&
+        !(x->access & ACCESS_EXPIRED)) {
         /* The request's own reservation has room for this small unit: see EXEC_RESERVE_SLACK. */
         see_to_due(x, c);
         db_open(x->ks, &c->key, &c->e);
@@ -421,7 +423,7 @@ bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const 
         return false;
     }
     if (likely(!x->replay)) {
-        if (added || !x->no_touch) db_touch(r, x->now_ms, x->rng);
+        if (added || !(x->access & ACCESS_NO_TOUCH)) db_touch(r, x->now_ms, x->rng);
     } else if (!(x->replay & REPLAY_UNSTAMPED)) {
         db_touch(r, reactor_now_ms(&x->shard->reactor), x->rng);
     }
@@ -460,7 +462,7 @@ void exec_put_back(struct exec *x, struct change *c)
         assert(r != NULL);
         bool ok = db_commit(x->ks, &c->key, &c->e);
         assert(ok); /* only inserts allocate */
-        if (!x->no_touch && !x->replay) db_touch_read(r, x->now_ms, x->rng);
+        if (!(x->access & ACCESS_NO_TOUCH) && !x->replay) db_touch_read(r, x->now_ms, x->rng);
     } else if (r != NULL) {
         record_free(r);
     }

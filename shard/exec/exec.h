@@ -66,6 +66,12 @@ struct exec_move {
     const struct db_key *from, *to;
 };
 
+/* How a client has asked to meet keys. */
+enum exec_access {
+    ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads leave LRU/LFU alone */
+    ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: keys are there past their time */
+};
+
 /* How the run of a unit of a log differs from that of a request. At a start all of it is so; a shard that serves
  * meanwhile (shard_apply) has a log of its own, tasks and a clock, and sets REPLAY_UNIT alone. */
 enum exec_replay {
@@ -114,7 +120,7 @@ struct exec {
     const struct exec_part *parts;
     uint32_t parts_count;
     bool in_script;                 /* redis.call */
-    bool no_touch;                  /* CLIENT NO-TOUCH: reads leave LRU/LFU alone */
+    uint8_t access;                 /* enum exec_access */
     struct block_run *wait;         /* the command may wait, and how (block.h); NULL: it must not */
     const struct exec_known *known; /* of all keys; NULL: not computed */
     struct cross
@@ -123,6 +129,12 @@ struct exec {
     struct exec_fields fields;                /* that events of hashes name from here on */
     const struct exec_move *move;             /* set while one is under way; else NULL */
 };
+
+/* Times up to this one have passed for the client of this command. */
+static inline int64_t exec_passed_ms(const struct exec *x)
+{
+    return unlikely(x->access & ACCESS_EXPIRED) ? 0 : x->now_ms;
+}
 
 static inline struct bytes exec_arg(const struct exec *x, uint32_t i)
 {

@@ -86,7 +86,7 @@ static void begin(struct shard *s, struct run *r, struct reply *reply, uint8_t h
 {
     shard__exec_init(s, &r->x, reply);
     r->x.replay = how;
-    r->x.no_touch = true;
+    r->x.access = ACCESS_NO_TOUCH;
     r->x.now_ms = 0;
     r->x.databases = DATABASES_MAX;
     r->x.string_bytes_max = STRING_BYTES_MAX;

@@ -200,7 +200,7 @@ static bool serve(struct shard *s, struct waiter_part *p, uint32_t place, const 
     x->argc = rq->argc;
     x->key = *key;
     x->key.name = rq->argv[place];
-    x->no_touch = rq->no_touch;
+    x->access = rq->access;
     x->wait = &run;
     rq->spec->run(x);
     exec__close_run(x, &run);

@@ -162,7 +162,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     x->argv = rq->argv;
     x->argc = rq->argc;
     x->key = rq->key;
-    x->no_touch = rq->no_touch;
+    x->access = rq->access;
     /* May have been set by the command before, in this very pass. */
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
     spec->run(x);

@@ -86,7 +86,7 @@ struct request {
     uint32_t argc;
     uint32_t wire_bytes; /* size of the request: what its effect may take in the log */
     struct db_key key;   /* valid if spec->keys.first > 0; db always */
-    bool no_touch;
+    uint8_t access;      /* enum exec_access */
 };
 
 /* The transaction whose part runs on this shard: shard_tx_begin(). */

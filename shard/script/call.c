@@ -202,7 +202,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
 {
     struct run *r = s->run;
     struct shard *sh = s->shard;
-    struct request rq = {.argv = argv, .argc = argc, .key = {.db = r->db}, .no_touch = r->no_touch};
+    struct request rq = {.argv = argv, .argc = argc, .key = {.db = r->db}, .access = r->access};
     const char *why = find(sh, &rq);
     if (why != NULL) return why;
     if (r->read_only && (rq.spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE)))

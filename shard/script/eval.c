@@ -331,7 +331,7 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     r->reply = x->reply;
     r->proto = 2;
     r->db = x->key.db;
-    r->no_touch = x->no_touch;
+    r->access = x->access;
     r->read_only |= (flags & SCRIPT_NO_WRITES) != 0;
     r->allow_oom = (flags & SCRIPT_ALLOW_OOM) != 0;
     r->one_slot = (flags & (SCRIPT_HAS_FLAGS | SCRIPT_CROSS_SLOT)) == SCRIPT_HAS_FLAGS;

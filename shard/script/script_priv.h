@@ -124,8 +124,9 @@ struct run {
     uint8_t db;
     bool one_slot; /* in cluster mode all its keys are of `slot` */
     uint16_t slot;
-    uint8_t proto; /* of replies inside the script: redis.setresp */
-    bool no_touch, read_only, allow_oom;
+    uint8_t proto;  /* of replies inside the script: redis.setresp */
+    uint8_t access; /* enum exec_access */
+    bool read_only, allow_oom;
     bool wrote;     /* a write command was called */
     bool timed_out; /* sticky: whatever it catches, it ends */
     bool failed;

@@ -305,7 +305,7 @@ static void run_on_shard(struct fixture *f, const struct cmd_spec *spec, const s
                          .argc = argc,
                          .wire_bytes = wire_size(argv, argc),
                          .key = {.db = f->db},
-                         .no_touch = f->no_touch};
+                         .access = f->access};
     if (spec_key_positions(spec, argv, argc, positions) > 0)
         rq.key = db_key(f->db, argv[positions[0]]);
     mem_free(MEM_TEST, positions, argc * sizeof *positions);

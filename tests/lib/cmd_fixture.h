@@ -28,8 +28,8 @@ struct fixture {
     int64_t now_ms; /* moved by fixture_advance() only */
     /* What the session of a client would say: set freely between requests. */
     uint8_t db;
-    uint8_t proto; /* 2 (at first) or 3 */
-    bool no_touch;
+    uint8_t proto;  /* 2 (at first) or 3 */
+    uint8_t access; /* enum exec_access */
     /* The rest belongs to cmd_fixture.c. */
     struct clock clock;
     struct journal_set *set;

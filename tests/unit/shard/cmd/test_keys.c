@@ -381,12 +381,12 @@ static void test_idle_time(void **state)
     expect(f, "+string\r\n", "TYPE", "k");
     expect(f, ":-1\r\n", "TTL", "k");
     expect(f, ":100\r\n", "OBJECT", "IDLETIME", "k");
-    f->no_touch = true;
+    f->access = ACCESS_NO_TOUCH;
     expect(f, "$1\r\nv\r\n", "GET", "k");
     expect(f, ":100\r\n", "OBJECT", "IDLETIME", "k");
     expect(f, ":1\r\n", "TOUCH", "k");
     expect(f, ":0\r\n", "OBJECT", "IDLETIME", "k");
-    f->no_touch = false;
+    f->access = 0;
     fixture_advance(f, 50000);
     expect(f, "$1\r\nv\r\n", "GET", "k");
     expect(f, ":0\r\n", "OBJECT", "IDLETIME", "k");
