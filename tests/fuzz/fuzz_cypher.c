@@ -43,8 +43,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         "CREATE (a:A {num: 1, name: 'a'})-[:T {num: 1}]->(b:A:B {num: 2.5, list: [1, "
         "'two']})-[:T]->(c {name: 'c'})-[:R]->(a), (b)-[:R]->(b)",
     };
-    static struct gquery_cache *cache;
-    if (cache == NULL) cache = gquery_cache_new();
+    struct gquery_cache *cache = gquery_cache_new();
     struct graph *g = graph_new();
     if (run(cache, g, bytes_view(data, size), GQUERY_EXPLAIN)) {
         for (size_t i = 0; i < COUNT_OF(setup); i++) {
@@ -56,5 +55,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     while (!graph_release(g, UINT32_MAX)) {
     }
+    gquery_cache_free(cache);
     return 0;
 }

@@ -67,6 +67,13 @@ def test_a_shortcut_is_taken_and_gives_the_rows_of_the_plain_way(c, operator, qu
     assert sorted(rows(c, query, graph="fixed")) == sorted(rows(c, query, *PLAIN, graph="fixed")) != []
 
 
+@pytest.mark.parametrize("pattern", ["(:L {few: 1, id: 1})", "(:L {id: 1, few: 1})", "(:L {few: 1})-->(:L {id: 1})"])
+def test_of_two_indexes_the_more_selective_is_used(c, pattern):
+    rows(c, "CREATE INDEX ON :L(few, id)")
+    rows(c, "UNWIND range(1, 100) AS i CREATE (:L {id: i, few: i % 2})")
+    assert b"Index Scan | (:L) | Records produced: 1," in c.call("GRAPH.PROFILE", "g", f"MATCH {pattern} RETURN 1")[-1]
+
+
 def test_a_limited_sort_is_the_head_of_the_whole_one(c):
     query = "UNWIND range(1, 999) AS i RETURN toString(i) ORDER BY i * 7 % 100 DESC SKIP 3 LIMIT 25"
     assert rows(c, query) == [[b"%d" % i] for i in sorted(range(1, 1000), key=lambda i: -(i * 7 % 100))[3:28]]

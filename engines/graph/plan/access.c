@@ -5,6 +5,7 @@
 #define SHARE_EQUAL 0.02
 #define SHARE_OTHER 0.3
 #define ROWS_AMONG 10
+#define SAMPLE_NODES 64
 
 double plan__count(const struct planner *p, bool edges, const struct name *name)
 {
@@ -114,9 +115,37 @@ static struct access narrow(const struct builder *b, struct access a, struct con
     return a;
 }
 
-static void keep_cheaper(struct access *best, struct access a)
+/* How many of the label's first nodes repeat an earlier one's value of the key. */
+static uint32_t sample_repeats(const struct planner *p, const struct seek *s)
 {
-    if (a.type != NULL && (best->type == NULL || a.cost < best->cost)) *best = a;
+    struct gctx *c = p->cc->c;
+    uint64_t cursor = 0, hashes[SAMPLE_NODES];
+    uint32_t nodes[SAMPLE_NODES], repeats = 0;
+    uint32_t count =
+        graph_scan_nodes(c->txn, p->plan->name_ids[s->label->index], &cursor, nodes, SAMPLE_NODES);
+    for (uint32_t i = 0; i < count; i++) {
+        struct gvalue v;
+        compiler_work(p->cc, 4);
+        if (!graph_property(c, gv_node(nodes[i]), p->plan->name_ids[s->key->index], &v))
+            compiler_abort(p->cc);
+        hashes[i] = gv_hash(c, v);
+        uint32_t first = 0;
+        while (hashes[first] != hashes[i])
+            first++;
+        repeats += first < i && v.type != GV_NULL;
+    }
+    return repeats;
+}
+
+void plan__keep_cheaper(const struct planner *p, struct access *best, struct access a)
+{
+    if (a.type == NULL) return;
+    /* The guesses cannot tell an index of ids from one of countries. */
+    bool tied = a.type == &op_index_scan && best->type == a.type && a.cost == best->cost &&
+                (a.seek.key != best->seek.key || a.seek.label != best->seek.label);
+    if (tied ? sample_repeats(p, &a.seek) < sample_repeats(p, &best->seek)
+             : best->type == NULL || a.cost < best->cost)
+        *best = a;
 }
 
 static void try_label(const struct builder *b, struct seek seek, struct condition *label_test,
@@ -125,11 +154,11 @@ static void try_label(const struct builder *b, struct seek seek, struct conditio
     struct access scan = {
         .seek = seek, .cost = plan__count(b->p, seek.edges, seek.label), .implied = {label_test}};
     if (!seek.edges) scan.type = seek.label != NULL ? &op_label_scan : &op_all_scan;
-    keep_cheaper(best, scan);
+    plan__keep_cheaper(b->p, best, scan);
     struct conditions uses = b->p->bindings[seek.variable->slot].uses;
     for (uint32_t i = 0; i < uses.count; i++) {
         compiler_work(b->p->cc, 2);
-        keep_cheaper(best, narrow(b, scan, uses.at[i]));
+        plan__keep_cheaper(b->p, best, narrow(b, scan, uses.at[i]));
     }
 }
 

@@ -294,7 +294,7 @@ static void consider_start(const struct matcher *m, const struct element *e, boo
     struct access a = plan__access(m->b, e, is_edge);
     a.cost += ROW_COST *
               fmin(a.cost, plan__count(m->p, is_edge, NULL) * plan__selectivity(m->p, e->variable));
-    if (a.type != NULL && (best->type == NULL || a.cost < best->cost)) *best = a;
+    plan__keep_cheaper(m->p, best, a);
 }
 
 static bool plan_start(struct matcher *m)

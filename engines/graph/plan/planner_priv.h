@@ -48,6 +48,7 @@ struct access {
 };
 /* The cheapest way to find a node or relationship without a neighbour. */
 struct access plan__access(const struct builder *b, const struct element *e, bool is_edge);
+void plan__keep_cheaper(const struct planner *p, struct access *best, struct access a);
 /* The share of all entities that is guessed to pass the conditions that wait only for this variable. */
 double plan__selectivity(const struct planner *p, const struct variable *v);
 /* How many nodes or relationships have the label or type; NULL: any. */
