@@ -34,7 +34,9 @@ bool gctx_fail(struct gctx *c, const char *fmt, ...)
     return false;
 }
 
-void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
+/* Never inlined, like the next: the heap counts by thread, and a caller that is suspended may go on in another thread
+ * with an address that the compiler worked out before. */
+__attribute__((noinline)) void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
 {
     size_t used = sizeof(struct gpool_block) + ((bytes + 7) & ~(size_t)7);
     size_t size = used > BLOCK_BYTES ? used : BLOCK_BYTES;
@@ -57,7 +59,8 @@ void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
     return b + 1;
 }
 
-void gpool_drop_blocks(struct gctx *c, struct gpool *p, const struct gpool_block *until)
+__attribute__((noinline)) void gpool_drop_blocks(struct gctx *c, struct gpool *p,
+                                                 const struct gpool_block *until)
 {
     while (p->head != until) {
         struct gpool_block *b = p->head;
