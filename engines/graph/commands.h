@@ -24,6 +24,7 @@ cmd_run graph__run_neighbors, graph__run_degree, graph__run_vsearch, graph__run_
 cmd_run graph__run_create, graph__run_delete, graph__run_copy, graph__run_info, graph__run_memory,
     graph__run_slowlog;
 cmd_run_conn graph__run_list, graph__run_config;
+bool graph__answer_linked(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
 void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns);

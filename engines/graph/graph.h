@@ -8,6 +8,17 @@ extern const struct engine graph_engine;
 extern const struct engine_type graph_type;
 struct graph *graph_of(const struct engine_value *v); /* store/graph.h */
 
+/* Asks all shards which documents are within `hops` edges of some keys. A shard's part, as engines/search/hits.h reads it:
+ * '+', the number of graphs walked, then hops and key of each find; or '-' and an error. */
+#define GRAPH_LINKED_MAX 4096u /* finds in one graph */
+struct graph_links {
+    uint8_t db;
+    struct bytes graph; /* data NULL: every graph */
+    const struct bytes *keys;
+    uint32_t key_count, hops;
+};
+void graph_ask_linked(struct call *c, const struct graph_links *links, engine_join *join, void *arg);
+
 struct graph_settings {
     _Atomic int64_t timeout_ms, timeout_max_ms, query_bytes; /* 0: no limit */
     _Atomic int64_t result_rows;                             /* -1: no limit */

@@ -34,7 +34,7 @@ static void move_to(struct gjob *j, struct engine_link *ring)
     j->link.prev->next = ring->prev = &j->link;
 }
 
-static void drop_graph(struct engine_state *e, struct graph *g)
+void gjob_drop_graph(struct engine_state *e, struct graph *g)
 {
     bool needs_chore = graph_needs_upkeep(g);
     for (const struct gchore *c = e->chores; needs_chore && c != NULL; c = c->next)
@@ -107,7 +107,7 @@ static void end_attempt(struct gjob *j)
     if (j->txn == NULL) return;
     graph_end(j->txn);
     j->txn = NULL;
-    drop_graph(e, j->graph);
+    gjob_drop_graph(e, j->graph);
     if (!j->writes || e->queued.next == &e->queued) return;
     e->writer_ended = true;
     engine_wake(e->host);

@@ -19,6 +19,8 @@ struct engine_state {
 struct engine_state *gjob_open(struct engine_host *host);
 void gjob_close(struct engine_state *e);
 bool gjob_work(struct engine_state *e, uint32_t budget_us);
+/* Drops a reference; what is left to tidy or free is done in slices. */
+void gjob_drop_graph(struct engine_state *e, struct graph *g);
 
 struct gjob;
 /* Runs on the query's stack, with the arguments behind the key. */

@@ -27,10 +27,13 @@ struct find {
     struct args returns, params, fields;
     struct node *filters; /* FILTER, GEOFILTER, INKEYS */
     struct bytes filter;  /* FILTER with a query */
+    uint32_t expand_hops; /* EXPAND GRAPH; 0: none */
+    struct bytes graph; /* data NULL: every graph */
     struct show show;
     enum text_scoring scoring;
     uint32_t dialect, timeout_ms;
 };
+#define HOPS_MAX 5u
 #define FIND_RESULTS_MAX 1000000u
 /* argv[1] is the index. False: `why`. */
 MUST_CHECK bool find_read(struct find *f, const struct bytes *argv, uint32_t argc,
@@ -142,6 +145,8 @@ void asking_reply_resp2(struct reply *r, const struct asking *a, const struct by
 void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
                          struct bytes fields);
 
+/* FT.SEARCH with EXPAND GRAPH (navigate.c); takes `reply`. */
+void search__expanded_find(struct call *c, struct asking *reply);
 /* FT.SEARCH with SPARSE (hybrid_args.c). */
 void search__sparse_find(struct call *c, const struct asking *read);
 

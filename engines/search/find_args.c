@@ -153,12 +153,33 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     return why->len == 0;
 }
 
+/* "2" or "depth:2" */
+static bool is_depth(const struct args *a, uint32_t at, uint64_t *out)
+{
+    struct bytes text = at < a->count ? a->v[at] : BYTES_LIT("");
+    if (text.len > 6 && bytes_is(bytes_view(text.data, 6), "depth:")) text = bytes_view(text.data + 6, text.len - 6);
+    return num_parse_u64(text, out);
+}
+
+static bool read_expand(struct find *f, struct args *a, struct buf *why)
+{
+    uint64_t hops = 0;
+    bool ok = args_word(a, "GRAPH");
+    if (ok && is_depth(a, a->at + 1, &hops)) f->graph = a->v[a->at++];
+    if (!ok || !is_depth(a, a->at, &hops) || hops == 0 || hops > HOPS_MAX)
+        return refuse(why, "ERR write EXPAND GRAPH [key] depth, with a depth from 1 to 5");
+    a->at++;
+    f->expand_hops = (uint32_t)hops;
+    return true;
+}
+
 bool find_read_option(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
     bool is_show;
     if (!show_read(&f->show, a, why, &is_show)) return false;
     if (is_show || read_flag(f, a)) return true;
     if (args_word(a, "LIMIT")) return read_limit(f, a, why);
+    if (args_word(a, "EXPAND")) return read_expand(f, a, why);
     if (args_word(a, "SORTBY")) return read_sort(f, a, why);
     if (args_word(a, "FILTER")) return read_filter(f, a, arena, why);
     if (args_word(a, "GEOFILTER")) return read_geofilter(f, a, arena, why);

@@ -354,6 +354,11 @@ void search__find(struct call *c, bool profiles)
 {
     struct asking *a = asking_new(c, c->argv, c->argc);
     if (a == NULL) return;
+    profile_start(&a->profile, profiles);
+    if (a->find.expand_hops > 0) {
+        search__expanded_find(c, a);
+        return;
+    }
     if (a->find.has_sparse) {
         if (profiles)
             reply_error(c->reply, "FT.PROFILE does not take SPARSE: profile KNN on each field");
@@ -362,7 +367,6 @@ void search__find(struct call *c, bool profiles)
         asking_free(a);
         return;
     }
-    profile_start(&a->profile, profiles);
     asking_begin(c, a);
 }
 

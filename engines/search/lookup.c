@@ -3,6 +3,7 @@
 #include "shard/base/limits.h"
 #include "shard/types/hash.h"
 
+#define NO_FIELD ((enum field_kind)UINT8_MAX)
 #define KEYS_AT_ONCE 16u /* between two looks at the clock */
 
 void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, struct bytes field,
@@ -17,6 +18,11 @@ void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, st
         write_bytes(&question, keys.v[i]);
     engine_ask(c, &search_engine, buf_bytes(&question), join, arg);
     buf_free(&question);
+}
+
+void lookup_ask_present(struct call *c, const struct asking *a, struct args keys, engine_join *join, void *arg)
+{
+    lookup_ask(c, a, NO_FIELD, BYTES_LIT(""), keys, join, arg);
 }
 
 bool lookup_join(struct call *c, const struct bytes *parts, uint32_t count, struct field *field,
@@ -52,7 +58,9 @@ struct lookup {
 static const struct field *field_asked(const struct lookup *l, const struct index *ix,
                                        struct buf *out)
 {
+    static const struct field none;
     struct bytes name = l->asked.argv[1];
+    if (ix != NULL && l->kind == NO_FIELD) return &none;
     for (uint32_t i = 0; ix != NULL && i < ix->def->fields_count; i++) {
         const struct field *f = &ix->def->fields[i];
         if (f->kind == l->kind && (name.len == 0 || bytes_equal(f->name, name))) return f;
@@ -83,7 +91,8 @@ static void write_next_value(const struct engine_state *e, struct lookup *l, con
     struct bytes value;
     if (r == NULL || record_expired(r, engine_now_ms(e->host))) return;
     write_u32(out, l->next);
-    write_bytes(out, hash_get(r, f->path, tmp, &value) && value.len > 0 ? value : BYTES_LIT(""));
+    bool has = l->kind != NO_FIELD && hash_get(r, f->path, tmp, &value);
+    write_bytes(out, has && value.len > 0 ? value : BYTES_LIT(""));
 }
 
 bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)

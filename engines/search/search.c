@@ -304,6 +304,9 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the words", .summary = "Returns all words of a dictionary.", .syntax = "dictionary"},
     {.name = "FT.DROPINDEX", .run = search__run_drop, .arity = -2, .flags = CMD_WRITE | CMD_SHRINKS, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0",
      .complexity = "O(1), with DD O(N), N the documents", .summary = "Removes an index; with DD also the keys that it covers.", .syntax = "index [DD]"},
+    {.name = "FT.EXPAND", .run_conn = search__run_expand, .arity = -5, ASKS,
+     .complexity = "O(N), N the edges walked", .summary = "Finds the documents that a graph links to some keys.",
+     .syntax = "index key [key ...] DEPTH depth [GRAPH graph] [RETURN count field [field ...]] [LIMIT offset count]"},
     {.name = "FT.EXPLAIN", .run_conn = search__run_explain, .arity = -3, ASKS,
      .complexity = "O(1)", .summary = "Returns how a query is understood.", .syntax = "index query [DIALECT dialect]"},
     {.name = "FT.EXPLAINCLI", .run_conn = search__run_explain, .arity = -3, ASKS,
@@ -317,7 +320,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(1)", .summary = "Tells how an index is made and what is in it.", .syntax = "index"},
     {.name = "FT.NAVIGATE", .run_conn = search__run_navigate, .arity = -5, ASKS,
      .complexity = "O(log N + L), N the documents, L the links followed", .summary = "Finds the nearest documents and those that they link to.",
-     .syntax = "index query LINKS field [HOPS hops] [HOP_PENALTY penalty] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
+     .syntax = "index query [GRAPH key | LINKS field] [HOPS hops] [HOP_PENALTY penalty] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
                "PARAMS count name value [name value ...]"},
     {.name = "FT.PROFILE", .run_conn = search__run_profile, .arity = -5, ASKS,
      .complexity = "O(N), N the documents that match", .summary = "Runs FT.SEARCH or FT.AGGREGATE and returns also how long its parts took.",
@@ -330,7 +333,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "index query [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
                "[HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] "
                "[SUMMARIZE [FIELDS count field [field ...]] [FRAGS count] [LEN words] [SEPARATOR separator]] "
-               "[SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
+               "[EXPAND GRAPH [graph] depth] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
     {.name = "FT.SPELLCHECK", .run_conn = search__run_spell, .arity = -3, ASKS,
      .complexity = "O(N), N the words of the index", .summary = "Suggests words for those of a query that no document has.",
      .syntax = "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary]"},

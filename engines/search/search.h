@@ -99,6 +99,7 @@ void search__run_mixed_find(struct call *c);
 void search__run_cache(struct call *c);
 void search__run_recommend(struct call *c);
 void search__run_navigate(struct call *c);
+void search__run_expand(struct call *c);
 void search__run_aggregate(struct call *c);
 void search__run_cursor(struct call *c);
 void search__run_tagvals(struct call *c);

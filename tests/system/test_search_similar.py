@@ -176,6 +176,35 @@ def test_navigating_by_links(c):
     assert column(ask("HOPS", 5), "t", bytes)[-1] == ("d:19", b"text19")
 
 
+def make_graph(c):
+    """d:0 -> d:10 <- a node without a key -> d:15 -> gone -> d:19, and d:0 -> d:1."""
+    c.call("GRAPH.QUERY", "kb", "CREATE (:Doc {_key: 'd:1'})<-[:R]-(:Doc {_key: 'd:0'})-[:R]->({_key: 'd:10'})<-[:S]-()-[:S]->(:Doc {_key: 'd:15'})"
+           "-[:R]->({_key: 'gone'})-[:R]->({_key: 'd:19'})")
+
+
+@pytest.mark.parametrize("indexed", [False, True])
+def test_following_the_edges_of_graphs(c, indexed):
+    make_line(c)
+    make_graph(c)
+    c.call("GRAPH.QUERY", "other", "CREATE ({_key: 'd:1'})-[:R]->({_key: 'd:15'})")
+    if indexed:
+        c.call("GRAPH.QUERY", "kb", "CREATE INDEX FOR (d:Doc) ON (d._key)")
+
+    def ask(command, k, *options):
+        return c.call(command, "i", f"*=>[KNN {k} @v $q]", *options, "PARAMS", 2, "q", dense(0, 0))
+
+    reply = ask("FT.SEARCH", 2, "EXPAND", "GRAPH", "kb", 5)
+    assert reply[0] == 5 and column(reply, "__graph_hops") == [("d:0", 0), ("d:1", 0), ("d:10", 1), ("d:15", 3), ("d:19", 5)]
+    assert fields(reply[4])["__vec_score"] == b"1" and set(fields(reply[-1])) == {"__graph_hops", "v", "kind", "t"}
+    assert dict(column(ask("FT.SEARCH", 2, "EXPAND", "GRAPH", "depth:3"), "__graph_hops")) == {"d:0": 0, "d:1": 0, "d:10": 1, "d:15": 1}
+    assert ask("FT.SEARCH", 3, "EXPAND", "GRAPH", "kb", 1, "LIMIT", 1, 1, "NOCONTENT") == [4, b"d:1", b"d:0"]
+    assert c.call("FT.SEARCH", "i", "text10", "EXPAND", "GRAPH", 1, "RETURN", 1, "__graph_hops") == [
+        2, b"d:10", [b"__graph_hops", b"0"], b"d:0", [b"__graph_hops", b"1"]]
+    assert c.call("FT.SEARCH", "i", "nothing", "EXPAND", "GRAPH", 1) == [0]
+    assert column(ask("FT.NAVIGATE", 4, "GRAPH", "kb", "HOPS", 3), "__hop_depth") == [("d:0", 0), ("d:10", 1), ("d:15", 3), ("d:1", 0)]
+    assert column(c.call("FT.EXPAND", "i", "d:19", "none", "DEPTH", 4, "GRAPH", "kb"), "__graph_hops") == [("d:15", 2), ("d:10", 4)]
+
+
 def test_errors_name_their_cause(c):
     make_line(c)
     for command, cause in {
@@ -187,6 +216,8 @@ def test_errors_name_their_cause(c):
         "FT.CACHESEARCH i c: words THRESHOLD 1": "invalid KNN query syntax",
         "FT.CACHESEARCH i c: KNN THRESHOLD 1 PARAMS 2 q 123": "blob size",
         "FT.NAVIGATE i KNN HOPS 1 PARAMS 2 q 12345678": "LINKS field",
+        "FT.SEARCH i * EXPAND GRAPH d:1 2": "graph not found",
+        "FT.SEARCH i * EXPAND GRAPH 6": "1 to 5",
         "FT.NAVIGATE i KNN LINKS t PARAMS 2 q 12345678": "no TAG field `t`",
         "FT.HYBRID i SEARCH a VSIM @v 12345678 TIMEOUT": "TIMEOUT",
         "FT.HYBRID i SEARCH a VSIM @v 12345678 SPARSE @t 12345678": "no VECTOR or SPARSE field",
@@ -197,9 +228,11 @@ def test_errors_name_their_cause(c):
 
 def test_garbled_commands_get_one_reply_each(c):
     make_line(c)
+    make_graph(c)
     rng, tail = random.Random(2), ["LIMIT", 0, 3, "RETURN", 1, "t", "PARAMS", 4, "q", dense(1, 0), "s", sparse([(1, 1)])]
     commands = [[*(KNN if word == "Q" else word for word in text.split()), *tail] for text in (
         "FT.RECOMMEND i POSITIVE d:1 d:2 NEGATIVE d:3 K 3 FIELD v FILTER @kind:{odd}", "FT.CACHESEARCH i d:1 Q THRESHOLD 1 FALLBACK KNN 2",
+        "FT.NAVIGATE i Q GRAPH kb HOPS 2", "FT.SEARCH i Q EXPAND GRAPH kb depth:2 WITHSORTKEYS SORTBY t", "FT.EXPAND i d:1 DEPTH 2 GRAPH kb",
         "FT.NAVIGATE i Q LINKS kind HOPS 2 HOP_PENALTY 1", "FT.SEARCH i Q SPARSE @s $s TIMEOUT 0",
         "FT.HYBRID i SEARCH text1 SCORER BM25 VSIM @v $q RANGE 2 RADIUS 9 SPARSE @s $s COMBINE LINEAR 2 GAMMA 1",
         "FT.SEARCH i text1 HYBRID VECTOR @v $q FUSION RRF WEIGHTS 1 1 1 FILTER OR 2 TAG @kind odd NUMERIC @n 1 2")]
