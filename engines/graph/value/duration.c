@@ -130,6 +130,9 @@ bool duration_scale(struct gctx *c, struct duration d, struct gvalue number, boo
     if (divide && by == 0) return gctx_fail(c, "ArithmeticError: Division by zero");
     for (size_t i = 0; i < COUNT_OF(amounts); i++)
         amounts[i] = divide ? amounts[i] / by : amounts[i] * by;
+    /* To the precision of the factor, so that 0.7 of ten months is seven. */
+    for (size_t i = MONTHS; i <= DAYS && number.type == GV_FLOAT; i++)
+        amounts[i] = (long double)(double)amounts[i];
     /* To the nearest nanosecond, halves toward zero. */
     amounts[NANOS] = copysignl(ceill(fabsl(amounts[NANOS]) - 0.5L), amounts[NANOS]);
     return with_fractions(c, (struct duration){0}, amounts, out);

@@ -11,7 +11,7 @@
 #include "engines/graph/value/value_priv.h"
 
 #define TEXT_MAX 160
-#define DIGITS_MAX 18
+#define DIGITS_MAX 19
 
 static bool take(struct bytes *s, char ch)
 {
@@ -28,14 +28,14 @@ static size_t digits_ahead(const struct bytes *s)
     return n;
 }
 
-/* Up to `digits` digits; -1 if there is none. */
+/* Up to `digits` digits; -1 if there is none, or if the number is too large. */
 static int64_t take_number(struct bytes *s, size_t digits)
 {
     size_t n = digits_ahead(s) < digits ? digits_ahead(s) : digits;
     if (n == 0) return -1;
     int64_t v = 0;
     for (size_t i = 0; i < n; i++)
-        v = v * 10 + (s->data[i] - '0');
+        if (__builtin_mul_overflow(v, 10, &v) || __builtin_add_overflow(v, s->data[i] - '0', &v)) return -1;
     *s = bytes_view(s->data + n, s->len - n);
     return v;
 }
