@@ -17,7 +17,8 @@ struct graph_links {
     const struct bytes *keys;
     uint32_t key_count, hops;
 };
-void graph_ask_linked(struct call *c, const struct graph_links *links, engine_join *join, void *arg);
+void graph_ask_linked(struct call *c, const struct graph_links *links, engine_join *join,
+                      void *arg);
 
 struct graph_settings {
     _Atomic int64_t timeout_ms, timeout_max_ms, query_bytes; /* 0: no limit */

@@ -13,13 +13,16 @@ struct linked {
     struct bytes *keys; /* to start from, sorted */
     uint32_t key_count;
     uint8_t db;
-    struct bytes name;  /* of the graph; data NULL: every graph */
+    struct bytes name; /* of the graph; data NULL: every graph */
     uint32_t hops;
     struct buf graphs; /* pointers, each with a reference */
     struct buf *out;
 };
 
-static int by_bytes(const void *a, const void *b) { return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b); }
+static int by_bytes(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
 
 static bool document_of(struct gctx *c, uint32_t node, uint32_t key, struct bytes *out)
 {
@@ -30,24 +33,29 @@ static bool document_of(struct gctx *c, uint32_t node, uint32_t key, struct byte
 }
 
 /* Adds those of the nodes that stand for a start key, and tells whether there was one. */
-static bool add_starts(struct gctx *c, const struct linked *l, uint32_t key, const uint32_t *nodes, uint32_t count, struct gidset *seen)
+static bool add_starts(struct gctx *c, const struct linked *l, uint32_t key, const uint32_t *nodes,
+                       uint32_t count, struct gidset *seen)
 {
     bool any = false;
     struct bytes name;
     for (uint32_t i = 0; i < count && !c->failed; i++)
-        if (document_of(c, nodes[i], key, &name) && bsearch(&name, l->keys, l->key_count, sizeof name, by_bytes) != NULL)
+        if (document_of(c, nodes[i], key, &name) &&
+            bsearch(&name, l->keys, l->key_count, sizeof name, by_bytes) != NULL)
             any = gidset_add(c, seen, nodes[i]) != NULL;
     return any;
 }
 
-static bool seek_start(struct gctx *c, const struct linked *l, uint32_t key, struct gvalue name, struct gidset *seen)
+static bool seek_start(struct gctx *c, const struct linked *l, uint32_t key, struct gvalue name,
+                       struct gidset *seen)
 {
     struct graph_index index;
     bool any = false;
-    for (uint32_t cursor = 0, count = 0; !c->failed && gctx_work(c, 4) && graph_next_index(c, &cursor, &index);) {
+    for (uint32_t cursor = 0, count = 0;
+         !c->failed && gctx_work(c, 4) && graph_next_index(c, &cursor, &index);) {
         const uint32_t *nodes = NULL;
         if (index.kind == GRAPH_INDEX_RANGE && !index.edges && index.keys[0] == key &&
-            graph_index_seek(c, (struct graph_index_key){false, index.label, key}, name, name, &nodes, &count))
+            graph_index_seek(c, (struct graph_index_key){false, index.label, key}, name, name,
+                             &nodes, &count))
             any |= add_starts(c, l, key, nodes, count, seen);
     }
     return any;
@@ -57,7 +65,8 @@ static bool seek_start(struct gctx *c, const struct linked *l, uint32_t key, str
 static void find_starts(struct gctx *c, const struct linked *l, uint32_t key, struct gidset *seen)
 {
     uint32_t known = 0, nodes[64], got = COUNT_OF(nodes);
-    while (known < l->key_count && seek_start(c, l, key, gv_string(l->keys[known]), seen)) known++;
+    while (known < l->key_count && seek_start(c, l, key, gv_string(l->keys[known]), seen))
+        known++;
     for (uint64_t cursor = 0; known < l->key_count && got == COUNT_OF(nodes) && !c->failed;) {
         got = graph_scan_nodes(c->txn, GRAPH_ANY, &cursor, nodes, COUNT_OF(nodes));
         add_starts(c, l, key, nodes, got, seen);
@@ -70,7 +79,9 @@ static void write_linked(struct gctx *c, const struct linked *l)
     struct gidset types = {0}, seen = {0};
     if (key == GRAPH_NONE || gidset_add(c, &types, GRAPH_ANY) == NULL) return;
     find_starts(c, l, key, &seen);
-    for (uint32_t hop = 1; hop <= l->hops && written < GRAPH_LINKED_MAX && gfollow_level(c, &types, GDIRECTION_BOTH, &seen, &at); hop++) {
+    for (uint32_t hop = 1; hop <= l->hops && written < GRAPH_LINKED_MAX &&
+                           gfollow_level(c, &types, GDIRECTION_BOTH, &seen, &at);
+         hop++) {
         struct bytes name;
         for (uint32_t i = at; i < seen.count && written < GRAPH_LINKED_MAX && !c->failed; i++) {
             if (!document_of(c, seen.items[i].id, key, &name)) continue;
@@ -83,13 +94,18 @@ static void write_linked(struct gctx *c, const struct linked *l)
 
 static void hold_graph(struct linked *l, const struct record *r)
 {
-    if (r == NULL || record_type(r) != graph_type.id || record_expired(r, engine_now_ms(l->engine->host))) return;
+    if (r == NULL || record_type(r) != graph_type.id ||
+        record_expired(r, engine_now_ms(l->engine->host)))
+        return;
     void *g = graph_of(engine_value_of(r));
     graph_retain(g);
     buf_add(&l->graphs, &g, sizeof g);
 }
 
-static void hold_scanned(void *ctx, struct record *r) { hold_graph(ctx, r); }
+static void hold_scanned(void *ctx, struct record *r)
+{
+    hold_graph(ctx, r);
+}
 
 static bool walk_graphs(void *arg, struct gctx *c)
 {
@@ -99,7 +115,8 @@ static bool walk_graphs(void *arg, struct gctx *c)
         struct db_key key = db_key(l->db, l->name);
         hold_graph(l, engine_find(l->engine->host, &key));
     } else {
-        do cursor = engine_scan(l->engine->host, l->db, cursor, hold_scanned, l);
+        do
+            cursor = engine_scan(l->engine->host, l->db, cursor, hold_scanned, l);
         while (cursor != 0 && gctx_work(c, 25));
     }
     uint32_t count = (uint32_t)(l->graphs.len / sizeof(void *));
@@ -126,7 +143,8 @@ void graph_ask_linked(struct call *c, const struct graph_links *links, engine_jo
     write_bytes(&question, links->graph);
     write_u32(&question, links->hops);
     write_u32(&question, links->key_count);
-    for (uint32_t i = 0; i < links->key_count; i++) write_bytes(&question, links->keys[i]);
+    for (uint32_t i = 0; i < links->key_count; i++)
+        write_bytes(&question, links->keys[i]);
     engine_ask(c, &graph_engine, buf_bytes(&question), join, arg);
     buf_free(&question);
 }
@@ -143,10 +161,14 @@ static struct linked *linked_new(struct engine_state *e, struct bytes question)
     l->hops = read_u32(&r);
     l->key_count = read_u32(&r);
     l->keys = arena_alloc(&l->arena, l->key_count * sizeof *l->keys + 1);
-    for (uint32_t i = 0; i < l->key_count; i++) l->keys[i] = read_bytes(&r);
+    for (uint32_t i = 0; i < l->key_count; i++)
+        l->keys[i] = read_bytes(&r);
     qsort(l->keys, l->key_count, sizeof *l->keys, by_bytes);
-    struct gquery_options options = {.no_statement = true, .finish = walk_graphs, .arg = l, .timeout_ms = (uint64_t)graph_settings.timeout_ms,
-        .memory_bytes_max = (size_t)graph_settings.query_bytes};
+    struct gquery_options options = {.no_statement = true,
+                                     .finish = walk_graphs,
+                                     .arg = l,
+                                     .timeout_ms = (uint64_t)graph_settings.timeout_ms,
+                                     .memory_bytes_max = (size_t)graph_settings.query_bytes};
     l->query = gquery_new(e->cache, BYTES_LIT(""), &options);
     return l;
 }
@@ -161,7 +183,8 @@ bool graph__answer_linked(struct engine_state *e, struct engine_answer *a, uint3
     if (state == GQUERY_SUSPENDED && !a->cancelled) return true;
     if (state != GQUERY_DONE) {
         a->out->len = 0;
-        buf_addf(a->out, "-%s", state == GQUERY_FAILED ? gquery_context(l->query)->error : "ERR cancelled");
+        buf_addf(a->out, "-%s",
+                 state == GQUERY_FAILED ? gquery_context(l->query)->error : "ERR cancelled");
     }
     gquery_free(l->query);
     buf_free(&l->graphs);

@@ -28,7 +28,7 @@ struct find {
     struct node *filters; /* FILTER, GEOFILTER, INKEYS */
     struct bytes filter;  /* FILTER with a query */
     uint32_t expand_hops; /* EXPAND GRAPH; 0: none */
-    struct bytes graph; /* data NULL: every graph */
+    struct bytes graph;   /* data NULL: every graph */
     struct show show;
     enum text_scoring scoring;
     uint32_t dialect, timeout_ms;

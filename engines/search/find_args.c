@@ -157,7 +157,8 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
 static bool is_depth(const struct args *a, uint32_t at, uint64_t *out)
 {
     struct bytes text = at < a->count ? a->v[at] : BYTES_LIT("");
-    if (text.len > 6 && bytes_is(bytes_view(text.data, 6), "depth:")) text = bytes_view(text.data + 6, text.len - 6);
+    if (text.len > 6 && bytes_is(bytes_view(text.data, 6), "depth:"))
+        text = bytes_view(text.data + 6, text.len - 6);
     return num_parse_u64(text, out);
 }
 

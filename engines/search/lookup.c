@@ -20,7 +20,8 @@ void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, st
     buf_free(&question);
 }
 
-void lookup_ask_present(struct call *c, const struct asking *a, struct args keys, engine_join *join, void *arg)
+void lookup_ask_present(struct call *c, const struct asking *a, struct args keys, engine_join *join,
+                        void *arg)
 {
     lookup_ask(c, a, NO_FIELD, BYTES_LIT(""), keys, join, arg);
 }

@@ -125,7 +125,8 @@ static void join_present(struct call *c, void *arg, const struct bytes *parts, u
 }
 
 /* Takes the keys that are `hop` edges away. Returns how many graphs the shard walked. */
-static uint32_t reach_part(struct navigation *n, struct bytes *keys, struct bytes part, uint32_t hop)
+static uint32_t reach_part(struct navigation *n, struct bytes *keys, struct bytes part,
+                           uint32_t hop)
 {
     struct reader r = {part.data, part.data + part.len};
     uint32_t graphs = read_u32(&r);
@@ -210,7 +211,8 @@ static bool read_option(void *ctx, struct args *a, struct buf *why)
     struct navigation *n = ctx;
     const char *hops = n->expands ? "DEPTH" : "HOPS";
     if (args_word(a, hops)) {
-        if (!args_u32(a, HOPS_MAX, &n->hops)) buf_addf(why, "ERR %s needs a number up to %u", hops, HOPS_MAX);
+        if (!args_u32(a, HOPS_MAX, &n->hops))
+            buf_addf(why, "ERR %s needs a number up to %u", hops, HOPS_MAX);
     } else if (args_word(a, "GRAPH")) {
         if (!args_take(a, &n->graph)) buf_addf(why, "ERR GRAPH needs the key of a graph");
     } else if (!n->expands && args_word(a, "HOP_PENALTY")) {
@@ -253,14 +255,17 @@ void search__expanded_find(struct call *c, struct asking *reply)
 {
     const struct find *f = &reply->find;
     if (f->count > SIMILAR_K_MAX || f->has_sparse || reply->yields_count == YIELDS_MAX) {
-        similar_refuse(c, reply, "ERR EXPAND GRAPH takes a LIMIT up to 1000, up to 7 named distances, and no SPARSE");
+        similar_refuse(
+            c, reply,
+            "ERR EXPAND GRAPH takes a LIMIT up to 1000, up to 7 named distances, and no SPARSE");
         return;
     }
     struct asking *a = asking_new(c, reply->argv, reply->argc);
     assert(a != NULL); /* the same arguments were read before */
     hits_init(&reply->hits, (struct order){.by = BY_TEXT}, FIND_RESULTS_MAX); /* never sorted */
     a->then = start_from;
-    a->arg = navigation_new(reply, (struct navigation){.expands = true, .hops = f->expand_hops, .graph = f->graph});
+    a->arg = navigation_new(
+        reply, (struct navigation){.expands = true, .hops = f->expand_hops, .graph = f->graph});
     asking_begin(c, a);
 }
 
@@ -268,7 +273,8 @@ void search__run_expand(struct call *c)
 {
     struct navigation options = {.expands = true};
     uint32_t end_of_keys = 3;
-    while (end_of_keys < c->argc && !bytes_is(c->argv[end_of_keys], "DEPTH")) end_of_keys++;
+    while (end_of_keys < c->argc && !bytes_is(c->argv[end_of_keys], "DEPTH"))
+        end_of_keys++;
     if (end_of_keys == c->argc || end_of_keys - 2 > SIMILAR_K_MAX) {
         reply_error(c->reply, "ERR FT.EXPAND takes up to 1000 keys, then DEPTH and a number");
         return;
@@ -277,6 +283,7 @@ void search__run_expand(struct call *c)
     if (reply == NULL) return;
     struct navigation *n = navigation_new(reply, options);
     struct bytes *frontier = new_frontier(n);
-    for (uint32_t i = 2; i < end_of_keys; i++) reach(n, frontier, c->argv[i]);
+    for (uint32_t i = 2; i < end_of_keys; i++)
+        reach(n, frontier, c->argv[i]);
     ask_graphs(c, n);
 }

@@ -25,7 +25,8 @@ void similar_refuse(struct call *c, struct asking *reply, const char *text);
 void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, struct bytes field,
                 struct args keys, engine_join *join, void *arg);
 /* The same without a field: which of the keys are documents? */
-void lookup_ask_present(struct call *c, const struct asking *a, struct args keys, engine_join *join, void *arg);
+void lookup_ask_present(struct call *c, const struct asking *a, struct args keys, engine_join *join,
+                        void *arg);
 /* Sets values[i] for each key i that is a document (empty: it lacks the field), borrowed from the parts. False: an error was
  * replied, or the client has gone. */
 MUST_CHECK bool lookup_join(struct call *c, const struct bytes *parts, uint32_t count,

@@ -15,7 +15,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
         struct gvalue v = {.type = (uint8_t)type, .len = (uint32_t)len, .blob = data}, text, again;
         bool ok = !gv_blob_valid(v) || gv_to_string(&c, v, &text);
         if (ok && parse(&c, v.type, bytes_view(data, len), &v))
-            ok = gv_blob_valid(v) && gv_to_string(&c, v, &text) && parse(&c, v.type, gv_bytes(text), &again) && gv_order(&c, v, again) == 0;
+            ok = gv_blob_valid(v) && gv_to_string(&c, v, &text) &&
+                 parse(&c, v.type, gv_bytes(text), &again) && gv_order(&c, v, again) == 0;
         assert(ok);
         gctx_free(&c);
     }

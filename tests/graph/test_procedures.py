@@ -157,6 +157,14 @@ def test_full_text_queries(g):
         found(g, "jungle")
 
 
+@pytest.mark.full
+def test_a_search_for_each_new_node_takes_linear_time(g):
+    """Catching up with all new nodes at each search would be 2.5 billion steps."""
+    g.rows("CREATE FULLTEXT INDEX FOR (d:Doc) ON (d.t)")
+    assert g.rows("UNWIND range(1, 50000) AS i CREATE (d:Doc {t: 'w' + i}) WITH d CALL db.idx.fulltext.queryNodes('Doc', d.t) YIELD node "
+                  "WITH * WHERE node = d RETURN count(*)", "TIMEOUT", 90_000) == [[50_000]]
+
+
 def test_indexes_of_edges(g):
     g.rows("CREATE FULLTEXT INDEX FOR ()-[e:R]-() ON (e.t)")
     g.rows("CREATE VECTOR INDEX FOR ()-[e:R]-() ON (e.v) OPTIONS {dimension: 2, similarityFunction: 'cosine'}")

@@ -152,7 +152,7 @@ size_t gderived_bytes(const struct gderived *d)
 
 /* ---- content */
 
-void gderived_changed(struct gderived *d, uint32_t id)
+static void mark_pending(struct gderived *d, uint32_t id)
 {
     const void *none = NULL;
     while (id >= id_bound(d))
@@ -163,6 +163,12 @@ void gderived_changed(struct gderived *d, uint32_t id)
     }
     if (!entry_of(d, id)->pending) buf_add(&d->pending, &id, sizeof id);
     entry_of(d, id)->pending = true;
+}
+
+void gderived_changed(struct gderived *d, uint32_t id)
+{
+    d->viewer = 0;
+    mark_pending(d, id);
 }
 
 struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id)
@@ -211,8 +217,9 @@ static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
     struct gpool mark = c->scratch;
     struct gvalue v = gderived__value(c, d, id);
     if (c->failed) return false;
-    gderived_changed(
-        d, id); /* if reading paused the query, background work may have cleared the mark */
+    if (d->viewer != c->random) d->viewer = 0;
+    /* If reading paused the query, background work may have cleared the mark. */
+    mark_pending(d, id);
     if (d->text != NULL)
         put_text(d, id, gv_bytes(v));
     else
@@ -263,6 +270,8 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         if (found == NULL) return false;
         struct gderived *d = index.derived;
         found->item = d;
+        if (d->viewer != 0 && d->viewer == c->random) continue;
+        d->viewer = c->random;
         for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
             if (!refresh(c, d, id_at(&d->pending, i))) return false;
     }

@@ -12,6 +12,9 @@ struct gderived {
     struct graph_index_key on;
     struct buf pages;   /* pointers to the entries of PAGE_IDS ids each, or NULL */
     struct buf pending; /* ids whose entry may differ from the newest committed version */
+    /* The query that the pending entries agree with, known by its random state; 0: none. One that searches once for each of
+     * its rows then catches up only once. */
+    uint64_t viewer;
     size_t entry_bytes;
 
     struct text *text; /* NULL in a vector index */

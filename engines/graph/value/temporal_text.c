@@ -35,7 +35,8 @@ static int64_t take_number(struct bytes *s, size_t digits)
     if (n == 0) return -1;
     int64_t v = 0;
     for (size_t i = 0; i < n; i++)
-        if (__builtin_mul_overflow(v, 10, &v) || __builtin_add_overflow(v, s->data[i] - '0', &v)) return -1;
+        if (__builtin_mul_overflow(v, 10, &v) || __builtin_add_overflow(v, s->data[i] - '0', &v))
+            return -1;
     *s = bytes_view(s->data + n, s->len - n);
     return v;
 }
