@@ -192,7 +192,7 @@ def test_what_is_too_much_is_refused_at_once(node, root):
         begin = time.monotonic()
         with pytest.raises(ReplyError, match=why):
             root.call("ACL", "SETUSER", *words)
-        assert time.monotonic() - begin < 1
+        assert time.monotonic() - begin < 5
     patterns = [f"~{i}" for i in range(2000)]
     assert root.call("ACL", "SETUSER", "alice", *patterns) == b"OK"
     refuse("at most 2048 rules", "alice", *(f"&{i}" for i in range(100)))

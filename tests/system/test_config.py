@@ -608,7 +608,7 @@ def test_rewrite_of_everything(tmp_path):
     """The next start reads it and finds nothing changed."""
     config = tmp_path / "moon.conf"
     config.write_text("hz 12\nsave 5 5\n")
-    args = ["--config", config, "--enable-debug-command", "yes"]
+    args = ["--config", config, "--enable-debug-command", "yes", "--admin-port", 0]  # once named, 9100 would have to be free
     with start_moon(args=args) as node, node.client() as c:
         c.call("CONFIG", "SET", "shutdown-on-sigterm", "force nosave now force")
         assert get(c, "shutdown-on-sigterm") == "nosave now force"
