@@ -57,13 +57,17 @@ class Served:
                               preexec_fn=die_with_parent, **more) as program:
             watchdog = threading.Timer(SECONDS_MAX, program.kill)
             watchdog.start()
-            for line in program.stdout:
-                if line == "restart\n":
-                    self.restart()
-                    with contextlib.suppress(BrokenPipeError):
-                        program.stdin.write("done\n")
-                        program.stdin.flush()
-                else:
-                    lines.append(line)
-            watchdog.cancel()
+            try:
+                for line in program.stdout:
+                    if line == "restart\n":
+                        self.restart()
+                        with contextlib.suppress(BrokenPipeError):
+                            program.stdin.write("done\n")
+                            program.stdin.flush()
+                    else:
+                        lines.append(line)
+                program.wait()
+            finally:  # after a failed restart the program still waits, and the timer would keep Python from exiting
+                watchdog.cancel()
+                program.kill()
         return lines, program.returncode
