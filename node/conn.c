@@ -13,6 +13,8 @@
 #include "node/dispatch/dispatch.h"
 #include "node/flow/flow.h"
 #include "node/pubsub/heed.h"
+#include "node/pubsub/monitor.h"
+#include "node/pubsub/subscribers.h"
 #include "node/push.h"
 #include "node/replication/replicas.h"
 #include "node/secure.h"
@@ -675,14 +677,14 @@ static bool is_over(const struct conn *c, enum client_class class, size_t bytes,
     return now - *since_ms > (int64_t)config.output_limit[class].soft_seconds * 1000;
 }
 
-/* What was pushed and what was asked for have limits of their own. */
+/* What was pushed and what was asked for have limits of their own. So have replicas (replicas.c). */
 static bool over_output_limit(struct conn *c)
 {
     size_t bytes = conn_output_bytes(c);
     if (c->pushed > bytes) c->pushed = bytes; /* the others have left */
     if (unlikely(c->pushed > 0) && is_over(c, CLIENT_PUBSUB, c->pushed, &c->pushed_since_ms))
         return true;
-    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms);
+    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) && !replicas_has(c);
 }
 
 static void send(struct conn *c)
@@ -931,11 +933,17 @@ static void try_again(struct conn *c)
         conn_unblock(c, CONN_WAIT_OUTPUT);
 }
 
+/* It is silent because it waits for the node, so `timeout` does not apply. */
+static bool waits_for_node(const struct conn *c)
+{
+    return c->pends_count > 0 || (c->flags & CONN_WAIT_PAUSE) || channel_any(c) || monitor_is(c) ||
+           replicas_has(c);
+}
+
 void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
-    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 &&
-        c->pends_count == 0) {
+    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c)) {
         log_verbose("net", "closing idle client id=%llu", (unsigned long long)c->id);
         conn_close_now(c);
         return;

@@ -254,6 +254,21 @@ def test_what_has_no_effect_is_told_once(tmp_path):
 
 # ---- effects that clients can see
 
+def test_timeout_spares_those_who_wait_for_the_node():
+    with start_moon(shards=1) as node:
+        waiting = [("SUBSCRIBE", "c"), ("PSUBSCRIBE", "c*"), ("SSUBSCRIBE", "c"), ("MONITOR",), ("SYNC",), ("SET", "held", 1)]
+        idle, *others = (node.client(timeout=60) for _ in range(len(waiting) + 1))
+        idle.call("CLIENT", "PAUSE", 10 ** 6, "WRITE")
+        for client, words in zip(others, waiting, strict=True):
+            client.send(*words)
+        while idle.call("CLIENT", "LIST").count(b"flags=N") > 1:
+            time.sleep(0.01)
+        idle.call("CONFIG", "SET", "timeout", 1)
+        with pytest.raises(Disconnected, match="closed by the server"):
+            idle.fill(time.monotonic() + 60)
+        assert len(node.client(timeout=60).call("CLIENT", "LIST").splitlines()) == len(waiting) + 1
+
+
 def test_connections_feel_their_settings():
     with start_moon(shards=2) as node, node.client() as c:
         idle = node.client()

@@ -225,6 +225,15 @@ def test_a_failover_that_cannot_end_is_given_up(two):
     assert_equal(p, two.r)
 
 
+def test_the_output_limit_of_clients_is_not_for_replicas(two):
+    before = syncs(two.p)
+    two.p.call("CONFIG", "SET", "client-output-buffer-limit", "normal 64kb 0 0")
+    two.p.call("SET", "large", bytes(300000))
+    catch_up(two.p, two.r)
+    two.p.call("CONFIG", "SET", "client-output-buffer-limit", "normal 0 0 0")
+    assert syncs(two.p) == before
+
+
 def test_min_replicas_and_stale_data(two):
     p, r = two.p, two.r
     p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
