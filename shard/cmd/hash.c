@@ -213,7 +213,7 @@ static void reply_field(struct exec *x, const struct record *r, struct bytes fie
 {
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes value;
-    if (r != NULL && hash_get(r, field, tmp, &value))
+    if (r != NULL && hash_get(r, field, tmp, &value) && !hash_is_expired(r, field, x->now_ms))
         reply_bulk(x->reply, value);
     else
         reply_null(x->reply);
@@ -245,7 +245,8 @@ static void run_hexists(struct exec *x)
 {
     struct record *r;
     if (!read_hash(x, &r)) return;
-    reply_i64(x->reply, r != NULL && hash_has(r, x->argv[2]));
+    reply_i64(x->reply,
+              r != NULL && hash_has(r, x->argv[2]) && !hash_is_expired(r, x->argv[2], x->now_ms));
 }
 
 static void run_hstrlen(struct exec *x)
@@ -254,8 +255,22 @@ static void run_hstrlen(struct exec *x)
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes value;
     if (!read_hash(x, &r)) return;
-    bool found = r != NULL && hash_get(r, x->argv[2], tmp, &value);
+    bool found = r != NULL && hash_get(r, x->argv[2], tmp, &value) &&
+                 !hash_is_expired(r, x->argv[2], x->now_ms);
     reply_i64(x->reply, found ? (int64_t)value.len : 0);
+}
+
+/* How many fields reply_walk() shows. */
+static int64_t live_fields(const struct exec *x, const struct record *r)
+{
+    struct hash_times_iter it;
+    struct bytes field;
+    int64_t time_ms, count = r == NULL ? 0 : (int64_t)hash_len(r);
+    if (likely(r == NULL || !record_is_due(r, x->now_ms))) return count;
+    hash_times_start(r, &it);
+    while (hash_times_next(&it, &field, &time_ms) && time_ms <= x->now_ms)
+        count--;
+    return count;
 }
 
 static void reply_walk(struct exec *x, const struct record *r, bool fields, bool values)
@@ -265,6 +280,7 @@ static void reply_walk(struct exec *x, const struct record *r, bool fields, bool
     char tmp_f[NUM_I64_TEXT_MAX], tmp_v[NUM_I64_TEXT_MAX];
     hash_iter_start(r, &it);
     while (hash_iter_next(&it, tmp_f, tmp_v, &field, &value)) {
+        if (hash_is_expired(r, field, x->now_ms)) continue;
         if (fields) reply_bulk(x->reply, field);
         if (values) reply_bulk(x->reply, value);
     }
@@ -274,7 +290,7 @@ static void run_hgetall(struct exec *x)
 {
     struct record *r;
     if (!read_hash(x, &r)) return;
-    reply_map(x->reply, r == NULL ? 0 : (int64_t)hash_len(r));
+    reply_map(x->reply, live_fields(x, r));
     if (r != NULL) reply_walk(x, r, true, true);
 }
 
@@ -282,7 +298,7 @@ static void run_hkeys(struct exec *x)
 {
     struct record *r;
     if (!read_hash(x, &r)) return;
-    reply_array(x->reply, r == NULL ? 0 : (int64_t)hash_len(r));
+    reply_array(x->reply, live_fields(x, r));
     if (r != NULL) reply_walk(x, r, true, false);
 }
 
@@ -290,7 +306,7 @@ static void run_hvals(struct exec *x)
 {
     struct record *r;
     if (!read_hash(x, &r)) return;
-    reply_array(x->reply, r == NULL ? 0 : (int64_t)hash_len(r));
+    reply_array(x->reply, live_fields(x, r));
     if (r != NULL) reply_walk(x, r, false, true);
 }
 
@@ -480,6 +496,7 @@ struct found_pair {
 };
 struct found {
     struct exec *x;
+    const struct record *record;
     const struct scan_args *args;
     struct found_pair *pairs;
     uint64_t count, room;
@@ -488,7 +505,7 @@ struct found {
 static void add_found(void *ctx, struct bytes field, struct bytes value)
 {
     struct found *f = ctx;
-    if (!scan_wants(f->args, field)) return;
+    if (!scan_wants(f->args, field) || hash_is_expired(f->record, field, f->x->now_ms)) return;
     if (f->count == f->room) {
         f->room = f->room == 0 ? 16 : f->room * 2;
         void *larger = arena_alloc(f->x->scratch, f->room * sizeof *f->pairs);
@@ -502,7 +519,7 @@ static void add_found(void *ctx, struct bytes field, struct bytes value)
 static void scan_full(struct exec *x, const struct record *r, uint64_t cursor,
                       const struct scan_args *a)
 {
-    struct found f = {.x = x, .args = a};
+    struct found f = {.x = x, .record = r, .args = a};
     uint64_t steps = scan_steps_max(a);
     do {
         cursor = hash_scan(r, cursor, add_found, &f);

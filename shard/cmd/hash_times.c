@@ -333,6 +333,7 @@ static void tell_times(struct exec *x, int64_t unit_ms, bool absolute)
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
         int64_t time_ms = r == NULL ? NO_FIELD : hash_time(r, field_at(x, &f, i));
+        if (time_ms >= 0 && time_ms <= x->now_ms) time_ms = NO_FIELD; /* not dropped yet */
         if (time_ms >= 0 && !absolute) time_ms -= x->now_ms;
         reply_i64(x->reply, time_ms < 0 ? time_ms : (time_ms + unit_ms - 1) / unit_ms);
     }

@@ -181,7 +181,9 @@ static bool value_of(struct exec *x, struct bytes pattern, struct bytes element,
     struct bytes name = name_of(x, pattern, element, &field);
     const struct record *r = exec_read(x, name);
     if (r == NULL) return false;
-    if (field.data != NULL) return record_type(r) == VALUE_HASH && hash_get(r, field, tmp, out);
+    if (field.data != NULL)
+        return record_type(r) == VALUE_HASH && hash_get(r, field, tmp, out) &&
+               !hash_is_expired(r, field, x->now_ms);
     if (record_type(r) != VALUE_STRING) return false;
     *out = str_view(r, tmp);
     return true;

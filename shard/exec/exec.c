@@ -145,7 +145,7 @@ static void see_to_due(struct exec *x, struct change *c)
 }
 
 /* What was found is due. If the log has no room now, or the key must stay, nothing is deleted: an expired key merely reads
- * as absent, a hash as it is. */
+ * as absent; readers of a hash ask hash_is_expired(). */
 COLD static struct record *find_due(struct exec *x, const struct db_key *key, struct record *r)
 {
     if (x->access & ACCESS_EXPIRED) return r;

@@ -31,6 +31,13 @@ bool hash_delete(struct record **r, struct bytes field);
 
 /* -2: no such field, -1: it has none. */
 int64_t hash_time(const struct record *r, struct bytes field);
+/* Past its time but not dropped, as on a replica: readers treat the field as absent. */
+static inline bool hash_is_expired(const struct record *r, struct bytes field, int64_t now_ms)
+{
+    if (likely(!record_is_due(r, now_ms))) return false;
+    int64_t time_ms = hash_time(r, field);
+    return time_ms >= 0 && time_ms <= now_ms;
+}
 /* -1: none. The field is there. False: out of memory, nothing changed. */
 MUST_CHECK bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms);
 uint64_t hash_times(const struct record *r); /* how many fields have one */

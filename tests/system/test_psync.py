@@ -113,9 +113,12 @@ def test_the_primary_decides_what_expires_and_fits(two):
                 ("HSET", "h", "a", 1, "b", 2), ("HPEXPIRE", "h", 1, "FIELDS", 1, "a")])
     catch_up(p, r)
     until(lambda: r.call("GET", "brief") is None)
+    until(lambda: r.call("HGET", "h", "a") is None)
+    assert r.pipeline([("HGETALL", "h"), ("HKEYS", "h"), ("HVALS", "h"), ("HSCAN", "h", 0)]) == [[b"b", b"2"], [b"b"], [b"2"], [b"0", [b"b", b"2"]]]
+    assert r.pipeline([("HEXISTS", "h", "a"), ("HSTRLEN", "h", "a"), ("HPTTL", "h", "FIELDS", 2, "a", "b")]) == [0, 0, [-2, -1]]
     assert r.call("DBSIZE") == 5
     p.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
-    until(lambda: r.call("DBSIZE") == 4 and r.call("HKEYS", "h") == [b"b"])
+    until(lambda: r.call("DBSIZE") == 4 and r.call("HLEN", "h") == 1)
     assert_equal(p, r)
     r.call("CONFIG", "SET", "maxmemory", 0)
 
