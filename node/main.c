@@ -24,6 +24,7 @@
 #include "node/log_check.h"
 #include "node/log_copy.h"
 #include "node/pubsub/channels.h"
+#include "node/replication/role.h"
 #include "node/secure.h"
 #include "node/text.h"
 #include "node/worker_priv.h"
@@ -272,6 +273,7 @@ static void init_node(cpu_set_t *usable)
     static const struct script_host host = {.find = commands_find,
                                             .find_sub = commands_find_sub,
                                             .refuse = admit_call,
+                                            .refuse_script = role_script_refusal,
                                             .allows = admit_allows,
                                             .run_spread = multi_run_spread,
                                             .widen = script_widen,

@@ -172,12 +172,13 @@ bool admit_allows(const struct request *rq)
     return acl_may_all(user) || acl_check(user, rq).denied == ACL_OK;
 }
 
-const char *admit_call(const struct request *rq)
+const char *admit_call(const struct request *rq, bool wrote)
 {
     struct asker by = asker_of_script();
     const char *error = forbids(&by, rq, ACL_SCRIPT);
     if (error == NULL) error = cluster_refuses(rq);
-    if (error == NULL && role_is_limited()) error = role_refusal(NULL, rq);
+    /* A replica may go at any moment, which must not cut a script in half. */
+    if (error == NULL && role_is_limited() && !wrote) error = role_refusal(NULL, rq);
     if (error == NULL) heed_call(rq);
     return error;
 }

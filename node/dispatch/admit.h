@@ -9,7 +9,7 @@ bool admit__request(struct worker *w, struct conn *c, const struct request *rq);
 /* Would it pass without a question? Then it may run together with the one before it. */
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq);
 /* Called by the script that runs on this thread, for whoever sent it. NULL: it may run; else the error, good until the next call. */
-const char *admit_call(const struct request *rq);
+const char *admit_call(const struct request *rq, bool wrote);
 bool admit_allows(const struct request *rq); /* the same, of rights alone, without consequences */
 
 #endif

@@ -52,13 +52,10 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
         n->loaded_data |= !(rq->spec->flags & CMD_LOADING);
 }
 
-const char *role_refusal(struct conn *c, const struct request *rq)
+static const char *refusal(struct needs n)
 {
-    struct needs n = {.writes = false};
     if (!node_loading()) role_set_limit(ROLE_STARTING, false);
     uint32_t limits = atomic_load(&role_limits);
-    add_needs(c, rq, &n);
-    if (c != NULL) multi_each_of_exec(c, rq, add_needs, &n);
     if (limits & ROLE_REPLICA) {
         if (n.writes && (replication_opts.read_only || worker_self()->map != NULL))
             return "READONLY You can't write against a read only replica.";
@@ -68,9 +65,26 @@ const char *role_refusal(struct conn *c, const struct request *rq)
     } else if (n.writes && (limits & ROLE_FEW_REPLICAS) && !(limits & ROLE_STARTING)) {
         return "NOREPLICAS Not enough good replicas to write.";
     }
-    if (c != NULL && n.loaded_data && (limits & (ROLE_STARTING | ROLE_LOADING)))
+    if (n.loaded_data && (limits & (ROLE_STARTING | ROLE_LOADING)))
         return "LOADING Redis is loading the dataset in memory";
     return NULL;
+}
+
+const char *role_refusal(struct conn *c, const struct request *rq)
+{
+    struct needs n = {.writes = false};
+    add_needs(c, rq, &n);
+    if (c != NULL)
+        multi_each_of_exec(c, rq, add_needs, &n);
+    else
+        n.loaded_data = false;
+    return refusal(n);
+}
+
+const char *role_script_refusal(bool writes, bool fresh_data)
+{
+    if (!role_is_limited()) return NULL;
+    return refusal((struct needs){.writes = writes, .fresh_data = fresh_data});
 }
 
 /* ---- sources */

@@ -29,6 +29,7 @@ static inline bool role_is_limited(void)
 }
 /* The error for a request of c (NULL: of a script), or NULL. On a worker. */
 COLD const char *role_refusal(struct conn *c, const struct request *rq);
+const char *role_script_refusal(bool writes, bool fresh_data); /* before a script with flags */
 
 /* ---- what a kind of replication reports */
 

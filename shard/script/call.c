@@ -210,7 +210,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     why = measure(&rq);
     if (why != NULL) return why;
     struct reply reply = {.out = &s->inner, .proto = r->proto};
-    const char *error = script__host()->refuse(&rq);
+    const char *error = script__host()->refuse(&rq, r->wrote);
     if (error != NULL) {
         reply_error(&reply, error);
         return NULL;

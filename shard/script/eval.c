@@ -264,6 +264,14 @@ static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct repl
         reply_error(reply, "ERR Can not execute a script with write flag using *_ro command.");
         return false;
     }
+    const struct script_host *host = script__host();
+    const char *error = NULL;
+    if (host->refuse_script != NULL)
+        error = host->refuse_script(!(flags & SCRIPT_NO_WRITES), !(flags & SCRIPT_ALLOW_STALE));
+    if (error != NULL) {
+        reply_error(reply, error);
+        return false;
+    }
     if (s->pressure == PRESSURE_FULL && !(flags & (SCRIPT_ALLOW_OOM | SCRIPT_NO_WRITES))) {
         reply_error(reply, "OOM allow-oom flag is not set on the script, can not run it when used "
                            "memory > 'maxmemory'");

@@ -15,8 +15,10 @@ struct cross;
 struct script_host {
     const struct cmd_spec *(*find)(struct bytes name); /* NULL: there is none */
     const struct cmd_spec *(*find_sub)(const struct cmd_spec *container, struct bytes name);
-    /* NULL: it may run in this node; else the error. */
-    const char *(*refuse)(const struct request *rq);
+    /* NULL: it may run in this node; else the error. `wrote`: the script that calls it has. */
+    const char *(*refuse)(const struct request *rq, bool wrote);
+    /* The same about a whole script, by what its flags say that it needs. NULL: all may run. */
+    const char *(*refuse_script)(bool writes, bool fresh_data);
     bool (*allows)(
         const struct request *rq); /* the same about rights alone, and nothing is noted */
     /* A command about all keys of all shards, or of one that is to be found. */

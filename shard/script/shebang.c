@@ -3,9 +3,11 @@
 #include "shard/script/script_priv.h"
 
 const struct script_flag_name script__flags[SCRIPT_FLAGS_COUNT] = {
-    {"no-writes", SCRIPT_NO_WRITES},     {"allow-oom", SCRIPT_ALLOW_OOM},
-    {"allow-stale", SCRIPT_ALLOW_STALE}, /* no replicas yet */
-    {"no-cluster", SCRIPT_NO_CLUSTER},   {"allow-cross-slot-keys", SCRIPT_CROSS_SLOT},
+    {"no-writes", SCRIPT_NO_WRITES},
+    {"allow-oom", SCRIPT_ALLOW_OOM},
+    {"allow-stale", SCRIPT_ALLOW_STALE},
+    {"no-cluster", SCRIPT_NO_CLUSTER},
+    {"allow-cross-slot-keys", SCRIPT_CROSS_SLOT},
 };
 
 static bool equals(struct bytes a, const char *text)

@@ -246,6 +246,9 @@ def test_min_replicas_and_stale_data(two):
     assert refused(r, "GET", "mark").startswith("MASTERDOWN")
     until(lambda: isinstance(p.pipeline([("SET", "k", 1)])[0], ReplyError))
     assert refused(p, "SET", "k", 1).startswith("NOREPLICAS") and p.call("GET", "mark")
+    for client, flags, error in ((p, "", "NOREPLICAS"), (r, "", "READONLY"), (r, "no-writes", "MASTERDOWN")):
+        assert refused(client, "EVAL", f"#!lua flags={flags}\nreturn 1", 0).startswith(error)
+        assert client.call("EVAL", "#!lua flags=no-writes,allow-stale\nreturn 1", 0) == 1
     p.call("CONFIG", "SET", "min-replicas-to-write", 0)
     r.call("CONFIG", "SET", "replica-serve-stale-data", "yes")
 

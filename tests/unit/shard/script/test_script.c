@@ -49,8 +49,9 @@ static const struct cmd_spec *find_sub(const struct cmd_spec *container, struct 
     return NULL;
 }
 
-static const char *refuse_none(const struct request *rq)
+static const char *refuse_none(const struct request *rq, bool wrote)
 {
+    (void)wrote;
     (void)rq;
     return NULL;
 }
