@@ -189,6 +189,12 @@ static void on_fields_expire(const struct db_key *key, const struct bytes *field
     if (!is_muted() && count > 0) translate_hdel(collect(key->db), key->name, fields, count);
 }
 
+static void on_trimmed(const struct db_key *key, const struct record *r, struct bytes ids,
+                       bool delref)
+{
+    if (!is_muted()) translate_trimmed(collect(key->db), r, ids, delref);
+}
+
 void feed_switch(bool on)
 {
     if (feed_on == on) return;
@@ -203,7 +209,8 @@ void feed_switch(bool on)
         taps[i] = (struct shard_tap){.unit = on_unit,
                                      .group = on_group,
                                      .value = on_value,
-                                     .fields_expire = on_fields_expire};
+                                     .fields_expire = on_fields_expire,
+                                     .trimmed = on_trimmed};
         shard_tap_add(s, &taps[i]);
     }
 }

@@ -149,26 +149,45 @@ static bool add_hsetex(struct buf *out, const struct effect *e)
 
 /* ---- streams */
 
+void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
+{
+    const struct stream *s = stream_of(r);
+    struct stream_id id;
+    for (size_t at = 0; at < ids.len; at += sizeof id) {
+        memcpy(&id, ids.data + at, sizeof id);
+        for (uint64_t i = 0; delref && i < s->groups.count; i++)
+            COMMAND(out, WORD("XACK"), record_key(r),
+                    stream_group_name(stream_names_at(&s->groups, i)), ID(id));
+        if (s->count > 0 && stream_id_compare(id, s->first) > 0) /* ACKED kept an older one */
+            COMMAND(out, WORD("XDEL"), record_key(r), ID(id));
+    }
+    COMMAND(out, WORD("XTRIM"), record_key(r), WORD("MAXLEN"), NUMBER(s->count));
+}
+
 /* XADD key [[DELREF|ACKED] MAXLEN left] [IDMP producer iid] id field value …; XTRIM ends behind `left`. */
 static bool add_xadd(struct buf *out, const struct effect *e)
 {
     struct bytes words[4] = {bytes_of(e->head->opcode == OP_XADD ? "XADD" : "XTRIM"), e->args[0]};
     uint32_t count = 2, i = 1;
+    struct journal_head head = *e->head;
+    bool by_groups = false; /* then translate_trimmed() follows */
     if (bytes_is(e->args[i], "DELREF") || bytes_is(e->args[i], "ACKED")) {
-        const struct record *r = record_of(e);
-        /* The effect does not say which entries went, and Redis 7 cannot find out. */
-        if (stream_of(r)->groups.count > 0) return translate_value(out, e->args[0], r);
+        by_groups = stream_of(record_of(e))->groups.count > 0;
         i++;
     }
-    if (bytes_is(e->args[i], "MAXLEN")) {
+    if (by_groups && head.opcode == OP_XTRIM) return add_for_moon(out, e);
+    if (by_groups) {
+        i += 2;
+    } else if (bytes_is(e->args[i], "MAXLEN")) {
         words[count++] = e->args[i++];
         words[count++] = e->args[i++];
     }
     bool idempotent = i < e->argc && bytes_is(e->args[i], "IDMP");
     if (idempotent) i += 3;
     add_command(out, words, count, e->args + i, e->argc - i);
+    head.opcode = OP_XTRIM;
+    if (by_groups) (void)add_for_moon(out, &(struct effect){e->shard, &head, e->args, 4});
     if (!idempotent) return true;
-    struct journal_head head = *e->head;
     struct bytes args[] = {e->args[0], WORD("RECORD"), e->args[i - 2], e->args[i - 1], e->args[i]};
     head.opcode = OP_XCFGSET;
     return add_for_moon(out, &(struct effect){e->shard, &head, args, COUNT_OF(args)});

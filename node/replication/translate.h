@@ -24,6 +24,8 @@ MUST_CHECK bool translate_value(struct buf *out, struct bytes key, const struct 
 void translate_select(struct buf *out, uint8_t db);
 void translate_hdel(struct buf *out, struct bytes key, const struct bytes *fields, uint32_t count);
 void translate_field_times(struct buf *out, const struct record *hash);
+/* Has Redis 7 trim those entries (shard_tap.trimmed). A Moon replica has done so by then. */
+void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref);
 void translate_publish(struct buf *out, bool sharded, struct bytes channel, struct bytes message);
 
 #endif

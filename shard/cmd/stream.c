@@ -1,6 +1,35 @@
 /* Streams, entry by entry: added, read by ID, deleted, trimmed. */
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/shard.h"
+#include "shard/exec/tap.h"
+
+/* ---- trimming */
+
+struct trimmed {
+    uint64_t count;
+    struct record *rest; /* to be freed in the background */
+    struct buf ids;      /* for taps */
+    bool delref;
+};
+
+static struct trimmed trim(const struct exec *x, const struct change *c, struct stream_trim how)
+{
+    struct trimmed t = {.ids.tag = MEM_EXEC, .delref = how.refs == STREAM_DELREF};
+    if (x->shard->taps.first != NULL) how.ids_out = &t.ids;
+    t.count = stream_trim(stream_of(c->e.record), &how, &t.rest);
+    return t;
+}
+
+/* After its effect was logged. */
+static void finish_trim(struct exec *x, struct change *c, struct trimmed *t)
+{
+    for (const struct shard_tap *tap = x->shard->taps.first; tap != NULL; tap = tap->next)
+        if (t->ids.len > 0 && tap->trimmed != NULL)
+            tap->trimmed(&c->key, c->e.record, buf_bytes(&t->ids), t->delref);
+    buf_free(&t->ids);
+    if (t->rest != NULL) exec_free_replaced(x, c, t->rest);
+}
 
 /* ---- XADD */
 
@@ -163,12 +192,13 @@ static void finish_add(struct exec *x, struct change *c, const struct add *a)
 {
     char text[STREAM_ID_TEXT_MAX];
     struct bytes id = bytes_view(text, stream_id_text(text, a->id));
-    struct record *rest = NULL;
-    bool trimmed = a->trim.given && stream_trim(stream_of(c->e.record), &a->trim.how, &rest) > 0;
+    struct trimmed gone = {.count = 0};
+    if (a->trim.given) gone = trim(x, c, a->trim.how);
+    bool trimmed = gone.count > 0;
     if (!exec_commit(x, c, NOTIFY_STREAM, "xadd")) return;
     if (unlikely(trimmed)) exec_notify(x, &c->key, NOTIFY_STREAM, "xtrim");
     log_add(x, c, a, id, trimmed);
-    if (rest != NULL) exec_free_replaced(x, c, rest);
+    if (unlikely(trimmed)) finish_trim(x, c, &gone);
     reply_bulk(x->reply, id);
 }
 
@@ -239,17 +269,16 @@ static void run_xtrim(struct exec *x)
     }
     struct change c;
     if (!exec_open_as(x, x->argv[1], VALUE_STREAM, &c)) return;
-    struct record *rest = NULL;
-    uint64_t gone = 0;
-    if (c.e.record != NULL) gone = stream_trim(stream_of(c.e.record), &t.how, &rest);
-    if (gone > 0) {
+    struct trimmed gone = {.count = 0};
+    if (c.e.record != NULL) gone = trim(x, &c, t.how);
+    if (gone.count > 0) {
         struct bytes args[5] = {c.key.name};
         uint32_t n = 1 + stream_trim_effect(x, &t, stream_of(c.e.record)->count, args + 1);
         exec_commit(x, &c, NOTIFY_STREAM, "xtrim"); /* no insert: cannot fail */
         exec_log(x, &c, OP_XTRIM, args, n);
-        if (rest != NULL) exec_free_replaced(x, &c, rest);
+        finish_trim(x, &c, &gone);
     }
-    reply_i64(x->reply, (int64_t)gone);
+    reply_i64(x->reply, (int64_t)gone.count);
 }
 
 /* ---- by ID */

@@ -21,6 +21,9 @@ struct shard_tap {
     void (*value)(const struct db_key *key, const struct record *r, bool begins);
     /* Before the unit of expired fields, which only counts them. */
     void (*fields_expire)(const struct db_key *key, const struct bytes *fields, uint32_t count);
+    /* After a unit that trims a stream with groups by DELREF or ACKED: the entries that went, as struct stream_id. */
+    void (*trimmed)(const struct db_key *key, const struct record *r, struct bytes ids,
+                    bool delref);
 };
 /* Between commands. To see transactions whole, tap all shards while none is under way: txn_when_alone(). */
 void shard_tap_add(struct shard *s, struct shard_tap *t);

@@ -414,12 +414,21 @@ static void cut_leaves(struct stream *s, const struct stream_trim *how, uint64_t
     }
 }
 
-static void forget_block(struct stream *s, const struct stream_block *b)
+/* The entry is about to be trimmed. */
+static void forget_entry(struct stream *s, const struct stream_trim *how, struct stream_id id)
+{
+    if (how->refs == STREAM_KEEPREF || s->groups.count == 0) return;
+    if (how->refs == STREAM_DELREF) stream_forget(s, id);
+    if (how->ids_out != NULL) buf_add(how->ids_out, &id, sizeof id);
+}
+
+static void forget_block(struct stream *s, const struct stream_trim *how,
+                         const struct stream_block *b)
 {
     struct stream_iter it;
     stream_iter_start(s, b->first, STREAM_ID_MAX, false, &it);
     while (stream_iter_next(&it) && block_at(it.at) == b)
-        stream_forget(s, it.id);
+        forget_entry(s, how, it.id);
 }
 
 static void cut_blocks(struct stream *s, const struct stream_trim *how, uint64_t *gone)
@@ -431,7 +440,7 @@ static void cut_blocks(struct stream *s, const struct stream_trim *how, uint64_t
         bool all = how->max_len != UINT64_MAX ? s->count - live >= how->max_len
                                               : stream_id_compare(last_id(b), how->min_id) < 0;
         if (!all || !within_limit(how, *gone, live)) break;
-        if (how->refs == STREAM_DELREF) forget_block(s, b);
+        if (how->refs == STREAM_DELREF) forget_block(s, how, b);
         drop_block(s, at);
         *gone += live;
     }
@@ -456,7 +465,7 @@ static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_
         stream_iter_start(s, from, STREAM_ID_MAX, false, &it);
         while (!again && stream_iter_next(&it) && !is_done(s, how, *gone, it.id)) {
             if (how->refs == STREAM_ACKED && stream_is_wanted(s, it.id)) continue;
-            if (how->refs == STREAM_DELREF) stream_forget(s, it.id);
+            forget_entry(s, how, it.id);
             again = block_at(it.at)->live == 1; /* the iterator goes with the block */
             from = it.id;
             delete_at(s, &it);

@@ -6,6 +6,7 @@
 #ifndef MOON_TYPES_STREAM_H
 #define MOON_TYPES_STREAM_H
 
+#include "shard/base/buf.h"
 #include "shard/base/num.h"
 #include "shard/base/rc.h"
 #include "shard/ds/bptree.h"
@@ -78,6 +79,7 @@ struct stream_trim {
     uint64_t limit;          /* removes no more than this; 0: any number */
     bool blocks;             /* whole blocks only */
     enum stream_refs refs;
+    struct buf *ids_out; /* may be NULL; gets the IDs that go, if groups have a say */
 };
 /* Returns how many went. What takes long to free is left in *rest_out, for value_free_slice(); else NULL. */
 uint64_t stream_trim(struct stream *s, const struct stream_trim *how, struct record **rest_out);

@@ -237,6 +237,23 @@ def test_the_output_limit_of_clients_is_not_for_replicas(two):
     assert syncs(two.p) == before
 
 
+@pytest.mark.parametrize("two", ["moon-logged", "moon-redis"], indirect=True)
+def test_trimming_by_groups_does_not_send_the_whole_stream(two):
+    p, r = two.p, two.r
+    rng = random.Random(1)
+    p.pipeline([*[("XADD", "s", i, "f", rng.randbytes(200)) for i in range(1, 501)], ("XGROUP", "CREATE", "s", "g", 0),
+                ("XREADGROUP", "GROUP", "g", "c", "COUNT", 300, "STREAMS", "s", ">"), ("XACK", "s", "g", 1, 2, 4, 6, 7, 250)])
+    state = [("XRANGE", "s", "-", "+"), ("XPENDING", "s", "g")]
+    for words in (("XADD", "s", "ACKED", "MAXLEN", 498, 501, "f", 1), ("XTRIM", "s", "ACKED", "MINID", 260),
+                  ("XADD", "s", "DELREF", "MAXLEN", 490, "IDMP", "p", 1, "*", "f", 1), ("XTRIM", "s", "DELREF", "MAXLEN", "~", 380)):
+        length, offset = p.call("XLEN", "s"), p.call("ROLE")[1]
+        p.call(*words)
+        catch_up(p, r)
+        assert p.call("XLEN", "s") < length and r.pipeline(state) == p.pipeline(state)
+        assert p.call("ROLE")[1] - offset < 20000
+    assert info(r).get("replica_refused_commands", "0") == "0"
+
+
 def test_min_replicas_and_stale_data(two):
     p, r = two.p, two.r
     p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
