@@ -260,7 +260,7 @@ def test_timeout_spares_those_who_wait_for_the_node():
         idle, *others = (node.client(timeout=60) for _ in range(len(waiting) + 1))
         idle.call("CLIENT", "PAUSE", 10 ** 6, "WRITE")
         for client, words in zip(others, waiting, strict=True):
-            client.send(*words)
+            client.send(encode(words))
         while idle.call("CLIENT", "LIST").count(b"flags=N") > 1:
             time.sleep(0.01)
         idle.call("CONFIG", "SET", "timeout", 1)
