@@ -147,6 +147,8 @@ class Server:
 
     def signal(self, number):
         self.process.send_signal(number)
+        if number == signal.SIGSTOP and self.is_alive():  # on a busy machine its threads run on for a while
+            os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def stop(self):
         """SIGTERM, and SIGKILL if that is not enough. Returns the exit status."""

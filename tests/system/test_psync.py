@@ -1,5 +1,4 @@
 """REPLICAOF between real nodes. Equal data after random commands: tests/compat/test_replicated.py."""
-import os
 import random
 import signal
 import subprocess
@@ -52,11 +51,6 @@ def refused(client, *words):
     with pytest.raises(ReplyError) as error:
         client.call(*words)
     return error.value.text.decode()
-
-
-def freeze(node):
-    node.signal(signal.SIGSTOP)
-    os.waitpid(node.pid, os.WUNTRACED)
 
 
 def test_what_clients_see(two):
@@ -145,7 +139,7 @@ def test_beyond_the_backlog_a_full_sync_replaces_keys_and_indexes(two):
     full, partial = syncs(p)
     assert_equal(p, r)
     until(lambda: found("old"))
-    freeze(two.replica)
+    two.replica.signal(signal.SIGSTOP)
     for words in (("CLIENT", "KILL", "TYPE", "replica"), ("DEL", "a history"), ("SET", "much", "y" * 100000), ("FT.DROPINDEX", "old"),
                   ("FT.CREATE", "new", "SCHEMA", "t", "TAG")):
         p.call(*words)
@@ -215,7 +209,7 @@ def test_failover_loses_no_write(two):
 def test_a_failover_that_cannot_end_is_given_up(two):
     p = two.p
     assert "not a replica" in refused(p, "FAILOVER", "TO", "127.0.0.1", 1)
-    freeze(two.replica)
+    two.replica.signal(signal.SIGSTOP)
     try:
         assert p.pipeline([("INCR", "n"), ("FAILOVER", "TIMEOUT", 30), ("INCR", "n"), ("FAILOVER",)]) == [1, b"OK", 2, b"OK"]
         assert info(p)["master_failover_state"] == "waiting-for-sync"
