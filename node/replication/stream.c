@@ -177,10 +177,20 @@ static bool apply_whole(struct stream_reader *r)
     return true;
 }
 
+/* After `appendonly` went off and on the log counts from the start, and may never reach the mark. */
+static bool has_new_log(const struct stream_reader *r)
+{
+    struct role_mark now;
+    role_mark_logs(&now);
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (now.lsn[i] < r->mark.lsn[i]) return true;
+    return false;
+}
+
 /* True: more is on the disk than was known. */
 static bool see_disk(struct stream_reader *r)
 {
-    if (r->marked == r->synced && r->synced < (int64_t)r->u->offset) {
+    if ((r->marked == r->synced || has_new_log(r)) && r->synced < (int64_t)r->u->offset) {
         r->marked = (int64_t)r->u->offset;
         role_mark_logs(&r->mark);
     }

@@ -248,6 +248,15 @@ def test_trimming_by_groups_does_not_send_the_whole_stream(two):
     assert info(r).get("replica_refused_commands", "0") == "0"
 
 
+@pytest.mark.full
+def test_waitaof_after_the_replicas_log_went_off_and_on(two):
+    two.p.pipeline([("SET", i, bytes(1000)) for i in range(500)] + [("FLUSHALL",)])
+    for value, count in (("no", 0), ("yes", 1)):
+        catch_up(two.p, two.r)
+        two.r.call("CONFIG", "SET", "appendonly", value)
+        until(lambda count=count: two.p.pipeline([("INCR", "n"), ("WAITAOF", 0, 1, 3000)])[1] == [0, count])
+
+
 def test_min_replicas_and_stale_data(two):
     p, r = two.p, two.r
     p.call("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 1000)
