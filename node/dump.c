@@ -13,9 +13,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "node/admin/pause.h"
 #include "node/config/config.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
 #include "node/dump_file.h"
 #include "node/dump_unit.h"
+#include "node/replication/part.h"
 #include "node/replication/role.h"
 #include "node/replication/staging.h"
 #include "node/saving.h"
@@ -31,6 +35,7 @@
 #define SYNC_EVERY_BYTES (32u << 20) /* so that the last sync is short */
 #define AGAIN_MS 5000                /* after one that failed, at a save point */
 #define TICK_MS 5u
+#define LAST_TRIES 3u
 
 struct piece {
     struct piece *next;
@@ -68,11 +73,12 @@ static struct {
     _Atomic int64_t saved_s, last_ms;
     _Atomic uint64_t saved_dirty, count;
 
-    atomic_bool stop_asked;
+    atomic_bool stop_asked, last;
 
     /* Worker 0's. */
     struct told *waiters;
     bool scheduled;
+    uint32_t last_tries; /* of the dump before a stop; above 0 writes are held */
     int64_t tried_ms;
     struct timer tick;
 } run = {.mutex = PTHREAD_MUTEX_INITIALIZER, .came = PTHREAD_COND_INITIALIZER, .last_ms = -1};
@@ -359,6 +365,7 @@ void dump_schedule(struct worker *w)
 enum dump_cancelled dump_cancel(struct worker *w)
 {
     (void)w;
+    if (dump_is_last()) return DUMP_NONE;
     if (saving_now() == &dump) {
         atomic_store(&run.stops, true);
         return DUMP_CANCELLED;
@@ -380,13 +387,42 @@ static void tell_waiters(struct worker *w)
     }
 }
 
+static void give_up_stop(void)
+{
+    log_warning("stop",
+                "the keys could not be saved: the node goes on. A second signal or SHUTDOWN "
+                "NOSAVE stops it without that");
+    if (run.last_tries > 0) pause_writes(false);
+    replication_wake(UINT64_MAX, WAKE_PAUSE);
+    run.last_tries = 0;
+    atomic_store(&run.whole, false);
+    atomic_store(&run.last, false);
+}
+
+static void after_dump(struct worker *w)
+{
+    if (dump_is_last() && !atomic_load(&node.stopping)) {
+        if (run.last_tries == 0) return;
+        if (!atomic_load(&run.whole)) {
+            give_up_stop();
+        } else if (dirty() != run.begin_dirty && !role_is_replica() &&
+                   run.last_tries++ < LAST_TRIES) {
+            run.scheduled = true; /* a write was on its way to another shard */
+            return;
+        } else {
+            node_stop();
+        }
+    }
+    tell_waiters(w);
+}
+
 static void on_tick(struct timer *t)
 {
     (void)t;
     struct worker *w = node.workers[0];
-    if (saving_now() != &dump && !run.scheduled) tell_waiters(w);
+    if (saving_now() != &dump && !run.scheduled) after_dump(w);
     if (run.scheduled && dump_begin(w) == DUMP_BEGINS) run.scheduled = false;
-    if (run.scheduled || run.waiters != NULL) arm(w);
+    if (run.scheduled || run.waiters != NULL || dump_is_last()) arm(w);
 }
 
 /* ---- save points */
@@ -424,26 +460,36 @@ void dump_and_stop(void)
     atomic_store(&run.stop_asked, true);
 }
 
-static void on_last(struct worker *w, void *ctx, bool ok)
+bool dump_is_last(void)
 {
-    (void)w;
-    (void)ctx;
-    if (ok)
-        node_stop();
-    else
-        log_warning("stop", "the keys could not be saved: the node goes on. A second signal stops "
-                            "it without that");
+    return atomic_load(&run.last);
+}
+
+static void hold_writes(struct worker *w, bool alone)
+{
+    if (!alone || !barrier_begin(w)) {
+        give_up_stop();
+        return;
+    }
+    pause_writes(true);
+    barrier_end();
+    run.last_tries = 1;
+    if (saving_now() == &dump) atomic_store(&run.stops, true); /* it began too early */
+    dump_schedule(w);
+}
+
+void dump_last(struct worker *w)
+{
+    if (!atomic_exchange(&run.last, true)) txn_when_alone(w, hold_writes);
 }
 
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
     if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
-    if (atomic_exchange(&run.stop_asked, false)) {
-        dump_schedule(w); /* one that is under way began too early */
-        dump_wait(w, on_last, NULL);
-    }
-    if (saving_now() != NULL) return;
+    if (atomic_exchange(&run.stop_asked, false)) dump_last(w);
+    if (saving_now() != NULL || dump_is_last()) return;
+    if (atomic_load(&role_limits) & ROLE_LOADING) return; /* a full sync has dropped the keys */
     if (is_due(w)) (void)dump_begin(w);
 }
 

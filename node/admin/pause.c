@@ -10,7 +10,7 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* who changes the three below */
 static _Atomic uint64_t until_ms;                        /* monotonic; 0: there is none */
 static atomic_bool all;                                  /* reads wait, too */
-static atomic_bool writes_held;                          /* by pause_writes() */
+static _Atomic uint32_t writes_held;                     /* calls of pause_writes() */
 
 struct pausing {          /* of a worker */
     struct idset waiting; /* connection's id → its index */
@@ -26,7 +26,7 @@ static struct pausing *pausing_of(const struct worker *w)
 bool pause_on(void)
 {
     return atomic_load_explicit(&until_ms, memory_order_relaxed) != 0 ||
-           atomic_load_explicit(&writes_held, memory_order_relaxed);
+           atomic_load_explicit(&writes_held, memory_order_relaxed) != 0;
 }
 
 /* ---- who waits */
@@ -93,7 +93,7 @@ static void end_if_due(uint64_t now_ms)
 
 void pause_writes(bool on)
 {
-    if (atomic_exchange(&writes_held, on) == on) return;
+    atomic_fetch_add(&writes_held, on ? 1 : UINT32_MAX);
     atomic_fetch_add(&node.shared.key_holds, on ? 1 : UINT32_MAX);
     for (uint32_t i = 0; on && i < node.shards; i++)
         heed_everyone(node.workers[i]);

@@ -10,7 +10,8 @@ bool pause_on(void); /* any thread */
 bool pause_holds(struct worker *w, struct conn *c, const struct request *rq);
 void pause_run(struct call *c); /* CLIENT PAUSE */
 void pause_end(struct call *c); /* CLIENT UNPAUSE */
-/* A pause of writes that CLIENT UNPAUSE does not end, for a failover. Under the barrier; then each worker has to look. */
+/* A pause of writes that CLIENT UNPAUSE does not end, for a failover or the last dump. Calls pair up. It begins under the
+ * barrier; at its end each worker has to look. */
 void pause_writes(bool on);
 void pause_look(struct worker *w); /* a pause began, ended, or may be over */
 

@@ -155,16 +155,21 @@ static bool parse_shutdown(const struct call *c, bool *abort_out, bool *save_out
     return !(save && nosave) && !(abort && (save || nosave || other));
 }
 
+static void begin_last_save(struct worker *w, struct everywhere *e, void *arg)
+{
+    struct asked *a = arg;
+    a->ask = e;
+    dump_last(w);
+    dump_wait(w, on_saved, a);
+}
+
 /* No reply: the connection closes when the log is safe. */
-static void stop_if_saved(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asked *a = arg;
     (void)parts;
     (void)count;
-    if (a->error == NULL)
-        node_stop();
-    else
-        reply_error(c->reply, "ERR Errors trying to SHUTDOWN. Check logs.");
+    if (a->error != NULL) reply_error(c->reply, "ERR Errors trying to SHUTDOWN. Check logs.");
     mem_free(MEM_NODE, a, sizeof *a);
 }
 
@@ -176,7 +181,7 @@ static void run_shutdown(struct call *c)
     else if (abort)
         reply_error(c->reply, "ERR No shutdown in progress.");
     else if (save)
-        ask(c, begin_save, stop_if_saved, (struct asked){.error = NULL});
+        ask(c, begin_last_save, reply_if_unsaved, (struct asked){.error = NULL});
     else
         node_stop();
 }

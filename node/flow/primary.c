@@ -1,6 +1,7 @@
 /* The primary's members and what they say: handshakes and acknowledgements. */
 #include "node/flow/primary.h"
 
+#include "node/dump.h"
 #include "node/replication/role.h"
 #include "node/saving.h"
 #include "shard/base/log.h"
@@ -327,6 +328,7 @@ static void read_lane(struct flow_worker *fw, struct flow_feed *feed)
     while (why == NULL && flow_link_next(lane->link, &m))
         why = on_message(fw, feed, &m);
     if (why == NULL) why = lane->link->broken;
+    if (why == NULL && lane->snapshot_due && dump_is_last()) why = "the primary stops";
     if (why == NULL) return;
     if (lane->stage != LANE_STREAMS) log_refusal(fw, feed->who.node, why);
     flow__lane_drop(fw, feed, why);
@@ -339,7 +341,7 @@ void flow__primary_pass(struct flow_worker *fw)
         struct flow_feed *feed = flow_primary.feeds[i];
         read_lane(fw, feed);
         bool due = w->index == 0 && feed->needs_snapshot && asks(feed) && w->stage == WORKER_RUNS;
-        if (due && saving_begin(w, &snapshot)) flow__wake(1);
+        if (due && !dump_is_last() && saving_begin(w, &snapshot)) flow__wake(1);
     }
     flow__commit(fw);
     if (flow__primary_has_output(fw)) flow__want_output(fw);

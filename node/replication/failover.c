@@ -37,8 +37,8 @@ const char *failover_state(void)
 
 static void set_running(bool on)
 {
+    if (failover_runs() != on) pause_writes(on);
     atomic_store(&phase, on ? WAITS : NONE);
-    pause_writes(on);
     replication_wake(UINT64_MAX, WAKE_PAUSE);
     replication_wake(1, WAKE_CONTROL);
 }

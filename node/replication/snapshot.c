@@ -126,19 +126,24 @@ static void tell_readers(const char *failure)
     }
 }
 
+static bool node_ends(void)
+{
+    return atomic_load(&node.stopping) || dump_is_last();
+}
+
 static bool on_write(struct bytes b)
 {
     bool fits = snapshot.streams || replication_memory_fits(b.len);
     backlog_lock();
     while (snapshot.streams && snapshot.ring.end - snapshot.ring.first > AHEAD_BYTES &&
-           first_in(REPLICA_COPIES) != NULL && !atomic_load(&node.stopping)) {
+           first_in(REPLICA_COPIES) != NULL && !node_ends()) {
         backlog_unlock();
         (void)usleep(1000);
         backlog_lock();
     }
     ring_add(&snapshot.ring, b);
     tell_readers(fits ? NULL : "it lacks `REPLCONF capa eof`, and memory cannot hold the snapshot");
-    bool wanted = first_in(REPLICA_COPIES) != NULL;
+    bool wanted = first_in(REPLICA_COPIES) != NULL && !node_ends();
     backlog_unlock();
     return wanted;
 }
@@ -163,8 +168,8 @@ bool snapshot_begin(struct worker *w)
     static const struct dump_sink sink = {.begin = on_begin, .write = on_write, .end = on_end};
     backlog_lock();
     bool wanted = first_in(REPLICA_WAITS) != NULL && !atomic_load(&node.stopping);
-    bool begins =
-        wanted && !snapshot.runs && first_in(REPLICA_COPIES) == NULL && dump_send(w, &sink);
+    bool begins = wanted && !node_ends() && !snapshot.runs && first_in(REPLICA_COPIES) == NULL &&
+                  dump_send(w, &sink);
     if (begins) {
         snapshot.runs = true;
         snapshot.whole = false;

@@ -154,6 +154,31 @@ def replica_link(node, *commands):
     return link, link.makefile("rb")
 
 
+def test_the_last_dump_does_not_wait_for_a_slow_full_sync(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path), args=["--repl-timeout", 1000]) as node:
+        c = node.client(timeout=60)
+        c.pipeline([("SET", i, random.Random(i).randbytes(1 << 20)) for i in range(24)])
+        link, stream = replica_link(node, ("REPLCONF", "capa", "eof"), ("SYNC",))
+        with link, stream:
+            until(lambda: next_line(stream).startswith(b"$EOF"))
+            c.send(encode(["SHUTDOWN"]))
+            until((tmp_path / "dump.rdb").exists)
+        assert node.process.wait(60) == 0
+
+
+@pytest.mark.full
+def test_no_save_point_replaces_the_dump_with_half_a_copy():
+    with start_moon(args=["--databases", 200]) as node:
+        c = node.client(timeout=60)
+        primary = Primary(c)
+        primary.link.sendall(FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + MANY_KEYS)
+        until(lambda: c.call_raw("DBSIZE").startswith(b"-LOADING"))
+        c.call("CONFIG", "SET", "save", "1 1")
+        began = int(info(c, "server")["uptime_in_seconds"])
+        until(lambda: int(info(c, "server")["uptime_in_seconds"]) > began + 3)
+        assert info(c, "persistence")["rdb_saves"] == "0"
+
+
 def test_an_old_replica_gets_a_length_and_then_effects(node, c):
     link, stream = replica_link(node, ("SYNC",), ("PING",))
     with link, stream:

@@ -6,9 +6,10 @@ import time
 import pytest
 
 from moonlib.contents import contents
-from moonlib.resp import ReplyError, encode
+from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import IOS, crossing, usually
+from moonlib.together import client_of, together
 from test_checkpoint import STARTED, Mover, facts
 
 SHARDS = (1, 2, 4)
@@ -175,11 +176,39 @@ def test_without_a_log_a_signal_saves(tmp_path):
             while facts(c)["rdb_last_bgsave_status"] == "ok" and time.monotonic() < until:
                 time.sleep(0.02)
             time.sleep(0.1)
-            assert c.call("PING") == b"PONG"
+            assert c.call("SET", "writes", "go on") == b"OK"
         node.signal(number)
         assert node.process.wait(20) == 0
     with start_moon(folder=str(tmp_path), args=["--save", ""]) as node, node.client() as c:
         assert c.call("GET", "starts") == b"2"
+
+
+@pytest.mark.parametrize("how", ["signal", "command"])
+def test_the_last_dump_has_every_write_that_was_answered(tmp_path, how):
+    keys, counted = "abcd", {}
+
+    def count(c, key):
+        with pytest.raises(Disconnected):
+            while True:
+                counted[key] = b"%d" % c.call("INCR", key)
+                time.sleep(0.001)
+
+    def stop(c):
+        while len(counted) < len(keys):
+            time.sleep(0.01)
+        if how == "signal":
+            node.signal(signal.SIGTERM)
+        else:
+            c.send(encode(["BGSAVE"]) + encode(["SHUTDOWN"]))
+        try:
+            assert node.process.wait(60) == 0
+        finally:
+            node.kill()
+
+    node = start_moon(shards=3, folder=str(tmp_path))
+    together(client_of(node, stop, 60), *[client_of(node, lambda c, key=key: count(c, key), 60) for key in keys])
+    with start_moon(folder=str(tmp_path), args=["--save", ""]) as again:
+        assert again.client().call("MGET", *counted) == list(counted.values())
 
 
 def test_what_was_deleted_does_not_come_back_from_a_dump(tmp_path):
