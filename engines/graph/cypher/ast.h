@@ -40,6 +40,7 @@ struct variable {
     uint32_t types;
     uint32_t last_use; /* a clause's `step`; 0: never read */
     bool local;        /* of a comprehension */
+    bool inspected;    /* a property of it is read */
     struct variable *previous, *shadowed;
 };
 /* The variables from `last` backwards, as long as their slots are at least `floor`. */

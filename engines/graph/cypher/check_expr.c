@@ -36,6 +36,19 @@ static uint32_t check_variable(struct checker *k, struct expr *e)
     return e->variable->types;
 }
 
+/* openCypher classes the property of a path as a SyntaxError, that of a plain value as a TypeError. */
+static uint32_t check_property(struct checker *k, struct expr *e)
+{
+    struct expr *subject = e->args.at[0];
+    check__expr(k, subject, GV_ANY);
+    if ((subject->types & HAS_PROPERTIES) == 0)
+        compiler_fail_as(k->cc, subject->types == GV_BIT(GV_PATH) ? "SyntaxError" : "TypeError",
+                         e->at, "Type mismatch: a value of type %s has no properties",
+                         gv_type_name((enum gv_type)__builtin_ctz(subject->types)));
+    if (subject->kind == EXPR_VARIABLE) subject->variable->inspected = true;
+    return GV_ANY;
+}
+
 /* A list of literals becomes one literal, so that `x IN [1, 2, 3]` builds nothing for each row. */
 static uint32_t check_list(struct checker *k, struct expr *e)
 {
@@ -165,7 +178,7 @@ static const struct rule {
     [EXPR_LITERAL] = {.check = check_literal},
     [EXPR_VARIABLE] = {.check = check_variable},
     [EXPR_PARAMETER] = {.gives = GV_ANY},
-    [EXPR_PROPERTY] = {.takes = HAS_PROPERTIES, .gives = GV_ANY},
+    [EXPR_PROPERTY] = {.check = check_property},
     [EXPR_HAS_LABEL] = {.takes = TYPES_ENTITY, .gives = BOOL},
     [EXPR_LIST] = {.check = check_list},
     [EXPR_MAP] = {.takes = GV_ANY, .gives = GV_BIT(GV_MAP)},

@@ -33,7 +33,8 @@ int quoted_length(struct bytes text)
     return (int)len;
 }
 
-void compiler_fail(struct compiler *cc, uint32_t at, const char *fmt, ...)
+void compiler_fail_as(struct compiler *cc, const char *error_class, uint32_t at, const char *fmt,
+                      ...)
 {
     char what[GRAPH_ERROR_BYTES - 80];
     va_list args;
@@ -48,7 +49,7 @@ void compiler_fail(struct compiler *cc, uint32_t at, const char *fmt, ...)
         line++;
         column = 1;
     }
-    gctx_fail(cc->c, "SyntaxError: %s (line %u, column %u)", what, line, column);
+    gctx_fail(cc->c, "%s: %s (line %u, column %u)", error_class, what, line, column);
     compiler_abort(cc);
 }
 

@@ -22,9 +22,10 @@ struct compiler {
 bool compiler_run(struct compiler *cc, void (*pass)(struct compiler *cc, void *arg), void *arg);
 /* Leaves with the error that the context has. */
 _Noreturn void compiler_abort(struct compiler *cc);
-/* Leaves with a SyntaxError about the place `at` of the text. */
-_Noreturn void compiler_fail(struct compiler *cc, uint32_t at, const char *fmt, ...)
-    PRINTF_LIKE(3, 4);
+/* Leaves with an error of one of openCypher's classes about the place `at` of the text. */
+_Noreturn void compiler_fail_as(struct compiler *cc, const char *error_class, uint32_t at,
+                                const char *fmt, ...) PRINTF_LIKE(4, 5);
+#define compiler_fail(cc, ...) compiler_fail_as(cc, "SyntaxError", __VA_ARGS__)
 static inline void compiler_work(struct compiler *cc, size_t units)
 {
     if (!gctx_work(cc->c, units)) compiler_abort(cc);

@@ -159,9 +159,9 @@ static void parse_procedure(struct parser *p, struct clause *c)
     struct bytes name = parse__dotted_name(p);
     const struct gprocedure *procedure = c->procedure = gprocedure_find(name);
     if (procedure == NULL)
-        compiler_fail(p->cc, at,
-                      "Procedure `%.*s` is not registered: CALL dbms.procedures() lists them",
-                      QUOTED(name));
+        compiler_fail_as(p->cc, "ProcedureError", at,
+                         "Procedure `%.*s` is not registered: CALL dbms.procedures() lists them",
+                         QUOTED(name));
     if (take(p, '(') && !take(p, ')')) {
         parse_exprs(p, c);
         expect(p, ')');

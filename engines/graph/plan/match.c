@@ -209,6 +209,8 @@ static const struct op_type *choose_traversal(struct matcher *m, const struct se
 {
     const struct variable *v = s->edge->variable;
     if (!is_pending(m, v)) return &op_edge_ends;
+    t->prefetches =
+        !t->to_bound && (t->to->inspected || m->p->bindings[t->to->slot].uses.count > 0);
     if (!s->edge->variable_length) return t->to_bound ? &op_expand_into : &op_traverse;
     add_hop_tests(m, s, t);
     t->all_shortest = s->path->shortest == SHORTEST_ALL;

@@ -55,6 +55,7 @@ struct traversal {
     bool from_bound, to_bound;
     bool needs_list; /* of variable length: somebody reads the relationships */
     bool all_shortest;
+    bool prefetches;    /* the nodes that it reaches will be read */
     struct slots taken; /* relationships, and lists of them, that this MATCH has used already */
     ARRAY(struct hop_test) tests;
 };
