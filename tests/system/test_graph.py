@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from moonlib.cluster import start_cluster
+from moonlib.groups import hand_over, in_sync
 from moonlib.psync import catch_up, follow
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
@@ -334,6 +336,20 @@ def test_a_replica_has_the_same_graph():
             catch_up(c, r)
             assert state(r) == state(c)
             assert "READONLY" in refusal(r, "GRAPH.QUERY", HERE, "CREATE ()")
+
+
+@pytest.mark.full
+def test_a_failover_keeps_the_graph_and_redirects_a_writer():
+    with start_cluster(primaries=1, replicas=2, args=[*DEBUG, "--cluster-lease-time", "30000"]) as cluster:
+        primary, replica, _ = in_sync(cluster.nodes)
+        with primary.client(timeout=120) as c, replica.client(timeout=120) as r:
+            fill(c)
+            change(c, 0)
+            was = state(c)
+            with begin(primary, c, "GRAPH.QUERY", HERE, ENDLESS_WRITE)[0] as writer:
+                hand_over(replica)
+                assert writer.read_raw().startswith(b"-MOVED")
+            assert state(r) == was
 
 
 def test_the_first_format_still_opens(tmp_path):
