@@ -43,13 +43,13 @@ class Bench:
     def __init__(self, sides, nodes, rounds):
         self.sides, self.nodes, self.rounds, self.rng = sides, nodes, rounds, random.Random(1)
 
-    def pairs(self, count=500):
+    def pairs(self, count=320):
         return [self.rng.sample(range(self.nodes), 2) for _ in range(count)]
 
     def load(self):
+        before = [side.info("used_memory") for side in self.sides]
         for side in self.sides:
             side.client.call(*query("CREATE INDEX FOR (p:Person) ON (p.id)"))
-        before = [side.info("used_memory") for side in self.sides]
         people = batches("CREATE (:Person {id: r[0], name: r[1], age: r[2]})", [[i, f"person {i}", i % 90] for i in range(self.nodes)])
         pairs = [list(pair) for pair in dict.fromkeys(map(tuple, self.pairs(self.nodes * DEGREE)))]
         edges = batches("MATCH (a:Person {id: r[0]}), (b:Person {id: r[1]}) CREATE (a)-[:KNOWS]->(b)", pairs)
@@ -88,7 +88,7 @@ class Bench:
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--peer", metavar="PORT", type=int, default=os.environ.get("MOON_GRAPH_PEER"))
-    parser.add_argument("--nodes", type=int, default=50_000)
+    parser.add_argument("--nodes", type=int, default=16_000, help="%(default)s, which fill the room that FalkorDB allocates ahead")
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     if not options.peer:
