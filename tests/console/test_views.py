@@ -100,9 +100,6 @@ def test_search(ui, db):
 
 def test_graph(ui, db):
     ui.open("graph")
-    if not db.command_list(pattern="graph.query"):
-        ui.sees("does not have graphs yet")
-        pytest.skip("this node has no GRAPH.QUERY")
     ui.sees("30 nodes · 29 edges")
     ui.click("Saturn")
     ui.sees("← ORBITSTitan", card="Node")

@@ -39,12 +39,6 @@ def fixture_node(shared_node):
     return shared_node
 
 
-@pytest.fixture(name="graphs")
-def fixture_graphs(node):
-    if not node.client().call("COMMAND", "LIST", "FILTERBY", "PATTERN", "graph.query"):
-        pytest.skip("this node has no GRAPH.QUERY")
-
-
 @pytest.fixture(name="client", params=["resp2-bytes", "resp3-text", "async-resp2-text", "async-resp3-bytes"])
 def fixture_client(request, node):
     options = {"protocol": 3 if "resp3" in request.param else 2, "decode_responses": "text" in request.param, "socket_timeout": 100}

@@ -41,13 +41,8 @@ def test_vector_stores(node):
 
 
 @pytest.mark.parametrize("protocol", ["resp2", "resp3"])
-class TestRust:
-    def test_search(self, node, protocol):
-        cargo("test", "--locked", "--test=live", "--", "--skip=graph", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
-
-    @pytest.mark.usefixtures("graphs")
-    def test_graph(self, node, protocol):
-        cargo("test", "--locked", "--test=live", "graph", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
+def test_rust(node, protocol):
+    cargo("test", "--locked", "--test=live", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
 
 
 @pytest.mark.parametrize("source", ["crate", "git"])

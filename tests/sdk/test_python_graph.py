@@ -5,7 +5,7 @@ from moondb import GraphEdge, GraphNode, GraphPath, encode_vector
 
 from moonlib.packages import run_example
 
-pytestmark = [pytest.mark.full, pytest.mark.usefixtures("graphs")]
+pytestmark = pytest.mark.full
 
 
 def test_parameters_arrive_unchanged(client):
