@@ -13,6 +13,7 @@ static bool refill(struct run *r, const struct traversal *t, struct hops *h)
             uint32_t type = types.count > 0 ? run_name(r, types.at[h->list / 2]) : GRAPH_ANY;
             h->count = graph_scan_hops(r->c->txn, h->node, incoming, type, &h->cursor, h->batch,
                                        HOPS_BATCH);
+            if (t->prefetches) graph_prefetch(r->c->txn, h->batch, h->count);
             h->skips_loops = incoming && h->direction == DIRECTION_BOTH;
             if (!gctx_work(r->c, 4 + (size_t)h->count)) return false;
         }

@@ -48,6 +48,14 @@ const struct grecord *graph__record(const struct graph_txn *t, struct gvalue ent
     return slot != NULL ? graph__slot_record(slot, entity.type == GV_EDGE) : NULL;
 }
 
+void graph_prefetch(const struct graph_txn *t, const struct graph_hop *hops, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        const union gslot *slot = gslots_find(&t->now.entities[0], hops[i].node);
+        if (slot != NULL) __builtin_prefetch(slot->node.record);
+    }
+}
+
 static int by_id(const void *id, const void *created)
 {
     uint32_t a = *(const uint32_t *)id, b = ((const struct gcreated_edge *)created)->id;

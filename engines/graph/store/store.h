@@ -52,6 +52,9 @@ struct graph_hop {
 uint32_t graph_scan_hops(const struct graph_txn *t, uint32_t node, bool incoming, uint32_t type,
                          uint64_t *cursor, struct graph_hop *hops, uint32_t room);
 
+/* The labels or properties of these nodes are about to be read: lets their cache misses overlap. */
+void graph_prefetch(const struct graph_txn *t, const struct graph_hop *hops, uint32_t count);
+
 /* ---- range indexes, of nodes by label or of edges by type */
 struct graph_index_key {
     bool edges;
