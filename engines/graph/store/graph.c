@@ -38,7 +38,7 @@ struct graph *graph_new(void)
 {
     struct graph *g = mem_zalloc(MEM_ENGINE, sizeof *g);
     g->references = 1;
-    g->version.bytes = sizeof *g;
+    g->version.bytes = gblock_bytes(sizeof *g);
     graph__schema_changed(&g->version);
     return g;
 }
