@@ -50,6 +50,9 @@ struct search {
     uint32_t target, weight_key, cost_key;
     int64_t length_max, wanted, yielded; /* wanted 0: all of the least weight */
     double cost_max, least_weight;
+    /* The nodes within `radius` of the target, each with its best path from there; empty until a second path is wanted. */
+    struct gidset near_target;
+    double radius;
 };
 
 static uint32_t key_named(struct gctx *c, struct gvalue name)
@@ -119,6 +122,13 @@ static struct step step_along(const struct search *s, const struct step *from, s
                          from->cost + amount(s->c, hop.edge, s->cost_key)};
 }
 
+/* No path from this node to the target is lighter. */
+static double weight_left(const struct search *s, uint32_t node)
+{
+    const struct gid *near = gidset_find(&s->near_target, node);
+    return near != NULL ? ((const struct step_list *)near->item)->step->weight : s->radius;
+}
+
 /* Queues a copy, unless it is over a limit. */
 static bool offer(const struct search *s, struct gqueue *queue, struct step step)
 {
@@ -126,7 +136,9 @@ static bool offer(const struct search *s, struct gqueue *queue, struct step step
     struct step *copy = garray_zeroed(s->c, queue->pool, 1, sizeof *copy);
     if (copy == NULL) return false;
     *copy = step;
-    return gqueue_push(s->c, queue, (struct gqueued){step.weight, step.cost, step.length, copy});
+    return gqueue_push(
+        s->c, queue,
+        (struct gqueued){step.weight + weight_left(s, step.node), step.cost, step.length, copy});
 }
 
 static bool is_wanted(const struct search *s, const struct step *path)
@@ -191,7 +203,7 @@ static bool is_dominated(const struct search *s, const struct gidset *settled,
 static bool settle(struct gctx *c, struct gidset *settled, const struct step *path)
 {
     struct gid *node = gidset_add(c, settled, path->node);
-    struct step_list *l = gpool_alloc(c, settled->pool, sizeof *l);
+    struct step_list *l = garray_zeroed(c, settled->pool, 1, sizeof *l);
     if (node == NULL || l == NULL) return false;
     *l = (struct step_list){path, node->item};
     node->item = l;
@@ -211,24 +223,23 @@ static bool is_taken(struct gctx *c, const struct step_list *l, uint32_t edge)
     return l != NULL;
 }
 
-/* Dijkstra's algorithm, in `pool`. Under a limit a node may be settled several times. */
-static const struct step *best_of(const struct search *s, struct branch b, struct gpool *pool)
+/* A*, in the pool of `settled`. Under a limit a node may be settled several times. */
+static const struct step *best_of(const struct search *s, struct branch b, struct gidset *settled)
 {
-    struct gidset settled = {.pool = pool};
-    struct gqueue queue = {.pool = pool};
+    struct gqueue queue = {.pool = settled->pool};
     for (const struct step *step = b.prefix->previous; step != NULL; step = step->previous)
-        if (!settle(s->c, &settled, step)) return NULL;
+        if (!settle(s->c, settled, step)) return NULL;
     if (!offer(s, &queue, *b.prefix)) return NULL;
     for (struct gqueued best; gqueue_pop(s->c, &queue, &best);) {
         const struct step *path = best.item;
         if (path->node == s->target) return path;
-        if (is_dominated(s, &settled, path)) continue;
-        if (!settle(s->c, &settled, path)) return NULL;
+        if (is_dominated(s, settled, path)) continue;
+        if (!settle(s->c, settled, path)) return NULL;
         struct gfollow edges = {.types = &s->types, .direction = s->direction, .node = path->node};
         for (struct graph_hop hop; gfollow_next(s->c, &edges, &hop);) {
             if (path->length == b.prefix->length && is_taken(s->c, b.taken, hop.edge)) continue;
             struct step next = step_along(s, path, hop);
-            if (!is_dominated(s, &settled, &next) && !offer(s, &queue, next)) return NULL;
+            if (!is_dominated(s, settled, &next) && !offer(s, &queue, next)) return NULL;
         }
     }
     return NULL;
@@ -250,7 +261,7 @@ static const struct step *keep(struct gctx *c, const struct step *path, const st
 static bool add_branch(const struct search *s, struct gqueue *branches, struct branch b)
 {
     struct gpool pool = {0};
-    b.best = best_of(s, b, &pool);
+    b.best = best_of(s, b, &(struct gidset){.pool = &pool});
     if (b.best != NULL) b.best = keep(s->c, b.best, b.prefix);
     gpool_free(s->c, &pool);
     struct branch *copy = b.best != NULL ? gctx_alloc(s->c, sizeof *copy) : NULL;
@@ -258,6 +269,22 @@ static bool add_branch(const struct search *s, struct gqueue *branches, struct b
     *copy = b;
     return gqueue_push(s->c, branches,
                        (struct gqueued){b.best->weight, b.best->cost, b.best->length, copy});
+}
+
+/* One search backward from the target, after which each branch is searched almost straight toward it. */
+static bool measure_from_target(struct search *s)
+{
+    struct search back = *s;
+    if (s->direction != GDIRECTION_BOTH)
+        back.direction = s->direction == GDIRECTION_OUT ? GDIRECTION_IN : GDIRECTION_OUT;
+    back.start.node = s->target;
+    back.target = s->start.node;
+    back.length_max = INT64_MAX;
+    back.cost_max = HUGE_VAL;
+    const struct step *path =
+        best_of(&back, (struct branch){.prefix = &back.start}, &s->near_target);
+    if (path != NULL) s->radius = path->weight;
+    return !s->c->failed;
 }
 
 /* Yen's algorithm in Lawler's form: once the best path of a branch is out, the rest is split by where it leaves that path. */
@@ -272,6 +299,7 @@ bool gproc__pair_paths(struct gctx *c, struct gprocedure_call *call)
         const struct branch *b = next.item;
         if (!is_wanted(&s, b->best)) break;
         if (!yield_path(&s, b->best)) return false;
+        if (s.yielded == 1 && s.wanted != 1 && !measure_from_target(&s)) return false;
         for (const struct step *step = b->best; step != b->prefix && s.yielded != s.wanted;
              step = step->previous) {
             struct step_list *taken = gctx_alloc(c, sizeof *taken);
