@@ -1,5 +1,5 @@
 /* cluster/group.h: one member's part in keeping its group (a primary and its replicas) served: beats, leases, the
- * in-sync set, promotion. How it works for users: docs/failover.md; why it is safe: docs/adr/0031-replicas-promote-themselves.md.
+ * in-sync set, promotion. How it works for users: docs/failover.md; why it is safe: docs/adr/0019-replicas-promote-themselves.md.
  *
  * A state machine without clock, socket or disk, so that the node and the simulator run the same code. In: the
  * topology, beats, the data plane's report, the time. Out: beats, proposals to the control log, and orders for the

@@ -1,5 +1,5 @@
 /* cluster/membership.h: nodes that come, fail and go. All on the loop's thread. Why it works as it does:
- * docs/adr/0017-membership.md. */
+ * docs/adr/0016-membership.md. */
 #ifndef MOON_CLUSTER_MEMBERSHIP_H
 #define MOON_CLUSTER_MEMBERSHIP_H
 
