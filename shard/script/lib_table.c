@@ -212,7 +212,7 @@ static bool call_with_pair(lua_State *l)
     return false;
 }
 
-static int foreach (lua_State *l)
+static int foreach(lua_State *l)
 {
     luaL_checktype(l, 1, LUA_TTABLE);
     luaL_checktype(l, 2, LUA_TFUNCTION);

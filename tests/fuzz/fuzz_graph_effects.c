@@ -9,7 +9,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct record *r = engine_record_try_new(&graph_type, BYTES_LIT("k"), -1);
     uint64_t empty = value_digest(r);
-    if (engine_value_apply(engine_value_of(r), bytes_view(data, size)) != RC_OK) assert(value_digest(r) == empty);
+    if (engine_value_apply(engine_value_of(r), bytes_view(data, size)) != RC_OK)
+        assert(value_digest(r) == empty);
     struct record *copy = value_try_copy(r, BYTES_LIT("copy"));
     assert(value_check(r));
     assert(value_digest(copy) == value_digest(r));

@@ -50,13 +50,17 @@ static struct gvalue any_value(void)
 
 static bool change(struct gctx *c, bool shrinks)
 {
-    struct gvalue node = gv_node(below(graph_id_bound(c->txn, false) + 1)), edge = gv_edge(below(graph_id_bound(c->txn, true) + 1));
+    struct gvalue node = gv_node(below(graph_id_bound(c->txn, false) + 1)),
+                  edge = gv_edge(below(graph_id_bound(c->txn, true) + 1));
     struct gvalue entity = below(2) && graph_exists(c->txn, edge) ? edge : node;
     struct graph_property property = {below(2), any_value()};
     uint32_t name = below(NAMES), id, what = below(10);
     if (shrinks || what == 0) return entity.id == 0 || graph_delete(c, entity);
-    if (what < 4 || !graph_exists(c->txn, node)) return graph_create_node(c, &name, 1, &property, 1, &id);
-    if (what < 8) return graph_create_edge(c, (struct graph_edge){0, node.id, name}, &property, below(2), &id);
+    if (what < 4 || !graph_exists(c->txn, node))
+        return graph_create_node(c, &name, 1, &property, 1, &id);
+    if (what < 8)
+        return graph_create_edge(c, (struct graph_edge){0, node.id, name}, &property, below(2),
+                                 &id);
     if (what < 9) return graph_set_label(c, node.id, name, below(2));
     return graph_set_property(c, entity, name, below(4) ? any_value() : gv_null());
 }
@@ -64,7 +68,8 @@ static bool change(struct gctx *c, bool shrinks)
 static void statement(struct graph *g, struct graph *replica, uint32_t changes, bool shrinks)
 {
     struct gctx c = {.txn = graph_begin(g, true)};
-    struct graph_index_spec index = {.edges = below(2), .lenient = true, .label = BYTES_LIT("a"), .key = BYTES_LIT("a")};
+    struct graph_index_spec index = {
+        .edges = below(2), .lenient = true, .label = BYTES_LIT("a"), .key = BYTES_LIT("a")};
     for (uint32_t i = 0, id; i < 3 * NAMES; i++)
         assert_true(graph_name_add(&c, i % 3, bytes_view(&"abc"[i / 3], 1), &id));
     assert_true((below(8) ? graph_create_index : graph_drop_index)(&c, &index));
