@@ -43,6 +43,7 @@ enum cli_exit cli_ping(int argc, char **argv);
 enum cli_exit cli_pitr(int argc, char **argv);
 enum cli_exit cli_raft(int argc, char **argv);
 enum cli_exit cli_shell(int argc, char **argv);
+enum cli_exit cli_slots(int argc, char **argv);
 enum cli_exit cli_status(int argc, char **argv);
 enum cli_exit cli_top(int argc, char **argv);
 

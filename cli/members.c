@@ -39,6 +39,7 @@ static struct member read_line(struct peer *node, struct bytes line)
     snprintf(m.address, sizeof m.address, "%s:%u", t->host, t->port);
     m.failed = has_flag(word[2], "fail");
     m.slots = count_slots(line);
+    m.ranges = line;
     if (has_flag(word[2], "myself")) m.peer = node;
     return m;
 }

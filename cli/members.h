@@ -10,7 +10,8 @@ struct member {
     char address[300];
     bool failed;
     uint32_t slots;
-    struct peer *peer; /* NULL until member_peer() */
+    struct bytes ranges; /* as in CLUSTER NODES; until peer_forget() of the node that was asked */
+    struct peer *peer;   /* NULL until member_peer() */
     struct peer own;
 };
 struct members {

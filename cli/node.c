@@ -1,15 +1,18 @@
-/* moonctl node and failover: who is in the cluster, and planned changes of a group's primary. */
+/* moonctl node, failover and slots: who is in the cluster, and planned changes of who serves what. */
 #include <stdio.h>
 
 #include "cli/members.h"
 #include "cli/output.h"
+#include "cli/reshard.h"
 
 #define RETRY_S 0.2
+#define REMOVE_QUESTION "Remove the node from its cluster?"
 
 struct change {
     struct peer node;
     bool yes, dry_run;
     double wait_s;
+    const char *ranges, *to; /* slots move */
 };
 
 static enum cli_exit list(const struct change *c, struct members *members)
@@ -111,6 +114,86 @@ static enum cli_exit drain(const struct change *c, struct members *members)
     return show_result("nothing to hand over", primary != NULL ? primary : members->self);
 }
 
+/* Frees the plan. `question`: asked even if no slot moves; NULL: none. */
+static enum cli_exit carry_out(const struct change *c, struct reshard *plan, const char *question)
+{
+    enum cli_exit code = CLI_OK;
+    if ((reshard_show(plan) > 0 || question != NULL) && !c->dry_run)
+        code = c->yes || cli_confirm(question != NULL ? question : "Move them?") ? reshard_run(plan)
+                                                                                 : CLI_REFUSED;
+    reshard_free(plan);
+    return code;
+}
+
+static enum cli_exit balance(const struct change *c, struct members *members,
+                             const struct member *leaving)
+{
+    struct reshard *plan = reshard_new(members);
+    if (reshard_balance(plan, leaving))
+        return carry_out(c, plan, leaving != NULL ? REMOVE_QUESTION : NULL);
+    reshard_free(plan);
+    return cli_fail(CLI_REFUSED, "CLUSTER MEET adds one.", "no other primary could take the slots");
+}
+
+static enum cli_exit rebalance(const struct change *c, struct members *members)
+{
+    return balance(c, members, NULL);
+}
+
+static enum cli_exit move_slots(const struct change *c, struct members *members)
+{
+    struct member *to = NULL;
+    EACH_MEMBER (m, members) {
+        if (strcmp(m->id, c->to) == 0 || strcmp(m->address, c->to) == 0) to = m;
+    }
+    if (to == NULL || to->primary_id[0] != 0)
+        return cli_fail(CLI_NOT_FOUND, "`moonctl node list` shows addresses and ids.",
+                        "%s is no primary of this cluster", c->to);
+    struct reshard *plan = reshard_new(members);
+    bool valid = reshard_set(plan->to, bytes_of(c->ranges), ',', to);
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        valid &= plan->to[slot] == NULL || plan->from[slot] != NULL;
+    if (valid) return carry_out(c, plan, NULL);
+    reshard_free(plan);
+    return cli_fail(CLI_USAGE, "Slots are 0 to 16383, written like 0-99,200.",
+                    "\"%s\" is no list of slots that have an owner", c->ranges);
+}
+
+/* CLUSTER RESET would give up slots, and is refused until the keys of those that have left are purged. */
+static enum cli_exit leave(const struct change *c, struct peer *node)
+{
+    for (double deadline_s = cli_now_s() + c->wait_s;; cli_sleep(RETRY_S)) {
+        struct members now = members_read(node, false);
+        const struct resp_value *answer =
+            now.self->slots == 0 ? PEER_TRY(node, "CLUSTER", "RESET", "HARD") : NULL;
+        members_free(&now);
+        if (answer != NULL && answer->type != RESP_ERROR) return peer_check(node);
+        struct bytes why = answer != NULL ? answer->text : BYTES_LIT("it still has slots");
+        if (cli_now_s() > deadline_s || cli_interrupted)
+            return cli_fail(CLI_TIMEOUT, "Run the command again.", "%s is still a member: %.*s",
+                            node->address, BYTES_ARG(why));
+    }
+}
+
+static enum cli_exit remove_node(const struct change *c, struct members *members)
+{
+    struct member *self = members->self;
+    EACH_MEMBER (m, members) {
+        if (members_primary_of(members, m) == self)
+            return cli_fail(
+                CLI_REFUSED,
+                "Remove the replica first, or let it take over with `moonctl node drain`.",
+                "%s has the replica %s", self->address, m->address);
+    }
+    enum cli_exit code = self->slots > 0 ? balance(c, members, self)
+                                         : carry_out(c, reshard_new(members), REMOVE_QUESTION);
+    if (code != CLI_OK || c->dry_run) return code;
+    code = leave(c, self->peer);
+    if (code == CLI_OK)
+        fprintf(stderr, "%s has left the cluster and may be stopped.\n", self->address);
+    return code;
+}
+
 typedef enum cli_exit action(const struct change *c, struct members *members);
 
 static enum cli_exit run(struct change *c, action *act)
@@ -140,9 +223,10 @@ enum cli_exit cli_node(int argc, char **argv)
     struct change c = {.node = PEER("node"), .wait_s = 30};
     const struct args_option options[] = {CHANGE_OPTIONS(&c)};
     struct args args =
-        ARGS("moonctl node list|drain [OPTION…]", options,
+        ARGS("moonctl node list|drain|remove [OPTION…]", options,
              "list shows the members of the cluster as this node knows them.\n"
              "drain prepares the node for a stop: if it is a primary, a replica takes over.\n"
+             "remove moves its slots to the other primaries and takes it out of the cluster.\n"
              "\nexamples:\n"
              "  moonctl node list\n"
              "  moonctl node drain -h 10.0.0.5 --dry-run\n"
@@ -151,7 +235,40 @@ enum cli_exit cli_node(int argc, char **argv)
     enum cli_exit code;
     if (!args_read(&args, argc, argv, &word, 1, &code)) return code;
     int chosen = args_action(&args, word);
-    return chosen < 0 ? CLI_USAGE : run(&c, chosen == 0 ? list : drain);
+    return chosen < 0 ? CLI_USAGE : run(&c, chosen == 0 ? list : chosen == 1 ? drain : remove_node);
+}
+
+enum cli_exit cli_slots(int argc, char **argv)
+{
+    struct change c = {.node = PEER("slots")};
+    const struct args_option options[] = {
+        {.name = "to",
+         .kind = ARGS_TEXT,
+         .target = &c.to,
+         .value = "NODE",
+         .help = "address or id of the primary that gets the slots"},
+        CONSENT_OPTIONS(&c),
+        PEER_OPTIONS(&c.node),
+        OUTPUT_OPTIONS};
+    struct args args =
+        ARGS("moonctl slots move|rebalance [SLOTS] [OPTION…]", options,
+             "move gives slots with their keys to one primary.\n"
+             "rebalance gives every primary an equal number of slots, new ones included.\n"
+             "Clients go on meanwhile. Ctrl-C cancels; what has moved stays.\n"
+             "\nexamples:\n"
+             "  moonctl slots move 0-999,5000 --to 10.0.0.7:6379\n"
+             "  moonctl slots rebalance --dry-run\n"
+             "  moonctl slots rebalance --yes\n");
+    const char *words[2];
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, words, 2, &code)) return code;
+    int chosen = args_action(&args, words[0]);
+    if (chosen < 0) return CLI_USAGE;
+    c.ranges = words[1];
+    if ((chosen == 0) != (c.ranges != NULL) || (chosen == 0) != (c.to != NULL))
+        return cli_fail(CLI_USAGE, args.usage,
+                        "move needs slots and --to; rebalance takes neither");
+    return run(&c, chosen == 0 ? move_slots : rebalance);
 }
 
 enum cli_exit cli_failover(int argc, char **argv)

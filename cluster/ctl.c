@@ -30,7 +30,7 @@ struct topo_id ctl__find_me(const struct ctl *c)
 void ctl__show_map(struct ctl *c)
 {
     struct slotmap *map;
-    if (c->starting || c->opts.on_map == NULL || c->shown == topology_map_version(c->t)) return;
+    if (c->starting || c->opts.on_map == NULL || c->shown == slotmap_changed(c->t)) return;
     if (ctl_is_forgotten(c)) return; /* clients that still ask it get the last map */
     if (slotmap_build(c->t, &map) != RC_OK) {
         log_warning("cluster", "no memory for a new slot map: the old one stays for now");
@@ -38,7 +38,7 @@ void ctl__show_map(struct ctl *c)
     }
     if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c); /* CLUSTER RESET HARD */
     map->unconfirmed = ctl_life(c) == 0;
-    c->shown = map->map_version;
+    c->shown = slotmap_changed(c->t);
     c->opts.on_map(c->opts.ctx, map, slotmap_node_find(map, c->me));
 }
 

@@ -24,6 +24,7 @@ enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_
 void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
                  struct cluster_client client, struct reply *r)
 {
+    uint16_t group = m->group_of[slot];
     switch (route) {
     case ROUTE_HERE:
         assert(false && "no error");
@@ -40,11 +41,15 @@ void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
     case ROUTE_DOWN_WRITE:
         reply_error(r, "CLUSTERDOWN The cluster is down and only accepts read commands");
         return;
+    case ROUTE_ASK:
+        for (uint32_t i = 0; i < m->marks_count; i++)
+            if (m->marks[i].slot == slot) group = slotmap_group_find(m, m->marks[i].migrating_to);
+        break;
     case ROUTE_MOVED:
         break;
     }
-    const struct topo_node_info *to = &m->nodes[slotmap_owner(m, slot)->primary].info;
+    const struct topo_node_info *to = &m->nodes[m->groups[group].primary].info;
     struct bytes host = cluster_host_for(client, to);
-    reply_errorf(r, "MOVED %u %.*s:%u", slot, (int)host.len,
+    reply_errorf(r, "%s %u %.*s:%u", route == ROUTE_ASK ? "ASK" : "MOVED", slot, (int)host.len,
                  host.len > 0 ? (const char *)host.data : "", cluster_port_for(client, to));
 }

@@ -13,6 +13,7 @@ enum route {
     ROUTE_DOWN,       /* not all slots are served */
     ROUTE_DOWN_WRITE, /* … and this is a write: reads are allowed */
     ROUTE_MOVED,      /* another node is the primary of the slot */
+    ROUTE_ASK,        /* the slot is marked as migrating, and the keys have left */
 };
 struct route_rules {
     bool full_coverage;   /* cluster-require-full-coverage */

@@ -11,7 +11,7 @@ static_assert(TOPOLOGY_GROUPS_MAX < SLOTMAP_NONE, "an index is 16 bits");
 /* ---- sizes */
 
 struct sizes {
-    size_t nodes, groups, members, ranges, marks, text;
+    size_t nodes, groups, members, ranges, marks, text, migration_bytes;
 };
 
 static struct sizes sizes_of(const struct topology *t)
@@ -28,6 +28,11 @@ static struct sizes sizes_of(const struct topology *t)
         s.members += topology_group_at(t, i)->members_count;
     for (uint32_t from = 0; topology_next_range(t, from, &range, &owner); from = range.last + 1u)
         s.ranges++;
+    for (uint32_t i = 0; i < topology_migrations(t); i++) {
+        const struct topo_migration *m = topology_migration_at(t, i);
+        s.migration_bytes += sizeof *m + m->ranges_count * sizeof *m->ranges + sizeof(uint64_t);
+        s.text += m->reason.len;
+    }
     return s;
 }
 
@@ -130,6 +135,30 @@ static void fill_ranges(struct filler *f)
     }
 }
 
+static void fill_migrations(struct filler *f, uint8_t **at)
+{
+    f->m->migrations_count = topology_migrations(f->t);
+    struct topo_migration *to = take(at, f->m->migrations_count * sizeof *to);
+    f->m->migrations = to;
+    for (uint32_t i = 0; i < f->m->migrations_count; i++, to++) {
+        *to = *topology_migration_at(f->t, i);
+        size_t bytes = to->ranges_count * sizeof *to->ranges;
+        to->ranges = memcpy(take(at, bytes), to->ranges, bytes);
+        to->reason = copy_text(f, to->reason);
+        to->position = bytes_view(NULL, 0);
+    }
+}
+
+uint64_t slotmap_changed(const struct topology *t)
+{
+    uint64_t last = topology_map_version(t);
+    for (uint32_t i = 0; i < topology_migrations(t); i++) {
+        uint64_t changed = topology_migration_at(t, i)->changed;
+        if (changed > last) last = changed;
+    }
+    return last;
+}
+
 enum rc slotmap_build(const struct topology *t, struct slotmap **out)
 {
     struct sizes s = sizes_of(t);
@@ -137,7 +166,7 @@ enum rc slotmap_build(const struct topology *t, struct slotmap **out)
     size_t bytes = sizeof *f.m + s.nodes * sizeof *f.nodes + s.groups * sizeof *f.groups +
                    s.members * sizeof *f.members +
                    s.ranges * (sizeof *f.ranges + sizeof *f.rising) + s.marks * sizeof *f.marks +
-                   s.text + sizeof(uint64_t) * 7; /* to be aligned */
+                   s.text + s.migration_bytes + sizeof(uint64_t) * 7; /* to be aligned */
     f.t = t;
     f.m = mem_try_alloc(MEM_CLUSTER, bytes);
     if (f.m == NULL) return RC_NOMEM;
@@ -149,6 +178,7 @@ enum rc slotmap_build(const struct topology *t, struct slotmap **out)
     f.m->members = f.members = take(&at, s.members * sizeof *f.members);
     f.m->rising = f.rising = take(&at, s.ranges * sizeof *f.rising);
     f.text = take(&at, s.text);
+    fill_migrations(&f, &at);
     assert((size_t)(at - (uint8_t *)f.m) <= bytes);
     atomic_init(&f.m->references, 1);
     f.m->bytes = bytes;

@@ -32,7 +32,7 @@ struct slotmap {
     uint64_t version, map_version;
     struct topo_cluster_id cluster_id;
     uint16_t group_of[SLOT_COUNT]; /* SLOTMAP_NONE: unowned */
-    uint32_t nodes_count, groups_count, ranges_count, marks_count;
+    uint32_t nodes_count, groups_count, ranges_count, marks_count, migrations_count;
     uint32_t slots_count; /* owned ones */
     uint32_t slots_up;    /* … whose primary is not down */
     bool unconfirmed;     /* what a restarted node knew before: it may not serve by it */
@@ -43,8 +43,11 @@ struct slotmap {
     const struct topo_range *ranges;    /* those of group 0, rising, then of group 1 … */
     const uint16_t *rising;             /* all ranges in rising order: indexes of ranges */
     const struct topo_slot_marks *marks;
+    const struct topo_migration *migrations; /* open and recent ones, without positions */
 };
 
+/* The last entry that changed what a map shows, steps of migrations included. */
+uint64_t slotmap_changed(const struct topology *t);
 /* With one reference. RC_NOMEM. */
 MUST_CHECK enum rc slotmap_build(const struct topology *t, struct slotmap **out);
 /* Both from any thread. */

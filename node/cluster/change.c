@@ -31,10 +31,30 @@ static void finish(struct running *r, const char *error)
     cluster_answer(&r->answer);
 }
 
+/* Tools tell several nodes of one slot's new owner, and the map of this one may have been behind. NULL: no error. */
+static const char *judge_refusal(const struct cluster_change *change, const struct topology *t,
+                                 const char *text)
+{
+    const struct topo_slot_assign *a = &change->assign;
+    if (change->type != TOPO_SLOT_ASSIGN || a->ranges_count != 1 ||
+        a->ranges[0].first != a->ranges[0].last)
+        return text;
+    const struct topo_group *owner = topology_owner(t, a->ranges[0].first);
+    if (owner == NULL) return text;
+    if (topo_id_is_none(a->group)) return topo_id_equal(owner->id, a->expect_owner) ? text : NULL;
+    if (!change->sets_owner) return text;
+    if (topo_id_equal(owner->id, a->group)) return NULL;
+    return "The slot has another owner: mark it as IMPORTING and MIGRATING, move its keys, and "
+           "send this to the target first";
+}
+
 static void entry_done(struct ctl_call *call, const struct ctl_result *result)
 {
-    finish(container_of(call, struct running, entry_call),
-           result->outcome == CTL_APPLIED ? NULL : result->text);
+    struct running *r = container_of(call, struct running, entry_call);
+    if (result->outcome == CTL_REFUSED)
+        finish(r, judge_refusal(&r->change, ctl_topology(call->ctl), result->text));
+    else
+        finish(r, result->outcome == CTL_APPLIED ? NULL : result->text);
 }
 
 static void membership_done(struct membership_call *call, const char *error)
@@ -89,6 +109,10 @@ static void reply(struct call *c, void *arg, const struct bytes *parts, uint32_t
     (void)count;
     if (r->failed)
         reply_error(c->reply, r->text);
+    else if (r->change.as_bulk)
+        reply_bulk_text(c->reply, r->text);
+    else if (r->change.as_count)
+        reply_i64(c->reply, 1);
     else
         reply_status(c->reply, r->text);
     buf_free(&r->ranges);
@@ -109,6 +133,10 @@ void cluster_change(struct call *c, const struct cluster_change *change)
         buf_add(&r->ranges, change->assign.ranges,
                 change->assign.ranges_count * sizeof(struct topo_range));
         r->change.assign.ranges = (const void *)r->ranges.data;
+    } else if (change->type == TOPO_MIG_PLAN) {
+        buf_add(&r->ranges, change->plan.ranges,
+                change->plan.ranges_count * sizeof(struct topo_range));
+        r->change.plan.ranges = (const void *)r->ranges.data;
     }
     worker_ask(c, 0, begin, reply, r);
 }

@@ -12,13 +12,18 @@ struct cluster_change {
     uint32_t type; /* of an entry */
     union {
         struct topo_slot_assign assign;
+        struct topo_slot_mark mark;
+        struct topo_mig_plan plan;
+        struct topo_mig_abort abort; /* with a static reason */
         struct topo_group_epoch epoch;
         struct topo_replica_add replica;
         struct bus_address meet;
         struct topo_id forget;
         bool reset_id;
     };
-    const char *status; /* the reply; NULL: OK */
+    const char *status;     /* the reply; NULL: OK */
+    bool as_bulk, as_count; /* instead: the status as a bulk string; the number 1 */
+    bool sets_owner;        /* SETSLOT NODE: no error if the slot turns out to have that owner */
 };
 
 /* Replies later. All that `change` points to is copied. */

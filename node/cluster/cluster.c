@@ -6,6 +6,7 @@
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 #include "node/commands.h"
+#include "node/slots/slots.h"
 #include "shard/base/log.h"
 #include "shard/script/script.h"
 
@@ -36,6 +37,7 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
     (void)pthread_mutex_unlock(&newest.lock);
     slotmap_release(old);
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
+    slots_wake();
 }
 
 void cluster__tell_worker0(void)
@@ -205,6 +207,13 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     return r;
 }
 
+/* Of a command inside a script or an EXEC, which slots_admit() has let in as a whole. */
+static enum route route_inside(struct worker *w, const struct request *rq, uint16_t *slot_out)
+{
+    enum route r = route(w, rq, slot_out);
+    return r == ROUTE_MOVED && slots_is_importing(w, *slot_out) ? ROUTE_HERE : r;
+}
+
 struct cluster_client cluster_client_of(const struct conn *c)
 {
     return (struct cluster_client){.endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
@@ -233,8 +242,10 @@ bool cluster_admits(const struct conn *c, const struct request *rq, struct reply
 const char *cluster_refuses_script(struct worker *w, const struct request *rq, uint16_t *slot)
 {
     uint16_t own = SLOTMAP_NONE;
+    const char *why = slots_moving[w->index] ? slots_refuses_script(w, rq) : NULL;
+    if (why != NULL) return why;
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return NULL;
-    switch (route(w, rq, &own)) {
+    switch (route_inside(w, rq, &own)) {
     case ROUTE_HERE:
         break;
     case ROUTE_DOWN_WRITE:
@@ -243,6 +254,7 @@ const char *cluster_refuses_script(struct worker *w, const struct request *rq, u
         return "Script attempted to execute a command while the cluster is down";
     case ROUTE_UNSERVED:
     case ROUTE_CROSSSLOT:
+    case ROUTE_ASK:
     case ROUTE_MOVED:
         return "Script attempted to access a non local key in a cluster node";
     }
@@ -258,7 +270,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     struct worker *w = c->worker;
     uint16_t own = *slot;
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return true;
-    enum route r = route(w, rq, &own);
+    enum route r = route_inside(w, rq, &own);
     if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot) r = ROUTE_CROSSSLOT;
     if (r != ROUTE_HERE) {
         route_reply(r, w->map, own, cluster_client_of(c), reply);

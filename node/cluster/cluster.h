@@ -61,6 +61,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
                          struct reply *reply);
 /* The same of a command that a script calls: why not, in Redis's words, or NULL. *slot as above; slot NULL: any. */
 const char *cluster_refuses_script(struct worker *w, const struct request *rq, uint16_t *slot);
+bool cluster_is_on(struct call *c); /* false: replied */
 /* Keys of database 0 on all shards. */
 uint64_t cluster_keys(void);
 void cluster_self(struct ctl_self *out);           /* by the settings */

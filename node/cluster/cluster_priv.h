@@ -7,7 +7,6 @@
 void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me);
 uint64_t cluster__offset(void);
 void cluster__show_links(struct reply *r);
-bool cluster__is_on(struct call *c); /* false: replied */
 void cluster__reply_usage(struct call *c);
 void cluster__find_specs(void);
 void cluster__tell_worker0(void); /* any thread: it looks at its answers */

@@ -7,7 +7,10 @@
 #include "node/cluster/change.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/commands.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
 #include "node/flow/flow.h"
+#include "node/slots/slots.h"
 #include "node/text.h"
 #include "shard/rt/sock.h"
 
@@ -290,6 +293,42 @@ static void change_set(struct call *c, bool del, const struct slot_set *set)
         assign(c, set, no_group.id, group_of(c)->id);
 }
 
+static bool is_marked(const struct call *c, uint16_t slot)
+{
+    const struct worker *w = call_conn(c)->worker;
+    return slots_is_importing(w, slot) || slots_is_migrating(w, slot);
+}
+
+static bool holds_keys(const struct call *c, uint16_t slot)
+{
+    if (!barrier_begin(call_conn(c)->worker)) return true;
+    bool holds = db_slot_count(node.workers[slot_shard(slot, node.shards)]->shard.ks, 0, slot) > 0;
+    barrier_end();
+    return holds;
+}
+
+static void set_slot_node(struct call *c, uint16_t slot, const struct slotmap_node *to);
+
+/* `redis-cli --cluster fix` claims a slot by DELSLOTS and ADDSLOTS in one MULTI, which is one change of owner here. Then it
+ * sends DELSLOTS to the other nodes that have keys of the slot, to correct their view. False: this is neither. */
+static bool settles_owner(struct call *c, bool del, uint16_t slot)
+{
+    struct request other;
+    const struct slotmap_group *owner = slotmap_owner(map_of(c), slot);
+    if (owner == NULL) return false;
+    bool claims = multi_neighbour(call_conn(c), del ? 1 : -1, &other) && other.argc == 3 &&
+                  strcmp(other.spec->name, del ? "ADDSLOTS" : "DELSLOTS") == 0 &&
+                  bytes_equal(other.argv[2], c->argv[2]);
+    if (claims && !del)
+        set_slot_node(c, slot, me_of(c));
+    else if (claims || (del && owner != group_of(c) && !map_of(c)->nodes[owner->primary].down &&
+                        holds_keys(c, slot)))
+        reply_ok(c->reply);
+    else
+        return false;
+    return true;
+}
+
 static void change_slots(struct call *c, bool del)
 {
     struct slot_set set = {{0}};
@@ -297,6 +336,7 @@ static void change_slots(struct call *c, bool del)
     if (!is_on(c)) return;
     for (uint32_t i = 2; i < c->argc; i++)
         if (!parse_slot(c, i, &slot)) return;
+    if (c->argc == 3 && settles_owner(c, del, slot)) return;
     for (uint32_t i = 2; i < c->argc; i++)
         if (!parse_slot(c, i, &slot) || !take_range(c, del, slot, slot, &set)) return;
     change_set(c, del, &set);
@@ -375,7 +415,11 @@ static void reply_usage(struct call *c)
 
 /* ---- SETSLOT */
 
-#define ERR_NO_MIGRATION "ERR moving a slot between two nodes is not supported yet"
+static void mark_slot(struct call *c, uint16_t slot, uint8_t mark, struct topo_id peer)
+{
+    cluster_change(c, &(struct cluster_change){.type = TOPO_SLOT_MARK,
+                                               .mark = {slot, mark, group_of(c)->id, peer}});
+}
 
 static void reply_bad_setslot(struct call *c)
 {
@@ -386,34 +430,49 @@ static void reply_bad_setslot(struct call *c)
 static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
 {
     bool mine = map_of(c)->group_of[slot] == me_of(c)->group;
+    uint16_t peer = find_node(c, c->argv[4]);
     if (migrating && !mine)
         reply_errorf(c->reply, "ERR I'm not the owner of hash slot %u", slot);
     else if (!migrating && mine)
         reply_errorf(c->reply, "ERR I'm already the owner of hash slot %u", slot);
-    else if (find_node(c, c->argv[4]) == SLOTMAP_NONE)
+    else if (peer == SLOTMAP_NONE)
         reply_errorf(c->reply, "ERR I don't know about node %.*s", shown_len(c->argv[4]),
                      (const char *)c->argv[4].data);
-    else if (find_node(c, c->argv[4]) != call_conn(c)->worker->map_me)
-        reply_error(c->reply, ERR_NO_MIGRATION);
+    else if (is_replica(c, &map_of(c)->nodes[peer]))
+        reply_error(c->reply, "ERR Target node is not a master");
     else
-        reply_errorf(c->reply, "ERR hash slot %u: both groups are the same", slot);
+        mark_slot(c, slot, migrating ? TOPO_MIGRATING : TOPO_IMPORTING,
+                  group_at(c, &map_of(c)->nodes[peer])->id);
 }
 
-static void set_slot_node(struct call *c, uint16_t slot)
+/* Only the two ends of a move may take a slot from a live owner. Tools tell all nodes, whose maps may be behind: for the
+ * others the entry expects the new owner, and so merely confirms it. */
+static void set_slot_node(struct call *c, uint16_t slot, const struct slotmap_node *to)
 {
-    if (!known_node(c, c->argv[4])) return;
-    const struct slotmap_node *to = &map_of(c)->nodes[find_node(c, c->argv[4])];
-    const struct slotmap_group *owner = slotmap_owner(map_of(c), slot);
-    struct slot_set set = {{0}};
-    set_add(&set, slot);
-    if (is_replica(c, to))
+    const struct slotmap_group *owner = slotmap_owner(map_of(c), slot), *next = group_at(c, to);
+    const struct topo_range range = {slot, slot};
+    struct topo_slot_assign a = {&range, 1, next->id, next->id};
+    bool claims = call_conn(c)->in_exec && to == me_of(c) && holds_keys(c, slot);
+    if (owner != NULL && (claims || is_marked(c, slot) || map_of(c)->nodes[owner->primary].down))
+        a.expect_owner = owner->id;
+    if (is_replica(c, to) || next == &no_group)
         reply_error(c->reply, "ERR Target node is not a master");
-    else if (owner == group_at(c, to))
+    else if (owner == next && !is_marked(c, slot))
         reply_ok(c->reply);
-    else if (owner == NULL || map_of(c)->nodes[owner->primary].down)
-        assign(c, &set, (owner != NULL ? owner : &no_group)->id, group_at(c, to)->id);
+    else if (owner == group_of(c) && owner != next && holds_keys(c, slot))
+        reply_errorf(c->reply,
+                     "ERR Can't assign hashslot %u to a different node while I still hold keys for "
+                     "this hash slot.",
+                     slot);
     else
-        reply_error(c->reply, ERR_NO_MIGRATION);
+        cluster_change(
+            c, &(struct cluster_change){.type = TOPO_SLOT_ASSIGN, .assign = a, .sets_owner = true});
+}
+
+static void set_slot_named(struct call *c, uint16_t slot)
+{
+    if (known_node(c, c->argv[4]))
+        set_slot_node(c, slot, &map_of(c)->nodes[find_node(c, c->argv[4])]);
 }
 
 static void run_setslot(struct call *c)
@@ -428,11 +487,13 @@ static void run_setslot(struct call *c)
     else if (c->argc == 5 && bytes_is(action, "importing"))
         set_slot_peer(c, slot, false);
     else if (c->argc == 5 && bytes_is(action, "node"))
-        set_slot_node(c, slot);
-    else if (c->argc == 4 && bytes_is(action, "stable"))
-        reply_ok(c->reply); /* no slot is marked */
-    else
+        set_slot_named(c, slot);
+    else if (c->argc != 4 || !bytes_is(action, "stable"))
         reply_bad_setslot(c);
+    else if (is_marked(c, slot))
+        mark_slot(c, slot, TOPO_STABLE, no_group.id);
+    else
+        reply_ok(c->reply);
 }
 
 /* ---- epochs */
@@ -469,8 +530,10 @@ static void run_bumpepoch(struct call *c)
     uint64_t epoch = group_of(c)->epoch;
     char still[32];
     (void)snprintf(still, sizeof still, "STILL %llu", (unsigned long long)epoch);
+    /* A claim earlier in this EXEC is not in the map yet, and raises the epoch by one. */
+    bool may_have_claimed = call_conn(c)->in_exec && map_of(c)->nodes_count > 1;
     if (epoch == 0 || epoch < map_of(c)->epoch)
-        set_epoch(c, map_of(c)->epoch + 1, false);
+        set_epoch(c, map_of(c)->epoch + 1 + may_have_claimed, false);
     else
         reply_status(c->reply, still);
 }
@@ -569,7 +632,7 @@ static void run_replicate(struct call *c)
         cluster_change(c, &(struct cluster_change){.type = TOPO_REPLICA_ADD, .replica = add});
 }
 
-bool cluster__is_on(struct call *c)
+bool cluster_is_on(struct call *c)
 {
     return is_on(c);
 }
@@ -590,7 +653,9 @@ static void run_readwrite(struct call *c)
 
 static void run_asking(struct call *c)
 {
-    if (is_on(c)) reply_ok(c->reply); /* for slots that are imported: there are none */
+    if (!is_on(c)) return;
+    slots_asking(call_conn(c));
+    reply_ok(c->reply);
 }
 
 static void run_help(struct call *c)
@@ -641,6 +706,14 @@ static void run_help(struct call *c)
         "    Reset current node (default: soft).",
         "SET-CONFIG-EPOCH <epoch>",
         "    Set config epoch of current node.",
+        "MIGRATESLOTS SLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...] NODE <id>",
+        "    Move slots of this node with their keys to another node.",
+        "GETSLOTMIGRATIONS",
+        "    List the running and recent migrations of this node.",
+        "CANCELSLOTMIGRATIONS",
+        "    Cancel the running migration of this node.",
+        "MIGRATION (IMPORT <start slot> <end slot> [...]|STATUS [ID <id>]|CANCEL (ID <id>|ALL))",
+        "    The same three, sent to the node that gets the slots.",
         "SETSLOT <slot> (IMPORTING <node-id>|MIGRATING <node-id>|STABLE|NODE <node-id>)",
         "    Set slot state.",
         "REPLICAS <node-id>",

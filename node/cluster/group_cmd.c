@@ -107,7 +107,7 @@ static void failover_arrives(struct loop_post *post, struct loop *l)
 static void run_failover(struct call *c)
 {
     struct group_command g = {.post.run = failover_arrives, .request = GROUP_HANDOVER};
-    if (!cluster__is_on(c)) return;
+    if (!cluster_is_on(c)) return;
     if (c->argc == 3 && bytes_is(c->argv[2], "force")) g.request = GROUP_FORCE;
     if (c->argc == 3 && bytes_is(c->argv[2], "takeover")) g.request = GROUP_TAKEOVER;
     if (c->argc > 3)
@@ -227,7 +227,7 @@ static void run_group(struct call *c)
 {
     struct group_command g = {.post.run = info_arrives};
     const char *error = NULL;
-    if (!cluster__is_on(c)) return;
+    if (!cluster_is_on(c)) return;
     if (bytes_is(c->argv[2], "mode") && c->argc > 3) {
         g.post.run = mode_arrives;
         error = parse_mode(c, &g.mode);

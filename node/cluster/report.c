@@ -127,6 +127,8 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
                              .messages_count = 1};
     (void)pthread_mutex_lock(&lock);
     v.control = newest.control;
+    for (uint32_t i = 0; i < m->migrations_count; i++)
+        v.control.migrations += m->migrations[i].state < TOPO_MIG_DONE;
     *messages = newest.messages;
     const struct seen *seen = (const void *)newest.nodes.data;
     for (size_t i = 0; i < newest.nodes.len / sizeof *seen; i++) {

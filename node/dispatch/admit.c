@@ -11,6 +11,7 @@
 #include "node/pubsub/heed.h"
 #include "node/replication/failover.h"
 #include "node/replication/role.h"
+#include "node/slots/slots.h"
 #include "shard/base/log.h"
 
 #define NO_DEBUG                                                                                   \
@@ -87,6 +88,10 @@ static void refuse_browser(struct conn *c)
 /* In cluster mode. False: replied. */
 static bool is_served_here(struct conn *c, const struct request *rq)
 {
+    if (unlikely(slots_moving[c->worker->index])) {
+        enum slots_verdict verdict = slots_admit(c, rq);
+        if (verdict != SLOTS_ROUTE) return verdict == SLOTS_ASKED && flow_admits(c->worker, c, rq);
+    }
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);

@@ -48,6 +48,8 @@ void multi_join_drop(struct join *j);
 /* If rq, which c has sent, is an EXEC that will run: all that it runs, in order. */
 typedef void multi_visit(struct conn *c, const struct request *rq, void *ctx);
 void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *each, void *ctx);
+/* In a command about the connection that an EXEC runs: the one so many places from it. False: there is none. */
+bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
 /* ---- what scripts of any shard ask of the node */
 /* Any data command, by its spread, while the other shards are paused; also for those of scripts. */

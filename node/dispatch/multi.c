@@ -716,6 +716,19 @@ void multi__element_due(struct conn *c)
     conn_pend_at(c, c->exec_pend)->join->left++;
 }
 
+bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
+{
+    if (!c->in_exec) return false;
+    const struct join *j = conn_pend_at(c, c->exec_pend)->join;
+    int64_t place = (int64_t)c->exec_element + distance;
+    size_t at = sizeof(struct body);
+    if (place < 0 || place >= j->count) return false;
+    while (place-- > 0)
+        at += entry_at(&j->body, at)->bytes;
+    *out = request_of(c->worker, entry_at(&j->body, at));
+    return true;
+}
+
 static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct entry *e)
 {
     struct worker *w = c->worker;

@@ -81,6 +81,10 @@ static bool gather(struct migration *m)
             add_restore(m, m->keys[i], expire_ms, v.text);
             m->state[i] = KEY_SENT;
         } else if (m->state[i] == KEY_SENT) {
+            if (m->cluster) {
+                LINK_ADD(&m->there, BYTES_LIT("CLIENT"), BYTES_LIT("REPLY"), BYTES_LIT("SKIP"));
+                LINK_ADD(&m->there, BYTES_LIT("ASKING"));
+            }
             LINK_ADD(&m->there, BYTES_LIT("DEL"), m->keys[i]);
         } else {
             m->state[i] = KEY_OUT;

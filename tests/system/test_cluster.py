@@ -398,9 +398,9 @@ def test_transactions(pair):
             c.call("CONFIG", "SET", "cluster-require-full-coverage", "yes")
 
 
-def test_help_is_redis_with_two_more_commands(pair):
+def test_help_is_redis_with_more_commands(pair):
     theirs, ours = [server.client().call("CLUSTER", "HELP") for server in pair]
-    for added in (b"MYSHARDID", b"GROUP"):
+    for added in (b"MYSHARDID", b"GROUP", b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS", b"MIGRATION"):
         at = [line.split()[0] for line in ours].index(added)
         del ours[at:at + 2]
     assert ours == theirs

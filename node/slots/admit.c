@@ -1,0 +1,252 @@
+/* What becomes of a request while its slot moves: it runs, waits, or gets ASK, TRYAGAIN or MOVED. */
+#include "node/acl/acl.h"
+#include "node/dispatch/block.h"
+#include "node/dispatch/borrow.h"
+#include "node/dispatch/dispatch.h"
+#include "node/pubsub/subscribers.h"
+#include "node/slots/slots_priv.h"
+#include "shard/journal/record.h"
+
+#define TRY_AGAIN "TRYAGAIN Multiple keys request during rehashing of slot"
+#define NO_FLUSH "Slots of this node are being migrated: wait, or send CLUSTER CANCELSLOTMIGRATIONS"
+
+struct keys { /* of a request; of an EXEC, of all that it runs */
+    struct worker *worker;
+    struct buf *names; /* NULL, or gets them all, encoded as arguments of a unit */
+    struct bytes first;
+    uint32_t count, missing;
+    uint16_t slot;
+    bool several, cross_slot;
+    bool flushes, undeclared; /* the latter: it may touch keys that it does not name */
+};
+
+static bool is_named(const struct request *rq, const char *name)
+{
+    return strcmp(rq->spec->name, name) == 0;
+}
+
+static void add_key(struct keys *k, struct bytes name)
+{
+    uint16_t slot = slot_of_key(name);
+    uint8_t length[10];
+    if (k->count++ == 0) {
+        k->first = name;
+        k->slot = slot;
+    }
+    k->cross_slot |= slot != k->slot;
+    k->several |= !bytes_equal(name, k->first);
+    if (k->names == NULL) return;
+    buf_add(k->names, length, (size_t)(journal_varint_put(length, name.len) - length));
+    buf_add_bytes(k->names, name);
+}
+
+static void add_keys(struct conn *c, const struct request *rq, void *ctx)
+{
+    struct keys *k = ctx;
+    const struct cmd_spec *spec = rq->spec;
+    (void)c;
+    if ((spec->flags & CMD_PUBSUB) || (spec->key_flags & KEY_NOT_KEY)) return;
+    k->undeclared |= spec->spread == SPREAD_SCRIPT;
+    if (spec->keys.first == 0 && spec->key_specs_count == 0) {
+        k->flushes |= is_named(rq, "FLUSHALL") || is_named(rq, "FLUSHDB");
+        k->undeclared |= (spec->flags & CMD_WRITE) != 0;
+        return;
+    }
+    struct arena_mark mark = arena_mark(&k->worker->args);
+    uint32_t *at = arena_alloc(&k->worker->args, rq->argc * sizeof *at);
+    for (uint32_t i = 0, n = spec_key_positions(spec, rq->argv, rq->argc, at); i < n; i++)
+        add_key(k, rq->argv[at[i]]);
+    arena_rewind(&k->worker->args, mark);
+}
+
+static struct keys keys_of(struct conn *c, const struct request *rq, struct buf *names)
+{
+    struct keys k = {.worker = c->worker, .names = names};
+    add_keys(c, rq, &k);
+    multi_each_of_exec(c, rq, add_keys, &k);
+    return k;
+}
+
+/* Counts the missing keys, in c's turn. False: c waits. */
+static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
+{
+    struct worker *w = c->worker;
+    uint32_t shard = slot_shard(k->slot, node.shards);
+    struct buf names = {.tag = MEM_CONN};
+    if (!slots__take_turn(c, k->slot, false)) return false;
+    *k = keys_of(c, rq, &names);
+    k->names = NULL;
+    bool known = shard == w->index || borrow__take(w, shard);
+    if (known)
+        k->missing = slots__count_missing(&node.workers[shard]->shard, buf_bytes(&names));
+    else
+        known = slots__ask_missing(c, buf_bytes(&names), &k->missing);
+    buf_free(&names);
+    return known;
+}
+
+/* With `error`, or if that is NULL with a redirection. */
+static enum slots_verdict reject(struct conn *c, const struct request *rq, const char *error,
+                                 enum route route, uint16_t slot)
+{
+    struct shard *shard = &c->worker->shard;
+    size_t start;
+    if ((c->flags & CONN_MULTI) && is_named(rq, "EXEC")) multi_reset(c);
+    struct reply reply = conn__reply_begin(c, &start);
+    if (error != NULL)
+        reply_error(&reply, error);
+    else
+        route_reply(route, c->worker->map, slot, cluster_client_of(c), &reply);
+    stat_bump(&shard->cmd_stats[rq->spec->id].rejected, 1);
+    shard_count_error(shard, reply.out->data + start, reply.out->len - start);
+    conn_reply_end(c, &reply, start);
+    return SLOTS_STOPPED;
+}
+
+static enum slots_verdict refuse(struct conn *c, const struct request *rq, const char *error)
+{
+    return reject(c, rq, error, ROUTE_HERE, 0);
+}
+
+static enum slots_verdict hold(struct conn *c, const struct request *rq)
+{
+    return slots__hold(c) ? SLOTS_STOPPED
+                          : refuse(c, rq, "TRYAGAIN The slot is changing its owner");
+}
+
+/* The turn lasts until the request has run, so no MIGRATE or DEL comes between the look-up and the run. */
+static enum slots_verdict admit_migrating(struct conn *c, const struct request *rq, struct keys *k)
+{
+    if (!slots__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
+    if (c->session.user == ACL_NODE) return SLOTS_ROUTE; /* MIGRATE's thread, in its turn */
+    if (!slots__drained(c->worker->map->version)) return hold(c, rq);
+    if (is_named(rq, "MIGRATE"))
+        return slots__take_turn(c, k->slot, true) ? SLOTS_ROUTE : SLOTS_STOPPED;
+    if (!look_up(c, rq, k)) return SLOTS_STOPPED;
+    if (k->missing == 0) return SLOTS_ROUTE;
+    return reject(c, rq, k->missing < k->count ? TRY_AGAIN : NULL, ROUTE_ASK, k->slot);
+}
+
+static enum slots_verdict admit_importing(struct conn *c, const struct request *rq, struct keys *k)
+{
+    const struct slotmap *map = c->worker->map;
+    if (map->unconfirmed || slotmap_owner(map, k->slot) == NULL) return SLOTS_ROUTE;
+    if (c->session.user == ACL_NODE || is_named(rq, "MIGRATE")) return SLOTS_ASKED;
+    if (!slots__is_asking(c) && !(rq->spec->flags & CMD_ASKING))
+        return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
+    const char *error = cluster_refuses(rq);
+    if (error != NULL) return refuse(c, rq, error);
+    if (!slots__ready(map->version)) return hold(c, rq);
+    if (k->several && !look_up(c, rq, k)) return SLOTS_STOPPED;
+    return k->missing > 0 ? refuse(c, rq, TRY_AGAIN) : SLOTS_ASKED;
+}
+
+/* A tool takes their answers to mean that a slot is empty for good. */
+static bool counts_keys(const struct request *rq)
+{
+    return is_named(rq, "GETKEYSINSLOT") || is_named(rq, "COUNTKEYSINSLOT") ||
+           is_named(rq, "SETSLOT");
+}
+
+enum slots_verdict slots_admit(struct conn *c, const struct request *rq)
+{
+    const struct slots_worker *s = slots__of(c->worker);
+    if (node_loading()) return SLOTS_ROUTE;
+    if (slots__is_asking(c) &&
+        (c->flags & CONN_MULTI ? !(rq->spec->flags & CMD_AT_ONCE) : is_named(rq, "MULTI")))
+        slots_asking(c); /* it covers the whole transaction */
+    struct keys k = keys_of(c, rq, NULL);
+    if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);
+    if (k.undeclared && s->freezes) return hold(c, rq);
+    if (k.count == 0 && counts_keys(rq) && !slots__ready(s->map->version)) return hold(c, rq);
+    if (k.count == 0 || k.cross_slot) return SLOTS_ROUTE;
+    switch ((enum slot_state)s->state[k.slot]) {
+    case SLOT_MIGRATING:
+        return admit_migrating(c, rq, &k);
+    case SLOT_IMPORTING:
+        return admit_importing(c, rq, &k);
+    case SLOT_FROZEN:
+        return hold(c, rq);
+    case SLOT_STABLE:
+    case SLOT_STAGED:
+        break;
+    }
+    return SLOTS_ROUTE;
+}
+
+const char *slots_refuses_script(struct worker *w, const struct request *rq)
+{
+    const struct slots_worker *s = slots__of(w);
+    struct keys k = {.worker = w};
+    add_keys(NULL, rq, &k);
+    if (k.flushes && (s->exports || s->imports)) return NO_FLUSH;
+    if (k.count == 0 || k.cross_slot || s->state[k.slot] != SLOT_MIGRATING) return NULL;
+    /* It was in a mailbox when the slot was marked, and no key leaves before it has run. */
+    if (w->running == NULL && !slots__drained(s->map->version) && !slots__is_in_turn(k.slot))
+        return NULL;
+    uint32_t shard = slot_shard(k.slot, node.shards);
+    struct buf names = {.tag = MEM_CONN};
+    k.names = &names;
+    add_keys(NULL, rq, &k);
+    bool here = (shard == w->index || (w->borrowed >> shard & 1) || w->widened) &&
+                slots__count_missing(&node.workers[shard]->shard, buf_bytes(&names)) == 0;
+    buf_free(&names);
+    return here ? NULL : "Script attempted to access a non local key in a cluster node";
+}
+
+/* ---- after the change of owner */
+
+struct departure {
+    const struct slots_worker *before;
+    const struct worker *worker;
+    struct buf channels; /* of each: length, name */
+};
+
+static bool has_left(const struct departure *d, uint16_t slot)
+{
+    const struct slotmap_group *owner = slotmap_owner(d->worker->map, slot);
+    return d->before->map->group_of[slot] == d->before->group && owner != NULL &&
+           d->worker->map->group_of[slot] != d->worker->map->nodes[d->worker->map_me].group;
+}
+
+static void note_channel(void *ctx, struct bytes name)
+{
+    struct departure *d = ctx;
+    if (!has_left(d, slot_of_key(name))) return;
+    buf_add(&d->channels, &name.len, sizeof name.len);
+    buf_add_bytes(&d->channels, name);
+}
+
+static void unsubscribe(struct conn *c, struct departure *d)
+{
+    struct bytes name;
+    channel_each_of(c, CHANNEL_SHARD, note_channel, d);
+    for (size_t at = 0, start; at < d->channels.len && !(c->flags & CONN_CLOSING);
+         at += sizeof name.len + name.len) {
+        memcpy(&name.len, d->channels.data + at, sizeof name.len);
+        name.data = d->channels.data + at + sizeof name.len;
+        (void)channel_unsubscribe(c, CHANNEL_SHARD, name);
+        struct reply reply = conn__reply_begin(c, &start);
+        reply.pushed = true;
+        reply_push(&reply, 3);
+        reply_bulk_text(&reply, "sunsubscribe");
+        reply_bulk(&reply, name);
+        reply_i64(&reply, channel_count(c, CHANNEL_SHARD));
+        conn_reply_end(c, &reply, start);
+    }
+    buf_free(&d->channels);
+}
+
+void slots__redirect(struct conn *c, const struct slots_worker *before)
+{
+    struct departure d = {.before = before, .worker = c->worker, .channels.tag = MEM_REPLY};
+    if (channel_count(c, CHANNEL_SHARD) > 0) unsubscribe(c, &d);
+    if (!block_waits(c)) return;
+    struct keys k = keys_of(c, block_request(c), NULL);
+    if (k.count == 0 || !has_left(&d, k.slot)) return;
+    struct buf wire = {.tag = MEM_REPLY};
+    route_reply(ROUTE_MOVED, c->worker->map, k.slot, cluster_client_of(c),
+                &(struct reply){.out = &wire, .proto = c->session.proto});
+    (void)block_let_go(c, buf_bytes(&wire));
+    buf_free(&wire);
+}

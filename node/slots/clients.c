@@ -1,0 +1,239 @@
+/* What moving slots keep for a connection: ASKING, a request that is held, its turn, and its requests in mailboxes. */
+#include "node/dispatch/block.h"
+#include "node/slots/slots_priv.h"
+#include "shard/journal/record.h"
+
+#define HOLD_MS_MAX 10000u
+
+enum turn { TURN_NONE, TURN_QUEUED, TURN_ASKS, TURN_GRANTED, TURN_USED };
+struct slots_client {
+    struct conn *conn;
+    struct slots_client *next; /* in slots_worker.clients, if listed */
+    bool listed, held, drains, is_migrate;
+    uint64_t asking_for, held_for, missing_for; /* requests, counted as conn.commands */
+    uint64_t held_ms;
+    uint32_t drain_pend, turn_pend;
+    enum turn turn;
+    uint16_t slot; /* from here on under queue_lock */
+    struct slots_client *behind;
+    struct buf names; /* to be looked up; emptied with the answer */
+    uint32_t missing;
+};
+
+/* Of all workers, in the order of arrival. The first one of each slot has the turn. */
+static struct slots_client *queue;
+static pthread_mutex_t queue_lock = PTHREAD_MUTEX_INITIALIZER;
+
+static struct slots_client *enlist(struct conn *c)
+{
+    struct slots_client *sc = c->part[CONN_PART(slots)];
+    if (sc == NULL) sc = c->part[CONN_PART(slots)] = mem_zalloc(MEM_CONN, sizeof *sc);
+    if (sc->listed) return sc;
+    sc->conn = c;
+    sc->listed = true;
+    sc->next = slots__of(c->worker)->clients;
+    return slots__of(c->worker)->clients = sc;
+}
+
+void slots_asking(struct conn *c)
+{
+    enlist(c)->asking_for = c->commands + 1;
+}
+
+bool slots__is_asking(const struct conn *c)
+{
+    const struct slots_client *sc = c->part[CONN_PART(slots)];
+    return sc != NULL && c->commands <= sc->asking_for;
+}
+
+static void stall(struct conn *c, uint32_t flag)
+{
+    c->flags |= flag;
+    c->skip_batch = c->worker->batch_id;
+}
+
+bool slots__hold(struct conn *c)
+{
+    struct slots_client *sc = enlist(c);
+    uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
+    if (sc->held_for != c->commands) sc->held_ms = now_ms;
+    sc->held_for = c->commands;
+    sc->held = now_ms - sc->held_ms < HOLD_MS_MAX;
+    if (sc->held) stall(c, CONN_WAIT_PAUSE);
+    return sc->held;
+}
+
+/* ---- turns */
+
+/* It is the first of its slot, and waits for no look-up. Joins the queue if it is not in it. */
+static bool may_go(struct slots_client *sc)
+{
+    bool first = true;
+    struct slots_client **at = &queue;
+    (void)pthread_mutex_lock(&queue_lock);
+    for (; *at != NULL && *at != sc; at = &(*at)->behind)
+        first &= (*at)->slot != sc->slot;
+    *at = sc;
+    first &= sc->names.len == 0;
+    (void)pthread_mutex_unlock(&queue_lock);
+    return first;
+}
+
+bool slots__is_in_turn(uint16_t slot)
+{
+    (void)pthread_mutex_lock(&queue_lock);
+    const struct slots_client *sc = queue;
+    while (sc != NULL && sc->slot != slot)
+        sc = sc->behind;
+    (void)pthread_mutex_unlock(&queue_lock);
+    return sc != NULL;
+}
+
+static void end_turn(struct slots_client *sc)
+{
+    struct slots_client **at = &queue;
+    if (sc->turn == TURN_NONE) return;
+    (void)pthread_mutex_lock(&queue_lock);
+    while (*at != sc)
+        at = &(*at)->behind;
+    *at = sc->behind;
+    bool others = sc->behind != NULL;
+    sc->behind = NULL;
+    (void)pthread_mutex_unlock(&queue_lock);
+    sc->turn = TURN_NONE;
+    sc->missing_for = 0;
+    buf_free(&sc->names);
+    if (others) slots_wake();
+}
+
+bool slots__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
+{
+    if (c->pends_count > 0) {
+        stall(c, CONN_WAIT_ORDER);
+        return false;
+    }
+    struct slots_client *sc = enlist(c);
+    if (sc->slot != slot || sc->turn == TURN_USED) {
+        end_turn(sc);
+        sc->slot = slot;
+    }
+    sc->turn = may_go(sc) ? TURN_USED : TURN_QUEUED;
+    sc->turn_pend = c->pends_head;
+    sc->is_migrate = is_migrate;
+    if (sc->turn == TURN_QUEUED) stall(c, CONN_WAIT_PAUSE);
+    return sc->turn == TURN_USED;
+}
+
+/* ---- looking for keys on another shard */
+
+uint32_t slots__count_missing(struct shard *s, struct bytes names)
+{
+    uint32_t missing = 0;
+    for (struct bytes name; journal_unit_arg(&names, &name);) {
+        struct db_key key = db_key(0, name);
+        const struct record *r = db_find(s->ks, &key);
+        missing += r == NULL || record_expired(r, reactor_now_ms(&s->reactor));
+    }
+    return missing;
+}
+
+bool slots__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out)
+{
+    struct slots_client *sc = enlist(c);
+    *missing_out = sc->missing;
+    if (sc->missing_for == c->commands) return true;
+    (void)pthread_mutex_lock(&queue_lock);
+    sc->names.tag = MEM_CONN;
+    buf_add_bytes(&sc->names, names);
+    (void)pthread_mutex_unlock(&queue_lock);
+    sc->missing_for = c->commands;
+    sc->turn = TURN_ASKS;
+    stall(c, CONN_WAIT_PAUSE);
+    slots_wake();
+    return false;
+}
+
+void slots__answer_missing(struct worker *w)
+{
+    bool any = false;
+    (void)pthread_mutex_lock(&queue_lock);
+    for (struct slots_client *sc = queue; sc != NULL; sc = sc->behind) {
+        if (sc->names.len == 0 || slot_shard(sc->slot, node.shards) != w->index) continue;
+        sc->missing = slots__count_missing(&w->shard, buf_bytes(&sc->names));
+        sc->names.len = 0;
+        any = true;
+    }
+    (void)pthread_mutex_unlock(&queue_lock);
+    if (any) slots_wake();
+}
+
+/* ---- requests that were admitted and have not run */
+
+/* A client that waits for a key does not count: only a later request can serve it. */
+static bool has_work_under_way(const struct conn *c)
+{
+    const struct request *blocked = block_request(c);
+    if (blocked != NULL && blocked->spec->spread == SPREAD_JOB) return true;
+    if (blocked != NULL && !block_shown(c)) {
+        slots__of(c->worker)->woken = true; /* no message tells when it begins to wait */
+        return true;
+    }
+    return (c->due | c->waits | c->txns | c->gathers_count | c->returned_count) != 0;
+}
+
+void slots__begin_drain(struct conn *c)
+{
+    if (c->pends_count == 0 || (c->flags & CONN_CLOSING) || !has_work_under_way(c)) return;
+    struct slots_client *sc = enlist(c);
+    sc->drains = true;
+    sc->drain_pend = c->pends_head + c->pends_count - 1;
+}
+
+/* True: its request is to be parsed again. */
+static bool visit(struct slots_client *sc, bool news)
+{
+    struct conn *c = sc->conn;
+    if (sc->drains) sc->drains = conn_pend_at(c, sc->drain_pend) != NULL && has_work_under_way(c);
+    if (sc->turn == TURN_USED) {
+        const struct pend *p = conn_pend_at(c, sc->turn_pend);
+        if (p == NULL || !(sc->is_migrate || (!p->ran && has_work_under_way(c)))) end_turn(sc);
+    } else if (sc->turn == TURN_GRANTED && !(c->flags & CONN_READY)) {
+        end_turn(sc); /* its request went another way */
+    } else if ((sc->turn == TURN_QUEUED || sc->turn == TURN_ASKS) && news && may_go(sc)) {
+        sc->turn = TURN_GRANTED;
+        return true;
+    }
+    if (!sc->held || !news) return false;
+    sc->held = false;
+    return true;
+}
+
+bool slots__visit_clients(struct worker *w, bool news)
+{
+    bool drained = true;
+    for (struct slots_client **at = &slots__of(w)->clients; *at != NULL;) {
+        struct slots_client *sc = *at;
+        if (visit(sc, news)) conn_unblock(sc->conn, CONN_WAIT_PAUSE);
+        if (*at != sc) continue; /* that has closed it */
+        drained &= !sc->drains;
+        sc->listed = sc->held || sc->drains || sc->turn != TURN_NONE;
+        if (sc->listed)
+            at = &sc->next;
+        else
+            *at = sc->next;
+    }
+    return drained;
+}
+
+void slots__client_closed(struct conn *c)
+{
+    struct slots_client *sc = c->part[CONN_PART(slots)], **at = &slots__of(c->worker)->clients;
+    if (sc == NULL) return;
+    end_turn(sc);
+    if (sc->drains) slots_wake();
+    while (sc->listed && *at != sc)
+        at = &(*at)->next;
+    if (sc->listed) *at = sc->next;
+    mem_free(MEM_CONN, sc, sizeof *sc);
+    c->part[CONN_PART(slots)] = NULL;
+}

@@ -1,0 +1,305 @@
+/* The thread that takes a migration through its steps, as a client of the target. Whatever fails, it proposes the abort; of
+ * commit and abort the control log applies only the first. */
+#include <poll.h>
+#include <semaphore.h>
+#include <stdio.h>
+
+#include "node/config/tls.h"
+#include "node/migrate/link.h"
+#include "node/replication/options.h"
+#include "node/slots/export.h"
+#include "shard/base/log.h"
+#include "shard/resp/fields.h"
+#include "shard/rt/tls.h"
+
+#define PATIENCE_MS 60000
+#define FROZEN_PATIENCE_MS 8000
+#define RETRY_MS 100
+#define WINDOW 16u              /* commands that the target has not answered */
+#define LAG_BYTES (64u << 10)   /* so little is left for the freeze … */
+#define CATCH_UP_ROUNDS_MAX 16u /* … unless writes do not let it come to that */
+
+struct driver {
+    const struct topo_migration *migration;
+    struct topo_hex id;
+    struct link link;
+    uint32_t unanswered;
+    uint64_t version; /* of the entry of its last step */
+    bool ended;       /* says the topology */
+    char why[TOPOLOGY_NOTE_BYTES_MAX];
+    /* A proposal, while the ctl thread has it. */
+    struct loop_post post;
+    struct ctl_call call;
+    struct ctl *ctl;
+    uint32_t type;
+    const void *body;
+    bool applied;
+    sem_t answered;
+};
+
+static uint64_t now_ms(void)
+{
+    return clock_mono_ns(&clock_real) / 1000000;
+}
+
+/* The first reason stays. Always false. */
+static bool fail(struct driver *d, const char *what, struct bytes detail)
+{
+    if (d->why[0] == '\0')
+        (void)snprintf(d->why, sizeof d->why, "%s%.*s", what, (int)detail.len,
+                       (const char *)detail.data);
+    return false;
+}
+
+static bool goes_on(struct driver *d)
+{
+    const char *fault = node.stopping ? "the source stops" : slot_export.fault;
+    return fault == NULL || fail(d, "", bytes_of(fault));
+}
+
+static bool nap(struct driver *d)
+{
+    (void)poll(NULL, 0, 1);
+    return goes_on(d);
+}
+
+/* ---- the control log */
+
+static void on_result(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct driver *d = container_of(call, struct driver, call);
+    d->applied = result->outcome == CTL_APPLIED || fail(d, "", bytes_of(result->text));
+    if (!node.stopping) {
+        const struct topo_migration *m =
+            topology_migration_find(ctl_topology(d->ctl), d->migration->id);
+        d->ended = m == NULL || !migration_is_open(m);
+        if (m != NULL) d->version = m->changed;
+    }
+    (void)sem_post(&d->answered);
+}
+
+static void on_post(struct loop_post *post, struct loop *l)
+{
+    struct driver *d = container_of(post, struct driver, post);
+    struct ctl_result result = {.outcome = CTL_UNKNOWN};
+    d->ctl = loop_ctl(l);
+    if (!ctl_propose(d->ctl, &d->call, d->type, d->body, &result.text))
+        on_result(&d->call, &result);
+}
+
+static bool propose(struct driver *d, uint32_t type, const void *body)
+{
+    d->post = (struct loop_post){.run = on_post};
+    d->call = (struct ctl_call){.done = on_result};
+    d->type = type;
+    d->body = body;
+    if (!cluster_post(&d->post)) return false;
+    while (sem_wait(&d->answered) != 0) {
+    }
+    return d->applied;
+}
+
+static bool step_to(struct driver *d, uint8_t state)
+{
+    const struct topo_mig_step step = {d->migration->id, (uint8_t)(state - 1), state};
+    return propose(d, TOPO_MIG_STEP, &step) && goes_on(d);
+}
+
+/* ---- the target */
+
+static bool fail_link(struct driver *d)
+{
+    return goes_on(d) &&
+           fail(d, "the connection to the target: ",
+                bytes_of(d->link.error != NULL ? d->link.error : "a malformed reply"));
+}
+
+static bool exchange(struct driver *d, struct resp_value *reply)
+{
+    return (link_send(&d->link) && link_read(&d->link, reply)) || fail_link(d);
+}
+
+static bool accepted(struct driver *d, const struct resp_value *reply)
+{
+    return reply->type != RESP_ERROR || fail(d, "the target answers: ", reply->text);
+}
+
+static bool error_begins(const struct resp_value *reply, const char *prefix)
+{
+    struct bytes text = reply->text;
+    return reply->type == RESP_ERROR && fields_skip(&text, prefix);
+}
+
+static bool await_replies(struct driver *d, uint32_t left)
+{
+    for (struct resp_value reply; d->unanswered > left; d->unanswered--)
+        if (!exchange(d, &reply) || !accepted(d, &reply)) return false;
+    return link_send(&d->link) || fail_link(d);
+}
+
+static bool log_in(struct driver *d)
+{
+    const struct replication_opts *o = &replication_opts;
+    config_lock();
+    struct bytes password = bytes_of(o->password[0] != '\0' ? o->password : config.requirepass);
+    if (password.len > 0)
+        LINK_ADD(&d->link, BYTES_LIT("AUTH"), bytes_of(o->user[0] != '\0' ? o->user : "default"),
+                 password);
+    config_unlock();
+    /* What the target has answered must survive its failover. */
+    LINK_ADD(&d->link, BYTES_LIT("CLIENT"), BYTES_LIT("DURABILITY"), BYTES_LIT("sync"));
+    d->unanswered = password.len > 0 ? 2 : 1;
+    return await_replies(d, 0);
+}
+
+static bool dial(struct driver *d)
+{
+    const struct slotmap *map = slot_export.map;
+    const struct topo_node_info *to =
+        &map->nodes[map->groups[slotmap_group_find(map, d->migration->target)].primary].info;
+    char host[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
+    struct tls_context *tls = NULL;
+    (void)snprintf(host, sizeof host, "%.*s", (int)to->ip.len, (const char *)to->ip.data);
+    config_lock();
+    struct tls_files files = tls_files_given();
+    bool secure = to->tls_port != 0 || replication_opts.tls;
+    enum rc rc = secure ? tls_dialer_new(&files, &tls, d->why, sizeof d->why) : RC_OK;
+    config_unlock();
+    if (rc != RC_OK) return false;
+    bool ok = link_connect(&d->link, host, secure ? to->tls_port : to->port) &&
+              (!secure || link_secure(&d->link, tls));
+    tls_context_free(tls);
+    return ok ? log_in(d) : fail_link(d);
+}
+
+static void add_import(struct driver *d, const char *verb, struct bytes argument)
+{
+    LINK_ADD(&d->link, BYTES_LIT("CLUSTER"), BYTES_LIT("IMPORTSLOTS"), bytes_of(d->id.text),
+             bytes_of(verb), argument);
+}
+
+/* Until the target acts by the last step, and has all that was sent on its disk and its in-sync replicas. */
+static bool sync_target(struct driver *d)
+{
+    char version[NUM_I64_TEXT_MAX];
+    struct resp_value reply;
+    uint64_t until_ms = now_ms() + (uint64_t)d->link.idle_ms_max;
+    do {
+        add_import(d, "SYNC", bytes_view(version, num_format_u64(version, d->version)));
+        if (!exchange(d, &reply)) return false;
+    } while (error_begins(&reply, "TRYAGAIN") && now_ms() < until_ms && nap(d));
+    if (!accepted(d, &reply)) return false;
+    LINK_ADD(&d->link, BYTES_LIT("WAITAOF"), BYTES_LIT("1"), BYTES_LIT("0"), BYTES_LIT("0"));
+    if (!exchange(d, &reply)) return false;
+    if (error_begins(&reply, "ERR WAITAOF cannot be used when numlocal")) return true; /* no log */
+    return accepted(d, &reply) && ((reply.count == 2 && reply.items[0].integer == 1) ||
+                                   fail(d, "", BYTES_LIT("the target has not synced its log")));
+}
+
+/* ---- the data */
+
+/* What is in the queue now, in chunks of whole units. */
+static bool send_queue(struct driver *d, struct export_lane *lane, struct export_queue *q)
+{
+    for (uint64_t end = q->sent + q->unsent; q->sent < end;) {
+        bool more;
+        (void)pthread_mutex_lock(&lane->lock);
+        struct bytes chunk = flow_backlog_read(&q->units, q->sent, SIZE_MAX, &more);
+        add_import(d, "EFFECTS", chunk);
+        q->sent += chunk.len;
+        q->unsent -= chunk.len;
+        flow_backlog_trim(&q->units, q->sent);
+        (void)pthread_mutex_unlock(&lane->lock);
+        slot_export.sent_bytes += chunk.len;
+        d->unanswered++;
+        if (lane->walks) slots_wake();
+        if (!await_replies(d, WINDOW)) return false;
+    }
+    return true;
+}
+
+/* A shard's changes follow its whole snapshot. */
+static bool send_lanes(struct driver *d, bool *copied_out)
+{
+    *copied_out = true;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct export_lane *lane = export__lane(i);
+        bool walked = !lane->walks;
+        if (!send_queue(d, lane, &lane->snapshot)) return false;
+        if (walked && !send_queue(d, lane, &lane->changes)) return false;
+        *copied_out &= walked;
+    }
+    return await_replies(d, *copied_out ? 0 : WINDOW);
+}
+
+static bool copy(struct driver *d)
+{
+    slot_export.stage = EXPORT_WANTS_SNAPSHOT;
+    while (slot_export.stage != EXPORT_STREAMS) {
+        slots_wake();
+        if (!nap(d)) return false;
+    }
+    for (bool copied = false; !copied;)
+        if (!nap(d) || !send_lanes(d, &copied)) return false;
+    return sync_target(d); /* so the freeze does not wait for the bulk to reach the disk */
+}
+
+static bool catch_up(struct driver *d)
+{
+    for (uint32_t round = 0; round < CATCH_UP_ROUNDS_MAX; round++) {
+        uint64_t before = slot_export.sent_bytes;
+        bool copied;
+        if (!send_lanes(d, &copied)) return false;
+        if (slot_export.sent_bytes - before < LAG_BYTES) break;
+    }
+    return true;
+}
+
+/* Workers hold requests for the slots from the moment at which their map says SWITCH. */
+static bool hand_over(struct driver *d)
+{
+    const struct topo_migration *m = d->migration;
+    const struct topo_mig_commit commit = {
+        .id = m->id, .source_epoch = m->source_epoch, .target_epoch = m->target_epoch};
+    uint64_t since_ms = now_ms();
+    bool copied;
+    d->link.idle_ms_max = FROZEN_PATIENCE_MS;
+    while (!slots__drained(d->version))
+        if (!nap(d) || now_ms() - since_ms > FROZEN_PATIENCE_MS)
+            return fail(d, "", BYTES_LIT("a command on the source runs too long"));
+    bool ok = send_lanes(d, &copied) && sync_target(d) && goes_on(d) &&
+              propose(d, TOPO_MIG_COMMIT, &commit);
+    slot_export.pause_ms = now_ms() - since_ms;
+    return ok;
+}
+
+static void abort_migration(struct driver *d)
+{
+    const struct topo_mig_abort body = {.id = d->migration->id, .reason = bytes_of(d->why)};
+    slot_export.interrupted = true;
+    log_warning("slots", "giving up migration %s: %s", d->id.text, d->why);
+    while (!d->ended && !node.stopping && !propose(d, TOPO_MIG_ABORT, &body))
+        (void)poll(NULL, 0, RETRY_MS);
+}
+
+void *export__drive(void *unused)
+{
+    const struct topo_migration *m = slot_export.migration;
+    struct driver d = {.migration = m, .id = topo_id_hex(m->id), .version = m->changed};
+    (void)sem_init(&d.answered, 0, 0);
+    link_init(&d.link, PATIENCE_MS);
+    d.link.interrupted = &slot_export.interrupted;
+    if (goes_on(&d) && dial(&d) && sync_target(&d) && step_to(&d, TOPO_MIG_COPY) && copy(&d) &&
+        step_to(&d, TOPO_MIG_CATCHUP) && catch_up(&d) && step_to(&d, TOPO_MIG_SWITCH) &&
+        hand_over(&d))
+        log_notice("slots", "migration %s is done: %llu bytes sent, slots frozen for %llu ms",
+                   d.id.text, (unsigned long long)slot_export.sent_bytes,
+                   (unsigned long long)slot_export.pause_ms);
+    else
+        abort_migration(&d);
+    link_close(&d.link);
+    (void)sem_destroy(&d.answered);
+    slot_export.stage = EXPORT_OVER;
+    slots_wake();
+    return unused;
+}

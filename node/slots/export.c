@@ -1,0 +1,194 @@
+/* The workers' side of an export: a snapshot of the slots and a tap for what follows it. Worker 0 starts the driver for any
+ * open migration in its map, so one that a restart or a failover has orphaned is ended, too. */
+#include "node/slots/export.h"
+
+#include "node/saving.h"
+
+#define WALK_US 300u
+#define SNAPSHOT_AHEAD_BYTES (4u << 20) /* then the walk waits for the network */
+#define CHANGES_BYTES_MAX (1u << 30)    /* of a shard */
+
+struct slot_export slot_export;
+static _Atomic uint32_t walks_left;
+
+static void interrupt(const char *fault)
+{
+    const char *none = NULL;
+    (void)atomic_compare_exchange_strong(&slot_export.fault, &none, fault);
+    slot_export.interrupted = true;
+}
+
+/* ---- lanes */
+
+static void enqueue(struct export_lane *lane, struct export_queue *q,
+                    const struct journal_head *head, const struct bytes *args, uint32_t argc)
+{
+    const struct journal_head plain = {.opcode = head->opcode, .slot = head->slot};
+    if (slot_export.interrupted) return;
+    (void)pthread_mutex_lock(&lane->lock);
+    flow_backlog_add(&q->units, &plain, false, args, argc);
+    q->unsent = q->units.end - q->sent;
+    (void)pthread_mutex_unlock(&lane->lock);
+}
+
+static void on_saved(struct shard_tap *t, const struct journal_head *head, bool joined,
+                     const struct bytes *args, uint32_t argc)
+{
+    struct export_lane *lane = container_of(t, struct export_lane, walk.out);
+    (void)joined;
+    enqueue(lane, &lane->snapshot, head, args, argc);
+}
+
+static void on_effect(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
+{
+    struct export_lane *lane = container_of(t, struct export_lane, tap);
+    (void)joined;
+    if (head->engine != 0 || head->opcode == OP_TX) return; /* definitions belong to no slot */
+    if (head->slot == JOURNAL_SLOT_ALL)
+        interrupt("the source was flushed");
+    else if (lane->changes.unsent > CHANGES_BYTES_MAX)
+        interrupt("the slots are written faster than the target takes them");
+    else if (effect_is_of_key(head->opcode) &&
+             (slot_export.slots[head->slot / 64] >> head->slot % 64 & 1))
+        enqueue(lane, &lane->changes, head, args, argc);
+}
+
+static enum rc begin_snapshot(struct worker *w)
+{
+    uint32_t wanted = EXPORT_WANTS_SNAPSHOT;
+    (void)w;
+    if (slot_export.stage != wanted) return RC_CLOSED;
+    walks_left = node.shards;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct export_lane *lane = export__lane(i);
+        struct shard *s = &node.workers[i]->shard;
+        lane->walk =
+            (struct snap_effects){.shard = s, .out.unit = on_saved, .slots = slot_export.slots};
+        lane->tap.unit = on_effect;
+        snap_effects_begin(&lane->walk);
+        shard_tap_add(s, &lane->tap);
+        lane->walks = lane->tapped = true;
+    }
+    (void)atomic_compare_exchange_strong(&slot_export.stage, &wanted, EXPORT_STREAMS);
+    slots_wake();
+    return RC_OK;
+}
+
+static void no_snapshot(enum rc rc)
+{
+    (void)rc; /* the next pass asks again */
+    saving_over();
+}
+
+static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_snapshot};
+
+static bool lane_has_work(const struct worker *w)
+{
+    const struct export_lane *lane = part_state(w, slots_export);
+    return unlikely(lane->tapped) &&
+           (slot_export.stage == EXPORT_OVER ||
+            (lane->walks && lane->snapshot.unsent < SNAPSHOT_AHEAD_BYTES));
+}
+
+static void clear(struct export_queue *q)
+{
+    flow_backlog_reset(&q->units, 0);
+    q->unsent = q->sent = 0;
+}
+
+static void step_lane(struct worker *w)
+{
+    struct export_lane *lane = part_state(w, slots_export);
+    if (lane->walks) {
+        if (slot_export.stage == EXPORT_OVER) snap_effects_give_up(&lane->walk);
+        if (snap_effects_step(&lane->walk, WALK_US)) return;
+        lane->walks = false;
+        if (atomic_fetch_sub(&walks_left, 1) == 1) saving_over();
+    } else {
+        shard_tap_remove(&w->shard, &lane->tap);
+        clear(&lane->snapshot);
+        clear(&lane->changes);
+        lane->tapped = false;
+    }
+    slots_wake();
+}
+
+/* ---- worker 0 */
+
+static void start(const struct slots_worker *s)
+{
+    struct slot_export *e = &slot_export;
+    const struct topo_migration *m = slots__migration_of(s->map, s->group);
+    const char *fault = slots__obstacle(s->map, m);
+    if (fault == NULL && !slots__is_ours(s, m->source)) return; /* a target only aborts */
+    if (fault == NULL && m->state != TOPO_MIG_PLANNED) fault = "the source was restarted";
+    e->map = slotmap_hold(s->map);
+    e->migration = m;
+    memset(e->slots, 0, sizeof e->slots);
+    EACH_SLOT (slot, m) {
+        e->slots[slot / 64] |= UINT64_C(1) << slot % 64;
+    }
+    e->fault = fault;
+    e->interrupted = fault != NULL;
+    e->sent_bytes = e->pause_ms = 0;
+    e->planned = m->planned;
+    e->stage = EXPORT_CONNECTS;
+    if (pthread_create(&e->thread, NULL, export__drive, NULL) == 0) return;
+    slotmap_release(e->map);
+    e->stage = EXPORT_IDLE;
+}
+
+static void finish(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (export__lane(i)->tapped) return;
+    (void)pthread_join(slot_export.thread, NULL);
+    slotmap_release(slot_export.map);
+    slot_export.stage = EXPORT_IDLE;
+    slots_wake();
+}
+
+static void supervise(struct worker *w)
+{
+    const struct slots_worker *s = slots__of(w);
+    const struct topo_migration *m = slots__migration_of(s->map, s->group);
+    bool same = m != NULL && topo_id_equal(m->id, slot_export.migration->id);
+    const char *fault =
+        same ? slots__obstacle(s->map, m) : "it was cancelled, or another one came between";
+    if (fault != NULL) interrupt(fault);
+    if (slot_export.stage == EXPORT_WANTS_SNAPSHOT && !node.stopping && saving_begin(w, &snapshot))
+        slots_wake();
+    if (slot_export.stage == EXPORT_OVER) finish();
+}
+
+static void pass_end(struct worker *w)
+{
+    const struct slots_worker *s = slots__of(w);
+    if (lane_has_work(w)) step_lane(w);
+    if (w->index != 0) return;
+    if (slot_export.stage != EXPORT_IDLE)
+        supervise(w);
+    else if ((s->exports || s->imports) && s->primary && !s->map->unconfirmed && !node_loading() &&
+             !node.stopping)
+        start(s);
+}
+
+static bool open_part(struct worker *w)
+{
+    struct export_lane *lane = part_state(w, slots_export);
+    return pthread_mutex_init(&lane->lock, NULL) == 0;
+}
+
+static bool owes(const struct worker *w)
+{
+    (void)w;
+    return slot_export.stage != EXPORT_IDLE;
+}
+
+const struct worker_part slots_export_part = {.state_bytes = sizeof(struct export_lane),
+                                              .cluster_only = true,
+                                              .open = open_part,
+                                              .pass_end = pass_end,
+                                              .pending = lane_has_work,
+                                              .owes = owes};

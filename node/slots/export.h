@@ -1,0 +1,56 @@
+/* node/slots/export.h: the source of an atomic migration. Shards fill lanes (export.c); a thread sends them to the target and
+ * proposes the steps (driver.c). A node runs one export at a time. */
+#ifndef MOON_NODE_SLOTS_EXPORT_H
+#define MOON_NODE_SLOTS_EXPORT_H
+
+#include "node/flow/backlog.h"
+#include "node/slots/slots_priv.h"
+#include "shard/snapshot/effects.h"
+
+struct export_queue {
+    struct flow_backlog units;
+    uint64_t sent;
+    _Atomic uint64_t unsent; /* may be read without the lock */
+};
+struct export_lane {      /* of one worker */
+    pthread_mutex_t lock; /* of the queues */
+    struct export_queue snapshot, changes;
+    atomic_bool walks, tapped;
+    struct snap_effects walk;
+    struct shard_tap tap;
+};
+static inline struct export_lane *export__lane(uint32_t worker)
+{
+    return part_state(node.workers[worker], slots_export);
+}
+
+enum export_stage {
+    EXPORT_IDLE,
+    EXPORT_CONNECTS,
+    EXPORT_WANTS_SNAPSHOT,
+    EXPORT_STREAMS,
+    EXPORT_OVER
+};
+extern struct slot_export {
+    /* Set by worker 0 before the thread starts. */
+    struct slotmap *map;                    /* held */
+    const struct topo_migration *migration; /* in it */
+    uint64_t slots[SLOT_COUNT / 64];
+    pthread_t thread;
+
+    _Atomic uint32_t stage;
+    const char *_Atomic fault; /* static; it is to be aborted */
+    atomic_bool interrupted;
+    _Atomic uint64_t planned;              /* of the migration that these are about: */
+    _Atomic uint64_t sent_bytes, pause_ms; /* for people */
+} slot_export;
+
+void *export__drive(void *unused);
+
+static inline bool effect_is_of_key(uint32_t op)
+{
+    return op != OP_TX && op != OP_SOME && (op < OP_MOVE || op > OP_SWAPDB) &&
+           (op < OP_FUNCTION_LOAD || op > OP_FUNCTION_FLUSH);
+}
+
+#endif

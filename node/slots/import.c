@@ -1,0 +1,185 @@
+/* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
+ * slots at its end purges them. Both go through the log, and so reach the replicas. */
+#include "node/replication/role.h"
+#include "node/slots/export.h"
+#include "shard/exec/replay.h"
+#include "shard/journal/record.h"
+
+#define PURGE_SLICE_NS 300000u
+
+/* Inside shard_tx_begin(). `args`: of struct bytes. */
+static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const struct buf *args,
+                     struct buf *why)
+{
+    const struct journal_unit u = {.args = (const void *)args->data,
+                                   .argc = (uint32_t)(args->len / sizeof(struct bytes)),
+                                   .opcode = opcode,
+                                   .slot = slot,
+                                   .log = (uint16_t)s->index,
+                                   .logs = (uint16_t)s->count};
+    if (u.argc == 0 || slot_of_key(u.args[0]) != slot) return RC_CORRUPT;
+    return shard_apply(s, &u, why);
+}
+
+/* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version> */
+
+struct delivery {
+    struct topo_id id;
+    bool sync;
+    struct buf units;
+};
+
+/* Every shard reads all units, and applies those of its slots. */
+static enum rc apply_units(struct worker *w, struct bytes units, struct buf *why)
+{
+    struct shard *s = &w->shard;
+    const struct slots_worker *sw = slots__of(w);
+    struct buf args = {.tag = MEM_CLUSTER};
+    struct journal_unit_raw u;
+    enum rc rc = shard_may_run(s, CMD_WRITE | CMD_DENYOOM, units.len);
+    if (rc != RC_OK) return rc;
+    shard_tx_begin(s, 0, 0);
+    for (size_t at = 0; at < units.len && rc == RC_OK; at += u.bytes) {
+        if (journal_unit_decode(units.data + at, units.len - at, &u) != RC_OK || u.flags != 0 ||
+            u.slot >= SLOT_COUNT || !effect_is_of_key(u.opcode) ||
+            sw->state[u.slot] < SLOT_STAGED) {
+            rc = RC_CORRUPT;
+            break;
+        }
+        if (slot_shard(u.slot, s->count) != s->index) continue;
+        args.len = 0;
+        for (struct bytes arg; journal_unit_arg(&u.args, &arg);)
+            buf_add(&args, &arg, sizeof arg);
+        rc = u.args.len == 0 ? apply(s, u.opcode, u.slot, &args, why) : RC_CORRUPT;
+    }
+    shard_tx_end(s);
+    buf_free(&args);
+    return rc;
+}
+
+static void deliver(struct worker *w, void *arg, struct buf *error)
+{
+    const struct delivery *d = arg;
+    const struct slots_worker *s = slots__of(w);
+    const struct topo_migration *m = slots__migration_of(s->map, s->group);
+    if (m == NULL || !topo_id_equal(m->id, d->id) || !s->primary || !slots__is_ours(s, m->target)) {
+        buf_addf(error, "This node is not the target of that migration");
+    } else if (!d->sync) {
+        enum rc rc = apply_units(w, buf_bytes(&d->units), error);
+        if (rc != RC_OK && error->len == 0) buf_addf(error, "%s", rc_text(rc));
+    } else if (w->shard.journal != NULL) {
+        shard_pass_end(&w->shard);
+        journal_sync_now(w->shard.journal);
+    }
+}
+
+static void delivered(struct call *c, void *arg, const struct bytes *errors, uint32_t count)
+{
+    struct delivery *d = arg;
+    uint32_t i = 0;
+    while (i < count && errors[i].len == 0)
+        i++;
+    if (i < count)
+        reply_errorf(c->reply, "ERR %.*s", (int)errors[i].len, (const char *)errors[i].data);
+    else
+        reply_ok(c->reply);
+    buf_free(&d->units);
+    mem_free(MEM_CLUSTER, d, sizeof *d);
+}
+
+void slots__run_import(struct call *c)
+{
+    struct delivery d = {.sync = bytes_is(c->argv[3], "sync"), .units.tag = MEM_CLUSTER};
+    uint64_t version = 0;
+    if (!topo_id_parse(c->argv[2], &d.id) ||
+        !(d.sync ? num_parse_u64(c->argv[4], &version) : bytes_is(c->argv[3], "effects"))) {
+        reply_error(c->reply, ERR_SYNTAX);
+    } else if (!slots__ready(version)) {
+        reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
+    } else {
+        if (!d.sync) buf_add_bytes(&d.units, c->argv[4]);
+        worker_everywhere(c, deliver, delivered,
+                          memcpy(mem_alloc(MEM_CLUSTER, sizeof d), &d, sizeof d));
+    }
+}
+
+/* ---- purging */
+
+static void publish(struct slots_worker *s)
+{
+    while (s->purge_slot < SLOT_COUNT && !s->stale[s->purge_slot])
+        s->purge_slot++;
+    if (s->purged == s->map->version || s->map->unconfirmed) return;
+    for (uint32_t slot = s->purge_slot; slot < SLOT_COUNT; slot++)
+        if (s->stale[slot] && s->state[slot] != SLOT_STABLE) return;
+    s->purged = s->map->version;
+    slots_wake();
+}
+
+/* A node that restarts or is promoted judges all migrations that the topology remembers. */
+void slots__find_stale(struct worker *w)
+{
+    struct slots_worker *s = slots__of(w);
+    bool may = s->primary && !s->map->unconfirmed;
+    EACH_MIGRATION (m, s->map) {
+        bool target = slots__is_ours(s, m->target);
+        bool begins = target && m->state == TOPO_MIG_PLANNED; /* nothing was sent yet */
+        bool ended = !migration_is_open(m) && (target || slots__is_ours(s, m->source));
+        if (m->changed <= s->judged || !(begins || ended)) continue;
+        EACH_SLOT (slot, m) {
+            s->stale[slot] |= begins || s->state[slot] == SLOT_STABLE;
+        }
+    }
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        if (s->stale[slot])
+            s->stale[slot] = may && s->map->group_of[slot] != s->group &&
+                             s->map->group_of[slot] != SLOTMAP_NONE &&
+                             slot_shard((uint16_t)slot, node.shards) == w->index;
+    s->judged = may ? s->map->version : 0;
+    s->purge_slot = 0;
+    publish(s);
+}
+
+bool slots__may_purge(const struct worker *w)
+{
+    const struct slots_worker *s = slots__of(w);
+    return unlikely(s->purge_slot < SLOT_COUNT) && !node_loading() && w->stage == WORKER_RUNS &&
+           !role_is_replica() && node.shared.refusing == 0 && slots__drained(s->map->version) &&
+           sched_is_empty(&w->shard.sched) &&
+           (w->shard.journal == NULL || !journal_behind(w->shard.journal));
+}
+
+static void add_name(void *names, struct record *r)
+{
+    struct bytes key = record_key(r);
+    key.data = memcpy(arena_alloc(&worker_self()->args, key.len + 1), key.data, key.len);
+    buf_add(names, &key, sizeof key);
+}
+
+void slots__purge(struct worker *w)
+{
+    struct slots_worker *sw = slots__of(w);
+    struct shard *s = &w->shard;
+    struct buf names = {.tag = MEM_CLUSTER}, why = {.tag = MEM_CLUSTER};
+    struct arena_mark mark = arena_mark(&w->args);
+    uint64_t until_ns = clock_mono_ns(s->reactor.clock) + PURGE_SLICE_NS;
+    worker_runs_for_nobody(w);
+    shard_tx_begin(s, 0, 0);
+    while (sw->purge_slot < SLOT_COUNT) {
+        uint16_t slot = (uint16_t)sw->purge_slot;
+        if (!sw->stale[slot] || db_slot_count(s->ks, 0, slot) == 0) {
+            sw->stale[sw->purge_slot++] = false;
+            continue;
+        }
+        names.len = 0;
+        if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);
+        sw->purge_cursor = db_scan(s->ks, 0, sw->purge_cursor, add_name, &names);
+        if (names.len > 0 && apply(s, OP_DEL, slot, &names, &why) != RC_OK) break;
+        if (clock_mono_ns(s->reactor.clock) > until_ns) break;
+    }
+    shard_tx_end(s);
+    arena_rewind(&w->args, mark);
+    buf_free(&names);
+    buf_free(&why);
+    publish(sw);
+}

@@ -1,0 +1,188 @@
+/* Each worker derives the states of slots from its map, and tells the others when that map is in full effect. */
+#include "node/slots/slots_priv.h"
+
+bool slots_moving[SHARDS_MAX];
+static _Atomic uint64_t open_workers; /* bits */
+
+void slots_wake(void)
+{
+    for (uint64_t left = open_workers; left != 0; left &= left - 1) {
+        struct worker *w = node.workers[__builtin_ctzll(left)];
+        if (!atomic_exchange(&slots__of(w)->woken, true)) reactor_wake(&w->shard.reactor);
+    }
+}
+
+bool slots__drained(uint64_t version)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (slots__of(node.workers[i])->drained < version) return false;
+    return true;
+}
+
+bool slots__ready(uint64_t version)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (slots__of(node.workers[i])->purged < version) return false;
+    return slots__drained(version);
+}
+
+/* ---- the map */
+
+bool slots_is_importing(const struct worker *w, uint16_t slot)
+{
+    return slots__of(w)->state[slot] == SLOT_IMPORTING;
+}
+
+bool slots_is_migrating(const struct worker *w, uint16_t slot)
+{
+    return slots__of(w)->state[slot] == SLOT_MIGRATING;
+}
+
+bool slots__is_ours(const struct slots_worker *s, struct topo_id group)
+{
+    return s->group != SLOTMAP_NONE && topo_id_equal(s->map->groups[s->group].id, group);
+}
+
+const struct topo_migration *slots__migration_of(const struct slotmap *map, uint16_t group)
+{
+    if (group == SLOTMAP_NONE) return NULL;
+    struct topo_id id = map->groups[group].id;
+    EACH_MIGRATION (m, map) {
+        if (migration_is_open(m) && (topo_id_equal(m->source, id) || topo_id_equal(m->target, id)))
+            return m;
+    }
+    return NULL;
+}
+
+const char *slots__obstacle(const struct slotmap *map, const struct topo_migration *m)
+{
+    uint16_t from = slotmap_group_find(map, m->source), to = slotmap_group_find(map, m->target);
+    if (from == SLOTMAP_NONE || map->nodes[map->groups[from].primary].down)
+        return "the source has failed";
+    if (to == SLOTMAP_NONE || map->nodes[map->groups[to].primary].down)
+        return "the target has failed";
+    if (map->groups[from].epoch != m->source_epoch || map->groups[to].epoch != m->target_epoch)
+        return "the source or the target has had a failover, a restart or a change of slots";
+    return NULL;
+}
+
+static bool read_marks(struct slots_worker *s)
+{
+    bool any = false;
+    for (uint32_t i = 0; i < s->map->marks_count; i++) {
+        const struct topo_slot_marks *m = &s->map->marks[i];
+        if (s->map->group_of[m->slot] == s->group &&
+            slotmap_group_find(s->map, m->migrating_to) != SLOTMAP_NONE)
+            s->state[m->slot] = SLOT_MIGRATING;
+        else if (s->primary && slots__is_ours(s, m->importing_to))
+            s->state[m->slot] = SLOT_IMPORTING;
+        any |= s->state[m->slot] != SLOT_STABLE;
+    }
+    return any;
+}
+
+static void read_migrations(struct slots_worker *s)
+{
+    bool imported = s->imports;
+    s->exports = s->imports = s->freezes = false;
+    EACH_MIGRATION (m, s->map) {
+        bool source = slots__is_ours(s, m->source), frozen = m->state == TOPO_MIG_SWITCH;
+        if (!migration_is_open(m) || !(source || slots__is_ours(s, m->target))) continue;
+        s->exports |= source;
+        s->imports |= !source;
+        s->freezes |= source && frozen;
+        EACH_SLOT (slot, m) {
+            s->state[slot] = frozen ? SLOT_FROZEN : source ? SLOT_STABLE : SLOT_STAGED;
+        }
+    }
+    /* Only the source may expire or evict a staged key: its next effect may be about that key. */
+    if (imported != s->imports) atomic_fetch_add(&node.shared.key_holds, imported ? UINT32_MAX : 1);
+}
+
+static void leave_old_map(struct conn *c, void *before)
+{
+    slots__redirect(c, before);
+    slots__begin_drain(c);
+}
+
+static void pass_begin(struct worker *w)
+{
+    struct slots_worker *s = slots__of(w);
+    if (likely(s->map == w->map) || w->map == NULL) return;
+    if (s->map != NULL) worker_each_conn(w, leave_old_map, s);
+    if (s->map != NULL &&
+        memcmp(&s->map->cluster_id, &w->map->cluster_id, sizeof w->map->cluster_id) != 0) {
+        s->judged = 0;
+        s->drained = 0;
+        s->purged = 0;
+    }
+    slotmap_release(s->map);
+    s->map = slotmap_hold(w->map);
+    s->group = s->map->nodes[w->map_me].group;
+    s->primary = s->group != SLOTMAP_NONE && s->map->groups[s->group].primary == w->map_me;
+    memset(s->state, SLOT_STABLE, sizeof s->state);
+    read_migrations(s);
+    slots_moving[w->index] = read_marks(s) || s->exports || s->imports;
+    slots__find_stale(w);
+    s->woken = true;
+}
+
+/* ---- the part */
+
+static void go_on(struct worker *w)
+{
+    struct slots_worker *s = slots__of(w);
+    bool news = s->woken && atomic_exchange(&s->woken, false);
+    if (s->map == NULL) return;
+    if (news) slots__answer_missing(w);
+    if ((s->clients == NULL || slots__visit_clients(w, news)) && s->drained != s->map->version) {
+        s->drained = s->map->version;
+        slots_wake();
+    }
+}
+
+static void pass_end(struct worker *w)
+{
+    if (slots__of(w)->clients != NULL) go_on(w);
+    if (slots__may_purge(w)) slots__purge(w);
+}
+
+static bool pending(const struct worker *w)
+{
+    return slots__of(w)->woken || w->map_version != cluster_map_version || slots__may_purge(w);
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (slots__of(w)->clients != NULL) slots_wake(); /* some may have waited too long */
+}
+
+static bool open_part(struct worker *w)
+{
+    slots__of(w)->purge_slot = SLOT_COUNT;
+    if (config.cluster_enabled) open_workers |= UINT64_C(1) << w->index;
+    return true;
+}
+
+static void stop(struct worker *w)
+{
+    open_workers &= ~(UINT64_C(1) << w->index);
+}
+
+static void close_part(struct worker *w)
+{
+    slotmap_release(slots__of(w)->map);
+}
+
+const struct worker_part slots_part = {.state_bytes = sizeof(struct slots_worker),
+                                       .cluster_only = true,
+                                       .open = open_part,
+                                       .pass_begin = pass_begin,
+                                       .go_on = go_on,
+                                       .pass_end = pass_end,
+                                       .pending = pending,
+                                       .cron = cron,
+                                       .conn_closed = slots__client_closed,
+                                       .close_files = stop,
+                                       .close = close_part};
