@@ -10,8 +10,10 @@ struct tls;
 
 /* Kinds of connections, on the wire. Replication has one for each shard of the primary: BUS_KIND_FLOW + shard. */
 #define BUS_KIND_FLOW 256u
+#define BUS_KIND_PROXY 200u /* the requests of one client, in RESP */
 static inline bool bus_kind_is_bulk(uint32_t kind)
 {
+    if (kind == BUS_KIND_PROXY) return true;
     return kind >= BUS_KIND_FLOW && kind < BUS_KIND_FLOW + SHARDS_MAX;
 }
 

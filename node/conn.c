@@ -12,6 +12,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/flow/flow.h"
+#include "node/proxy/proxy.h"
 #include "node/pubsub/heed.h"
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
@@ -102,6 +103,13 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     if (kind == CONN_TLS) secure_open(c);
     heed_conn(c);
     return c;
+}
+
+void conn__adopt_tls(struct conn *c, struct tls *tls)
+{
+    c->stream.events = &tls_events;
+    c->flags |= CONN_TLS;
+    secure_adopt(c, tls);
 }
 
 static void free_text(char *text)
@@ -289,7 +297,7 @@ void conn__hear(struct conn *c, struct bytes text)
 void conn__close_if_drained(struct conn *c)
 {
     if (block_outlasts_eof(c)) return;
-    if (c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE))
+    if ((c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE)) || proxy_blocks(c))
         conn_close_now(c); /* nobody is there to be given what comes */
     else if (!(c->flags & (CONN_READY | CONN_WAITS)))
         conn_close_after_reply(c);
@@ -943,7 +951,8 @@ static bool waits_for_node(const struct conn *c)
 void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
-    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c)) {
+    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c) &&
+        !proxy_is_peer(c)) {
         log_verbose("net", "closing idle client id=%llu", (unsigned long long)c->id);
         conn_close_now(c);
         return;

@@ -15,6 +15,7 @@ struct merge;
 struct join;
 struct returned;
 struct gather;
+struct tls;
 
 /* One place in the order of replies. While an answer of another shard is outstanding, every later reply
  * of the connection waits behind it in `held`. */
@@ -188,6 +189,8 @@ size_t conn_memory_bytes(const struct conn *c);
 
 /* ---- for worker.c and dispatch/ */
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind); /* 0, CONN_UNIX or CONN_TLS */
+/* Right after conn__open() of a plain socket: c goes on with a TLS session that is ready, and owns it. */
+void conn__adopt_tls(struct conn *c, struct tls *tls);
 /* What secure.c has opened: text, good for the call, and the end of it. */
 void conn__hear(struct conn *c, struct bytes text);
 void conn__hear_end(struct conn *c);

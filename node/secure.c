@@ -128,14 +128,25 @@ static void leave_steps(struct secure *s)
     if (s->next_step == NULL) all->step_tail = link;
 }
 
-void secure_open(struct conn *c)
+static struct secure *secure_new(struct conn *c, struct tls *tls)
 {
     struct secure *s = mem_zalloc(MEM_CONN, sizeof *s);
     s->conn = c;
-    s->tls = tls_new(context, true);
+    s->tls = tls;
     buf_init(&s->wire, MEM_CONN);
     buf_init(&s->early, MEM_CONN);
     c->part[CONN_PART(secure)] = s;
+    return s;
+}
+
+void secure_adopt(struct conn *c, struct tls *tls)
+{
+    secure_new(c, tls)->ready = true;
+}
+
+void secure_open(struct conn *c)
+{
+    struct secure *s = secure_new(c, tls_new(context, true));
     join_waiting(s);
     if (s->tls == NULL) conn_close_now(c);
 }

@@ -18,6 +18,7 @@ void secure_unload(void); /* the end */
 /* ---- conn.c, for connections with CONN_TLS */
 
 void secure_open(struct conn *c); /* closes it if there is no memory */
+void secure_adopt(struct conn *c, struct tls *tls);
 void secure_hear(struct conn *c, struct bytes sealed);
 /* The network has no more. True: what came before is still to be opened, then c hears of its end. */
 bool secure_hear_end(struct conn *c);

@@ -71,8 +71,9 @@ typedef void engine_put(void *to, const struct engine_unit *u);
 /* One question to all shards, being answered by one of them. */
 struct engine_answer {
     struct bytes question;
-    struct buf *out; /* this shard's part */
-    bool cancelled;  /* the client has gone: long work should end now, with an error */
+    const bool *hidden_slots; /* NULL, or by slot: another node answers for these keys */
+    struct buf *out;          /* this shard's part */
+    bool cancelled;           /* the client has gone: long work should end now, with an error */
     void *
         job; /* the engine's own, NULL at first: what it keeps from slice to slice, and frees in the last */
 };

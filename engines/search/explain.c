@@ -129,7 +129,7 @@ static void reply_lines(struct reply *r, struct bytes text)
 static void join_explain(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct buf *text = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     if (!answers_failed(c, part, parts, count)) {
         if (strcmp(c->spec->name, "FT.EXPLAINCLI") == 0)
             reply_lines(c->reply, buf_bytes(text));

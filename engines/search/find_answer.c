@@ -16,11 +16,11 @@ struct work { /* of a shard for one question */
     struct buf why;
 };
 
-static bool begin(struct work *w, struct bytes question)
+static bool begin(struct work *w, const struct engine_answer *a)
 {
     arena_init(&w->arena);
     buf_init(&w->why, MEM_ENGINE);
-    question_read(&w->asked, question, &w->arena);
+    question_read(&w->asked, a->question, &w->arena);
     return find_read(&w->find, w->asked.argv, w->asked.argc, &w->arena, &w->why) &&
            find_read_query(&w->find, &w->query, &w->arena, &w->why);
 }
@@ -59,7 +59,7 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     bool ok = true;
     if (c == NULL) {
         a->job = c = mem_zalloc(MEM_ENGINE, sizeof *c);
-        ok = begin(&c->w, a->question);
+        ok = begin(&c->w, a);
         c->end_ns = until + c->w.find.timeout_ms * UINT64_C(1000000);
         buf_add_byte(a->out, '+');
     }
@@ -172,13 +172,13 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
         match_skip_up_to(f->match, f->hits.worst.score);
 }
 
-static bool begin_finding(struct finding *f, struct engine_state *e, struct bytes question)
+static bool begin_finding(struct finding *f, struct engine_state *e, const struct engine_answer *a)
 {
     struct work *w = &f->w;
     struct bytes names[YIELDS_MAX];
     f->e = e;
     buf_init(&f->text, MEM_ENGINE);
-    if (!begin(w, question)) return false;
+    if (!begin(w, a)) return false;
     f->ix = index_of(e, w);
     if (f->ix == NULL) return false;
     f->yields = match_yield_names(&w->query, &w->arena, names);
@@ -187,6 +187,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, struct byte
     struct bytes counts = read_bytes(&w->asked.rest);
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
+    w->query.hidden_slots = a->hidden_slots;
     f->unread = search_unread(f->ix);
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     match_set_timeout(f->match, w->find.timeout_ms);
@@ -227,7 +228,7 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct finding *f = a->job;
     if (f == NULL) {
         a->job = f = mem_zalloc(MEM_ENGINE, sizeof *f);
-        if (!begin_finding(f, e, a->question)) {
+        if (!begin_finding(f, e, a)) {
             end_finding(f, a);
             return false;
         }
@@ -312,7 +313,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
         a->job = l = mem_zalloc(MEM_ENGINE, sizeof *l);
         l->e = e;
         buf_init(&l->shown, MEM_ENGINE);
-        bool ok = begin(&l->w, a->question);
+        bool ok = begin(&l->w, a);
         assert(ok); /* it found them */
         l->count = read_u32(&l->w.asked.rest);
         buf_add_byte(a->out, '+');
@@ -322,7 +323,8 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     l->words = show_open(&l->w.find.show, ix, &l->w.query);
     bool more = l->next < l->count;
     while (more) {
-        load_one(l, read_bytes(&l->w.asked.rest), a->out);
+        struct bytes key = read_bytes(&l->w.asked.rest);
+        if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)]) load_one(l, key, a->out);
         more = ++l->next < l->count;
         if (l->next % LOADS_AT_ONCE == 0 && slice_over(until)) break;
     }

@@ -173,7 +173,7 @@ static void reply_found(struct call *c, const struct asking *a, const struct byt
 static void join_load(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Loading time");
     if (!answers_failed(c, part, parts, count)) {
         struct bytes *fields = arena_alloc(&a->arena, a->hits.count * sizeof *fields + 1);
@@ -239,7 +239,7 @@ void asking_show_page(struct call *c, struct asking *a)
 static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
 {
     uint32_t k = a->query.knn.k, wanted = a->find.offset + a->find.count;
-    struct reader r[SHARDS_MAX];
+    struct reader r[ANSWER_PARTS_MAX];
     for (uint32_t i = 0; i < count; i++) {
         r[i] = (struct reader){parts[i].data, parts[i].data + parts[i].len};
         a->total += read_u64(&r[i]);
@@ -263,7 +263,7 @@ static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
 static void join_find(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Matching time");
     if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         give_up(c, a);
@@ -295,7 +295,7 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
 static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         give_up(c, a);
         return;

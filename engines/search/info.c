@@ -258,7 +258,7 @@ static void reply_told(struct reply *r, const struct told *t)
 
 static void join_info(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     struct told t;
     (void)arg;
     if (answers_failed(c, part, parts, count)) return;
@@ -324,7 +324,7 @@ static int by_bytes(const void *a, const void *b)
 
 static void join_tags(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     size_t all = 0, kept = 0;
     (void)arg;
     if (answers_failed(c, part, parts, count)) return;

@@ -29,7 +29,7 @@ void lookup_ask_present(struct call *c, const struct asking *a, struct args keys
 bool lookup_join(struct call *c, const struct bytes *parts, uint32_t count, struct field *field,
                  struct bytes *values)
 {
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     if (c->conn == NULL || answers_failed(c, part, parts, count)) return false;
     for (uint32_t i = 0; i < count; i++) {
         struct reader r = {part[i].data, part[i].data + part[i].len};

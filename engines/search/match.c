@@ -397,13 +397,21 @@ struct visit {
     int64_t now_ms;
 };
 
-static void keep_with_prefix(const struct match *m, struct doc_window *w)
+static bool filters_keys(const struct query *q)
+{
+    return q->key_prefix.len > 0 || q->hidden_slots != NULL;
+}
+
+static void filter_keys(const struct match *m, struct doc_window *w)
 {
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
             uint32_t b = (uint32_t)__builtin_ctzll(bits);
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
-            if (!begins_with(doc_key(doc), m->q->key_prefix)) w->bits[i] &= ~(UINT64_C(1) << b);
+            bool hidden =
+                m->q->hidden_slots != NULL && m->q->hidden_slots[slot_of_key(doc_key(doc))];
+            if (hidden || !begins_with(doc_key(doc), m->q->key_prefix))
+                w->bits[i] &= ~(UINT64_C(1) << b);
         }
 }
 
@@ -415,7 +423,7 @@ static void find_in_window(struct match *m, int64_t now_ms)
     if (r->scores != NULL) memset(r->scores, 0, WINDOW_DOCS * sizeof *r->scores);
     eval(m, m->q->root, &w);
     docs_keep_alive(&m->ix->docs, w.base, now_ms, w.bits);
-    if (m->q->key_prefix.len > 0) keep_with_prefix(m, &w);
+    if (filters_keys(m->q)) filter_keys(m, &w);
     if (m->sparse != NULL && !is_empty(&w)) {
         struct doc_window shares = {.base = w.base, .scores = r->scores};
         sparse_look(m->sparse, m->q->knn.blob, &shares);
@@ -819,7 +827,7 @@ static bool open_nearest(struct match *m, struct buf *why)
         return false;
     }
     if (!check_blob(f, knn->blob, why)) return false;
-    if (m->q->root->kind == NODE_ALL && m->q->key_prefix.len == 0 &&
+    if (m->q->root->kind == NODE_ALL && !filters_keys(m->q) &&
         !docs_may_have_expired(&m->ix->docs, engine_now_ms(m->host)))
         return true;
     m->only_docs = m->ix->docs.end;

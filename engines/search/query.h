@@ -61,9 +61,10 @@ struct knn { /* =>[KNN k @field $blob]; k 0: there is none */
 struct query {
     struct node *root;
     struct knn knn;
-    size_t knn_at;           /* where =>[KNN begins in the text, or the text ends */
-    struct bytes key_prefix; /* only keys that begin so match */
-    uint32_t words;          /* nodes of that kind */
+    size_t knn_at;            /* where =>[KNN begins in the text, or the text ends */
+    struct bytes key_prefix;  /* only keys that begin so match */
+    const bool *hidden_slots; /* NULL, or by slot: its keys do not match */
+    uint32_t words;           /* nodes of that kind */
     enum text_scoring scoring;
 };
 

@@ -60,6 +60,11 @@ void answer_error(struct buf *out, const char *text)
 bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                     uint32_t count)
 {
+    if (count > ANSWER_PARTS_MAX) {
+        reply_errorf(c->reply, "ERR a search covers at most %u shards, and the primaries have %u",
+                     ANSWER_PARTS_MAX, count);
+        return true;
+    }
     for (uint32_t i = 0; i < count; i++) {
         if (parts[i].data[0] == '-') {
             reply_errorf(c->reply, "%.*s", (int)parts[i].len - 1, (const char *)parts[i].data + 1);

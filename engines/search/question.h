@@ -6,6 +6,8 @@
 #include "engines/search/hits.h"
 #include "engines/search/search.h"
 
+#define ANSWER_PARTS_MAX 1024u /* one from each shard; in a cluster, of every primary */
+
 enum question {
     ASK_COUNT = 'c',
     ASK_FIND = 'f',

@@ -139,10 +139,10 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
 
 /* ---- all of them */
 
-static bool begin(struct making *m, struct bytes question)
+static bool begin(struct making *m, const struct engine_answer *answer)
 {
     struct aggregate *a = &m->a;
-    question_read(&m->asked, question, &m->arena);
+    question_read(&m->asked, answer->question, &m->arena);
     m->ix = catalog_look(m->e, m->asked.db, m->asked.argv[1]);
     if (m->ix == NULL) {
         buf_addf(&m->why, "%.*s: no such index", (int)m->asked.argv[1].len,
@@ -156,6 +156,7 @@ static bool begin(struct making *m, struct bytes question)
     m->needs_hash = needs_hash(m->ix, a->first);
     m->unread = search_unread(m->ix);
     m->ix->uses++;
+    a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, read_bytes(&m->asked.rest), &m->match, &m->why))
         return false;
     match_set_timeout(m->match, a->find.timeout_ms);
@@ -208,7 +209,7 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         arena_init(&m->arena);
         arena_init(&m->row_arena);
         buf_init(&m->why, MEM_ENGINE);
-        if (!begin(m, a->question)) {
+        if (!begin(m, a)) {
             end(m, a->out);
             return false;
         }

@@ -241,7 +241,7 @@ static void keep_parts(struct result *s, struct bytes *parts, uint32_t count)
 static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     struct buf why;
     if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         result_free(s);
@@ -277,7 +277,7 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
 static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         result_free(s);
         return;
@@ -347,7 +347,7 @@ struct reading_on {
 static void join_cursor(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct reading_on *r = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     if (c->conn == NULL || answers_failed(c, part, parts, count))
         result_free(r->result);
     else

@@ -312,7 +312,7 @@ static bool judge(struct call *c, struct spelling *s, struct bytes word, struct 
 static void reply_wrong(struct call *c, struct spelling *s, const struct bytes *parts,
                         uint32_t count)
 {
-    struct reader r[SHARDS_MAX];
+    struct reader r[ANSWER_PARTS_MAX];
     uint64_t docs = 0;
     int64_t wrong = 0;
     for (uint32_t i = 0; i < count; i++) {
@@ -332,7 +332,7 @@ static void reply_wrong(struct call *c, struct spelling *s, const struct bytes *
 static void join_spell(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct spelling *s = arg;
-    struct bytes part[SHARDS_MAX];
+    struct bytes part[ANSWER_PARTS_MAX];
     if (!answers_failed(c, part, parts, count)) reply_wrong(c, s, part, count);
     arena_free(&s->arena);
     mem_free(MEM_ENGINE, s, sizeof *s);

@@ -18,6 +18,7 @@ struct worker;
 #define ACL_NOBODY 0u /* has not said who he is */
 #define ACL_DEFAULT 1u
 #define ACL_NODE 2u /* this node, on a connection to itself: what was asked of it was allowed */
+#define ACL_PEER 3u /* another node, for a client whose rights it has checked */
 
 /* Nothing is to be asked about what he wants: all that most connections pay. */
 extern bool acl_free[ACL_USERS_MAX];
@@ -41,6 +42,8 @@ bool acl_has_no_password(uint16_t user);
 bool acl_try(struct session *s, struct bytes name, struct bytes password);
 /* For CLIENT LIST, by NUL-terminated text; ACL_NOBODY is shown as default. */
 const char *acl_user_name(uint16_t user);
+/* The sha256_text() of all his rules: equal on two nodes if he is defined alike. */
+void acl_digest(uint16_t user, char *text_out);
 bool acl_find_user(struct bytes name, uint16_t *user_out);
 
 /* ---- what he may */

@@ -6,7 +6,7 @@
 
 #define USERS_COUNT_MAX (ACL_USERS_MAX - 2) /* nobody and the node are none */
 
-bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true};
+bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 static struct acl_user *by_id[ACL_USERS_MAX];
 struct acl_users acl__users;
 
@@ -75,10 +75,10 @@ const struct acl_user *users__by_id(uint16_t id)
 /* Requests of a deleted user may be under way on other shards: the numbers of others come first. */
 static uint16_t new_id(struct bytes name)
 {
-    static uint32_t last = ACL_NODE;
+    static uint32_t last = ACL_PEER;
     if (bytes_equal(name, BYTES_LIT("default"))) return ACL_DEFAULT;
     do
-        last = last == ACL_USERS_MAX - 1 ? ACL_NODE + 1 : last + 1;
+        last = last == ACL_USERS_MAX - 1 ? ACL_PEER + 1 : last + 1;
     while (by_id[last] != NULL);
     return (uint16_t)last;
 }
@@ -130,6 +130,14 @@ const char *acl_user_name(uint16_t user)
 {
     const struct acl_user *u = by_id[user];
     return u != NULL ? u->name : user == ACL_NOBODY ? "default" : "";
+}
+
+void acl_digest(uint16_t user, char *text_out)
+{
+    struct buf rules = {.tag = MEM_REPLY};
+    if (by_id[user] != NULL) user__print(by_id[user], &rules);
+    sha256_text(buf_bytes(&rules), text_out);
+    buf_free(&rules);
 }
 
 bool acl_find_user(struct bytes name, uint16_t *user_out)

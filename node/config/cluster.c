@@ -4,9 +4,11 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/config/rows.h"
+#include "node/proxy/proxy.h"
 
 struct cluster_opts cluster_opts;
 
+NAMES(mode_names, {"redirect", CLUSTER_MODE_REDIRECT}, {"proxy", CLUSTER_MODE_PROXY});
 NAMES(endpoint_names, {"ip", CLUSTER_BY_IP}, {"hostname", CLUSTER_BY_HOSTNAME},
       {"unknown-endpoint", CLUSTER_BY_NOTHING});
 
@@ -103,6 +105,7 @@ static void print_seeds(struct buf *out)
 // clang-format off
 static const struct directive rows[] = {
     BOOL("cluster-enabled", config.cluster_enabled, "no", START, FIXED),
+    ENUM("cluster-mode", cluster_mode, mode_names, "redirect", LIVE),
     WORDS("cluster-config-file", "nodes.conf", FIXED),
     {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX, .applied = cluster_group_settings_changed},
     U32("cluster-lease-time", cluster_group_settings.lease_ms, "1000", GROUP_LEASE_MS_MIN, GROUP_LEASE_MS_MAX, LIVE, .applied = cluster_group_settings_changed),

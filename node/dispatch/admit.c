@@ -8,6 +8,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/flow/flow.h"
+#include "node/proxy/proxy.h"
 #include "node/pubsub/heed.h"
 #include "node/replication/failover.h"
 #include "node/replication/role.h"
@@ -204,12 +205,15 @@ bool admit__is_free(const struct worker *w, const struct conn *c, const struct r
            acl_may_all(c->session.user) && w->map == NULL && !role_is_limited();
 }
 
-bool admit__request(struct worker *w, struct conn *c, const struct request *rq)
+bool admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     if (unlikely(spec == NULL)) {
-        refuse_unknown(c, rq);
-        return false;
+        spec = rq->spec = proxy_peer_command(c, rq);
+        if (spec == NULL) {
+            refuse_unknown(c, rq);
+            return false;
+        }
     }
     /* Before the subcommand's arity, as in Redis, where DEBUG alone is looked at; bare "DEBUG" is wrong
      * for everyone. */
@@ -226,7 +230,14 @@ bool admit__request(struct worker *w, struct conn *c, const struct request *rq)
         return false;
     }
     if (unlikely(!acl_may_all(c->session.user)) && !is_allowed(c, rq)) return false;
-    if (unlikely(w->map != NULL) && !is_served_here(c, rq)) return false;
+    if (unlikely(w->map != NULL)) {
+        enum proxy_verdict verdict = proxy_route(c, rq);
+        if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
+        if (!is_served_here(c, rq)) {
+            if (c->skip_batch != w->batch_id) proxy_fence(c); /* else it only waits */
+            return false;
+        }
+    }
     if (role_is_limited() && !fits_role(c, rq)) return false;
     if (unlikely(c->flags & CONN_HEEDED)) return heed_request(w, c, rq);
     return true;

@@ -1,10 +1,12 @@
 /* A question of an engine to all shards: each worker answers its part in slices between passes. */
 #include "node/dispatch/dispatch.h"
+#include "node/proxy/proxy.h"
 #include "shard/exec/engines.h"
 
 struct question {
     const struct engine *engine;
     struct buf text;
+    bool *foreign; /* if another node asks: proxy_foreign_slots() */
     engine_join *join;
     void *arg;
     struct question *next, **link; /* of the worker that asked */
@@ -50,8 +52,9 @@ static void answered(struct shard *s, void *ctx)
 static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct question *q = arg;
-    engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), &q->cancelled,
-                        worker_answer_out(w, ask), answered, ask);
+    bool hides = q->foreign != NULL && proxy_foreign_keys(w, q->foreign) > 0;
+    engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), hides ? q->foreign : NULL,
+                        &q->cancelled, worker_answer_out(w, ask), answered, ask);
 }
 
 static void join_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
@@ -61,12 +64,14 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     if (q->next != NULL) q->next->link = q->link;
     q->join(c, q->arg, parts, count);
     buf_free(&q->text);
+    if (q->foreign != NULL) mem_free(MEM_REPLY, q->foreign, SLOT_COUNT);
     mem_free(MEM_REPLY, q, sizeof *q);
 }
 
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
                           engine_join *join, void *arg)
 {
+    if (proxy_scatter(c, engine, question, join, arg)) return;
     struct question *q = mem_alloc(MEM_REPLY, sizeof *q);
     const struct conn *conn = call_conn(c);
     struct questions *all = part_state(conn->worker, questions);
@@ -80,6 +85,7 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .cancelled = closed};
     if (q->next != NULL) q->next->link = &q->next;
     all->first = q;
+    if (proxy_is_peer(conn)) q->foreign = proxy_foreign_slots(conn->worker);
     buf_init(&q->text, MEM_REPLY);
     buf_add_bytes(&q->text, question);
     worker_ask_all(c, begin_part, join_parts, q);

@@ -4,6 +4,7 @@
 #define MOON_NODE_DISPATCH_DISPATCH_PRIV_H
 
 #include "node/dispatch/dispatch.h"
+#include "node/dispatch/forward.h"
 #include "node/dispatch/room.h"
 
 enum msg_kind {
@@ -18,9 +19,6 @@ enum msg_kind {
     MSG_UNWATCH,
     MSG_PROBE, /* nothing: answered when the log of the shard is not behind */
 };
-
-/* A script is known for what it does when it has run. */
-#define MAY_WRITE (CMD_WRITE | CMD_MAY_REPLICATE)
 
 struct
     msg_request { /* then: uint32_t lengths[argc], the arguments' bytes; or (MSG_BLOCK) in block */
@@ -123,8 +121,6 @@ struct merge_parts {
     size_t *at; /* SPREAD_GATHER: where its next element begins in each; 0: the first */
 };
 void merge__views(const struct merge_parts *m, struct reply *reply);
-/* Bytes of the first line of an aggregate or a bulk string; the number in it. */
-size_t merge__head(struct bytes wire, int64_t *count_out);
 size_t merge__skip_element(const struct bytes *part, size_t at); /* where the next begins */
 /* Of a part with one reply behind the other; if its log failed, with one error for all. */
 struct bytes merge__next_reply(const struct bytes *part, size_t *at);
@@ -169,8 +165,6 @@ uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request 
 uint32_t dispatch__shard_by_keys(struct worker *w,
                                  uint8_t db); /* one that has some, drawn by their number */
 uint64_t dispatch__shards_of(struct worker *w, const struct request *rq); /* of its keys, as bits */
-/* The rest of what c has in this batch is not run, nor what runs now: again, when the flag is gone. */
-void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag);
 void dispatch__run_peer(struct worker *w, struct queued *q);
 /* So many requests of the batch, q the first, are seen to as one: nothing of the others is left in it. */
 void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls);
@@ -179,7 +173,6 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq,
                     struct reply *reply);
 /* A reply that shard_run() made for c. */
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start);
-void dispatch__reply_error(struct conn *c, const char *error);
 /* The end of an error reply that was begun. */
 void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start);
 #define ERR_WAIT_NOMEM "OOM no memory for waiting"

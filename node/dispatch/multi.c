@@ -321,6 +321,11 @@ void multi__abort(struct conn *c)
     if (multi_of(c) != NULL) multi_of(c)->aborted = true;
 }
 
+bool multi__is_aborted(const struct conn *c)
+{
+    return multi_of(c)->aborted;
+}
+
 bool multi__writes(const struct conn *c)
 {
     return body_of(&multi_of(c)->queue)->flags & MAY_WRITE;

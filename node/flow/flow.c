@@ -7,6 +7,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/flow/primary.h"
 #include "node/flow/replica.h"
+#include "node/proxy/proxy.h"
 #include "node/replication/role.h"
 #include "shard/base/log.h"
 
@@ -102,6 +103,10 @@ void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt)
 
 static void on_bulk(const struct bus_bulk *bulk)
 {
+    if (bulk->kind == BUS_KIND_PROXY) {
+        proxy_take_bulk(bulk);
+        return;
+    }
     uint32_t worker = (bulk->kind - BUS_KIND_FLOW) % node.shards;
     struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
     a->bulk = *bulk;

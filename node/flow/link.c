@@ -12,10 +12,16 @@ static struct flow_link *link_of(struct io_stream *s)
     return container_of(s, struct flow_link, stream);
 }
 
+static void notify(const struct flow_link *l)
+{
+    if (l->notify != NULL) l->notify(l->owner);
+}
+
 static bool on_plain(void *ctx, struct bytes text)
 {
     struct flow_link *l = ctx;
-    if (l->in.len > IN_BYTES_MAX) l->broken = "the other end sends what nobody asked for";
+    if (l->in.len > IN_BYTES_MAX && l->notify == NULL)
+        l->broken = "the other end sends what nobody asked for";
     if (l->broken == NULL) buf_add_bytes(&l->in, text);
     return l->broken == NULL;
 }
@@ -26,6 +32,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     const char *why;
     l->heard_ms = 0; /* the clock is read after this turn */
     if (l->broken != NULL || l->closing) return;
+    notify(l);
     if (l->tls == NULL)
         (void)on_plain(l, bytes_view(data, len));
     else if (tls_receive(l->tls, bytes_view(data, len), on_plain, l, &why) != RC_OK)
@@ -35,6 +42,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 static void on_close(struct io_stream *s, int32_t err)
 {
     link_of(s)->broken = err == 0 ? "the other end closed the connection" : "the connection broke";
+    notify(link_of(s));
 }
 
 static void on_sent(struct io_stream *s, int32_t err)
@@ -42,6 +50,7 @@ static void on_sent(struct io_stream *s, int32_t err)
     struct flow_link *l = link_of(s);
     l->wire.len = 0;
     if (err != 0) on_close(s, err);
+    if (l->out.len > 0) notify(l);
     if (l->closing) flow_link_close(l);
 }
 

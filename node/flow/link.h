@@ -18,6 +18,9 @@ struct flow_link {
     uint64_t heard_ms, send_ms;
     bool paused, closing;
     const char *broken; /* NULL, or why it is of no use any more */
+    /* Optional, for an owner that reads `in` itself and does not poll: bytes came or left, or it broke. */
+    void (*notify)(void *owner);
+    void *owner;
 };
 /* Takes what `bulk` owns. NULL: it failed, and all is closed. */
 struct flow_link *flow_link_open(struct reactor *r, const struct bus_bulk *bulk);

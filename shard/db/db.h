@@ -116,6 +116,8 @@ uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
                  void (*each)(void *ctx, struct record *r), void *ctx);
 /* The slot a SCAN cursor stands in, so that a node can route it to the owning shard. */
 uint16_t db_scan_slot(uint64_t cursor);
+/* The first slot from `slot` on that has keys; SLOT_COUNT: none. */
+uint32_t db_next_slot(const struct keyspace *ks, uint8_t db, uint32_t slot);
 /* First cursor at or after `slot`. */
 uint64_t db_scan_from_slot(uint16_t slot);
 void db_slot_each(const struct keyspace *ks, uint8_t db, uint16_t slot,

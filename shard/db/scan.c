@@ -31,6 +31,11 @@ uint32_t db__slot_with_keys(const struct database *db, uint32_t slot)
     return SLOT_COUNT;
 }
 
+uint32_t db_next_slot(const struct keyspace *ks, uint8_t db, uint32_t slot)
+{
+    return ks->db[db].slots == NULL ? SLOT_COUNT : db__slot_with_keys(&ks->db[db], slot);
+}
+
 uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
                  void (*each)(void *ctx, struct record *r), void *ctx)
 {

@@ -356,15 +356,16 @@ static bool run_answers(struct task *t, uint32_t budget_us)
 }
 
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
-                         const _Atomic bool *cancelled, struct buf *out, engine_answered *done,
-                         void *ctx)
+                         const bool *hidden_slots, const _Atomic bool *cancelled, struct buf *out,
+                         engine_answered *done, void *ctx)
 {
-    struct answering first = {.shard = s,
-                              .host = find_host(s, engine),
-                              .answer = {.question = question, .out = out},
-                              .cancelled = cancelled,
-                              .done = done,
-                              .ctx = ctx};
+    struct answering first = {
+        .shard = s,
+        .host = find_host(s, engine),
+        .answer = {.question = question, .hidden_slots = hidden_slots, .out = out},
+        .cancelled = cancelled,
+        .done = done,
+        .ctx = ctx};
     assert(first.host != NULL);
     if (!answer_slice(&first, ANSWER_SLICE_US)) return;
     struct answering *a = mem_alloc(MEM_ENGINE, sizeof *a);

@@ -21,8 +21,8 @@ void engines_clear(struct shard *s);
  * the reactor. Question, out and `cancelled`, which any thread may set, stay until then. */
 typedef void engine_answered(struct shard *s, void *ctx);
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
-                         const _Atomic bool *cancelled, struct buf *out, engine_answered *done,
-                         void *ctx);
+                         const bool *hidden_slots, const _Atomic bool *cancelled, struct buf *out,
+                         engine_answered *done, void *ctx);
 
 /* How engine_ask() reaches the shards; set once, before any shard runs. */
 typedef void engine_ask_all(struct call *c, const struct engine *engine, struct bytes question,

@@ -1,0 +1,104 @@
+/* The proxy's state of a connection, and the worker part that drives it. Callbacks of sockets and timers only put a client
+ * on the ready list; jobs end in one place, at the start of a pass. */
+#include "node/proxy/proxy_priv.h"
+
+void proxy__wake(void *client)
+{
+    struct proxy_client *p = client;
+    struct proxy_worker *pw = part_state(p->worker, proxy);
+    if (p->ready) return;
+    p->ready = true;
+    p->next_ready = pw->ready;
+    pw->ready = p;
+}
+
+static void on_retry(struct timer *t)
+{
+    proxy__wake(container_of(t, struct proxy_client, retry));
+}
+
+struct proxy_client *proxy__client(struct conn *c)
+{
+    if (proxy__of(c) != NULL) return proxy__of(c);
+    struct proxy_client *p = mem_alloc(MEM_CONN, sizeof *p);
+    *p = (struct proxy_client){
+        .worker = c->worker, .conn = c, .retry.fire = on_retry, .watch.slot = NO_SLOT};
+    c->part[CONN_PART(proxy)] = p;
+    return p;
+}
+
+static void conn_closed(struct conn *c)
+{
+    struct proxy_client *p = proxy__of(c);
+    if (p == NULL) return;
+    c->part[CONN_PART(proxy)] = NULL;
+    p->conn = NULL;
+    proxy__wake(p);
+}
+
+static void go_on(struct worker *w)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    dial__take(w);
+    while (pw->ready != NULL) {
+        struct proxy_client *p = pw->ready;
+        pw->ready = p->next_ready;
+        p->ready = false;
+        upstreams__poll(p);
+        jobs__advance(p);
+        upstreams__flush(p);
+        if (p->conn != NULL || p->ready) continue;
+        timer_cancel(w->shard.reactor.timers, &p->retry);
+        mem_free(MEM_CONN, p, sizeof *p);
+    }
+}
+
+static bool pending(const struct worker *w)
+{
+    const struct proxy_worker *pw = part_state(w, proxy);
+    return pw->ready != NULL || dial__pending(w);
+}
+
+static void cron_of_conn(struct conn *c, void *unused)
+{
+    (void)unused;
+    if (proxy__of(c) != NULL) upstreams__cron(proxy__of(c));
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (w->map != NULL) worker_each_conn(w, cron_of_conn, NULL);
+}
+
+static void init_tables(void)
+{
+    route__init();
+    peer__init();
+}
+
+static bool open_part(struct worker *w)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, init_tables);
+    dial__listen(w, true);
+    return true;
+}
+
+static void close_part(struct worker *w)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    dial__listen(w, false);
+    go_on(w);
+    if (pw->fragment_of_slot != NULL)
+        mem_free(MEM_CLUSTER, pw->fragment_of_slot, SLOT_COUNT * sizeof *pw->fragment_of_slot);
+}
+
+const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker),
+                                       .cluster_only = true,
+                                       .open = open_part,
+                                       .go_on = go_on,
+                                       .pending = pending,
+                                       .cron = cron,
+                                       .conn_closed = conn_closed,
+                                       .close = close_part};

@@ -1,0 +1,133 @@
+/* How an upstream gets its socket: the ctl thread dials the bus port of the other node, and at both ends the bus hands the
+ * connection to a worker. A node reaches itself by a socket pair. */
+#include <unistd.h>
+
+#include "node/cluster/cluster.h"
+#include "node/proxy/proxy_priv.h"
+#include "shard/rt/sock.h"
+#include "shard/rt/tls.h"
+
+struct dial {
+    struct loop_post post;
+    struct topo_id node;
+    uint64_t tag; /* a serial number << 32 | the connection's index * SHARDS_MAX + its worker */
+};
+struct arrival {
+    struct inbox_link link;
+    struct bus_bulk bulk; /* fd -1: the node cannot be reached; tag 0: it has dialled us */
+};
+
+static struct inbox arrivals[SHARDS_MAX];
+static bool listens[SHARDS_MAX]; /* the ctl thread starts before some workers and ends after some */
+static pthread_mutex_t listens_lock = PTHREAD_MUTEX_INITIALIZER;
+
+static void discard(struct bus_bulk bulk)
+{
+    if (bulk.fd >= 0) (void)close(bulk.fd);
+    tls_free(bulk.tls);
+    buf_free(&bulk.unsent);
+}
+
+/* ---- the ctl thread */
+
+void proxy_take_bulk(const struct bus_bulk *bulk)
+{
+    static uint32_t accepted;
+    uint32_t to = bulk->tag != 0 ? (uint32_t)bulk->tag % SHARDS_MAX : accepted++ % node.shards;
+    (void)pthread_mutex_lock(&listens_lock);
+    if (listens[to]) {
+        struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
+        a->bulk = *bulk;
+        inbox_add(&arrivals[to], &a->link);
+        reactor_wake(&node.workers[to]->shard.reactor);
+    } else {
+        discard(*bulk);
+    }
+    (void)pthread_mutex_unlock(&listens_lock);
+}
+
+static void run_dial(struct loop_post *post, struct loop *l)
+{
+    struct dial *d = container_of(post, struct dial, post);
+    if (loop_bus(l) != NULL && bus_find(loop_bus(l), d->node) != NULL)
+        bus_dial_bulk(loop_bus(l), d->node, BUS_KIND_PROXY, d->tag);
+    else
+        proxy_take_bulk(&(struct bus_bulk){.node.id = d->node, .tag = d->tag, .fd = -1});
+    mem_free(MEM_CLUSTER, d, sizeof *d);
+}
+
+/* ---- workers */
+
+void dial__listen(struct worker *w, bool on)
+{
+    (void)pthread_mutex_lock(&listens_lock);
+    listens[w->index] = on;
+    (void)pthread_mutex_unlock(&listens_lock);
+}
+
+static void dial_self(struct upstream *u)
+{
+    int fds[2];
+    u->lost = sock_pair(fds) != 0;
+    if (u->lost) return;
+    (void)peer__open(u->client->worker, &(struct bus_bulk){.fd = fds[0]});
+    upstream__connected(u, &(struct bus_bulk){.fd = fds[1]});
+}
+
+void dial__start(struct upstream *u)
+{
+    struct worker *w = u->client->worker;
+    struct proxy_worker *pw = part_state(w, proxy);
+    if (u->tag == 0)
+        u->tag = (uint64_t)(pw->dials++ % INT32_MAX + 1) << 32 |
+                 (u->client->conn->index * SHARDS_MAX + w->index);
+    if (node.stopping) {
+        u->lost = true;
+    } else if (topo_id_equal(u->node, w->map->nodes[w->map_me].info.id)) {
+        dial_self(u);
+    } else {
+        struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
+        *d = (struct dial){.post.run = run_dial, .node = u->node, .tag = u->tag};
+        if (!cluster_post(&d->post)) mem_free(MEM_CLUSTER, d, sizeof *d);
+    }
+}
+
+static struct upstream *who_dialled(const struct worker *w, const struct bus_bulk *bulk)
+{
+    uint32_t index = (uint32_t)bulk->tag / SHARDS_MAX;
+    const struct conn *c = index < w->conns_cap ? w->conns[index] : NULL;
+    if (c == NULL || proxy__of(c) == NULL) return NULL;
+    struct upstream *u = upstream__find(proxy__of(c), bulk->node.id);
+    return u != NULL && u->tag == bulk->tag && u->link == NULL && !u->lost ? u : NULL;
+}
+
+static void arrive(struct worker *w, struct bus_bulk bulk)
+{
+    bool welcome = w->stage == WORKER_RUNS && w->map != NULL &&
+                   slotmap_node_find(w->map, bulk.node.id) != SLOTMAP_NONE;
+    struct upstream *u = welcome ? who_dialled(w, &bulk) : NULL;
+    if (u != NULL) {
+        upstream__connected(u, &bulk);
+        return;
+    }
+    if (welcome && bulk.tag == 0) {
+        if (peer__open(w, &bulk)) bulk.tls = NULL;
+        bulk.fd = -1;
+    }
+    discard(bulk);
+}
+
+bool dial__pending(const struct worker *w)
+{
+    return inbox_pending(&arrivals[w->index]);
+}
+
+void dial__take(struct worker *w)
+{
+    for (struct inbox_link *link = inbox_take(&arrivals[w->index]); link != NULL;) {
+        struct arrival *a = container_of(link, struct arrival, link);
+        link = link->next;
+        arrive(w, a->bulk);
+        mem_free(MEM_CLUSTER, a, sizeof *a);
+    }
+}

@@ -1,0 +1,51 @@
+/* While a slot is copied to another group, both have its keys. In answers about the whole cluster only the owner counts them. */
+#include "node/proxy/proxy_priv.h"
+
+bool *proxy_foreign_slots(const struct worker *w)
+{
+    const struct slotmap *m = w->map;
+    uint16_t group = m->nodes[w->map_me].group;
+    bool *foreign = memset(mem_alloc(MEM_REPLY, SLOT_COUNT), true, SLOT_COUNT);
+    for (uint32_t i = 0; group != SLOTMAP_NONE && i < m->groups[group].ranges_count; i++) {
+        struct topo_range r = m->ranges[m->groups[group].first_range + i];
+        memset(foreign + r.first, false, r.last + 1u - r.first);
+    }
+    for (uint32_t i = 0; i < m->marks_count; i++)
+        foreign[m->marks[i].slot] = false; /* MIGRATE leaves each key on one node */
+    return foreign;
+}
+
+uint64_t proxy_foreign_keys(const struct worker *w, const bool *foreign)
+{
+    uint64_t keys = 0;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        const bool *next = memchr(foreign + slot, true, SLOT_COUNT - slot);
+        if (next == NULL) break;
+        slot = db_next_slot(w->shard.ks, 0, (uint32_t)(next - foreign));
+        if (slot < SLOT_COUNT && foreign[slot])
+            keys += db_slot_count(w->shard.ks, 0, (uint16_t)slot);
+    }
+    return keys;
+}
+
+static void count_own(struct worker *w, void *foreign, struct buf *out)
+{
+    uint64_t keys = db_count(w->shard.ks, 0) - proxy_foreign_keys(w, foreign);
+    buf_add(out, &keys, sizeof keys);
+}
+
+static void reply_count(struct call *c, void *foreign, const struct bytes *parts, uint32_t count)
+{
+    int64_t sum = 0, keys;
+    mem_free(MEM_REPLY, foreign, SLOT_COUNT);
+    for (uint32_t i = 0; i < count; i++) {
+        memcpy(&keys, parts[i].data, sizeof keys);
+        sum += keys;
+    }
+    if (peer__layout_held(c)) reply_i64(c->reply, sum);
+}
+
+void foreign__run_dbsize(struct call *c)
+{
+    worker_everywhere(c, count_own, reply_count, proxy_foreign_slots(call_conn(c)->worker));
+}

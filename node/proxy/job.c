@@ -1,0 +1,302 @@
+/* The queue of a client's forwarded requests. A fragment is sent again only if it is known not to have run. While one waits
+ * for that the client starts nothing new, and the queue is sent one job at a time: so a redirect reorders nothing. */
+#include <stdio.h>
+
+#include "node/proxy/proxy_priv.h"
+
+#define RETRY_PAUSE_MS_MAX 100u
+#define RETRY_MS_MAX 5000u /* enough for a failover */
+
+struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
+{
+    struct proxy_job *j = mem_alloc(MEM_REPLY, sizeof *j);
+    *j = (struct proxy_job){.client = proxy__client(c),
+                            .map = slotmap_hold(c->worker->map),
+                            .flags = flags,
+                            .merge = merge};
+    return j;
+}
+
+static void drop_fragments(struct proxy_job *j)
+{
+    for (uint32_t i = 0; i < j->count; i++) {
+        j->client->unsent -= j->fragments[i].state == FRAGMENT_UNSENT;
+        buf_free(&j->fragments[i].request);
+        buf_free(&j->fragments[i].reply);
+    }
+    j->count = j->done = 0;
+}
+
+void job__free(struct proxy_job *j)
+{
+    drop_fragments(j);
+    slotmap_release(j->map);
+    mem_free(MEM_REPLY, j->fragments, j->capacity * sizeof *j->fragments);
+    mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
+    mem_free(MEM_REPLY, j, sizeof *j);
+}
+
+struct fragment *job__add(struct proxy_job *j, uint16_t slot)
+{
+    if (j->count == j->capacity) {
+        j->capacity = 2 * j->count + 1;
+        j->fragments = mem_resize(MEM_REPLY, j->fragments, j->count * sizeof *j->fragments,
+                                  j->capacity * sizeof *j->fragments);
+    }
+    struct fragment *f = &j->fragments[j->count++];
+    *f =
+        (struct fragment){.job = j, .slot = slot, .request.tag = MEM_REPLY, .reply.tag = MEM_REPLY};
+    j->client->unsent++;
+    return f;
+}
+
+void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc)
+{
+    struct reply r = {.out = &f->request, .proto = 2};
+    reply_array(&r, argc);
+    for (uint32_t i = 0; i < argc; i++)
+        reply_bulk(&r, argv[i]);
+    f->commands++;
+}
+
+/* ---- jobs for all primaries */
+
+static bool takes_part(const struct proxy_job *j, uint32_t index)
+{
+    const struct slotmap *m = j->map;
+    const struct slotmap_node *n = &m->nodes[index];
+    const struct slotmap_group *g = n->group != SLOTMAP_NONE ? &m->groups[n->group] : NULL;
+    if ((j->flags & JOB_OWN_NODE) && index == j->client->worker->map_me) return true;
+    if (g != NULL && g->primary != index) return false;
+    if (g != NULL && g->slots_count > 0) return true;
+    for (uint32_t i = 0; g != NULL && i < m->marks_count; i++)
+        if (topo_id_equal(m->marks[i].importing_to, g->id)) return true;
+    return (j->flags & JOB_SLOTLESS) && !n->down;
+}
+
+static void add_primaries(struct proxy_job *j, struct buf request)
+{
+    for (uint32_t i = 0; i < j->map->nodes_count; i++) {
+        if (!takes_part(j, i)) continue;
+        struct fragment *f = job__add(j, NO_SLOT);
+        f->node = j->map->nodes[i].info.id;
+        f->commands = 1;
+        buf_add_bytes(&f->request, buf_bytes(&request));
+    }
+    buf_free(&request);
+}
+
+void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc)
+{
+    struct fragment model = {.request.tag = MEM_REPLY};
+    fragment__add_command(&model, argv, argc);
+    add_primaries(j, model.request);
+}
+
+/* Answers that were given under different layouts do not add up, so such a job starts over. */
+static void take_newest_map(struct proxy_job *j)
+{
+    struct slotmap *newest = j->client->worker->map;
+    if (newest == j->map) return;
+    bool start_over = (j->flags & JOB_SAME_LAYOUT) && j->fragments[0].slot == NO_SLOT &&
+                      peer__layout(newest) != peer__layout(j->map);
+    slotmap_release(j->map);
+    j->map = slotmap_hold(newest);
+    if (!start_over) return;
+    struct buf request = j->fragments[0].request;
+    buf_init(&j->fragments[0].request, MEM_REPLY);
+    drop_fragments(j);
+    add_primaries(j, request);
+}
+
+/* ---- how a fragment ends */
+
+static void finish(struct fragment *f)
+{
+    f->state = FRAGMENT_DONE;
+    f->job->done++;
+}
+
+static void set_error(struct fragment *f, const char *code, const char *what)
+{
+    f->reply.len = 0;
+    buf_addf(&f->reply, "-%s Node %s %s\r\n", code, topo_id_hex(f->node).text, what);
+}
+
+/* If the client has waited long enough, the error in f->reply stands. */
+static void retry(struct fragment *f)
+{
+    struct proxy_client *p = f->job->client;
+    if (p->waited_ms >= RETRY_MS_MAX || node.stopping) {
+        finish(f);
+        return;
+    }
+    f->state = FRAGMENT_UNSENT;
+    p->unsent++;
+    if (timer_armed(&p->retry)) return;
+    uint32_t pause_ms = p->waited_ms < RETRY_PAUSE_MS_MAX ? p->waited_ms : RETRY_PAUSE_MS_MAX;
+    p->waited_ms += pause_ms + 1;
+    reactor_arm(&p->worker->shard.reactor, &p->retry, pause_ms);
+}
+
+void fragment__not_delivered(struct fragment *f)
+{
+    set_error(f, "CLUSTERDOWN",
+              "is needed for this command and cannot be reached. See CLUSTER NODES");
+    retry(f);
+}
+
+void fragment__outcome_unknown(struct fragment *f)
+{
+    if ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) { /* it only reads */
+        fragment__not_delivered(f);
+        return;
+    }
+    set_error(f, "IOERR", "was lost before it answered: the outcome of this command is unknown");
+    finish(f);
+}
+
+static bool is_redirect(const struct fragment *f, const char *kind)
+{
+    char start[24];
+    (void)snprintf(start, sizeof start, "-%s %u ", kind, f->slot);
+    return proxy__begins(buf_bytes(&f->reply), start);
+}
+
+/* More than the error's code is compared: a script that has run may answer with any code. */
+static bool has_not_run(const struct fragment *f)
+{
+    struct bytes reply = buf_bytes(&f->reply);
+    return reply.data[0] == '-' && (is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
+                                    proxy__begins(reply, "-" RESEND_ERROR) ||
+                                    proxy__begins(reply, "-TRYAGAIN Multiple keys request"));
+}
+
+void fragment__answered(struct fragment *f)
+{
+    if (!has_not_run(f)) {
+        f->job->client->waited_ms = 0;
+        finish(f);
+        return;
+    }
+    f->asking = is_redirect(f, "ASK");
+    set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");
+    retry(f);
+}
+
+/* ---- sending */
+
+/* The address in a redirect is not needed: the control log brings the same news to this node. */
+static uint16_t group_for(struct fragment *f)
+{
+    const struct slotmap *m = f->job->map;
+    for (uint32_t i = 0; f->asking && i < m->marks_count; i++) {
+        if (m->marks[i].slot != f->slot) continue;
+        uint16_t group = slotmap_group_find(m, m->marks[i].migrating_to);
+        if (group != SLOTMAP_NONE) return group;
+    }
+    f->asking = false;
+    return m->group_of[f->slot];
+}
+
+/* A watch serves one attempt, on the connection that it was made on. */
+static bool use_watch(const struct fragment *f)
+{
+    struct proxy_client *p = f->job->client;
+    const struct upstream *u = upstream__find(p, f->node);
+    bool holds = u != NULL && u->tag == p->watch.tag;
+    p->watch.tag = 0;
+    return holds;
+}
+
+static void send_fragment(struct fragment *f)
+{
+    const struct slotmap *m = f->job->map;
+    struct reply r = {.out = &f->reply, .proto = f->job->client->conn->session.proto};
+    uint16_t group = f->slot != NO_SLOT ? group_for(f) : SLOTMAP_NONE;
+    if (group != SLOTMAP_NONE) f->node = m->nodes[m->groups[group].primary].info.id;
+    f->job->client->unsent--;
+    f->reply.len = 0;
+    if (f->slot != NO_SLOT && group == SLOTMAP_NONE) {
+        reply_error(&r, "CLUSTERDOWN Hash slot not served");
+        finish(f);
+    } else if ((f->job->flags & JOB_WATCHED) && !use_watch(f)) {
+        reply_null_array(&r);
+        finish(f);
+    } else {
+        uint16_t index = slotmap_node_find(m, f->node);
+        (index == SLOTMAP_NONE || m->nodes[index].down ? fragment__not_delivered
+                                                       : upstream__send)(f);
+    }
+}
+
+static void send_job(struct proxy_job *j)
+{
+    take_newest_map(j);
+    for (uint32_t i = 0; i < j->count; i++)
+        if (j->fragments[i].state == FRAGMENT_UNSENT) send_fragment(&j->fragments[i]);
+    proxy__wake(j->client);
+}
+
+void job__submit(struct proxy_job *j)
+{
+    struct proxy_client *p = j->client;
+    if (j->ask == NULL) j->pend = conn_pend(p->conn, 1, NULL);
+    *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
+    p->last_job = j;
+    p->jobs_count++;
+    if (p->unsent == j->count) send_job(j);
+}
+
+/* ---- answering */
+
+static bool was_done_before(struct bytes error)
+{
+    return proxy__begins(error, "-Unknown Index name") ||
+           proxy__begins(error, "-Alias does not exist");
+}
+
+struct bytes job__error(const struct proxy_job *j)
+{
+    if (j->count == 0 || j->done < j->count)
+        return BYTES_LIT("-CLUSTERDOWN The cluster is down\r\n");
+    uint32_t excused = 0;
+    for (uint32_t i = 0; i < j->count; i++) {
+        struct bytes reply = buf_bytes(&j->fragments[i].reply);
+        if (reply.data[0] != '-') continue;
+        if (!(j->flags & JOB_CATALOG) || !was_done_before(reply) || ++excused == j->count)
+            return reply;
+    }
+    return bytes_view(NULL, 0);
+}
+
+static void answer(struct conn *c, struct proxy_job *j)
+{
+    struct buf merged = {.tag = MEM_REPLY};
+    struct bytes error = job__error(j);
+    if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
+    conn_answer(c, j->pend, error.len > 0 ? error : buf_bytes(&merged));
+    buf_free(&merged);
+}
+
+void jobs__advance(struct proxy_client *p)
+{
+    while (p->jobs != NULL &&
+           (p->jobs->done == p->jobs->count || (p->conn == NULL && p->in_flight == 0))) {
+        struct proxy_job *j = p->jobs;
+        p->jobs = j->next;
+        if (--p->jobs_count == 0) p->waited_ms = 0;
+        if (j->ask != NULL)
+            worker_answer(p->worker, j->ask);
+        else if (p->conn != NULL)
+            answer(p->conn, j);
+        job__free(j);
+    }
+    if (p->jobs != NULL && p->in_flight == 0 && !timer_armed(&p->retry)) send_job(p->jobs);
+}
+
+bool proxy_blocks(const struct conn *c)
+{
+    const struct proxy_client *p = proxy__of(c);
+    return p != NULL && p->jobs != NULL && (p->jobs->flags & JOB_BLOCKS);
+}

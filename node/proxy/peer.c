@@ -1,0 +1,176 @@
+/* The far end of an upstream: an ordinary connection, whose requests are never forwarded again, with a few more commands.
+ *
+ *   @SESSION proto access durability layout user rules    how the following requests run; no reply
+ *   @RESUME                                               lifts the fence; no reply
+ *   @UNWATCH                                              UNWATCH, whoever the user is; no reply
+ *   @DBSIZE                                               the number of keys in its own slots
+ *   @ASKING                                               ASKING, whoever the user is
+ *   @ASK question                                         the answers of all shards to a question of the search engine */
+#include "node/acl/acl.h"
+#include "node/commands.h"
+#include "node/dispatch/dispatch.h"
+#include "node/flow/client.h"
+#include "node/proxy/proxy_priv.h"
+#include "shard/base/crc.h"
+#include "shard/base/sha256.h"
+
+bool peer__open(struct worker *w, const struct bus_bulk *bulk)
+{
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    struct conn *c = conn__open(w, bulk->fd, bulk->kind == BUS_KIND_PROXY ? 0 : CONN_UNIX);
+    if (c == NULL) return false;
+    if (bulk->tls != NULL) conn__adopt_tls(c, bulk->tls);
+    c->session.user = ACL_PEER;
+    c->session.authenticated = true;
+    proxy__client(c)->peer.is = true;
+    buf_add_bytes(&c->out, buf_bytes(&bulk->unsent));
+    conn__dirty(c);
+    return true;
+}
+
+bool proxy_is_peer(const struct conn *c)
+{
+    return proxy__of(c) != NULL && proxy__of(c)->peer.is;
+}
+
+uint64_t peer__layout(const struct slotmap *m)
+{
+    uint64_t sum = 0;
+    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
+        if (g->slots_count == 0) continue;
+        sum = crc64(sum, &m->nodes[g->primary].info.id, sizeof(struct topo_id));
+        sum = crc64(sum, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
+    }
+    return sum >> 1 | 1;
+}
+
+bool peer__layout_held(struct call *c)
+{
+    const struct conn *conn = call_conn(c);
+    bool held = conn != NULL && proxy_is_peer(conn) &&
+                proxy__of(conn)->peer.layout == peer__layout(conn->worker->map);
+    if (!held) reply_error(c->reply, RESEND_ERROR);
+    return held;
+}
+
+/* ---- the session */
+
+/* The client's own node has checked the request. Only what a script calls has to be checked where it runs. */
+void peer__write_session(const struct proxy_job *j, struct buf *out)
+{
+    const struct conn *c = j->client->conn;
+    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    bool restricted = (j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user);
+    char rules[SHA256_TEXT + 1] = "";
+    if (restricted) acl_digest(c->session.user, rules);
+    struct reply r = {.out = out, .proto = 2};
+    reply_array(&r, 7);
+    reply_bulk_text(&r, "@SESSION");
+    reply_bulk_i64(&r, c->session.proto);
+    reply_bulk_i64(&r, c->session.access & ACCESS_NO_TOUCH);
+    reply_bulk_i64(&r, fc != NULL ? fc->durability : 0);
+    reply_bulk_i64(&r, j->flags & JOB_SAME_LAYOUT ? (int64_t)peer__layout(j->map) : 0);
+    reply_bulk_text(&r, restricted ? acl_user_name(c->session.user) : "");
+    reply_bulk_text(&r, rules);
+}
+
+static uint64_t number_at(const struct call *call, uint32_t i)
+{
+    uint64_t value;
+    return num_parse_u64(call->argv[i], &value) ? value : 0;
+}
+
+static bool become_same_user(struct session *s, struct bytes name, struct bytes rules)
+{
+    char own[SHA256_TEXT + 1] = "";
+    uint16_t user;
+    if (!acl_find_user(name, &user)) return false;
+    acl_digest(user, own);
+    return bytes_equal(rules, bytes_of(own)) && acl_become(s, name);
+}
+
+static void run_session(struct call *call)
+{
+    struct conn *c = call_conn(call);
+    struct proxy_client *p = proxy__of(c);
+    uint64_t durability = number_at(call, 3);
+    c->session.proto = number_at(call, 1) == 3 ? 3 : 2;
+    c->session.access = (uint8_t)(number_at(call, 2) & ACCESS_NO_TOUCH);
+    c->session.user = ACL_PEER;
+    if (durability <= TOPO_SYNC_FSYNC) flow__client(c)->durability = (enum topo_mode)durability;
+    p->peer.layout = number_at(call, 4);
+    p->peer.denied =
+        call->argv[6].len > 0 && !become_same_user(&c->session, call->argv[5], call->argv[6]);
+}
+
+/* ---- the fence */
+
+void proxy_fence(struct conn *c)
+{
+    if (proxy_is_peer(c)) proxy__of(c)->peer.fenced = true;
+}
+
+static void run_resume(struct call *call)
+{
+    proxy__of(call_conn(call))->peer.fenced = false;
+}
+
+bool peer__admits(struct conn *c, const struct request *rq)
+{
+    const struct proxy_client *p = proxy__of(c);
+    if (rq->spec->flags & CMD_NO_AUTH) return true; /* those about the connection */
+    if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
+        dispatch_refuse(c, rq, RESEND_ERROR);
+    else if (node_loading())
+        dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
+    else if (p->peer.denied)
+        dispatch_refuse(c, rq,
+                        "NOPERM This script runs on another node, where your user is missing or "
+                        "has other rules. Define the user alike on all nodes");
+    else
+        return true;
+    return false;
+}
+
+/* ---- the commands */
+
+static struct cmd_spec commands[6];
+
+static void run_unwatch(struct call *call)
+{
+    multi_reset(call_conn(call));
+}
+
+/* It is admitted and counted as the public command `like`. */
+static struct cmd_spec derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run)
+{
+    const struct cmd_spec *model = commands_by_own_name(like);
+    if (model == NULL) return (struct cmd_spec){.name = NULL}; /* a program without that engine */
+    struct cmd_spec spec = *model;
+    spec.name = name;
+    spec.arity = arity;
+    spec.spread = SPREAD_CONN;
+    spec.run_conn = run;
+    spec.flags |= CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG;
+    return spec;
+}
+
+void peer__init(void)
+{
+    commands[0] = derive("hello", "@SESSION", 7, run_session);
+    commands[1] = derive("hello", "@RESUME", 1, run_resume);
+    commands[2] = derive("hello", "@UNWATCH", 1, run_unwatch);
+    commands[3] = derive("ft.search", "@ASK", 2, scatter__answer);
+    commands[4] = derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize);
+    commands[5] = derive("asking", "@ASKING", 1, commands_by_own_name("asking")->run_conn);
+    commands[5].flags |= CMD_NO_AUTH;
+}
+
+const struct cmd_spec *proxy_peer_command(const struct conn *c, const struct request *rq)
+{
+    if (!proxy_is_peer(c) || (c->flags & CONN_MULTI)) return NULL;
+    for (uint32_t i = 0; i < COUNT_OF(commands); i++)
+        if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
+            return &commands[i];
+    return NULL;
+}

@@ -1,0 +1,113 @@
+/* How the replies of several nodes become one. */
+#include "node/dispatch/forward.h"
+#include "node/proxy/proxy_priv.h"
+#include "shard/resp/value.h"
+
+static struct bytes unmerged(const struct fragment *f)
+{
+    return bytes_view(f->reply.data + f->merged, f->reply.len - f->merged);
+}
+
+/* An integer, or the count in the head of an array or a string. */
+static int64_t next_number(struct fragment *f)
+{
+    int64_t number;
+    f->merged += merge__head(unmerged(f), &number);
+    return number;
+}
+
+static struct bytes next_string(struct fragment *f)
+{
+    size_t len = (size_t)next_number(f);
+    struct bytes text = bytes_view(unmerged(f).data, len);
+    f->merged += len + 2;
+    return text;
+}
+
+void replies__first(struct proxy_job *j, struct reply *r)
+{
+    const struct fragment *f = j->fragments;
+    while (f->reply.data[0] == '-') /* JOB_CATALOG */
+        f++;
+    reply_raw(r, unmerged(f));
+}
+
+void replies__sum(struct proxy_job *j, struct reply *r)
+{
+    int64_t sum = 0;
+    for (uint32_t i = 0; i < j->count; i++)
+        sum += next_number(&j->fragments[i]);
+    reply_i64(r, sum);
+}
+
+void replies__by_key(struct proxy_job *j, struct reply *r)
+{
+    reply_array(r, j->keys);
+    for (uint32_t i = 0; i < j->keys; i++) {
+        struct fragment *f = &j->fragments[j->fragment_of[i]];
+        if (f->merged == 0) (void)next_number(f);
+        struct bytes element = unmerged(f);
+        element.len = (size_t)resp_value_skip(element.data, element.len);
+        f->merged += element.len;
+        reply_raw(r, element);
+    }
+}
+
+void replies__any(struct proxy_job *j, struct reply *r)
+{
+    uint64_t first = rng_below(&j->client->worker->shard.rng, j->count);
+    for (uint32_t i = 0; i < j->count; i++) {
+        struct bytes reply = unmerged(&j->fragments[(first + i) % j->count]);
+        if (reply.data[0] == RESP_NULL || proxy__begins(reply, "$-1")) continue;
+        reply_raw(r, reply);
+        return;
+    }
+    reply_null(r);
+}
+
+void replies__all_true(struct proxy_job *j, struct reply *r)
+{
+    int64_t elements = 0;
+    for (uint32_t i = 0; i < j->count; i++)
+        elements = next_number(&j->fragments[i]);
+    for (reply_array(r, elements); elements > 0; elements--) {
+        bool all = true;
+        for (uint32_t i = 0; i < j->count; i++)
+            all &= next_number(&j->fragments[i]) != 0;
+        reply_i64(r, all);
+    }
+}
+
+/* ---- lists of keys */
+
+/* While a slot is copied whole, two nodes have its keys and the owner's count. MIGRATE leaves each key on one node. */
+static bool counts_on(const struct slotmap *m, struct topo_id id, uint16_t slot)
+{
+    const struct slotmap_group *owner = slotmap_owner(m, slot);
+    if (owner != NULL && topo_id_equal(m->nodes[owner->primary].info.id, id)) return true;
+    return route__is_migrating(m, slot);
+}
+
+void replies__keys(struct proxy_job *j, struct reply *r)
+{
+    int64_t kept = 0;
+    struct reply_later later = reply_later(r, '*');
+    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++)
+        for (int64_t left = next_number(f); left > 0; left--) {
+            struct bytes key = next_string(f);
+            uint16_t slot = slot_of_key(key);
+            if (!counts_on(j->map, f->node, slot)) continue;
+            reply_bulk(r, key);
+            kept++;
+        }
+    reply_later_done(r, later, kept);
+}
+
+void replies__scan(struct proxy_job *j, struct reply *r)
+{
+    uint64_t cursor;
+    reply_array(r, next_number(j->fragments));
+    if (!num_parse_u64(next_string(j->fragments), &cursor)) cursor = 0;
+    reply_bulk_i64(r, (int64_t)cluster_scan__next(j, cursor));
+    replies__keys(j, r);
+}

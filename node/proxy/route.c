@@ -1,0 +1,244 @@
+/* Which requests leave this node, for which nodes, and when. */
+#include "node/acl/acl.h"
+#include "node/cluster/cluster.h"
+#include "node/commands.h"
+#include "node/dispatch/block.h"
+#include "node/dispatch/forward.h"
+#include "node/proxy/proxy_priv.h"
+#include "node/pubsub/heed.h"
+
+#define PIPELINED_JOBS_MAX 64u /* bounds the replies on their way to a client that does not read */
+
+uint32_t cluster_mode;
+
+uint16_t route__slot(struct worker *w, const struct request *rq)
+{
+    if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return NO_SLOT;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *positions = arena_alloc(&w->args, rq->argc * sizeof *positions);
+    uint16_t slot = NO_SLOT;
+    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, positions);
+         n > 0 && slot != MANY_SLOTS; n--) {
+        uint16_t own = slot_of_key(rq->argv[positions[n - 1]]);
+        slot = slot == NO_SLOT || slot == own ? own : MANY_SLOTS;
+    }
+    arena_rewind(&w->args, mark);
+    return slot;
+}
+
+bool route__is_migrating(const struct slotmap *m, uint16_t slot)
+{
+    for (uint32_t i = 0; i < m->marks_count; i++)
+        if (m->marks[i].slot == slot) return true;
+    return false;
+}
+
+/* A request that may be answered by ASK goes through an upstream even to this node, so that the client never sees that. */
+bool route__is_local(const struct worker *w, uint16_t slot)
+{
+    if (slot >= SLOT_COUNT) return slot == NO_SLOT;
+    const struct slotmap_group *owner = slotmap_owner(w->map, slot);
+    return owner != NULL && owner->primary == w->map_me && !route__is_migrating(w->map, slot);
+}
+
+bool route__has_other_groups(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    return w->map->marks_count > 0 ||
+           w->map->slots_count > (group != SLOTMAP_NONE ? w->map->groups[group].slots_count : 0u);
+}
+
+enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const char *error)
+{
+    dispatch_refuse(c, rq, error);
+    return PROXY_TAKEN;
+}
+
+/* ---- the order of a pipeline */
+
+/* May a request for that slot start before the client's jobs have ended? On one upstream it runs behind them. */
+static bool may_overlap(const struct conn *c, uint16_t slot)
+{
+    const struct proxy_client *p = proxy__of(c);
+    const struct slotmap *m = c->worker->map;
+    if (p == NULL || p->jobs == NULL) return false;
+    const struct proxy_job *last = p->last_job;
+    if (!(last->flags & JOB_PIPELINED) || p->jobs->map != m || last->map != m || p->unsent > 0 ||
+        p->jobs_count >= PIPELINED_JOBS_MAX)
+        return false;
+    return !config.strict_order || m->group_of[slot] == m->group_of[last->fragments[0].slot];
+}
+
+bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
+{
+    if (c->pends_count > 0 && !overlaps) {
+        dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
+        return false;
+    }
+    if ((c->flags & CONN_HEEDED) && !heed_request(c->worker, c, rq)) return false;
+    proxy__client(c)->wrote |= (rq->spec->flags & MAY_WRITE) != 0;
+    return true;
+}
+
+/* For a request that runs on this node. */
+static enum proxy_verdict after_jobs(struct conn *c, const struct request *rq)
+{
+    (void)rq;
+    if (proxy__of(c) == NULL || proxy__of(c)->jobs == NULL) return PROXY_LOCAL;
+    dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
+    return PROXY_TAKEN;
+}
+
+/* ---- commands with keys */
+
+static bool may_block(const struct request *rq)
+{
+    enum cmd_spread spread = rq->spec->spread;
+    return spread == SPREAD_WAIT || spread == SPREAD_WAIT_MOVE ||
+           (spread == SPREAD_WAIT_READ && block_read_place(rq) != 0);
+}
+
+static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
+{
+    struct worker *w = c->worker;
+    uint16_t slot = route__slot(w, rq);
+    if (slot == NO_SLOT) return after_jobs(c, rq);
+    if (c->flags & CONN_MULTI) {
+        const char *error = slot == MANY_SLOTS ? CROSS_SLOT_ERROR : cluster_refuses(rq);
+        return error != NULL ? route__refuse(c, rq, error) : PROXY_QUEUE;
+    }
+    if (slot == MANY_SLOTS) {
+        if (!split__is_possible(rq)) return route__refuse(c, rq, CROSS_SLOT_ERROR);
+        if (route__may_start(c, rq, false)) split__by_slot(c, rq);
+        return PROXY_TAKEN;
+    }
+    /* A blocked client is redirected when its slot moves, so it waits behind an upstream even on this node. */
+    uint32_t flags = may_block(rq)                       ? JOB_BLOCKS
+                     : route__is_migrating(w->map, slot) ? 0
+                                                         : JOB_PIPELINED;
+    bool overlaps = flags == JOB_PIPELINED && may_overlap(c, slot);
+    if (flags != JOB_BLOCKS && route__is_local(w, slot))
+        return overlaps && !config.strict_order ? PROXY_LOCAL : after_jobs(c, rq);
+    if (!route__may_start(c, rq, overlaps)) return PROXY_TAKEN;
+    if (rq->spec->spread == SPREAD_SCRIPT) flags |= JOB_SCRIPT;
+    struct proxy_job *j = job__new(c, flags, replies__first);
+    fragment__add_command(job__add(j, slot), rq->argv, rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}
+
+/* ---- commands with a rule of their own */
+
+static enum proxy_verdict end_watch(struct conn *c, const struct request *rq)
+{
+    const char *without_effect = c->flags & CONN_MULTI ? "UNWATCH" : "DISCARD";
+    if (after_jobs(c, rq) == PROXY_TAKEN) return PROXY_TAKEN;
+    if (strcmp(rq->spec->name, without_effect) != 0) transaction__unwatch(c);
+    return PROXY_LOCAL;
+}
+
+static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *rq)
+{
+    if (proxy__of(c) == NULL || !proxy__of(c)->wrote) return after_jobs(c, rq);
+    return route__refuse(c, rq,
+                         "ERR WAIT and WAITAOF do not cover writes that were forwarded to other "
+                         "nodes. Use CLIENT DURABILITY");
+}
+
+static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
+{
+    if (bytes_is(rq->argv[2], "off")) return after_jobs(c, rq);
+    return route__refuse(c, rq,
+                         "ERR CLIENT TRACKING would miss changes on other nodes with cluster-mode "
+                         "proxy. Use a node with cluster-mode redirect");
+}
+
+#define CATALOG (JOB_SLOTLESS | JOB_CATALOG)
+static const struct rule {
+    const char *command;
+    enum proxy_verdict (*route)(struct conn *c, const struct request *rq);
+    job_merge *merge; /* instead: it goes to all primaries */
+    uint32_t flags;
+} rules[] = {
+    {"", .route = by_keys},
+    {"scan", .route = cluster_scan__route},
+    {"watch", .route = transaction__watch},
+    {"exec", .route = transaction__exec},
+    {"unwatch", .route = end_watch},
+    {"discard", .route = end_watch},
+    {"reset", .route = end_watch},
+    {"wait", .route = wait_for_copies},
+    {"waitaof", .route = wait_for_copies},
+    {"client|tracking", .route = tracking},
+    {"ssubscribe", .route = after_jobs},
+    {"sunsubscribe", .route = after_jobs},
+    {"migrate", .route = after_jobs},
+    {"restore-asking", .route = after_jobs},
+    {"dbsize", NULL, replies__sum, JOB_SAME_LAYOUT},
+    {"keys", NULL, replies__keys, JOB_SAME_LAYOUT},
+    {"graph.list", NULL, replies__keys, JOB_SAME_LAYOUT},
+    {"randomkey", NULL, replies__any, JOB_SAME_LAYOUT},
+    {"flushall", NULL, replies__first, 0},
+    {"flushdb", NULL, replies__first, 0},
+    {"script|exists", NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
+    {"script|load", NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
+    {"script|flush", NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
+    {"function|load", NULL, replies__first, JOB_SLOTLESS},
+    {"function|delete", NULL, replies__first, JOB_SLOTLESS},
+    {"function|flush", NULL, replies__first, JOB_SLOTLESS},
+    {"function|restore", NULL, replies__first, JOB_SLOTLESS},
+    {"ft.create", NULL, replies__first, CATALOG},
+    {"ft.alter", NULL, replies__first, CATALOG},
+    {"ft.dropindex", NULL, replies__first, CATALOG},
+    {"ft.aliasadd", NULL, replies__first, CATALOG},
+    {"ft.aliasupdate", NULL, replies__first, CATALOG},
+    {"ft.aliasdel", NULL, replies__first, CATALOG},
+    {"ft.synupdate", NULL, replies__first, CATALOG},
+    {"ft.dictadd", NULL, replies__first, CATALOG},
+    {"ft.dictdel", NULL, replies__first, CATALOG},
+};
+static uint8_t rule_of[UINT16_MAX + 1]; /* by the id of a command */
+
+void route__init(void)
+{
+    for (uint32_t id = 0; id < commands_count(); id++)
+        for (uint32_t i = 1; i < COUNT_OF(rules); i++)
+            if (strcmp(commands_full_name(commands_by_id(id)), rules[i].command) == 0)
+                rule_of[id] = (uint8_t)i;
+}
+
+static bool is_primary(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
+}
+
+static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
+                                       const struct rule *rule)
+{
+    if (is_primary(c->worker) && !route__has_other_groups(c->worker)) return after_jobs(c, rq);
+    if (c->flags & CONN_MULTI) return route__refuse(c, rq, NOT_IN_MULTI);
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    struct proxy_job *j = job__new(c, rule->flags, rule->merge);
+    bool counts = rule->merge == replies__sum;
+    job__add_primaries(j, counts ? &BYTES_LIT("@DBSIZE") : rq->argv, rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}
+
+/* A transaction ends in the mode in which it began to watch. */
+static bool is_proxied(const struct conn *c)
+{
+    if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
+    return cluster_mode == CLUSTER_MODE_PROXY && !c->session.readonly &&
+           c->session.user != ACL_NODE && multi_watched(c) == 0;
+}
+
+enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
+{
+    const struct rule *rule = &rules[rule_of[rq->spec->id]];
+    if (proxy_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
+    bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);
+    if (!in_any_mode && !is_proxied(c)) return after_jobs(c, rq);
+    return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
+}

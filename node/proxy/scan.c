@@ -1,0 +1,85 @@
+/* SCAN over all primaries, one group after the other. A client's cursor holds the group, that node's own cursor, and a tag of
+ * the layout. Once slots have moved or a primary has changed, the tag is stale and the scan starts over: SCAN may repeat keys,
+ * but must miss none. */
+#include "node/proxy/proxy_priv.h"
+#include "shard/base/crc.h"
+
+#define TAGS 16381u
+
+struct place {
+    uint32_t group;
+    uint64_t cursor; /* slot << 32 | position (shard/db/scan.c) */
+};
+
+static uint64_t tag_of(const struct slotmap *m) /* never 0 */
+{
+    uint64_t sum = peer__layout(m);
+    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
+        const uint64_t life[] = {g->epoch, m->nodes[g->primary].info.incarnation};
+        sum = crc64(sum, life, sizeof life);
+    }
+    return sum % (TAGS - 1) + 1;
+}
+
+/* A position uses its upper bits only. Mirrored it is small, and so the cursor suits clients that keep it in a double. */
+static uint64_t mirror(uint64_t position)
+{
+    uint64_t mirrored = 0;
+    for (uint32_t bit = 0; bit < 32; bit++)
+        mirrored = mirrored << 1 | (position >> bit & 1);
+    return mirrored;
+}
+
+static uint64_t encode(const struct slotmap *m, struct place p)
+{
+    uint64_t upper = mirror(p.cursor) * m->groups_count + p.group;
+    return (upper * SLOT_COUNT + db_scan_slot(p.cursor)) * TAGS + tag_of(m);
+}
+
+static struct place decode(const struct slotmap *m, uint64_t cursor)
+{
+    if (cursor % TAGS != tag_of(m)) return (struct place){.group = 0};
+    uint64_t upper = cursor / TAGS / SLOT_COUNT;
+    return (struct place){.group = (uint32_t)(upper % m->groups_count),
+                          .cursor = db_scan_from_slot((uint16_t)(cursor / TAGS % SLOT_COUNT)) |
+                                    mirror(upper / m->groups_count)};
+}
+
+static uint32_t group_with_slots(const struct slotmap *m, uint32_t from)
+{
+    while (from < m->groups_count && m->groups[from].slots_count == 0)
+        from++;
+    return from;
+}
+
+uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor)
+{
+    const struct slotmap *m = j->map;
+    struct place p = {.group = m->group_of[j->fragments[0].slot], .cursor = node_cursor};
+    if (j->cursor_tag != tag_of(m)) return j->cursor_tag;
+    if (p.cursor == 0) p.group = group_with_slots(m, p.group + 1);
+    return p.group == m->groups_count ? 0 : encode(m, p);
+}
+
+enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
+{
+    const struct slotmap *m = c->worker->map;
+    uint64_t cursor;
+    char text[NUM_I64_TEXT_MAX];
+    if (c->flags & CONN_MULTI) return route__refuse(c, rq, NOT_IN_MULTI);
+    if (m->slots_count == 0) return route__refuse(c, rq, "CLUSTERDOWN Hash slot not served");
+    bool is_number = num_parse_u64(rq->argv[1], &cursor);
+    struct place p = decode(m, is_number ? cursor : 0);
+    p.group = group_with_slots(m, p.group);
+    if (!is_number || p.group == m->groups_count) return route__refuse(c, rq, "ERR invalid cursor");
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    struct bytes *argv = arena_alloc(&c->worker->args, rq->argc * sizeof *argv);
+    memcpy(argv, rq->argv, rq->argc * sizeof *argv);
+    argv[1] = bytes_view(text, num_format_u64(text, p.cursor));
+    struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
+    j->cursor_tag = tag_of(m);
+    fragment__add_command(job__add(j, m->ranges[m->groups[p.group].first_range].first), argv,
+                          rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}

@@ -1,0 +1,90 @@
+/* A question of the search engine goes to the shards of all primaries. The engine joins their answers as it joins those of
+ * one node, so scores, orders and groups are those of one index over all keys. */
+#include "engines/engines.h"
+#include "node/dispatch/forward.h"
+#include "node/proxy/proxy_priv.h"
+
+struct scatter {
+    struct proxy_job *job;
+    engine_join *join;
+    void *arg;
+};
+
+static const struct engine *search(void)
+{
+    const struct engine *const *e = engines;
+    while (*e != NULL && strcmp((*e)->name, "search") != 0)
+        e++;
+    return *e;
+}
+
+/* ---- on each primary */
+
+static void reply_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    (void)arg;
+    if (!peer__layout_held(c)) return;
+    reply_array(c->reply, count);
+    for (uint32_t i = 0; i < count; i++)
+        reply_bulk(c->reply, parts[i]);
+}
+
+void scatter__answer(struct call *c)
+{
+    dispatch_ask_engines(c, search(), c->argv[1], reply_parts, NULL);
+}
+
+/* ---- on the client's node */
+
+static void add_parts(struct buf *parts, struct bytes reply)
+{
+    int64_t count, len;
+    for (size_t at = merge__head(reply, &count); count > 0; count--) {
+        at += merge__head(bytes_view(reply.data + at, reply.len - at), &len);
+        struct bytes part = bytes_view(reply.data + at, (size_t)len);
+        buf_add(parts, &part, sizeof part);
+        at += part.len + 2;
+    }
+}
+
+static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint32_t zero)
+{
+    struct scatter *s = arg;
+    struct buf parts = {.tag = MEM_REPLY};
+    struct bytes error = job__error(s->job);
+    (void)none;
+    (void)zero;
+    if (error.len > 0) {
+        error.len -= 2; /* without CRLF it reads as the answer of a shard that failed */
+        buf_add(&parts, &error, sizeof error);
+    }
+    for (uint32_t i = 0; error.len == 0 && i < s->job->count; i++)
+        add_parts(&parts, buf_bytes(&s->job->fragments[i].reply));
+    s->join(c, s->arg, (const void *)parts.data, (uint32_t)(parts.len / sizeof(struct bytes)));
+    buf_free(&parts);
+    mem_free(MEM_REPLY, s, sizeof *s);
+}
+
+static void submit(struct worker *w, struct everywhere *ask, void *arg)
+{
+    const struct scatter *s = arg;
+    (void)w;
+    s->job->ask = ask;
+    job__submit(s->job);
+}
+
+bool proxy_scatter(struct call *c, const struct engine *engine, struct bytes question,
+                   engine_join *join, void *arg)
+{
+    struct conn *conn = call_conn(c);
+    struct worker *w = conn->worker;
+    if (w->map == NULL || engine != search() || (conn->flags & CONN_CLOSING) ||
+        proxy_is_peer(conn) || !route__has_other_groups(w))
+        return false;
+    const struct bytes argv[] = {BYTES_LIT("@ASK"), question};
+    struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
+    *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};
+    job__add_primaries(s->job, argv, COUNT_OF(argv));
+    worker_ask(c, w->index, submit, join_nodes, s);
+    return true;
+}

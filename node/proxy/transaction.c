@@ -1,0 +1,114 @@
+/* MULTI queues on the client's node, and EXEC sends the whole transaction to the primary of its slot. WATCH goes there at
+ * once. If that connection is lost or the slot moves, EXEC answers as if a watched key had changed. */
+#include "node/acl/acl.h"
+#include "node/dispatch/forward.h"
+#include "node/proxy/proxy_priv.h"
+
+#define WATCH_LOST UINT64_MAX /* the tag of no upstream */
+
+static void add_word(struct fragment *f, const char *command)
+{
+    struct bytes word = bytes_of(command);
+    fragment__add_command(f, &word, 1);
+}
+
+void transaction__unwatch(struct conn *c)
+{
+    if (proxy__of(c) != NULL) proxy__of(c)->watch.slot = NO_SLOT;
+}
+
+static void note_watch(struct proxy_job *j, struct reply *r)
+{
+    struct proxy_client *p = j->client;
+    const struct upstream *u = upstream__find(p, j->fragments[0].node);
+    bool holds = u != NULL && (p->watch.slot == NO_SLOT || p->watch.tag == u->tag);
+    p->watch.tag = holds ? u->tag : WATCH_LOST;
+    p->watch.slot = j->fragments[0].slot;
+    p->watch.asking = j->fragments[0].asking;
+    reply_ok(r);
+}
+
+enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
+{
+    if (c->flags & CONN_MULTI) return PROXY_QUEUE; /* WATCH itself refuses that */
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    uint16_t slot = route__slot(c->worker, rq), watched = proxy__client(c)->watch.slot;
+    if (slot == MANY_SLOTS || (watched != NO_SLOT && watched != slot))
+        return route__refuse(c, rq, CROSS_SLOT_ERROR);
+    struct proxy_job *j = job__new(c, watched == NO_SLOT ? JOB_UNWATCH : 0, note_watch);
+    fragment__add_command(job__add(j, slot), rq->argv, rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}
+
+/* ---- EXEC */
+
+struct survey { /* of the queued commands */
+    uint16_t slot;
+    bool scripts, writes;
+    const char *refusal; /* why they cannot be forwarded */
+};
+
+static bool runs_anywhere(const struct cmd_spec *spec)
+{
+    static const char *const names[] = {"PING",    "ECHO",    "TIME",    "SELECT",
+                                        "UNWATCH", "PUBLISH", "SPUBLISH"};
+    for (uint32_t i = 0; i < COUNT_OF(names); i++)
+        if (strcmp(spec->name, names[i]) == 0) return true;
+    return spec->spread != SPREAD_CONN;
+}
+
+static void survey_one(struct conn *c, const struct request *rq, void *ctx)
+{
+    struct survey *s = ctx;
+    uint16_t slot = route__slot(c->worker, rq);
+    if (slot != NO_SLOT) s->slot = s->slot == NO_SLOT || s->slot == slot ? slot : MANY_SLOTS;
+    s->scripts |= rq->spec->spread == SPREAD_SCRIPT;
+    s->writes |= (rq->spec->flags & MAY_WRITE) != 0;
+    if (!runs_anywhere(rq->spec))
+        s->refusal = "its keys are on another node, so it cannot hold searches or commands about "
+                     "the connection or the server";
+    if (!acl_may_all(c->session.user) && acl_check(c->session.user, rq).denied != ACL_OK)
+        s->refusal = "NOPERM ACL rules were changed after its commands were queued";
+}
+
+static void add_queued(struct conn *c, const struct request *rq, void *fragment)
+{
+    (void)c;
+    fragment__add_command(fragment, rq->argv, rq->argc);
+}
+
+static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
+{
+    uint32_t flags = proxy__of(c)->watch.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
+    struct proxy_job *j = job__new(c, flags | (s->scripts ? JOB_SCRIPT : 0), replies__first);
+    struct fragment *f = job__add(j, s->slot);
+    f->asking = flags == JOB_WATCHED && j->client->watch.asking;
+    add_word(f, "MULTI");
+    multi_each_of_exec(c, rq, add_queued, f);
+    add_word(f, "EXEC");
+    j->client->wrote |= s->writes;
+    job__submit(j);
+}
+
+enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq)
+{
+    if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
+    struct survey s = {.slot = proxy__client(c)->watch.slot};
+    bool watches = s.slot != NO_SLOT;
+    multi_each_of_exec(c, rq, survey_one, &s);
+    bool aborted = multi__is_aborted(c);
+    if (!aborted && !watches && route__is_local(c->worker, s.slot)) return PROXY_LOCAL;
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    if (aborted)
+        dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
+    else if (s.slot == MANY_SLOTS)
+        dispatch__reply_error(c, CROSS_SLOT_ERROR);
+    else if (s.refusal != NULL)
+        dispatch_refuse(c, rq, s.refusal);
+    else
+        forward_exec(c, rq, &s);
+    multi_reset(c);
+    transaction__unwatch(c);
+    return PROXY_TAKEN;
+}
