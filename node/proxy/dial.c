@@ -7,9 +7,15 @@
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
+/* A bus drops hellos beyond BUS_STRANGERS_MAX, so a crowd of new clients dials a few at a time. */
+#define DIALS_AT_ONCE 8u
+#define DIAL_TURN_MS 100u /* then the next one starts, even if this one has not ended */
+
 struct dial {
+    struct dial *next;
     struct loop_post post;
     struct topo_id node;
+    bool repeated;
     uint64_t tag; /* a serial number << 32 | the connection's index * SHARDS_MAX + its worker */
 };
 struct arrival {
@@ -30,9 +36,16 @@ static void discard(struct bus_bulk bulk)
 
 /* ---- the ctl thread */
 
+static struct dial *waiting, **waiting_tail = &waiting;
+static struct {
+    uint64_t tag, until_ms;
+} turns[DIALS_AT_ONCE];
+
 void proxy_take_bulk(const struct bus_bulk *bulk)
 {
     static uint32_t accepted;
+    for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)
+        if (turns[i].tag == bulk->tag) turns[i].until_ms = 0;
     uint32_t to = bulk->tag != 0 ? (uint32_t)bulk->tag % SHARDS_MAX : accepted++ % node.shards;
     (void)pthread_mutex_lock(&listens_lock);
     if (listens[to]) {
@@ -46,14 +59,41 @@ void proxy_take_bulk(const struct bus_bulk *bulk)
     (void)pthread_mutex_unlock(&listens_lock);
 }
 
-static void run_dial(struct loop_post *post, struct loop *l)
+static void dial_oldest(struct loop *l)
 {
-    struct dial *d = container_of(post, struct dial, post);
+    struct dial *d = waiting;
+    waiting = d->next;
+    if (waiting == NULL) waiting_tail = &waiting;
     if (loop_bus(l) != NULL && bus_find(loop_bus(l), d->node) != NULL)
         bus_dial_bulk(loop_bus(l), d->node, BUS_KIND_PROXY, d->tag);
     else
         proxy_take_bulk(&(struct bus_bulk){.node.id = d->node, .tag = d->tag, .fd = -1});
     mem_free(MEM_CLUSTER, d, sizeof *d);
+}
+
+static void dial_some(struct loop *l)
+{
+    for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)
+        while (waiting != NULL && turns[i].until_ms <= loop_now_ms(l)) {
+            turns[i].tag = waiting->tag;
+            turns[i].until_ms = loop_now_ms(l) + DIAL_TURN_MS;
+            dial_oldest(l);
+        }
+}
+
+const struct loop_part proxy_loop_part = {.on_turn = dial_some};
+
+static void queue_dial(struct loop_post *post, struct loop *l)
+{
+    struct dial *d = container_of(post, struct dial, post);
+    (void)l;
+    for (const struct dial *other = waiting; d->repeated && other != NULL; other = other->next)
+        if (other->tag == d->tag) {
+            mem_free(MEM_CLUSTER, d, sizeof *d);
+            return;
+        }
+    *waiting_tail = d;
+    waiting_tail = &d->next;
 }
 
 /* ---- workers */
@@ -78,7 +118,8 @@ void dial__start(struct upstream *u)
 {
     struct worker *w = u->client->worker;
     struct proxy_worker *pw = part_state(w, proxy);
-    if (u->tag == 0)
+    bool repeated = u->tag != 0;
+    if (!repeated)
         u->tag = (uint64_t)(pw->dials++ % INT32_MAX + 1) << 32 |
                  (u->client->conn->index * SHARDS_MAX + w->index);
     if (node.stopping) {
@@ -87,7 +128,8 @@ void dial__start(struct upstream *u)
         dial_self(u);
     } else {
         struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
-        *d = (struct dial){.post.run = run_dial, .node = u->node, .tag = u->tag};
+        *d = (struct dial){
+            .post.run = queue_dial, .repeated = repeated, .node = u->node, .tag = u->tag};
         if (!cluster_post(&d->post)) mem_free(MEM_CLUSTER, d, sizeof *d);
     }
 }
