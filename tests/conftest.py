@@ -6,9 +6,13 @@ def pytest_addoption(parser):
     parser.addoption("--full", action="store_true", help="the long form of the tests that have one")
 
 
+def pytest_configure(config):
+    setups.FULL |= config.getoption("--full")
+
+
 def pytest_collection_modifyitems(config, items):
     """Tests marked `full` are counted as deselected in the usual form."""
-    if setups.FULL or config.getoption("--full"):
+    if setups.FULL:
         return
     config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("full")])
     items[:] = [item for item in items if not item.get_closest_marker("full")]

@@ -3,9 +3,10 @@ one, two and four shards, over the I/O it chooses (io_uring where the kernel let
 
     build/venv/bin/pytest tests/compat                    short, fixed seeds
     build/venv/bin/pytest tests/compat --full             long
-    MOON_COMPAT_SEED=7 … -k 'zsets and resp3'             another draw of one family
+    MOON_COMPAT_SEED=7 … -k zsets                         another draw of one family
 """
 import binascii
+import itertools
 import os
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 import compare
 import families
 import generators
+from moonlib.setups import usually
 from pair import Pair
 from shrink import find_failures
 
@@ -29,9 +31,8 @@ MOVABLE_KEYS = b"movablekeys"
 
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("family", ["all", *(name for name, drawn in generators.FAMILIES.items() if not set(drawn) <= set(COMING))])
-@pytest.mark.parametrize("resp", [2, 3], ids=["resp2", "resp3"])
-@pytest.mark.parametrize("io", [None, "epoll"], ids=["chosen", "epoll"])
-@pytest.mark.parametrize("shards", [1, 2, 4], ids=["shards1", "shards2", "shards4"])
+@pytest.mark.parametrize("shards, io, resp", usually((1, None, 2), (1, "epoll", 3), (2, None, 3), (4, "epoll", 2), (4, None, 3),
+                                                     of=list(itertools.product((1, 2, 4), (None, "epoll"), (2, 3)))))
 def test_same_replies(oracle, moons, full, shards, io, resp, family):
     names = list(generators.GENERATORS if family == "all" else generators.FAMILIES[family])
     names += [] if family == "all" else getattr(families.modules()[family], "BESIDE", [])

@@ -10,6 +10,7 @@ import families
 import generators
 from moonlib.resp import Client, Disconnected, encode, parse_at, reply_end
 from moonlib.server import start_oracle
+from moonlib.setups import usually
 from pair import Pair
 from shrink import attempt, find_failures, quote, shrink
 
@@ -89,7 +90,7 @@ def draw(seed, length=2500):
 
 
 @pytest.mark.parametrize("resp", [2, 3])
-@pytest.mark.parametrize("family", ["all", *generators.FAMILIES])
+@pytest.mark.parametrize("family", usually("all", of=["all", *generators.FAMILIES]))
 def test_equal_servers_agree(oracle, second, resp, family):
     before = [difference.hits for difference in families.listing("DIFFERENCES")]
     names = None if family == "all" else generators.FAMILIES[family]

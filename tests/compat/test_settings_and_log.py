@@ -5,6 +5,7 @@ import pytest
 import families
 from generators import draw_sequence
 from moonlib.server import start_moon
+from moonlib.setups import usually
 
 MIB = 1 << 20
 NARROW = ("databases", 1, "proto-max-bulk-len", "1mb", "maxmemory", "1mb", "client-query-buffer-limit", "1mb", "maxclients", 5,
@@ -40,7 +41,7 @@ def values(client, databases):
     return found
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", usually(0, of=range(3)))
 def test_any_settings_read_what_others_wrote(tmp_path, seed):
     with start(tmp_path, WIDE, 2) as node, node.client() as c:
         for db in (0, 1, 17, 255):

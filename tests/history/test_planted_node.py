@@ -41,8 +41,9 @@ def laps_of(folder, kinds, shards):
     return Campaign(1, folder / "data", places, start_drawn_moon, settings, (0.3, 0.6), ("kill", "stay"))
 
 
+# The others are races that a busy machine seldom runs into; in the usual form sim_sched finds them by fixed seeds.
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("mistake", usually("skip-lock", "lose-part", "watch-unchecked", of=MISTAKES))
+@pytest.mark.parametrize("mistake", usually("lose-part", "watch-unchecked", of=MISTAKES))
 def test_a_planted_mistake_is_found(plant, tmp_path, monkeypatch, mistake):
     plant(mistake)
     monkeypatch.setattr(campaign, "FAILED_FOLDER", str(tmp_path / "failed"))
