@@ -7,6 +7,26 @@
 
 #define PURGE_SLICE_NS 300000u
 
+/* Most effects have the arguments of their commands; opcode.def tells the others. */
+static bool has_arguments(const struct shard *s, const struct journal_unit *u)
+{
+    if (u->opcode == OP_EFFECT || u->opcode == OP_XGROUP) return u->argc >= 3;
+    if (u->opcode == OP_XCLAIM) return u->argc >= 4;
+    if (u->opcode == OP_XREADGROUP) return u->argc >= 5;
+    if (u->opcode == OP_HPEXPIREAT && u->argc == 3) return true;
+    const struct cmd_spec *spec = u->opcode < s->opcodes ? s->by_opcode[u->opcode] : NULL;
+    return spec != NULL && u->argc + 1 >= (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
+}
+
+/* Replay trusts its units, and these come from a client. */
+static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
+{
+    if (u->argc == 0 || !has_arguments(s, u)) return false;
+    for (uint32_t i = 0, keys = u->opcode == OP_DEL ? u->argc : 1; i < keys; i++)
+        if (slot_of_key(u->args[i]) != u->slot) return false;
+    return true;
+}
+
 /* Inside shard_tx_begin(). `args`: of struct bytes. */
 static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const struct buf *args,
                      struct buf *why)
@@ -17,8 +37,7 @@ static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const stru
                                    .slot = slot,
                                    .log = (uint16_t)s->index,
                                    .logs = (uint16_t)s->count};
-    if (u.argc == 0 || slot_of_key(u.args[0]) != slot) return RC_CORRUPT;
-    return shard_apply(s, &u, why);
+    return is_well_formed(s, &u) ? shard_apply(s, &u, why) : RC_CORRUPT;
 }
 
 /* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version> */

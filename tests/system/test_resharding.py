@@ -1,6 +1,8 @@
 """Slots that move between live nodes: key by key as redis-cli does it, and atomically."""
 import contextlib
 import os
+import random
+import socket
 import subprocess
 import threading
 
@@ -206,6 +208,49 @@ def test_refusals_and_cancel(cluster):
     source.call("CLUSTER", "CANCELSLOTMIGRATIONS")
     target.call("CLIENT", "UNPAUSE")
     assert outcome(source) == b"cancelled" and sides(cluster, 0)[0] is source
+
+
+def unit(opcode, *args):
+    """Of slot 0, as in docs/formats/journal.md; below 128 bytes."""
+    body = bytes([0, opcode, *[1] * (opcode > 127), 0, 0]) + b"".join(bytes([len(arg)]) + arg.encode() for arg in args)
+    return bytes([len(body)]) + body
+
+
+@contextlib.contextmanager
+def stuck_migration(cluster, target):
+    """The source dials a port that never answers, so the test can speak in its place."""
+    def announce(setting, port):
+        target.call("CONFIG", "SET", "cluster-announce-port", setting)
+        soon(lambda: all(f":{port}@" in node.view()[target.id].address for node in cluster.nodes))
+
+    with socket.create_server(("127.0.0.1", 0)) as mute:
+        announce(mute.getsockname()[1], mute.getsockname()[1])
+        name = target.call("CLUSTER", "MIGRATION", "IMPORT", 0, 0)
+        soon(lambda: not target.error("CLUSTER", "IMPORTSLOTS", name, "SYNC", target.info()["meta_version"]))
+        yield name
+        target.call("CLUSTER", "MIGRATION", "CANCEL", "ALL")
+        announce(0, target.port)
+
+
+def test_a_target_refuses_damaged_effects(cluster):
+    target = sides(cluster, 0)[1]
+    rng, stream, fields, new = random.Random(1), TAGS[0] + "x", TAGS[0] + "h", TAGS[0] + "n"
+    sound = [unit(100, stream, "1-1", "f", "v"), unit(104, stream, "CREATE", "g", "0-0", "0"),
+             unit(104, stream, "CREATECONSUMER", "g", "c", "1", "1"), unit(105, stream, "g", "c", "1", "1"),
+             unit(107, stream, "g", "c", "1"), unit(40, fields, "f", "v", "g", "v"),
+             unit(130, fields, "5", "FIELDS", "1", "f"), unit(130, fields, "5", "1"), unit(2, new, new)]
+    damaged = [unit(2, new, "of another slot"), unit(1, new), unit(1), unit(9, new), unit(1, new, "v")[:-1], b"\xff" * 20]
+    words = ["0", "1", "-1", "5", "1-1", "f", "g", "c", "", "FIELDS", "CREATE", "SETID", "CREATECONSUMER", "NODE", "RECORD", "MAXLEN"]
+    noise = [unit(opcode, rng.choice([stream, fields, f"{new}{opcode // 20}"]), *rng.choices(words, k=count))
+             for _ in range(20 if FULL else 1) for opcode in range(135, 0, -1) for count in range(7)]
+    with stuck_migration(cluster, target) as name:
+        def send(units):
+            return target.connection.pipeline_raw([("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", one) for one in units])
+
+        assert send(sound) == [b"+OK\r\n"] * len(sound)
+        assert [reply[:4] for reply in send(damaged)] == [b"-ERR"] * len(damaged)
+        send(noise)
+    soon(lambda: count_in(target, 0) == 0)
 
 
 def test_a_target_without_memory_fails_the_migration(cluster):
