@@ -108,19 +108,29 @@ void upstreams__flush(struct proxy_client *p)
 
 /* ---- receiving */
 
+/* Of the next value, without the elements of an aggregate. A script chooses the text of a status, an error or a big number,
+ * so those pass at any length. */
+static int64_t token_length(struct bytes in, int64_t *count_out)
+{
+    const uint8_t *line_end = memchr(in.data, '\n', in.len);
+    uint8_t type = in.data[0];
+    if (line_end == NULL) return 0;
+    if (type == RESP_SIMPLE || type == RESP_ERROR || type == RESP_BIGNUM)
+        return line_end + 1 - in.data;
+    if (type == RESP_ARRAY || type == RESP_SET || type == RESP_MAP)
+        return (int64_t)merge__head(in, count_out);
+    return resp_value_skip(in.data, in.len);
+}
+
 /* As resp_value_skip(), but goes on where the last call ended: a long reply arrives in many pieces. */
 static int64_t reply_length(struct upstream *u, struct bytes in)
 {
     if (u->scanned == 0) u->values_due = 1;
     while (u->values_due > 0) {
         struct bytes rest = bytes_view(in.data + u->scanned, in.len - u->scanned);
-        int64_t count = 0, used = 0;
         if (rest.len == 0) return 0;
         uint8_t type = rest.data[0];
-        if (type != RESP_ARRAY && type != RESP_SET && type != RESP_MAP)
-            used = resp_value_skip(rest.data, rest.len);
-        else if (memchr(rest.data, '\n', rest.len) != NULL)
-            used = (int64_t)merge__head(rest, &count);
+        int64_t count = 0, used = token_length(rest, &count);
         if (used <= 0) return used;
         u->scanned += (size_t)used;
         u->values_due -= type != RESP_ATTRIBUTE;

@@ -86,6 +86,11 @@ def test_long_requests_and_replies(nodes, alone):
                                              ("LRANGE", FAR + "l", 0, -1), ("MSET", *keys), ("MGET", *keys)])
 
 
+def test_any_line_that_a_script_returns_is_passed_on(nodes, alone):
+    lines = ["{ok=string.rep('x', 70000)}", "{err=string.rep('x', 70000)}", "{big_number='no digits'}", "{double=1/0}", "{ok='a\\nb'}"]
+    same(connect(nodes[0], resp=3), connect(alone, resp=3), [("EVAL", f"return {{1, {line}}}", 1, FAR) for line in lines])
+
+
 def test_commands_about_all_keys(nodes):
     keys = sorted([b"k%d" % i for i in range(200)] + [b"{a}%d" % i for i in range(100)])
     nodes[0].connection.pipeline([("SET", key, 1) for key in keys])
