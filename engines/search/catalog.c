@@ -4,17 +4,7 @@
  * leaves all of them or none (docs/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
  * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
 #include "engines/search/search.h"
-
-enum {                    /* kinds of units; arguments */
-       UNIT_DEFINE = 1,   /* number, name, options of FT.CREATE …: made, or with more fields */
-       UNIT_DROP = 2,     /* number, name */
-       UNIT_ALIAS = 3,    /* number, other name, name: it may have been another's */
-       UNIT_UNALIAS = 4,  /* number, other name */
-       UNIT_WORDS = 5,    /* number, dictionary, words: they are in it */
-       UNIT_UNWORDS = 6,  /* likewise: they are no more */
-       UNIT_SYNONYMS = 7, /* number, index, group, words: they are in it */
-       UNIT_CLEAR = 15,   /* none: all is gone, and numbers begin again */
-};
+#include "engines/search/units.h"
 
 /* ---- finding */
 

@@ -1,5 +1,6 @@
 /* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
 #include "engines/search/search.h"
+#include "engines/search/units.h"
 
 #include "shard/base/limits.h"
 #include "shard/base/stat.h"
@@ -358,7 +359,7 @@ static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 const struct engine search_engine = {
     .name = "search",
-    .id = 1,
+    .id = SEARCH_ENGINE_ID,
     .format = 1,
     .cmds = &cmds,
     .open = open_state,

@@ -79,7 +79,7 @@ struct proxy_client {
     struct worker *worker;
     struct conn *conn; /* NULL: closed; freed in the next pass */
     struct proxy_client *next_ready;
-    bool ready, wrote, saw_eof;
+    bool ready, wrote, saw_eof, stays_local;
     struct proxy_job *jobs, *last_job;
     uint32_t jobs_count;
     uint32_t unsent, in_flight; /* fragments */

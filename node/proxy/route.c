@@ -234,10 +234,16 @@ static bool is_proxied(const struct conn *c)
            c->session.user != ACL_NODE && multi_watched(c) == 0;
 }
 
+void proxy_keep_local(struct conn *c)
+{
+    proxy__client(c)->stays_local = true;
+}
+
 enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
 {
     const struct rule *rule = &rules[rule_of[rq->spec->id]];
     if (proxy_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
+    if (proxy__of(c) != NULL && proxy__of(c)->stays_local) return after_jobs(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);
     if (!in_any_mode && !is_proxied(c)) return after_jobs(c, rq);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);

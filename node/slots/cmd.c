@@ -1,6 +1,7 @@
 /* The commands of atomic migration, in Valkey's form and in Redis's. They only propose the plan or its abort, and show what
  * the map says. */
 #include "node/cluster/change.h"
+#include "node/proxy/proxy.h"
 #include "node/slots/export.h"
 
 static const struct slots_worker *state_of(const struct call *c)
@@ -267,7 +268,9 @@ static void run_migration(struct call *c)
 
 static void run_importslots(struct call *c)
 {
-    if (is_primary(c)) slots__run_import(c);
+    if (!is_primary(c)) return;
+    proxy_keep_local(call_conn(c)); /* the definitions that follow are for this node alone */
+    slots__run_import(c);
 }
 
 // clang-format off

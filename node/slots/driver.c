@@ -198,6 +198,20 @@ static bool sync_target(struct driver *d)
 
 /* ---- the data */
 
+/* The target keeps an index or a library that it has already. */
+static bool send_definitions(struct driver *d)
+{
+    buf_add_bytes(&d->link.out, buf_bytes(&slot_export.definitions.commands));
+    for (uint32_t i = 0; i < slot_export.definitions.count; i++) {
+        struct resp_value reply;
+        if (!exchange(d, &reply)) return false;
+        if (error_begins(&reply, "Index already exists") || error_begins(&reply, "ERR Library '"))
+            continue;
+        if (!accepted(d, &reply)) return false;
+    }
+    return true;
+}
+
 /* What is in the queue now, in chunks of whole units. */
 static bool send_queue(struct driver *d, struct export_lane *lane, struct export_queue *q)
 {
@@ -239,6 +253,7 @@ static bool copy(struct driver *d)
         slots_wake();
         if (!nap(d)) return false;
     }
+    if (!send_definitions(d)) return false;
     for (bool copied = false; !copied;)
         if (!nap(d) || !send_lanes(d, &copied)) return false;
     return sync_target(d); /* so the freeze does not wait for the bulk to reach the disk */

@@ -57,8 +57,8 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
 static enum rc begin_snapshot(struct worker *w)
 {
     uint32_t wanted = EXPORT_WANTS_SNAPSHOT;
-    (void)w;
     if (slot_export.stage != wanted) return RC_CLOSED;
+    export__collect_definitions(&w->shard);
     walks_left = node.shards;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct export_lane *lane = export__lane(i);
@@ -129,6 +129,7 @@ static void start(const struct slots_worker *s)
     EACH_SLOT (slot, m) {
         e->slots[slot / 64] |= UINT64_C(1) << slot % 64;
     }
+    e->definitions = (struct export_definitions){.commands.tag = MEM_CLUSTER};
     e->fault = fault;
     e->interrupted = fault != NULL;
     e->sent_bytes = e->pause_ms = 0;
@@ -144,6 +145,7 @@ static void finish(void)
     for (uint32_t i = 0; i < node.shards; i++)
         if (export__lane(i)->tapped) return;
     (void)pthread_join(slot_export.thread, NULL);
+    buf_free(&slot_export.definitions.commands);
     slotmap_release(slot_export.map);
     slot_export.stage = EXPORT_IDLE;
     slots_wake();

@@ -1,0 +1,40 @@
+/* Search indexes and functions belong to no slot, and a primary that joined after they were made lacks them. The source of its
+ * first slots sends them as the commands that make them. */
+#include "engines/search/units.h"
+#include "node/slots/export.h"
+#include "shard/exec/engines.h"
+#include "shard/script/script.h"
+
+static void add_command(struct export_definitions *d, const char *name, const struct bytes *args,
+                        uint32_t argc)
+{
+    struct reply r = {.out = &d->commands, .proto = 2};
+    reply_array(&r, argc + 1);
+    reply_bulk_text(&r, name);
+    for (uint32_t i = 0; i < argc; i++)
+        reply_bulk(&r, args[i]);
+    d->count++;
+}
+
+static void add_unit(void *d, uint8_t engine, const struct engine_unit *u)
+{
+    static const char *const commands[] = {[UNIT_DEFINE] = "FT.CREATE",
+                                           [UNIT_ALIAS] = "FT.ALIASUPDATE",
+                                           [UNIT_WORDS] = "FT.DICTADD",
+                                           [UNIT_SYNONYMS] = "FT.SYNUPDATE"};
+    if (engine == SEARCH_ENGINE_ID && u->kind < COUNT_OF(commands) && commands[u->kind] != NULL)
+        add_command(d, commands[u->kind], u->args + 1, u->argc - 1);
+}
+
+static void add_library(void *d, struct bytes text)
+{
+    add_command(d, "FUNCTION", (const struct bytes[]){BYTES_LIT("LOAD"), text}, 2);
+}
+
+void export__collect_definitions(const struct shard *s)
+{
+    const struct slotmap *map = slot_export.map;
+    if (map->groups[slotmap_group_find(map, slot_export.migration->target)].slots_count > 0) return;
+    engines_restate(s, add_unit, &slot_export.definitions);
+    script_each_library(add_library, &slot_export.definitions);
+}
