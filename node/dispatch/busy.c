@@ -1,12 +1,14 @@
 /* While a script takes long its thread serves nobody, but it hears who wants to end it. Between two steps of the script this
  * takes new connections, looks into the sockets of those that wait for nothing, whose next request nobody has read yet,
  * and answers it there and then: SCRIPT KILL, AUTH, MULTI and their like (CMD_ALLOW_BUSY), and BUSY to everything else.
- * Connections with requests under way, and those with TLS, wait. */
+ * Connections with requests under way, and those with TLS, wait. So do those of other nodes: some of their commands
+ * have no reply, and BUSY to one of them would be taken for the reply to the next. */
 #include <unistd.h>
 
 #include "node/acl/acl.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "node/proxy/proxy.h"
 #include "node/worker.h"
 #include "shard/base/limits.h"
 #include "shard/rt/sock.h"
@@ -95,7 +97,7 @@ static void hear(struct conn *c, void *unused)
 {
     uint8_t text[REQUEST_BYTES_MAX];
     (void)unused;
-    if (!is_quiet(c)) return;
+    if (!is_quiet(c) || proxy_is_peer(c)) return;
     int64_t n = sock_peek(c->stream.fd, text, sizeof text);
     if (n <= 0) return;
     struct worker *w = c->worker;

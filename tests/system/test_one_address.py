@@ -199,6 +199,23 @@ def test_a_key_on_two_nodes_counts_once(shared, nodes):
     front.call("FT.DROPINDEX", "ix")
 
 
+def test_a_forwarded_command_waits_for_a_long_script():
+    with start_cluster(primaries=2, shards=1, args=[*PROXY, "--busy-reply-threshold", 1]) as cluster:
+        front, far = cluster.primaries
+        cluster.wait_ok()
+        client, runner = connect(front), connect(far)
+        client.call("SET", FAR, 1)
+        runner.send(encode(["EVAL", "redis.log(redis.LOG_WARNING, 'it has begun') while true do end", 0]))
+        soon(lambda: "it has begun" in far.log())
+        client.send(encode(["WATCH", FAR]) + encode(["INCR", FAR]))
+        killer = connect(far)
+        for _ in range(3):  # meanwhile the request arrives
+            front.call("PING")
+            assert killer.call_raw("GET", FAR).startswith(b"-BUSY")
+        killer.call("SCRIPT", "KILL")
+        assert [client.read_raw(), client.read_raw()] == [b"+OK\r\n", b":2\r\n"]
+
+
 def test_a_missing_node_is_an_error_on_a_tls_bus(tmp_path):
     certs = Certificates(tmp_path)
     with start_cluster(primaries=2, args=[*PROXY, *STEADY, "--tls-cluster-name", "node", *certs.args(certs.make("node", "DNS:node"))]) as cluster:
