@@ -85,7 +85,7 @@ struct proxy_client {
     uint32_t unsent, in_flight; /* fragments */
     struct upstream *upstreams;
     struct timer retry;
-    uint32_t waited_ms; /* between retries, since the last reply */
+    uint32_t waited_ms; /* between retries and for dials, since the last reply */
     struct {
         uint16_t slot; /* NO_SLOT: nothing is watched */
         uint64_t tag;  /* of the upstream that watches; 0: none yet */

@@ -200,6 +200,7 @@ void upstreams__cron(struct proxy_client *p)
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
         u->silent_s += u->sent != NULL;
         if (cancelled || is_hopeless(u)) {
+            if (u->link == NULL) p->waited_ms += u->silent_s * 1000;
             u->lost = true;
             proxy__wake(p);
         } else if (u->link == NULL) {

@@ -250,3 +250,12 @@ def test_a_failover_keeps_the_order_of_a_pipeline():
         front.call("RPUSH", FAR + "list", "moved")
         assert b"moved" in waiter.read_raw()
         assert [node.call(*COUNT) for node in cluster.nodes] == [[20]] * 3
+
+
+@pytest.mark.full
+def test_a_node_that_refuses_new_links_is_given_up():
+    with start_cluster(primaries=2, args=PROXY) as cluster:
+        front, far = cluster.primaries
+        cluster.wait_ok()
+        far.call("CONFIG", "SET", "masterauth", "changed at one end")
+        assert front.error("GET", FAR).startswith("CLUSTERDOWN")
