@@ -129,6 +129,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
                         "has other rules. Define the user alike on all nodes");
     else
         return true;
+    proxy_fence(c); /* if that was MULTI, its commands must not run one by one */
     return false;
 }
 
