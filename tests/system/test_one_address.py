@@ -158,7 +158,9 @@ def test_a_blocked_client_is_served_unless_it_has_left(nodes, owner):
 def test_a_watch_whose_connection_is_lost_counts_as_changed(nodes):
     client = connect(nodes[0])
     client.call("WATCH", FAR)
-    nodes[2].call("CLIENT", "KILL", "TYPE", "normal")
+    for line in nodes[2].text("CLIENT", "LIST").splitlines():
+        if " cmd=watch " in line:  # later tests use the others
+            nodes[2].call("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
     soon(lambda: client.call_raw("GET", FAR) == b"$-1\r\n")
     assert client.pipeline([("MULTI",), ("INCR", FAR), ("EXEC",)])[-1] is None
 
