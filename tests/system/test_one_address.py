@@ -260,4 +260,4 @@ def test_a_node_that_refuses_new_links_is_given_up():
         front, far = cluster.primaries
         cluster.wait_ok()
         far.call("CONFIG", "SET", "masterauth", "changed at one end")
-        assert front.error("GET", FAR).startswith("CLUSTERDOWN")
+        soon(lambda: connect(front).call_raw("GET", FAR).startswith(b"-CLUSTERDOWN"))
