@@ -333,19 +333,23 @@ void mem_die(size_t bytes)
 
 /* ---- allocation */
 
+/* A graph query may be suspended on one thread and resumed on another. If these functions were inlined into it at link time,
+ * the compiler could keep the address of the first thread's counters. */
+#define USES_THREAD_COUNTERS __attribute__((noinline))
+
 static void *count_new(enum mem_tag tag, void *p, size_t class_bytes)
 {
     if (likely(p != NULL)) mem__count(tag, (int64_t)class_bytes);
     return p;
 }
 
-void *mem__alloc(enum mem_tag tag, size_t bytes)
+USES_THREAD_COUNTERS void *mem__alloc(enum mem_tag tag, size_t bytes)
 {
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
     return count_new(tag, heap_alloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
 
-static void *zalloc_raw(enum mem_tag tag, size_t bytes)
+static USES_THREAD_COUNTERS void *zalloc_raw(enum mem_tag tag, size_t bytes)
 {
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
     return count_new(tag, heap_zalloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
@@ -377,7 +381,7 @@ void *mem_try_zalloc(enum mem_tag tag, size_t bytes)
     return zalloc_raw(tag, bytes);
 }
 
-void *mem_alloc_aligned(enum mem_tag tag, size_t align, size_t bytes)
+USES_THREAD_COUNTERS void *mem_alloc_aligned(enum mem_tag tag, size_t align, size_t bytes)
 {
     assert(align >= sizeof(void *));
     assert((align & (align - 1)) == 0);
@@ -388,7 +392,8 @@ void *mem_alloc_aligned(enum mem_tag tag, size_t align, size_t bytes)
     return p;
 }
 
-static void *resize_raw(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)
+static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t old_bytes,
+                                             size_t new_bytes)
 {
     if (p == NULL) return mem__alloc(tag, new_bytes);
     if (unlikely(new_bytes > PTRDIFF_MAX)) return NULL;
@@ -417,14 +422,18 @@ void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_byt
     return resize_raw(tag, p, old_bytes, new_bytes);
 }
 
-void mem_free(enum mem_tag tag, void *p, size_t bytes)
+static USES_THREAD_COUNTERS void free_raw(enum mem_tag tag, void *p, size_t bytes)
 {
-    if (p == NULL) return;
     mem__count(tag, -(int64_t)mem__class_bytes(bytes));
     heap_free(p, bytes + (bytes == 0));
 }
 
-void mem_free_aligned(enum mem_tag tag, void *p, size_t align, size_t bytes)
+void mem_free(enum mem_tag tag, void *p, size_t bytes)
+{
+    if (p != NULL) free_raw(tag, p, bytes);
+}
+
+USES_THREAD_COUNTERS void mem_free_aligned(enum mem_tag tag, void *p, size_t align, size_t bytes)
 {
     if (p == NULL) return;
     mem__count(tag, -(int64_t)heap_good_size_aligned(align, bytes));

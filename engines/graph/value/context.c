@@ -34,9 +34,7 @@ bool gctx_fail(struct gctx *c, const char *fmt, ...)
     return false;
 }
 
-/* Never inlined, like the next: the heap counts by thread, and a caller that is suspended may go on in another thread
- * with an address that the compiler worked out before. */
-__attribute__((noinline)) void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
+void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
 {
     size_t used = sizeof(struct gpool_block) + ((bytes + 7) & ~(size_t)7);
     size_t size = used > BLOCK_BYTES ? used : BLOCK_BYTES;
@@ -59,8 +57,7 @@ __attribute__((noinline)) void *gpool_grow(struct gctx *c, struct gpool *p, size
     return b + 1;
 }
 
-__attribute__((noinline)) void gpool_drop_blocks(struct gctx *c, struct gpool *p,
-                                                 const struct gpool_block *until)
+void gpool_drop_blocks(struct gctx *c, struct gpool *p, const struct gpool_block *until)
 {
     while (p->head != until) {
         struct gpool_block *b = p->head;

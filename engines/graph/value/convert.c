@@ -56,7 +56,8 @@ static struct bytes stripped(struct gvalue string)
     return s;
 }
 
-static struct gvalue parse_number(struct gvalue string)
+/* Not inlined: a query may change threads, so it must not keep the address of errno. */
+static __attribute__((noinline)) struct gvalue parse_number(struct gvalue string)
 {
     struct bytes s = stripped(string);
     if (s.len == 0) return gv_null();
