@@ -267,11 +267,21 @@ static void work_on_chore(struct engine_state *e, uint32_t budget_us)
     if (graph_release(g, FREES_PER_SLICE)) end_chore(e);
 }
 
+/* Queued writers need no timer: slices go on as long as the writer ahead of them runs. */
+static void wake_queued(struct engine_state *e)
+{
+    uint64_t now = clock_ticks();
+    for (struct engine_link *l = e->queued.next; l != &e->queued; l = l->next) {
+        struct gjob *j = job_at(l);
+        if (!gquery_check_timeout(j->query, now)) j->state = GQUERY_FAILED;
+        if (e->writer_ended || j->state == GQUERY_FAILED) exec_job_wake(&j->deferred);
+    }
+    e->writer_ended = false;
+}
+
 bool gjob_work(struct engine_state *e, uint32_t budget_us)
 {
-    for (struct engine_link *l = e->queued.next; e->writer_ended && l != &e->queued; l = l->next)
-        exec_job_wake(&job_at(l)->deferred);
-    e->writer_ended = false;
+    wake_queued(e);
     if (e->chores != NULL) work_on_chore(e, budget_us);
     if (e->running.next != &e->running) {
         struct gjob *j = job_at(e->running.next);

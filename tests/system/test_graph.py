@@ -212,6 +212,14 @@ def test_only_writers_wait_for_a_writer(node, c, key):
     assert rows(c, "MATCH (n) RETURN labels(n), count(n)", key=key) == [[[b"Old"], 3]]
 
 
+def test_a_writer_times_out_while_it_waits_for_another(node, c):
+    c.call("GRAPH.CREATE", HERE)
+    writer, number = begin(node, c, "GRAPH.QUERY", HERE, ENDLESS_WRITE)
+    with writer:
+        assert "timed out" in refusal(c, "GRAPH.QUERY", HERE, ENDLESS_WRITE, "TIMEOUT", 50)
+        c.call("CLIENT", "KILL", "ID", number)
+
+
 def test_statements_are_isolated(node, c):
     run(c, "UNWIND range(1, 1500) AS i CREATE ({v: 0})")
     add = ("GRAPH.QUERY", HERE, "MATCH (n) SET n.v = n.v + 1")

@@ -51,16 +51,22 @@ static void suspend(struct gquery *q, enum gquery_state state)
     q->run.profiled_since = q->slice_started;
 }
 
+bool gquery_check_timeout(struct gquery *q, uint64_t now_ticks)
+{
+    uint64_t limit_ms = q->options.timeout_ms;
+    if (limit_ms == 0 || microseconds_between(q->started, now_ticks) / 1000 < limit_ms) return true;
+    return gctx_fail(&q->c,
+                     "Query timed out after %" PRIu64
+                     " ms: narrow the pattern, or allow more with TIMEOUT",
+                     limit_ms);
+}
+
 /* A query that has failed is still suspended from time to time, while it frees its memory. */
 static bool refuel(struct gctx *c)
 {
     struct gquery *q = container_of(c, struct gquery, c);
-    uint64_t now = clock_ticks(), limit_ms = q->options.timeout_ms;
-    if (limit_ms > 0 && microseconds_between(q->started, now) / 1000 >= limit_ms)
-        gctx_fail(c,
-                  "Query timed out after %" PRIu64
-                  " ms: narrow the pattern, or allow more with TIMEOUT",
-                  limit_ms);
+    uint64_t now = clock_ticks();
+    gquery_check_timeout(q, now);
     if (q->budget_us > 0 && microseconds_between(q->slice_started, now) >= q->budget_us)
         suspend(q, GQUERY_SUSPENDED);
     c->fuel = c->failed ? 0 : WORK_BETWEEN_CLOCKS;

@@ -39,6 +39,8 @@ struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
                           const struct gquery_options *options);
 /* Works for about budget_us; 0: without a pause. */
 enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us);
+/* For a query that gets no steps. False: its time is over, and it has that error. */
+bool gquery_check_timeout(struct gquery *q, uint64_t now_ticks);
 /* In any state. A suspended query is unwound first, so its transaction must not have ended yet. */
 void gquery_free(struct gquery *q);
 struct gctx *gquery_context(struct gquery *q); /* its `error` after GQUERY_FAILED */
