@@ -220,6 +220,13 @@ def test_a_writer_times_out_while_it_waits_for_another(node, c):
         c.call("CLIENT", "KILL", "ID", number)
 
 
+def test_an_unblocked_statement_answers_an_error(node, c):
+    writer, number = begin(node, c, "GRAPH.QUERY", HERE, ENDLESS_WRITE)
+    with writer:
+        assert c.call("CLIENT", "UNBLOCK", number) == 1
+        assert writer.read_raw().startswith(b"-UNBLOCKED") and not c.call("EXISTS", HERE)
+
+
 def test_statements_are_isolated(node, c):
     run(c, "UNWIND range(1, 1500) AS i CREATE ({v: 0})")
     add = ("GRAPH.QUERY", HERE, "MATCH (n) SET n.v = n.v + 1")
