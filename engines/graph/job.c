@@ -93,6 +93,7 @@ static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
     o.finish = finish_on_stack;
     o.arg = j;
     j->query = gquery_new(j->engine->cache, o.no_statement ? BYTES_LIT("") : x->argv[2], &o);
+    gquery_context(j->query)->transient = exec_transient_bytes(x);
     j->state = GQUERY_SUSPENDED;
     j->rows = 0;
     greply_init(&j->out, gquery_context(j->query), x->reply->proto, j->request.compact);

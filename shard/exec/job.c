@@ -27,6 +27,11 @@ bool exec_job_on_own_thread(const struct exec_job *job)
     return reactor_core() == job->shard->index;
 }
 
+_Atomic int64_t *exec_transient_bytes(const struct exec *x)
+{
+    return &x->shard->shared->freeing;
+}
+
 bool exec_job_may_write(struct exec *x)
 {
     const struct exec_job *job = exec_deferred(x);

@@ -227,6 +227,20 @@ def test_an_unblocked_statement_answers_an_error(node, c):
         assert writer.read_raw().startswith(b"-UNBLOCKED") and not c.call("EXISTS", HERE)
 
 
+def test_working_memory_evicts_no_keys():
+    with start_moon(shards=4, args=DEBUG) as node, node.client(timeout=120) as c:
+        c.call("GRAPH.CREATE", HERE)
+        limit = int(info(c, "used_memory")) + 8 * 10**6
+        c.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
+        reader, number = begin(node, c, "GRAPH.RO_QUERY", HERE, f"WITH range(1, 1500000) AS held {ENDLESS}, min(held[a])")
+        with reader:
+            until(lambda: int(info(c, "used_memory")) > limit)
+            assert c.call("SET", NEAR, 1) == b"OK" and c.call("DBSIZE") == 2
+            c.call("CLIENT", "KILL", "ID", number)
+        c.call("CONFIG", "SET", "maxmemory", 1)
+        until(lambda: c.call("DBSIZE") == 0)
+
+
 def test_statements_are_isolated(node, c):
     run(c, "UNWIND range(1, 1500) AS i CREATE ({v: 0})")
     add = ("GRAPH.QUERY", HERE, "MATCH (n) SET n.v = n.v + 1")

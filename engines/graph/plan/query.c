@@ -67,6 +67,7 @@ static bool refuel(struct gctx *c)
     struct gquery *q = container_of(c, struct gquery, c);
     uint64_t now = clock_ticks();
     gquery_check_timeout(q, now);
+    gctx_report_bytes(c, c->bytes);
     if (q->budget_us > 0 && microseconds_between(q->slice_started, now) >= q->budget_us)
         suspend(q, GQUERY_SUSPENDED);
     c->fuel = c->failed ? 0 : WORK_BETWEEN_CLOCKS;
@@ -210,6 +211,7 @@ void gquery_free(struct gquery *q)
     }
     bool deep = q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX;
     gpool_free(&q->c, &q->c.scratch);
+    gctx_report_bytes(&q->c, 0);
     cache_release_plan(q->plan);
     cache_release_statement(q->statement);
     if (deep || q->cache->idle_count == IDLE_QUERIES_MAX)

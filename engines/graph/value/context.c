@@ -14,6 +14,7 @@
 #endif
 #define ALLOCATION_BYTES_MAX ((size_t)1 << 40)
 #define SPARE_BLOCKS_MAX 8
+#define REPORT_STEP_BYTES ((size_t)64 << 10)
 
 struct gpool_block {
     struct gpool_block *prev;
@@ -34,6 +35,14 @@ bool gctx_fail(struct gctx *c, const char *fmt, ...)
     return false;
 }
 
+void gctx_report_bytes(struct gctx *c, size_t bytes)
+{
+    bytes -= bytes % REPORT_STEP_BYTES;
+    if (bytes == c->reported || c->transient == NULL) return;
+    *c->transient += (int64_t)bytes - (int64_t)c->reported;
+    c->reported = bytes;
+}
+
 void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
 {
     size_t used = sizeof(struct gpool_block) + ((bytes + 7) & ~(size_t)7);
@@ -41,6 +50,7 @@ void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
     struct gpool_block *b = NULL;
     if (bytes < ALLOCATION_BYTES_MAX && (c->bytes_max == 0 || c->bytes + size <= c->bytes_max)) {
         bool reuse = size == BLOCK_BYTES && c->spare != NULL;
+        gctx_report_bytes(c, c->bytes + mem_good_size(size)); /* before other shards see it */
         b = reuse ? c->spare : mem_try_alloc(MEM_EXEC, size);
         if (reuse) c->spare = b->prev;
     }
@@ -52,7 +62,7 @@ void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
         return NULL;
     }
     *b = (struct gpool_block){.prev = p->head, .bytes = size};
-    c->bytes += size;
+    c->bytes += mem_good_size(size);
     *p = (struct gpool){.head = b, .next = (uint8_t *)b + used, .end = (uint8_t *)b + size};
     return b + 1;
 }
@@ -62,7 +72,7 @@ void gpool_drop_blocks(struct gctx *c, struct gpool *p, const struct gpool_block
     while (p->head != until) {
         struct gpool_block *b = p->head;
         p->head = b->prev;
-        c->bytes -= b->bytes;
+        c->bytes -= mem_good_size(b->bytes);
         b->spare_count = c->spare != NULL ? c->spare->spare_count + 1 : 1;
         if (b->bytes == BLOCK_BYTES && b->spare_count <= SPARE_BLOCKS_MAX) {
             b->prev = c->spare;

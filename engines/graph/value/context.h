@@ -23,14 +23,18 @@ struct gctx {
     int64_t fuel;              /* work left until `refuel` is called */
     bool (*refuel)(struct gctx *c);
     struct graph_txn *txn;
-    int64_t now_us;  /* wall clock at the start of the statement */
-    uint64_t random; /* state of rand() */
+    int64_t now_us;             /* wall clock at the start of the statement */
+    uint64_t random;            /* state of rand() */
+    _Atomic int64_t *transient; /* the node's count of bytes that eviction ignores, or NULL */
+    size_t reported;            /* this context's part of it */
     bool failed;
     char error[GRAPH_ERROR_BYTES];
 };
 
 /* Frees `scratch` and the spare blocks. */
 void gctx_free(struct gctx *c);
+/* Sets its part of `transient`, rounded down, so that small queries never touch the shared count. */
+void gctx_report_bytes(struct gctx *c, size_t bytes);
 /* Keeps the first error; returns false. The text begins with openCypher's class: "TypeError: …". */
 bool gctx_fail(struct gctx *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 
