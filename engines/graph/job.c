@@ -97,6 +97,7 @@ static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
     j->state = GQUERY_SUSPENDED;
     j->rows = 0;
     greply_init(&j->out, gquery_context(j->query), x->reply->proto, j->request.compact);
+    j->out.iso_times = j->request.iso_times;
 }
 
 static void end_attempt(struct gjob *j)

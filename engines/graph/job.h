@@ -32,7 +32,7 @@ struct gjob_request {
     struct gquery_options
         options;  /* mode, flags, `row` (given the job), timeout (0: the default) */
     bool creates; /* a missing graph; else that is an error */
-    bool compact;
+    bool compact, iso_times;
 };
 struct gjob {
     struct exec_job deferred; /* first */

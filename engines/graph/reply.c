@@ -180,7 +180,8 @@ static bool put_temporal(struct greply *out, struct gvalue v)
 {
     int64_t seconds;
     struct gvalue text;
-    if (!out->compact || compact_types[v.type] == 0 || !gv_whole_seconds(v, &seconds))
+    if (!out->compact || out->iso_times || compact_types[v.type] == 0 ||
+        !gv_whole_seconds(v, &seconds))
         return gv_to_string(out->c, v, &text) && put_value(out, text);
     reply_i64(&out->r, compact_types[v.type]);
     reply_i64(&out->r, v.type == GV_LOCAL_TIME ? seconds - SECONDS_1900_TO_1970 : seconds);

@@ -10,7 +10,8 @@ struct greply {
     struct buf wire;
     struct gctx *c;
     size_t charged;
-    bool compact; /* [type, value] cells and ids for names, as FalkorDB's clients read them */
+    bool compact;   /* [type, value] cells and ids for names, as FalkorDB's clients read them */
+    bool iso_times; /* all temporal values as text, in a compact reply too */
 };
 void greply_init(struct greply *out, struct gctx *c, uint8_t proto, bool compact);
 /* These may suspend. */

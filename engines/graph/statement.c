@@ -110,6 +110,8 @@ static void run_statement(struct exec *x, enum gquery_mode mode)
         struct bytes word = x->argv[i];
         if (bytes_is(word, "--compact")) {
             request.compact = true;
+        } else if (bytes_is(word, "--iso-times")) {
+            request.iso_times = true;
         } else if (bytes_is(word, "--no-indexes")) {
             request.options.no_indexes = true;
         } else if (bytes_is(word, "--no-optimizer")) {

@@ -36,6 +36,10 @@ def test_a_node_with_a_vector(client):
     assert client.graph.query("g", "MATCH (n) RETURN n.vec").rows == [[[0.5, 2]]]
 
 
+def test_temporal_values_are_text(client):
+    assert client.graph.query("g", "RETURN date('2020-01-02'), [duration('P1M')]").rows == [["2020-01-02", ["P1M"]]]
+
+
 def test_an_empty_graph(client):
     client.graph.create("g")
     assert client.graph.info("g")["node_count"] == 0

@@ -93,6 +93,13 @@ def test_replies(node, c):
     assert c.call("GRAPH.QUERY", HERE, "CYPHER `a`='\\'' RETURN $a AS a", "--compact", "timeout", 99999)[:2] == [[[1, b"a"]], [[[2, b"'"]]]]
 
 
+def test_compact_replies_keep_temporal_values_whole(c):
+    c.call("GRAPH.CREATE", HERE)
+    for kind, text, *options in [("datetime", "2020-01-02T03:04:05+01:00[Europe/Berlin]"), ("time", "03:04:05+01:00"), ("duration", "P31D"),
+                                 ("localdatetime", "2020-01-02T03:04:05.000000001"), ("duration", "PT24H"), ("date", "2020-01-02", "--iso-times")]:
+        assert rows(c, f"RETURN {kind}('{text}')", "--compact", *options) == [[[2, text.encode()]]]
+
+
 def test_explain_does_not_write_and_profile_does(c):
     c.call("GRAPH.CREATE", HERE)
     for count, command in enumerate(["GRAPH.EXPLAIN", "GRAPH.PROFILE"]):

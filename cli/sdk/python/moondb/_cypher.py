@@ -91,7 +91,7 @@ class _Reader:
 
 
 def run(command: str, graph: str, query: str, params: Params = None) -> Steps[QueryResult]:
-    *table, statistics = yield [command, graph, with_params(query, params), "--compact"]
+    *table, statistics = yield [command, graph, with_params(query, params), "--compact", "--iso-times"]
     header, body = table or ([], [])
     rows = yield from _Reader(graph).values((_ARRAY, row) for row in body)
     stats = {name: float(value.split()[0]) for name, value in (line.split(": ", 1) for line in decode(statistics))}

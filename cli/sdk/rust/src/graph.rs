@@ -114,7 +114,8 @@ impl GraphCommands {
     }
 
     async fn run(&self, command: &str, graph: &str, cypher: &str, params: Params<'_>) -> Result<QueryResult> {
-        let reply: Value = self.0.run(cmd(command).arg((graph, with_params(cypher, params)?, "--compact"))).await?;
+        let query = with_params(cypher, params)?;
+        let reply: Value = self.0.run(cmd(command).arg((graph, query, "--compact", "--iso-times"))).await?;
         match items(&reply) {
             [stats] => Ok(QueryResult { stats: parse(stats)?, ..QueryResult::default() }),
             [header, body, stats] => {
