@@ -100,19 +100,30 @@ static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
     j->out.iso_times = j->request.iso_times;
 }
 
-static void end_attempt(struct gjob *j)
+static void end_transaction(struct gjob *j, bool is_large)
 {
     struct engine_state *e = j->engine;
-    move_to(j, NULL);
-    gquery_free(j->query);
-    buf_free(&j->out.wire);
-    if (j->txn == NULL) return;
     graph_end(j->txn);
     j->txn = NULL;
+    /* If its garbage were freed in slices, keys would be evicted for it meanwhile. */
+    if (is_large && exec_job_above_maxmemory(&j->deferred)) graph_free_garbage(j->graph);
     gjob_drop_graph(e, j->graph);
     if (!j->writes || e->queued.next == &e->queued) return;
     e->writer_ended = true;
     engine_wake(e->host);
+}
+
+static void end_attempt(struct gjob *j)
+{
+    struct gctx *c = gquery_context(j->query);
+    _Atomic int64_t *transient = c->transient;
+    int64_t reported = (int64_t)c->reported;
+    c->transient = NULL; /* it stays reported until all is freed */
+    move_to(j, NULL);
+    gquery_free(j->query);
+    buf_free(&j->out.wire);
+    if (j->txn != NULL) end_transaction(j, reported > 0);
+    if (reported > 0) *transient -= reported;
 }
 
 static void release(struct exec_job *deferred)
@@ -130,7 +141,7 @@ static struct gjob *job_try_new(struct exec *x, const struct gjob_request *reque
         bytes += x->argv[i].len;
     struct gjob *j = mem_try_alloc(MEM_EXEC, bytes);
     if (j == NULL) return NULL;
-    *j = (struct gjob){.deferred.release = release,
+    *j = (struct gjob){.deferred = {.release = release, .shard = x->shard},
                        .engine = engine_state_of(x, &graph_engine),
                        .request = *request,
                        .began_ticks = clock_ticks(),

@@ -34,6 +34,8 @@ static bool charge(struct greply *out)
     size_t added = out->wire.len - out->charged;
     out->charged += added;
     c->bytes += added;
+    c->reply_slack = out->wire.cap - out->wire.len;
+    gctx_report_bytes(c, c->bytes);
     if (c->bytes_max != 0 && c->bytes > c->bytes_max)
         return gctx_fail(c,
                          "Query's mem consumption exceeded capacity (%zu bytes): return fewer rows "

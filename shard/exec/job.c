@@ -32,6 +32,12 @@ _Atomic int64_t *exec_transient_bytes(const struct exec *x)
     return &x->shard->shared->freeing;
 }
 
+bool exec_job_above_maxmemory(const struct exec_job *job)
+{
+    uint64_t max = job->shard->shared->maxmemory;
+    return max != 0 && mem_limited_bytes() > max;
+}
+
 bool exec_job_may_write(struct exec *x)
 {
     const struct exec_job *job = exec_deferred(x);

@@ -27,6 +27,7 @@ void exec_job_wake(struct exec_job *job);
 bool exec_job_on_own_thread(const struct exec_job *job);
 /* Bytes that will be freed anyway, so that no key is evicted for them. A job adds its working memory, and takes it off again. */
 _Atomic int64_t *exec_transient_bytes(const struct exec *x);
+bool exec_job_above_maxmemory(const struct exec_job *job); /* with those bytes */
 /* Before a change in a later run: writes may have been stopped since the first. False: the error was replied. */
 MUST_CHECK bool exec_job_may_write(struct exec *x);
 

@@ -248,6 +248,15 @@ def test_working_memory_evicts_no_keys():
         until(lambda: c.call("DBSIZE") == 0)
 
 
+def test_a_statement_that_fails_evicts_no_keys():
+    with start_moon(shards=1, args=[*DEBUG, "--graph-query-memory", "20mb"]) as node, node.client(timeout=120) as c:
+        c.call("GRAPH.CREATE", HERE)
+        c.call("CONFIG", "SET", "maxmemory", int(info(c, "used_memory")) + 4 * 10**6, "maxmemory-policy", "allkeys-lru")
+        for end in ("CREATE ({text: text})", "RETURN text"):
+            assert "capacity" in refusal(c, "GRAPH.QUERY", HERE, f"WITH '{'x' * 500}' AS text UNWIND range(1, 99999) AS i {end}")
+            assert c.call("SET", NEAR, 1) == b"OK" and c.call("DBSIZE") == 2
+
+
 def test_statements_are_isolated(node, c):
     run(c, "UNWIND range(1, 1500) AS i CREATE ({v: 0})")
     add = ("GRAPH.QUERY", HERE, "MATCH (n) SET n.v = n.v + 1")

@@ -211,7 +211,6 @@ void gquery_free(struct gquery *q)
     }
     bool deep = q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX;
     gpool_free(&q->c, &q->c.scratch);
-    gctx_report_bytes(&q->c, 0);
     cache_release_plan(q->plan);
     cache_release_statement(q->statement);
     if (deep || q->cache->idle_count == IDLE_QUERIES_MAX)

@@ -255,6 +255,9 @@ bool graph__charge(struct gctx *c)
                    t->created_edges.len + t->unchecked.len;
     c->bytes += bytes - t->charged;
     t->charged = bytes;
+    c->txn_slack = t->heap.fresh_bytes + t->heap.fresh.cap + t->heap.retired.cap + t->effect.cap +
+                   t->created_edges.cap + t->unchecked.cap - bytes;
+    gctx_report_bytes(c, c->bytes);
     if (c->bytes_max != 0 && c->bytes > c->bytes_max)
         return gctx_fail(c,
                          "Query's mem consumption exceeded capacity (%zu bytes): write in smaller "
@@ -304,6 +307,11 @@ void graph_end(struct graph_txn *t)
     mem_free(MEM_EXEC, t, sizeof *t);
     collect(g, FREES_AT_END);
     if (g->newest == NULL) free_dropped_derived(g);
+}
+
+void graph_free_garbage(struct graph *g)
+{
+    collect(g, UINT32_MAX);
 }
 
 struct bytes graph_effect(const struct graph_txn *t)

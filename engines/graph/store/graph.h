@@ -15,6 +15,8 @@ bool graph_is_shared(const struct graph *g); /* it has more than one reference *
 bool graph_release(struct graph *g, uint32_t max);
 /* Frees old versions and updates derived indexes. True: call again. */
 bool graph_upkeep(struct graph *g, uint32_t budget_us);
+/* Frees in one step all blocks that no transaction sees. */
+void graph_free_garbage(struct graph *g);
 bool graph_needs_upkeep(const struct graph *g);
 void graph_collect(struct graph *g); /* frees now all that no transaction sees */
 bool graph_has_writer(const struct graph *g);

@@ -37,6 +37,7 @@ bool gctx_fail(struct gctx *c, const char *fmt, ...)
 
 void gctx_report_bytes(struct gctx *c, size_t bytes)
 {
+    bytes += c->reply_slack + c->txn_slack;
     bytes -= bytes % REPORT_STEP_BYTES;
     if (bytes == c->reported || c->transient == NULL) return;
     *c->transient += (int64_t)bytes - (int64_t)c->reported;

@@ -26,7 +26,8 @@ struct gctx {
     int64_t now_us;             /* wall clock at the start of the statement */
     uint64_t random;            /* state of rand() */
     _Atomic int64_t *transient; /* the node's count of bytes that eviction ignores, or NULL */
-    size_t reported;            /* this context's part of it */
+    size_t reported; /* this context's part of it, which its owner takes off in the end */
+    size_t reply_slack, txn_slack; /* unused room in buffers: reported, but not under the cap */
     bool failed;
     char error[GRAPH_ERROR_BYTES];
 };
