@@ -6,7 +6,8 @@
 #include "engines/search/hits.h"
 #include "engines/search/search.h"
 
-#define ANSWER_PARTS_MAX 1024u /* one from each shard; in a cluster, of every primary */
+/* One from each shard; in a cluster, of every primary. Joins keep two arrays of them on the stack. */
+#define ANSWER_PARTS_MAX 384u
 
 enum question {
     ASK_COUNT = 'c',
