@@ -1,5 +1,5 @@
 import { useState } from "react";
-import { batch, checked } from "../../lib/api";
+import { call } from "../../lib/api";
 import { formatCommand } from "../../lib/commandLine";
 import { useQuery } from "../../lib/hooks";
 import { list, text } from "../../lib/reply";
@@ -15,11 +15,10 @@ const EXAMPLE = `GRAPH.QUERY sky "CREATE (:Moon {name: 'Io'})-[:ORBITS]->(:Plane
 const sampleQuery = (label = "") =>
   `MATCH (n${label && `:\`${label.replaceAll("`", "``")}\``}) OPTIONAL MATCH (n)-[e]->(m) RETURN n, e, m LIMIT 300`;
 
-/** Null where the node has no graph commands. */
-async function listGraphs(): Promise<string[] | null> {
-  const [reply] = await batch([["GRAPH.LIST"]]);
-  return text(reply).startsWith("ERR unknown command") ? null : list(checked(reply)).map(text).sort();
-}
+const listGraphs = async () =>
+  list(await call("GRAPH.LIST"))
+    .map(text)
+    .sort();
 
 export default function Graph() {
   const names = useQuery(listGraphs);
@@ -38,8 +37,7 @@ export default function Graph() {
   return (
     <Page title="Graph" actions={actions}>
       <Loaded query={names}>
-        {(all) => {
-          if (!all) return <Empty title="This version of Moon does not have graphs yet" />;
+        {() => {
           return name === undefined ? (
             <Empty title="This database has no graph yet">
               The first write creates one.

@@ -79,7 +79,7 @@ const braces = (properties: [string, string][]) => (properties.length ? ` {${pro
 
 export async function runCypher(graph: string, query: string, mayWrite: boolean): Promise<GraphResult> {
   const [reply, ...names] = await callAll([
-    [mayWrite ? "GRAPH.QUERY" : "GRAPH.RO_QUERY", graph, query, "--compact"],
+    [mayWrite ? "GRAPH.QUERY" : "GRAPH.RO_QUERY", graph, query, "--compact", "--iso-times"],
     ...["labels", "relationshipTypes", "propertyKeys"].map((procedure) => ["GRAPH.RO_QUERY", graph, `CALL db.${procedure}()`]),
   ]);
   const [labels = [], types = [], properties = []] = names.map((table) => list(list(table)[1]).map((row) => text(list(row)[0])));
