@@ -9,7 +9,7 @@ import pytest
 
 from moonlib.server import ROOT, free_port, start_moon
 from moonlib.setups import crossing, usually
-from test_checkpoint import STARTED, Mover, wait_rewritten
+from test_checkpoint import STARTED, Mover, end_movers, wait_rewritten
 from test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
 MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
@@ -50,9 +50,7 @@ def test_a_backup_of_a_busy_node(shards, fsync, tmp_path):
             c.call("SET", "count", i)
             made.append(create(node, folder))
         c.call("SET", "count", "later")
-        for mover in movers:
-            mover.ends = True
-            mover.join(30)
+        end_movers(movers)
         assert all(mover.moved > 10 for mover in movers)
     for i, backup in enumerate(made):
         assert ctl("backup", "verify", backup)[0] == 0

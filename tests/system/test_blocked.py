@@ -1,6 +1,7 @@
 """Connections that wait in blocking commands: when they go on, who is served, and how they leave. What the commands
 say is held against redis-server in tests/compat/test_blocking.py."""
 import random
+import select
 import statistics
 import threading
 import time
@@ -12,6 +13,7 @@ from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import IOS, alternating, crossing, seconds
 from moonlib.slots import key_on
+from moonlib.together import until
 from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
@@ -32,6 +34,11 @@ def until_blocked(client, count, seconds=10.0):
         time.sleep(0.001)
 
 
+def goes_on(deadline, enough):
+    """Until the deadline, and behind it while a busy machine has done too little."""
+    return time.monotonic() < deadline + (0 if enough else 30)
+
+
 def waiting(node, control, *commands):
     """A connection for each, all waiting, in this order."""
     clients = []
@@ -40,6 +47,12 @@ def waiting(node, control, *commands):
         clients[-1].send(encode(command))
         until_blocked(control, len(clients))
     return clients
+
+
+def has_answer(client):
+    poll = select.poll()
+    poll.register(client.socket, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 def says_nothing(client):
@@ -91,16 +104,22 @@ def test_who_leaves_takes_nothing(nodes, shards, io):
     keys = [key_on(s, shards) for s in range(shards)]
     commands = [("BLPOP", *keys, 0), ("BLPOP", *reversed(keys), 0), ("BLPOP", *keys, 0.2), ("BLPOP", keys[-1], 0), ("BLPOP", keys[0], 0),
                 ("BRPOP", *keys, 0)]
-    closes, killed, times_out, half, unblocked, stays = waiting(node, control, *commands)
-    ids = [int(line.split()[0][3:]) for line in control.call("CLIENT", "LIST").splitlines() if b"flags=b " in line]
-    assert len(ids) == len(commands)
+    closes, killed, times_out, half, unblocked, stays = clients = [node.client() for _ in commands]
+    ids = [client.call("CLIENT", "ID") for client in clients]
+
+    def begin(client, number, command):  # not by a count of all: the time of one may be over at any moment
+        client.send(encode(command))
+        until(lambda: b"flags=b " in control.call("CLIENT", "LIST", "ID", number) or client is times_out and has_answer(client))
+
+    for each in zip(clients, ids, commands):
+        begin(*each)
     closes.close()
-    until_blocked(control, 5)
-    assert control.call("CLIENT", "KILL", "ID", sorted(ids)[1]) == 1
+    until(lambda: not control.call("CLIENT", "LIST", "ID", ids[0]))
+    assert control.call("CLIENT", "KILL", "ID", ids[1]) == 1
     assert killed.read_all() == b""
     half.socket.shutdown(1)  # nobody will read what comes
     assert half.read_all() == b""
-    assert control.call("CLIENT", "UNBLOCK", sorted(ids)[4], "ERROR") == 1
+    assert control.call("CLIENT", "UNBLOCK", ids[4], "ERROR") == 1
     assert unblocked.read_raw() == b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
     assert times_out.read_raw() == b"*-1\r\n"
     until_blocked(control, 1)
@@ -170,7 +189,7 @@ def test_moves_keep_every_element(shards, appendonly):
             mover.start()
         client, pushed, popped = node.client(), 0, []
         deadline = time.monotonic() + seconds(0.7)
-        while time.monotonic() < deadline:
+        while goes_on(deadline, enough=pushed > 10 and sum(mover.moved for mover in movers) > 10):
             client.call("RPUSH", random.choice(keys), pushed)
             pushed += 1
             if pushed % 3 == 0:
@@ -247,7 +266,7 @@ def test_moves_that_cross(shards, io):
         def storm(seed):
             rng = random.Random(seed)
             with node.client() as client:
-                while time.monotonic() < stop:
+                while goes_on(stop, enough=pushed[0] > 10):
                     x, y = rng.choice([(a, b), (b, a), (a, a2), (b, a2), (a2, b)])
                     ends = rng.choice(["LEFT", "RIGHT"]), rng.choice(["LEFT", "RIGHT"])
                     draw = rng.random()
@@ -283,7 +302,7 @@ def test_moves_that_cross(shards, io):
         for thread in threads:
             thread.start()
         with node.client() as client:
-            while time.monotonic() < stop:
+            while goes_on(stop, enough=pushed[0] > 10):
                 client.call("RPUSH", random.choice([a, b]), pushed[0])
                 pushed[0] += 1
                 time.sleep(0.001)
@@ -311,8 +330,8 @@ def test_a_stop_ends_all_waits(tmp_path, shards, fsync):
         control.send(encode(["SHUTDOWN"]))
         for client in clients[3:]:
             assert client.read_all() == b""
-        node.process.wait(10)
-        assert time.monotonic() - start < 5
+        node.process.wait(20)
+        assert time.monotonic() - start < 20  # the shortest wait is of 30 s
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
         assert node.client().call("DBSIZE") == 0
 
@@ -363,7 +382,7 @@ def test_each_element_goes_to_one(nodes, shards, io):
         consumer.start()
     producer, pushed = node.client(), 0
     deadline = time.monotonic() + seconds(1)
-    while time.monotonic() < deadline:
+    while goes_on(deadline, enough=sum(len(consumer.got) for consumer in consumers) > 100):
         commands = []
         for _ in range(rng.randint(1, 6)):
             count = rng.randint(1, 3)

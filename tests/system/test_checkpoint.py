@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from moonlib import together
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 from moonlib.setups import IOS, crossing
@@ -62,7 +63,12 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
             c.pipeline([("SET", f"k{k}", f"{i}:{value}") for k in range(keys)])
             if i % 10 == 0:
                 time.sleep(0.4)  # a look at the sizes is taken each second
-                most = max(most, int(facts(c)["aof_current_size"]))
+                size = int(facts(c)["aof_current_size"])
+                most = max(most, size)
+                if size > written // 3:
+                    wait_over(c)  # no race with a busy disk
+        wait_rewritten(c, 2)
+        c.call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)  # none begins before the one that is asked for
         done = int(wait_rewritten(c, 2)["aof_rewrites"])
         assert most < written * 2 // 3
         assert c.call("BGREWRITEAOF") == STARTED
@@ -128,6 +134,14 @@ class Mover(threading.Thread):
             self.moved += 1
 
 
+def end_movers(movers):
+    """When each has done its share, which takes long where it waits for a busy disk."""
+    together.until(lambda: all(mover.moved > 10 for mover in movers))
+    for mover in movers:
+        mover.ends = True
+        mover.join(30)
+
+
 @pytest.mark.parametrize("shards", SHARDS)
 def test_no_transaction_is_split(shards, tmp_path):
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node:
@@ -139,9 +153,7 @@ def test_no_transaction_is_split(shards, tmp_path):
         for count in range(1, 6):
             assert c.call("BGREWRITEAOF") == STARTED
             wait_rewritten(c, count)
-        for mover in movers:
-            mover.ends = True
-            mover.join(30)
+        end_movers(movers)
         assert all(mover.moved > 10 for mover in movers)
         accounts = c.call("MGET", *[f"a{i}" for i in range(50)])
         node.kill()
@@ -309,9 +321,7 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
                 assert c.call("CONFIG", "SET", "appendonly", "yes") == b"OK"
                 until_enabled(c, "1")
                 wait_rewritten(c, 1)
-        for mover in movers:
-            mover.ends = True
-            mover.join(30)
+        end_movers(movers)
         accounts = c.call("MGET", *[f"a{i}" for i in range(50)])
         assert all(mover.moved > 10 for mover in movers) and sum(int(a or 0) for a in accounts) == 0
         node.signal(signal.SIGTERM)

@@ -274,7 +274,7 @@ def test_connections_feel_their_settings():
         idle = node.client()
         idle.call("PING")
         c.call("CONFIG", "SET", "timeout", "1")
-        until, closed = time.monotonic() + 5, False
+        until, closed = time.monotonic() + 30, False
         while not closed and time.monotonic() < until:
             assert c.call("PING") == b"PONG"
             try:

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from moonlib import together
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.resp import encode, reply_end
 from moonlib.server import moon_binary, start_moon
@@ -24,6 +25,12 @@ UNKNOWN = b"-IOERR the log failed while this was being written: its outcome is u
 def facts(client):
     lines = client.call("INFO", "persistence").decode().split("\r\n")
     return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+def until_prepared(node, shards):
+    """Until the segments that are made ahead have taken their room."""
+    with node.client() as c:
+        together.until(lambda: int(facts(c)["journal_segments"]) >= 3 * shards, seconds=30)
 
 
 def log_is_whole(folder):
@@ -160,7 +167,7 @@ def test_killed_on_a_full_disk(small_disk, shards, fsync):
     keys, model, args = keys_of(shards), {}, ["--appendfsync", fsync]
     node = start_moon(shards=shards, appendonly="yes", folder=str(data), args=args)
     try:
-        time.sleep(0.3)
+        until_prepared(node, shards)
         fill(where, 1 << 20)
         held = write_until_refused(node, keys[0], model, b"v" * (256 << 10))
         node.signal(signal.SIGKILL)
@@ -181,7 +188,7 @@ def test_a_stop_on_a_full_disk_is_no_hang(small_disk, io):
     model, args = {}, ["--appendfsync", "always"]
     node = start_moon(io=io, appendonly="yes", folder=str(data), args=args)
     try:
-        time.sleep(0.3)
+        until_prepared(node, 1)
         fill(where, 1 << 20)
         write_until_refused(node, "k", model, b"v" * (256 << 10))
         with node.client() as c:
@@ -206,6 +213,13 @@ class Asker:
 
     def send(self, *commands):
         self.socket.sendall(b"".join(encode(command) for command in commands))
+
+    def was_read(self):
+        """Whether the node has read all that was sent. The kernel is asked, as replies are held."""
+        ports = [f"{end[1]:04X}" for end in (self.socket.getpeername(), self.socket.getsockname())]
+        with open("/proc/net/tcp", encoding="ascii") as table:
+            rows = [row for row in map(str.split, table) if [row[1][-4:], row[2][-4:]] == ports]
+        return all(row[4].endswith(":00000000") for row in rows)
 
     def take(self, count, seconds=20):
         """That many replies, or those that came in time; "closed" at the end if the node closed."""
@@ -251,9 +265,11 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
     per_asker = len(commands_of(keys, 0))
     for number, asker in enumerate(askers):
         asker.send(*commands_of(keys, number))
+    together.until(lambda: all(asker.was_read() for asker in askers))
     time.sleep(0.3)
     reader = Asker(f.node.port)
     reader.send(("GET", keys[0]))
+    together.until(reader.was_read)
     for asker in askers:
         assert asker.take(1, seconds=0.05) == [], "an answer left before its log was safe"
     assert reader.take(1, seconds=0.05) == [], "a read told what is not safe"
@@ -308,9 +324,11 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
     if fsync == "always":
         f.tell("hang", log=0)
         writer.send(mset)
+        together.until(writer.was_read)
         time.sleep(0.3)
         behind.send(("APPEND", keys[1], "!"))
         reader.send(("GET", keys[1]))
+        together.until(lambda: behind.was_read() and reader.was_read())
         assert writer.take(1, seconds=0.3) == [], "half of it is safe"
         assert behind.take(1, seconds=0.05) == [], "safe in its own log, but behind half a transaction"
         assert reader.take(1, seconds=0.05) == [], "a read told what may be dropped"
@@ -333,7 +351,7 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
     assert watch.seconds() < 2
     f.heal()
     f.node.signal(signal.SIGTERM)
-    assert f.node.process.wait(10) == 0
+    assert f.node.process.wait(30) == 0
     with f.start() as again, again.client() as c:
         assert {value.rstrip(b"!") for value in c.call("MGET", *keys)} in ({b"before"}, {b"after"})
 
@@ -373,7 +391,7 @@ def test_the_policy_is_changed_after_a_log_failed(faulty, shards, before):
     with f.node.client() as c:
         assert c.call("SET", key, "safe") == b"OK"
         f.tell("fail", log=0)
-        until, raw = time.monotonic() + 5, b""
+        until, raw = time.monotonic() + 30, b""
         while not raw.startswith(b"-MISCONF") and time.monotonic() < until:
             raw = c.call_raw("SET", key, "lost?")
             time.sleep(0.02)
@@ -400,6 +418,7 @@ def test_replies_of_both_protocols(faulty):
     f.tell("hang")
     for asker in askers:
         asker.send(*commands)
+    together.until(lambda: all(asker.was_read() for asker in askers))
     time.sleep(0.3)
     f.tell("fail")
     for asker in askers:

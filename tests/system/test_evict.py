@@ -40,7 +40,7 @@ def chunks(numbers, size):
 
 
 def until(holds):
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while not holds():
         assert time.monotonic() < deadline
         time.sleep(0.01)
@@ -186,15 +186,16 @@ def test_use_is_told():
         with pytest.raises(ReplyError, match="^ERR An LFU maxmemory policy is selected, idle time not tracked"):
             c.call("OBJECT", "IDLETIME", "k")
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+        began = time.monotonic()
         c.call("SET", "k", "v")
         time.sleep(2.1)
-        assert c.call("OBJECT", "IDLETIME", "k") in (2, 3)
+        assert 2 <= c.call("OBJECT", "IDLETIME", "k") <= time.monotonic() - began + 1
         c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lrm")
         c.call("GET", "k")  # was not changed
         assert c.call("OBJECT", "IDLETIME", "k") >= 2
         c.call("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
-        c.call("GET", "k")
-        assert c.call("OBJECT", "IDLETIME", "k") == 0
+        # Whole seconds are told, and one may end between the two.
+        assert any(c.pipeline([("GET", "k"), ("OBJECT", "IDLETIME", "k")])[1] == 0 for _ in range(3))
 
 
 # ---- MEMORY
