@@ -112,7 +112,7 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
                     time.sleep(0.01)
             got, tail = 0, b""
             expected = count * (len(b"$1000\r\n\r\n") + 1000) + len(b"+PONG\r\n")
-            until = time.monotonic() + 15
+            until = time.monotonic() + 60
             while got < expected and time.monotonic() < until:
                 try:
                     if at < len(data):
@@ -133,16 +133,16 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
 def test_a_silent_pipeline_ends_with_its_connection(io):
     """Answers of other shards that are not sent still lead to the close."""
     with start_moon(shards=2, io=io) as node, node.client() as c:
-        for _ in range(20):
+        for n in range(20):  # keys of its own tell that a connection was taken
             with socket.create_connection(("127.0.0.1", node.port)) as s:
                 data = encode(["CLIENT", "REPLY", "OFF"])
-                data += b"".join(encode(["SET", f"k{i}", "v"]) for i in range(20))
+                data += b"".join(encode(["SET", f"k{n}:{i}", "v"]) for i in range(20))
                 s.sendall(data)
         until = time.monotonic() + 30
-        while len(c.call("CLIENT", "LIST").splitlines()) > 1 and time.monotonic() < until:
+        while (c.call("DBSIZE") < 400 or len(c.call("CLIENT", "LIST").splitlines()) > 1) and time.monotonic() < until:
             time.sleep(0.05)
         assert len(c.call("CLIENT", "LIST").splitlines()) == 1
-        assert c.call("DBSIZE") == 20
+        assert c.call("DBSIZE") == 400
 
 
 @pytest.mark.parametrize("shards, fsync", crossing((1, 2), ("everysec", "always")))

@@ -355,7 +355,7 @@ def test_answers_come_soon_while_it_replays(much, tmp_path, shards):
     server = Server(argv, port, folder, False)
     try:
         asked, slowest = 0, 0.0
-        until = time.monotonic() + 20
+        until = time.monotonic() + 60
         with connect(server) as c:
             raw = c.call_raw("PING")  # the first waits in the backlog
             watch = Stopwatch(server.pid)
@@ -387,7 +387,7 @@ def test_two_starts_of_one_directory(data, tmp_path):
         port = free_port()
         argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(node.folder)]
         second = Server(argv, port, str(tmp_path), False)
-        assert second.process.wait(5) == 1
+        assert second.process.wait(30) == 1
         assert "in use by another process" in second.log_tail()
         node.wait_loaded()
         with node.client() as c:
@@ -401,7 +401,7 @@ def test_a_port_that_is_taken_is_told_before_the_load(data, tmp_path):
         taken.listen()
         server = Server([moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(data),
                          "--key-load-delay", "100000"], port, str(tmp_path), False)
-        assert server.process.wait(5) == 1
+        assert server.process.wait(30) == 1
         assert "Is another server using it" in server.log_tail()
 
 

@@ -11,6 +11,7 @@ from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import alternating, name_of
 from moonlib.slots import key_on, shards_of, tags
+from moonlib.together import until
 
 
 @pytest.fixture(name="node", params=alternating(1, 2, 4, first="uring"), ids=name_of)
@@ -66,8 +67,8 @@ def test_nobody_sees_half(node):
     writer.start()
     try:
         with node.client() as c:
-            seen, until = set(), time.monotonic() + 20
-            while len(seen) <= 3 and time.monotonic() < until:  # the writer may begin late
+            seen, end = set(), time.monotonic() + 20
+            while len(seen) <= 3 and time.monotonic() < end:  # the writer may begin late
                 seen |= {tuple(c.call("MGET", *keys)) for _ in range(500)}
     finally:
         stop.set()
@@ -128,8 +129,7 @@ def test_watched_key_of_another_shard_that_expires(node):
     a, b = apart(node)[:2]
     with node.client() as c:
         for asked in (False, True):
-            c.call("SET", b, 1, "PX", 500)
-            c.call("WATCH", b)
+            until(lambda: c.pipeline([("UNWATCH",), ("SET", b, 1, "PX", 500), ("WATCH", b), ("EXISTS", b)])[-1] == 1)  # watched in time
             time.sleep(0.55)
             if asked:
                 assert c.call("GET", b) is None

@@ -280,8 +280,10 @@ def test_what_waits_for_all_earlier_ones(by_shard, order, name):
         time.sleep(0.1)
         asker.send(b"".join(map(encode, requests)))
         time.sleep(0.1)
+        observer.call("PING")  # a shard that stood still may read the observer before the asker
         ran = observer.call("EXISTS", here) == 1
-        slept = not has_reply(sleeper)
+        observer.call("PING")  # and answer it first
+        slept = not has_reply(sleeper) and not has_reply(asker)  # who is answered came before the sleep
         assert [asker.read_raw() for _ in replies] == replies
         assert sleeper.read_raw() == b"+OK\r\n"
         assert asker.call("MGET", here, there) == [b"1", b"1"]
