@@ -69,9 +69,11 @@ def test_the_longer_and_stricter_counts(node):
 
 def test_nothing_runs_out_meanwhile(node):
     with node.client() as c:
+        c.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)  # however late the pause begins
         c.call("SET", "k", "v", "PX", "30")
         c.call("CLIENT", "PAUSE", LONG_MS, "WRITE")
         before = info(c, "expired_keys")
+        c.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
         time.sleep(0.3)
         assert c.call("GET", "k") is None
         assert c.call("RANDOMKEY") in (None, b"k")

@@ -7,6 +7,7 @@ import redis
 from moonlib.resp import Disconnected, encode, parse
 from moonlib.server import start_moon
 from moonlib.setups import crossing
+from moonlib.together import until
 
 SETUPS = crossing((1, 4), ("epoll", "uring"))
 
@@ -110,12 +111,12 @@ def test_who_does_not_read_costs_itself_only(setup):
         lazy, brisk, publisher = node.client(), node.client(), node.client()
         for c in (lazy, brisk):
             c.call_raw("SUBSCRIBE", "x")
-        sent, heard = 0, []
+        heard = []
         reader = threading.Thread(target=lambda: heard.extend(told(brisk)[2][:8] for _ in range(2000)))
         reader.start()
-        while sent < 2000:
+        for sent in range(2000):
+            until(lambda sent=sent: sent - len(heard) < 40)  # who reads stays below the limit, also if his thread is late
             publisher.call("PUBLISH", "x", b"%08d" % sent + b"." * 20000)
-            sent += 1
         reader.join()
         assert heard == [b"%08d" % i for i in range(2000)]
         assert publisher.call("PUBSUB", "NUMSUB", "x") == [b"x", 1]

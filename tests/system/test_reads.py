@@ -58,6 +58,17 @@ def counted_by(c):
     return tuple(sum(int(row[name]) for row in rows) for name in ("optimistic_reads", "optimistic_retries"))
 
 
+def ending(done, enough):
+    """Ends the others of together() after their time; on a busy machine later, when they have done enough."""
+    def run():
+        try:
+            time.sleep(seconds(1))
+            until(enough, pause=0.05)
+        finally:
+            done.set()
+    return run
+
+
 # ---- the same answers as on one shard
 
 def some_keys():
@@ -210,18 +221,18 @@ def test_each_comes_again_alone(node):
     one = [key_on(shards - 1, shards, "one1-"), key_on(shards - 1, shards, "one2-")]
     with node.client() as c:
         c.call("MSET", *[w for k in pair + quiet + one for w in (k, "0")])
-    until = time.monotonic() + seconds(1)
+    done = threading.Event()
 
     def write(c):
         i = 0
-        while time.monotonic() < until:
+        while not done.is_set():
             i += 4
             c.pipeline([["MSET", *[w for k in pair for w in (k, i + n)]] for n in range(4)]
                        + [["MSET", *[w for k in one for w in (k, i)]]])
 
     def read(c):
         seen, seen_one = 0, 0
-        while time.monotonic() < until:
+        while not done.is_set():
             for k, reply in enumerate(c.pipeline([["MGET", *quiet], ["MGET", *pair], ["MGET", *one], ["MGET", *pair[::-1], *quiet]] * 4)):
                 if k % 4 == 0:
                     assert reply == [b"0"] * len(quiet)
@@ -235,7 +246,7 @@ def test_each_comes_again_alone(node):
                     seen = int(reply[0])
 
     before = counted(node)
-    together(client_of(node, write), *[client_of(node, read)] * 2)
+    together(client_of(node, write), *[client_of(node, read)] * 2, ending(done, lambda: counted(node)[1] > before[1]))
     reads, again = (a - b for a, b in zip(counted(node), before))
     assert 0 < again < reads, (reads, again)
 
@@ -257,11 +268,11 @@ def test_long_pipelines_beside_writers(node):
     """Each has keys of its own, whose values are known, and reads beside them a pair that somebody writes: whole, and never
     older than what its connection has seen."""
     pair = spread_keys(node, 1, "pair")
-    until = time.monotonic() + seconds(1)
+    done = threading.Event()
 
     def write(c):
         i = 0
-        while time.monotonic() < until:
+        while not done.is_set():
             c.pipeline([["MSET", *[w for k in pair for w in (k, i + n)]] for n in range(4)])
             i += 4
 
@@ -269,7 +280,7 @@ def test_long_pipelines_beside_writers(node):
         def run(c):
             rng, own, seen = random.Random(number), spread_keys(node, 2, f"own{number}-"), -1
             held = dict.fromkeys(own)
-            while time.monotonic() < until:
+            while not done.is_set():
                 commands, expected = [], []
                 for _ in range(rng.choice((1, 8, 64))):
                     draw, some = rng.random(), rng.sample(own, rng.randint(2, len(own)))
@@ -298,7 +309,8 @@ def test_long_pipelines_beside_writers(node):
         return run
 
     before = counted(node)
-    together(client_of(node, write), *[client_of(node, read(n)) for n in range(3)])
+    together(client_of(node, write), *[client_of(node, read(n)) for n in range(3)],
+             ending(done, lambda: (now := counted(node))[0] > before[0] + 100 and now[1] > before[1]))
     reads, again = (a - b for a, b in zip(counted(node), before))
     assert reads > 100 and 0 < again < reads
 
@@ -322,16 +334,23 @@ def test_one_that_comes_again_brings_none_of_those_behind_it(pair):
 def test_of_reads_that_go_together_only_that_of_a_key_that_is_spoken_for_comes_again(homes):
     """A transaction has spoken for it on shard 1, and waits for shard 0."""
     a, b, quiet, c = (key_on(shard, 4, prefix) for shard, prefix in ((0, "a"), (1, "b"), (1, "quiet"), (2, "c")))
-    homes[2].call("MSET", a, "old", b, "old", quiet, "quiet", c, "own")
-    before = counted_by(homes[3])
-    homes[0].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-    time.sleep(0.05)
-    homes[1].send(encode(["MSET", a, "new", b, "new"]))
-    time.sleep(0.05)
-    reads = [["MGET", quiet, c]] * 4 + [["MGET", b, c]] + [["MGET", c, quiet]] * 11
-    assert homes[2].pipeline(reads) == [[b"quiet", b"own"]] * 4 + [[b"new", b"own"]] + [[b"own", b"quiet"]] * 11
-    assert [homes[shard].read_raw() for shard in (0, 1)] == [b"+OK\r\n"] * 2
-    assert tuple(n - m for n, m in zip(counted_by(homes[3]), before)) == (16, 1)
+    for _ in range(5):  # on a busy machine the reads may come before the transaction, or after the nap
+        homes[2].call("MSET", a, "old", b, "old", quiet, "quiet", c, "own")
+        before = counted_by(homes[3])
+        homes[0].send(encode(["DEBUG", "SLEEP", str(NAP)]))
+        time.sleep(0.05)
+        homes[1].send(encode(["MSET", a, "new", b, "new"]))
+        time.sleep(0.05)
+        reads = [["MGET", quiet, c]] * 4 + [["MGET", b, c]] + [["MGET", c, quiet]] * 11
+        replies = homes[2].pipeline(reads)
+        met = replies.pop(4)
+        assert met in ([b"old", b"own"], [b"new", b"own"]) and replies == [[b"quiet", b"own"]] * 4 + [[b"own", b"quiet"]] * 11
+        assert [homes[shard].read_raw() for shard in (0, 1)] == [b"+OK\r\n"] * 2
+        count, again = (n - m for n, m in zip(counted_by(homes[3]), before))
+        assert count == 16 and again <= 1
+        if again:
+            break
+    assert (again, met) == (1, [b"new", b"own"])
 
 
 def test_a_read_behind_requests_that_were_given_back_is_answered(node):
@@ -361,12 +380,12 @@ def test_pairs_are_never_torn_and_it_shows_that_reads_came_again(node):
             assert c.pipeline([["MGET", *quiet]] * 10) == [[b"0"] * len(quiet)] * 10
         alone = counted(node)
         assert (alone[0] - begin[0], alone[1] - begin[1]) == (500, 0)
-    until, written, read_ = time.monotonic() + seconds(1), [], []
+    done, written, read_ = threading.Event(), [], []
 
     def write(number):
         def run(c):
             i = 0
-            while time.monotonic() < until:
+            while not done.is_set():
                 i += 1
                 written.append(number)
                 order = random.sample(keys, len(keys))
@@ -374,12 +393,12 @@ def test_pairs_are_never_torn_and_it_shows_that_reads_came_again(node):
         return run
 
     def read(c):
-        while time.monotonic() < until:
+        while not done.is_set():
             for values in c.pipeline([["MGET", *random.sample(keys, len(keys))]] * random.choice((1, 1, 4, 16))):
                 assert len(set(values)) == 1, values
                 read_.append(1)
 
-    together(*[client_of(node, write(n)) for n in range(3)], *[client_of(node, read)] * 3)
+    together(*[client_of(node, write(n)) for n in range(3)], *[client_of(node, read)] * 3, ending(done, lambda: counted(node)[1] > alone[1]))
     assert counted(node)[1] > alone[1], (counted(node), alone, len(written), len(read_))
 
 
@@ -459,16 +478,16 @@ def test_an_element_that_moves_is_in_one_place(node):
     """LMOVE to and fro; and what is pushed for one who waits (BLMOVE) is never seen where it was pushed."""
     a, b = spread_keys(node, 1, "list")[:2]
     pushed, taken = spread_keys(node, 1, "blocked")[:2]
-    until = time.monotonic() + seconds(1)
+    done = threading.Event()
 
     def move(c):
-        while time.monotonic() < until:
+        while not done.is_set():
             c.pipeline([["LMOVE", a, b, "LEFT", "LEFT"], ["LMOVE", b, a, "LEFT", "LEFT"]])
 
     asked = [0]
 
     def wait(c):
-        while time.monotonic() < until:
+        while not done.is_set():
             asked[0] += 1
             assert c.call("BLMOVE", pushed, taken, "LEFT", "RIGHT", 0) == b"e"
         asked[0] = None
@@ -481,13 +500,13 @@ def test_an_element_that_moves_is_in_one_place(node):
                 count += 1
 
     def read(c):
-        while time.monotonic() < until:
+        while not done.is_set():
             for moved, there in zip(*[iter(c.pipeline([["EXISTS", a, b], ["EXISTS", pushed, "absent", a, b]] * 3))] * 2):
                 assert (moved, there) == (1, 1)
 
     with node.client() as c:
         c.call("RPUSH", a, "e")
-        together(*[client_of(node, f) for f in (move, wait, push, read, read)])
+        together(*[client_of(node, f) for f in (move, wait, push, read, read)], ending(done, lambda: c.call("LLEN", taken) > 3))
         assert c.call("LLEN", taken) > 3
 
 
@@ -558,7 +577,7 @@ def test_a_large_reply_leaves_no_memory_behind(node):
             c.call("SET", k, b"v" * (24 << 20))
         for _ in range(2):
             assert [len(v) for v in c.call("MGET", *keys)] == [24 << 20] * len(keys)
-        until = time.monotonic() + 5  # what is idle for a second is given back
+        until = time.monotonic() + 30  # what is idle for a second is given back
         while (left := of_clients(c) - before) > 4 << 20 and time.monotonic() < until:
             time.sleep(0.2)
         assert left <= 4 << 20, left

@@ -138,7 +138,7 @@ def test_save_points(tmp_path):
         time.sleep(2.5)
         assert facts(c)["rdb_saves"] == "0"
         c.call("SET", "one", "more")
-        wait_saved(c, 1, 5)
+        wait_saved(c, 1)
         c.call("CONFIG", "SET", "save", "")
         c.pipeline([("SET", f"k{i}", i) for i in range(90)])
         time.sleep(2.5)

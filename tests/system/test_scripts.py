@@ -237,7 +237,10 @@ def test_sums_are_kept(node):
         for thread in threads:
             thread.start()
         time.sleep(1)
-        stop.set()
+        try:
+            until(lambda: failures or len(done) > 100)
+        finally:
+            stop.set()
         for thread in threads:
             thread.join(20)
         assert not failures and len(done) > 100
@@ -292,6 +295,11 @@ def answer(c):
     return value
 
 
+def until_busy(*others):
+    """One of them lives on the shard of the script."""
+    until(lambda: any(other.call_raw("PING").startswith(b"-BUSY") for other in others))
+
+
 def started(c, *words):
     c.send(encode(words))
     time.sleep(0.2)
@@ -307,6 +315,7 @@ def test_endless_scripts_are_killed(shards, io):
             for killer in others[:shards]:
                 assert killer.call("SCRIPT", "EXISTS", "x") == [0]
                 started(c, "EVAL", text, "0")
+                until_busy(*others)
                 said = {other.call_raw("PING") for other in others}
                 busy = b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n"
                 assert said == ({busy} if shards == 1 else {busy, b"+PONG\r\n"})
@@ -323,6 +332,7 @@ def test_endless_functions_are_killed(shards):
     with start_moon(shards=shards, args=LATE) as node, node.client() as c, node.client() as other:
         c.call("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() while true do end end)")
         started(c, "FCALL", "f", "1", "k", "arg")
+        until(lambda: (found := other.call("FUNCTION", "STATS")[1]) and found[5] >= 100)
         running = other.call("FUNCTION", "STATS")[1]
         assert running[:4] == [b"name", b"f", b"command", [b"FCALL", b"f", b"1", b"k", b"arg"]] and running[5] >= 100
         assert b"only call FUNCTION KILL" in other.call_raw("SCRIPT", "KILL")
@@ -351,12 +361,14 @@ def test_an_endless_script_that_wrote_does_not_hold_up_a_stop(shards, way, tmp_p
 
 def test_who_comes_while_a_script_is_busy():
     """A new connection may log in and end it; of a transaction nothing runs."""
-    with start_moon(args=[*LATE, "--requirepass", "secret"]) as node, node.client() as c, node.client() as queued:
+    with start_moon(args=[*LATE, "--requirepass", "secret"]) as node, node.client() as c, node.client() as queued, node.client() as other:
         c.call("AUTH", "secret")
+        other.call("AUTH", "secret")
         queued.call("AUTH", "secret")
         queued.call("MULTI")
         queued.call("SET", "k", "1")
         started(c, "EVAL", "while true do end", "0")
+        until_busy(other)
         with node.client() as late:
             assert late.call_raw("SCRIPT", "KILL").startswith(b"-NOAUTH")
             assert late.call("AUTH", "secret") == b"OK"
@@ -372,7 +384,8 @@ def test_who_comes_while_a_script_is_busy():
 
 def test_who_has_written_goes_on():
     with start_moon(args=LATE) as node, node.client() as c, node.client() as other, node.client() as third:
-        started(c, "EVAL", "redis.call('set','a',1) for i = 1, 100000000 do end redis.call('set','b',1) return 6", "0")
+        c.send(encode(["EVAL", "redis.call('set','a',1) for i = 1, 100000000 do end redis.call('set','b',1) return 6", "0"]))
+        until_busy(other)
         assert other.call_raw("SCRIPT", "KILL").startswith(b"-UNKILLABLE")
         third.send(encode(["GET", "a"]) + encode(["GET", "b"]))
         assert third.read_raw().startswith(b"-BUSY")

@@ -11,6 +11,7 @@ from moonlib.server import start_moon, start_oracle
 from moonlib.slots import key_on, shards_of
 
 SHARDS = [1, 2, 4]
+LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # 67633, 135266, …
 
 
 @pytest.fixture(scope="module", params=SHARDS, ids=lambda n: f"{n}-shards")
@@ -193,7 +194,7 @@ def test_threshold(client):
     client.call("SET", "k", "v")
     client.call("DEBUG", "SLEEP", "0.03")
     assert [b"DEBUG", b"SLEEP", b"0.03"] in arguments(client.call("SLOWLOG", "GET"))
-    assert [b"SET", b"k", b"v"] not in arguments(client.call("SLOWLOG", "GET"))
+    assert all(entry[2] >= 15000 for entry in client.call("SLOWLOG", "GET"))  # the SET only if its thread stood still
     nothing(client)
     client.call("SLOWLOG", "RESET")
     client.call("DEBUG", "SLEEP", "0.03")
@@ -260,11 +261,10 @@ def test_histogram_adds_up_over_all_shards(moon):
         assert edges == sorted(edges)
         assert counts == sorted(set(counts))  # rising
         assert counts[-1] == calls
-        assert set(edges) <= {1, 2, 4, 8, 16, 33, 66, 132, 264, 528, 1056, 2113, 4227, 8454, 16908, 33816, 67633}
+        assert set(edges) <= {1, 2, 4, 8, 16, 33, 66, 132, 264, 528, 1056, 2113, 4227, 8454, 16908, 33816, *LONG_EDGES_US}
 
 
 def test_histogram_puts_a_call_where_redis_does(client, oracle):
-    edges_us = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # 67633, 135266, …
     for c in (client, oracle.client()):
         everything(c)
         c.call("CONFIG", "RESETSTAT")
@@ -272,7 +272,7 @@ def test_histogram_puts_a_call_where_redis_does(client, oracle):
         (took_us,) = [entry[2] for entry in c.call("SLOWLOG", "GET") if entry[3][0] == b"DEBUG"]  # on a busy machine more
         flat = c.call("LATENCY", "HISTOGRAM", "debug")[1]
         assert took_us >= 50_000
-        assert flat == [b"calls", 1, b"histogram_usec", [next(edge for edge in edges_us if edge >= took_us), 1]]
+        assert flat == [b"calls", 1, b"histogram_usec", [next(edge for edge in LONG_EDGES_US if edge >= took_us), 1]]
 
 
 def test_histogram_of_containers_and_of_all(moon):
