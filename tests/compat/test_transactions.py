@@ -166,12 +166,18 @@ def test_watched_key_that_expires(oracle, moons, shards, was_late, ask):
     try:
         for client in (first.o, first.m):
             client.call("DEBUG", "SET-ACTIVE-EXPIRE", "0")
-        b.call("SET", "w", "1", "PX", "60")
-        if was_late:
-            sleep_past(b)
-        a.call("WATCH", "w")
+        for life_ms in (60, 240, 960, 3840):  # on a busy machine it may be over before WATCH
+            b.call("SET", "w", "1", "PX", str(life_ms))
+            if was_late:
+                sleep_past(b, life_ms)
+            a.call("WATCH", "w")
+            if was_late or all(client.call("EXISTS", "w") for client in (first.o, first.m)):
+                break
+            a.call("UNWATCH")
+        else:
+            pytest.fail("it is never watched in time")
         if not was_late:
-            sleep_past(b)
+            sleep_past(b, life_ms)
         if ask:
             b.call(*([ask, "w"] if ask == "GET" else [ask, "w", "2"]))
         for command in (["MULTI"], ["SET", "done", "1"], ["EXEC"]):
@@ -183,8 +189,8 @@ def test_watched_key_that_expires(oracle, moons, shards, was_late, ask):
     second.close()
 
 
-def sleep_past(both):
-    time.sleep(0.1)
+def sleep_past(both, life_ms):
+    time.sleep(life_ms / 1000 + 0.04)
     assert both.log
 
 

@@ -1,6 +1,7 @@
 """kill -9 while one log holds its part of a transaction and another does not: all of it is dropped with what came behind
 it, nobody had been told of either, and what one recovery dropped stays dropped, however often the node is killed again."""
 import contextlib
+import select
 import time
 
 import pytest
@@ -102,19 +103,19 @@ def test_a_planted_mistake_is_found(plant, faulty, mistake, says, soon):
         half_is_dropped_for_good(faulty(2, "always", BY_MESSAGE), soon)
 
 
-def tells_nothing_of_a_half(f, log):
+def tells_nothing_of_a_half(f, log, soon=SOON):
     """Reads of a key that has its part, and one of a shard that has none of it; on whichever shard the client lives."""
     a, b, c = (key_on(shard, 3, prefix) for shard, prefix in enumerate("abc"))
     writer = f.node.client()
     assert writer.call("MSET", a, "old", b, "old", c, "quiet") == b"OK"
     f.tell("hang", log=log)
     writer.send(encode(["MSET", a, "new", b, "new"]))
-    time.sleep(SOON)
+    until_logs_have(f, b"new", [1 - log])
     reads = [(["MGET", a, c], [b"new", b"quiet"]), (["MGET", c, b], [b"quiet", b"new"]), (["EXISTS", a, b, c, "none"], 3)]
     readers = [(f.node.client(), *read) for read in reads for _ in range(3)]
     for reader, command, _ in readers:
         reader.send(encode(command))
-    time.sleep(SOON)
+    select.select([reader.socket for reader, _, _ in readers], [], [], soon)
     told = [command for reader, command, _ in readers if has_reply(reader)]
     f.heal()
     assert not told, f"told of a half: {told}"
@@ -131,7 +132,7 @@ def test_reads_over_several_shards_tell_nothing_of_a_half(faulty, log):
 def test_a_planted_mistake_is_found_by_reads(plant, faulty):
     plant("own-gate")
     with pytest.raises(AssertionError, match="told of a half"):
-        tells_nothing_of_a_half(faulty(3, "always", BY_MESSAGE), 1)
+        tells_nothing_of_a_half(faulty(3, "always", BY_MESSAGE), 1, soon=10)
 
 
 # ---- one thread runs and writes all parts, as the other shards sleep

@@ -66,11 +66,18 @@ def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
 def test_time_does_not_go_back(pair):
     """A shard comes out of a pass that took long, and works on one that has worked since: not earlier than that."""
     late, writer = pair.on(0), pair.on(1)
-    for _ in range(3):
+    shown = 0
+    for _ in range(20):
         time.sleep(0.05)  # they fall asleep
         late.send(encode(["DEBUG", "SLEEP", "0.3"]) + encode(["GET", pair.b2]) + encode(["PTTL", pair.b]))
         time.sleep(0.15)
         assert writer.pipeline([["SET", pair.b, "v", "PX", 10000], ["SET", pair.b2, "seen"]]) == [b"OK"] * 2
-        assert [read(late), read(late)] == [b"OK", b"seen"]
-        assert 9000 < read(late) <= 10000
+        ok, seen, left = (read(late) for _ in range(3))
+        assert ok == b"OK" and seen in (b"seen", None) and left <= 10000
+        if seen:  # else the writer was late
+            assert left > 5000
+            shown += 1
         assert writer.call("DEL", pair.b, pair.b2) == 2
+        if shown == 3:
+            break
+    assert shown == 3, "the writer is not seen"

@@ -136,8 +136,7 @@ def test_who_is_told_in_its_place_goes(node):
 
 def test_keys_that_run_out_are_told(node):
     copies = Copies(node)
-    copies.client.call("SET", "k", "v", "PX", "50")
-    copies.get([b"k"])
+    assert copies.client.pipeline([["MULTI"], ["SET", "k", "v", "PX", "50"], ["GET", "k"], ["EXEC"]])[-1] == [b"OK", b"v"]
     assert parse(copies.client.read_raw()).held[1].held[0].held == b"k"
 
 

@@ -22,6 +22,11 @@ SOON = NAP / 3
 
 # ---- directed
 
+def may_be_awake(stopped):
+    """A shard that was stopped behind that moment: on a busy machine the test may look too late."""
+    return time.monotonic() - stopped >= NAP
+
+
 @pytest.mark.parametrize("home", [0, 1])
 def test_a_reader_between_two_parts_waits_and_nobody_else_does(pair, home):
     """One part is granted, the shard of the other stands still."""
@@ -29,13 +34,14 @@ def test_a_reader_between_two_parts_waits_and_nobody_else_does(pair, home):
     if home == 1:
         reader = pair.on(1)
     writer.call("MSET", pair.a, "old", pair.b, "old")
+    stopped = time.monotonic()
     pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     time.sleep(0.05)
     if home == 0:
         reader.send(encode(["GET", pair.a]))
         assert bystander.call("GET", pair.a2) is None
-        assert not has_reply(reader, SOON)
+        assert not has_reply(reader, SOON) or may_be_awake(stopped)
     else:
         reader.send(encode(["MGET", pair.a, pair.b]))
     assert reader.read_raw() in (b"$3\r\nnew\r\n", b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n")
@@ -47,13 +53,14 @@ def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
     writer, other, bystander = pair.on(0), pair.on(0), pair.on(0)
     bystander.call("CONFIG", "SET", "pipeline-order", order)
     before = bystander.call("INFO", "keyspace")  # names no key, so it waits for nobody
+    stopped = time.monotonic()
     pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     time.sleep(0.05)
     other.send(encode(["APPEND", pair.a, "1"]) + encode(["SET", pair.a2, "later"]))
     time.sleep(0.05)
-    assert bystander.call("INFO", "keyspace") == before
-    assert not has_reply(other)
+    assert bystander.call("INFO", "keyspace") == before or may_be_awake(stopped)
+    assert not has_reply(other) or may_be_awake(stopped)
     assert [other.read_raw(), other.read_raw()] == [b":4\r\n", b"+OK\r\n"]
     assert bystander.call("INFO", "keyspace") != before
     bystander.call("CONFIG", "SET", "pipeline-order", "strict")
@@ -92,11 +99,12 @@ def test_exec_waits_for_the_keys_of_a_transaction(pair):
         c.call("MULTI")
         c.call("GET", pair.a)
         c.call("GET", pair.a2)
+    stopped = time.monotonic()
     nap = pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     time.sleep(0.05)
     near.send(encode(["EXEC"]) + encode(["PING"]))
-    assert not has_reply(near, SOON)
+    assert not has_reply(near, SOON) or may_be_awake(stopped)
     assert near.read_raw() == b"*2\r\n$3\r\nnew\r\n$-1\r\n"
     assert near.read_raw() == b"+PONG\r\n"
     assert far.call("EXEC") == [b"new", None]

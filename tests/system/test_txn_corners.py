@@ -11,6 +11,7 @@ from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, crossing
 from moonlib.slots import key_on
+from moonlib.together import until
 from moonlib.watch import Stopwatch
 
 SHARDS = 4
@@ -41,8 +42,7 @@ def test_who_leaves_while_its_exec_waits_watches_no_longer(pair):
         c.close()
     assert other.read_raw() == b"+OK\r\n"
     nap.read_raw()
-    time.sleep(0.1)
-    assert used_memory(other) < before + 10 * len(name)
+    until(lambda: used_memory(other) < before + 10 * len(name))
 
 
 def by_home(node):
@@ -162,7 +162,8 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
     homes[0].call("MSET", "", values["of none"], key, values["long"])
     homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
     time.sleep(0.05)
-    homes[0].send(encode(["MSET", key if held == "long" else "", "new", other, "new"]))
+    homes[0].send(encode(["PING"]) + encode(["MSET", key if held == "long" else "", "new", other, "new"]))
+    assert homes[0].read_raw() == b"+PONG\r\n"  # its shard has read both
     time.sleep(0.05)
     values[held] = b"new"
     reply = homes[2].call(command, "", key)
@@ -181,23 +182,31 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
 def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, home):
     """EXEC with a script in it, which waits for one that runs on another shard and then wants the one of the key."""
     watched, own = key_on(2, SHARDS, "watched"), key_on(2, SHARDS, "own")
-    script = "for i = 1, 30000000 do end return redis.call('set', ARGV[1], 'changed')"
-    for _ in range(2):
+    script = "for i = 1, 30000000 do end redis.call('set', ARGV[1], 'changed') return redis.call('del', ARGV[2])"
+    shown = 0
+    for _ in range(10):
         homes[home].call("WATCH", watched)
         homes[home].pipeline([["MULTI"], ["EVAL", "return redis.call('incr', KEYS[1])", 1, own]])
-        homes[0].send(encode(["EVAL", script, 1, key_on(0, SHARDS), watched]))
+        homes[0].send(encode(["EVAL", script, 1, key_on(0, SHARDS), watched, own]))
         time.sleep(0.05)
-        assert homes[home].call("EXEC") is None
-        assert homes[0].read_raw() == b"+OK\r\n"
+        replies = homes[home].call("EXEC"), homes[0].read_raw()
+        assert replies in ((None, b":0\r\n"), ([1], b":1\r\n"))  # the second: the script was late, and saw what EXEC did
         assert homes[home].call("GET", own) is None
+        shown += replies[0] is None
+        if shown == 2:
+            break
+    assert shown == 2, "EXEC comes first: the test says nothing"
 
 
 def busy(client, key, seconds):
     """Commands on a list that take that long on this machine and build."""
     client.call("RPUSH", key, *range(300_000))
-    began = time.monotonic()
-    client.pipeline([["LPOS", key, "none"]] * 20)
-    return [["LPOS", key, "none"]] * int(20 * seconds / (time.monotonic() - began))
+    took = []
+    for _ in range(2):  # a stall in one would make them too few
+        began = time.monotonic()
+        client.pipeline([["LPOS", key, "none"]] * 10)
+        took.append(time.monotonic() - began)
+    return [["LPOS", key, "none"]] * int(10 * seconds / min(took))
 
 
 @pytest.mark.parametrize("asks", ["EXEC", "WATCH", "SCAN"])
@@ -207,6 +216,8 @@ def test_what_was_seen_of_a_transaction_has_happened_on_all_its_shards(asks):
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
         late = second_of_home(node, homes)[3]
+        for c in (late, *homes.values()):
+            c.timeout = 60
         a, a2, b = key_on(0, SHARDS, "a"), key_on(0, SHARDS, "other"), key_on(1, SHARDS, "b")
         long = busy(homes[0], key_on(0, SHARDS, "items"), 3 * NAP)
         homes[3].pipeline([["MULTI"], *long])
@@ -239,6 +250,7 @@ def test_who_has_everything_to_himself_takes_nothing_from_who_waits(thief):
         source, key, target = key_on(1, SHARDS, "source"), key_on(2, SHARDS, "key"), key_on(3, SHARDS, "target")
         homes[1].call("RPUSH", source, "item")
         waiter.send(encode(["BLPOP", key, 0]))
+        until(lambda: b"blocked_clients:1\r" in homes[0].call("INFO", "clients"))
         homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
         time.sleep(0.05)
         homes[3].send(encode(["MSET", key_on(0, SHARDS, "x"), "1", key_on(1, SHARDS, "y"), "1"]))  # granted on shard 0
@@ -259,6 +271,7 @@ def test_an_element_is_kept_for_a_move_that_waits_for_its_target():
         waiter = second_of_home(node, homes)[3]
         source, target = key_on(0, SHARDS, "source"), key_on(0, SHARDS, "target")
         waiter.send(encode(["BLMOVE", source, target, "LEFT", "LEFT", 0]))
+        until(lambda: b"blocked_clients:1\r" in homes[0].call("INFO", "clients"))
         homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
         time.sleep(0.05)
         homes[2].send(encode(["DEL", target, key_on(1, SHARDS)]))
@@ -393,9 +406,9 @@ class LazyReaders:
 
 def all_go_on(counters, seconds=20):
     """Each rises by some within the time, which is ample for a node under sanitizers."""
-    before, until = list(counters), time.monotonic() + seconds
+    before, end = list(counters), time.monotonic() + seconds
     while not all(b >= a + 3 for a, b in zip(before, counters)):
-        if time.monotonic() > until:
+        if time.monotonic() > end:
             return False
         time.sleep(0.05)
     return True

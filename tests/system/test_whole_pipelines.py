@@ -11,6 +11,8 @@ import pytest
 from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.slots import key_on
+from moonlib.together import until
+from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
 BIG = 4 << 20
@@ -83,10 +85,10 @@ def test_many_small_requests_behind_a_command_that_waits(node):
     count = 1000000
     s = write_all(node, encode(["BLPOP", "jobs", "0"]) + encode(["PING"]) * count)
     with node.client() as c:
-        began = time.monotonic()
+        watch = Stopwatch(node.pid)
         assert c.call("RPUSH", "jobs", "one") == 1
         read_all(s, b"*2\r\n$4\r\njobs\r\n$3\r\none\r\n" + b"+PONG\r\n" * count)
-        assert time.monotonic() - began < 10
+        assert watch.seconds() < 10
 
 
 def test_what_was_written_runs_though_nobody_reads(node):
@@ -94,8 +96,8 @@ def test_what_was_written_runs_though_nobody_reads(node):
     with node.client() as c:
         c.call("SET", "big", value)
         s = write_all(node, encode(["GET", "big"]) * 30 + encode(["SET", "last", "1"]))
-        until = time.monotonic() + 10
-        while c.call("GET", "last") is None and time.monotonic() < until:
+        end = time.monotonic() + 10
+        while c.call("GET", "last") is None and time.monotonic() < end:
             time.sleep(0.02)
         assert c.call("GET", "last") == b"1"
     read_all(s, bulk(value) * 30 + b"+OK\r\n")
@@ -107,11 +109,15 @@ def test_over_the_output_limit_the_connection_ends():
         c.call("SET", "big", b"v" * (1 << 20))
         read_all(write_all(node, encode(["GET", "big"]) * 15), bulk(b"v" * (1 << 20)) * 15)
         s = write_all(node, encode(["GET", "big"]) * 60)
-        until = time.monotonic() + 10
-        while c.call("CLIENT", "LIST").count(b"\n") > 1 and time.monotonic() < until:
+        end = time.monotonic() + 10
+        while c.call("CLIENT", "LIST").count(b"\n") > 1 and time.monotonic() < end:
             time.sleep(0.02)
         assert c.call("CLIENT", "LIST").count(b"\n") == 1
         s.close()
+
+
+def used_by_clients(c):
+    return int(re.search(rb"used_memory_clients:(\d+)", c.call("INFO", "memory"))[1])
 
 
 @pytest.mark.parametrize("shards", (1, 2))
@@ -122,11 +128,11 @@ def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards)
         resource.prlimit(node.pid, resource.RLIMIT_DATA, (400 << 20, 400 << 20))
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
+        until(lambda: used_by_clients(c) > 90 << 20)
         for _ in range(50):
             c.call("SET", "small", "1")
             time.sleep(0.01)
-        used = int(re.search(rb"used_memory_clients:(\d+)", c.call("INFO", "memory"))[1])
-        assert 90 << 20 < used < 160 << 20
+        assert 90 << 20 < used_by_clients(c) < 160 << 20
         with ThreadPoolExecutor() as pool:
             for reader in [pool.submit(read_all, s, bulk(value) * count) for s in socks]:
                 reader.result(60)
