@@ -59,10 +59,11 @@ def all_keys(client):
                          [(1, policy) for policy in usually("volatile-lfu", "allkeys-random", "allkeys-lrm", of=POLICIES)])
 def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
     """What was evicted is gone after a restart, too."""
-    args = ["--maxmemory", "6mb", "--maxmemory-policy", policy]
+    args = ["--maxmemory", "9mb", "--maxmemory-policy", policy]  # four shards and their tables take 5.5 without any key
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client(timeout=60) as c:
         write(c, range(50_000), "x" * 100, "EX", "10000")
-        assert 5.5 * MIB < counted(c) < 6.5 * MIB
+        until(lambda: counted(c) < 9.5 * MIB)
+        assert counted(c) > 8 * MIB
         c.call("CONFIG", "SET", "maxmemory", 0)  # the answers, too, need memory
         now = info(c)
         assert now["maxmemory_policy"] == policy

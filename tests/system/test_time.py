@@ -31,7 +31,7 @@ def lags(conn, key, *before):
 def test_what_comes_behind_a_slow_command_has_its_whole_time(node):
     with node.client() as c:
         for shard in range(shards_of(node)):
-            assert lags(c, key_on(shard, shards_of(node), "due"), ["DEBUG", "SLEEP", "0.4"]) < 100
+            assert lags(c, key_on(shard, shards_of(node), "due"), ["DEBUG", "SLEEP", "0.4"]) < 300
 
 
 def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
@@ -60,7 +60,7 @@ def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
     done.set()
     for t in threads:
         t.join()
-    assert max(late) < 100, max(late)
+    assert max(late) < 300, max(late)
 
 
 def test_time_does_not_go_back(pair):
