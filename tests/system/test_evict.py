@@ -59,11 +59,12 @@ def all_keys(client):
                          [(1, policy) for policy in usually("volatile-lfu", "allkeys-random", "allkeys-lrm", of=POLICIES)])
 def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
     """What was evicted is gone after a restart, too."""
-    args = ["--maxmemory", "9mb", "--maxmemory-policy", policy]  # four shards and their tables take 5.5 without any key
+    limit = (6 if shards == 1 else 8) * MIB  # four shards and their tables take 5.5 without any key
+    args = ["--maxmemory", limit, "--maxmemory-policy", policy]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client(timeout=60) as c:
         write(c, range(50_000), "x" * 100, "EX", "10000")
-        until(lambda: counted(c) < 9.5 * MIB)
-        assert counted(c) > 8 * MIB
+        until(lambda: counted(c) < limit + MIB / 2)
+        assert counted(c) > limit - MIB
         c.call("CONFIG", "SET", "maxmemory", 0)  # the answers, too, need memory
         now = info(c)
         assert now["maxmemory_policy"] == policy
@@ -165,7 +166,7 @@ def test_those_who_listen_are_told():
         tracks.call("CLIENT", "TRACKING", "ON")
         tracks.call("MGET", *(f"k{i}" for i in range(1000)))
         c.call("CONFIG", "SET", "maxmemory", counted(c) - 20_000)
-        c.call("SET", "new", "x")
+        until(lambda: c.call("DBSIZE") < 950)
         c.call("CONFIG", "SET", "maxmemory", 0)
         gone = {k for k in (b"k%d" % i for i in range(1000)) if not c.call("EXISTS", k)}
         assert len(gone) > 50

@@ -383,8 +383,8 @@ def test_who_comes_while_a_script_is_busy():
 
 
 def test_who_has_written_goes_on():
-    with start_moon(args=LATE) as node, node.client() as c, node.client() as other, node.client() as third:
-        c.send(encode(["EVAL", "redis.call('set','a',1) for i = 1, 100000000 do end redis.call('set','b',1) return 6", "0"]))
+    with start_moon(args=LATE) as node, node.client(timeout=90) as c, node.client() as other, node.client() as third:
+        started(c, "EVAL", "redis.call('set','a',1) for i = 1, 300000000 do end redis.call('set','b',1) return 6", "0")
         until_busy(other)
         assert other.call_raw("SCRIPT", "KILL").startswith(b"-UNKILLABLE")
         third.send(encode(["GET", "a"]) + encode(["GET", "b"]))
