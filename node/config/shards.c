@@ -12,7 +12,7 @@ static const struct directive rows[] = {
     U32("io-busy-poll-us", config.io_busy_poll_us, "0", 0, 1000000, START),
     NUMBER("initial-keyspace-hint", "0", I64, NONE),
     NUMBER("uring-entries", "1024", 256, 32768, NONE),
-    NUMBER("conn-barrier-secs", "60", I32, NONE),
+    NUMBER("conn-park-secs", "60", I32, NONE),
     ENUM("pipeline-order", config.strict_order, order_names, "strict", LIVE),
 };
 // clang-format on
