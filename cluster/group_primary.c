@@ -5,6 +5,7 @@
 #include "cluster/group_priv.h"
 
 #include "shard/base/log.h"
+#include "shard/base/planted.h"
 
 #define NEAR_TENTHS 3u        /* of lag: a replica is worth waiting for */
 #define LAG_TENTHS_SYNC 10u   /* of lag: it leaves the in-sync set, as clients wait for it */
@@ -236,7 +237,7 @@ static void list_replicas(struct group *g)
         const struct peer *p = &g->tenure.peers[i];
         struct group_replica r = order_for(g, p);
         g->next.replicas[g->next.replicas_count++] = r;
-        if (r.awaited && guard(LEASE))
+        if (r.awaited && guard(LEASE) && !planted(NO_LEASE))
             shorten_lease(g, same_life(r.who, p->who) ? p->lease_until_ms : 0);
         any_eligible |= group__member(g, p->who.node)->standing == TOPO_ELIGIBLE;
     }

@@ -6,6 +6,7 @@
 #include "node/flow/client.h"
 #include "node/flow/primary.h"
 #include "shard/base/log.h"
+#include "shard/base/planted.h"
 
 #define WAIT_MS_MAX 10000u /* without enough replicas; then the connection is closed */
 
@@ -125,7 +126,7 @@ static void take_replies(struct flow_client *fc, uint64_t end)
     fc->wait_end = end;
     fc->wait_ms = reactor_mono_ms(&c->worker->shard.reactor);
     fc->wait_level = fc->level > flows.orders.mode ? fc->level : flows.orders.mode;
-    if (fc->wait_level != TOPO_ASYNC) read_needs(fc);
+    if (fc->wait_level != TOPO_ASYNC && !planted(ACK_EARLY)) read_needs(fc);
     if (c->pends_count > 0 || end < c->out_begin + c->out.len) return;
     fc->slots_count = 0;
     fc->level = TOPO_ASYNC;

@@ -3,6 +3,7 @@
 #include "node/slots/export.h"
 
 #include "node/saving.h"
+#include "shard/base/planted.h"
 
 #define WALK_US 300u
 #define SNAPSHOT_AHEAD_BYTES (4u << 20) /* then the walk waits for the network */
@@ -44,6 +45,7 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
 {
     struct export_lane *lane = container_of(t, struct export_lane, tap);
     (void)joined;
+    if (planted(SNAPSHOT_ONLY)) return;
     if (head->engine != 0 || head->opcode == OP_TX) return; /* definitions belong to no slot */
     if (head->slot == JOURNAL_SLOT_ALL)
         interrupt("the source was flushed");

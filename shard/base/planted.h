@@ -23,6 +23,10 @@
     X(COLLECT_UNCHECKED, "collect-unchecked", "reads of several shards do not look whether anything has changed") \
     X(COLLECT_BLIND, "collect-blind", "reads of several shards look past intents") \
     X(INTENT_UNSTAMPED, "intent-unstamped", "exclusive intents stamp no key") \
+    X(NO_LEASE, "no-lease", "a primary serves without a lease of its replicas") \
+    X(ACK_EARLY, "ack-early", "replies of a sync group do not wait for its replicas") \
+    X(SNAPSHOT_ONLY, "snapshot-only", "a slot migration drops the changes that follow its snapshot") \
+    X(INDEX_SKIPS, "index-skips", "a search index overlooks some new keys") \
     X(OWN_GATE, "own-gate", "replies wait for the end of their own log, not for the cut") \
     X(LOSE_PART, "lose-part", "recovery loses a part of a transaction now and then") \
     X(KEEP_HALVES, "keep-halves", "recovery replays transactions that lack a part") \
