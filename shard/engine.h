@@ -46,6 +46,7 @@ struct engine_change {
     enum engine_why why;
     enum value_type type_before; /* VALUE_NONE: there was no such key */
     int64_t expire_before_ms;    /* -1: none */
+    size_t bytes_before, bytes;  /* value_bytes(); 0: no key */
     int64_t now_ms;              /* 0 in replay */
 };
 

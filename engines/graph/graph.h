@@ -16,6 +16,7 @@ struct graph_links {
     struct bytes graph; /* data NULL: every graph */
     const struct bytes *keys;
     uint32_t key_count, hops;
+    struct bytes scope; /* only graphs of this workspace; empty: any */
 };
 void graph_ask_linked(struct call *c, const struct graph_links *links, engine_join *join,
                       void *arg);

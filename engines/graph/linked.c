@@ -5,6 +5,7 @@
 #include "engines/graph/job.h"
 #include "engines/graph/procedures/follow.h"
 #include "engines/search/hits.h"
+#include "shard/base/scope.h"
 
 struct linked {
     struct engine_state *engine;
@@ -14,6 +15,7 @@ struct linked {
     uint32_t key_count;
     uint8_t db;
     struct bytes name; /* of the graph; data NULL: every graph */
+    struct bytes scope;
     uint32_t hops;
     struct buf graphs; /* pointers, each with a reference */
     struct buf *out;
@@ -94,7 +96,7 @@ static void write_linked(struct gctx *c, const struct linked *l)
 
 static void hold_graph(struct linked *l, const struct record *r)
 {
-    if (r == NULL || record_type(r) != graph_type.id ||
+    if (r == NULL || record_type(r) != graph_type.id || !scope_holds(l->scope, record_key(r)) ||
         record_expired(r, engine_now_ms(l->engine->host)))
         return;
     void *g = graph_of(engine_value_of(r));
@@ -112,7 +114,7 @@ static bool walk_graphs(void *arg, struct gctx *c)
     struct linked *l = arg;
     uint64_t cursor = 0;
     if (l->name.data != NULL) {
-        struct db_key key = db_key(l->db, l->name);
+        struct db_key key = db_key(l->db, scope_add(l->scope, l->name, &l->arena));
         hold_graph(l, engine_find(l->engine->host, &key));
     } else {
         do
@@ -141,6 +143,7 @@ void graph_ask_linked(struct call *c, const struct graph_links *links, engine_jo
     buf_init(&question, MEM_EXEC);
     write_u32(&question, links->db);
     write_bytes(&question, links->graph);
+    write_bytes(&question, links->scope);
     write_u32(&question, links->hops);
     write_u32(&question, links->key_count);
     for (uint32_t i = 0; i < links->key_count; i++)
@@ -158,6 +161,7 @@ static struct linked *linked_new(struct engine_state *e, struct bytes question)
     struct reader r = {question.data, question.data + question.len};
     l->db = (uint8_t)read_u32(&r);
     l->name = read_bytes(&r);
+    l->scope = read_bytes(&r);
     l->hops = read_u32(&r);
     l->key_count = read_u32(&r);
     l->keys = arena_alloc(&l->arena, l->key_count * sizeof *l->keys + 1);

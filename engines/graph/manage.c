@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "engines/graph/job.h"
+#include "shard/base/scope.h"
 #include "shard/types/value.h"
 
 struct graph_value *graph__require(struct exec *x)
@@ -130,14 +131,13 @@ static int by_name(const void *a, const void *b)
 static void join_list(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct buf found;
-    struct bytes name;
-    (void)arg;
+    struct bytes name, scope = scope_bytes(arg);
     buf_init(&found, MEM_EXEC);
     for (uint32_t i = 0; i < count; i++)
         for (size_t at = 0; at < parts[i].len; at += sizeof name.len + name.len) {
             memcpy(&name.len, parts[i].data + at, sizeof name.len);
             name.data = parts[i].data + at + sizeof name.len;
-            buf_add(&found, &name, sizeof name);
+            if (scope_holds(scope, name)) buf_add(&found, &name, sizeof name);
         }
     struct bytes *names = (void *)found.data;
     size_t total = found.len / sizeof name, distinct = 0;
@@ -146,13 +146,16 @@ static void join_list(struct call *c, void *arg, const struct bytes *parts, uint
         if (i == 0 || !bytes_equal(names[i], names[distinct - 1])) names[distinct++] = names[i];
     reply_array(c->reply, (int64_t)distinct);
     for (size_t i = 0; i < distinct; i++)
-        reply_bulk(c->reply, names[i]);
+        reply_bulk(c->reply, scope_remove(scope, names[i]));
     buf_free(&found);
+    mem_free(MEM_EXEC, arg, sizeof(struct scope));
 }
 
 void graph__run_list(struct call *c)
 {
-    engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, NULL);
+    struct scope *scope = mem_zalloc(MEM_EXEC, sizeof *scope);
+    if (c->argc > 1) *scope = scope_copy(c->argv[1]); /* node/workspace appends it */
+    engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, scope);
 }
 
 /* ---- GRAPH.CONFIG: the settings of node/config/graph.c by FalkorDB's names */

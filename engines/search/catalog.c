@@ -85,6 +85,15 @@ static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
     drop(e, ix);
 }
 
+static void drop_scope(struct engine_state *e, struct bytes scope)
+{
+    for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
+        next = ix->next;
+        if (bytes_equal(ix->def->scope, scope)) drop_index(e, ix->def->db, ix->def->name);
+    }
+    dicts_drop_scope(e, scope);
+}
+
 /* In the place of *link, or at the end. */
 static void enter(struct engine_state *e, struct index **link, struct definition *def)
 {
@@ -161,6 +170,8 @@ static enum rc change(struct engine_state *e, const struct engine_unit *u, uint6
         if (def->skips_scan) engine_listen(e->host, true); /* no scan will find what follows */
     } else if (u->kind == UNIT_DROP) {
         drop_index(e, u->db, v[1]);
+    } else if (u->kind == UNIT_DROP_SCOPE) {
+        drop_scope(e, v[1]);
     } else if (u->kind == UNIT_ALIAS && u->argc == 3) {
         set_alias(e, u->db, v[1], v[2]);
     } else if (u->kind == UNIT_UNALIAS) {
@@ -405,15 +416,25 @@ void search__run_drop(struct exec *x)
     exec_log_group_end(x);
 }
 
+void search_drop_scope(struct exec *x, struct bytes scope)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    log_change(e, UNIT_DROP_SCOPE, 0, &scope, 1);
+    drop_scope(e, scope);
+    listen(e);
+}
+
 void search__run_list(struct exec *x)
 {
     const struct engine_state *e = engine_state_of(x, &search_engine);
+    struct bytes scope = x->access & ACCESS_SCOPED ? x->argv[1] : BYTES_LIT("");
     int64_t count = 0;
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        count += ix->def->db == x->key.db;
+        count += ix->def->db == x->key.db && scope_holds(scope, ix->def->name);
     reply_set(x->reply, count);
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        if (ix->def->db == x->key.db) reply_bulk(x->reply, ix->def->name);
+        if (ix->def->db == x->key.db && scope_holds(scope, ix->def->name))
+            reply_bulk(x->reply, exec_shown(x, ix->def->name));
 }
 
 /* ---- other names */

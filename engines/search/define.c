@@ -419,6 +419,7 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     assert(argc > 0);
     copy_args(d, argv, argc);
     d->name = d->argv[0];
+    d->scope = scope_of(d->name);
     d->options = (struct args){.v = d->argv + 1, .count = argc - 1};
     if (read_all(d, why)) return d;
     definition_free(d);
@@ -449,7 +450,8 @@ bool definition_within(const struct definition *d, struct bytes prefix)
 
 bool definition_covers(const struct definition *d, uint8_t db, struct bytes key)
 {
-    if (db != d->db) return false;
+    if (db != d->db || !scope_holds(d->scope, key)) return false;
+    key = scope_remove(d->scope, key);
     for (uint32_t i = 0; i < d->prefixes.count; i++) {
         struct bytes p = d->prefixes.v[i];
         if (p.len == 1 && p.data[0] == '*') return true;

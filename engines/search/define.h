@@ -8,6 +8,7 @@
 #include "engines/search/text/text.h"
 #include "engines/search/vector/vector.h"
 #include "shard/base/buf.h"
+#include "shard/base/scope.h"
 
 #define INDEX_FIELDS_MAX 1024u /* as RediSearch */
 #define FILTER_NAMES_MAX 32u
@@ -31,6 +32,8 @@ struct definition {
     uint64_t version; /* of the catalog that brought it */
     uint8_t db;
     struct bytes name;
+    /* Of its name. The index of a workspace covers only keys in it, and queries and hits name them without that prefix. */
+    struct bytes scope;
     struct args options; /* as given, from behind the name on */
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;

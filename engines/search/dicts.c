@@ -10,10 +10,12 @@ static struct dictionary **find(struct engine_state *e, uint8_t db, struct bytes
     return link;
 }
 
-const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, struct bytes name)
+const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, struct bytes scope,
+                                    struct bytes name)
 {
     const struct dictionary *d = e->dictionaries;
-    while (d != NULL && !(d->db == db && bytes_equal(d->name, name)))
+    while (d != NULL && !(d->db == db && scope_holds(scope, d->name) &&
+                          bytes_equal(scope_remove(scope, d->name), name)))
         d = d->next;
     return d;
 }
@@ -72,6 +74,16 @@ uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *ar
     return count;
 }
 
+void dicts_drop_scope(struct engine_state *e, struct bytes scope)
+{
+    for (struct dictionary **link = &e->dictionaries; *link != NULL;) {
+        if (scope_holds(scope, (*link)->name))
+            drop(link);
+        else
+            link = &(*link)->next;
+    }
+}
+
 void dicts_free(struct engine_state *e)
 {
     while (e->dictionaries != NULL)
@@ -108,7 +120,7 @@ void search__run_dict_del(struct exec *x)
 void search__run_dict_dump(struct exec *x)
 {
     const struct engine_state *e = engine_state_of(x, &search_engine);
-    const struct dictionary *d = dicts_find(e, x->key.db, x->argv[1]);
+    const struct dictionary *d = dicts_find(e, x->key.db, BYTES_LIT(""), x->argv[1]);
     if (d == NULL) {
         reply_error(x->reply, "could not open dict key");
         return;

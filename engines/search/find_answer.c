@@ -28,9 +28,8 @@ static bool begin(struct work *w, const struct engine_answer *a)
 static struct index *index_of(struct engine_state *e, struct work *w)
 {
     struct index *ix = catalog_look(e, w->asked.db, w->find.index);
-    if (ix == NULL)
-        buf_addf(&w->why, "%.*s: no such index", (int)w->find.index.len,
-                 (const char *)w->find.index.data);
+    if (ix == NULL) struct bytes name = scope_strip(w->find.index);
+    buf_addf(&w->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
     return ix;
 }
 
@@ -159,7 +158,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     struct finding *f = ctx;
     f->total++;
     struct hit one = {.place = doc->number,
-                      .key = doc_key(doc),
+                      .key = scope_remove(f->ix->def->scope, doc_key(doc)),
                       .score = score * f->ix->def->score,
                       .distance = distance};
     if (f->yields > 0) match_yields(f->match, doc, distance, one.yields);
@@ -321,9 +320,10 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     const struct index *ix = catalog_look(e, l->w.asked.db, l->w.find.index);
     l->def = ix == NULL ? NULL : ix->def;
     l->words = show_open(&l->w.find.show, ix, &l->w.query);
+    struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
     bool more = l->next < l->count;
     while (more) {
-        struct bytes key = read_bytes(&l->w.asked.rest);
+        struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);
         if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)]) load_one(l, key, a->out);
         more = ++l->next < l->count;
         if (l->next % LOADS_AT_ONCE == 0 && slice_over(until)) break;

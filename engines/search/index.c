@@ -221,7 +221,7 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
     const struct field *f = &ix->def->fields[i];
     ix->failures++;
     ix->error.len = ix->error_key.len = 0;
-    buf_add_bytes(&ix->error_key, doc_key(doc));
+    buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));
     buf_addf(&ix->error, "Invalid %s value of field `%.*s`", field_kind_name(f->kind),
              (int)f->name.len, (const char *)f->name.data);
     if (f->kind == FIELD_VECTOR)
@@ -329,10 +329,11 @@ void index_change(struct index *ix, const struct db_key *key, struct values *was
 
 /* ---- which hashes are documents */
 
-static struct value value_of(const struct record *r, struct bytes name, char tmp[NUM_I64_TEXT_MAX])
+static struct value value_of(const struct definition *d, const struct record *r, struct bytes name,
+                             char tmp[NUM_I64_TEXT_MAX])
 {
     struct bytes v;
-    if (bytes_is(name, "__key")) return value_text(record_key(r));
+    if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
     return hash_get(r, name, tmp, &v) ? value_text(v) : (struct value){0};
 }
 
@@ -346,7 +347,7 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     char tmp[FILTER_NAMES_MAX][NUM_I64_TEXT_MAX];
     struct buf why;
     for (uint32_t i = 0; i < d->filter_names_count; i++)
-        values[i] = value_of(r, d->filter_names[i], tmp[i]);
+        values[i] = value_of(d, r, d->filter_names[i], tmp[i]);
     buf_init(&why, MEM_ENGINE);
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);

@@ -207,7 +207,7 @@ static void say_field(struct reply *r, const struct field *f)
 
 static void say_definition(struct reply *r, const struct definition *d)
 {
-    say_bytes(r, "index_name", d->name);
+    say_bytes(r, "index_name", scope_strip(d->name));
     reply_status(r, "index_options");
     reply_array(r, d->no_offsets + d->no_frequencies + d->no_field_bits);
     if (d->no_offsets) reply_status(r, "NOOFFSETS");

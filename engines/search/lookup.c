@@ -86,7 +86,8 @@ static void write_field(const struct field *f, struct buf *out)
 static void write_next_value(const struct engine_state *e, struct lookup *l, const struct index *ix,
                              const struct field *f, struct buf *out)
 {
-    struct db_key key = db_key(l->asked.db, read_bytes(&l->asked.rest));
+    struct bytes name = scope_add(ix->def->scope, read_bytes(&l->asked.rest), &l->arena);
+    struct db_key key = db_key(l->asked.db, name);
     const struct record *r = docs_find(&ix->docs, &key) ? engine_find(e->host, &key) : NULL;
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes value;

@@ -90,7 +90,8 @@ static void open_keys(struct match *m, struct node *n)
     n->docs = arena_alloc(&m->arena, sizeof *n->docs);
     *n->docs = (struct docset){0};
     for (uint32_t i = 0; i < n->fields.count; i++) {
-        struct db_key key = db_key(m->ix->def->db, n->fields.v[i]);
+        struct db_key key =
+            db_key(m->ix->def->db, scope_add(m->ix->def->scope, n->fields.v[i], &m->arena));
         const struct doc *doc = docs_find(&m->ix->docs, &key);
         if (doc != NULL) docset_add(n->docs, doc->number);
     }
@@ -410,7 +411,8 @@ static void filter_keys(const struct match *m, struct doc_window *w)
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
             bool hidden =
                 m->q->hidden_slots != NULL && m->q->hidden_slots[slot_of_key(doc_key(doc))];
-            if (hidden || !begins_with(doc_key(doc), m->q->key_prefix))
+            if (hidden ||
+                !begins_with(scope_remove(m->ix->def->scope, doc_key(doc)), m->q->key_prefix))
                 w->bits[i] &= ~(UINT64_C(1) << b);
         }
 }

@@ -160,7 +160,8 @@ static void join_graphs(struct call *c, void *arg, const struct bytes *parts, ui
 
 static void ask_graphs(struct call *c, struct navigation *n)
 {
-    struct graph_links links = {n->reply->db, n->graph, n->frontier.v, n->frontier.count, n->hops};
+    struct graph_links links = {n->reply->db,      n->graph, n->frontier.v,
+                                n->frontier.count, n->hops,  scope_of(n->reply->find.index)};
     graph_ask_linked(c, &links, join_graphs, n);
 }
 

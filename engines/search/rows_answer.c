@@ -85,7 +85,8 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
         else if (c->v[i].is_score)
             one[i] = value_number(score);
         else if (c->v[i].is_key)
-            one[i] = value_text(copy_bytes(doc_key(doc), &m->row_arena));
+            one[i] = value_text(
+                copy_bytes(scope_remove(m->ix->def->scope, doc_key(doc)), &m->row_arena));
         else if (c->v[i].loaded)
             one[i] =
                 is_number(&c->v[i]) ? number_of(m->ix, &c->v[i], doc) : load(m, &c->v[i], doc, r);
@@ -145,8 +146,8 @@ static bool begin(struct making *m, const struct engine_answer *answer)
     question_read(&m->asked, answer->question, &m->arena);
     m->ix = catalog_look(m->e, m->asked.db, m->asked.argv[1]);
     if (m->ix == NULL) {
-        buf_addf(&m->why, "%.*s: no such index", (int)m->asked.argv[1].len,
-                 (const char *)m->asked.argv[1].data);
+        struct bytes name = scope_strip(m->asked.argv[1]);
+        buf_addf(&m->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
         return false;
     }
     if (!aggregate_read(a, m->asked.argv, m->asked.argc, m->ix->def, &m->arena, &m->why))

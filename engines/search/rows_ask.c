@@ -45,13 +45,14 @@ static int64_t now_ms(void)
 }
 
 /* Out of the list: whoever reads has it alone. id 0: one whose time is over. */
-static struct result *take_cursor(uint64_t id)
+static struct result *take_cursor(uint64_t id, struct bytes scope)
 {
     struct result *found = NULL;
     int64_t now = now_ms();
     (void)pthread_mutex_lock(&cursors.lock);
     for (struct result **link = &cursors.all; *link != NULL; link = &(*link)->next)
-        if (id == 0 ? (*link)->until_ms <= now : (*link)->id == id) {
+        if (id == 0 ? (*link)->until_ms <= now
+                    : (*link)->id == id && scope_holds(scope, (*link)->argv[1])) {
             found = *link;
             *link = found->next;
             cursors.count--;
@@ -64,7 +65,7 @@ static struct result *take_cursor(uint64_t id)
 static void drop_old(void)
 {
     struct result *old;
-    while ((old = take_cursor(0)) != NULL)
+    while ((old = take_cursor(0, BYTES_LIT(""))) != NULL)
         result_free(old);
 }
 
@@ -373,7 +374,8 @@ void search__run_cursor(struct call *c)
         reply_error(c->reply, "Unknown subcommand");
         return;
     }
-    struct result *s = num_parse_u64(c->argv[3], &id) && id > 0 ? take_cursor(id) : NULL;
+    struct result *s =
+        num_parse_u64(c->argv[3], &id) && id > 0 ? take_cursor(id, scope_of(c->argv[2])) : NULL;
     if (s == NULL) {
         reply_error(c->reply, deletes ? "Cursor does not exist" : "Cursor not found");
     } else if (reads) {

@@ -68,8 +68,10 @@ void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes
 /* ---- dicts.c; argv likewise. How many words came or went; a dictionary goes with its last one. */
 uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
 uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
+void dicts_drop_scope(struct engine_state *e, struct bytes scope);
 void dicts_free(struct engine_state *e);
-const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, struct bytes name);
+const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, struct bytes scope,
+                                    struct bytes name);
 bool dict_has(const struct dictionary *d, struct bytes word);
 
 /* ---- search.c */

@@ -133,7 +133,7 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
     struct buf like;
     buf_init(&like, MEM_ENGINE);
     while (next_dict(&a, &includes, &name)) {
-        const struct dictionary *d = dicts_find(e, q->db, name);
+        const struct dictionary *d = dicts_find(e, q->db, scope_of(q->argv[1]), name);
         if (d == NULL) continue;
         if (includes)
             suggest(d, word->folded, s->distance, &like);

@@ -2,17 +2,23 @@
 #ifndef MOON_SEARCH_UNITS_H
 #define MOON_SEARCH_UNITS_H
 
+#include "shard/exec/spec.h"
+
 #define SEARCH_ENGINE_ID 1
 
-enum {                    /* kinds of units; arguments */
-       UNIT_DEFINE = 1,   /* number, name, options of FT.CREATE …: made, or with more fields */
-       UNIT_DROP = 2,     /* number, name */
-       UNIT_ALIAS = 3,    /* number, other name, name: it may have been another's */
-       UNIT_UNALIAS = 4,  /* number, other name */
-       UNIT_WORDS = 5,    /* number, dictionary, words: they are in it */
-       UNIT_UNWORDS = 6,  /* likewise: they are no more */
-       UNIT_SYNONYMS = 7, /* number, index, group, words: they are in it */
-       UNIT_CLEAR = 15,   /* none: all is gone, and numbers begin again */
+enum {                       /* kinds of units; arguments */
+       UNIT_DEFINE = 1,      /* number, name, options of FT.CREATE …: made, or with more fields */
+       UNIT_DROP = 2,        /* number, name */
+       UNIT_ALIAS = 3,       /* number, other name, name: it may have been another's */
+       UNIT_UNALIAS = 4,     /* number, other name */
+       UNIT_WORDS = 5,       /* number, dictionary, words: they are in it */
+       UNIT_UNWORDS = 6,     /* likewise: they are no more */
+       UNIT_SYNONYMS = 7,    /* number, index, group, words: they are in it */
+       UNIT_DROP_SCOPE = 14, /* number, prefix of a workspace: its indexes and dictionaries go */
+       UNIT_CLEAR = 15,      /* none: all is gone, and numbers begin again */
 };
+
+/* Logs and applies UNIT_DROP_SCOPE, in a command that runs on every shard. */
+void search_drop_scope(struct exec *x, struct bytes scope);
 
 #endif

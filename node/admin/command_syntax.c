@@ -40,6 +40,8 @@ static const struct word_type word_types[] = {
     {"destination", SYNTAX_KEY},
     {"sourcekey", SYNTAX_KEY},
     {"destkey", SYNTAX_KEY},
+    {"dst", SYNTAX_KEY},
+    {"src", SYNTAX_KEY},
     {"pattern", SYNTAX_PATTERN},
     {"seconds", SYNTAX_INTEGER},
     {"milliseconds", SYNTAX_INTEGER},

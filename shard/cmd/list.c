@@ -149,7 +149,7 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     uint64_t len = list_len(c.e.record), n = args->count < len ? args->count : len;
     enum list_end end = args->other_end ? LIST_TAIL : LIST_HEAD;
     reply_array(x->reply, 2);
-    reply_bulk(x->reply, c.key.name);
+    reply_bulk(x->reply, exec_shown(x, c.key.name));
     reply_array(x->reply, (int64_t)n);
     reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
     list_drop(&c.e.record, end, n);
@@ -195,7 +195,7 @@ static void block_pop(struct exec *x, enum list_end end)
     if (!exec_claim(x)) return;
     exec_open(x, x->argv[place], &c);
     reply_array(x->reply, 2);
-    reply_bulk(x->reply, c.key.name);
+    reply_bulk(x->reply, exec_shown(x, c.key.name));
     reply_end(x, c.e.record, end);
     list_drop(&c.e.record, end, 1);
     exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* no insert: cannot fail */

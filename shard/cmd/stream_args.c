@@ -206,6 +206,7 @@ bool stream_read(struct exec *x, uint32_t i, const struct stream **out)
 
 void stream_reply_no_group(struct exec *x, struct bytes key, struct bytes group, const char *where)
 {
+    key = exec_shown(x, key);
     reply_errorf(x->reply, "NOGROUP No such key '%.*s' or consumer group '%.*s'%s", (int)key.len,
                  (const char *)key.data, (int)group.len, (const char *)group.data, where);
 }

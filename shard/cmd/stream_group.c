@@ -25,7 +25,7 @@ static bool open_group(struct exec *x, struct change *c, struct stream_group **g
 static bool open_known_group(struct exec *x, struct change *c, struct stream_group **group_out)
 {
     if (!open_group(x, c, group_out)) return false;
-    struct bytes key = x->argv[2], name = x->argv[3];
+    struct bytes key = exec_shown(x, x->argv[2]), name = x->argv[3];
     if (*group_out == NULL)
         reply_errorf(x->reply, "NOGROUP No such consumer group '%.*s' for key name '%.*s'",
                      (int)name.len, (const char *)name.data, (int)key.len, (const char *)key.data);

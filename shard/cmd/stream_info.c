@@ -217,7 +217,7 @@ static void run_consumers(struct exec *x)
 {
     const struct stream *s;
     if (!read_known(x, &s)) return;
-    struct bytes key = x->argv[2], name = x->argv[3];
+    struct bytes key = exec_shown(x, x->argv[2]), name = x->argv[3];
     const struct stream_group *g = stream_group_find(s, name);
     if (g == NULL) {
         reply_errorf(x->reply, "NOGROUP No such consumer group '%.*s' for key name '%.*s'",

@@ -169,7 +169,7 @@ static void begin_reply(struct exec *x, uint32_t streams)
 static void name_stream(struct exec *x, struct bytes key)
 {
     if (x->reply->proto != 3) reply_array(x->reply, 2);
-    reply_bulk(x->reply, key);
+    reply_bulk(x->reply, exec_shown(x, key));
 }
 
 static void run_xread(struct exec *x)

@@ -128,7 +128,8 @@ COLD static void tell_open(struct keyspace *ks, const struct db_key *key, struct
     if (ks->walk.held != NULL) db__walk_release(ks, r);
     if (ks->on_open == NULL) return;
     entry->before = (struct db_before){.type = r != NULL ? record_type(r) : VALUE_NONE,
-                                       .expire_ms = r != NULL ? record_expire_ms(r) : -1};
+                                       .expire_ms = r != NULL ? record_expire_ms(r) : -1,
+                                       .bytes = r != NULL ? value_bytes(r) : 0};
     ks->on_open(ks->on_open_ctx, key, r);
 }
 

@@ -51,6 +51,7 @@ struct db_entry {
         db_before { /* of the key as db_open() found it; only while db_on_open() tells somebody */
         enum value_type type;
         int64_t expire_ms;
+        size_t bytes; /* value_bytes() */
     } before;
 };
 /* Read: the record or NULL. Expired ones are returned: the caller knows the time. */

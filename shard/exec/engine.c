@@ -168,7 +168,9 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
                                  .why = why,
                                  .type_before = before->type,
                                  .expire_before_ms = before->expire_ms,
+                                 .bytes_before = before->bytes,
                                  .now_ms = x->now_ms};
+    before->bytes = told.bytes = told.record != NULL ? value_bytes(told.record) : 0;
     if (why == ENGINE_WRITTEN && x->move != NULL) {
         const struct exec_move *m = x->move;
         told.why = m->from->db == m->to->db ? ENGINE_RENAMED : ENGINE_MOVED;

@@ -3,6 +3,7 @@
 #include <limits.h>
 #include <math.h>
 
+#include "shard/base/scope.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
@@ -32,6 +33,11 @@ struct db_key exec_key_db(const struct exec *x, struct bytes name, uint8_t db)
 struct db_key exec_key(const struct exec *x, struct bytes name)
 {
     return exec_key_db(x, name, x->key.db);
+}
+
+struct bytes exec_shown(const struct exec *x, struct bytes key)
+{
+    return x->access & ACCESS_SCOPED ? scope_strip(key) : key;
 }
 
 /* What a reply shows must be durable before it leaves (architecture.md §4.6): the newest position of

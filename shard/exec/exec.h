@@ -70,6 +70,7 @@ struct exec_move {
 enum exec_access {
     ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads leave LRU/LFU alone */
     ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: keys are there past their time */
+    ACCESS_SCOPED = 128, /* WS AUTH: names have a prefix that the client does not see */
 };
 
 /* How the run of a unit of a log differs from that of a request. At a start all of it is so; a shard that serves
@@ -140,6 +141,8 @@ static inline struct bytes exec_arg(const struct exec *x, uint32_t i)
 {
     return x->argv[i];
 }
+/* A key as replies and errors name it: without the prefix of the client's workspace. */
+struct bytes exec_shown(const struct exec *x, struct bytes key);
 /* Address of a key in the current database: the routed one at no cost, others hashed here. */
 struct db_key exec_key(const struct exec *x, struct bytes name);
 struct db_key exec_key_db(const struct exec *x, struct bytes name, uint8_t db);

@@ -44,6 +44,7 @@ enum cmd_flag { /* names and meaning as COMMAND INFO; the order is that of Redis
                 CMD_NO_MULTI = 1u << 20,
                 CMD_ALLOW_BUSY = 1u << 21,
                 /* ours, not shown */
+                CMD_NEEDS_ID = 1u << 22, /* gets a new id before it goes to all shards: WS CREATE */
                 CMD_SHRINKS =
                     1u << 24, /* passes every memory and disk-space refusal (DEL, EXPIRE, …) */
                 CMD_AT_ONCE = 1u << 25, /* inside MULTI it runs instead of being queued */

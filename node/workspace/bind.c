@@ -1,0 +1,3 @@
+#include "node/part.h"
+
+const struct worker_part workspace_part = {.state_bytes = 0};

@@ -1,0 +1,40 @@
+/* shard/base/scope.h: the prefix that puts a key, channel or index into a workspace: "{32 hex digits}:" (TAGGED) or
+ * "32 hex digits:" (SPREAD). The digits are the workspace's id. Eight of them are fixed, so a name alone tells its scope. */
+#ifndef MOON_BASE_SCOPE_H
+#define MOON_BASE_SCOPE_H
+
+#include "shard/base/arena.h"
+#include "shard/base/bytes.h"
+
+#define SCOPE_BYTES_MAX 35u
+#define SCOPE_ID_TEXT 36u
+
+struct scope {
+    uint8_t len; /* 0: none */
+    char text[SCOPE_BYTES_MAX];
+};
+static inline struct bytes scope_bytes(const struct scope *s)
+{
+    return bytes_view(s->text, s->len);
+}
+static inline bool scope_is_tagged(struct bytes scope)
+{
+    return scope.len == SCOPE_BYTES_MAX;
+}
+
+struct bytes scope_of(struct bytes name);    /* empty: it is in no workspace */
+struct bytes scope_strip(struct bytes name); /* what follows scope_of() */
+struct scope scope_copy(struct bytes name);  /* scope_of(), to keep */
+/* For these three an empty scope is the whole server: it holds every name, and changes none. */
+bool scope_holds(struct bytes scope, struct bytes name);
+struct bytes scope_add(struct bytes scope, struct bytes name, struct arena *arena);
+struct bytes scope_remove(struct bytes scope, struct bytes name);
+
+/* ---- ids: UUIDs of version 7 */
+struct scope scope_new(bool tagged, int64_t now_ms);
+/* In any case, with or without dashes. False: no UUID. A UUID that is no id of a workspace gives len 0. */
+bool scope_from_id(struct bytes id, struct scope *out);
+struct bytes scope_id(struct bytes scope, char out[static SCOPE_ID_TEXT]);
+int64_t scope_created_ms(struct bytes scope);
+
+#endif
