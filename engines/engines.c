@@ -3,16 +3,15 @@
 #include "engines/graph/graph.h"
 #include "engines/search/search.h"
 #include "engines/vset/vset.h"
+#include "engines/workspace/workspace.h"
 
 /* A line each. An engine's number in the log (engine.id) is never given again:
  *
  *    1  search
  *    2  vector sets; key type 6
  *    3  graphs; key type 7
+ *    5  workspaces
  *   63  of tests (tests/lib/probe_engine.c) */
 const struct engine *const engines[] = {
-    &search_engine,
-    &vset_engine,
-    &graph_engine,
-    NULL,
+    &search_engine, &vset_engine, &graph_engine, &workspace_engine, NULL,
 };

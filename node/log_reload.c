@@ -2,6 +2,7 @@
  * with a log is known before anything is forgotten. */
 #include "node/log_reload.h"
 
+#include "engines/workspace/workspace.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
@@ -36,6 +37,7 @@ static enum rc reload_shard(struct shard *s, struct journal_set *set)
     struct slab *own = slab_use(s->slab);
     for (uint32_t db = 0; db < DATABASES_MAX; db++)
         shard_free_garbage(s, db_detach(s->ks, (uint8_t)db));
+    workspaces_forget_usage(s);
     enum rc rc = replay(s, set);
     (void)slab_use(own);
     return rc;

@@ -28,6 +28,7 @@
 #include "node/secure.h"
 #include "node/text.h"
 #include "node/worker_priv.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -273,6 +274,7 @@ static void init_node(cpu_set_t *usable)
     static const struct script_host host = {.find = commands_find,
                                             .find_sub = commands_find_sub,
                                             .refuse = admit_call,
+                                            .confine = workspace_admit_call,
                                             .refuse_script = role_script_refusal,
                                             .allows = admit_allows,
                                             .run_spread = multi_run_spread,

@@ -63,7 +63,7 @@ void graph__run_info(struct exec *x)
     struct graph_summary s = graph_summary(v->graph);
     reply_map(x->reply, 8);
     reply_bulk_text(x->reply, "name");
-    reply_bulk(x->reply, x->argv[1]);
+    reply_bulk(x->reply, exec_shown(x, x->argv[1]));
     reply_number(x->reply, "node_count", s.nodes);
     reply_number(x->reply, "edge_count", s.edges);
     reply_number(x->reply, "label_count", s.labels);

@@ -28,8 +28,9 @@ static bool begin(struct work *w, const struct engine_answer *a)
 static struct index *index_of(struct engine_state *e, struct work *w)
 {
     struct index *ix = catalog_look(e, w->asked.db, w->find.index);
-    if (ix == NULL) struct bytes name = scope_strip(w->find.index);
-    buf_addf(&w->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
+    struct bytes name = scope_strip(w->find.index);
+    if (ix == NULL)
+        buf_addf(&w->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
     return ix;
 }
 

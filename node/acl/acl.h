@@ -36,7 +36,8 @@ bool acl_log_in(struct call *c, struct bytes name, struct bytes password);
 bool acl_log_in_by_hash(struct conn *c, struct bytes name, const char *hash);
 /* What something better than a password has shown, a certificate. False: nobody has that name, or he is off. */
 bool acl_become(struct session *s, struct bytes name);
-bool acl_default_is_open(void); /* who says nothing is the default user */
+bool acl_default_is_open(void);            /* who says nothing is the default user */
+struct bytes acl_workspace(uint16_t user); /* the prefix of its rule workspace=id; empty: none */
 bool acl_has_no_password(uint16_t user);
 /* The same for the commands behind it in a transaction, before it has run. */
 bool acl_try(struct session *s, struct bytes name, struct bytes password);

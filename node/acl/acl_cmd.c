@@ -252,7 +252,7 @@ static void run_getuser(struct call *c)
         reply_null(c->reply);
         return;
     }
-    reply_map(c->reply, 6);
+    reply_map(c->reply, 6 + (u->workspace.len > 0));
     reply_bulk_text(c->reply, "flags");
     reply_set(c->reply, 2 + u->no_password);
     reply_bulk_text(c->reply, u->on ? "on" : "off");
@@ -263,6 +263,10 @@ static void run_getuser(struct call *c)
     reply_rights(c->reply, &u->rights);
     reply_bulk_text(c->reply, "selectors");
     reply_selectors(c->reply, u);
+    if (u->workspace.len == 0) return;
+    char id[SCOPE_ID_TEXT];
+    reply_bulk_text(c->reply, "workspace");
+    reply_bulk(c->reply, scope_id(scope_bytes(&u->workspace), id));
 }
 
 static void run_list(struct call *c)

@@ -4,6 +4,7 @@
 
 #include "node/acl/acl.h"
 #include "shard/base/limits.h"
+#include "shard/base/scope.h"
 #include "shard/base/sha256.h"
 
 /* ---- list.c: texts in one block of memory, which is copied and freed whole */
@@ -65,7 +66,8 @@ void rights__print_channels(const struct acl_rights *r, struct buf *out);
 struct acl_user {
     uint16_t id;
     bool on, no_password, skip_sanitize;
-    struct buf passwords; /* a list: hashes as text */
+    struct scope workspace; /* that its connections are bound to */
+    struct buf passwords;   /* a list: hashes as text */
     struct acl_rights rights;
     size_t name_len;
     char name[]; /* and a NUL */

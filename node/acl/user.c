@@ -1,5 +1,6 @@
 /* One user: rules that are about himself, and those that his rights or one of his selectors take. */
 #include "node/acl/acl_priv.h"
+#include "shard/resp/fields.h"
 
 #define BAD_HASH                                                                                   \
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal "      \
@@ -141,6 +142,7 @@ static void reset(struct acl_user *u)
     rights__init(&u->rights);
     u->rights.all_channels = acl_opts.all_channels != 0;
     u->passwords.len = 0;
+    u->workspace.len = 0;
     u->on = u->no_password = u->skip_sanitize = false;
 }
 
@@ -158,6 +160,11 @@ const char *user__apply(struct acl_user *u, struct bytes rule)
         u->skip_sanitize = bytes_is(rule, "skip-sanitize-payload");
     } else if (bytes_is(rule, "alldbs")) {
         /* Valkey writes it; there are no others yet */
+    } else if (bytes_is(rule, "noworkspace")) {
+        u->workspace.len = 0;
+    } else if (fields_skip(&rule, "workspace=")) {
+        if (!scope_from_id(rule, &u->workspace) || u->workspace.len == 0)
+            return "Not the id of a workspace: WS LIST shows them";
     } else if (bytes_is(rule, "clearselectors")) {
         clear_selectors(u);
     } else if (bytes_is(rule, "reset")) {
@@ -240,6 +247,11 @@ void user__print(const struct acl_user *u, struct buf *out)
     for (size_t at = 0; (i = list__next(&u->passwords, &at)) != NULL;) {
         buf_add_bytes(out, BYTES_LIT(" #"));
         buf_add_bytes(out, item_text(i));
+    }
+    if (u->workspace.len > 0) {
+        char id[SCOPE_ID_TEXT];
+        buf_add_bytes(out, BYTES_LIT(" workspace="));
+        buf_add_bytes(out, scope_id(scope_bytes(&u->workspace), id));
     }
     buf_add_byte(out, ' ');
     rights__print(&u->rights, out);

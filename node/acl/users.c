@@ -3,6 +3,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
 #include "node/worker.h"
+#include "node/workspace/workspace.h"
 
 #define USERS_COUNT_MAX (ACL_USERS_MAX - 2) /* nobody and the node are none */
 
@@ -86,7 +87,7 @@ static uint16_t new_id(struct bytes name)
 static bool may_all(const struct acl_user *u)
 {
     for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
-        if (rights__are_all(r)) return true;
+        if (rights__are_all(r)) return u->workspace.len == 0;
     return false;
 }
 
@@ -155,6 +156,11 @@ bool acl_default_is_open(void)
     return u->on && u->no_password;
 }
 
+struct bytes acl_workspace(uint16_t user)
+{
+    return by_id[user] != NULL ? scope_bytes(&by_id[user]->workspace) : BYTES_LIT("");
+}
+
 bool acl_has_no_password(uint16_t user)
 {
     return by_id[user]->no_password;
@@ -209,6 +215,7 @@ struct acl_verdict acl_check(uint16_t user, const struct request *rq)
 {
     const struct acl_user *u = by_id[user];
     struct acl_verdict worst = {ACL_DENIED_COMMAND, 0};
+    if (u != NULL && u->workspace.len > 0 && !workspace_allows(rq->spec)) return worst;
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next) {
         struct acl_verdict v = rights__check(r, rq, &worker_self()->args);
         if (v.denied == ACL_OK) return v;

@@ -86,7 +86,7 @@ static void run_reset(struct call *c)
     s->db = 0;
     s->proto = 2;
     acl_begin_session(s);
-    s->access = 0;
+    s->access &= ACCESS_SCOPED; /* it stays in its workspace */
     s->no_evict = s->readonly = false;
     s->reply_mode = REPLY_ON;
     c->reply->proto = 2;

@@ -64,6 +64,7 @@ bool slowlog_hides(const struct request *rq, uint32_t i)
     const char *name = commands_full_name(rq->spec);
     if (strcmp(name, "auth") == 0) return i > 0;
     if (strncmp(name, "acl|", 4) == 0 && strstr(name, "user") != NULL) return i > 1;
+    if (strcmp(name, "ws|auth") == 0 || strcmp(name, "ws|create") == 0) return i > 2;
     if (strcmp(name, "migrate") == 0 && i > 6)
         return bytes_is(rq->argv[i - 1], "auth") || bytes_is(rq->argv[i - 1], "auth2") ||
                (i > 7 && bytes_is(rq->argv[i - 2], "auth2"));

@@ -13,6 +13,7 @@
 #include "node/replication/failover.h"
 #include "node/replication/role.h"
 #include "node/slots/slots.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 
 #define NO_DEBUG                                                                                   \
@@ -137,11 +138,8 @@ static const char *forbids(const struct asker *by, const struct request *rq,
 
 static const char *forbids_sent(struct conn *c, const struct request *rq)
 {
-    if (!c->session.authenticated) {
-        acl_begin_session(&c->session); /* the default user may have lost his password since */
-        if (!c->session.authenticated)
-            return rq->spec->flags & CMD_NO_AUTH ? NULL : "NOAUTH Authentication required.";
-    }
+    if (!c->session.authenticated)
+        return rq->spec->flags & CMD_NO_AUTH ? NULL : "NOAUTH Authentication required.";
     c->last_spec = rq->spec; /* ACL LOG shows it */
     struct asker by = {.conn = c, .user = c->session.user};
     return forbids(&by, rq, c->flags & CONN_MULTI ? ACL_MULTI : ACL_TOPLEVEL);
@@ -155,8 +153,24 @@ void dispatch_refuse(struct conn *c, const struct request *rq, const char *error
         dispatch__reply_error(c, error);
 }
 
+/* A user with the rule workspace=id is bound by the first request, which then comes again. False: not now. */
+static bool is_in_own_workspace(struct conn *c, const struct request *rq)
+{
+    struct bytes scope = acl_workspace(c->session.user);
+    if (scope_holds(scope, workspace_scope(c)) || (rq->spec->flags & CMD_NO_AUTH)) return true;
+    const char *error = workspace_bind(c, scope);
+    if (error != NULL)
+        dispatch_refuse(c, rq, error);
+    else
+        c->skip_batch = c->worker->batch_id;
+    return false;
+}
+
 static COLD bool is_allowed(struct conn *c, const struct request *rq)
 {
+    /* The default user may have lost his password since. */
+    if (!c->session.authenticated) acl_begin_session(&c->session);
+    if (!is_in_own_workspace(c, rq)) return false;
     const char *error = forbids_sent(c, rq);
     if (error == NULL) return true;
     dispatch_refuse(c, rq, error);
@@ -205,6 +219,36 @@ bool admit__is_free(const struct worker *w, const struct conn *c, const struct r
            acl_may_all(c->session.user) && w->map == NULL && !role_is_limited();
 }
 
+HOT_INLINE bool may_run(struct worker *w, struct conn *c, const struct request *rq, bool heeded)
+{
+    if (unlikely(!acl_may_all(c->session.user)) && !is_allowed(c, rq)) return false;
+    if (unlikely(w->map != NULL)) {
+        enum proxy_verdict verdict = proxy_route(c, rq);
+        if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
+        if (!is_served_here(c, rq)) {
+            if (c->skip_batch != w->batch_id) proxy_fence(c); /* else it only waits */
+            return false;
+        }
+    }
+    if (role_is_limited() && !fits_role(c, rq)) return false;
+    return !heeded || heed_request(w, c, rq);
+}
+
+/* Rights and routes are decided by the names that a workspace gives. */
+__attribute__((noinline)) static bool admit_heeded(struct worker *w, struct conn *c,
+                                                   struct request *rq)
+{
+    const char *error = workspace_is_bound(c) ? workspace_admit(c, rq) : NULL;
+    if (error != NULL) dispatch_refuse(c, rq, error);
+    return error == NULL && may_run(w, c, rq, true);
+}
+
+/* Another node has checked the arity, and may then have appended the prefix of a workspace. */
+static COLD bool was_rewritten(const struct conn *c, const struct request *rq)
+{
+    return workspace_is_bound(c) && proxy_is_peer(c) && (int64_t)rq->argc == rq->spec->arity + 1;
+}
+
 bool admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
@@ -217,11 +261,15 @@ bool admit__request(struct worker *w, struct conn *c, struct request *rq)
     }
     /* Before the subcommand's arity, as in Redis, where DEBUG alone is looked at; bare "DEBUG" is wrong
      * for everyone. */
-    if (unlikely(spec->flags & CMD_PROTECTED) && rq->argc > 1 && !may_debug(c)) {
-        dispatch__reply_error(c, NO_DEBUG);
-        return false;
+    if (unlikely(spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && rq->argc > 1) {
+        if (spec->flags & CMD_NEEDS_ID) {
+            workspace_add_id(w, rq);
+        } else if (!may_debug(c)) {
+            dispatch__reply_error(c, NO_DEBUG);
+            return false;
+        }
     }
-    if (unlikely(!fits_arity(rq))) {
+    if (unlikely(!fits_arity(rq)) && !was_rewritten(c, rq)) {
         reply_arity(c, spec);
         return false;
     }
@@ -229,16 +277,6 @@ bool admit__request(struct worker *w, struct conn *c, struct request *rq)
         reply_unknown_sub(c, rq);
         return false;
     }
-    if (unlikely(!acl_may_all(c->session.user)) && !is_allowed(c, rq)) return false;
-    if (unlikely(w->map != NULL)) {
-        enum proxy_verdict verdict = proxy_route(c, rq);
-        if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
-        if (!is_served_here(c, rq)) {
-            if (c->skip_batch != w->batch_id) proxy_fence(c); /* else it only waits */
-            return false;
-        }
-    }
-    if (role_is_limited() && !fits_role(c, rq)) return false;
-    if (unlikely(c->flags & CONN_HEEDED)) return heed_request(w, c, rq);
-    return true;
+    if (unlikely(c->flags & CONN_HEEDED)) return admit_heeded(w, c, rq);
+    return may_run(w, c, rq, false);
 }

@@ -6,7 +6,7 @@
 
 /* Sent by c, to be run or (MULTI) queued. False: replied why not, or c closes. */
 bool admit__request(struct worker *w, struct conn *c, struct request *rq);
-/* Would it pass without a question? Then it may run together with the one before it. */
+/* Would it pass without a question, unless c is CONN_HEEDED? Then it may run together with the one before it. */
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq);
 /* Called by the script that runs on this thread, for whoever sent it. NULL: it may run; else the error, good until the next call. */
 const char *admit_call(const struct request *rq, bool wrote);

@@ -10,6 +10,7 @@
 #include "node/dispatch/dispatch_priv.h"
 #include "node/proxy/proxy.h"
 #include "node/worker.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/limits.h"
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
@@ -35,6 +36,7 @@ static const struct cmd_spec *find(const struct resp_request *rq)
 
 static bool may(const struct conn *c, const struct request *rq)
 {
+    if (workspace_is_bound(c) && !workspace_allows(rq->spec)) return false;
     if (rq->spec->flags & CMD_NO_AUTH) return true;
     return acl_may_all(c->session.user) || acl_check(c->session.user, rq).denied == ACL_OK;
 }

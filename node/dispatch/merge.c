@@ -151,6 +151,20 @@ static bool any_part(const struct merge_parts *m)
     return false;
 }
 
+/* All say the same, or each says a key of its own or null (RANDOMKEY in a workspace): shards take turns. */
+static void merge_any(const struct merge_parts *m, struct reply *reply)
+{
+    static _Thread_local uint32_t turn;
+    struct bytes chosen = BYTES_LIT("+OK\r\n");
+    for (uint32_t i = 0; i < m->shards; i++) {
+        struct bytes part = m->part[turn++ % m->shards];
+        if (part.len == 0) continue;
+        chosen = part;
+        if (part.data[0] == '$' && part.data[1] != '-') break;
+    }
+    reply_raw(reply, chosen);
+}
+
 void merge__views(const struct merge_parts *m, struct reply *reply)
 {
     const struct bytes *error = merge_error(m);
@@ -170,8 +184,10 @@ void merge__views(const struct merge_parts *m, struct reply *reply)
         merge_gather(m, reply);
         return;
     case SPREAD_ALL_OK:
-    case SPREAD_EVERY_OK:
         reply_ok(reply);
+        return;
+    case SPREAD_EVERY_OK:
+        merge_any(m, reply);
         return;
     case SPREAD_ALL_NEW:
         reply_i64(reply, any_part(m));

@@ -13,7 +13,7 @@ struct scan {
     struct bytes *argv; /* the client's, then COUNT and what is left of it */
     uint32_t argc;
     uint32_t wire_bytes;
-    uint8_t db;
+    uint8_t db, access;
     uint64_t cursor;
     int64_t left, found;
     struct buf keys; /* as they stand in the replies */
@@ -43,6 +43,7 @@ static struct scan *scan_new(const struct request *rq, uint32_t shard)
                        .argc = rq->argc,
                        .wire_bytes = rq->wire_bytes,
                        .db = rq->key.db,
+                       .access = rq->access,
                        .left = count_of(rq),
                        .asked = shard,
                        .bytes = bytes};
@@ -68,7 +69,8 @@ static struct request request_of(const struct scan *s)
                             .argv = s->argv,
                             .argc = s->argc,
                             .wire_bytes = s->wire_bytes,
-                            .key = {.db = s->db}};
+                            .key = {.db = s->db},
+                            .access = s->access};
 }
 
 /* "*2", the cursor as a bulk string, "*n", n keys. */

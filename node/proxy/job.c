@@ -253,6 +253,7 @@ void job__submit(struct proxy_job *j)
 static bool was_done_before(struct bytes error)
 {
     return proxy__begins(error, "-Unknown Index name") ||
+           proxy__begins(error, "-ERR workspace not found") ||
            proxy__begins(error, "-Alias does not exist");
 }
 

@@ -1,6 +1,7 @@
 /* The far end of an upstream: an ordinary connection, whose requests are never forwarded again, with a few more commands.
  *
- *   @SESSION proto access durability layout user rules    how the following requests run; no reply
+ *   @SESSION proto access durability layout user rules [workspace prefix]
+ *                                                         how the following requests run; no reply
  *   @RESUME                                               lifts the fence; no reply
  *   @UNWATCH                                              UNWATCH, whoever the user is; no reply
  *   @DBSIZE                                               the number of keys in its own slots
@@ -11,6 +12,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/flow/client.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha256.h"
 
@@ -64,7 +66,7 @@ void peer__write_session(const struct proxy_job *j, struct buf *out)
     char rules[SHA256_TEXT + 1] = "";
     if (restricted) acl_digest(c->session.user, rules);
     struct reply r = {.out = out, .proto = 2};
-    reply_array(&r, 7);
+    reply_array(&r, 7 + workspace_is_bound(c));
     reply_bulk_text(&r, "@SESSION");
     reply_bulk_i64(&r, c->session.proto);
     reply_bulk_i64(&r, c->session.access & ACCESS_NO_TOUCH);
@@ -72,6 +74,7 @@ void peer__write_session(const struct proxy_job *j, struct buf *out)
     reply_bulk_i64(&r, j->flags & JOB_SAME_LAYOUT ? (int64_t)peer__layout(j->map) : 0);
     reply_bulk_text(&r, restricted ? acl_user_name(c->session.user) : "");
     reply_bulk_text(&r, rules);
+    if (workspace_is_bound(c)) reply_bulk(&r, workspace_scope(c));
 }
 
 static uint64_t number_at(const struct call *call, uint32_t i)
@@ -95,12 +98,15 @@ static void run_session(struct call *call)
     struct proxy_client *p = proxy__of(c);
     uint64_t durability = number_at(call, 3);
     c->session.proto = number_at(call, 1) == 3 ? 3 : 2;
-    c->session.access = (uint8_t)(number_at(call, 2) & ACCESS_NO_TOUCH);
+    c->session.access =
+        (uint8_t)((number_at(call, 2) & ACCESS_NO_TOUCH) | (c->session.access & ACCESS_SCOPED));
     c->session.user = ACL_PEER;
     if (durability <= TOPO_SYNC_FSYNC) flow__client(c)->durability = (enum topo_mode)durability;
     p->peer.layout = number_at(call, 4);
     p->peer.denied =
         call->argv[6].len > 0 && !become_same_user(&c->session, call->argv[5], call->argv[6]);
+    if (call->argc > 7 && !workspace_is_bound(c))
+        p->peer.denied |= workspace_bind(c, call->argv[7]) != NULL;
 }
 
 /* ---- the fence */
@@ -158,7 +164,7 @@ static struct cmd_spec derive(const char *like, const char *name, int16_t arity,
 
 void peer__init(void)
 {
-    commands[0] = derive("hello", "@SESSION", 7, run_session);
+    commands[0] = derive("hello", "@SESSION", -7, run_session);
     commands[1] = derive("hello", "@RESUME", 1, run_resume);
     commands[2] = derive("hello", "@UNWATCH", 1, run_unwatch);
     commands[3] = derive("ft.search", "@ASK", 2, scatter__answer);

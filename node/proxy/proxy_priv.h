@@ -38,7 +38,7 @@ enum job_flag {
     JOB_WATCHED = 1 << 3,     /* an EXEC that is valid only on the upstream of its WATCH */
     JOB_SAME_LAYOUT = 1 << 4, /* the nodes must agree with `map` about who owns which slot */
     JOB_SLOTLESS = 1 << 5,    /* also for primaries without slots */
-    JOB_CATALOG = 1 << 6,     /* about search indexes: what it removes need not be on every node */
+    JOB_CATALOG = 1 << 6,     /* indexes, workspaces: what it removes need not be on every node */
     JOB_UNWATCH = 1 << 7,     /* the peer first forgets what the client watched earlier */
     JOB_OWN_NODE = 1 << 8,    /* also for this node, if it is a replica */
 };
@@ -180,8 +180,8 @@ bool split__is_possible(const struct request *rq);
 void split__by_slot(struct conn *c, const struct request *rq);
 
 /* ---- replies.c */
-job_merge replies__first, replies__sum, replies__by_key, replies__any, replies__all_true,
-    replies__keys, replies__scan;
+job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
+    replies__all_true, replies__keys, replies__scan;
 
 /* ---- scatter.c */
 void scatter__answer(struct call *c);

@@ -1,6 +1,7 @@
 /* How the replies of several nodes become one. */
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/workspace/workspace.h"
 #include "shard/resp/value.h"
 
 static struct bytes unmerged(const struct fragment *f)
@@ -38,6 +39,30 @@ void replies__sum(struct proxy_job *j, struct reply *r)
     for (uint32_t i = 0; i < j->count; i++)
         sum += next_number(&j->fragments[i]);
     reply_i64(r, sum);
+}
+
+/* WS INFO: the definition as the first node has it, and the usage of all. */
+void replies__workspace(struct proxy_job *j, struct reply *r)
+{
+    int64_t sums[WORKSPACE_INFO_SUMS] = {0};
+    struct bytes definition = {0}, names[WORKSPACE_INFO_SUMS] = {0};
+    for (uint32_t n = j->count; n-- > 0;) {
+        struct fragment *f = &j->fragments[n];
+        if (f->reply.data[0] == '-') continue;
+        int64_t pairs = next_number(f) / (f->reply.data[0] == RESP_MAP ? 1 : 2);
+        for (int64_t i = 0; i < 2 * (pairs - WORKSPACE_INFO_SUMS); i++)
+            f->merged += (size_t)resp_value_skip(unmerged(f).data, unmerged(f).len);
+        definition = bytes_view(f->reply.data, f->merged);
+        for (uint32_t i = 0; i < WORKSPACE_INFO_SUMS; i++) {
+            names[i] = next_string(f);
+            sums[i] += next_number(f);
+        }
+    }
+    reply_raw(r, definition);
+    for (uint32_t i = 0; i < WORKSPACE_INFO_SUMS; i++) {
+        reply_bulk(r, names[i]);
+        reply_i64(r, sums[i]);
+    }
 }
 
 void replies__by_key(struct proxy_job *j, struct reply *r)
@@ -88,6 +113,14 @@ static bool counts_on(const struct slotmap *m, struct topo_id id, uint16_t slot)
     return route__is_migrating(m, slot);
 }
 
+static uint16_t slot_of_shown(const struct proxy_client *p, struct bytes key)
+{
+    struct arena_mark mark = arena_mark(&p->worker->args);
+    uint16_t slot = slot_of_key(scope_add(workspace_scope(p->conn), key, &p->worker->args));
+    arena_rewind(&p->worker->args, mark);
+    return slot;
+}
+
 void replies__keys(struct proxy_job *j, struct reply *r)
 {
     int64_t kept = 0;
@@ -95,7 +128,7 @@ void replies__keys(struct proxy_job *j, struct reply *r)
     for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++)
         for (int64_t left = next_number(f); left > 0; left--) {
             struct bytes key = next_string(f);
-            uint16_t slot = slot_of_key(key);
+            uint16_t slot = slot_of_shown(j->client, key);
             if (!counts_on(j->map, f->node, slot)) continue;
             reply_bulk(r, key);
             kept++;

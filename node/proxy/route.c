@@ -6,6 +6,7 @@
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/heed.h"
+#include "node/workspace/workspace.h"
 
 #define PIPELINED_JOBS_MAX 64u /* bounds the replies on their way to a client that does not read */
 
@@ -148,6 +149,10 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
 static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
 {
     if (bytes_is(rq->argv[2], "off")) return after_jobs(c, rq);
+    if (workspace_is_bound(c))
+        return route__refuse(c, rq,
+                             "ERR CLIENT TRACKING in a workspace would miss changes on other "
+                             "nodes. Turn client-side caching off");
     return route__refuse(c, rq,
                          "ERR CLIENT TRACKING would miss changes on other nodes with cluster-mode "
                          "proxy. Use a node with cluster-mode redirect");
@@ -187,6 +192,10 @@ static const struct rule {
     {"function|delete", NULL, replies__first, JOB_SLOTLESS},
     {"function|flush", NULL, replies__first, JOB_SLOTLESS},
     {"function|restore", NULL, replies__first, JOB_SLOTLESS},
+    {"ws|create", NULL, replies__first, CATALOG},
+    {"ws|quota", NULL, replies__first, CATALOG},
+    {"ws|drop", NULL, replies__first, CATALOG},
+    {"ws|info", NULL, replies__workspace, CATALOG},
     {"ft.create", NULL, replies__first, CATALOG},
     {"ft.alter", NULL, replies__first, CATALOG},
     {"ft.dropindex", NULL, replies__first, CATALOG},
@@ -220,7 +229,7 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     if (c->flags & CONN_MULTI) return route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_job *j = job__new(c, rule->flags, rule->merge);
-    bool counts = rule->merge == replies__sum;
+    bool counts = rule->merge == replies__sum && !workspace_is_bound(c);
     job__add_primaries(j, counts ? &BYTES_LIT("@DBSIZE") : rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
@@ -230,8 +239,14 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
 static bool is_proxied(const struct conn *c)
 {
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
-    return cluster_mode == CLUSTER_MODE_PROXY && !c->session.readonly &&
+    /* A client in a workspace cannot compute the slots of its keys. */
+    return (cluster_mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) && !c->session.readonly &&
            c->session.user != ACL_NODE && multi_watched(c) == 0;
+}
+
+void proxy_attach(struct conn *c)
+{
+    (void)proxy__client(c);
 }
 
 void proxy_keep_local(struct conn *c)

@@ -7,6 +7,7 @@
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
 #include "node/replication/feed.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 
 #define KEEP_BYTES (16u << 10) /* of buffers for messages */
@@ -27,56 +28,65 @@ struct message {
         channel_len; /* in the rest: channel and message as bulk strings, the same in both protocols */
 };
 
-/* The protocols differ by the first byte. */
-static void tell_page(struct worker *w, const struct page *p, struct buf *wire)
+struct delivery {
+    enum channel_kind kind;
+    struct bytes channel, payload; /* the latter as a bulk string */
+};
+
+/* Subscribers in a workspace get pattern and channel without its prefix. */
+static void write_message(struct buf *wire, const struct page *p, const struct delivery *d,
+                          bool bound)
 {
+    static const char *const words[CHANNEL_KINDS] = {"message", "pmessage", "smessage"};
+    struct reply reply = {.out = wire, .proto = 2};
+    wire->len = 0;
+    reply_array(&reply, d->kind == CHANNEL_PATTERN ? 4 : 3);
+    reply_bulk_text(&reply, words[d->kind]);
+    if (d->kind == CHANNEL_PATTERN)
+        reply_bulk(&reply, bound ? scope_strip(page_name(p)) : page_name(p));
+    reply_bulk(&reply, bound ? scope_strip(d->channel) : d->channel);
+    reply_raw(&reply, d->payload);
+}
+
+/* The protocols differ by the first byte. */
+static void tell_page(struct worker *w, const struct page *p, const struct delivery *d)
+{
+    struct buf *wire = &pubsub_of(w)->heard;
     const struct entry *e;
+    bool bound = false;
+    wire->len = 0;
     for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
         struct conn *c = w->conns[e->with];
+        if (wire->len == 0 || bound != workspace_is_bound(c)) {
+            bound = workspace_is_bound(c);
+            write_message(wire, p, d, bound);
+        }
         wire->data[0] = c->session.proto == 2 ? '*' : '>';
         conn_push_here(c, buf_bytes(wire));
     }
+    if (wire->cap > KEEP_BYTES) buf_free(wire);
 }
 
-static void begin(struct buf *wire, int64_t count, const char *word)
-{
-    struct reply reply = {.out = wire, .proto = 2};
-    wire->len = 0;
-    reply_array(&reply, count);
-    reply_bulk_text(&reply, word);
-}
-
-static void tell_patterns(struct worker *w, struct bytes channel, struct bytes rest)
+static void tell_patterns(struct worker *w, struct delivery d)
 {
     const struct book *book = subscribers_book(w, CHANNEL_PATTERN);
-    struct buf *wire = &pubsub_of(w)->heard;
-    for (uint32_t i = 0; i < book->chains; i++) {
-        for (const struct page *p = book->chain[i]; p != NULL; p = p->next) {
-            if (!channel_matches(CHANNEL_PATTERN, page_name(p), channel)) continue;
-            struct reply reply = {.out = wire, .proto = 2};
-            begin(wire, 4, "pmessage");
-            reply_bulk(&reply, page_name(p));
-            buf_add_bytes(wire, rest);
-            tell_page(w, p, wire);
-        }
-    }
+    d.kind = CHANNEL_PATTERN;
+    for (uint32_t i = 0; i < book->chains; i++)
+        for (const struct page *p = book->chain[i]; p != NULL; p = p->next)
+            if (channel_matches(CHANNEL_PATTERN, page_name(p), d.channel)) tell_page(w, p, &d);
 }
 
 static void hear(struct worker *w, struct bytes body)
 {
     struct message m;
     memcpy(&m, body.data, sizeof m);
-    struct bytes rest = bytes_view(body.data + sizeof m, body.len - sizeof m);
-    struct bytes channel = bytes_view(rest.data + m.channel_at, m.channel_len);
-    struct buf *wire = &pubsub_of(w)->heard;
-    const struct page *p = book_find(subscribers_book(w, m.kind), m.hash, channel);
-    if (p != NULL) {
-        begin(wire, 3, m.kind == CHANNEL_SHARD ? "smessage" : "message");
-        buf_add_bytes(wire, rest);
-        tell_page(w, p, wire);
-    }
-    if (m.kind == CHANNEL_PLAIN) tell_patterns(w, channel, rest);
-    if (wire->cap > KEEP_BYTES) buf_free(wire);
+    size_t channel_at = sizeof m + m.channel_at, payload_at = channel_at + m.channel_len + 2;
+    struct delivery d = {.kind = m.kind,
+                         .channel = bytes_view(body.data + channel_at, m.channel_len),
+                         .payload = bytes_view(body.data + payload_at, body.len - payload_at)};
+    const struct page *p = book_find(subscribers_book(w, m.kind), m.hash, d.channel);
+    if (p != NULL) tell_page(w, p, &d);
+    if (m.kind == CHANNEL_PLAIN) tell_patterns(w, d);
 }
 
 uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,

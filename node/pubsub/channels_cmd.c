@@ -3,6 +3,7 @@
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/text.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/glob.h"
 
 /* ---- SUBSCRIBE, UNSUBSCRIBE: each channel is answered by a push of its own */
@@ -27,7 +28,7 @@ static void confirm(struct call *c, enum channel_kind kind, const char *word,
     reply_push(c->reply, 3);
     reply_bulk_text(c->reply, full);
     if (name != NULL)
-        reply_bulk(c->reply, *name);
+        reply_bulk(c->reply, scope_remove(workspace_scope(call_conn(c)), *name));
     else
         reply_null(c->reply);
     reply_i64(c->reply, count_shown(call_conn(c), kind));
@@ -122,12 +123,15 @@ void channel__spublish(struct call *c)
 struct listing {
     struct reply *reply;
     const struct bytes *pattern; /* NULL: all */
+    struct bytes scope;
     int64_t count;
 };
 
 static void list_one(void *ctx, struct bytes name)
 {
     struct listing *l = ctx;
+    if (!scope_holds(l->scope, name)) return;
+    name = scope_remove(l->scope, name);
     if (l->pattern != NULL && !glob_match(*l->pattern, name, false)) return;
     reply_bulk(l->reply, name);
     l->count++;
@@ -142,7 +146,9 @@ static void list(struct call *c, enum channel_kind kind)
                      (int)c->argv[1].len, (const char *)c->argv[1].data);
         return;
     }
-    struct listing l = {.reply = c->reply, .pattern = c->argc == 3 ? &c->argv[2] : NULL};
+    struct listing l = {.reply = c->reply,
+                        .pattern = c->argc == 3 ? &c->argv[2] : NULL,
+                        .scope = workspace_scope(call_conn(c))};
     struct reply_later later = reply_later(c->reply, '*');
     channels_each(kind, list_one, &l);
     reply_later_done(c->reply, later, l.count);
@@ -152,7 +158,7 @@ static void count_each(struct call *c, enum channel_kind kind)
 {
     reply_array(c->reply, (int64_t)(c->argc - 2) * 2);
     for (uint32_t i = 2; i < c->argc; i++) {
-        reply_bulk(c->reply, c->argv[i]);
+        reply_bulk(c->reply, scope_remove(workspace_scope(call_conn(c)), c->argv[i]));
         reply_i64(c->reply, (int64_t)channel_subscribers(kind, c->argv[i]));
     }
 }
@@ -179,7 +185,10 @@ static void run_shardnumsub(struct call *c)
 
 static void run_numpat(struct call *c)
 {
-    reply_i64(c->reply, (int64_t)channels_total(CHANNEL_PATTERN));
+    struct listing l = {.reply = &(struct reply){.muted = true},
+                        .scope = workspace_scope(call_conn(c))};
+    if (l.scope.len > 0) channels_each(CHANNEL_PATTERN, list_one, &l);
+    reply_i64(c->reply, l.scope.len > 0 ? l.count : (int64_t)channels_total(CHANNEL_PATTERN));
 }
 
 static void run_help(struct call *c)

@@ -4,11 +4,12 @@
 #include <stdio.h>
 
 #include "node/pubsub/channels.h"
+#include "shard/base/scope.h"
 
 struct events_opts events_opts;
 
-static void publish(const struct exec_event *e, const char *kind, struct bytes of,
-                    struct bytes message)
+static void publish(const struct exec_event *e, struct bytes scope, const char *kind,
+                    struct bytes of, struct bytes message)
 {
     struct arena *arena = &e->shard->scratch;
     struct arena_mark mark = arena_mark(arena);
@@ -18,7 +19,7 @@ static void publish(const struct exec_event *e, const char *kind, struct bytes o
     memcpy(channel, head, len);
     if (of.len > 0) memcpy(channel + len, of.data, of.len);
     (void)channel_publish(node.workers[e->shard->index], CHANNEL_PLAIN,
-                          bytes_view(channel, len + of.len), message);
+                          scope_add(scope, bytes_view(channel, len + of.len), arena), message);
     arena_rewind(arena, mark);
 }
 
@@ -38,18 +39,18 @@ static void add_fields(struct buf *out, const struct exec_fields *fields)
     }
 }
 
-static void publish_items(const struct exec_event *e, struct buf *text)
+static void publish_items(const struct exec_event *e, struct bytes scope, struct buf *text)
 {
     for (uint32_t i = 0; i < e->fields.count; i++) {
         text->len = 0;
         buf_add_bytes(text, e->key.name);
         buf_add_byte(text, '\n');
         buf_add_bytes(text, e->fields.first[i]);
-        publish(e, "subkeyspaceitem", buf_bytes(text), bytes_of(e->name));
+        publish(e, scope, "subkeyspaceitem", buf_bytes(text), bytes_of(e->name));
     }
 }
 
-static void tell_of_fields(const struct exec_event *e, uint32_t wanted)
+static void tell_of_fields(const struct exec_event *e, struct bytes scope, uint32_t wanted)
 {
     struct buf text, channel;
     struct bytes name = bytes_of(e->name);
@@ -58,35 +59,45 @@ static void tell_of_fields(const struct exec_event *e, uint32_t wanted)
     if (wanted & FIELDS_BY_KEY) {
         buf_addf(&text, "%s|", e->name);
         add_fields(&text, &e->fields);
-        publish(e, "subkeyspace", e->key.name, buf_bytes(&text));
+        publish(e, scope, "subkeyspace", e->key.name, buf_bytes(&text));
     }
     if (wanted & FIELDS_BY_NAME) {
         text.len = 0;
         add_counted(&text, e->key.name);
         buf_add_byte(&text, '|');
         add_fields(&text, &e->fields);
-        publish(e, "subkeyevent", name, buf_bytes(&text));
+        publish(e, scope, "subkeyevent", name, buf_bytes(&text));
     }
-    if (wanted & FIELDS_BY_ITEM) publish_items(e, &text);
+    if (wanted & FIELDS_BY_ITEM) publish_items(e, scope, &text);
     if (wanted & FIELDS_BY_EVENT) {
         text.len = 0;
         add_fields(&text, &e->fields);
         buf_addf(&channel, "%s|", e->name);
         buf_add_bytes(&channel, e->key.name);
-        publish(e, "subkeyspaceevent", buf_bytes(&channel), buf_bytes(&text));
+        publish(e, scope, "subkeyspaceevent", buf_bytes(&channel), buf_bytes(&text));
     }
     buf_free(&text);
     buf_free(&channel);
+}
+
+static void tell(const struct exec_event *e, struct bytes scope)
+{
+    struct bytes name = bytes_of(e->name);
+    if (events_opts.wanted & EVENTS_BY_KEY) publish(e, scope, "keyspace", e->key.name, name);
+    if (events_opts.wanted & EVENTS_BY_NAME) publish(e, scope, "keyevent", name, e->key.name);
+    if (e->fields.count > 0) tell_of_fields(e, scope, events_opts.wanted);
 }
 
 static void on_event(void *ctx, const struct exec_event *e)
 {
     (void)ctx;
     if (channels_total(CHANNEL_PLAIN) == 0 && channels_total(CHANNEL_PATTERN) == 0) return;
-    struct bytes name = bytes_of(e->name);
-    if (events_opts.wanted & EVENTS_BY_KEY) publish(e, "keyspace", e->key.name, name);
-    if (events_opts.wanted & EVENTS_BY_NAME) publish(e, "keyevent", name, e->key.name);
-    if (e->fields.count > 0) tell_of_fields(e, events_opts.wanted);
+    tell(e, BYTES_LIT(""));
+    struct bytes scope = scope_of(e->key.name);
+    if (scope.len == 0) return;
+    struct exec_event inside = *e; /* once more, on the channels of the key's workspace */
+    inside.key.name = scope_strip(e->key.name);
+    tell(&inside, scope);
 }
 
 static void set(struct worker *w)

@@ -9,11 +9,13 @@
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/push.h"
+#include "node/workspace/workspace.h"
 
 void heed_conn(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
-    bool heeded = channel_any(c) || tracking_of(c) != NULL || monitor_on() || pause_on();
+    bool heeded = workspace_is_bound(c) || channel_any(c) || tracking_of(c) != NULL ||
+                  monitor_on() || pause_on();
     c->flags = heeded ? c->flags | CONN_HEEDED : c->flags & ~(uint32_t)CONN_HEEDED;
 }
 

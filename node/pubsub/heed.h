@@ -1,5 +1,5 @@
 /* node/pubsub/heed.h: requests to which somebody pays attention before they run, when all else allows them: of connections that
- * have subscribed or keep copies of keys; of all while somebody monitors, or clients are paused. Others pay for a look at two
+ * have subscribed, keep copies of keys or are in a workspace; of all while somebody monitors, or clients are paused. Others pay for a look at two
  * flags (dispatch/admit.c). */
 #ifndef MOON_NODE_PUBSUB_HEED_H
 #define MOON_NODE_PUBSUB_HEED_H

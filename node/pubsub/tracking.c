@@ -8,10 +8,12 @@
 
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
+#include "node/dispatch/forward.h"
 #include "node/pubsub/heed.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracked.h"
 #include "node/push.h"
+#include "node/workspace/workspace.h"
 
 #define KEEP_BYTES (64u << 10)
 
@@ -106,6 +108,24 @@ void tracking_listen(struct worker *w)
 
 static const char word[] = "invalidate", channel[] = "__redis__:invalidate";
 
+static void reply_keys(struct reply *reply, struct bytes keys, struct bytes scope)
+{
+    if (scope.len == 0) {
+        reply_raw(reply, keys);
+        return;
+    }
+    int64_t left, len, count = 0;
+    struct reply_later later = reply_later(reply, '*');
+    for (size_t at = merge__head(keys, &left); left-- > 0; at += (size_t)len + 2) {
+        at += merge__head(bytes_view(keys.data + at, keys.len - at), &len);
+        struct bytes key = bytes_view(keys.data + at, (size_t)len);
+        if (!scope_holds(scope, key)) continue;
+        reply_bulk(reply, scope_strip(key));
+        count++;
+    }
+    reply_later_done(reply, later, count);
+}
+
 /* In RESP2 only to somebody else than who reads, by a channel that he needs not name. */
 static void deliver(struct conn *c, struct bytes keys, bool redirected)
 {
@@ -123,7 +143,7 @@ static void deliver(struct conn *c, struct bytes keys, bool redirected)
         return;
     }
     if (keys.len > 0)
-        reply_raw(&reply, keys);
+        reply_keys(&reply, keys, workspace_scope(c));
     else
         reply_null_array(&reply);
     conn_push_here(c, buf_bytes(wire));

@@ -5,10 +5,12 @@
 #include "node/pubsub/heed.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
+#include "node/workspace/workspace.h"
 
 #define OPT_MODES (TRACKING_OPTIN | TRACKING_OPTOUT)
 
 struct asked {
+    struct scope scope; /* of the connection's workspace */
     uint64_t redirect;
     uint32_t how;
     bool on;
@@ -70,7 +72,8 @@ static const char *parse_option(const struct call *c, uint32_t *i, struct asked 
         return NULL;
     }
     if (!more || !bytes_is(c->argv[*i], "prefix")) return ERR_SYNTAX;
-    struct bytes name = c->argv[++*i];
+    struct bytes name =
+        scope_add(scope_bytes(&a->scope), c->argv[++*i], &call_conn(c)->worker->args);
     uint32_t len = (uint32_t)name.len;
     buf_add(&a->names, &len, sizeof len);
     buf_add_bytes(&a->names, name);
@@ -171,7 +174,9 @@ static void listen_part(struct worker *w, void *arg, struct buf *out)
     tracking_listen(w);
     if (a->redirect == 0) return;
     worker_each_conn(w, find_one, &to);
-    if (to.home != UINT16_MAX) buf_add(out, &to, sizeof to);
+    if (to.home != UINT16_MAX &&
+        scope_holds(scope_bytes(&a->scope), workspace_scope(w->conns[to.index])))
+        buf_add(out, &to, sizeof to);
 }
 
 static void subscribe(struct conn *c, const struct asked *a)
@@ -179,7 +184,7 @@ static void subscribe(struct conn *c, const struct asked *a)
     size_t at = 0;
     for (uint32_t i = 0; i < a->prefixes; i++)
         (void)channel_subscribe(c, CHANNEL_KEYS, next_prefix(a, &at));
-    if (a->prefixes == 0) (void)channel_subscribe(c, CHANNEL_KEYS, BYTES_LIT(""));
+    if (a->prefixes == 0) (void)channel_subscribe(c, CHANNEL_KEYS, scope_bytes(&a->scope));
 }
 
 /* False: replied. */
@@ -221,6 +226,7 @@ static void listening(struct call *c, void *arg, const struct bytes *parts, uint
 void tracking_run(struct call *c)
 {
     struct asked *a = asked_new();
+    a->scope = scope_copy(workspace_scope(call_conn(c)));
     const char *error = parse(c, a);
     if (error == NULL && a->on) {
         /* So that nobody stops to listen meanwhile; and what comes behind is told of already. */
@@ -320,7 +326,7 @@ static void write_prefixes(struct reply *r, const struct conn *c)
     qsort(n.at, n.count, sizeof *n.at, by_name);
     reply_array(r, n.count);
     for (uint32_t i = 0; i < n.count; i++)
-        reply_bulk(r, n.at[i]);
+        reply_bulk(r, scope_remove(workspace_scope(c), n.at[i]));
     arena_rewind(arena, mark);
 }
 

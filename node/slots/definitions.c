@@ -1,6 +1,7 @@
-/* Search indexes and functions belong to no slot, and a primary that joined after they were made lacks them. The source of its
+/* Indexes, workspaces and functions belong to no slot, and a primary that joined after they were made lacks them. The source of its
  * first slots sends them as the commands that make them. */
 #include "engines/search/units.h"
+#include "engines/workspace/units.h"
 #include "node/slots/export.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
@@ -16,12 +17,20 @@ static void add_command(struct export_definitions *d, const char *name, const st
     d->count++;
 }
 
+static void add_workspace(struct export_definitions *d, const struct engine_unit *u)
+{
+    struct bytes args[1 + WORKSPACE_UNIT_ARGS_MAX] = {BYTES_LIT("CREATE")};
+    memcpy(args + 1, u->args, u->argc * sizeof *args);
+    add_command(d, "WS", args, u->argc + 1);
+}
+
 static void add_unit(void *d, uint8_t engine, const struct engine_unit *u)
 {
     static const char *const commands[] = {[UNIT_DEFINE] = "FT.CREATE",
                                            [UNIT_ALIAS] = "FT.ALIASUPDATE",
                                            [UNIT_WORDS] = "FT.DICTADD",
                                            [UNIT_SYNONYMS] = "FT.SYNUPDATE"};
+    if (engine == WORKSPACE_ENGINE_ID && u->kind == WORKSPACE_UNIT_DEFINE) add_workspace(d, u);
     if (engine == SEARCH_ENGINE_ID && u->kind < COUNT_OF(commands) && commands[u->kind] != NULL)
         add_command(d, commands[u->kind], u->args + 1, u->argc - 1);
 }

@@ -1,3 +1,172 @@
-#include "node/part.h"
+/* A bound connection keeps only the prefix. Each request looks the workspace up in the catalog of the connection's own shard. */
+#include <pthread.h>
+#include <stdio.h>
 
-const struct worker_part workspace_part = {.state_bytes = 0};
+#include "node/commands.h"
+#include "node/proxy/proxy.h"
+#include "node/pubsub/heed.h"
+#include "node/pubsub/monitor.h"
+#include "node/pubsub/subscribers.h"
+#include "node/pubsub/tracking.h"
+#include "node/workspace/workspace_priv.h"
+
+#define PURGE_BUCKETS 64u /* in one slice: about 300 keys */
+#define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
+
+struct binding {
+    struct scope scope;
+    uint64_t charged; /* of conn.commands: a request that had to wait is admitted again */
+};
+
+static _Thread_local char refusal[256];
+
+struct bytes workspace_scope(const struct conn *c)
+{
+    const struct binding *b = c != NULL ? c->part[CONN_PART(workspace)] : NULL;
+    return b != NULL ? scope_bytes(&b->scope) : BYTES_LIT("");
+}
+
+const char *workspace_bind(struct conn *c, struct bytes scope)
+{
+    if (workspace_is_bound(c)) return WORKSPACE_BOUND;
+    if ((c->flags & CONN_MULTI) || multi_watched(c) > 0 || channel_any(c) ||
+        tracking_of(c) != NULL || monitor_is(c))
+        return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
+               "enter a workspace. Send RESET first";
+    struct binding *b = c->part[CONN_PART(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
+    b->scope = scope_copy(scope);
+    c->session.access |= ACCESS_SCOPED;
+    heed_conn(c);
+    if (c->worker->map != NULL) proxy_attach(c);
+    return NULL;
+}
+
+/* ---- requests */
+
+static const char *confine(struct request *rq, struct bytes scope, struct arena *arena)
+{
+    if (!workspace_allows(rq->spec))
+        (void)snprintf(refusal, sizeof refusal,
+                       "NOPERM '%s' is not allowed in a workspace: it reaches beyond it. Use a "
+                       "connection that is not bound to one",
+                       commands_full_name(rq->spec));
+    else if (!workspace__rewrite(rq, scope, arena))
+        (void)snprintf(refusal, sizeof refusal,
+                       "ERR syntax error: cannot tell the keys of '%s'. Use: %s",
+                       commands_full_name(rq->spec), rq->spec->syntax);
+    else
+        return NULL;
+    return refusal;
+}
+
+static const char *charge(struct conn *c, const struct workspace *ws, const struct cmd_spec *spec)
+{
+    struct binding *b = c->part[CONN_PART(workspace)];
+    if (ws->def.quota[QUOTA_OPS] == 0 || b->charged == c->commands ||
+        !workspace__is_operation(spec))
+        return NULL;
+    b->charged = c->commands;
+    if (workspace__take_operation(ws, c->worker->shard.reactor.mono_ns)) return NULL;
+    (void)snprintf(refusal, sizeof refusal,
+                   "ERR workspace quota of %lld operations a second exceeded. Retry later, or have "
+                   "it raised with WS QUOTA id OPS n",
+                   (long long)ws->def.quota[QUOTA_OPS]);
+    return refusal;
+}
+
+const char *workspace_admit(struct conn *c, struct request *rq)
+{
+    struct worker *w = c->worker;
+    struct bytes scope = workspace_scope(c);
+    const struct workspace *ws = workspace_active(&w->shard, scope);
+    if (ws == NULL) {
+        if ((rq->spec->flags & CMD_NO_AUTH) && workspace_allows(rq->spec)) return NULL;
+        return node_loading() ? "LOADING Redis is loading the dataset in memory" : GONE;
+    }
+    if (!proxy_is_peer(c)) { /* else the client's own node has done this */
+        const char *error = confine(rq, scope, &w->args);
+        if (error == NULL) error = charge(c, ws, rq->spec);
+        if (error != NULL) return error;
+    }
+    rq->spec = workspace__spec(ws, rq->spec);
+    return NULL;
+}
+
+const char *workspace_admit_call(struct shard *s, struct bytes scope, struct request *rq)
+{
+    const struct workspace *ws = workspace_active(s, scope);
+    const char *error = ws == NULL ? GONE : confine(rq, scope, &s->scratch);
+    if (error == NULL) rq->spec = workspace__spec(ws, rq->spec);
+    return error;
+}
+
+/* ---- after a drop */
+
+struct purge { /* of a worker */
+    struct task task;
+    struct shard *shard;
+    uint32_t at; /* in the catalog */
+};
+
+/* A replica gets the deletions from its primary. Whatever stops it, the next second tries again. */
+static bool purge_slice(struct task *t, uint32_t budget_us)
+{
+    struct purge *p = container_of(t, struct purge, task);
+    struct shard *s = p->shard;
+    struct workspace *ws;
+    (void)budget_us;
+    while ((ws = workspace_at(s, p->at)) != NULL &&
+           (ws->state != WORKSPACE_DROPPED || ws->totals->keys == 0))
+        p->at++;
+    if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
+    if (!sched_is_empty(&s->sched)) return true; /* a transaction may have spoken for its keys */
+    struct arena_mark mark = arena_mark(&s->scratch);
+    struct exec x = s->run;
+    x.access = ACCESS_EXPIRED; /* deleted like the others, without an event */
+    if (!workspace_purge(&x, ws, PURGE_BUCKETS)) p->at++;
+    arena_rewind(&s->scratch, mark);
+    return true;
+}
+
+/* Who only waits would never get an error. */
+static void close_if_orphaned(struct conn *c, void *shard)
+{
+    if (workspace_is_bound(c) &&
+        ((c->flags & CONN_WAIT_KEYS) || proxy_blocks(c) || channel_any(c)) &&
+        workspace_active(shard, workspace_scope(c)) == NULL)
+        conn_close_now(c);
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    struct purge *p = part_state(w, workspace);
+    (void)now_ms;
+    if (!workspaces_sweep(&w->shard)) return;
+    worker_each_conn(w, close_if_orphaned, &w->shard);
+    p->at = 0;
+    task_wake(&w->shard.reactor.tasks, &p->task);
+}
+
+/* ---- the part */
+
+static bool open_part(struct worker *w)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    struct purge *p = part_state(w, workspace);
+    *p = (struct purge){.task = {.run = purge_slice, .name = "dropped workspaces"},
+                        .shard = &w->shard};
+    (void)pthread_once(&once, workspace__init_rules);
+    return true;
+}
+
+static void conn_closed(struct conn *c)
+{
+    if (workspace_is_bound(c))
+        mem_free(MEM_CONN, c->part[CONN_PART(workspace)], sizeof(struct binding));
+    c->part[CONN_PART(workspace)] = NULL;
+}
+
+const struct worker_part workspace_part = {.state_bytes = sizeof(struct purge),
+                                           .open = open_part,
+                                           .cron = cron,
+                                           .conn_closed = conn_closed};

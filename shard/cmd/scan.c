@@ -2,6 +2,7 @@
  * and sees the slots of that shard only; spec.spread says how the node makes one answer of several. */
 #include <limits.h>
 
+#include "shard/base/scope.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/shard.h"
@@ -79,7 +80,7 @@ static void reply_kept(struct walk *w)
     reply_array(w->x->reply, w->kept_count);
     for (const struct found *f = w->kept; f != NULL; f = f->next)
         for (uint32_t i = 0; i < f->count; i++)
-            reply_bulk(w->x->reply, record_key(f->at[i]));
+            reply_bulk(w->x->reply, exec_shown(w->x, record_key(f->at[i])));
 }
 
 /* After the walk and after what was kept is written: deleting may merge buckets. */
@@ -102,6 +103,30 @@ static uint64_t cursor_after_shard(const struct exec *x)
     return db_scan_from_slot((uint16_t)((x->shard_index + 1) * SLOT_BLOCK));
 }
 
+/* 0: it has reached the slot `until`, or the end. */
+static uint64_t scan_until(struct walk *w, uint64_t cursor, uint32_t until)
+{
+    uint64_t steps = scan_steps_max(&w->filter.args);
+    do {
+        cursor = db_scan(w->x->ks, w->x->key.db, cursor, scan_record, w);
+        if (db_scan_slot(cursor) >= until) return 0;
+    } while (cursor != 0 && --steps > 0 && w->seen < w->filter.args.count);
+    return cursor;
+}
+
+static uint64_t scan_shard(struct walk *w, uint64_t cursor)
+{
+    cursor = scan_until(w, cursor, SLOT_COUNT);
+    return cursor != 0 ? cursor : cursor_after_shard(w->x);
+}
+
+/* All keys of a TAGGED workspace. */
+static uint64_t scan_slot(struct walk *w, uint64_t cursor, uint16_t slot)
+{
+    if (db_scan_slot(cursor) != slot) cursor = db_scan_from_slot(slot);
+    return exec_owns_slot(w->x, slot) ? scan_until(w, cursor, slot + 1u) : cursor;
+}
+
 static void run_scan(struct exec *x)
 {
     uint64_t cursor;
@@ -109,11 +134,8 @@ static void run_scan(struct exec *x)
     struct scan_args *args = &w.filter.args;
     if (!scan_parse_cursor(x, 1, &cursor) || !scan_parse_options(x, 2, SCAN_TYPE, args)) return;
     w.filter.type = value_type_by_name(args->type);
-    uint64_t steps = scan_steps_max(args);
-    do {
-        cursor = db_scan(x->ks, x->key.db, cursor, scan_record, &w);
-    } while (cursor != 0 && --steps > 0 && w.seen < args->count);
-    if (cursor == 0) cursor = cursor_after_shard(x);
+    bool one_slot = (x->access & ACCESS_SCOPED) && scope_is_tagged(scope_of(args->pattern));
+    cursor = one_slot ? scan_slot(&w, cursor, slot_of_key(args->pattern)) : scan_shard(&w, cursor);
     char text[NUM_I64_TEXT_MAX];
     reply_array(x->reply, 2);
     reply_bulk(x->reply, bytes_view(text, num_format_u64(text, cursor)));

@@ -123,6 +123,12 @@ static const struct engine_host *find_host(const struct shard *s, const struct e
     return NULL;
 }
 
+struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine)
+{
+    const struct engine_host *h = find_host(s, engine);
+    return h != NULL ? h->state : NULL;
+}
+
 struct engine_state *engine_state_of(const struct exec *x, const struct engine *engine)
 {
     const struct engine_host *h = find_host(x->shard, engine);

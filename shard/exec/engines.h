@@ -8,6 +8,9 @@
 struct journal_unit;
 struct shard;
 
+/* NULL: this program does not have that engine. */
+struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine);
+
 /* A unit whose engine byte is not 0, in replay. False: *why_out says what is wrong with it. */
 MUST_CHECK bool engine_apply(struct shard *s, const struct journal_unit *u, const char **why_out);
 

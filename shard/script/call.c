@@ -197,6 +197,11 @@ static const char *reject(struct shard *s, const struct request *rq, const char 
     return why;
 }
 
+static const char *confine(struct script *s, struct request *rq)
+{
+    return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
+}
+
 /* NULL: the reply is in s->inner; else why it did not run. */
 static const char *run_command(struct script *s, const struct bytes *argv, uint32_t argc)
 {
@@ -210,7 +215,8 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     why = measure(&rq);
     if (why != NULL) return why;
     struct reply reply = {.out = &s->inner, .proto = r->proto};
-    const char *error = script__host()->refuse(&rq, r->wrote);
+    const char *error = confine(s, &rq);
+    if (error == NULL) error = script__host()->refuse(&rq, r->wrote);
     if (error != NULL) {
         reply_error(&reply, error);
         return NULL;
@@ -307,7 +313,7 @@ int script__acl_check_cmd(lua_State *l)
     else if (!fits_arity(&rq))
         why = "Wrong number of args for redis.acl_check_cmd()";
     else
-        may = script__host()->allows(&rq);
+        may = confine(s, &rq) == NULL && script__host()->allows(&rq);
     arena_rewind(arena, mark);
     if (why == NULL) {
         lua_pushboolean(l, may);

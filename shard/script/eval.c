@@ -2,6 +2,7 @@
  * commands it calls run by shard_run() too, so what this one needs of struct exec is taken out before. */
 #include "shard/base/clock.h"
 #include "shard/base/limits.h"
+#include "shard/base/scope.h"
 #include "shard/base/slot.h"
 #include "shard/script/library.h"
 #include "shard/script/script_priv.h"
@@ -105,11 +106,12 @@ int script__on_error(lua_State *l)
     return 1;
 }
 
-static void push_array(lua_State *l, const struct bytes *items, uint32_t count)
+static void push_array(lua_State *l, const struct bytes *items, uint32_t count, struct bytes scope)
 {
     lua_createtable(l, (int)count, 0);
     for (uint32_t i = 0; i < count; i++) {
-        lua_pushlstring(l, (const char *)items[i].data, items[i].len);
+        struct bytes item = scope_remove(scope, items[i]);
+        lua_pushlstring(l, (const char *)item.data, item.len);
         lua_rawseti(l, -2, (lua_Integer)i + 1);
     }
 }
@@ -145,9 +147,9 @@ static void reply_failure(lua_State *l, const struct run *r)
 static void push_script(lua_State *l, const struct run *r)
 {
     script__push_globals(l);
-    push_array(l, r->keys, r->keys_count);
+    push_array(l, r->keys, r->keys_count, r->scope);
     lua_setfield(l, -2, "KEYS");
-    push_array(l, r->args, r->args_count);
+    push_array(l, r->args, r->args_count, BYTES_LIT(""));
     lua_setfield(l, -2, "ARGV");
     lua_pop(l, 1);
     script__of(l)->has_given = true;
@@ -174,8 +176,8 @@ static void push_function(lua_State *l, const struct run *r)
 {
     if (script__of(l)->has_given) forget_given(l);
     lua_rawgeti(l, LUA_REGISTRYINDEX, r->ref);
-    push_array(l, r->keys, r->keys_count);
-    push_array(l, r->args, r->args_count);
+    push_array(l, r->keys, r->keys_count, r->scope);
+    push_array(l, r->args, r->args_count, BYTES_LIT(""));
 }
 
 static int run_protected(lua_State *l)
@@ -314,9 +316,11 @@ bool script_says_no_writes(const struct request *rq)
 bool script__take_args(const struct exec *x, struct run *r, const char *not_a_number)
 {
     int64_t n;
+    uint32_t argc = x->argc;
+    r->scope = x->access & ACCESS_SCOPED ? x->argv[--argc] : BYTES_LIT("");
     if (!num_parse_i64(x->argv[2], &n)) {
         reply_error(x->reply, not_a_number);
-    } else if (n > (int64_t)x->argc - 3) {
+    } else if (n > (int64_t)argc - 3) {
         reply_error(x->reply, "ERR Number of keys can't be greater than number of args");
     } else if (n < 0) {
         reply_error(x->reply, "ERR Number of keys can't be negative");
@@ -324,7 +328,7 @@ bool script__take_args(const struct exec *x, struct run *r, const char *not_a_nu
         r->keys = x->argv + 3;
         r->keys_count = (uint32_t)n;
         r->args = r->keys + n;
-        r->args_count = x->argc - 3 - r->keys_count;
+        r->args_count = argc - 3 - r->keys_count;
         return true;
     }
     return false;

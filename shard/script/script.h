@@ -17,6 +17,8 @@ struct script_host {
     const struct cmd_spec *(*find_sub)(const struct cmd_spec *container, struct bytes name);
     /* NULL: it may run in this node; else the error. `wrote`: the script that calls it has. */
     const char *(*refuse)(const struct request *rq, bool wrote);
+    /* Before that, for a caller in a workspace: rewrites the request, or returns the error. */
+    const char *(*confine)(struct shard *s, struct bytes scope, struct request *rq);
     /* The same about a whole script, by what its flags say that it needs. NULL: all may run. */
     const char *(*refuse_script)(bool writes, bool fresh_data);
     bool (*allows)(

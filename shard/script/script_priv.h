@@ -121,6 +121,8 @@ struct run {
     struct reply *reply;
     const struct bytes *keys, *args;
     uint32_t keys_count, args_count;
+    struct bytes
+        scope; /* the prefix of the caller's workspace, which came as a last argument; empty: none */
     uint8_t db;
     bool one_slot; /* in cluster mode all its keys are of `slot` */
     uint16_t slot;

@@ -2,7 +2,7 @@
 """User-mode instructions of the server per command, counted by callgrind: the same figure on a loaded machine.
 Each is the difference of two runs with more and with fewer requests, so that start and end cancel out.
 
-    tests/bench/instructions.py [--shards N] [--pipeline 64] [--functions 15] [TEST…]
+    tests/bench/instructions.py [--shards N] [--pipeline 64] [--functions 15] [--workspace "TAGGED KEYS 1000000"] [TEST…]
 
 TEST: get set mset mget2 mget10 … (mgetN: of N random keys), or a row of bench.py by its name, as 'FCALL trivial p16'. MOON_BIN names the server, MOON_REFERENCE_BIN
 another one to compare with. The io is epoll, for what the kernel does for io_uring is not seen.
@@ -51,16 +51,23 @@ def words_of(test):
     return ["-t", test]
 
 
-def run(binary, ctl, shards, pipeline, test, requests):
+def bind_everybody(server, options):
+    workspace = server.bulk("WS", "CREATE", "bench", *options).decode()
+    server.must("ACL", "SETUSER", "default", f"workspace={workspace}")
+
+
+def run(binary, ctl, args, test, requests):
     """{function: instructions} of a server's life with so many requests."""
     with tempfile.TemporaryDirectory(prefix="moon-instructions-") as folder:
-        server = Counted(binary, folder, shards)
+        server = Counted(binary, folder, args.shards)
         server.start()
         try:
+            if args.workspace:
+                bind_everybody(server, args.workspace.split())
             bench(ctl, server, ["-t", "load"], "-P", "64", "-c", "4")
             for words in ROWS[test].before if test in ROWS else ():
                 server.must(*words)
-            bench(ctl, server, words_of(test), "-P", str(pipeline), "-c", "8", "-n", str(requests))
+            bench(ctl, server, words_of(test), "-P", str(args.pipeline), "-c", "8", "-n", str(requests))
         finally:
             server.stop()
         return functions(server.out)
@@ -78,7 +85,7 @@ def functions(path):
 
 def measure(binary, ctl, args, test):
     few, many = args.requests // 4, args.requests
-    a, b = (run(binary, ctl, args.shards, args.pipeline, test, n) for n in (few, many))
+    a, b = (run(binary, ctl, args, test, n) for n in (few, many))
     per = {name: (b.get(name, 0) - a.get(name, 0)) / (many - few) for name in set(a) | set(b)}
     total = per.pop("PROGRAM TOTALS")
     return total, sorted(per.items(), key=lambda item: -item[1])
@@ -91,6 +98,7 @@ def main():
     parser.add_argument("--pipeline", type=int, default=64)
     parser.add_argument("--requests", type=int, default=80_000)
     parser.add_argument("--functions", type=int, default=0, help="show the dearest of them")
+    parser.add_argument("--workspace", help="run inside one, made with these options of WS CREATE")
     args = parser.parse_args()
     if shutil.which("callgrind_annotate") is None:
         raise Failed("valgrind is needed: apt-get install valgrind")

@@ -1,0 +1,171 @@
+/* All keys of one workspace on one shard. Those of a TAGGED one lie in one slot; for a SPREAD one all slots are searched. */
+#include "engines/workspace/workspace.h"
+#include "shard/base/glob.h"
+#include "shard/exec/shard.h"
+
+#define DEL_UNIT_BYTES 48u /* in the log, beside the key */
+
+struct walk {
+    struct exec *x;
+    struct bytes scope;
+    uint8_t db;
+    void (*visit)(struct walk *w, const struct record *r);
+    int64_t unseen, found;
+    struct buf doomed; /* struct db_key, with names in scratch */
+    size_t log_bytes;
+    const struct record *drawn;
+};
+
+static struct walk walk_new(struct exec *x, void (*visit)(struct walk *w, const struct record *r))
+{
+    return (struct walk){.x = x,
+                         .scope = scope_of(x->argv[x->argc - 1]),
+                         .db = x->key.db,
+                         .visit = visit,
+                         .doomed.tag = MEM_EXEC};
+}
+
+static int64_t keys_here(const struct walk *w)
+{
+    return workspace_keys_in(workspace_find(w->x->shard, w->scope), w->db);
+}
+
+static void visit_if_inside(void *ctx, struct record *r)
+{
+    struct walk *w = ctx;
+    if (!scope_holds(w->scope, record_key(r))) return;
+    w->unseen--;
+    w->visit(w, r);
+}
+
+/* One bucket. Cursor 0 begins and ends. */
+static uint64_t step(struct walk *w, uint64_t cursor)
+{
+    if (!scope_is_tagged(w->scope)) return db_scan(w->x->ks, w->db, cursor, visit_if_inside, w);
+    uint16_t slot = slot_of_key(w->scope);
+    cursor =
+        db_scan(w->x->ks, w->db, db_scan_from_slot(slot) | (uint32_t)cursor, visit_if_inside, w);
+    return db_scan_slot(cursor) == slot ? cursor : 0;
+}
+
+static void walk_all(struct walk *w)
+{
+    uint64_t cursor = 0;
+    for (w->unseen = keys_here(w); w->unseen > 0 && (cursor = step(w, cursor)) != 0;)
+        continue;
+}
+
+/* ---- reading */
+
+void workspace_run_dbsize(struct exec *x)
+{
+    struct walk w = walk_new(x, NULL);
+    reply_i64(x->reply, keys_here(&w));
+}
+
+static void reply_if_matches(struct walk *w, const struct record *r)
+{
+    if (record_expired(r, w->x->now_ms) || !glob_match(w->x->argv[1], record_key(r), false)) return;
+    reply_bulk(w->x->reply, scope_strip(record_key(r)));
+    w->found++;
+}
+
+void workspace_run_keys(struct exec *x)
+{
+    struct walk w = walk_new(x, reply_if_matches);
+    struct reply_later later = reply_later(x->reply, '*');
+    walk_all(&w);
+    reply_later_done(x->reply, later, w.found);
+}
+
+static void draw(struct walk *w, const struct record *r)
+{
+    if (!record_expired(r, w->x->now_ms) && rng_below(w->x->rng, (uint64_t)++w->found) == 0)
+        w->drawn = r;
+}
+
+/* From the first bucket behind a random place that has one. */
+void workspace_run_randomkey(struct exec *x)
+{
+    struct walk w = walk_new(x, draw);
+    uint64_t cursor =
+        db_scan_from_slot((uint16_t)rng_below(x->rng, SLOT_COUNT)) | (uint32_t)rng_next(x->rng);
+    for (uint32_t ends = keys_here(&w) > 0 ? 2 : 0; ends > 0 && w.drawn == NULL;
+         ends -= cursor == 0)
+        cursor = step(&w, cursor);
+    if (w.drawn != NULL)
+        reply_bulk(x->reply, scope_strip(record_key(w.drawn)));
+    else
+        reply_null(x->reply);
+}
+
+/* ---- deleting: after the walk, since it merges buckets */
+
+static void doom(struct walk *w, const struct record *r)
+{
+    struct bytes name = record_key(r);
+    name.data = memcpy(arena_alloc(w->x->scratch, name.len), name.data, name.len);
+    struct db_key key = db_key(w->db, name);
+    buf_add(&w->doomed, &key, sizeof key);
+    w->log_bytes += name.len + DEL_UNIT_BYTES;
+}
+
+static void delete_doomed(const struct walk *w)
+{
+    const struct db_key *keys = (const void *)w->doomed.data;
+    for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++) {
+        struct change c;
+        exec_open_at(w->x, keys[i], &c);
+        if (c.e.record == NULL) continue;
+        exec_log(w->x, &c, OP_DEL, &keys[i].name, 1);
+        exec_delete(w->x, &c, NOTIFY_GENERIC, NULL);
+    }
+}
+
+static void flush(struct exec *x, uint32_t from, uint32_t until)
+{
+    if (x->argc > 3 ||
+        (x->argc == 3 && !bytes_is(x->argv[1], "SYNC") && !bytes_is(x->argv[1], "ASYNC"))) {
+        reply_error(x->reply, ERR_SYNTAX);
+        return;
+    }
+    struct walk w = walk_new(x, doom);
+    for (uint32_t db = from; db < until; db++) {
+        w.db = (uint8_t)db;
+        walk_all(&w);
+    }
+    if (exec_reserve(x, w.log_bytes)) {
+        exec_log_group_begin(x);
+        delete_doomed(&w);
+        exec_log_group_end(x);
+        reply_ok(x->reply);
+    }
+    buf_free(&w.doomed);
+}
+
+void workspace_run_flushdb(struct exec *x)
+{
+    flush(x, x->key.db, x->key.db + 1u);
+}
+
+void workspace_run_flushall(struct exec *x)
+{
+    flush(x, 0, x->databases);
+}
+
+bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
+{
+    struct walk w = {
+        .x = x, .scope = scope_bytes(&ws->def.scope), .visit = doom, .doomed.tag = MEM_EXEC};
+    for (uint32_t db = 0; db < ws->databases && buckets > 0; db++) {
+        if (workspace_keys_in(ws, db) == 0) continue;
+        w.db = (uint8_t)db;
+        do
+            ws->purge_cursor = step(&w, ws->purge_cursor);
+        while (--buckets > 0 && ws->purge_cursor != 0);
+    }
+    bool has_room = w.log_bytes == 0 || exec_try_reserve(x, w.log_bytes);
+    if (has_room) delete_doomed(&w);
+    buf_free(&w.doomed);
+    return has_room && buckets == 0;
+}

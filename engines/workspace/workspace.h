@@ -1,0 +1,84 @@
+/* engines/workspace/workspace.h: the catalog of workspaces. All of it is for the thread that works on the shard. */
+#ifndef MOON_WORKSPACE_WORKSPACE_H
+#define MOON_WORKSPACE_WORKSPACE_H
+
+#include <stdatomic.h>
+
+#include "shard/base/scope.h"
+#include "shard/base/sha256.h"
+#include "shard/engine.h"
+
+#define WORKSPACE_NAME_MAX 64u
+#define WORKSPACE_TOKEN_MAX 1024u
+#define WORKSPACE_BAD_ID "ERR invalid workspace ID format"
+
+enum workspace_quota { QUOTA_KEYS, QUOTA_BYTES, QUOTA_OPS, QUOTAS };
+
+struct workspace_definition {
+    struct scope scope; /* len 0: no ID was given */
+    bool spread, has_token;
+    uint8_t name_len;
+    char name[WORKSPACE_NAME_MAX];
+    char token_hash[SHA256_TEXT];
+    int64_t quota[QUOTAS]; /* 0: none */
+};
+
+struct workspace_totals { /* shared by all shards of the node */
+    struct scope scope;
+    uint32_t references;
+    _Atomic int64_t keys, bytes, refusals;
+    _Atomic uint64_t ops_until_ns; /* the operations so far have used the quota up to this time */
+};
+
+struct workspace_usage {
+    int64_t keys, bytes;
+};
+
+enum workspace_state {
+    WORKSPACE_UNDEFINED, /* only keys with its prefix are known */
+    WORKSPACE_ACTIVE,
+    WORKSPACE_DROPPED,
+};
+
+struct workspace { /* on one shard */
+    struct workspace_definition def;
+    enum workspace_state state;
+    struct workspace_totals *totals;
+    struct workspace_usage *usage; /* by database */
+    uint32_t databases;
+    uint32_t empty_s; /* not active and without keys for so long */
+    uint64_t purge_cursor;
+};
+
+extern const struct engine workspace_engine;
+struct shard;
+
+/* ---- catalog.c. Pointers are good until the end of the pass. */
+struct workspace *workspace_find(const struct shard *s, struct bytes scope); /* NULL: unknown */
+struct workspace *workspace_active(const struct shard *s, struct bytes scope);
+struct workspace *workspace_at(const struct shard *s, uint32_t i); /* oldest first; then NULL */
+/* Logs and applies a definition, ACTIVE or DROPPED, in a command that runs on every shard. */
+void workspace_put(struct exec *x, const struct workspace_definition *def,
+                   enum workspace_state state);
+/* Once a second: forgets workspaces that are long gone. True: some are not active. */
+bool workspaces_sweep(const struct shard *s);
+
+/* ---- definition.c. Parsers return NULL or the error. */
+const char *workspace_parse(const struct bytes *argv, uint32_t argc,
+                            struct workspace_definition *out);
+const char *workspace_parse_quota(struct bytes kind, struct bytes value,
+                                  struct workspace_definition *def);
+bool workspace_token_fits(const struct workspace_definition *def, struct bytes token);
+
+/* ---- usage.c */
+int64_t workspace_keys_in(const struct workspace *ws,
+                          uint32_t db);              /* on this shard; ws may be NULL */
+void workspaces_forget_usage(const struct shard *s); /* all keys went, and no engine was told */
+
+/* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
+cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flushdb,
+    workspace_run_flushall;
+/* Deletes the keys of a dropped workspace that it finds in so many buckets. True: call again. */
+bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);
+
+#endif

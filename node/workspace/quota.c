@@ -1,0 +1,123 @@
+/* Keys and bytes are checked where the command runs, which alone knows whether a key is new; operations where it arrives. */
+#include "node/commands.h"
+#include "node/workspace/workspace_priv.h"
+#include "shard/exec/job.h"
+
+#define SECOND_NS UINT64_C(1000000000)
+
+/* A token bucket of one second, kept as the time up to which it is used. */
+bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
+{
+    uint64_t cost_ns = SECOND_NS / (uint64_t)ws->def.quota[QUOTA_OPS];
+    uint64_t until_ns = ws->totals->ops_until_ns, next_ns;
+    do {
+        next_ns = (until_ns > now_ns ? until_ns : now_ns) + cost_ns;
+        if (next_ns > now_ns + SECOND_NS) {
+            ws->totals->refusals++;
+            return false;
+        }
+    } while (!atomic_compare_exchange_weak(&ws->totals->ops_until_ns, &until_ns, next_ns));
+    return true;
+}
+
+/* ---- keys and bytes */
+
+/* COPY may make its key in another database. */
+static uint8_t target_db(const struct exec *x)
+{
+    uint64_t db = x->key.db, named;
+    for (uint32_t i = 3; strcmp(x->spec->name, "COPY") == 0 && i + 1 < x->argc; i++)
+        if (bytes_is(x->argv[i], "DB") && num_parse_u64(x->argv[i + 1], &named) &&
+            named < x->databases)
+            db = named;
+    return (uint8_t)db;
+}
+
+static void look_at_key(struct exec *x, uint32_t arg, uint32_t flags,
+                        struct workspace_usage *growth)
+{
+    flags = spec_call_key_flags(x->spec, flags, x->argv, x->argc);
+    if (!(flags & (KEY_INSERT | KEY_UPDATE))) return;
+    struct db_key key = exec_key_db(x, x->argv[arg], target_db(x));
+    const struct record *r = exec_peek(x, &key);
+    if (r == NULL)
+        growth->keys++;
+    else if (flags & KEY_OW)
+        growth->bytes -= (int64_t)value_bytes(r);
+}
+
+/* Counts the keys that it would make, and takes off the values that it would replace. */
+static void look_at_keys(struct exec *x, uint32_t *at, struct workspace_usage *growth)
+{
+    const struct cmd_spec *spec = x->spec;
+    growth->keys = 0;
+    if (spec->find_keys != NULL) {
+        for (uint32_t n = spec->find_keys(x->argv, x->argc, at); n-- > 0;)
+            look_at_key(x, at[n], spec_found_key(spec, n).flags, growth);
+        return;
+    }
+    for (uint32_t i = 0; i < spec_key_specs(spec); i++) {
+        const struct cmd_key_spec k = spec_key_spec_at(spec, i);
+        const struct cmd_spec one = {.key_specs = &k, .key_specs_count = 1};
+        for (uint32_t n = spec_key_positions(&one, x->argv, x->argc, at); n-- > 0;)
+            look_at_key(x, at[n], k.flags, growth);
+    }
+}
+
+/* SETRANGE and SETBIT make a long string of short arguments. */
+static int64_t padding_of(struct exec *x)
+{
+    int64_t offset;
+    if (x->argc != 4) return 0;
+    bool bits = strcmp(x->spec->name, "SETBIT") == 0;
+    if ((!bits && x->spec->opcode != OP_SETRANGE) || !num_parse_i64(x->argv[2], &offset) ||
+        offset < 0 || offset > INT64_MAX / 2)
+        return 0;
+    const struct record *r = exec_peek(x, &x->key);
+    int64_t padding = (bits ? offset / 8 : offset) - (r != NULL ? (int64_t)value_bytes(r) : 0);
+    return padding > 0 ? padding : 0;
+}
+
+/* QUOTAS: none. */
+static enum workspace_quota exceeded(const struct workspace *ws, struct workspace_usage growth)
+{
+    const int64_t *quota = ws->def.quota;
+    if (quota[QUOTA_KEYS] > 0 && growth.keys > 0 &&
+        ws->totals->keys + growth.keys > quota[QUOTA_KEYS])
+        return QUOTA_KEYS;
+    if (quota[QUOTA_BYTES] > 0 && growth.bytes > 0 &&
+        ws->totals->bytes + growth.bytes > quota[QUOTA_BYTES])
+        return QUOTA_BYTES;
+    return QUOTAS;
+}
+
+/* False: the refusal was replied. */
+static bool fits(struct exec *x)
+{
+    uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
+    struct workspace_usage growth = {.keys = spec_key_positions(x->spec, x->argv, x->argc, at),
+                                     .bytes = padding_of(x)};
+    const struct workspace *ws =
+        growth.keys > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
+    for (uint32_t i = 1; i < x->argc; i++)
+        growth.bytes += (int64_t)x->argv[i].len;
+    if (ws == NULL || exceeded(ws, growth) == QUOTAS) return true; /* even if all keys are new */
+    look_at_keys(x, at, &growth);
+    enum workspace_quota quota = exceeded(ws, growth);
+    if (quota == QUOTAS) return true;
+    ws->totals->refusals++;
+    reply_errorf(x->reply,
+                 "ERR workspace quota of %lld %s exceeded. Delete data, or have it raised with WS "
+                 "QUOTA id %s n",
+                 (long long)ws->def.quota[quota], quota == QUOTA_KEYS ? "keys" : "bytes",
+                 quota == QUOTA_KEYS ? "KEYS" : "BYTES");
+    return false;
+}
+
+void workspace__run_within_quota(struct exec *x)
+{
+    x->spec = commands_by_id(x->spec->id);
+    bool is_under_way =
+        x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
+    if (is_under_way || fits(x)) x->spec->run(x);
+}

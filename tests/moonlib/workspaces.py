@@ -1,0 +1,36 @@
+"""Workspaces and connections bound to them."""
+MODES = ["TAGGED", "SPREAD"]
+
+
+class Workspace:
+    def __init__(self, server, *options, token=None):
+        self.server, self.admin, self.token = server, server.client(resp=3, timeout=60), [token] if token else []
+        self.id = self.admin.call("WS", "CREATE", "tenant", *options, *(["TOKEN", token] if token else []))
+        self.prefix = self.info()["prefix"]
+
+    def client(self, server=None, resp=2):
+        client = (server or self.server).client(resp=resp, timeout=60)
+        assert client.call("WS", "AUTH", self.id, *self.token) == b"OK"
+        return client
+
+    def info(self, server=None):
+        admin = server.client(resp=3, timeout=60) if server else self.admin
+        return {name.decode(): value for name, value in admin.call("WS", "INFO", self.id).items()}
+
+    def quota(self, *words):
+        assert self.admin.call("WS", "QUOTA", self.id, *words) == b"OK"
+
+
+def refusal(client, *command):
+    raw = client.call_raw(*command)
+    assert raw.startswith(b"-"), (command, raw)
+    return raw[1:].decode().strip()
+
+
+def scan(client, *options):
+    cursor, keys = b"0", set()
+    while True:
+        cursor, found = client.call("SCAN", cursor, *options)
+        keys.update(found)
+        if cursor == b"0":
+            return keys
