@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "engines/temporal/temporal.h"
 #include "node/admin/pause.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
@@ -298,10 +299,12 @@ static enum rc begin_walks(struct worker *leader)
     for (uint32_t i = 0; i < node.shards; i++) {
         snap_dump_init(&run.out[i], now_ms);
         run.out[i].out.wants = is_data;
+        run.out[i].out.engine_unit = dump_unit_write;
     }
+    bool keeps_expired = run.sink != NULL || temporal_is_on(&leader->shard);
     if (run.sink != NULL) run.sink->begin(&run.libraries, run.out);
     for (uint32_t i = 0; i < node.shards; i++)
-        snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, run.sink != NULL ? 0 : now_ms);
+        snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, keeps_expired ? 0 : now_ms);
     /* Without a thread there is nobody to write, nor to end it. */
     int err = pthread_create(&thread, NULL, run.sink != NULL ? write_to_sink : write_file, NULL);
     assert(err == 0);

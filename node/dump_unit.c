@@ -21,11 +21,12 @@ void dump_unit_write(void *out, uint8_t engine, const struct engine_unit *u)
         add_u32(&field, (uint32_t)u->args[i].len);
         buf_add_bytes(&field, u->args[i]);
     }
+    if (u->slot != ENGINE_SLOT_ALL) buf_add(&field, &u->slot, sizeof u->slot);
     rdb_save_about(out, DUMP_UNIT, buf_bytes(&field));
     buf_free(&field);
 }
 
-static bool read_args(struct bytes rest, struct bytes *args, uint32_t argc)
+static bool read_args(struct bytes rest, struct bytes *args, uint32_t argc, uint16_t *slot)
 {
     for (uint32_t i = 0; i < argc; i++) {
         uint32_t len;
@@ -36,7 +37,9 @@ static bool read_args(struct bytes rest, struct bytes *args, uint32_t argc)
         args[i] = bytes_view(rest.data, len);
         rest = bytes_view(rest.data + len, rest.len - len);
     }
-    return rest.len == 0;
+    if (rest.len != sizeof *slot) return rest.len == 0;
+    memcpy(slot, rest.data, sizeof *slot);
+    return *slot < SLOT_COUNT;
 }
 
 bool dump_unit_read(struct bytes field, struct journal_unit *u, struct bytes **args_out)
@@ -49,7 +52,8 @@ bool dump_unit_read(struct bytes field, struct journal_unit *u, struct bytes **a
     memcpy(&argc, field.data + 6, sizeof argc);
     if (argc > field.len / sizeof argc) return false;
     struct bytes *args = mem_alloc(MEM_NODE, argc * sizeof *args + 1);
-    if (read_args(bytes_view(field.data + HEAD_BYTES, field.len - HEAD_BYTES), args, argc)) {
+    if (read_args(bytes_view(field.data + HEAD_BYTES, field.len - HEAD_BYTES), args, argc,
+                  &u->slot)) {
         u->args = args;
         u->argc = argc;
         *args_out = args;

@@ -1,9 +1,9 @@
 /* node/dump_unit.h: what engines keep beside the keys, in a dump: as units of their logs, one in each field about the file that has
  * this name:
  *
- *   engine u8 | db u8 | kind u32 | count u32 | { length u32, bytes } …
+ *   engine u8 | db u8 | kind u32 | count u32 | { length u32, bytes } … | [slot u16]
  *
- * They are about all slots. Redis passes over them. */
+ * Without a slot they are about all slots. Redis passes over them. */
 #ifndef MOON_NODE_DUMP_UNIT_H
 #define MOON_NODE_DUMP_UNIT_H
 

@@ -15,6 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "engines/temporal/temporal.h"
 #include "node/checkpoint.h"
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
@@ -347,6 +348,7 @@ static void follow(struct worker *w, struct loading *l)
     report(ok);
     if (!import_follow(w)) return;
     if (!await(w, NODE_SERVES)) return;
+    temporal_start(&w->shard);
     shard_start_upkeep(&w->shard); /* commands of another log may need what expired meanwhile */
     accept_clients(l);
     report(!l->failed);

@@ -2,7 +2,7 @@
  * with a log is known before anything is forgotten. */
 #include "node/log_reload.h"
 
-#include "engines/workspace/workspace.h"
+#include "engines/temporal/temporal.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
@@ -10,6 +10,7 @@
 #include "node/worker.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
+#include "shard/exec/replay.h"
 #include "shard/script/script.h"
 
 #define TRIES_MAX 100000u
@@ -35,10 +36,10 @@ static enum rc replay(struct shard *s, struct journal_set *set)
 static enum rc reload_shard(struct shard *s, struct journal_set *set)
 {
     struct slab *own = slab_use(s->slab);
-    for (uint32_t db = 0; db < DATABASES_MAX; db++)
-        shard_free_garbage(s, db_detach(s->ks, (uint8_t)db));
-    workspaces_forget_usage(s);
-    enum rc rc = replay(s, set);
+    const struct journal_unit flush = {.opcode = OP_FLUSHALL, .slot = JOURNAL_SLOT_ALL, .logs = 1};
+    temporal_reset(s);
+    enum rc rc = shard_run_unit(s, flush) ? replay(s, set) : RC_CORRUPT; /* engines hear of it */
+    temporal_start(s);
     (void)slab_use(own);
     return rc;
 }

@@ -1,6 +1,6 @@
 /* shard/engine.h: the plug for engines: search, graph, queue, and whoever else follows the changes of keys (change
  * capture, snapshots). One static const table per engine, one state per shard, used only by the thread that works on
- * that shard. An engine never sees another engine, a connection, a node, a file or a clock: it asks its host.
+ * that shard. An engine never sees a connection, a node, a file or a clock: it asks its host.
  *
  *     struct engine_state { struct engine_host *host; … };
  *     static struct engine_state *open(struct engine_host *host) { …; engine_listen(host, true); … }
@@ -26,7 +26,6 @@ struct exec;
 struct engine_host;  /* its shard, as one engine sees it: exec/engine.c */
 struct engine_state; /* what an engine keeps for a shard: its own */
 struct snap_out;     /* to come, with snapshots */
-struct snap_in;
 
 enum engine_why {
     ENGINE_WRITTEN, /* the value or its expiry is another one, or the key is new */
@@ -116,6 +115,10 @@ struct engine {
     /* A checkpoint begins, after which the log before it goes: says again what `apply` has to know and no key tells. Little:
      * all shards wait. */
     void (*restate)(const struct engine_state *e, engine_put *put, void *to);
+    /* For state that is too large for `restate`. `freeze` marks the moment of a checkpoint, dump or full sync, or (off) gives it
+     * up. `save` says a few units of that moment, each about one slot; true: call again. */
+    void (*freeze)(struct engine_state *e, bool on);
+    bool (*save)(struct engine_state *e, engine_put *put, void *to);
     /* The node is about to become a copy of another: forgets all that `restate` would say, and logs that it did. */
     void (*clear)(struct engine_state *e);
     /* A slice of what engine_wake() asked for; true: call again. */
@@ -133,9 +136,6 @@ struct engine {
     /* Declared so that engines and their callers can be written at the same time; nobody calls them yet. */
     size_t (*shrink)(struct engine_state *e,
                      size_t bytes); /* eviction: frees so much, returns what it freed */
-    bool (*save)(struct engine_state *e, struct snap_out *to,
-                 uint32_t budget_us); /* snapshots; true: call again */
-    enum rc (*load)(struct engine_state *e, struct snap_in *from);
     bool (*slot_save)(struct engine_state *e, uint16_t slot, struct snap_out *to,
                       uint32_t budget_us); /* migration */
     void (*slot_drop)(struct engine_state *e, uint16_t slot);

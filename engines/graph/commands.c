@@ -60,10 +60,10 @@ static const struct cmd_spec rows[] = {
      .syntax = "key query [TIMEOUT milliseconds]"},
     {.name = "GRAPH.QUERY", .run = graph__run_query, .arity = -3, WRITES, JOB(1),
      .complexity = "Depends on the query.", .summary = "Runs a Cypher query.",
-     .syntax = "key query [TIMEOUT milliseconds] [VERSION version] [--compact]"},
+     .syntax = "key query [TIMEOUT milliseconds] [VERSION version] [VALID_AT unix-time-milliseconds] [AS_OF unix-time-milliseconds] [--compact]"},
     {.name = "GRAPH.RO_QUERY", .run = graph__run_query, .arity = -3, READS, JOB(1),
      .complexity = "Depends on the query.", .summary = "Runs a Cypher query that only reads.",
-     .syntax = "key query [TIMEOUT milliseconds] [VERSION version] [--compact]"},
+     .syntax = "key query [TIMEOUT milliseconds] [VERSION version] [VALID_AT unix-time-milliseconds] [AS_OF unix-time-milliseconds] [--compact]"},
     {.name = "GRAPH.SETPROP", .run = graph__run_setprop, .arity = -6, WRITES, JOB(1),
      .complexity = "O(log N), N the nodes and edges", .summary = "Sets properties of a node or an edge.",
      .syntax = "key <NODE | EDGE> id property value [property value ...]"},
@@ -72,6 +72,9 @@ static const struct cmd_spec rows[] = {
     {.name = "GRAPH.VSEARCH", .run = graph__run_vsearch, .arity = -6, READS, JOB(1),
      .complexity = "O(N), N the edges walked", .summary = "Returns the nodes near a node whose vectors are most similar to one.",
      .syntax = "key start hops count vector [FIELD field] [TYPE type] [DIRECTION <IN | OUT | BOTH>]"},
+    {.name = "TEMPORAL.INVALIDATE", .run = graph__run_invalidate, .arity = -4, WRITES, JOB(3),
+     .complexity = "O(log N), N the nodes and edges", .summary = "Ends the valid time of a node or an edge.",
+     .syntax = "id <NODE | EDGE> key [AT unix-time-milliseconds]"},
 };
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};

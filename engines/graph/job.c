@@ -5,6 +5,8 @@
  * one whose key was deleted or replaced. A reader keeps its version whatever happens to the key. */
 #include "engines/graph/job.h"
 
+#include "engines/graph/store/valid.h"
+#include "engines/temporal/temporal.h"
 #include "shard/base/clock.h"
 
 #define FIRST_SLICE_US 250u
@@ -130,6 +132,7 @@ static void release(struct exec_job *deferred)
 {
     struct gjob *j = (struct gjob *)deferred;
     end_attempt(j);
+    if (j->past != NULL) gjob_drop_graph(j->engine, j->past);
     mem_free(MEM_EXEC, j, j->bytes);
 }
 
@@ -173,7 +176,10 @@ static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value
                     ? may_write
                     : gquery_writes(j->query) && j->request.options.mode != GQUERY_EXPLAIN;
     j->is_new = v == NULL;
-    if (j->writes && !may_write) {
+    if (j->writes && (j->request.has_valid_at || j->request.has_as_of)) {
+        fail(j, "ERR VALID_AT and AS_OF are for queries that only read; a write sets the "
+                "properties valid_from and valid_to");
+    } else if (j->writes && !may_write) {
         fail(j, "ERR graph.RO_QUERY is to be executed only on read-only queries: use GRAPH.QUERY");
     } else if (v == NULL && !j->request.creates) {
         fail(j, ERR_NO_GRAPH);
@@ -181,6 +187,8 @@ static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value
         j->graph = v == NULL ? graph_new() : v->graph;
         if (v != NULL) graph_retain(j->graph);
         j->txn = gquery_context(j->query)->txn = graph_begin(j->graph, j->writes);
+        if (j->request.has_valid_at)
+            graph_show_valid_at(gquery_context(j->query), j->request.valid_at_ms);
         j->state = GQUERY_SUSPENDED;
     }
 }
@@ -229,6 +237,8 @@ static void answer(struct exec *x, struct gjob *j, struct graph_value *v)
 static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool first_run)
 {
     uint32_t budget_us = exec_may_defer(x) ? FIRST_SLICE_US : 0;
+    struct graph_value past = {.graph = j->past};
+    if (j->past != NULL) v = &past;
     if (first_run) j->state = gquery_step(j->query, budget_us);
     if (was_overtaken(j, v)) {
         end_attempt(j);
@@ -243,15 +253,34 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
     return j->state == GQUERY_DONE || j->state == GQUERY_FAILED;
 }
 
+/* With a reference. NULL: the error was replied. */
+static struct graph *read_past(struct exec *x, int64_t at_ms)
+{
+    struct record *r;
+    struct graph *g = NULL;
+    if (!temporal_read(x, x->argv[1], at_ms, &r)) return NULL;
+    if (r != NULL && record_type(r) == graph_type.id)
+        graph_retain(g = graph_of(engine_value_of(r)));
+    else
+        reply_error(x->reply, r == NULL ? ERR_NO_GRAPH : ERR_WRONGTYPE);
+    if (r != NULL) exec_free_record(x, r);
+    return g;
+}
+
 void gjob_run(struct exec *x, const struct gjob_request *request)
 {
     struct gjob *j = (struct gjob *)exec_deferred(x);
-    struct engine_value *value;
+    struct engine_value *value = NULL;
     bool first_run = j == NULL;
-    if (!engine_key_read(x, x->argv[x->spec->keys.first], &graph_type, &value)) return;
+    if (!request->has_as_of &&
+        !engine_key_read(x, x->argv[x->spec->keys.first], &graph_type, &value))
+        return;
     if (first_run) j = job_try_new(x, request);
     if (j == NULL) {
         exec_reply_nomem(x);
+    } else if (first_run && request->has_as_of &&
+               (j->past = read_past(x, request->as_of_ms)) == NULL) {
+        release(&j->deferred);
     } else if (advance(x, j, (struct graph_value *)value, first_run)) {
         answer(x, j, (struct graph_value *)value);
         if (first_run) release(&j->deferred);

@@ -33,6 +33,8 @@ struct gjob_request {
         options;  /* mode, flags, `row` (given the job), timeout (0: the default) */
     bool creates; /* a missing graph; else that is an error */
     bool compact, iso_times;
+    bool has_valid_at, has_as_of;
+    int64_t valid_at_ms, as_of_ms;
 };
 struct gjob {
     struct exec_job deferred; /* first */
@@ -42,6 +44,7 @@ struct gjob {
     struct gquery *query;
     enum gquery_state state;
     struct graph *graph; /* with a reference, from the begin of the transaction */
+    struct graph *past;  /* AS_OF: what is read in place of the key, with a reference */
     struct graph_txn *txn;
     bool writes, is_new; /* is_new: the graph gets its key at the commit */
     struct greply out;

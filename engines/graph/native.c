@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/graph/job.h"
+#include "engines/graph/store/valid.h"
 
 /* A float needs its point, so that "007" and "12e4" stay the strings they are. */
 static struct gvalue guess_value(struct bytes text)
@@ -92,6 +93,25 @@ static bool set_property(struct gargs *a, struct greply *out)
     return set_properties(a, gargs_existing(a, take_is_edge(a)));
 }
 
+/* id NODE|EDGE key [AT ms] */
+static bool invalidate(struct gargs *a, struct greply *out)
+{
+    bool edge = bytes_is(a->argv[2], "EDGE");
+    uint64_t id;
+    if (!num_parse_u64(a->argv[1], &id))
+        return gctx_fail(a->c, "ERR invalid entity_id (must be u64)");
+    if (!edge && !bytes_is(a->argv[2], "NODE"))
+        return gctx_fail(a->c, "ERR entity kind must be NODE or EDGE");
+    int64_t at_ms = gargs_take(a, "AT") ? gargs_integer(a, "the time", INT64_MIN, INT64_MAX)
+                                        : a->c->now_us / 1000;
+    struct gvalue entity = edge ? gv_edge((uint32_t)id) : gv_node((uint32_t)id);
+    if (!gargs_end(a)) return false;
+    if (id > UINT32_MAX || !graph_exists(a->c->txn, entity))
+        return gctx_fail(a->c, "ERR entity not found in graph");
+    reply_ok(&out->r);
+    return graph_invalidate(a->c, entity, at_ms);
+}
+
 static bool change_constraint(struct gargs *a, struct greply *out)
 {
     bool create = bytes_is(a->argv[1], "CREATE");
@@ -137,6 +157,11 @@ void graph__run_del(struct exec *x)
 void graph__run_setprop(struct exec *x)
 {
     gjob_run(x, &(struct gjob_request){.native = set_property});
+}
+
+void graph__run_invalidate(struct exec *x)
+{
+    gjob_run(x, &(struct gjob_request){.native = invalidate});
 }
 
 void graph__run_constraint(struct exec *x)

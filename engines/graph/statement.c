@@ -1,5 +1,6 @@
 /* GRAPH.QUERY, RO_QUERY, EXPLAIN and PROFILE: their options and the frame of their replies. */
 #include "engines/graph/job.h"
+#include "engines/temporal/temporal.h"
 
 #define COLUMN_SCALAR 1 /* the only kind of column in a compact header */
 
@@ -118,12 +119,21 @@ static void run_statement(struct exec *x, enum gquery_mode mode)
             request.options.no_optimizer = true;
         } else if (bytes_is(word, "TIMEOUT") && i + 1 < x->argc) {
             if (!gjob_arg_timeout(x, ++i, &request)) return;
+        } else if (bytes_is(word, "VALID_AT") && i + 1 < x->argc) {
+            request.has_valid_at = true;
+            if (!exec_arg_range(x, ++i, INT64_MIN, INT64_MAX,
+                                "ERR VALID_AT takes a Unix time in milliseconds",
+                                &request.valid_at_ms))
+                return;
+        } else if (bytes_is(word, "AS_OF") && i + 1 < x->argc) {
+            request.has_as_of = true;
+            if (!exec_arg_range(x, ++i, 0, INT64_MAX, ERR_AS_OF, &request.as_of_ms)) return;
         } else if (bytes_is(word, "VERSION") && i + 1 < x->argc) {
             if (!check_version(x, ++i)) return;
         } else {
             reply_errorf(x->reply,
                          "ERR unknown or incomplete option '%.*s': the query is one argument, in "
-                         "quotes; TIMEOUT ms and --compact may follow it",
+                         "quotes; TIMEOUT ms, VALID_AT ms, AS_OF ms and --compact may follow it",
                          GARGS_SHOWN(word));
             return;
         }

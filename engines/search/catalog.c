@@ -3,6 +3,7 @@
  * Each change has a number, one more than the last, and is a unit in the log of every shard, all of one transaction: a crash
  * leaves all of them or none (docs/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
  * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
+#include "engines/search/past.h"
 #include "engines/search/search.h"
 #include "engines/search/units.h"
 
@@ -62,6 +63,7 @@ static void set_alias(struct engine_state *e, uint8_t db, struct bytes name, str
 
 static void drop(struct engine_state *e, struct index *ix)
 {
+    past_drop_views(e, ix);
     ix->dropped = true;
     ix->next = e->dropped;
     e->dropped = ix;
@@ -119,14 +121,9 @@ static void define(struct engine_state *e, struct definition *def)
 
 void catalog_restart(struct engine_state *e, struct index **link)
 {
-    const struct definition *def = (*link)->def;
-    struct buf why;
-    buf_init(&why, MEM_ENGINE);
-    struct definition *same = definition_new(def->db, def->version, def->argv, def->argc, &why);
-    assert(same != NULL);
+    struct definition *same = definition_copy((*link)->def);
     same->skips_scan = false;
     enter(e, link, same);
-    buf_free(&why);
 }
 
 void catalog_free(struct engine_state *e)
@@ -316,7 +313,10 @@ static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
         buf_add_byte(&why, 0);
         reply_error(x->reply, (const char *)why.data);
     } else {
+        exec_log_group_begin(x);
         log_change(e, UNIT_DEFINE, def->db, def->argv, def->argc);
+        past_retain(x, def, true);
+        exec_log_group_end(x);
         define(e, def);
         listen(e);
         reply_ok(x->reply);
@@ -409,6 +409,7 @@ void search__run_drop(struct exec *x)
     exec_log_group_begin(x);
     if (!deletes || delete_keys(x, ix)) {
         log_change(e, UNIT_DROP, ix->def->db, &ix->def->name, 1);
+        past_retain(x, ix->def, false);
         drop_index(e, ix->def->db, ix->def->name);
         listen(e);
         reply_ok(x->reply);

@@ -2,6 +2,7 @@
 
 #include <math.h>
 
+#include "engines/temporal/temporal.h"
 #include "shard/base/limits.h"
 
 #define DIM_MAX 32768u
@@ -305,6 +306,16 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
 static const char *const unsupported[] = {"LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD",
                                           "TEMPORARY", "INDEXALL"};
 
+static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
+{
+    struct bytes ms;
+    if (args_word(a, "RETAIN") && args_take(a, &ms) && num_parse_i64(ms, &d->retain_ms) &&
+        d->retain_ms > 0 && d->retain_ms <= TEMPORAL_RETAIN_MS_MAX)
+        return true;
+    buf_addf(why, "ERR write TEMPORAL RETAIN milliseconds, from 1 ms to 100 years");
+    return false;
+}
+
 static bool read_option(struct definition *d, struct args *a, struct buf *why)
 {
     static const struct flag flags[] = {
@@ -321,6 +332,7 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
                                               : "Invalid rule type: only HASH is supported");
         return false;
     }
+    if (args_word(a, "TEMPORAL")) return read_temporal(d, a, why);
     if (args_word(a, "PREFIX"))
         return (args_list(a, &d->prefixes) && d->prefixes.count > 0) || wrong_option(why, "PREFIX");
     if (args_word(a, "STOPWORDS")) {
@@ -374,6 +386,11 @@ static bool read_all(struct definition *d, struct buf *why)
         }
         if (!read_option(d, &a, why)) return false;
     }
+    if (d->skips_scan && d->retain_ms > 0) {
+        buf_addf(why,
+                 "ERR a TEMPORAL index covers all keys of its prefixes: leave out SKIPINITIALSCAN");
+        return false;
+    }
     if (!text_knows_language(d->language)) {
         buf_addf(why, "Invalid language");
         return false;
@@ -424,6 +441,15 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     if (read_all(d, why)) return d;
     definition_free(d);
     return NULL;
+}
+
+struct definition *definition_copy(const struct definition *d)
+{
+    struct buf why = {.tag = MEM_ENGINE};
+    struct definition *copy = definition_new(d->db, d->version, d->argv, d->argc, &why);
+    assert(copy != NULL);
+    buf_free(&why);
+    return copy;
 }
 
 void definition_free(struct definition *d)

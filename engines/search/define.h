@@ -39,6 +39,7 @@ struct definition {
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
     struct bytes language;
     double score, k1, b;
+    int64_t retain_ms; /* TEMPORAL RETAIN; 0: it keeps no history */
     /* FILTER: which hashes are documents. Names: of fields in the hash; `__key` is the key's. */
     struct bytes filter_text;
     struct expr *filter;
@@ -56,6 +57,7 @@ struct definition {
 /* argv[0] is the name; all is copied. NULL: `why` says what is wrong with it, as an error reply does. */
 MUST_CHECK struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
                                              uint32_t argc, struct buf *why);
+struct definition *definition_copy(const struct definition *d);
 void definition_free(struct definition *d);
 size_t definition_bytes(const struct definition *d);
 /* By the name that queries use. NULL: there is none. */

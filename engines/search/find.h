@@ -21,6 +21,8 @@ struct find {
     struct bytes index, text;
     bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
     bool has_return, in_order, has_slop, has_sparse, descending;
+    bool has_as_of;
+    int64_t as_of_ms;
     int32_t slop;
     uint32_t offset, count; /* LIMIT */
     struct bytes sort_by;   /* len 0: by score */

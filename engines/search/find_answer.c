@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/find.h"
+#include "engines/search/past.h"
 #include "shard/types/hash.h"
 
 #define LOADS_AT_ONCE 64u /* between two looks at the clock */
@@ -13,6 +14,7 @@ struct work { /* of a shard for one question */
     struct asked asked;
     struct find find;
     struct query query;
+    struct view *view; /* of AS_OF */
     struct buf why;
 };
 
@@ -34,8 +36,17 @@ static struct index *index_of(struct engine_state *e, struct work *w)
     return ix;
 }
 
+/* The index to search. NULL without an error: its view is not ready, call again. */
+static struct index *index_to_search(struct engine_state *e, struct work *w, uint64_t until)
+{
+    struct index *ix = index_of(e, w);
+    if (ix == NULL || !w->find.has_as_of) return ix;
+    return past_prepare(e, ix, w->find.as_of_ms, &w->view, until, &w->why);
+}
+
 static void end(struct work *w, struct buf *out)
 {
+    past_release(w->view);
     if (w->why.len > 0) {
         buf_add_byte(&w->why, 0);
         answer_error(out, (const char *)w->why.data);
@@ -60,14 +71,18 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     if (c == NULL) {
         a->job = c = mem_zalloc(MEM_ENGINE, sizeof *c);
         ok = begin(&c->w, a);
-        c->end_ns = until + c->w.find.timeout_ms * UINT64_C(1000000);
         buf_add_byte(a->out, '+');
     }
+    if (c->end_ns == 0) c->end_ns = until + c->w.find.timeout_ms * UINT64_C(1000000);
     if (ok && (a->cancelled || (c->w.find.timeout_ms > 0 && slice_over(c->end_ns)))) {
         buf_addf(&c->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
         ok = false;
     }
-    const struct index *ix = ok ? index_of(e, &c->w) : NULL;
+    const struct index *ix = ok ? index_to_search(e, &c->w, until) : NULL;
+    if (ix == NULL && c->w.why.len == 0) { /* TIMEOUT counts from when the view is ready */
+        c->end_ns = 0;
+        return true;
+    }
     if (ix == NULL)
         match_give_up(&c->counts, &c->w.query);
     else if (match_count(ix, &c->w.query, &c->counts, &c->w.arena, until, a->out))
@@ -122,8 +137,7 @@ static struct bytes sort_value(const struct finding *f, const struct doc *doc,
 {
     const struct labels *labels = index_labels(f->ix, f->sorting.field);
     if (labels != NULL) return labels_get(labels, doc->number);
-    struct db_key key = db_key(f->ix->def->db, doc_key(doc));
-    const struct record *r = engine_find(f->e->host, &key);
+    const struct record *r = index_hash(f->e->host, f->ix, doc);
     struct bytes v;
     if (r == NULL || record_type(r) != VALUE_HASH || !hash_get(r, f->sorting.field->path, tmp, &v))
         return bytes_view(NULL, 0);
@@ -176,11 +190,6 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
 {
     struct work *w = &f->w;
     struct bytes names[YIELDS_MAX];
-    f->e = e;
-    buf_init(&f->text, MEM_ENGINE);
-    if (!begin(w, a)) return false;
-    f->ix = index_of(e, w);
-    if (f->ix == NULL) return false;
     f->yields = match_yield_names(&w->query, &w->arena, names);
     if (!find_sorting(&w->find, f->ix->def, &w->query, names, f->yields, &f->sorting, &w->why))
         return false;
@@ -228,7 +237,15 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct finding *f = a->job;
     if (f == NULL) {
         a->job = f = mem_zalloc(MEM_ENGINE, sizeof *f);
-        if (!begin_finding(f, e, a)) {
+        f->e = e;
+        buf_init(&f->text, MEM_ENGINE);
+        (void)begin(&f->w, a); /* or `why` */
+    }
+    if (f->ix == NULL) {
+        if (a->cancelled && f->w.why.len == 0) buf_addf(&f->w.why, ERR_CANCELLED);
+        if (f->w.why.len == 0) f->ix = index_to_search(e, &f->w, until);
+        if (f->ix == NULL && f->w.why.len == 0) return true;
+        if (f->ix == NULL || !begin_finding(f, e, a)) {
             end_finding(f, a);
             return false;
         }
@@ -287,13 +304,8 @@ static void write_returned(struct loading *l, const struct record *r, struct buf
     }
 }
 
-/* Only the shard that has the key finds it. */
-static void load_one(struct loading *l, struct bytes name, struct buf *out)
+static void write_fields(struct loading *l, const struct record *r, struct buf *out)
 {
-    struct db_key key = db_key(l->w.asked.db, name);
-    const struct record *r = engine_find(l->e->host, &key);
-    if (r == NULL || record_type(r) != VALUE_HASH || record_expired(r, engine_now_ms(l->e->host)))
-        return;
     struct buf fields;
     buf_init(&fields, MEM_ENGINE);
     if (l->w.find.has_return)
@@ -303,6 +315,29 @@ static void load_one(struct loading *l, struct bytes name, struct buf *out)
     write_u32(out, l->next);
     write_bytes(out, buf_bytes(&fields));
     buf_free(&fields);
+}
+
+static void load_past(struct loading *l, const struct db_key *key, struct buf *out)
+{
+    struct work *w = &l->w;
+    const struct index *ix = w->why.len == 0 ? index_of(l->e, w) : NULL;
+    struct record *r = ix != NULL ? past_hash(l->e, ix, key, w->find.as_of_ms, &w->why) : NULL;
+    if (r == NULL) return;
+    write_fields(l, r, out);
+    record_free(r);
+}
+
+/* Only the shard that has the key finds it. */
+static void load_one(struct loading *l, struct bytes name, struct buf *out)
+{
+    struct db_key key = db_key(l->w.asked.db, name);
+    if (l->w.find.has_as_of) {
+        load_past(l, &key, out);
+        return;
+    }
+    const struct record *r = engine_find(l->e->host, &key);
+    if (r != NULL && record_type(r) == VALUE_HASH && !record_expired(r, engine_now_ms(l->e->host)))
+        write_fields(l, r, out);
 }
 
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)

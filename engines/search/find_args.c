@@ -1,4 +1,5 @@
 #include "engines/search/find.h"
+#include "engines/temporal/temporal.h"
 
 #include <math.h>
 
@@ -174,12 +175,21 @@ static bool read_expand(struct find *f, struct args *a, struct buf *why)
     return true;
 }
 
+static bool read_as_of(struct find *f, struct args *a, struct buf *why)
+{
+    struct bytes ms;
+    f->has_as_of = true;
+    return (args_take(a, &ms) && num_parse_i64(ms, &f->as_of_ms) && f->as_of_ms >= 0) ||
+           refuse(why, ERR_AS_OF);
+}
+
 bool find_read_option(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
     bool is_show;
     if (!show_read(&f->show, a, why, &is_show)) return false;
     if (is_show || read_flag(f, a)) return true;
     if (args_word(a, "LIMIT")) return read_limit(f, a, why);
+    if (args_word(a, "AS_OF")) return read_as_of(f, a, why);
     if (args_word(a, "EXPAND")) return read_expand(f, a, why);
     if (args_word(a, "SORTBY")) return read_sort(f, a, why);
     if (args_word(a, "FILTER")) return read_filter(f, a, arena, why);
@@ -219,6 +229,8 @@ bool find_read(struct find *f, const struct bytes *argv, uint32_t argc, struct a
                        .timeout_ms = search_timeout_ms()};
     while (args_left(&a))
         if (!find_read_option(f, &a, arena, why)) return false;
+    if (f->has_as_of && (f->has_sparse || f->expand_hops > 0))
+        return refuse(why, "ERR AS_OF cannot be combined with SPARSE or EXPAND GRAPH");
     if (f->has_return && f->returns.count == 0) f->no_content = true;
     return true;
 }

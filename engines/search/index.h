@@ -43,6 +43,7 @@ struct index {
     uint64_t uses;
     struct arena scratch;     /* of its filter */
     struct reading *readings; /* under way: it stays for them when it is dropped */
+    const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */
     bool dropped;
     uint32_t freed; /* stores */
 };

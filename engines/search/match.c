@@ -7,6 +7,7 @@
 
 #include "engines/search/field/docset.h"
 #include "engines/search/find.h"
+#include "engines/search/past.h"
 #include "engines/search/vector/blob.h"
 #include "shard/types/hash.h"
 
@@ -535,8 +536,7 @@ static struct bytes blob_of(void *ctx, uint32_t first)
     struct bytes blob = {0};
     char tmp[NUM_I64_TEXT_MAX];
     if (doc == NULL) return blob;
-    struct db_key key = db_key(m->ix->def->db, doc_key(doc));
-    const struct record *r = engine_find(m->host, &key);
+    const struct record *r = index_hash(m->host, m->ix, doc);
     if (r == NULL || record_type(r) != VALUE_HASH ||
         !hash_get(r, m->ix->def->fields[m->searched].path, tmp, &blob) ||
         blob.data == (const uint8_t *)tmp)
@@ -830,7 +830,7 @@ static bool open_nearest(struct match *m, struct buf *why)
     }
     if (!check_blob(f, knn->blob, why)) return false;
     if (m->q->root->kind == NODE_ALL && !filters_keys(m->q) &&
-        !docs_may_have_expired(&m->ix->docs, engine_now_ms(m->host)))
+        !docs_may_have_expired(&m->ix->docs, index_time_ms(m->host, m->ix)))
         return true;
     m->only_docs = m->ix->docs.end;
     m->only = mem_zalloc(MEM_ENGINE, (m->only_docs / 64 + 1) * sizeof *m->only);
@@ -896,7 +896,7 @@ bool match_is_late(const struct match *m)
 
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx)
 {
-    struct visit v = {.each = each, .ctx = ctx, .now_ms = engine_now_ms(m->host)};
+    struct visit v = {.each = each, .ctx = ctx, .now_ms = index_time_ms(m->host, m->ix)};
     bool dense = m->q->knn.k > 0 && m->sparse == NULL;
     if (m->stage == IN_NEARS) {
         if (do_nears(m, until)) return true;

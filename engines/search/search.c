@@ -2,6 +2,7 @@
 #include "engines/search/search.h"
 #include "engines/search/units.h"
 
+#include "engines/search/past.h"
 #include "shard/base/limits.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
@@ -185,7 +186,7 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
 
 static void measure(struct engine_state *e)
 {
-    uint64_t bytes = 0;
+    uint64_t bytes = past_bytes(e);
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         bytes += index_bytes(ix);
     stat_set(&e->bytes, bytes);
@@ -203,6 +204,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     }
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         if (!more || !slice_over(until)) more |= index_work(ix, budget_us);
+    if (e->views != NULL) more |= past_work(e, budget_us);
     more |= free_dropped(e, until);
     count_docs(e);
     if (!more || engine_now_ms(e->host) > e->measured_ms + MEASURE_MS) measure(e);
@@ -224,6 +226,7 @@ static struct engine_state *open_state(struct engine_host *host)
 
 static void close_state(struct engine_state *e)
 {
+    past_free(e);
     catalog_free(e);
     for (uint32_t i = 0; i < SAVED_KEYS; i++) {
         buf_free(&e->saved[i].key);
@@ -295,7 +298,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | SET option value>"},
     {.name = "FT.CREATE", .run = search__run_create, .arity = -5, CHANGES,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Makes an index over hashes.",
-     .syntax = "index [ON HASH] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] "
+     .syntax = "index [ON HASH] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
                "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
     {.name = "FT.CURSOR", .run_conn = search__run_cursor, .arity = -4, ASKS,
      .complexity = "O(N), N the rows", .summary = "Returns more rows of FT.AGGREGATE, or gives them up.", .syntax = "<READ | DEL> index cursor [COUNT count]"},
@@ -333,7 +336,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "index POSITIVE key [key ...] [NEGATIVE key [key ...]] [K count] [FIELD field] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count]"},
     {.name = "FT.SEARCH", .run_conn = search__run_find, .arity = -3, ASKS,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents.",
-     .syntax = "index query [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
+     .syntax = "index query [AS_OF unix-time-milliseconds] [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
                "[HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] "
                "[SUMMARIZE [FIELDS count field [field ...]] [FRAGS count] [LEN words] [SEPARATOR separator]] "
                "[EXPAND GRAPH [graph] depth] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},

@@ -33,6 +33,7 @@ struct engine_state {
     struct engine_host *host;
     struct index *indexes; /* in the order of their making */
     struct index *dropped; /* to be freed in slices */
+    struct view *views;    /* past.h */
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* of the catalog: how often it changed */

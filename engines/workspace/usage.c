@@ -108,9 +108,3 @@ void workspace__flushed(struct engine_state *e, uint8_t db, int32_t with, const 
         if (with >= 0) set_usage(ws, (uint32_t)with, was);
     }
 }
-
-void workspaces_forget_usage(const struct shard *s)
-{
-    for (uint32_t db = 0; db < DATABASES_MAX; db++)
-        workspace__flushed(engine_state_on(s, &workspace_engine), (uint8_t)db, -1, NULL);
-}

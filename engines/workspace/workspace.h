@@ -72,8 +72,7 @@ bool workspace_token_fits(const struct workspace_definition *def, struct bytes t
 
 /* ---- usage.c */
 int64_t workspace_keys_in(const struct workspace *ws,
-                          uint32_t db);              /* on this shard; ws may be NULL */
-void workspaces_forget_usage(const struct shard *s); /* all keys went, and no engine was told */
+                          uint32_t db); /* on this shard; ws may be NULL */
 
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flushdb,

@@ -264,6 +264,8 @@ const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     if (strncmp(spec->name, "FT.", 3) == 0 && spec->keys.first == 0) return refuse_search(user, rq);
+    if (strcmp(spec->name, "TEMPORAL.RETAIN") == 0 && !may_with(user, spec, rights__may_write_all))
+        return "NOPERM TEMPORAL.RETAIN needs the right to change all keys";
     if (strncmp(spec->name, "SORT", 4) != 0 || may_with(user, spec, rights__may_read_all))
         return NULL;
     return refuse_sort(rq);

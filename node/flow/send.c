@@ -69,8 +69,10 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         lane->snapshot_due = true;
         /* Giving up on a backlog that is smaller than the data would only start a longer copy. */
         lane->keep_bytes = db_data_bytes(s->ks);
-        source->walk =
-            (struct snap_effects){.shard = s, .out.unit = save_unit, .slots = walked_slots.bits};
+        source->walk = (struct snap_effects){.shard = s,
+                                             .out.unit = save_unit,
+                                             .slots = walked_slots.bits,
+                                             .with_engines = plan->kind == FLOW_FULL};
         source->walk_for = lane;
         source->walks = true;
         snap_effects_begin(&source->walk);

@@ -1,4 +1,5 @@
 /* Each worker reads the whole file and builds the keys of its own slots: the others' cost it a look at their lengths. */
+#include "engines/temporal/temporal.h"
 #include "node/commands.h"
 #include "node/dump_unit.h"
 #include "node/import/import_priv.h"
@@ -58,7 +59,8 @@ static enum rc take_key(struct build *b)
     struct db_key key = db_key((uint8_t)f->db, f->key);
     struct record *r;
     bool mine = slot_shard(key.slot, b->worker->shard.count) == b->worker->index;
-    bool gone = f->expire_ms != -1 && f->expire_ms <= b->now_ms && !import__plan.as_of_log;
+    bool gone = f->expire_ms != -1 && f->expire_ms <= b->now_ms && !import__plan.as_of_log &&
+                !temporal_records(&b->worker->shard, &key);
     if (!mine || gone) return rdb_skip_value(in, f->type) ? RC_OK : in->rc;
     if (!rdb_load_value(in, f->type, f->key, f->expire_ms, &r)) return in->rc;
     return r == NULL ? RC_OK : put(b, &key, r);
@@ -91,7 +93,7 @@ static enum rc take_library(struct build *b)
     return b->file.in.rc;
 }
 
-/* Each shard has it, and its log. */
+/* Each shard that it is about has it, and its log. */
 static enum rc take_unit(struct build *b)
 {
     struct shard *s = &b->worker->shard;
@@ -106,7 +108,8 @@ static enum rc take_unit(struct build *b)
     u.log = (uint16_t)s->index;
     u.logs = (uint16_t)s->count;
     buf_init(&why, MEM_NODE);
-    enum rc rc = shard_apply(s, &u, &why);
+    bool mine = u.slot == JOURNAL_SLOT_ALL || slot_shard(u.slot, s->count) == s->index;
+    enum rc rc = mine ? shard_apply(s, &u, &why) : RC_OK;
     while (rc == RC_AGAIN && (rc = turn(b)) == RC_OK)
         rc = shard_apply(s, &u, &why);
     if (rc != RC_OK && rc != RC_CLOSED)

@@ -6,6 +6,7 @@
  *   @UNWATCH                                              UNWATCH, whoever the user is; no reply
  *   @DBSIZE                                               the number of keys in its own slots
  *   @ASKING                                               ASKING, whoever the user is
+ *   @CLOCK time                                           a round of TEMPORAL.SNAPSHOT_AT
  *   @ASK question                                         the answers of all shards to a question of the search engine */
 #include "node/acl/acl.h"
 #include "node/commands.h"
@@ -141,7 +142,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- the commands */
 
-static struct cmd_spec commands[6];
+static struct cmd_spec commands[7];
 
 static void run_unwatch(struct call *call)
 {
@@ -171,6 +172,7 @@ void peer__init(void)
     commands[4] = derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize);
     commands[5] = derive("asking", "@ASKING", 1, commands_by_own_name("asking")->run_conn);
     commands[5].flags |= CMD_NO_AUTH;
+    commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer);
 }
 
 const struct cmd_spec *proxy_peer_command(const struct conn *c, const struct request *rq)

@@ -196,6 +196,7 @@ static const struct rule {
     {"ws|quota", NULL, replies__first, CATALOG},
     {"ws|drop", NULL, replies__first, CATALOG},
     {"ws|info", NULL, replies__workspace, CATALOG},
+    {"temporal.retain", NULL, replies__first, CATALOG},
     {"ft.create", NULL, replies__first, CATALOG},
     {"ft.alter", NULL, replies__first, CATALOG},
     {"ft.dropindex", NULL, replies__first, CATALOG},

@@ -1,6 +1,7 @@
 /* A question of the search engine goes to the shards of all primaries. The engine joins their answers as it joins those of
- * one node, so scores, orders and groups are those of one index over all keys. */
+ * one node, so scores, orders and groups are those of one index over all keys. TEMPORAL.SNAPSHOT_AT asks likewise. */
 #include "engines/engines.h"
+#include "engines/temporal/temporal.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 
@@ -31,7 +32,8 @@ static void reply_parts(struct call *c, void *arg, const struct bytes *parts, ui
 
 void scatter__answer(struct call *c)
 {
-    dispatch_ask_engines(c, search(), c->argv[1], reply_parts, NULL);
+    bool clock = bytes_is(c->argv[0], "@CLOCK");
+    dispatch_ask_engines(c, clock ? &temporal_engine : search(), c->argv[1], reply_parts, NULL);
 }
 
 /* ---- on the client's node */
@@ -78,10 +80,11 @@ bool proxy_scatter(struct call *c, const struct engine *engine, struct bytes que
 {
     struct conn *conn = call_conn(c);
     struct worker *w = conn->worker;
-    if (w->map == NULL || engine != search() || (conn->flags & CONN_CLOSING) ||
+    bool clock = engine == &temporal_engine;
+    if (w->map == NULL || (engine != search() && !clock) || (conn->flags & CONN_CLOSING) ||
         proxy_is_peer(conn) || !route__has_other_groups(w))
         return false;
-    const struct bytes argv[] = {BYTES_LIT("@ASK"), question};
+    const struct bytes argv[] = {bytes_of(clock ? "@CLOCK" : "@ASK"), question};
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
     *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};
     job__add_primaries(s->job, argv, COUNT_OF(argv));

@@ -22,6 +22,7 @@ static _Thread_local struct collector {
     struct buf out;
     uint8_t db;
     uint32_t depth, muted;
+    bool in_stream;               /* between the two calls of on_value() */
     size_t group_at;              /* where the open group begins */
     enum shard_pressure pressure; /* before the part that runs */
 } mine = {.out = {.tag = MEM_JOURNAL}};
@@ -156,7 +157,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
                     const struct bytes *args, uint32_t argc)
 {
     (void)joined;
-    if (is_muted()) return;
+    if (is_muted() || (mine.in_stream && head->engine == 0)) return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }
@@ -181,7 +182,7 @@ static void on_value(const struct db_key *key, const struct record *r, bool begi
     if (record_type(r) != VALUE_STREAM) return;
     if (begins && !is_muted() && !translate_value(collect(key->db), key->name, r))
         give_up_replicas();
-    feed_mute(begins);
+    mine.in_stream = begins;
 }
 
 static void on_fields_expire(const struct db_key *key, const struct bytes *fields, uint32_t count)

@@ -1,5 +1,6 @@
 #include "node/replication/role.h"
 
+#include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
 #include "node/replication/follow.h"
 #include "node/replication/options.h"
@@ -26,6 +27,7 @@ void role_set_replica(bool replica)
                               : atomic_fetch_and(&role_limits, ~(uint32_t)ROLE_REPLICA);
     if (((before & ROLE_REPLICA) != 0) == replica) return;
     atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
+    temporal_set_replica(replica);
     log_set_role(replica ? 'S' : 'M');
     if (replica && !node_loading()) replication_wake(UINT64_MAX, WAKE_DEMOTED);
 }

@@ -1,6 +1,7 @@
 /* Indexes, workspaces and functions belong to no slot, and a primary that joined after they were made lacks them. The source of its
  * first slots sends them as the commands that make them. */
 #include "engines/search/units.h"
+#include "engines/temporal/temporal.h"
 #include "engines/workspace/units.h"
 #include "node/slots/export.h"
 #include "shard/exec/engines.h"
@@ -33,6 +34,8 @@ static void add_unit(void *d, uint8_t engine, const struct engine_unit *u)
     if (engine == WORKSPACE_ENGINE_ID && u->kind == WORKSPACE_UNIT_DEFINE) add_workspace(d, u);
     if (engine == SEARCH_ENGINE_ID && u->kind < COUNT_OF(commands) && commands[u->kind] != NULL)
         add_command(d, commands[u->kind], u->args + 1, u->argc - 1);
+    if (engine == TEMPORAL_ENGINE_ID && u->kind == TEMPORAL_RULE && u->argc == 3)
+        add_command(d, "TEMPORAL.RETAIN", u->args, 2);
 }
 
 static void add_library(void *d, struct bytes text)

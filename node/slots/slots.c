@@ -1,6 +1,8 @@
 /* Each worker derives the states of slots from its map, and tells the others when that map is in full effect. */
 #include "node/slots/slots_priv.h"
 
+#include "engines/temporal/temporal.h"
+
 bool slots_moving[SHARDS_MAX];
 static _Atomic uint64_t open_workers; /* bits */
 
@@ -99,6 +101,18 @@ static void read_migrations(struct slots_worker *s)
     if (imported != s->imports) atomic_fetch_add(&node.shared.key_holds, imported ? UINT32_MAX : 1);
 }
 
+static bool arrives_or_leaves(const void *worker, uint16_t slot)
+{
+    const struct slots_worker *s = worker;
+    return s->stale[slot] || (s->state[slot] != SLOT_STABLE && s->map->group_of[slot] != s->group);
+}
+
+static void tell_history(struct worker *w)
+{
+    const struct slots_worker *s = slots__of(w);
+    if (s->primary) temporal_slots_moving(&w->shard, arrives_or_leaves, s);
+}
+
 static void leave_old_map(struct conn *c, void *before)
 {
     slots__redirect(c, before);
@@ -124,6 +138,7 @@ static void pass_begin(struct worker *w)
     read_migrations(s);
     slots_moving[w->index] = read_marks(s) || s->exports || s->imports;
     slots__find_stale(w);
+    tell_history(w);
     s->woken = true;
 }
 
@@ -144,7 +159,9 @@ static void go_on(struct worker *w)
 static void pass_end(struct worker *w)
 {
     if (slots__of(w)->clients != NULL) go_on(w);
-    if (slots__may_purge(w)) slots__purge(w);
+    if (!slots__may_purge(w)) return;
+    slots__purge(w);
+    if (slots__of(w)->purge_slot == SLOT_COUNT) tell_history(w);
 }
 
 static bool pending(const struct worker *w)

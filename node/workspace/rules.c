@@ -113,8 +113,8 @@ static void info(struct rewrite *r)
 /* ---- which command takes which */
 
 /* Commands of these groups that have keys touch no others. */
-static const char data_groups[] =
-    "string bitmap list set sorted-set hash hyperloglog geo stream generic vector_set graph search";
+static const char data_groups[] = "string bitmap list set sorted-set hash hyperloglog geo stream "
+                                  "generic vector_set graph search temporal";
 static const char refused_data_commands[] = "migrate clusterscan pfdebug";
 
 static const struct rule {
@@ -132,6 +132,9 @@ static const struct rule {
     {"flushdb", scoped, workspace_run_flushdb},
     {"flushall", scoped, workspace_run_flushall},
     {"ft._list graph.list", .rewrite = scoped},
+    {"temporal.rules", .rewrite = scoped},
+    {"temporal.retain", .rewrite = first},
+    {.commands = "temporal.snapshot_at"},
     {"publish spublish", .rewrite = first},
     {"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe", .rewrite = all},
     {"pubsub|numsub pubsub|shardnumsub", .rewrite = from_second},

@@ -59,7 +59,7 @@ static bool run_upkeep(struct task *t, uint32_t budget_us)
 
 void engine__schedule(struct shard *s, struct engine_value *v)
 {
-    if (v->type->work == NULL || v->queue.next != NULL) return;
+    if (v->type->work == NULL || v->queue.next != NULL || s->engines == NULL) return;
     enqueue(s->engines, v);
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }
@@ -134,6 +134,11 @@ struct engine_state *engine_state_of(const struct exec *x, const struct engine *
     const struct engine_host *h = find_host(x->shard, engine);
     assert(h != NULL); /* its commands come with it */
     return h->state;
+}
+
+struct shard *engine_shard(const struct engine_host *h)
+{
+    return h->shard;
 }
 
 /* ---- telling those who listen */
@@ -312,6 +317,24 @@ void engines_restate(const struct shard *s, engines_told *told, void *to)
         struct restating r = {.told = told, .to = to, .engine = h->engine->id};
         if (h->engine->restate != NULL) h->engine->restate(h->state, tell_unit, &r);
     }
+}
+
+void engines_freeze(struct shard *s, bool on)
+{
+    for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        if (h->engine->freeze != NULL) h->engine->freeze(h->state, on);
+    }
+}
+
+bool engines_save(struct shard *s, engines_told *told, void *to)
+{
+    for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        struct restating r = {.told = told, .to = to, .engine = h->engine->id};
+        if (h->engine->save != NULL && h->engine->save(h->state, tell_unit, &r)) return true;
+    }
+    return false;
 }
 
 void engines_clear(struct shard *s)

@@ -8,7 +8,8 @@
 struct journal_unit;
 struct shard;
 
-/* NULL: this program does not have that engine. */
+struct shard *engine_shard(const struct engine_host *host);
+/* NULL: the node lacks that engine. */
 struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine);
 
 /* A unit whose engine byte is not 0, in replay. False: *why_out says what is wrong with it. */
@@ -17,6 +18,9 @@ MUST_CHECK bool engine_apply(struct shard *s, const struct journal_unit *u, cons
 /* What a checkpoint or a dump has to hold of all engines beside the keys (engine.h, `restate`). */
 typedef void engines_told(void *to, uint8_t engine, const struct engine_unit *u);
 void engines_restate(const struct shard *s, engines_told *told, void *to);
+/* The large part of that, in steps (engine.h, `freeze` and `save`). */
+void engines_freeze(struct shard *s, bool on);
+bool engines_save(struct shard *s, engines_told *told, void *to);
 /* Drops all of that, logged. On all shards in one transaction. */
 void engines_clear(struct shard *s);
 

@@ -547,14 +547,28 @@ COLD static void gate_unit(struct shard *s, uint16_t slot)
         s->slot_lsn[i] = s->gate_lsn;
 }
 
-HOT_INLINE void log_unit(struct shard *s, struct journal_head head, const struct bytes *args,
-                         uint32_t argc)
+__attribute__((noinline)) static void log_tapped(const struct exec *x, struct shard *s,
+                                                 const struct journal_head *head,
+                                                 const struct bytes *args, uint32_t argc)
+{
+    struct shard_tap *first = s->taps.first;
+    bool precedes = first->precede != NULL && x != NULL;
+    if (precedes) first->precede(first, head, x->now_ms, args, argc);
+    shard__tell_taps(s, head, args, argc);
+    if (s->journal != NULL) journal_append(s->journal, head, args, argc);
+    if (precedes) shard_tap_group_end(s, first);
+    if (s->journal != NULL && s->gated) gate_unit(s, head->slot);
+}
+
+/* x NULL: a unit of an engine. */
+HOT_INLINE void log_unit(const struct exec *x, struct shard *s, struct journal_head head,
+                         const struct bytes *args, uint32_t argc)
 {
     head.txid = s->tx.txid;
     head.shards_mask = s->tx.shards_mask;
     if (unlikely(s->taps.first != NULL)) {
-        shard__tell_taps(s, &head, args, argc);
-        if (s->journal == NULL) return;
+        log_tapped(x, s, &head, args, argc);
+        return;
     }
     journal_append(s->journal, &head, args, argc);
     if (unlikely(s->gated)) gate_unit(s, head.slot);
@@ -562,7 +576,7 @@ HOT_INLINE void log_unit(struct shard *s, struct journal_head head, const struct
 
 void shard__log(struct shard *s, struct journal_head head, const struct bytes *args, uint32_t argc)
 {
-    log_unit(s, head, args, argc);
+    log_unit(NULL, s, head, args, argc);
 }
 
 void exec_log(struct exec *x, const struct change *c, enum opcode op, const struct bytes *args,
@@ -571,7 +585,7 @@ void exec_log(struct exec *x, const struct change *c, enum opcode op, const stru
     struct shard *shard = shard_of_slot(x, c->key.slot);
     if (!shard_has_effects(shard) || (x->replay & REPLAY_UNLOGGED)) return;
     struct journal_head head = {.opcode = op, .slot = c->key.slot, .db = c->key.db};
-    log_unit(shard, head, args, argc);
+    log_unit(x, shard, head, args, argc);
 }
 
 void exec_log_same(struct exec *x, const struct change *c)
@@ -606,7 +620,7 @@ void exec_log_all(struct exec *x, uint8_t db, enum opcode op, const struct bytes
         return;
     }
     struct journal_head head = {.opcode = op, .slot = JOURNAL_SLOT_ALL, .db = db};
-    log_unit(shard, head, args, argc);
+    log_unit(x, shard, head, args, argc);
 }
 
 bool exec_owns_slot(const struct exec *x, uint16_t slot)

@@ -68,8 +68,7 @@ static void mark_more(struct shard *s)
 
 void shard_tx_widen(struct shard *s, uint64_t txid, uint64_t shards_mask)
 {
-    if (!shard_has_effects(s)) return;
-    assert(s->tx.open);
+    if (!s->tx.open) return;
     s->tx.txid = txid;
     s->tx.shards_mask = shards_mask;
     s->tx.since_lsn = position(s);
@@ -82,8 +81,7 @@ void shard_tx_mark(struct shard *s)
 
 void shard_tx_end(struct shard *s)
 {
-    if (!shard_has_effects(s)) return;
-    assert(s->tx.open);
+    if (!s->tx.open) return;
     if (lacks_part(s)) mark_more(s);
     shard__group_end(s);
     if (s->tx.txid != 0 && s->journal != NULL)
@@ -95,13 +93,12 @@ void shard_tx_end(struct shard *s)
 
 bool shard_tx_has_logged(const struct shard *s)
 {
-    return shard_has_effects(s) && position(s) != s->tx.begin_lsn;
+    return s->tx.open && position(s) != s->tx.begin_lsn;
 }
 
 void shard_tx_cancel(struct shard *s)
 {
-    if (!shard_has_effects(s)) return;
-    assert(s->tx.open);
+    if (!s->tx.open) return;
     assert(!shard_tx_has_logged(s));
     shard__group_end(s);
     s->tx = (struct shard_tx){.open = false};

@@ -119,6 +119,19 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
     return NULL;
 }
 
+bool shard_run_unit(struct shard *s, struct journal_unit u)
+{
+    struct buf none = {.tag = MEM_EXEC};
+    struct reply reply = {.out = &none, .proto = 2, .muted = true};
+    struct arena_mark mark = arena_mark(&s->scratch);
+    struct run r;
+    begin(s, &r, &reply, REPLAY_AT_START);
+    bool known = set_unit(&r, &u, arena_alloc(&s->scratch, (u.argc + 1) * sizeof *u.args)) == NULL;
+    if (known) r.x.spec->run(&r.x);
+    arena_rewind(&s->scratch, mark);
+    return known && !reply.errored;
+}
+
 /* ---- into a shard that serves */
 
 /* Inside shard_tx_begin() room was asked for, and nobody comes between. */

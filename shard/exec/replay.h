@@ -24,6 +24,9 @@ struct shard;
  * no copy of where it was logged. The last two say why; nothing was changed. */
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_unit *u, struct buf *why);
 
+/* Runs one unit as at a start: nothing is logged. False: its command refuses it. */
+MUST_CHECK bool shard_run_unit(struct shard *s, struct journal_unit u);
+
 /* The bulk of a snapshot, quicker than by shard_apply(): of encoded units (journal/record.h), at most `max` as long as they
  * are plain SETs of new keys; those of other shards are passed over. Returns the bytes that are done. Inside shard_tx_begin(). */
 size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max);

@@ -5,9 +5,11 @@
 
 void shard_tap_add(struct shard *s, struct shard_tap *t)
 {
-    assert(!s->tx.open);
-    t->next = s->taps.first;
-    s->taps.first = t;
+    struct shard_tap **link = &s->taps.first;
+    assert(!s->tx.open || t->precede != NULL);
+    if (*link != NULL && (*link)->precede != NULL) link = &(*link)->next; /* that one stays first */
+    t->next = *link;
+    *link = t;
 }
 
 void shard_tap_remove(struct shard *s, struct shard_tap *t)
@@ -23,7 +25,7 @@ void shard__tell_taps(struct shard *s, const struct journal_head *head, const st
                       uint32_t argc)
 {
     for (struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
-        t->unit(t, head, s->taps.joins, args, argc);
+        if (t->unit != NULL) t->unit(t, head, s->taps.joins, args, argc);
     s->taps.joins = s->taps.in_group;
     s->taps.units++;
 }
@@ -46,4 +48,17 @@ void shard__group_end(struct shard *s)
     tell_group(s, false);
     s->taps.in_group = s->taps.joins = false;
     if (s->journal != NULL) journal_group_end(s->journal);
+}
+
+void shard_tap_group(struct shard *s, struct shard_tap *t)
+{
+    if (s->taps.in_group) return;
+    shard__group_begin(s);
+    t->has_group = true;
+}
+
+void shard_tap_group_end(struct shard *s, struct shard_tap *t)
+{
+    if (t->has_group) shard__group_end(s);
+    t->has_group = false;
 }

@@ -24,9 +24,17 @@ struct shard_tap {
     /* After a unit that trims a stream with groups by DELREF or ACKED: the entries that went, as struct stream_id. */
     void (*trimmed)(const struct db_key *key, const struct record *r, struct bytes ids,
                     bool delref);
+    /* In place of `unit`, for one tap of a shard, which may be added at any time: told before an effect on keys is logged, with
+     * the time of its command (0: none). It may log units of an engine; after shard_tap_group() they form a group with it. */
+    void (*precede)(struct shard_tap *t, const struct journal_head *head, int64_t now_ms,
+                    const struct bytes *args, uint32_t argc);
+    bool has_group;
 };
 /* Between commands. To see transactions whole, tap all shards while none is under way: txn_when_alone(). */
 void shard_tap_add(struct shard *s, struct shard_tap *t);
 void shard_tap_remove(struct shard *s, struct shard_tap *t);
+/* Opens a group unless one is open. Outside of `precede` the tap ends it itself. */
+void shard_tap_group(struct shard *s, struct shard_tap *t);
+void shard_tap_group_end(struct shard *s, struct shard_tap *t);
 
 #endif

@@ -61,7 +61,7 @@ static bool run(struct task *t, uint32_t budget_us)
 
 void snap_checkpoint_init(struct snap_checkpoint *c)
 {
-    c->walk = (struct snap_effects){.shard = c->shard, .out.unit = save_unit};
+    c->walk = (struct snap_effects){.shard = c->shard, .out.unit = save_unit, .with_engines = true};
     c->task = (struct task){.run = run, .name = "checkpoint"};
     c->tick = (struct timer){.fire = on_tick};
 }

@@ -3,6 +3,7 @@
  * (types/value_walk.h), so only what changes is. */
 #include "shard/snapshot/effects.h"
 
+#include "shard/exec/engines.h"
 #include "shard/exec/log_value.h"
 #include "shard/snapshot/list_copy.h"
 #include "shard/types/str.h"
@@ -190,10 +191,19 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
 
 /* ---- steps */
 
+static void save_engine_unit(void *tap, uint8_t engine, const struct engine_unit *u)
+{
+    struct shard_tap *out = tap;
+    const struct journal_head head = {
+        .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
+    out->unit(out, &head, false, u->args, u->argc);
+}
+
 /* What is held first: it is memory of others, and they may be waiting for it. True: more to do. */
 static bool save_some(struct snap_effects *c)
 {
     struct snap_held *h = c->held;
+    if (c->with_engines && engines_save(c->shard, save_engine_unit, &c->out)) return true;
     if (h == NULL) return db_walk_step(c->shard->ks, STEP_BUCKETS) || c->held != NULL;
     if (save_piece(h)) return true;
     if (!h->detached) db_walk_let_go(c->shard->ks, &h->held);
@@ -203,6 +213,7 @@ static bool save_some(struct snap_effects *c)
 
 void snap_effects_give_up(struct snap_effects *c)
 {
+    if (c->with_engines) engines_freeze(c->shard, false);
     db_walk_give_up(c->shard->ks);
     for (struct snap_held *h = c->held, *next; h != NULL; h = next) {
         next = h->next;
@@ -233,5 +244,6 @@ void snap_effects_begin(struct snap_effects *c)
         keys += db_count(s->ks, (uint8_t)db);
     stat_set(&c->keys, 0);
     stat_set(&c->keys_total, keys);
+    if (c->with_engines) engines_freeze(s, true);
     db_walk_begin(s->ks, save_key, c);
 }

@@ -11,6 +11,7 @@ struct snap_effects {
     struct shard *shard;
     struct shard_tap out;  /* told in steps, and inside a command that is about to change a key */
     const uint64_t *slots; /* bits of those that are wanted; NULL: all */
+    bool with_engines;     /* engines_save() is told too */
 
     struct snap_held *held;
     uint32_t held_count;

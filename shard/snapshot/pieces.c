@@ -3,6 +3,7 @@
  * taken at once; a set, a hash or a sorted set is walked (types/value_walk.h), so only what changes is. */
 #include "shard/snapshot/pieces.h"
 
+#include "shard/exec/engines.h"
 #include "shard/snapshot/list_copy.h"
 
 #define PIECE_BYTES (256u << 10)
@@ -160,6 +161,10 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
 static bool save_some(struct snap_pieces *p)
 {
     struct snap_held *h = p->held;
+    if (h == NULL && engines_save(p->shard, p->out->engine_unit, &p->bytes)) {
+        if (p->bytes.len >= PIECE_BYTES) give_gathered(p);
+        return true;
+    }
     if (h == NULL) return db_walk_step(p->shard->ks, STEP_BUCKETS) || p->held != NULL;
     if (take_piece(h)) return true;
     if (!h->detached) db_walk_let_go(p->shard->ks, &h->held);
@@ -183,6 +188,7 @@ static bool run(struct task *t, uint32_t budget_us)
     if (stops) {
         db_walk_give_up(p->shard->ks);
         give_up_held(p);
+        engines_freeze(p->shard, false);
     }
     bool more = true;
     do
@@ -225,6 +231,7 @@ void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_
     buf_init(&p->bytes, MEM_EXEC);
     atomic_store(&p->held_waiting, 0);
     p->now_ms = now_ms;
+    engines_freeze(s, out->engine_unit != NULL);
     db_walk_begin(s->ks, save_key, p);
     task_wake(&s->reactor.tasks, &p->task);
 }

@@ -20,6 +20,8 @@
 #include "shard/rdb/rdb.h"
 #include "shard/types/value_walk.h"
 
+struct engine_unit;
+
 struct snap_key {
     const struct record *record; /* does not change before all of it is taken */
     uint8_t db;
@@ -39,6 +41,8 @@ struct snap_out {
     void (*begin)(struct snap_out *to, struct buf *out, const struct record *r, uint8_t db);
     void (*elements)(struct buf *out, const struct value_walk *w, void *const *nodes,
                      uint32_t count);
+    /* Appends to the struct buf what engines keep beside the keys. NULL: that is left out. */
+    void (*engine_unit)(void *out, uint8_t engine, const struct engine_unit *u);
 };
 
 #endif

@@ -1,5 +1,6 @@
 /* engines/graph/plan/scan.c: operators that find where a pattern starts. */
 #include "engines/graph/plan/rows.h"
+#include "engines/graph/store/valid.h"
 
 #define SCAN_BATCH 64
 
@@ -7,7 +8,9 @@ typedef bool visit_id(struct run *r, const struct op *op, uint32_t id);
 
 static bool emit_id(struct run *r, const struct op *op, uint32_t id)
 {
-    r->row[op->seek.variable->slot] = op->seek.edges ? gv_edge(id) : gv_node(id);
+    struct gvalue entity = op->seek.edges ? gv_edge(id) : gv_node(id);
+    if (!graph_shows(r->c, entity)) return !r->c->failed;
+    r->row[op->seek.variable->slot] = entity;
     return run_emit(r, op);
 }
 
@@ -188,8 +191,8 @@ const struct op_type op_bound_node = {.run = bound_node};
 
 static bool count_store(struct run *r, const struct op *op)
 {
-    uint64_t count =
-        (op->seek.edges ? graph_edge_count : graph_node_count)(r->c->txn, label_of(r, op));
+    uint64_t count = graph_count_shown(r->c, op->seek.edges, label_of(r, op));
+    if (r->c->failed) return false;
     r->row[op->clause->aggregates.at[0]->variable->slot] = gv_int((int64_t)count);
     return run_next(r, op);
 }

@@ -2,6 +2,7 @@
  * relationship twice). */
 #include "engines/graph/plan/hops.h"
 #include "engines/graph/plan/rows.h"
+#include "engines/graph/store/valid.h"
 
 static bool refill(struct run *r, const struct traversal *t, struct hops *h)
 {
@@ -52,6 +53,7 @@ bool hops_next(struct run *r, const struct traversal *t, struct hops *h, struct 
     while (!r->c->failed && (h->next < h->count || refill(r, t, h))) {
         *out = h->batch[h->next++];
         if (h->skips_loops && out->node == h->node) continue;
+        if (!graph_shows(r->c, gv_edge(out->edge))) continue;
         if (!is_taken(r, t, out->edge) && passes_tests(r, t, *out)) return true;
     }
     return false;

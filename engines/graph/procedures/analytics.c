@@ -4,6 +4,7 @@
 
 #include <math.h>
 
+#include "engines/graph/store/valid.h"
 #include "shard/base/rng.h"
 
 #define DAMPING 0.85
@@ -27,7 +28,7 @@ static bool choose_nodes(struct gctx *c, const struct gidset *labels, uint32_t *
             if (!gctx_work(c, got)) return false;
             got = graph_scan_nodes(c->txn, labels->items[l].id, &cursor, ids, COUNT_OF(ids));
             for (uint32_t i = 0; i < got; i++)
-                chosen += numbers[ids[i]]++ == 0;
+                chosen += graph_shows(c, gv_node(ids[i])) && numbers[ids[i]]++ == 0;
         }
     }
     g->ids = garray_zeroed(c, NULL, chosen, sizeof *g->ids);

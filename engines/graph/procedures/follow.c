@@ -1,7 +1,8 @@
 /* engines/graph/procedures/follow.c: one scan of the store for each type and direction. */
 #include "engines/graph/procedures/follow.h"
+#include "engines/graph/store/valid.h"
 
-bool gfollow_next(struct gctx *c, struct gfollow *f, struct graph_hop *out)
+static bool next_hop(struct gctx *c, struct gfollow *f, struct graph_hop *out)
 {
     uint32_t types = f->types->count, scans = f->direction == GDIRECTION_BOTH ? 2 * types : types;
     while (f->at == f->count) {
@@ -17,6 +18,13 @@ bool gfollow_next(struct gctx *c, struct gfollow *f, struct graph_hop *out)
     }
     *out = f->hops[f->at++];
     return true;
+}
+
+bool gfollow_next(struct gctx *c, struct gfollow *f, struct graph_hop *out)
+{
+    while (next_hop(c, f, out))
+        if (graph_shows(c, gv_edge(out->edge))) return true;
+    return false;
 }
 
 bool gfollow_names(struct gctx *c, enum graph_names kind, struct gvalue names, struct gidset *out)

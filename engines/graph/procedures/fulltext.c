@@ -2,6 +2,7 @@
  * its own, so each part of the query becomes a set of ids with scores, and the sets are combined. */
 #include "engines/graph/procedures/derived_priv.h"
 
+#include "engines/graph/store/valid.h"
 #include "engines/search/query.h"
 
 #define QUERY_BYTES_MAX 65536
@@ -180,7 +181,8 @@ static bool search(struct gctx *c, struct gprocedure_call *call, bool edges)
         !find_text(&f, gv_bytes(text), &hits))
         return false;
     for (uint32_t i = 0; i < hits.count; i++)
-        if (!gqueue_push(
+        if (graph_shows(c, edges ? gv_edge(hits.items[i].id) : gv_node(hits.items[i].id)) &&
+            !gqueue_push(
                 c, &ranked,
                 (struct gqueued){.first = -hits.items[i].score, .third = hits.items[i].id}))
             return false;

@@ -1,5 +1,6 @@
 /* engines/graph/procedures/nearest.c: db.idx.vector.queryNodes and queryRelationships. */
 #include "engines/graph/procedures/derived_priv.h"
+#include "engines/graph/store/valid.h"
 
 #define STEP_US 20
 #define STEP_WORK 1000
@@ -17,13 +18,35 @@ static bool rank_hits(struct gctx *c, const struct gderived *d, struct gvalue ve
     for (uint32_t i = 0; i < count && !c->failed; i++) {
         struct gpool mark = c->scratch;
         struct gvalue stored = gderived__value(c, d, hits[i].doc), distance;
-        if (stored.type == GV_NULL || !gv_vector_distance(c, stored, vector, d->cosine, &distance))
+        if (stored.type == GV_NULL || !graph_shows(c, gderived__entity(d, hits[i].doc)) ||
+            !gv_vector_distance(c, stored, vector, d->cosine, &distance))
             continue;
         gpool_rewind(c, &c->scratch, mark);
         if (!gqueue_push(c, ranked, (struct gqueued){.first = distance.f, .third = hits[i].doc}))
             return false;
     }
     return !c->failed;
+}
+
+/* VALID_AT hides hits: the search is widened until k are left. */
+static bool find_shown(struct gctx *c, const struct gderived *d, struct gvalue vector, uint64_t k,
+                       struct gqueue *ranked)
+{
+    uint64_t all = vectors_count(d->vectors);
+    if (all == 0) return true;
+    for (uint64_t wanted = k;; wanted *= 4) {
+        struct vector_query query = {.blob = bytes_view(vector.floats, vector.len * sizeof(float)),
+                                     .k = (uint32_t)(wanted < all ? wanted : all),
+                                     .ef = d->ef_runtime};
+        struct vector_search *search = NULL;
+        if (vector_search_new(d->vectors, &query, &search) != RC_OK)
+            return gctx_fail(
+                c, "ArgumentError: the numbers of this vector are too large to search with");
+        *ranked = (struct gqueue){0};
+        bool ok = rank_hits(c, d, vector, search, ranked);
+        vector_search_free(search);
+        if (!ok || !c->valid.on || ranked->count >= k || wanted >= all) return ok;
+    }
 }
 
 static bool nearest(struct gctx *c, struct gprocedure_call *call, bool edges)
@@ -38,19 +61,9 @@ static bool nearest(struct gctx *c, struct gprocedure_call *call, bool edges)
     if (vector.len != d->dimension)
         return gctx_fail(c, "ArgumentError: Vector dimension mismatch, expected %u but got %u",
                          d->dimension, vector.len);
-    uint64_t all = vectors_count(d->vectors);
-    if (all == 0) return true;
-    struct vector_query query = {.blob = bytes_view(vector.floats, vector.len * sizeof(float)),
-                                 .k = (uint32_t)((uint64_t)k.i < all ? (uint64_t)k.i : all),
-                                 .ef = d->ef_runtime};
-    struct vector_search *search = NULL;
-    if (vector_search_new(d->vectors, &query, &search) != RC_OK)
-        return gctx_fail(c,
-                         "ArgumentError: the numbers of this vector are too large to search with");
     struct gqueue ranked = {0};
-    bool ok = rank_hits(c, d, vector, search, &ranked);
-    vector_search_free(search);
-    for (struct gqueued hit; ok && gqueue_pop(c, &ranked, &hit);)
+    bool ok = find_shown(c, d, vector, (uint64_t)k.i, &ranked);
+    for (struct gqueued hit; ok && k.i-- > 0 && gqueue_pop(c, &ranked, &hit);)
         ok = call->yield(call,
                          (struct gvalue[]){gderived__entity(d, hit.third), gv_float(hit.first)});
     return ok && !c->failed;

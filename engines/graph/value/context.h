@@ -28,6 +28,11 @@ struct gctx {
     _Atomic int64_t *transient; /* the node's count of bytes that eviction ignores, or NULL */
     size_t reported; /* this context's part of it, which its owner takes off in the end */
     size_t reply_slack, txn_slack; /* unused room in buffers: reported, but not under the cap */
+    struct {                       /* VALID_AT: store/valid.h */
+        int64_t at_ms;
+        uint32_t from_key, to_key;
+        bool on;
+    } valid;
     bool failed;
     char error[GRAPH_ERROR_BYTES];
 };

@@ -2,6 +2,7 @@
 #include "engines/graph/value/value_priv.h"
 
 #include "engines/graph/store/store.h"
+#include "engines/graph/store/valid.h"
 #include "engines/graph/value/temporal.h"
 
 #define T_KEYED (T_MAP | T_NODE | T_EDGE)
@@ -127,8 +128,10 @@ static bool add_degree(struct gctx *c, uint32_t node, bool incoming, uint32_t ty
     for (uint32_t got = COUNT_OF(hops); got == COUNT_OF(hops); *sum += got) {
         if (!gctx_work(c, 8)) return false;
         got = graph_scan_hops(c->txn, node, incoming, type, &cursor, hops, COUNT_OF(hops));
+        for (uint32_t i = 0; c->valid.on && i < got; i++)
+            *sum -= !graph_shows(c, gv_edge(hops[i].edge));
     }
-    return true;
+    return !c->failed;
 }
 
 /* The node is followed by edge types, or by one list of them. */

@@ -1,0 +1,21 @@
+/* engines/graph/store/valid.h: valid time. An entity is valid from its property valid_from up to, not including, its valid_to;
+ * a missing end is open. Whoever finds entities for a query asks here. False: it is hidden, or the query has failed. */
+#ifndef MOON_GRAPH_VALID_H
+#define MOON_GRAPH_VALID_H
+
+#include "engines/graph/store/store.h"
+
+/* VALID_AT: once c->txn is set. */
+void graph_show_valid_at(struct gctx *c, int64_t at_ms);
+bool graph__is_valid(struct gctx *c, struct gvalue entity);
+/* An edge is shown only with both its ends. */
+static inline bool graph_shows(struct gctx *c, struct gvalue entity)
+{
+    return likely(!c->valid.on) || graph__is_valid(c, entity);
+}
+/* graph_node_count() or graph_edge_count() of what is shown. */
+uint64_t graph_count_shown(struct gctx *c, bool edges, uint32_t label);
+/* Ends the validity of an entity, unless it ends earlier. */
+bool graph_invalidate(struct gctx *c, struct gvalue entity, int64_t at_ms);
+
+#endif

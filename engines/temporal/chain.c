@@ -1,0 +1,205 @@
+/* Entries, and the chain of them that each changed key has. */
+#include "engines/temporal/history_priv.h"
+
+#define ENCODED_AT offsetof(struct entry, time_ms)
+#define ENCODED_HEAD_BYTES (offsetof(struct entry, args) - ENCODED_AT)
+#define FREED_AT_ONCE 256u
+
+/* ---- entries */
+
+static size_t entry_bytes(size_t args_bytes)
+{
+    return sizeof(struct entry) + args_bytes;
+}
+
+struct entry *entry_new(int64_t time_ms, uint32_t opcode, uint8_t flags, const struct bytes *args,
+                        uint32_t argc)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += sizeof(uint32_t) + args[i].len;
+    assert(bytes <= UINT32_MAX);
+    struct entry *e = mem_alloc(MEM_ENGINE, entry_bytes(bytes));
+    *e = (struct entry){.args_bytes = (uint32_t)bytes,
+                        .time_ms = time_ms,
+                        .opcode = (uint8_t)opcode,
+                        .flags = flags};
+    uint8_t *to = e->args;
+    for (uint32_t i = 0; i < argc; i++) {
+        uint32_t len = (uint32_t)args[i].len;
+        memcpy(to, &len, sizeof len);
+        if (len > 0) memcpy(to + sizeof len, args[i].data, len);
+        to += sizeof len + len;
+    }
+    return e;
+}
+
+struct bytes entry_encoded(const struct entry *e)
+{
+    return bytes_view((const uint8_t *)e + ENCODED_AT, ENCODED_HEAD_BYTES + e->args_bytes);
+}
+
+bool entry_next_arg(const struct entry *e, uint32_t *at, struct bytes *out)
+{
+    uint32_t len, left = e->args_bytes - *at;
+    if (left < sizeof len) return false;
+    memcpy(&len, e->args + *at, sizeof len);
+    if (left - sizeof len < len) return false;
+    *out = bytes_view(e->args + *at + sizeof len, len);
+    *at += (uint32_t)sizeof len + len;
+    return true;
+}
+
+struct entry *entry_decode(struct bytes encoded)
+{
+    if (encoded.len < ENCODED_HEAD_BYTES || encoded.len > UINT32_MAX) return NULL;
+    uint32_t bytes = (uint32_t)(encoded.len - ENCODED_HEAD_BYTES), at = 0;
+    struct entry *e = mem_alloc(MEM_ENGINE, entry_bytes(bytes));
+    memcpy((uint8_t *)e + ENCODED_AT, encoded.data, encoded.len);
+    e->args_bytes = bytes;
+    for (struct bytes arg; entry_next_arg(e, &at, &arg);)
+        continue;
+    if (at == bytes && e->time_ms >= 0 && e->time_ms < NEVER) return e;
+    mem_free(MEM_ENGINE, e, entry_bytes(bytes));
+    return NULL;
+}
+
+/* ---- the table */
+
+static struct bytes name_of(const void *item)
+{
+    const struct chain *c = item;
+    return bytes_view(c->key, c->key_len);
+}
+
+static uint64_t hash_of(const void *item)
+{
+    return hash_bytes(name_of(item));
+}
+
+struct chain *chain_find(const struct history *h, const struct db_key *key)
+{
+    return table_find(&h->by_key[key->db], key->hash, key->name, name_of, NULL);
+}
+
+/* Tables count as data, which would be charged to the key that is open. */
+static void count_table(struct history *h, int64_t data_before)
+{
+    int64_t grown = mem_thread_data_bytes() - data_before;
+    db_grew_beside(h->shard->ks, grown);
+    stat_bump(&h->stats.bytes, (uint64_t)grown);
+}
+
+static struct chain *chain_new(struct history *h, const struct db_key *key)
+{
+    int64_t data_before = mem_thread_data_bytes();
+    struct chain *c = mem_alloc(MEM_ENGINE, sizeof *c + key->name.len);
+    *c = (struct chain){.next = h->chains, .key_len = (uint32_t)key->name.len, .db = key->db};
+    if (key->name.len > 0) memcpy(c->key, key->name.data, key->name.len);
+    if (!table_insert(&h->by_key[key->db], key->hash, c, hash_of, NULL)) mem_die(sizeof *c);
+    if (h->sweep == &h->chains) h->sweep = &c->next;
+    h->chains = c;
+    count_table(h, data_before);
+    stat_bump(&h->stats.bytes, sizeof *c + c->key_len);
+    stat_bump(&h->stats.keys, 1);
+    return c;
+}
+
+void chain_forget(struct history *h, struct chain *c)
+{
+    int64_t data_before = mem_thread_data_bytes();
+    struct table_pos pos;
+    const struct chain *found =
+        table_find(&h->by_key[c->db], hash_of(c), name_of(c), name_of, &pos);
+    assert(found == c);
+    table_remove(&h->by_key[c->db], &pos, hash_of);
+    c->forgotten = ++h->serial;
+    count_table(h, data_before);
+    stat_bump(&h->stats.keys, UINT64_MAX);
+}
+
+struct scan {
+    temporal_each *each;
+    void *ctx;
+};
+
+static void scan_chain(void *ctx, void *item)
+{
+    const struct scan *s = ctx;
+    struct db_key key = chain_key(item);
+    s->each(s->ctx, &key);
+}
+
+uint64_t temporal_scan(const struct shard *s, uint8_t db, uint64_t cursor, temporal_each *each,
+                       void *ctx)
+{
+    return table_scan(&history_of(s)->by_key[db], cursor, scan_chain, &(struct scan){each, ctx});
+}
+
+/* ---- one chain */
+
+/* Leaves room for half as many entries again. */
+static void resize(struct history *h, struct chain *c)
+{
+    uint32_t count = c->end - c->first, cap = count + count / 2 + 2;
+    if (c->first > 0) memmove(c->entries, c->entries + c->first, count * sizeof *c->entries);
+    c->entries =
+        mem_resize(MEM_ENGINE, c->entries, c->cap * sizeof *c->entries, cap * sizeof *c->entries);
+    stat_bump(&h->stats.bytes, ((uint64_t)cap - c->cap) * sizeof *c->entries);
+    c->first = 0;
+    c->end = count;
+    c->cap = cap;
+}
+
+struct chain *chain_append(struct history *h, struct chain *c, const struct db_key *key,
+                           struct entry *e)
+{
+    e->serial = ++h->serial;
+    e->depth = c == NULL || (e->flags & ENTRY_BASE) ? 0 : chain_last(c)->depth + 1;
+    if (c == NULL) c = chain_new(h, key);
+    if (c->end == c->cap) resize(h, c);
+    c->entries[c->end++] = e;
+    if (e->depth == 0) c->change_bytes = 0;
+    if (e->flags == 0) c->change_bytes += entry_bytes(e->args_bytes);
+    if (e->time_ms > h->newest_ms) h->newest_ms = e->time_ms;
+    h->late_entries += e->time_ms <= h->watched_ms && !(e->flags & ENTRY_IMAGE);
+    stat_bump(&h->stats.bytes, entry_bytes(e->args_bytes));
+    stat_bump(&h->stats.entries, 1);
+    return c;
+}
+
+uint32_t chain_after(const struct chain *c, int64_t at_ms)
+{
+    uint32_t low = c->first, high = c->end;
+    while (low < high) {
+        uint32_t middle = low + (high - low) / 2;
+        if (c->entries[middle]->time_ms <= at_ms)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+bool chain_trim(struct history *h, struct chain *c, uint32_t end)
+{
+    for (uint32_t n = 0; c->first < end; n++) {
+        if (n == FREED_AT_ONCE) return true;
+        struct entry *e = c->entries[c->first++];
+        stat_bump(&h->stats.bytes, -entry_bytes(e->args_bytes));
+        stat_bump(&h->stats.entries, UINT64_MAX);
+        mem_free(MEM_ENGINE, e, entry_bytes(e->args_bytes));
+    }
+    if (c->end - c->first < c->cap / 4) resize(h, c);
+    return false;
+}
+
+void chain_free_some(struct history *h, struct chain **link)
+{
+    struct chain *c = *link;
+    if (chain_trim(h, c, c->end)) return;
+    *link = c->next;
+    stat_bump(&h->stats.bytes, -(c->cap * sizeof *c->entries + sizeof *c + c->key_len));
+    mem_free(MEM_ENGINE, c->entries, c->cap * sizeof *c->entries);
+    mem_free(MEM_ENGINE, c, sizeof *c + c->key_len);
+}

@@ -1,0 +1,96 @@
+/* Garbage collection: sweeps over all chains, in slices. Every node trims its own chains. Only a primary forgets a whole one,
+ * and logs that, because its next entry for the key counts on what its replicas still have. */
+#include "engines/temporal/history_priv.h"
+
+#define CHAINS_PER_CLOCK_READING 16u
+#define SWEEPS_PER_RETENTION 8
+#define REST_MS_MIN 100
+#define REST_MS_MAX 10000
+#define KEYS_PER_REST_MS 500u /* keeps sweeps to about a tenth of a shard's time */
+/* From this size on a value keeps its image while nobody changes it, so that the next small change need not copy it again. */
+#define LARGE_VALUE_BYTES (64u << 10)
+
+static bool is_obsolete(const struct history *h, const struct chain *c, const struct db_key *key,
+                        int64_t horizon_ms)
+{
+    if (chain_last(c)->time_ms > horizon_ms) return false;
+    if (horizon_ms == NEVER || (chain_last(c)->flags & ENTRY_BASE)) return true;
+    const struct record *r = engine_find(h->host, key);
+    return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
+}
+
+/* Whenever the key could expire. */
+static bool may_forget(const struct history *h, const struct db_key *key)
+{
+    const struct shard *s = h->shard;
+    return history_may_log(h) && !shard_keeps_keys(s->shared) &&
+           (sched_is_empty(&s->sched) || !sched_holds(&s->sched, key->hash)) &&
+           engine_reserve(h->host, key->name.len);
+}
+
+static void sweep_step(struct history *h)
+{
+    struct chain *c = *h->sweep;
+    if (c->forgotten != 0) {
+        chain_free_some(h, h->sweep);
+        return;
+    }
+    struct db_key key = chain_key(c);
+    int64_t horizon_ms = rules_horizon(h, &key);
+    if (is_obsolete(h, c, &key, horizon_ms) && may_forget(h, &key)) {
+        history_log(h, &(struct engine_unit){.kind = TEMPORAL_FORGET,
+                                             .slot = key.slot,
+                                             .db = key.db,
+                                             .args = &key.name,
+                                             .argc = 1});
+        chain_forget(h, c);
+        return;
+    }
+    /* A chain without a rule stays whole: a replica that lags may yet hear of a new one. */
+    uint32_t end = horizon_ms == NEVER ? c->first : chain_after(c, horizon_ms);
+    if (end == c->first || !chain_trim(h, c, end - 1 - c->entries[end - 1]->depth))
+        h->sweep = &c->next;
+}
+
+void history_collect_now(struct history *h)
+{
+    h->sweep = &h->chains;
+    if (h->started) engine_wake(h->host);
+}
+
+static void on_rested(struct timer *t)
+{
+    struct history *h = container_of(t, struct history, sweep_timer);
+    if (h->sweep == NULL) history_collect_now(h);
+}
+
+static void rest(struct history *h)
+{
+    int64_t ms = h->rules != NULL ? REST_MS_MAX : 0;
+    for (const struct rule *r = h->rules; r != NULL; r = r->next)
+        if (r->retain_ms / SWEEPS_PER_RETENTION < ms) ms = r->retain_ms / SWEEPS_PER_RETENTION;
+    h->sweep_timer.fire = on_rested;
+    reactor_arm(&h->shard->reactor, &h->sweep_timer,
+                (uint64_t)(REST_MS_MIN + ms) + h->stats.keys / KEYS_PER_REST_MS);
+}
+
+bool history_collect(struct engine_state *e, uint32_t budget_us)
+{
+    struct history *h = history_from(e);
+    const struct clock *clock = h->shard->reactor.clock;
+    uint64_t until_ns = clock_mono_ns(clock) + (uint64_t)budget_us * 1000;
+    slot_horizons_log(h);
+    if (!h->started || h->sweep == NULL) return false;
+    rules_advance(h);
+    for (uint32_t n = 1; *h->sweep != NULL && !h->save.on; n++) {
+        sweep_step(h);
+        if (n % CHAINS_PER_CLOCK_READING == 0 && clock_mono_ns(clock) >= until_ns) return true;
+    }
+    h->sweep = NULL;
+    history_free_sandbox(h);
+    if (h->rules == NULL && h->chains == NULL)
+        history_switch(h, false);
+    else
+        rest(h);
+    return false;
+}

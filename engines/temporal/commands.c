@@ -1,0 +1,206 @@
+/* TEMPORAL.RETAIN, RULES, GET and HISTORY, and the table of commands. */
+#include "engines/temporal/history_priv.h"
+#include "shard/base/scope.h"
+#include "shard/types/hash.h"
+
+#define RULES_MAX 1024u /* a write to a key without history looks at each */
+
+static void run_retain(struct exec *x)
+{
+    struct history *h = history_of(x->shard);
+    struct rule r = {.prefix = x->argv[1], .db = x->key.db};
+    if (!exec_arg_range(
+            x, 2, 0, TEMPORAL_RETAIN_MS_MAX,
+            "ERR the retention is a number of milliseconds, up to 100 years; 0 removes the rule",
+            &r.retain_ms))
+        return;
+    if (r.retain_ms > 0 && h->stats.rules >= RULES_MAX && *rules_find(h, &r) == NULL) {
+        reply_errorf(x->reply,
+                     "ERR there are %u retention rules already: use shorter prefixes, or remove "
+                     "one with TEMPORAL.RETAIN prefix 0",
+                     RULES_MAX);
+        return;
+    }
+    rules_change(x, r);
+    reply_ok(x->reply);
+}
+
+static void run_rules(struct exec *x)
+{
+    struct history *h = history_of(x->shard);
+    struct reply_later later = reply_later(x->reply, '*');
+    int64_t count = 0;
+    struct bytes scope = x->access & ACCESS_SCOPED ? x->argv[1] : BYTES_LIT("");
+    rules_advance(h);
+    for (const struct rule *r = h->rules; r != NULL; r = r->next) {
+        if (r->db != x->key.db || !scope_holds(scope, r->prefix)) continue;
+        count++;
+        reply_map(x->reply, 4);
+        reply_bulk_text(x->reply, "prefix");
+        reply_bulk(x->reply, exec_shown(x, r->prefix));
+        reply_bulk_text(x->reply, "retain_ms");
+        reply_i64(x->reply, r->retain_ms);
+        reply_bulk_text(x->reply, "horizon_ms");
+        reply_i64(x->reply, r->horizon_ms);
+        reply_bulk_text(x->reply, "index");
+        if (r->index.data != NULL)
+            reply_bulk(x->reply, exec_shown(x, r->index));
+        else
+            reply_null(x->reply);
+    }
+    reply_later_done(x->reply, later, count);
+}
+
+/* Goes to the key's shard, and checks that its history reaches back to *from_ms; -1 becomes the horizon. False: replied. */
+static bool reaches(struct exec *x, const struct db_key *key, int64_t *from_ms)
+{
+    (void)exec_peek(x, key); /* also makes the reply wait for the log, as any read's */
+    struct history *h = history_of(x->shard);
+    rules_advance(h);
+    int64_t horizon_ms = rules_horizon(h, key);
+    if (horizon_ms == NEVER) {
+        reply_error(x->reply, "ERR no history is retained for this key: start it with "
+                              "TEMPORAL.RETAIN prefix milliseconds");
+        return false;
+    }
+    if (h->slots != NULL && h->slots->ms[key->slot] > horizon_ms)
+        horizon_ms = h->slots->ms[key->slot];
+    if (*from_ms < 0) *from_ms = horizon_ms;
+    if (*from_ms >= horizon_ms && horizon_ms != NEVER) return true;
+    struct buf why = {.tag = MEM_EXEC};
+    temporal_explain_horizon(&why, *from_ms, horizon_ms);
+    reply_errorf(x->reply, "%.*s", (int)why.len, (const char *)why.data);
+    buf_free(&why);
+    return false;
+}
+
+bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms, struct record **out)
+{
+    struct db_key key = exec_key(x, name);
+    if (!reaches(x, &key, &at_ms)) return false;
+    int64_t now_ms = temporal_now_ms(x->shard);
+    if (at_ms > now_ms) at_ms = now_ms;
+    if (!temporal_copy(x->shard, &key, at_ms, out)) {
+        exec_reply_nomem(x);
+        return false;
+    }
+    if (*out == NULL || temporal_outlives(*out, at_ms)) return true;
+    exec_free_record(x, *out);
+    *out = NULL;
+    return true;
+}
+
+bool temporal_outlives(struct record *r, int64_t at_ms)
+{
+    if (!record_is_due(r, at_ms)) return true;
+    if (record_expired(r, at_ms)) return false;
+    (void)hash_drop_due(r, at_ms, UINT64_MAX);
+    return hash_len(r) > 0;
+}
+
+static void run_get(struct exec *x)
+{
+    bool dump = x->argc == 5 && bytes_is(x->argv[4], "DUMP");
+    struct record *r;
+    int64_t at_ms;
+    if (!bytes_is(x->argv[2], "AS_OF") || (x->argc > 4 && !dump)) {
+        reply_error(x->reply,
+                    "ERR syntax error: write TEMPORAL.GET key AS_OF unix-time-milliseconds [DUMP]");
+        return;
+    }
+    if (!exec_arg_range(x, 3, 0, INT64_MAX, ERR_AS_OF, &at_ms) ||
+        !temporal_read(x, x->argv[1], at_ms, &r))
+        return;
+    if (r == NULL) {
+        reply_null(x->reply);
+        return;
+    }
+    history_reply_value(x, r, dump);
+    exec_free_record(x, r);
+}
+
+/* ---- TEMPORAL.HISTORY */
+
+struct range {
+    int64_t from_ms, to_ms, count;
+    bool reversed;
+};
+
+static bool read_range(struct exec *x, struct range *r)
+{
+    static const char usage[] = "ERR syntax error: write TEMPORAL.HISTORY key [FROM unix-ms] [TO "
+                                "unix-ms] [COUNT count] [REV]";
+    for (uint32_t i = 2; i < x->argc; i++) {
+        int64_t *number = bytes_is(x->argv[i], "FROM")    ? &r->from_ms
+                          : bytes_is(x->argv[i], "TO")    ? &r->to_ms
+                          : bytes_is(x->argv[i], "COUNT") ? &r->count
+                                                          : NULL;
+        if (bytes_is(x->argv[i], "REV")) {
+            r->reversed = true;
+        } else if (number == NULL || ++i == x->argc || !num_parse_i64(x->argv[i], number) ||
+                   *number < 0) {
+            reply_error(x->reply, usage);
+            return false;
+        }
+    }
+    return true;
+}
+
+static void reply_entry(struct reply *out, const struct entry *e)
+{
+    static const char *const names[UINT8_MAX + 1] = {
+#define X(number, name) [number] = #name,
+#include "shard/exec/opcode.def"
+#undef X
+    };
+    struct bytes arg;
+    int64_t argc = 0;
+    for (uint32_t at = 0; entry_next_arg(e, &at, &arg);)
+        argc++;
+    reply_array(out, 2 + argc);
+    reply_i64(out, e->time_ms);
+    reply_bulk_text(out, names[e->opcode] != NULL ? names[e->opcode] : "UNKNOWN");
+    for (uint32_t at = 0; entry_next_arg(e, &at, &arg);)
+        reply_bulk(out, arg);
+}
+
+static void run_history(struct exec *x)
+{
+    struct range r = {.from_ms = -1, .to_ms = INT64_MAX, .count = INT64_MAX};
+    struct db_key key = exec_key(x, x->argv[1]);
+    if (!read_range(x, &r) || !reaches(x, &key, &r.from_ms) || !reaches(x, &key, &r.to_ms)) return;
+    const struct chain *c = chain_find(history_of(x->shard), &key);
+    uint32_t low = c != NULL ? chain_after(c, r.from_ms - 1) : 0;
+    uint32_t high = c != NULL ? chain_after(c, r.to_ms) : 0;
+    struct reply_later later = reply_later(x->reply, '*');
+    int64_t count = 0;
+    while (low < high && count < r.count) {
+        const struct entry *e = c->entries[r.reversed ? --high : low++];
+        if (e->flags & ENTRY_IMAGE) continue;
+        reply_entry(x->reply, e);
+        count++;
+    }
+    reply_later_done(x->reply, later, count);
+}
+
+// clang-format off
+#define OF_TEMPORAL .group = "temporal", .since = "1.0.0"
+#define READS_KEY .flags = CMD_READONLY, .keys = {1, 1, 1}, .key_flags = KEY_RO | KEY_ACCESS, .spread = SPREAD_KEY, OF_TEMPORAL
+static const struct cmd_spec rows[] = {
+    {.name = "TEMPORAL.GET", .run = run_get, .arity = -4, READS_KEY,
+     .complexity = "O(N), N the size of the value", .summary = "Returns the value that a key had at a past time.",
+     .syntax = "key AS_OF unix-time-milliseconds [DUMP]"},
+    {.name = "TEMPORAL.HISTORY", .run = run_history, .arity = -2, READS_KEY,
+     .complexity = "O(log N + M), N the changes retained, M those returned", .summary = "Returns the changes of a key with their times.",
+     .syntax = "key [FROM unix-time-milliseconds] [TO unix-time-milliseconds] [COUNT count] [REV]"},
+    {.name = "TEMPORAL.RETAIN", .run = run_retain, .arity = 3, .flags = CMD_WRITE | CMD_SHRINKS | CMD_NOSCRIPT, .acl = ACL_DANGEROUS,
+     .spread = SPREAD_EVERY_OK, OF_TEMPORAL, .tips = "request_policy:all_shards response_policy:all_succeeded",
+     .complexity = "O(N), N the rules", .summary = "Sets how long the history of keys with a prefix is kept.", .syntax = "prefix milliseconds"},
+    {.name = "TEMPORAL.RULES", .run = run_rules, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, OF_TEMPORAL,
+     .complexity = "O(N), N the rules", .summary = "Returns the retention rules of this database with their horizons.", .syntax = ""},
+    {.name = "TEMPORAL.SNAPSHOT_AT", .run_conn = history_run_snapshot, .arity = 1, .flags = CMD_READONLY | CMD_NOSCRIPT | CMD_NO_MULTI,
+     .spread = SPREAD_CONN, OF_TEMPORAL,
+     .complexity = "O(1)", .summary = "Returns a time that lies after all earlier writes and before all later ones.", .syntax = ""},
+};
+// clang-format on
+const struct cmd_table history_commands = {.rows = rows, .count = COUNT_OF(rows)};

@@ -1,0 +1,148 @@
+/* engines/temporal/history_priv.h: what the files of this room share. */
+#ifndef MOON_TEMPORAL_HISTORY_PRIV_H
+#define MOON_TEMPORAL_HISTORY_PRIV_H
+
+#include "engines/temporal/temporal.h"
+#include "shard/exec/shard.h"
+#include "shard/exec/tap.h"
+
+#define NEVER INT64_MAX /* the horizon of a key that no rule covers, or whose slot moves */
+
+enum entry_flag {
+    ENTRY_BASE = 1,  /* its result does not depend on earlier entries: DEL, or SET */
+    ENTRY_IMAGE = 2, /* part of a copy of the value, not a change */
+};
+/* An effect (shard/exec/opcode.def) without its key. From time_ms on it is logged as it stands. */
+struct entry {
+    uint64_t serial; /* rises with each entry of the shard */
+    uint32_t depth;  /* entries since the last base */
+    uint32_t args_bytes;
+    int64_t time_ms;
+    uint8_t opcode, flags;
+    uint8_t args[]; /* { length u32, bytes } … */
+};
+
+/* The history of a key, oldest first and never empty. Before its first entry the key was absent. As long as a chain exists,
+ * every change of its key is added to it. */
+struct chain {
+    struct chain *next;
+    struct entry **entries;
+    uint32_t first, end, cap;
+    uint32_t key_len;
+    uint64_t change_bytes; /* since the last base, images not counted */
+    uint64_t opened_ticks; /* tells one command from the next */
+    uint64_t forgotten;    /* the serial at which it left the table; 0: it has not */
+    uint8_t db;
+    uint8_t key[];
+};
+
+struct rule {
+    struct rule *next;
+    int64_t retain_ms;
+    int64_t horizon_ms;         /* only rises */
+    struct bytes prefix, index; /* behind it; index.data NULL: set by TEMPORAL.RETAIN */
+    uint8_t db;
+};
+
+struct slot_horizons {
+    int64_t ms[SLOT_COUNT], latest_ms;
+    uint32_t moving; /* so many have NEVER */
+    bool unlogged[SLOT_COUNT], any_unlogged;
+};
+
+struct history {
+    struct engine_host *host;
+    struct shard *shard;
+    struct shard_tap tap;
+    bool on, started;
+    struct rule *rules;
+    struct slot_horizons *slots;        /* NULL: none has moved */
+    struct table by_key[DATABASES_MAX]; /* of struct chain */
+    struct chain *chains;               /* forgotten ones too, until they are freed */
+    uint64_t serial;
+    int64_t newest_ms;
+    int64_t watched_ms; /* temporal_watch_past() */
+    uint64_t late_entries;
+    struct shard *sandbox; /* where values are rebuilt */
+    struct chain **sweep;  /* where garbage collection goes on; NULL: it rests */
+    struct timer sweep_timer;
+    struct history_save { /* nothing is freed while it is on */
+        bool on;
+        uint64_t serial;
+        const struct chain *chain;
+        uint32_t done; /* of its entries */
+    } save;
+    struct history_stats { /* other threads read them */
+        uint64_t bytes, keys, entries, rules, horizon_ms;
+    } stats;
+};
+
+static inline struct history *history_from(struct engine_state *e)
+{
+    return (struct history *)(void *)e;
+}
+static inline struct db_key chain_key(const struct chain *c)
+{
+    return db_key(c->db, bytes_view(c->key, c->key_len));
+}
+static inline const struct entry *chain_last(const struct chain *c)
+{
+    return c->entries[c->end - 1];
+}
+
+/* ---- temporal.c */
+struct history *history_of(const struct shard *s); /* NULL in a node without this engine */
+bool history_may_log(const struct history *h);
+int64_t history_now_ms(const struct history *h);
+void history_log(void *history, const struct engine_unit *u); /* an engine_put */
+void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to);
+
+/* ---- chain.c */
+struct entry *entry_new(int64_t time_ms, uint32_t opcode, uint8_t flags, const struct bytes *args,
+                        uint32_t argc);
+struct bytes entry_encoded(const struct entry *e);
+struct entry *entry_decode(struct bytes encoded); /* NULL: malformed */
+/* *at begins at 0. False: no more. */
+bool entry_next_arg(const struct entry *e, uint32_t *at, struct bytes *out);
+struct chain *chain_find(const struct history *h, const struct db_key *key);
+/* Takes the entry. c NULL: the key gets a chain. */
+struct chain *chain_append(struct history *h, struct chain *c, const struct db_key *key,
+                           struct entry *e);
+uint32_t chain_after(const struct chain *c, int64_t at_ms); /* the first later entry, or `end` */
+void chain_forget(struct history *h, struct chain *c);
+/* Frees some of the entries before `end`. True: more are left. */
+bool chain_trim(struct history *h, struct chain *c, uint32_t end);
+/* Frees a part of a forgotten chain, and in the end unlinks it. */
+void chain_free_some(struct history *h, struct chain **link);
+
+/* ---- rules.c */
+struct rule **rules_find(struct history *h, const struct rule *like);
+void rules_set(struct history *h, const struct rule *like);
+void rules_change(struct exec *x, struct rule like); /* sets and logs */
+void rules_free(struct history *h);
+void rules_advance(struct history *h); /* moves horizons with the clock */
+int64_t rules_horizon(const struct history *h, const struct db_key *key);
+void rules_restate(const struct history *h, engine_put *put, void *to);
+void slot_horizon_set(struct history *h, uint16_t slot, int64_t ms);
+void slot_horizon_put(const struct history *h, uint16_t slot, engine_put *put, void *to);
+void slot_horizons_log(struct history *h);
+
+/* ---- record.c */
+void history_switch(struct history *h, bool on);
+void history_before(struct engine_state *e, const struct db_key *key, const struct record *was);
+void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
+
+/* ---- rebuild.c */
+void history_free_sandbox(struct history *h);
+
+/* ---- collect.c */
+void history_collect_now(struct history *h);
+bool history_collect(struct engine_state *e, uint32_t budget_us);
+
+/* ---- commands.c, snapshot.c, reply.c */
+extern const struct cmd_table history_commands;
+void history_run_snapshot(struct call *c);
+bool history_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+void history_reply_value(struct exec *x, const struct record *r, bool dump);
+
+#endif

@@ -1,0 +1,226 @@
+/* A primary records: before a retained key first changes, an image of its value; then each of its effects, with the time.
+ * Entries are logged in one group with their effect, so recovery and replicas have both or neither. */
+#include "engines/temporal/history_priv.h"
+#include "shard/exec/log_value.h"
+
+/* A new image is taken when the changes since the last one outweigh the value. That bounds the work of a read, lets old
+ * entries go, and adds a constant share to the cost of each change. */
+#define IMAGE_AFTER_SIZES 2u
+#define IMAGE_AFTER_BYTES 2048u
+
+struct recording {
+    struct shard_tap pieces;
+    struct history *history;
+    struct db_key key;
+    struct chain *chain;
+    int64_t time_ms;
+    uint8_t flags;
+    bool has_base;
+};
+
+/* False: the key is not retained. */
+static bool select_key(struct recording *r, struct db_key key)
+{
+    r->key = key;
+    r->chain = chain_find(r->history, &key);
+    return r->chain != NULL || rules_horizon(r->history, &key) != NEVER;
+}
+
+static bool is_absent(const struct chain *c)
+{
+    return c == NULL || chain_last(c)->opcode == OP_DEL;
+}
+
+static bool is_base(uint32_t opcode, const struct bytes *args, uint32_t argc)
+{
+    return opcode == OP_DEL ||
+           (opcode == OP_SET && (argc == 1 || !bytes_is(args[argc - 1], "KEEPTTL")));
+}
+
+static void add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc)
+{
+    int64_t last_ms = r->chain != NULL ? chain_last(r->chain)->time_ms : 0;
+    uint8_t flags = (uint8_t)(r->flags | (is_base(opcode, args, argc) ? ENTRY_BASE : 0));
+    struct entry *e =
+        entry_new(r->time_ms > last_ms ? r->time_ms : last_ms, opcode, flags, args, argc);
+    r->chain = chain_append(r->history, r->chain, &r->key, e);
+}
+
+/* Logs the entries of the key that were added since `serial`. */
+static void log_since(const struct recording *r, uint64_t serial)
+{
+    struct history *h = r->history;
+    for (uint64_t left = h->serial - serial; left > 0; left--) {
+        shard_tap_group(h->shard, &h->tap);
+        history_put_entry(&r->key, r->chain->entries[r->chain->end - left], history_log, h);
+    }
+}
+
+static void add_piece(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
+{
+    struct recording *r = container_of(t, struct recording, pieces);
+    (void)joined;
+    if (!r->has_base && head->opcode != OP_SET) add(r, OP_DEL, NULL, 0);
+    r->has_base = true;
+    add(r, head->opcode, args + 1, argc - 1);
+}
+
+/* The whole value; NULL: that there is none. */
+static void record_value(struct recording *r, const struct record *value)
+{
+    struct value_pieces at = {.begun = false};
+    uint64_t serial = r->history->serial;
+    r->pieces.unit = add_piece;
+    r->has_base = is_absent(r->chain);
+    if (value == NULL && !r->has_base) add(r, OP_DEL, NULL, 0);
+    while (value != NULL &&
+           shard_save_piece(r->history->shard, &r->pieces, r->key.db, r->key.slot, value, &at))
+        continue;
+    log_since(r, serial);
+}
+
+/* ---- before a change */
+
+static bool needs_image(const struct chain *c, const struct record *was)
+{
+    if (c == NULL) return was != NULL;
+    if (was == NULL) return !is_absent(c);
+    return c->change_bytes > IMAGE_AFTER_BYTES + IMAGE_AFTER_SIZES * value_bytes(was);
+}
+
+void history_before(struct engine_state *e, const struct db_key *key, const struct record *was)
+{
+    struct history *h = history_from(e);
+    struct recording r = {.history = h, .flags = ENTRY_IMAGE};
+    if (!history_may_log(h) || !select_key(&r, *key)) return;
+    /* A command that opens a key twice may have changed it, and not have logged that yet. */
+    if (r.chain != NULL && r.chain->opened_ticks == h->shard->ticks) return;
+    if (needs_image(r.chain, was)) {
+        record_value(&r, was);
+        shard_tap_group_end(h->shard, &h->tap);
+    }
+    if (r.chain != NULL) r.chain->opened_ticks = h->shard->ticks;
+}
+
+struct scan {
+    struct recording *recording;
+    uint8_t db;
+};
+
+static void record_if_unknown(void *ctx, struct record *value)
+{
+    const struct scan *s = ctx;
+    struct recording *r = s->recording;
+    if (select_key(r, db_key(s->db, record_key(value))) && r->chain == NULL) record_value(r, value);
+}
+
+/* The retained keys of a database that have no chain yet. */
+static void record_unknown(struct recording *r, uint8_t db)
+{
+    const struct rule *rule = r->history->rules;
+    uint64_t cursor = 0;
+    while (rule != NULL && rule->db != db)
+        rule = rule->next;
+    if (rule == NULL) return;
+    do
+        cursor =
+            engine_scan(r->history->host, db, cursor, record_if_unknown, &(struct scan){r, db});
+    while (cursor != 0);
+}
+
+void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots)
+{
+    struct history *h = history_from(e);
+    struct recording r = {.history = h, .flags = ENTRY_IMAGE};
+    (void)slots; /* only replay flushes some */
+    if (!history_may_log(h)) return;
+    record_unknown(&r, db);
+    if (with >= 0) record_unknown(&r, (uint8_t)with);
+    shard_tap_group_end(h->shard, &h->tap);
+}
+
+/* ---- effects. Those that are not about one key of one database are recorded by their results. */
+
+static void record_result(void *ctx, const struct db_key *key)
+{
+    struct recording *r = ctx;
+    if (select_key(r, *key)) record_value(r, engine_find(r->history->host, key));
+}
+
+static void record_database(struct recording *r, uint8_t db)
+{
+    uint64_t cursor = 0;
+    do
+        cursor = temporal_scan(r->history->shard, db, cursor, record_result, r);
+    while (cursor != 0);
+    record_unknown(r, db);
+}
+
+static uint8_t database_named(struct bytes text)
+{
+    int64_t db;
+    return num_parse_i64(text, &db) ? (uint8_t)db : 0;
+}
+
+static void record_effect(struct recording *r, const struct journal_head *head,
+                          const struct bytes *args, uint32_t argc)
+{
+    struct db_key key = {
+        .name = args[0], .hash = hash_bytes(args[0]), .slot = head->slot, .db = head->db};
+    uint64_t serial = r->history->serial;
+    if (!select_key(r, key) || (head->opcode == OP_DEL && is_absent(r->chain))) return;
+    add(r, head->opcode == OP_MOVE ? OP_DEL : head->opcode, args + 1, argc - 1);
+    log_since(r, serial);
+}
+
+/* A transaction has one time on all its shards, which may lie before this shard's last change. Only a clock that was set back,
+ * or is behind that of a former primary, is overruled. */
+static int64_t time_of_change(const struct history *h, int64_t command_ms)
+{
+    if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;
+    int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    if (clock_ms < h->newest_ms) return h->newest_ms;
+    return command_ms > 0 ? command_ms : clock_ms;
+}
+
+static void on_effect(struct shard_tap *t, const struct journal_head *head, int64_t now_ms,
+                      const struct bytes *args, uint32_t argc)
+{
+    struct history *h = container_of(t, struct history, tap);
+    uint32_t op = head->opcode;
+    if (!history_may_log(h) || (op >= OP_FUNCTION_LOAD && op <= OP_FUNCTION_FLUSH)) return;
+    struct recording r = {.history = h, .time_ms = time_of_change(h, now_ms)};
+    if (op == OP_FLUSHALL) {
+        for (uint32_t db = 0; db < DATABASES_MAX; db++)
+            record_database(&r, (uint8_t)db);
+    } else if (op == OP_FLUSHDB) {
+        record_database(&r, head->db);
+    } else if (op == OP_SWAPDB) {
+        record_database(&r, database_named(args[0]));
+        record_database(&r, database_named(args[1]));
+    } else if (op == OP_MOVE) {
+        struct db_key to = db_key(database_named(args[1]), args[0]);
+        record_effect(&r, head, args, 1);
+        record_result(&r, &to);
+    } else if (op == OP_DEL) {
+        for (uint32_t i = 0; i < argc; i++)
+            record_effect(&r, head, args + i, 1);
+    } else if (head->slot != ENGINE_SLOT_ALL) {
+        record_effect(&r, head, args, argc);
+    }
+}
+
+void history_switch(struct history *h, bool on)
+{
+    if (h->on == on) return;
+    h->on = on;
+    h->tap.precede = on_effect;
+    (on ? shard_tap_add : shard_tap_remove)(h->shard, &h->tap);
+    engine_listen(h->host, on);
+}
+
+bool temporal_records(const struct shard *s, const struct db_key *key)
+{
+    return temporal_is_on(s) && select_key(&(struct recording){.history = history_of(s)}, *key);
+}

@@ -1,0 +1,211 @@
+/* Which keys have a history, and from when on. Every shard has all rules. Each rule by itself guarantees the times from its
+ * horizon on, so a key's horizon is the earliest of the rules that cover it. */
+#include <inttypes.h>
+
+#include "engines/temporal/history_priv.h"
+#include "shard/base/scope.h"
+
+static bool same_owner(const struct rule *r, uint8_t db, struct bytes index)
+{
+    return r->db == db && (r->index.data == NULL) == (index.data == NULL) &&
+           bytes_equal(r->index, index);
+}
+
+struct rule **rules_find(struct history *h, const struct rule *like)
+{
+    struct rule **link = &h->rules;
+    while (*link != NULL && !(same_owner(*link, like->db, like->index) &&
+                              bytes_equal((*link)->prefix, like->prefix)))
+        link = &(*link)->next;
+    return link;
+}
+
+static size_t rule_bytes(const struct rule *r)
+{
+    return sizeof *r + r->prefix.len + r->index.len;
+}
+
+static void add_rule(struct history *h, struct rule **link, const struct rule *like)
+{
+    struct rule *r = *link = mem_alloc(MEM_ENGINE, rule_bytes(like));
+    uint8_t *text = (uint8_t *)(r + 1);
+    *r = *like;
+    r->prefix.data = memcpy(text, like->prefix.data, like->prefix.len);
+    if (like->index.data != NULL)
+        r->index.data = memcpy(text + like->prefix.len, like->index.data, like->index.len);
+    stat_bump(&h->stats.rules, 1);
+    history_switch(h, true);
+}
+
+static void remove_rule(struct history *h, struct rule **link)
+{
+    struct rule *r = *link;
+    *link = r->next;
+    mem_free(MEM_ENGINE, r, rule_bytes(r));
+    stat_bump(&h->stats.rules, UINT64_MAX);
+}
+
+void rules_set(struct history *h, const struct rule *like)
+{
+    struct rule **link = rules_find(h, like), *r = *link;
+    if (r == NULL) {
+        if (like->retain_ms > 0) add_rule(h, link, like);
+    } else if (like->retain_ms == 0) {
+        remove_rule(h, link);
+    } else {
+        r->retain_ms = like->retain_ms;
+        if (like->horizon_ms > r->horizon_ms) r->horizon_ms = like->horizon_ms;
+    }
+    history_collect_now(h);
+}
+
+void rules_free(struct history *h)
+{
+    while (h->rules != NULL)
+        remove_rule(h, &h->rules);
+}
+
+/* ---- horizons */
+
+static int64_t horizon_at(const struct rule *r, int64_t now_ms)
+{
+    return now_ms - r->retain_ms > r->horizon_ms ? now_ms - r->retain_ms : r->horizon_ms;
+}
+
+void rules_advance(struct history *h)
+{
+    int64_t now_ms = history_now_ms(h), earliest_ms = 0;
+    for (struct rule *r = h->rules; r != NULL; r = r->next) {
+        r->horizon_ms = horizon_at(r, now_ms);
+        if (r == h->rules || r->horizon_ms < earliest_ms) earliest_ms = r->horizon_ms;
+    }
+    stat_set(&h->stats.horizon_ms, (uint64_t)earliest_ms);
+}
+
+int64_t rules_horizon(const struct history *h, const struct db_key *key)
+{
+    int64_t ms = NEVER;
+    for (const struct rule *r = h->rules; r != NULL; r = r->next)
+        if (r->db == key->db && r->horizon_ms < ms && r->prefix.len <= key->name.len &&
+            bytes_equal(bytes_view(key->name.data, r->prefix.len), r->prefix))
+            ms = r->horizon_ms;
+    return ms;
+}
+
+int64_t temporal_index_horizon(const struct shard *s, uint8_t db, struct bytes index)
+{
+    struct history *h = history_of(s);
+    if (h->slots != NULL && h->slots->moving > 0) return NEVER;
+    int64_t moved_ms = h->slots != NULL ? h->slots->latest_ms : 0;
+    rules_advance(h);
+    for (const struct rule *r = h->rules; r != NULL; r = r->next) /* those of one index are alike */
+        if (same_owner(r, db, index)) return r->horizon_ms > moved_ms ? r->horizon_ms : moved_ms;
+    return NEVER;
+}
+
+void temporal_explain_horizon(struct buf *why, int64_t at_ms, int64_t horizon_ms)
+{
+    if (horizon_ms == NEVER)
+        buf_addf(why, "ERR slots are moving, and their history begins when they have arrived: ask "
+                      "for a time after the migration");
+    else
+        buf_addf(why,
+                 "ERR AS_OF %" PRId64 " is before the horizon: history is retained from %" PRId64
+                 " on. Ask for a later time, RETAIN for longer from now on, or recover older data "
+                 "with moonctl pitr",
+                 at_ms, horizon_ms);
+}
+
+/* ---- the log */
+
+static void put_rule(const struct rule *r, int64_t horizon_ms, engine_put *put, void *to)
+{
+    char retain[NUM_I64_TEXT_MAX], horizon[NUM_I64_TEXT_MAX];
+    const struct bytes args[] = {
+        r->prefix, bytes_view(retain, num_format_i64(retain, r->retain_ms)),
+        bytes_view(horizon, num_format_i64(horizon, horizon_ms)), r->index};
+    put(to, &(struct engine_unit){.kind = TEMPORAL_RULE,
+                                  .slot = ENGINE_SLOT_ALL,
+                                  .db = r->db,
+                                  .args = args,
+                                  .argc = r->index.data != NULL ? 4 : 3});
+}
+
+/* A dump holds the rules of one shard, and others may have collected further than that one. */
+void rules_restate(const struct history *h, engine_put *put, void *to)
+{
+    for (const struct rule *r = h->rules; r != NULL; r = r->next)
+        put_rule(r, horizon_at(r, history_now_ms(h)), put, to);
+}
+
+void rules_change(struct exec *x, struct rule like)
+{
+    struct history *h = history_of(x->shard);
+    like.db = x->key.db;
+    const struct rule *old = *rules_find(h, &like);
+    int64_t now_ms = history_now_ms(h);
+    like.horizon_ms = old != NULL ? horizon_at(old, now_ms) : now_ms;
+    put_rule(&like, like.horizon_ms, history_log, h);
+    rules_set(h, &like);
+    rules_advance(h);
+}
+
+void temporal_retain_for(struct exec *x, struct bytes index, struct bytes prefix, int64_t retain_ms)
+{
+    rules_change(x, (struct rule){.prefix = prefix, .index = index, .retain_ms = retain_ms});
+}
+
+void temporal_drop_scope(struct exec *x, struct bytes scope)
+{
+    struct history *h = history_of(x->shard);
+    for (struct rule *r = h->rules, *next; r != NULL; r = next) {
+        next = r->next;
+        if (!scope_holds(scope, r->prefix)) continue;
+        r->retain_ms = 0;
+        put_rule(r, r->horizon_ms, history_log, h);
+        rules_set(h, r);
+    }
+}
+
+/* ---- slots that have moved: their history stayed behind */
+
+void slot_horizon_set(struct history *h, uint16_t slot, int64_t ms)
+{
+    if (h->slots == NULL) h->slots = mem_zalloc(MEM_ENGINE, sizeof *h->slots);
+    struct slot_horizons *all = h->slots;
+    all->moving += (uint32_t)(ms == NEVER) - (uint32_t)(all->ms[slot] == NEVER);
+    all->ms[slot] = ms;
+    if (ms != NEVER && ms > all->latest_ms) all->latest_ms = ms;
+}
+
+void slot_horizon_put(const struct history *h, uint16_t slot, engine_put *put, void *to)
+{
+    char text[NUM_I64_TEXT_MAX];
+    struct bytes ms = bytes_view(text, num_format_i64(text, h->slots->ms[slot]));
+    put(to, &(struct engine_unit){.kind = TEMPORAL_SLOT, .slot = slot, .args = &ms, .argc = 1});
+}
+
+void slot_horizons_log(struct history *h)
+{
+    if (h->slots == NULL || !h->slots->any_unlogged || !h->on || !history_may_log(h)) return;
+    for (uint16_t slot = 0; slot < SLOT_COUNT; slot++) {
+        if (h->slots->unlogged[slot]) slot_horizon_put(h, slot, history_log, h);
+        h->slots->unlogged[slot] = false;
+    }
+    h->slots->any_unlogged = false;
+}
+
+void temporal_slots_moving(struct shard *s, bool (*moves)(const void *ctx, uint16_t slot),
+                           const void *ctx)
+{
+    struct history *h = history_of(s);
+    if (h == NULL) return;
+    int64_t now_ms = history_now_ms(h);
+    for (uint16_t slot = 0; slot < SLOT_COUNT; slot++) {
+        bool moved = h->slots != NULL && h->slots->ms[slot] == NEVER;
+        if (moves(ctx, slot) == moved || slot_shard(slot, s->count) != s->index) continue;
+        slot_horizon_set(h, slot, moved ? now_ms : NEVER);
+        h->slots->unlogged[slot] = h->slots->any_unlogged = true;
+        engine_wake(h->host);
+    }
+}

@@ -1,0 +1,60 @@
+/* TEMPORAL.SNAPSHOT_AT: a time that separates the writes before the command from those after it. It asks all shards twice: for
+ * their time, and then to let the latest of these pass. Waiting out that millisecond keeps the times of changes true, however
+ * often it is called. */
+#include "engines/temporal/history_priv.h"
+
+#define WAIT_MS_MAX 2 /* a shard whose clock is further behind skips ahead */
+
+static int64_t time_in(struct bytes text)
+{
+    int64_t ms;
+    return num_parse_i64(text, &ms) && ms < NEVER ? ms : 0;
+}
+
+/* The question is the time that is to pass, 0 in the first round. */
+bool history_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    struct history *h = history_from(e);
+    int64_t ms = time_in(a->question), clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    (void)budget_us;
+    if (ms == 0) {
+        ms = history_now_ms(h);
+    } else {
+        if (engine_now_ms(h->host) <= ms && ms - clock_ms < WAIT_MS_MAX) return true;
+        if (h->newest_ms <= ms) h->newest_ms = ms + 1;
+    }
+    buf_addf(a->out, "%lld", (long long)ms);
+    return false;
+}
+
+/* False: a node has not answered, which was replied. */
+static bool latest_of(struct call *c, const struct bytes *parts, uint32_t count, struct bytes *out)
+{
+    *out = parts[0];
+    if (out->data[0] == '-') {
+        reply_errorf(c->reply, "%.*s", (int)out->len - 1, (const char *)out->data + 1);
+        return false;
+    }
+    for (uint32_t i = 1; i < count; i++)
+        if (time_in(parts[i]) > time_in(*out)) *out = parts[i];
+    return true;
+}
+
+static void on_passed(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct bytes ms;
+    (void)arg;
+    if (latest_of(c, parts, count, &ms)) reply_i64(c->reply, time_in(ms));
+}
+
+static void on_times(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct bytes ms;
+    if (c->conn != NULL && latest_of(c, parts, count, &ms))
+        engine_ask(c, &temporal_engine, ms, on_passed, arg);
+}
+
+void history_run_snapshot(struct call *c)
+{
+    engine_ask(c, &temporal_engine, BYTES_LIT("0"), on_times, NULL);
+}

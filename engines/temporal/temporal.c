@@ -1,0 +1,257 @@
+/* The engine: its life, its units in logs and snapshots, INFO. */
+#include "engines/temporal/history_priv.h"
+#include "shard/exec/engines.h"
+
+#define SAVED_BYTES_PER_STEP 4096u
+
+static atomic_bool is_replica;
+
+struct history *history_of(const struct shard *s)
+{
+    return history_from(engine_state_on(s, &temporal_engine));
+}
+
+static const struct history *const_history(const struct engine_state *e)
+{
+    return (const void *)e;
+}
+
+bool temporal_is_on(const struct shard *s)
+{
+    const struct history *h = history_of(s);
+    return h != NULL && h->on;
+}
+
+void temporal_set_replica(bool replica)
+{
+    atomic_store(&is_replica, replica);
+}
+
+bool history_may_log(const struct history *h)
+{
+    return h->started && !atomic_load(&is_replica);
+}
+
+int64_t history_now_ms(const struct history *h)
+{
+    int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    return clock_ms > h->newest_ms ? clock_ms : h->newest_ms;
+}
+
+int64_t temporal_now_ms(const struct shard *s)
+{
+    return history_now_ms(history_of(s));
+}
+
+/* ---- units */
+
+void history_log(void *history, const struct engine_unit *u)
+{
+    const struct history *h = history;
+    engine_log(h->host, u);
+}
+
+void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to)
+{
+    const struct bytes args[] = {key->name, entry_encoded(e)};
+    put(to, &(struct engine_unit){
+                .kind = TEMPORAL_ENTRY, .slot = key->slot, .db = key->db, .args = args, .argc = 2});
+}
+
+/* After a change of the number of shards, logs are replayed in turn: each clears only its own slots. */
+static void forget_all(struct history *h, const struct engine_unit *u)
+{
+    rules_free(h);
+    for (struct chain *c = h->chains; c != NULL; c = c->next)
+        if (c->forgotten == 0 && engine_owns_slot(h->host, u, chain_key(c).slot))
+            chain_forget(h, c);
+    for (uint16_t slot = 0; h->slots != NULL && slot < SLOT_COUNT; slot++)
+        if (engine_owns_slot(h->host, u, slot)) slot_horizon_set(h, slot, 0);
+    history_collect_now(h);
+}
+
+static enum rc apply_rule(struct history *h, const struct engine_unit *u)
+{
+    struct rule r = {.db = u->db};
+    if (u->argc < 3 || !num_parse_i64(u->args[1], &r.retain_ms) || r.retain_ms < 0 ||
+        !num_parse_i64(u->args[2], &r.horizon_ms))
+        return RC_CORRUPT;
+    r.prefix = u->args[0];
+    if (u->argc > 3) r.index = u->args[3];
+    rules_set(h, &r);
+    return RC_OK;
+}
+
+static enum rc apply_to_chain(struct history *h, const struct engine_unit *u)
+{
+    if (u->argc != (u->kind == TEMPORAL_ENTRY ? 2 : 1)) return RC_CORRUPT;
+    struct db_key key = db_key(u->db, u->args[0]);
+    struct chain *c = chain_find(h, &key);
+    if (key.slot != u->slot) return RC_CORRUPT;
+    if (u->kind == TEMPORAL_FORGET) {
+        if (c != NULL) chain_forget(h, c);
+        return RC_OK;
+    }
+    struct entry *e = entry_decode(u->args[1]);
+    if (e == NULL) return RC_CORRUPT;
+    (void)chain_append(h, c, &key, e);
+    if (!h->on) history_collect_now(h); /* a snapshot may hold chains whose rule has gone */
+    history_switch(h, true);
+    return RC_OK;
+}
+
+static enum rc apply(struct engine_state *e, const struct engine_unit *u)
+{
+    struct history *h = history_from(e);
+    int64_t ms;
+    switch (u->kind) {
+    case TEMPORAL_RULE:
+        return apply_rule(h, u);
+    case TEMPORAL_ENTRY:
+    case TEMPORAL_FORGET:
+        return apply_to_chain(h, u);
+    case TEMPORAL_SLOT:
+        if (u->argc != 1 || u->slot >= SLOT_COUNT || !num_parse_i64(u->args[0], &ms))
+            return RC_CORRUPT;
+        slot_horizon_set(h, u->slot, ms);
+        return RC_OK;
+    case TEMPORAL_CLEAR:
+        forget_all(h, u);
+        return RC_OK;
+    default:
+        return RC_UNSUPPORTED;
+    }
+}
+
+static const struct engine_unit clear_unit = {.kind = TEMPORAL_CLEAR, .slot = ENGINE_SLOT_ALL};
+
+static void clear(struct engine_state *e)
+{
+    struct history *h = history_from(e);
+    if (h->on) history_log(h, &clear_unit);
+    forget_all(h, &clear_unit);
+}
+
+/* ---- snapshots. Entries never change, so the history of a moment is the entries up to a serial. */
+
+static void restate(const struct engine_state *e, engine_put *put, void *to)
+{
+    rules_restate(const_history(e), put, to);
+}
+
+static void freeze(struct engine_state *e, bool on)
+{
+    struct history *h = history_from(e);
+    h->save = (struct history_save){.on = on && h->on, .serial = h->serial, .chain = h->chains};
+}
+
+/* True: it has more. */
+static bool save_entries(struct history_save *s, engine_put *put, void *to)
+{
+    const struct chain *c = s->chain;
+    struct db_key key = chain_key(c);
+    if (c->forgotten != 0 && c->forgotten <= s->serial) return false;
+    for (size_t bytes = 0; c->first + s->done < c->end; s->done++) {
+        const struct entry *e = c->entries[c->first + s->done];
+        if (e->serial > s->serial) return false;
+        if (bytes >= SAVED_BYTES_PER_STEP) return true;
+        history_put_entry(&key, e, put, to);
+        bytes += sizeof *e + e->args_bytes;
+    }
+    return false;
+}
+
+static bool save(struct engine_state *e, engine_put *put, void *to)
+{
+    struct history *h = history_from(e);
+    struct history_save *s = &h->save;
+    if (!s->on) return false;
+    if (s->chain == NULL) {
+        for (uint16_t slot = 0; h->slots != NULL && slot < SLOT_COUNT; slot++)
+            if (h->slots->ms[slot] != 0) slot_horizon_put(h, slot, put, to);
+        s->on = false;
+    } else if (!save_entries(s, put, to)) {
+        s->chain = s->chain->next;
+        s->done = 0;
+    }
+    return s->on;
+}
+
+/* ---- life */
+
+static struct engine_state *open_state(struct engine_host *host)
+{
+    struct history *h = mem_zalloc(MEM_ENGINE, sizeof *h);
+    h->host = host;
+    h->shard = engine_shard(host);
+    return (struct engine_state *)h;
+}
+
+void temporal_start(struct shard *s)
+{
+    struct history *h = history_of(s);
+    if (h == NULL) return;
+    h->started = true;
+    if (h->on) history_collect_now(h);
+}
+
+void temporal_reset(struct shard *s)
+{
+    struct history *h = history_of(s);
+    if (h == NULL) return;
+    h->started = false;
+    forget_all(h, &clear_unit);
+}
+
+static void close_state(struct engine_state *e)
+{
+    struct history *h = history_from(e);
+    temporal_reset(h->shard);
+    while (h->chains != NULL)
+        chain_free_some(h, &h->chains);
+    history_switch(h, false);
+    history_free_sandbox(h);
+    if (timer_armed(&h->sweep_timer)) timer_cancel(h->shard->reactor.timers, &h->sweep_timer);
+    if (h->slots != NULL) mem_free(MEM_ENGINE, h->slots, sizeof *h->slots);
+    mem_free(MEM_ENGINE, h, sizeof *h);
+}
+
+static uint64_t memory(const struct engine_state *e)
+{
+    return stat_get(&const_history(e)->stats.bytes);
+}
+
+static void info(const struct engine_state *const *shards, uint32_t count, struct info_writer *w)
+{
+    uint64_t keys = 0, entries = 0, horizon_ms = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        const struct history_stats *s = &const_history(shards[i])->stats;
+        uint64_t ms = stat_get(&s->horizon_ms);
+        keys += stat_get(&s->keys);
+        entries += stat_get(&s->entries);
+        if (ms > horizon_ms) horizon_ms = ms;
+    }
+    info_u64(w, "temporal_rules", stat_get(&const_history(shards[0])->stats.rules));
+    info_u64(w, "temporal_keys", keys);
+    info_u64(w, "temporal_entries", entries);
+    info_u64(w, "temporal_horizon_ms", horizon_ms);
+}
+
+const struct engine temporal_engine = {
+    .name = "temporal",
+    .id = TEMPORAL_ENGINE_ID,
+    .cmds = &history_commands,
+    .open = open_state,
+    .close = close_state,
+    .before = history_before,
+    .flushed = history_flushed,
+    .apply = apply,
+    .restate = restate,
+    .freeze = freeze,
+    .save = save,
+    .clear = clear,
+    .work = history_collect,
+    .answer = history_answer,
+    .memory = memory,
+    .info = info,
+};

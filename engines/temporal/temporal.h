@@ -1,0 +1,69 @@
+/* engines/temporal/temporal.h: the past values of keys, for the node and other engines. All calls are made by the thread that
+ * works on the shard. Times are Unix milliseconds. */
+#ifndef MOON_ENGINES_TEMPORAL_H
+#define MOON_ENGINES_TEMPORAL_H
+
+#include "shard/engine.h"
+
+#define TEMPORAL_ENGINE_ID 9
+#define TEMPORAL_RETAIN_MS_MAX (INT64_C(100) * 366 * 86400 * 1000)
+#define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"
+
+enum temporal_unit {                      /* docs/formats/history.md */
+                     TEMPORAL_RULE = 1,   /* prefix, retention (0: removed), horizon [, index] */
+                     TEMPORAL_ENTRY = 2,  /* key, entry */
+                     TEMPORAL_FORGET = 3, /* key */
+                     TEMPORAL_SLOT = 4,   /* horizon of the unit's slot */
+                     TEMPORAL_CLEAR = 5,
+};
+
+struct shard;
+extern const struct engine temporal_engine;
+
+/* ---- for the node */
+
+bool temporal_is_on(const struct shard *s); /* there are rules, or history is left */
+bool temporal_records(const struct shard *s, const struct db_key *key);
+/* The data is loaded: changes are recorded from now on. */
+void temporal_start(struct shard *s);
+/* Before the log is replayed once more; temporal_start() follows. */
+void temporal_reset(struct shard *s);
+/* A replica records nothing: it receives its primary's history. Any thread. */
+void temporal_set_replica(bool replica);
+/* By slot: its keys are arriving or being purged. The history of such a slot begins when that ends. */
+void temporal_slots_moving(struct shard *s, bool (*moves)(const void *ctx, uint16_t slot),
+                           const void *ctx);
+
+/* ---- for other engines */
+
+/* For a command: a copy of what the key held at that time, NULL if nothing; exec_free_record() frees it. False: replied. */
+MUST_CHECK bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms,
+                              struct record **out);
+
+/* Sets and logs a rule of an index; retain_ms 0 removes it. */
+void temporal_retain_for(struct exec *x, struct bytes index, struct bytes prefix,
+                         int64_t retain_ms);
+/* Removes the rules of a workspace, and so its history. */
+void temporal_drop_scope(struct exec *x, struct bytes scope);
+/* The earliest time at which all documents of the index are known. */
+int64_t temporal_index_horizon(const struct shard *s, uint8_t db, struct bytes index);
+/* The error for a time before a horizon. */
+void temporal_explain_horizon(struct buf *why, int64_t at_ms, int64_t horizon_ms);
+int64_t temporal_now_ms(const struct shard *s); /* no change has a later time */
+
+/* Equal numbers mean equal values. 0: the key has no history, so it was as it is now. */
+uint64_t temporal_version(const struct shard *s, const struct db_key *key, int64_t at_ms);
+/* The value at a time not before the horizon, NULL if there was none; the caller frees it and judges its expiry. False: out of
+ * memory. */
+MUST_CHECK bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
+                              struct record **out);
+/* Drops the fields of a copy that had expired by then. False: all of it had. */
+bool temporal_outlives(struct record *r, int64_t at_ms);
+/* As SCAN, over the keys that have a history. */
+typedef void temporal_each(void *ctx, const struct db_key *key);
+uint64_t temporal_scan(const struct shard *s, uint8_t db, uint64_t cursor, temporal_each *each,
+                       void *ctx);
+/* A number that changes if a change at or before at_ms arrives after this call, as on a replica that lags. */
+uint64_t temporal_watch_past(const struct shard *s, int64_t at_ms);
+
+#endif

@@ -1,0 +1,313 @@
+"""The history of keys, AS_OF in searches, valid time in graphs. tests/compat/test_as_of.py has random commands of all types."""
+import json
+import random
+import re
+import shlex
+import shutil
+import struct
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.groups import hand_over, in_sync
+from moonlib.psync import catch_up, follow, info
+from moonlib.resp import ReplyError
+from moonlib.server import ROOT, start_moon
+from moonlib.slots import key_on
+from moonlib.together import client_of, together, until
+from moonlib.workspaces import Workspace
+
+DAY = 86400000
+DEBUG = ["--enable-debug-command", "yes", "--graph-timeout-ms", "0"]
+
+
+@pytest.fixture(name="node", scope="module")
+def fixture_node():
+    with start_moon(shards=2, args=DEBUG) as node:
+        node.client().call("FT.CONFIG", "SET", "TIMEOUT", 0)
+        yield node
+
+
+@pytest.fixture(name="c")
+def fixture_client(node):
+    with node.client(timeout=120) as c:
+        yield c
+        c.pipeline([("FT.DROPINDEX", name) for name in c.call("FT._LIST")])
+        c.pipeline([*[("TEMPORAL.RETAIN", rule[1], 0) for rule in c.call("TEMPORAL.RULES")], ("FLUSHALL",)])
+        until(lambda: stat(c, "used_memory") == 0)
+
+
+def stat(c, name):
+    return int(info(c, "modules")[f"temporal_{name}"])
+
+
+def mark(c):
+    return c.call("TEMPORAL.SNAPSHOT_AT")
+
+
+def get(c, key, ms, *options):
+    return c.call("TEMPORAL.GET", key, "AS_OF", ms, *options)
+
+
+def refusal(c, *command):
+    with pytest.raises(ReplyError) as error:
+        c.call(*command)
+    return str(error.value)
+
+
+def test_the_examples_of_the_manual(c):
+    steps, ms = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/temporal.md").read_text(), re.M), None
+    assert len(steps) > 10
+    for command, shown in steps:
+        reply = json.dumps(c.call(*shlex.split(command.replace("$t", str(ms)))), default=bytes.decode)
+        if shown == "$t":
+            ms = int(reply)
+        else:
+            assert reply.startswith(shown[:-1]) if shown.endswith("…") else reply == shown, command
+
+
+def test_history_lists_changes(c):
+    c.call("SET", "k", "before")
+    c.call("TEMPORAL.RETAIN", "k", DAY)
+    times = [mark(c)]
+    for words in [("SET", "k", 1), ("INCR", "k"), ("RENAME", "k", "other"), ("RPUSH", "k", "a"), ("FLUSHDB",)]:
+        times.append(c.pipeline([words, ("TEMPORAL.SNAPSHOT_AT",)])[1])
+    assert [get(c, "k", ms) for ms in times] == [b"before", b"1", b"2", None, [b"a"], None]
+    changes = c.call("TEMPORAL.HISTORY", "k")
+    assert [change[1:] for change in changes] == [[b"SET", b"1"], [b"INCRBY", b"1"], [b"DEL"], [b"RPUSH", b"a"], [b"DEL"]]
+    assert all(before < change[0] <= after for before, change, after in zip(times, changes, times[1:]))
+    assert c.call("TEMPORAL.HISTORY", "k", "from", times[1] + 1, "to", times[3]) == changes[1:3]
+    assert c.call("TEMPORAL.HISTORY", "k", "REV", "COUNT", 1) == changes[-1:]
+    assert c.call("EVAL", "return redis.call('TEMPORAL.GET', KEYS[1], 'AS_OF', ARGV[1])", 1, "k", times[2]) == b"2"
+
+
+def test_a_snapshot_separates_the_writes_of_a_pipeline(c):
+    c.pipeline([("MULTI",), ("TEMPORAL.RETAIN", "", DAY), ("MSET", "a", 0, "b", 0), ("EXEC",)])
+    times = c.pipeline([("INCR", "a"), ("INCR", "b"), ("TEMPORAL.SNAPSHOT_AT",)] * 20)[2::3]
+    assert [(int(get(c, "a", ms)), int(get(c, "b", ms))) for ms in times] == [(n, n) for n in range(1, 21)]
+
+
+def test_a_transaction_has_one_time(c, node):
+    a, b = key_on(0, 2), key_on(1, 2)
+    c.call("TEMPORAL.RETAIN", "", DAY)
+    ways = [[("MSET", a, 1, b, 1)], [("MULTI",), ("INCR", a), ("INCR", b), ("EXEC",)],
+            [("EVAL", "redis.call('INCR', KEYS[1]) for i = 1, 5000 do end redis.call('INCR', KEYS[2])", 2, a, b)]]
+    together(*[client_of(node, lambda own, way=way: own.pipeline(way * 150), timeout=120) for way in ways])
+    assert c.call("TEMPORAL.HISTORY", a) == c.call("TEMPORAL.HISTORY", b) != []
+
+
+def test_keys_and_fields_expire_at_their_time(c):
+    c.call("TEMPORAL.RETAIN", "", DAY)
+    replies = c.pipeline([("MULTI",), ("SET", "s", "v", "PX", 5), ("HSET", "h", "stays", 1, "goes", 2),
+                          ("HPEXPIRE", "h", 5, "FIELDS", 1, "goes"), ("PEXPIRETIME", "s"), ("EXEC",)])
+    deadline = replies[-1][-1]
+    until(lambda: mark(c) > deadline + 1)
+    assert (get(c, "s", deadline - 1), len(get(c, "h", deadline - 1))) == (b"v", 4)
+    assert (get(c, "s", deadline + 1), get(c, "h", deadline + 1)) == (None, [b"stays", b"1"])
+
+
+def test_types_of_engines_are_restored(c):
+    c.call("VADD", "v", "VALUES", 2, 1, 0, "first")
+    c.call("TEMPORAL.RETAIN", "v", DAY)
+    c.call("VADD", "v", "VALUES", 2, 0, 1, "second")
+    ms, digest = mark(c), c.call("DEBUG", "DIGEST-VALUE", "v")
+    c.call("VREM", "v", "first")
+    c.call("RESTORE", "v", 0, get(c, "v", ms, "DUMP"), "REPLACE")
+    assert c.call("DEBUG", "DIGEST-VALUE", "v") == digest
+
+
+def test_small_changes_of_a_large_value_are_small(c):
+    c.call("TEMPORAL.RETAIN", "h", DAY)
+    c.call("HSET", "h", *range(20000))
+    before = stat(c, "used_memory")
+    c.pipeline([("HSET", "h", 0, n) for n in range(500)])
+    assert stat(c, "used_memory") - before < 500 * 100
+
+
+def test_old_history_is_collected_and_refused(c, node):
+    with start_moon() as replica:
+        r = replica.client(timeout=120)
+        follow(r, node.port)
+        c.call("TEMPORAL.RETAIN", "", 20)
+        old = mark(c)
+        c.call("SADD", "small", "a")
+        c.pipeline([("SETRANGE", "large", 70000, f"{n:2000}") for n in range(500)])
+        catch_up(c, r)
+        until(lambda: all(stat(one, "keys") == 1 and stat(one, "entries") < 250 for one in (c, r)))
+        c.call("TEMPORAL.RETAIN", "", DAY)
+        ms, large = mark(c), c.call("GET", "large")
+        c.pipeline([("SADD", "small", "b"), ("APPEND", "large", "x")])
+        catch_up(c, r)
+        for one in (c, r):
+            assert (get(one, "small", ms), get(one, "large", ms)) == ([b"a"], large)
+            assert f"retained from {one.call('TEMPORAL.RULES')[0][5]} on" in refusal(one, "TEMPORAL.GET", "small", "AS_OF", old)
+        r.pipeline([("REPLICAOF", "NO", "ONE"), ("SREM", "small", "a")])
+        assert get(r, "small", mark(r)) == [b"b"]
+
+
+def test_refusals_say_what_to_do(c, node):
+    c.pipeline([("FT.CREATE", "plain", "SCHEMA", "t", "TEXT"), ("GRAPH.ADDNODE", "g", "A", "valid_to", "soon"),
+                ("FT.CREATE", "kept", "PREFIX", 1, "d", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")])
+    for command, hint in {
+        "TEMPORAL.GET k AS_OF 1": "TEMPORAL.RETAIN", "TEMPORAL.GET d AS_OF noon": "milliseconds", "TEMPORAL.GET d AT 1": "AS_OF",
+        "TEMPORAL.HISTORY d FROM 1": "horizon", "TEMPORAL.HISTORY d COUNT": "syntax", "TEMPORAL.RETAIN d -1": "0 removes",
+        "FT.SEARCH plain * AS_OF 1": "TEMPORAL RETAIN", "FT.SEARCH kept word AS_OF 1": "horizon", "FT.AGGREGATE kept * AS_OF 1": "AS_OF",
+        "FT.CREATE x TEMPORAL SCHEMA t TEXT": "RETAIN", "GRAPH.QUERY g 'CREATE ()' VALID_AT 1": "only read",
+        "GRAPH.QUERY g 'MATCH (n) RETURN n' VALID_AT 1": "node 0 has a String", "GRAPH.QUERY g 'RETURN 1' AS_OF 1": "TEMPORAL.RETAIN",
+        "TEMPORAL.INVALIDATE 7 NODE g": "not found", "TEMPORAL.INVALIDATE 0 ARC g": "NODE or EDGE", "TEMPORAL.INVALIDATE 0 NODE no": "graph not found",
+    }.items():
+        assert hint in refusal(c, *shlex.split(command)), command
+    c.call("ACL", "SETUSER", "narrow", "on", "nopass", "~own*", "+@all")
+    with node.client() as narrow:
+        narrow.call("AUTH", "narrow", "")
+        assert "NOPERM" in refusal(narrow, "TEMPORAL.HISTORY", "d") and "NOPERM" in refusal(narrow, "TEMPORAL.RETAIN", "d", 0)
+
+
+def test_a_workspace_has_its_own_history(c, node):
+    space = Workspace(node, "SPREAD")
+    own = space.client()
+    c.pipeline([("TEMPORAL.RETAIN", "k", DAY), ("SET", "k", "outside")])
+    own.pipeline([("TEMPORAL.RETAIN", "k", DAY), ("FT.CREATE", "ix", "PREFIX", 1, "h", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")])
+    ms = own.pipeline([("SET", "k", "inside"), ("HSET", "h", "t", "old"), ("TEMPORAL.SNAPSHOT_AT",), ("FLUSHDB",)])[2]
+    assert get(own, "k", ms) == b"inside" and own.call("FT.SEARCH", "ix", "old", "AS_OF", ms) == [1, b"h", [b"t", b"old"]]
+    assert [(rule[1], rule[7]) for rule in own.call("TEMPORAL.RULES")] == [(b"k", None), (b"h", b"ix")]
+    c.call("WS", "DROP", space.id)
+    until(lambda: stat(c, "rules") == stat(c, "keys") == 1)
+
+
+def searches(c, *options):
+    knn = ("PARAMS", 2, "q", struct.pack("2f", 0.5, 0.5), "RETURN", 2, "n", "d", "DIALECT", 2)
+    return [c.call("FT.SEARCH", "docs", *query, "LIMIT", 0, 99, *options) for query in [
+        ("red | blue", "WITHSCORES", "SORTBY", "n"), ("gre* @tag:{a} @n:[0.2 0.9]", "SORTBY", "n", "HIGHLIGHT"), ("*", "SORTBY", "id", "NOCONTENT"),
+        ("*=>[KNN 5 @v $q AS d]", *knn), ("@tag:{b}=>[KNN 3 @v $q AS d]", *knn)]]
+
+
+def change_documents(c, rng):
+    for _ in range(25):
+        key, text = f"d:{rng.randrange(30)}", " ".join(rng.choices(["red", "green", "blue", "grey"], k=rng.randint(1, 4)))
+        vector = ("v", struct.pack("2f", rng.random(), rng.random())) if rng.random() < 0.7 else ()
+        write = ("HSET", key, "t", text, "tag", rng.choice("ab"), "n", rng.random(), "id", rng.random(), *vector)
+        c.pipeline([rng.choice([write] * 5 + [("DEL", key), ("HDEL", key, "t"), ("RENAME", key, f"d:{rng.randrange(30)}")])])
+
+
+def test_searches_answer_as_they_did(tmp_path):
+    rng, moments = random.Random(1), {}
+
+    def check(c):
+        c.call("FT.CONFIG", "SET", "TIMEOUT", 0)
+        for ms in rng.sample(list(moments), len(moments)):
+            assert searches(c, "AS_OF", ms) == moments[ms]
+
+    with start_moon(shards=2, folder=str(tmp_path), appendonly="yes", args=DEBUG) as node:
+        c = node.client(timeout=120)
+        check(c)
+        change_documents(c, rng)
+        c.call(*f"FT.CREATE docs PREFIX 1 d: TEMPORAL RETAIN {DAY} SCHEMA t TEXT tag TAG n NUMERIC id TAG "
+                "v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2".split())
+        until(lambda: c.call("FT.SEARCH", "docs", "*")[0] == c.call("DBSIZE"))
+        for n in range(7):
+            moments[mark(c)] = searches(c)
+            if n == 4:
+                check(c)
+                c.call("FLUSHALL")
+            change_documents(c, rng)
+        together(*[client_of(node, check, timeout=120)] * 3)
+        first = min(moments)
+        assert c.pipeline([("MULTI",), ("FT.SEARCH", "docs", "*", "AS_OF", first), ("EXEC",)])[2][0][0] == moments[first][2][0]
+        entries = stat(c, "entries")
+        c.call("DEBUG", "LOADAOF")
+        until(lambda: stat(c, "entries") <= entries)
+        check(c)
+        node.kill()
+    with start_moon(shards=3, folder=str(tmp_path), appendonly="yes") as node:
+        check(node.client(timeout=120))
+
+
+def rows(c, key, query, *options):
+    return sorted(c.call("GRAPH.RO_QUERY", key, query, *options)[1], key=repr)
+
+
+def test_valid_at_equals_a_graph_without_the_rest(c):
+    rng = random.Random(2)
+
+    def period():
+        return f"valid_from: {rng.choice(['null', 'null', 10, 20])}, valid_to: {rng.choice(['null', 'null', 20, 30])}"
+
+    nodes = [f"(n{i}:N {{i: {i}, t: 'word', v: vecf32([{i}, 1]), {period()}}})" for i in range(20)]
+    edges = [f"(n{rng.randrange(20)})-[:{rng.choice('AB')} {{i: {i}, {period()}}}]->(n{rng.randrange(20)})" for i in range(60)]
+    for statement in ["CREATE " + ", ".join(nodes + edges), "CREATE INDEX FOR (n:N) ON (n.i)", "CREATE INDEX FOR ()-[r:A]-() ON (r.i)",
+                      "CREATE FULLTEXT INDEX FOR (n:N) ON (n.t)",
+                      "CREATE VECTOR INDEX FOR (n:N) ON (n.v) OPTIONS {dimension: 2, similarityFunction: 'euclidean'}"]:
+        c.call("GRAPH.QUERY", "g", statement)
+    for ms in (9, 10, 20, 30):
+        c.call("COPY", "g", "then", "REPLACE")
+        for pattern in ("()-[x]->()", "(x)"):
+            c.call("GRAPH.QUERY", "then", f"MATCH {pattern} WHERE x.valid_from > {ms} OR x.valid_to <= {ms} DETACH DELETE x")
+        for query in ["MATCH (n) RETURN count(n)", "MATCH ()-[r:A]->() RETURN count(r)", "MATCH (n:N) WHERE n.i > 5 RETURN n.i, outdegree(n)",
+                      "MATCH ()-[r:A]->() WHERE r.i > 5 RETURN r.i", "UNWIND range(0, 60) AS i MATCH ()-[r]->() WHERE id(r) = i RETURN i",
+                      "MATCH (a)-[*1..2]-(b) RETURN a.i, b.i",
+                      "MATCH (a)-->(b) WHERE NOT (b)-->(a) RETURN a.i, b.i",
+                      "MATCH (a), (b) WHERE a.i < b.i RETURN a.i, b.i, length(shortestPath((a)-[*]->(b)))",
+                      "CALL algo.WCC() YIELD componentId RETURN count(DISTINCT componentId), count(*)",
+                      "CALL db.idx.fulltext.queryNodes('N', 'word') YIELD node RETURN node.i",
+                      "CALL db.idx.vector.queryNodes('N', 'v', 4, vecf32([0, 1])) YIELD node RETURN node.i"]:
+            assert rows(c, "g", query, "VALID_AT", ms) == rows(c, "then", query), (ms, query)
+
+
+def test_both_times_of_a_graph(c):
+    count = "UNWIND range(1, 20000) AS i WITH max(i) AS slow MATCH (n) RETURN count(n)"
+    c.call("GRAPH.QUERY", "g", "CREATE ({valid_from: date('1970-01-02')})")
+    c.call("TEMPORAL.RETAIN", "g", DAY)
+    before = mark(c)
+    c.call("TEMPORAL.INVALIDATE", 0, "node", "g")
+    after = mark(c)
+    c.call("TEMPORAL.INVALIDATE", 0, "NODE", "g")
+    assert [rows(c, "g", count, "VALID_AT", ms)[0][0] for ms in (DAY - 1, DAY, before, after)] == [0, 1, 1, 0]
+    c.call("SET", "g", "no graph")
+    assert [rows(c, "g", count, "VALID_AT", after, "AS_OF", ms)[0][0] for ms in (before, after)] == [1, 0]
+
+
+@pytest.mark.parametrize("kind, log", [("logged", "yes"), ("dumped", "no")])
+def test_the_first_format_still_opens(kind, log, tmp_path):
+    shutil.copytree(Path(ROOT, "tests/fixtures/history-v1", kind), tmp_path / "data")
+    with start_moon(shards=2, folder=str(tmp_path / "data"), appendonly=log) as node:
+        c = node.client(timeout=120)
+        times = [change[0] for change in c.call("TEMPORAL.HISTORY", "k")]
+        assert [get(c, "k", ms) for ms in [times[0] - 1, *times]] == [[b"a"], [b"a", b"b"], None]
+        assert get(c, "k:expiring", times[0]) == b"v"
+
+
+@pytest.mark.full
+def test_history_survives_a_full_sync_and_a_failover():
+    with start_cluster(primaries=1, replicas=1, shards=2) as cluster:
+        primary, _ = in_sync(cluster.nodes)
+        primary.call("TEMPORAL.RETAIN", "", DAY)
+        primary.call("RPUSH", "k", "synced")
+        late = cluster.add(primary, shards=3)
+        in_sync(cluster.nodes)
+        primary.call("RPUSH", "k", "streamed")
+        changes = primary.call("TEMPORAL.HISTORY", "k")
+        hand_over(late)
+        late.call("LPOP", "k")
+        assert late.call("TEMPORAL.HISTORY", "k")[:-1] == changes and get(late, "k", mark(late)) == [b"streamed"]
+
+
+@pytest.mark.full
+def test_a_slot_that_moved_has_a_new_horizon():
+    with start_cluster(primaries=2) as cluster:
+        source, target = cluster.nodes
+        target.call("TEMPORAL.RETAIN", "", DAY)
+        target.call("FT.CREATE", "docs", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
+        source.call("HSET", "b", "t", "old")
+        before, slot = mark(target), source.call("CLUSTER", "KEYSLOT", "b")
+        source.call("HSET", "b", "t", "new")
+        assert target.call("FT.SEARCH", "docs", "old", "AS_OF", before) == [1, b"b", [b"t", b"old"]]
+        source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+        soon(lambda: "horizon" in target.error("TEMPORAL.GET", "b", "AS_OF", before))
+        soon(lambda: not target.error("FT.SEARCH", "docs", "*", "AS_OF", mark(target)))
+        after = mark(source)
+        target.call("DEL", "b")
+        assert get(target, "b", after) == [b"t", b"new"] and get(target, "a", before) is None
+        assert source.call("FT.SEARCH", "docs", "*", "AS_OF", after)[0] == 1
+        assert "horizon" in source.error("FT.SEARCH", "docs", "*", "AS_OF", before)
