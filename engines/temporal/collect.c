@@ -13,7 +13,7 @@
 static bool is_obsolete(const struct history *h, const struct chain *c, const struct db_key *key,
                         int64_t horizon_ms)
 {
-    if (chain_last(c)->time_ms > horizon_ms) return false;
+    if (chain_last(c)->time_ms >= horizon_ms) return false;
     if (horizon_ms == NEVER || (chain_last(c)->flags & ENTRY_BASE)) return true;
     const struct record *r = engine_find(h->host, key);
     return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
@@ -47,7 +47,7 @@ static void sweep_step(struct history *h)
         return;
     }
     /* A chain without a rule stays whole: a replica that lags may yet hear of a new one. */
-    uint32_t end = horizon_ms == NEVER ? c->first : chain_after(c, horizon_ms);
+    uint32_t end = horizon_ms == NEVER ? c->first : chain_after(c, horizon_ms - 1);
     if (end == c->first || !chain_trim(h, c, end - 1 - c->entries[end - 1]->depth))
         h->sweep = &c->next;
 }

@@ -143,8 +143,9 @@ void rules_change(struct exec *x, struct rule like)
     struct history *h = history_of(x->shard);
     like.db = x->key.db;
     const struct rule *old = *rules_find(h, &like);
-    int64_t now_ms = history_now_ms(h);
-    like.horizon_ms = old != NULL ? horizon_at(old, now_ms) : now_ms;
+    like.horizon_ms =
+        x->now_ms > h->newest_ms ? x->now_ms : h->newest_ms; /* the time of the next write */
+    if (old != NULL) like.horizon_ms = horizon_at(old, history_now_ms(h));
     put_rule(&like, like.horizon_ms, history_log, h);
     rules_set(h, &like);
     rules_advance(h);

@@ -86,6 +86,7 @@ def test_a_snapshot_separates_the_writes_of_a_pipeline(c):
     c.pipeline([("MULTI",), ("TEMPORAL.RETAIN", "", DAY), ("MSET", "a", 0, "b", 0), ("EXEC",)])
     times = c.pipeline([("INCR", "a"), ("INCR", "b"), ("TEMPORAL.SNAPSHOT_AT",)] * 20)[2::3]
     assert [(int(get(c, "a", ms)), int(get(c, "b", ms))) for ms in times] == [(n, n) for n in range(1, 21)]
+    assert len(c.call("TEMPORAL.HISTORY", "a")) == 21  # also the change at the very horizon
 
 
 def test_a_transaction_has_one_time(c, node):
