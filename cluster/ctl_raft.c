@@ -1,6 +1,7 @@
 /* The driver of a Raft member. */
 #include "cluster/bus.h"
 #include "cluster/ctl_priv.h"
+#include "shard/base/log.h"
 #include "shard/base/clock.h"
 
 #define LONE_SEGMENT_BYTES (256u << 10) /* as of a node alone: it may have a small disk */
@@ -68,14 +69,19 @@ static void send(void *ctx, uint64_t to, const char *address, struct bytes messa
     if (net->send != NULL) net->send(net->ctx, to, address, BUS_RAFT, BUS_RAFT_MESSAGE, message);
 }
 
-/* Higher than that of any earlier start: by the clock, and should it have gone back, by the log. */
-static uint64_t new_incarnation(const struct ctl *c, const struct rl *rl)
+/* Higher than that of any earlier start. The clock may have gone back, and peers remember starts that the log has not
+ * recorded, so the number has a file of its own. A node must start on a full disk too. */
+static uint64_t new_incarnation(const struct ctl *c)
 {
-    uint64_t by_log = rl_incarnation(rl, c->raft_id) + 1;
+    uint64_t next = (uint64_t)clock_wall_us(c->opts.clock);
     const struct topo_node *node = topology_node_find(c->t, c->me);
-    if (node != NULL && node->info.incarnation >= by_log) by_log = node->info.incarnation + 1;
-    uint64_t by_clock = (uint64_t)clock_wall_us(c->opts.clock);
-    return by_clock > by_log ? by_clock : by_log;
+    if (node != NULL && node->info.incarnation >= next) next = node->info.incarnation + 1;
+    int err = member_claim_incarnation(c->opts.io, c->opts.dir, &next);
+    if (err < 0)
+        log_warning("cluster",
+                    "%s/incarnation cannot be saved: %s. Do not set the clock back before the next start",
+                    c->opts.dir, strerror(-err));
+    return next;
 }
 
 enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *first, char *why,
@@ -94,11 +100,14 @@ enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *firs
     memcpy(opts.node_id, c->opts.new_node.bytes, sizeof opts.node_id);
     enum rc rc = first != NULL ? rl_bootstrap(&opts, first, why, why_bytes) : RC_OK;
     if (rc == RC_EXISTS) rc = RC_OK; /* a later start */
-    if (rc == RC_OK) rc = rl_open(&opts, &rl, why, why_bytes);
+    if (rc != RC_OK) return rc;
+    uint64_t claimed = new_incarnation(c);
+    rc = rl_open(&opts, &rl, why, why_bytes);
     if (rc != RC_OK) return rc;
     c->driver = &driver;
     c->log = rl;
     c->raft_id = id;
-    c->incarnation = new_incarnation(c, rl);
+    uint64_t by_log = rl_incarnation(rl, id) + 1;
+    c->incarnation = claimed > by_log ? claimed : by_log;
     return RC_OK;
 }

@@ -99,6 +99,13 @@ static void opened(struct io_op *op, int32_t result)
     f->io->ops->write(f->io, op, f->fd, &f->iov, 1, 0, true);
 }
 
+static void replace(struct member_file *f)
+{
+    f->busy = true;
+    f->op.done = opened;
+    f->io->ops->open(f->io, &f->op, f->temporary, O_WRONLY | O_CREAT | O_TRUNC, 0644);
+}
+
 void member_file_save(struct member_file *f, const struct member *m)
 {
     struct header h = {
@@ -111,9 +118,7 @@ void member_file_save(struct member_file *f, const struct member *m)
         finish(f, -ENOMEM);
         return;
     }
-    f->busy = true;
-    f->op.done = opened;
-    f->io->ops->open(f->io, &f->op, f->temporary, O_WRONLY | O_CREAT | O_TRUNC, 0644);
+    replace(f);
 }
 
 void member_file_wait(struct member_file *f)
@@ -134,4 +139,25 @@ int member_file_remove(struct member_file *f)
 {
     int err = f->io->ops->file_unlink(f->io, f->path);
     return err < 0 ? err : rl_sync_dir(f->io, f->dir);
+}
+
+/* ---- the file `incarnation` */
+
+int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnation)
+{
+    struct member_file f = {.io = io, .dir = dir, .fd = -1};
+    uint64_t last[2] = {0}; /* the number, and its complement as a check */
+    (void)snprintf(f.path, sizeof f.path, "%s/incarnation", dir);
+    (void)snprintf(f.temporary, sizeof f.temporary, "%s/incarnation.new", dir);
+    buf_init(&f.bytes, MEM_CLUSTER);
+    if (rl_read_file(io, f.path, &f.bytes) >= 0 && f.bytes.len == sizeof last)
+        memcpy(last, f.bytes.data, sizeof last);
+    if (last[0] == ~last[1] && last[0] >= *incarnation) *incarnation = last[0] + 1;
+
+    const uint64_t next[2] = {*incarnation, ~*incarnation};
+    f.bytes.len = 0;
+    buf_add(&f.bytes, next, sizeof next);
+    replace(&f);
+    member_file_wait(&f);
+    return f.error < 0 ? f.error : rl_sync_dir(io, dir);
 }

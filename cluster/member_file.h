@@ -40,4 +40,7 @@ MUST_CHECK int member_file_commit(struct member_file *f, const struct member *m)
 void member_file_wait(struct member_file *f); /* turns io until it is not busy */
 MUST_CHECK int member_file_remove(struct member_file *f);
 
+/* Raises *incarnation above all that were claimed in this directory, and stores it durably, turning io meanwhile. 0 or -errno. */
+MUST_CHECK int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnation);
+
 #endif

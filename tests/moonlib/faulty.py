@@ -41,11 +41,15 @@ class Faulty:
         self.order.unlink(missing_ok=True)
 
 
+def build_library(name, folder):
+    built = folder / f"{name}.so"
+    subprocess.run(["gcc", "-shared", "-fPIC", "-O1", "-o", str(built), os.path.join(HERE, f"{name}.c")], check=True)
+    return built
+
+
 @pytest.fixture(scope="module", name="library")
 def fixture_library(tmp_path_factory):
-    built = tmp_path_factory.mktemp("faulty") / "faulty_disk.so"
-    subprocess.run(["gcc", "-shared", "-fPIC", "-O1", "-o", str(built), os.path.join(HERE, "faulty_disk.c")], check=True)
-    return built
+    return build_library("faulty_disk", tmp_path_factory.mktemp("faulty"))
 
 
 @pytest.fixture(name="faulty")

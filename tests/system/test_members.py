@@ -13,6 +13,7 @@ import redis
 
 from moonlib.certs import Certificates
 from moonlib.cluster import Cluster, Node, soon, start_cluster
+from moonlib.faulty import build_library
 from moonlib.resp import Client, encode, parse, to_python
 from moonlib.server import ROOT, StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import together
@@ -429,3 +430,16 @@ def test_a_kill_at_any_moment_of_joining_or_leaving():
             node.call("CLUSTER", "RESET")
             cluster.settle()
             assert list(node.view()) == [node.id]
+
+
+def test_a_member_restarts_with_its_clock_set_back(tmp_path):
+    clock = tmp_path / "clock"
+    clock.write_bytes((-3600).to_bytes(8, "little", signed=True))
+    an_hour_ago = ["env", f"LD_PRELOAD={build_library('faulty_clock', tmp_path)}", f"MOON_CLOCK={clock}",
+                   "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"]
+    with start_cluster(primaries=2, shards=1) as cluster:
+        for node in reversed(cluster.nodes * 2):
+            node.kill()
+            node.start(prefix=an_hour_ago)
+            cluster.settle()
+            cluster.wait_ok()

@@ -1,0 +1,33 @@
+/* A wall clock that can be told to jump, for one process: loaded before libc, it adds the seconds that the file named by
+ * MOON_CLOCK holds (64 bits, rewritten in place at any time). The machine's clock is not touched. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static int (*real)(clockid_t, struct timespec *);
+static const volatile int64_t *offset_seconds;
+
+__attribute__((constructor)) static void map_offset(void)
+{
+    const char *path = getenv("MOON_CLOCK");
+    int fd = path != NULL ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    if (fd < 0) abort();
+    offset_seconds = mmap(NULL, sizeof *offset_seconds, PROT_READ, MAP_SHARED, fd, 0);
+    if (offset_seconds == MAP_FAILED) abort();
+    close(fd);
+    real = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
+}
+
+int clock_gettime(clockid_t id, struct timespec *now)
+{
+    if (real == NULL) return (int)syscall(SYS_clock_gettime, id, now); /* the allocator asks early */
+    int rc = real(id, now);
+    if (rc == 0 && id == CLOCK_REALTIME) now->tv_sec += *offset_seconds;
+    return rc;
+}
