@@ -1,8 +1,8 @@
 /* The driver of a Raft member. */
 #include "cluster/bus.h"
 #include "cluster/ctl_priv.h"
-#include "shard/base/log.h"
 #include "shard/base/clock.h"
+#include "shard/base/log.h"
 
 #define LONE_SEGMENT_BYTES (256u << 10) /* as of a node alone: it may have a small disk */
 
@@ -78,9 +78,10 @@ static uint64_t new_incarnation(const struct ctl *c)
     if (node != NULL && node->info.incarnation >= next) next = node->info.incarnation + 1;
     int err = member_claim_incarnation(c->opts.io, c->opts.dir, &next);
     if (err < 0)
-        log_warning("cluster",
-                    "%s/incarnation cannot be saved: %s. Do not set the clock back before the next start",
-                    c->opts.dir, strerror(-err));
+        log_warning(
+            "cluster",
+            "%s/incarnation cannot be saved: %s. Do not set the clock back before the next start",
+            c->opts.dir, strerror(-err));
     return next;
 }
 

@@ -100,7 +100,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         bool covered = is_hash(c->record) && index_wants(ix, c->key->db, c->record);
         bool had = ix->def->db == c->key->db && docs_find(&ix->docs, c->key) != NULL;
         if (!had && !covered) continue;
-        if (planted(INDEX_SKIPS) && !had && c->key->slot % 8 == 0) continue;
+        if (planted(INDEX_SKIPS) && !had && c->key->hash % 8 == 0) continue;
         if (had) {
             if (s == NULL) s = find_saved(e, c->key);
             assert(s != NULL);

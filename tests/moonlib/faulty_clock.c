@@ -26,7 +26,8 @@ __attribute__((constructor)) static void map_offset(void)
 
 int clock_gettime(clockid_t id, struct timespec *now)
 {
-    if (real == NULL) return (int)syscall(SYS_clock_gettime, id, now); /* the allocator asks early */
+    if (real == NULL)
+        return (int)syscall(SYS_clock_gettime, id, now); /* the allocator asks early */
     int rc = real(id, now);
     if (rc == 0 && id == CLOCK_REALTIME) now->tv_sec += *offset_seconds;
     return rc;

@@ -1,0 +1,188 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// The clients of one key. They share no routes, so some still ask a deposed primary when others have found the new one.
+const (
+	patientClient = iota // waits out a fault, and so gets the replies that a node gives when it is over
+	hastyClient          // soon tries another node
+	readingClient        // is not held up by a write of its own
+	clientsPerKey
+)
+
+// Errors by which a node promises that the command had no effect.
+var refusals = []string{"MOVED", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "MISCONF", "TRYAGAIN", "EXECABORT", "TXNCONFLICT"}
+
+// errDeclined is an answer that is in order but has no result, such as a transaction's conflict.
+var errDeclined = errors.New("declined")
+
+// noEffect marks an error that came before anything could take effect.
+type noEffect struct{ error }
+
+func (e noEffect) Unwrap() error { return e.error }
+
+type client struct {
+	round         *round
+	workload, key string
+	id            int
+	rng           *rand.Rand
+	addr          string
+	pool          *redis.Client
+	conn          *redis.Conn // unlike the pool, it never reconnects in the middle of a transaction
+	lastWritten   int
+}
+
+func newClient(r *round, workload, key string, id int, seed int64) *client {
+	return &client{round: r, workload: workload, key: key, id: id, rng: rand.New(rand.NewSource(seed))}
+}
+
+// The library must not retry: a write would run twice.
+func dial(addr string, timeout time.Duration) *redis.Client {
+	return redis.NewClient(&redis.Options{Addr: addr, MaxRetries: -1, DialTimeout: timeout, ReadTimeout: timeout, DisableIdentity: true})
+}
+
+func (c *client) run() {
+	defer c.disconnect()
+	r, w := c.round, workloads[c.workload]
+	for !r.clientsOver.Load() {
+		step, pause := w.write, 2*r.pace
+		if c.id == readingClient || c.rng.Intn(4) == 0 {
+			step = w.read
+		}
+		if err := step(c); err != nil && err != errDeclined {
+			pause += 500 * time.Millisecond
+		} else if r.now() < r.burstUntil.Load() {
+			pause /= burstFactor
+		}
+		time.Sleep(upTo(c.rng, pause))
+	}
+}
+
+func (c *client) connect() error {
+	if c.conn != nil {
+		return nil
+	}
+	timeout := 10 * time.Second
+	if c.id == hastyClient {
+		timeout = time.Second
+	}
+	c.pool = dial(c.addr, timeout)
+	c.conn = c.pool.Conn()
+	return c.prelude("PING")
+}
+
+func (c *client) disconnect() {
+	if c.conn != nil {
+		c.conn.Close()
+		c.pool.Close()
+		c.conn = nil
+	}
+}
+
+// route runs commands on the node that served last, or on any after an error, and follows redirections.
+func (c *client) route(commands func() error) (err error) {
+	if c.conn == nil {
+		c.addr = pick(c.rng, c.round.members()).addr()
+	}
+	for hops := 0; hops < 3; hops++ {
+		if err = c.connect(); err == nil {
+			err = commands()
+		}
+		if err == nil || err == errDeclined {
+			break
+		}
+		c.disconnect() // also ends an open transaction
+		if errorCode(err) != "MOVED" {
+			break
+		}
+		c.addr = strings.Fields(err.Error())[2]
+	}
+	return err
+}
+
+// errorCode is the first word of an error reply, and empty for other errors.
+func errorCode(err error) string {
+	var reply redis.Error
+	if !errors.As(err, &reply) {
+		return ""
+	}
+	code, _, _ := strings.Cut(reply.Error(), " ")
+	return code
+}
+
+// record runs an operation and adds it to the history, with the numbers that it returns.
+func (c *client) record(o op, run func() ([]int, error)) error {
+	o.Workload, o.Key, o.Client, o.Call = c.workload, c.key, c.id, c.round.now()
+	err := c.route(func() (err error) {
+		o.Seen, err = run()
+		return err
+	})
+	o.Return, o.Node, o.Outcome = c.round.now(), c.addr, ok
+	if err != nil {
+		o.Outcome, o.Seen, o.Error = unknown, nil, err.Error()
+		code := errorCode(err)
+		if err == errDeclined || errors.As(err, &noEffect{}) || contains(refusals, code) {
+			o.Outcome = refused
+		}
+		if code != "" && code != "IOERR" && !contains(refusals, code) {
+			c.round.trouble(fmt.Errorf("%s: unexpected reply to %s: %w", c.key, o, err))
+		}
+	}
+	c.round.history.add(o)
+	return err
+}
+
+func (c *client) recordCommand(o op, args ...any) error {
+	return c.record(o, func() ([]int, error) { return c.numbers(args...) })
+}
+
+func (c *client) newValue() int { return c.round.history.newValue(c.key) }
+
+func (c *client) do(args ...any) (any, error) {
+	cmd := redis.NewCmd(context.Background(), args...)
+	if c.conn.Process(context.Background(), cmd) == redis.Nil {
+		return nil, nil
+	}
+	return cmd.Result()
+}
+
+// prelude runs a command that changes no data by itself.
+func (c *client) prelude(args ...any) error {
+	if _, err := c.do(args...); err != nil {
+		return noEffect{err}
+	}
+	return nil
+}
+
+func (c *client) numbers(args ...any) ([]int, error) {
+	reply, err := c.do(args...)
+	return numbersOf(reply), err
+}
+
+// numbersOf flattens a reply. Null is 0, and text that is no number is -1, which no client writes.
+func numbersOf(reply any) (numbers []int) {
+	switch reply := reply.(type) {
+	case nil:
+		return []int{0}
+	case []any:
+		for _, each := range reply {
+			numbers = append(numbers, numbersOf(each)...)
+		}
+		return numbers
+	}
+	number, err := strconv.Atoi(fmt.Sprint(reply))
+	if err != nil {
+		number = -1
+	}
+	return []int{number}
+}

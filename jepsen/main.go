@@ -1,0 +1,159 @@
+// Command jepsen runs Moon clusters under faults and checks what their clients saw. Start it with run.sh.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+)
+
+const (
+	roundLength   = time.Minute
+	plantedLength = 10 * time.Second
+	plantedTries  = 12
+)
+
+// A plan says what a round does.
+type plan struct {
+	seed                       int64
+	length                     time.Duration
+	pace                       time.Duration // a client's mean pause between operations
+	workloads, faults, changes []string
+	moon, moonctl              string
+	plant                      string // a word of shard/base/planted.h
+	folder                     string // has the preloaded libraries, and gets the histories
+}
+
+func main() {
+	p, total, planted := parseFlags()
+	enterSandbox()
+	runtime.GOMAXPROCS(1) // the clients mostly sleep; more threads would only spin
+	buildNetwork()
+	run := runRounds
+	if planted {
+		run = runPlanted
+	}
+	passed, failed := run(p, total)
+	fmt.Printf("jepsen: %d passed, %d failed, 0 skipped\n", passed, failed)
+	if failed > 0 {
+		os.Exit(1)
+	}
+}
+
+func parseFlags() (p plan, total time.Duration, planted bool) {
+	minutes := flag.Float64("minutes", 5, "how long to run")
+	flag.Int64Var(&p.seed, "seed", 1, "seed of the first round; each further round takes the next")
+	flag.DurationVar(&p.pace, "pace", 100*time.Millisecond, "a client's mean pause between operations")
+	flag.BoolVar(&planted, "planted", false, "show that each workload finds a mistake planted in MOON_PLANTED_BIN")
+	listFlag(&p.workloads, "workloads", workloads)
+	listFlag(&p.faults, "faults", faults)
+	listFlag(&p.changes, "changes", changes)
+	flag.Parse()
+	total = time.Duration(*minutes * float64(time.Minute))
+	if flag.NArg() > 0 {
+		fatal("%q is not an option; see --help", flag.Arg(0))
+	}
+	if total <= 0 || p.pace <= 0 {
+		fatal("--minutes and --pace must be above 0")
+	}
+	p.moonctl = program("MOONCTL_BIN", "make")
+	if planted {
+		p.moon = program("MOON_PLANTED_BIN", "make MODE=asan")
+	} else {
+		p.moon = program("MOON_BIN", "make")
+	}
+	self, err := os.Executable()
+	must(err)
+	p.folder = filepath.Dir(self)
+	return p, total, planted
+}
+
+func listFlag[T any](chosen *[]string, name string, known map[string]T) {
+	*chosen = sortedKeys(known)
+	flag.Func(name, "only these `names`, of "+strings.Join(*chosen, ","), func(text string) error {
+		*chosen = nil
+		for _, word := range strings.Split(strings.ToLower(text), ",") {
+			word = strings.TrimSpace(word)
+			if _, found := known[word]; !found || contains(*chosen, word) {
+				return fmt.Errorf("%q is unknown or repeated", word)
+			}
+			*chosen = append(*chosen, word)
+		}
+		return nil
+	})
+}
+
+func program(variable, build string) string {
+	path, err := exec.LookPath(os.Getenv(variable))
+	if err != nil {
+		fatal("there is no program at %q: run `%s`, or set %s", os.Getenv(variable), build, variable)
+	}
+	return path
+}
+
+func runRounds(p plan, total time.Duration) (passed, failed int) {
+	var sum totals
+	began := time.Now()
+	for left := total; left > 0; left = total - time.Since(began) {
+		if p.length = roundLength; left < roundLength {
+			p.length = left
+		}
+		fmt.Printf("round %d, seed %d, %s left\n", passed+failed+1, p.seed, left.Round(time.Second))
+		r := runRound(p)
+		sum.add(r)
+		if len(r.anomalies)+len(r.troubles) == 0 {
+			passed++
+			fmt.Println("  ok")
+			must(os.RemoveAll(r.dir))
+		} else {
+			failed++
+			r.keep()
+		}
+		p.seed++
+	}
+	sum.print(time.Since(began))
+	if failed == 0 {
+		fmt.Println("PASS: every history is valid, and no acknowledged write was lost")
+	} else {
+		fmt.Printf("FAIL: see the failed rounds above; their histories are in %s\n", p.folder)
+	}
+	return passed, failed
+}
+
+func runPlanted(p plan, _ time.Duration) (found, missed int) {
+	for _, name := range p.workloads {
+		if findsMistake(p, name) {
+			found++
+		} else {
+			missed++
+			fmt.Println("  FAIL: not found")
+		}
+	}
+	return found, missed
+}
+
+// Only the workload's own checker counts: a crash, a hang or replicas that differ do not.
+func findsMistake(p plan, name string) bool {
+	m := workloads[name].mistake
+	p.workloads, p.plant, p.faults, p.changes = []string{name}, m.plant, []string{m.fault}, []string{m.change}
+	p.length, p.pace = plantedLength, p.pace/5
+	for try := 0; try < plantedTries; try++ {
+		fmt.Printf("%s, with %s planted, seed %d\n", name, m.plant, p.seed)
+		r := runRound(p)
+		must(os.RemoveAll(r.dir))
+		if len(r.anomalies) > 0 {
+			fmt.Printf("  found: %s\n", r.anomalies[0])
+			return true
+		}
+		for _, trouble := range r.troubles {
+			fmt.Printf("  %s\n", trouble)
+		}
+		p.seed++
+	}
+	return false
+}

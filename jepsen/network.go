@@ -1,0 +1,85 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+)
+
+const (
+	hostCount = 7
+	scratch   = "/run"              // a tmpfs of the sandbox: names of namespaces, and the nodes' disks
+	nobody    = "02:00:00:00:00:ff" // a hardware address that no host has
+)
+
+// enterSandbox runs this program again in a network and a mount namespace of its own, and returns only there. So no packet
+// leaves, and the kernel removes all links and disks however the run ends.
+func enterSandbox() {
+	const name = "jepsen-sandbox"
+	if os.Args[0] == name {
+		must(syscall.Mount("tmpfs", scratch, "tmpfs", 0, ""))
+		return
+	}
+	cmd := child("/proc/self/exe", os.Args[1:]...)
+	cmd.Args[0], cmd.Stdout, cmd.Stderr = name, os.Stdout, os.Stderr
+	cmd.SysProcAttr.Unshareflags = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS
+	var exit *exec.ExitError
+	if err := cmd.Run(); err != nil && !errors.As(err, &exit) {
+		fatal("cannot make namespaces (%v): run this as root, or in a privileged container", err)
+	}
+	os.Exit(cmd.ProcessState.ExitCode())
+}
+
+// child prepares a process that ends when this one does.
+func child(program string, args ...string) *exec.Cmd {
+	cmd := exec.Command(program, args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd
+}
+
+func ip(script string, options ...string) {
+	cmd := child("ip", append(options, "-batch", "-")...)
+	cmd.Stdin = strings.NewReader(script)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		fatal("ip: %v: %s\n%s", err, out, script)
+	}
+}
+
+// A host is a network namespace. All hang on one bridge, where the clients are.
+type host int
+
+func (h host) String() string { return fmt.Sprintf("n%d", int(h)) }
+func (h host) ip() string     { return fmt.Sprintf("10.231.0.%d", int(h)) }
+func (h host) addr() string   { return h.ip() + ":6379" }
+
+func buildNetwork() {
+	ip("link set lo up\nlink add hub up type bridge\naddr add 10.231.0.254/24 dev hub\n")
+	for h := host(1); h <= hostCount; h++ {
+		ip(fmt.Sprintf("netns add %[1]s\nlink add %[1]s type veth peer name eth0 netns %[1]s\nlink set %[1]s master hub up\n", h))
+		ip(fmt.Sprintf("addr add %s/24 dev eth0\nlink set eth0 up\nlink set lo up\n", h.ip()), "-n", h.String())
+	}
+}
+
+// drop silently loses the packets of one direction. Clients still reach every node.
+func drop(sources, targets []*node) (heal func()) {
+	script := ""
+	for _, target := range targets {
+		script += fmt.Sprintf("neigh replace %s lladdr %s dev eth0 nud permanent\n", target.ip(), nobody)
+	}
+	for _, source := range sources {
+		ip(script, "-n", source.String())
+	}
+	return func() {
+		for _, source := range sources {
+			ip("neigh flush dev eth0 nud permanent\n", "-n", source.String())
+		}
+	}
+}
+
+func partition(a, b []*node) (heal func()) {
+	healA, healB := drop(a, b), drop(b, a)
+	return func() { healA(); healB() }
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+)
+
+type counts map[string]int
+
+func (c counts) String() string {
+	var parts []string
+	sum := 0
+	for _, name := range sortedKeys(c) {
+		sum += c[name]
+		parts = append(parts, fmt.Sprint(c[name], " ", name))
+	}
+	return fmt.Sprintf("%d (%s)", sum, strings.Join(parts, ", "))
+}
+
+func (c *counts) add(more counts) {
+	if *c == nil {
+		*c = counts{}
+	}
+	for name, count := range more {
+		(*c)[name] += count
+	}
+}
+
+type totals struct {
+	outcomes, answered, faults, changes counts
+	faultsInChanges                     int
+}
+
+func (t *totals) add(r *round) {
+	for _, o := range r.history.ops {
+		t.outcomes.add(counts{string(o.Outcome): 1})
+		if o.Outcome == ok {
+			t.answered.add(counts{o.Workload: 1})
+		}
+	}
+	t.faults.add(r.faultsDone)
+	t.changes.add(r.changesDone)
+	t.faultsInChanges += r.faultsInChanges
+}
+
+func (t *totals) print(took time.Duration) {
+	fmt.Printf("\noperations: %s\nok:         %s\nchanges:    %s\n", t.outcomes, t.answered, t.changes)
+	fmt.Printf("faults:     %s; %d began during a change\n", t.faults, t.faultsInChanges)
+	fmt.Printf("time:       %s; CPU %s in the harness, %s in nodes and tools\n", took.Round(time.Second),
+		cpuTime(syscall.RUSAGE_SELF), cpuTime(syscall.RUSAGE_CHILDREN))
+}
+
+func cpuTime(who int) time.Duration {
+	var usage syscall.Rusage
+	must(syscall.Getrusage(who, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Round(time.Second)
+}
+
+// keep tells why a round failed, and writes that and the history beside its logs.
+func (r *round) keep() {
+	const shown = 5
+	var verdict, history bytes.Buffer
+	for i, err := range append(r.anomalies, r.troubles...) {
+		fmt.Fprintln(&verdict, err)
+		if i < shown {
+			fmt.Println("  FAIL", err)
+		}
+	}
+	for _, o := range r.history.ops {
+		must(json.NewEncoder(&history).Encode(o))
+	}
+	must(os.WriteFile(filepath.Join(r.dir, "verdict.txt"), verdict.Bytes(), 0o644))
+	must(os.WriteFile(filepath.Join(r.dir, "history.jsonl"), history.Bytes(), 0o644))
+	fmt.Println("  kept in", r.dir)
+}

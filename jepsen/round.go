@@ -1,0 +1,182 @@
+package main
+
+import (
+	"fmt"
+	"log"
+	"math/rand"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Around a fault or a change, clients are this much faster for this long.
+const (
+	burstFactor = 8
+	burstLength = 200 * time.Millisecond
+)
+
+// A round is the life of one cluster: it forms, bears clients, faults and changes at once, heals, and is read a last time.
+type round struct {
+	plan
+	dir      string
+	began    time.Time
+	timeline *log.Logger
+	nodes    []*node
+	slots    []string // those with keys
+	history  history
+
+	invitation                        chan struct{}
+	burstUntil, struckAt              atomic.Int64
+	changing, faultsOver, clientsOver atomic.Bool
+	faultsDone, changesDone           counts
+	faultsInChanges                   int
+
+	mu        sync.Mutex
+	troubles  []error // crashes, hangs, unexpected replies, checks without a result
+	anomalies []error // what a checker has proved wrong
+}
+
+func runRound(p plan) *round {
+	dir, err := os.MkdirTemp(p.folder, fmt.Sprintf("seed-%d-", p.seed))
+	must(err)
+	timeline, err := os.Create(filepath.Join(dir, "timeline.log"))
+	must(err)
+	defer timeline.Close()
+	r := &round{plan: p, dir: dir, began: time.Now(), timeline: log.New(timeline, "", log.Lmicroseconds|log.LUTC),
+		invitation: make(chan struct{}), faultsDone: counts{}, changesDone: counts{}}
+	for h := host(1); h <= hostCount; h++ {
+		n := newNode(r, h)
+		defer n.close()
+		r.nodes = append(r.nodes, n)
+	}
+	if !r.trouble(r.formCluster()) && !r.trouble(r.prepare()) {
+		r.stress()
+		r.judge()
+	}
+	for _, n := range r.members() {
+		for _, command := range [][]any{{"CLUSTER", "NODES"}, {"CLUSTER", "INFO"}, {"CLUSTER", "GROUP", "INFO"}, {"INFO", "replication"}} {
+			text, _ := n.text(command...)
+			r.note("at the end, %s, %v:\n%s", n, command, text)
+		}
+	}
+	return r
+}
+
+func (r *round) now() int64 { return int64(time.Since(r.began)) }
+func (r *round) burst()     { r.burstUntil.Store(r.now() + int64(burstLength)) }
+
+func (r *round) note(format string, args ...any) {
+	r.timeline.Printf("%.3f %s", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...))
+}
+
+// trouble fails the round if there is an error, and says whether there is.
+func (r *round) trouble(err error) bool {
+	if err != nil {
+		r.note("trouble: %v", err)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.troubles = append(r.troubles, err)
+	}
+	return err != nil
+}
+
+func (r *round) troubled() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.troubles) > 0
+}
+
+// eachKey repeats a step for every key of every workload until it has worked.
+func (r *round) eachKey(what string, step func(*client) error) error {
+	for _, name := range r.workloads {
+		for _, key := range keysOf(name) {
+			c := newClient(r, name, key, 0, r.seed)
+			err := until(what+" of "+key, func() error { return step(c) })
+			c.disconnect()
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *round) prepare() error {
+	if r.plant != "" {
+		if text, _ := os.ReadFile(r.nodes[0].logFile()); !strings.Contains(string(text), "planted:") {
+			fatal("%s takes no planted mistakes: set MOON_PLANTED_BIN to a debug or sanitizer build", r.moon)
+		}
+	}
+	return r.eachKey("the setup", func(c *client) error {
+		slot, err := r.nodes[0].text("CLUSTER", "KEYSLOT", c.key)
+		if setup := workloads[c.workload].setup; err == nil && setup != nil {
+			err = c.route(func() error { return setup(c) })
+		}
+		if err == nil {
+			r.note("%s is in slot %s", c.key, slot)
+			r.slots = append(r.slots, slot)
+		}
+		return err
+	})
+}
+
+func (r *round) stress() {
+	var clients sync.WaitGroup
+	rng := rand.New(rand.NewSource(r.seed))
+	for _, name := range r.workloads {
+		for _, key := range keysOf(name) {
+			for id := 0; id < clientsPerKey; id++ {
+				c := newClient(r, name, key, id, rng.Int63())
+				clients.Add(1)
+				go func() { defer clients.Done(); c.run() }()
+			}
+		}
+	}
+	changesOver, changesRng := make(chan struct{}), rand.New(rand.NewSource(rng.Int63()))
+	go func() { defer close(changesOver); r.runChanges(changesRng) }()
+	r.runFaults(rng)
+	<-changesOver
+	r.clientsOver.Store(true)
+	clients.Wait()
+}
+
+// awaitProgress waits until every key has been both written and read again.
+func (r *round) awaitProgress() error {
+	since := r.now()
+	return until("the clients", func() error {
+		for _, name := range r.workloads {
+			for _, key := range keysOf(name) {
+				if !r.history.served(key, since) {
+					return fmt.Errorf("%s is not served", key)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+func (r *round) judge() {
+	r.note("final reads")
+	for _, n := range r.nodes {
+		n.setClock(2 * longestJump) // ends the leases of queued messages, whichever clock gave them
+	}
+	if r.trouble(r.eachKey("the final read", func(c *client) error { return workloads[c.workload].final(c) })) {
+		return
+	}
+	for _, name := range r.workloads {
+		for _, key := range keysOf(name) {
+			switch err := workloads[name].check(r.history.possible(key)); {
+			case err == errUndecided:
+				r.trouble(fmt.Errorf("%s: %w", key, err))
+			case err != nil:
+				r.anomalies = append(r.anomalies, fmt.Errorf("%s: %w", key, err))
+			}
+		}
+	}
+	if len(r.anomalies) == 0 && !r.troubled() && !r.trouble(until("the last recovery", r.healthy)) {
+		r.trouble(until("comparing replicas", r.replicasEqual))
+	}
+}

@@ -1,0 +1,23 @@
+#!/bin/sh
+# Builds the fault tests and runs them: docs/fault-tests.md, or --help.
+set -eu
+root=$(cd "$(dirname "$0")/.." && pwd)
+out=$root/build/jepsen
+
+for tool in go gcc ip; do
+    command -v "$tool" >/dev/null && continue
+    echo "jepsen: $tool is missing; 'sh deploy/setup deps full' installs it" >&2
+    exit 2
+done
+echo 'building the harness' >&2
+mkdir -p "$out"
+for library in faulty_clock faulty_disk; do
+    gcc -shared -fPIC -O1 -o "$out/$library.new" "$root/tests/moonlib/$library.c"
+    mv "$out/$library.new" "$out/$library.so" # another run may be loading it
+done
+(cd "$root/jepsen" && go build -buildvcs=false -o "$out/jepsen" .)
+
+export MOON_BIN="${MOON_BIN:-$root/build/release/moon}"
+export MOONCTL_BIN="${MOONCTL_BIN:-$root/build/release/moonctl}"
+export MOON_PLANTED_BIN="${MOON_PLANTED_BIN:-$root/build/asan/moon}"
+exec "$out/jepsen" "$@"
