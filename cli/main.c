@@ -22,7 +22,7 @@ static const struct cli_verb verbs[] = {
     {"health", "Exit 0 if all nodes can work, else say why not", cli_health},
     {"help", "Show this text, or that of a verb", verb_help},
     {"keys", "Find keys, the biggest and the hottest; delete by prefix", cli_keys},
-    {"node", "List the members of a cluster; drain or remove one", cli_node},
+    {"node", "List the members of a cluster; add, drain or remove some", cli_node},
     {"ping", "Exit 0 if the node answers", cli_ping},
     {"pitr", "Restore the data of a node as it was at a moment", cli_pitr},
     {"raft", "Show how the control log of a node does", cli_raft},

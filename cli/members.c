@@ -37,6 +37,8 @@ static struct member read_line(struct peer *node, struct bytes line)
     struct target *t = &m.own.target;
     (void)target_set_address(t, fields_cut(&word[1], '@'));
     snprintf(m.address, sizeof m.address, "%s:%u", t->host, t->port);
+    struct bytes bus_port = fields_cut(&word[1], ',');
+    snprintf(m.bus_port, sizeof m.bus_port, "%.*s", BYTES_ARG(bus_port));
     m.failed = has_flag(word[2], "fail");
     m.slots = count_slots(line);
     m.ranges = line;
@@ -53,11 +55,21 @@ static int by_group(const void *left, const void *right)
     return order != 0 ? order : strcmp(a->address, b->address);
 }
 
-static void add(struct members *list, const struct member *m)
+void members_add(struct members *list, const struct member *m)
 {
+    ptrdiff_t self = list->self != NULL ? list->self - list->all : 0;
     list->all =
         mem_resize(MEM_CONN, list->all, list->count * sizeof *m, (list->count + 1) * sizeof *m);
     list->all[list->count++] = *m;
+    list->self = list->all + self;
+}
+
+struct member *members_find(const struct members *list, const char *id_or_address)
+{
+    EACH_MEMBER (m, list) {
+        if (strcmp(m->id, id_or_address) == 0 || strcmp(m->address, id_or_address) == 0) return m;
+    }
+    return NULL;
 }
 
 struct members members_read(struct peer *node, bool alone)
@@ -71,15 +83,14 @@ struct members members_read(struct peer *node, bool alone)
         lines = fields_skip(&lines, "LOADING") ? BYTES_LIT("") : peer_expect(node, nodes)->text;
     while (lines.len > 0) {
         struct member m = read_line(node, fields_cut(&lines, '\n'));
-        add(&list, &m);
+        members_add(&list, &m);
     }
     if (list.count == 0) {
         struct member m = {.peer = node, .own.fd = -1, .slots = SLOT_COUNT};
         memcpy(m.address, node->address, sizeof m.address);
-        add(&list, &m);
+        members_add(&list, &m);
     }
     qsort(list.all, list.count, sizeof *list.all, by_group);
-    list.self = list.all;
     EACH_MEMBER (m, &list) {
         if (m->peer == node) list.self = m;
     }

@@ -7,8 +7,9 @@
 
 struct member {
     char id[41], primary_id[41]; /* empty: no cluster; no replica */
-    char address[300];
+    char address[300], bus_port[8];
     bool failed;
+    bool joins, leaves; /* planned: membership.h */
     uint32_t slots;
     struct bytes ranges; /* as in CLUSTER NODES; until peer_forget() of the node that was asked */
     struct peer *peer;   /* NULL until member_peer() */
@@ -25,6 +26,8 @@ struct members {
 /* `node` is borrowed, as the connection of `self`. `alone`: leave the others out. A failure sticks to `node`. */
 struct members members_read(struct peer *node, bool alone);
 void members_free(struct members *list);
+void members_add(struct members *list, const struct member *m); /* before any member_peer() */
+struct member *members_find(const struct members *list, const char *id_or_address); /* or NULL */
 /* Connects at the first call; a failure sticks to the result. */
 struct peer *member_peer(struct member *m);
 const struct member *members_primary_of(const struct members *list,

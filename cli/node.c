@@ -1,18 +1,20 @@
 /* moonctl node, failover and slots: who is in the cluster, and planned changes of who serves what. */
 #include <stdio.h>
 
-#include "cli/members.h"
+#include "cli/membership.h"
 #include "cli/output.h"
 #include "cli/reshard.h"
 
 #define RETRY_S 0.2
-#define REMOVE_QUESTION "Remove the node from its cluster?"
+#define NAMES_MAX 1000u
 
 struct change {
     struct peer node;
     bool yes, dry_run;
     double wait_s;
     const char *ranges, *to; /* slots move */
+    const char **names;      /* node add and remove; up to NULL */
+    bool moves_slots;
 };
 
 static enum cli_exit list(const struct change *c, struct members *members)
@@ -114,38 +116,41 @@ static enum cli_exit drain(const struct change *c, struct members *members)
     return show_result("nothing to hand over", primary != NULL ? primary : members->self);
 }
 
-/* Frees the plan. `question`: asked even if no slot moves; NULL: none. */
-static enum cli_exit carry_out(const struct change *c, struct reshard *plan, const char *question)
+static enum cli_exit apply_plan(const struct change *c, struct reshard *plan)
+{
+    enum cli_exit code = membership_join(plan->members, c->wait_s);
+    if (code == CLI_OK) code = reshard_run(plan);
+    return code == CLI_OK ? membership_leave(plan->members, c->wait_s) : code;
+}
+
+/* Frees the plan. */
+static enum cli_exit carry_out(const struct change *c, struct reshard *plan)
 {
     enum cli_exit code = CLI_OK;
-    if ((reshard_show(plan) > 0 || question != NULL) && !c->dry_run)
-        code = c->yes || cli_confirm(question != NULL ? question : "Move them?") ? reshard_run(plan)
-                                                                                 : CLI_REFUSED;
+    bool changes = reshard_show(plan) > 0;
+    EACH_MEMBER (m, plan->members) {
+        if (!m->joins && !m->leaves) continue;
+        fprintf(stderr, "%s will %s the cluster.\n", m->address, m->joins ? "join" : "leave");
+        changes = true;
+    }
+    if (changes && !c->dry_run)
+        code = c->yes || cli_confirm("Go on?") ? apply_plan(c, plan) : CLI_REFUSED;
     reshard_free(plan);
     return code;
 }
 
-static enum cli_exit balance(const struct change *c, struct members *members,
-                             const struct member *leaving)
-{
-    struct reshard *plan = reshard_new(members);
-    if (reshard_balance(plan, leaving))
-        return carry_out(c, plan, leaving != NULL ? REMOVE_QUESTION : NULL);
-    reshard_free(plan);
-    return cli_fail(CLI_REFUSED, "CLUSTER MEET adds one.", "no other primary could take the slots");
-}
-
 static enum cli_exit rebalance(const struct change *c, struct members *members)
 {
-    return balance(c, members, NULL);
+    struct reshard *plan = reshard_new(members);
+    if (reshard_balance(plan)) return carry_out(c, plan);
+    reshard_free(plan);
+    return cli_fail(CLI_REFUSED, "`moonctl node add` adds one.",
+                    "no other primary could take the slots");
 }
 
 static enum cli_exit move_slots(const struct change *c, struct members *members)
 {
-    struct member *to = NULL;
-    EACH_MEMBER (m, members) {
-        if (strcmp(m->id, c->to) == 0 || strcmp(m->address, c->to) == 0) to = m;
-    }
+    struct member *to = members_find(members, c->to);
     if (to == NULL || to->primary_id[0] != 0)
         return cli_fail(CLI_NOT_FOUND, "`moonctl node list` shows addresses and ids.",
                         "%s is no primary of this cluster", c->to);
@@ -153,45 +158,38 @@ static enum cli_exit move_slots(const struct change *c, struct members *members)
     bool valid = reshard_set(plan->to, bytes_of(c->ranges), ',', to);
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         valid &= plan->to[slot] == NULL || plan->from[slot] != NULL;
-    if (valid) return carry_out(c, plan, NULL);
+    if (valid) return carry_out(c, plan);
     reshard_free(plan);
     return cli_fail(CLI_USAGE, "Slots are 0 to 16383, written like 0-99,200.",
                     "\"%s\" is no list of slots that have an owner", c->ranges);
 }
 
-/* CLUSTER RESET would give up slots, and is refused until the keys of those that have left are purged. */
-static enum cli_exit leave(const struct change *c, struct peer *node)
+static enum cli_exit add_nodes(const struct change *c, struct members *members)
 {
-    for (double deadline_s = cli_now_s() + c->wait_s;; cli_sleep(RETRY_S)) {
-        struct members now = members_read(node, false);
-        const struct resp_value *answer =
-            now.self->slots == 0 ? PEER_TRY(node, "CLUSTER", "RESET", "HARD") : NULL;
-        members_free(&now);
-        if (answer != NULL && answer->type != RESP_ERROR) return peer_check(node);
-        struct bytes why = answer != NULL ? answer->text : BYTES_LIT("it still has slots");
-        if (cli_now_s() > deadline_s || cli_interrupted)
-            return cli_fail(CLI_TIMEOUT, "Run the command again.", "%s is still a member: %.*s",
-                            node->address, BYTES_ARG(why));
+    for (const char **name = c->names; *name != NULL; name++) {
+        enum cli_exit code = membership_plan_join(members, *name);
+        if (code != CLI_OK) return code;
     }
+    return rebalance(c, members);
 }
 
-static enum cli_exit remove_node(const struct change *c, struct members *members)
+static enum cli_exit remove_nodes(const struct change *c, struct members *members)
 {
-    struct member *self = members->self;
-    EACH_MEMBER (m, members) {
-        if (members_primary_of(members, m) == self)
-            return cli_fail(
-                CLI_REFUSED,
-                "Remove the replica first, or let it take over with `moonctl node drain`.",
-                "%s has the replica %s", self->address, m->address);
+    bool have_slots = false;
+    members->self->leaves = c->names[0] == NULL;
+    for (const char **name = c->names; *name != NULL; name++) {
+        enum cli_exit code = membership_plan_leave(members, *name);
+        if (code != CLI_OK) return code;
     }
-    enum cli_exit code = self->slots > 0 ? balance(c, members, self)
-                                         : carry_out(c, reshard_new(members), REMOVE_QUESTION);
-    if (code != CLI_OK || c->dry_run) return code;
-    code = leave(c, self->peer);
-    if (code == CLI_OK)
-        fprintf(stderr, "%s has left the cluster and may be stopped.\n", self->address);
-    return code;
+    EACH_MEMBER (m, members) {
+        const struct member *primary = members_primary_of(members, m);
+        if (primary != NULL && primary->leaves && !m->leaves)
+            return cli_fail(CLI_REFUSED,
+                            "Name the replica too, or let it take over with `moonctl node drain`.",
+                            "%s has the replica %s", primary->address, m->address);
+        have_slots |= m->leaves && m->slots > 0;
+    }
+    return have_slots ? rebalance(c, members) : carry_out(c, reshard_new(members));
 }
 
 typedef enum cli_exit action(const struct change *c, struct members *members);
@@ -200,6 +198,7 @@ static enum cli_exit run(struct change *c, action *act)
 {
     enum cli_exit code = peer_open(&c->node);
     if (code == CLI_OK) {
+        if (c->moves_slots && !c->dry_run) reshard_await_idle(&c->node);
         struct members members = members_read(&c->node, false);
         code = peer_check(&c->node);
         if (code == CLI_OK && !members.cluster)
@@ -214,7 +213,7 @@ static enum cli_exit run(struct change *c, action *act)
 
 // clang-format off
 #define CHANGE_OPTIONS(c) CONSENT_OPTIONS(c), \
-    {.name = "wait", .kind = ARGS_SECONDS, .target = &(c)->wait_s, .help = "so long for the replica to catch up (30s)"}, \
+    {.name = "wait", .kind = ARGS_SECONDS, .target = &(c)->wait_s, .help = "so long for a node to catch up, join or leave (30s)"}, \
     PEER_OPTIONS(&(c)->node), OUTPUT_OPTIONS
 // clang-format on
 
@@ -223,24 +222,36 @@ enum cli_exit cli_node(int argc, char **argv)
     struct change c = {.node = PEER("node"), .wait_s = 30};
     const struct args_option options[] = {CHANGE_OPTIONS(&c)};
     struct args args =
-        ARGS("moonctl node list|drain|remove [OPTION…]", options,
+        ARGS("moonctl node list|drain|add|remove [HOST:PORT…] [OPTION…]", options,
              "list shows the members of the cluster as this node knows them.\n"
              "drain prepares the node for a stop: if it is a primary, a replica takes over.\n"
-             "remove moves its slots to the other primaries and takes it out of the cluster.\n"
+             "add joins new nodes as primaries, and gives all primaries an equal share of slots.\n"
+             "remove moves the slots of the named nodes, or else of this one, to the other\n"
+             "primaries, and takes the nodes out of the cluster.\n"
+             "After an interruption, the same command goes on where it stopped.\n"
              "\nexamples:\n"
              "  moonctl node list\n"
+             "  moonctl node add 10.0.0.7:6379 10.0.0.8:6379 -h 10.0.0.1\n"
              "  moonctl node drain -h 10.0.0.5 --dry-run\n"
              "  moonctl node drain --yes && systemctl restart moon\n");
-    const char *word;
+    static action *const actions[] = {list, drain, add_nodes, remove_nodes};
+    static const char *words[NAMES_MAX + 2];
     enum cli_exit code;
-    if (!args_read(&args, argc, argv, &word, 1, &code)) return code;
-    int chosen = args_action(&args, word);
-    return chosen < 0 ? CLI_USAGE : run(&c, chosen == 0 ? list : chosen == 1 ? drain : remove_node);
+    if (!args_read(&args, argc, argv, words, NAMES_MAX + 1, &code)) return code;
+    int chosen = args_action(&args, words[0]);
+    if (chosen < 0) return CLI_USAGE;
+    action *act = actions[chosen];
+    c.names = words + 1;
+    c.moves_slots = act == add_nodes || act == remove_nodes;
+    if (c.names[0] == NULL ? act == add_nodes : !c.moves_slots)
+        return cli_fail(CLI_USAGE, args.usage,
+                        "add needs addresses; list and drain take their node from -h and -p");
+    return run(&c, act);
 }
 
 enum cli_exit cli_slots(int argc, char **argv)
 {
-    struct change c = {.node = PEER("slots")};
+    struct change c = {.node = PEER("slots"), .moves_slots = true};
     const struct args_option options[] = {
         {.name = "to",
          .kind = ARGS_TEXT,

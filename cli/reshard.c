@@ -25,6 +25,17 @@ bool reshard_set(struct member **owners, struct bytes ranges, char separator, st
     return true;
 }
 
+void reshard_await_idle(struct peer *node)
+{
+    while (fields_number(PEER_TRY(node, "CLUSTER", "INFO")->text, "cluster_migrations_active") >
+           0) {
+        cli_progress("waiting for the end of a migration that is under way");
+        cli_sleep(POLL_S);
+        peer_forget(node);
+    }
+    cli_progress_end();
+}
+
 struct reshard *reshard_new(struct members *members)
 {
     struct reshard *r = mem_zalloc(MEM_CONN, sizeof *r);
@@ -42,37 +53,36 @@ void reshard_free(struct reshard *r)
 
 /* ---- the plan */
 
-static bool takes_slots(const struct member *m, const struct member *leaving)
+static bool takes_slots(const struct member *m)
 {
-    return m != leaving && m->primary_id[0] == 0 && (!m->failed || m->slots > 0);
+    return !m->leaves && m->primary_id[0] == 0 && (!m->failed || m->slots > 0);
 }
 
 /* Slots that do not divide evenly stay with those who have most. */
-static uint32_t share_of(const struct members *all, const struct member *m,
-                         const struct member *leaving)
+static uint32_t share_of(const struct members *all, const struct member *m)
 {
     uint32_t slots = 0, takers = 0, rank = 0;
     EACH_MEMBER (other, all) {
         slots += other->slots;
-        if (!takes_slots(other, leaving)) continue;
+        if (!takes_slots(other)) continue;
         takers++;
         rank += other->slots > m->slots || (other->slots == m->slots && other < m);
     }
-    return takers > 0 && takes_slots(m, leaving) ? slots / takers + (rank < slots % takers) : 0;
+    return takers > 0 && takes_slots(m) ? slots / takers + (rank < slots % takers) : 0;
 }
 
-bool reshard_balance(struct reshard *r, const struct member *leaving)
+bool reshard_balance(struct reshard *r)
 {
     struct member *to = NULL, *next = r->members->all;
     int64_t room = 0;
     EACH_MEMBER (from, r->members) {
-        int64_t surplus = (int64_t)from->slots - share_of(r->members, from, leaving);
+        int64_t surplus = (int64_t)from->slots - share_of(r->members, from);
         for (uint32_t slot = 0; slot < SLOT_COUNT && surplus > 0; slot++) {
             if (r->from[slot] != from) continue;
             while (room <= 0) {
                 if (next == r->members->all + r->members->count) return false;
                 to = next++;
-                room = (int64_t)share_of(r->members, to, leaving) - to->slots;
+                room = (int64_t)share_of(r->members, to) - to->slots;
             }
             r->to[slot] = to;
             room--;
