@@ -22,6 +22,7 @@
 #define PAUSE_DOUBLINGS 7u /* … up to an hour */
 #define PRUNE_MS 60000
 
+_Atomic uint64_t checkpoint_imported_bytes;
 struct checkpoint_opts checkpoint_opts;
 
 static enum rc cut_logs(struct worker *w);
@@ -86,6 +87,7 @@ static enum rc commit(struct io *io)
     if (rc == RC_OK) {
         late_log_counts();
         atomic_store(&run.base_bytes, stats.bytes);
+        atomic_store(&checkpoint_imported_bytes, 0);
         atomic_store(&run.before_bytes, 0);
         atomic_store(&run.since_bytes, run.cut_bytes);
         log_notice("checkpoint", "%.1f MB written in %lld s; %u files of the log removed",
@@ -200,7 +202,7 @@ static bool has_grown(void)
 {
     struct checkpoint_facts f;
     checkpoint_facts(&f);
-    uint64_t base = f.base_bytes > 0 ? f.base_bytes : 1;
+    uint64_t base = (f.base_bytes > 0 ? f.base_bytes : 1) + checkpoint_imported_bytes;
     return checkpoint_opts.percentage > 0 && f.bytes > checkpoint_opts.min_bytes &&
            f.bytes / base * 100 + f.bytes % base * 100 / base >=
                100 + (uint64_t)checkpoint_opts.percentage;
@@ -272,6 +274,7 @@ const struct worker_part checkpoint_part = {
 void checkpoint_found(uint64_t base_bytes, uint64_t bytes)
 {
     atomic_store(&run.base_bytes, base_bytes);
+    atomic_store(&checkpoint_imported_bytes, 0);
     atomic_store(&run.before_bytes, bytes);
     atomic_store(&run.since_bytes, 0);
     atomic_store(&run.kept_s, checkpoint_opts.retention_s);

@@ -11,6 +11,8 @@ struct checkpoint_opts {
     uint32_t retention_s; /* log-retention: how long the log before a checkpoint stays */
 };
 extern struct checkpoint_opts checkpoint_opts;
+/* Logged by slot migrations since the last checkpoint. A new one would only write them again, so they count as part of it. */
+extern _Atomic uint64_t checkpoint_imported_bytes;
 
 /* On worker 0. NULL: one begins, or (*scheduled_out) will when a dump is done; else why not, as an error. */
 const char *checkpoint_ask(struct worker *w, bool *scheduled_out);

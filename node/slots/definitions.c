@@ -43,10 +43,15 @@ static void add_library(void *d, struct bytes text)
     add_command(d, "FUNCTION", (const struct bytes[]){BYTES_LIT("LOAD"), text}, 2);
 }
 
+void export_list_definitions(const struct shard *s, struct export_definitions *d)
+{
+    engines_restate(s, add_unit, d);
+    script_each_library(add_library, d);
+}
+
 void export__collect_definitions(const struct shard *s)
 {
     const struct slotmap *map = slot_export.map;
     if (map->groups[slotmap_group_find(map, slot_export.migration->target)].slots_count > 0) return;
-    engines_restate(s, add_unit, &slot_export.definitions);
-    script_each_library(add_library, &slot_export.definitions);
+    export_list_definitions(s, &slot_export.definitions);
 }

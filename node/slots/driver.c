@@ -3,21 +3,26 @@
 #include <poll.h>
 #include <semaphore.h>
 #include <stdio.h>
+#include <time.h>
 
 #include "node/config/tls.h"
 #include "node/migrate/link.h"
 #include "node/replication/options.h"
 #include "node/slots/export.h"
+#include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/resp/fields.h"
 #include "shard/rt/tls.h"
 
 #define PATIENCE_MS 60000
 #define FROZEN_PATIENCE_MS 8000
+#define NAP_NS 1000000
+#define FROZEN_NAP_NS 100000
 #define RETRY_MS 100
 #define WINDOW 16u              /* commands that the target has not answered */
 #define LAG_BYTES (64u << 10)   /* so little is left for the freeze … */
 #define CATCH_UP_ROUNDS_MAX 16u /* … unless writes do not let it come to that */
+#define CATCH_UP_SYNCS 3u /* rounds that end with an fsync, which shortens that of the freeze */
 
 struct driver {
     const struct topo_migration *migration;
@@ -26,6 +31,7 @@ struct driver {
     uint32_t unanswered;
     uint64_t version; /* of the entry of its last step */
     bool ended;       /* says the topology */
+    bool frozen;      /* clients wait */
     char why[TOPOLOGY_NOTE_BYTES_MAX];
     /* A proposal, while the ctl thread has it. */
     struct loop_post post;
@@ -59,7 +65,7 @@ static bool goes_on(struct driver *d)
 
 static bool nap(struct driver *d)
 {
-    (void)poll(NULL, 0, 1);
+    (void)nanosleep(&(struct timespec){.tv_nsec = d->frozen ? FROZEN_NAP_NS : NAP_NS}, NULL);
     return goes_on(d);
 }
 
@@ -266,6 +272,7 @@ static bool catch_up(struct driver *d)
         bool copied;
         if (!send_lanes(d, &copied)) return false;
         if (slot_export.sent_bytes - before < LAG_BYTES) break;
+        if (round < CATCH_UP_SYNCS && !sync_target(d)) return false;
     }
     return true;
 }
@@ -278,6 +285,7 @@ static bool hand_over(struct driver *d)
         .id = m->id, .source_epoch = m->source_epoch, .target_epoch = m->target_epoch};
     uint64_t since_ms = now_ms();
     bool copied;
+    d->frozen = true;
     d->link.idle_ms_max = FROZEN_PATIENCE_MS;
     while (!slots__drained(d->version))
         if (!nap(d) || now_ms() - since_ms > FROZEN_PATIENCE_MS)
@@ -301,6 +309,7 @@ void *export__drive(void *unused)
 {
     const struct topo_migration *m = slot_export.migration;
     struct driver d = {.migration = m, .id = topo_id_hex(m->id), .version = m->changed};
+    cpu_unpin_thread();
     (void)sem_init(&d.answered, 0, 0);
     link_init(&d.link, PATIENCE_MS);
     d.link.interrupted = &slot_export.interrupted;

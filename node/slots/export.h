@@ -52,6 +52,7 @@ extern struct slot_export {
 } slot_export;
 
 void *export__drive(void *unused);
+void export_list_definitions(const struct shard *s, struct export_definitions *d);
 void export__collect_definitions(const struct shard *s); /* while all shards are paused */
 
 static inline bool effect_is_of_key(uint32_t op)

@@ -1,5 +1,6 @@
 /* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
  * slots at its end purges them. Both go through the log, and so reach the replicas. */
+#include "node/checkpoint.h"
 #include "node/replication/role.h"
 #include "node/slots/export.h"
 #include "shard/exec/replay.h"
@@ -49,10 +50,9 @@ struct delivery {
 };
 
 /* Every shard reads all units, and applies those of its slots. */
-static enum rc apply_units(struct worker *w, struct bytes units, struct buf *why)
+enum rc slots__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
+                           struct buf *why)
 {
-    struct shard *s = &w->shard;
-    const struct slots_worker *sw = slots__of(w);
     struct buf args = {.tag = MEM_CLUSTER};
     struct journal_unit_raw u;
     enum rc rc = shard_may_run(s, CMD_WRITE | CMD_DENYOOM, units.len);
@@ -60,8 +60,7 @@ static enum rc apply_units(struct worker *w, struct bytes units, struct buf *why
     shard_tx_begin(s, 0, 0);
     for (size_t at = 0; at < units.len && rc == RC_OK; at += u.bytes) {
         if (journal_unit_decode(units.data + at, units.len - at, &u) != RC_OK || u.flags != 0 ||
-            u.slot >= SLOT_COUNT || !effect_is_of_key(u.opcode) ||
-            sw->state[u.slot] < SLOT_STAGED) {
+            u.slot >= SLOT_COUNT || !effect_is_of_key(u.opcode) || states[u.slot] < SLOT_STAGED) {
             rc = RC_CORRUPT;
             break;
         }
@@ -84,7 +83,8 @@ static void deliver(struct worker *w, void *arg, struct buf *error)
     if (m == NULL || !topo_id_equal(m->id, d->id) || !s->primary || !slots__is_ours(s, m->target)) {
         buf_addf(error, "This node is not the target of that migration");
     } else if (!d->sync) {
-        enum rc rc = apply_units(w, buf_bytes(&d->units), error);
+        enum rc rc = slots__apply_units(&w->shard, s->state, buf_bytes(&d->units), error);
+        if (rc == RC_OK && w->index == 0) checkpoint_imported_bytes += d->units.len;
         if (rc != RC_OK && error->len == 0) buf_addf(error, "%s", rc_text(rc));
     } else if (w->shard.journal != NULL) {
         shard_pass_end(&w->shard);
@@ -191,6 +191,7 @@ void slots__purge(struct worker *w)
             continue;
         }
         names.len = 0;
+        checkpoint_imported_bytes = 0; /* these may be among them */
         if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);
         sw->purge_cursor = db_scan(s->ks, 0, sw->purge_cursor, add_name, &names);
         if (names.len > 0 && apply(s, OP_DEL, slot, &names, &why) != RC_OK) break;

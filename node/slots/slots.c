@@ -137,6 +137,7 @@ static void pass_begin(struct worker *w)
     memset(s->state, SLOT_STABLE, sizeof s->state);
     read_migrations(s);
     slots_moving[w->index] = read_marks(s) || s->exports || s->imports;
+    slots__hide_staged(w);
     slots__find_stale(w);
     tell_history(w);
     s->woken = true;
@@ -154,6 +155,7 @@ static void go_on(struct worker *w)
         s->drained = s->map->version;
         slots_wake();
     }
+    if (s->hide_due) slots__hide_departed(w);
 }
 
 static void pass_end(struct worker *w)
@@ -173,6 +175,7 @@ static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
     if (slots__of(w)->clients != NULL) slots_wake(); /* some may have waited too long */
+    if (slots__of(w)->hides) slots__hide_departed(w);
 }
 
 static bool open_part(struct worker *w)

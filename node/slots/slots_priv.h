@@ -21,6 +21,9 @@ struct slots_worker {
     uint8_t state[SLOT_COUNT];      /* enum slot_state */
     struct slots_client *clients;   /* that wait, have a turn, or are drained */
 
+    bool hidden[SLOT_COUNT];
+    bool hides, hide_due; /* the keyspace heeds `hidden`; slots that have left are not in it yet */
+
     bool stale[SLOT_COUNT]; /* the keys of the slot are to be purged */
     uint32_t purge_slot;    /* none below it is stale */
     uint64_t purge_cursor;
@@ -76,7 +79,14 @@ void slots__client_closed(struct conn *c);
 /* ---- admit.c: tells a waiter or subscriber of slots that were ours in `before`, and are not in its worker's map */
 void slots__redirect(struct conn *c, const struct slots_worker *before);
 
+/* ---- hide.c */
+void slots__hide_staged(struct worker *w);   /* after a new map */
+void slots__hide_departed(struct worker *w); /* also stops hiding when all is purged */
+
 /* ---- import.c */
+/* `states`: enum slot_state by slot. */
+MUST_CHECK enum rc slots__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
+                                      struct buf *why);
 void slots__run_import(struct call *c);
 void slots__find_stale(struct worker *w); /* after a new map */
 bool slots__may_purge(const struct worker *w);

@@ -5,6 +5,7 @@
 #include "shard/base/scope.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
+#include "shard/db/hidden.h"
 #include "shard/exec/shard.h"
 
 /* ---- SCAN and KEYS */
@@ -159,7 +160,7 @@ static void run_keys(struct exec *x)
     struct reply_later later = reply_later(x->reply, '*');
     uint64_t cursor = 0;
     do {
-        cursor = db_scan(x->ks, x->key.db, cursor, keys_record, &w);
+        cursor = db_scan_visible(x->ks, x->key.db, cursor, keys_record, &w);
     } while (cursor != 0);
     reply_later_done(x->reply, later, w.kept_count);
 }
@@ -174,7 +175,7 @@ static void run_randomkey(struct exec *x)
     uint32_t tries = 0;
     for (;;) {
         uint64_t before = db_count(x->ks, x->key.db);
-        const struct record *r = db_random(x->ks, x->key.db, x->rng);
+        const struct record *r = db_random_visible(x->ks, x->key.db, x->rng);
         if (r == NULL) break;
         struct db_key key = exec_key(x, record_key(r));
         if (exec_peek(x, &key) != NULL) {
@@ -188,7 +189,7 @@ static void run_randomkey(struct exec *x)
 
 static void run_dbsize(struct exec *x)
 {
-    reply_i64(x->reply, (int64_t)db_count(x->ks, x->key.db));
+    reply_i64(x->reply, (int64_t)db_count_visible(x->ks, x->key.db));
 }
 
 /* ---- FLUSHDB FLUSHALL SWAPDB. Live, a shard holds nothing but its own slots. In replay the unit is

@@ -59,6 +59,7 @@ struct keyspace {
         uint8_t mark; /* what saved and new buckets carry */
         struct db_held *held;
     } walk;
+    const bool *hidden; /* hidden.h */
     struct database db[];
 };
 

@@ -11,7 +11,7 @@ import pytest
 from moonlib.cluster import SLOTS, soon, start_cluster
 from moonlib.groups import in_sync
 from moonlib.resp import Client, encode
-from moonlib.server import ROOT
+from moonlib.server import ROOT, start_oracle
 from moonlib.slots import crc16
 from moonlib.together import until
 
@@ -232,6 +232,25 @@ def stuck_migration(cluster, target):
         announce(0, target.port)
 
 
+def visible_keys(node):
+    cursor, keys = node.call("SCAN", 0)
+    while cursor != b"0":
+        cursor, more = node.call("SCAN", cursor, "COUNT", 100)
+        keys += more
+    assert set(keys) == set(node.call("KEYS", "*")) and len(set(keys)) == node.call("DBSIZE")
+    assert set(node.connection.pipeline([("RANDOMKEY",)] * 50)) <= {*keys, None}
+    return set(keys)
+
+
+def test_staged_keys_are_hidden(cluster):
+    target = sides(cluster, 0)[1]
+    with stuck_migration(cluster, target) as name:
+        before = visible_keys(target)
+        target.call("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", b"".join(unit(1, f"{TAGS[0]}{i}", "v") for i in range(200)))
+        assert count_in(target, 0) == 200 and visible_keys(target) == before
+    assert visible_keys(target) == before
+
+
 def test_a_target_refuses_damaged_effects(cluster):
     target = sides(cluster, 0)[1]
     rng, stream, fields, new = random.Random(1), TAGS[0] + "x", TAGS[0] + "h", TAGS[0] + "n"
@@ -321,6 +340,31 @@ if FULL:
                 begin(source, target, 3300, 3300)
                 assert outcome(source) == state
             assert target.call("GET", "b") == b"1"
+
+    @pytest.mark.parametrize("keys_moved", [0, 5])
+    def test_redis_cli_fixes_a_slot_under_load(keys_moved):
+        """The load is on other slots if both nodes have keys: docs/resharding.md tells why."""
+        with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, load(cluster.nodes[0], "fix"):
+            source, target = cluster.primaries
+            slot, tag = (3300, "{b}") if keys_moved else (0, TAGS[0])
+            keys = [f"{tag}{i}" for i in range(20)]
+            source.connection.pipeline([("SET", key, 1) for key in keys])
+            target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+            if keys_moved:
+                source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+                source.call("MIGRATE", "127.0.0.1", target.port, "", 0, 60000, "KEYS", *keys[:keys_moved])
+            run("redis-cli", "--cluster", "fix", at(source), "--cluster-yes")
+            assert sides(cluster, slot)[0].call("MGET", *keys) == [b"1"] * 20
+            run("redis-cli", "--cluster", "check", at(source))
+
+    def test_redis_cli_imports_under_load():
+        with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, start_oracle() as redis, load(cluster.nodes[0], "import"):
+            old, keys = redis.client(), [f"old{i}" for i in range(1000)]
+            old.pipeline([("RPUSH", key, key, 1) for key in keys])
+            run("redis-cli", "--cluster", "import", at(cluster.nodes[0]), "--cluster-from", at(redis))
+            assert old.call("DBSIZE") == 0
+            for key in keys:
+                assert cluster.primaries[crc16(key.encode()) % SLOTS * 2 // SLOTS].call("LRANGE", key, 0, -1) == [key.encode(), b"1"]
 
     def test_redis_cli_rebalances_under_load():
         with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, load(cluster.nodes[0], "rebalance"):

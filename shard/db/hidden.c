@@ -1,0 +1,56 @@
+#include "shard/db/hidden.h"
+
+#include "shard/db/db_priv.h"
+
+void db_hide_slots(struct keyspace *ks, const bool *by_slot)
+{
+    ks->hidden = by_slot;
+}
+
+uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot)
+{
+    uint64_t keys = 0;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        const bool *next = memchr(by_slot + slot, true, SLOT_COUNT - slot);
+        if (next == NULL) break;
+        slot = db_next_slot(ks, db, (uint32_t)(next - by_slot));
+        if (slot < SLOT_COUNT && by_slot[slot]) keys += db_slot_count(ks, db, (uint16_t)slot);
+    }
+    return keys;
+}
+
+uint64_t db_count_visible(const struct keyspace *ks, uint8_t db)
+{
+    return db_count(ks, db) - (ks->hidden != NULL ? db_count_in(ks, db, ks->hidden) : 0);
+}
+
+static uint32_t next_visible(const struct keyspace *ks, uint8_t db, uint32_t slot)
+{
+    while ((slot = db_next_slot(ks, db, slot)) < SLOT_COUNT && ks->hidden[slot])
+        slot++;
+    return slot;
+}
+
+uint64_t db_scan_visible(const struct keyspace *ks, uint8_t db, uint64_t cursor,
+                         void (*each)(void *ctx, struct record *r), void *ctx)
+{
+    if (ks->hidden != NULL) {
+        uint32_t slot = next_visible(ks, db, db_scan_slot(cursor));
+        if (slot == SLOT_COUNT) return 0;
+        if (slot != db_scan_slot(cursor)) cursor = db_scan_from_slot((uint16_t)slot);
+    }
+    return db_scan(ks, db, cursor, each, ctx);
+}
+
+struct record *db_random_visible(const struct keyspace *ks, uint8_t db, struct rng *rng)
+{
+    if (ks->hidden == NULL) return db_random(ks, db, rng);
+    uint64_t keys = db_count_visible(ks, db);
+    if (keys == 0) return NULL;
+    const struct table *slots = ks->db[db].slots;
+    uint32_t slot = next_visible(ks, db, 0);
+    for (uint64_t n = rng_below(rng, keys); n >= slots[slot].count;
+         slot = next_visible(ks, db, slot + 1))
+        n -= slots[slot].count;
+    return table_random(&slots[slot], rng);
+}

@@ -1,0 +1,16 @@
+/* shard/db/hidden.h: slots whose keys are here but belong to another node, so commands about the whole database pass them over. */
+#ifndef MOON_DB_HIDDEN_H
+#define MOON_DB_HIDDEN_H
+
+#include "shard/db/db.h"
+
+void db_hide_slots(struct keyspace *ks, const bool *by_slot); /* borrowed; NULL: none */
+uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot);
+
+/* As their namesakes in db.h, without the hidden slots. */
+uint64_t db_count_visible(const struct keyspace *ks, uint8_t db);
+uint64_t db_scan_visible(const struct keyspace *ks, uint8_t db, uint64_t cursor,
+                         void (*each)(void *ctx, struct record *r), void *ctx);
+struct record *db_random_visible(const struct keyspace *ks, uint8_t db, struct rng *rng);
+
+#endif
