@@ -8,6 +8,7 @@
 #include "node/acl/acl.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
+#include "node/proxy/proxy.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
@@ -18,7 +19,7 @@ struct door {
     uint32_t kind; /* of its connections: 0, CONN_UNIX or CONN_TLS */
     bool accepts;
 };
-static struct door doors[2 * CONFIG_BIND_MAX + 1];
+static struct door doors[4 * CONFIG_BIND_MAX + 1];
 static uint32_t doors_count;
 static bool accepting; /* worker 0 */
 static uint32_t next_worker;
@@ -84,6 +85,7 @@ void listen_take_now(void)
 
 static bool bind_tcp(const char *address, uint32_t port, uint32_t kind, uint32_t wait_ms)
 {
+    if (port == 0) return true;
     /* "-::*": no error if the address is not there (Redis). */
     bool optional = address[0] == '-';
     int fd =
@@ -104,8 +106,10 @@ static bool bind_all_tcp(uint32_t wait_ms)
 {
     for (uint32_t i = 0; i < config.bind_count; i++) {
         const char *address = config.bind[i];
-        if (config.port != 0 && !bind_tcp(address, config.port, 0, wait_ms)) return false;
-        if (config.tls_port != 0 && !bind_tcp(address, config.tls_port, CONN_TLS, wait_ms))
+        if (!bind_tcp(address, config.port, 0, wait_ms) ||
+            !bind_tcp(address, config.tls_port, CONN_TLS, wait_ms) ||
+            !bind_tcp(address, proxy_opts.port, 0, wait_ms) ||
+            !bind_tcp(address, proxy_opts.tls_port, CONN_TLS, wait_ms))
             return false;
     }
     return true;

@@ -9,6 +9,7 @@
 #include "node/admin/info.h"
 #include "node/config/config.h"
 #include "node/config/tls.h"
+#include "node/proxy/proxy.h"
 #include "node/worker.h"
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
@@ -70,7 +71,7 @@ static struct tls_context *read_context(char *why_out, size_t why_bytes)
 bool secure_load(void)
 {
     char why[400] = "out of memory";
-    if (config.tls_port == 0) return true;
+    if (config.tls_port == 0 && proxy_opts.tls_port == 0) return true;
     struct tls_context *made = read_context(why, sizeof why);
     if (made == NULL) {
         log_warning("tls", "%s", why);
@@ -84,7 +85,7 @@ bool secure_load(void)
 void certificate_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    if (config.tls_port != 0 && context != NULL)
+    if ((config.tls_port != 0 || proxy_opts.tls_port != 0) && context != NULL)
         info_i64(w, "tls_certificate_expires_in_seconds", tls_seconds_left(context));
 }
 

@@ -13,6 +13,7 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/load.h"
+#include "node/proxy/proxy.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
@@ -35,7 +36,8 @@ uint64_t node_txid(struct worker *w)
 void worker_adopt(struct worker *w, int fd, uint32_t kind)
 {
     if (likely(w->stage == WORKER_RUNS)) {
-        (void)conn__open(w, fd, kind);
+        struct conn *c = conn__open(w, fd, kind);
+        if (c != NULL) proxy_accepted(c, fd);
         return;
     }
     (void)close(fd); /* it was on its way here when the stop began */

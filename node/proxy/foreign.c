@@ -1,5 +1,6 @@
 /* While a slot is copied to another group, both have its keys. In answers about the whole cluster only the owner counts them. */
 #include "node/proxy/proxy_priv.h"
+#include "shard/db/hidden.h"
 
 bool *proxy_foreign_slots(const struct worker *w)
 {
@@ -17,15 +18,7 @@ bool *proxy_foreign_slots(const struct worker *w)
 
 uint64_t proxy_foreign_keys(const struct worker *w, const bool *foreign)
 {
-    uint64_t keys = 0;
-    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        const bool *next = memchr(foreign + slot, true, SLOT_COUNT - slot);
-        if (next == NULL) break;
-        slot = db_next_slot(w->shard.ks, 0, (uint32_t)(next - foreign));
-        if (slot < SLOT_COUNT && foreign[slot])
-            keys += db_slot_count(w->shard.ks, 0, (uint16_t)slot);
-    }
-    return keys;
+    return db_count_in(w->shard.ks, 0, foreign);
 }
 
 static void count_own(struct worker *w, void *foreign, struct buf *out)

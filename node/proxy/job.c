@@ -30,6 +30,7 @@ static void drop_fragments(struct proxy_job *j)
 void job__free(struct proxy_job *j)
 {
     drop_fragments(j);
+    buf_free(&j->deferred);
     slotmap_release(j->map);
     mem_free(MEM_REPLY, j->fragments, j->capacity * sizeof *j->fragments);
     mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
@@ -250,11 +251,13 @@ void job__submit(struct proxy_job *j)
 
 /* ---- answering */
 
-static bool was_done_before(struct bytes error)
+static bool was_done_before(const struct proxy_job *j, struct bytes error)
 {
-    return proxy__begins(error, "-Unknown Index name") ||
-           proxy__begins(error, "-ERR workspace not found") ||
-           proxy__begins(error, "-Alias does not exist");
+    if (j->flags & JOB_DEFINES)
+        return proxy__begins(error, "-Index already exists") ||
+               proxy__begins(error, "-ERR Library '");
+    return (j->flags & JOB_CATALOG) && (proxy__begins(error, "-Unknown Index name") ||
+                                        proxy__begins(error, "-ERR workspace not found") || proxy__begins(error, "-Alias does not exist"));
 }
 
 struct bytes job__error(const struct proxy_job *j)
@@ -265,8 +268,7 @@ struct bytes job__error(const struct proxy_job *j)
     for (uint32_t i = 0; i < j->count; i++) {
         struct bytes reply = buf_bytes(&j->fragments[i].reply);
         if (reply.data[0] != '-') continue;
-        if (!(j->flags & JOB_CATALOG) || !was_done_before(reply) || ++excused == j->count)
-            return reply;
+        if (!was_done_before(j, reply) || ++excused == j->count) return reply;
     }
     return bytes_view(NULL, 0);
 }

@@ -5,6 +5,7 @@
  *   @RESUME                                               lifts the fence; no reply
  *   @UNWATCH                                              UNWATCH, whoever the user is; no reply
  *   @DBSIZE                                               the number of keys in its own slots
+ *   @DEFINITIONS                                          the commands that make its indexes and functions
  *   @ASKING                                               ASKING, whoever the user is
  *   @CLOCK time                                           a round of TEMPORAL.SNAPSHOT_AT
  *   @ASK question                                         the answers of all shards to a question of the search engine */
@@ -142,7 +143,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- the commands */
 
-static struct cmd_spec commands[7];
+static struct cmd_spec commands[8];
 
 static void run_unwatch(struct call *call)
 {
@@ -173,6 +174,7 @@ void peer__init(void)
     commands[5] = derive("asking", "@ASKING", 1, commands_by_own_name("asking")->run_conn);
     commands[5].flags |= CMD_NO_AUTH;
     commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer);
+    commands[7] = derive("dbsize", "@DEFINITIONS", 1, definitions__run_list);
 }
 
 const struct cmd_spec *proxy_peer_command(const struct conn *c, const struct request *rq)

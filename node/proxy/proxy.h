@@ -9,6 +9,10 @@ struct bus_bulk;
 
 enum cluster_mode { CLUSTER_MODE_REDIRECT, CLUSTER_MODE_PROXY };
 extern uint32_t cluster_mode; /* the setting */
+extern struct proxy_opts {
+    uint32_t port, tls_port; /* their clients are served in proxy mode; 0: none */
+    bool split_multi;
+} proxy_opts;
 
 /* ---- route.c, in cluster mode, for a request that the client's user may run */
 enum proxy_verdict {
@@ -23,7 +27,8 @@ static inline enum proxy_verdict proxy_route(struct conn *c, const struct reques
     return direct && rq->spec->keys.first > 0 ? PROXY_LOCAL : proxy__route(c, rq);
 }
 void proxy_attach(struct conn *c);     /* from now on proxy__route() sees every command of c */
-void proxy_keep_local(struct conn *c); /* from now on no command of c is forwarded */
+void proxy_accepted(struct conn *c, int fd); /* a listener has a new client */
+void proxy_keep_local(struct conn *c);       /* from now on no command of c is forwarded */
 
 /* ---- job.c */
 bool proxy_blocks(const struct conn *c); /* c waits in a blocking command that was forwarded */

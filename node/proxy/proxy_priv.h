@@ -41,6 +41,7 @@ enum job_flag {
     JOB_CATALOG = 1 << 6,     /* indexes, workspaces: what it removes need not be on every node */
     JOB_UNWATCH = 1 << 7,     /* the peer first forgets what the client watched earlier */
     JOB_OWN_NODE = 1 << 8,    /* also for this node, if it is a replica */
+    JOB_DEFINES = 1 << 9,     /* the indexes and libraries that it makes may exist already */
 };
 
 /* One request of a client. */
@@ -53,6 +54,7 @@ struct proxy_job {
     uint32_t count, capacity, done;
     uint32_t *fragment_of, keys; /* a split command: the fragment of each key */
     uint64_t cursor_tag;         /* SCAN: of the layout when it was made */
+    struct buf deferred;         /* the client's request, if this job only prepares for it */
     job_merge *merge;
     uint32_t pend;          /* its place in the order of replies */
     struct everywhere *ask; /* instead of these two: the question that waits for it */
@@ -80,6 +82,7 @@ struct proxy_client {
     struct conn *conn; /* NULL: closed; freed in the next pass */
     struct proxy_client *next_ready;
     bool ready, wrote, saw_eof, stays_local;
+    bool on_proxy_port;
     struct proxy_job *jobs, *last_job;
     uint32_t jobs_count;
     uint32_t unsent, in_flight; /* fragments */
@@ -175,7 +178,14 @@ uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor);
 /* ---- foreign.c */
 void foreign__run_dbsize(struct call *c);
 
+/* ---- definitions.c */
+bool definitions__fetch_first(struct conn *c, const struct request *rq); /* false: no need */
+void definitions__run_list(struct call *c);
+
 /* ---- split.c */
+/* The fragment of that slot, made if need be, which is to answer element k of the reply. */
+struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot);
+void split__dealt(struct proxy_job *j); /* after the last element */
 bool split__is_possible(const struct request *rq);
 void split__by_slot(struct conn *c, const struct request *rq);
 

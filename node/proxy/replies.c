@@ -72,7 +72,13 @@ void replies__by_key(struct proxy_job *j, struct reply *r)
         struct fragment *f = &j->fragments[j->fragment_of[i]];
         if (f->merged == 0) (void)next_number(f);
         struct bytes element = unmerged(f);
-        element.len = (size_t)resp_value_skip(element.data, element.len);
+        int64_t len = resp_value_skip(element.data, element.len);
+        if (len <= 0) { /* a script in a transaction can answer anything */
+            reply_error(r, "ERR The command has run, but a reply in its transaction is too deep or "
+                           "has too long a line to be forwarded");
+            continue;
+        }
+        element.len = (size_t)len;
         f->merged += element.len;
         reply_raw(r, element);
     }

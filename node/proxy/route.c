@@ -7,10 +7,12 @@
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/heed.h"
 #include "node/workspace/workspace.h"
+#include "shard/rt/sock.h"
 
 #define PIPELINED_JOBS_MAX 64u /* bounds the replies on their way to a client that does not read */
 
 uint32_t cluster_mode;
+struct proxy_opts proxy_opts;
 
 uint16_t route__slot(struct worker *w, const struct request *rq)
 {
@@ -155,7 +157,19 @@ static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
                              "nodes. Turn client-side caching off");
     return route__refuse(c, rq,
                          "ERR CLIENT TRACKING would miss changes on other nodes with cluster-mode "
-                         "proxy. Use a node with cluster-mode redirect");
+                         "proxy. Use a port with cluster-mode redirect");
+}
+
+static bool is_primary(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
+}
+
+static enum proxy_verdict set_slot(struct conn *c, const struct request *rq)
+{
+    return is_primary(c->worker) && definitions__fetch_first(c, rq) ? PROXY_TAKEN
+                                                                    : after_jobs(c, rq);
 }
 
 #define CATALOG (JOB_SLOTLESS | JOB_CATALOG)
@@ -175,6 +189,7 @@ static const struct rule {
     {"wait", .route = wait_for_copies},
     {"waitaof", .route = wait_for_copies},
     {"client|tracking", .route = tracking},
+    {"cluster|setslot", .route = set_slot, .flags = JOB_CATALOG},
     {"ssubscribe", .route = after_jobs},
     {"sunsubscribe", .route = after_jobs},
     {"migrate", .route = after_jobs},
@@ -217,12 +232,6 @@ void route__init(void)
                 rule_of[id] = (uint8_t)i;
 }
 
-static bool is_primary(const struct worker *w)
-{
-    uint16_t group = w->map->nodes[w->map_me].group;
-    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
-}
-
 static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                                        const struct rule *rule)
 {
@@ -240,14 +249,24 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
 static bool is_proxied(const struct conn *c)
 {
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
+    bool by_port = proxy__of(c) != NULL && proxy__of(c)->on_proxy_port;
     /* A client in a workspace cannot compute the slots of its keys. */
-    return (cluster_mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) && !c->session.readonly &&
+    return (by_port || cluster_mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) && !c->session.readonly &&
            c->session.user != ACL_NODE && multi_watched(c) == 0;
 }
 
 void proxy_attach(struct conn *c)
 {
     (void)proxy__client(c);
+}
+
+void proxy_accepted(struct conn *c, int fd)
+{
+    if (!config.cluster_enabled || (proxy_opts.port | proxy_opts.tls_port) == 0 ||
+        (c->flags & (CONN_UNIX | CONN_CLOSING)))
+        return;
+    if (sock_local_port(fd) == (c->flags & CONN_TLS ? proxy_opts.tls_port : proxy_opts.port))
+        proxy__client(c)->on_proxy_port = true;
 }
 
 void proxy_keep_local(struct conn *c)

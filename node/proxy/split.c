@@ -16,21 +16,24 @@ bool split__is_possible(const struct request *rq)
     return merge_of(rq->spec) != NULL && rq->spec->keys.first == 1 && rq->spec->keys.last < 0;
 }
 
-static void deal_keys(struct proxy_job *j, const struct request *rq, uint32_t step)
+struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot)
 {
     struct proxy_worker *pw = part_state(j->client->worker, proxy);
     if (pw->fragment_of_slot == NULL)
         pw->fragment_of_slot = mem_zalloc(MEM_CLUSTER, SLOT_COUNT * sizeof *pw->fragment_of_slot);
-    j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
-    for (uint32_t k = 0; k < j->keys; k++) {
-        uint16_t slot = slot_of_key(rq->argv[1 + k * step]);
-        if (pw->fragment_of_slot[slot] == 0) {
-            job__add(j, slot)->commands = 1;
-            pw->fragment_of_slot[slot] = (uint16_t)j->count;
-        }
-        j->fragment_of[k] = pw->fragment_of_slot[slot] - 1u;
-        j->fragments[j->fragment_of[k]].keys++;
+    if (j->fragment_of == NULL)
+        j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
+    if (pw->fragment_of_slot[slot] == 0) {
+        (void)job__add(j, slot);
+        pw->fragment_of_slot[slot] = (uint16_t)j->count;
     }
+    j->fragment_of[k] = pw->fragment_of_slot[slot] - 1u;
+    return &j->fragments[j->fragment_of[k]];
+}
+
+void split__dealt(struct proxy_job *j)
+{
+    struct proxy_worker *pw = part_state(j->client->worker, proxy);
     for (uint32_t i = 0; i < j->count; i++)
         pw->fragment_of_slot[j->fragments[i].slot] = 0;
 }
@@ -54,8 +57,11 @@ void split__by_slot(struct conn *c, const struct request *rq)
     }
     struct proxy_job *j = job__new(c, 0, merge_of(rq->spec));
     j->keys = (rq->argc - 1 - trailing) / step;
-    deal_keys(j, rq, step);
+    for (uint32_t k = 0; k < j->keys; k++)
+        split__deal(j, k, slot_of_key(rq->argv[1 + k * step]))->keys++;
+    split__dealt(j);
     for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
+        f->commands = 1;
         buf_addf(&f->request, "*%u\r\n", 1 + f->keys * step + trailing);
         add_words(f, rq->argv, 1);
     }

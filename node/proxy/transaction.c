@@ -44,8 +44,9 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 /* ---- EXEC */
 
 struct survey { /* of the queued commands */
-    uint16_t slot;
-    bool scripts, writes;
+    uint16_t slot, first_slot;
+    uint32_t commands;
+    bool scripts, writes, indivisible;
     const char *refusal; /* why they cannot be forwarded */
 };
 
@@ -62,6 +63,9 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
 {
     struct survey *s = ctx;
     uint16_t slot = route__slot(c->worker, rq);
+    s->commands++;
+    if (s->slot == NO_SLOT) s->first_slot = slot;
+    s->indivisible |= slot == MANY_SLOTS;
     if (slot != NO_SLOT) s->slot = s->slot == NO_SLOT || s->slot == slot ? slot : MANY_SLOTS;
     s->scripts |= rq->spec->spread == SPREAD_SCRIPT;
     s->writes |= (rq->spec->flags & MAY_WRITE) != 0;
@@ -91,6 +95,35 @@ static void forward_exec(struct conn *c, const struct request *rq, const struct 
     job__submit(j);
 }
 
+struct dealer {
+    struct proxy_job *job;
+    uint32_t dealt;
+    uint16_t slot; /* a command without keys, such as PUBLISH, goes with the one before it */
+};
+
+static void deal_queued(struct conn *c, const struct request *rq, void *ctx)
+{
+    struct dealer *d = ctx;
+    uint16_t slot = route__slot(c->worker, rq);
+    if (slot != NO_SLOT) d->slot = slot;
+    struct fragment *f = split__deal(d->job, d->dealt++, d->slot);
+    if (f->commands == 0) add_word(f, "MULTI");
+    fragment__add_command(f, rq->argv, rq->argc);
+}
+
+/* cluster-proxy-split-multi: one transaction for each slot. */
+static void split_exec(struct conn *c, const struct request *rq, const struct survey *s)
+{
+    struct proxy_job *j = job__new(c, JOB_UNWATCH | (s->scripts ? JOB_SCRIPT : 0), replies__by_key);
+    j->keys = s->commands;
+    multi_each_of_exec(c, rq, deal_queued, &(struct dealer){.job = j, .slot = s->first_slot});
+    split__dealt(j);
+    for (uint32_t i = 0; i < j->count; i++)
+        add_word(&j->fragments[i], "EXEC");
+    j->client->wrote |= s->writes;
+    job__submit(j);
+}
+
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
@@ -102,10 +135,12 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq)
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (aborted)
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
-    else if (s.slot == MANY_SLOTS)
+    else if (s.slot == MANY_SLOTS && (!proxy_opts.split_multi || watches || s.indivisible))
         dispatch__reply_error(c, CROSS_SLOT_ERROR);
     else if (s.refusal != NULL)
         dispatch_refuse(c, rq, s.refusal);
+    else if (s.slot == MANY_SLOTS)
+        split_exec(c, rq, &s);
     else
         forward_exec(c, rq, &s);
     multi_reset(c);

@@ -109,7 +109,7 @@ static uint64_t scan_until(struct walk *w, uint64_t cursor, uint32_t until)
 {
     uint64_t steps = scan_steps_max(&w->filter.args);
     do {
-        cursor = db_scan(w->x->ks, w->x->key.db, cursor, scan_record, w);
+        cursor = db_scan_visible(w->x->ks, w->x->key.db, cursor, scan_record, w);
         if (db_scan_slot(cursor) >= until) return 0;
     } while (cursor != 0 && --steps > 0 && w->seen < w->filter.args.count);
     return cursor;

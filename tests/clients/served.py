@@ -49,9 +49,9 @@ class Served:
         assert any(line.startswith("ok ") for line in lines)
         assert self.kind == "redis" or not any(line.startswith("skip ") for line in lines)
 
-    def run(self, argv, **more):
+    def run(self, argv, word=None, **more):
         """Returns what it printed and its status. `restart` on a line of its own asks for that, and waits for a line."""
-        argv = [*argv, self.port, self.tls_port, self.cluster.port, self.certs.folder]
+        argv = [*argv, self.port, self.tls_port, self.cluster.port, self.certs.folder, *([word] if word else [])]
         lines = []
         with subprocess.Popen(list(map(str, argv)), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                               preexec_fn=die_with_parent, **more) as program:

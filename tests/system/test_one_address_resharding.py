@@ -1,12 +1,19 @@
 """A plain client goes on through any node while slots move."""
+import contextlib
+import itertools
 import os
+import re
+import socket
 import subprocess
 
 import pytest
 
+from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
-from moonlib.resp import encode
-from moonlib.server import ROOT
+from moonlib.resp import Client, encode
+from moonlib.server import ROOT, free_port
+from moonlib.setups import FULL
+from moonlib.together import until
 
 MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
 SLOT = 3300  # of {b}
@@ -49,7 +56,23 @@ def test_redirects_stay_hidden():
         soon(has_moved_back)
 
 
-def test_a_new_primary_gets_indexes_and_functions_with_its_first_slots():
+def move_atomically(_, target):
+    name = target.call("CLUSTER", "MIGRATION", "IMPORT", SLOT, SLOT)
+    soon(lambda: target.info()["migrations_active"] == "0")
+    assert b"completed" in target.call("CLUSTER", "MIGRATION", "STATUS", "ID", name)[0]
+
+
+def move_key_by_key(source, target):
+    assert target.error("CLUSTER", "SETSLOT", SLOT, "IMPORTING", "nobody")
+    assert target.connection.pipeline([("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.id), ("PING",)]) == [b"OK", b"PONG"]
+    source.call("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.id)
+    source.call("MIGRATE", "127.0.0.1", target.port, "{b}", 0, 60000)
+    assert source.call("FCALL", "f", 1, "{b}") == 7
+    target.call("CLUSTER", "SETSLOT", SLOT, "NODE", target.id)
+
+
+@pytest.mark.parametrize("move", [move_atomically, move_key_by_key])
+def test_a_new_primary_gets_indexes_and_functions_with_its_first_slots(move):
     with start_cluster(primaries=1, shards=2, args=["--cluster-mode", "proxy"]) as cluster:
         cluster.wait_ok()
         old, = cluster.nodes
@@ -59,61 +82,113 @@ def test_a_new_primary_gets_indexes_and_functions_with_its_first_slots():
                         ("HSET", "{b}", "t", "moon")]:
             old.call(*command)
         new = cluster.add()
-        for target in (new, old, new):  # the second time it has them already
+        for pair in (old, new), (new, old), (old, new):  # the second time it has them already
             cluster.settle()
-            name = target.call("CLUSTER", "MIGRATION", "IMPORT", SLOT, SLOT)
-            soon(lambda node=target: node.info()["migrations_active"] == "0")
-            assert b"completed" in target.call("CLUSTER", "MIGRATION", "STATUS", "ID", name)[0]
+            move(*pair)
         cluster.settle()
         soon(lambda: old.call("FT.SEARCH", "other", "luna", "NOCONTENT") == [1, b"{b}"])
         assert old.call("FCALL", "f", 1, "{b}") == 7 and new.call("FT.DICTDUMP", "d") == [b"word"]
 
 
-@pytest.mark.full
-def test_three_nodes_grow_to_five_and_back_although_moonctl_is_killed():
-    with start_cluster(primaries=3, shards=2, args=["--cluster-mode", "proxy"]) as cluster:
+def test_proxy_ports_beside_the_cluster_port(tmp_path):
+    certs = Certificates(tmp_path)
+    pair = certs.make("node", "DNS:node")
+    tls = [*certs.args(pair), "--tls-cluster-name", "node"]
+    with start_cluster(primaries=2, args=tls) as cluster:
+        port, tls_port = free_port(), free_port()
+        front = cluster.add(shards=2, args=["--cluster-proxy-port", port, "--cluster-proxy-tls-port", tls_port, *tls])
+        cluster.settle()
         cluster.wait_ok()
-        front, counts = cluster.nodes[0], dict.fromkeys((f"k{i}" for i in range(100)), 0)
+        both = [("MULTI",), ("PING",), ("INCR", "a"), ("RPUSH", "b", "x"), ("INCR", "b"), ("INCR", "a"), ("EXEC",)]
+        with Client(port, timeout=60) as plain:
+            assert plain.pipeline_raw(both)[-1].startswith(b"-CROSSSLOT")
+            front.call("CONFIG", "SET", "cluster-proxy-split-multi", "yes")
+            assert plain.pipeline_raw([("WATCH", "a"), *both])[-1].startswith(b"-CROSSSLOT")
+            assert [line[:5] for line in plain.pipeline_raw(both)[-1].splitlines()] == [b"*5", b"+PONG", b":1", b":1", b"-WRON", b":2"]
+            assert front.error("GET", "a").startswith("MOVED") and (front.call("DBSIZE"), plain.call("DBSIZE")) == (0, 2)
+            long_line = ("EVAL", "return {ok = string.rep('x', 200000)}", 1, "b")
+            assert plain.pipeline_raw([("MULTI",), long_line, ("EXISTS", "a"), ("EXEC",)])[-1].endswith(b"\r\n:1\r\n")
+        with certs.context(pair).wrap_socket(socket.create_connection(("127.0.0.1", tls_port), timeout=60)) as secure:
+            secure.sendall(b"GET a\r\n")
+            assert secure.recv(100) == b"$1\r\n2\r\n"
+
+
+def moonctl_node(asked, verb, nodes, *options):
+    addresses = [f"127.0.0.1:{node.port}" for node in nodes]
+    return subprocess.Popen([MOONCTL, "node", verb, *addresses, "-p", str(asked.port), "--yes", "--timeout", "60", *options])
+
+
+def cluster_scan(node):
+    cursor, keys = node.call("CLUSTERSCAN", 0)
+    while cursor != b"0":
+        cursor, more = node.call("CLUSTERSCAN", cursor)
+        keys += more
+    return sorted(key.decode() for key in keys)
+
+
+def test_three_nodes_grow_to_five_and_back_although_moonctl_is_killed():
+    with start_cluster(primaries=3, shards=2, args=["--cluster-mode", "proxy", "--cluster-proxy-split-multi", "yes"]) as cluster:
+        cluster.wait_ok()
+        front, keys, rounds = cluster.nodes[0], sorted(f"k{i}" for i in range(100 if FULL else 20)), itertools.count(1)
         front.call("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC")
 
         def work():
-            for key in counts:
-                counts[key] += 1
-            assert front.connection.pipeline([("HINCRBY", key, "n", 1) for key in counts]) == list(counts.values())
-            assert front.call(*COUNT) == [front.call("DBSIZE")] == [len(counts)]
+            adds = [("HINCRBY", key, "n", 1) for key in keys]
+            assert front.connection.pipeline(adds) == [next(rounds)] * len(keys)
+            assert front.connection.pipeline([("MULTI",), *adds, ("EXEC",)])[-1] == [next(rounds)] * len(keys)
+            assert front.call(*COUNT) == [front.call("DBSIZE")] == [len(keys)]
+            assert cluster_scan(front) == keys
 
-        def moonctl(node, *words):
-            return subprocess.Popen([MOONCTL, *words, "-p", str(node.port), "--yes"])
-
-        def finish(process):
-            with process:
-                while process.poll() is None:
-                    work()
+        def change(verb):
+            """The first moonctl is killed in its first migration, which cannot end before."""
+            with contextlib.ExitStack() as stack:
+                for node in cluster.started:
+                    node.call("CLIENT", "PAUSE", 600000, "WRITE")
+                    stack.callback(node.call, "CLIENT", "UNPAUSE")
+                with moonctl_node(front, verb, added) as process:
+                    soon(lambda: front.info()["migrations_active"] == "1")
+                    process.kill()
+            with moonctl_node(front, verb, added) as process:
+                until(lambda: work() or process.poll() is not None, pause=0 if FULL else 0.1)
             assert process.returncode == 0
 
         def shares():
-            """Once no migration runs and each key is on one node."""
-            soon(lambda: work() or all(node.info()["migrations_active"] == "0" for node in cluster.nodes))
+            """Once each key is on one node."""
             cluster.settle()
-            soon(lambda: sum(node.client().pipeline([("READONLY",), ("DBSIZE",)])[1] for node in cluster.nodes) == len(counts))
+            soon(lambda: sum(int(n) for node in cluster.started for n in re.findall(r"db0:keys=(\d+)", node.text("INFO", "keyspace"))) == len(keys))
             ranges = front.call("CLUSTER", "SLOTS")
             return sorted(sum(r[1] - r[0] + 1 for r in ranges if r[2][1] == node.port) for node in cluster.nodes)
 
         work()
-        added = [cluster.add(), cluster.add()]
-        cluster.settle()
-        for node in added:
-            node.call("CLIENT", "PAUSE", 600000, "WRITE")  # keeps the first batch open
-        with moonctl(front, "slots", "rebalance") as process:
-            soon(lambda: front.info()["migrations_active"] == "1")
-            process.kill()
-        for node in added:
-            node.call("CLIENT", "UNPAUSE")
-        assert shares()[:2] == [0, 1024]
-        finish(moonctl(front, "slots", "rebalance"))
+        added = [cluster.start_node(), cluster.start_node()]
+        assert moonctl_node(front, "add", added, "--dry-run").wait() == 0 and len(front.view()) == 3
+        change("add")
+        cluster.nodes += added
         assert shares() == [3276, 3277, 3277, 3277, 3277]
-        for node in added:
-            finish(moonctl(node, "node", "remove"))
-            cluster.nodes.remove(node)
-            cluster.settle()
+        change("remove")
+        del cluster.nodes[3:]
         assert shares() == [5461, 5461, 5462]
+        assert moonctl_node(front, "remove", added).wait() == 0
+        work()
+
+
+@pytest.mark.full
+def test_a_majority_leaves_with_its_replicas_and_strangers_are_refused():
+    with start_cluster(primaries=1) as cluster:
+        first, second, stranger = cluster.nodes[0], cluster.start_node(), cluster.start_node()
+        cluster.wait_ok()
+        first.call("SET", "b", 1)
+        stranger.call("CLUSTER", "ADDSLOTS", 1)
+        assert [moonctl_node(first, verb, [second, stranger]).wait() > 0 for verb in ("add", "remove")] == [True, True]
+        assert len(first.view()) == 1
+        assert moonctl_node(first, "add", [second, second], "-h", "localhost").wait() == 0
+        cluster.nodes.append(second)
+        replica = cluster.add(first)
+        cluster.settle()
+        assert moonctl_node(first, "remove", [first]).wait() > 0
+        assert moonctl_node(first, "remove", [first, replica]).wait() == 0
+        first.kill()
+        replica.kill()
+        cluster.nodes = [second]
+        cluster.add()  # takes a majority of the control log
+        assert second.call("GET", "b") == b"1"

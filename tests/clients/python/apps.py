@@ -14,6 +14,7 @@ notes = redis.Redis(port=PORT, decode_responses=True)
 
 celery = Celery("apps", broker=URL, backend=URL)
 celery.conf.update(broker_connection_retry_on_startup=True, broker_connection_max_retries=None, worker_hijack_root_logger=False)
+celery.conf.broker_transport_options = celery.conf.result_backend_transport_options = {"global_keyprefix": os.environ.get("KEY_PREFIX", "")}
 
 
 @celery.task

@@ -1,0 +1,32 @@
+"""Job queues that know nothing of clusters use one node of three."""
+import os
+
+import pytest
+
+from built import command
+from moonlib.cluster import start_cluster
+from moonlib.server import free_port
+from served import Served
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # the first one builds
+
+
+class OneAddress(Served):
+    def __init__(self, cluster, certs):
+        self.kind, self.certs, self.port, self.tls_port = "proxy", certs, free_port(), 0
+        self.all, self.cluster = cluster, cluster.nodes[0]
+        self.restart()
+
+    def restart(self):
+        assert self.cluster.stop() == 0
+        self.cluster.start(args=["--cluster-proxy-port", self.port, "--cluster-proxy-split-multi", "yes"])
+        self.all.settle()
+        self.all.wait_ok()
+
+
+@pytest.mark.parametrize(("language", "program", "word"), [("python", "frameworks.py", "celery"), ("ruby", "sidekiq_work.rb", "sidekiq")])
+def test_queue(certs, language, program, word):
+    argv, folder = command(language, program)
+    with start_cluster(primaries=3, shards=2, appendonly="yes") as cluster:
+        OneAddress(cluster, certs).passes(argv, word=word, cwd=folder, env={**os.environ, "KEY_PREFIX": "{a}"})
+        assert any("cmdstat_exec" in node.text("INFO", "commandstats") for node in cluster.nodes[1:])
