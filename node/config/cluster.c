@@ -106,8 +106,8 @@ static void print_seeds(struct buf *out)
 static const struct directive rows[] = {
     BOOL("cluster-enabled", config.cluster_enabled, "no", START, FIXED),
     ENUM("cluster-mode", cluster_mode, mode_names, "redirect", LIVE),
-    U32("cluster-proxy-port", proxy_opts.port, "0", 0, 65535, START, FIXED),
-    U32("cluster-proxy-tls-port", proxy_opts.tls_port, "0", 0, 65535, START, FIXED),
+    U32("cluster-proxy-port", proxy_opts.port, "0", 0, 65535, START),
+    U32("cluster-proxy-tls-port", proxy_opts.tls_port, "0", 0, 65535, START),
     BOOL("cluster-proxy-split-multi", proxy_opts.split_multi, "no", LIVE),
     WORDS("cluster-config-file", "nodes.conf", FIXED),
     {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX, .applied = cluster_group_settings_changed},

@@ -257,7 +257,8 @@ static bool was_done_before(const struct proxy_job *j, struct bytes error)
         return proxy__begins(error, "-Index already exists") ||
                proxy__begins(error, "-ERR Library '");
     return (j->flags & JOB_CATALOG) && (proxy__begins(error, "-Unknown Index name") ||
-                                        proxy__begins(error, "-ERR workspace not found") || proxy__begins(error, "-Alias does not exist"));
+                                        proxy__begins(error, "-ERR workspace not found") ||
+                                        proxy__begins(error, "-Alias does not exist"));
 }
 
 struct bytes job__error(const struct proxy_job *j)

@@ -26,7 +26,7 @@ static inline enum proxy_verdict proxy_route(struct conn *c, const struct reques
     bool direct = cluster_mode == CLUSTER_MODE_REDIRECT && c->part[CONN_PART(proxy)] == NULL;
     return direct && rq->spec->keys.first > 0 ? PROXY_LOCAL : proxy__route(c, rq);
 }
-void proxy_attach(struct conn *c);     /* from now on proxy__route() sees every command of c */
+void proxy_attach(struct conn *c); /* from now on proxy__route() sees every command of c */
 void proxy_accepted(struct conn *c, int fd); /* a listener has a new client */
 void proxy_keep_local(struct conn *c);       /* from now on no command of c is forwarded */
 

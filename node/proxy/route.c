@@ -251,8 +251,8 @@ static bool is_proxied(const struct conn *c)
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
     bool by_port = proxy__of(c) != NULL && proxy__of(c)->on_proxy_port;
     /* A client in a workspace cannot compute the slots of its keys. */
-    return (by_port || cluster_mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) && !c->session.readonly &&
-           c->session.user != ACL_NODE && multi_watched(c) == 0;
+    return (by_port || cluster_mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) &&
+           !c->session.readonly && c->session.user != ACL_NODE && multi_watched(c) == 0;
 }
 
 void proxy_attach(struct conn *c)
