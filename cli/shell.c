@@ -17,7 +17,7 @@ struct shell {
     struct arena docs_arena;
     const struct resp_value *docs;
     char role[48]; /* "primary", "cluster replica" */
-    bool interactive, yes, raw, in_multi, done;
+    bool interactive, yes, raw, in_multi, in_txn, done;
     double reply_timeout_s;
 };
 
@@ -47,7 +47,7 @@ static void learn_role(struct shell *sh)
 
 static bool reconnect(struct shell *sh)
 {
-    sh->in_multi = false;
+    sh->in_multi = sh->in_txn = false;
     if (peer_connect(&sh->node)) learn_role(sh);
     return sh->node.failure == CLI_OK;
 }
@@ -105,12 +105,13 @@ static const struct resp_value *ask(struct shell *sh, const struct resp_request 
     }
 }
 
-/* Not within MULTI: the queued commands would stay behind, and the others run at once. */
+/* Not within MULTI or TXN: the earlier commands would stay behind, and the others run at once. */
 static bool follow_redirect(struct shell *sh, const struct resp_value *reply)
 {
     struct bytes text = reply->text;
     bool asks = fields_skip(&text, "ASK ");
-    if (reply->type != RESP_ERROR || sh->in_multi || !(asks || fields_skip(&text, "MOVED ")))
+    if (reply->type != RESP_ERROR || sh->in_multi || sh->in_txn ||
+        !(asks || fields_skip(&text, "MOVED ")))
         return false;
     (void)fields_cut(&text, ' ');
     if (!target_set_address(&sh->node.target, text)) return false;
@@ -124,7 +125,12 @@ static void note_state(struct shell *sh, const struct resp_request *command, boo
 {
     struct bytes name = command->argv[0], last = command->argv[command->argc - 1];
     if (is_one_of(name, "EXEC DISCARD RESET")) sh->in_multi = false;
+    struct bytes verb =
+        bytes_is(name, "TXN") && command->argc > 1 ? command->argv[1] : BYTES_LIT("-");
+    if (is_one_of(name, "TXN.COMMIT TXN.ABORT RESET") || is_one_of(verb, "COMMIT ABORT"))
+        sh->in_txn = false;
     if (!succeeded || sh->in_multi) return;
+    sh->in_txn |= bytes_is(name, "TXN.BEGIN") || bytes_is(verb, "BEGIN");
     sh->in_multi = bytes_is(name, "MULTI");
     if (is_one_of(name, "SELECT RESET"))
         sh->node.target.db = (uint32_t)strtoul(cli_keep(last), NULL, 10);
@@ -221,7 +227,9 @@ static enum cli_exit run_terminal(struct shell *sh)
         if (sh->node.target.db != 0) snprintf(db, sizeof db, "[%u]", sh->node.target.db);
         snprintf(prompt, sizeof prompt, "%s%s %s%s> ", sh->node.address, db,
                  sh->node.failure == CLI_OK ? sh->role : "not connected",
-                 sh->in_multi ? " (MULTI)" : "");
+                 sh->in_multi ? " (MULTI)"
+                 : sh->in_txn ? " (TXN)"
+                              : "");
         const char *line = editor_read(prompt);
         if (line == NULL) break;
         (void)run_line(sh, bytes_of(line));

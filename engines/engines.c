@@ -3,6 +3,7 @@
 #include "engines/graph/graph.h"
 #include "engines/search/search.h"
 #include "engines/temporal/temporal.h"
+#include "engines/txn/draft.h"
 #include "engines/vset/vset.h"
 #include "engines/workspace/workspace.h"
 
@@ -11,9 +12,11 @@
  *    1  search
  *    2  vector sets; key type 6
  *    3  graphs; key type 7
+ *    4  transactions
  *    5  workspaces
  *    9  history of keys
  *   63  of tests (tests/lib/probe_engine.c) */
 const struct engine *const engines[] = {
-    &search_engine, &vset_engine, &graph_engine, &workspace_engine, &temporal_engine, NULL,
+    &search_engine,    &vset_engine,     &graph_engine, &txn_engine,
+    &workspace_engine, &temporal_engine, NULL,
 };

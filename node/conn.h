@@ -59,6 +59,7 @@ enum conn_flag {
     CONN_FIN = 1 << 13,        /* at a stop: all was sent, and the end of it */
     CONN_MULTI = 1 << 14,      /* between MULTI and its end: commands are queued (multi.c) */
     CONN_RAN = 1 << 15,        /* of a batch that stops here the last request did run */
+    CONN_TXN = 1 << 27,        /* between TXN BEGIN and its end (transaction/) */
     CONN_WAIT_KEYS = 1 << 16,  /* in a blocking command (block.c): not parsed */
     CONN_HEEDED = 1 << 17,     /* its requests are looked at once more: pubsub/heed.h */
     CONN_WAIT_PAUSE = 1 << 18, /* CLIENT PAUSE (admin/pause.h): not parsed */

@@ -7,6 +7,8 @@
 extern const struct engine graph_engine;
 extern const struct engine_type graph_type;
 struct graph *graph_of(const struct engine_value *v); /* store/graph.h */
+/* Makes an empty graph a fork of `from`: graph_fork(). */
+void graph_value_fork(struct engine_value *to, const struct engine_value *from);
 
 /* Asks all shards which documents are within `hops` edges of some keys. A shard's part, as engines/search/hits.h reads it:
  * '+', the number of graphs walked, then hops and key of each find; or '-' and an error. */

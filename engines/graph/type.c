@@ -7,6 +7,11 @@ struct graph *graph_of(const struct engine_value *v)
     return ((const struct graph_value *)v)->graph;
 }
 
+void graph_value_fork(struct engine_value *to, const struct engine_value *from)
+{
+    graph_fork(graph_of(to), graph_of(from));
+}
+
 static struct engine_value *create(void)
 {
     struct graph_value *v = mem_zalloc(MEM_ENGINE, sizeof *v);
@@ -62,7 +67,7 @@ static uint64_t len(const struct engine_value *v)
 /* It bounds the saved form too: every element is larger in memory. */
 static size_t bytes(const struct engine_value *v)
 {
-    return sizeof(struct graph_value) + graph_summary(graph_of(v)).bytes;
+    return sizeof(struct graph_value) + graph_own_bytes(graph_of(v));
 }
 
 static uint64_t digest(const struct engine_value *v)

@@ -41,6 +41,7 @@ struct index {
     uint64_t failures;           /* documents that could not be indexed */
     struct buf error, error_key; /* the last one */
     uint64_t uses;
+    uint64_t changes;         /* of its documents, by writes */
     struct arena scratch;     /* of its filter */
     struct reading *readings; /* under way: it stays for them when it is dropped */
     const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */

@@ -3,6 +3,7 @@
 #include "engines/search/units.h"
 
 #include "engines/search/past.h"
+#include "engines/search/version.h"
 #include "shard/base/limits.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
@@ -109,6 +110,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (covered) values_read(&e->now, ix->def, c->record);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
+        ix->changes++;
         changed = true;
     }
     if (!changed) return;
@@ -116,6 +118,13 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     if (is_hash(c->record)) save(e, c->key, c->record);
     count_docs(e);
     engine_wake(e->host);
+}
+
+uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)
+{
+    const struct engine_state *e = engine_state_of(&(struct exec){.shard = s}, &search_engine);
+    const struct index *ix = catalog_look(e, db, name);
+    return (e->version << 40) + (ix != NULL ? ix->changes : 0);
 }
 
 void search_scan(struct engine_state *e, struct index *ix)

@@ -1,6 +1,8 @@
 /* Every effect may be applied twice, as a replica does that ran out of memory in the midst of several. */
 #include "engines/vset/effects.h"
 
+#include "engines/vset/vset.h"
+
 #include "shard/base/assert.h"
 #include "shard/base/xxh3.h"
 
@@ -206,3 +208,34 @@ const struct engine_type vset_type = {
     .digest = digest,
     .check = vset_check,
 };
+
+/* ---- copies of some elements */
+
+bool is_vset(const struct record *r)
+{
+    return record_type(r) == vset_type.id;
+}
+
+static bool copy_as(struct engine_value *to, const struct vset *from, const struct vset_element *e,
+                    struct bytes name)
+{
+    struct buf effect = {.tag = MEM_EXEC};
+    if (vset_of(to)->names.count == 0) vset_effect_shape(&effect, &from->shape);
+    vset_effect_put(&effect, &from->shape, name, &e->vector, vset_attributes(e));
+    enum rc rc = engine_value_apply(to, buf_bytes(&effect));
+    buf_free(&effect);
+    return rc == RC_OK;
+}
+
+bool vset_try_begin_copy(struct engine_value *to, const struct engine_value *from,
+                         struct bytes name)
+{
+    return copy_as(to, vset_of(from), vset_by_rank(vset_of(from), 0), name);
+}
+
+int vset_copy_element(struct engine_value *to, const struct engine_value *from, struct bytes name)
+{
+    const struct vset_element *e = vset_find(vset_of(from), name);
+    if (e == NULL) return 0;
+    return copy_as(to, vset_of(from), e, name) ? 1 : -1;
+}

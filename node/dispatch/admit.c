@@ -13,6 +13,7 @@
 #include "node/replication/failover.h"
 #include "node/replication/role.h"
 #include "node/slots/slots.h"
+#include "node/transaction/transaction.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 
@@ -197,6 +198,8 @@ const char *admit_call(const struct request *rq, bool wrote)
     struct asker by = asker_of_script();
     const char *error = forbids(&by, rq, ACL_SCRIPT);
     if (error == NULL) error = cluster_refuses(rq);
+    if (error == NULL && by.conn != NULL && (by.conn->flags & CONN_TXN))
+        error = transaction_refuses_call(by.conn, rq);
     /* A replica may go at any moment, which must not cut a script in half. */
     if (error == NULL && role_is_limited() && !wrote) error = role_refusal(NULL, rq);
     if (error == NULL) heed_call(rq);

@@ -9,6 +9,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/txn_priv.h"
+#include "node/transaction/transaction.h"
 
 /* ---- running a request of a connection */
 
@@ -449,19 +450,22 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     }
 }
 
-/* A request between MULTI and its end. */
+/* A request between MULTI or TXN BEGIN and its end. */
 static void run_in_multi(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
     const struct cmd_spec *spec = q->rq.spec;
-    if (room__behind(w) && spec != NULL && spec->run_conn == multi__exec && multi__writes(c)) {
+    if (room__behind(w) && spec != NULL && spec->run_conn == multi__exec &&
+        (c->flags & CONN_MULTI) && multi__writes(c)) {
         room__stall(w, c, ROOM_LOG);
         return;
     }
     c->commands++;
     w->running = c;
     if (spec != NULL) c->last_spec = spec;
-    if (!admit__request(w, c, &q->rq)) {
+    if (c->flags & CONN_TXN) {
+        if (transaction_request(c, &q->rq)) place(w, c, &q->rq);
+    } else if (!admit__request(w, c, &q->rq)) {
         if (c->skip_batch != w->batch_id) multi__abort(c); /* else it comes again */
     } else if (spec->flags & CMD_AT_ONCE)
         place(w, c, &q->rq);
@@ -502,7 +506,7 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
     const uint32_t stops = CONN_CLOSING | CONN_CLOSE_AFTER_REPLY | CONN_WAIT_KEYS | CONN_WAIT_ORDER;
-    if (unlikely((c->flags & (stops | CONN_MULTI)) || c->skip_batch == w->batch_id)) {
+    if (unlikely((c->flags & (stops | CONN_MULTI | CONN_TXN)) || c->skip_batch == w->batch_id)) {
         if ((c->flags & stops) || c->skip_batch == w->batch_id) {
             c->skip_batch = w->batch_id; /* it may wait no more before the batch ends */
             return;

@@ -164,7 +164,6 @@ void prefetch__group(struct worker *w, const struct queued *q, uint32_t n);
 uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq);
 uint32_t dispatch__shard_by_keys(struct worker *w,
                                  uint8_t db); /* one that has some, drawn by their number */
-uint64_t dispatch__shards_of(struct worker *w, const struct request *rq); /* of its keys, as bits */
 void dispatch__run_peer(struct worker *w, struct queued *q);
 /* So many requests of the batch, q the first, are seen to as one: nothing of the others is left in it. */
 void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls);

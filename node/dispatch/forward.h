@@ -11,6 +11,7 @@ size_t merge__head(struct bytes wire, int64_t *count_out);
 /* The rest of what c has in this batch is not run, nor what runs now: again, when the flag is gone. */
 void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag);
 void dispatch__reply_error(struct conn *c, const char *error);
+uint64_t dispatch__shards_of(struct worker *w, const struct request *rq); /* of its keys, as bits */
 bool multi__is_aborted(const struct conn *c);
 
 #endif

@@ -36,6 +36,7 @@ bool proxy_blocks(const struct conn *c); /* c waits in a blocking command that w
 /* ---- scatter.c: engine_ask() over all primaries. False: the shards of this node are all there is to ask. */
 bool proxy_scatter(struct call *c, const struct engine *engine, struct bytes question,
                    engine_join *join, void *arg);
+bool proxy_searches_other_nodes(const struct worker *w);
 
 /* ---- peer.c: connections on which another node speaks for a client */
 bool proxy_is_peer(const struct conn *c);

@@ -248,6 +248,7 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
 /* A transaction ends in the mode in which it began to watch. */
 static bool is_proxied(const struct conn *c)
 {
+    if (c->flags & CONN_TXN) return false; /* a forwarded write would take effect at once */
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
     bool by_port = proxy__of(c) != NULL && proxy__of(c)->on_proxy_port;
     /* A client in a workspace cannot compute the slots of its keys. */

@@ -75,6 +75,11 @@ static void submit(struct worker *w, struct everywhere *ask, void *arg)
     job__submit(s->job);
 }
 
+bool proxy_searches_other_nodes(const struct worker *w)
+{
+    return w->map != NULL && route__has_other_groups(w);
+}
+
 bool proxy_scatter(struct call *c, const struct engine *engine, struct bytes question,
                    engine_join *join, void *arg)
 {

@@ -178,6 +178,7 @@ static bool has_work_under_way(const struct conn *c)
         slots__of(c->worker)->woken = true; /* no message tells when it begins to wait */
         return true;
     }
+    if (c->flags & CONN_TXN) return true; /* its commit may be on the way to another shard */
     return (c->due | c->waits | c->txns | c->gathers_count | c->returned_count) != 0;
 }
 

@@ -29,7 +29,7 @@ struct bytes workspace_scope(const struct conn *c)
 const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
-    if ((c->flags & CONN_MULTI) || multi_watched(c) > 0 || channel_any(c) ||
+    if ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 || channel_any(c) ||
         tracking_of(c) != NULL || monitor_is(c))
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";

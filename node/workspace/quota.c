@@ -92,6 +92,26 @@ static enum workspace_quota exceeded(const struct workspace *ws, struct workspac
 }
 
 /* False: the refusal was replied. */
+static bool admits(const struct workspace *ws, struct workspace_usage growth, struct reply *reply)
+{
+    enum workspace_quota quota = exceeded(ws, growth);
+    if (quota == QUOTAS) return true;
+    ws->totals->refusals++;
+    reply_errorf(reply,
+                 "ERR workspace quota of %lld %s exceeded. Delete data, or have it raised with WS "
+                 "QUOTA id %s n",
+                 (long long)ws->def.quota[quota], quota == QUOTA_KEYS ? "keys" : "bytes",
+                 quota == QUOTA_KEYS ? "KEYS" : "BYTES");
+    return false;
+}
+
+bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                        struct reply *reply)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    return ws == NULL || admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
+}
+
 static bool fits(struct exec *x)
 {
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
@@ -103,15 +123,7 @@ static bool fits(struct exec *x)
         growth.bytes += (int64_t)x->argv[i].len;
     if (ws == NULL || exceeded(ws, growth) == QUOTAS) return true; /* even if all keys are new */
     look_at_keys(x, at, &growth);
-    enum workspace_quota quota = exceeded(ws, growth);
-    if (quota == QUOTAS) return true;
-    ws->totals->refusals++;
-    reply_errorf(x->reply,
-                 "ERR workspace quota of %lld %s exceeded. Delete data, or have it raised with WS "
-                 "QUOTA id %s n",
-                 (long long)ws->def.quota[quota], quota == QUOTA_KEYS ? "keys" : "bytes",
-                 quota == QUOTA_KEYS ? "KEYS" : "BYTES");
-    return false;
+    return admits(ws, growth, x->reply);
 }
 
 void workspace__run_within_quota(struct exec *x)

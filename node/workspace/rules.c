@@ -150,6 +150,7 @@ static const struct rule {
     /* These look at the connection's workspace themselves. */
     {.commands = "ws ws|auth ws|info ws|list pubsub|channels pubsub|shardchannels pubsub|numpat "
                  "client|tracking client|trackinginfo"},
+    {.commands = "txn|begin txn|commit txn|abort txn|help txn.begin txn.commit txn.abort"},
     /* These touch no data. */
     {.commands = "auth hello ping echo quit reset select time lolwut wait waitaof asking readonly "
                  "readwrite multi exec discard unwatch "

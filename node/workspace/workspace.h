@@ -19,6 +19,9 @@ const char *workspace_bind(struct conn *c, struct bytes scope);
 const char *workspace_admit(struct conn *c, struct request *rq);
 /* The same for a command that a script calls, with the shard's scratch. */
 const char *workspace_admit_call(struct shard *s, struct bytes scope, struct request *rq);
+/* For a commit that adds so much. False: the refusal was replied. */
+bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                        struct reply *reply);
 bool workspace_allows(const struct cmd_spec *spec);
 void workspace_add_id(struct worker *w, struct request *rq); /* CMD_NEEDS_ID */
 

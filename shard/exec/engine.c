@@ -59,7 +59,8 @@ static bool run_upkeep(struct task *t, uint32_t budget_us)
 
 void engine__schedule(struct shard *s, struct engine_value *v)
 {
-    if (v->type->work == NULL || v->queue.next != NULL || s->engines == NULL) return;
+    if (v->type->work == NULL || v->queue.next != NULL || s->engines == NULL || s->origin != NULL)
+        return;
     enqueue(s->engines, v);
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }

@@ -119,17 +119,22 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
     return NULL;
 }
 
-bool shard_run_unit(struct shard *s, struct journal_unit u)
+static bool run_unit(struct shard *s, struct journal_unit u, uint8_t how)
 {
     struct buf none = {.tag = MEM_EXEC};
     struct reply reply = {.out = &none, .proto = 2, .muted = true};
     struct arena_mark mark = arena_mark(&s->scratch);
     struct run r;
-    begin(s, &r, &reply, REPLAY_AT_START);
+    begin(s, &r, &reply, how);
     bool known = set_unit(&r, &u, arena_alloc(&s->scratch, (u.argc + 1) * sizeof *u.args)) == NULL;
     if (known) r.x.spec->run(&r.x);
     arena_rewind(&s->scratch, mark);
     return known && !reply.errored;
+}
+
+bool shard_run_unit(struct shard *s, struct journal_unit u)
+{
+    return run_unit(s, u, REPLAY_AT_START);
 }
 
 /* ---- into a shard that serves */
@@ -246,6 +251,13 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
     enum rc rc = apply_command(s, &r, &u, why);
     arena_rewind(&s->scratch, mark);
     return rc;
+}
+
+bool shard_apply_admitted(struct shard *s, struct journal_unit u)
+{
+    enum rc rc = s->journal != NULL ? journal_reserve(s->journal, log_bytes(&u)) : RC_OK;
+    (void)rc; /* it waits in memory like all that was appended */
+    return run_unit(s, u, REPLAY_UNIT);
 }
 
 static bool load_string(struct exec *x, struct journal_unit_raw *u)

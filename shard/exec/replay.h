@@ -26,6 +26,9 @@ MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_unit *u, st
 
 /* Runs one unit as at a start: nothing is logged. False: its command refuses it. */
 MUST_CHECK bool shard_run_unit(struct shard *s, struct journal_unit u);
+/* shard_apply() of a unit about one key, for a caller who has the shard to itself and has asked shard_admit(). It is not counted as a
+ * command. False: its command refused it. */
+MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_unit u);
 
 /* The bulk of a snapshot, quicker than by shard_apply(): of encoded units (journal/record.h), at most `max` as long as they
  * are plain SETs of new keys; those of other shards are passed over. Returns the bytes that are done. Inside shard_tx_begin(). */

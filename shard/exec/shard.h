@@ -176,6 +176,7 @@ struct shard {
     struct shard_log_stats log_stats;
     struct evict *evict;     /* evict.c */
     struct garbage *garbage; /* values being freed in slices */
+    struct shard *origin;    /* of a sandbox (engines/txn), which runs no tasks; else NULL */
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;

@@ -127,7 +127,7 @@ static void push_garbage(struct shard *s, struct record *r, struct db_garbage *k
 
 void shard__garbage_record(struct shard *s, struct record *r)
 {
-    push_garbage(s, r, NULL);
+    push_garbage(s->origin != NULL ? s->origin : s, r, NULL);
 }
 
 void shard_free_garbage(struct shard *s, struct db_garbage *g)

@@ -121,12 +121,20 @@ void script_close(struct shard *sh)
     mem_free(MEM_SCRIPT, s, sizeof *s);
 }
 
-struct script *script__state(struct shard *sh)
+static struct script *state_of(struct shard *sh)
 {
     struct script *s = sh->script;
     if (likely(s != NULL && s->generation == script__cache_generation())) return s;
     script_close(sh);
     return state_new(sh);
+}
+
+/* A sandbox uses the Lua state of its origin. */
+struct script *script__state(struct shard *sh)
+{
+    struct script *s = state_of(sh->origin != NULL ? sh->origin : sh);
+    if (s != NULL) s->shard = sh;
+    return s;
 }
 
 /* ---- functions */

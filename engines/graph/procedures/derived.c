@@ -271,6 +271,7 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         struct gderived *d = index.derived;
         found->item = d;
         if (d->viewer != 0 && d->viewer == c->random) continue;
+        graph_repeat_changes(c->txn, d);
         d->viewer = c->random;
         for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
             if (!refresh(c, d, id_at(&d->pending, i))) return false;

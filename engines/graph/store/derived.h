@@ -17,4 +17,8 @@ size_t gderived_bytes(const struct gderived *d);
 /* When no transaction can see the index any more. */
 void gderived_free(struct gderived *d);
 
+/* The store defines this one, for the start of a search: if t reads a fork, it tells `d` again of the fork's changes, which
+ * background work on the origin forgets. */
+void graph_repeat_changes(const struct graph_txn *t, struct gderived *d);
+
 #endif

@@ -19,7 +19,18 @@ struct derived {
     struct gderived *content;
     uint32_t index;
 };
+struct derived_change {
+    const struct gderived *content;
+    uint32_t id;
+};
+struct fork {
+    uint64_t first_serial; /* older blocks are the origin's */
+    struct buf blocks;     /* refs of its own, by serial */
+    struct buf changes;    /* struct derived_change */
+    size_t bytes;
+};
 struct graph {
+    struct fork *fork; /* NULL: it owns all its blocks */
     struct gversion version;
     struct graph_txn *newest;
     struct garbage *garbage;
@@ -97,6 +108,66 @@ static bool collect(struct graph *g, int64_t budget)
 void graph_collect(struct graph *g)
 {
     collect(g, INT64_MAX);
+}
+
+/* ---- forks */
+
+void graph_fork(struct graph *g, const struct graph *origin)
+{
+    g->version = origin->version;
+    g->fork = mem_alloc(MEM_EXEC, sizeof *g->fork);
+    *g->fork = (struct fork){
+        .first_serial = g->version.serial, .blocks.tag = MEM_EXEC, .changes.tag = MEM_EXEC};
+}
+
+size_t graph_own_bytes(const struct graph *g)
+{
+    return g->fork != NULL ? g->fork->bytes : g->version.bytes;
+}
+
+/* After a commit: the fork owns the fresh blocks, and of the retired ones only its own are garbage. */
+static void adopt_blocks(struct fork *f, struct gheap *h)
+{
+    const struct gblock_ref gap = {.block = NULL}; /* a commit skips one serial */
+    buf_add_bytes(&f->blocks, buf_bytes(&h->fresh));
+    buf_add(&f->blocks, &gap, sizeof gap);
+    f->bytes += h->fresh_bytes;
+    struct gblock_ref *own = (void *)f->blocks.data, *retired = (void *)h->retired.data;
+    for (size_t i = 0; i < h->retired.len / sizeof *retired; i++) {
+        uint64_t serial = retired[i].block->serial;
+        if (serial < f->first_serial) {
+            retired[i] = gap;
+        } else {
+            own[serial - f->first_serial] = gap;
+            f->bytes -= retired[i].bytes;
+        }
+    }
+}
+
+/* Leaves an empty graph with garbage, and reads none of the origin's blocks. */
+static void end_fork(struct graph *g)
+{
+    discard(g, &g->fork->blocks, 0);
+    buf_free(&g->fork->changes);
+    mem_free(MEM_EXEC, g->fork, sizeof *g->fork);
+    g->fork = NULL;
+    g->version = (struct gversion){.serial = 0};
+}
+
+void graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id)
+{
+    const struct derived_change change = {.content = d, .id = id};
+    gderived_changed(d, id);
+    if (g->fork != NULL) buf_add(&g->fork->changes, &change, sizeof change);
+}
+
+void graph_repeat_changes(const struct graph_txn *t, struct gderived *d)
+{
+    const struct fork *f = t->graph->fork;
+    if (f == NULL) return;
+    const struct derived_change *changes = (const void *)f->changes.data;
+    for (size_t i = 0; i < f->changes.len / sizeof *changes; i++)
+        if (changes[i].content == d) gderived_changed(d, changes[i].id);
 }
 
 /* ---- derived indexes */
@@ -215,6 +286,7 @@ bool graph_release(struct graph *g, uint32_t max)
         return true;
     }
     assert(g->newest == NULL);
+    if (g->fork != NULL) end_fork(g);
     if (!collect(g, max) || !free_version(&g->version, max)) return false;
     free_dropped_derived(g);
     mem_free(MEM_ENGINE, g, sizeof *g);
@@ -283,8 +355,9 @@ void graph_commit(struct graph_txn *t)
 static void end_writer(struct graph *g, struct graph_txn *t)
 {
     g->writers--;
-    g->derived_due = g->derived != NULL;
+    g->derived_due = g->derived != NULL && g->fork == NULL;
     if (t->committed) {
+        if (g->fork != NULL) adopt_blocks(g->fork, &t->heap);
         discard(g, &t->heap.retired, t->now.serial);
         buf_free(&t->heap.fresh);
     } else {

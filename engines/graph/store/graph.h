@@ -9,6 +9,10 @@
 
 struct graph;
 struct graph *graph_new(void); /* with one reference */
+/* Makes a new graph a private copy of `origin` in O(1): it shares all blocks that it does not change, and the derived indexes.
+ * It has one transaction at a time. Once `origin` has changed or is gone, the fork may only be released. */
+void graph_fork(struct graph *g, const struct graph *origin);
+size_t graph_own_bytes(const struct graph *g); /* without what a fork shares */
 void graph_retain(struct graph *g);
 bool graph_is_shared(const struct graph *g); /* it has more than one reference */
 /* Drops a reference. The last one frees about `max` blocks a call. False: call again. */

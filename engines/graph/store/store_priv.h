@@ -81,6 +81,7 @@ static inline const union gslot *graph__slot(const struct gslots *s, uint32_t id
 void graph__schema_changed(struct gversion *v);
 /* Ends each write: counts its work and memory. May suspend. */
 bool graph__charge(struct gctx *c);
+void graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id);
 void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index);
 
 /* read.c */

@@ -1,0 +1,132 @@
+/* The commit: if nothing that the transaction has named has changed, its effects are applied as a replica applies them, as one
+ * transaction of the logs. Effects hold no clock and no random choice, so what is committed is what the commands answered. */
+#include "engines/txn/draft_priv.h"
+#include "shard/base/log.h"
+#include "shard/base/planted.h"
+#include "shard/exec/cross.h"
+#include "shard/exec/replay.h"
+
+void draft__reply_conflict(const struct overlay *o, struct reply *reply, const char *what,
+                           struct bytes name, const char *how)
+{
+    name = scope_remove(scope_bytes(&o->scope), name);
+    reply_errorf(reply,
+                 "TXNCONFLICT %s '%.*s' %s since this transaction first used it. Nothing was "
+                 "committed: retry the transaction",
+                 what, SHOWN(name), how);
+}
+
+static bool is_unchanged(const struct overlay *o, struct reply *reply)
+{
+    for (const struct txn_key *k = o->keys; k != NULL; k = k->next) {
+        bool expired = k->due_ms >= 0 && k->due_ms <= o->shard->run.now_ms;
+        if (!k->changed && !expired) continue;
+        draft__reply_conflict(o, reply, "key", k->key.name,
+                              expired ? "has expired" : "has changed");
+        return false;
+    }
+    return predicates__hold(o, reply);
+}
+
+void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)
+{
+    *keys_out = *bytes_out = 0;
+    EACH_SHARD (i, d->written) {
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next) {
+            if (!k->written) continue;
+            const struct record *stored = db_find(d->shard[i]->ks, &k->key);
+            *keys_out += (k->copy != NULL) - (stored != NULL);
+            *bytes_out += k->bytes;
+            if (stored != NULL && k->kind == COPY_WHOLE) *bytes_out -= (int64_t)value_bytes(stored);
+        }
+    }
+}
+
+static bool apply_unit(struct shard *s, const struct db_key *key, uint32_t opcode,
+                       const struct bytes *args, uint32_t argc)
+{
+    struct journal_unit unit = {.args = args,
+                                .argc = argc,
+                                .opcode = opcode,
+                                .slot = key->slot,
+                                .db = key->db,
+                                .log = (uint16_t)s->index,
+                                .logs = (uint16_t)s->count};
+    return shard_apply_admitted(s, unit);
+}
+
+bool draft__apply(struct shard *s, const struct saved_args *effect)
+{
+    return apply_unit(s, &effect->key->key, effect->opcode, effect->argv, effect->argc);
+}
+
+/* Subscribers hear the events of the commands, not those of their effects. */
+static void tell_events(const struct overlay *o)
+{
+    struct shard *s = o->shard;
+    for (const struct saved_args *e = o->events.first; e != NULL; e = e->next) {
+        struct exec_event event = {.shard = s,
+                                   .key = e->key->key,
+                                   .cls = e->cls,
+                                   .name = e->event,
+                                   .fields = {.first = e->argv, .count = e->argc, .step = 1},
+                                   .lsn = shard_newest_lsn(s)};
+        if (s->events & e->cls) s->on_event(s->on_event_ctx, &event);
+    }
+}
+
+static bool apply_overlay(const struct overlay *o)
+{
+    struct shard *s = o->shard;
+    uint32_t events = s->events;
+    bool ok = true;
+    (void)slab_use(s->slab);
+    s->events = 0;
+    /* Effects know no time: they would build on an expired value that is still stored. */
+    for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
+        if (k->written && k->was_absent && db_find(s->ks, &k->key) != NULL)
+            ok &= apply_unit(s, &k->key, OP_DEL, &k->key.name, 1);
+    for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next)
+        ok &= draft__apply(s, e);
+    s->events = events;
+    tell_events(o);
+    return ok;
+}
+
+/* Admission comes first: it may evict keys. */
+static bool may_commit(const struct draft *d, struct reply *reply)
+{
+    EACH_SHARD (i, d->written) {
+        (void)slab_use(d->shard[i]->slab);
+        if (!shard_admit(d->shard[i], d->flags | CMD_WRITE, d->overlay[i]->log_bytes, reply))
+            return false;
+    }
+    EACH_SHARD (i, d->shards)
+        if (!planted(WATCH_UNCHECKED) && !is_unchanged(d->overlay[i], reply)) return false;
+    return true;
+}
+
+static bool apply_all(const struct draft *d, uint64_t txid, struct reply *reply)
+{
+    struct cross logs = {.mask = d->written};
+    bool ok = true;
+    EACH_SHARD (i, d->written)
+        logs.shard[i] = d->shard[i];
+    cross_tx_begin(&logs, txid);
+    EACH_SHARD (i, d->written)
+        ok &= apply_overlay(d->overlay[i]);
+    cross_tx_end(&logs);
+    if (ok) return true;
+    log_warning("txn", "a transaction was committed in part: the allocator refused a value");
+    reply_error(reply, "ERR TXN.COMMIT partial: the allocator refused a value, and some writes are "
+                       "missing. Check the keys, and set maxmemory below the machine's memory");
+    return false;
+}
+
+bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply)
+{
+    struct slab *own = slab_use(NULL);
+    bool ok = may_commit(d, reply) && apply_all(d, txid, reply);
+    (void)slab_use(own);
+    return ok;
+}

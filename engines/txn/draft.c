@@ -1,0 +1,265 @@
+/* The keys of open transactions, and the engine that hears when somebody changes them. It listens only while its shard has an
+ * overlay. */
+#include "engines/txn/draft_priv.h"
+
+struct txn_settings txn_settings;
+
+/* By shard. Not in the engine's state: at a stop, a connection of another thread may outlive that. */
+static struct inbox discarded[SHARDS_MAX];
+
+/* ---- keys */
+
+static struct bytes name_of(const void *item)
+{
+    return ((const struct txn_key *)item)->key.name;
+}
+
+static uint64_t hash_of(const void *item)
+{
+    return ((const struct txn_key *)item)->key.hash;
+}
+
+static struct txn_key *first_named(const struct engine_state *e, const struct db_key *key,
+                                   struct table_pos *pos_out)
+{
+    return table_find(&e->keys, key->hash, key->name, name_of, pos_out);
+}
+
+struct overlay *draft__overlay(struct draft *d, uint64_t shard)
+{
+    if (d->overlay[shard] != NULL) return d->overlay[shard];
+    struct overlay *o = mem_zalloc(MEM_EXEC, sizeof *o);
+    o->shard = d->shard[shard];
+    o->engine = engine_state_on(o->shard, &txn_engine);
+    o->scope = d->scope;
+    o->engine->overlays++;
+    engine_listen(o->engine->host, true);
+    draft_collect(o->shard);
+    d->shards |= UINT64_C(1) << shard;
+    return d->overlay[shard] = o;
+}
+
+struct txn_key *draft__find(const struct draft *d, const struct db_key *key)
+{
+    const struct overlay *o = d->overlay[slot_shard(key->slot, d->shard[0]->count)];
+    struct txn_key *k = o != NULL ? first_named(o->engine, key, NULL) : NULL;
+    while (k != NULL && (k->overlay != o || k->key.db != key->db))
+        k = k->same_name;
+    return k;
+}
+
+struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct reply *reply)
+{
+    struct overlay *o = draft__overlay(d, slot_shard(key->slot, d->shard[0]->count));
+    struct txn_key *k = draft__find(d, key);
+    struct table_pos pos;
+    size_t bytes = sizeof *k + key->name.len;
+    (void)slab_use(o->shard->slab);
+    if (k != NULL) return k;
+    if (d->keys >= txn_settings.keys_max) {
+        reply_errorf(reply,
+                     "ERR transaction too large: more than %lld keys. Split it, or raise "
+                     "txn-max-keys",
+                     (long long)txn_settings.keys_max);
+        return NULL;
+    }
+    if (!draft__fits(d, bytes, reply)) return NULL;
+    k = mem_alloc(MEM_EXEC, bytes);
+    *k = (struct txn_key){.key = *key, .overlay = o, .next = o->keys, .due_ms = -1};
+    if (key->name.len > 0) memcpy(k->name, key->name.data, key->name.len);
+    k->key.name.data = k->name;
+    k->same_name = first_named(o->engine, key, &pos);
+    if (k->same_name != NULL) {
+        table_replace(&o->engine->keys, &pos, k);
+    } else if (!table_insert(&o->engine->keys, key->hash, k, hash_of, &pos)) {
+        mem_free(MEM_EXEC, k, bytes);
+        shard_reply_refused(reply, RC_NOMEM);
+        return NULL;
+    }
+    d->keys++;
+    d->bytes += (int64_t)bytes;
+    return o->keys = k;
+}
+
+struct record *draft__stored(const struct txn_key *k)
+{
+    struct shard *s = k->overlay->shard;
+    bool exists = shard_has_any(s, s->run.now_ms, k->key.db, &k->key.name, 1, 1);
+    return exists ? db_find(s->ks, &k->key) : NULL;
+}
+
+void draft__drop_copy(struct txn_key *k)
+{
+    struct exec x = {.shard = k->overlay->shard};
+    if (k->copy != NULL) exec_free_record(&x, k->copy);
+    if (k->partial.fetched != NULL) exec_free_record(&x, k->partial.fetched);
+    k->partial = (struct partial){.fetched = NULL};
+    k->copy = NULL;
+    k->kind = COPY_NONE;
+}
+
+static void free_key(struct engine_state *e, struct txn_key *k)
+{
+    struct table_pos pos;
+    struct txn_key *first = first_named(e, &k->key, &pos), **link = &first;
+    while (*link != k)
+        link = &(*link)->same_name;
+    *link = k->same_name;
+    if (first == NULL)
+        table_remove(&e->keys, &pos, hash_of);
+    else
+        table_replace(&e->keys, &pos, first);
+    draft__drop_copy(k);
+    mem_free(MEM_EXEC, k, sizeof *k + k->key.name.len);
+}
+
+bool draft_each_slot(const struct draft *d, bool (*each)(void *ctx, uint16_t slot), void *ctx)
+{
+    EACH_SHARD (i, d->shards)
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
+            if (!each(ctx, k->key.slot)) return false;
+    return true;
+}
+
+/* ---- what is kept for the commit */
+
+bool draft__fits(const struct draft *d, size_t bytes, struct reply *reply)
+{
+    if (d->bytes + (int64_t)bytes <= txn_settings.bytes_max) return true;
+    reply_errorf(reply,
+                 "ERR transaction too large: its changes and its copies of values need more than "
+                 "%lld bytes. Split it, or raise txn-max-bytes",
+                 (long long)txn_settings.bytes_max);
+    return false;
+}
+
+struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
+                               uint32_t argc)
+{
+    size_t bytes = sizeof(struct saved_args) + argc * sizeof *argv;
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += argv[i].len;
+    struct saved_args *s = mem_alloc(MEM_EXEC, bytes);
+    *s = (struct saved_args){.bytes = bytes, .argc = argc};
+    uint8_t *text = (uint8_t *)(s->argv + argc);
+    for (uint32_t i = 0; i < argc; text += argv[i++].len) {
+        if (argv[i].len > 0) memcpy(text, argv[i].data, argv[i].len);
+        s->argv[i] = bytes_view(text, argv[i].len);
+    }
+    *(list->first == NULL ? &list->first : &list->last->next) = s;
+    d->bytes += (int64_t)bytes;
+    return list->last = s;
+}
+
+static void free_saved(const struct saved_list *list)
+{
+    for (struct saved_args *s = list->first, *next; s != NULL; s = next) {
+        next = s->next;
+        mem_free(MEM_EXEC, s, s->bytes);
+    }
+}
+
+bool draft_keep_message(struct draft *d, const struct request *rq, struct reply *reply)
+{
+    if (!draft__fits(d, rq->wire_bytes, reply)) return false;
+    draft__save(d, &d->messages, rq->argv, rq->argc)->spec = rq->spec;
+    reply_status(reply, "QUEUED");
+    return true;
+}
+
+void draft_each_message(const struct draft *d, void (*each)(void *ctx, const struct request *rq),
+                        void *ctx)
+{
+    for (const struct saved_args *s = d->messages.first; s != NULL; s = s->next)
+        each(ctx, &(struct request){.spec = s->spec, .argv = s->argv, .argc = s->argc});
+}
+
+/* ---- the end of a draft */
+
+void draft_discard(struct draft *d)
+{
+    EACH_SHARD (i, d->shards)
+        inbox_add(&discarded[i], &d->overlay[i]->discarded);
+    free_saved(&d->messages);
+    *d = (struct draft){.shard = d->shard, .scope = d->scope};
+}
+
+static void free_overlay(struct overlay *o)
+{
+    for (struct txn_key *k = o->keys, *next; k != NULL; k = next) {
+        next = k->next;
+        free_key(o->engine, k);
+    }
+    free_saved(&o->effects);
+    free_saved(&o->events);
+    free_saved(&o->pushes);
+    predicates__free(o);
+    engine_listen(o->engine->host, --o->engine->overlays > 0);
+    mem_free(MEM_EXEC, o, sizeof *o);
+}
+
+void draft_collect(struct shard *s)
+{
+    struct slab *own = slab_use(s->slab);
+    for (struct inbox_link *l = inbox_take(&discarded[s->index]), *next; l != NULL; l = next) {
+        next = l->next;
+        free_overlay(container_of(l, struct overlay, discarded));
+    }
+    (void)slab_use(own);
+}
+
+/* ---- the engine */
+
+static void on_change(struct engine_state *e, const struct engine_change *c)
+{
+    for (struct txn_key *k = first_named(e, c->key, NULL); k != NULL; k = k->same_name) {
+        bool still_absent = k->was_absent && c->record == NULL; /* it had expired already */
+        if (k->key.db == c->key->db && k->watched && !still_absent) k->changed = k->stale = true;
+    }
+    predicates__changed(e, c->key->db, c);
+}
+
+struct flush {
+    int32_t db, with;
+    const uint64_t *slots;
+};
+
+static void flush_key(void *ctx, void *item)
+{
+    const struct flush *f = ctx;
+    for (struct txn_key *k = item; k != NULL; k = k->same_name) {
+        bool in_slots = f->slots == NULL || (f->slots[k->key.slot / 64] >> k->key.slot % 64 & 1);
+        if (k->watched && in_slots && (k->key.db == f->db || k->key.db == f->with))
+            k->changed = k->stale = true;
+    }
+}
+
+static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots)
+{
+    struct flush f = {.db = db, .with = with, .slots = slots};
+    for (uint32_t i = 0; i < e->keys.buckets; i++)
+        table_bucket_each(&e->keys, i, flush_key, &f);
+    predicates__changed(e, db, NULL);
+    if (with >= 0) predicates__changed(e, (uint8_t)with, NULL);
+}
+
+static struct engine_state *open_engine(struct engine_host *host)
+{
+    struct engine_state *e = mem_zalloc(MEM_ENGINE, sizeof *e);
+    e->host = host;
+    return e;
+}
+
+static void close_engine(struct engine_state *e)
+{
+    if (e->sandbox != NULL) sandbox__free(e->sandbox);
+    /* Else connections of other threads have yet to close, and the process ends with them. */
+    if (e->overlays == 0) mem_free(MEM_ENGINE, e, sizeof *e);
+}
+
+const struct engine txn_engine = {.name = "txn",
+                                  .id = 4,
+                                  .open = open_engine,
+                                  .close = close_engine,
+                                  .on_change = on_change,
+                                  .flushed = flushed};

@@ -1,0 +1,65 @@
+/* engines/txn/draft.h: what an open transaction has read and written. Nobody else sees any of it until draft_commit().
+ *
+ * One thread at a time uses a draft. The caller holds the shards that a call is about; if they are several, all of them. */
+#ifndef MOON_TXN_DRAFT_H
+#define MOON_TXN_DRAFT_H
+
+#include "shard/base/scope.h"
+#include "shard/engine.h"
+#include "shard/exec/shard.h"
+
+extern const struct engine txn_engine;
+
+struct txn_settings {
+    _Atomic int64_t keys_max, bytes_max;
+    _Atomic int64_t idle_s; /* 0: no limit */
+};
+extern struct txn_settings txn_settings;
+
+struct draft {
+    struct shard *const *shard; /* all of the node */
+    struct scope scope;         /* of the client's workspace; the rest begins as zero */
+    struct overlay *overlay[SHARDS_MAX];
+    uint64_t shards, written; /* bits: those with an overlay; with something to commit */
+    uint32_t flags;           /* CMD_DENYOOM if the commit may need memory */
+    int64_t keys, bytes;
+    struct saved_list {
+        struct saved_args *first, *last;
+    } messages; /* PUBLISH */
+};
+
+/* Runs a command whose keys lie on `shards`. False: it replied an error after which the draft must not be committed. */
+bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply);
+/* During draft_run(): is it one of the keys of the command? */
+bool draft_is_mounted(const struct draft *d, const struct db_key *key);
+/* Keeps a PUBLISH for the caller, who sends it after the commit. No shard is held. False as above. */
+bool draft_keep_message(struct draft *d, const struct request *rq, struct reply *reply);
+void draft_each_message(const struct draft *d, void (*each)(void *ctx, const struct request *rq),
+                        void *ctx);
+
+/* A read that names no keys. */
+struct predicate {
+    enum { PREDICATE_NAMES, PREDICATE_INDEX, PREDICATE_DATABASE } kind;
+    uint8_t db;
+    struct bytes
+        text; /* the pattern of the names behind the draft's scope; the name of the index */
+};
+struct predicate predicate_of(const struct draft *d, const struct request *rq);
+bool draft_watches(const struct draft *d, const struct predicate *p); /* no shard is held */
+void draft_watch(struct draft *d, const struct predicate *p);
+/* Replies to KEYS, SCAN or DBSIZE: `committed`, their reply outside of the transaction, with the draft's changes. */
+void draft_list_keys(const struct draft *d, const struct request *rq, struct bytes committed,
+                     struct reply *reply);
+
+/* Visits the slots of its keys until `each` says false, and returns that. No shard is held. */
+bool draft_each_slot(const struct draft *d, bool (*each)(void *ctx, uint16_t slot), void *ctx);
+/* What the commit would add. A partial copy counts whole, so the bytes may be some too many. */
+void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out);
+/* False: the error was replied. */
+MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply);
+
+/* Empties the draft. No shard is held: each frees its part in draft_collect(). */
+void draft_discard(struct draft *d);
+void draft_collect(struct shard *s);
+
+#endif

@@ -1,0 +1,113 @@
+/* engines/txn/draft_priv.h: what the files of this folder share. */
+#ifndef MOON_TXN_DRAFT_PRIV_H
+#define MOON_TXN_DRAFT_PRIV_H
+
+#include "engines/txn/draft.h"
+#include "shard/exec/engines.h"
+
+#define EACH_SHARD(i, mask)                                                                        \
+    for (uint64_t left = (mask), i; left != 0 && ((i) = (uint64_t)__builtin_ctzll(left), true);    \
+         left &= left - 1)
+
+/* An effect, a keyspace event or a request, kept for the commit. */
+struct saved_args {
+    struct saved_args *next;
+    struct txn_key *key;
+    union {
+        uint32_t opcode;
+        const struct cmd_spec *spec;
+        struct {
+            enum notify_class cls;
+            const char *event;
+        };
+    };
+    size_t bytes;
+    uint32_t argc;
+    struct bytes argv[];
+};
+
+enum copy_kind {
+    COPY_NONE,    /* the stored value is read in place */
+    COPY_PARTIAL, /* partial.c */
+    COPY_WHOLE,
+};
+
+/* A key that a transaction has named. */
+struct txn_key {
+    struct db_key key;
+    struct overlay *overlay;
+    struct txn_key *next, *same_name; /* of the overlay; in engine_state.keys */
+    enum copy_kind kind;
+    struct record *copy; /* NULL in a whole copy: the key is absent */
+    int64_t bytes;       /* counted for the copy */
+    int64_t due_ms;      /* when what was read expires; -1: never */
+    bool watched;        /* else it is only a queue that gets messages */
+    bool was_absent, written, mounted;
+    bool changed; /* by another client, since it was first read */
+    bool stale;   /* likewise, since the partial copy was made */
+    uint32_t pushes;
+    struct partial {
+        struct record *fetched; /* a set: names of the elements that were copied */
+        int64_t omitted;        /* the length of the value less that of the copy */
+        uint64_t pops;
+    } partial;
+    uint8_t name[];
+};
+
+/* The part of a draft that lies on one shard, in that shard's memory. */
+struct overlay {
+    struct inbox_link discarded;
+    struct scope scope;
+    struct shard *shard;
+    struct engine_state *engine;
+    struct txn_key *keys;
+    struct saved_list effects, events, pushes;
+    size_t log_bytes;
+    struct watched_predicate *predicates;
+    uint32_t predicates_count;
+};
+
+struct engine_state {
+    struct engine_host *host;
+    struct table keys; /* of all open transactions: the first txn_key of each name */
+    struct watched_predicate *predicates;
+    uint32_t overlays;
+    struct sandbox *sandbox; /* made at first use */
+};
+
+/* ---- draft.c */
+struct overlay *draft__overlay(struct draft *d, uint64_t shard);
+struct txn_key *draft__find(const struct draft *d, const struct db_key *key);
+/* Finds or adds it, and leaves the thread on the slab of its shard. NULL: the error was replied. */
+struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct reply *reply);
+/* The committed value; NULL if it is absent or expired. */
+struct record *draft__stored(const struct txn_key *k);
+void draft__drop_copy(struct txn_key *k);
+struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
+                               uint32_t argc);
+/* Is there room for so many more bytes? False: the error was replied. */
+bool draft__fits(const struct draft *d, size_t bytes, struct reply *reply);
+/* For "%.*s" in an error. */
+#define SHOWN(text) (int)((text).len < 256 ? (text).len : 256), (const char *)(text).data
+
+/* ---- commit.c */
+void draft__reply_conflict(const struct overlay *o, struct reply *reply, const char *what,
+                           struct bytes name, const char *how);
+MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
+
+/* ---- sandbox.c */
+void sandbox__free(struct sandbox *b);
+
+/* ---- partial.c */
+/* Makes or extends k's partial copy for this command. False: it needs the whole value. */
+bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq);
+/* After the command: corrects a reply that is the length of the copy. */
+void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply);
+
+/* ---- predicate.c */
+/* change NULL: all keys of the database. */
+void predicates__changed(struct engine_state *e, uint8_t db, const struct engine_change *change);
+bool predicates__hold(const struct overlay *o, struct reply *reply); /* false: replied */
+void predicates__free(struct overlay *o);
+
+#endif

@@ -1,0 +1,197 @@
+/* Partial copies: a small write to a large value copies only what the command looks at.
+ *
+ *   hash, set, sorted set, vector set   the elements that commands have named, and a filler so that the copy is never empty
+ *   list                                both ends
+ *   stream                              the last ID
+ *   graph                               a fork, which shares all unchanged blocks
+ *   any type                            type and expiry
+ *
+ * A command is listed here only if its reply and its effects are the same on such a copy as on the value. */
+#include <stdlib.h>
+
+#include "engines/graph/graph.h"
+#include "engines/txn/draft_priv.h"
+#include "engines/vset/vset.h"
+#include "shard/types/hash.h"
+#include "shard/types/list.h"
+#include "shard/types/set.h"
+#include "shard/types/str.h"
+#include "shard/types/stream.h"
+#include "shard/types/zset.h"
+
+#define LIST_END_ELEMENTS 64
+#define FILLER BYTES_LIT("\xff txn filler") /* a command that names it gets a whole copy */
+
+enum need { WHOLE, NOTHING, LENGTH, ELEMENTS, POPS, SET_OPTIONS, XADD_OPTIONS };
+// clang-format off
+static const struct rule {
+    const char *command;
+    enum need need;
+} rules[] = { /* sorted */
+    {"DEL", NOTHING}, {"EXISTS", NOTHING}, {"EXPIRE", NOTHING}, {"EXPIREAT", NOTHING}, {"EXPIRETIME", NOTHING},
+    {"GEOADD", ELEMENTS}, {"GEODIST", ELEMENTS}, {"GEOPOS", ELEMENTS},
+    {"GRAPH.DELETE", NOTHING}, {"GRAPH.DROP", NOTHING}, {"GRAPH.INFO", NOTHING},
+    {"HDEL", ELEMENTS}, {"HEXISTS", ELEMENTS}, {"HGET", ELEMENTS}, {"HINCRBY", ELEMENTS}, {"HINCRBYFLOAT", ELEMENTS},
+    {"HLEN", LENGTH}, {"HMGET", ELEMENTS}, {"HMSET", ELEMENTS}, {"HSET", ELEMENTS}, {"HSETNX", ELEMENTS}, {"HSTRLEN", ELEMENTS},
+    {"LLEN", LENGTH}, {"LMOVE", POPS}, {"LPOP", POPS}, {"LPUSH", LENGTH}, {"LPUSHX", LENGTH}, {"MSET", NOTHING},
+    {"PERSIST", NOTHING}, {"PEXPIRE", NOTHING}, {"PEXPIREAT", NOTHING}, {"PEXPIRETIME", NOTHING}, {"PSETEX", NOTHING}, {"PTTL", NOTHING},
+    {"RPOP", POPS}, {"RPOPLPUSH", POPS}, {"RPUSH", LENGTH}, {"RPUSHX", LENGTH},
+    {"SADD", ELEMENTS}, {"SCARD", LENGTH}, {"SET", SET_OPTIONS}, {"SETEX", NOTHING}, {"SETNX", NOTHING},
+    {"SISMEMBER", ELEMENTS}, {"SMISMEMBER", ELEMENTS}, {"SMOVE", ELEMENTS}, {"SREM", ELEMENTS},
+    {"TTL", NOTHING}, {"TYPE", NOTHING}, {"UNLINK", NOTHING},
+    {"VADD", ELEMENTS}, {"VCARD", LENGTH}, {"VDIM", NOTHING}, {"VEMB", ELEMENTS}, {"VGETATTR", ELEMENTS},
+    {"VISMEMBER", ELEMENTS}, {"VREM", ELEMENTS}, {"VSETATTR", ELEMENTS},
+    {"XADD", XADD_OPTIONS}, {"XLEN", LENGTH},
+    {"ZADD", ELEMENTS}, {"ZCARD", LENGTH}, {"ZINCRBY", ELEMENTS}, {"ZMSCORE", ELEMENTS}, {"ZREM", ELEMENTS}, {"ZSCORE", ELEMENTS},
+};
+// clang-format on
+
+static int compare_rule(const void *name, const void *rule)
+{
+    return strcmp(name, ((const struct rule *)rule)->command);
+}
+
+/* GET and the IF… options read the old value. */
+static bool is_blind_set(const struct request *rq)
+{
+    for (uint32_t i = 3; i < rq->argc; i++) {
+        struct bytes word = rq->argv[i];
+        if (bytes_is(word, "GET") || (word.len > 2 && bytes_is(bytes_view(word.data, 2), "IF")))
+            return false;
+    }
+    return true;
+}
+
+static bool is_stream_id(struct bytes word)
+{
+    return word.len > 0 && (word.data[0] == '*' || (word.data[0] >= '0' && word.data[0] <= '9'));
+}
+
+static enum need need_of(const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    if (spec->spread == SPREAD_JOB && strcmp(spec->group, "graph") == 0) return NOTHING;
+    const struct rule *r = bsearch(spec->name, rules, COUNT_OF(rules), sizeof *r, compare_rule);
+    if (r == NULL) return WHOLE;
+    if (r->need == SET_OPTIONS) return is_blind_set(rq) ? NOTHING : WHOLE;
+    if (r->need == XADD_OPTIONS) return is_stream_id(rq->argv[2]) ? NOTHING : WHOLE;
+    return r->need;
+}
+
+/* ---- a new copy. False: there is none to be had; the caller frees what *copy is. */
+
+static bool copy_list_end(struct record **copy, const struct record *stored, int64_t from)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct list_iter it;
+    struct bytes element;
+    bool ok = list_iter_start(stored, from, 1, &it);
+    for (int i = 0; ok && i < LIST_END_ELEMENTS; i++)
+        ok = list_iter_next(&it, tmp, &element) && list_try_push(copy, LIST_TAIL, element);
+    return ok;
+}
+
+static bool begin_engine_copy(struct record **copy, const struct record *stored)
+{
+    const struct engine_value *from = engine_value_of(stored);
+    *copy = engine_record_try_new(from->type, record_key(stored), record_expire_ms(stored));
+    if (*copy == NULL) return false;
+    if (from->type == &graph_type) graph_value_fork(engine_value_of(*copy), from);
+    return !is_vset(stored) || vset_try_begin_copy(engine_value_of(*copy), from, FILLER);
+}
+
+static bool begin_copy(struct record **copy, const struct record *stored)
+{
+    struct bytes key = record_key(stored);
+    int64_t expire_ms = record_expire_ms(stored);
+    if (record_is_engine(stored)) return begin_engine_copy(copy, stored);
+    switch (record_type(stored)) {
+    case VALUE_STRING:
+        *copy = str_try_new(key, FILLER, expire_ms);
+        return *copy != NULL;
+    case VALUE_LIST:
+        *copy = list_try_new(key, expire_ms);
+        return *copy != NULL && list_len(stored) / 2 >= LIST_END_ELEMENTS &&
+               copy_list_end(copy, stored, 0) && copy_list_end(copy, stored, -LIST_END_ELEMENTS);
+    case VALUE_SET:
+        *copy = set_try_new(key, FILLER, 0, expire_ms);
+        return *copy != NULL && set_add(copy, FILLER) > 0;
+    case VALUE_ZSET:
+        *copy = zset_try_new(key, expire_ms);
+        return *copy != NULL && zset_put(copy, FILLER, 0) > 0;
+    case VALUE_HASH:
+        *copy = hash_try_new(key, expire_ms);
+        return *copy != NULL && hash_set(copy, FILLER, FILLER) == HASH_ADDED;
+    case VALUE_STREAM:
+        *copy = stream_try_new(key, expire_ms);
+        if (*copy != NULL) stream_of(*copy)->last = stream_of(stored)->last;
+        return *copy != NULL;
+    case VALUE_NONE:
+        break;
+    }
+    return false;
+}
+
+/* ---- elements */
+
+/* 1: copied; 0: the value has no such element; -1: out of memory. */
+static int copy_element(struct record **copy, const struct record *stored, struct bytes name)
+{
+    enum value_type type = record_type(stored);
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes value;
+    double score;
+    if (is_vset(stored))
+        return vset_copy_element(engine_value_of(*copy), engine_value_of(stored), name);
+    if (type == VALUE_SET && set_has(stored, name)) return set_add(copy, name);
+    if (type == VALUE_ZSET && zset_score(stored, name, &score)) return zset_put(copy, name, score);
+    if (type != VALUE_HASH || !hash_get(stored, name, tmp, &value)) return 0;
+    int64_t time_ms = hash_time(stored, name);
+    if (hash_set(copy, name, value) == HASH_NOMEM) return -1;
+    return time_ms < 0 || hash_try_set_time(copy, name, time_ms) ? 1 : -1;
+}
+
+static bool fetch(struct txn_key *k, const struct record *stored, struct bytes name)
+{
+    struct partial *p = &k->partial;
+    if (bytes_equal(name, FILLER)) return false;
+    if (p->fetched != NULL && set_has(p->fetched, name)) return true;
+    int copied = copy_element(&k->copy, stored, name);
+    if (copied <= 0) return copied == 0;
+    if (p->fetched == NULL) p->fetched = set_try_new(BYTES_LIT(""), name, 0, -1);
+    /* The filler stands for an element that is left: when none is, the value may become empty. */
+    return p->fetched != NULL && set_add(&p->fetched, name) > 0 && --p->omitted >= 0;
+}
+
+static bool may_pop(struct partial *p, const struct request *rq)
+{
+    uint64_t count;
+    bool has_count = rq->argc == 3 && rq->spec->keys.last == 1;
+    if (!has_count || !num_parse_u64(rq->argv[2], &count)) count = 1;
+    if (count > LIST_END_ELEMENTS - p->pops) return false;
+    p->pops += count;
+    return true;
+}
+
+bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq)
+{
+    enum need need = need_of(rq);
+    if (need == WHOLE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
+    if (k->kind == COPY_NONE) {
+        if (!begin_copy(&k->copy, stored)) return false;
+        k->kind = COPY_PARTIAL;
+        k->stale = false;
+        k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
+    }
+    /* Any argument may be the name of an element: one that is copied in vain does no harm. */
+    for (uint32_t i = 2; need == ELEMENTS && i < rq->argc; i++)
+        if (!fetch(k, stored, rq->argv[i])) return false;
+    return need != POPS || may_pop(&k->partial, rq);
+}
+
+void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply)
+{
+    if (need_of(rq) != LENGTH || record_expired(k->copy, k->overlay->shard->run.now_ms)) return;
+    reply->out->len = reply->start;
+    reply_i64(reply, (int64_t)value_len(k->copy) + k->partial.omitted);
+}

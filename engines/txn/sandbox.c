@@ -1,0 +1,299 @@
+/* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no log. The transaction's copies
+ * of the command's keys are mounted there for that one command, and a tap keeps the effects that it would have logged. */
+#include "engines/txn/draft_priv.h"
+#include "shard/exec/cross.h"
+#include "shard/exec/tap.h"
+
+/* A value of up to this size is copied whole when it is first named: a few µs, and reads of it repeat. */
+#define SMALL_BYTES 8192u
+#define UNIT_OVERHEAD_BYTES 64u
+
+struct sandbox {
+    struct shard shard;
+    struct shard_shared shared;
+    struct shard_tap tap;
+    struct draft *draft; /* NULL: effects and events are not kept */
+    bool strayed;        /* the command wrote a key that it did not name */
+};
+
+struct command {
+    struct draft *draft;
+    const struct request *rq;
+    struct reply *reply;
+    struct txn_key **keys; /* those that are mounted */
+    uint32_t count;
+};
+
+/* ---- what a command would have told */
+
+static void keep_effect(struct shard_tap *tap, const struct journal_head *head, bool joined,
+                        const struct bytes *args, uint32_t argc)
+{
+    struct sandbox *b = container_of(tap, struct sandbox, tap);
+    struct txn_key *k = NULL;
+    (void)joined;
+    if (b->draft == NULL || argc == 0) return;
+    for (uint32_t i = head->opcode == OP_DEL ? argc : 1; i-- > 0;) {
+        struct db_key key = db_key(head->db, args[i]);
+        k = draft__find(b->draft, &key);
+        b->strayed |= k == NULL || !k->mounted;
+        if (b->strayed) return;
+        k->written = true;
+        if (head->opcode == OP_DEL || head->opcode == OP_SET) k->kind = COPY_WHOLE;
+    }
+    struct saved_args *effect = draft__save(b->draft, &k->overlay->effects, args, argc);
+    effect->key = k;
+    effect->opcode = head->opcode;
+    k->overlay->log_bytes += effect->bytes + k->key.name.len + UNIT_OVERHEAD_BYTES;
+    b->draft->written |= UINT64_C(1) << b->shard.index;
+}
+
+static void keep_event(void *ctx, const struct exec_event *e)
+{
+    struct sandbox *b = ctx;
+    struct txn_key *k = b->draft != NULL ? draft__find(b->draft, &e->key) : NULL;
+    if (k == NULL) return;
+    struct saved_args *saved =
+        draft__save(b->draft, &k->overlay->events, e->fields.first, e->fields.count);
+    saved->key = k;
+    saved->cls = e->cls;
+    saved->event = e->name;
+}
+
+static void tell_notable(struct shard *s, const struct request *rq, uint64_t duration_ns,
+                         uint64_t reply_bytes)
+{
+    struct shard *origin = s->origin;
+    if (origin->on_notable != NULL &&
+        shard_is_notable(origin->shared, rq, duration_ns, reply_bytes))
+        origin->on_notable(origin, rq, duration_ns, reply_bytes);
+}
+
+/* ---- sandboxes */
+
+static struct sandbox *sandbox_new(struct shard *origin)
+{
+    struct sandbox *b = mem_zalloc(MEM_EXEC, sizeof *b);
+    struct shard *s = &b->shard;
+    b->tap.unit = keep_effect;
+    b->shared.key_holds = 1; /* as on a replica, reads change nothing: they may see stored values */
+    s->origin = origin;
+    s->shared = &b->shared;
+    s->ks = keyspace_new(DATABASES_MAX);
+    s->stamps = mem_zalloc(MEM_EXEC, sizeof *s->stamps);
+    s->slab = origin->slab;
+    s->index = origin->index;
+    s->count = origin->count;
+    s->databases = origin->databases;
+    s->engines = origin->engines;
+    s->by_opcode = origin->by_opcode;
+    s->opcodes = origin->opcodes;
+    s->cmd_stats = origin->cmd_stats;
+    s->on_event = keep_event;
+    s->on_event_ctx = b;
+    s->on_notable = tell_notable;
+    arena_init(&s->scratch);
+    rng_seed_random(&s->rng);
+    shard_tap_add(s, &b->tap);
+    return b;
+}
+
+void sandbox__free(struct sandbox *b)
+{
+    keyspace_free(b->shard.ks);
+    mem_free(MEM_EXEC, b->shard.stamps, sizeof *b->shard.stamps);
+    arena_free(&b->shard.scratch);
+    mem_free(MEM_EXEC, b, sizeof *b);
+}
+
+static struct shard *enter(struct draft *d, struct shard *origin)
+{
+    struct engine_state *e = engine_state_on(origin, &txn_engine);
+    if (e->sandbox == NULL) e->sandbox = sandbox_new(origin);
+    struct sandbox *b = e->sandbox;
+    b->draft = d;
+    b->shared.string_bytes_max = origin->shared->string_bytes_max;
+    b->shared.hll_sparse_max = origin->shared->hll_sparse_max;
+    b->shared.script_ms_max = origin->shared->script_ms_max;
+    b->shard.events = origin->events;
+    b->shard.reactor.wall_us = origin->run.now_ms * 1000;
+    shard_pass_begin(&b->shard);
+    return &b->shard;
+}
+
+/* False: the command strayed. */
+static bool leave(struct shard *s)
+{
+    struct sandbox *b = container_of(s, struct sandbox, shard);
+    stat_bump(&s->origin->stats.commands, s->stats.commands);
+    stat_bump(&s->origin->stats.hits, s->stats.hits);
+    stat_bump(&s->origin->stats.misses, s->stats.misses);
+    s->stats = (struct shard_stats){.commands = 0};
+    if (!b->strayed) return true;
+    (void)slab_use(s->slab);
+    keyspace_free(s->ks);
+    s->ks = keyspace_new(DATABASES_MAX);
+    b->strayed = false;
+    return false;
+}
+
+/* ---- keys */
+
+/* Makes *r the key's record in its sandbox, and gives back the one that was there. False: out of memory. */
+static bool exchange(const struct txn_key *k, struct record **r)
+{
+    struct keyspace *ks = k->overlay->engine->sandbox->shard.ks;
+    struct db_entry entry;
+    db_open(ks, &k->key, &entry);
+    struct record *was = entry.record;
+    entry.record = *r;
+    if (!db_commit(ks, &k->key, &entry)) return false;
+    *r = was;
+    return true;
+}
+
+/* Repeats on a whole copy what was done to the partial one. */
+static bool repeat_effects(struct draft *d, struct txn_key *k)
+{
+    struct sandbox *b = k->overlay->engine->sandbox;
+    bool ok = true;
+    if (!exchange(k, &k->copy)) return false;
+    b->draft = NULL;
+    for (const struct saved_args *e = k->overlay->effects.first; ok && e != NULL; e = e->next)
+        ok = e->key != k || draft__apply(&b->shard, e);
+    b->draft = d;
+    return exchange(k, &k->copy) && ok;
+}
+
+static void recount(struct draft *d, struct txn_key *k)
+{
+    int64_t bytes = k->copy != NULL ? (int64_t)value_bytes(k->copy) : 0;
+    d->bytes += bytes - k->bytes;
+    k->bytes = bytes;
+}
+
+static bool copy_whole(const struct command *c, struct txn_key *k, const struct record *stored)
+{
+    draft__drop_copy(k);
+    recount(c->draft, k);
+    k->kind = COPY_WHOLE;
+    if (stored == NULL) return true;
+    if (!draft__fits(c->draft, value_bytes(stored), c->reply)) return false;
+    k->copy = value_try_copy(stored, k->key.name);
+    bool ok = k->copy != NULL && (!k->written || repeat_effects(c->draft, k));
+    recount(c->draft, k);
+    if (!ok) shard_reply_refused(c->reply, RC_NOMEM);
+    return ok;
+}
+
+static void watch(struct txn_key *k, const struct record *stored)
+{
+    k->watched = true;
+    k->was_absent = stored == NULL;
+    if (stored == NULL) return;
+    bool has_expired_fields = record_is_due(stored, k->overlay->shard->run.now_ms);
+    k->due_ms = has_expired_fields ? record_expire_ms(stored) : record_due_ms(stored);
+}
+
+/* Copies as much as the command needs. False: the error was replied. */
+static bool copy(const struct command *c, struct txn_key *k, const struct record *stored)
+{
+    if (!k->watched) watch(k, stored);
+    if (k->kind == COPY_PARTIAL && (k->stale || stored == NULL)) {
+        draft__reply_conflict(k->overlay, c->reply, "key", k->key.name, "has changed");
+        return false;
+    }
+    if (stored == NULL || value_bytes(stored) <= SMALL_BYTES) return copy_whole(c, k, stored);
+    if (k->kind == COPY_NONE && (c->rq->spec->flags & CMD_READONLY)) return true;
+    return partial__prepare(k, stored, c->rq) || copy_whole(c, k, stored);
+}
+
+static bool mount(struct command *c, struct bytes name)
+{
+    struct db_key key = db_key(c->rq->key.db, name);
+    struct txn_key *k = draft__key(c->draft, &key, c->reply);
+    struct record *stored = NULL;
+    if (k == NULL || k->mounted) return k != NULL;
+    if (k->kind != COPY_WHOLE) {
+        stored = draft__stored(k);
+        if (!copy(c, k, stored)) return false;
+    }
+    k->mounted = exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
+    if (k->mounted)
+        c->keys[c->count++] = k;
+    else
+        shard_reply_refused(c->reply, RC_NOMEM);
+    return k->mounted;
+}
+
+static void unmount(const struct command *c, struct txn_key *k)
+{
+    struct record *stored = NULL;
+    (void)slab_use(k->overlay->shard->slab);
+    (void)exchange(k, k->kind == COPY_NONE ? &stored : &k->copy); /* only inserts fail */
+    k->mounted = false;
+    if (k->kind == COPY_PARTIAL) {
+        if (!c->reply->errored) partial__correct(k, c->rq, c->reply);
+        if (!k->written) draft__drop_copy(k);
+    }
+    recount(c->draft, k);
+}
+
+bool draft_is_mounted(const struct draft *d, const struct db_key *key)
+{
+    const struct txn_key *k = draft__find(d, key);
+    return k != NULL && k->mounted;
+}
+
+/* ---- a command */
+
+/* False: it did not run. */
+static bool run_mounted(struct command c, struct cross *sandboxes)
+{
+    struct shard *home = sandboxes->home;
+    struct arena_mark mark = arena_mark(&home->scratch);
+    struct request rq = *c.rq;
+    uint32_t *at = arena_alloc(&home->scratch, rq.argc * sizeof *at);
+    uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
+    bool ok = true;
+    c.keys = arena_alloc(&home->scratch, rq.argc * sizeof(struct txn_key *));
+    for (uint32_t i = 0; ok && i < count; i++)
+        ok = mount(&c, rq.argv[at[i]]);
+    rq.key = db_key(rq.key.db, rq.argv[count > 0 ? at[0] : 0]);
+    (void)slab_use(home->slab);
+    if (ok) shard_run(home, &rq, c.reply);
+    for (uint32_t i = 0; i < c.count; i++)
+        unmount(&c, c.keys[i]);
+    arena_rewind(&home->scratch, mark);
+    return ok;
+}
+
+bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
+{
+    struct shard *first = d->shard[__builtin_ctzll(shards)];
+    bool several = (shards & (shards - 1)) != 0, writes = !(rq->spec->flags & CMD_READONLY);
+    struct cross sandboxes = {.count = first->count,
+                              .mask = several ? UINT64_MAX >> (64 - first->count) : shards,
+                              .home_ms = first->run.now_ms,
+                              .others_ms = first->run.now_ms};
+    struct slab *own = slab_use(first->slab);
+    size_t start = reply->out->len;
+    EACH_SHARD (i, sandboxes.mask)
+        sandboxes.shard[i] = enter(d, d->shard[i]);
+    sandboxes.home = sandboxes.shard[first->index];
+    if (several) sandboxes.home->run.cross = &sandboxes;
+    bool ran = draft__fits(d, rq->wire_bytes, reply) &&
+               shard_admit(first, rq->spec->flags & CMD_DENYOOM, 0, reply) &&
+               run_mounted((struct command){.draft = d, .rq = rq, .reply = reply}, &sandboxes);
+    bool stayed = true;
+    sandboxes.home->run.cross = NULL;
+    EACH_SHARD (i, sandboxes.mask)
+        stayed &= leave(sandboxes.shard[i]);
+    (void)slab_use(own);
+    d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : rq->spec->flags & CMD_DENYOOM;
+    if (stayed && d->bytes <= txn_settings.bytes_max) return ran && !(writes && reply->errored);
+    reply->out->len = start;
+    if (draft__fits(d, 0, reply))
+        reply_error(reply, "ERR inside TXN a command may write only the keys that it names");
+    return false;
+}

@@ -1,0 +1,129 @@
+/* A step on one shard runs where a command of that shard would: here, on the borrowed shard, or on that shard's thread. A step on
+ * several runs here while the others are paused. */
+#include "node/dispatch/step.h"
+
+#include "node/dispatch/borrow.h"
+#include "node/dispatch/gate.h"
+#include "node/dispatch/txn_priv.h"
+
+static void run(struct step *s, struct worker *w)
+{
+    s->run(s, w, &s->reply);
+    if (s->reply.errored) shard_count_error(&w->shard, s->out.data, s->out.len);
+    w->shard.ticks = clock_ticks();
+}
+
+static void finish(struct step *s, struct reply *reply)
+{
+    reply_raw(reply, buf_bytes(&s->out));
+    buf_free(&s->out);
+    s->done(s);
+}
+
+static void run_in_place(struct conn *c, struct step *s, struct worker *owner)
+{
+    struct worker *w = c->worker;
+    struct slab *own = slab_use(owner->shard.slab);
+    struct gate hold;
+    size_t start;
+    hold.shards = 0;
+    owner->running = c;
+    run(s, w);
+    if (shard_has_ready(&owner->shard)) shard_serve_waiters(&owner->shard);
+    (void)slab_use(own);
+    if (owner != w) {
+        owner->running = NULL;
+        gate_add(&hold, &owner->shard); /* a very large commit begins to gate */
+    } else if (shard_gate(&w->shard) > c->gate_lsn) {
+        c->gate_lsn = shard_gate(&w->shard);
+    }
+    struct reply reply = conn__reply_begin(c, &start);
+    finish(s, &reply);
+    gate_reply(c, &hold, &reply, start);
+    if (hold.shards != 0) borrow__give_back(w);
+}
+
+static bool run_paused(struct conn *c, struct step *s)
+{
+    struct worker *w = c->worker;
+    struct gate hold = {.shards = 0};
+    const char *why;
+    size_t start;
+    enum cross_ready ready = cross__begin(w, c, s->shards, s->writes, &why);
+    if (ready == CROSS_WAITS) return false;
+    if (ready == CROSS_READY) {
+        run(s, w);
+        cross__end(w, s->shards, &hold);
+    } else {
+        reply_error(&s->reply, why);
+    }
+    struct reply reply = conn__reply_begin(c, &start);
+    finish(s, &reply);
+    gate_reply(c, &hold, &reply, start);
+    return true;
+}
+
+/* ---- on the thread of its shard */
+
+static void run_granted(struct worker *w, void *arg, bool refused)
+{
+    struct step *s = arg;
+    worker_runs_for(w, s->asker);
+    if (refused)
+        reply_error(&s->reply, ERR_WAIT_NOMEM);
+    else
+        run(s, w);
+    worker_runs_for_nobody(w);
+    worker_answer_gated(w, s->ask, shard_gate(&w->shard));
+    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
+}
+
+/* It comes after the transactions over several shards that are under way here. */
+static void arrive(struct worker *w, struct everywhere *ask, void *arg)
+{
+    struct step *s = arg;
+    struct wait wait = {.mode = SCHED_ALL_WRITE, .conn_id = s->asker.id};
+    s->ask = ask;
+    if (s->asker.home != w->index) txn_take_posts(w);
+    together__rest(w);
+    if (!sched_is_empty(&w->shard.sched) && wait__must(w, &wait))
+        wait__queue(w, &wait, run_granted, s);
+    else
+        run_granted(w, s, false);
+}
+
+static void join(struct call *call, void *arg, const struct bytes *parts, uint32_t count)
+{
+    (void)parts;
+    (void)count;
+    finish(arg, call->reply);
+}
+
+static bool send(struct conn *c, const struct cmd_spec *spec, struct step *s, uint32_t shard)
+{
+    struct worker *w = c->worker;
+    borrow__give_back(w);
+    if (room__must_wait(w, c)) return false;
+    s->asker = (struct for_conn){
+        .id = c->id, .index = c->index, .home = (uint16_t)w->index, .user = c->session.user};
+    s->detach(s);
+    worker_ask(&(struct call){.spec = spec, .conn = c}, shard, arrive, join, s);
+    return true;
+}
+
+bool step_start(struct conn *c, const struct cmd_spec *spec, struct step *s)
+{
+    struct worker *w = c->worker;
+    uint32_t shard = (uint32_t)__builtin_ctzll(s->shards);
+    buf_init(&s->out, MEM_REPLY);
+    s->reply = (struct reply){.out = &s->out, .proto = c->session.proto};
+    if (s->writes && room__behind(w)) {
+        room__stall(w, c, ROOM_LOG);
+        return false;
+    }
+    if (s->pauses || (s->shards & (s->shards - 1)) != 0) return run_paused(c, s);
+    if (shard == w->index ? !sched_is_empty(&w->shard.sched) : !borrow__take(w, shard))
+        return send(c, spec, s, shard);
+    run_in_place(c, s, node.workers[shard]);
+    return true;
+}

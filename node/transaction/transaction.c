@@ -1,0 +1,537 @@
+/* TXN BEGIN, COMMIT and ABORT, and the requests between them. A connection has one request of its transaction under way at a
+ * time, so whichever thread runs that step owns the draft. */
+#include "node/transaction/transaction.h"
+
+#include <stdio.h>
+
+#include "engines/txn/draft.h"
+#include "node/admin/info.h"
+#include "node/cluster/cluster.h"
+#include "node/commands.h"
+#include "node/dispatch/admit.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/forward.h"
+#include "node/dispatch/step.h"
+#include "node/proxy/proxy.h"
+#include "node/pubsub/channels.h"
+#include "node/slots/slots.h"
+#include "node/transaction/rules.h"
+#include "node/workspace/workspace.h"
+
+#define NOT_OPEN "ERR not in a cross-store transaction"
+#define CONFLICT "-TXNCONFLICT"
+
+enum outcome { ABORTED, COMMITTED, CONFLICTED, TIMED_OUT, OUTCOMES };
+
+struct transaction {
+    struct step step; /* first */
+    struct draft draft;
+    struct worker *worker;
+    struct conn *conn; /* NULL: closed while a step was under way */
+    struct request rq; /* of the step */
+    struct buf args;   /* of rq, if the step is detached */
+    bool read_committed, stepping, step_ok;
+    enum outcome outcome; /* if it ended now */
+    uint64_t used_ms, bytes;
+    uint32_t refused;
+    const char *first_refused;
+    struct buf conflict; /* the reply that told of one before the commit */
+};
+
+struct transactions { /* of a worker */
+    struct shard *shard[SHARDS_MAX];
+    uint64_t open, bytes, ended[OUTCOMES];
+};
+
+static struct transactions *all_of(const struct worker *w)
+{
+    return part_state(w, transaction);
+}
+
+static struct transaction *transaction_of(const struct conn *c)
+{
+    return c->part[CONN_PART(transaction)];
+}
+
+/* ---- the end */
+
+static void note_use(struct transaction *t)
+{
+    stat_bump(&all_of(t->worker)->bytes, (uint64_t)t->draft.bytes - t->bytes);
+    t->bytes = (uint64_t)t->draft.bytes;
+    t->used_ms = reactor_mono_ms(&t->worker->shard.reactor);
+}
+
+static void roll_back(struct transaction *t)
+{
+    draft_discard(&t->draft);
+    note_use(t);
+}
+
+static void end(struct transaction *t)
+{
+    struct transactions *all = all_of(t->worker);
+    if (t->conn != NULL) {
+        t->conn->flags &= ~(uint32_t)CONN_TXN;
+        t->conn->part[CONN_PART(transaction)] = NULL;
+        t->conn = NULL;
+    }
+    if (t->stepping) return; /* step_done() comes here again */
+    roll_back(t);
+    stat_bump(&all->open, UINT64_MAX);
+    if (t->outcome != TIMED_OUT) stat_bump(&all->ended[t->outcome], 1);
+    buf_free(&t->conflict);
+    mem_free(MEM_CONN, t, sizeof *t);
+}
+
+void transaction_reset(struct conn *c)
+{
+    if (transaction_of(c) != NULL) end(transaction_of(c));
+}
+
+/* COMMIT comes here only outside of a transaction. */
+static void run_commit(struct call *call)
+{
+    reply_error(call->reply, NOT_OPEN);
+}
+
+static bool is_commit(const struct cmd_spec *spec)
+{
+    return spec != NULL && spec->run_conn == run_commit;
+}
+
+void transaction_refused(struct conn *c, const struct cmd_spec *spec)
+{
+    struct transaction *t = transaction_of(c);
+    if (t == NULL) return;
+    if (is_commit(spec))
+        end(t);
+    else if (t->refused++ == 0)
+        t->first_refused = spec != NULL ? commands_full_name(spec) : "unknown command";
+}
+
+static void refuse(struct conn *c, const struct request *rq, const char *error)
+{
+    transaction_refused(c, rq->spec);
+    dispatch__reply_error(c, error);
+}
+
+/* ---- steps */
+
+static void detach(struct step *s)
+{
+    struct transaction *t = (struct transaction *)s;
+    size_t bytes = t->rq.argc * sizeof(struct bytes);
+    for (uint32_t i = 0; i < t->rq.argc; i++)
+        bytes += t->rq.argv[i].len;
+    struct bytes *argv = buf_room(&t->args, bytes);
+    t->args.len = t->rq.argc * sizeof *argv;
+    for (uint32_t i = 0; i < t->rq.argc; i++) {
+        argv[i] = bytes_view(t->args.data + t->args.len, t->rq.argv[i].len);
+        buf_add_bytes(&t->args, t->rq.argv[i]);
+    }
+    t->rq.argv = argv;
+}
+
+static void step_done(struct step *s)
+{
+    struct transaction *t = (struct transaction *)s;
+    t->stepping = false;
+    buf_free(&t->args);
+    note_use(t);
+    if (t->conn == NULL || is_commit(t->rq.spec))
+        end(t);
+    else if (!t->step_ok)
+        transaction_refused(t->conn, t->rq.spec);
+}
+
+/* t may be gone afterwards. */
+static void start(struct transaction *t, const struct request *rq, struct step step)
+{
+    if (step.shards == 0) step.shards = UINT64_C(1) << t->worker->index;
+    step.detach = detach;
+    step.done = step_done;
+    t->step = step;
+    t->rq = *rq;
+    t->stepping = true;
+    t->step_ok = false;
+    if (!step_start(t->conn, rq->spec, &t->step)) t->stepping = false;
+}
+
+static void note_conflict(struct transaction *t, const struct reply *reply)
+{
+    const struct buf *wire = reply->out;
+    if (wire->len < sizeof CONFLICT || memcmp(wire->data, CONFLICT, sizeof CONFLICT - 1) != 0)
+        return;
+    t->outcome = CONFLICTED;
+    buf_add(&t->conflict, wire->data + 1, wire->len - 3);
+    buf_add(&t->conflict, "", 1);
+}
+
+static void command_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct transaction *t = (struct transaction *)s;
+    (void)w;
+    t->step_ok = draft_run(&t->draft, s->shards, &t->rq, reply);
+    if (!t->step_ok && t->refused == 0) note_conflict(t, reply);
+}
+
+static void message_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct transaction *t = (struct transaction *)s;
+    (void)w;
+    t->step_ok = draft_keep_message(&t->draft, &t->rq, reply);
+}
+
+static void listing_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct transaction *t = (struct transaction *)s;
+    struct buf wire = {.tag = MEM_REPLY};
+    multi_run_spread(&w->cross, &t->rq, &(struct reply){.out = &wire, .proto = reply->proto});
+    reply->errored = wire.data[0] == '-';
+    if (reply->errored)
+        reply_raw(reply, buf_bytes(&wire));
+    else
+        draft_list_keys(&t->draft, &t->rq, buf_bytes(&wire), reply);
+    buf_free(&wire);
+    t->step_ok = true;
+}
+
+/* ---- COMMIT */
+
+static void publish(void *shard, const struct request *rq)
+{
+    struct buf none = {.tag = MEM_REPLY};
+    (void)channel_run_in_script(shard, rq, &(struct reply){.out = &none, .muted = true});
+}
+
+/* Each command was checked by itself, against committed data. False: the refusal was replied. */
+static bool fits_quota(const struct draft *d, struct reply *reply)
+{
+    int64_t keys, bytes;
+    if (d->scope.len == 0 || d->written == 0 || !(d->flags & CMD_DENYOOM)) return true;
+    draft_growth(d, &keys, &bytes);
+    return workspace_has_room(d->shard[__builtin_ctzll(d->written)], scope_bytes(&d->scope), keys,
+                              bytes, reply);
+}
+
+static void commit_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct transaction *t = (struct transaction *)s;
+    struct draft *d = &t->draft;
+    uint64_t began = clock_ticks();
+    if (fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
+        /* From a shard that has logged: messages wait for its log as the reply does. */
+        draft_each_message(d, publish,
+                           d->shard[__builtin_ctzll(s->writes ? d->written : s->shards)]);
+        t->outcome = COMMITTED;
+        reply_ok(reply);
+    } else {
+        note_conflict(t, reply);
+        stat_bump(&w->shard.cmd_stats[t->rq.spec->id].failed, 1);
+    }
+    draft_discard(d);
+    for (uint64_t left = s->shards; left != 0; left &= left - 1)
+        draft_collect(d->shard[__builtin_ctzll(left)]);
+    uint64_t spent = clock_ticks() - began;
+    stat_bump(&w->shard.stats.commands, 1);
+    shard_count_call(&w->shard.cmd_stats[t->rq.spec->id], spent, clock_ticks_to_ns(spent));
+}
+
+/* Keys of a slot that CLUSTER SETSLOT has marked may be on either node. False: the commit was refused. */
+static bool is_served_here(void *arg, uint16_t slot)
+{
+    struct transaction *t = arg;
+    struct conn *c = t->conn;
+    const struct worker *w = t->worker;
+    const struct slotmap_group *owner = slotmap_owner(w->map, slot);
+    bool reads_copy = c->session.readonly && t->draft.written == 0 &&
+                      w->map->group_of[slot] == w->map->nodes[w->map_me].group;
+    if (owner != NULL && (owner->primary == w->map_me || reads_copy) &&
+        !slots_is_migrating(w, slot))
+        return true;
+    char error[160];
+    (void)snprintf(error, sizeof error,
+                   "TXNCONFLICT slot %u is moving, or has moved to another node. Nothing was "
+                   "committed: retry the transaction",
+                   slot);
+    t->outcome = CONFLICTED;
+    end(t);
+    dispatch__reply_error(c, error);
+    return false;
+}
+
+static bool admit(struct conn *c, struct request *rq)
+{
+    struct worker *w = c->worker;
+    if (admit__request(w, c, rq)) return transaction_of(c) != NULL;
+    if (c->skip_batch != w->batch_id) transaction_refused(c, rq->spec); /* else it comes again */
+    return false;
+}
+
+/* Roles, pauses, leases and frozen slots see a commit as a command that reads, or writes, keys that it does not name. */
+static bool admit_commit(struct conn *c, const struct request *rq, const struct draft *d)
+{
+    struct cmd_spec spec = *rq->spec;
+    struct request as = *rq;
+    if (d->shards != 0) spec.flags = d->written != 0 ? CMD_WRITE : CMD_READONLY;
+    as.spec = &spec;
+    bool admitted = admit(c, &as);
+    c->last_spec = rq->spec;
+    return admitted;
+}
+
+static void commit(struct transaction *t, const struct request *rq)
+{
+    struct draft *d = &t->draft;
+    char error[512];
+    if (t->refused > 0) {
+        if (t->outcome == CONFLICTED)
+            (void)snprintf(error, sizeof error, "%s", (const char *)t->conflict.data);
+        else
+            (void)snprintf(error, sizeof error,
+                           "EXECABORT TXN.COMMIT discarded because of previous errors: %u "
+                           "operation(s) rejected inside the transaction (first: %s) -- rolled "
+                           "back and NOT committed",
+                           t->refused, t->first_refused);
+        refuse(t->conn, rq, error);
+        return;
+    }
+    if (t->worker->map != NULL && !draft_each_slot(d, is_served_here, t)) return;
+    if (admit_commit(t->conn, rq, d))
+        start(t, rq,
+              (struct step){.run = commit_step, .shards = d->shards, .writes = d->written != 0});
+}
+
+/* ---- other requests */
+
+/* Before the read, so that no change falls between the two. False: refused. */
+static bool watch(struct transaction *t, const struct request *rq)
+{
+    struct predicate p = predicate_of(&t->draft, rq);
+    if (t->read_committed || draft_watches(&t->draft, &p)) return true;
+    if (p.kind != PREDICATE_NAMES && proxy_searches_other_nodes(t->worker)) {
+        refuse(t->conn, rq,
+               "CROSSSLOT a search reads other nodes, which a transaction cannot validate. Use "
+               "TXN BEGIN READCOMMITTED");
+        return false;
+    }
+    if (!barrier_begin(t->worker)) {
+        refuse(t->conn, rq, STOPS_ERROR);
+        return false;
+    }
+    draft_watch(&t->draft, &p);
+    barrier_end();
+    return true;
+}
+
+static bool run_admitted(struct transaction *t, struct request *rq, enum txn_rule rule)
+{
+    struct step step = {.run = message_step};
+    rq->key.db = t->conn->session.db;
+    rq->access = t->conn->session.access;
+    if (rule == RULE_KEYS) {
+        step = (struct step){.run = command_step, .shards = dispatch__shards_of(t->worker, rq)};
+        step.pauses = rq->spec->spread == SPREAD_SCRIPT; /* one script at a time in a node */
+    } else if (rule != RULE_MESSAGE) {
+        if (!watch(t, rq)) return false;
+        if (rule == RULE_PREDICATE || t->draft.written == 0) return true;
+        step = (struct step){
+            .run = listing_step, .shards = UINT64_MAX >> (64 - node.shards), .pauses = true};
+    }
+    start(t, rq, step);
+    return false;
+}
+
+bool transaction_request(struct conn *c, struct request *rq)
+{
+    struct transaction *t = transaction_of(c);
+    char error[256];
+    if (c->pends_count > 0) {
+        dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
+        return false;
+    }
+    enum txn_rule rule = txn_rule_of(rq);
+    note_use(t);
+    if (t->outcome == TIMED_OUT && (rule != RULE_PLAIN || is_commit(rq->spec))) {
+        refuse(c, rq,
+               "EXECABORT the transaction was rolled back: it was idle for longer than "
+               "txn-idle-timeout. End it, and retry from TXN BEGIN");
+    } else if (is_commit(rq->spec)) {
+        commit(t, rq);
+    } else if (rule == RULE_MULTI) {
+        (void)snprintf(error, sizeof error, "ERR cannot use %s while in TXN block", rq->spec->name);
+        dispatch__reply_error(c, error);
+    } else if (rule == RULE_REFUSED) {
+        (void)snprintf(error, sizeof error,
+                       "ERR this use of '%s' is not allowed inside TXN, and the transaction "
+                       "cannot commit now. Send TXN ABORT, and run the command outside",
+                       commands_full_name(rq->spec));
+        refuse(c, rq, error);
+    } else if (admit(c, rq)) {
+        return rule == RULE_PLAIN || run_admitted(t, rq, rule);
+    }
+    return false;
+}
+
+const char *transaction_refuses_call(const struct conn *c, const struct request *rq)
+{
+    struct arena *arena = &c->worker->args;
+    enum txn_rule rule = txn_rule_of(rq);
+    if (rule == RULE_PLAIN) return NULL;
+    if (rule != RULE_KEYS) return "ERR inside TXN a script may not call this command";
+    struct arena_mark mark = arena_mark(arena);
+    uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
+    bool declared = true;
+    for (uint32_t i = 0, n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); i < n; i++) {
+        struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
+        declared &= draft_is_mounted(&transaction_of(c)->draft, &key);
+    }
+    arena_rewind(arena, mark);
+    return declared ? NULL : "ERR inside TXN a script may use only the keys that it gets in KEYS";
+}
+
+/* ---- BEGIN and ABORT */
+
+static void run_begin(struct call *call)
+{
+    struct conn *c = call_conn(call);
+    uint32_t options = call->argc - (uint32_t)-call->spec->arity;
+    if (options > 1 || (options == 1 && !bytes_is(call->argv[call->argc - 1], "READCOMMITTED"))) {
+        reply_error(call->reply, "ERR syntax error: use TXN BEGIN [READCOMMITTED]");
+    } else if (c->flags & CONN_MULTI) {
+        reply_error(call->reply, "ERR cannot use TXN while in MULTI block");
+    } else if (c->flags & CONN_TXN) {
+        reply_error(call->reply, "ERR already in a cross-store transaction");
+    } else {
+        struct transaction *t = mem_alloc(MEM_CONN, sizeof *t);
+        *t = (struct transaction){.draft.shard = all_of(c->worker)->shard,
+                                  .draft.scope = scope_copy(workspace_scope(c)),
+                                  .worker = c->worker,
+                                  .conn = c,
+                                  .args.tag = MEM_CONN,
+                                  .conflict.tag = MEM_CONN,
+                                  .read_committed = options == 1};
+        c->part[CONN_PART(transaction)] = t;
+        c->flags |= CONN_TXN;
+        note_use(t);
+        stat_bump(&all_of(c->worker)->open, 1);
+        reply_ok(call->reply);
+    }
+}
+
+static void run_abort(struct call *call)
+{
+    if (transaction_of(call_conn(call)) == NULL) {
+        reply_error(call->reply, NOT_OPEN);
+        return;
+    }
+    transaction_reset(call_conn(call));
+    reply_ok(call->reply);
+}
+
+static void run_help(struct call *call)
+{
+    static const char *const lines[] = {
+        "TXN <subcommand> [<arg>]. Subcommands are:",
+        "BEGIN [READCOMMITTED]",
+        "    Begin a transaction. With READCOMMITTED, searches and scans cause no conflicts.",
+        "COMMIT",
+        "    Apply all its writes at once, or answer TXNCONFLICT and apply none.",
+        "ABORT",
+        "    Drop its writes.",
+        "HELP",
+        "    Print this help."};
+    reply_array(call->reply, COUNT_OF(lines));
+    for (uint32_t i = 0; i < COUNT_OF(lines); i++)
+        reply_status(call->reply, lines[i]);
+}
+
+// clang-format off
+#define OF_TXN .group = "transactions", .since = "1.0.0"
+#define ROW(more) .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_AT_ONCE | (more), .acl = ACL_TRANSACTION, OF_TXN
+#define ABORT .run_conn = run_abort, ROW(CMD_FAST), .complexity = "O(N), N the number of its keys and writes", .summary = "Ends a transaction and drops its writes.", .syntax = ""
+#define BEGIN .run_conn = run_begin, ROW(CMD_FAST), .complexity = "O(1)", .summary = "Begins a transaction whose commands answer at once and take effect at its commit.", .syntax = "[READCOMMITTED]"
+#define COMMIT .run_conn = run_commit, ROW(0), .complexity = "O(N), N the number of its keys and writes", .summary = "Applies all writes of a transaction, unless something that it used has changed.", .syntax = ""
+static const struct cmd_spec subs[] = {
+    {.name = "ABORT", .arity = 2, ABORT},
+    {.name = "BEGIN", .arity = -2, BEGIN},
+    {.name = "COMMIT", .arity = 2, COMMIT},
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, OF_TXN, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+};
+static const struct cmd_spec rows[] = {
+    {.name = "TXN", .arity = -2, OF_TXN, .complexity = "Depends on subcommand.", .summary = "A container for commands about interactive transactions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+    {.name = "TXN.ABORT", .arity = 1, ABORT},
+    {.name = "TXN.BEGIN", .arity = -1, BEGIN},
+    {.name = "TXN.COMMIT", .arity = 1, COMMIT},
+};
+// clang-format on
+
+const struct cmd_table transaction_cmds = {.rows = rows, .count = COUNT_OF(rows)};
+
+/* ---- the part */
+
+void transactions_info(struct info_writer *w, const struct info_sums *t)
+{
+    struct transactions sum = {.open = 0};
+    (void)t;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct transactions *all = all_of(node.workers[i]);
+        sum.open += stat_get(&all->open);
+        sum.bytes += stat_get(&all->bytes);
+        for (uint32_t k = 0; k < OUTCOMES; k++)
+            sum.ended[k] += stat_get(&all->ended[k]);
+    }
+    info_u64(w, "txn_open", sum.open);
+    info_u64(w, "txn_used_memory", sum.bytes);
+    info_u64(w, "txn_commits", sum.ended[COMMITTED]);
+    info_u64(w, "txn_conflicts", sum.ended[CONFLICTED]);
+    info_u64(w, "txn_aborts", sum.ended[ABORTED]);
+    info_u64(w, "txn_timeouts", sum.ended[TIMED_OUT]);
+}
+
+/* The connection stays in its transaction: else the rest of its writes would take effect one by one. */
+static void time_out(struct conn *c, void *ctx)
+{
+    struct transaction *t = transaction_of(c);
+    (void)ctx;
+    if (t == NULL || t->stepping || t->outcome == TIMED_OUT) return;
+    if (c->flags & (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_PAUSE)) note_use(t);
+    uint64_t idle_ms = reactor_mono_ms(&t->worker->shard.reactor) - t->used_ms;
+    if (idle_ms <= (uint64_t)txn_settings.idle_s * 1000) return;
+    roll_back(t);
+    t->outcome = TIMED_OUT;
+    stat_bump(&all_of(t->worker)->ended[TIMED_OUT], 1);
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (all_of(w)->open > 0 && txn_settings.idle_s > 0) worker_each_conn(w, time_out, NULL);
+    draft_collect(&w->shard);
+}
+
+static bool open_part(struct worker *w)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        all_of(w)->shard[i] = &node.workers[i]->shard;
+    return true;
+}
+
+static void close_part(struct worker *w)
+{
+    draft_collect(&w->shard);
+}
+
+static size_t conn_bytes(const struct conn *c)
+{
+    const struct transaction *t = transaction_of(c);
+    return t == NULL ? 0 : sizeof *t + t->bytes;
+}
+
+const struct worker_part transaction_part = {.state_bytes = sizeof(struct transactions),
+                                             .open = open_part,
+                                             .cron = cron,
+                                             .conn_closed = transaction_reset,
+                                             .conn_bytes = conn_bytes,
+                                             .close = close_part};

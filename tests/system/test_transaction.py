@@ -1,0 +1,344 @@
+"""TXN BEGIN, COMMIT and ABORT: isolation, conflicts, large values, limits, roles and slots."""
+import contextlib
+import random
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.groups import hand_over, in_sync, serving
+from moonlib.pair import DEBUG
+from moonlib.psync import catch_up, follow, info
+from moonlib.resp import ReplyError, encode, parse, to_python
+from moonlib.server import ROOT, start_moon
+from moonlib.setups import FULL
+from moonlib.slots import key_on
+from moonlib.together import until
+
+BEGIN, COMMIT, ABORT = ("TXN", "BEGIN"), ("TXN", "COMMIT"), ("TXN", "ABORT")
+KEYS = [key_on(shard, 3) for shard in range(3)]
+
+
+@pytest.fixture(name="node")
+def fixture_node(nodes):
+    return nodes.get(3, "epoll")
+
+
+@pytest.fixture(name="a")
+def fixture_a(node):
+    with node.client(timeout=60) as client:
+        yield client
+
+
+@pytest.fixture(name="b")
+def fixture_b(node):
+    with node.client(timeout=60) as client:
+        yield client
+
+
+def run(client, *commands):
+    """None may fail. A command may be a line."""
+    replies = client.pipeline([shlex.split(c) if isinstance(c, str) else c for c in commands])
+    assert not [reply for reply in replies if isinstance(reply, ReplyError)]
+    return replies
+
+
+def fails(client, command, words):
+    with pytest.raises(ReplyError, match=words):
+        client.call(*(shlex.split(command) if isinstance(command, str) else command))
+
+
+def digest(client):
+    return client.call("DEBUG", "DIGEST")
+
+
+@contextlib.contextmanager
+def setting(client, name, value):
+    before = client.call("CONFIG", "GET", name)[1]
+    client.call("CONFIG", "SET", name, value)
+    try:
+        yield
+    finally:
+        client.call("CONFIG", "SET", name, before)
+
+
+def shown(reply):
+    if isinstance(reply, list):
+        return " ".join(map(shown, reply))
+    return reply.decode() if isinstance(reply, bytes) else str(reply)
+
+
+def test_the_example_of_the_manual(a, b):
+    steps = re.findall(r"^([AB])> (.*)\n(.*)", Path(ROOT, "docs", "transactions.md").read_text(), re.M)
+    assert len(steps) > 10
+    for who, line, wanted in steps:
+        assert shown({"A": a, "B": b}[who].pipeline([shlex.split(line)])[0]) == wanted, line
+
+
+def test_begin_and_end(a):
+    for line in "TXN COMMIT", "txn.abort":
+        fails(a, line, "not in a cross-store transaction")
+    fails(a, "TXN BEGIN SOON", "syntax")
+    a.call("MULTI")
+    fails(a, BEGIN, "cannot use TXN while in MULTI")
+    run(a, "DISCARD", "txn.begin readcommitted", "SET k 1", "SELECT 2", "HSET k f 2", "HELLO 3")
+    fails(a, BEGIN, "already in")
+    fails(a, "MULTI", "cannot use MULTI while in TXN")
+    fails(a, "EXEC", "without MULTI")
+    fails(a, "GET k", "WRONGTYPE")
+    assert run(a, "HGETALL k", "TXN.COMMIT", "HGET k f", "SELECT 0", "GET k") == [{b"f": b"2"}, b"OK", b"2", b"OK", b"1"]
+
+
+@pytest.mark.parametrize("ending", ["TXN ABORT", "RESET", "QUIT"])
+def test_without_a_commit_nothing_is_left(a, b, ending):
+    b.pipeline([shlex.split("FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")])
+    fill(b, "", 600)
+    search = ["FT.SEARCH docs new", "FT.SEARCH docs '*=>[KNN 1 @v $v]' PARAMS 2 v abcd DIALECT 2"]
+    before, rng = digest(b), random.Random(1)
+    run(a, BEGIN, "HSET doc:1 t new v abcd", *search, *(small_command(rng, "", i) for i in range(200)))
+    assert digest(b) == before and int(info(b, "txn")["txn_used_memory"]) > 0
+    run(a, ending)
+    until(lambda: info(b, "txn")["txn_open"] == info(b, "txn")["txn_used_memory"] == "0")
+    assert digest(b) == before and run(b, *search) == [[0], [0]]
+
+
+def test_a_refused_command_or_a_failed_write_stops_the_commit(a):
+    for line in ["FLUSHALL", "SWAPDB 0 1", "BLPOP l 0", "XREAD BLOCK 0 STREAMS s $", "SUBSCRIBE c", "CONFIG SET maxmemory 1", "MOVE k 1",
+                 "COPY k j DB 1", "SORT l BY w*", "FT.CREATE i SCHEMA t TEXT", "NOSUCH", "GET", "TXN SO", "LPUSH k 1", "VADD v VALUES 2 1 e",
+                 "GRAPH.QUERY g 'CREATE ({a: 1 / 0})'", "EVAL 'redis.call(\"SET\", \"other\", 1)' 0", "EVAL 'redis.call(\"FLUSHALL\")' 0"]:
+        replies = a.pipeline([BEGIN, ("SET", "k", 1), shlex.split(line), ("SET", "j", 1), COMMIT, ("DBSIZE",)])
+        assert isinstance(replies[2], ReplyError) and str(replies[4]).startswith("EXECABORT") and replies[5] == 0, line
+
+
+CONFLICTS = [  # what the transaction does; what may happen meanwhile; what may not; what is named
+    ("GET s", "SET other 1", "SET s 1", "key 's'"),
+    ("SET s 2", "GET s", "DEL s", "key 's'"),
+    ("EXISTS none", "DEL none", "SET none 1", "key 'none'"),
+    ("GET s", "SWAPDB 1 2", "SWAPDB 0 1", "key"),
+    ("GET s", "COPY s s DB 1", "FLUSHDB", "key"),
+    ("XREADGROUP GROUP g a STREAMS x >", "XLEN x", "XREADGROUP GROUP g b STREAMS x >", "key 'x'"),
+    ("GRAPH.QUERY g 'MATCH (n) RETURN n'", "GRAPH.QUERY g 'MATCH (n) RETURN n'", "GRAPH.ADDNODE g L", "key 'g'"),
+    ("KEYS s*", "MSET s 5 other 1", "SET s2 1", "key 's2'"),
+    ("SCAN 0 MATCH s*", "SET other 1", "DEL s", "key 's'"),
+    ("DBSIZE", "SET s 5", "SET s2 1", "key 's2'"),
+    ("FT.SEARCH notes word", "HSET other t word", "HSET note:1 t word", "index 'notes'"),
+    ("FT.AGGREGATE notes *", "SET s 5", "FT.DROPINDEX notes", "index 'notes'"),
+]
+
+
+@pytest.mark.parametrize("use, harmless, harmful, named", CONFLICTS)
+def test_conflicts(a, b, use, harmless, harmful, named):
+    is_predicate = use.startswith(("KEYS", "SCAN", "DBSIZE", "FT."))
+    for begin, meanwhile, commits in (BEGIN, harmless, True), (BEGIN, harmful, False), ("TXN BEGIN READCOMMITTED", harmful, is_predicate):
+        run(b, "FLUSHALL", "SET s 1", "XADD x * f v", "XGROUP CREATE x g 0", "GRAPH.ADDNODE g L")
+        b.pipeline([shlex.split("FT.CREATE notes PREFIX 1 note: SCHEMA t TEXT")])
+        run(a, begin, use)
+        run(b, meanwhile)
+        run(a, *(("SET", key, 1) for key in KEYS))
+        assert shown(a.pipeline([COMMIT])).startswith("OK" if commits else "TXNCONFLICT " + named)
+        assert b.call("EXISTS", *KEYS) == 3 * commits
+
+
+def test_listings_show_own_writes(a):
+    run(a, "MSET old 1 gone 1 changed 1", BEGIN, "DEL gone", "SET changed 2", "HSET new f 1", "SET newer 1")
+    size, keys, (_, hashes) = run(a, "DBSIZE", "KEYS *", "SCAN 0 COUNT 100000 TYPE hash")
+    assert (size, sorted(keys), hashes) == (4, [b"changed", b"new", b"newer", b"old"], [b"new"])
+    fails(a, "SCAN x", "cursor")
+    run(a, COMMIT)
+
+
+def test_chance_and_time_are_committed_as_they_were_answered(a):
+    run(a, ("SADD", "s", *range(100)), BEGIN, "SPOP s 50", "XADD x * f v", "SET t 1 EX 1000",
+        "GRAPH.QUERY g 'CREATE ({r: rand(), t: timestamp()})'",
+        ("EVAL", "for _, k in ipairs(KEYS) do redis.call('SET', k, redis.call('TIME')[2]) end", 3, *KEYS))
+    reads = ["SORT_RO s", "XRANGE x - +", "PEXPIRETIME t", "GRAPH.GETNODE g 0", ("MGET", *KEYS)]
+    assert run(a, *reads, COMMIT)[:-1] == run(a, *reads)
+
+
+def test_expiry(a, b):
+    b.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    for ms in (50 << i for i in range(10)):
+        replies = run(a, ("SET", "lock", 1, "PX", ms), BEGIN, "PEXPIRETIME lock", "SET guarded 1")
+        if replies[2] > 0:
+            break
+        run(a, ABORT)
+    until(lambda: int((now := b.call("TIME"))[0]) * 1000 + int(now[1]) // 1000 > replies[2])
+    fails(a, COMMIT, "TXNCONFLICT key 'lock' has expired")
+    run(b, "CLIENT PAUSE 600000 WRITE")  # the expired value stays stored
+    assert run(a, BEGIN, "GET lock")[1] is None
+    run(b, "CLIENT UNPAUSE")
+    assert run(a, "RPUSH lock x", COMMIT, "LRANGE lock 0 -1", "TTL lock") == [1, b"OK", [b"x"], -1]
+    b.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+
+
+def test_others_hear_of_it_at_the_commit(node, a, b):
+    with node.client(timeout=60) as listener, setting(b, "notify-keyspace-events", "Kg"), node.client(timeout=60) as waiter:
+        listener.call("PSUBSCRIBE", "*")
+        waiter.send(encode(["BLPOP", "jobs", 0]))
+        run(a, BEGIN, "PUBLISH c dropped", "SET x 1", "DEL x", "RPUSH jobs dropped", ABORT)
+        run(a, BEGIN, "PUBLISH c sent", "SET x 1", "RENAME x y", "RPUSH jobs 1 2", COMMIT)
+        assert {to_python(parse(listener.read_raw()))[3] for _ in range(3)} == {b"sent", b"rename_from", b"rename_to"}
+        assert to_python(parse(waiter.read_raw())) == [b"jobs", b"1"]
+
+
+# ---- large values
+
+def fill(client, p, n):
+    names = [f"element-{i:024}" for i in range(n)]
+    pairs = [word for i, name in enumerate(names) for word in (name, i)]
+    run(client, ("HSET", p + "h", *pairs), ("HPEXPIREAT", p + "h", 4102444800000, "FIELDS", 1, names[0]), ("ZADD", p + "z", *pairs[::-1]),
+        ("SADD", p + "s", *names), ("RPUSH", p + "l", *names), ("SET", p + "t", "".join(names)),
+        *(("XADD", p + "x", f"1-{i}", "f", name * 30) for i, name in enumerate(names[:n // 30])),
+        *(("VADD", p + "v", "VALUES", 2, i, 1, name, "SETATTR", f'"{name * 30}"') for i, name in enumerate(names[:n // 30])),
+        ("GRAPH.QUERY", p + "g", f"UNWIND range(1, {n}) AS i CREATE (:N {{i: i}})"), ("GRAPH.QUERY", p + "g", "CREATE INDEX FOR (n:N) ON (n.i)"))
+
+
+def small_command(rng, p, serial):
+    """One that needs no whole copy."""
+    i = rng.randint(-3, 6)
+    e, key = f"element-{i:024}", p + rng.choice("hzsltxvg")
+    return rng.choice([
+        f"HSET {p}h {e} {serial}", f"HDEL {p}h {e}", f"HINCRBY {p}h {e} 2", f"HINCRBYFLOAT {p}h {e} 1", f"HSETNX {p}h {e} 1", f"HLEN {p}h",
+        f"SADD {p}s {e}", f"SREM {p}s {e}", f"SMOVE {p}s {p}s2 {e}", f"SCARD {p}s", f"SISMEMBER {p}s {e}",
+        f"ZADD {p}z GT CH 3 {e}", f"ZINCRBY {p}z 2 {e}", f"ZREM {p}z {e}", f"ZCARD {p}z",
+        f"LPUSH {p}l {serial}", f"RPUSH {p}l {serial}", f"LPOP {p}l 3", f"RPOP {p}l", f"RPOPLPUSH {p}l {p}l",
+        f"XADD {p}x 1-* f {serial}", f"XLEN {p}x", f"VADD {p}v VALUES 2 {serial} 1 {e}", f"VREM {p}v {e}", f"VCARD {p}v", f"VGETATTR {p}v {e}",
+        f"GRAPH.QUERY {p}g 'MERGE (n:N {{i: {i}}}) SET n.s = {serial} CREATE (n)-[:R]->(m) RETURN id(m)'",
+        f"GRAPH.QUERY {p}g 'MATCH (n:N {{i: {i}}}) DETACH DELETE n'", f"GRAPH.QUERY {p}g 'MATCH (n:N {{i: {i}}})--(m) RETURN n, count(m)'",
+        f"EXPIREAT {key} {4102444800 + serial}", f"PERSIST {key}", f"TYPE {key}"])
+
+
+def any_command(rng, p, serial):
+    if rng.random() < 0.9:
+        return small_command(rng, p, serial)
+    key = p + rng.choice("hzsltxvg")
+    return rng.choice([f"ZRANGE {p}z 0 5", f"LPOP {p}l 70", f"XREVRANGE {p}x + - COUNT 3", f"APPEND {p}t x", f"SET {p}t 1 GET",
+                       f"VRANGE {p}v - + 5", f"DEL {key}", f"COPY {key} {p}copy REPLACE", f"XADD {p}x MAXLEN 15 1-* f v",
+                       f"SREM {p}s " + " ".join(f"element-{i:024}" for i in range(-3, 600))])
+
+
+@pytest.mark.parametrize("seed", range(60 if FULL else 3))
+def test_large_values_behave_as_outside(a, b, seed):
+    def replies(p, draw, count):
+        rng = random.Random(seed)
+        lines = [draw(rng, p, serial) for serial in range(count)]
+        return [reply[:-1] if line.startswith("GRAPH") else reply for line, reply in zip(lines, run(a, *lines), strict=True)]
+
+    fill(b, "in:", 600)
+    fill(b, "out:", 600)
+    for draw in small_command, any_command:
+        run(a, BEGIN)
+        inside = replies("in:", draw, 200)
+        run(a, COMMIT)
+        assert inside == replies("out:", draw, 200)
+        for key in [*"hzsltxvg", "s2", "copy"]:
+            assert len(set(a.call("DEBUG", "DIGEST-VALUE", "in:" + key, "out:" + key))) == 1, key
+
+
+def test_small_writes_do_not_copy_large_values(a, b):
+    fill(b, "", 4000)
+    rng = random.Random(1)
+    with setting(b, "txn-max-bytes", 60000):
+        assert all(b.call("MEMORY", "USAGE", key) > 60000 for key in "hzsltxvg")
+        for serial in range(150):
+            run(a, BEGIN, "STRLEN t", small_command(rng, "", serial), COMMIT)
+        run(a, BEGIN, "HSET h f 1")
+        fails(a, "HGETALL h", "raise txn-max-bytes")
+        fails(a, COMMIT, "EXECABORT")
+    run(a, BEGIN, "GRAPH.ADDNODE g L")
+    run(b, "DEL g")
+    for command in "GRAPH.GETNODE g 1", COMMIT:
+        fails(a, command, "TXNCONFLICT key 'g'")
+
+
+@pytest.mark.parametrize("size", [1, 600])
+def test_indexes_of_a_graph_show_own_writes_only_to_the_writer(a, b, size):
+    search = ("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('N', 'new') YIELD node RETURN node.t")
+    run(b, f"GRAPH.QUERY g 'UNWIND range(1, {size}) AS i CREATE (:N {{t: \"old\"}})'", "GRAPH.QUERY g 'CREATE FULLTEXT INDEX FOR (n:N) ON (n.t)'")
+    for ending, found in (ABORT, []), (COMMIT, [[b"new"]]):
+        run(a, BEGIN, "GRAPH.QUERY g 'CREATE (:N {t: \"new\"})'")
+        fails(b, "GRAPH.QUERY g 'CREATE ({a: 1 / 0})'", "zero")  # its rollback starts the upkeep of the index
+        assert [client.call(*search)[1] for client in (b, a, b)] == [[], [[b"new"]], []]
+        assert run(a, ending, search)[1][1] == found
+
+
+# ---- limits, rights, roles
+
+def test_limits(a, b):
+    with setting(b, "txn-max-keys", 2):
+        run(a, BEGIN, "MSET a 1 b 2", "GET a")
+        fails(a, "GET c", "raise txn-max-keys")
+        fails(a, COMMIT, "EXECABORT")
+    run(a, BEGIN, "SET a 1")
+    with setting(b, "maxmemory", 1):
+        fails(a, COMMIT, "OOM")
+    run(a, BEGIN, "SET a 1")
+    with setting(b, "txn-idle-timeout", 1):
+        until(lambda: info(b, "txn")["txn_timeouts"] == "1", pause=0.05)
+    for command in "SET b 1", COMMIT:
+        fails(a, command, "txn-idle-timeout")
+    assert a.call("DBSIZE") == 0
+
+
+def test_rights(a):
+    run(a, "ACL SETUSER clerk on nopass ~own:* +set +@transaction", "AUTH clerk x", BEGIN, "SET own:1 1", COMMIT, BEGIN)
+    fails(a, "SET foreign 1", "NOPERM")
+    fails(a, COMMIT, "EXECABORT")
+
+
+def test_in_a_workspace(node, a, b):
+    workspace = b.call("WS", "CREATE", "shop")
+    with node.client(timeout=60) as neighbour:
+        run(neighbour, ("WS", "AUTH", workspace), "SET old 1")
+        run(a, ("WS", "AUTH", workspace), BEGIN, "DEL old", "EVAL 'redis.call(\"SET\", KEYS[1], 1)' 1 new")
+        assert run(a, "KEYS *", "DBSIZE") == [[b"new"], 1]
+        run(b, "SET outside 1")
+        run(a, COMMIT, BEGIN, "DBSIZE")
+        run(neighbour, "SET inside 1")
+        fails(a, COMMIT, "TXNCONFLICT key 'inside'")
+    run(b, ("WS", "QUOTA", workspace, "KEYS", 3))
+    run(a, BEGIN, "SET x 1", "SET y 1")
+    fails(a, COMMIT, "quota")
+    run(b, ("WS", "DROP", workspace))
+
+
+def test_a_replica_gets_commits_and_makes_none(node, a):
+    with start_moon(shards=2, args=DEBUG) as other:
+        admin, client = other.client(timeout=60), other.client(timeout=60)
+        run(client, BEGIN, "SET late 1")
+        follow(admin, node.port)
+        fails(client, COMMIT, "READONLY")
+        rng = random.Random(2)
+        for serial in range(30):
+            run(a, BEGIN, *(("INCR", key) for key in KEYS), *(small_command(rng, "", serial) for _ in range(5)), COMMIT)
+            assert len(set(run(client, "MULTI", *(("GET", key) for key in KEYS), "EXEC")[-1])) == 1
+        catch_up(a, admin)
+        assert digest(admin) == digest(a) and run(client, BEGIN, ("GET", KEYS[0]), COMMIT)[1] == b"30"
+
+
+def test_slots_that_move_or_are_elsewhere():
+    with start_cluster(primaries=2, shards=2, args=["--cluster-mode", "proxy", "--cluster-lease-time", 10000]) as cluster:
+        source, target = cluster.primaries
+        c = source.client()
+        run(c, BEGIN, "SET {06S} 1", "SET b 1", COMMIT, BEGIN)  # slots 0 and 3300
+        fails(c, "SET a 1", "MOVED")
+        fails(c, "FT.SEARCH i *", "READCOMMITTED")
+        run(c, ABORT, BEGIN, "SET {06S}new 1", "SET b 2")
+        source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
+        soon(lambda: b"success" in source.call("CLUSTER", "GETSLOTMIGRATIONS")[0])
+        fails(c, COMMIT, "TXNCONFLICT slot 0")
+        assert c.call("MGET", "a", "b", "{06S}", "{06S}new") == [None, b"1", b"1", None]
+
+
+@pytest.mark.full
+def test_a_primary_that_hands_over_commits_nothing():
+    with start_cluster(primaries=1, replicas=2, shards=2) as cluster:
+        primary, replica, _ = in_sync(cluster.nodes)
+        c = primary.client()
+        run(c, BEGIN, "SET a 1", "SET b 1", COMMIT, BEGIN, "SET a 2")
+        hand_over(replica)
+        soon(lambda: serving(cluster.nodes) is replica)
+        fails(c, COMMIT, "TXNCONFLICT|READONLY")
+        assert replica.call("GET", "a") == replica.call("GET", "b") == b"1"
