@@ -3,6 +3,7 @@ import random
 
 import pytest
 
+from moonlib.setups import crossing
 from pair import Pair
 from stage import Stage
 
@@ -155,8 +156,7 @@ SCRIPTS = {
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
-@pytest.mark.parametrize("resp", [2, 3], ids=["resp2", "resp3"])
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards, resp", crossing(SHARDS, (2, 3)))
 def test_scripts(oracle, moons, shards, resp, name):
     both(oracle, moons.get(shards), 4, resp, SCRIPTS[name])
 
@@ -216,9 +216,7 @@ class Play:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("resp", [2, 3], ids=["resp2", "resp3"])
-@pytest.mark.parametrize("io", [None, "epoll"], ids=["chosen", "epoll"])
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards, io, resp", crossing(SHARDS, (None, "epoll"), (2, 3)))
 def test_drawn(oracle, moons, full, shards, io, resp):
     clients, steps, plays = 4, 60, 60 if full else 5
     for n in range(plays):

@@ -31,7 +31,7 @@ MOVABLE_KEYS = b"movablekeys"
 
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("family", ["all", *(name for name, drawn in generators.FAMILIES.items() if not set(drawn) <= set(COMING))])
-@pytest.mark.parametrize("shards, io, resp", usually((1, None, 2), (1, "epoll", 3), (2, None, 3), (4, "epoll", 2), (4, None, 3),
+@pytest.mark.parametrize("shards, io, resp", usually((1, None, 2), (2, None, 3), (4, "epoll", 2),
                                                      of=list(itertools.product((1, 2, 4), (None, "epoll"), (2, 3)))))
 def test_same_replies(oracle, moons, full, shards, io, resp, family):
     names = list(generators.GENERATORS if family == "all" else generators.FAMILIES[family])

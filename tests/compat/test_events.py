@@ -5,6 +5,7 @@ import pytest
 import families
 import generators
 from moonlib.resp import Disconnected, encode, parse
+from moonlib.setups import usually
 
 LENGTH = 400
 MARK = b"is that all?"
@@ -45,7 +46,7 @@ def hear_both(ears, command, index):
         pytest.fail(f"command {index} {command}: {error}", pytrace=False)
 
 
-@pytest.mark.parametrize("shards", (1, 2, 4))
+@pytest.mark.parametrize("shards", usually(1, 4, of=(1, 2, 4)))
 @pytest.mark.parametrize("family", list(generators.FAMILIES))
 def test_same_events(family, shards, oracle, moons):
     moon = moons.get(shards)

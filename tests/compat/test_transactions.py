@@ -10,6 +10,7 @@ import compare
 import families
 import generators
 from moonlib.resp import reply_end
+from moonlib.setups import crossing
 from pair import Pair, name_of
 from test_differential import SEED
 
@@ -62,9 +63,7 @@ class Both:
 
 
 @pytest.mark.timeout(200)
-@pytest.mark.parametrize("resp", [2, 3], ids=["resp2", "resp3"])
-@pytest.mark.parametrize("io", [None, "epoll"], ids=["chosen", "epoll"])
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards, io, resp", crossing(SHARDS, (None, "epoll"), (2, 3)))
 def test_drawn_transactions(oracle, moons, full, shards, io, resp):
     rng = random.Random(f"{SEED} multi {io} {resp} {shards}")
     blocks = BLOCKS * (10 if full else 1)

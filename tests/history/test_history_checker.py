@@ -8,6 +8,7 @@ import fake
 import linear
 import model
 from campaign import judge
+from moonlib.setups import FULL
 from workload import EVERYTHING, make_groups
 
 SEEDS_MAX = 40
@@ -98,7 +99,7 @@ def small_history(rng, group, seed):
 def test_the_search_finds_what_trying_every_order_finds(kind):
     rng, seen = random.Random(1), set()
     group = next(group for group in make_groups(EVERYTHING) if group.kind == kind)
-    for seed in range(120):
+    for seed in range(120 if FULL else 40):
         ops, final = small_history(rng, group, seed)
         right = by_all_orders(group.keys, ops, final)
         found = linear.Search(group.keys, {}, ops, final).run().ok

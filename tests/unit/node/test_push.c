@@ -24,6 +24,7 @@
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
+#include "tests/lib/draws.h"
 
 /* ---- what main.c has */
 
@@ -286,10 +287,11 @@ static void test_pushes_wait_for_the_log(void **state)
 static void test_pushes_lie_between_replies(void **state)
 {
     (void)state;
-    enum { ROUNDS = 200, PIPELINE = 50 };
+    enum { PIPELINE = 50 };
+    const uint32_t rounds = draws_of(200);
     struct client both = open_listener(3);
     uint32_t pushes = 0;
-    for (uint32_t round = 0; round < ROUNDS; round++) {
+    for (uint32_t round = 0; round < rounds; round++) {
         struct buf text;
         buf_init(&text, MEM_TEST);
         for (uint32_t i = 0; i < PIPELINE; i++)
@@ -318,7 +320,7 @@ static void test_pushes_lie_between_replies(void **state)
             i++;
         }
     }
-    assert_true(pushes >= ROUNDS);
+    assert_true(pushes >= rounds);
     close_listener(&both);
 }
 

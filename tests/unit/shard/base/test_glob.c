@@ -12,6 +12,7 @@
 #include "shard/base/attr.h"
 #include "shard/base/limits.h"
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 enum { ELEMENTS_MAX = 32, TEXT_MAX = 24 };
 struct element {
@@ -112,7 +113,7 @@ static void test_random_patterns_match_the_reference(void **state)
     struct rng r;
     rng_seed(&r, 9);
     int matches = 0;
-    for (int i = 0; i < 400000; i++) {
+    for (uint32_t i = 0, draws = draws_of(400000); i < draws; i++) {
         uint8_t pattern[16], text[TEXT_MAX];
         size_t pattern_len = rng_below(&r, 1 + rng_below(&r, sizeof pattern));
         size_t text_len = rng_below(&r, 1 + rng_below(&r, TEXT_MAX));
@@ -128,7 +129,7 @@ static void test_random_patterns_match_the_reference(void **state)
         assert_int_equal(glob_match(p, t, nocase), expected);
         matches += expected;
     }
-    assert_true(matches > 10000); /* else the alphabets test nothing */
+    assert_true((uint32_t)matches > draws_of(10000)); /* else the alphabets test nothing */
 }
 
 static void test_known_cases(void **state)

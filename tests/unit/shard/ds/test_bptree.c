@@ -10,6 +10,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 struct item {
     uint32_t len;
@@ -238,7 +239,7 @@ static void run_model(uint64_t seed, uint64_t scores, uint64_t most, uint32_t fa
 static void test_against_an_array_distinct_scores(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 3; seed++)
+    for (uint64_t seed = 1; seed <= draws_of(3); seed++)
         run_model(seed, 1u << 30, 20000, 0);
 }
 

@@ -9,6 +9,7 @@
 
 #include <cmocka.h>
 
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/journal/jlib.h"
 
 struct follower { /* of one log */
@@ -153,7 +154,7 @@ static void check_all_found(struct test *t)
 static void test_follows_while_it_is_written(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < 16; seed++) {
+    for (uint64_t seed = 0; seed < draws_usual_or_full(8, 16); seed++) {
         struct test t;
         init(&t, seed);
         start(&t, 1 + (uint32_t)(seed % 3), (enum journal_fsync)rng_below(&t.rng, 3));
@@ -228,7 +229,7 @@ static void catch_up(struct test *t, struct reached *r)
 static void test_goes_on_after_restarts(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < 12; seed++) {
+    for (uint64_t seed = 0; seed < draws_usual_or_full(6, 12); seed++) {
         struct test t;
         struct reached r = {0};
         init(&t, seed);

@@ -166,7 +166,7 @@ static void test_every_byte_flipped(void **state)
     assert_true(g.refused > g.cut);
     unload(&g);
     load(&g, "chain");
-    flip_all(&g, step_from(20011));
+    flip_all(&g, step_from(draws_usual_or_full(80021, 20011)));
     print_message("chain: %u refused, %u cut, %u whole\n", g.refused, g.cut, g.whole);
     assert_true(g.refused > 0);
     unload(&g);
@@ -194,7 +194,7 @@ static void test_every_length(void **state)
     assert_true(g.cut > 0);
     unload(&g);
     load(&g, "chain");
-    cut_all(&g, step_from(40009));
+    cut_all(&g, step_from(draws_usual_or_full(160001, 40009)));
     assert_true(g.refused + g.cut > 0);
     unload(&g);
 }

@@ -366,15 +366,15 @@ static void run_seed(uint64_t seed, struct campaign *total)
     mem_free(MEM_TEST, c, sizeof *c);
 }
 
+/* Ends at the first seed that shows a fault. */
 static void run_campaign(struct campaign *total, uint64_t crashes)
 {
     const char *first = getenv("GATES_SEED");
     uint64_t seed = 1, v = 0;
     if (first != NULL && num_parse_u64(bytes_of(first), &v)) seed = v;
-    for (; total->crashes < crashes; seed++) {
+    for (; total->crashes < crashes && total->seed == 0; seed++) {
         run_seed(seed, total);
-        if (total->missing + total->halves + total->revived > 0 && total->seed == 0)
-            total->seed = seed;
+        if (total->missing + total->halves + total->revived > 0) total->seed = seed;
     }
     print_message("%llu crashes, %llu replies left, held %llu times, %llu units dropped\n",
                   (unsigned long long)total->crashes, (unsigned long long)total->replies,

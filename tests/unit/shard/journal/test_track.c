@@ -12,6 +12,7 @@
 #include "shard/base/mem.h"
 #include "shard/base/planted.h"
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 #define LOGS_MAX 5u
 #define PARTS_MAX 400u
@@ -191,7 +192,7 @@ static void run_history(uint64_t seed)
 static void test_random_histories(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < 300; seed++)
+    for (uint64_t seed = 0; seed < draws_usual_or_full(40, 300); seed++)
         run_history(seed);
 }
 
@@ -352,7 +353,7 @@ static void test_policy_that_promises_less(void **state)
 /* ---- threads: every log's owner appends parts of transactions that all draw alike, writes, looks */
 
 #define THREADS 4u
-#define TXS 4000u
+#define TXS draws_of(4000)
 
 struct runner {
     struct journal_track *track;

@@ -392,7 +392,7 @@ static void ask(struct world *w, struct rng *rng)
 static void test_random(void **state)
 {
     (void)state;
-    for (uint32_t seed = 0; seed < draws_of(12); seed++) {
+    for (uint32_t seed = 0; seed < draws_usual_or_full(2, 12); seed++) {
         struct rng rng;
         rng_seed(&rng, seed);
         struct world *w = world_new(1 + seed % SHARDS_MAX);
