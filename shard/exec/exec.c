@@ -553,7 +553,9 @@ __attribute__((noinline)) static void log_tapped(const struct exec *x, struct sh
 {
     struct shard_tap *first = s->taps.first;
     bool precedes = first->precede != NULL && x != NULL;
-    if (precedes) first->precede(first, head, x->now_ms, args, argc);
+    if (precedes)
+        first->precede(first, head, x->replay & REPLAY_COMMIT ? s->run.now_ms : x->now_ms, args,
+                       argc);
     shard__tell_taps(s, head, args, argc);
     if (s->journal != NULL) journal_append(s->journal, head, args, argc);
     if (precedes) shard_tap_group_end(s, first);

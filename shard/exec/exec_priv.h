@@ -10,6 +10,8 @@
 /* Added to every reservation: unit heads, decimal forms of times, the DEL of an expired key found on
  * the way (its name is among the request's bytes, so twice the request is asked for). */
 #define EXEC_RESERVE_SLACK 256
+/* Beside enum exec_replay: the unit is of a TXN that commits now, so history records it at the time of the shard. */
+#define REPLAY_COMMIT 0x80u
 
 /* The open key is past its time: logs DEL, deletes, tells "expired". */
 /* Fields of an open hash whose time has come go, up to `max` of them, the earliest first; and the key, if none is left. The

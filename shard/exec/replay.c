@@ -257,7 +257,7 @@ bool shard_apply_admitted(struct shard *s, struct journal_unit u)
 {
     enum rc rc = s->journal != NULL ? journal_reserve(s->journal, log_bytes(&u)) : RC_OK;
     (void)rc; /* it waits in memory like all that was appended */
-    return run_unit(s, u, REPLAY_UNIT);
+    return run_unit(s, u, REPLAY_UNIT | REPLAY_COMMIT);
 }
 
 static bool load_string(struct exec *x, struct journal_unit_raw *u)

@@ -15,7 +15,7 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import client_of, together, until
 
 BEGIN, COMMIT, ABORT = ("TXN", "BEGIN"), ("TXN", "COMMIT"), ("TXN", "ABORT")
 KEYS = [key_on(shard, 3) for shard in range(3)]
@@ -304,6 +304,36 @@ def test_in_a_workspace(node, a, b):
     run(b, ("WS", "DROP", workspace))
 
 
+def test_a_large_commit_has_one_time_in_history_and_outlasts_a_kill(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path), appendonly="yes", args=DEBUG) as own:
+        c = own.client(timeout=120)
+        run(c, "TEMPORAL.RETAIN t: 3600000", BEGIN, *(("SET", f"t:{i}", 1) for i in range(2000)),
+            *(("SET", i, b"x" * (1 << 20)) for i in range(30 if FULL else 2)), COMMIT)
+        assert len(set(map(shown, run(c, *(("TEMPORAL.HISTORY", f"t:{i}") for i in range(0, 2000, 50)))))) == 1
+        before = digest(c)
+        own.kill()
+    with start_moon(shards=3, folder=str(tmp_path), appendonly="yes", args=DEBUG) as own:
+        assert digest(own.client(timeout=120)) == before
+
+
+def test_beside_other_writers_and_clients_that_vanish(node, a):
+    def transfer(c):
+        while c.call("INCR", "rounds") < 300:
+            *_, outcome = c.pipeline([BEGIN, ("INCR", KEYS[0]), ("DECR", KEYS[1]), COMMIT])
+            assert shown(outcome).startswith(("OK", "TXNCONFLICT"))
+            with node.client() as gone:
+                gone.send(b"".join(map(encode, [BEGIN, ("INCR", KEYS[2]), COMMIT, BEGIN, ("INCR", KEYS[0])])))
+
+    def overwrite(c):
+        while (n := c.call("INCR", "rounds")) < 300:
+            replies = run(c, *[("MSET", KEYS[0], n, KEYS[1], -n), ("MGET", *KEYS[:2])] * 5)
+            assert all(int(x) + int(y) == 0 for x, y in replies[1::2])
+
+    with setting(a, "shard-lending", "no"):
+        together(*(client_of(node, work, timeout=120) for work in (transfer, overwrite) * 2))
+    until(lambda: info(a, "txn")["txn_open"] == "0")
+
+
 def test_a_replica_gets_commits_and_makes_none(node, a):
     with start_moon(shards=2, args=DEBUG) as other:
         admin, client = other.client(timeout=60), other.client(timeout=60)
@@ -342,3 +372,31 @@ def test_a_primary_that_hands_over_commits_nothing():
         soon(lambda: serving(cluster.nodes) is replica)
         fails(c, COMMIT, "TXNCONFLICT|READONLY")
         assert replica.call("GET", "a") == replica.call("GET", "b") == b"1"
+
+
+@pytest.mark.full
+def test_no_commit_is_lost_while_its_slot_moves():
+    with start_cluster(primaries=2, shards=3, args=["--shard-lending", "no", "--cluster-lease-time", 10000]) as cluster:
+        sides, committed, done = list(cluster.primaries), [], []
+
+        def count(key):
+            clients = [side.client() for side in cluster.primaries]
+            while not done:
+                outcomes = clients[0].pipeline([BEGIN, ("INCR", key), COMMIT] * 20)[2::3]
+                committed.append(outcomes.count(b"OK"))
+                if outcomes[-1] != b"OK":
+                    clients.reverse()
+
+        def move():
+            try:
+                for _ in range(12):
+                    soon(lambda: sides[0].error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", sides[1].id) == "")
+                    soon(lambda: b"success" in sides[0].call("CLUSTER", "GETSLOTMIGRATIONS")[0])
+                    cluster.settle()
+                    sides.reverse()
+            finally:
+                done.append(True)
+
+        keys = [f"{{06S}}{i}" for i in range(3)]
+        together(move, *(lambda key=key: count(key) for key in keys))
+        assert sum(map(int, sides[0].call("MGET", *keys))) == sum(committed) > 0
