@@ -11,11 +11,6 @@ void *rl__envelope(const struct rl_request *r, struct bytes payload, size_t *byt
     return out;
 }
 
-void rl_session_drop(struct rl *rl, uint64_t node)
-{
-    sessions_drop(&rl->sessions, node);
-}
-
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
     struct rl *rl = fsm->data;

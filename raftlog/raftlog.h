@@ -151,9 +151,6 @@ MUST_CHECK enum rc rl_change(struct rl *rl, struct rl_call *call, const struct r
 /* To a voter; 0: any. RL_APPLIED when it leads. RC_AGAIN: one is under way; RC_INVALID: no voter. */
 MUST_CHECK enum rc rl_transfer(struct rl *rl, struct rl_call *call, uint64_t id);
 
-/* Forgets what a node proposed. Only from machine.apply(), so that all members do it alike. */
-void rl_session_drop(struct rl *rl, uint64_t node);
-
 enum rl_state { RL_STOPPED, RL_FOLLOWER, RL_CANDIDATE, RL_LEADER };
 const char *rl_state_name(enum rl_state s); /* "stopped", "follower", … */
 struct rl_status {

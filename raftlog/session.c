@@ -52,12 +52,40 @@ static size_t window_bytes(void)
     return RAFT_SESSION_WINDOW * sizeof(struct session_entry);
 }
 
-/* NULL: too many nodes. The same on every member. */
+static void session_remove(struct sessions *ss, uint32_t at)
+{
+    mem_free(MEM_RAFT, ss->at[at].entry, window_bytes());
+    ss->count--;
+    memmove(&ss->at[at], &ss->at[at + 1], (ss->count - at) * sizeof *ss->at);
+}
+
+static uint64_t last_index(const struct session *s)
+{
+    uint64_t last = 0;
+    for (uint32_t i = 0; i < s->count; i++)
+        if (s->entry[i].index > last) last = s->entry[i].index;
+    return last;
+}
+
+/* Drops the session that has been idle longest, the same on every member. A proposal is repeated for seconds only; to be
+ * applied twice, more nodes than a cluster can hold would have to propose within that time. */
+static void evict_oldest(struct sessions *ss)
+{
+    static_assert(RAFT_SESSIONS_MAX >= TOPOLOGY_NODES_MAX, "every node can have a session");
+    uint32_t oldest = 0;
+    for (uint32_t i = 1; i < ss->count; i++)
+        if (last_index(&ss->at[i]) < last_index(&ss->at[oldest])) oldest = i;
+    session_remove(ss, oldest);
+}
+
 static struct session *session_of(struct sessions *ss, uint64_t node)
 {
     uint32_t at = session_place(ss, node);
     if (at < ss->count && ss->at[at].node == node) return &ss->at[at];
-    if (ss->count == RAFT_SESSIONS_MAX) return NULL;
+    if (ss->count == RAFT_SESSIONS_MAX) {
+        evict_oldest(ss);
+        at = session_place(ss, node);
+    }
     if (ss->count == ss->cap) {
         uint32_t cap = ss->cap * 2 + 8;
         ss->at = mem_resize(MEM_RAFT, ss->at, ss->cap * sizeof *ss->at, cap * sizeof *ss->at);
@@ -68,19 +96,6 @@ static struct session *session_of(struct sessions *ss, uint64_t node)
     ss->count++;
     *s = (struct session){.node = node, .entry = mem_alloc(MEM_RAFT, window_bytes())};
     return s;
-}
-
-static void session_remove(struct sessions *ss, uint32_t at)
-{
-    mem_free(MEM_RAFT, ss->at[at].entry, window_bytes());
-    ss->count--;
-    memmove(&ss->at[at], &ss->at[at + 1], (ss->count - at) * sizeof *ss->at);
-}
-
-void sessions_drop(struct sessions *ss, uint64_t node)
-{
-    uint32_t at = session_place(ss, node);
-    if (at < ss->count && ss->at[at].node == node) session_remove(ss, at);
 }
 
 static void sessions_clear(struct sessions *ss)
@@ -127,7 +142,6 @@ static struct rl_result apply_command(struct sessions *ss, const struct rl_machi
                                       struct bytes payload)
 {
     struct session *s = session_of(ss, r->node);
-    if (s == NULL) return outcome(RL_REFUSED, index, 0);
     if (r->incarnation > s->incarnation) {
         s->incarnation = r->incarnation;
         s->count = 0;
@@ -143,14 +157,8 @@ static struct rl_result apply_command(struct sessions *ss, const struct rl_machi
     memmove(&s->entry[at + 1], &s->entry[at], (s->count - at) * sizeof *s->entry);
     s->count++;
     s->entry[at] = (struct session_entry){.counter = r->counter, .index = index};
-    uint32_t code = machine->apply(machine->ctx, index, payload);
-    /* It may have dropped sessions, this one too. */
-    uint32_t place = session_place(ss, r->node);
-    if (place < ss->count && ss->at[place].node == r->node) {
-        s = &ss->at[place];
-        s->entry[answer_place(s, r->counter)].code = code;
-    }
-    return outcome(RL_APPLIED, index, code);
+    s->entry[at].code = machine->apply(machine->ctx, index, payload);
+    return outcome(RL_APPLIED, index, s->entry[at].code);
 }
 
 bool sessions_apply(struct sessions *ss, const struct rl_machine *machine, uint64_t index,
@@ -206,7 +214,7 @@ static bool session_load(struct sessions *ss, struct bytes *in)
                 head.count <= RAFT_SESSION_WINDOW;
     if (!good) return false;
     struct session *s = session_of(ss, head.node);
-    if (s == NULL || s->count != 0) return false;
+    if (s->count != 0) return false;
     head.entry = s->entry;
     *s = head;
     for (uint32_t j = 0; j < s->count; j++) {

@@ -23,7 +23,6 @@ struct sessions { /* zeros: none */
 MUST_CHECK bool sessions_apply(struct sessions *ss, const struct rl_machine *machine,
                                uint64_t index, struct bytes entry, struct rl_result *out);
 uint64_t sessions_incarnation(const struct sessions *ss, uint64_t node); /* 0: not known */
-void sessions_drop(struct sessions *ss, uint64_t node);
 void sessions_save(const struct sessions *ss, struct buf *out);
 /* Takes their bytes off the front of *in. */
 MUST_CHECK bool sessions_load(struct sessions *ss, struct bytes *in);
