@@ -272,6 +272,11 @@ static bool changes_map(uint32_t type)
     return type < TOPO_MIG_PLAN || type == TOPO_MIG_COMMIT;
 }
 
+static bool changes_nodes(uint32_t type)
+{
+    return type < TOPO_GROUP_CREATE && type != TOPO_NODE_HEALTH;
+}
+
 /* The body, once everything around it is in order. */
 static enum rc apply_body(struct change *c, const struct topology_handler *h,
                           struct wire_pool *pool)
@@ -310,8 +315,9 @@ static enum rc apply_entry(struct change *c, struct wire_pool *pool)
     enum rc rc = apply_body(c, h, pool);
     if (rc != RC_OK) return rc;
     request_done(c);
-    if (c->result->verdict == TOPOLOGY_APPLIED && changes_map(e->type))
-        c->t->map_version = c->index;
+    if (c->result->verdict != TOPOLOGY_APPLIED) return RC_OK;
+    if (changes_map(e->type)) c->t->map_version = c->index;
+    if (changes_nodes(e->type)) c->t->nodes_version = c->index;
     return RC_OK;
 }
 

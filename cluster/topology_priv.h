@@ -33,6 +33,7 @@ struct topology {
     struct topo_cluster_id cluster_id;
     uint32_t level;
     uint64_t version, map_version, hlc;
+    uint64_t nodes_version; /* no node has come, gone or moved since; not in snapshots */
     uint64_t next_node_number, next_coordinator;
     uint64_t section_version[TOPO_SECTIONS];
     struct topology_list nodes, groups, migrations, items;

@@ -40,6 +40,26 @@ static uint32_t get_u32(const uint8_t *p)
 
 /* ---- writing */
 
+/* The ranges of each group as a chain, so that a snapshot walks the slots once and not once per group. A range is named
+ * by its first slot; SLOT_COUNT ends a chain. */
+struct range_index {
+    uint16_t first[TOPOLOGY_GROUPS_MAX]; /* by handle */
+    uint16_t next[SLOT_COUNT];
+    struct topo_range ranges[TOPOLOGY_RANGES_MAX]; /* room for those of one group */
+};
+
+static void index_ranges(struct range_index *index, const struct topology *t)
+{
+    for (uint32_t handle = 0; handle < t->handles.count; handle++)
+        index->first[handle] = SLOT_COUNT;
+    for (uint32_t slot = SLOT_COUNT; slot-- > 0;) {
+        uint16_t handle = t->slot_handle[slot];
+        if (handle == NO_HANDLE || (slot > 0 && t->slot_handle[slot - 1] == handle)) continue;
+        index->next[slot] = index->first[handle];
+        index->first[handle] = (uint16_t)slot;
+    }
+}
+
 /* Bytes on their way into a buffer, a checksum, or both. */
 struct writer {
     struct buf *out; /* NULL: the checksum is all that is wanted */
@@ -47,7 +67,7 @@ struct writer {
     uint64_t crc64;
     uint32_t crc32c;
     uint64_t records;
-    struct topo_range *ranges; /* room for those of one group */
+    struct range_index *index;
 };
 
 static enum rc emit(struct writer *w, const void *data, size_t len)
@@ -94,16 +114,12 @@ static enum rc emit_head(struct writer *w, const struct topology *t)
 
 static enum rc emit_group(struct writer *w, const struct topology *t, const struct topo_group *g)
 {
-    struct snap_group body = {.group = *g, .slots = w->ranges};
+    struct snap_group body = {.group = *g, .slots = w->index->ranges};
     const struct topo_group *owner = NULL;
     struct topo_range range;
-    uint32_t left = g->slots_count; /* a group without slots looks at none */
-    for (uint32_t from = 0; left > 0 && topology_next_range(t, from, &range, &owner);
-         from = range.last + 1u) {
-        if (owner != g) continue;
-        left -= range.last - range.first + 1u;
-        w->ranges[body.slots_count++] = range;
-    }
+    for (uint32_t from = w->index->first[g->handle]; topology_next_range(t, from, &range, &owner);
+         from = w->index->next[from])
+        w->index->ranges[body.slots_count++] = range;
     return emit_record(w, RECORD_GROUP, &snap_group_wire, &body);
 }
 
@@ -127,15 +143,15 @@ static enum rc emit_parts(struct writer *w, const struct topology *t)
 
 static enum rc write_all(struct writer *w, const struct topology *t)
 {
-    size_t room = TOPOLOGY_RANGES_MAX * sizeof *w->ranges;
     buf_init(&w->record, MEM_CLUSTER);
-    w->ranges = mem_try_alloc(MEM_CLUSTER, room);
-    if (w->ranges == NULL) return RC_NOMEM;
+    w->index = mem_try_alloc(MEM_CLUSTER, sizeof *w->index);
+    if (w->index == NULL) return RC_NOMEM;
+    index_ranges(w->index, t);
     enum rc rc = emit_head(w, t);
     if (rc == RC_OK) rc = emit_parts(w, t);
     struct snap_end end = {.records = w->records};
     if (rc == RC_OK) rc = emit_record(w, RECORD_END, &snap_end_wire, &end);
-    mem_free(MEM_CLUSTER, w->ranges, room);
+    mem_free(MEM_CLUSTER, w->index, sizeof *w->index);
     buf_free(&w->record);
     return rc;
 }
@@ -183,7 +199,7 @@ static enum rc read_head(struct reader *r, const void *body)
     t->initialised = memcmp(&h->cluster_id, &none, sizeof none) != 0;
     t->cluster_id = h->cluster_id;
     t->version = h->version;
-    t->map_version = h->map_version;
+    t->map_version = t->nodes_version = h->map_version;
     t->hlc = h->hlc;
     t->level = h->level;
     t->next_node_number = h->next_node_number;
