@@ -126,6 +126,8 @@ TSAN_SRCS := $(filter tests/unit/shard/rt/test_mailbox% tests/unit/shard/rt/test
     tests/unit/shard/journal/test_track%,$(UNIT_SRCS))
 # tests/sim: sim_*.c are programs, the rest is the simulated world they (and unit tests) run in.
 SIM_SRCS := $(sort $(wildcard tests/sim/sim_*.c))
+# sim_cluster replaces the bus, so its world stays out of the archive that every test links.
+SIM_CLUSTER_SRCS := tests/sim/sim_cluster.c $(sort $(wildcard tests/sim/cluster/*.c))
 FUZZ_SRCS := $(sort $(wildcard tests/fuzz/fuzz_*.c))
 BENCH_SRCS := $(sort $(wildcard tests/bench/bench_*.c))
 # tests/proc: programs that the system tests run as processes.
@@ -236,7 +238,8 @@ unit_shared = $(filter-out $(dir $1)test_%,$(wildcard $(dir $1)*.c))
 $(foreach s,$(UNIT_SRCS),$(if $(call unit_room,$s),,$(error $s: its folder is no room of $(FLOORS))) \
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s $(call unit_shared,$s)),$(call \
         unit_room,$s) $(BELOW_$(call unit_room,$s)),$(HELP_LIB),,-lcmocka)))
-$(foreach s,$(SIM_SRCS) $(BENCH_SRCS) $(PROC_SRCS),\
+$(eval $(call link_rule,$(OUT)/tests/sim/sim_cluster,$(call objs_of,$(SIM_CLUSTER_SRCS)),cluster $(BELOW_cluster),$(HELP_LIB)))
+$(foreach s,$(filter-out $(SIM_CLUSTER_SRCS),$(SIM_SRCS)) $(BENCH_SRCS) $(PROC_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB))))
 $(foreach s,$(FUZZ_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB),-fsanitize=fuzzer)))
@@ -339,5 +342,5 @@ clean:
 	rm -rf build/release build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
-    $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \
+    $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \
     $(foreach s,$(UNIT_SRCS),$(call unit_shared,$s)))

@@ -73,11 +73,9 @@ void broadcast_add(struct broadcast *b, struct buf batch, bool own_group_only)
 
 static void feed(struct loop *l, struct broadcast_link *k)
 {
-    const struct topo_group *own = NULL;
     while (k->batch != NULL && bus_queued(l->bus, k->node, BUS_META) < QUEUED_MAX) {
         const struct buf *bytes = &k->batch->bytes;
-        if (k->batch->own_group_only && own == NULL)
-            own = topology_group_of(loop__topology(l), ctl_me(l->ctl));
+        const struct topo_group *own = k->batch->own_group_only ? loop__own_group(l) : NULL;
         bool wanted =
             !k->batch->own_group_only || (own != NULL && topology__member(own, k->node) != NULL);
         size_t left = bytes->len - k->offset;

@@ -558,10 +558,10 @@ static void forgive(struct bus *b, uint64_t now_ms)
     uint64_t gap = now_ms - b->now_ms;
     if (gap < b->opts.silence_ms / 2) return;
     for (struct bus_link *l = b->oldest; l != NULL; l = l->newer) {
-        l->heard_ms += gap;
+        l->ping.heard_ms += gap;
         l->send_ms += gap;
         l->begun_ms += gap;
-        l->asked_ms += gap;
+        l->ping.asked_ms += gap;
     }
 }
 
@@ -612,6 +612,7 @@ enum rc bus_send(struct bus *b, struct topo_id to, uint16_t channel, uint8_t typ
         b->stats.dropped_down++;
         return RC_CLOSED;
     }
+    p->link->ping.has_sent = true;
     enum rc rc = bus__link_send(p->link, channel, type, body);
     if (rc == RC_FULL) b->stats.dropped_full++;
     return rc;
@@ -626,6 +627,11 @@ const struct bus_node *bus_find(const struct bus *b, struct topo_id id)
 void bus_set_meta_version(struct bus *b, uint64_t version)
 {
     b->self.meta_version = version;
+}
+
+void bus_set_lazy_pings(struct bus *b, bool lazy)
+{
+    b->lazy_pings = lazy;
 }
 
 void bus_set_secret(struct bus *b, struct bus_secret secret)
@@ -712,8 +718,8 @@ static enum rc set_opts(struct bus *b, const struct bus_opts *opts, char *why_ou
                                 .version_min = BUS_VERSION_MIN,
                                 .version_max = BUS_VERSION_MAX};
     set_default(&b->opts.hello_ms, 3000);
-    set_default(&b->opts.ping_ms, 500);
-    set_default(&b->opts.silence_ms, 3000);
+    set_default(&b->opts.ping_ms, BUS_PING_MS);
+    set_default(&b->opts.silence_ms, BUS_SILENCE_MS);
     set_default(&b->opts.retry_ms, 100);
     set_default(&b->opts.retry_ms_max, 2000);
     rng_seed_random(&b->rng);

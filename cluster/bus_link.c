@@ -218,7 +218,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     assert(!l->ended);
     l->bus->stats.bytes_in += len;
     if (l->goodbye || l->broken) return;
-    l->heard_ms = l->bus->now_ms;
+    bus_ping_heard(&l->ping, l->bus->now_ms);
     if (l->tls == NULL) {
         (void)on_plain(l, bytes_view(data, len));
     } else {
@@ -300,7 +300,7 @@ struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled, struct topo
     struct bus_nonce nonce;
     if (l == NULL) return NULL;
     l->bus = b;
-    l->begun_ms = l->heard_ms = l->asked_ms = b->now_ms;
+    l->begun_ms = l->ping.heard_ms = l->ping.asked_ms = b->now_ms;
     l->stream.events = &stream_events;
     l->accepted = !dialled;
     l->bulk_fd = -1;
@@ -310,6 +310,7 @@ struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled, struct topo
     for (uint32_t i = 0; i < LANES; i++)
         l->lanes[i].tail = &l->lanes[i].head;
     sock_set_nodelay(fd);
+    sock_set_keepalive(fd, BUS_KEEPALIVE_S);
     sock_peer_name(fd, l->name, sizeof l->name);
     sock_local_name(fd, l->local_name, sizeof l->local_name);
     if (b->opts.tls != NULL) {
@@ -366,14 +367,15 @@ static void up_tick(struct bus_link *l)
     uint64_t now = l->bus->now_ms;
     char why[96];
     bool stuck = l->sending && now - l->send_ms >= o->silence_ms;
-    if (stuck || now - l->heard_ms >= o->silence_ms) {
+    enum bus_ping_action action = bus_ping_tick(&l->ping, o, l->bus->lazy_pings, now);
+    if (stuck || action == BUS_PING_CLOSE) {
         (void)snprintf(why, sizeof why, "it %s nothing for %u ms", stuck ? "took" : "said",
                        o->silence_ms);
         bus__link_refuse(l, BUS_REFUSED_SILENT, why);
         return;
     }
-    if (now - l->heard_ms >= o->ping_ms && now - l->asked_ms >= o->ping_ms && !l->sending) {
-        l->asked_ms = now;
+    if (action == BUS_PING_SEND && !l->sending) {
+        l->ping.asked_ms = now;
         bus_ping_put(&l->out, &l->talk);
     }
     pump(l);

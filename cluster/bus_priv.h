@@ -7,6 +7,7 @@
 
 #include "cluster/bus_bulk.h"
 #include "cluster/bus_hello.h"
+#include "cluster/bus_ping.h"
 #include "shard/base/rng.h"
 #include "shard/rt/io.h"
 #include "shard/rt/tls.h"
@@ -46,7 +47,8 @@ struct bus_link {
     bool accepted;
     int bulk_fd; /* -1, or it is given away when it is gone */
     uint64_t bulk_tag;
-    uint64_t begun_ms, up_ms, heard_ms, asked_ms, send_ms;
+    uint64_t begun_ms, up_ms, send_ms;
+    struct bus_ping ping;
     size_t counted;      /* of its half received messages, in bus.assembly */
     char name[64];       /* of the other end's socket */
     char local_name[64]; /* of ours */
@@ -93,7 +95,7 @@ struct bus {
     uint16_t port;
     struct bus_link *oldest, *newest;
     uint32_t live, dying;
-    bool closing;
+    bool closing, lazy_pings;
     struct bus_peer **peers; /* sorted by id */
     uint32_t peers_count, peers_cap, guests;
     struct bus_seed seeds[BUS_SEEDS_MAX];

@@ -127,6 +127,7 @@ void ctl__call_ends(struct ctl *c, struct ctl_call *call, enum ctl_outcome outco
     c->calls--;
     buf_free(&call->entry);
     struct ctl_result result = {.outcome = outcome, .value = value, .text = text};
+    if (c->batching) ctl__show_map(c);
     call->done(call, &result); /* may free it */
 }
 
@@ -402,7 +403,10 @@ bool ctl_receive(struct ctl *c, uint64_t now_ms, uint64_t from, uint16_t channel
     c->now_ms = now_ms;
     if (channel == BUS_RAFT && type == BUS_RAFT_MESSAGE && rl_message_from(body) == from) {
         known = true;
+        c->batching = cluster_is_large(c->t);
         c->driver->receive(c->log, now_ms, body);
+        c->batching = false;
+        ctl__show_map(c);
     } else if (channel == BUS_META) {
         known = ctl__forward_receive(c, from, type, body);
     }

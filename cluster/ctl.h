@@ -115,8 +115,8 @@ MUST_CHECK bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type,
 #define CTL_NO_QUORUM "nobody leads the control log: most of its voters cannot be reached"
 
 /* ---- what is committed, as other nodes tell it */
-MUST_CHECK bool ctl_observe_entry(struct ctl *c,
-                                  const struct ctl_delta *delta); /* false: a snapshot is needed */
+MUST_CHECK bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas,
+                                    uint32_t count); /* false: earlier ones are missing */
 void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
 
 /* ---- changing clusters. Those with why_out turn io until they are done: not from a callback. */

@@ -4,6 +4,7 @@
 #include "shard/base/log.h"
 
 #define SAVE_REST_MS 100u
+#define SAVE_REST_MS_PER_NODE 5u /* of a large cluster: the file grows with it */
 #define SAVE_RETRY_MS 10000u
 
 void ctl__set_copy(struct ctl *c, struct topology *copy)
@@ -22,7 +23,7 @@ void ctl__set_applied(struct ctl *c, struct topology *applied)
 void ctl__use_newest(struct ctl *c)
 {
     if (topology_version(c->applied) >= topology_version(c->t)) ctl__set_copy(c, NULL);
-    ctl__show_map(c);
+    if (!c->batching) ctl__show_map(c);
 }
 
 enum rc ctl__restore(struct bytes snapshot, struct topology **out)
@@ -64,16 +65,23 @@ static bool make_copy(struct ctl *c)
     return ok;
 }
 
-bool ctl_observe_entry(struct ctl *c, const struct ctl_delta *delta)
+static bool observe_entry(struct ctl *c, const struct ctl_delta *delta)
 {
     struct topology_result result;
     if (delta->index <= topology_version(c->t)) return true;
     if (delta->after != topology_version(c->t) || (c->t == c->applied && !make_copy(c)))
         return false;
-    if (topology_apply(c->t, delta->index, delta->entry, &result) != RC_OK) return false;
+    return topology_apply(c->t, delta->index, delta->entry, &result) == RC_OK;
+}
+
+bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas, uint32_t count)
+{
+    uint32_t taken = 0;
+    while (taken < count && observe_entry(c, &deltas[taken]))
+        taken++;
     ctl__show_map(c);
     ctl__look_at_calls(c);
-    return true;
+    return taken == count;
 }
 
 struct member ctl__member(const struct ctl *c)
@@ -100,5 +108,7 @@ void ctl__save_copy(struct ctl *c)
     struct member m = ctl__member(c);
     c->saved = topology_version(c->t);
     c->save_at_ms = c->now_ms + SAVE_REST_MS;
+    if (cluster_is_large(c->t))
+        c->save_at_ms += (uint64_t)topology_nodes(c->t) * SAVE_REST_MS_PER_NODE;
     member_file_save(&c->file, &m);
 }

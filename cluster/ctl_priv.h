@@ -4,6 +4,7 @@
 #define MOON_CLUSTER_CTL_PRIV_H
 
 #include "cluster/ctl.h"
+#include "cluster/large.h"
 #include "cluster/member_file.h"
 #include "cluster/meta.h"
 #include "cluster/topology_priv.h"
@@ -62,6 +63,7 @@ struct ctl {
     struct ctl_kept *kept; /* CTL_KEPT of them, by index */
     bool starting;         /* no map before there is a cluster of one */
     bool ending;
+    bool batching;    /* one slot map is built after all entries of this message */
     uint64_t shown;   /* map version that was handed out */
     const char *stop; /* an entry could not be applied */
     struct ctl_self self;

@@ -106,7 +106,7 @@ void form__tick(struct loop *l)
     const struct topology *t = loop__topology(l);
     uint32_t count = l->settings.initial_nodes;
     if (ctl_life(l->ctl) == 0) return;
-    if (topology_group_of(t, ctl_me(l->ctl)) != NULL) l->in_group_ms = l->now_ms;
+    if (loop__own_group(l) != NULL) l->in_group_ms = l->now_ms;
     if (l->now_ms - l->in_group_ms >= NO_GROUP_MS && l->data_loaded && !l->opts.has_keys())
         make_own_group(l);
     if (count > 0 && l->data_loaded && topology_nodes(t) >= count && loop__leads(l)) form(l, count);

@@ -1,5 +1,8 @@
-/* Every node sends every other its status a few times a second. From them a node learns who is alive, who leads and
- * votes, and whether it is behind. The leader marks a node as down when it and most nodes that it hears suspect it. */
+/* Nodes that watch each other exchange statuses. From them a node learns who is alive, who leads and votes, and whether
+ * it is behind. The leader marks a node as down when it and most witnesses that it hears suspect it.
+ *
+ * In a small cluster all nodes watch each other and all are witnesses. In a large one only the voters are witnesses and
+ * watch everybody; any other node watches the voters and its own group, and takes the leader's word for the rest. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -7,13 +10,17 @@
 #include "shard/base/log.h"
 
 #define STATUS_MS 250u
-#define STATUS_MS_PER_NODE 5u /* in a large cluster: at most 200 messages a second from each node */
+#define STATUS_MS_LARGE 1000u
 #define MISSED_MAX 6u /* periods without a status, after which a node does not count as alive */
+
+static bool is_large(const struct loop *l)
+{
+    return cluster_is_large(loop__topology(l));
+}
 
 static uint64_t period_ms(const struct loop *l)
 {
-    uint64_t by_size = (uint64_t)topology_nodes(loop__topology(l)) * STATUS_MS_PER_NODE;
-    return by_size > STATUS_MS ? by_size : STATUS_MS;
+    return is_large(l) ? STATUS_MS_LARGE : STATUS_MS;
 }
 
 static bool is_recent(const struct loop *l, uint64_t heard_ms)
@@ -21,15 +28,68 @@ static bool is_recent(const struct loop *l, uint64_t heard_ms)
     return l->now_ms - heard_ms < MISSED_MAX * period_ms(l);
 }
 
+static bool is_marked_down(const struct loop *l, const struct peer *p)
+{
+    const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
+    return node != NULL && node->down;
+}
+
+/* ---- who watches whom */
+
+static bool is_witness(const struct loop *l, struct topo_id node)
+{
+    return !is_large(l) || health__votes(l, node);
+}
+
+static bool is_watched(const struct watched *w, struct topo_id node)
+{
+    if (w->count == WATCH_ALL) return true;
+    for (uint32_t i = 0; i < w->count; i++)
+        if (topo_id_equal(w->ids[i], node)) return true;
+    return false;
+}
+
+static struct watched nodes_to_watch(struct loop *l)
+{
+    if (is_witness(l, ctl_me(l->ctl))) return (struct watched){.count = WATCH_ALL};
+    struct watched w = {0};
+    const struct topo_group *g = loop__own_group(l);
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++)
+        w.ids[w.count++] = l->quorum.voters[i].node;
+    for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
+        if (!is_watched(&w, g->members[i].node)) w.ids[w.count++] = g->members[i].node;
+    return w;
+}
+
+/* A node that was not watched owed no status: its silence counts from now. */
+static void update_watched(struct loop *l)
+{
+    struct watched w = nodes_to_watch(l);
+    if (memcmp(&w, &l->watched, sizeof w) == 0) return;
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        struct peer *p = l->peers.at[i];
+        if (!is_watched(&w, p->id) || is_watched(&l->watched, p->id)) continue;
+        p->has_status &= is_recent(l, p->heard_ms) && !is_marked_down(l, p);
+        p->heard_ms = l->now_ms;
+    }
+    l->watched = w;
+    l->status_at_ms = l->now_ms;
+}
+
+/* ---- who is alive */
+
 bool health__is_alive(const struct loop *l, const struct peer *p)
 {
-    return p->has_status && is_recent(l, p->heard_ms) && peers__is_linked(l, p->id);
+    if (!p->has_status || !peers__is_linked(l, p->id)) return false;
+    return is_watched(&l->watched, p->id) ? is_recent(l, p->heard_ms) : !is_marked_down(l, p);
 }
 
 static bool is_suspected(const struct loop *l, const struct peer *p)
 {
-    return p->listed && l->now_ms - p->heard_ms >= l->settings.node_timeout_ms &&
-           !health__is_alive(l, p);
+    /* A new witness must not vouch for a failed node that it has never heard. */
+    bool overdue = l->now_ms - p->heard_ms >= l->settings.node_timeout_ms ||
+                   (!p->has_status && is_large(l) && is_marked_down(l, p));
+    return p->listed && overdue && is_watched(&l->watched, p->id) && !health__is_alive(l, p);
 }
 
 static int compare_names(const void *a, const void *b)
@@ -37,15 +97,16 @@ static int compare_names(const void *a, const void *b)
     return memcmp(a, b, sizeof(struct meta_name));
 }
 
-/* Of the nodes that are alive, how many suspect that one. */
+/* Of the witnesses that are alive, how many suspect that one. */
 static uint32_t count_reports(const struct loop *l, struct topo_id node, uint32_t *alive_out)
 {
     uint32_t reports = 0;
     struct meta_name name = {node};
+    bool large = is_large(l);
     *alive_out = 0;
-    for (uint32_t i = 0; i < l->peers.count; i++) {
-        const struct peer *p = l->peers.at[i];
-        if (!p->listed || !health__is_alive(l, p)) continue;
+    for (uint32_t i = 0; i < (large ? l->quorum.voters_count : l->peers.count); i++) {
+        const struct peer *p = large ? peers__find(l, l->quorum.voters[i].node) : l->peers.at[i];
+        if (p == NULL || !p->listed || !health__is_alive(l, p)) continue;
         (*alive_out)++;
         if (p->suspects.len > 0 && bsearch(&name, p->suspects.data, p->suspects.len / sizeof name,
                                            sizeof name, compare_names) != NULL)
@@ -89,7 +150,10 @@ void health__take_own_log(struct loop *l)
     bool is_news = !loop__leads(l) || q.settled != l->quorum.settled ||
                    q.voters_count != l->quorum.voters_count;
     l->quorum = q;
-    if (is_news) health__send_status(l, NULL);
+    if (!is_news) return;
+    l->quorum_changed_ms = l->now_ms;
+    update_watched(l);
+    health__send_status(l, NULL);
 }
 
 static void take_quorum(struct loop *l, const struct peer *from, const struct meta_status *s)
@@ -113,6 +177,7 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
     const struct meta_status *s = &m->status;
     from->heard_ms = l->now_ms;
     from->has_status = true;
+    from->owes_status = false;
     from->raft_id = s->raft_id;
     from->log_failed = s->log_failed;
     from->offset = s->offset;
@@ -123,20 +188,26 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
     observe__note_version(l, from, s->version);
 }
 
-static void encode_status(const struct loop *l, struct buf *out)
+static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
 {
-    struct meta_name *suspects = mem_alloc(MEM_CLUSTER, l->peers.count * sizeof *suspects);
+    struct buf suspects;
     struct rl_status log;
     ctl_status(l->ctl, &log);
     struct meta_status s = {.raft_id = log.id,
                             .version = topology_version(loop__topology(l)),
                             .offset = l->opts.offset(),
-                            .suspects = suspects,
                             .log_failed = log.failure != NULL};
-    for (uint32_t i = 0; i < l->peers.count && s.suspects_count < META_SUSPECTS_MAX; i++) {
+    l->data_is_news |= l->had_data != (s.offset != 0);
+    l->had_data = s.offset != 0;
+    buf_init(&suspects, MEM_CLUSTER);
+    for (uint32_t i = 0;
+         with_suspects && i < l->peers.count && s.suspects_count < META_SUSPECTS_MAX; i++) {
         const struct peer *p = l->peers.at[i];
-        if (is_suspected(l, p)) suspects[s.suspects_count++].node = p->id;
+        if (!is_suspected(l, p)) continue;
+        buf_add(&suspects, &(struct meta_name){p->id}, sizeof(struct meta_name));
+        s.suspects_count++;
     }
+    s.suspects = (const void *)suspects.data;
     if (loop__leads(l)) {
         s.term = l->quorum.term;
         s.voters = l->quorum.voters;
@@ -144,21 +215,74 @@ static void encode_status(const struct loop *l, struct buf *out)
         s.settled = l->quorum.settled;
     }
     if (wire_encode(&meta_status_wire, &s, out) != RC_OK) out->len = 0;
-    mem_free(MEM_CLUSTER, suspects, l->peers.count * sizeof *suspects);
+    buf_free(&suspects);
+}
+
+/* Suspects go only from witness to witness. Each of the two forms is encoded once. */
+static void send_status(struct loop *l, const struct watched *to)
+{
+    struct buf plain, full;
+    bool all = to->count == WATCH_ALL, witness = is_witness(l, ctl_me(l->ctl));
+    buf_init(&plain, MEM_CLUSTER);
+    buf_init(&full, MEM_CLUSTER);
+    for (uint32_t i = 0; i < (all ? l->peers.count : to->count); i++) {
+        struct topo_id id = all ? ((const struct peer *)l->peers.at[i])->id : to->ids[i];
+        if (!peers__is_linked(l, id)) continue;
+        struct buf *body = witness && is_witness(l, id) ? &full : &plain;
+        if (body->len == 0) encode_status(l, body == &full, body);
+        if (body->len > 0) (void)bus_send(l->bus, id, BUS_HEALTH, HEALTH_STATUS, buf_bytes(body));
+    }
+    buf_free(&plain);
+    buf_free(&full);
 }
 
 void health__send_status(struct loop *l, const struct peer *to)
 {
-    struct buf body;
-    if (l->peers.count == 0) return;
-    buf_init(&body, MEM_CLUSTER);
-    encode_status(l, &body);
-    for (uint32_t i = 0; i < l->peers.count && body.len > 0; i++) {
+    send_status(l, to != NULL ? &(struct watched){.count = 1, .ids = {to->id}} : &l->watched);
+}
+
+void health__on_link(struct loop *l, struct peer *p)
+{
+    p->owes_status = l->statuses_owed = true;
+    health__send_status(l, p);
+}
+
+void health__on_ask(struct loop *l, struct peer *from, const union meta_message *m)
+{
+    (void)m;
+    health__send_status(l, from);
+}
+
+/* A node that is not watched sends one status when its link comes up, and not even that if it never saw the link down. */
+static void ask_for_statuses(struct loop *l)
+{
+    l->statuses_owed = false;
+    for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
-        if ((to == NULL || to == p) && peers__is_linked(l, p->id))
-            (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_STATUS, buf_bytes(&body));
+        if (!p->owes_status || !peers__is_linked(l, p->id)) continue;
+        l->statuses_owed = true;
+        (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_ASK, BYTES_LIT(""));
     }
-    buf_free(&body);
+}
+
+/* One more node in turn, so that every link is tried now and then and no offset stays old for ever. Each node begins
+ * behind its own place, or all would write to the same one. */
+static void send_status_in_turn(struct loop *l)
+{
+    bool found;
+    if (l->peers.count == 0) return;
+    uint32_t place = topology__node_place(loop__topology(l), ctl_me(l->ctl), &found);
+    const struct peer *p = l->peers.at[(place + l->rotation++) % l->peers.count];
+    if (!is_watched(&l->watched, p->id)) health__send_status(l, p);
+}
+
+/* CLUSTER SLOTS lists a replica only if it has data, so all nodes are told when that changes. */
+static void send_statuses(struct loop *l)
+{
+    bool to_all = l->data_is_news;
+    l->data_is_news = false;
+    send_status(l, to_all ? &(struct watched){.count = WATCH_ALL} : &l->watched);
+    send_status_in_turn(l);
 }
 
 /* ---- the leader's verdict */
@@ -167,7 +291,9 @@ static bool should_be_down(const struct loop *l, const struct topo_node *node)
 {
     const struct peer *p = peers__find(l, node->info.id);
     if (p == NULL || health__is_alive(l, p)) return false;
-    if (!is_suspected(l, p)) return node->down;
+    /* A new witness needs time to report; until then it would seem to hear everybody. */
+    bool witnesses_are_new = is_large(l) && l->now_ms - l->quorum_changed_ms < 2 * period_ms(l);
+    if (witnesses_are_new || !is_suspected(l, p)) return node->down;
     uint32_t alive, reports = count_reports(l, p->id, &alive);
     return 2 * (reports + 1) > alive + 1;
 }
@@ -175,16 +301,19 @@ static bool should_be_down(const struct loop *l, const struct topo_node *node)
 static void judge_nodes(struct loop *l)
 {
     const struct topology *t = loop__topology(l);
-    for (uint32_t i = 0; i < topology_nodes(t); i++) {
+    for (uint32_t i = 0; i < l->verdicts_count; i++)
+        if (l->verdicts[i].busy) return;
+    l->verdicts_count = 0;
+    for (uint32_t i = 0; i < topology_nodes(t) && l->verdicts_count < LOOP_VERDICTS_MAX; i++) {
         const struct topo_node *node = topology_node_at(t, i);
         struct topo_node_health health = {.node = node->info.id,
                                           .incarnation = node->info.incarnation,
                                           .down = should_be_down(l, node)};
         if (health.down == node->down) continue;
-        if (loop__propose(l, &l->health, TOPO_NODE_HEALTH, &health))
-            log_notice("cluster", "node %s %s", topo_id_hex(health.node).text,
-                       health.down ? "has failed" : "is back");
-        return;
+        if (!loop__propose(l, &l->verdicts[l->verdicts_count], TOPO_NODE_HEALTH, &health)) return;
+        l->verdicts_count++;
+        log_notice("cluster", "node %s %s", topo_id_hex(health.node).text,
+                   health.down ? "has failed" : "is back");
     }
 }
 
@@ -203,10 +332,12 @@ void health__tick(struct loop *l)
 {
     discount_pause(l);
     health__take_own_log(l);
+    update_watched(l);
     if (loop__leads(l)) judge_nodes(l);
     if (l->now_ms < l->status_at_ms) return;
     l->status_at_ms = l->now_ms + period_ms(l);
-    health__send_status(l, NULL);
+    send_statuses(l);
+    if (l->statuses_owed && is_large(l)) ask_for_statuses(l);
 }
 
 /* ---- for CLUSTER NODES and INFO */
@@ -220,9 +351,10 @@ struct cluster_peer membership_peer(const struct loop *l, struct topo_id node)
     uint32_t alive;
     int64_t heard_ms = clock_wall_us(l->opts.ctl.clock) / 1000 - (int64_t)(l->now_ms - p->heard_ms);
     bool silent = !health__is_alive(l, p);
+    bool stale_link = silent && !is_watched(&l->watched, node); /* idle, to a failed node */
     return (struct cluster_peer){.ping_ms = silent ? heard_ms : 0,
                                  .pong_ms = p->has_status ? heard_ms : 0,
-                                 .connected = peers__is_linked(l, node),
+                                 .connected = peers__is_linked(l, node) && !stale_link,
                                  .suspected = is_suspected(l, p),
                                  .reports = silent ? count_reports(l, node, &alive) : 0,
                                  .offset = p->offset};

@@ -5,6 +5,7 @@
 #include <sched.h>
 #include <stdio.h>
 
+#include "cluster/bus_ping.h"
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
@@ -24,6 +25,15 @@ static bool has_membership(const struct loop *l)
 bool loop__is_ours(const struct loop *l, const struct bus_node *node)
 {
     return topo_cluster_equal(node->cluster, l->opts.bus.cluster);
+}
+
+const struct topo_group *loop__own_group(struct loop *l)
+{
+    const struct topo_group *g = topology_group_find(loop__topology(l), l->group);
+    if (g != NULL && topology__member(g, ctl_me(l->ctl)) != NULL) return g;
+    g = topology_group_of(loop__topology(l), ctl_me(l->ctl)); /* walks all groups */
+    if (g != NULL) l->group = g->id;
+    return g;
 }
 
 /* ---- out. What is lost is counted by the bus and sent again by who needs an answer. */
@@ -86,7 +96,8 @@ static const struct handling {
     loop_handler *handle;
 } handlings[] = {
     {BUS_HEALTH, HEALTH_STATUS, OURS, &meta_status_wire, health__on_status},
-    {BUS_META, META_DELTA, OURS, &ctl_delta_wire, observe__on_delta},
+    {BUS_HEALTH, HEALTH_ASK, OURS, NULL, health__on_ask},
+    {BUS_META, META_DELTAS, OURS, &meta_deltas_wire, observe__on_deltas},
     {BUS_META, META_PULL, OURS | FOREIGN, &meta_pull_wire, observe__on_pull},
     {BUS_META, META_PIECE, OURS | FOREIGN, &meta_piece_wire, observe__on_piece},
     {BUS_META, META_ASK_OFFER, FOREIGN, NULL, meet__on_ask_offer},
@@ -135,11 +146,11 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
 static void on_link(void *ctx, const struct bus_node *node, bool up)
 {
     struct loop *l = ctx;
-    const struct peer *p = up && has_membership(l) ? peers__note(l, node->id) : NULL;
+    struct peer *p = up && has_membership(l) ? peers__note(l, node->id) : NULL;
     if (!loop__is_ours(l, node)) return;
     if (p != NULL) {
         peers__learn_ip(l, node->id);
-        health__send_status(l, p);
+        health__on_link(l, p);
     }
     EACH_PART(l, on_link, l, node, up);
 }
@@ -155,22 +166,25 @@ static bool admit(void *ctx, const struct bus_node *node)
 
 static const char *veto(void *ctx, const struct bus_node *node)
 {
-    const struct loop *l = ctx;
+    struct loop *l = ctx;
     if (l->changing) return LOOP_WHY_CHANGING;
     const struct peer *p = peers__find(l, node->id);
     if (p == NULL || !health__is_alive(l, p)) return NULL;
     const struct bus_node *running = bus_find(l->bus, node->id);
     bool same_place = node->address[0] != '\0' && strcmp(running->address, node->address) == 0;
     if (running->incarnation == node->incarnation || same_place) return NULL;
+    health__send_status(l, p); /* an idle link to a dead process ends only when it is used */
     return "another process runs with the same node id: was a data directory copied?";
 }
 
 static void take_topology(struct loop *l, bool dial_now)
 {
+    bool nodes_changed = dial_now || loop__topology(l)->nodes_version > l->version;
     l->version = topology_version(loop__topology(l));
     bus_set_meta_version(l->bus, l->version);
     if (!has_membership(l)) return;
-    peers__take_topology(l, dial_now);
+    bus_set_lazy_pings(l->bus, cluster_is_large(loop__topology(l)));
+    if (nodes_changed) peers__take_topology(l, dial_now);
     health__take_own_log(l);
 }
 
@@ -180,6 +194,8 @@ void loop__before_change(struct loop *l)
     peers__drop_all(l);
     bus_tick(l->bus, l->now_ms); /* ends their links */
     observe__end_pull(l);
+    delta_backlog_clear(&l->backlog);
+    l->pushed_version = 0;
     l->quorum = (struct quorum){0};
     l->retiring_until_ms = 0;
 }
@@ -217,9 +233,9 @@ static enum rc open_ctl(struct loop *l, char *why, size_t why_bytes)
     rng_seed_random(&rng);
     o.io = l->io;
     o.net = (struct ctl_net){
-        .send = net_send, .on_apply = observe__push, .leader = net_leader, .ctx = l};
+        .send = net_send, .on_apply = observe__on_apply, .leader = net_leader, .ctx = l};
     o.now_ms = l->now_ms;
-    o.seed = rng_next(&rng);
+    if (o.seed == 0) o.seed = rng_next(&rng);
     if (l->opts.members == NULL) return ctl_open_voter(&o, &l->ctl, why, why_bytes);
     return ctl_open_member(&o, l->opts.id, l->opts.members, &l->ctl, why, why_bytes);
 }
@@ -258,7 +274,9 @@ enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out
     l->opts = *opts;
     buf_init(&l->pull.snapshot, MEM_CLUSTER);
     l->now_ms = l->tick_at_ms = read_clock(l);
-    enum rc rc = io_open(&io, &l->io, &why_not);
+    delta_backlog_init(&l->backlog);
+    l->io = opts->ctl.io;
+    enum rc rc = l->io != NULL ? RC_OK : io_open(&io, &l->io, &why_not);
     if (rc != RC_OK) {
         (void)snprintf(why_out, why_bytes, "no way to do input and output: %s",
                        why_not != NULL ? why_not : rc_text(rc));
@@ -307,7 +325,7 @@ static void tick(struct loop *l)
     EACH_PART(l, tick, l);
 }
 
-static void turn(struct loop *l)
+void loop__turn(struct loop *l)
 {
     uint64_t until_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;
     uint64_t rest_ms = until_ms > l->now_ms ? until_ms - l->now_ms : 0;
@@ -322,6 +340,7 @@ static void turn(struct loop *l)
     if (l->now_ms >= l->tick_at_ms) tick(l);
     EACH_PART(l, on_turn, l);
     ctl_run(l->ctl);
+    observe__push(l);
     if (l->opts.on_turn != NULL) l->opts.on_turn(l->opts.ctx, l);
 }
 
@@ -333,7 +352,7 @@ void loop_wake_in(struct loop *l, uint32_t ms)
 void loop_run(struct loop *l)
 {
     while (!atomic_load_explicit(&l->stop, memory_order_acquire))
-        turn(l);
+        loop__turn(l);
 }
 
 void loop_close(struct loop *l)
@@ -353,6 +372,7 @@ void loop_close(struct loop *l)
     join__close(l);
     leave__close(l);
     observe__end_pull(l);
+    delta_backlog_clear(&l->backlog);
     if (l->is_open) EACH_PART(l, close, l);
     io_free(l->io);
     mem_free(MEM_CLUSTER, l, sizeof *l);

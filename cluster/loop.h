@@ -27,7 +27,7 @@ struct loop_part {
 
 struct loop_opts {
     enum io_kind io;
-    struct ctl_opts ctl; /* io, net, now_ms and seed are the loop's */
+    struct ctl_opts ctl; /* net and now_ms are the loop's; so are io and seed, unless set */
     /* Fixed voters, each with the address "<node id>@<ip:port of its bus>"; NULL: as cluster/membership.h keeps them. */
     const struct rl_members *members;
     uint64_t id; /* of this node among them */

@@ -2,11 +2,14 @@
 #ifndef MOON_CLUSTER_LOOP_PRIV_H
 #define MOON_CLUSTER_LOOP_PRIV_H
 
+#include "cluster/backlog.h"
+#include "cluster/large.h"
 #include "cluster/membership.h"
 #include "cluster/meta.h"
 #include "cluster/topology_priv.h"
 
-#define LOOP_REPEAT_MS 200u /* a message that is not answered is sent again */
+#define LOOP_REPEAT_MS 200u   /* a message that is not answered is sent again */
+#define LOOP_VERDICTS_MAX 64u /* nodes that the leader marks as down or up at once */
 #define LOOP_WHY_CHANGING "this node is changing clusters"
 #define LOOP_WHY_BYTES 400u
 
@@ -17,8 +20,10 @@ struct peer {
     uint64_t number, raft_id; /* the same, unless its status says otherwise; 0: not known */
     uint64_t dial_at_ms;      /* when the bus is given its address; 0: done */
     uint64_t drop_at_ms;      /* of one that is not listed */
-    uint64_t heard_ms;        /* its last status, or when it was listed */
+    uint64_t heard_ms;        /* its last status, or since when it is watched */
     bool has_status, log_failed;
+    bool owes_status;     /* none has come since its link came up */
+    uint32_t address_crc; /* of its address in the topology */
     uint64_t offset;
     struct buf suspects;        /* struct meta_name, by rising ids */
     struct buf snapshot;        /* that it is pulling */
@@ -33,6 +38,13 @@ struct quorum {
     uint32_t voters_count;
     bool settled;
 };
+
+/* The nodes with which this one exchanges statuses. */
+struct watched {
+    uint32_t count; /* WATCH_ALL, or of ids */
+    struct topo_id ids[RAFT_MEMBERS_MAX + TOPOLOGY_MEMBERS_MAX];
+};
+#define WATCH_ALL UINT32_MAX
 
 /* A change that the loop proposes by itself, one at a time. A failure needs no handling: the next tick sees the same need. */
 struct chore {
@@ -86,12 +98,23 @@ struct loop {
     atomic_bool stop, stop_told; /* the latter: loop_stop() touches nothing more */
 
     struct topology_list peers; /* by rising ids */
+    bool peers_pending;         /* some are yet to be dialled or dropped */
     bool knows_ip;
     struct quorum quorum;
+    uint64_t quorum_changed_ms; /* at the leader */
     uint64_t status_at_ms, health_tick_ms;
-    struct chore health, forming;
-    uint64_t in_group_ms; /* when this node last was in one */
+    struct watched watched;
+    bool statuses_owed; /* by some peer */
+    bool had_data;      /* the offset in its last status was not 0 */
+    bool data_is_news;  /* that has changed, and not all nodes were told */
+    uint32_t rotation;  /* counts the statuses sent to nodes that are not watched */
+    struct chore verdicts[LOOP_VERDICTS_MAX], forming;
+    uint32_t verdicts_count; /* of the last round */
+    struct topo_id group;    /* in which this node was last found */
+    uint64_t in_group_ms;    /* when this node last was in one */
     struct pull pull;
+    struct delta_backlog backlog;
+    uint64_t pushed_version, push_at_ms; /* what observers were sent; no more is before then */
     struct rl_call voter_change;
     bool voter_changing;
     uint64_t retiring_until_ms; /* as in struct peer, of this node */
@@ -116,6 +139,8 @@ static inline bool loop__leads(const struct loop *l)
 }
 
 /* ---- loop.c */
+void loop__turn(struct loop *l);                          /* one round of loop_run() */
+const struct topo_group *loop__own_group(struct loop *l); /* NULL: none */
 bool loop__is_ours(const struct loop *l, const struct bus_node *node);
 /* On the META channel; table NULL: an empty message. */
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
@@ -129,7 +154,7 @@ void loop__after_change(struct loop *l);
 /* A decoded message, by its type. */
 union meta_message {
     struct bytes text;
-    struct ctl_delta delta;
+    struct meta_deltas deltas;
     struct meta_pull pull;
     struct meta_piece piece;
     struct meta_offer offer;
@@ -151,16 +176,18 @@ void peers__tick(struct loop *l);
 void peers__drop_all(struct loop *l);
 
 /* ---- health.c */
-loop_handler health__on_status;
-void health__send_status(struct loop *l, const struct peer *to); /* NULL: to all */
+loop_handler health__on_status, health__on_ask;
+void health__on_link(struct loop *l, struct peer *p);
+void health__send_status(struct loop *l, const struct peer *to); /* NULL: to all that are watched */
 void health__take_own_log(struct loop *l);
 bool health__is_alive(const struct loop *l, const struct peer *p);
 bool health__votes(const struct loop *l, struct topo_id node);
 void health__tick(struct loop *l);
 
 /* ---- observe.c */
-loop_handler observe__on_delta, observe__on_pull, observe__on_piece;
-void observe__push(void *loop, const struct ctl_delta *delta);
+loop_handler observe__on_deltas, observe__on_pull, observe__on_piece;
+void observe__on_apply(void *loop, const struct ctl_delta *delta);
+void observe__push(struct loop *l); /* what is due */
 void observe__note_version(struct loop *l, const struct peer *p, uint64_t version);
 void observe__pull(struct loop *l, struct topo_id from);
 void observe__end_pull(struct loop *l);

@@ -7,7 +7,7 @@
 enum meta_message_type {
     META_PROPOSE = 1,
     META_RESULT = 2,
-    META_DELTA = 3,
+    META_DELTAS = 3,
     META_PULL = 4,
     META_PIECE = 5,
     META_ASK_OFFER = 6, /* empty */
@@ -19,7 +19,10 @@ enum meta_message_type {
     META_RETIRE = 12,    /* Name, to the leader: that node is about to be forgotten */
     META_BROADCAST = 13, /* Piece */
 };
-enum health_message_type { HEALTH_STATUS = 1 };
+enum health_message_type {
+    HEALTH_STATUS = 1,
+    HEALTH_ASK = 2, /* empty: send me your status */
+};
 
 struct meta_propose {
     uint64_t incarnation, counter, done_below; /* the node is whoever sent it */
@@ -35,8 +38,13 @@ struct meta_result {
     uint64_t value;
     struct bytes text;
 };
+#define META_DELTAS_MAX 1024u
+struct meta_deltas {
+    const struct ctl_delta *deltas;
+    uint32_t deltas_count;
+};
 struct meta_pull {
-    uint64_t offset;
+    uint64_t offset, version;
 };
 struct meta_piece {
     uint64_t offset, total;
@@ -56,7 +64,7 @@ struct meta_status {
     uint32_t suspects_count, voters_count;
     bool settled, log_failed;
 };
-extern const struct wire_type meta_propose_wire, meta_result_wire, ctl_delta_wire, meta_pull_wire,
-    meta_piece_wire, meta_offer_wire, meta_name_wire, meta_status_wire;
+extern const struct wire_type meta_propose_wire, meta_result_wire, ctl_delta_wire, meta_deltas_wire,
+    meta_pull_wire, meta_piece_wire, meta_offer_wire, meta_name_wire, meta_status_wire;
 
 #endif

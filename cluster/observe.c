@@ -1,27 +1,57 @@
-/* How nodes without a vote follow the topology: the leader sends them each entry as it applies it. Any node that has
- * missed one, or stays behind a peer, pulls a snapshot from that peer. */
+/* How nodes without a vote follow the topology: the leader pushes them the entries that it applies. A node that has
+ * missed one, or stays behind a peer, pulls from that peer: entries of its backlog if it has them, else a snapshot. */
 #include "cluster/loop_priv.h"
 
 #define PIECE_BYTES (256u << 10)
 #define BEHIND_MS 200u /* entries that are on their way arrive sooner */
 #define PULL_TIMEOUT_MS 2000u
+#define PUSHES_PER_MS 40u /* in a large cluster: entries are gathered to stay below this rate */
 
-void observe__push(void *loop, const struct ctl_delta *delta)
+/* False: the backlog has nothing that follows this version. */
+static bool send_backlog(struct loop *l, struct topo_id to, uint64_t version)
 {
-    struct loop *l = loop;
-    if (!l->is_open || l->bus == NULL || !loop__leads(l)) return;
-    if (delta->index < topology_version(loop__topology(l)))
-        return; /* the log is read again after a start */
-    for (uint32_t i = 0; i < l->peers.count; i++) {
-        const struct peer *p = l->peers.at[i];
-        if (peers__is_linked(l, p->id) && !health__votes(l, p->id))
-            loop__send(l, p->id, META_DELTA, &ctl_delta_wire, delta);
-    }
+    do {
+        struct bytes deltas = delta_backlog_read(&l->backlog, &version);
+        if (deltas.len == 0) return false;
+        (void)bus_send(l->bus, to, BUS_META, META_DELTAS, deltas);
+    } while (version < l->backlog.version);
+    return true;
 }
 
-void observe__on_delta(struct loop *l, struct peer *from, const union meta_message *m)
+void observe__push(struct loop *l)
 {
-    if (!ctl_observe_entry(l->ctl, &m->delta)) observe__pull(l, from->id);
+    if (l->pushed_version == l->backlog.version) return;
+    if (l->now_ms < l->push_at_ms) {
+        loop_wake_in(l, (uint32_t)(l->push_at_ms - l->now_ms));
+        return;
+    }
+    for (uint32_t i = 0; i < l->peers.count && loop__leads(l); i++) {
+        const struct peer *p = l->peers.at[i];
+        if (peers__is_linked(l, p->id) && !health__votes(l, p->id))
+            (void)send_backlog(l, p->id, l->pushed_version);
+    }
+    l->pushed_version = l->backlog.version;
+    l->push_at_ms = l->now_ms + l->peers.count / PUSHES_PER_MS;
+    delta_backlog_trim(&l->backlog);
+}
+
+void observe__on_apply(void *loop, const struct ctl_delta *delta)
+{
+    struct loop *l = loop;
+    if (!l->is_open || l->bus == NULL) return;
+    if (delta->index < topology_version(loop__topology(l)))
+        return; /* the log is read again after a start */
+    if (delta->after != l->backlog.version) l->pushed_version = delta->after;
+    delta_backlog_add(&l->backlog, delta);
+    if (!cluster_is_large(loop__topology(l))) observe__push(l);
+}
+
+void observe__on_deltas(struct loop *l, struct peer *from, const union meta_message *m)
+{
+    if (!ctl_observe_entries(l->ctl, m->deltas.deltas, m->deltas.deltas_count))
+        observe__pull(l, from->id);
+    else if (topo_id_equal(from->id, l->pull.from) && l->pull.snapshot.len == 0)
+        observe__end_pull(l);
 }
 
 /* ---- the node that pulls */
@@ -29,6 +59,8 @@ void observe__on_delta(struct loop *l, struct peer *from, const union meta_messa
 static void ask(struct loop *l)
 {
     struct meta_pull pull = {.offset = l->pull.snapshot.len};
+    if (pull.offset == 0 && peers__is_linked(l, l->pull.from))
+        pull.version = topology_version(loop__topology(l));
     l->pull.asked_ms = l->now_ms;
     loop__send(l, l->pull.from, META_PULL, &meta_pull_wire, &pull);
 }
@@ -94,6 +126,7 @@ void observe__on_pull(struct loop *l, struct peer *from, const union meta_messag
     struct buf *snapshot = &from->snapshot;
     uint64_t offset = m->pull.offset;
     if (!from->listed && !peers__is_linked(l, from->id)) return; /* a stranger */
+    if (m->pull.version != 0 && send_backlog(l, from->id, m->pull.version)) return;
     if (offset == 0) {
         snapshot->len = 0;
         if (topology_snapshot(loop__topology(l), snapshot) != RC_OK) return;

@@ -1,6 +1,7 @@
 /* The other nodes, and who of them has a link: every node of the topology is dialled; a link with any other node is
  * closed after a short while. */
 #include "cluster/loop_priv.h"
+#include "shard/base/crc.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
@@ -44,6 +45,7 @@ struct peer *peers__note(struct loop *l, struct topo_id id)
     }
     struct peer *p = l->peers.at[at];
     p->drop_at_ms = l->now_ms + GUEST_MS;
+    l->peers_pending |= !p->listed;
     return p;
 }
 
@@ -89,28 +91,42 @@ void peers__take_fixed(struct loop *l, const struct rl_members *members)
     }
 }
 
+static void list(struct loop *l, struct peer *p, const struct topo_node *node, bool dial_now)
+{
+    uint32_t address_crc = crc32c(node->info.bus_port, node->info.ip.data, node->info.ip.len);
+    if (p->number != node->number) {
+        p->number = p->raft_id = node->number;
+        p->heard_ms = l->now_ms;
+        p->dial_at_ms = l->now_ms + (dial_now ? 0 : NEWCOMER_MS);
+    }
+    if (p->dial_at_ms == 0 && p->address_crc != address_crc) p->dial_at_ms = l->now_ms;
+    p->address_crc = address_crc;
+    p->listed = true;
+}
+
+static void unlist(const struct loop *l, struct peer *p)
+{
+    if (p->listed) p->drop_at_ms = l->now_ms + GUEST_MS;
+    p->listed = false;
+}
+
+/* Nodes and peers are both sorted by id: one pass merges them. */
 void peers__take_topology(struct loop *l, bool dial_now)
 {
     const struct topology *t = loop__topology(l);
-    bool forgotten = ctl_is_forgotten(l->ctl);
-    for (uint32_t i = 0; i < l->peers.count; i++) {
-        struct peer *p = l->peers.at[i];
-        if (!p->listed || (!forgotten && topology_node_find(t, p->id) != NULL)) continue;
-        p->listed = false;
-        p->drop_at_ms = l->now_ms + GUEST_MS;
-    }
-    for (uint32_t i = 0; i < topology_nodes(t) && !forgotten; i++) {
+    uint32_t nodes = ctl_is_forgotten(l->ctl) ? 0 : topology_nodes(t), at = 0;
+    for (uint32_t i = 0; i < nodes; i++) {
         const struct topo_node *node = topology_node_at(t, i);
-        struct peer *p = loop__is_me(l, node->info.id) ? NULL : peers__note(l, node->info.id);
-        if (p == NULL) continue;
-        if (p->number != node->number) {
-            p->number = p->raft_id = node->number;
-            p->heard_ms = l->now_ms;
-            p->dial_at_ms = l->now_ms + (dial_now ? 0 : NEWCOMER_MS);
-        }
-        if (p->dial_at_ms == 0) p->dial_at_ms = l->now_ms; /* its address may have changed */
-        p->listed = true;
+        const struct topo_id *id = &node->info.id;
+        if (loop__is_me(l, *id)) continue;
+        while (at < l->peers.count && compare_peer(id, l->peers.at[at]) > 0)
+            unlist(l, l->peers.at[at++]);
+        bool known = at < l->peers.count && compare_peer(id, l->peers.at[at]) == 0;
+        if (known || peers__note(l, *id) != NULL) list(l, l->peers.at[at++], node, dial_now);
     }
+    while (at < l->peers.count)
+        unlist(l, l->peers.at[at++]);
+    l->peers_pending = true;
     peers__tick(l);
 }
 
@@ -127,8 +143,11 @@ static void dial(struct loop *l, struct peer *p)
 
 void peers__tick(struct loop *l)
 {
+    if (!l->peers_pending) return;
+    l->peers_pending = false;
     for (uint32_t i = l->peers.count; i-- > 0;) {
         struct peer *p = l->peers.at[i];
+        l->peers_pending |= !p->listed || p->dial_at_ms != 0;
         if (p->listed) {
             if (p->dial_at_ms != 0 && (l->now_ms >= p->dial_at_ms || peers__is_linked(l, p->id)))
                 dial(l, p);

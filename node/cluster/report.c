@@ -1,5 +1,6 @@
 /* What the ctl thread sees of the control log, the other nodes and its links, copied to where the workers can read it
  * for CLUSTER INFO, NODES and LINKS. */
+#include "cluster/large.h"
 #include "cluster/membership.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
@@ -81,11 +82,17 @@ static void tick(struct loop *l)
     if (loop_now_ms(l) - reported_ms >= REPORT_MS) report(l);
 }
 
+/* A report walks all nodes. In a large cluster, where hundreds of links change at once, it waits for its tick. */
+static void on_change(struct loop *l)
+{
+    if (!cluster_is_large(ctl_topology(loop_ctl(l)))) report(l);
+}
+
 static void on_link(struct loop *l, const struct bus_node *peer, bool up)
 {
     (void)peer;
     (void)up;
-    report(l);
+    on_change(l);
 }
 
 static void close_part(struct loop *l)
@@ -94,8 +101,11 @@ static void close_part(struct loop *l)
     replace((struct report){.control = newest.control, .messages = newest.messages});
 }
 
-const struct loop_part cluster_report_part = {
-    .open = report, .tick = tick, .on_topology = report, .on_link = on_link, .close = close_part};
+const struct loop_part cluster_report_part = {.open = report,
+                                              .tick = tick,
+                                              .on_topology = on_change,
+                                              .on_link = on_link,
+                                              .close = close_part};
 
 /* ---- any worker */
 

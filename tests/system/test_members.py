@@ -443,3 +443,29 @@ def test_a_member_restarts_with_its_clock_set_back(tmp_path):
             node.start(prefix=an_hour_ago)
             cluster.settle()
             cluster.wait_ok()
+
+
+@pytest.mark.full
+def test_a_large_cluster_is_quiet_and_outlives_its_leader():
+    """Beyond 32 nodes only voters watch everybody. tests/sim/sim_cluster.c goes further, but without the real bus."""
+    with start_cluster(primaries=18, replicas=1, shards=1, args=["--cluster-node-timeout", 3000]) as cluster:
+        observer, other = cluster.with_role("observer")[:2]
+
+        def messages_in_a_second():
+            before = int(observer.info()["stats_messages_sent"])
+            time.sleep(1)
+            return int(observer.info()["stats_messages_sent"]) - before
+
+        soon(lambda: messages_in_a_second() < 40)  # statuses to all would be 140
+        subscriber = other.client(timeout=60)
+        subscriber.call("SUBSCRIBE", "news")
+        observer.call("PUBLISH", "news", "over an idle link")
+        assert heard(subscriber)[2] == b"over an idle link"
+        soon(lambda: all(len(row) == 4 for row in observer.call("CLUSTER", "SLOTS")))
+        leader = cluster.leader()
+        leader.kill()
+        soon(lambda: all("fail" in node.view()[leader.id].flags for node in cluster.alive()))
+        cluster.wait_ok()
+        leader.start()
+        cluster.settle()
+        soon(lambda: not any({"fail", "fail?"} & set(line.flags) for node in cluster.nodes for line in node.view().values()))

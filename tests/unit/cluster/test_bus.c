@@ -1,5 +1,6 @@
 /* Links between buses over real sockets, by io_uring and by epoll: coming up, messages, limits of queues,
  * links that break, duplicates. Plain text; test_bus_refusals.c has who is not let in. */
+#include "cluster/bus_ping.h"
 #include "tests/unit/cluster/busfix.h"
 
 #include <stdlib.h>
@@ -281,6 +282,34 @@ static void test_silence_ends_a_link_and_a_pause_does_not(void **state)
     busfix_close(&f);
 }
 
+static void test_lazy_pings_check_only_links_in_use(void **state)
+{
+    (void)state;
+    struct busfix f;
+    struct buf out;
+    busfix_open_linked(&f, backend, 0, 1);
+    bus_set_lazy_pings(f.at[0].bus, true);
+    bus_set_lazy_pings(f.at[1].bus, true);
+    int fd = raw_open(&f, 0); /* never answers a ping */
+    struct bus_hello mute = raw_hello(&f, fd, 2);
+    buf_init(&out, MEM_TEST);
+    raw_put_hello(&out, &mute);
+    raw_send_buf(fd, &out);
+    assert_true(raw_await(&f, fd, BUS_HELLO_OK, NULL));
+    busfix_steps(&f, 100);
+    uint64_t bytes = busfix_stats(&f, 0).bytes_out;
+    busfix_steps(&f, 800);
+    assert_int_equal(busfix_stats(&f, 0).bytes_out, bytes);
+    assert_int_equal(bus_send(f.at[0].bus, f.at[1].id, BUS_HEALTH, 1, BYTES_LIT("x")), RC_OK);
+    assert_int_equal(bus_send(f.at[0].bus, mute.node, BUS_HEALTH, 1, BYTES_LIT("x")), RC_OK);
+    assert_true(raw_await(&f, fd, BUS_PING, NULL));
+    assert_false(raw_await(&f, fd, 77, NULL));
+    assert_int_equal(busfix_refused(&f, 0, BUS_REFUSED_SILENT), 1);
+    assert_true(busfix_linked(&f, 0, 1));
+    raw_close(fd);
+    busfix_close(&f);
+}
+
 static void test_what_takes_nothing_is_closed(void **state)
 {
     (void)state;
@@ -413,6 +442,7 @@ int main(void)
         cmocka_unit_test(test_a_node_that_comes_again),
         cmocka_unit_test(test_a_new_life_replaces_the_former),
         cmocka_unit_test(test_silence_ends_a_link_and_a_pause_does_not),
+        cmocka_unit_test(test_lazy_pings_check_only_links_in_use),
         cmocka_unit_test(test_what_takes_nothing_is_closed),
         cmocka_unit_test(test_removing_a_peer),
         cmocka_unit_test(test_a_peer_moves),

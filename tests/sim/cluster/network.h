@@ -1,0 +1,36 @@
+/* tests/sim/cluster/network.h: a model of the bus between numbered hosts.
+ *
+ * A message takes 1 ms, after it has waited for its sender's line: 10 Gbit/s, and 5 µs per message. A dial succeeds at
+ * once if the other host is reachable and admits it. A host that stops or is cut off is silent: it resets no link. */
+#ifndef MOON_TESTS_SIM_CLUSTER_NETWORK_H
+#define MOON_TESTS_SIM_CLUSTER_NETWORK_H
+
+#include "cluster/bus.h"
+
+#define NETWORK_PORT 10000u /* plus the host's number */
+
+void network_open(uint32_t hosts, uint64_t seed);
+void network_close(void);
+uint64_t network_now_ms(void);
+void network_advance(void); /* by 1 ms */
+
+/* The network knows a host by its node id and by its port. */
+struct topo_id network_id(uint32_t host);
+uint32_t network_host(struct topo_id id);
+
+bool network_has_mail(uint32_t host);
+void network_deliver(uint32_t host);
+bool network_is_dialling(uint32_t host);
+/* Nothing passes between hosts of different sides. All begin on side 0. */
+void network_set_side(uint32_t host, uint32_t side);
+/* Nothing passes between these two, until the next call. */
+void network_cut_pair(uint32_t a, uint32_t b);
+
+/* Sent by a host so far. Bytes are those of frames, without TLS and TCP. */
+struct traffic {
+    uint64_t messages, bytes;
+    uint64_t snapshot_pieces;
+};
+struct traffic network_sent(uint32_t host);
+
+#endif
