@@ -15,6 +15,7 @@
  *    4  transactions
  *    5  workspaces
  *    9  history of keys
+ *       key type 8: message queues (node/queue)
  *   63  of tests (tests/lib/probe_engine.c) */
 const struct engine *const engines[] = {
     &search_engine,    &vset_engine,     &graph_engine, &txn_engine,

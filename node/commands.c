@@ -5,6 +5,7 @@
 #include <ctype.h>
 
 #include "engines/engines.h"
+#include "node/queue/queue.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 #include "shard/cmd/cmd.h"
@@ -260,6 +261,7 @@ static void join_tables(void)
 {
     for (size_t t = 0; t < COUNT_OF(tables); t++)
         all[all_count++] = tables[t];
+    engine_type_register(&queue_type);
     for (const struct engine *const *e = engines; *e != NULL; e++) {
         if ((*e)->cmds != NULL) all[all_count++] = (*e)->cmds;
         for (uint32_t t = 0; t < (*e)->types_count; t++)

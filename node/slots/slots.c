@@ -40,6 +40,12 @@ bool slots_is_migrating(const struct worker *w, uint16_t slot)
     return slots__of(w)->state[slot] == SLOT_MIGRATING;
 }
 
+bool slots_is_stable(const struct worker *w, uint16_t slot)
+{
+    const struct slots_worker *s = slots__of(w);
+    return s->map != NULL && s->map->group_of[slot] == s->group && s->state[slot] == SLOT_STABLE;
+}
+
 bool slots__is_ours(const struct slots_worker *s, struct topo_id group)
 {
     return s->group != SLOTMAP_NONE && topo_id_equal(s->map->groups[s->group].id, group);

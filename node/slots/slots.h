@@ -18,6 +18,8 @@ enum slots_verdict {
 };
 enum slots_verdict slots_admit(struct conn *c, const struct request *rq);
 void slots_asking(struct conn *c); /* ASKING */
+/* The slot is ours and not being handed over: the node itself may change its keys. */
+bool slots_is_stable(const struct worker *w, uint16_t slot);
 /* By CLUSTER SETSLOT. */
 bool slots_is_importing(const struct worker *w, uint16_t slot);
 bool slots_is_migrating(const struct worker *w, uint16_t slot);

@@ -114,7 +114,7 @@ static void info(struct rewrite *r)
 
 /* Commands of these groups that have keys touch no others. */
 static const char data_groups[] = "string bitmap list set sorted-set hash hyperloglog geo stream "
-                                  "generic vector_set graph search temporal";
+                                  "generic vector_set graph search temporal queue";
 static const char refused_data_commands[] = "migrate clusterscan pfdebug";
 
 static const struct rule {
@@ -157,7 +157,7 @@ static const struct rule {
                  "client|caching client|capa client|durability client|getname client|getredir "
                  "client|id client|info client|no-touch client|reply "
                  "client|setinfo client|setname client|token acl|whoami script|load script|exists "
-                 "module|list command command|count command|docs "
+                 "module|list mq|help command command|count command|docs "
                  "command|getkeys command|getkeysandflags command|info command|list cluster|info "
                  "cluster|myid cluster|nodes cluster|shards cluster|slots "
                  "client|help command|help object|help pubsub|help ws|help xgroup|help xinfo|help"},

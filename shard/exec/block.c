@@ -113,7 +113,8 @@ const char *exec_refuses_wait_ms(const struct exec *x, struct bytes text)
 
 uint32_t block_read_place(const struct request *rq)
 {
-    for (uint32_t i = 1; i + 1 < rq->argc; i++) {
+    /* Options follow a key that has a fixed place (MQ POP). */
+    for (uint32_t i = (uint32_t)rq->spec->keys.first + 1; i + 1 < rq->argc; i++) {
         if (bytes_is(rq->argv[i], "STREAMS")) break;
         if (bytes_is(rq->argv[i], "BLOCK")) return i + 1;
         if (bytes_is(rq->argv[i], "GROUP"))

@@ -57,10 +57,13 @@ static bool run_upkeep(struct task *t, uint32_t budget_us)
     return first_queued(all) != NULL;
 }
 
-void engine__schedule(struct shard *s, struct engine_value *v)
+void engine__committed(const struct exec *x, const struct change *c)
 {
-    if (v->type->work == NULL || v->queue.next != NULL || s->engines == NULL || s->origin != NULL)
-        return;
+    struct shard *s = x->shard;
+    struct engine_value *v = engine_value_of(c->e.record);
+    if (s->engines == NULL || s->origin != NULL) return;
+    if (v->type->committed != NULL) v->type->committed(v, x, &c->key);
+    if (v->type->work == NULL || v->queue.next != NULL) return;
     enqueue(s->engines, v);
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }

@@ -85,6 +85,18 @@ bool engine_key_apply(struct exec *x, struct engine_key *k, struct bytes effect,
     return false;
 }
 
+void engine_key_upkeep(struct shard *s, const struct db_key *key, cmd_run *change)
+{
+    struct reply muted = {.muted = true};
+    struct exec x;
+    shard__exec_init(s, &x, &muted);
+    x.key = *key;
+    struct arena_mark mark = arena_mark(x.scratch);
+    change(&x);
+    if (x.events != NULL) exec__tell_events(&x);
+    arena_rewind(x.scratch, mark);
+}
+
 /* ---- the log */
 
 static void run_effect(struct exec *x)

@@ -40,11 +40,15 @@ void engine_key_put_back(struct exec *x, struct engine_key *k);
 /* Deletes the key, and logs that; "del" is told after the event. */
 void engine_key_delete(struct exec *x, struct engine_key *k, const char *event);
 
+/* From a task: runs `change` as a command that no client sent, with x->key set and replies dropped. Nothing is admitted or
+ * reserved for it. */
+void engine_key_upkeep(struct shard *s, const struct db_key *key, cmd_run *change);
+
 /* ---- for this room */
 
 extern const struct cmd_spec engine__effect_spec; /* runs OP_EFFECT, which no client can send */
 void engine__log_value(struct exec *x, const struct change *c);
-/* Has the type's `work` called. Defined in engine.c. */
-void engine__schedule(struct shard *s, struct engine_value *v);
+/* Calls the type's `committed` and schedules its `work`. Defined in engine.c. */
+COLD void engine__committed(const struct exec *x, const struct change *c);
 
 #endif

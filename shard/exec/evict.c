@@ -40,6 +40,8 @@ struct evict {
     int64_t grown_bytes;   /* db_grown_bytes(), when it was last looked at */
     int64_t owed;          /* bytes */
     uint32_t databases;    /* those behind have no keys that may go */
+    bool drew_kept;        /* a key of a type that is never evicted */
+    atomic_bool starved;   /* the last draws found only such keys; other shards read it */
     struct task task;
     uint32_t pooled;
     struct candidate pool[POOL_MAX]; /* the least useful last */
@@ -72,7 +74,7 @@ static bool wake_others(const struct shard *s)
         struct shard *other = atomic_load_explicit(&s->shared->shards[i], memory_order_acquire);
         if (other == NULL || other == s || databases_with_keys(other) == 0) continue;
         reactor_wake(&other->reactor);
-        any = true;
+        any |= !other->evict->starved;
     }
     return any;
 }
@@ -101,6 +103,7 @@ static void weigh(struct shard *s)
     int64_t over = bytes_over(s);
     take_debt(s);
     if (over <= 0) e->owed = 0;
+    if (over <= 0 && e->starved) e->starved = false;
     s->pressure = PRESSURE_NONE;
     e->over = 0;
     if (over <= 0 || !e->started) return; /* what was there is loaded, whatever the limit is now */
@@ -144,10 +147,19 @@ static bool is_pooled(const struct evict *e, const struct record *r)
     return false;
 }
 
+static bool is_kept(const struct record *r)
+{
+    return record_is_engine(r) && engine_value_of(r)->type->never_evicted;
+}
+
 static void offer(void *ctx, uint16_t slot, struct record *r)
 {
     const struct draw *d = ctx;
     struct evict *e = d->s->evict;
+    if (is_kept(r)) {
+        e->drew_kept = true;
+        return;
+    }
     uint64_t disuse = disuse_of(d->s, r, d->now_ms);
     if (e->pooled == POOL_MAX && disuse <= e->pool[0].disuse) return;
     if (is_pooled(e, r)) return;
@@ -195,6 +207,7 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
         *out = e->pool[--e->pooled];
         const struct record *r = out->record;
         if (!db_holds(s->ks, out->db, out->slot, out->hash, r)) continue;
+        if (is_kept(r)) continue; /* it took the place of the one that was drawn */
         if (policy->expiring && !(r->flags & RECORD_EXPIRES)) continue;
         if (policy->order == EVICT_RANDOM || disuse_of(s, r, now_ms) >= out->disuse) return true;
     }
@@ -234,12 +247,15 @@ static bool evict_some(struct exec *x, uint32_t keys)
 {
     struct shard *s = x->shard;
     uint32_t tries = 0;
+    s->evict->drew_kept = false;
     while (keys > 0 && left_over(s->evict) > 0) {
         struct candidate victim;
         if (!choose(s, x->now_ms, &victim) || is_held(s, &victim)) {
-            if (++tries == TRIES_MAX) return false;
-            continue;
+            if (++tries < TRIES_MAX) continue;
+            s->evict->starved = s->evict->drew_kept;
+            return false;
         }
+        if (s->evict->starved) s->evict->starved = false;
         if (!evict_key(x, &victim)) return false;
         keys--;
     }
@@ -287,10 +303,11 @@ bool shard_make_room(struct shard *s)
 {
     if (s->pressure == PRESSURE_FULL) return false;
     /* What runs as a part of something greater finds the keys that were there when it began. */
-    if (s->tx.open || s->run.cross != NULL || s->run.wait != NULL || !may_evict(s)) return true;
-    take_debt(s);
-    if (left_over(s->evict) > 0) (void)evict_for(s, s->evict->slice_ns, PAY_NS_MAX);
-    return true;
+    if (!s->tx.open && s->run.cross == NULL && s->run.wait == NULL && may_evict(s)) {
+        take_debt(s);
+        if (left_over(s->evict) > 0) (void)evict_for(s, s->evict->slice_ns, PAY_NS_MAX);
+    }
+    return !s->evict->starved || wake_others(s);
 }
 
 static bool evict_run(struct task *t, uint32_t budget_us)

@@ -415,7 +415,7 @@ bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const 
     assert_slow(is_on_shard(x, c->key.slot));
     if (record_type(r) != VALUE_STRING) {
         if (unlikely(record_type(r) >= VALUE_STREAM)) { /* these may be empty */
-            if (record_is_engine(r)) engine__schedule(x->shard, engine_value_of(r));
+            if (record_is_engine(r)) engine__committed(x, c);
         } else if (unlikely(value_len(r) == 0)) {
             tell(x, &c->key, cls, event);
             exec_delete(x, c, NOTIFY_GENERIC, "del");

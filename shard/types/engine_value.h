@@ -17,6 +17,8 @@
 #define ENGINE_TYPE_LAST 14u
 #define ENGINE_PIECE_BYTES (32u << 10)
 
+struct db_key;
+struct exec;
 struct value_walk;
 struct engine_link {
     struct engine_link *next, *prev; /* NULL: in no list */
@@ -40,6 +42,7 @@ struct engine_type {
     const char *dump_name; /* the module type in dumps: 9 characters of A-Z a-z 0-9 - _ */
     uint8_t id; /* its enum value_type, ENGINE_TYPE_FIRST … LAST; logged, so never reused */
     bool may_be_empty; /* else RESTORE refuses an empty value; commands delete theirs themselves */
+    bool never_evicted;
 
     struct engine_value *(*create)(void); /* empty and small: cannot fail */
     /* Frees about `max` elements; true: the value is gone. No other hook follows the first call. */
@@ -55,6 +58,8 @@ struct engine_type {
     /* Optional: a slice of upkeep that changes no content and allocates MEM_ENGINE only. Scheduled by each commit of the
      * key. True: call again. */
     bool (*work)(struct engine_value *v, uint32_t budget_us);
+    /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
+    void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
 
     /* These three are O(1). */
     uint64_t (*len)(const struct engine_value *v); /* elements */

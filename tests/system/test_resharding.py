@@ -181,6 +181,10 @@ def test_all_types_move_and_waiters_are_told(cluster):
     for key, (command, *rest) in zip(keys, makes, strict=True):
         source.call(command, key, *rest)
     source.call("XGROUP", "CREATE", "{b}XADD", "g", 0)
+    keys += ["{b}MQ", "{b}MQ::mq:dlq"]
+    for verb, *rest in ("CREATE", "MAXDELIVERY", 1), ("PUSH", "n", 1), ("PUSH", "n", 2), ("POP", "LEASE", 1), ("POP", "LEASE", 9999999):
+        source.call("MQ", verb, "{b}MQ", *rest)
+    assert source.call("XREAD", "BLOCK", 0, "STREAMS", "{b}MQ::mq:dlq", 0)
     before = source.call("DEBUG", "DIGEST-VALUE", *keys), source.call("PEXPIRETIME", "{b}SET")
     waiter, subscriber = source.client(timeout=60), source.client(timeout=60)
     subscriber.call("SSUBSCRIBE", "b")

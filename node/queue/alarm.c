@@ -1,0 +1,180 @@
+/* Each queue with a deadline has one timer, for the earliest. It is not postponed when that deadline goes away, so
+ * a stream of POP and ACK does not touch it. Queues whose timer has fired are handled by a task, in slices. */
+#include "node/queue/alarm.h"
+
+#include "node/queue/dead_letters.h"
+#include "node/queue/trigger.h"
+#include "node/slots/slots.h"
+
+#define RETRY_MS 50         /* while the queue may not be changed, or its trigger still runs */
+#define SLEEP_MAX_MS 10000  /* deadlines are on the wall clock, which may be stepped */
+#define FORGET_LATE_MS 1000 /* so that deduplication ids go in batches */
+#define ITEMS_PER_STEP 64u
+
+struct queue_alarm {
+    struct timer timer;
+    struct queue *queue; /* NULL: freed while the alarm was in the list */
+    struct shard *shard;
+    int64_t at_ms;
+    struct queue_alarm *next;
+    bool fired; /* it is in the list */
+    uint8_t db;
+    struct buf key;
+};
+static struct fired_alarms {
+    struct task task;
+    struct queue_alarm *first, *last;
+} fired_by_shard[SHARDS_MAX];
+
+static int64_t earlier(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+static int64_t next_deadline(const struct queue *q, int64_t now_ms)
+{
+    int64_t at_ms = q->trigger_due_ms;
+    for (uint32_t state = 0; state < TIMED_STATES; state++) {
+        const struct message *m = queue_first(&q->by_due[state]);
+        /* While a message is ready nobody waits, and who takes it commits the queue again. */
+        if (m != NULL && (m->head.due_ms > now_ms || state == MESSAGE_LAST_LEASE))
+            at_ms = earlier(at_ms, m->head.due_ms);
+    }
+    const struct dedup *d = queue_first(&q->dedup_by_id);
+    return d == NULL ? at_ms : earlier(at_ms, queue_dedup_end_ms(q, d) + FORGET_LATE_MS);
+}
+
+static void arm(struct queue_alarm *a, int64_t at_ms)
+{
+    struct reactor *r = &a->shard->reactor;
+    if (at_ms == QUEUE_NEVER || a->fired || (timer_armed(&a->timer) && a->at_ms <= at_ms)) return;
+    int64_t delay_ms = earlier(at_ms - reactor_now_ms(r), SLEEP_MAX_MS);
+    a->at_ms = at_ms;
+    reactor_arm(r, &a->timer, delay_ms > 0 ? (uint64_t)delay_ms : 0);
+    /* A borrowed shard would sleep past the new timer. */
+    if (reactor_core() != r->core) reactor_wake(r);
+}
+
+/* ---- what is due */
+
+/* SWAPDB moves a queue without a commit. False: it was deleted, and waits to be freed. */
+static bool locate(struct queue_alarm *a, struct db_key *key)
+{
+    const struct shard *s = a->shard;
+    *key = db_key(a->db, buf_bytes(&a->key));
+    for (uint32_t i = 0; i < s->databases; i++) {
+        key->db = (uint8_t)((a->db + i) % s->databases);
+        const struct record *r = db_find(s->ks, key);
+        if (r != NULL && record_is_engine(r) && engine_value_of(r) == &a->queue->value)
+            return !record_expired(r, reactor_now_ms(&s->reactor));
+    }
+    return false;
+}
+
+/* Not on a replica, during a pause or a handover of the slot, or under a transaction that holds one of the keys. */
+static bool may_change(struct exec *x)
+{
+    const struct shard *s = x->shard;
+    const struct worker *w = worker_self();
+    struct db_key dead;
+    if (w->stage != WORKER_RUNS || shard_keeps_keys(s->shared) || s->shared->refusing != 0 ||
+        (w->map != NULL && !slots_is_stable(w, x->key.slot)))
+        return false;
+    if (sched_is_empty(&s->sched)) return true;
+    return !sched_holds(&s->sched, x->key.hash) &&
+           !(queue_dead_key(x, x->key.name, &dead) && sched_holds(&s->sched, dead.hash));
+}
+
+static void forget_old_ids(struct queue_edit *e)
+{
+    for (uint32_t i = 0; i < ITEMS_PER_STEP; i++) {
+        const struct dedup *d = queue_first(&e->q->dedup_by_id);
+        if (d == NULL || queue_dedup_end_ms(e->q, d) > e->x->now_ms) return;
+        queue_change(e, QUEUE_FORGET, &d->head.id);
+    }
+}
+
+/* If it changes anything, the commit arms the timer for what is left. */
+static void sweep(struct exec *x)
+{
+    struct queue_edit e;
+    if (!may_change(x) ||
+        !exec_reserve(x, x->key.name.len + (size_t)ITEMS_PER_STEP * QUEUE_EFFECT_BYTES) ||
+        !queue_open_existing(&e, x, x->key.name))
+        return;
+    forget_old_ids(&e);
+    if (e.q->trigger_due_ms <= x->now_ms) queue_trigger_fire(&e);
+    queue_close(&e, NULL);
+    queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
+}
+
+static void handle(struct queue_alarm *a)
+{
+    struct shard *s = a->shard;
+    int64_t now_ms = reactor_now_ms(&s->reactor);
+    struct db_key key;
+    if (!locate(a, &key)) return;
+    if (s->waiters.count != 0) waiters_ready(&s->waiters, &key); /* the next pass serves them */
+    if (next_deadline(a->queue, now_ms) <= now_ms && !node_loading())
+        engine_key_upkeep(s, &key, sweep);
+    int64_t at_ms = next_deadline(a->queue, now_ms);
+    arm(a, at_ms > now_ms ? at_ms : now_ms + RETRY_MS);
+}
+
+static bool handle_fired(struct task *t, uint32_t budget_us)
+{
+    struct fired_alarms *list = container_of(t, struct fired_alarms, task);
+    uint64_t start = clock_ticks();
+    do {
+        struct queue_alarm *a = list->first;
+        list->first = a->next;
+        a->fired = false;
+        if (a->queue != NULL)
+            handle(a);
+        else
+            mem_free(MEM_ENGINE, a, sizeof *a);
+    } while (list->first != NULL && clock_ticks_to_ns(clock_ticks() - start) / 1000 < budget_us);
+    return list->first != NULL;
+}
+
+static void on_timer(struct timer *t)
+{
+    struct queue_alarm *a = container_of(t, struct queue_alarm, timer);
+    struct fired_alarms *list = &fired_by_shard[a->shard->index];
+    a->fired = true;
+    a->next = NULL;
+    *(list->first == NULL ? &list->first : &list->last->next) = a;
+    list->last = a;
+    list->task.run = handle_fired;
+    list->task.name = "queues";
+    task_wake(&a->shard->reactor.tasks, &list->task);
+}
+
+/* ---- life */
+
+void queue_alarm_set(struct queue *q, const struct exec *x, const struct db_key *key)
+{
+    if (q->alarm == NULL) {
+        q->alarm = mem_alloc(MEM_ENGINE, sizeof *q->alarm);
+        *q->alarm = (struct queue_alarm){
+            .timer.fire = on_timer, .queue = q, .shard = x->shard, .key.tag = MEM_ENGINE};
+    }
+    struct queue_alarm *a = q->alarm;
+    a->db = key->db;
+    if (!bytes_equal(buf_bytes(&a->key), key->name)) {
+        a->key.len = 0;
+        buf_add_bytes(&a->key, key->name);
+    }
+    arm(a, next_deadline(q, x->now_ms));
+}
+
+void queue_alarm_free(struct queue *q)
+{
+    struct queue_alarm *a = q->alarm;
+    if (a == NULL) return;
+    q->alarm = NULL;
+    a->queue = NULL;
+    if (timer_armed(&a->timer)) timer_cancel(a->shard->reactor.timers, &a->timer);
+    buf_free(&a->key);
+    if (!a->fired) mem_free(MEM_ENGINE, a, sizeof *a);
+}

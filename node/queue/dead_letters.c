@@ -1,0 +1,200 @@
+/* Both keys lie in one slot, where only one key can be open at a time. So a move changes one after the other, in one group
+ * of the log, and the step that can fail comes first. */
+#include "node/queue/dead_letters.h"
+
+#include "shard/base/scope.h"
+#include "shard/cmd/stream_args.h"
+#include "shard/exec/log_stream.h"
+
+#define SUFFIX "::mq:dlq"
+#define MOVE_LOG_SLACK 512u /* heads of two units, ids, small effects */
+
+static bool has_hash_tag(struct bytes key)
+{
+    const uint8_t *open = key.len > 0 ? memchr(key.data, '{', key.len) : NULL;
+    const uint8_t *close =
+        open != NULL ? memchr(open, '}', key.len - (size_t)(open - key.data)) : NULL;
+    return close != NULL && close != open + 1;
+}
+
+bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out)
+{
+    /* The prefix of a workspace stays in front. Without any hash tag it decides the slot too, so it is repeated in the braces. */
+    struct bytes own = has_hash_tag(key) ? scope_strip(key) : key;
+    bool braces = !has_hash_tag(own);
+    struct bytes suffix = braces ? BYTES_LIT("}" SUFFIX) : BYTES_LIT(SUFFIX);
+    size_t len = braces + own.len + suffix.len;
+    uint8_t *name = arena_alloc(x->scratch, len);
+    name[0] = '{';
+    if (own.len > 0) memcpy(name + braces, own.data, own.len);
+    memcpy(name + braces + own.len, suffix.data, suffix.len);
+    *out = exec_key(x, scope_add(scope_of(key), bytes_view(name, len), x->scratch));
+    return out->slot == slot_of_key(key);
+}
+
+const char *queue_dead_refusal(struct exec *x, struct bytes key)
+{
+    struct db_key dead;
+    if (!queue_dead_key(x, key, &dead))
+        return "ERR the dead letters of this queue would lie in another slot: choose a name that "
+               "is not empty and has "
+               "either a {hash tag} or no '}'";
+    enum value_type type = exec_peek_type(x, &dead);
+    if (type == VALUE_NONE || type == VALUE_STREAM) return NULL;
+    return "WRONGTYPE the key for this queue's dead letters (it ends in " SUFFIX
+           ") is not a stream: rename or delete it";
+}
+
+static const struct stream *find_stream(struct exec *x, struct bytes key, struct db_key *dead)
+{
+    const struct record *r = queue_dead_key(x, key, dead) ? exec_peek(x, dead) : NULL;
+    return r != NULL && record_type(r) == VALUE_STREAM ? stream_of(r) : NULL;
+}
+
+uint64_t queue_dead_count(struct exec *x, struct bytes key)
+{
+    struct db_key dead;
+    const struct stream *s = find_stream(x, key, &dead);
+    return s != NULL ? s->count : 0;
+}
+
+void queue_delete_dead(struct exec *x, struct bytes key)
+{
+    struct change c;
+    if (find_stream(x, key, &c.key) == NULL) return;
+    exec_open_at(x, c.key, &c);
+    exec_log(x, &c, OP_DEL, &c.key.name, 1);
+    exec_delete(x, &c, NOTIFY_GENERIC, "del");
+}
+
+/* ---- to the stream */
+
+/* The entry has the message's id, unless the stream is past that. */
+static bool append(struct exec *x, struct db_key dead, const struct message *m)
+{
+    struct bytes words = message_body(m);
+    uint32_t count = queue_words_count(words);
+    struct bytes *args = arena_alloc(x->scratch, (2 + (size_t)count) * sizeof *args);
+    for (uint32_t i = 0; i < count; i++)
+        queue_words_next(&words, &args[2 + i]);
+    struct change c;
+    exec_open_at(x, dead, &c);
+    if (c.e.record == NULL) c.e.record = stream_try_new(dead.name, -1);
+    if (c.e.record == NULL || record_type(c.e.record) != VALUE_STREAM) return false;
+    struct stream *s = stream_of(c.e.record);
+    struct stream_id id = queue_id_split(m->head.id);
+    if (stream_id_compare(id, s->last) <= 0) id = stream_id_next(s->last);
+    if (stream_id_is_zero(id) || !stream_try_add(s, id, args + 2, count / 2)) {
+        exec_put_back(x, &c);
+        return false;
+    }
+    if (!exec_commit(x, &c, NOTIFY_STREAM, "xadd")) return false;
+    args[0] = dead.name;
+    args[1] = log_id(x, id);
+    exec_log(x, &c, OP_XADD, args, 2 + count);
+    return true;
+}
+
+static bool move_first(struct exec *x, struct bytes key, const struct queue *q)
+{
+    const struct message *m = queue_first(&q->by_due[MESSAGE_LAST_LEASE]);
+    struct db_key dead;
+    if (m == NULL || m->head.due_ms > x->now_ms || !queue_dead_key(x, key, &dead) ||
+        !exec_try_reserve(x, m->len + 3 * key.len + MOVE_LOG_SLACK))
+        return false;
+    uint64_t id = m->head.id;
+    struct queue_edit e;
+    exec_log_group_begin(x);
+    bool moved = append(x, dead, m) && queue_open_existing(&e, x, key);
+    if (moved) {
+        queue_change(&e, QUEUE_REMOVE, &id);
+        queue_close(&e, "mq-dead");
+    }
+    exec_log_group_end(x);
+    return moved;
+}
+
+bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, uint32_t max)
+{
+    struct reply *reply = x->reply, muted = {.muted = true};
+    uint32_t moved = 0;
+    x->reply = &muted;
+    while (moved < max && move_first(x, key, q))
+        moved++;
+    x->reply = reply;
+    return moved > 0;
+}
+
+/* ---- and back */
+
+/* NULL, or why the entry stays. */
+static const char *replay_entry(struct exec *x, struct bytes key, struct db_key dead,
+                                struct stream_iter *it)
+{
+    uint32_t count = 2 * it->pairs;
+    struct bytes *pairs = arena_alloc(x->scratch, count * sizeof *pairs);
+    char(*numbers)[NUM_I64_TEXT_MAX] = arena_alloc(x->scratch, count * sizeof *numbers);
+    size_t bytes = 2 * key.len + MOVE_LOG_SLACK;
+    for (uint32_t i = 0; i < count; i += 2) {
+        stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);
+        bytes += pairs[i].len + pairs[i + 1].len + 10;
+    }
+    if (!exec_try_reserve(x, bytes))
+        return "MISCONF The log cannot keep up with writing; try again";
+    struct queue_edit e;
+    bool opened = queue_open_existing(&e, x, key);
+    assert(opened); /* the caller has looked */
+    exec_log_group_begin(x);
+    const char *error = queue_push(&e, pairs, count, 0);
+    queue_close(&e, "mq-push");
+    if (error == NULL) {
+        struct change c;
+        exec_open_at(x, dead, &c);
+        stream_remove(stream_of(c.e.record), it->id);
+        exec_commit(x, &c, NOTIFY_STREAM, "xdel");
+        const struct bytes args[] = {dead.name, log_id(x, it->id)};
+        exec_log(x, &c, OP_XDEL, args, COUNT_OF(args));
+    }
+    exec_log_group_end(x);
+    return error;
+}
+
+static void replay(struct exec *x, struct bytes key, int64_t count)
+{
+    struct engine_value *queue;
+    if (!engine_key_read(x, key, &queue_type, &queue)) return;
+    struct db_key dead;
+    const struct stream *s = find_stream(x, key, &dead);
+    const char *error = queue == NULL ? ERR_NOQUEUE : NULL;
+    int64_t moved = 0;
+    while (s != NULL && error == NULL && moved < count) {
+        struct stream_iter it;
+        stream_iter_start(s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
+        if (!stream_iter_next(&it)) break;
+        error = replay_entry(x, key, dead, &it);
+        moved += error == NULL;
+    }
+    if (moved == 0 && error != NULL)
+        reply_error(x->reply, error);
+    else
+        reply_i64(x->reply, moved);
+}
+
+void queue_run_dlq(struct exec *x)
+{
+    int64_t count = QUEUE_BATCH_MAX;
+    if (!queue_options(x, 4, &(struct queue_option){"COUNT", &count, 1, INT64_MAX}, 1)) return;
+    if (count > QUEUE_BATCH_MAX) count = QUEUE_BATCH_MAX;
+    if (bytes_is(x->argv[2], "REPLAY")) {
+        replay(x, x->argv[3], count);
+        return;
+    }
+    struct db_key dead;
+    const struct stream *s = find_stream(x, x->argv[3], &dead);
+    if (!bytes_is(x->argv[2], "READ"))
+        reply_errorf(x->reply, ERR_SYNTAX ": use MQ DLQ %s", x->spec->syntax);
+    else if (s == NULL)
+        reply_array(x->reply, 0);
+    else
+        stream_reply_range(x, s, STREAM_ID_MIN, STREAM_ID_MAX, false, (uint64_t)count);
+}

@@ -1,0 +1,122 @@
+/* node/queue/queue.h: a message queue as a value. It reads no clock: a message is ready when its deadline has passed, which
+ * takes no change. Only effects (effects.h) change it. */
+#ifndef MOON_NODE_QUEUE_QUEUE_H
+#define MOON_NODE_QUEUE_QUEUE_H
+
+#include "shard/ds/idtree.h"
+#include "shard/types/engine_value.h"
+
+#define QUEUE_SEQ_BITS 20 /* an id is milliseconds, then so many bits of a sequence number */
+#define QUEUE_NEVER INT64_MAX
+#define QUEUE_SPAN_MAX_MS INT64_C(315360000000) /* ten years: leases, delays, windows */
+#define QUEUE_TRIGGER_BYTES_MAX (64u << 10)
+#define QUEUE_BODY_BYTES_MAX (512u << 20)
+
+enum message_state {                     /* logged: never renumber */
+                     MESSAGE_DELAYED,    /* never delivered; ready at due_ms */
+                     MESSAGE_RETURNED,   /* by NACK; ready at due_ms */
+                     MESSAGE_LEASED,     /* ready again at due_ms */
+                     MESSAGE_LAST_LEASE, /* a dead letter at due_ms */
+                     MESSAGE_FRESH,      /* never delivered, ready since it was pushed */
+};
+#define TIMED_STATES MESSAGE_FRESH
+
+struct __attribute__((packed)) message_head { /* as in effects */
+    uint64_t id;
+    int64_t due_ms;
+    uint32_t deliveries;
+    uint8_t state;
+};
+struct message {
+    uint32_t snapshot; /* the newest one that has it already, or does not need it */
+    uint32_t len;
+    struct message_head head;
+    uint8_t body[]; /* fields and values, as words */
+};
+
+struct dedup_head { /* as in effects */
+    struct stream_id hash;
+    uint64_t id; /* of the message, which tells when it was pushed */
+};
+struct dedup {
+    struct dedup_head head;
+    uint32_t snapshot;
+};
+
+struct queue_settings {              /* as in effects */
+    int64_t max_deliveries, max_len; /* 0: no limit */
+    int64_t lease_ms, debounce_ms, dedup_window_ms;
+};
+extern const struct queue_settings queue_defaults;
+
+struct queue {
+    struct engine_value value;
+    struct queue_settings settings;
+    uint64_t last_id;
+    struct idtree fresh, timed;         /* messages by id; each is in one of the two */
+    struct idtree by_due[TIMED_STATES]; /* the timed ones by {due_ms, id} */
+    struct idtree dedup_by_hash, dedup_by_id;
+    size_t item_bytes;
+    struct buf trigger; /* words: a message; or a user, a command and its arguments. Empty: none */
+    int64_t trigger_debounce_ms, trigger_due_ms;
+
+    uint32_t snapshot;
+    bool frozen, header_saved;
+    uint64_t frozen_last_id;
+
+    /* Of this process alone. */
+    struct queue_alarm *alarm;
+    struct trigger_run *trigger_run;
+    uint32_t trigger_depth; /* how many triggers in a row led to the pending one */
+};
+extern const struct engine_type queue_type;
+
+static inline struct queue *queue_of(struct engine_value *v)
+{
+    return (struct queue *)(void *)v;
+}
+static inline uint64_t queue_len(const struct queue *q)
+{
+    return q->fresh.count + q->timed.count;
+}
+static inline bool queue_is_full(const struct queue *q, uint64_t more)
+{
+    return q->settings.max_len > 0 && queue_len(q) + more >= (uint64_t)q->settings.max_len;
+}
+static inline int64_t queue_id_ms(uint64_t id)
+{
+    return (int64_t)(id >> QUEUE_SEQ_BITS);
+}
+static inline struct stream_id queue_id_split(uint64_t id)
+{
+    return (struct stream_id){id >> QUEUE_SEQ_BITS, id & ((1u << QUEUE_SEQ_BITS) - 1)};
+}
+static inline struct bytes message_body(const struct message *m)
+{
+    return bytes_view(m->body, m->len);
+}
+
+/* ---- reading. NULL: there is none. */
+
+static inline void *queue_first(const struct idtree *t)
+{
+    return t->count > 0 ? t->first->entries[0].item : NULL;
+}
+void *queue_item_from(const struct idtree *by_id, uint64_t id);
+struct message *queue_find(const struct queue *q, uint64_t id);
+struct message *queue_message_from(const struct queue *q, uint64_t id);
+struct message *queue_due_after(const struct queue *q, enum message_state state, int64_t now_ms);
+uint64_t queue_count_due(const struct queue *q, enum message_state state, int64_t now_ms);
+/* Up to `max` ready messages in the order of delivery: redeliveries first, then by when they became ready. */
+uint32_t queue_ready(const struct queue *q, int64_t now_ms, struct message **out, uint32_t max);
+int64_t queue_dedup_end_ms(const struct queue *q, const struct dedup *d);
+
+/* ---- for effects.c. False: no memory, and nothing has changed. */
+
+MUST_CHECK bool queue_try_add(struct queue *q, struct message_head head, struct bytes body);
+MUST_CHECK bool queue_try_move(struct queue *q, struct message *m, struct message_head to);
+void queue_remove(struct queue *q, struct message *m);
+MUST_CHECK bool queue_try_remember(struct queue *q, struct dedup_head head);
+void queue_forget(struct queue *q, struct dedup *d);
+
+#endif

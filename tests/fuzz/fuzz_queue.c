@@ -1,0 +1,22 @@
+/* The input is a queue's effects, as RESTORE takes them. The result must be whole and can be copied. */
+#include "node/queue/queue.h"
+#include "shard/base/assert.h"
+#include "shard/types/value.h"
+#include "tests/fuzz/without_main.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct message *ready[16];
+    struct record *r = engine_record_try_new(&queue_type, BYTES_LIT("k"), -1);
+    enum rc rc = engine_value_apply(engine_value_of(r), bytes_view(data, size));
+    assert(rc == RC_OK || rc == RC_CORRUPT);
+    assert(value_check(r));
+    assert(queue_ready(queue_of(engine_value_of(r)), 1000, ready, COUNT_OF(ready)) <= value_len(r));
+    struct record *copy = value_try_copy(r, BYTES_LIT("copy"));
+    assert(value_digest(copy) == value_digest(r));
+    record_free(copy);
+    record_free(r);
+    return 0;
+}
