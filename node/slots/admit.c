@@ -148,6 +148,12 @@ static bool counts_keys(const struct request *rq)
            is_named(rq, "SETSLOT");
 }
 
+/* Admitted just before the change of owner, it could reach the slot's shard after the purge has begun. */
+static bool scans_frozen_slot(const struct slots_worker *s, const struct request *rq)
+{
+    return is_named(rq, "CLUSTERSCAN") && s->state[slot_of_key(rq->argv[1])] == SLOT_FROZEN;
+}
+
 enum slots_verdict slots_admit(struct conn *c, const struct request *rq)
 {
     const struct slots_worker *s = slots__of(c->worker);
@@ -159,6 +165,7 @@ enum slots_verdict slots_admit(struct conn *c, const struct request *rq)
     if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);
     if (k.undeclared && s->freezes) return hold(c, rq);
     if (k.count == 0 && counts_keys(rq) && !slots__ready(s->map->version)) return hold(c, rq);
+    if (k.count == 0 && scans_frozen_slot(s, rq)) return hold(c, rq);
     if (k.count == 0 || k.cross_slot) return SLOTS_ROUTE;
     switch ((enum slot_state)s->state[k.slot]) {
     case SLOT_MIGRATING:
