@@ -25,7 +25,8 @@ static void start(void)
         .kind = IO_EPOLL, .entries = 8, .buffers = 8, .buffer_bytes = 4096};
     struct io *io;
     const char *why;
-    assert(io_open(&io_opts, &io, &why) == RC_OK);
+    enum rc rc = io_open(&io_opts, &io, &why);
+    assert(rc == RC_OK);
     commands_init();
     node.shared.string_bytes_max = node.shared.hll_sparse_max = 3000;
     node.shared.notable = NOTABLE_NOTHING;
@@ -83,7 +84,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (struct record *r; (r = db_random(target.ks, 0, &target.rng)) != NULL;) {
         struct bytes key = record_key(r);
         assert(value_check(r));
-        assert(import_unit(OP_DEL, &key, 1)); /* refused outside of the staged slots */
+        bool staged = import_unit(OP_DEL, &key, 1); /* refused in other slots */
+        assert(staged);
     }
     return 0;
 }

@@ -5,6 +5,7 @@ import random
 import socket
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -360,6 +361,18 @@ if FULL:
             run("redis-cli", "--cluster", "fix", at(source), "--cluster-yes")
             assert sides(cluster, slot)[0].call("MGET", *keys) == [b"1"] * 20
             run("redis-cli", "--cluster", "check", at(source))
+
+    def test_imported_keys_start_no_checkpoint_but_writes_do():
+        with start_cluster(primaries=2, shards=2, args=[*ARGS, "--auto-aof-rewrite-min-size", "1mb"]) as cluster:
+            source, target = cluster.primaries
+            writes = [("SET", f"{{b}}{i}", "x" * 10000) for i in range(300)]
+            source.connection.pipeline(writes)
+            begin(source, target, 3300, 3300)
+            assert outcome(source) == outcome(target) == b"success"
+            time.sleep(2.5)  # a node looks once a second
+            assert "aof_rewrites:0" in target.text("INFO", "persistence")
+            target.connection.pipeline(writes * 2)
+            soon(lambda: "aof_rewrites:0" not in target.text("INFO", "persistence"))
 
     def test_redis_cli_imports_under_load():
         with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, start_oracle() as redis, load(cluster.nodes[0], "import"):
