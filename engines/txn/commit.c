@@ -32,6 +32,8 @@ void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)
 {
     *keys_out = *bytes_out = 0;
     EACH_SHARD (i, d->written) {
+        for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
+            *bytes_out += (int64_t)p->bytes;
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next) {
             if (!k->written) continue;
             const struct record *stored = db_find(d->shard[i]->ks, &k->key);
@@ -75,6 +77,21 @@ static void tell_events(const struct overlay *o)
     }
 }
 
+static bool push_all(const struct overlay *o, const struct cmd_spec *spec)
+{
+    struct buf none = {.tag = MEM_EXEC};
+    struct reply reply = {.out = &none, .proto = 2, .muted = true};
+    for (const struct saved_args *p = o->pushes.first; p != NULL && !reply.errored; p = p->next) {
+        struct request rq = {.spec = spec,
+                             .argv = p->argv,
+                             .argc = p->argc,
+                             .wire_bytes = (uint32_t)p->bytes,
+                             .key = p->key->key};
+        shard_run_admitted(o->shard, &rq, o->shard->run.now_ms, &reply, false);
+    }
+    return !reply.errored;
+}
+
 static bool apply_overlay(const struct overlay *o)
 {
     struct shard *s = o->shard;
@@ -94,7 +111,7 @@ static bool apply_overlay(const struct overlay *o)
 }
 
 /* Admission comes first: it may evict keys. */
-static bool may_commit(const struct draft *d, struct reply *reply)
+static bool may_commit(struct draft *d, struct reply *reply)
 {
     EACH_SHARD (i, d->written) {
         (void)slab_use(d->shard[i]->slab);
@@ -103,6 +120,9 @@ static bool may_commit(const struct draft *d, struct reply *reply)
     }
     EACH_SHARD (i, d->shards)
         if (!planted(WATCH_UNCHECKED) && !is_unchanged(d->overlay[i], reply)) return false;
+    EACH_SHARD (i, d->written)
+        for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
+            if (!sandbox__may_push(d, p, reply)) return false;
     return true;
 }
 
@@ -114,7 +134,7 @@ static bool apply_all(const struct draft *d, uint64_t txid, struct reply *reply)
         logs.shard[i] = d->shard[i];
     cross_tx_begin(&logs, txid);
     EACH_SHARD (i, d->written)
-        ok &= apply_overlay(d->overlay[i]);
+        ok &= apply_overlay(d->overlay[i]) && push_all(d->overlay[i], d->queues->push);
     cross_tx_end(&logs);
     if (ok) return true;
     log_warning("txn", "a transaction was committed in part: the allocator refused a value");

@@ -159,6 +159,22 @@ static void free_saved(const struct saved_list *list)
     }
 }
 
+bool draft_keep_push(struct draft *d, const struct request *rq, struct reply *reply)
+{
+    struct db_key key = db_key(rq->key.db, rq->argv[rq->spec->keys.first]);
+    struct txn_key *k = draft__key(d, &key, reply);
+    if (k == NULL || !draft__fits(d, rq->wire_bytes, reply)) return false;
+    struct saved_args *push = draft__save(d, &k->overlay->pushes, rq->argv, rq->argc);
+    push->key = k;
+    k->pushes++;
+    k->overlay->log_bytes += shard_log_bytes(rq);
+    d->written |= UINT64_C(1) << k->overlay->shard->index;
+    d->flags |= CMD_DENYOOM;
+    if (!sandbox__may_push(d, push, reply)) return false;
+    reply_status(reply, "QUEUED");
+    return true;
+}
+
 bool draft_keep_message(struct draft *d, const struct request *rq, struct reply *reply)
 {
     if (!draft__fits(d, rq->wire_bytes, reply)) return false;
@@ -181,7 +197,7 @@ void draft_discard(struct draft *d)
     EACH_SHARD (i, d->shards)
         inbox_add(&discarded[i], &d->overlay[i]->discarded);
     free_saved(&d->messages);
-    *d = (struct draft){.shard = d->shard, .scope = d->scope};
+    *d = (struct draft){.shard = d->shard, .queues = d->queues, .scope = d->scope};
 }
 
 static void free_overlay(struct overlay *o)

@@ -16,9 +16,17 @@ struct txn_settings {
 };
 extern struct txn_settings txn_settings;
 
+/* What a draft has to know of queues. */
+struct draft_queues {
+    const struct cmd_spec *push;
+    /* Would it succeed behind so many other messages? False: the error was replied. */
+    bool (*may_push)(struct exec *x, uint32_t ahead);
+};
+
 struct draft {
     struct shard *const *shard; /* all of the node */
-    struct scope scope;         /* of the client's workspace; the rest begins as zero */
+    const struct draft_queues *queues;
+    struct scope scope; /* of the client's workspace; the rest begins as zero */
     struct overlay *overlay[SHARDS_MAX];
     uint64_t shards, written; /* bits: those with an overlay; with something to commit */
     uint32_t flags;           /* CMD_DENYOOM if the commit may need memory */
@@ -32,6 +40,8 @@ struct draft {
 bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply);
 /* During draft_run(): is it one of the keys of the command? */
 bool draft_is_mounted(const struct draft *d, const struct db_key *key);
+/* Keeps an MQ PUBLISH, which the commit runs as a push. The queue is not watched. False as above. */
+bool draft_keep_push(struct draft *d, const struct request *rq, struct reply *reply);
 /* Keeps a PUBLISH for the caller, who sends it after the commit. No shard is held. False as above. */
 bool draft_keep_message(struct draft *d, const struct request *rq, struct reply *reply);
 void draft_each_message(const struct draft *d, void (*each)(void *ctx, const struct request *rq),

@@ -97,6 +97,8 @@ MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
 
 /* ---- sandbox.c */
 void sandbox__free(struct sandbox *b);
+/* Does the queue, as the transaction leaves it, take this message and its others? False: the error was replied. */
+bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply);
 
 /* ---- partial.c */
 /* Makes or extends k's partial copy for this command. False: it needs the whole value. */

@@ -297,3 +297,26 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
         reply_error(reply, "ERR inside TXN a command may write only the keys that it names");
     return false;
 }
+
+bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply)
+{
+    const struct txn_key *k = push->key;
+    struct shard *s = enter(d, k->overlay->shard);
+    struct exec x = s->run;
+    (void)slab_use(s->slab);
+    struct record *queue = k->written && k->kind == COPY_WHOLE ? k->copy : draft__stored(k);
+    /* A partial copy differs from the queue in its expiry only. */
+    if (k->kind == COPY_PARTIAL && record_expired(k->copy, x.now_ms)) queue = NULL;
+    if (!exchange(k, &queue)) {
+        shard_reply_refused(reply, RC_NOMEM);
+        return false;
+    }
+    s->events = 0;
+    x.spec = d->queues->push;
+    x.argv = push->argv;
+    x.argc = push->argc;
+    x.key = k->key;
+    x.reply = reply;
+    bool ok = d->queues->may_push(&x, k->pushes - 1);
+    return exchange(k, &queue) && ok;
+}

@@ -20,6 +20,9 @@ static const struct {
     {"publish", RULE_MESSAGE}, {"spublish", RULE_MESSAGE},
     {"info", RULE_PLAIN}, {"time", RULE_PLAIN}, {"asking", RULE_PLAIN},
     {"memory|usage", RULE_KEYS},
+    /* Not the commands that use the key of the dead letters, or have others run. */
+    {"mq|publish", RULE_PUSH}, {"mq|create", RULE_KEYS}, {"mq|push", RULE_KEYS}, {"mq|pop", RULE_KEYS}, {"mq|ack", RULE_KEYS},
+    {"mq|extend", RULE_KEYS}, {"mq|len", RULE_KEYS}, {"mq|peek", RULE_KEYS},
     {"move", RULE_REFUSED}, {"migrate", RULE_REFUSED},
 };
 // clang-format on

@@ -11,6 +11,7 @@ enum txn_rule {
     RULE_KEYS,      /* runs on the draft */
     RULE_PREDICATE, /* reads committed data, and names no keys */
     RULE_LISTING,   /* the same, with the draft's keys in its reply */
+    RULE_PUSH,      /* added to its queue by the commit */
     RULE_MESSAGE,   /* sent after the commit */
 };
 /* Of a request that may be unknown or have too few arguments: those are RULE_PLAIN, and admission refuses them. */

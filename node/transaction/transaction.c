@@ -14,6 +14,7 @@
 #include "node/dispatch/step.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
+#include "node/queue/edit.h"
 #include "node/slots/slots.h"
 #include "node/transaction/rules.h"
 #include "node/workspace/workspace.h"
@@ -40,6 +41,7 @@ struct transaction {
 
 struct transactions { /* of a worker */
     struct shard *shard[SHARDS_MAX];
+    struct draft_queues queues;
     uint64_t open, bytes, ended[OUTCOMES];
 };
 
@@ -174,6 +176,13 @@ static void command_step(struct step *s, struct worker *w, struct reply *reply)
     (void)w;
     t->step_ok = draft_run(&t->draft, s->shards, &t->rq, reply);
     if (!t->step_ok && t->refused == 0) note_conflict(t, reply);
+}
+
+static void push_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct transaction *t = (struct transaction *)s;
+    (void)w;
+    t->step_ok = draft_keep_push(&t->draft, &t->rq, reply);
 }
 
 static void message_step(struct step *s, struct worker *w, struct reply *reply)
@@ -330,8 +339,9 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum txn_rul
     struct step step = {.run = message_step};
     rq->key.db = t->conn->session.db;
     rq->access = t->conn->session.access;
-    if (rule == RULE_KEYS) {
-        step = (struct step){.run = command_step, .shards = dispatch__shards_of(t->worker, rq)};
+    if (rule == RULE_KEYS || rule == RULE_PUSH) {
+        step = (struct step){.run = rule == RULE_KEYS ? command_step : push_step,
+                             .shards = dispatch__shards_of(t->worker, rq)};
         step.pauses = rq->spec->spread == SPREAD_SCRIPT; /* one script at a time in a node */
     } else if (rule != RULE_MESSAGE) {
         if (!watch(t, rq)) return false;
@@ -406,6 +416,7 @@ static void run_begin(struct call *call)
     } else {
         struct transaction *t = mem_alloc(MEM_CONN, sizeof *t);
         *t = (struct transaction){.draft.shard = all_of(c->worker)->shard,
+                                  .draft.queues = &all_of(c->worker)->queues,
                                   .draft.scope = scope_copy(workspace_scope(c)),
                                   .worker = c->worker,
                                   .conn = c,
@@ -515,6 +526,9 @@ static bool open_part(struct worker *w)
 {
     for (uint32_t i = 0; i < node.shards; i++)
         all_of(w)->shard[i] = &node.workers[i]->shard;
+    all_of(w)->queues = (struct draft_queues){
+        .push = commands_find_sub(commands_by_own_name("MQ"), BYTES_LIT("PUSH")),
+        .may_push = queue_may_push};
     return true;
 }
 

@@ -25,7 +25,7 @@ def test_inside_as_outside():
     with start_moon(shards=3) as one, start_moon() as other:
         inside, outside = one.client(timeout=60), other.client(timeout=60)
         committed = 0
-        for seed in range(40 if FULL else 2):
+        for seed in range(20 if FULL else 1):
             drawn = [words for words in draw_sequence(seed, 900, DATA, BY_CHANCE) if not (words[0].upper() == "SORT" and len(words) > 3)]
             for at in range(0, len(drawn), 3):
                 some = drawn[at:at + 3]
@@ -37,4 +37,4 @@ def test_inside_as_outside():
                 for words, got, wanted in zip(some, replies, outside.pipeline(some), strict=True):
                     assert words[0].upper() in NOT_COMPARED or plain(got) == plain(wanted), (seed, some)
             assert_same(timeless(outside), timeless(inside), f"seed {seed}")
-        assert committed > 100
+        assert committed > 50

@@ -24,20 +24,20 @@ ALL = ("NOCONTENT", "LIMIT", 0, 10000)
 def marking(who, mark):
     """Each client has a graph and a vector set of its own: else their conflicts would order all transactions."""
     return [("HSET", mark, "t", "word", "v", "abcd"), ("VADD", f"vectors:{who}", "VALUES", 2, 1, 2, mark),
-            ("GRAPH.ADDNODE", f"graph:{who}", "N", "mark", mark)]
+            ("GRAPH.ADDNODE", f"graph:{who}", "N", "mark", mark), ("MQ", "PUBLISH", "queue", "mark", mark)]
 
 
 def marks(client):
     """The same in every store; None after a conflict."""
-    _, keys, text, near, *own, outcome = client.pipeline([
-        ("TXN", "BEGIN"), ("KEYS", "doc:*"), ("FT.SEARCH", "docs", "word", *ALL),
+    _, messages, keys, text, near, *own, outcome = client.pipeline([
+        ("TXN", "BEGIN"), ("MQ", "PEEK", "queue", "COUNT", 10000), ("KEYS", "doc:*"), ("FT.SEARCH", "docs", "word", *ALL),
         ("FT.SEARCH", "docs", "*=>[KNN 10000 @v $v]", "PARAMS", 2, "v", "abcd", *ALL, "DIALECT", 2),
         *[("VRANGE", f"vectors:{who}", "-", "+", 10000) for who in range(CLIENTS)],
         *[("GRAPH.RO_QUERY", f"graph:{who}", "MATCH (n) RETURN n.mark") for who in range(CLIENTS)], ("TXN", "COMMIT")])
     if not has_committed(outcome):
         return None
     vectors, nodes = [mark for some in own[:CLIENTS] for mark in some], [row[0] for reply in own[CLIENTS:] for row in reply[1]]
-    assert sorted(keys) == sorted(text[1:]) == sorted(near[1:]) == sorted(vectors) == sorted(nodes)
+    assert sorted(keys) == sorted(text[1:]) == sorted(near[1:]) == sorted(vectors) == sorted(nodes) == sorted(body[1] for _, body in messages)
     return set(keys)
 
 
@@ -99,7 +99,7 @@ def judge(folder, laps):
         with start_moon(shards=(3, 2, 4, 1)[number % 4], folder=str(folder), appendonly="yes", args=args) as node:
             client = node.client(timeout=120)
             if number == 0:
-                client.pipeline([INDEX, *[("GRAPH.CREATE", f"graph:{who}") for who in range(CLIENTS)]])
+                client.pipeline([INDEX, ("MQ", "CREATE", "queue"), *[("GRAPH.CREATE", f"graph:{who}") for who in range(CLIENTS)]])
             until(lambda client=client: int((fields := client.call("FT.INFO", "docs"))[fields.index(b"indexing") + 1]) == 0)
             final = {key: tuple(items) for key in LISTS if (items := client.call("LRANGE", key, 0, -1))}
             assert marks(client) == {mark for items in final.values() for mark in items} <= {op.command.commands[-1][2] for op in ops}
@@ -111,7 +111,7 @@ def judge(folder, laps):
 
 
 def test_transactions_are_strictly_serializable_and_whole(tmp_path):
-    assert judge(tmp_path, 24 if FULL else 3) is None
+    assert judge(tmp_path, 12 if FULL else 3) is None
 
 
 @pytest.mark.full

@@ -95,9 +95,10 @@ def test_begin_and_end(a):
 def test_without_a_commit_nothing_is_left(a, b, ending):
     b.pipeline([shlex.split("FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")])
     fill(b, "", 600)
+    run(b, "MQ CREATE q")
     search = ["FT.SEARCH docs new", "FT.SEARCH docs '*=>[KNN 1 @v $v]' PARAMS 2 v abcd DIALECT 2"]
     before, rng = digest(b), random.Random(1)
-    run(a, BEGIN, "HSET doc:1 t new v abcd", *search, *(small_command(rng, "", i) for i in range(200)))
+    run(a, BEGIN, "HSET doc:1 t new v abcd", "MQ PUBLISH q f v", *search, *(small_command(rng, "", i) for i in range(200)))
     assert digest(b) == before and int(info(b, "txn")["txn_used_memory"]) > 0
     run(a, ending)
     until(lambda: info(b, "txn")["txn_open"] == info(b, "txn")["txn_used_memory"] == "0")
@@ -181,6 +182,36 @@ def test_others_hear_of_it_at_the_commit(node, a, b):
         run(a, BEGIN, "PUBLISH c sent", "SET x 1", "RENAME x y", "RPUSH jobs 1 2", COMMIT)
         assert {to_python(parse(listener.read_raw()))[3] for _ in range(3)} == {b"sent", b"rename_from", b"rename_to"}
         assert to_python(parse(waiter.read_raw())) == [b"jobs", b"1"]
+
+
+def test_published_messages_conflict_with_nobody(a, b):
+    run(b, "MQ CREATE q MAXLEN 3 LEASE 600000")
+    fails(a, "MQ PUBLISH q n 0", "requires an active transaction")
+    assert run(a, BEGIN, "MQ PUBLISH q n 2")[1] == b"QUEUED"
+    assert len(run(b, BEGIN, "MQ PUBLISH q n 1", COMMIT, "MQ POP q COUNT 9")[-1]) == 1
+    b.send(encode(["MQ", "POP", "q", "BLOCK", 0]))
+    run(a, COMMIT)
+    assert to_python(parse(b.read_raw()))[0][1] == [b"n", b"2"]
+    for meanwhile, error in ("MQ PUSH q n 3", "QUEUEFULL"), ("DEL q", "NOQUEUE"):
+        run(a, BEGIN, "SET k 1", "MQ PUBLISH q n 4")
+        run(b, meanwhile)
+        fails(a, COMMIT, error)
+        assert run(b, "GET k", "MQ CREATE q MAXLEN 0")[0] is None
+    run(a, BEGIN, "MQ PUBLISH q n 5", "DEL q")
+    fails(a, COMMIT, "NOQUEUE")
+
+
+def test_a_queue_is_a_key_like_others(node, a, b):
+    first = run(a, BEGIN, "MQ CREATE q MAXDELIVERY 1", "MQ PUSH q n 1", "MQ PUBLISH q n 2", COMMIT)[2]
+    for ending, left in (ABORT, 2), (COMMIT, 1):
+        assert run(a, BEGIN, "MQ POP q", ("MQ", "ACK", "q", first), ending, "MQ LEN q")[2:] == [1, b"OK", left]
+    run(a, BEGIN, "MQ POP q LEASE 1", COMMIT)
+    until(lambda: b.call("MQ", "DLQLEN", "q") == 1)
+    with node.client(timeout=60) as listener:
+        run(b, "MQ TRIGGER q news DEBOUNCE 1")
+        listener.call("PSUBSCRIBE", "*")
+        run(a, BEGIN, "MQ PUBLISH q n 3", COMMIT)
+        assert b"news" in listener.read_raw()
 
 
 # ---- large values
