@@ -24,6 +24,10 @@ func transferByMulti(c *client) error {
 	return transfer(c, onAccounts(c, "WATCH"), [][]any{{"MULTI"}}, []any{"EXEC"})
 }
 
+func transferByTxn(c *client) error {
+	return transfer(c, []any{"TXN", "BEGIN"}, nil, []any{"TXN", "COMMIT"})
+}
+
 func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error {
 	mixed, id := c.rng.Perm(accounts), c.newValue()
 	from, to, amount := mixed[0], mixed[1], 1+c.rng.Intn(1000)

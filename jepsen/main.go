@@ -48,7 +48,7 @@ func main() {
 func parseFlags() (p plan, total time.Duration, planted bool) {
 	minutes := flag.Float64("minutes", 5, "how long to run")
 	flag.Int64Var(&p.seed, "seed", 1, "seed of the first round; each further round takes the next")
-	flag.DurationVar(&p.pace, "pace", 100*time.Millisecond, "a client's mean pause between operations")
+	flag.DurationVar(&p.pace, "pace", 150*time.Millisecond, "a client's mean pause between operations")
 	flag.BoolVar(&planted, "planted", false, "show that each workload finds a mistake planted in MOON_PLANTED_BIN")
 	listFlag(&p.workloads, "workloads", workloads)
 	listFlag(&p.faults, "faults", faults)

@@ -8,11 +8,14 @@ import (
 // An MQ queue. A read pops a message and mostly acknowledges it; the others come back when their lease ends.
 
 func createQueue(c *client) error {
-	_, err := c.do("MQ", "CREATE", c.key, "MAXDELIVERY", 1000, "LEASE", 2000)
+	_, err := c.do("MQ", "CREATE", c.key, "MAXDELIVERY", 0, "LEASE", 2000)
 	return err
 }
 
 func pushMessage(c *client) error {
+	if c.rng.Intn(3) == 0 { // keeps the queue short, so that pops meet fresh pushes
+		return popMessage(c)
+	}
 	value := c.newValue()
 	return c.record(op{Kind: write, Value: value}, func() ([]int, error) {
 		_, err := c.do("MQ", "PUSH", c.key, "n", value)
@@ -51,7 +54,7 @@ func drainQueue(c *client) (err error) {
 		return err
 	}
 	return c.route(func() error {
-		left, err := c.numbers("XLEN", c.key)
+		left, err := c.numbers("MQ", "LEN", c.key)
 		if err == nil && left[0] > 0 {
 			return errors.New("some messages are not delivered again")
 		}

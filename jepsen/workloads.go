@@ -22,6 +22,10 @@ var workloads = map[string]workload{
 		mistake: mistake{"snapshot-only", "clock-jump", "migrate"}},
 	"multi-bank": {keys: 1, write: transferByMulti, read: readBalances, final: readBank, check: checkBank,
 		mistake: mistake{"watch-unchecked", "pause", "checkpoint"}},
+	"queue": {keys: 1, setup: createQueue, write: pushMessage, read: popMessage, final: drainQueue, check: checkQueue,
+		mistake: mistake{"snapshot-only", "clock-jump", "migrate"}},
+	"txn-bank": {keys: 1, write: transferByTxn, read: readBalances, final: readBank, check: checkBank,
+		mistake: mistake{"watch-unchecked", "pause", "checkpoint"}},
 	"search": {keys: 2, setup: createIndex, write: addDocument, read: searchNewDocuments, final: searchAll, check: checkSet,
 		mistake: mistake{"index-skips", "kill", "migrate"}},
 }
