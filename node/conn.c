@@ -34,6 +34,7 @@
 /* ---- life */
 
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len);
+static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len);
 static void on_sealed(struct io_stream *s, const uint8_t *data, size_t len);
 static void on_close(struct io_stream *s, int32_t err);
 static void on_sealed_close(struct io_stream *s, int32_t err);
@@ -41,6 +42,8 @@ static void on_sent(struct io_stream *s, int32_t err);
 static void on_gone(struct io_stream *s);
 static const struct io_stream_events conn_events = {
     .on_data = on_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
+static const struct io_stream_events early_events = {
+    .on_data = on_early_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
 static const struct io_stream_events tls_events = {
     .on_data = on_sealed, .on_close = on_sealed_close, .on_sent = on_sent, .on_gone = on_gone};
 
@@ -68,7 +71,7 @@ bool conn_is_local(const struct conn *c)
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
 {
     struct conn *c = mem_zalloc(MEM_CONN, sizeof *c);
-    c->stream.events = kind == CONN_TLS ? &tls_events : &conn_events;
+    c->stream.events = kind == CONN_TLS ? &tls_events : node_loading() ? &early_events : &conn_events;
     c->gathers_tail = &c->gathers;
     c->worker = w;
     c->flags = kind;
@@ -243,6 +246,12 @@ void conn__throttle(struct conn *c)
     c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
 }
 
+static inline void copy_chunk(struct conn *c)
+{
+    if (c->chunk != NULL) buf_add(&c->in, c->chunk, c->chunk_len);
+    c->chunk = NULL;
+}
+
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -258,8 +267,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         c->chunk = data;
         c->chunk_len = len;
     } else {
-        if (c->chunk != NULL) buf_add(&c->in, c->chunk, c->chunk_len);
-        c->chunk = NULL;
+        copy_chunk(c);
         if (c->in.len - c->in_done + len > config.client_query_buffer_limit) {
             log_warning("net",
                         "closing client id=%llu addr=%s: query buffer over "
@@ -276,10 +284,16 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     }
     conn__ready(c);
     /* Blocked: settle must still move the view before the turn's buffers go back. */
-    if (!(c->flags & CONN_READY) && c->chunk != NULL) {
-        buf_add(&c->in, c->chunk, c->chunk_len);
-        c->chunk = NULL;
-    }
+    if (!(c->flags & CONN_READY)) copy_chunk(c);
+}
+
+/* A worker that opens its log turns its io several times without a pass, and each turn reuses the receive buffers. So until
+ * the node serves, no request is parsed in place. */
+static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len)
+{
+    on_data(s, data, len);
+    copy_chunk(container_of(s, struct conn, stream));
+    if (!node_loading()) s->events = &conn_events;
 }
 
 static void on_sealed(struct io_stream *s, const uint8_t *data, size_t len)

@@ -9,9 +9,11 @@ import time
 
 import pytest
 
+from moonlib.faulty import build_library
 from moonlib.resp import Client, Disconnected, ReplyError, encode
 from moonlib.server import Server, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import IOS, meeting
+from moonlib.together import until as wait_until
 from moonlib.watch import Stopwatch
 
 KEYS = 20000
@@ -449,3 +451,20 @@ def test_what_was_only_made_ready_does_not_count(tmp_path):
         node.wait_loaded()
         said = [float(line.split(" MB of log")[0].split()[-1]) for line in node.server.log_tail().splitlines() if "MB of log" in line]
         assert len(said) > 2 and all(0.2 < megabytes < 3 for megabytes in said), said
+
+
+def test_requests_that_arrive_while_the_log_is_opened_stay_apart(data, tmp_path, monkeypatch):
+    order = tmp_path / "order"
+    order.write_text("hang log-00000002-\n")
+    monkeypatch.setenv("LD_PRELOAD", str(build_library("faulty_disk", tmp_path)))
+    monkeypatch.setenv("MOON_FAULT", str(order))
+    monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
+    with Loading(data, tmp_path, shards=1, io="epoll") as node:
+        clients = [node.client() for _ in range(3)]
+        clients[0].call("CONFIG", "SET", "key-load-delay", 0)
+        wait_until(lambda: list(node.folder.glob("log/log-00000002-*")))
+        for number, c in enumerate(clients):
+            c.send(b"ECHO %d\r\n" % number)
+            time.sleep(0.03)  # so that each is read into the buffer of the one before
+        order.unlink()
+        assert [c.read_raw(60).split()[-1] for c in clients] == [b"0", b"1", b"2"]
