@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"log"
 	"math/rand"
@@ -10,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // Around a fault or a change, clients are this much faster for this long.
@@ -47,6 +50,7 @@ func runRound(p plan) *round {
 	defer timeline.Close()
 	r := &round{plan: p, dir: dir, began: time.Now(), timeline: log.New(timeline, "", log.Lmicroseconds|log.LUTC),
 		invitation: make(chan struct{}), faultsDone: counts{}, changesDone: counts{}}
+	redis.SetLogger(r)
 	for h := host(1); h <= hostCount; h++ {
 		n := newNode(r, h)
 		defer n.close()
@@ -81,6 +85,11 @@ func (r *round) trouble(err error) bool {
 		r.troubles = append(r.troubles, err)
 	}
 	return err != nil
+}
+
+// Printf gets the complaints of go-redis, such as a reply that nobody asked for.
+func (r *round) Printf(_ context.Context, format string, args ...any) {
+	r.trouble(fmt.Errorf("go-redis: "+format, args...))
 }
 
 func (r *round) troubled() bool {

@@ -71,7 +71,9 @@ bool conn_is_local(const struct conn *c)
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
 {
     struct conn *c = mem_zalloc(MEM_CONN, sizeof *c);
-    c->stream.events = kind == CONN_TLS ? &tls_events : node_loading() ? &early_events : &conn_events;
+    c->stream.events = kind == CONN_TLS ? &tls_events
+                       : node_loading() ? &early_events
+                                        : &conn_events;
     c->gathers_tail = &c->gathers;
     c->worker = w;
     c->flags = kind;
