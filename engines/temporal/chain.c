@@ -1,68 +1,7 @@
-/* Entries, and the chain of them that each changed key has. */
+/* The chain of entries that each changed key has. */
 #include "engines/temporal/history_priv.h"
 
-#define ENCODED_AT offsetof(struct entry, time_ms)
-#define ENCODED_HEAD_BYTES (offsetof(struct entry, args) - ENCODED_AT)
 #define FREED_AT_ONCE 256u
-
-/* ---- entries */
-
-static size_t entry_bytes(size_t args_bytes)
-{
-    return sizeof(struct entry) + args_bytes;
-}
-
-struct entry *entry_new(int64_t time_ms, uint32_t opcode, uint8_t flags, const struct bytes *args,
-                        uint32_t argc)
-{
-    size_t bytes = 0;
-    for (uint32_t i = 0; i < argc; i++)
-        bytes += sizeof(uint32_t) + args[i].len;
-    assert(bytes <= UINT32_MAX);
-    struct entry *e = mem_alloc(MEM_ENGINE, entry_bytes(bytes));
-    *e = (struct entry){.args_bytes = (uint32_t)bytes,
-                        .time_ms = time_ms,
-                        .opcode = (uint8_t)opcode,
-                        .flags = flags};
-    uint8_t *to = e->args;
-    for (uint32_t i = 0; i < argc; i++) {
-        uint32_t len = (uint32_t)args[i].len;
-        memcpy(to, &len, sizeof len);
-        if (len > 0) memcpy(to + sizeof len, args[i].data, len);
-        to += sizeof len + len;
-    }
-    return e;
-}
-
-struct bytes entry_encoded(const struct entry *e)
-{
-    return bytes_view((const uint8_t *)e + ENCODED_AT, ENCODED_HEAD_BYTES + e->args_bytes);
-}
-
-bool entry_next_arg(const struct entry *e, uint32_t *at, struct bytes *out)
-{
-    uint32_t len, left = e->args_bytes - *at;
-    if (left < sizeof len) return false;
-    memcpy(&len, e->args + *at, sizeof len);
-    if (left - sizeof len < len) return false;
-    *out = bytes_view(e->args + *at + sizeof len, len);
-    *at += (uint32_t)sizeof len + len;
-    return true;
-}
-
-struct entry *entry_decode(struct bytes encoded)
-{
-    if (encoded.len < ENCODED_HEAD_BYTES || encoded.len > UINT32_MAX) return NULL;
-    uint32_t bytes = (uint32_t)(encoded.len - ENCODED_HEAD_BYTES), at = 0;
-    struct entry *e = mem_alloc(MEM_ENGINE, entry_bytes(bytes));
-    memcpy((uint8_t *)e + ENCODED_AT, encoded.data, encoded.len);
-    e->args_bytes = bytes;
-    for (struct bytes arg; entry_next_arg(e, &at, &arg);)
-        continue;
-    if (at == bytes && e->time_ms >= 0 && e->time_ms < NEVER) return e;
-    mem_free(MEM_ENGINE, e, entry_bytes(bytes));
-    return NULL;
-}
 
 /* ---- the table */
 
@@ -155,12 +94,13 @@ struct chain *chain_append(struct history *h, struct chain *c, const struct db_k
                            struct entry *e)
 {
     e->serial = ++h->serial;
-    e->depth = c == NULL || (e->flags & ENTRY_BASE) ? 0 : chain_last(c)->depth + 1;
+    e->depth =
+        c == NULL || (e->flags & (ENTRY_BASE | ENTRY_BACKWARD)) ? 0 : chain_last(c)->depth + 1;
     if (c == NULL) c = chain_new(h, key);
     if (c->end == c->cap) resize(h, c);
     c->entries[c->end++] = e;
-    if (e->depth == 0) c->change_bytes = 0;
-    if (e->flags == 0) c->change_bytes += entry_bytes(e->args_bytes);
+    if (e->flags & ENTRY_BASE) c->change_bytes = 0;
+    if (!(e->flags & (ENTRY_BASE | ENTRY_IMAGE))) c->change_bytes += entry_bytes(e->args_bytes);
     if (e->time_ms > h->newest_ms) h->newest_ms = e->time_ms;
     h->late_entries += e->time_ms <= h->watched_ms && !(e->flags & ENTRY_IMAGE);
     stat_bump(&h->stats.bytes, entry_bytes(e->args_bytes));
@@ -188,7 +128,7 @@ bool chain_trim(struct history *h, struct chain *c, uint32_t end)
         struct entry *e = c->entries[c->first++];
         stat_bump(&h->stats.bytes, -entry_bytes(e->args_bytes));
         stat_bump(&h->stats.entries, UINT64_MAX);
-        mem_free(MEM_ENGINE, e, entry_bytes(e->args_bytes));
+        entry_free(e);
     }
     if (c->end - c->first < c->cap / 4) resize(h, c);
     return false;

@@ -14,7 +14,7 @@ static bool is_obsolete(const struct history *h, const struct chain *c, const st
                         int64_t horizon_ms)
 {
     if (chain_last(c)->time_ms >= horizon_ms) return false;
-    if (horizon_ms == NEVER || (chain_last(c)->flags & ENTRY_BASE)) return true;
+    if (horizon_ms == NEVER || (chain_last(c)->flags & (ENTRY_BASE | ENTRY_BACKWARD))) return true;
     const struct record *r = engine_find(h->host, key);
     return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
 }

@@ -176,7 +176,7 @@ static void run_history(struct exec *x)
     int64_t count = 0;
     while (low < high && count < r.count) {
         const struct entry *e = c->entries[r.reversed ? --high : low++];
-        if (e->flags & ENTRY_IMAGE) continue;
+        if (e->flags & (ENTRY_IMAGE | ENTRY_UNDO)) continue;
         reply_entry(x->reply, e);
         count++;
     }

@@ -2,27 +2,14 @@
 #ifndef MOON_TEMPORAL_HISTORY_PRIV_H
 #define MOON_TEMPORAL_HISTORY_PRIV_H
 
+#include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 
 #define NEVER INT64_MAX /* the horizon of a key that no rule covers, or whose slot moves */
 
-enum entry_flag {
-    ENTRY_BASE = 1,  /* its result does not depend on earlier entries: DEL, or SET */
-    ENTRY_IMAGE = 2, /* part of a copy of the value, not a change */
-};
-/* An effect (shard/exec/opcode.def) without its key. From time_ms on it is logged as it stands. */
-struct entry {
-    uint64_t serial; /* rises with each entry of the shard */
-    uint32_t depth;  /* entries since the last base */
-    uint32_t args_bytes;
-    int64_t time_ms;
-    uint8_t opcode, flags;
-    uint8_t args[]; /* { length u32, bytes } … */
-};
-
-/* The history of a key, oldest first and never empty. Before its first entry the key was absent. As long as a chain exists,
+/* The history of a key, oldest first and never empty. Before its first entry the key was absent, unless that is BACKWARD. As long as a chain exists,
  * every change of its key is added to it. */
 struct chain {
     struct chain *next;
@@ -98,12 +85,6 @@ void history_log(void *history, const struct engine_unit *u); /* an engine_put *
 void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to);
 
 /* ---- chain.c */
-struct entry *entry_new(int64_t time_ms, uint32_t opcode, uint8_t flags, const struct bytes *args,
-                        uint32_t argc);
-struct bytes entry_encoded(const struct entry *e);
-struct entry *entry_decode(struct bytes encoded); /* NULL: malformed */
-/* *at begins at 0. False: no more. */
-bool entry_next_arg(const struct entry *e, uint32_t *at, struct bytes *out);
 struct chain *chain_find(const struct history *h, const struct db_key *key);
 /* Takes the entry. c NULL: the key gets a chain. */
 struct chain *chain_append(struct history *h, struct chain *c, const struct db_key *key,
@@ -127,7 +108,11 @@ void slot_horizon_set(struct history *h, uint16_t slot, int64_t ms);
 void slot_horizon_put(const struct history *h, uint16_t slot, engine_put *put, void *to);
 void slot_horizons_log(struct history *h);
 
-/* ---- record.c */
+/* ---- record.c, undo.c */
+struct recording;
+void recording_add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc);
+/* False: this command needs an image. */
+bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value);
 void history_switch(struct history *h, bool on);
 void history_before(struct engine_state *e, const struct db_key *key, const struct record *was);
 void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);

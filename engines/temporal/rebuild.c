@@ -29,32 +29,74 @@ void history_free_sandbox(struct history *h)
     h->sandbox = NULL;
 }
 
-static bool run_entry(struct shard *sandbox, const struct db_key *key, const struct entry *e,
-                      struct buf *args)
+struct rebuild {
+    struct shard *sandbox;
+    struct db_key key; /* in database 0 */
+    const struct chain *chain;
+    struct buf args;
+};
+
+static bool run_entry(struct rebuild *r, const struct entry *e)
 {
-    struct bytes arg = key->name;
+    struct bytes arg = r->key.name;
     uint32_t at = 0;
-    args->len = 0;
+    r->args.len = 0;
     do
-        buf_add(args, &arg, sizeof arg);
+        buf_add(&r->args, &arg, sizeof arg);
     while (entry_next_arg(e, &at, &arg));
-    return shard_run_unit(sandbox, (struct journal_unit){.args = (const void *)args->data,
-                                                         .argc = (uint32_t)(args->len / sizeof arg),
-                                                         .opcode = e->opcode,
-                                                         .slot = key->slot,
-                                                         .logs = 1});
+    const struct journal_unit u = {.args = (const void *)r->args.data,
+                                   .argc = (uint32_t)(r->args.len / sizeof arg),
+                                   .opcode = e->opcode,
+                                   .slot = r->key.slot,
+                                   .logs = 1};
+    return shard_run_unit(r->sandbox, u);
 }
 
-static struct record *take_value(struct shard *sandbox, struct db_key key)
+/* Puts a value, or none, into the sandbox. Returns the one that is left over. */
+static struct record *exchange(const struct rebuild *r, struct record *value)
 {
     struct db_entry entry;
-    key.db = 0;
-    db_open(sandbox->ks, &key, &entry);
-    struct record *r = entry.record;
-    entry.record = NULL;
-    bool ok = db_commit(sandbox->ks, &key, &entry);
-    assert(ok); /* only inserts allocate */
-    return r;
+    db_open(r->sandbox->ks, &r->key, &entry);
+    struct record *old = entry.record;
+    entry.record = value;
+    return db_commit(r->sandbox->ks, &r->key, &entry) ? old : value;
+}
+
+static bool copy_value(const struct record *value, struct record **out)
+{
+    *out = value != NULL ? value_try_copy(value, record_key(value)) : NULL;
+    return value == NULL || *out != NULL;
+}
+
+static bool run_forward(struct rebuild *r, uint32_t end)
+{
+    const struct chain *c = r->chain;
+    if (end == c->first) return true;
+    uint32_t depth = c->entries[end - 1]->depth;
+    assert(depth < end - c->first); /* what the horizon needs was not collected */
+    for (uint32_t i = end - 1 - depth; i < end; i++)
+        if (!run_entry(r, c->entries[i])) return false;
+    return true;
+}
+
+/* From the next image, or else from the value as it is now. */
+static bool run_backward(struct rebuild *r, uint32_t end, const struct record *now)
+{
+    const struct chain *c = r->chain;
+    struct record *copy;
+    uint32_t image = end;
+    while (image < c->end && (c->entries[image]->flags & ENTRY_BACKWARD))
+        image++;
+    if (!copy_value(image == c->end ? now : NULL, &copy)) return false;
+    if (exchange(r, copy) != NULL) {
+        record_free(copy);
+        return false;
+    }
+    for (uint32_t i = image; i < c->end && (c->entries[i]->flags & ENTRY_IMAGE); i++)
+        if (!run_entry(r, c->entries[i])) return false;
+    for (uint32_t i = image; i-- > end;)
+        if ((c->entries[i]->flags & ENTRY_UNDO) && !run_entry(r, c->entries[i])) return false;
+    return true;
 }
 
 bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
@@ -62,27 +104,18 @@ bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_m
 {
     struct history *h = history_of(s);
     const struct chain *c = chain_find(h, key);
-    *out = NULL;
-    if (c == NULL) {
-        const struct record *now = engine_find(h->host, key);
-        return now == NULL || (*out = value_try_copy(now, key->name)) != NULL;
-    }
+    if (c == NULL) return copy_value(engine_find(h->host, key), out);
+    struct rebuild r = {.sandbox = sandbox_of(h), .key = *key, .chain = c, .args.tag = MEM_ENGINE};
     uint32_t end = chain_after(c, at_ms);
-    if (end == c->first) return true;
-    uint32_t depth = c->entries[end - 1]->depth;
-    assert(depth < end - c->first); /* what the horizon needs was not collected */
-    struct shard *sandbox = sandbox_of(h);
-    struct buf args = {.tag = MEM_ENGINE};
-    bool ok = true;
-    for (uint32_t i = end - 1 - depth; ok && i < end; i++)
-        ok = run_entry(sandbox, key, c->entries[i], &args);
-    buf_free(&args);
-    struct record *r = take_value(sandbox, *key);
-    if (ok)
-        *out = r;
-    else if (r != NULL)
-        record_free(r);
-    return ok;
+    bool backward = c->entries[end > c->first ? end - 1 : end]->flags & ENTRY_BACKWARD;
+    r.key.db = 0;
+    bool ok = backward ? run_backward(&r, end, engine_find(h->host, key)) : run_forward(&r, end);
+    buf_free(&r.args);
+    *out = exchange(&r, NULL);
+    if (ok || *out == NULL) return ok;
+    record_free(*out);
+    *out = NULL;
+    return false;
 }
 
 uint64_t temporal_version(const struct shard *s, const struct db_key *key, int64_t at_ms)
@@ -90,7 +123,7 @@ uint64_t temporal_version(const struct shard *s, const struct db_key *key, int64
     const struct chain *c = chain_find(history_of(s), key);
     if (c == NULL) return 0;
     uint32_t end = chain_after(c, at_ms);
-    return end == c->first ? UINT64_MAX : c->entries[end - 1]->serial;
+    return end == c->first ? ~c->entries[end]->serial : c->entries[end - 1]->serial;
 }
 
 uint64_t temporal_watch_past(const struct shard *s, int64_t at_ms)

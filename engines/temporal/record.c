@@ -1,6 +1,7 @@
-/* A primary records: before a retained key first changes, an image of its value; then each of its effects, with the time.
+/* A primary records: before a retained key first changes, an image of its value (or undo.c); then each of its effects, with the time.
  * Entries are logged in one group with their effect, so recovery and replicas have both or neither. */
 #include "engines/temporal/history_priv.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/log_value.h"
 
 /* A new image is taken when the changes since the last one outweigh the value. That bounds the work of a read, lets old
@@ -31,13 +32,28 @@ static bool is_absent(const struct chain *c)
     return c == NULL || chain_last(c)->opcode == OP_DEL;
 }
 
+static bool lacks_image(const struct chain *c)
+{
+    return c == NULL || (chain_last(c)->flags & ENTRY_BACKWARD);
+}
+
+/* A transaction has one time on all its shards, which may lie before this shard's last change. Only a clock that was set back,
+ * or is behind that of a former primary, is overruled. */
+static int64_t time_of_change(const struct history *h, int64_t command_ms)
+{
+    if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;
+    int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    if (clock_ms < h->newest_ms) return h->newest_ms;
+    return command_ms > 0 ? command_ms : clock_ms;
+}
+
 static bool is_base(uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
     return opcode == OP_DEL ||
            (opcode == OP_SET && (argc == 1 || !bytes_is(args[argc - 1], "KEEPTTL")));
 }
 
-static void add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc)
+void recording_add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
     int64_t last_ms = r->chain != NULL ? chain_last(r->chain)->time_ms : 0;
     uint8_t flags = (uint8_t)(r->flags | (is_base(opcode, args, argc) ? ENTRY_BASE : 0));
@@ -61,9 +77,9 @@ static void add_piece(struct shard_tap *t, const struct journal_head *head, bool
 {
     struct recording *r = container_of(t, struct recording, pieces);
     (void)joined;
-    if (!r->has_base && head->opcode != OP_SET) add(r, OP_DEL, NULL, 0);
+    if (!r->has_base && head->opcode != OP_SET) recording_add(r, OP_DEL, NULL, 0);
     r->has_base = true;
-    add(r, head->opcode, args + 1, argc - 1);
+    recording_add(r, head->opcode, args + 1, argc - 1);
 }
 
 /* The whole value; NULL: that there is none. */
@@ -73,7 +89,7 @@ static void record_value(struct recording *r, const struct record *value)
     uint64_t serial = r->history->serial;
     r->pieces.unit = add_piece;
     r->has_base = is_absent(r->chain);
-    if (value == NULL && !r->has_base) add(r, OP_DEL, NULL, 0);
+    if (value == NULL && !r->has_base) recording_add(r, OP_DEL, NULL, 0);
     while (value != NULL &&
            shard_save_piece(r->history->shard, &r->pieces, r->key.db, r->key.slot, value, &at))
         continue;
@@ -82,11 +98,22 @@ static void record_value(struct recording *r, const struct record *value)
 
 /* ---- before a change */
 
-static bool needs_image(const struct chain *c, const struct record *was)
+static bool outweighs(const struct chain *c, const struct record *value)
 {
-    if (c == NULL) return was != NULL;
-    if (was == NULL) return !is_absent(c);
-    return c->change_bytes > IMAGE_AFTER_BYTES + IMAGE_AFTER_SIZES * value_bytes(was);
+    return c != NULL &&
+           c->change_bytes > IMAGE_AFTER_BYTES + IMAGE_AFTER_SIZES * value_bytes(value);
+}
+
+static bool record_undo(struct recording r, const struct record *was)
+{
+    const struct exec *x = engine_opener;
+    uint64_t serial = r.history->serial;
+    if (x == NULL || x->spec == NULL || was == NULL || outweighs(r.chain, was)) return false;
+    r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
+    r.time_ms = time_of_change(r.history, x->now_ms);
+    if (!recording_add_undo(&r, x, was)) return false;
+    log_since(&r, serial);
+    return true;
 }
 
 void history_before(struct engine_state *e, const struct db_key *key, const struct record *was)
@@ -94,13 +121,14 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
     struct history *h = history_from(e);
     struct recording r = {.history = h, .flags = ENTRY_IMAGE};
     if (!history_may_log(h) || !select_key(&r, *key)) return;
-    /* A command that opens a key twice may have changed it, and not have logged that yet. */
-    if (r.chain != NULL && r.chain->opened_ticks == h->shard->ticks) return;
-    if (needs_image(r.chain, was)) {
-        record_value(&r, was);
-        shard_tap_group_end(h->shard, &h->tap);
+    if (lacks_image(r.chain)) {
+        if (!record_undo(r, was)) record_value(&r, was);
+    } else if (r.chain->opened_ticks !=
+               h->shard->ticks) { /* else it may have a change that is not logged yet */
+        if (was == NULL || outweighs(r.chain, was)) record_value(&r, was);
     }
     if (r.chain != NULL) r.chain->opened_ticks = h->shard->ticks;
+    shard_tap_group_end(h->shard, &h->tap);
 }
 
 struct scan {
@@ -112,17 +140,18 @@ static void record_if_unknown(void *ctx, struct record *value)
 {
     const struct scan *s = ctx;
     struct recording *r = s->recording;
-    if (select_key(r, db_key(s->db, record_key(value))) && r->chain == NULL) record_value(r, value);
+    if (select_key(r, db_key(s->db, record_key(value))) && lacks_image(r->chain))
+        record_value(r, value);
 }
 
-/* The retained keys of a database that have no chain yet. */
+/* The retained keys of a database that have no image yet. */
 static void record_unknown(struct recording *r, uint8_t db)
 {
     const struct rule *rule = r->history->rules;
     uint64_t cursor = 0;
     while (rule != NULL && rule->db != db)
         rule = rule->next;
-    if (rule == NULL) return;
+    if (rule == NULL && r->history->by_key[db].count == 0) return;
     do
         cursor =
             engine_scan(r->history->host, db, cursor, record_if_unknown, &(struct scan){r, db});
@@ -170,18 +199,9 @@ static void record_effect(struct recording *r, const struct journal_head *head,
         .name = args[0], .hash = hash_bytes(args[0]), .slot = head->slot, .db = head->db};
     uint64_t serial = r->history->serial;
     if (!select_key(r, key) || (head->opcode == OP_DEL && is_absent(r->chain))) return;
-    add(r, head->opcode == OP_MOVE ? OP_DEL : head->opcode, args + 1, argc - 1);
+    r->flags = r->chain != NULL ? chain_last(r->chain)->flags & ENTRY_BACKWARD : 0;
+    recording_add(r, head->opcode == OP_MOVE ? OP_DEL : head->opcode, args + 1, argc - 1);
     log_since(r, serial);
-}
-
-/* A transaction has one time on all its shards, which may lie before this shard's last change. Only a clock that was set back,
- * or is behind that of a former primary, is overruled. */
-static int64_t time_of_change(const struct history *h, int64_t command_ms)
-{
-    if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;
-    int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
-    if (clock_ms < h->newest_ms) return h->newest_ms;
-    return command_ms > 0 ? command_ms : clock_ms;
 }
 
 static void on_effect(struct shard_tap *t, const struct journal_head *head, int64_t now_ms,

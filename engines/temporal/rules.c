@@ -145,7 +145,7 @@ void rules_change(struct exec *x, struct rule like)
     const struct rule *old = *rules_find(h, &like);
     like.horizon_ms =
         x->now_ms > h->newest_ms ? x->now_ms : h->newest_ms; /* the time of the next write */
-    if (old != NULL) like.horizon_ms = horizon_at(old, history_now_ms(h));
+    if (old != NULL) like.horizon_ms = horizon_at(old, x->now_ms);
     put_rule(&like, like.horizon_ms, history_log, h);
     rules_set(h, &like);
     rules_advance(h);

@@ -32,6 +32,7 @@ struct engines {
 };
 
 static engine_ask_all *ask_all;
+_Thread_local const struct exec *engine_opener;
 
 /* ---- upkeep of values */
 

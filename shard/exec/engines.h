@@ -8,6 +8,9 @@
 struct journal_unit;
 struct shard;
 
+/* In `before`: the command that opens the key, if it does so by exec_open_as(); else NULL. */
+extern _Thread_local const struct exec *engine_opener;
+
 struct shard *engine_shard(const struct engine_host *host);
 /* NULL: the node lacks that engine. */
 struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine);

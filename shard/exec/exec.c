@@ -5,6 +5,7 @@
 
 #include "shard/base/scope.h"
 #include "shard/exec/engine_key.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
@@ -377,7 +378,9 @@ void exec_open(struct exec *x, struct bytes name, struct change *c)
 
 bool exec_open_as(struct exec *x, struct bytes name, enum value_type type, struct change *c)
 {
+    engine_opener = x;
     exec_open(x, name, c);
+    engine_opener = NULL;
     if (likely(c->e.record == NULL || record_type(c->e.record) == type)) return true;
     reply_error(x->reply, ERR_WRONGTYPE);
     return false;

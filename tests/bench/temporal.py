@@ -54,7 +54,8 @@ def large_hash():
         server.must("EVAL", "for i = 1, 1000000 do redis.call('HSET', 'h', i, i) end", 0)
         server.must("TEMPORAL.RETAIN", "h", HOUR)
         measure(server, "first HSET of a hash of a million fields", 1, "HSET", "h", "1", "x")
-        measure(server, "  later ones", WRITES, "HSET", "h", "1", "y")
+        measure(server, "  later ones", WRITES // 10, "HSET", "h", "1", "y")
+        measure(server, "  the first EXPIRE, which copies it", 1, "EXPIRE", "h", "9999")
 
 
 def search():

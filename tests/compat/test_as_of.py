@@ -85,9 +85,11 @@ def test_as_of_equals_the_past(seed, tmp_path):
         c, r = node.client(timeout=60), replica.client(timeout=60)
         witness = Witness(c, node.client(resp=3, timeout=60), seed)
         write(c, seed + 9)
+        c.pipeline([("SELECT", 1), ("RPUSH", "undone", *range(1000))])
         for db in DATABASES:
             c.pipeline([("SELECT", db), ("TEMPORAL.RETAIN", "", 86400000)])
         witness.note()
+        c.pipeline([("SELECT", 1), ("LPOP", "undone")])
         write(witness, seed)
         for ms in list(witness.moments)[3::1 if FULL else 99]:
             assert replayed(node, ms, str(tmp_path / str(ms))) == witness.moments[ms]

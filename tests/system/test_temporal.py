@@ -118,12 +118,28 @@ def test_types_of_engines_are_restored(c):
     assert c.call("DEBUG", "DIGEST-VALUE", "v") == digest
 
 
-def test_small_changes_of_a_large_value_are_small(c):
-    c.call("TEMPORAL.RETAIN", "h", DAY)
-    c.call("HSET", "h", *range(20000))
-    before = stat(c, "used_memory")
-    c.pipeline([("HSET", "h", 0, n) for n in range(500)])
-    assert stat(c, "used_memory") - before < 500 * 100
+@pytest.mark.parametrize("fill, read, changes", [
+    ("HSET", "HGETALL k", ["HSET k # # # #", "HDEL k # #", "HINCRBY k # 1", "HINCRBYFLOAT k # 0.5", "HSETNX k # 1", "HSET k # 1 odd"]),
+    ("SADD", "SMEMBERS k", ["SADD k # #", "SREM k # #"]),
+    ("ZADD", "ZRANGE k 0 -1 WITHSCORES", ["ZADD k GT # # # #", "ZADD k XX CH # #", "ZINCRBY k 0.1 #", "ZREM k # #"]),
+    ("RPUSH", "LRANGE k 0 -1", ["LPUSH k # #", "RPUSHX k #", "LPOP k", "RPOP k"])])
+def test_small_changes_of_a_large_value_are_small(c, node, fill, read, changes):
+    rng, moments, reader = random.Random(3), {}, node.client(resp=3, timeout=120)
+
+    def held(*command):
+        lines = reader.call_raw(*command).split()[2::2 if fill != "ZADD" else 1]
+        return set(zip(lines[::2], lines[1::2])) if fill == "HSET" else set(lines) if fill == "SADD" else lines
+
+    c.call(fill, "k", *range(4000))
+    c.call("TEMPORAL.RETAIN", "k", DAY)
+    for copies_it in [("EXPIRE", "k", 99999), ("FLUSHDB",)]:
+        before = stat(c, "used_memory")
+        for _ in range(2):
+            moments[mark(c)] = held(*read.split())
+            c.pipeline([[rng.randint(-4, 4) if word == "#" else word for word in rng.choice(changes).split()] for _ in range(15)])
+        assert stat(c, "used_memory") - before < 30 * 250
+        assert all(held("TEMPORAL.GET", "k", "AS_OF", ms) == value for ms, value in moments.items())
+        c.call(*copies_it)
 
 
 def test_old_history_is_collected_and_refused(c, node):
@@ -137,12 +153,13 @@ def test_old_history_is_collected_and_refused(c, node):
         catch_up(c, r)
         until(lambda: all(stat(one, "keys") == 1 and stat(one, "entries") < 250 for one in (c, r)))
         c.call("TEMPORAL.RETAIN", "", DAY)
+        catch_up(c, r)
         ms, large = mark(c), c.call("GET", "large")
         c.pipeline([("SADD", "small", "b"), ("APPEND", "large", "x")])
         catch_up(c, r)
         for one in (c, r):
             assert (get(one, "small", ms), get(one, "large", ms)) == ([b"a"], large)
-            assert f"retained from {one.call('TEMPORAL.RULES')[0][5]} on" in refusal(one, "TEMPORAL.GET", "small", "AS_OF", old)
+            assert "before the horizon" in refusal(one, "TEMPORAL.GET", "small", "AS_OF", old)
         r.pipeline([("REPLICAOF", "NO", "ONE"), ("SREM", "small", "a")])
         assert get(r, "small", mark(r)) == [b"b"]
 

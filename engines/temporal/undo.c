@@ -1,0 +1,105 @@
+/* Undo entries spare a large collection its first image. Before a command that names what it changes, they say how to put
+ * those parts back as they are now. They are right whether or not the command then succeeds, and are run last to first. */
+#include "engines/temporal/history_priv.h"
+#include "shard/types/hash.h"
+#include "shard/types/list.h"
+#include "shard/types/set.h"
+#include "shard/types/zset.h"
+
+#define VALUE_BYTES_MIN 1024u /* a smaller value is simply copied */
+
+struct undo {
+    const struct exec *x;
+    const struct record *value;
+    struct recording *to;
+};
+
+static void undo_field(const struct undo *u, struct bytes field)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes args[2] = {field};
+    bool has = hash_get(u->value, field, tmp, &args[1]);
+    recording_add(u->to, has ? OP_HSET : OP_HDEL, args, has ? 2 : 1);
+}
+
+static void undo_member(const struct undo *u, struct bytes member)
+{
+    recording_add(u->to, set_has(u->value, member) ? OP_SADD : OP_SREM, &member, 1);
+}
+
+static void undo_score(const struct undo *u, struct bytes member)
+{
+    char text[NUM_DOUBLE_TEXT_MAX];
+    double score;
+    if (zset_score(u->value, member, &score))
+        recording_add(u->to, OP_ZADD,
+                      (struct bytes[]){bytes_view(text, num_format_double(text, score)), member},
+                      2);
+    else
+        recording_add(u->to, OP_ZREM, &member, 1);
+}
+
+/* Trims the list to the elements that a push or a pop of one leaves alone, and pushes the outermost again. */
+static void undo_end(const struct undo *u, struct bytes unused)
+{
+    char tmp[NUM_I64_TEXT_MAX], text[NUM_I64_TEXT_MAX];
+    bool left = u->x->spec->name[0] == 'L';
+    int64_t others = (int64_t)value_len(u->value) - 1;
+    struct bytes end, bound = bytes_view(text, num_format_i64(text, left ? -others : others - 1));
+    struct list_iter it;
+    bool found = list_iter_start(u->value, left ? 0 : -1, 1, &it) && list_iter_next(&it, tmp, &end);
+    assert(found);
+    (void)unused;
+    recording_add(u->to, left ? OP_LPUSH : OP_RPUSH, &end, 1);
+    recording_add(u->to, OP_LTRIM,
+                  (struct bytes[]){left ? bound : BYTES_LIT("0"), left ? BYTES_LIT("-1") : bound},
+                  2);
+}
+
+#define ONCE INT32_MAX
+static const struct inverse {
+    const char *commands[4];
+    void (*undo)(const struct undo *u, struct bytes argument);
+    enum value_type type;
+    uint32_t from_end, step; /* the arguments that it is given, counted from the last one */
+    uint32_t argc;           /* 0: any */
+} inverses[] = {
+    {{"HSET", "HMSET", "HSETNX"}, undo_field, VALUE_HASH, 1, 2, 0},
+    {{"HINCRBY", "HINCRBYFLOAT"}, undo_field, VALUE_HASH, 1, 2, 0},
+    {{"HDEL"}, undo_field, VALUE_HASH, 0, 1, 0},
+    {{"SADD", "SREM"}, undo_member, VALUE_SET, 0, 1, 0},
+    {{"ZADD", "ZINCRBY"},
+     undo_score,
+     VALUE_ZSET,
+     0,
+     2,
+     0}, /* an option taken for a member does no harm */
+    {{"ZREM"}, undo_score, VALUE_ZSET, 0, 1, 0},
+    {{"LPUSH", "RPUSH", "LPUSHX", "RPUSHX"}, undo_end, VALUE_LIST, 0, ONCE, 0},
+    {{"LPOP", "RPOP"}, undo_end, VALUE_LIST, 0, ONCE, 2},
+};
+
+static const struct inverse *inverse_of(const struct exec *x, enum value_type type)
+{
+    for (const struct inverse *i = inverses; i < inverses + COUNT_OF(inverses); i++) {
+        if (i->type != type || (i->argc != 0 && i->argc != x->argc)) continue;
+        for (uint32_t n = 0; n < COUNT_OF(i->commands) && i->commands[n] != NULL; n++)
+            if (strcmp(i->commands[n], x->spec->name) == 0) return i;
+    }
+    return NULL;
+}
+
+bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
+{
+    /* Neither the command nor expiry may take the whole key, and times of fields are not restored. */
+    if (value_bytes(value) < VALUE_BYTES_MIN || value_len(value) <= x->argc ||
+        (value->flags & RECORD_TIMED) || record_is_due(value, x->now_ms))
+        return false;
+    const struct inverse *inverse = inverse_of(x, record_type(value));
+    if (inverse == NULL) return false;
+    int64_t at = x->argc - 1 - inverse->from_end;
+    do
+        inverse->undo(&(struct undo){x, value, to}, x->argv[at]);
+    while ((at -= inverse->step) > 1);
+    return true;
+}
