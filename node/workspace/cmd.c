@@ -7,7 +7,7 @@
 
 #define NOT_FOUND "ERR workspace not found"
 #define UNITS_BYTES 512u         /* of a change of the catalog in the log */
-#define DROP_FIRST_BUCKETS 2048u /* purged before the reply: a few milliseconds at most */
+#define DROP_FIRST_BUCKETS 2048u /* purged before the reply: about 10,000 keys a shard */
 
 /* NULL: the error was replied. */
 static struct workspace *find(const struct shard *s, struct bytes id, bool or_purging,

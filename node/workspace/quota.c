@@ -39,6 +39,8 @@ static void look_at_key(struct exec *x, uint32_t arg, uint32_t flags,
     flags = spec_call_key_flags(x->spec, flags, x->argv, x->argc);
     if (!(flags & (KEY_INSERT | KEY_UPDATE))) return;
     struct db_key key = exec_key_db(x, x->argv[arg], target_db(x));
+    /* BLMOVE waits on the shard of its source, and runs again when it has both. */
+    if (x->cross == NULL && !exec_owns_slot(x, key.slot)) return;
     const struct record *r = exec_peek(x, &key);
     if (r == NULL)
         growth->keys++;

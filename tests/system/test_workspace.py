@@ -2,10 +2,12 @@
 import pathlib
 import re
 import shlex
+import shutil
 import uuid
 
 import pytest
 
+from moonlib.admin import basic, start_with_admin
 from moonlib.cluster import start_cluster
 from moonlib.groups import hand_over, in_sync
 from moonlib.pair import DEBUG
@@ -156,6 +158,28 @@ def test_quota_of_keys(ws):
     assert c.call("INCR", "x") == 1 and ws.info()["keys"] == 11
 
 
+def test_a_blocked_move_meets_the_quota_when_it_is_served(ws):
+    c, waiter = ws.client(), ws.client()
+    ws.quota("KEYS", 9)
+    c.pipeline([["RPUSH", i, 1] for i in range(8)])
+    for target in [*range(8), "new"]:
+        if target != "new":
+            c.call("SET", "last", 1)
+        waiter.send(encode(["BLMOVE", "source", target, "LEFT", "LEFT", 0]))
+        until(lambda: b"blocked_clients:1" in ws.admin.call("INFO", "clients"))
+        c.pipeline([["DEL", "last"], ["RPUSH", "source", "x"]])
+        assert (b"quota" in waiter.read_raw()) == (target == "new")
+
+
+def test_history(ws):
+    c, neighbour = ws.client(), Workspace(ws.server).client()
+    when = c.pipeline([["TEMPORAL.RETAIN", "", 10**7], ["SET", "k", "old"], ["TEMPORAL.SNAPSHOT_AT"], ["FLUSHDB"]])[2]
+    assert c.call("TEMPORAL.GET", "k", "AS_OF", when) == b"old" and "no history" in refusal(neighbour, "TEMPORAL.GET", "k", "AS_OF", when)
+    assert len(c.call("TEMPORAL.RULES")) == 1 and neighbour.call("TEMPORAL.RULES") == []
+    ws.admin.call("WS", "DROP", ws.id)
+    assert ws.admin.call("TEMPORAL.RULES") == []
+
+
 def test_quota_of_bytes(ws):
     c = ws.client()
     ws.quota("BYTES", "64kb")
@@ -186,6 +210,24 @@ def test_users(ws):
     elsewhere.call("AUTH", "u", "p")
     assert "already bound" in refusal(elsewhere, "DBSIZE")
     assert "WS LIST" in refusal(ws.admin, "ACL", "SETUSER", "u", "workspace=x")
+
+
+def test_a_tenant_on_the_admin_port():
+    with start_with_admin() as node:
+        ws, login = Workspace(node), basic("u", "p")
+        ws.admin.pipeline([["SET", "foreign", 1], ["ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + ws.id]])
+        assert node.admin.call("DBSIZE", headers=login) == 0 and node.admin.ask("/api/v1/events", None, login).status == 403
+
+
+def test_version_1_of_the_format_is_read(tmp_path):
+    shutil.copytree(pathlib.Path(__file__).parents[1] / "fixtures/workspaces-v1/logged", tmp_path / "data")
+    with start_moon(folder=str(tmp_path / "data"), appendonly="yes") as node:
+        c = node.client(timeout=60)
+        rows = c.call("WS", "LIST")
+        assert sorted(row[1] for row in rows) == [b"SPREAD", b"TAGGED"]
+        for row in rows:
+            replies = node.client(timeout=60).pipeline_raw([["WS", "AUTH", row[0], "sesame"], ["GET", "k"], ["SET", "new", 1]])
+            assert row[1] in replies[1] and b"quota" in replies[2]
 
 
 def populate(server):
