@@ -59,8 +59,16 @@ def calls(name, doc):
                          for optional in [0, 1, *[0.4] * (20 if FULL else 1)])
 
 
-@pytest.mark.parametrize("mode", MODES)
-def test_every_command_stays_inside(servers, mode):
+WAYS = {  # the commands that run a call, and which of them answers for it
+    "plain": lambda call: ([call], 0),
+    "txn": lambda call: ([["TXN", "BEGIN"], call, ["TXN", "COMMIT"]], 1),
+    "script": lambda call: ([["EVAL", "return redis.pcall(unpack(ARGV))", 0, *call]], 0),
+    "multi": lambda call: ([["MULTI"], call, ["EXEC"]], 2),
+}
+
+
+@pytest.mark.parametrize("mode, way", itertools.product(MODES, WAYS) if FULL else [("TAGGED", "plain"), ("SPREAD", "script")])
+def test_every_command_stays_inside(servers, mode, way):
     shared, alone = servers
     own = Workspace(shared, mode, *(["KEYS", 100] if mode == "SPREAD" else []))
     neighbour = Workspace(shared, mode)
@@ -73,18 +81,23 @@ def test_every_command_stays_inside(servers, mode):
             continue
         seed = [line.replace("@", key).split() for key in KEYS for line in SEEDS.get(doc[b"group"].decode(), "SET @ 1").split(";")]
         for call in calls(name, doc):
-            script = [*seed, call, ["FLUSHALL"]]
-            got = inside.pipeline_raw(script)[-2]
+            commands, at = WAYS[way](call)
+            script, at = [*seed, *commands, ["FLUSHALL"]], len(seed) + at
+            replies = inside.pipeline_raw(script)
+            got, said = replies[at], b"".join(replies)
             assert b"foreign" not in got or name.startswith("command"), call
             assert own.prefix not in got and neighbour.id not in got, call
-            if b"not allowed in a workspace" in got:
+            if b"not allowed in a workspace" in said:
                 refused.add(name if has_keys else None)
             elif has_keys:
-                wanted = reference.pipeline_raw(script)[-2]
-                loosely = b"cannot tell the keys" in got or any(word in name for word in BY_CHANCE_OR_CLOCK)
+                wanted = reference.pipeline_raw(script)[at]
+                if b"cannot tell the keys" in said:
+                    assert b"-ERR" in wanted, call
+                    continue
+                loosely = any(word in name for word in BY_CHANCE_OR_CLOCK)
                 assert got[0] == wanted[0] if loosely else got == wanted, (call, got, wanted)
         assert own.admin.call("DEBUG", "DIGEST") == outside, name
-    assert refused - {None} == REFUSED_WITH_KEYS
+    assert refused - {None} == REFUSED_WITH_KEYS or way != "plain"
     assert (own.info()["keys"], own.info()["bytes"]) == (0, 0)
 
 
