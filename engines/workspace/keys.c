@@ -1,8 +1,8 @@
 /* All keys of one workspace on one shard. Those of a TAGGED one lie in one slot; for a SPREAD one all slots are searched. */
 #include "engines/workspace/workspace.h"
 #include "shard/base/glob.h"
-#include "shard/exec/shard.h"
 #include "shard/db/hidden.h"
+#include "shard/exec/shard.h"
 
 #define DEL_UNIT_BYTES 48u /* in the log, beside the key */
 
@@ -42,10 +42,11 @@ static void visit_if_inside(void *ctx, struct record *r)
 /* One bucket. Cursor 0 begins and ends. */
 static uint64_t step(struct walk *w, uint64_t cursor)
 {
-    if (!scope_is_tagged(w->scope)) return db_scan_visible(w->x->ks, w->db, cursor, visit_if_inside, w);
+    if (!scope_is_tagged(w->scope))
+        return db_scan_visible(w->x->ks, w->db, cursor, visit_if_inside, w);
     uint16_t slot = slot_of_key(w->scope);
-    cursor =
-        db_scan_visible(w->x->ks, w->db, db_scan_from_slot(slot) | (uint32_t)cursor, visit_if_inside, w);
+    cursor = db_scan_visible(w->x->ks, w->db, db_scan_from_slot(slot) | (uint32_t)cursor,
+                             visit_if_inside, w);
     return db_scan_slot(cursor) == slot ? cursor : 0;
 }
 

@@ -102,7 +102,8 @@ static bool add_sample(struct exchange *x, int64_t *taken_ms)
     if (!http__good_reply(x, &info)) return false;
     /* In a workspace INFO has fixed sections, whatever was asked for. */
     if (info.text.len > 0 && fields_text(info.text, "used_memory").len == 0)
-        return http__refuse(x, 403, "NOPERM figures of the whole node need a user without a workspace");
+        return http__refuse(x, 403,
+                            "NOPERM figures of the whole node need a user without a workspace");
     pthread_mutex_lock(&newest.lock);
     if (!shared) {
         newest.event.len = 0;

@@ -9,6 +9,7 @@ import pytest
 
 from moonlib.admin import basic, start_with_admin
 from moonlib.cluster import start_cluster
+from moonlib.flows import STEADY
 from moonlib.groups import hand_over, in_sync
 from moonlib.pair import DEBUG
 from moonlib.psync import catch_up, follow, info
@@ -171,6 +172,18 @@ def test_a_blocked_move_meets_the_quota_when_it_is_served(ws):
         assert (b"quota" in waiter.read_raw()) == (target == "new")
 
 
+def test_a_queue_is_drained_at_a_full_quota(ws):
+    c = ws.client()
+    c.pipeline([["MQ", "CREATE", "q", "MAXDELIVERY", 1], ["MQ", "TRIGGER", "q", "CMD", 3, "SET", "fired", 1, "DEBOUNCE", 1]])
+    assert c.pipeline([["TXN", "BEGIN"], *[["MQ", "PUSH", "q", "f", "v"]] * 2, ["TXN", "COMMIT"]])[-1] == b"OK"
+    until(lambda: c.call("EXISTS", "fired"))
+    ws.quota("BYTES", 1)
+    assert "quota" in refusal(c, "MQ", "PUSH", "q", "f", "v")
+    (done, _), (dead, _) = c.call("MQ", "POP", "q", "COUNT", 2, "LEASE", 10**7)
+    assert c.pipeline([["MQ", "ACK", "q", done], ["MQ", "NACK", "q", dead], ["MQ", "DLQLEN", "q"]]) == [1, 1, 1]
+    assert ws.info()["keys"] == ws.admin.call("DBSIZE") == 3
+
+
 def test_history(ws):
     c, neighbour = ws.client(), Workspace(ws.server).client()
     when = c.pipeline([["TEMPORAL.RETAIN", "", 10**7], ["SET", "k", "old"], ["TEMPORAL.SNAPSHOT_AT"], ["FLUSHDB"]])[2]
@@ -282,7 +295,7 @@ def test_replica_and_promotion():
 
 
 def test_cluster_with_moving_slots_and_a_new_primary():
-    with start_cluster(primaries=2, shards=2) as cluster:
+    with start_cluster(primaries=2, shards=2, args=STEADY) as cluster:
         cluster.wait_ok()
         first, second = cluster.nodes
         spaces = populate(first)
@@ -305,6 +318,7 @@ def test_cluster_with_moving_slots_and_a_new_primary():
         in_sync([third, replica])
         hand_over(replica)
         cluster.settle()
+        until(lambda: all(ws.info()["keys"] == 50 for ws, _ in spaces), pause=0.05)  # the source has dropped its copies
         assert_whole(replica, spaces)
         for ws, _ in spaces:
             replica.call("WS", "DROP", ws.id)

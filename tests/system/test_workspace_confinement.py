@@ -19,7 +19,8 @@ SEEDS = {"list": "RPUSH @ 1 2", "set": "SADD @ 1 2", "sorted-set": "ZADD @ 1 1 2
          "queue": "MQ CREATE @; MQ PUSH @ f v"}
 REFUSED_WITH_KEYS = {"migrate", "pfdebug", "restore-asking", "debug|object", "debug|digest-value"}
 CHANGES_CONNECTION = ("subscribe", "quit", "reset", "hello", "multi", "select", "client|reply", "client|tracking", "wait", "txn")
-BY_CHANCE_OR_CLOCK = ("rand", "spop", "xadd", "xinfo", "memory", "graph.info", "xclaim", "xautoclaim", "vlinks", "vinfo", "idletime", "mq|p", "mq|info")
+BY_CHANCE_OR_CLOCK = ("rand", "spop", "xadd", "xinfo", "memory", "graph.info", "xclaim", "xautoclaim", "vlinks", "vinfo",
+                      "slowlog", "idletime", "mq|p", "mq|info")
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +51,7 @@ def words(arguments, rng, keys, optional):
         if a[b"type"] in (b"block", b"oneof"):
             yield from words(a[b"arguments"] if a[b"type"] == b"block" else [rng.choice(a[b"arguments"])], rng, keys, optional)
         elif a[b"type"] != b"pure-token":
-            yield next(keys) if a[b"type"] == b"key" else 1
+            yield next(keys) if a[b"type"] == b"key" else 60000 if a.get(b"token") == b"TIMEOUT" else 1
 
 
 def calls(name, doc):
