@@ -256,6 +256,13 @@ static bool is_alone(const struct worker *w)
                                                     o->service == GROUP_SERVE && !o->too_few));
 }
 
+bool flow_may_write(const struct worker *w)
+{
+    const struct group_orders *o = &flows.orders;
+    return flows.started &&
+           (is_alone(w) || (o->role == GROUP_PRIMARY && o->service == GROUP_SERVE));
+}
+
 static void pass_begin(struct worker *w)
 {
     bool alone = is_alone(w);

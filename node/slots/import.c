@@ -1,7 +1,7 @@
 /* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
  * slots at its end purges them. Both go through the log, and so reach the replicas. */
 #include "node/checkpoint.h"
-#include "node/replication/role.h"
+#include "node/flow/flow.h"
 #include "node/slots/export.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
@@ -163,7 +163,7 @@ bool slots__may_purge(const struct worker *w)
 {
     const struct slots_worker *s = slots__of(w);
     return unlikely(s->purge_slot < SLOT_COUNT) && !node_loading() && w->stage == WORKER_RUNS &&
-           !role_is_replica() && node.shared.refusing == 0 && slots__drained(s->map->version) &&
+           flow_may_write(w) && node.shared.refusing == 0 && slots__drained(s->map->version) &&
            sched_is_empty(&w->shard.sched) &&
            (w->shard.journal == NULL || !journal_behind(w->shard.journal));
 }

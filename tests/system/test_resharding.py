@@ -10,7 +10,7 @@ import time
 import pytest
 
 from moonlib.cluster import SLOTS, soon, start_cluster
-from moonlib.groups import in_sync
+from moonlib.groups import in_sync, set_mode
 from moonlib.resp import Client, encode
 from moonlib.server import ROOT, start_oracle
 from moonlib.slots import crc16
@@ -221,20 +221,25 @@ def unit(opcode, *args):
     return bytes([len(body)]) + body
 
 
+def announce(cluster, target, setting):
+    target.call("CONFIG", "SET", "cluster-announce-port", setting)
+    soon(lambda: all(f":{setting or target.port}@" in node.view()[target.id].address for node in cluster.nodes))
+
+
+def begin_stuck(cluster, target, mute):
+    """The source dials a port that never answers, so the test can speak in its place."""
+    announce(cluster, target, mute.getsockname()[1])
+    name = target.call("CLUSTER", "MIGRATION", "IMPORT", 0, 0)
+    soon(lambda: not target.error("CLUSTER", "IMPORTSLOTS", name, "SYNC", target.info()["meta_version"]))
+    return name
+
+
 @contextlib.contextmanager
 def stuck_migration(cluster, target):
-    """The source dials a port that never answers, so the test can speak in its place."""
-    def announce(setting, port):
-        target.call("CONFIG", "SET", "cluster-announce-port", setting)
-        soon(lambda: all(f":{port}@" in node.view()[target.id].address for node in cluster.nodes))
-
     with socket.create_server(("127.0.0.1", 0)) as mute:
-        announce(mute.getsockname()[1], mute.getsockname()[1])
-        name = target.call("CLUSTER", "MIGRATION", "IMPORT", 0, 0)
-        soon(lambda: not target.error("CLUSTER", "IMPORTSLOTS", name, "SYNC", target.info()["meta_version"]))
-        yield name
+        yield begin_stuck(cluster, target, mute)
         target.call("CLUSTER", "MIGRATION", "CANCEL", "ALL")
-        announce(0, target.port)
+        announce(cluster, target, 0)
 
 
 def visible_keys(node):
@@ -254,6 +259,25 @@ def test_staged_keys_are_hidden(cluster):
         target.call("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", b"".join(unit(1, f"{TAGS[0]}{i}", "v") for i in range(200)))
         assert count_in(target, 0) == 200 and visible_keys(target) == before
     assert visible_keys(target) == before
+
+
+@pytest.mark.full
+def test_a_restarted_target_purges_its_replica_too():
+    with start_cluster(primaries=2, shards=1, args=ARGS) as cluster, socket.create_server(("127.0.0.1", 0)) as mute:
+        source, target = cluster.primaries
+        replica = cluster.add(target, args=[*ARGS, "--cluster-replica-no-failover", "yes"])
+        cluster.settle()
+        set_mode([target, replica], "sync-fsync")
+        name = begin_stuck(cluster, target, mute)
+        target.call("CLUSTER", "IMPORTSLOTS", name, "EFFECTS", unit(1, TAGS[0], "v"))
+        assert count_in(replica, 0) == 1
+        target.kill()
+        soon(lambda: source.error("CLUSTER", "CANCELSLOTMIGRATIONS") and newest(source)[b"state"] not in STATES)
+        replica.kill()
+        replica.start()
+        target.start(args=[*ARGS, "--key-load-delay", 300000])  # it hears of the end while it loads
+        in_sync([target, replica])
+        soon(lambda: count_in(target, 0) == count_in(replica, 0) == 0)
 
 
 def test_a_target_refuses_damaged_effects(cluster):
