@@ -22,6 +22,7 @@
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"
+#include "shard/tier/stats.h"
 
 #define IN_PAUSE_BYTES                                                                             \
     (4 * PASS_CONN_BYTES_MAX)       /* a connection that may not be parsed stops reading here */
@@ -107,6 +108,7 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     stat_bump(&w->shard.stats.connections_received, 1);
     if (kind == CONN_TLS) secure_open(c);
     heed_conn(c);
+    if (tier_settings.enabled) c->flags |= CONN_OFFLOADS;
     return c;
 }
 
@@ -960,8 +962,8 @@ static void try_again(struct conn *c)
 /* It is silent because it waits for the node, so `timeout` does not apply. */
 static bool waits_for_node(const struct conn *c)
 {
-    return c->pends_count > 0 || (c->flags & CONN_WAIT_PAUSE) || channel_any(c) || monitor_is(c) ||
-           replicas_has(c);
+    return c->pends_count > 0 || (c->flags & (CONN_WAIT_PAUSE | CONN_WAIT_DISK)) ||
+           channel_any(c) || monitor_is(c) || replicas_has(c);
 }
 
 void conn__cron(struct conn *c, int64_t now_ms)

@@ -66,6 +66,8 @@ enum conn_flag {
     CONN_TLS = 1 << 19,        /* secure.h */
     CONN_COMMITS =
         1 << 24, /* its replies may have to wait for replicas or the lease: flow/flow.h */
+    CONN_OFFLOADS = 1 << 28,  /* its requests may meet cold values: offload/offload.h */
+    CONN_WAIT_DISK = 1 << 29, /* for such values, or for memory: not parsed */
 };
 /* What is under way for a connection: requests of one shard (its number), or … */
 enum pends_kind {
@@ -76,7 +78,8 @@ enum pends_kind {
 };
 /* Any of them: nothing of its input is parsed. */
 #define CONN_WAITS                                                                                 \
-    (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_OUTPUT | CONN_WAIT_KEYS | CONN_WAIT_PAUSE)
+    (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_OUTPUT | CONN_WAIT_KEYS | CONN_WAIT_PAUSE |      \
+     CONN_WAIT_DISK)
 
 struct conn {
     struct io_stream stream; /* first: callbacks cast back */

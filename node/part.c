@@ -39,6 +39,7 @@ static void list_steps(void)
     for (uint32_t i = 0; i < parts_count; i++) {
         const struct worker_part *p = parts[i];
         if (p->cluster_only && !config.cluster_enabled) continue;
+        if (p->only_if != NULL && !*p->only_if) continue;
         LIST(pass_begin);
         LIST(go_on);
         LIST(pass_end);

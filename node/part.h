@@ -27,6 +27,7 @@ struct worker_part {
     size_t state_bytes;
     bool
         cluster_only; /* outside of cluster mode the steps of a pass and conn_closed are left out, and cost nothing */
+    const bool *only_if; /* likewise if this setting, which is fixed at the start, is off */
     /* The shard is there, its data is not. False: why was logged, and the node does not start. */
     bool (*open)(struct worker *w);
 

@@ -96,13 +96,16 @@ struct engine {
         struct engine_host *host); /* small and fixed: cannot fail, as mem_alloc() */
     void (*close)(struct engine_state *e);
 
-    /* These five are called while the engine listens: engine_listen(). */
+    /* These six are called while the engine listens: engine_listen(). */
 
     /* May this write begin? Asked before anything is changed, of commands that may need memory. False: -OOM. */
     bool (*admit)(struct engine_state *e, const struct engine_write *w);
     /* A key is opened to be changed, and nothing has moved yet: its old value (NULL: none) can be read for the last
      * time. It may stay as it is after all. */
     void (*before)(struct engine_state *e, const struct db_key *key, const struct record *was);
+    /* Do `before` and `on_change` look at this key's value? If not, the records that they get may be cold (types/cold.h), and
+     * deleting or overwriting it reads no disk. The key may be another shard's. NULL: they do. */
+    bool (*needs_value)(const struct engine_state *e, const struct db_key *key);
     /* Inside the commit of one key: bounded, cannot fail, logs nothing and changes no key. Long work: `work`. */
     void (*on_change)(struct engine_state *e, const struct engine_change *c);
     /* Before it is done: database `db` is emptied (with: -1), or databases db and `with` change places, which is told
@@ -156,6 +159,11 @@ const struct record *engine_find(const struct engine_host *host, const struct db
 /* db_scan(), for building up what it keeps of keys that were there before it listened: a few buckets per slice of `work`. */
 uint64_t engine_scan(const struct engine_host *host, uint8_t db, uint64_t cursor,
                      void (*each)(void *ctx, struct record *r), void *ctx);
+/* The records of a scan may be cold. This calls `each` with r, or with a resident copy that lasts for the call. */
+void engine_with_value(const struct engine_host *host, struct record *r,
+                       void (*each)(void *ctx, struct record *r), void *ctx);
+/* For `needs_value`. */
+bool engine_needs_no_value(const struct engine_state *e, const struct db_key *key);
 /* Is the slot one that a unit about ENGINE_SLOT_ALL means here? */
 bool engine_owns_slot(const struct engine_host *host, const struct engine_unit *u, uint16_t slot);
 /* Writes a unit of its own to the log, for `apply`. In a command of CMD_WRITE there is room for as much as its

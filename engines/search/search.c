@@ -76,6 +76,13 @@ static bool is_hash(const struct record *r)
     return r != NULL && record_type(r) == VALUE_HASH;
 }
 
+static bool needs_value(const struct engine_state *e, const struct db_key *key)
+{
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        if (definition_covers(ix->def, key->db, key->name)) return true;
+    return false;
+}
+
 static void before(struct engine_state *e, const struct db_key *key, const struct record *was)
 {
     if (is_hash(was)) save(e, key, was);
@@ -155,15 +162,22 @@ struct scan {
     struct index *ix;
 };
 
-static void scan_key(void *ctx, struct record *r)
+static void index_scanned(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
     const struct definition *def = s->ix->def;
-    if (!is_hash(r) || !index_wants(s->ix, def->db, r)) return;
+    if (!index_wants(s->ix, def->db, r)) return;
     struct db_key key = db_key(def->db, record_key(r));
     if (docs_find(&s->ix->docs, &key) != NULL) return;
     values_read(&s->e->now, def, r);
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
+}
+
+static void scan_key(void *ctx, struct record *r)
+{
+    const struct scan *s = ctx;
+    if (is_hash(r) && definition_covers(s->ix->def, s->ix->def->db, record_key(r)))
+        engine_with_value(s->e->host, r, index_scanned, ctx);
 }
 
 static void scan_some(struct engine_state *e, struct index *ix, uint64_t until)
@@ -379,6 +393,7 @@ const struct engine search_engine = {
     .open = open_state,
     .close = close_state,
     .before = before,
+    .needs_value = needs_value,
     .on_change = on_change,
     .flushed = flushed,
     .apply = catalog_apply,

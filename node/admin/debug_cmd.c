@@ -6,6 +6,7 @@
 #include "node/text.h"
 #include "node/worker.h"
 #include "shard/base/crc.h"
+#include "shard/db/cold.h"
 #include "shard/types/value.h"
 
 /* ---- DIGEST: a sum over all keys, so their order does not matter */
@@ -17,6 +18,7 @@ static uint64_t mix(uint64_t h, uint64_t v)
 }
 
 struct digest {
+    const struct keyspace *ks;
     uint64_t sum;
     uint8_t db;
 };
@@ -31,15 +33,20 @@ static void digest_record(void *ctx, struct record *r)
         mix(mix(h, value_digest(r)), record_expire_ms(r) != -1); /* that it expires, not when */
 }
 
+static void digest_key(void *ctx, struct record *r)
+{
+    db_with_value(((const struct digest *)ctx)->ks, r, digest_record, ctx);
+}
+
 static void digest_part(struct worker *w, void *arg, struct buf *out)
 {
-    struct digest d = {.sum = 0};
+    struct digest d = {.ks = w->shard.ks};
     (void)arg;
     for (uint32_t db = 0; db < w->shard.databases; db++) {
         uint64_t cursor = 0;
         d.db = (uint8_t)db;
         do
-            cursor = db_scan(w->shard.ks, (uint8_t)db, cursor, digest_record, &d);
+            cursor = db_scan(w->shard.ks, (uint8_t)db, cursor, digest_key, &d);
         while (cursor != 0);
     }
     buf_add(out, &d.sum, sizeof d.sum);

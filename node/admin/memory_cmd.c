@@ -298,7 +298,7 @@ static const struct cmd_spec subs[] = {
     {.name = "MALLOC-STATS", .run_conn = run_malloc_stats, .arity = 2, .group = "server", .since = "4.0.0", .complexity = "Depends on how much memory is allocated.", .summary = "Returns the statistics of the allocator.", .syntax = "", .tips = ALL_SHARDS},
     {.name = "PURGE", .run_conn = run_purge, .arity = 2, .group = "server", .since = "4.0.0", .complexity = "Depends on how much memory is allocated.", .summary = "Gives unused memory back to the operating system.", .syntax = "", .tips = "request_policy:all_shards response_policy:all_succeeded"},
     {.name = "STATS", .run_conn = run_stats, .arity = 2, .group = "server", .since = "4.0.0", .complexity = "O(1)", .summary = "Returns what memory is used for.", .syntax = "", .tips = ALL_SHARDS},
-    {.name = "USAGE", .run = run_usage, .arity = -3, .flags = CMD_READONLY, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO,
+    {.name = "USAGE", .run = run_usage, .arity = -3, .flags = CMD_NO_VALUE | CMD_READONLY, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO,
      .group = "server", .since = "4.0.0", .complexity = "O(1)", .summary = "Returns the bytes that a key takes.", .syntax = "key [SAMPLES count]"},
 };
 static const struct cmd_spec rows[] = {

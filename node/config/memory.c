@@ -1,6 +1,7 @@
 /* Settings of memory: its limit, what makes room, how it is given back. */
 #include "node/config/rows.h"
 #include "node/node.h"
+#include "shard/tier/stats.h"
 
 static uint64_t maxmemory; /* 0: none */
 static bool bg_thread;     /* freed pages go back by threads of the allocator (shard/base/mem.h) */
@@ -28,7 +29,8 @@ static void apply_eviction(void)
     const struct policy *p = &policies[policy];
     node.shared.evict = (struct evict_policy){
         .order = p->order, .expiring = p->expiring, .samples = samples, .slice_us = tenacity * 100};
-    db_stamps.mode = p->stamp;
+    /* Offloading needs a clock under every policy. */
+    db_stamps.mode = p->stamp == DB_STAMP_NONE && tier_settings.enabled ? DB_STAMP_LRU : p->stamp;
 }
 
 static void apply_memory(void)

@@ -8,6 +8,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/flow/flow.h"
+#include "node/offload/offload.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/heed.h"
 #include "node/replication/failover.h"
@@ -219,7 +220,8 @@ static COLD bool fits_role(struct conn *c, const struct request *rq)
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
 {
     return rq->spec != NULL && fits_arity(rq) && !(rq->spec->flags & CMD_PROTECTED) &&
-           acl_may_all(c->session.user) && w->map == NULL && !role_is_limited();
+           acl_may_all(c->session.user) && w->map == NULL && !role_is_limited() &&
+           (!(c->flags & CONN_OFFLOADS) || offload_covers_batch(c));
 }
 
 HOT_INLINE bool may_run(struct worker *w, struct conn *c, const struct request *rq, bool heeded)
@@ -234,7 +236,9 @@ HOT_INLINE bool may_run(struct worker *w, struct conn *c, const struct request *
         }
     }
     if (role_is_limited() && !fits_role(c, rq)) return false;
-    return !heeded || heed_request(w, c, rq);
+    if (!heeded) return true;
+    if ((c->flags & CONN_OFFLOADS) && !offload_admits(w, c, rq)) return false;
+    return !(c->flags & CONN_HEEDED) || heed_request(w, c, rq);
 }
 
 /* Rights and routes are decided by the names that a workspace gives. */
@@ -280,6 +284,6 @@ bool admit__request(struct worker *w, struct conn *c, struct request *rq)
         reply_unknown_sub(c, rq);
         return false;
     }
-    if (unlikely(c->flags & CONN_HEEDED)) return admit_heeded(w, c, rq);
+    if (unlikely(c->flags & (CONN_HEEDED | CONN_OFFLOADS))) return admit_heeded(w, c, rq);
     return may_run(w, c, rq, false);
 }

@@ -445,7 +445,7 @@ static int64_t alive_till(const struct keyspace *ks, const struct queued *q, int
                              .hash = q->known.hashes[i],
                              .slot = q->known.slots[i],
                              .db = q->rq.key.db};
-        const struct record *r = db_find(ks, &key);
+        const struct record *r = db_peek(ks, &key);
         if (r == NULL || !(r->flags & RECORD_EXPIRES)) continue;
         int64_t expire_ms = record_expire_ms(r);
         if (expire_ms > now_ms && expire_ms < till_ms) till_ms = expire_ms;

@@ -24,7 +24,7 @@ static void prefetch_elements(struct keyspace *const *ks, const struct queued *q
     for (uint32_t k = 0; k < keys; k++) {
         const struct request *rq = &q[here[k]].rq;
         if (likely(rq->spec->element == 0) || rq->spec->element >= rq->argc) continue;
-        struct record *r = db_find(ks[k], &rq->key);
+        struct record *r = db_peek(ks[k], &rq->key);
         if (r == NULL || !(r->flags & RECORD_OUT))
             continue; /* packed and inline: it is here already */
         record[n] = r;

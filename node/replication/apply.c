@@ -78,7 +78,7 @@ static void run_on_its_shard(struct worker *w, const struct request *rq, int64_t
     struct shard *s = all->shard[slot_shard(rq->key.slot, all->count)];
     int64_t own_ms = all->home_ms;
     if (unlikely(stamps_consumers(rq->spec))) {
-        const struct record *r = db_find(s->ks, &rq->key);
+        const struct record *r = db_peek(s->ks, &rq->key);
         if (now_ms < own_ms) now_ms = own_ms;
         if (r != NULL && record_expired(r, now_ms)) now_ms = record_expire_ms(r) - 1;
     }

@@ -131,7 +131,7 @@ uint32_t slots__count_missing(struct shard *s, struct bytes names)
     uint32_t missing = 0;
     for (struct bytes name; journal_unit_arg(&names, &name);) {
         struct db_key key = db_key(0, name);
-        const struct record *r = db_find(s->ks, &key);
+        const struct record *r = db_peek(s->ks, &key);
         missing += r == NULL || record_expired(r, reactor_now_ms(&s->reactor));
     }
     return missing;

@@ -210,7 +210,8 @@ static struct record *build_again(const struct record *r, struct buf *payload)
 static bool reload_seen(struct reload *l, uint8_t db)
 {
     for (const struct seen *s = l->seen; s != NULL; s = s->next) {
-        struct record *fresh = build_again(s->record, &l->payload);
+        struct db_key key = db_key(db, record_key(s->record));
+        struct record *fresh = build_again(db_find(l->x->ks, &key), &l->payload);
         if (fresh == NULL) return false;
         if (!exec_put_value(l->x, db_key(db, record_key(fresh)), fresh, NOTIFY_GENERIC, NULL))
             return false;

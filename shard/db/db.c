@@ -98,10 +98,22 @@ void db_prefetch_overflow(const struct keyspace *ks, const struct db_key *key)
     if (likely(t != NULL)) table_prefetch_overflow(t, key->hash);
 }
 
-struct record *db_find(const struct keyspace *ks, const struct db_key *key)
+struct record *db_peek(const struct keyspace *ks, const struct db_key *key)
 {
     const struct table *t = slot_table(ks, key);
     return likely(t != NULL) ? table_find(t, key->hash, key->name, db__key_of, NULL) : NULL;
+}
+
+static struct record *with_value(const struct keyspace *ks, const struct db_key *key,
+                                 struct record *r)
+{
+    if (unlikely(r != NULL && record_is_cold(r))) ks->tier->load(ks->tier, key, r);
+    return r;
+}
+
+struct record *db_find(const struct keyspace *ks, const struct db_key *key)
+{
+    return with_value(ks, key, db_peek(ks, key));
 }
 
 static inline uint8_t times_of(const struct record *r)
@@ -126,6 +138,7 @@ COLD static void tell_open(struct keyspace *ks, const struct db_key *key, struct
     const struct record *r = entry->record;
     if (ks->walk.open != 0) db__walk_before(ks, key);
     if (ks->walk.held != NULL) db__walk_release(ks, r);
+    if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
     if (ks->on_open == NULL) return;
     entry->before = (struct db_before){.type = r != NULL ? record_type(r) : VALUE_NONE,
                                        .expire_ms = r != NULL ? record_expire_ms(r) : -1,
@@ -133,7 +146,7 @@ COLD static void tell_open(struct keyspace *ks, const struct db_key *key, struct
     ks->on_open(ks->on_open_ctx, key, r);
 }
 
-void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out)
+void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out)
 {
     const struct table *t = slot_table(ks, key);
     entry_out->record =
@@ -142,12 +155,18 @@ void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *ent
     if (unlikely(ks->tells)) tell_open(ks, key, entry_out);
 }
 
+void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out)
+{
+    db_open_key(ks, key, entry_out);
+    (void)with_value(ks, key, entry_out->record);
+}
+
 void db_reopen(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
 {
     struct db_before before = entry->before;
     bool tells = ks->tells;
     ks->tells = false;
-    db_open(ks, key, entry);
+    db_open_key(ks, key, entry);
     ks->tells = tells;
     entry->before = before;
 }

@@ -57,6 +57,9 @@ struct db_entry {
 /* Read: the record or NULL. Expired ones are returned: the caller knows the time. */
 struct record *db_find(const struct keyspace *ks, const struct db_key *key);
 void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out);
+/* Those two block on the disk if the value is cold (cold.h). These leave it there: for key, type and expiry, or to replace it. */
+struct record *db_peek(const struct keyspace *ks, const struct db_key *key);
+void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out);
 /* The same of an entry that was opened, after other changes of its slot: what was before stays what it was. */
 void db_reopen(struct keyspace *ks, const struct db_key *key, struct db_entry *entry);
 /* Told of each db_open(), the one door to a change, before anything can move: whoever needs the old value reads it now
@@ -111,7 +114,8 @@ int64_t db_grown_bytes(const struct keyspace *ks);
 /* For whoever keeps statistics per slot; db_find() itself touches no counter. */
 void db_note_read(struct keyspace *ks, const struct db_key *key);
 
-/* SCAN over the slots of this shard: cursor = (slot, reversed bucket bits), 0 starts and ends.
+/* Records that scans and samples show may be cold (cold.h).
+ * SCAN over the slots of this shard: cursor = (slot, reversed bucket bits), 0 starts and ends.
  * Visits one bucket (or skips empty slots, boundedly many per call) and returns the next cursor. */
 uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
                  void (*each)(void *ctx, struct record *r), void *ctx);

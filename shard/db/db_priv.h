@@ -11,6 +11,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/stat.h"
+#include "shard/db/cold.h"
 #include "shard/db/db.h"
 
 #define GROUP_SLOTS 64u
@@ -48,16 +49,18 @@ struct keyspace {
     uint64_t expire_at; /* where active expiry goes on; see expire.c */
     int64_t epoch_ms;   /* zero of the deadlines' units; -1: not set yet */
     int64_t attributed; /* bytes ever given to slots: open entries may overlap */
-    bool tells;         /* of each db_open(): to on_open, to the walk, or both */
+    bool tells;         /* of each db_open(): to on_open, the walk or the tier */
     db_opened *on_open; /* NULL: nobody is told */
     void *on_open_ctx;
+    struct db_tier *tier; /* NULL: all values are in memory */
     struct db_walk {
-        db_saved *save; /* NULL: none is under way, or it was given up */
+        db_saved *save; /* NULL: it was given up */
         void *ctx;
         uint32_t
             open;     /* databases that are not done, also such as were emptied since; 0: no walk */
         uint8_t mark; /* what saved and new buckets carry */
         struct db_held *held;
+        const uint64_t *slots; /* db_walk_only() */
     } walk;
     const bool *hidden; /* hidden.h */
     struct database db[];
@@ -81,6 +84,11 @@ void db__settle_telling(struct keyspace *ks);
 COLD void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot);
 /* At most so many buckets. False: the walk is done with it. */
 bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets);
+/* Enough cold values wait to be saved: the walk pauses. */
+static inline bool db__walk_is_ahead(const struct keyspace *ks)
+{
+    return ks->tier != NULL && ks->tier->unsaved >= DB_UNSAVED_MAX;
+}
 /* The first bucket of a table: there is nothing of it to be saved. */
 static inline void db__walk_new(const struct keyspace *ks, struct table *t)
 {

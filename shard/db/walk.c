@@ -12,6 +12,7 @@
 
 struct saving {
     const struct db_walk *walk;
+    struct db_tier *tier;
     uint8_t db;
     uint16_t slot;
 };
@@ -19,7 +20,11 @@ struct saving {
 static void save_record(void *ctx, void *item)
 {
     const struct saving *s = ctx;
-    s->walk->save(s->walk->ctx, s->db, s->slot, item);
+    const uint64_t *slots = s->walk->slots;
+    if (likely(!record_is_cold(item)))
+        s->walk->save(s->walk->ctx, s->db, s->slot, item);
+    else if (slots == NULL || (slots[s->slot / 64] >> s->slot % 64 & 1))
+        s->tier->save_later(s->tier, s->db, s->slot, item);
 }
 
 /* Their records come from all over the memory. Inlined by force: gcc drops the call of a function that only prefetches. */
@@ -41,7 +46,8 @@ static void save_bucket(struct keyspace *ks, const struct database *db, uint32_t
 {
     struct table *t = &db->slots[slot];
     if (table_bucket_mark(t, bucket) == ks->walk.mark) return;
-    struct saving s = {.walk = &ks->walk, .db = db->walk.db, .slot = (uint16_t)slot};
+    struct saving s = {
+        .walk = &ks->walk, .tier = ks->tier, .db = db->walk.db, .slot = (uint16_t)slot};
     if (ks->walk.save != NULL) table_bucket_each(t, bucket, save_record, &s);
     table_bucket_set_mark(t, bucket, ks->walk.mark);
 }
@@ -63,13 +69,8 @@ void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot)
 
 void db__settle_telling(struct keyspace *ks)
 {
-    ks->tells = ks->on_open != NULL || ks->walk.open != 0 || ks->walk.held != NULL;
-}
-
-static void settle(struct keyspace *ks)
-{
-    db__settle_telling(ks);
-    if (ks->walk.open == 0) ks->walk.save = NULL;
+    ks->tells =
+        ks->on_open != NULL || ks->walk.open != 0 || ks->walk.held != NULL || ks->tier != NULL;
 }
 
 void db_walk_hold(struct keyspace *ks, struct db_held *h)
@@ -88,11 +89,17 @@ void db_walk_let_go(struct keyspace *ks, struct db_held *h)
     db__settle_telling(ks);
 }
 
-void db__walk_release(struct keyspace *ks, const struct record *r)
+static struct db_held *held_of(const struct keyspace *ks, const struct record *r)
 {
     struct db_held *h = ks->walk.held;
     while (h != NULL && h->record != r)
         h = h->next;
+    return h;
+}
+
+void db__walk_release(struct keyspace *ks, const struct record *r)
+{
+    struct db_held *h = held_of(ks, r);
     if (h == NULL) return;
     db_walk_let_go(ks, h);
     h->changes(h);
@@ -101,6 +108,7 @@ void db__walk_release(struct keyspace *ks, const struct record *r)
 bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets)
 {
     struct walk_place *at = &db->walk;
+    if (db__walk_is_ahead(ks)) return true;
     for (; at->slot < SLOT_COUNT; at->slot++, at->bucket = 0) {
         const struct table *t = &db->slots[at->slot];
         for (; at->bucket < t->buckets; at->bucket++, --*buckets) {
@@ -112,7 +120,7 @@ bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets)
     }
     at->open = false;
     ks->walk.open--;
-    settle(ks);
+    db__settle_telling(ks);
     return false;
 }
 
@@ -122,20 +130,48 @@ void db_walk_begin(struct keyspace *ks, db_saved *save, void *ctx)
     assert(ks->walk.held == NULL);
     ks->walk.save = save;
     ks->walk.ctx = ctx;
+    ks->walk.slots = NULL;
     ks->walk.mark ^= TABLE__WALK_A;
     for (uint32_t i = 0; i < ks->databases; i++) {
         if (ks->db[i].slots == NULL) continue;
         ks->db[i].walk = (struct walk_place){.open = true, .db = (uint8_t)i};
         ks->walk.open++;
     }
-    settle(ks);
+    db__settle_telling(ks);
 }
 
 bool db_walk_step(struct keyspace *ks, uint32_t buckets)
 {
+    bool saves_cold = ks->tier != NULL && ks->tier->save_step(ks->tier);
     for (uint32_t i = 0; i < ks->databases; i++)
         if (ks->db[i].walk.open && db__walk_step(ks, &ks->db[i], &buckets)) return true;
+    if (saves_cold || (ks->tier != NULL && ks->tier->unsaved > 0)) return true;
     return ks->walk.open != 0; /* what was emptied is saved by who frees it */
+}
+
+void db_walk_only(struct keyspace *ks, const uint64_t *slots)
+{
+    ks->walk.slots = slots;
+}
+
+bool db_walk_is_wanted(const struct keyspace *ks)
+{
+    return ks->walk.save != NULL;
+}
+
+bool db_walk_has_buckets(const struct keyspace *ks)
+{
+    return ks->walk.open != 0;
+}
+
+void db_walk_save(struct keyspace *ks, uint8_t db, uint16_t slot, const struct record *r)
+{
+    if (ks->walk.save != NULL) ks->walk.save(ks->walk.ctx, db, slot, r);
+}
+
+bool db_walk_holds(const struct keyspace *ks, const struct record *r)
+{
+    return held_of(ks, r) != NULL;
 }
 
 void db_walk_give_up(struct keyspace *ks)

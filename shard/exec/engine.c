@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 
+#include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
@@ -148,9 +149,28 @@ struct shard *engine_shard(const struct engine_host *h)
 
 /* ---- telling those who listen */
 
+bool engine_needs_no_value(const struct engine_state *e, const struct db_key *key)
+{
+    (void)e;
+    (void)key;
+    return false;
+}
+
+bool engines_need_value(const struct shard *s, const struct db_key *key)
+{
+    for (uint32_t i = 0; s->engines_listen > 0 && i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        if (h->listens && (h->engine->needs_value == NULL || h->engine->needs_value(h->state, key)))
+            return true;
+    }
+    return false;
+}
+
 static void tell_before(void *ctx, const struct db_key *key, const struct record *was)
 {
-    const struct engines *all = ((const struct shard *)ctx)->engines;
+    const struct shard *s = ctx;
+    const struct engines *all = s->engines;
+    if (was != NULL && record_is_cold(was) && engines_need_value(s, key)) was = db_find(s->ks, key);
     for (uint32_t i = 0; i < all->count; i++) {
         const struct engine_host *h = &all->host[i];
         if (h->listens && h->engine->before != NULL) h->engine->before(h->state, key, was);
@@ -251,6 +271,12 @@ uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
                      void (*each)(void *ctx, struct record *r), void *ctx)
 {
     return db_scan(h->shard->ks, db, cursor, each, ctx);
+}
+
+void engine_with_value(const struct engine_host *h, struct record *r,
+                       void (*each)(void *ctx, struct record *r), void *ctx)
+{
+    db_with_value(h->shard->ks, r, each, ctx);
 }
 
 bool engine_reserve(struct engine_host *h, size_t bytes)

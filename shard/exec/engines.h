@@ -12,7 +12,9 @@ struct shard;
 extern _Thread_local const struct exec *engine_opener;
 
 struct shard *engine_shard(const struct engine_host *host);
-/* NULL: the node lacks that engine. */
+/* Does an engine look at the value of that key when it changes? */
+bool engines_need_value(const struct shard *s, const struct db_key *key);
+/* NULL: this program does not have that engine. */
 struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine);
 
 /* A unit whose engine byte is not 0, in replay. False: *why_out says what is wrong with it. */

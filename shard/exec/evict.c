@@ -11,6 +11,7 @@
  *
  * An evicted key is deleted as any other: the log has its DEL, watchers and subscribers are told. */
 #include "shard/base/limits.h"
+#include "shard/db/cold.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 
@@ -107,6 +108,11 @@ static void weigh(struct shard *s)
     s->pressure = PRESSURE_NONE;
     e->over = 0;
     if (over <= 0 || !e->started) return; /* what was there is loaded, whatever the limit is now */
+    const struct db_tier *tier = db_tier(s->ks);
+    if (tier != NULL && tier->makes_room(tier)) {
+        e->owed = 0;
+        return;
+    }
     s->pressure = PRESSURE_FULL;
     if (policy_of(s)->order == EVICT_NOTHING) return;
     e->over = over / s->count + 1;
@@ -224,7 +230,7 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
     if (!exec_try_reserve(x, name.len + EXEC_RESERVE_SLACK)) return false;
     struct change c = {
         .key = {.name = name, .hash = hash_bytes(name), .slot = victim->slot, .db = victim->db}};
-    db_open(s->ks, &c.key, &c.e);
+    db_open_key(s->ks, &c.key, &c.e);
     assert(c.e.record == victim->record);
     int64_t bytes = (int64_t)value_bytes(c.e.record), before = mem_thread_data_bytes();
     exec_log(x, &c, OP_DEL, &name, 1); /* before the delete: the name lies in the record */

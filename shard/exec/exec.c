@@ -160,9 +160,9 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
     if (must_stay(x, key->hash) || !exec_try_reserve(x, key->name.len + 64))
         return expired ? NULL : r;
     struct change c = {.key = *key};
-    db_open(x->ks, key, &c.e);
+    db_open_key(x->ks, key, &c.e);
     see_to_due(x, &c);
-    return expired ? NULL : db_find(x->ks, key);
+    return expired ? NULL : db_peek(x->ks, key);
 }
 
 void exec__expire_open(struct exec *x, struct change *c)
@@ -205,12 +205,43 @@ void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
     (void)exec_commit(x, c, NOTIFY_HASH, "hexpired"); /* it was there: cannot fail */
 }
 
+/* Dispatch has the values of a request read before it runs. One that is cold all the same is read here, which blocks. */
+static void load_if_needed(struct exec *x, const struct db_key *key, const struct record *r)
+{
+    if (r == NULL || !record_is_cold(r)) return;
+    if (x->spec == NULL || spec_reads_values(x->spec, x->argv, x->argc)) (void)db_find(x->ks, key);
+}
+
+/* One test for the common record, which has no expiry and is in memory. */
+static inline bool is_due_or_cold(const struct record *r, int64_t now_ms)
+{
+    return r != NULL && unlikely(r->flags & (RECORD_TIMES | RECORD_COLD)) &&
+           (record_is_cold(r) || record_due_ms(r) <= now_ms);
+}
+
+COLD static struct record *find_due_or_cold(struct exec *x, const struct db_key *key,
+                                            struct record *r)
+{
+    if (record_is_due(r, x->now_ms)) r = find_due(x, key, r);
+    load_if_needed(x, key, r);
+    return r;
+}
+
+/* The record may be cold. */
+static struct record *find_key(struct exec *x, const struct db_key *key)
+{
+    switch_shard(x, key->slot);
+    gate_on(x->shard, key->slot);
+    struct record *r = db_peek(x->ks, key);
+    return r != NULL && record_is_due(r, x->now_ms) ? find_due(x, key, r) : r;
+}
+
 static struct record *find_live(struct exec *x, const struct db_key *key)
 {
     switch_shard(x, key->slot);
     gate_on(x->shard, key->slot);
-    struct record *r = db_find(x->ks, key);
-    return unlikely(r != NULL && record_is_due(r, x->now_ms)) ? find_due(x, key, r) : r;
+    struct record *r = db_peek(x->ks, key);
+    return unlikely(is_due_or_cold(r, x->now_ms)) ? find_due_or_cold(x, key, r) : r;
 }
 
 struct record *exec_peek(struct exec *x, const struct db_key *key)
@@ -220,14 +251,14 @@ struct record *exec_peek(struct exec *x, const struct db_key *key)
 
 enum value_type exec_peek_type(struct exec *x, const struct db_key *key)
 {
-    const struct record *r = exec_peek(x, key);
+    const struct record *r = find_key(x, key);
     return r == NULL ? VALUE_NONE : record_type(r);
 }
 
 struct record *exec__peek_outside(struct exec *x, const struct db_key *key)
 {
     struct arena_mark mark = arena_mark(x->scratch);
-    struct record *r = exec_peek(x, key);
+    struct record *r = find_key(x, key);
     if (unlikely(x->events != NULL)) exec__tell_events(x);
     arena_rewind(x->scratch, mark);
     return r;
@@ -348,17 +379,22 @@ bool exec_keys_next(struct exec *x, struct exec_keys *k)
 
 /* ---- changing */
 
+COLD static void open_due_or_cold(struct exec *x, struct change *c)
+{
+    if (record_is_due(c->e.record, x->now_ms) && !(x->access & ACCESS_EXPIRED)) {
+        /* The request's own reservation has room for this small unit: see EXEC_RESERVE_SLACK. */
+        see_to_due(x, c);
+        db_open_key(x->ks, &c->key, &c->e);
+    }
+    load_if_needed(x, &c->key, c->e.record);
+}
+
 HOT_INLINE void open_key(struct exec *x, struct change *c)
 {
     switch_shard(x, c->key.slot);
     gate_on(x->shard, c->key.slot);
-    db_open(x->ks, &c->key, &c->e);
-    if (unlikely(c->e.record != NULL && record_is_due(c->e.record, x->now_ms)) &&
-        !(x->access & ACCESS_EXPIRED)) {
-        /* The request's own reservation has room for this small unit: see EXEC_RESERVE_SLACK. */
-        see_to_due(x, c);
-        db_open(x->ks, &c->key, &c->e);
-    }
+    db_open_key(x->ks, &c->key, &c->e);
+    if (unlikely(is_due_or_cold(c->e.record, x->now_ms))) open_due_or_cold(x, c);
 }
 
 void exec_open_at(struct exec *x, struct db_key key, struct change *c)
@@ -419,7 +455,7 @@ bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const 
     if (record_type(r) != VALUE_STRING) {
         if (unlikely(record_type(r) >= VALUE_STREAM)) { /* these may be empty */
             if (record_is_engine(r)) engine__committed(x, c);
-        } else if (unlikely(value_len(r) == 0)) {
+        } else if (unlikely(!record_is_cold(r) && value_len(r) == 0)) {
             tell(x, &c->key, cls, event);
             exec_delete(x, c, NOTIFY_GENERIC, "del");
             return true;
@@ -527,7 +563,7 @@ void exec_free_record(struct exec *x, struct record *r)
         record_free(r);
         return;
     }
-    shard__garbage_record(x->shard, r);
+    shard_free_record(x->shard, r);
 }
 
 void exec_free_replaced(struct exec *x, const struct change *c, struct record *r)

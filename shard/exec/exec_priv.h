@@ -27,7 +27,7 @@ bool exec__log_stream(struct exec *x, const struct change *c, struct stream_piec
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key);
 /* The command is over: tells its events. */
 COLD void exec__tell_events(struct exec *x);
-/* exec_peek() where no command runs: it may find that the key has expired. */
+/* exec_peek() where no command runs: it may find that the key has expired. The record may be cold. */
 struct record *exec__peek_outside(struct exec *x, const struct db_key *key);
 /* Adds a unit to the log of s. */
 void shard__log(struct shard *s, struct journal_head head, const struct bytes *args, uint32_t argc);
@@ -59,8 +59,6 @@ void exec__close_run(struct exec *x, struct block_run *run);
 /* Keys kept for those who wait are looked at again. */
 void shard__serve_again(struct shard *s);
 void shard__serve_fini(struct shard *s);
-/* Takes a record over for freeing in slices. */
-void shard__garbage_record(struct shard *s, struct record *r);
 /* evict.c. At the begin of a pass: how much there is to free, and whether anything can be. */
 void shard__weigh(struct shard *s);
 void shard__evict_init(struct shard *s);

@@ -6,6 +6,7 @@
  * first argument { opcode u16, { log u16, logs u16 } … } names in which logs those slots lay. */
 #include "shard/exec/replay.h"
 
+#include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -250,6 +251,7 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
     struct arena_mark mark = arena_mark(&s->scratch);
     enum rc rc = apply_command(s, &r, &u, why);
     arena_rewind(&s->scratch, mark);
+    if (!s->tx.open) db_keep_up(s->ks);
     return rc;
 }
 
@@ -295,6 +297,7 @@ size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max)
         at += u.bytes;
     if (unlikely(r.x.events != NULL)) exec__tell_events(&r.x);
     arena_rewind(&s->scratch, mark);
+    db_keep_up(s->ks);
     return at;
 }
 
@@ -311,6 +314,7 @@ enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)
     struct arena_mark mark = arena_mark(&s->scratch);
     bool ok = exec_put_value(&x, *key, r, NOTIFY_GENERIC, NULL);
     arena_rewind(&s->scratch, mark);
+    db_keep_up(s->ks);
     return ok ? RC_OK : RC_NOMEM;
 }
 
@@ -373,6 +377,7 @@ static bool replay_unit(void *ctx, const struct journal_unit *unit)
     p->reply.errored = false;
     p->run.x.spec->run(&p->run.x);
     arena_rewind(&s->scratch, mark);
+    db_keep_up(s->ks);
     p->units++;
     if (p->reply.errored) p->bad = "a unit that its command refuses";
     return p->bad == NULL;

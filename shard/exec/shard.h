@@ -319,5 +319,6 @@ static inline const struct stat_histogram *shard_latency(const struct shard_cmd_
 }
 /* Values waiting to be freed in slices. */
 void shard_free_garbage(struct shard *s, struct db_garbage *g);
+void shard_free_record(struct shard *s, struct record *r);
 
 #endif

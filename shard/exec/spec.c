@@ -106,3 +106,10 @@ uint32_t spec_call_key_flags(const struct cmd_spec *spec, uint32_t flags, const 
     if (strcmp(spec->name, "BITFIELD") == 0) return flags_of_bitfield(argv, argc);
     return flags & ~(uint32_t)KEY_VARIABLE;
 }
+
+bool spec_reads_values(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
+{
+    if (!(spec->flags & CMD_NO_VALUE)) return true;
+    uint32_t flags = spec_key_spec_at(spec, 0).flags;
+    return (flags & KEY_VARIABLE) && (spec_call_key_flags(spec, flags, argv, argc) & KEY_ACCESS);
+}

@@ -45,6 +45,9 @@ enum cmd_flag { /* names and meaning as COMMAND INFO; the order is that of Redis
                 CMD_ALLOW_BUSY = 1u << 21,
                 /* ours, not shown */
                 CMD_NEEDS_ID = 1u << 22, /* gets a new id before it goes to all shards: WS CREATE */
+                CMD_NO_VALUE =
+                    1u
+                    << 23, /* leaves a cold value on disk: it needs the key, its type and its expiry at most */
                 CMD_SHRINKS =
                     1u << 24, /* passes every memory and disk-space refusal (DEL, EXPIRE, …) */
                 CMD_AT_ONCE = 1u << 25, /* inside MULTI it runs instead of being queued */
@@ -171,6 +174,9 @@ static inline struct cmd_key_spec spec_found_key(const struct cmd_spec *spec, ui
 /* What a call does to keys of a specification with these flags, where its options decide (KEY_VARIABLE). */
 uint32_t spec_call_key_flags(const struct cmd_spec *spec, uint32_t flags, const struct bytes *argv,
                              uint32_t argc);
+
+/* Does this call look at the values of its keys? */
+bool spec_reads_values(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc);
 
 struct cmd_table {
     const struct cmd_spec *rows;

@@ -45,7 +45,7 @@ static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
     }
     struct change change = {
         .key = {.name = name, .hash = hash_bytes(name), .slot = slot, .db = db}};
-    db_open(sh->ks, &change.key, &change.e);
+    db_open_key(sh->ks, &change.key, &change.e);
     if (record_expired(change.e.record, s->x.now_ms)) {
         exec__expire_open(&s->x, &change);
     } else {
@@ -125,7 +125,7 @@ static void push_garbage(struct shard *s, struct record *r, struct db_garbage *k
     task_wake(&s->reactor.tasks, &s->free_task);
 }
 
-void shard__garbage_record(struct shard *s, struct record *r)
+void shard_free_record(struct shard *s, struct record *r)
 {
     push_garbage(s->origin != NULL ? s->origin : s, r, NULL);
 }

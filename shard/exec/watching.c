@@ -8,7 +8,7 @@ bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const struct byt
     int64_t now_ms = reactor_now_ms(&s->reactor);
     for (uint32_t i = 0; i < count; i++) {
         struct db_key key = db_key(db, keys[i]);
-        const struct record *r = db_find(s->ks, &key);
+        const struct record *r = db_peek(s->ks, &key);
         if (!watch_add(&s->watches, watcher, &key, r != NULL && record_expired(r, now_ms)))
             return false;
     }
@@ -25,7 +25,7 @@ static enum watch_verdict judge_time(void *ctx, const struct db_key *key, bool e
 {
     const struct judge *j = ctx;
     if (expired) return WATCH_SAME;
-    const struct record *r = db_find(j->ks, key);
+    const struct record *r = db_peek(j->ks, key);
     return r != NULL && record_expired(r, j->now_ms) ? WATCH_CHANGED : WATCH_SAME;
 }
 
@@ -45,11 +45,11 @@ bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms)
 static enum watch_verdict judge_db(void *ctx, const struct db_key *key, bool expired)
 {
     const struct judge *j = ctx;
-    const struct record *before = db_find(j->ks, key), *after = NULL;
+    const struct record *before = db_peek(j->ks, key), *after = NULL;
     if (j->with >= 0) {
         struct db_key other = *key;
         other.db = (uint8_t)j->with;
-        after = db_find(j->ks, &other);
+        after = db_peek(j->ks, &other);
     }
     if (before == NULL && after == NULL) return WATCH_SAME;
     bool late = after != NULL && record_expired(after, j->now_ms);

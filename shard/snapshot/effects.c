@@ -4,6 +4,7 @@
 #include "shard/snapshot/effects.h"
 
 #include "shard/exec/engines.h"
+#include "shard/db/cold.h"
 #include "shard/exec/log_value.h"
 #include "shard/snapshot/list_copy.h"
 #include "shard/types/str.h"
@@ -246,4 +247,5 @@ void snap_effects_begin(struct snap_effects *c)
     stat_set(&c->keys_total, keys);
     if (c->with_engines) engines_freeze(s, true);
     db_walk_begin(s->ks, save_key, c);
+    db_walk_only(s->ks, c->slots);
 }

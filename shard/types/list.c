@@ -108,6 +108,13 @@ static bool try_grow(struct record **r, size_t element_len)
     return try_unpack(r);
 }
 
+bool list_try_unpack(struct record **r, bool quick)
+{
+    if (!try_unpack(r)) return false;
+    if (quick) list_full(*r)->flags |= LIST_QUICK;
+    return true;
+}
+
 /* Back into the record. Without memory for that the list stays as it is: no harm. */
 static void pack(struct record **r)
 {

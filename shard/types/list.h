@@ -14,6 +14,9 @@ enum list_end { LIST_HEAD, LIST_TAIL };
 
 MUST_CHECK struct record *list_try_new(struct bytes key, int64_t expire_ms); /* empty */
 uint64_t list_len(const struct record *r);
+bool list_is_quick(const struct record *r); /* a quicklist by Redis's rules */
+/* Into the full encoding, whatever its size. False: out of memory. */
+MUST_CHECK bool list_try_unpack(struct record **r, bool quick);
 MUST_CHECK bool list_try_push(struct record **r, enum list_end end, struct bytes element);
 /* The end's element (borrowed until the list changes; integers are written into tmp). False: empty. */
 MUST_CHECK bool list_peek(const struct record *r, enum list_end end, char tmp[NUM_I64_TEXT_MAX],

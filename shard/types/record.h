@@ -36,7 +36,8 @@ enum value_encoding {
     ENC_HASHTABLE,
     ENC_SKIPLIST,
     ENC_STREAM,
-    ENC_ENGINE
+    ENC_ENGINE,
+    ENC_COLD
 };
 enum {
     RECORD_EXPIRES = 1,
@@ -44,6 +45,7 @@ enum {
     RECORD_LONG_KEY = 4,
     RECORD_TIMED =
         8, /* a hash some of whose fields have times: the earliest is record_out.due_ms */
+    RECORD_COLD = 16, /* its value is on disk: cold.h */
 };
 
 struct record {
@@ -78,6 +80,10 @@ static inline enum value_encoding record_encoding(const struct record *r)
 static inline void record_set_kind(struct record *r, enum value_type t, enum value_encoding e)
 {
     r->kind = (uint8_t)((unsigned)t | (unsigned)e << 4);
+}
+static inline bool record_is_cold(const struct record *r)
+{
+    return r->flags & RECORD_COLD;
 }
 static inline size_t record__out_offset(const struct record *r)
 {

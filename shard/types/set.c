@@ -229,6 +229,11 @@ bool set_try_expect(struct record **r, uint64_t count)
     return count <= most || to_full(r, count);
 }
 
+bool set_try_unpack(struct record **r)
+{
+    return encoding(*r) == ENC_HASHTABLE || to_full(r, 0);
+}
+
 uint64_t set_len(const struct record *r)
 {
     switch ((unsigned)encoding(r)) {

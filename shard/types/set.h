@@ -17,6 +17,7 @@ MUST_CHECK struct record *set_try_new(struct bytes key, struct bytes first, uint
 /* Before `count` members are added: a packed set for which that alone is too many converts at once.
  * False: out of memory, nothing changed. */
 MUST_CHECK bool set_try_expect(struct record **r, uint64_t count);
+MUST_CHECK bool set_try_unpack(struct record **r); /* whatever its size */
 uint64_t set_len(const struct record *r);
 bool set_has(const struct record *r, struct bytes member);
 /* 1 added, 0 was there, -1 out of memory. */

@@ -54,7 +54,7 @@ static bool set_in_place(struct record *r, const struct form *form, int64_t expi
     bool fits = record_fits_inline(key.len, len, expires);
     if (r->flags & RECORD_OUT) {
         struct record_out *o = record_out(r);
-        if (fits || slab_good_size(len) != o->cap) return false;
+        if (fits || slab_good_size(len) != o->cap || record_is_cold(r)) return false;
         o->len = (uint32_t)len;
     } else {
         size_t head = (size_t)(key.data - (const uint8_t *)r) + key.len;
@@ -107,6 +107,7 @@ bool str_try_set_int(struct record **r, int64_t v)
 struct bytes str_view(const struct record *r, char tmp[NUM_I64_TEXT_MAX])
 {
     assert(record_type(r) == VALUE_STRING);
+    assert_slow(!record_is_cold(r));
     if (record_encoding(r) != ENC_INT) return record_blob(r);
     return bytes_view(tmp, num_format_i64(tmp, int_of(r)));
 }

@@ -30,7 +30,4 @@ struct value_walk;
 void engine_walk_begin(struct value_walk *w, struct engine_value *v);
 bool engine_walk_step(struct value_walk *w);
 
-/* Is the list a quicklist by Redis's rules (list.c)? */
-bool list_is_quick(const struct record *r);
-
 #endif

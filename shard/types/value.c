@@ -4,6 +4,7 @@
 #include "shard/ds/intset.h"
 #include "shard/ds/listpack.h"
 #include "shard/ds/table.h"
+#include "shard/types/cold.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
@@ -30,6 +31,7 @@ struct type_limits type_limits = {
 const struct full_ops *full_ops_of(const struct record *r)
 {
     assert(record_is_full(r));
+    assert(!record_is_cold(r));
     switch ((unsigned)record_type(r)) {
     case VALUE_LIST:
         return &list_full_ops;
@@ -54,6 +56,10 @@ static void *full_of(const struct record *r)
 
 void full_free(struct record *r)
 {
+    if (unlikely(record_is_cold(r))) {
+        cold_release(r);
+        return;
+    }
     while (!full_ops_of(r)->free_slice(full_of(r), UINT32_MAX)) {
     }
 }
@@ -132,7 +138,8 @@ uint64_t value_len(const struct record *r)
 size_t value_bytes(const struct record *r)
 {
     size_t bytes = record_block_bytes(r);
-    if (record_is_full(r)) return bytes + full_ops_of(r)->bytes(full_of(r));
+    if (record_is_full(r))
+        return bytes + (record_is_cold(r) ? 0 : full_ops_of(r)->bytes(full_of(r)));
     return bytes + (r->flags & RECORD_OUT ? slab_good_size(record_out(r)->cap) : 0);
 }
 
@@ -163,12 +170,12 @@ struct record *value_try_copy(const struct record *r, struct bytes key)
 
 uint64_t value_free_cost(const struct record *r)
 {
-    return record_is_full(r) ? full_ops_of(r)->cost(full_of(r)) : 1;
+    return record_is_full(r) && !record_is_cold(r) ? full_ops_of(r)->cost(full_of(r)) : 1;
 }
 
 bool value_free_slice(struct record *r, uint32_t max)
 {
-    if (!record_is_full(r)) {
+    if (!record_is_full(r) || record_is_cold(r)) {
         record_free(r);
         return true;
     }
@@ -368,7 +375,7 @@ static bool zset_blob_sorted(const struct record *r)
 bool value_check(const struct record *r)
 {
     enum value_type t = record_type(r);
-    if (record_is_full(r)) return full_ops_of(r)->check(full_of(r));
+    if (record_is_full(r)) return record_is_cold(r) || full_ops_of(r)->check(full_of(r));
     if (r->flags & RECORD_OUT && record_out(r)->len > record_out(r)->cap) return false;
     if (t == VALUE_STRING)
         return record_encoding(r) != ENC_INT || record_blob(r).len == sizeof(int64_t);

@@ -365,7 +365,7 @@ static void test_object(void **state)
     expect(f, ARITY("object"), "OBJECT");
     expect(f, ARITY("object|freq"), "OBJECT", "FREQ");
     expect(f, ARITY("object|encoding"), "OBJECT", "ENCODING", "a", "b");
-    assert_memory_equal(run(f, "OBJECT", "HELP").data, "*12\r\n+OBJECT <subcommand>", 23);
+    assert_memory_equal(run(f, "OBJECT", "HELP").data, "*14\r\n+OBJECT <subcommand>", 23);
     fixture_free(f);
 }
 

@@ -1,0 +1,120 @@
+/* Claims on their way between workers, and at the shard of their keys. */
+#include "node/node.h"
+#include "node/offload/offload_priv.h"
+#include "shard/types/cold.h"
+
+/* On disk. A pipeline does not bring larger values into memory before their turn. */
+#define READ_AHEAD_BYTES_MAX (32u << 10)
+
+struct claimed_key {
+    struct tier_pin pin; /* ready NULL: not pinned */
+    struct claim *claim;
+    struct db_key key; /* the names follow each other in claim.names */
+    uint64_t request;
+};
+
+struct claim *claim__new(struct client *client, uint32_t home, uint32_t shard, uint64_t first)
+{
+    struct claim *claim = mem_alloc(MEM_REPLY, sizeof *claim);
+    *claim = (struct claim){.client = client, .home = home, .shard = shard, .first = first};
+    buf_init(&claim->keys, MEM_REPLY);
+    buf_init(&claim->names, MEM_REPLY);
+    (void)buf_room(&claim->names, 1); /* an empty name has an address too */
+    return claim;
+}
+
+void claim__add(struct claim *claim, const struct db_key *key, uint64_t request)
+{
+    struct claimed_key k = {.claim = claim, .key = *key, .request = request};
+    buf_add(&claim->keys, &k, sizeof k);
+    buf_add_bytes(&claim->names, key->name);
+    claim->last = request;
+}
+
+static struct claimed_key *key_at(const struct claim *claim, size_t offset)
+{
+    return (void *)(claim->keys.data + offset);
+}
+
+static void post(struct claim *claim, uint32_t to)
+{
+    inbox_add(&offload_of(node.workers[to])->claims, &claim->link);
+    reactor_wake(&node.workers[to]->shard.reactor);
+}
+
+static void grant(struct claim *claim)
+{
+    claim->stage = CLAIM_GRANTED;
+    post(claim, claim->home);
+}
+
+static void on_ready(struct tier_pin *pin)
+{
+    struct claim *claim = container_of(pin, struct claimed_key, pin)->claim;
+    if (--claim->unready == 0) grant(claim);
+}
+
+static void pin_all(struct claim *claim)
+{
+    struct offload *o = offload_of(node.workers[claim->shard]);
+    const uint8_t *name = claim->names.data;
+    for (size_t at = 0; at < claim->keys.len; at += sizeof(struct claimed_key)) {
+        struct claimed_key *k = key_at(claim, at);
+        k->key.name.data = name;
+        name += k->key.name.len;
+        const struct record *cold = tier_find_cold(o->tier, &k->key);
+        stat_bump(&o->memory_hits, cold == NULL);
+        if (cold == NULL) continue;
+        if (k->request != claim->first && cold_disk_bytes(cold) > READ_AHEAD_BYTES_MAX) {
+            claim->put_off = k->request;
+            break;
+        }
+        k->pin.ready = on_ready;
+        tier_pin(o->tier, &k->key, &k->pin);
+        claim->pinned++;
+    }
+    claim->unready = claim->pinned;
+    stat_bump(&o->disk_hits, claim->pinned);
+    if (claim->pinned == 0) grant(claim);
+}
+
+static void unpin_and_free(struct claim *claim)
+{
+    struct tier *tier = offload_of(node.workers[claim->shard])->tier;
+    for (size_t at = 0; at < claim->keys.len; at += sizeof(struct claimed_key))
+        if (key_at(claim, at)->pin.ready != NULL) tier_unpin(tier, &key_at(claim, at)->pin);
+    buf_free(&claim->keys);
+    buf_free(&claim->names);
+    mem_free(MEM_REPLY, claim, sizeof *claim);
+}
+
+void claim__ask(struct claim *claim)
+{
+    if (claim->shard == claim->home)
+        pin_all(claim);
+    else
+        post(claim, claim->shard);
+}
+
+void claim__end(struct claim *claim)
+{
+    claim->stage = CLAIM_OVER;
+    if (claim->shard == claim->home || claim->pinned == 0)
+        unpin_and_free(claim);
+    else
+        post(claim, claim->shard);
+}
+
+void claim__take_all(struct worker *w)
+{
+    for (struct inbox_link *l = inbox_take(&offload_of(w)->claims), *next; l != NULL; l = next) {
+        struct claim *claim = container_of(l, struct claim, link);
+        next = l->next;
+        if (claim->stage == CLAIM_ASKS)
+            pin_all(claim);
+        else if (claim->stage == CLAIM_GRANTED)
+            offload__granted(claim);
+        else
+            unpin_and_free(claim);
+    }
+}

@@ -1,0 +1,290 @@
+/* Before a connection's first request of a batch runs, the keys of all its requests in that batch are looked up, and the
+ * cold ones claimed together: a pipeline's reads overlap. Nothing has begun while it waits, so order, transactions and
+ * scripts need no care. This only saves time: a value that is cold after all is read by the lookup, which blocks. */
+#include "node/dispatch/borrow.h"
+#include "node/dispatch/dispatch.h"
+#include "node/node.h"
+#include "node/offload/offload_priv.h"
+#include "shard/base/log.h"
+#include "shard/exec/engines.h"
+
+#define RECHECK_MS 1u
+#define CLAIM_MS_MAX 2000u /* for a connection that waits for something else: BLPOP, a pause */
+
+char offload_dir[PATH_MAX];
+
+struct client {
+    struct conn *conn; /* NULL: closed; it is freed when its claims are back */
+    struct client *next;
+    struct claim *granted;
+    uint32_t asking;
+    uint64_t batch;      /* the last one that was looked at */
+    uint64_t seen_until; /* the last request that was */
+    uint64_t put_off;    /* this one and those behind it are looked at again in its turn; 0: none */
+    uint64_t granted_ms;
+    bool is_active, waits_for_memory;
+};
+
+static struct client *client_of(struct conn *c)
+{
+    struct client *client = c->part[CONN_PART(offload)];
+    if (client != NULL) return client;
+    client = c->part[CONN_PART(offload)] = mem_zalloc(MEM_CONN, sizeof *client);
+    client->conn = c;
+    return client;
+}
+
+static void stall(struct worker *w, struct client *client)
+{
+    struct offload *o = offload_of(w);
+    client->conn->flags |= CONN_WAIT_DISK;
+    client->conn->skip_batch = w->batch_id;
+    if (client->is_active) return;
+    client->is_active = true;
+    client->next = o->active;
+    o->active = client;
+}
+
+/* ---- which keys */
+
+struct survey {
+    struct client *client;
+    struct claim *claims; /* one for each shard at most */
+    uint64_t request;
+};
+
+static bool may_be_cold(struct worker *w, uint32_t shard, const struct db_key *key)
+{
+    struct tier *tier = offload_of(node.workers[shard])->tier;
+    if (shard == w->index || borrow__take(w, shard)) return tier_find_cold(tier, key) != NULL;
+    return !tier_seems_resident(tier, key);
+}
+
+static void survey_key(struct conn *c, struct survey *s, const struct db_key *key, bool reads)
+{
+    struct worker *w = c->worker;
+    uint32_t shard = slot_shard(key->slot, w->shard.count);
+    /* All shards have the same definitions, so this one's engines can answer. */
+    if (!reads && !engines_need_value(&w->shard, key)) return;
+    if (!may_be_cold(w, shard, key)) {
+        stat_bump(&offload_of(w)->memory_hits, 1);
+        return;
+    }
+    struct claim **link = &s->claims;
+    while (*link != NULL && (*link)->shard != shard)
+        link = &(*link)->next;
+    if (*link == NULL) *link = claim__new(s->client, w->index, shard, c->commands);
+    claim__add(*link, key, s->request);
+}
+
+static void survey_request(struct conn *c, const struct request *rq, uint8_t db, struct survey *s)
+{
+    struct worker *w = c->worker;
+    bool reads = spec_reads_values(rq->spec, rq->argv, rq->argc);
+    if (!reads && (w->shard.engines_listen == 0 || !(rq->spec->flags & CMD_WRITE))) return;
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    for (uint32_t i = 0; i < count; i++) {
+        struct bytes name = rq->argv[at[i]];
+        bool routed = (int32_t)at[i] == rq->spec->keys.first && rq->key.name.data == name.data;
+        struct db_key key = routed ? rq->key : db_key(db, name);
+        key.db = db;
+        survey_key(c, s, &key, reads);
+    }
+}
+
+static void survey_queued(struct conn *c, const struct request *rq, void *ctx)
+{
+    survey_request(c, rq, rq->key.db, ctx);
+}
+
+/* A command about the connection may change what the keys behind it mean. */
+static bool is_plain(const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    return rq->argc > 0 && spec != NULL && spec->spread != SPREAD_CONN &&
+           rq->argc >= (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
+}
+
+/* The request behind rq in the batch, if it is c's and may be looked at now. */
+static const struct request *next_of(const struct conn *c, const struct request *rq)
+{
+    const struct worker *w = c->worker;
+    size_t at = ((uintptr_t)rq - (uintptr_t)w->batch) / sizeof *w->batch + 1;
+    if (at >= w->batch_count || w->batch[at].conn != c) return NULL;
+    return is_plain(rq) && is_plain(&w->batch[at].rq) ? &w->batch[at].rq : NULL;
+}
+
+static void claim_cold_keys(struct client *client, const struct request *rq)
+{
+    struct conn *c = client->conn;
+    struct survey s = {.client = client, .request = c->commands};
+    for (; rq != NULL; rq = next_of(c, rq), s.request++) {
+        if (s.request <= client->seen_until) continue;
+        client->seen_until = s.request;
+        if (rq->spec->spread == SPREAD_CONN) multi_each_of_exec(c, rq, survey_queued, &s);
+        survey_request(c, rq, c->session.db, &s);
+    }
+    for (struct claim *claim = s.claims, *next; claim != NULL; claim = next) {
+        next = claim->next;
+        client->asking++;
+        claim__ask(claim);
+    }
+}
+
+/* ---- admission */
+
+static void note_flags(struct conn *c, const struct request *rq, void *ctx)
+{
+    (void)c;
+    *(bool *)ctx |= (rq->spec->flags & CMD_DENYOOM) ||
+                    (rq->spec->spread == SPREAD_SCRIPT && !(rq->spec->flags & CMD_READONLY));
+}
+
+static bool may_need_memory(struct conn *c, const struct request *rq)
+{
+    bool needs = false;
+    note_flags(c, rq, &needs);
+    multi_each_of_exec(c, rq, note_flags, &needs);
+    return needs;
+}
+
+bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
+{
+    struct offload *o = offload_of(w);
+    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;
+    struct client *client = client_of(c);
+    /* One with pinned values goes on: they may be what fills the memory. */
+    if (tier_is_behind(o->tier) && client->granted == NULL && may_need_memory(c, rq)) {
+        client->waits_for_memory = true;
+        client->seen_until = 0; /* values go to disk meanwhile */
+        stat_bump(&o->write_waits, 1);
+        stall(w, client);
+        return false;
+    }
+    if (client->put_off != 0 && c->commands >= client->put_off)
+        client->seen_until = client->put_off = 0;
+    if (client->batch == w->batch_id && c->commands <= client->seen_until) return true;
+    client->batch = w->batch_id;
+    claim_cold_keys(client, rq);
+    if (client->asking == 0) return true;
+    stall(w, client);
+    return false;
+}
+
+bool offload_covers_batch(const struct conn *c)
+{
+    const struct client *client = c->part[CONN_PART(offload)];
+    return client != NULL && client->put_off == 0;
+}
+
+void offload__granted(struct claim *claim)
+{
+    struct client *client = claim->client;
+    if (claim->put_off != 0) {
+        claim->last = claim->put_off - 1;
+        if (client->put_off == 0 || claim->put_off < client->put_off)
+            client->put_off = claim->put_off;
+    }
+    claim->next = client->granted;
+    client->granted = claim;
+    if (--client->asking > 0 || client->conn == NULL) return;
+    client->granted_ms = reactor_mono_ms(&client->conn->worker->shard.reactor);
+    conn_unblock(client->conn, CONN_WAIT_DISK);
+}
+
+/* ---- afterwards */
+
+static void end_claims(struct client *client, uint64_t now_ms)
+{
+    const struct conn *c = client->conn;
+    bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + CLAIM_MS_MAX);
+    if (all && client->granted != NULL) client->seen_until = 0;
+    for (struct claim **link = &client->granted, *claim; (claim = *link) != NULL;) {
+        /* Those under way on other shards are the last ones, and a batch at most if they are not counted singly. */
+        if (all || c->commands >= claim->last + (c->unran == 0 ? 0 : c->unran + BATCH_MAX)) {
+            *link = claim->next;
+            claim__end(claim);
+        } else {
+            link = &claim->next;
+        }
+    }
+}
+
+static void pass_end(struct worker *w)
+{
+    struct offload *o = offload_of(w);
+    struct reactor *r = &w->shard.reactor;
+    for (struct client **link = &o->active, *client; (client = *link) != NULL;) {
+        end_claims(client, reactor_mono_ms(r));
+        if (client->waits_for_memory && !timer_armed(&o->recheck))
+            reactor_arm(r, &o->recheck, RECHECK_MS);
+        if (client->waits_for_memory || client->asking > 0 || client->granted != NULL) {
+            link = &client->next;
+            continue;
+        }
+        *link = client->next;
+        client->is_active = false;
+        if (client->conn == NULL) mem_free(MEM_CONN, client, sizeof *client);
+    }
+}
+
+static void go_on(struct worker *w)
+{
+    struct offload *o = offload_of(w);
+    tier_poll(o->tier);
+    claim__take_all(w);
+    if (tier_is_behind(o->tier)) return;
+    for (struct client *client = o->active; client != NULL; client = client->next) {
+        if (!client->waits_for_memory) continue;
+        client->waits_for_memory = false;
+        if (client->conn != NULL) conn_unblock(client->conn, CONN_WAIT_DISK);
+    }
+}
+
+static bool pending(const struct worker *w)
+{
+    return inbox_pending(&offload_of(w)->claims) || tier_pending(offload_of(w)->tier);
+}
+
+static void conn_closed(struct conn *c)
+{
+    struct client *client = c->part[CONN_PART(offload)];
+    if (client == NULL) return;
+    c->part[CONN_PART(offload)] = NULL;
+    client->conn = NULL;
+    if (!client->is_active) mem_free(MEM_CONN, client, sizeof *client);
+}
+
+/* Another shard may have made the room; the next pass looks, and arms the timer again. */
+static void on_recheck(struct timer *t)
+{
+    (void)t;
+    io_wake(worker_self()->shard.io);
+}
+
+static bool open_tier(struct worker *w)
+{
+    struct offload *o = offload_of(w);
+    struct buf why;
+    if (!tier_settings.enabled) return true;
+    const char *dir = offload_dir[0] != '\0' ? offload_dir : ".";
+    buf_init(&why, MEM_NODE);
+    o->recheck.fire = on_recheck;
+    o->tier = tier_open(&w->shard, dir, &why);
+    if (o->tier == NULL)
+        log_warning("offload",
+                    "cannot create a file in disk-offload-dir '%s': %.*s. Name a directory that "
+                    "this user can write to",
+                    dir, (int)why.len, (const char *)why.data);
+    buf_free(&why);
+    return o->tier != NULL;
+}
+
+const struct worker_part offload_part = {.state_bytes = sizeof(struct offload),
+                                         .only_if = &tier_settings.enabled,
+                                         .open = open_tier,
+                                         .go_on = go_on,
+                                         .pass_end = pass_end,
+                                         .pending = pending,
+                                         .conn_closed = conn_closed};

@@ -1,0 +1,85 @@
+#include "shard/db/cold.h"
+
+#include "shard/db/db_priv.h"
+
+#define SWEEP_BUCKETS 8u /* whose records are fetched into the cache together */
+
+void db_set_tier(struct keyspace *ks, struct db_tier *t)
+{
+    ks->tier = t;
+    db__settle_telling(ks);
+}
+
+struct db_tier *db_tier(const struct keyspace *ks)
+{
+    return ks->tier;
+}
+
+void db_keep_up(const struct keyspace *ks)
+{
+    if (unlikely(ks->tier != NULL)) ks->tier->keep_up(ks->tier);
+}
+
+void db_with_value(const struct keyspace *ks, struct record *r,
+                   void (*each)(void *ctx, struct record *r), void *ctx)
+{
+    struct record *shown = record_is_cold(r) ? ks->tier->copy(ks->tier, r) : r;
+    each(ctx, shown);
+    if (shown != r) record_free(shown);
+}
+
+void db_replace(struct keyspace *ks, const struct db_key *key, struct record *r)
+{
+    struct table *t = &ks->db[key->db].slots[key->slot];
+    struct table_pos pos;
+    const void *old = table_find(t, key->hash, key->name, db__key_of, &pos);
+    assert(old != NULL);
+    table_replace(t, &pos, r);
+}
+
+struct sweep {
+    db_sampled *each;
+    void *ctx;
+    uint16_t slot;
+};
+
+static void prefetch_item(void *ctx, void *item)
+{
+    (void)ctx;
+    __builtin_prefetch(item);
+}
+
+static void show_item(void *ctx, void *item)
+{
+    const struct sweep *s = ctx;
+    s->each(s->ctx, s->slot, item);
+}
+
+/* Moves the hand on to a bucket that exists, and returns its table. NULL: there is none left. */
+static const struct table *table_at(const struct keyspace *ks, struct db_hand *hand)
+{
+    for (; hand->db < ks->databases; *hand = (struct db_hand){.db = hand->db + 1}) {
+        const struct database *d = &ks->db[hand->db];
+        if (d->keys == 0) continue;
+        if (hand->bucket < d->slots[hand->slot].buckets) return &d->slots[hand->slot];
+        hand->slot = db__slot_with_keys(d, hand->slot + 1);
+        hand->bucket = 0;
+        if (hand->slot < SLOT_COUNT) return &d->slots[hand->slot];
+    }
+    hand->db = 0;
+    return NULL;
+}
+
+bool db_sweep(const struct keyspace *ks, struct db_hand *hand, db_sampled *each, void *ctx)
+{
+    const struct table *t = table_at(ks, hand);
+    if (t == NULL) return false;
+    struct sweep s = {.each = each, .ctx = ctx, .slot = (uint16_t)hand->slot};
+    uint32_t end = hand->bucket + SWEEP_BUCKETS;
+    if (end > t->buckets) end = t->buckets;
+    for (uint32_t i = hand->bucket; i < end; i++)
+        table_bucket_each(t, i, prefetch_item, NULL);
+    for (; hand->bucket < end; hand->bucket++)
+        table_bucket_each(t, hand->bucket, show_item, &s);
+    return true;
+}

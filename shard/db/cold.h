@@ -1,0 +1,52 @@
+/* shard/db/cold.h: a keyspace some of whose values are on disk (types/cold.h). shard/tier plugs in here.
+ *
+ * db_find(), db_open() and walks never show a cold record. db_peek(), db_open_key(), scans, samples and active expiry do. A
+ * value comes back into the record that it left, so loading invalidates no pointer and no open entry. */
+#ifndef MOON_DB_COLD_H
+#define MOON_DB_COLD_H
+
+#include "shard/db/db.h"
+
+struct db_tier {
+    /* Both block on the disk. The first makes r resident; the second returns a resident copy. */
+    void (*load)(struct db_tier *t, const struct db_key *key, struct record *r);
+    struct record *(*copy)(struct db_tier *t, const struct record *r);
+    /* The key may be about to change. */
+    void (*opened)(struct db_tier *t, const struct db_key *key);
+    /* A walk has come to a cold record: some later save_step() passes it to db_walk_save(). True: more to do. */
+    void (*save_later)(struct db_tier *t, uint8_t db, uint16_t slot, const struct record *r);
+    bool (*save_step)(struct db_tier *t);
+    uint64_t unsaved; /* such records */
+    /* Can offloading still bring the node under maxmemory? Then the policy neither evicts nor refuses. */
+    bool (*makes_room)(const struct db_tier *t);
+    /* Between two units of a log or a snapshot, which no admission holds back. */
+    void (*keep_up)(struct db_tier *t);
+};
+/* A walk pauses at so many. The more there are, the more of them are neighbours on disk. */
+#define DB_UNSAVED_MAX 32768u
+
+void db_set_tier(struct keyspace *ks, struct db_tier *t);
+struct db_tier *db_tier(const struct keyspace *ks); /* NULL: none */
+void db_keep_up(const struct keyspace *ks);
+
+/* For a scan that needs values: calls `each` with r, or with a resident copy that lasts for the call. */
+void db_with_value(const struct keyspace *ks, struct record *r,
+                   void (*each)(void *ctx, struct record *r), void *ctx);
+/* The same key and value in another record: nobody is told, and the caller frees the old one. */
+void db_replace(struct keyspace *ks, const struct db_key *key, struct record *r);
+
+/* A clock hand over all keys, in the order of a walk. Zeroed, it stands at the start. */
+struct db_hand {
+    uint32_t db, slot, bucket;
+};
+/* Shows the keys of the next few buckets, all of database hand->db. False: the lap is over, and the hand at the start. */
+bool db_sweep(const struct keyspace *ks, struct db_hand *hand, db_sampled *each, void *ctx);
+
+/* After db_walk_begin(): cold values of other slots than these (bits; NULL: all) are left out, unread. */
+void db_walk_only(struct keyspace *ks, const uint64_t *slots);
+bool db_walk_is_wanted(const struct keyspace *ks); /* false: given up */
+bool db_walk_has_buckets(const struct keyspace *ks);
+void db_walk_save(struct keyspace *ks, uint8_t db, uint16_t slot, const struct record *r);
+bool db_walk_holds(const struct keyspace *ks, const struct record *r);
+
+#endif

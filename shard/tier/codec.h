@@ -1,0 +1,47 @@
+/* shard/tier/codec.h: a value as a stream of bytes, made and taken a chunk at a time. The value comes back in the encoding
+ * that it had. Only the process that wrote the bytes reads them, so the format has no version. */
+#ifndef MOON_TIER_CODEC_H
+#define MOON_TIER_CODEC_H
+
+#include "shard/base/buf.h"
+#include "shard/types/hash.h"
+#include "shard/types/list.h"
+#include "shard/types/set.h"
+#include "shard/types/zset.h"
+
+/* Strings, lists, sets, sorted sets, and hashes none of whose fields expires. */
+static inline bool codec_takes(const struct record *r)
+{
+    return !(r->flags & (RECORD_COLD | RECORD_TIMED)) && record_type(r) < VALUE_STREAM;
+}
+
+/* Good as long as the value does not change; it must not move. */
+struct encoder {
+    const struct record *record;
+    uint64_t left;        /* elements that are not begun */
+    struct bytes part[3]; /* what is left of the current one: lengths, name, value */
+    uint32_t head[2];
+    double score;
+    char digits[2][NUM_I64_TEXT_MAX];
+    union {
+        struct list_iter list;
+        struct set_iter set;
+        struct hash_iter hash;
+        struct zset_iter zset;
+    } at;
+};
+void encoder_begin(struct encoder *e, const struct record *r);
+/* Appends until `out` has `max` bytes (8 or more), or enough elements for one slice. True: there is more. */
+bool encoder_next(struct encoder *e, struct buf *out, size_t max);
+
+/* Zeroed at first. It ends the process when there is no memory, as mem_alloc() does. */
+struct decoder {
+    struct record *record;
+    uint32_t filled;  /* of a blob */
+    struct buf carry; /* the start of an element that goes on in the next chunk */
+};
+/* The record gets the key, type, expiry and stamp of `like`. */
+void decoder_feed(struct decoder *d, const struct record *like, struct bytes chunk);
+struct record *decoder_end(struct decoder *d); /* always RECORD_OUT */
+
+#endif

@@ -1,0 +1,78 @@
+/* Compaction: when free blocks run short, the emptiest block that is at least half dead is read, and its live entries are
+ * appended again. An entry is live if its key still names it. Snapshots and fetches may name others: the block is free when
+ * they have let go. */
+#include "shard/tier/tier_priv.h"
+
+#define FREE_BLOCKS_WANTED 8u
+
+/* When the file cannot grow, a quarter of a block is worth the work too. */
+static struct block *next_block(struct store *s)
+{
+    if (s->blocks == 0 || s->free_count >= FREE_BLOCKS_WANTED) return NULL;
+    return store_emptiest(s, store_has_free(s, 2) ? STORE_GRADES / 2 : STORE_GRADES * 3 / 4);
+}
+
+static bool has_room_for(struct store *s, const struct block *b)
+{
+    return store_has_free(s, 1) ||
+           (s->open != NULL && s->open->used + b->live <= STORE_BLOCK_BYTES);
+}
+
+bool compact__is_due(struct tier *t)
+{
+    struct store *s = &t->store;
+    if (t->compaction.read.at.block != NULL) return true;
+    const struct block *b = next_block(s);
+    return b != NULL && has_room_for(s, b);
+}
+
+bool compact__can_step(struct tier *t)
+{
+    const struct store_read *read = &t->compaction.read;
+    return read->at.block != NULL ? read->data != NULL : compact__is_due(t);
+}
+
+/* Entries name no database, because SWAPDB would outdate it. */
+static struct record *owner_of(const struct tier *t, const struct entry *e, struct extent at)
+{
+    struct db_key key = db_key(0, e->key);
+    for (uint32_t db = 0; db < t->compaction.databases; db++) {
+        key.db = (uint8_t)db;
+        struct record *r = db_peek(t->shard->ks, &key);
+        if (r == NULL || !record_is_cold(r) || e->number >= stub_chunks(r)) continue;
+        struct extent named = stub_chunk(r, e->number);
+        if (named.block == at.block && named.offset == at.offset) return r;
+    }
+    return NULL;
+}
+
+static void begin(struct tier *t)
+{
+    struct compaction *c = &t->compaction;
+    struct block *b = next_block(&t->store);
+    if (b == NULL || !has_room_for(&t->store, b)) return;
+    store_set_aside(b);
+    c->offset = 0;
+    c->databases = DATABASES_MAX;
+    while (c->databases > 0 && db_count(t->shard->ks, (uint8_t)(c->databases - 1)) == 0)
+        c->databases--;
+    store_read(&c->read, (struct extent){.block = b, .bytes = b->used}, NULL, NULL);
+}
+
+/* What is live in one block needs one free block at most, and spilling always leaves one. */
+void compact__step(struct tier *t)
+{
+    struct compaction *c = &t->compaction;
+    if (c->read.at.block == NULL) {
+        begin(t);
+        return;
+    }
+    struct entry e;
+    struct extent at = entry_parse(&c->read, c->offset, &e);
+    struct record *r = owner_of(t, &e, at);
+    if (r != NULL) stub_move_chunk(r, e.number, entry_append(&t->store, &e));
+    c->offset += at.bytes;
+    if (c->offset < c->read.at.bytes) return;
+    store_read_end(&c->read);
+    stat_bump(&t->stats.compactions, 1);
+}

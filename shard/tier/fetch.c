@@ -1,0 +1,203 @@
+/* Cold values that requests wait for. All who want a key share one fetch, which reads from a stub of its own: the key may be
+ * overwritten, deleted or moved on disk meanwhile, and what was read is used only if the key still names the same bytes. */
+#include "shard/tier/tier_priv.h"
+
+#define READING_MAX 128u /* fetches of a shard that have reads under way */
+#define CHAINS_MIN 256u
+#define POLL_NS 200000u
+
+struct tier_fetch {
+    struct tier_fetch *next, *queue_next;
+    struct tier *tier;
+    struct db_key key; /* its name lies in the stub */
+    struct record *stub;
+    struct loader *loader;
+    struct record *unchanged; /* the key's record, from the load until the key is opened */
+    struct tier_pin *waiting; /* NULL: the read is over */
+    uint32_t pins;
+    bool queued;
+};
+
+static void push(struct fetch_queue *q, struct tier_fetch *f)
+{
+    f->queue_next = NULL;
+    f->queued = true;
+    *(q->first == NULL ? &q->first : &q->last->queue_next) = f;
+    q->last = f;
+}
+
+static struct tier_fetch *pop(struct fetch_queue *q)
+{
+    struct tier_fetch *f = q->first;
+    q->first = f->queue_next;
+    f->queued = false;
+    return f;
+}
+
+/* ---- by key */
+
+static struct tier_fetch **chain_of(const struct fetches *all, uint64_t hash)
+{
+    return &all->chains[hash & (all->chains_count - 1)];
+}
+
+static struct tier_fetch *first_near(const struct fetches *all, uint64_t hash)
+{
+    return all->count == 0 ? NULL : *chain_of(all, hash);
+}
+
+static void insert(struct fetches *all, struct tier_fetch *f)
+{
+    f->next = *chain_of(all, f->key.hash);
+    *chain_of(all, f->key.hash) = f;
+}
+
+static void resize(struct fetches *all, uint32_t chains)
+{
+    struct fetches old = *all;
+    all->chains_count = chains;
+    all->chains = mem_zalloc(MEM_EXEC, chains * sizeof(void *));
+    for (uint32_t i = 0; i < old.chains_count; i++)
+        for (struct tier_fetch *f = old.chains[i], *next; f != NULL; f = next) {
+            next = f->next;
+            insert(all, f);
+        }
+    mem_free(MEM_EXEC, old.chains, old.chains_count * sizeof(void *));
+}
+
+bool fetch__is_pinned(const struct tier *t, uint64_t hash)
+{
+    for (const struct tier_fetch *f = first_near(&t->fetches, hash); f != NULL; f = f->next)
+        if (f->key.hash == hash) return true;
+    return false;
+}
+
+void fetch__opened(struct tier *t, uint64_t hash)
+{
+    for (struct tier_fetch *f = first_near(&t->fetches, hash); f != NULL; f = f->next)
+        if (f->key.hash == hash) f->unchanged = NULL;
+}
+
+/* ---- reading */
+
+static void queue_if_steppable(void *ctx)
+{
+    struct tier_fetch *f = ctx;
+    if (!f->queued && loader_can_step(f->loader)) push(&f->tier->fetches.steppable, f);
+}
+
+static void start_reads(struct fetches *all)
+{
+    for (; all->unstarted.first != NULL && all->reading < READING_MAX; all->reading++) {
+        struct tier_fetch *f = pop(&all->unstarted);
+        f->loader = mem_alloc(MEM_EXEC, sizeof *f->loader);
+        loader_begin(f->loader, f->stub, queue_if_steppable, f);
+        queue_if_steppable(f);
+    }
+}
+
+static void aim_at(struct tier_fetch *f, const struct record *cold)
+{
+    if (f->stub != NULL) stub_free(f->stub);
+    f->stub = stub_clone(cold);
+    f->key.name = record_key(f->stub);
+    f->unchanged = NULL;
+    push(&f->tier->fetches.unstarted, f);
+}
+
+static void finish(struct tier *t, struct tier_fetch *f, struct record *value)
+{
+    struct record *r = db_peek(t->shard->ks, &f->key);
+    mem_free(MEM_EXEC, f->loader, sizeof *f->loader);
+    t->fetches.reading--;
+    if (stub_is_same(f->stub, r)) {
+        tier__make_resident(t, &f->key, r, value);
+        if (record_expire_ms(r) == record_expire_ms(f->stub)) f->unchanged = r;
+    } else {
+        tier__free_value(t, value);
+    }
+    if (r != NULL && record_is_cold(r)) {
+        aim_at(f, r);
+        return;
+    }
+    struct tier_pin *p = f->waiting;
+    f->waiting = NULL;
+    for (struct tier_pin *next; p != NULL; p = next) {
+        next = p->next;
+        p->ready(p);
+    }
+}
+
+bool tier_pending(const struct tier *t)
+{
+    return t->fetches.steppable.first != NULL;
+}
+
+void fetch__poll(struct tier *t)
+{
+    if (!tier_pending(t)) return;
+    const struct clock *clock = t->shard->reactor.clock;
+    uint64_t until_ns = clock_mono_ns(clock) + POLL_NS;
+    do {
+        struct tier_fetch *f = pop(&t->fetches.steppable);
+        struct record *value = loader_step(f->loader);
+        if (value != NULL)
+            finish(t, f, value);
+        else
+            queue_if_steppable(f);
+    } while (tier_pending(t) && clock_mono_ns(clock) < until_ns);
+    start_reads(&t->fetches);
+}
+
+/* ---- pins */
+
+static struct tier_fetch *fetch_of(struct tier *t, const struct db_key *key)
+{
+    struct fetches *all = &t->fetches;
+    struct tier_fetch *f = first_near(all, key->hash);
+    for (; f != NULL; f = f->next)
+        if (f->key.db == key->db && bytes_equal(f->key.name, key->name)) return f;
+    if (all->count == all->chains_count) resize(all, all->count == 0 ? CHAINS_MIN : all->count * 2);
+    f = mem_alloc(MEM_EXEC, sizeof *f);
+    *f = (struct tier_fetch){.tier = t, .key = *key};
+    insert(all, f);
+    all->count++;
+    return f;
+}
+
+void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
+{
+    struct tier_fetch *f = p->fetch = fetch_of(t, key);
+    if (f->waiting == NULL) aim_at(f, db_peek(t->shard->ks, key));
+    f->pins++;
+    p->next = f->waiting;
+    f->waiting = p;
+    start_reads(&t->fetches);
+}
+
+/* With no memory to spare, a value that was only read is dropped again: its bytes are still on disk. So reads cannot push
+ * the node over its limit, even when the disk is full. */
+static bool is_to_be_dropped(const struct tier *t, const struct tier_fetch *f)
+{
+    const struct keyspace *ks = t->shard->ks;
+    return (t->over_limit > 0 || tier_settings.threshold == 0) && f->unchanged != NULL &&
+           db_peek(ks, &f->key) == f->unchanged && !db_walk_holds(ks, f->unchanged);
+}
+
+void tier_unpin(struct tier *t, struct tier_pin *p)
+{
+    struct tier_fetch *f = p->fetch;
+    if (--f->pins > 0) return;
+    struct tier_fetch **link = chain_of(&t->fetches, f->key.hash);
+    while (*link != f)
+        link = &(*link)->next;
+    *link = f->next;
+    if (--t->fetches.count == 0 && t->fetches.chains_count > CHAINS_MIN * 16)
+        resize(&t->fetches, CHAINS_MIN);
+    if (is_to_be_dropped(t, f))
+        tier__make_cold(t, &f->key, f->unchanged, f->stub);
+    else
+        stub_free(f->stub);
+    mem_free(MEM_EXEC, f, sizeof *f);
+    tier__may_find(t);
+}

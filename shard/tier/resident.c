@@ -1,0 +1,104 @@
+/* A key's value leaves memory, or comes back. Neither is a change of the key: log, watchers and engines hear nothing. */
+#include "shard/tier/tier_priv.h"
+#include "shard/types/value.h"
+
+#define FREE_AT_ONCE_MAX 64u /* elements */
+
+/* ---- hints for other threads */
+
+static uint32_t hint_of(const struct db_key *key)
+{
+    return ((uint32_t)(key->hash >> 32) ^ (uint32_t)key->db << 1) | 1;
+}
+
+bool tier_seems_resident(const struct tier *t, const struct db_key *key)
+{
+    return atomic_load_explicit(&t->hints[key->hash % TIER_HINTS], memory_order_relaxed) ==
+           hint_of(key);
+}
+
+static void set_hint(struct tier *t, const struct db_key *key, bool resident)
+{
+    if (t->hints == NULL || tier_seems_resident(t, key) == resident) return;
+    atomic_store_explicit(&t->hints[key->hash % TIER_HINTS], resident ? hint_of(key) : 0,
+                          memory_order_relaxed);
+}
+
+const struct record *tier_find_cold(struct tier *t, const struct db_key *key)
+{
+    const struct record *r = db_peek(t->shard->ks, key);
+    if (r != NULL && record_is_cold(r))
+        return record_expired(r, reactor_now_ms(&t->shard->reactor)) ? NULL : r;
+    set_hint(t, key, true);
+    return NULL;
+}
+
+/* ---- there and back */
+
+void tier__free_value(struct tier *t, struct record *r)
+{
+    if (t->keeps_up || value_free_cost(r) <= FREE_AT_ONCE_MAX)
+        record_free(r);
+    else
+        shard_free_record(t->shard, r);
+}
+
+/* Of two records with RECORD_OUT, one of which is cold. */
+static void swap_values(struct record *a, struct record *b)
+{
+    struct record_out out = *record_out(a);
+    uint8_t kind = a->kind;
+    *record_out(a) = *record_out(b);
+    a->kind = b->kind;
+    a->flags ^= RECORD_COLD;
+    *record_out(b) = out;
+    b->kind = kind;
+    b->flags ^= RECORD_COLD;
+}
+
+void tier__make_cold(struct tier *t, const struct db_key *key, struct record *r,
+                     struct record *stub)
+{
+    int64_t freed = (int64_t)value_bytes(r) - (int64_t)value_bytes(stub);
+    set_hint(t, key, false);
+    db_move_bytes(t->shard->ks, key, -freed);
+    t->over_threshold -= freed;
+    t->over_limit -= freed;
+    stat_bump(&t->stats.cold_keys, 1);
+    if (r->flags & RECORD_OUT) {
+        swap_values(r, stub);
+        tier__free_value(t, stub);
+    } else {
+        db_replace(t->shard->ks, key, stub);
+        record_free(r);
+    }
+}
+
+void tier__make_resident(struct tier *t, const struct db_key *key, struct record *r,
+                         struct record *value)
+{
+    struct shard *s = t->shard;
+    swap_values(r, value);
+    record_free(value);
+    db_move_bytes(s->ks, key, (int64_t)(value_bytes(r) - record_block_bytes(r)));
+    db_touch_read(r, reactor_now_ms(&s->reactor), &s->rng);
+    stat_bump(&t->stats.loads, 1);
+}
+
+/* Perhaps on another shard's thread, and while keys are open. */
+void tier__load_now(struct db_tier *plug, const struct db_key *key, struct record *r)
+{
+    struct tier *t = tier__of(plug);
+    struct slab *own = slab_use(t->shard->slab);
+    int64_t before = mem_thread_data_bytes();
+    tier__make_resident(t, key, r, tier__copy_now(plug, r));
+    db_grew_beside(t->shard->ks, mem_thread_data_bytes() - before);
+    (void)slab_use(own);
+    tier__may_find(t);
+}
+
+struct record *tier__copy_now(struct db_tier *plug, const struct record *r)
+{
+    stat_bump(&tier__of(plug)->stats.blocking_loads, 1);
+    return stub_read_now(r);
+}

@@ -1,0 +1,190 @@
+/* Which values go to disk. A clock hand passes over all keys; of every 64 resident values that it meets, the quarter that
+ * was used least goes. Unlike random samples, a lap can tell that nothing is left, and it writes values in the order in which
+ * a snapshot will ask for them. */
+#include <stdlib.h>
+
+#include "shard/base/scope.h"
+#include "shard/tier/tier_priv.h"
+#include "shard/types/value.h"
+
+#define POOL_CANDIDATES 64u
+#define VICTIM_SHARE 4u
+/* If the node stays over maxmemory, this lap takes all that it meets; after it the memory policy applies. */
+#define LAST_LAP 4u
+/* A lap that finds less than one value in so many keys is followed by a rest, of a millisecond for as many keys. */
+#define POOR_LAP_KEYS 2000u
+
+struct candidate {
+    struct record *record; /* perhaps freed since: db_holds() */
+    uint64_t hash;
+    uint32_t disuse;
+    uint16_t slot;
+    uint8_t db;
+};
+
+void spill__init(struct spill *s)
+{
+    buf_init(&s->pool, MEM_EXEC);
+    buf_init(&s->chunk, MEM_EXEC);
+    buf_init(&s->extents, MEM_EXEC);
+}
+
+/* ---- writing one value */
+
+static const struct extent *extents_of(const struct spill *s, uint32_t *count_out)
+{
+    *count_out = (uint32_t)(s->extents.len / sizeof(struct extent));
+    return (const void *)s->extents.data;
+}
+
+void spill__abandon(struct spill *s)
+{
+    uint32_t count;
+    const struct extent *extents = extents_of(s, &count);
+    for (uint32_t i = 0; i < count; i++)
+        extent_release(extents[i]);
+    s->extents.len = 0;
+    s->record = NULL;
+}
+
+static void write_chunk(struct tier *t)
+{
+    struct spill *s = &t->spill;
+    struct entry e = {.key = s->key.name,
+                      .number = (uint32_t)(s->extents.len / sizeof(struct extent))};
+    s->chunk.len = 0;
+    bool more = encoder_next(&s->encoder, &s->chunk, ENTRY_CHUNK_BYTES);
+    entry_pack(&t->store, &e, buf_bytes(&s->chunk));
+    struct extent at = entry_append(&t->store, &e);
+    buf_add(&s->extents, &at, sizeof at);
+    stat_bump(&t->stats.spilled_bytes, at.bytes);
+    if (more) return;
+    uint32_t count;
+    const struct extent *extents = extents_of(s, &count);
+    tier__make_cold(t, &s->key, s->record, stub_new(s->record, extents, count));
+    stat_bump(&t->stats.spills, 1);
+    s->extents.len = 0;
+    s->record = NULL;
+}
+
+/* A change of the key abandons the value at once; a flush or swap of its database shows only here. */
+static void go_on_writing(struct tier *t)
+{
+    struct spill *s = &t->spill;
+    const struct keyspace *ks = t->shard->ks;
+    if (db_holds(ks, s->key.db, s->key.slot, s->key.hash, s->record) &&
+        hash_bytes(record_key(s->record)) == s->key.hash && !db_walk_holds(ks, s->record))
+        write_chunk(t);
+    else
+        spill__abandon(s);
+}
+
+/* ---- choosing */
+
+static bool may_go(const struct record *r)
+{
+    if (!codec_takes(r) || record_key(r).len > ENTRY_KEY_BYTES_MAX) return false;
+    if (scope_of(record_key(r)).len > 0) return false; /* a workspace's quota counts its memory */
+    return (record_is_full(r) ? value_bytes(r) : record_blob(r).len) >=
+           tier_settings.min_value_bytes;
+}
+
+/* A load builds a large value by many units in a row: the key of the last one stays. */
+static bool is_in_use(const struct tier *t, const struct candidate *c)
+{
+    const struct shard *s = t->shard;
+    return fetch__is_pinned(t, c->hash) || db_walk_holds(s->ks, c->record) ||
+           (!sched_is_empty(&s->sched) && sched_holds(&s->sched, c->hash)) ||
+           (t->keeps_up && c->hash == t->last_opened);
+}
+
+static bool takes_all(const struct spill *s)
+{
+    return s->laps_over >= LAST_LAP || tier_settings.threshold == 0;
+}
+
+static uint32_t disuse_of(const struct tier *t, const struct record *r)
+{
+    return db_disuse(r, reactor_now_ms(&t->shard->reactor));
+}
+
+static void take_victim(struct tier *t)
+{
+    struct spill *s = &t->spill;
+    struct candidate c;
+    s->pool.len -= sizeof c;
+    memcpy(&c, s->pool.data + s->pool.len, sizeof c);
+    if (--s->victims == 0) s->pool.len = 0;
+    if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(c.record)) return;
+    if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return; /* used since */
+    struct bytes name = record_key(c.record);
+    c.hash = hash_bytes(name); /* another key may lie at that address by now */
+    if (is_in_use(t, &c)) {
+        s->lap.busy_bytes += value_bytes(c.record);
+        return;
+    }
+    s->record = c.record;
+    s->key = (struct db_key){.name = name, .hash = c.hash, .slot = c.slot, .db = c.db};
+    encoder_begin(&s->encoder, c.record);
+    write_chunk(t);
+}
+
+static void offer(void *ctx, uint16_t slot, struct record *r)
+{
+    struct tier *t = ctx;
+    struct spill *s = &t->spill;
+    s->lap.keys++;
+    if (!may_go(r)) return;
+    s->lap.candidates++;
+    struct candidate c = {r, hash_bytes(record_key(r)), disuse_of(t, r), slot, (uint8_t)s->hand.db};
+    buf_add(&s->pool, &c, sizeof c);
+}
+
+static int by_disuse(const void *a, const void *b)
+{
+    const struct candidate *x = a, *y = b;
+    return (x->disuse > y->disuse) - (x->disuse < y->disuse);
+}
+
+static void sweep(struct tier *t)
+{
+    struct spill *s = &t->spill;
+    if (!s->lap.is_open) {
+        s->lap = (struct lap){.is_open = true};
+        s->may_find = false;
+        if (t->over_limit > 0 && s->laps_over < LAST_LAP) s->laps_over++;
+    }
+    s->lap.is_swept = !db_sweep(t->shard->ks, &s->hand, offer, t);
+    uint32_t count = (uint32_t)(s->pool.len / sizeof(struct candidate));
+    if (count == 0 || (count < POOL_CANDIDATES && !s->lap.is_swept)) return;
+    qsort(s->pool.data, count, sizeof(struct candidate), by_disuse);
+    s->victims = takes_all(s) ? count : (count + VICTIM_SHARE - 1) / VICTIM_SHARE;
+}
+
+static void end_lap(struct tier *t)
+{
+    struct spill *s = &t->spill;
+    uint64_t now_ms = reactor_mono_ms(&t->shard->reactor);
+    if (s->laps_over >= LAST_LAP && t->over_limit > (int64_t)s->lap.busy_bytes)
+        tier__set_drained(t);
+    if (s->lap.candidates > 0) s->may_find = true;
+    if (s->lap.candidates < s->lap.keys / POOR_LAP_KEYS)
+        s->rest_until_ms = now_ms + s->lap.keys / POOR_LAP_KEYS;
+    else if (s->lap.busy_bytes > 0)
+        s->rest_until_ms = now_ms + 1;
+    if (tier_settings.threshold == 0) store_flush(&t->store);
+    s->lap = (struct lap){.is_open = false};
+}
+
+void spill__step(struct tier *t)
+{
+    const struct spill *s = &t->spill;
+    if (s->record != NULL)
+        go_on_writing(t);
+    else if (s->victims > 0)
+        take_victim(t);
+    else if (s->lap.is_swept)
+        end_lap(t);
+    else
+        sweep(t);
+}

@@ -1,0 +1,92 @@
+/* shard/tier/store.h: one shard's file, an array of blocks. Entries are appended to a block in memory, which is written once,
+ * when it is full, and used again when none of its entries is referenced any more. The file has no name, so it goes with
+ * the process however that ends, and it is never synced. */
+#ifndef MOON_TIER_STORE_H
+#define MOON_TIER_STORE_H
+
+#include "shard/base/buf.h"
+#include "shard/rt/cipher.h"
+#include "shard/rt/io.h"
+#include "shard/tier/stats.h"
+#include "shard/types/cold.h"
+
+#define STORE_BLOCK_BYTES (256u << 10)
+#define STORE_GRADES 8u /* written blocks are listed by how many eighths of them are live */
+
+struct block {
+    struct cold_owner owner; /* first */
+    struct store *store;
+    struct block *next, **link; /* in one of the store's lists; link NULL: in none */
+    struct block_write *write;  /* its bytes, until they are on disk */
+    struct unsaved *unsaved;    /* saving.c: what a snapshot wants of it */
+    struct block *unsaved_next;
+    uint64_t serial; /* another one each time it is filled */
+    uint32_t index, used;
+    uint32_t live; /* bytes, once for each reference to them */
+    bool graded;
+};
+
+struct extent {
+    struct block *block;
+    uint32_t offset, bytes;
+};
+
+struct store {
+    struct io *io;
+    struct tier_stats *stats;
+    int fd;
+    uint32_t align; /* of reads and writes */
+    uint32_t blocks, free_count, writing, failed_count;
+    uint64_t serials;
+    struct block *open, *free, *failed, *set_aside, *graded[STORE_GRADES];
+    /* entry.c */
+    struct cipher *encrypts, *decrypts;
+    uint8_t cipher_head[CIPHER_HEAD_BYTES];
+    struct buf packed, plain, unpacked;
+};
+
+/* io and stats are set. False: errno says why. */
+MUST_CHECK bool store_open(struct store *s, const char *dir);
+/* Once a second: failed writes are tried again, and blocks that were set aside may be compacted again. */
+void store_retry(struct store *s);
+
+/* Are so many blocks free? Grows the file if it may. */
+bool store_has_free(struct store *s, uint32_t blocks);
+/* Enough writes are under way: one more would block. */
+bool store_is_busy(const struct store *s);
+/* Room for an entry, to be filled at once. The caller has seen a free block, and owns a reference to *at_out. */
+uint8_t *store_append(struct store *s, uint32_t bytes, struct extent *at_out);
+void store_flush(struct store *s); /* writes the open block though it is not full */
+
+void extent_retain(struct extent e);
+void extent_release(struct extent e);
+/* Of a cold record whose value is one entry; the record owns a reference. */
+static inline struct extent extent_of(const struct record_out *place)
+{
+    return (struct extent){.block = place->ptr, .offset = place->len, .bytes = place->cap};
+}
+static inline struct record_out extent_place(struct extent e)
+{
+    return (struct record_out){.ptr = e.block, .len = e.offset, .cap = e.bytes};
+}
+
+/* The emptiest written block with fewer than so many eighths live, or NULL. */
+struct block *store_emptiest(const struct store *s, uint32_t eighths);
+void store_set_aside(struct block *b); /* store_emptiest() leaves it out for a while */
+
+/* A read keeps its block from being used again until store_read_end(). If it fails the process ends. */
+struct store_read {
+    struct io_op op;
+    struct extent at;
+    const uint8_t *data;     /* NULL: not there yet */
+    void (*done)(void *ctx); /* may be NULL; not called if the data was there at once */
+    void *ctx;
+    uint8_t *buffer;
+    uint32_t buffer_bytes;
+};
+void store_read(struct store_read *r, struct extent at, void (*done)(void *ctx), void *ctx);
+void store_read_now(struct store_read *r, struct extent at); /* blocks */
+void store_read_end(struct store_read *r);
+COLD void store_lost(struct extent at, const char *why) __attribute__((noreturn));
+
+#endif

@@ -1,0 +1,145 @@
+#include "shard/tier/stub.h"
+
+#include "shard/base/stat.h"
+
+struct chunk_list {
+    struct cold_owner owner; /* first */
+    uint32_t stubs, count;
+    struct extent chunk[];
+};
+
+static size_t list_bytes(uint32_t count)
+{
+    return sizeof(struct chunk_list) + count * sizeof(struct extent);
+}
+
+static void release_list(const struct record_out *place)
+{
+    struct chunk_list *list = place->ptr;
+    stat_bump(&list->chunk[0].block->store->stats->cold_keys, UINT64_MAX);
+    if (--list->stubs > 0) return;
+    for (uint32_t i = 0; i < list->count; i++)
+        extent_release(list->chunk[i]);
+    mem_free(MEM_EXEC, list, list_bytes(list->count));
+}
+
+/* NULL: the value is one chunk. */
+static struct chunk_list *list_of(const struct record *stub)
+{
+    const struct cold_owner *owner = record_out(stub)->ptr;
+    return owner->release == release_list ? record_out(stub)->ptr : NULL;
+}
+
+static struct record *stub_at(const struct record *like, struct record_out place)
+{
+    struct record *r = record_try_new(record_key(like), record_type(like), ENC_COLD, 0, true,
+                                      record_expire_ms(like));
+    if (r == NULL) mem_die(record_block_bytes(like));
+    r->flags |= RECORD_COLD;
+    memcpy(r->lru, like->lru, sizeof r->lru);
+    *record_out(r) = place;
+    return r;
+}
+
+struct record *stub_new(const struct record *like, const struct extent *chunks, uint32_t count)
+{
+    if (count == 1) return stub_at(like, extent_place(chunks[0]));
+    struct chunk_list *list = mem_alloc(MEM_EXEC, list_bytes(count));
+    uint64_t bytes = 0;
+    *list = (struct chunk_list){.owner.release = release_list, .stubs = 1, .count = count};
+    for (uint32_t i = 0; i < count; i++) {
+        list->chunk[i] = chunks[i];
+        bytes += chunks[i].bytes;
+    }
+    if (bytes > UINT32_MAX) bytes = UINT32_MAX;
+    return stub_at(like, (struct record_out){.ptr = list, .cap = (uint32_t)bytes});
+}
+
+struct record *stub_clone(const struct record *stub)
+{
+    struct chunk_list *list = list_of(stub);
+    if (list != NULL)
+        list->stubs++;
+    else
+        extent_retain(stub_chunk(stub, 0));
+    return stub_at(stub, *record_out(stub));
+}
+
+void stub_free(struct record *stub)
+{
+    /* record_free() counts one cold key less, and this was no key. */
+    stat_bump(&stub_chunk(stub, 0).block->store->stats->cold_keys, 1);
+    record_free(stub);
+}
+
+uint32_t stub_chunks(const struct record *stub)
+{
+    const struct chunk_list *list = list_of(stub);
+    return list != NULL ? list->count : 1;
+}
+
+struct extent stub_chunk(const struct record *stub, uint32_t number)
+{
+    const struct chunk_list *list = list_of(stub);
+    return list != NULL ? list->chunk[number] : extent_of(record_out(stub));
+}
+
+void stub_move_chunk(struct record *stub, uint32_t number, struct extent to)
+{
+    struct chunk_list *list = list_of(stub);
+    extent_release(stub_chunk(stub, number));
+    if (list != NULL)
+        list->chunk[number] = to;
+    else
+        *record_out(stub) = extent_place(to);
+}
+
+bool stub_is_same(const struct record *stub, const struct record *r)
+{
+    return r != NULL && record_is_cold(r) && record_out(r)->ptr == record_out(stub)->ptr &&
+           record_out(r)->len == record_out(stub)->len;
+}
+
+/* ---- reading the value */
+
+static void feed(struct decoder *d, const struct record *stub, struct store_read *read)
+{
+    decoder_feed(d, stub, entry_chunk(read, read->at.offset));
+    store_read_end(read);
+}
+
+struct record *stub_read_now(const struct record *stub)
+{
+    struct decoder d = {.record = NULL};
+    for (uint32_t i = 0; i < stub_chunks(stub); i++) {
+        struct store_read read;
+        store_read_now(&read, stub_chunk(stub, i));
+        feed(&d, stub, &read);
+    }
+    return decoder_end(&d);
+}
+
+static void read_ahead(struct loader *l)
+{
+    for (; l->started < stub_chunks(l->stub) && l->started < l->fed + LOADER_READS; l->started++)
+        store_read(&l->reads[l->started % LOADER_READS], stub_chunk(l->stub, l->started),
+                   l->can_step, l->ctx);
+}
+
+void loader_begin(struct loader *l, const struct record *stub, void (*can_step)(void *), void *ctx)
+{
+    *l = (struct loader){.stub = stub, .can_step = can_step, .ctx = ctx};
+    read_ahead(l);
+}
+
+bool loader_can_step(const struct loader *l)
+{
+    return l->reads[l->fed % LOADER_READS].data != NULL;
+}
+
+struct record *loader_step(struct loader *l)
+{
+    feed(&l->decoder, l->stub, &l->reads[l->fed++ % LOADER_READS]);
+    read_ahead(l);
+    return l->fed == stub_chunks(l->stub) ? decoder_end(&l->decoder) : NULL;
+}

@@ -1,0 +1,237 @@
+/* When a shard offloads, and when the memory policy takes over.
+ *
+ * Above the threshold every shard spills in the background. Above maxmemory clients' writes wait for that. Only when no
+ * shard can spill any more, because its disk is full or it is drained, does the policy evict or refuse. */
+#include <errno.h>
+
+#include "shard/base/log.h"
+#include "shard/tier/tier_priv.h"
+
+#define TICK_MS 100u
+#define RETRY_TICKS 10u
+#define STEPS_PER_CLOCK 4u
+#define HURRY_FACTOR 10u           /* of a slice, when memory is at its limit */
+#define KEEP_UP_BYTES (128 << 10)  /* of growth between two looks at the memory, while loading */
+#define WARN_AGAIN_MS (600 * 1000) /* without a full disk */
+
+/* Bits of shards. */
+static _Atomic uint64_t full_shards, drained_shards;
+static _Atomic int64_t last_full_ms;
+
+static uint64_t bit_of(const struct tier *t)
+{
+    return UINT64_C(1) << t->shard->index;
+}
+
+const struct tier_stats *tier_stats(const struct tier *t)
+{
+    return &t->stats;
+}
+
+/* ---- can it make room? */
+
+bool tier_disk_is_full(void)
+{
+    return atomic_load(&full_shards) != 0;
+}
+
+static void set_full(struct tier *t, bool full)
+{
+    if (full != ((atomic_load(&full_shards) & bit_of(t)) != 0))
+        atomic_fetch_xor(&full_shards, bit_of(t));
+    if (!full) return;
+    /* A value that is larger than the room left is not tried again at once. */
+    if (t->spill.record != NULL)
+        t->spill.rest_until_ms =
+            reactor_mono_ms(&t->shard->reactor) + (uint64_t)TICK_MS * RETRY_TICKS;
+    spill__abandon(&t->spill);
+    int64_t now_ms = reactor_now_ms(&t->shard->reactor);
+    if (now_ms - atomic_exchange(&last_full_ms, now_ms) < WARN_AGAIN_MS) return;
+    log_warning("offload",
+                "no more values can be offloaded (%s): maxmemory-policy applies until there is "
+                "room again. Free space in disk-offload-dir, or raise disk-offload-max-size",
+                t->store.failed_count > 0 ? "the disk refuses writes"
+                                          : "the size limit is reached or the disk is nearly full");
+}
+
+void tier__set_drained(struct tier *t)
+{
+    atomic_fetch_or(&drained_shards, bit_of(t));
+}
+
+static bool makes_room(const struct db_tier *plug)
+{
+    const struct tier *t = (const struct tier *)(const void *)plug;
+    uint64_t all = UINT64_MAX >> (64 - t->shard->count);
+    return (atomic_load(&full_shards) | atomic_load(&drained_shards)) != all;
+}
+
+bool tier_is_behind(const struct tier *t)
+{
+    return t->over_limit > 0 && makes_room(&t->plug);
+}
+
+static void weigh(struct tier *t)
+{
+    struct shard_shared *shared = t->shard->shared;
+    int64_t max = (int64_t)atomic_load_explicit(&shared->maxmemory, memory_order_relaxed);
+    int64_t used = max == 0 ? 0 : (int64_t)mem_limited_bytes() - atomic_load(&shared->freeing);
+    t->over_limit = used - max;
+    t->over_threshold = used - max / 100 * tier_settings.threshold;
+    if (t->over_limit <= 0) t->spill.laps_over = 0;
+    /* Not just under the limit: eviction gets there all the time. */
+    if (t->over_limit <= -max / 50 && atomic_load(&drained_shards) != 0)
+        atomic_store(&drained_shards, 0);
+}
+
+/* ---- the work */
+
+static bool wants_to_spill(const struct tier *t)
+{
+    const struct spill *s = &t->spill;
+    if (s->record != NULL) return true;
+    if (t->over_threshold <= 0 && tier_settings.threshold != 0) return false;
+    if (t->over_limit > 0 && !(atomic_load(&drained_shards) & bit_of(t))) return true;
+    return s->lap.is_open ||
+           (s->may_find && reactor_mono_ms(&t->shard->reactor) >= s->rest_until_ms);
+}
+
+/* One block is left for compaction. */
+static bool can_spill(struct tier *t)
+{
+    if (!wants_to_spill(t)) return false;
+    bool room = store_has_free(&t->store, 2);
+    if (room || (t->store.writing == 0 && !compact__is_due(t))) set_full(t, !room);
+    return room;
+}
+
+/* False: there is nothing to do, or it waits for the disk. */
+static bool step(struct tier *t)
+{
+    if (store_is_busy(&t->store)) return false;
+    bool compacts = compact__can_step(t);
+    if (compacts) compact__step(t);
+    bool spills = !store_is_busy(&t->store) && can_spill(t);
+    if (spills) spill__step(t);
+    return compacts || spills;
+}
+
+/* The nearer memory is to its limit, the longer the slice. */
+static uint64_t slice_ns(const struct tier *t, uint32_t budget_us)
+{
+    int64_t factor = 1;
+    if (t->over_limit >= 0)
+        factor = HURRY_FACTOR;
+    else if (t->over_threshold > 0)
+        factor += HURRY_FACTOR * t->over_threshold / (t->over_threshold - t->over_limit);
+    return (uint64_t)factor * budget_us * 1000;
+}
+
+static bool run(struct task *task, uint32_t budget_us)
+{
+    struct tier *t = container_of(task, struct tier, task);
+    const struct clock *clock = t->shard->reactor.clock;
+    uint64_t until_ns = clock_mono_ns(clock) + slice_ns(t, budget_us);
+    do {
+        for (uint32_t i = 0; i < STEPS_PER_CLOCK; i++)
+            if (!step(t)) return false;
+    } while (clock_mono_ns(clock) < until_ns);
+    return true;
+}
+
+/* Frees twice what the load has added, and blocks on the disk if that is slower. */
+static void keep_up(struct db_tier *plug)
+{
+    struct tier *t = tier__of(plug);
+    int64_t grown = db_grown_bytes(t->shard->ks) - t->kept_up_to;
+    if (grown >= 0 && grown < KEEP_UP_BYTES) return;
+    t->kept_up_to += grown;
+    weigh(t);
+    if (!tier_is_behind(t)) return;
+    struct slab *own = slab_use(t->shard->slab);
+    int64_t goal = t->over_limit - 2 * grown;
+    t->keeps_up = true;
+    for (uint32_t laps = 0; t->over_limit > goal && laps < 2 && can_spill(t);) {
+        spill__step(t);
+        laps += !t->spill.lap.is_open;
+    }
+    t->keeps_up = false;
+    (void)slab_use(own);
+}
+
+/* They may hold the values that should go, and sleep. */
+static void wake_others(struct tier *t)
+{
+    const struct shard *s = t->shard;
+    static _Atomic uint64_t woke_ms;
+    uint64_t now_ms = reactor_mono_ms(&s->reactor);
+    if (atomic_load(&woke_ms) >= now_ms) return;
+    atomic_store(&woke_ms, now_ms + 1);
+    for (uint32_t i = 0; i < s->count; i++) {
+        struct shard *other = atomic_load(&s->shared->shards[i]);
+        if (other != NULL && other != s) reactor_wake(&other->reactor);
+    }
+}
+
+void tier_poll(struct tier *t)
+{
+    fetch__poll(t);
+    weigh(t);
+    if (t->over_threshold > 0) wake_others(t);
+    if (!store_is_busy(&t->store) && (can_spill(t) || compact__can_step(t)))
+        task_wake(&t->shard->reactor.tasks, &t->task);
+}
+
+void tier__may_find(struct tier *t)
+{
+    t->spill.may_find = true;
+    if (tier_settings.threshold != 0) return;
+    t->spill.rest_until_ms = 0;
+    task_wake(&t->shard->reactor.tasks, &t->task);
+}
+
+static void opened(struct db_tier *plug, const struct db_key *key)
+{
+    struct tier *t = tier__of(plug);
+    t->last_opened = key->hash;
+    if (t->spill.record != NULL && t->spill.key.hash == key->hash) spill__abandon(&t->spill);
+    fetch__opened(t, key->hash);
+    tier__may_find(t);
+}
+
+/* Its turn brings a tier_poll() too. */
+static void on_tick(struct timer *timer)
+{
+    struct tier *t = container_of(timer, struct tier, tick);
+    reactor_arm(&t->shard->reactor, timer, TICK_MS);
+    if (++t->ticks % RETRY_TICKS == 0) store_retry(&t->store);
+    if (tier_disk_is_full() && store_has_free(&t->store, 2)) set_full(t, false);
+    if (t->min_value_bytes != tier_settings.min_value_bytes) tier__may_find(t);
+    t->min_value_bytes = tier_settings.min_value_bytes;
+}
+
+struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
+{
+    struct tier *t = mem_zalloc(MEM_EXEC, sizeof *t);
+    t->store = (struct store){.io = s->io, .stats = &t->stats};
+    if (!store_open(&t->store, dir)) {
+        buf_addf(why, "%s", strerror(errno));
+        mem_free(MEM_EXEC, t, sizeof *t);
+        return NULL;
+    }
+    t->plug = (struct db_tier){.load = tier__load_now,
+                               .copy = tier__copy_now,
+                               .opened = opened,
+                               .save_later = saving__add,
+                               .save_step = saving__step,
+                               .makes_room = makes_room,
+                               .keep_up = keep_up};
+    t->shard = s;
+    t->task = (struct task){.run = run, .name = "offload"};
+    t->tick = (struct timer){.fire = on_tick};
+    if (s->count > 1) t->hints = mem_zalloc(MEM_EXEC, TIER_HINTS * sizeof *t->hints);
+    spill__init(&t->spill);
+    reactor_arm(&s->reactor, &t->tick, TICK_MS);
+    db_set_tier(s->ks, &t->plug);
+    return t;
+}

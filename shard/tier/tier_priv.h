@@ -1,0 +1,115 @@
+/* shard/tier/tier_priv.h: what the files of this room share. */
+#ifndef MOON_TIER_TIER_PRIV_H
+#define MOON_TIER_TIER_PRIV_H
+
+#include "shard/db/cold.h"
+#include "shard/tier/stub.h"
+#include "shard/tier/tier.h"
+
+#define SAVING_READS 8u
+#define TIER_HINTS (1u << 17)
+
+struct fetch_queue {
+    struct tier_fetch *first, *last;
+};
+
+struct fetches {
+    struct tier_fetch **chains; /* by the key's hash */
+    uint32_t chains_count, count, reading;
+    struct fetch_queue unstarted, steppable;
+};
+
+struct spill {
+    struct db_hand hand;
+    struct buf pool;  /* of struct candidate */
+    uint32_t victims; /* so many at its end are chosen */
+    struct lap {
+        uint64_t keys, candidates, busy_bytes;
+        bool is_open, is_swept;
+    } lap;
+    uint32_t laps_over; /* laps begun since the node was last under maxmemory */
+    bool may_find;      /* something has changed since a lap began that found nothing */
+    uint64_t rest_until_ms;
+    /* The value that is being written. */
+    struct record *record; /* NULL: none */
+    struct db_key key;
+    struct encoder encoder;
+    struct buf chunk, extents;
+};
+
+struct compaction {
+    struct store_read read; /* of the whole block; at.block NULL: none */
+    uint32_t offset;
+    uint32_t databases; /* those behind have no keys */
+};
+
+struct saving {
+    struct block *first, *last; /* blocks with unsaved values of one chunk */
+    struct saving_read {
+        struct store_read read;
+        struct unsaved *values; /* NULL: not in use */
+    } reads[SAVING_READS];
+    struct unsaved *large, *loading; /* values of several chunks, one at a time */
+    struct loader loader;
+    struct record *shown; /* given to the walk, which may hold it */
+};
+
+struct tier {
+    struct db_tier plug; /* first */
+    struct shard *shard;
+    _Atomic uint32_t *hints; /* tier_seems_resident(); NULL in a node of one shard */
+    struct store store;
+    struct task task;
+    struct timer tick;
+    uint32_t ticks;
+    int64_t over_threshold, over_limit; /* bytes of the node, as last weighed */
+    int64_t kept_up_to;                 /* db_grown_bytes() */
+    uint64_t last_opened;               /* the hash of that key */
+    uint64_t min_value_bytes;           /* the setting, as last seen */
+    bool keeps_up;                      /* inside of keep_up() */
+    struct fetches fetches;
+    struct spill spill;
+    struct compaction compaction;
+    struct saving saving;
+    struct tier_stats stats;
+};
+
+static inline struct tier *tier__of(struct db_tier *plug)
+{
+    return container_of(plug, struct tier, plug);
+}
+
+/* ---- tier.c */
+void tier__set_drained(
+    struct tier *t); /* it has offloaded all that it can, and that was not enough */
+void tier__may_find(struct tier *t);
+
+/* ---- resident.c. r is the key's record; `stub` and `value` are taken. */
+void tier__make_cold(struct tier *t, const struct db_key *key, struct record *r,
+                     struct record *stub);
+void tier__make_resident(struct tier *t, const struct db_key *key, struct record *r,
+                         struct record *value);
+void tier__free_value(struct tier *t, struct record *r);
+void tier__load_now(struct db_tier *plug, const struct db_key *key, struct record *r);
+struct record *tier__copy_now(struct db_tier *plug, const struct record *r);
+
+/* ---- fetch.c */
+void fetch__poll(struct tier *t);
+bool fetch__is_pinned(const struct tier *t, uint64_t hash);
+void fetch__opened(struct tier *t, uint64_t hash);
+
+/* ---- spill.c. A step appends one entry at most, for which the caller has seen room. */
+void spill__init(struct spill *s);
+void spill__step(struct tier *t);
+void spill__abandon(struct spill *s); /* the value that is being written stays in memory */
+
+/* ---- compact.c */
+bool compact__is_due(struct tier *t); /* it can make room, now or when its read is done */
+bool compact__can_step(struct tier *t);
+void compact__step(struct tier *t);
+
+/* ---- saving.c */
+void saving__add(struct db_tier *plug, uint8_t db, uint16_t slot, const struct record *r);
+bool saving__step(struct db_tier *plug);
+
+#endif

@@ -1,0 +1,25 @@
+/* shard/types/cold.h: a record whose value is on disk (RECORD_COLD, ENC_COLD). Key, type, expiry and stamp are as ever, and
+ * it can be freed, overwritten or given another expiry. Its record_out says where the value lies, in terms of shard/tier. */
+#ifndef MOON_TYPES_COLD_H
+#define MOON_TYPES_COLD_H
+
+#include "shard/types/record.h"
+
+/* The head of whatever record_out.ptr of a cold record points to. */
+struct cold_owner {
+    void (*release)(const struct record_out *place);
+};
+
+static inline void cold_release(const struct record *r)
+{
+    const struct cold_owner *owner = record_out(r)->ptr;
+    owner->release(record_out(r));
+}
+
+/* What the value takes on disk. */
+static inline uint32_t cold_disk_bytes(const struct record *r)
+{
+    return record_out(r)->cap;
+}
+
+#endif
