@@ -116,6 +116,11 @@ static bool record_undo(struct recording r, const struct record *was)
     return true;
 }
 
+bool history_needs_value(const struct engine_state *e, const struct db_key *key)
+{
+    return temporal_records(history_from((struct engine_state *)(uintptr_t)e)->shard, key);
+}
+
 void history_before(struct engine_state *e, const struct db_key *key, const struct record *was)
 {
     struct history *h = history_from(e);
@@ -141,7 +146,7 @@ static void record_if_unknown(void *ctx, struct record *value)
     const struct scan *s = ctx;
     struct recording *r = s->recording;
     if (select_key(r, db_key(s->db, record_key(value))) && lacks_image(r->chain))
-        record_value(r, value);
+        record_value(r, engine_find(r->history->host, &r->key)); /* it may be cold */
 }
 
 /* The retained keys of a database that have no image yet. */

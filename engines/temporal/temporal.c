@@ -244,6 +244,7 @@ const struct engine temporal_engine = {
     .open = open_state,
     .close = close_state,
     .before = history_before,
+    .needs_value = history_needs_value,
     .flushed = history_flushed,
     .apply = apply,
     .restate = restate,

@@ -261,6 +261,7 @@ const struct engine workspace_engine = {
     .format = 1,
     .open = open_state,
     .close = close_state,
+    .needs_value = engine_needs_no_value,
     .on_change = workspace__on_change,
     .flushed = workspace__flushed,
     .apply = apply,

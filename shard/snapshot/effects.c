@@ -3,8 +3,8 @@
  * (types/value_walk.h), so only what changes is. */
 #include "shard/snapshot/effects.h"
 
-#include "shard/exec/engines.h"
 #include "shard/db/cold.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/log_value.h"
 #include "shard/snapshot/list_copy.h"
 #include "shard/types/str.h"

@@ -4,12 +4,14 @@
 #include "shard/tier/tier_priv.h"
 
 #define FREE_BLOCKS_WANTED 8u
+#define SMALL_FILE_BLOCKS 32u /* up to here the file just grows */
 
 /* When the file cannot grow, a quarter of a block is worth the work too. */
 static struct block *next_block(struct store *s)
 {
     if (s->blocks == 0 || s->free_count >= FREE_BLOCKS_WANTED) return NULL;
-    return store_emptiest(s, store_has_free(s, 2) ? STORE_GRADES / 2 : STORE_GRADES * 3 / 4);
+    if (!store_has_free(s, 2)) return store_emptiest(s, STORE_GRADES * 3 / 4);
+    return s->blocks > SMALL_FILE_BLOCKS ? store_emptiest(s, STORE_GRADES / 2) : NULL;
 }
 
 static bool has_room_for(struct store *s, const struct block *b)

@@ -128,7 +128,7 @@ static uint32_t alignment_of(int fd)
     return PAGE_BYTES;
 }
 
-bool store_open(struct store *s, const char *dir)
+bool store_create(struct store *s, const char *dir)
 {
     char path[PATH_MAX + 32];
     if (mkdir(dir, 0755) != 0 && errno != EEXIST) return false;

@@ -46,7 +46,7 @@ struct store {
 };
 
 /* io and stats are set. False: errno says why. */
-MUST_CHECK bool store_open(struct store *s, const char *dir);
+MUST_CHECK bool store_create(struct store *s, const char *dir);
 /* Once a second: failed writes are tried again, and blocks that were set aside may be compacted again. */
 void store_retry(struct store *s);
 

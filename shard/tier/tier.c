@@ -214,7 +214,7 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
 {
     struct tier *t = mem_zalloc(MEM_EXEC, sizeof *t);
     t->store = (struct store){.io = s->io, .stats = &t->stats};
-    if (!store_open(&t->store, dir)) {
+    if (!store_create(&t->store, dir)) {
         buf_addf(why, "%s", strerror(errno));
         mem_free(MEM_EXEC, t, sizeof *t);
         return NULL;

@@ -104,4 +104,4 @@ TESTED_ELSEWHERE = {
 }
 
 # Held against documented replies by tests/system/test_cluster.py.
-NOT_IN_REFERENCE = {"CLUSTERSCAN": "Valkey 9.1"}
+NOT_IN_REFERENCE = {"CLUSTERSCAN": "Valkey 9.1", "OBJECT|TIER": "Moon"}

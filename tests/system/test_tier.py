@@ -1,0 +1,316 @@
+"""Disk offload: docs/disk-offload.md."""
+import os
+import pathlib
+import random
+import resource
+import struct
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.offload import ALL_COLD, ON, chill, count, number, until_cold
+from moonlib.resp import Disconnected, ReplyError, encode
+from moonlib.server import StartFailed, start_moon
+from moonlib.together import client_of, together, until
+from test_resharding import TAGS, begin, outcome, sides
+
+MB = 1 << 20
+
+
+def value(seed, size=1000):
+    return random.Random(seed).randbytes(size)
+
+
+def fill(c, numbers, size=1000, version=0):
+    """The replies."""
+    return [reply for at in range(0, len(numbers), 20)
+            for reply in c.pipeline([["SET", f"k{i}", value(f"{i} {version}", size)] for i in numbers[at:at + 20]])]
+
+
+def check(c, numbers, size=1000, version=0):
+    for at in range(0, len(numbers), 20):
+        some = numbers[at:at + 20]
+        assert c.pipeline([["GET", f"k{i}"] for i in some]) == [value(f"{i} {version}", size) for i in some]
+
+
+def keys(n):
+    return [f"k{i}" for i in range(n)]
+
+
+def make_all_kinds(c):
+    """Every encoding; values and elements of several chunks; full encodings that would fit a packed one."""
+    many = [f"element {i}" for i in range(1500)]
+    pairs = [word for i, name in enumerate(many) for word in (i / 4, name)]
+    commands = [["SET", "int", 7], ["SET", "", ""], ["SET", "raw", value(1), "EX", 9000], ["SET", "long", value(2, 1200_000)],
+                ["SET", "zeros", bytes(200_000)], ["RPUSH", "list", 1, "a"], ["RPUSH", "quick", *many, value(3, 70_000), 5, ""],
+                ["RPUSH", "middle", *many[:100]], ["SADD", "ints", 1, 2], ["SADD", "few", "a"], ["SADD", "set", *many, 3],
+                ["HSET", "small", "a", 1], ["HSET", "hash", *pairs, "big", value(4, 70_000)], ["ZADD", "rank", 1, "a"],
+                ["ZADD", "zset", *pairs, "-inf", "low"], ["HSET", "shrunk", "a", value(5)], ["HSET", "shrunk", "a", 1]]
+    for command in commands:
+        c.call(*command)
+    return sorted({command[1] for command in commands})
+
+
+def limit_memory(c, more):
+    c.pipeline([["SET", f"first{i}", 1] for i in range(50)])  # the tables of a database come with its first key
+    limit = number(c, "used_memory") - number(c, "mem_not_counted_for_evict") + more
+    c.call("CONFIG", "SET", "maxmemory", limit)
+    return limit
+
+
+def until_within(c, limit):
+    until(lambda: number(c, "used_memory") - number(c, "mem_not_counted_for_evict") <= limit)
+
+
+def offload_file(node):
+    return next(fd for fd in pathlib.Path(f"/proc/{node.pid}/fd").iterdir() if os.readlink(fd).endswith("(deleted)"))
+
+
+@pytest.fixture(scope="module", params=[(1, "epoll"), (3, None)], ids=str)
+def node(request):
+    with start_moon(*request.param, args=[*ON, "--disk-offload-min-value-size", 0]) as started:
+        yield started
+
+
+@pytest.fixture
+def c(node):
+    with node.client(timeout=60) as client:
+        yield client
+        client.call("FLUSHALL")
+        until(lambda: count(client, "cold_keys") == count(client, "live_bytes") == 0)
+
+
+def test_every_kind_comes_back_as_it_was(c):
+    names = make_all_kinds(c)
+    looks = [[*words, name] for name in names for words in (["DEBUG", "DIGEST-VALUE"], ["OBJECT", "ENCODING"], ["PEXPIRETIME"])]
+    before, digest = c.pipeline(looks), c.call("DEBUG", "DIGEST")
+    chill(c, *names)
+    assert c.call("DEBUG", "DIGEST") == digest
+    assert count(c, "cold_keys") == len(names)
+    assert c.call("MEMORY", "USAGE", "long") < 100
+    blocking = count(c, "blocking_loads")
+    assert c.pipeline(looks) == before
+    assert c.call("OBJECT", "TIER", "long") == b"memory"
+    assert count(c, "blocking_loads") == blocking
+
+
+def test_what_needs_no_value_reads_none(c):
+    fill(c, range(8))
+    c.call("HSET", "h", "f", "v")
+    chill(c, "h", *keys(8))
+    loads = count(c, "loads")
+    assert c.pipeline([["EXISTS", "k0", "h"], ["TYPE", "h"], ["EXPIRE", "h", 9000], ["PERSIST", "h"], ["TTL", "h"], ["DEL", "k0", "k1"],
+                       ["SET", "k2", "new"], ["MSET", "k3", value(0), "k4", 4], ["MSETNX", "k5", 1, "k6", 1], ["PEXPIRE", "k7", 1]]
+                      ) == [2, b"hash", 1, 1, -1, 2, b"OK", b"OK", 0, 1]
+    until(lambda: c.call("DBSIZE") == 6)
+    assert c.call("SCAN", 0, "COUNT", 100_000, "TYPE", "hash")[1] == [b"h"]
+    assert c.call("RANDOMKEY") in c.call("KEYS", "*")
+    assert count(c, "loads") == loads
+    assert c.call("SET", "k5", 1, "GET") == value("5 0")
+    assert c.call("HGETALL", "h") == [b"f", b"v"]
+
+
+def test_declared_keys_do_not_block_the_shard(c):
+    fill(c, range(70))
+    c.call("RPUSH", "queue", "job")
+    c.call("WATCH", "k50")
+    chill(c, "queue", *keys(70))
+    blocking = count(c, "blocking_loads")
+    check(c, range(40))
+    assert c.call("MGET", *keys(50)[40:]) == [value(f"{i} 0") for i in range(40, 50)]
+    assert c.pipeline([["MULTI"], *(["APPEND", f"k{i}", "x"] for i in range(50, 56)), ["EXEC"]])[-1] == [1001] * 6
+    assert c.call("EVAL", "return redis.call('STRLEN', KEYS[1]) + redis.call('STRLEN', KEYS[2])", 2, "k56", "k57") == 2000
+    assert c.pipeline([["RENAME", "k58", "k59"], ["GET", "k59"], ["SET", "k60", 1], ["GET", "k60"]]) == [b"OK", value("58 0"), b"OK", b"1"]
+    assert c.call("RESTORE", "twin", 0, c.call("DUMP", "k61")) == b"OK"
+    assert c.call("BLPOP", "queue", 0) == [b"queue", b"job"]
+    assert c.pipeline([["SWAPDB", 0, 1], ["SELECT", 1], ["GET", "k62"]])[-1] == value("62 0")
+    assert count(c, "blocking_loads") == blocking
+    assert c.call("EVAL", "return redis.call('GET', 'k63')", 0) == value("63 0")
+    assert count(c, "blocking_loads") == blocking + 1
+
+
+def test_clients_that_leave_while_they_wait(node, c):
+    fill(c, range(20), 100_000)
+    chill(c, *keys(20))
+    for i in range(20):
+        with node.client() as leaver:
+            leaver.send(encode(["GET", f"k{i}"]))
+            c.call("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
+    check(c, range(20), 100_000)
+
+
+def test_search_over_cold_hashes(c):
+    for i in range(20):
+        c.call("HSET", f"k{i}", "n", i, "v", struct.pack("2f", i, 1))
+    chill(c, *keys(20))
+    c.call("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC", "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
+    until(lambda: c.call("FT.SEARCH", "ix", "@n:[0 99]", "LIMIT", 0, 0) == [20])
+    c.call("DEL", "k7")
+    nearest = ["FT.SEARCH", "ix", "*=>[KNN 1 @v $q]", "PARAMS", 2, "q", struct.pack("2f", 7.2, 1), "RETURN", 1, "n", "DIALECT", 2]
+    until(lambda: c.call(*nearest) == [1, b"k8", [b"n", b"8"]])
+    c.call("FT.DROPINDEX", "ix")
+
+
+def test_more_data_than_memory_survives_a_checkpoint_and_a_crash(tmp_path):
+    with start_moon(2, folder=str(tmp_path), appendonly="yes", args=ON) as first:
+        c = first.client(timeout=60)
+        limit = limit_memory(c, 6 * MB)
+        make_all_kinds(c)
+        assert set(fill(c, range(2400), 8000)) == {b"OK"}
+        until_within(c, limit)
+        loads = count(c, "loads")
+        c.call("BGREWRITEAOF")
+        fill(c, range(0, 2400, 10), 8000, version=1)
+        until(lambda: count(c, "snapshot_values") > 0 and number(c, "aof_rewrite_in_progress") == 0)
+        assert (count(c, "loads"), count(c, "blocking_loads")) == (loads, 0)
+        digest = c.call("DEBUG", "DIGEST")
+        first.kill()
+    with start_moon(1, folder=str(tmp_path), appendonly="yes", args=[*ON, "--maxmemory", limit]) as second:
+        c = second.client(timeout=60)
+        until(lambda: number(c, "loading") == 0)
+        assert count(c, "cold_keys") > 0
+        assert c.call("DEBUG", "DIGEST") == digest
+        check(c, range(0, 2400, 10), 8000, version=1)
+
+
+def test_a_dump_has_the_values_of_its_moment_and_a_replica_all(tmp_path):
+    with start_moon(2, folder=str(tmp_path), args=[*ALL_COLD, "--repl-diskless-sync-delay", 0]) as primary, start_moon(1, args=ALL_COLD) as replica:
+        c, r = primary.client(timeout=60), replica.client(timeout=60)
+        fill(c, range(300))
+        until_cold(c, *make_all_kinds(c), *keys(300))
+        r.call("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: b"master_link_status:up" in r.call("INFO"))
+        until_cold(r, "hash")
+        c.call("HSET", "hash", "later", 1)
+        digest = c.call("DEBUG", "DIGEST")
+        until(lambda: r.call("HGET", "hash", "later"))
+        r.call("REPLICAOF", "NO", "ONE")
+        assert r.call("DEBUG", "DIGEST") == digest
+        until(lambda: number(c, "rdb_bgsave_in_progress") == 0)
+        c.call("BGSAVE")
+        until(lambda: count(c, "snapshot_values") > 320)
+        c.pipeline([["APPEND", "long", "x"], ["DEL", "zset"], ["SET", "k1", 1], ["FLUSHDB"]])
+        until(lambda: number(c, "rdb_bgsave_in_progress") == 0)
+        primary.kill()
+    with start_moon(3, folder=str(tmp_path), args=ALL_COLD) as again:
+        c = again.client(timeout=60)
+        until(lambda: number(c, "loading") == 0)
+        assert c.call("DEBUG", "DIGEST") == digest
+
+
+def test_half_dead_blocks_are_used_again():
+    with start_moon(args=[*ON, "--disk-offload-max-size", 12 * MB]) as node:
+        c = node.client(timeout=60)
+        limit_memory(c, 2 * MB)
+        for at in range(0, 3000, 750):  # 24 MB, of which every fifth value stays
+            assert set(fill(c, range(at, at + 750), 8000)) == {b"OK"}
+            c.call("DEL", *(f"k{i}" for i in range(at, at + 750) if i % 5))
+        check(c, range(0, 3000, 5), 8000)
+        assert count(c, "compactions") > 0
+        assert offload_file(node).stat().st_size <= 12 * MB
+
+
+@pytest.mark.parametrize("cause", ["size limit", "write errors"])
+def test_a_full_disk_leaves_it_to_the_policy(cause):
+    with start_moon(2, args=ON, prefix=["env", "--ignore-signal=XFSZ"]) as node:
+        c = node.client(timeout=60)
+
+        def allow(size):
+            if cause == "size limit":
+                c.call("CONFIG", "SET", "disk-offload-max-size", size)
+            else:
+                resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (size // 2, resource.RLIM_INFINITY))
+
+        allow(2 * MB)
+        limit_memory(c, 2 * MB)
+        replies = fill(c, range(1400), 8000)
+        assert {reply.text[:3] for reply in replies if isinstance(reply, ReplyError)} == {b"OOM"}
+        stored = [i for i, reply in enumerate(replies) if reply == b"OK"]
+        check(c, stored, 8000)
+        c.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+        assert set(fill(c, range(2000, 2600), 8000)) == {b"OK"}
+        assert number(c, "evicted_keys") > 0
+        assert node.log_tail().count("no more values can be offloaded") == 1
+        c.call("CONFIG", "SET", "maxmemory-policy", "noeviction")
+        allow(100 * MB)
+        until(lambda: count(c, "disk_full") == 0 and set(fill(c, range(3000, 3600), 8000)) == {b"OK"}, pause=0.2)
+        check(c, range(3000, 3600), 8000)
+
+
+def test_the_policy_applies_when_nothing_can_go_and_not_before():
+    with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
+        c = node.client(timeout=60)
+        limit_memory(c, 2 * MB)
+        for i in range(100):  # the other shard has nothing to offload
+            c.call("SET", f"{{one}}{i}", value(i, 60_000))
+        assert number(c, "evicted_keys") == 0
+        c.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "disk-offload-min-value-size", MB)
+        assert any(isinstance(reply, ReplyError) for reply in fill(c, range(600), 8000))
+
+
+@pytest.mark.parametrize("cipher", ["off", "aes-256-gcm"])
+def test_the_file_is_encrypted_as_the_log_is_and_damage_is_noticed(tmp_path, cipher):
+    (tmp_path / "keys").write_text("0123456789abcdef" * 4)
+    with start_moon(args=[*ALL_COLD, "--encryption-key-file", tmp_path / "keys", "--encryption-at-rest", cipher,
+                          "--disk-offload-dir", tmp_path / "cold"]) as node:
+        c = node.client(timeout=60)
+        c.call("SET", "secret-name", value(1))
+        until(lambda: count(c, "written_bytes") > 0)
+        path = offload_file(node)
+        assert os.readlink(path).startswith(str(tmp_path / "cold"))
+        assert (b"secret-name" in path.read_bytes()) == (value(1) in path.read_bytes()) == (cipher == "off")
+        assert c.call("GET", "secret-name") == value(1)
+        until_cold(c, "secret-name")
+        with path.open("r+b") as file:
+            file.seek(500)
+            file.write(b"rotten")
+        with pytest.raises(Disconnected):
+            c.call("GET", "secret-name")
+        assert node.process.wait(60) == 1
+        assert "cannot be read back" in node.log_tail()
+
+
+def test_a_directory_that_cannot_be_used(tmp_path):
+    with pytest.raises(StartFailed, match="disk-offload-dir .*No such file"):
+        start_moon(args=[*ON, "--disk-offload-dir", tmp_path / "no" / "such"])
+
+
+@pytest.mark.full
+def test_clients_see_their_own_writes_under_pressure(tmp_path):
+    """Half of the keys are cold, blocks are compacted and checkpoints run."""
+    def work(c, name):
+        rng, model = random.Random(name), {}
+        for _ in range(1500):
+            a, b = (f"{name}{rng.randrange(400)}" for _ in range(2))
+            more = rng.randbytes(rng.choice([100, 3000, 3000, 40_000]))
+            appends = rng.random() < 0.3
+            model[a] = model.get(a, b"") * appends + more
+            assert c.pipeline([["APPEND" if appends else "SET", a, more], ["MGET", a, b]])[1] == [model[a], model.get(b)]
+            if rng.random() < 0.003:
+                c.call_raw("BGREWRITEAOF")
+
+    with start_moon(3, folder=str(tmp_path), appendonly="yes", args=ON) as node:
+        c = node.client(timeout=60)
+        limit_memory(c, 12 * MB)
+        together(*(client_of(node, lambda own, name=name: work(own, name)) for name in "abcd"))
+        assert count(c, "compactions") > 0
+        digest = c.call("DEBUG", "DIGEST")
+        node.kill()
+    with start_moon(2, folder=str(tmp_path), appendonly="yes", args=ON) as again:
+        assert again.client(timeout=60).call("DEBUG", "DIGEST") == digest
+
+
+def test_a_slot_moves_without_reading_the_others():
+    with start_cluster(primaries=2, args=[*ALL_COLD, "--cluster-lease-time", 10000]) as cluster:
+        source, target = sides(cluster, 0)
+        c = source.client(timeout=60)
+        names = [f"{tag}{i}" for tag in TAGS[:2] for i in range(20)]
+        for name in names:
+            c.call("SET", name, value(name, 40_000 if name.endswith("0") else 1000))
+        until_cold(c, *names)
+        digests = c.call("DEBUG", "DIGEST-VALUE", *names[:20])
+        until_cold(c, *names)
+        begin(source, target, 0, 0)
+        assert outcome(source) == b"success"
+        assert sides(cluster, 0)[0].call("DEBUG", "DIGEST-VALUE", *names[:20]) == digests
+        assert (count(c, "snapshot_values"), count(c, "blocking_loads")) == (20, 0)
