@@ -51,8 +51,9 @@ static size_t add_request(struct link *l, char *to)
 {
     uint64_t rank = seconds > 0 ? draw_rank() : keys - 1 - requests % keys;
     int writes = seconds <= 0 || rng_below(&rng, 100) < WRITE_PERCENT;
-    size_t len = (size_t)snprintf(to, 64, "%s\r\n$12\r\nkey:%08llu\r\n%s", writes ? "*3\r\n$3\r\nSET" : "*2\r\n$3\r\nGET",
-                                  (unsigned long long)(rank % 100000000), writes ? "$1000\r\n" : "");
+    size_t len = (size_t)snprintf(
+        to, 64, "%s\r\n$12\r\nkey:%08llu\r\n%s", writes ? "*3\r\n$3\r\nSET" : "*2\r\n$3\r\nGET",
+        (unsigned long long)(rank % 100000000), writes ? "$1000\r\n" : "");
     requests++;
     l->due += writes ? 5 : VALUE_BYTES + 9;
     l->kind = writes ? &other : rank < keys / 10000 ? &hot : rank > keys / 5 ? &cold : &other;
@@ -75,7 +76,8 @@ static void send_requests(struct link *l)
 
 static void open_link(struct link *l, int poller, uint16_t port)
 {
-    struct sockaddr_in to = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    struct sockaddr_in to = {
+        .sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     struct epoll_event e = {.events = EPOLLIN, .data.ptr = l};
     l->fd = socket(AF_INET, SOCK_STREAM, 0);
     need(connect(l->fd, (struct sockaddr *)&to, sizeof to) == 0, "cannot connect");
@@ -127,7 +129,8 @@ int main(int argc, char **argv)
     seconds = strtod(argv[5], NULL);
     exponent = strtod(argv[6], NULL);
     top = pow((double)keys, 1 - exponent);
-    need(keys > 0 && connections <= CONNECTIONS_MAX && pipeline <= PIPELINE_MAX && fabs(exponent - 1) > 1e-6,
+    need(keys > 0 && connections <= CONNECTIONS_MAX && pipeline <= PIPELINE_MAX &&
+             fabs(exponent - 1) > 1e-6,
          "at most 1024 connections, a pipeline of 64, and an exponent other than 1");
     rng_seed_random(&rng); /* a run must not find the keys of the last one in memory */
     for (size_t i = 0; i < sizeof noise; i++)
