@@ -277,5 +277,6 @@ const struct engine txn_engine = {.name = "txn",
                                   .id = 4,
                                   .open = open_engine,
                                   .close = close_engine,
+                                  .needs_value = engine_needs_no_value,
                                   .on_change = on_change,
                                   .flushed = flushed};

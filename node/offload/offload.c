@@ -80,7 +80,7 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
 static void survey_request(struct conn *c, const struct request *rq, uint8_t db, struct survey *s)
 {
     struct worker *w = c->worker;
-    bool reads = spec_reads_values(rq->spec, rq->argv, rq->argc);
+    bool reads = (c->flags & CONN_TXN) || spec_reads_values(rq->spec, rq->argv, rq->argc);
     if (!reads && (w->shard.engines_listen == 0 || !(rq->spec->flags & CMD_WRITE))) return;
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
