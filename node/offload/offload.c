@@ -1,6 +1,8 @@
 /* Before a connection's first request of a batch runs, the keys of all its requests in that batch are looked up, and the
  * cold ones claimed together: a pipeline's reads overlap. Nothing has begun while it waits, so order, transactions and
  * scripts need no care. This only saves time: a value that is cold after all is read by the lookup, which blocks. */
+#include "node/offload/offload.h"
+
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/node.h"

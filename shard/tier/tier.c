@@ -2,6 +2,8 @@
  *
  * Above the threshold every shard spills in the background. Above maxmemory clients' writes wait for that. Only when no
  * shard can spill any more, because its disk is full or it is drained, does the policy evict or refuse. */
+#include "shard/tier/tier.h"
+
 #include <errno.h>
 
 #include "shard/base/log.h"

@@ -1,8 +1,8 @@
 """The crash matrix on nodes that send every value to disk."""
 import pytest
-
 import test_kill9
 import test_steps
+
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401
 from moonlib.offload import ALL_COLD
 
