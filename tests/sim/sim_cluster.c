@@ -407,14 +407,22 @@ static void run(uint32_t count, uint64_t seed, bool all)
     nodes_close();
 }
 
-/* With its join the first size becomes large, and small again. */
+static void become_large_and_small_again(void)
+{
+    nodes_open(CLUSTER_SMALL_NODES_MAX, 1, NODE_TIMEOUT_MS_TEST);
+    start_up();
+    join_and_forget();
+    nodes_close();
+}
+
 static uint32_t run_fixed_seeds(void)
 {
-    static const uint32_t sizes[] = {CLUSTER_SMALL_NODES_MAX, 40, 20, 100};
-    uint32_t runs = getenv("MOON_TEST_FULL") != NULL ? 20 : 2;
+    static const uint32_t sizes[] = {40, CLUSTER_SMALL_NODES_MAX, 20, 100};
+    uint32_t runs = getenv("MOON_TEST_FULL") != NULL ? 20 : 1;
+    become_large_and_small_again();
     for (uint32_t i = 0; i < runs; i++)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
-    return runs;
+    return runs + 1;
 }
 
 int main(int argc, char **argv)
