@@ -82,6 +82,8 @@ func (r *round) addGroup(g int32, size int) error {
 func (r *round) addNode(g int32) error {
 	n, members, mates := r.group(spare)[0], r.members(), r.group(g)
 	r.note("%s joins %v", n, mates)
+	defer n.joined.Store(true)
+	n.mendDisk()
 	n.group.Store(g)
 	n.start()
 	if len(members) == 0 {

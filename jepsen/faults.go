@@ -44,7 +44,7 @@ func (r *round) runFaults(rng *rand.Rand) {
 			if rng.Intn(3) > 0 { // else the next fault meets replicas that are still catching up
 				r.trouble(until("recovery from "+name, r.healthy))
 			}
-			if r.troubled() || r.trouble(r.awaitProgress()) || time.Since(began) > r.length {
+			if r.troubled() || r.trouble(r.awaitProgress()) || time.Since(began) > r.length && len(r.faultsDone) > 0 {
 				return
 			}
 		}
@@ -52,8 +52,8 @@ func (r *round) runFaults(rng *rand.Rand) {
 }
 
 func (r *round) strike(name string, rng *rand.Rand) {
-	candidates := r.members()
-	if strings.HasPrefix(name, "disk") {
+	candidates, onDisk := r.members(), strings.HasPrefix(name, "disk")
+	if onDisk {
 		// A primary that is alone with a bad disk serves reads of what it could not store: docs/operating.md.
 		candidates = filter(r.group(trio), func(n *node) bool { return n.do("PING") == nil })
 	}
@@ -71,6 +71,9 @@ func (r *round) strike(name string, rng *rand.Rand) {
 		r.burst()
 	}
 	time.Sleep(upTo(rng, burstLength))
+	if onDisk && !(s.victim.joined.Load() && s.victim.group.Load() == trio) {
+		return // it is new, and may rightly refuse to begin on a bad disk
+	}
 	fmt.Printf("  %3.0f s, %5d operations: %s\n", time.Since(r.began).Seconds(), r.history.size(), name)
 	r.note("fault: %s, victim %s", name, s.victim)
 	r.faultsDone[name]++

@@ -106,13 +106,11 @@ func runRounds(p plan, total time.Duration) (passed, failed int) {
 		fmt.Printf("round %d, seed %d, %s left\n", passed+failed+1, p.seed, left.Round(time.Second))
 		r := runRound(p)
 		sum.add(r)
-		if len(r.anomalies)+len(r.troubles) == 0 {
+		if r.failed() {
+			failed++
+		} else {
 			passed++
 			fmt.Println("  ok")
-			must(os.RemoveAll(r.dir))
-		} else {
-			failed++
-			r.keep()
 		}
 		p.seed++
 	}
@@ -145,7 +143,6 @@ func findsMistake(p plan, name string) bool {
 	for try := 0; try < plantedTries; try++ {
 		fmt.Printf("%s, with %s planted, seed %d\n", name, m.plant, p.seed)
 		r := runRound(p)
-		must(os.RemoveAll(r.dir))
 		if len(r.anomalies) > 0 {
 			fmt.Printf("  found: %s\n", r.anomalies[0])
 			return true

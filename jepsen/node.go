@@ -20,8 +20,9 @@ const diskBytes = 1 << 30
 // A node is a host with its disk, its clock and, unless it is spare, a moon process.
 type node struct {
 	host
-	round *round
-	group atomic.Int32
+	round  *round
+	group  atomic.Int32
+	joined atomic.Bool // false while it is spare or being added
 
 	mu      sync.Mutex // faults and changes start and kill nodes side by side
 	process *os.Process
@@ -115,12 +116,12 @@ func (n *node) signal(signal syscall.Signal) {
 
 func (n *node) kill() { n.signal(syscall.SIGKILL) }
 
-// retire makes the node spare, with an empty disk that works.
+// retire makes the node spare, with an empty disk.
 func (n *node) retire() {
 	n.group.Store(spare)
+	n.joined.Store(false)
 	n.kill()
 	must(os.RemoveAll(n.data()))
-	n.mendDisk()
 }
 
 func (n *node) resizeDisk(bytes uint64) error {

@@ -62,7 +62,7 @@ func cpuTime(who int) time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Round(time.Second)
 }
 
-// keep tells why a round failed, and writes that and the history beside its logs.
+// keep tells why a round failed, and puts that, the history and the nodes' state beside its logs.
 func (r *round) keep() {
 	const shown = 5
 	var verdict, history bytes.Buffer
@@ -77,5 +77,14 @@ func (r *round) keep() {
 	}
 	must(os.WriteFile(filepath.Join(r.dir, "verdict.txt"), verdict.Bytes(), 0o644))
 	must(os.WriteFile(filepath.Join(r.dir, "history.jsonl"), history.Bytes(), 0o644))
+	for _, n := range r.members() {
+		for _, command := range [][]any{{"CLUSTER", "NODES"}, {"CLUSTER", "INFO"}, {"CLUSTER", "GROUP", "INFO"}, {"INFO", "replication"}} {
+			text, _ := n.text(command...)
+			r.note("at the end, %s, %v:\n%s", n, command, text)
+		}
+		if err := child("cp", "-r", "--sparse=always", n.data(), filepath.Join(r.dir, n.String())).Run(); err != nil {
+			r.note("the data of %s is not kept whole: %v", n, err)
+		}
+	}
 	fmt.Println("  kept in", r.dir)
 }

@@ -60,11 +60,10 @@ func runRound(p plan) *round {
 		r.stress()
 		r.judge()
 	}
-	for _, n := range r.members() {
-		for _, command := range [][]any{{"CLUSTER", "NODES"}, {"CLUSTER", "INFO"}, {"CLUSTER", "GROUP", "INFO"}, {"INFO", "replication"}} {
-			text, _ := n.text(command...)
-			r.note("at the end, %s, %v:\n%s", n, command, text)
-		}
+	if r.failed() && r.plant == "" {
+		r.keep()
+	} else {
+		must(os.RemoveAll(dir))
 	}
 	return r
 }
@@ -97,6 +96,8 @@ func (r *round) troubled() bool {
 	defer r.mu.Unlock()
 	return len(r.troubles) > 0
 }
+
+func (r *round) failed() bool { return len(r.anomalies) > 0 || r.troubled() }
 
 // eachKey repeats a step for every key of every workload until it has worked.
 func (r *round) eachKey(what string, step func(*client) error) error {
@@ -185,7 +186,7 @@ func (r *round) judge() {
 			}
 		}
 	}
-	if len(r.anomalies) == 0 && !r.troubled() && !r.trouble(until("the last recovery", r.healthy)) {
+	if !r.failed() && !r.trouble(until("the last recovery", r.healthy)) {
 		r.trouble(until("comparing replicas", r.replicasEqual))
 	}
 }
