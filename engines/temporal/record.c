@@ -110,7 +110,7 @@ static bool record_undo(struct recording r, const struct record *was)
     uint64_t serial = r.history->serial;
     if (x == NULL || x->spec == NULL || was == NULL || outweighs(r.chain, was)) return false;
     r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
-    r.time_ms = time_of_change(r.history, x->now_ms);
+    r.time_ms = time_of_change(r.history, x->replay ? x->shard->run.now_ms : x->now_ms); /* TXN replays */
     if (!recording_add_undo(&r, x, was)) return false;
     log_since(&r, serial);
     return true;

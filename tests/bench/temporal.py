@@ -9,7 +9,7 @@ from instructions import bench
 from servers import Server, binaries
 
 MOON, CTL = binaries()
-HOUR, WRITES = 3600000, 2_000_000
+HOUR, WRITES = "3600000", 2_000_000
 
 
 @contextmanager
@@ -25,7 +25,7 @@ def started(log="no"):
 
 
 def history_bytes(server):
-    return int(re.search(r"temporal_used_memory:(\d+)", server.bulk("INFO", "modules"))[1])
+    return int(re.search(rb"temporal_used_memory:(\d+)", server.bulk("INFO", "modules"))[1])
 
 
 def mark(server):
@@ -51,7 +51,7 @@ def strings(log):
 
 def large_hash():
     with started() as server:
-        server.must("EVAL", "for i = 1, 1000000 do redis.call('HSET', 'h', i, i) end", 0)
+        server.must("EVAL", "for i = 1, 1000000 do redis.call('HSET', 'h', i, i) end", "0")
         server.must("TEMPORAL.RETAIN", "h", HOUR)
         measure(server, "first HSET of a hash of a million fields", 1, "HSET", "h", "1", "x")
         measure(server, "  later ones", WRITES // 10, "HSET", "h", "1", "y")
@@ -62,9 +62,9 @@ def search():
     write = "for i = 1, 100000, ARGV[1] do redis.call('HSET', 'd' .. i, 't', 'w' .. i % 1000 .. ' w' .. ARGV[1] .. 'x') end"
     with started() as server:
         server.must("FT.CREATE", "docs", "TEMPORAL", "RETAIN", HOUR, "SCHEMA", "t", "TEXT")
-        server.must("EVAL", write, 0, 1)
+        server.must("EVAL", write, "0", "1")
         before, words = mark(server), ("FT.SEARCH", "docs", "w7")
-        server.must("EVAL", write, 0, 100)
+        server.must("EVAL", write, "0", "100")
         measure(server, "FT.SEARCH, 100 of 100,000 documents", 10000, *words)
         measure(server, "  AS_OF, the first", 1, *words, "AS_OF", before)
         measure(server, "  the same time again", 10000, *words, "AS_OF", before)

@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 import struct
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ import pytest
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import hand_over, in_sync
 from moonlib.psync import catch_up, follow, info
-from moonlib.resp import ReplyError
+from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import ROOT, start_moon
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
@@ -194,6 +195,26 @@ def test_a_workspace_has_its_own_history(c, node):
     until(lambda: stat(c, "rules") == stat(c, "keys") == 1)
 
 
+def test_a_commit_has_one_time_also_in_large_values(c):
+    c.call("SADD", "k", *range(1000))
+    c.call("TEMPORAL.RETAIN", "k", DAY)
+    mark(c)
+    c.pipeline([("TXN", "BEGIN"), *[("SREM", "k", n) for n in range(5)], *[("SET", n, n) for n in range(1000)], ("SREM", "k", 5), ("TXN", "COMMIT")])
+    (ms,) = {change[0] for change in c.call("TEMPORAL.HISTORY", "k")}
+    assert (len(get(c, "k", ms - 1)), len(get(c, "k", ms))) == (1000, 994)
+
+
+def test_as_of_inside_a_transaction(c):
+    c.call("FT.CREATE", "ix", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
+    c.pipeline([("HSET", "h", "t", "old"), ("GRAPH.QUERY", "g", "UNWIND range(1, 200) AS i CREATE ()")])
+    ms = mark(c)
+    c.pipeline([("TXN", "BEGIN"), ("HSET", "h", "t", "new"), ("GRAPH.ADDNODE", "g", "A")])
+    assert c.call("FT.SEARCH", "ix", "*", "AS_OF", ms) == [1, b"h", [b"t", b"old"]]
+    assert rows(c, "g", "MATCH (n) RETURN count(n)", "AS_OF", ms) == [[200]]
+    c.call("TXN", "COMMIT")
+    assert rows(c, "g", "MATCH (n) RETURN count(n)", "AS_OF", mark(c)) == [[201]]
+
+
 def searches(c, *options):
     knn = ("PARAMS", 2, "q", struct.pack("2f", 0.5, 0.5), "RETURN", 2, "n", "d", "DIALECT", 2)
     return [c.call("FT.SEARCH", "docs", *query, "LIMIT", 0, 99, *options) for query in [
@@ -294,6 +315,35 @@ def test_the_first_format_still_opens(kind, log, tmp_path):
         times = [change[0] for change in c.call("TEMPORAL.HISTORY", "k")]
         assert [get(c, "k", ms) for ms in [times[0] - 1, *times]] == [[b"a"], [b"a", b"b"], None]
         assert get(c, "k:expiring", times[0]) == b"v"
+
+
+@pytest.mark.full
+def test_history_and_keys_agree_after_kills_amid_checkpoints_and_collection(tmp_path):
+    (tmp_path / "key").write_text("ab" * 32)
+    args = [*DEBUG, "--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", str(tmp_path / "key")]
+    writes = ["INCR @n", "RPUSH @l # # # # # # # # #", "LPOP @l", "LMOVE @l @l LEFT RIGHT", "HSET @h # # # # # # # #", "HDEL @h #", "RENAME @n @n",
+              "MQ CREATE @q", "MQ PUSH @q f #", "MQ POP @q", "GRAPH.ADDNODE @g A", "BGREWRITEAOF"]
+
+    def write(c, seed):
+        rng = random.Random(seed)
+        draw = {"@": lambda: f"{rng.choice(['long', 'short'])}{rng.randrange(8)}", "#": lambda: str(rng.randrange(9999))}
+        with pytest.raises((Disconnected, OSError)):
+            while True:
+                c.pipeline([re.sub("[@#]", lambda m: draw[m[0]](), rng.choice(writes)).split() for _ in range(50)])
+
+    def kill(node, c):
+        until(lambda: int(info(c, "persistence")["aof_rewrites"]) > 2 and int(info(c, "stats")["total_commands_processed"]) > 5000)
+        node.kill()
+
+    for n in range(8):
+        with start_moon(shards=1 + n % 3, folder=str(tmp_path), appendonly="yes", args=args) as node:
+            c = node.client(timeout=120)
+            c.pipeline([("TEMPORAL.RETAIN", "long", DAY), ("TEMPORAL.RETAIN", "short", DAY)])
+            for key in c.call("KEYS", "*[nlhqg]"):
+                c.call("RESTORE", "copy", 0, get(c, key, 1 << 62, "DUMP"), "REPLACE")
+                assert c.call("DEBUG", "DIGEST-VALUE", "copy") == c.call("DEBUG", "DIGEST-VALUE", key), key
+            c.call("TEMPORAL.RETAIN", "short", 1)
+            together(partial(kill, node, c), *[partial(write, node.client(timeout=120), seed) for seed in (n, n + 100)])
 
 
 @pytest.mark.full
