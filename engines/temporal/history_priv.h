@@ -50,6 +50,8 @@ struct history {
     int64_t newest_ms;
     int64_t watched_ms; /* temporal_watch_past() */
     uint64_t late_entries;
+    int64_t pass_us;
+    size_t pass_bytes; /* logged in the pass of that time */
     struct shard *sandbox; /* where values are rebuilt */
     struct chain **sweep;  /* where garbage collection goes on; NULL: it rests */
     struct timer sweep_timer;

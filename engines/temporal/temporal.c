@@ -47,7 +47,14 @@ int64_t temporal_now_ms(const struct shard *s)
 
 void history_log(void *history, const struct engine_unit *u)
 {
-    const struct history *h = history;
+    struct history *h = history;
+    struct shard *s = h->shard;
+    if (h->pass_us != s->reactor.wall_us) h->pass_bytes = 0;
+    h->pass_us = s->reactor.wall_us;
+    for (uint32_t i = 0; i < u->argc; i++)
+        h->pass_bytes += u->args[i].len;
+    /* Images may not fit into the segments that are ready. As for a large value, replies then wait until they are written. */
+    if (h->pass_bytes > SEGMENT_BYTES / 4 && s->journal != NULL && !s->gated) shard_set_gated(s, true);
     engine_log(h->host, u);
 }
 

@@ -347,6 +347,17 @@ def test_history_and_keys_agree_after_kills_amid_checkpoints_and_collection(tmp_
 
 
 @pytest.mark.full
+def test_a_write_behind_a_huge_image_outlasts_a_kill(tmp_path):
+    with start_moon(folder=str(tmp_path), appendonly="yes") as node:
+        c = node.client(timeout=120)
+        c.pipeline([("SETRANGE", "k", 200 << 20, "x"), ("TEMPORAL.RETAIN", "k", DAY)])
+        length = c.call("APPEND", "k", "y")
+        node.kill()
+    with start_moon(folder=str(tmp_path), appendonly="yes") as node:
+        assert node.client(timeout=120).call("STRLEN", "k") == length
+
+
+@pytest.mark.full
 def test_history_survives_a_full_sync_and_a_failover():
     with start_cluster(primaries=1, replicas=1, shards=2) as cluster:
         primary, _ = in_sync(cluster.nodes)
