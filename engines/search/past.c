@@ -27,6 +27,7 @@ struct view {
     int64_t at_ms;
     int64_t oldest_ms; /* of the times that its copies show: history must reach back to it */
     uint64_t watch;    /* temporal_watch_past() */
+    uint64_t slots_version;
     uint32_t users;
     bool lacks_memory;
     bool missed_expiry; /* a key had expired but had no history yet, so a move would overlook it */
@@ -139,9 +140,16 @@ static struct view *view_new(struct engine_state *e, const struct index *live, i
                        .oldest_ms = at_ms,
                        .watch = temporal_watch_past(shard_of(e), at_ms),
                        .idle.fire = on_idle};
+    v->slots_version = temporal_slots_version(shard_of(e));
     v->index->view = v;
     if (v->index->text != NULL) text_use_synonyms(v->index->text, &live->synonyms);
     return e->views = v;
+}
+
+static bool is_outdated(const struct view *v, int64_t horizon_ms)
+{
+    return v->oldest_ms < horizon_ms ||
+           v->slots_version != temporal_slots_version(shard_of(v->engine));
 }
 
 /* One that shows this time, or can be moved to it. NULL: all are in use. */
@@ -152,7 +160,7 @@ static struct view *choose_view(struct engine_state *e, const struct index *live
     struct view *unused = NULL;
     uint32_t count = 0;
     for (struct view *v = e->views; v != NULL; v = v->next) {
-        if (v->live == live && v->oldest_ms < horizon_ms) drop_view(v);
+        if (v->live == live && is_outdated(v, horizon_ms)) drop_view(v);
         if (v->live != live) continue;
         if (v->at_ms == at_ms && v->watch == watch) return v;
         if (v->users == 0) unused = v;
@@ -204,7 +212,7 @@ struct index *past_prepare(struct engine_state *e, const struct index *live, int
     if (v != NULL) at_ms = v->at_ms;
     int64_t horizon_ms = check_time(e, live->def, &at_ms, why);
     if (why->len > 0) return NULL;
-    if (v == NULL || v->live != live || v->oldest_ms < horizon_ms) {
+    if (v == NULL || v->live != live || is_outdated(v, horizon_ms)) {
         past_release(v);
         *view = v = choose_view(e, live, at_ms, horizon_ms);
         if (v == NULL) return NULL;

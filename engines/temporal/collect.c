@@ -15,7 +15,7 @@ static bool is_obsolete(const struct history *h, const struct chain *c, const st
 {
     if (chain_last(c)->time_ms >= horizon_ms) return false;
     if (horizon_ms == NEVER || (chain_last(c)->flags & (ENTRY_BASE | ENTRY_BACKWARD))) return true;
-    const struct record *r = engine_find(h->host, key);
+    const struct record *r = db_peek(h->shard->ks, key); /* a value on disk stays there */
     return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
 }
 
@@ -36,14 +36,10 @@ static void sweep_step(struct history *h)
         return;
     }
     struct db_key key = chain_key(c);
-    int64_t horizon_ms = rules_horizon(h, &key);
+    int64_t horizon_ms =
+        slot_horizon(h, key.slot) == NEVER ? 0 : rules_horizon(h, &key); /* it moves: all stays */
     if (is_obsolete(h, c, &key, horizon_ms) && may_forget(h, &key)) {
-        history_log(h, &(struct engine_unit){.kind = TEMPORAL_FORGET,
-                                             .slot = key.slot,
-                                             .db = key.db,
-                                             .args = &key.name,
-                                             .argc = 1});
-        chain_forget(h, c);
+        history_forget(h, &key);
         return;
     }
     /* A chain without a rule stays whole: a replica that lags may yet hear of a new one. */

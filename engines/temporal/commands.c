@@ -63,8 +63,7 @@ static bool reaches(struct exec *x, const struct db_key *key, int64_t *from_ms)
                               "TEMPORAL.RETAIN prefix milliseconds");
         return false;
     }
-    if (h->slots != NULL && h->slots->ms[key->slot] > horizon_ms)
-        horizon_ms = h->slots->ms[key->slot];
+    if (slot_horizon(h, key->slot) > horizon_ms) horizon_ms = slot_horizon(h, key->slot);
     if (*from_ms < 0) *from_ms = horizon_ms;
     if (*from_ms >= horizon_ms && horizon_ms != NEVER) return true;
     struct buf why = {.tag = MEM_EXEC};

@@ -29,11 +29,15 @@ struct rule {
     int64_t horizon_ms;         /* only rises */
     struct bytes prefix, index; /* behind it; index.data NULL: set by TEMPORAL.RETAIN */
     uint8_t db;
+    bool source_has_it; /* of the last migration to this node */
 };
 
 struct slot_horizons {
     int64_t ms[SLOT_COUNT], latest_ms;
     uint32_t moving; /* so many have NEVER */
+    uint64_t changes;
+    int64_t source_ms[SLOT_COUNT]; /* of a staged slot, on its source */
+    uint8_t state[SLOT_COUNT];     /* enum temporal_slot */
     bool unlogged[SLOT_COUNT], any_unlogged;
 };
 
@@ -41,7 +45,7 @@ struct history {
     struct engine_host *host;
     struct shard *shard;
     struct shard_tap tap;
-    bool on, started;
+    bool on, started, paused, owns_slots;
     struct rule *rules;
     struct slot_horizons *slots;        /* NULL: none has moved */
     struct table by_key[DATABASES_MAX]; /* of struct chain */
@@ -51,7 +55,7 @@ struct history {
     int64_t watched_ms; /* temporal_watch_past() */
     uint64_t late_entries;
     int64_t pass_us;
-    size_t pass_bytes; /* logged in the pass of that time */
+    size_t pass_bytes;     /* logged in the pass of that time */
     struct shard *sandbox; /* where values are rebuilt */
     struct chain **sweep;  /* where garbage collection goes on; NULL: it rests */
     struct timer sweep_timer;
@@ -61,6 +65,10 @@ struct history {
         const struct chain *chain;
         uint32_t done; /* of its entries */
     } save;
+    struct {
+        uint64_t cursor;
+        bool done;
+    } purge;
     struct history_stats { /* other threads read them */
         uint64_t bytes, keys, entries, rules, horizon_ms;
     } stats;
@@ -78,8 +86,14 @@ static inline const struct entry *chain_last(const struct chain *c)
 {
     return c->entries[c->end - 1];
 }
+static inline int64_t slot_horizon(const struct history *h, uint16_t slot)
+{
+    return h->slots != NULL ? h->slots->ms[slot] : 0;
+}
 
 /* ---- temporal.c */
+enum rc history_apply_to_chain(struct history *h, const struct engine_unit *u);
+void history_forget(struct history *h, const struct db_key *key); /* its chain; logged */
 struct history *history_of(const struct shard *s); /* NULL in a node without this engine */
 bool history_may_log(const struct history *h);
 int64_t history_now_ms(const struct history *h);
@@ -101,11 +115,15 @@ void chain_free_some(struct history *h, struct chain **link);
 /* ---- rules.c */
 struct rule **rules_find(struct history *h, const struct rule *like);
 void rules_set(struct history *h, const struct rule *like);
-void rules_change(struct exec *x, struct rule like); /* sets and logs */
+void rules_set_logged(struct history *h, const struct rule *like);
+MUST_CHECK bool rule_decode(const struct engine_unit *u, struct rule *r);
+void rules_change(struct exec *x, struct rule like); /* with the horizon of a command */
 void rules_free(struct history *h);
 void rules_advance(struct history *h); /* moves horizons with the clock */
 int64_t rules_horizon(const struct history *h, const struct db_key *key);
 void rules_restate(const struct history *h, engine_put *put, void *to);
+
+/* ---- migration.c */
 void slot_horizon_set(struct history *h, uint16_t slot, int64_t ms);
 void slot_horizon_put(const struct history *h, uint16_t slot, engine_put *put, void *to);
 void slot_horizons_log(struct history *h);

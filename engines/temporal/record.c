@@ -22,6 +22,8 @@ struct recording {
 /* False: the key is not retained. */
 static bool select_key(struct recording *r, struct db_key key)
 {
+    const struct slot_horizons *slots = r->history->slots;
+    if (slots != NULL && slots->state[key.slot] == TEMPORAL_PURGED) return false;
     r->key = key;
     r->chain = chain_find(r->history, &key);
     return r->chain != NULL || rules_horizon(r->history, &key) != NEVER;
@@ -110,7 +112,8 @@ static bool record_undo(struct recording r, const struct record *was)
     uint64_t serial = r.history->serial;
     if (x == NULL || x->spec == NULL || was == NULL || outweighs(r.chain, was)) return false;
     r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
-    r.time_ms = time_of_change(r.history, x->replay ? x->shard->run.now_ms : x->now_ms); /* TXN replays */
+    r.time_ms =
+        time_of_change(r.history, x->replay ? x->shard->run.now_ms : x->now_ms); /* TXN replays */
     if (!recording_add_undo(&r, x, was)) return false;
     log_since(&r, serial);
     return true;

@@ -106,8 +106,8 @@ int64_t temporal_index_horizon(const struct shard *s, uint8_t db, struct bytes i
 void temporal_explain_horizon(struct buf *why, int64_t at_ms, int64_t horizon_ms)
 {
     if (horizon_ms == NEVER)
-        buf_addf(why, "ERR slots are moving, and their history begins when they have arrived: ask "
-                      "for a time after the migration");
+        buf_addf(why, "TRYAGAIN Slots are moving, and their history is not complete here: try "
+                      "again when the migration is over");
     else
         buf_addf(why,
                  "ERR AS_OF %" PRId64 " is before the horizon: history is retained from %" PRId64
@@ -138,6 +138,21 @@ void rules_restate(const struct history *h, engine_put *put, void *to)
         put_rule(r, horizon_at(r, history_now_ms(h)), put, to);
 }
 
+bool rule_decode(const struct engine_unit *u, struct rule *r)
+{
+    if (u->argc < 3) return false;
+    *r = (struct rule){.db = u->db, .prefix = u->args[0]};
+    if (u->argc > 3) r->index = u->args[3];
+    return num_parse_i64(u->args[1], &r->retain_ms) && r->retain_ms >= 0 &&
+           num_parse_i64(u->args[2], &r->horizon_ms);
+}
+
+void rules_set_logged(struct history *h, const struct rule *like)
+{
+    put_rule(like, like->horizon_ms, history_log, h);
+    rules_set(h, like);
+}
+
 void rules_change(struct exec *x, struct rule like)
 {
     struct history *h = history_of(x->shard);
@@ -146,8 +161,7 @@ void rules_change(struct exec *x, struct rule like)
     like.horizon_ms =
         x->now_ms > h->newest_ms ? x->now_ms : h->newest_ms; /* the time of the next write */
     if (old != NULL) like.horizon_ms = horizon_at(old, x->now_ms);
-    put_rule(&like, like.horizon_ms, history_log, h);
-    rules_set(h, &like);
+    rules_set_logged(h, &like);
     rules_advance(h);
 }
 
@@ -163,50 +177,6 @@ void temporal_drop_scope(struct exec *x, struct bytes scope)
         next = r->next;
         if (!scope_holds(scope, r->prefix)) continue;
         r->retain_ms = 0;
-        put_rule(r, r->horizon_ms, history_log, h);
-        rules_set(h, r);
-    }
-}
-
-/* ---- slots that have moved: their history stayed behind */
-
-void slot_horizon_set(struct history *h, uint16_t slot, int64_t ms)
-{
-    if (h->slots == NULL) h->slots = mem_zalloc(MEM_ENGINE, sizeof *h->slots);
-    struct slot_horizons *all = h->slots;
-    all->moving += (uint32_t)(ms == NEVER) - (uint32_t)(all->ms[slot] == NEVER);
-    all->ms[slot] = ms;
-    if (ms != NEVER && ms > all->latest_ms) all->latest_ms = ms;
-}
-
-void slot_horizon_put(const struct history *h, uint16_t slot, engine_put *put, void *to)
-{
-    char text[NUM_I64_TEXT_MAX];
-    struct bytes ms = bytes_view(text, num_format_i64(text, h->slots->ms[slot]));
-    put(to, &(struct engine_unit){.kind = TEMPORAL_SLOT, .slot = slot, .args = &ms, .argc = 1});
-}
-
-void slot_horizons_log(struct history *h)
-{
-    if (h->slots == NULL || !h->slots->any_unlogged || !h->on || !history_may_log(h)) return;
-    for (uint16_t slot = 0; slot < SLOT_COUNT; slot++) {
-        if (h->slots->unlogged[slot]) slot_horizon_put(h, slot, history_log, h);
-        h->slots->unlogged[slot] = false;
-    }
-    h->slots->any_unlogged = false;
-}
-
-void temporal_slots_moving(struct shard *s, bool (*moves)(const void *ctx, uint16_t slot),
-                           const void *ctx)
-{
-    struct history *h = history_of(s);
-    if (h == NULL) return;
-    int64_t now_ms = history_now_ms(h);
-    for (uint16_t slot = 0; slot < SLOT_COUNT; slot++) {
-        bool moved = h->slots != NULL && h->slots->ms[slot] == NEVER;
-        if (moves(ctx, slot) == moved || slot_shard(slot, s->count) != s->index) continue;
-        slot_horizon_set(h, slot, moved ? now_ms : NEVER);
-        h->slots->unlogged[slot] = h->slots->any_unlogged = true;
-        engine_wake(h->host);
+        rules_set_logged(h, r);
     }
 }

@@ -29,7 +29,7 @@ void temporal_set_replica(bool replica)
 
 bool history_may_log(const struct history *h)
 {
-    return h->started && !atomic_load(&is_replica);
+    return h->started && !h->paused && !atomic_load(&is_replica);
 }
 
 int64_t history_now_ms(const struct history *h)
@@ -54,7 +54,8 @@ void history_log(void *history, const struct engine_unit *u)
     for (uint32_t i = 0; i < u->argc; i++)
         h->pass_bytes += u->args[i].len;
     /* Images may not fit into the segments that are ready. As for a large value, replies then wait until they are written. */
-    if (h->pass_bytes > SEGMENT_BYTES / 4 && s->journal != NULL && !s->gated) shard_set_gated(s, true);
+    if (h->pass_bytes > SEGMENT_BYTES / 4 && s->journal != NULL && !s->gated)
+        shard_set_gated(s, true);
     engine_log(h->host, u);
 }
 
@@ -63,6 +64,14 @@ void history_put_entry(const struct db_key *key, const struct entry *e, engine_p
     const struct bytes args[] = {key->name, entry_encoded(e)};
     put(to, &(struct engine_unit){
                 .kind = TEMPORAL_ENTRY, .slot = key->slot, .db = key->db, .args = args, .argc = 2});
+}
+
+void history_forget(struct history *h, const struct db_key *key)
+{
+    const struct engine_unit u = {
+        .kind = TEMPORAL_FORGET, .slot = key->slot, .db = key->db, .args = &key->name, .argc = 1};
+    history_log(h, &u);
+    chain_forget(h, chain_find(h, key));
 }
 
 /* After a change of the number of shards, logs are replayed in turn: each clears only its own slots. */
@@ -77,19 +86,7 @@ static void forget_all(struct history *h, const struct engine_unit *u)
     history_collect_now(h);
 }
 
-static enum rc apply_rule(struct history *h, const struct engine_unit *u)
-{
-    struct rule r = {.db = u->db};
-    if (u->argc < 3 || !num_parse_i64(u->args[1], &r.retain_ms) || r.retain_ms < 0 ||
-        !num_parse_i64(u->args[2], &r.horizon_ms))
-        return RC_CORRUPT;
-    r.prefix = u->args[0];
-    if (u->argc > 3) r.index = u->args[3];
-    rules_set(h, &r);
-    return RC_OK;
-}
-
-static enum rc apply_to_chain(struct history *h, const struct engine_unit *u)
+enum rc history_apply_to_chain(struct history *h, const struct engine_unit *u)
 {
     if (u->argc != (u->kind == TEMPORAL_ENTRY ? 2 : 1)) return RC_CORRUPT;
     struct db_key key = db_key(u->db, u->args[0]);
@@ -110,13 +107,16 @@ static enum rc apply_to_chain(struct history *h, const struct engine_unit *u)
 static enum rc apply(struct engine_state *e, const struct engine_unit *u)
 {
     struct history *h = history_from(e);
+    struct rule rule;
     int64_t ms;
     switch (u->kind) {
     case TEMPORAL_RULE:
-        return apply_rule(h, u);
+        if (!rule_decode(u, &rule)) return RC_CORRUPT;
+        rules_set(h, &rule);
+        return RC_OK;
     case TEMPORAL_ENTRY:
     case TEMPORAL_FORGET:
-        return apply_to_chain(h, u);
+        return history_apply_to_chain(h, u);
     case TEMPORAL_SLOT:
         if (u->argc != 1 || u->slot >= SLOT_COUNT || !num_parse_i64(u->args[0], &ms))
             return RC_CORRUPT;

@@ -30,9 +30,26 @@ void temporal_start(struct shard *s);
 void temporal_reset(struct shard *s);
 /* A replica records nothing: it receives its primary's history. Any thread. */
 void temporal_set_replica(bool replica);
-/* By slot: its keys are arriving or being purged. The history of such a slot begins when that ends. */
-void temporal_slots_moving(struct shard *s, bool (*moves)(const void *ctx, uint16_t slot),
+
+/* ---- for migrations, on a primary */
+
+enum temporal_slot {
+    TEMPORAL_FOREIGN,
+    TEMPORAL_OURS,
+    TEMPORAL_STAGED,    /* an atomic migration copies it here */
+    TEMPORAL_IMPORTING, /* its keys come one by one */
+    TEMPORAL_PURGED,    /* its keys are being dropped */
+};
+/* Whenever the state of a slot may have changed. */
+void temporal_follow_slots(struct shard *s,
+                           enum temporal_slot (*state_of)(const void *ctx, uint16_t slot),
                            const void *ctx);
+/* Around changes that only copy or drop the keys of another owner: they are not recorded. */
+void temporal_pause(struct shard *s, bool on);
+/* A unit of the source's temporal engine: a rule, or one about a slot of this shard. */
+MUST_CHECK enum rc temporal_import(struct shard *s, const struct engine_unit *u);
+/* Drops some history of these slots. True: call again. */
+bool temporal_purge_step(struct shard *s, const bool *slots);
 
 /* ---- for other engines */
 
@@ -65,5 +82,6 @@ uint64_t temporal_scan(const struct shard *s, uint8_t db, uint64_t cursor, tempo
                        void *ctx);
 /* A number that changes if a change at or before at_ms arrives after this call, as on a replica that lags. */
 uint64_t temporal_watch_past(const struct shard *s, int64_t at_ms);
+uint64_t temporal_slots_version(const struct shard *s); /* changes when slots come or go */
 
 #endif

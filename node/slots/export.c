@@ -2,8 +2,10 @@
  * open migration in its map, so one that a restart or a failover has orphaned is ended, too. */
 #include "node/slots/export.h"
 
+#include "engines/temporal/temporal.h"
 #include "node/saving.h"
 #include "shard/base/planted.h"
+#include "shard/exec/engines.h"
 
 #define WALK_US 300u
 #define SNAPSHOT_AHEAD_BYTES (4u << 20) /* then the walk waits for the network */
@@ -24,7 +26,8 @@ static void interrupt(const char *fault)
 static void enqueue(struct export_lane *lane, struct export_queue *q,
                     const struct journal_head *head, const struct bytes *args, uint32_t argc)
 {
-    const struct journal_head plain = {.opcode = head->opcode, .slot = head->slot};
+    const struct journal_head plain = {
+        .opcode = head->opcode, .slot = head->slot, .engine = head->engine};
     if (slot_export.interrupted) return;
     (void)pthread_mutex_lock(&lane->lock);
     flow_backlog_add(&q->units, &plain, false, args, argc);
@@ -32,12 +35,27 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
     (void)pthread_mutex_unlock(&lane->lock);
 }
 
+/* Of engines only history moves with its slot; its rules go along to be compared. */
+static bool is_exported(const struct journal_head *head)
+{
+    if (head->engine == 0 ? !effect_is_of_key(head->opcode) : head->engine != TEMPORAL_ENGINE_ID)
+        return false;
+    return head->slot == JOURNAL_SLOT_ALL ||
+           (slot_export.slots[head->slot / 64] >> head->slot % 64 & 1);
+}
+
 static void on_saved(struct shard_tap *t, const struct journal_head *head, bool joined,
                      const struct bytes *args, uint32_t argc)
 {
     struct export_lane *lane = container_of(t, struct export_lane, walk.out);
     (void)joined;
-    enqueue(lane, &lane->snapshot, head, args, argc);
+    if (is_exported(head)) enqueue(lane, &lane->snapshot, head, args, argc);
+}
+
+static void on_restated(void *tap, uint8_t engine, const struct engine_unit *u)
+{
+    const struct journal_head head = {.opcode = u->kind, .slot = u->slot, .engine = engine};
+    on_saved(tap, &head, false, u->args, u->argc);
 }
 
 static void on_effect(struct shard_tap *t, const struct journal_head *head, bool joined,
@@ -46,13 +64,11 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
     struct export_lane *lane = container_of(t, struct export_lane, tap);
     (void)joined;
     if (planted(SNAPSHOT_ONLY)) return;
-    if (head->engine != 0 || head->opcode == OP_TX) return; /* definitions belong to no slot */
-    if (head->slot == JOURNAL_SLOT_ALL)
+    if (head->engine == 0 && head->opcode != OP_TX && head->slot == JOURNAL_SLOT_ALL)
         interrupt("the source was flushed");
     else if (lane->changes.unsent > CHANGES_BYTES_MAX)
         interrupt("the slots are written faster than the target takes them");
-    else if (effect_is_of_key(head->opcode) &&
-             (slot_export.slots[head->slot / 64] >> head->slot % 64 & 1))
+    else if (is_exported(head))
         enqueue(lane, &lane->changes, head, args, argc);
 }
 
@@ -65,9 +81,10 @@ static enum rc begin_snapshot(struct worker *w)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct export_lane *lane = export__lane(i);
         struct shard *s = &node.workers[i]->shard;
-        lane->walk =
-            (struct snap_effects){.shard = s, .out.unit = on_saved, .slots = slot_export.slots};
+        lane->walk = (struct snap_effects){
+            .shard = s, .out.unit = on_saved, .slots = slot_export.slots, .with_engines = true};
         lane->tap.unit = on_effect;
+        engines_restate(s, on_restated, &lane->walk.out);
         snap_effects_begin(&lane->walk);
         shard_tap_add(s, &lane->tap);
         lane->walks = lane->tapped = true;

@@ -1,5 +1,7 @@
 /* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
  * slots at its end purges them. Both go through the log, and so reach the replicas. */
+#include "engines/temporal/entry.h"
+#include "engines/temporal/temporal.h"
 #include "node/checkpoint.h"
 #include "node/flow/flow.h"
 #include "node/slots/export.h"
@@ -38,7 +40,35 @@ static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const stru
                                    .slot = slot,
                                    .log = (uint16_t)s->index,
                                    .logs = (uint16_t)s->count};
-    return is_well_formed(s, &u) ? shard_apply(s, &u, why) : RC_CORRUPT;
+    temporal_pause(s, true);
+    enum rc rc = is_well_formed(s, &u) ? shard_apply(s, &u, why) : RC_CORRUPT;
+    temporal_pause(s, false);
+    return rc;
+}
+
+/* An entry of history holds an effect, which will be run too. */
+static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
+{
+    struct entry *e = entry_decode(encoded);
+    struct bytes arg;
+    if (e == NULL) return false;
+    struct journal_unit effect = {.opcode = e->opcode, .argc = 1};
+    for (uint32_t at = 0; entry_next_arg(e, &at, &arg);)
+        effect.argc++;
+    entry_free(e);
+    return effect_is_of_key(effect.opcode) && has_arguments(s, &effect);
+}
+
+static enum rc apply_history(struct shard *s, const struct journal_unit_raw *raw,
+                             const struct buf *args)
+{
+    const struct engine_unit u = {.kind = raw->opcode,
+                                  .slot = raw->slot,
+                                  .args = (const void *)args->data,
+                                  .argc = (uint32_t)(args->len / sizeof(struct bytes))};
+    if (u.kind == TEMPORAL_ENTRY && (u.argc != 2 || !is_well_formed_entry(s, u.args[1])))
+        return RC_CORRUPT;
+    return temporal_import(s, &u);
 }
 
 /* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version> */
@@ -48,6 +78,14 @@ struct delivery {
     bool sync;
     struct buf units;
 };
+
+static bool is_expected(const struct journal_unit_raw *u, const uint8_t *states)
+{
+    bool staged = u->slot < SLOT_COUNT && states[u->slot] >= SLOT_STAGED;
+    if (u->flags == 0) return staged && effect_is_of_key(u->opcode);
+    return u->flags == UNIT_ENGINE && u->engine == TEMPORAL_ENGINE_ID &&
+           (staged || u->slot == JOURNAL_SLOT_ALL);
+}
 
 /* Every shard reads all units, and applies those of its slots. */
 enum rc slots__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
@@ -59,16 +97,20 @@ enum rc slots__apply_units(struct shard *s, const uint8_t *states, struct bytes 
     if (rc != RC_OK) return rc;
     shard_tx_begin(s, 0, 0);
     for (size_t at = 0; at < units.len && rc == RC_OK; at += u.bytes) {
-        if (journal_unit_decode(units.data + at, units.len - at, &u) != RC_OK || u.flags != 0 ||
-            u.slot >= SLOT_COUNT || !effect_is_of_key(u.opcode) || states[u.slot] < SLOT_STAGED) {
+        if (journal_unit_decode(units.data + at, units.len - at, &u) != RC_OK ||
+            !is_expected(&u, states)) {
             rc = RC_CORRUPT;
             break;
         }
-        if (slot_shard(u.slot, s->count) != s->index) continue;
+        if (u.slot != JOURNAL_SLOT_ALL && slot_shard(u.slot, s->count) != s->index) continue;
         args.len = 0;
         for (struct bytes arg; journal_unit_arg(&u.args, &arg);)
             buf_add(&args, &arg, sizeof arg);
-        rc = u.args.len == 0 ? apply(s, u.opcode, u.slot, &args, why) : RC_CORRUPT;
+        if (u.args.len > 0)
+            rc = RC_CORRUPT;
+        else
+            rc =
+                u.flags != 0 ? apply_history(s, &u, &args) : apply(s, u.opcode, u.slot, &args, why);
     }
     shard_tx_end(s);
     buf_free(&args);
@@ -184,7 +226,10 @@ void slots__purge(struct worker *w)
     uint64_t until_ns = clock_mono_ns(s->reactor.clock) + PURGE_SLICE_NS;
     worker_runs_for_nobody(w);
     shard_tx_begin(s, 0, 0);
-    while (sw->purge_slot < SLOT_COUNT) {
+    bool history_left = temporal_purge_step(s, sw->stale);
+    while (history_left && clock_mono_ns(s->reactor.clock) < until_ns)
+        history_left = temporal_purge_step(s, sw->stale);
+    while (!history_left && sw->purge_slot < SLOT_COUNT) {
         uint16_t slot = (uint16_t)sw->purge_slot;
         if (!sw->stale[slot] || db_slot_count(s->ks, 0, slot) == 0) {
             sw->stale[sw->purge_slot++] = false;

@@ -107,16 +107,19 @@ static void read_migrations(struct slots_worker *s)
     if (imported != s->imports) atomic_fetch_add(&node.shared.key_holds, imported ? UINT32_MAX : 1);
 }
 
-static bool arrives_or_leaves(const void *worker, uint16_t slot)
+static enum temporal_slot history_state(const void *worker, uint16_t slot)
 {
     const struct slots_worker *s = worker;
-    return s->stale[slot] || (s->state[slot] != SLOT_STABLE && s->map->group_of[slot] != s->group);
+    if (s->map->group_of[slot] == s->group) return TEMPORAL_OURS;
+    if (s->state[slot] != SLOT_STABLE)
+        return s->state[slot] >= SLOT_STAGED ? TEMPORAL_STAGED : TEMPORAL_IMPORTING;
+    return s->stale[slot] ? TEMPORAL_PURGED : TEMPORAL_FOREIGN;
 }
 
 static void tell_history(struct worker *w)
 {
     const struct slots_worker *s = slots__of(w);
-    if (s->primary) temporal_slots_moving(&w->shard, arrives_or_leaves, s);
+    if (s->primary) temporal_follow_slots(&w->shard, history_state, s);
 }
 
 static void leave_old_map(struct conn *c, void *before)

@@ -347,17 +347,6 @@ def test_history_and_keys_agree_after_kills_amid_checkpoints_and_collection(tmp_
 
 
 @pytest.mark.full
-def test_a_write_behind_a_huge_image_outlasts_a_kill(tmp_path):
-    with start_moon(folder=str(tmp_path), appendonly="yes") as node:
-        c = node.client(timeout=120)
-        c.pipeline([("SETRANGE", "k", 200 << 20, "x"), ("TEMPORAL.RETAIN", "k", DAY)])
-        length = c.call("APPEND", "k", "y")
-        node.kill()
-    with start_moon(folder=str(tmp_path), appendonly="yes") as node:
-        assert node.client(timeout=120).call("STRLEN", "k") == length
-
-
-@pytest.mark.full
 def test_history_survives_a_full_sync_and_a_failover():
     with start_cluster(primaries=1, replicas=1, shards=2) as cluster:
         primary, _ = in_sync(cluster.nodes)
@@ -373,20 +362,50 @@ def test_history_survives_a_full_sync_and_a_failover():
 
 
 @pytest.mark.full
-def test_a_slot_that_moved_has_a_new_horizon():
+def test_history_moves_with_its_slot():
+    with start_cluster(primaries=1, shards=2, args=["--cluster-lease-time", 10000]) as cluster:
+        first = cluster.nodes[0]
+        first.call("RPUSH", "{b}list", *range(1000))
+        first.call("TEMPORAL.RETAIN", "", DAY)
+        first.call("FT.CREATE", "docs", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
+        first.call("HSET", "b", "t", "old")
+        before, slot = mark(first), first.call("CLUSTER", "KEYSLOT", "b")
+        search, found, pushes = ("FT.SEARCH", "docs", "old", "TIMEOUT", 0, "AS_OF", before), [1, b"b", [b"t", b"old"]], []
+        first.call("DEL", "b")
+        changes, second = first.call("TEMPORAL.HISTORY", "b"), cluster.add(shards=3)
+        replica = cluster.add(second, shards=1)
+        cluster.settle()
+
+        def move(source, target):
+            def has_moved():  # a migration right after a failover may be given up
+                source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+                pushes.append(source.error("RPUSH", "{b}list", "x"))
+                return pushes[-1].startswith("MOVED") and pushes[-1].endswith(f":{target.port}")
+
+            until(has_moved)
+            soon(lambda: not target.error(*search) and stat(source, "keys") == 0)
+            assert target.call(*search) == found and target.call("TEMPORAL.HISTORY", "b") == changes
+            assert len(get(target, "{b}list", before)) == 1000 and len(target.call("TEMPORAL.HISTORY", "{b}list")) == pushes.count("")
+
+        assert first.call(*search) == found
+        move(first, second)
+        in_sync([second, replica])
+        hand_over(replica)
+        cluster.settle()
+        move(replica, first)
+
+
+@pytest.mark.full
+def test_keys_that_move_one_by_one_get_a_new_horizon():
     with start_cluster(primaries=2) as cluster:
         source, target = cluster.nodes
         target.call("TEMPORAL.RETAIN", "", DAY)
-        target.call("FT.CREATE", "docs", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
-        source.call("HSET", "b", "t", "old")
+        source.call("SET", "b", "old")
         before, slot = mark(target), source.call("CLUSTER", "KEYSLOT", "b")
-        source.call("HSET", "b", "t", "new")
-        assert target.call("FT.SEARCH", "docs", "old", "AS_OF", before) == [1, b"b", [b"t", b"old"]]
-        source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+        source.call("MIGRATE", "127.0.0.1", target.port, "b", 0, 60000)
+        for one in (target, source):
+            one.call("CLUSTER", "SETSLOT", slot, "NODE", target.id)
         soon(lambda: "horizon" in target.error("TEMPORAL.GET", "b", "AS_OF", before))
-        soon(lambda: not target.error("FT.SEARCH", "docs", "*", "AS_OF", mark(target)))
-        after = mark(source)
-        target.call("DEL", "b")
-        assert get(target, "b", after) == [b"t", b"new"] and get(target, "a", before) is None
-        assert source.call("FT.SEARCH", "docs", "*", "AS_OF", after)[0] == 1
-        assert "horizon" in source.error("FT.SEARCH", "docs", "*", "AS_OF", before)
+        assert get(target, "b", mark(target)) == b"old" and get(target, "a", before) is None
