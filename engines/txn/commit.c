@@ -101,7 +101,7 @@ static bool apply_overlay(const struct overlay *o)
     s->events = 0;
     /* Effects know no time: they would build on an expired value that is still stored. */
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
-        if (k->written && k->was_absent && db_find(s->ks, &k->key) != NULL)
+        if (k->written && k->was_absent && db_peek(s->ks, &k->key) != NULL)
             ok &= apply_unit(s, &k->key, OP_DEL, &k->key.name, 1);
     for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next)
         ok &= draft__apply(s, e);

@@ -164,7 +164,7 @@ static int64_t count_added(const struct draft *d, uint8_t db)
     EACH_SHARD (i, d->written)
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
             if (k->written && k->key.db == db)
-                added += (k->copy != NULL) - (db_find(d->shard[i]->ks, &k->key) != NULL);
+                added += (k->copy != NULL) - (db_peek(d->shard[i]->ks, &k->key) != NULL);
     return added;
 }
 

@@ -9,6 +9,7 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import hand_over, in_sync, serving
+from moonlib.offload import ON, chill
 from moonlib.pair import DEBUG
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import ReplyError, encode, parse, to_python
@@ -295,6 +296,15 @@ def test_indexes_of_a_graph_show_own_writes_only_to_the_writer(a, b, size):
         assert run(a, ending, search)[1][1] == found
 
 
+def test_a_value_that_goes_to_the_disk_meanwhile_has_not_changed():
+    with start_moon(shards=2, args=[*ON, *DEBUG]) as own:
+        a, b = own.client(timeout=60), own.client(timeout=60)
+        run(a, ("HSET", "h", *range(4000)), BEGIN)
+        for command, wanted in ("HINCRBY h 2 10", 13), ("HGET h 4", b"5"), (COMMIT, b"OK"), ("HGET h 2", b"13"):
+            chill(b, "h")
+            assert run(a, command) == [wanted]
+
+
 # ---- limits, rights, roles
 
 def test_limits(a, b):
@@ -347,7 +357,7 @@ def test_a_large_commit_has_one_time_in_history_and_outlasts_a_kill(tmp_path):
         assert digest(own.client(timeout=120)) == before
 
 
-def test_beside_other_writers_and_clients_that_vanish(node, a):
+def test_beside_other_writers_and_clients_that_vanish():
     def transfer(c):
         while c.call("INCR", "rounds") < 300:
             *_, outcome = c.pipeline([BEGIN, ("INCR", KEYS[0]), ("DECR", KEYS[1]), COMMIT])
@@ -360,9 +370,9 @@ def test_beside_other_writers_and_clients_that_vanish(node, a):
             replies = run(c, *[("MSET", KEYS[0], n, KEYS[1], -n), ("MGET", *KEYS[:2])] * 5)
             assert all(int(x) + int(y) == 0 for x, y in replies[1::2])
 
-    with setting(a, "shard-lending", "no"):
+    with start_moon(shards=3, args=["--shard-lending", "no"]) as node, node.client(timeout=60) as a:
         together(*(client_of(node, work, timeout=120) for work in (transfer, overwrite) * 2))
-    until(lambda: info(a, "txn")["txn_open"] == "0")
+        until(lambda: info(a, "txn")["txn_open"] == "0")
 
 
 def test_a_replica_gets_commits_and_makes_none(node, a):

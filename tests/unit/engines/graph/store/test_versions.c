@@ -132,11 +132,31 @@ static void test_a_reader_holds_only_its_own_version(void **state)
     release(g);
 }
 
+static void test_a_fork_leaves_its_origin_alone_and_outlives_it(void **state)
+{
+    struct graph *g = graph_new(), *replica = graph_new(), *fork = graph_new();
+    (void)state;
+    while (graph_summary(g).nodes < 300)
+        statement(g, replica, 200, false);
+    uint64_t before = digest(g);
+    graph_fork(fork, g);
+    for (uint32_t round = 0; round < 40; round++) {
+        statement(fork, replica, below(2) ? 200 : 2, round >= 30);
+        assert_int_equal(digest(fork), digest(replica));
+    }
+    assert_int_equal(digest(g), before);
+    release(replica);
+    release(g);
+    release(fork);
+    assert_int_equal(mem_live_bytes(MEM_ENGINE) + mem_live_bytes(MEM_EXEC), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_versions_stay_as_they_were),
         cmocka_unit_test(test_a_reader_holds_only_its_own_version),
+        cmocka_unit_test(test_a_fork_leaves_its_origin_alone_and_outlives_it),
     };
     rng_seed(&rng, 1);
     return cmocka_run_group_tests(tests, NULL, NULL);
