@@ -7,6 +7,7 @@
 #include "node/slots/slots.h"
 
 #define RETRY_MS 50         /* while the queue may not be changed, or its trigger still runs */
+#define RELOCATE_MS 500 /* while it is in no database of clients */
 #define SLEEP_MAX_MS 10000  /* deadlines are on the wall clock, which may be stepped */
 #define FORGET_LATE_MS 1000 /* so that deduplication ids go in batches */
 #define ITEMS_PER_STEP 64u
@@ -57,14 +58,15 @@ static void arm(struct queue_alarm *a, int64_t at_ms)
 
 /* ---- what is due */
 
-/* SWAPDB moves a queue without a commit. False: it was deleted, and waits to be freed. */
+/* SWAPDB moves a queue without a commit. False: it waits to be freed, has expired, or lies in a database that a
+ * full sync is still building. */
 static bool locate(struct queue_alarm *a, struct db_key *key)
 {
     const struct shard *s = a->shard;
     *key = db_key(a->db, buf_bytes(&a->key));
     for (uint32_t i = 0; i < s->databases; i++) {
         key->db = (uint8_t)((a->db + i) % s->databases);
-        const struct record *r = db_find(s->ks, key);
+        const struct record *r = db_peek(s->ks, key);
         if (r != NULL && record_is_engine(r) && engine_value_of(r) == &a->queue->value)
             return !record_expired(r, reactor_now_ms(&s->reactor));
     }
@@ -113,7 +115,10 @@ static void handle(struct queue_alarm *a)
     struct shard *s = a->shard;
     int64_t now_ms = reactor_now_ms(&s->reactor);
     struct db_key key;
-    if (!locate(a, &key)) return;
+    if (!locate(a, &key)) {
+        arm(a, now_ms + RELOCATE_MS);
+        return;
+    }
     if (s->waiters.count != 0) waiters_ready(&s->waiters, &key); /* the next pass serves them */
     if (next_deadline(a->queue, now_ms) <= now_ms && !node_loading())
         engine_key_upkeep(s, &key, sweep);

@@ -226,6 +226,11 @@ static void run_help(struct call *c)
     }
 }
 
+static void run_unknown(struct call *c)
+{
+    reply_error(c->reply, "ERR unknown MQ subcommand. Try MQ HELP.");
+}
+
 // clang-format off
 #define OF_MQ .group = "queue", .since = "1.0.0"
 #define KEY_AT(i) .keys = {i, i, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, OF_MQ
@@ -270,7 +275,7 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "MQ", .arity = -2, .subs = subs, .subs_count = COUNT_OF(subs), OF_MQ,
+    {.name = "MQ", .run_conn = run_unknown, .arity = -2, .subs = subs, .subs_count = COUNT_OF(subs), OF_MQ,
      .complexity = "Depends on subcommand.", .summary = "Container of commands about message queues.", .syntax = ""},
 };
 // clang-format on

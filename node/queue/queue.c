@@ -3,6 +3,7 @@
 #include "node/queue/alarm.h"
 #include "node/queue/effects.h"
 #include "node/queue/trigger.h"
+#include "shard/exec/shard.h"
 
 const struct queue_settings queue_defaults = {
     .max_deliveries = 3, .lease_ms = 30000, .dedup_window_ms = 600000};
@@ -211,7 +212,7 @@ static void committed(struct engine_value *v, const struct exec *x, const struct
 {
     struct queue *q = queue_of(v);
     if (q->trigger.len > 0) queue_trigger_check_restored(q, x);
-    queue_alarm_set(q, x, key);
+    if (x->shard->origin == NULL) queue_alarm_set(q, x, key); /* not for the copy of a TXN */
 }
 
 static uint64_t len(const struct engine_value *v)

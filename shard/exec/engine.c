@@ -63,9 +63,9 @@ void engine__committed(const struct exec *x, const struct change *c)
 {
     struct shard *s = x->shard;
     struct engine_value *v = engine_value_of(c->e.record);
-    if (s->engines == NULL || s->origin != NULL) return;
+    if (s->engines == NULL && s->origin == NULL) return;
     if (v->type->committed != NULL) v->type->committed(v, x, &c->key);
-    if (v->type->work == NULL || v->queue.next != NULL) return;
+    if (s->origin != NULL || v->type->work == NULL || v->queue.next != NULL) return;
     enqueue(s->engines, v);
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }

@@ -90,7 +90,7 @@ def test_refusals_say_what_to_do_and_change_nothing(c):
         "POP q COUNT 0": "ERR invalid COUNT value", "POP q BLOCK x": "ERR invalid BLOCK", "ACK q 1-1/0": "ERR invalid message ID",
         "ACK q ''": "ERR invalid message ID", "DROP q": "PENDINGEXISTS .*FORCE", "DLQ EAT q": "ERR syntax", "PUBLISH q f v": "ERR .*TXN BEGIN",
         "TRIGGER q CMD 3 INCR n": "ERR CMD takes", "TRIGGER q CMD 1 NOPE": "ERR unknown", "TRIGGER q CMD 1 INCR": "ERR wrong number",
-        "TRIGGER q CMD 3 BLPOP l 0": "ERR .*cannot block", f"TRIGGER q {'x' * 70000}": "ERR .*64 KiB",
+        "TRIGGER q CMD 3 BLPOP l 0": "ERR .*cannot block", f"TRIGGER q {'x' * 70000}": "ERR .*64 KiB", "EAT q": "ERR unknown MQ subcommand",
     }.items():
         assert re.match(wanted, refusal(c, "MQ", *shlex.split(command))), command
     assert c.call("DEBUG", "DIGEST") == before
@@ -220,6 +220,9 @@ def test_a_trigger_has_the_rights_of_its_user(node, c):
     for client, kept in (worker, b"none"), (c, b"command"):
         client.call("RESTORE", "q2", 0, c.call("DUMP", "q"), "REPLACE")
         assert Queue(c, "q2").info("trigger") == kept
+        for key in "q3", "q4", "q5", "q6":  # on both shards
+            client.pipeline([["TXN", "BEGIN"], ["RESTORE", key, 0, c.call("DUMP", "q"), "REPLACE"], ["TXN", "COMMIT"]])
+            assert Queue(c, key).info("trigger") == kept
     c.call("ACL", "SETUSER", "worker", "-incr")
     q("PUSH", "f", "v")
     until(lambda: "trigger failed: NOPERM" in node.log_tail())
@@ -279,6 +282,17 @@ def test_a_replica_leaves_deadlines_to_its_primary_until_it_is_promoted(node, c)
         assert Queue(r).refusal("POP").startswith("READONLY")
         r.pipeline([("REPLICAOF", "NO", "ONE"), ("RENAME", "aside", "{q}::mq:dlq")])
         until(lambda: Queue(r).ids("DLQ READ") == ids)
+
+
+def test_a_deadline_that_passes_during_a_full_sync_is_kept(node, c):
+    queues = [Queue(c, f"{{{i}}}").create("MAXDELIVERY", 1) for i in range(8)]
+    for q in queues:
+        c.pipeline([("SET", f"{q.key}::mq:dlq", "in the way"), ("MQ", "PUSH", q.key, "f", "v"), ("MQ", "POP", q.key, "LEASE", 1)])
+    c.call("DEBUG", "POPULATE", 10000)
+    with start_moon(shards=2) as replica, connect(replica) as r:
+        follow(r, node.port)
+        r.pipeline([("REPLICAOF", "NO", "ONE"), ("DEL", *(f"{q.key}::mq:dlq" for q in queues))])
+        until(lambda: all(Queue(r, q.key)("DLQLEN") == 1 for q in queues))
 
 
 def test_the_first_format_is_read(c):
