@@ -5,6 +5,7 @@
 #include "shard/exec/shard.h"
 
 #define DEL_UNIT_BYTES 48u /* in the log, beside the key */
+#define SLICE_BUCKETS 256u /* of a flush: about 1,000 keys */
 
 struct walk {
     struct exec *x;
@@ -124,35 +125,61 @@ static void delete_doomed(const struct walk *w)
     }
 }
 
-static void flush(struct exec *x, uint32_t from, uint32_t until)
+/* The databases of this FLUSHDB or FLUSHALL. False: the error was replied. */
+static bool parse_flush(struct exec *x, uint32_t *from_out, uint32_t *until_out)
 {
-    if (x->argc > 3 ||
-        (x->argc == 3 && !bytes_is(x->argv[1], "SYNC") && !bytes_is(x->argv[1], "ASYNC"))) {
-        reply_error(x->reply, ERR_SYNTAX);
-        return;
+    bool all = strcmp(x->spec->name, "FLUSHALL") == 0;
+    *from_out = all ? 0 : x->key.db;
+    *until_out = all ? x->databases : x->key.db + 1u;
+    if (x->argc == 2 ||
+        (x->argc == 3 && (bytes_is(x->argv[1], "SYNC") || bytes_is(x->argv[1], "ASYNC"))))
+        return true;
+    reply_error(x->reply, ERR_SYNTAX);
+    return false;
+}
+
+static void delete_and_reply(struct walk *w)
+{
+    if (exec_reserve(w->x, w->log_bytes)) {
+        exec_log_group_begin(w->x);
+        delete_doomed(w);
+        exec_log_group_end(w->x);
+        reply_ok(w->x->reply);
     }
+    buf_free(&w->doomed);
+}
+
+void workspace_run_flush(struct exec *x)
+{
+    uint32_t from, until;
+    if (!parse_flush(x, &from, &until)) return;
     struct walk w = walk_new(x, doom);
     for (uint32_t db = from; db < until; db++) {
         w.db = (uint8_t)db;
         walk_all(&w);
     }
-    if (exec_reserve(x, w.log_bytes)) {
-        exec_log_group_begin(x);
-        delete_doomed(&w);
-        exec_log_group_end(x);
-        reply_ok(x->reply);
+    delete_and_reply(&w);
+}
+
+/* The slices of a flush make one lap, so they end whatever is written meanwhile. */
+void workspace_run_flush_slice(struct exec *x)
+{
+    uint32_t from, until;
+    if (!parse_flush(x, &from, &until)) return;
+    struct walk w = walk_new(x, doom);
+    struct workspace *ws = workspace_find(x->shard, w.scope);
+    if (ws != NULL) {
+        struct flush_position *at = &ws->flushed_to;
+        if (at->flush != ws->totals->flushes)
+            *at = (struct flush_position){.flush = ws->totals->flushes, .db = from};
+        for (uint32_t i = 0; i < SLICE_BUCKETS && at->db < until; i++) {
+            w.db = (uint8_t)at->db;
+            at->cursor = workspace_keys_in(ws, at->db) > 0 ? step(&w, at->cursor) : 0;
+            at->db += at->cursor == 0;
+        }
+        if (at->db < until) ws->totals->flush_has_more = true;
     }
-    buf_free(&w.doomed);
-}
-
-void workspace_run_flushdb(struct exec *x)
-{
-    flush(x, x->key.db, x->key.db + 1u);
-}
-
-void workspace_run_flushall(struct exec *x)
-{
-    flush(x, 0, x->databases);
+    delete_and_reply(&w);
 }
 
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)

@@ -28,6 +28,9 @@ struct workspace_totals { /* shared by all shards of the node */
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
     _Atomic uint64_t ops_until_ns; /* the operations so far have used the quota up to this time */
+    /* A flush in slices: how many have begun, whether one runs, whether a shard wants another slice. */
+    _Atomic uint32_t flushes;
+    _Atomic bool flushing, flush_has_more;
 };
 
 struct workspace_usage {
@@ -48,6 +51,10 @@ struct workspace { /* on one shard */
     uint32_t databases;
     uint32_t empty_s; /* not active and without keys for so long */
     uint64_t purge_cursor;
+    struct flush_position {
+        uint32_t flush, db; /* of totals->flushes */
+        uint64_t cursor;
+    } flushed_to;
 };
 
 extern const struct engine workspace_engine;
@@ -75,8 +82,8 @@ int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* on this shard; ws may be NULL */
 
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
-cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flushdb,
-    workspace_run_flushall;
+cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
+    workspace_run_flush_slice;
 /* Deletes the keys of a dropped workspace that it finds in so many buckets. True: call again. */
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);
 

@@ -247,7 +247,7 @@ __attribute__((noinline)) static bool admit_heeded(struct worker *w, struct conn
 {
     const char *error = workspace_is_bound(c) ? workspace_admit(c, rq) : NULL;
     if (error != NULL) dispatch_refuse(c, rq, error);
-    return error == NULL && may_run(w, c, rq, true);
+    return error == NULL && c->skip_batch != w->batch_id && may_run(w, c, rq, true);
 }
 
 /* Another node has checked the arity, and may then have appended the prefix of a workspace. */

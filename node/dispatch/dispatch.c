@@ -10,6 +10,7 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/txn_priv.h"
 #include "node/transaction/transaction.h"
+#include "node/workspace/workspace.h"
 
 /* ---- running a request of a connection */
 
@@ -389,6 +390,11 @@ static bool glances(struct worker *w, struct conn *c, struct request *rq, uint32
     return gather__glance(w, c, rq);
 }
 
+static void run_everywhere(struct worker *w, struct conn *c, struct request *rq)
+{
+    if (!split__everywhere(w, c, rq)) run_here(w, c, rq);
+}
+
 static void place(struct worker *w, struct conn *c, struct request *rq)
 {
     uint32_t shard;
@@ -429,7 +435,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     case SPREAD_EVERY_SUM:
     case SPREAD_EVERY_CONCAT:
     case SPREAD_EVERY_OK:
-        if (!split__everywhere(w, c, rq)) run_here(w, c, rq);
+        if (!workspace_flush_in_slices(c, rq, run_everywhere)) run_everywhere(w, c, rq);
         return;
     case SPREAD_CURSOR:
         if (held_back(w, c, rq)) return;

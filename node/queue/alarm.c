@@ -7,7 +7,7 @@
 #include "node/slots/slots.h"
 
 #define RETRY_MS 50         /* while the queue may not be changed, or its trigger still runs */
-#define RELOCATE_MS 500 /* while it is in no database of clients */
+#define RELOCATE_MS 500     /* while it is in no database of clients */
 #define SLEEP_MAX_MS 10000  /* deadlines are on the wall clock, which may be stepped */
 #define FORGET_LATE_MS 1000 /* so that deduplication ids go in batches */
 #define ITEMS_PER_STEP 64u

@@ -13,11 +13,6 @@
 #define PURGE_BUCKETS 64u /* in one slice: about 300 keys */
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 
-struct binding {
-    struct scope scope;
-    uint64_t charged; /* of conn.commands: a request that had to wait is admitted again */
-};
-
 static _Thread_local char refusal[256];
 
 struct bytes workspace_scope(const struct conn *c)
@@ -61,7 +56,7 @@ static const char *confine(struct request *rq, struct bytes scope, struct arena 
 
 static const char *charge(struct conn *c, const struct workspace *ws, const struct cmd_spec *spec)
 {
-    struct binding *b = c->part[CONN_PART(workspace)];
+    struct binding *b = workspace__binding(c);
     if (ws->def.quota[QUOTA_OPS] == 0 || b->charged == c->commands ||
         !workspace__is_operation(spec))
         return NULL;
@@ -83,6 +78,11 @@ const char *workspace_admit(struct conn *c, struct request *rq)
         if ((rq->spec->flags & CMD_NO_AUTH) && workspace_allows(rq->spec)) return NULL;
         return node_loading() ? "LOADING Redis is loading the dataset in memory" : GONE;
     }
+    if (unlikely(ws->totals->flushing) && workspace__binding(c)->flush != c->commands) {
+        workspace__wait_for_flush(c);
+        return NULL;
+    }
+    workspace__binding(c)->waits = false;
     if (!proxy_is_peer(c)) { /* else the client's own node has done this */
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = charge(c, ws, rq->spec);
@@ -102,28 +102,22 @@ const char *workspace_admit_call(struct shard *s, struct bytes scope, struct req
 
 /* ---- after a drop */
 
-struct purge { /* of a worker */
-    struct task task;
-    struct shard *shard;
-    uint32_t at; /* in the catalog */
-};
-
 /* A replica gets the deletions from its primary. Whatever stops it, the next second tries again. */
 static bool purge_slice(struct task *t, uint32_t budget_us)
 {
-    struct purge *p = container_of(t, struct purge, task);
+    struct workspace_worker *p = container_of(t, struct workspace_worker, purge);
     struct shard *s = p->shard;
     struct workspace *ws;
     (void)budget_us;
-    while ((ws = workspace_at(s, p->at)) != NULL &&
+    while ((ws = workspace_at(s, p->purge_at)) != NULL &&
            (ws->state != WORKSPACE_DROPPED || ws->totals->keys == 0))
-        p->at++;
+        p->purge_at++;
     if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
     if (!sched_is_empty(&s->sched)) return true; /* a transaction may have spoken for its keys */
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = s->run;
     x.access = ACCESS_EXPIRED; /* deleted like the others, without an event */
-    if (!workspace_purge(&x, ws, PURGE_BUCKETS)) p->at++;
+    if (!workspace_purge(&x, ws, PURGE_BUCKETS)) p->purge_at++;
     arena_rewind(&s->scratch, mark);
     return true;
 }
@@ -139,12 +133,12 @@ static void close_if_orphaned(struct conn *c, void *shard)
 
 static void cron(struct worker *w, int64_t now_ms)
 {
-    struct purge *p = part_state(w, workspace);
+    struct workspace_worker *p = part_state(w, workspace);
     (void)now_ms;
     if (!workspaces_sweep(&w->shard)) return;
     worker_each_conn(w, close_if_orphaned, &w->shard);
-    p->at = 0;
-    task_wake(&w->shard.reactor.tasks, &p->task);
+    p->purge_at = 0;
+    task_wake(&w->shard.reactor.tasks, &p->purge);
 }
 
 /* ---- the part */
@@ -152,21 +146,23 @@ static void cron(struct worker *w, int64_t now_ms)
 static bool open_part(struct worker *w)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    struct purge *p = part_state(w, workspace);
-    *p = (struct purge){.task = {.run = purge_slice, .name = "dropped workspaces"},
-                        .shard = &w->shard};
+    struct workspace_worker *p = part_state(w, workspace);
+    *p = (struct workspace_worker){.purge = {.run = purge_slice, .name = "dropped workspaces"},
+                                   .shard = &w->shard,
+                                   .poll.fire = workspace__poll};
     (void)pthread_once(&once, workspace__init_rules);
     return true;
 }
 
 static void conn_closed(struct conn *c)
 {
-    if (workspace_is_bound(c))
-        mem_free(MEM_CONN, c->part[CONN_PART(workspace)], sizeof(struct binding));
+    if (!workspace_is_bound(c)) return;
+    workspace__flush_closed(c);
+    mem_free(MEM_CONN, c->part[CONN_PART(workspace)], sizeof(struct binding));
     c->part[CONN_PART(workspace)] = NULL;
 }
 
-const struct worker_part workspace_part = {.state_bytes = sizeof(struct purge),
+const struct worker_part workspace_part = {.state_bytes = sizeof(struct workspace_worker),
                                            .open = open_part,
                                            .cron = cron,
                                            .conn_closed = conn_closed};

@@ -129,8 +129,7 @@ static const struct rule {
     {"keys", first, workspace_run_keys},
     {"dbsize", scoped, workspace_run_dbsize},
     {"randomkey", scoped, workspace_run_randomkey},
-    {"flushdb", scoped, workspace_run_flushdb},
-    {"flushall", scoped, workspace_run_flushall},
+    {"flushdb flushall", scoped, workspace_run_flush},
     {"ft._list graph.list", .rewrite = scoped},
     {"temporal.rules", .rewrite = scoped},
     {"temporal.retain", .rewrite = first},
@@ -157,7 +156,7 @@ static const struct rule {
                  "client|caching client|capa client|durability client|getname client|getredir "
                  "client|id client|info client|no-touch client|reply "
                  "client|setinfo client|setname client|token acl|whoami script|load script|exists "
-                 "module|list mq|help command command|count command|docs "
+                 "module|list mq mq|help command command|count command|docs "
                  "command|getkeys command|getkeysandflags command|info command|list cluster|info "
                  "cluster|myid cluster|nodes cluster|shards cluster|slots "
                  "client|help command|help object|help pubsub|help ws|help xgroup|help xinfo|help"},
@@ -167,6 +166,13 @@ static struct plan {
     const struct rule *rule; /* NULL: refused */
     struct cmd_spec spec;    /* with the rule's function, or behind the quota check */
 } * plans;                   /* by the id of a command */
+
+static struct cmd_spec slices[2]; /* of FLUSHDB and FLUSHALL */
+
+struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush)
+{
+    return &slices[flush->opcode == OP_FLUSHALL];
+}
 
 static bool is_listed(const char *list, const char *word)
 {
@@ -202,6 +208,10 @@ void workspace__init_rules(void)
         *p = (struct plan){.rule = rule_of(spec), .spec = *spec};
         if (may_grow(spec)) p->spec.run = workspace__run_within_quota;
         if (p->rule != NULL && p->rule->run != NULL) p->spec.run = p->rule->run;
+        if (p->spec.run == workspace_run_flush) {
+            *workspace__slice_spec(spec) = *spec;
+            workspace__slice_spec(spec)->run = workspace_run_flush_slice;
+        }
         /* No shard knows beforehand which others have keys of a workspace. */
         if (spec->spread == SPREAD_ANY) p->spec.spread = SPREAD_EVERY_OK;
         /* A quota refuses all of an MSET or nothing, so it does not run in parts. In a cluster its keys share a shard. */

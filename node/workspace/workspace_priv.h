@@ -7,12 +7,36 @@
 
 #define WORKSPACE_BOUND "ERR connection already bound to a workspace"
 
+struct binding { /* of a connection */
+    struct scope scope;
+    uint64_t charged; /* of conn.commands: a request that had to wait is admitted again */
+    uint64_t flush;   /* of conn.commands: its flush in slices; 0: none */
+    bool waits;       /* for the end of a flush */
+};
+static inline struct binding *workspace__binding(const struct conn *c)
+{
+    return c->part[CONN_PART(workspace)];
+}
+
+struct workspace_worker {
+    struct task purge;
+    struct shard *shard;
+    uint32_t purge_at; /* in the catalog */
+    struct timer poll; /* while one of its connections flushes in slices, or waits for that */
+};
+
+/* ---- flush.c */
+void workspace__wait_for_flush(struct conn *c); /* the request comes again afterwards */
+void workspace__flush_closed(struct conn *c);
+void workspace__poll(struct timer *t);
+
 /* ---- rules.c */
 void workspace__init_rules(void);
 /* Of a command that workspace_allows(). False: its arguments do not say which of them are keys. */
 bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena);
 /* The row that runs in its place. */
 const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct cmd_spec *spec);
+struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush);
 bool workspace__is_operation(const struct cmd_spec *spec); /* it counts for the OPS quota */
 
 /* ---- quota.c */

@@ -95,6 +95,24 @@ def test_commands_about_all_keys(ws):
     assert ws.admin.call("DBSIZE") == 300
 
 
+def test_a_large_flush_runs_in_slices_that_the_workspace_does_not_see(ws):
+    c, rival, watcher = ws.client(), ws.client(), ws.client()
+    fill(c, 12000)
+    c.call("COPY", "k1", "k1", "DB", 1)
+    assert "syntax" in refusal(c, "FLUSHDB", "SOON") and c.call("DBSIZE") == 12000
+    ws.admin.pipeline([["SET", "foreign", 1], ["CONFIG", "RESETSTAT"]])
+    c.send(encode(["SET", "k0", 2]) + encode(["FLUSHDB"]) + encode(["BLPOP", "l", 0]))
+    while (size := watcher.call("DBSIZE")) != 0:
+        assert size == 12000
+    rival.call("RPUSH", "l", "x")
+    assert [heard(c) for _ in range(3)] == [b"OK", b"OK", [b"l", b"x"]] and ws.admin.call("DBSIZE") == ws.info()["keys"] == 1
+    assert int(re.search(rb"cmdstat_flushdb:calls=(\d+)", ws.admin.call("INFO", "commandstats"))[1]) > 2
+    fill(c, 6000)
+    c.send(encode(["FLUSHALL"]))
+    c.close()
+    assert rival.pipeline([["FLUSHALL"], ["DBSIZE"]]) == [b"OK", 0] and ws.info()["keys"] == 0
+
+
 def test_scripts_functions_and_sort(ws):
     c = ws.client()
     ws.admin.call("MSET", "w1", 1, "w2", 2, "other", "foreign")
@@ -308,6 +326,8 @@ def test_cluster_with_moving_slots_and_a_new_primary():
                                       ["BLPOP", "l", 0], ["KEYS", "*"], ["RANDOMKEY"], ["GRAPH.LIST"], ["FT.CREATE", "ix", "SCHEMA", "t", "TEXT"]])
                 assert replies[4:] == [[b"l", b"1"], [b"h"], b"h", [], b"OK"]
                 until(lambda c=c: c.call("FT.SEARCH", "ix", "*") == [1, b"h", [b"t", b"h"]])
+                if node is first:
+                    c.call("MSET", *(word for i in range(5000) for word in (f"{{t}}{i}", 1)))
                 assert c.pipeline([["FLUSHALL"], ["DBSIZE"]]) == [b"OK", 0]
         third = cluster.add()
         cluster.settle()

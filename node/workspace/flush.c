@@ -1,0 +1,108 @@
+/* A large FLUSHDB or FLUSHALL in a workspace. The request is admitted again and again, and each time a short slice runs in its
+ * place, so rights, pauses, roles and transactions are minded as for any write. At last it runs itself and deletes what is left.
+ * Until it has answered, all other requests of the workspace wait: they see all of its keys or none. */
+#include "node/workspace/workspace_priv.h"
+
+#define ONE_STEP_KEYS 4096 /* a shard looks at so many without slices */
+#define POLL_MS 10u
+
+static void end_flush(struct conn *c)
+{
+    struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
+    if (ws != NULL) ws->totals->flushing = false;
+    workspace__binding(c)->flush = 0;
+}
+
+void workspace__flush_closed(struct conn *c)
+{
+    if (workspace__binding(c)->flush != 0) end_flush(c);
+}
+
+static void poll_soon(struct worker *w)
+{
+    struct workspace_worker *own = part_state(w, workspace);
+    if (!timer_armed(&own->poll)) reactor_arm(&w->shard.reactor, &own->poll, POLL_MS);
+}
+
+static void poll_conn(struct conn *c, void *worker)
+{
+    struct worker *w = worker;
+    struct binding *b = workspace__binding(c);
+    if (b == NULL || (b->flush == 0 && !b->waits)) return;
+    c->active_ms = reactor_now_ms(&w->shard.reactor); /* it is not idle */
+    if (b->flush != 0 && c->commands >= b->flush && c->pends_count == 0) end_flush(c);
+    const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));
+    if (ws != NULL && ws->totals->flushing) {
+        poll_soon(w);
+    } else if (b->waits) {
+        b->waits = false;
+        conn_unblock(c, CONN_WAIT_ORDER);
+    }
+}
+
+void workspace__poll(struct timer *t)
+{
+    (void)t;
+    worker_each_conn(worker_self(), poll_conn, worker_self());
+}
+
+static void come_again(struct conn *c)
+{
+    c->flags |= CONN_WAIT_ORDER;
+    c->skip_batch = c->worker->batch_id;
+}
+
+void workspace__wait_for_flush(struct conn *c)
+{
+    workspace__binding(c)->waits = true;
+    come_again(c);
+    poll_soon(c->worker);
+}
+
+/* A SPREAD workspace is searched for among all keys, of which each shard has about as many as this one. */
+static bool is_large(const struct shard *s, const struct workspace *ws)
+{
+    uint64_t searched = 0;
+    for (uint32_t db = 0; ws->def.spread && db < s->databases; db++)
+        searched += db_count(s->ks, (uint8_t)db);
+    return ws->totals->keys > (searched > ONE_STEP_KEYS ? 0 : ONE_STEP_KEYS);
+}
+
+/* False: another connection was first. */
+static bool begin_flush(struct conn *c, struct workspace_totals *totals)
+{
+    if (atomic_exchange(&totals->flushing, true)) return false;
+    totals->flushes++;
+    totals->flush_has_more = true;
+    workspace__binding(c)->flush = c->commands;
+    poll_soon(c->worker);
+    return true;
+}
+
+bool workspace_flush_in_slices(struct conn *c, const struct request *rq, workspace_place *place)
+{
+    struct worker *w = c->worker;
+    if (rq->spec->run != workspace_run_flush) return false;
+    if (c->pends_count > 0) { /* writes before it, or the previous slice */
+        come_again(c);
+        return true;
+    }
+    const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));
+    if (workspace__binding(c)->flush == 0) {
+        if (!is_large(&w->shard, ws)) return false;
+        if (!begin_flush(c, ws->totals)) {
+            workspace__wait_for_flush(c);
+            return true;
+        }
+    }
+    if (!atomic_exchange(&ws->totals->flush_has_more, false)) return false;
+    struct request slice = *rq;
+    uint8_t reply_mode = c->session.reply_mode;
+    slice.spec = workspace__slice_spec(rq->spec);
+    c->session.reply_mode = REPLY_OFF;
+    place(w, c, &slice);
+    c->session.reply_mode = reply_mode;
+    if (c->skip_batch == w->batch_id) ws->totals->flush_has_more = true; /* it had to wait */
+    c->skip_batch = w->batch_id;
+    return true;
+}
