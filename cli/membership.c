@@ -112,11 +112,21 @@ enum cli_exit membership_join(struct members *list, double wait_s)
     return code;
 }
 
+/* The node that was asked may have left by now. */
+static struct peer *staying_peer(const struct members *list)
+{
+    if (!list->self->leaves) return list->self->peer;
+    EACH_MEMBER (m, list) {
+        if (!m->leaves && !m->failed) return member_peer(m);
+    }
+    return list->self->peer;
+}
+
 /* CLUSTER RESET would give up slots, and is refused until the keys of those that have left are purged. A failed node cannot
  * be asked, so the cluster forgets it. */
 static enum cli_exit leave(const struct members *list, struct member *m, double wait_s)
 {
-    struct peer *node = m->failed ? list->self->peer : member_peer(m);
+    struct peer *node = m->failed ? staying_peer(list) : member_peer(m);
     for (double deadline_s = cli_now_s() + wait_s;; cli_sleep(RETRY_S)) {
         const struct resp_value *answer = NULL;
         if (slots_of(node, m) <= 0)

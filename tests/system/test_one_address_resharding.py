@@ -192,3 +192,15 @@ def test_a_majority_leaves_with_its_replicas_and_strangers_are_refused():
         cluster.nodes = [second]
         cluster.add()  # takes a majority of the control log
         assert second.call("GET", "b") == b"1"
+
+
+@pytest.mark.full
+def test_the_asked_node_leaves_together_with_a_failed_one():
+    with start_cluster(primaries=2, args=["--cluster-node-timeout", 2000]) as cluster:
+        failed, asked = sorted([cluster.add(), cluster.add()], key=lambda node: node.id)  # the higher id leaves first
+        cluster.settle()
+        failed.kill()
+        soon(lambda: "fail" in asked.view()[failed.id].flags)
+        assert moonctl_node(asked, "remove", [asked, failed]).wait() == 0
+        del cluster.nodes[2:]
+        soon(lambda: all(len(node.view()) == 2 for node in cluster.nodes))
