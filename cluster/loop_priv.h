@@ -28,6 +28,7 @@ struct peer {
     struct buf suspects;        /* struct meta_name, by rising ids */
     struct buf snapshot;        /* that it is pulling */
     uint64_t retiring_until_ms; /* at the leader: it is to lose its vote */
+    bool replica;               /* valid while loop.roles.stable */
 };
 
 /* Who leads and votes, as the leader last said. */
@@ -117,6 +118,10 @@ struct loop {
     uint64_t pushed_version, push_at_ms; /* what observers were sent; no more is before then */
     struct rl_call voter_change;
     bool voter_changing;
+    struct {
+        uint64_t map_version, since_ms;
+        bool stable, replica;   /* replica: this node */
+    } roles;                    /* for the choice of voters */
     uint64_t retiring_until_ms; /* as in struct peer, of this node */
     struct meeting *meetings;
     struct admission *admissions;

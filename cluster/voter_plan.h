@@ -13,6 +13,7 @@ struct voter_node {
     bool alive;
     bool failed;   /* not alive for so long that it is to be replaced */
     bool retiring; /* forgotten, or about to be */
+    bool replica;
 };
 
 enum voter_action {

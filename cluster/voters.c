@@ -31,12 +31,54 @@ static uint64_t host_of(const struct loop *l, struct topo_id id)
     return node != NULL ? crc32c(0, node->info.ip.data, node->info.ip.len) : 0;
 }
 
+static bool is_replica_in(const struct topo_group *g, struct topo_id node)
+{
+    return g != NULL && !topo_id_equal(g->primary, node);
+}
+
+/* A node is silent but not marked as down. New voters would count its silence from the start. */
+static bool awaits_verdict(const struct loop *l)
+{
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        const struct peer *p = l->peers.at[i];
+        const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
+        if (node != NULL && !node->down && !health__is_alive(l, p)) return true;
+    }
+    return false;
+}
+
+/* Roles count only when the slot map has not changed for the voter timeout, so that no vote moves for their sake in the
+ * middle of failovers or of a rolling restart. */
+static void update_roles(struct loop *l)
+{
+    const struct topology *t = loop__topology(l);
+    if (l->roles.map_version != topology_map_version(t)) {
+        l->roles.map_version = topology_map_version(t);
+        l->roles.since_ms = l->now_ms;
+        l->roles.stable = false;
+    }
+    if (l->roles.stable || l->now_ms - l->roles.since_ms < l->settings.voter_timeout_ms) return;
+    if (awaits_verdict(l)) return;
+    l->roles.stable = true;
+    l->roles.replica = is_replica_in(loop__own_group(l), ctl_me(l->ctl));
+    for (uint32_t i = 0; i < l->peers.count; i++)
+        ((struct peer *)l->peers.at[i])->replica = false;
+    for (uint32_t i = 0; i < topology_groups(t); i++) {
+        const struct topo_group *g = topology_group_at(t, i);
+        for (uint32_t j = 0; j < g->members_count; j++) {
+            struct peer *p = peers__find(l, g->members[j].node);
+            if (p != NULL) p->replica = is_replica_in(g, p->id);
+        }
+    }
+}
+
 static uint32_t describe(const struct loop *l, const struct rl_status *s, struct voter_node *nodes)
 {
     uint32_t count = 1;
     nodes[0] = (struct voter_node){.raft_id = s->id,
                                    .host = host_of(l, ctl_me(l->ctl)),
                                    .alive = true,
+                                   .replica = l->roles.stable && l->roles.replica,
                                    .retiring = l->now_ms < l->retiring_until_ms ||
                                                ctl_is_forgotten(l->ctl)};
     for (uint32_t i = 0; i < l->peers.count; i++) {
@@ -46,6 +88,7 @@ static uint32_t describe(const struct loop *l, const struct rl_status *s, struct
         nodes[count++] = (struct voter_node){.raft_id = p->raft_id,
                                              .host = host_of(l, p->id),
                                              .alive = alive && !p->log_failed,
+                                             .replica = l->roles.stable && p->replica,
                                              .failed = alive ? p->log_failed
                                                              : l->now_ms - p->heard_ms >=
                                                                    l->settings.voter_timeout_ms,
@@ -103,6 +146,7 @@ void voters__tick(struct loop *l)
     if (!loop__leads(l) || !ctl_is_member(l->ctl) || l->voter_changing) return;
     ctl_status(l->ctl, &s);
     if (!s.ready) return;
+    update_roles(l);
     size_t bytes = (1 + l->peers.count + RAFT_MEMBERS_MAX) * sizeof(struct voter_node);
     struct voter_node *nodes = mem_alloc(MEM_CLUSTER, bytes);
     struct voter_step step = voter_plan(nodes, describe(l, &s, nodes));

@@ -415,14 +415,31 @@ static void become_large_and_small_again(void)
     nodes_close();
 }
 
+/* Three of the first five voters are primaries. */
+static void lose_all_primaries(uint32_t count)
+{
+    nodes_open(count, 1, NODE_TIMEOUT_MS_TEST);
+    start_up();
+    nodes.at[leader()].loop->settings.voter_timeout_ms = 1000;
+    require_no_change(3000, "votes move to replicas without a failover");
+    begin();
+    for (uint32_t host = 0; host < count; host += 2)
+        lose(host);
+    (void)await(group_serves, RECOVERY_MS_MAX, "the replicas serve all slots");
+    nodes_close();
+    memset(lost, 0, sizeof lost);
+}
+
 static uint32_t run_fixed_seeds(void)
 {
     static const uint32_t sizes[] = {40, CLUSTER_SMALL_NODES_MAX, 20, 100};
     uint32_t runs = getenv("MOON_TEST_FULL") != NULL ? 20 : 1;
+    lose_all_primaries(6);
+    lose_all_primaries(CLUSTER_SMALL_NODES_MAX + 2);
     become_large_and_small_again();
     for (uint32_t i = 0; i < runs; i++)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
-    return runs + 1;
+    return runs + 3;
 }
 
 int main(int argc, char **argv)

@@ -74,6 +74,7 @@ static void test_every_small_cluster(void **state)
                                                    .host = i / 3,
                                                    .role = votes ? VOTER_VOTES : VOTER_OUTSIDE,
                                                    .alive = alive,
+                                                   .replica = i % 2 == 1,
                                                    .failed = !alive,
                                                    .retiring = i == retires};
                 }
@@ -109,12 +110,48 @@ static void test_voters_are_spread_over_hosts(void **state)
     assert_int_equal(tally(nodes, 4).voters, 3);
 }
 
+static uint32_t pairs_on_one_host(const struct voter_node *nodes)
+{
+    uint32_t pairs = 0;
+    for (uint32_t i = 0; i < NODES_MAX; i++)
+        for (uint32_t j = 0; j < i; j++)
+            pairs += nodes[i].role == VOTER_VOTES && nodes[j].role == VOTER_VOTES &&
+                     nodes[i].host == nodes[j].host;
+    return pairs;
+}
+
+/* Every choice of replicas, with every placement of the followers on three hosts. */
+static void test_replicas_get_the_majority_but_hosts_come_first(void **state)
+{
+    (void)state;
+    for (uint32_t placement = 0; placement < 3 * 3 * 3 * 3 * 3 * 3 * 3; placement += 3)
+        for (uint32_t replicas = 0; replicas < 1u << NODES_MAX; replicas++) {
+            struct voter_node nodes[NODES_MAX];
+            for (uint32_t i = 0, hosts = placement; i < NODES_MAX; i++, hosts /= 3)
+                nodes[i] = (struct voter_node){.raft_id = i + 1,
+                                               .host = hosts % 3,
+                                               .role = i < 5 ? VOTER_VOTES : VOTER_OUTSIDE,
+                                               .alive = true};
+            follow(nodes, NODES_MAX);
+            uint32_t pairs = pairs_on_one_host(nodes), voting = 0;
+            for (uint32_t i = 0; i < NODES_MAX; i++)
+                nodes[i].replica = replicas >> i & 1;
+            follow(nodes, NODES_MAX);
+            check_end(nodes, NODES_MAX);
+            assert_true(pairs_on_one_host(nodes) <= pairs);
+            for (uint32_t i = 0; i < NODES_MAX; i++)
+                voting += nodes[i].replica && nodes[i].role == VOTER_VOTES;
+            if (placement == 0 && __builtin_popcount(replicas) >= 3) assert_true(voting >= 3);
+        }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_every_small_cluster),
         cmocka_unit_test(test_a_dead_voter_goes_first_and_only_when_it_has_failed),
         cmocka_unit_test(test_voters_are_spread_over_hosts),
+        cmocka_unit_test(test_replicas_get_the_majority_but_hosts_come_first),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
