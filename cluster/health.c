@@ -253,13 +253,17 @@ void health__on_ask(struct loop *l, struct peer *from, const union meta_message 
     health__send_status(l, from);
 }
 
-/* A node that is not watched sends one status when its link comes up, and not even that if it never saw the link down. */
+/* A node that is not watched sends one status when its link comes up, and not even that if it never saw the link down.
+ * And one that does not hear the leader knows of no new witness, so a witness asks whoever is late. */
 static void ask_for_statuses(struct loop *l)
 {
+    bool witness = is_witness(l, ctl_me(l->ctl));
+    if (!l->statuses_owed && !witness) return;
     l->statuses_owed = false;
     for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
-        if (!p->owes_status || !peers__is_linked(l, p->id)) continue;
+        bool late = witness && l->now_ms - p->heard_ms >= 2 * period_ms(l);
+        if (!(p->owes_status || late) || !peers__is_linked(l, p->id)) continue;
         l->statuses_owed = true;
         (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_ASK, BYTES_LIT(""));
     }
@@ -337,7 +341,7 @@ void health__tick(struct loop *l)
     if (l->now_ms < l->status_at_ms) return;
     l->status_at_ms = l->now_ms + period_ms(l);
     send_statuses(l);
-    if (l->statuses_owed && is_large(l)) ask_for_statuses(l);
+    if (is_large(l)) ask_for_statuses(l);
 }
 
 /* ---- for CLUSTER NODES and INFO */
