@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "node/acl/acl.h"
+#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
@@ -963,7 +964,7 @@ static void try_again(struct conn *c)
 static bool waits_for_node(const struct conn *c)
 {
     return c->pends_count > 0 || (c->flags & (CONN_WAIT_PAUSE | CONN_WAIT_DISK)) ||
-           channel_any(c) || monitor_is(c) || replicas_has(c);
+           channel_any(c) || monitor_is(c) || replicas_has(c) || cdc_is_subscribed(c);
 }
 
 void conn__cron(struct conn *c, int64_t now_ms)

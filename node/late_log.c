@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include "node/cdc/cdc.h"
 #include "node/checkpoint.h"
 #include "node/config/config.h"
 #include "node/dispatch/gate.h"
@@ -91,6 +92,11 @@ bool late_log_ready(void)
     return config.appendonly && (stage == LATE_READY || stage == LATE_BEGAN);
 }
 
+bool late_log_is_partial(void)
+{
+    return atomic_load(&late.stage) == LATE_BEGAN;
+}
+
 void late_log_begin(void)
 {
     node.journal_set = late.set;
@@ -172,6 +178,7 @@ static void *close_set(void *io)
     struct buf why;
     buf_init(&why, MEM_NODE);
     log_set_thread("late-log");
+    cdc_release_log();
     enum rc rc = RC_OK;
     if (late.saved) {
         (void)unlink("log/IMPORT");

@@ -22,4 +22,7 @@ bool late_log_busy(
     const struct worker
         *w); /* something is under way that a stop waits for; each worker, for itself */
 
+/* It was begun, but lacks the keys from before: its first checkpoint is not done. */
+bool late_log_is_partial(void);
+
 #endif

@@ -37,6 +37,17 @@ void worker_tell(struct worker *w, uint32_t to, push_hear *hear, struct bytes bo
     if (body.len > 0) memcpy(p->body, body.data, body.len);
 }
 
+void worker_post(uint32_t to, push_hear *hear, struct bytes body)
+{
+    struct worker *w = node.workers[to];
+    struct push *p = mem_alloc(MEM_REPLY, sizeof *p + body.len);
+    *p = (struct push){.hear = hear, .from = to, .to = to, .len = body.len};
+    memcpy(p->body, body.data, body.len);
+    atomic_fetch_add_explicit(&push_work(w)->ahead, sizeof *p + body.len, memory_order_relaxed);
+    inbox_add(&push_work(w)->in, &p->link);
+    reactor_wake(&w->shard.reactor);
+}
+
 static void hear_conn(struct worker *w, struct bytes body)
 {
     struct for_conn to;

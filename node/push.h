@@ -27,6 +27,8 @@ void conn_push(struct worker *w, const struct for_conn *to, struct bytes wire);
 /* hear() runs on the thread of worker `to`, between two commands. body is copied. */
 typedef void push_hear(struct worker *w, struct bytes body);
 void worker_tell(struct worker *w, uint32_t to, push_hear *hear, struct bytes body);
+/* The same from a thread that is no worker: at once, whatever the log has. */
+void worker_post(uint32_t to, push_hear *hear, struct bytes body);
 /* On c's own thread, between two commands: in hear() and in part steps of a pass. */
 void conn_push_here(struct conn *c, struct bytes wire);
 

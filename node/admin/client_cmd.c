@@ -4,6 +4,7 @@
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/admin/pause.h"
+#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
@@ -84,6 +85,7 @@ static void run_reset(struct call *c)
     tracking_leave(call_conn(c));
     channel_leave_all(call_conn(c));
     monitor_leave(call_conn(c));
+    cdc_unsubscribe(call_conn(c));
     set_text(&s->name, bytes_view("", 0));
     s->db = 0;
     s->proto = 2;

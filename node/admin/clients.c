@@ -2,6 +2,7 @@
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/admin/client_filter.h"
+#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
@@ -192,6 +193,7 @@ static void unblock_one(struct conn *c, void *ctx)
     else
         reply_null_array(&reply);
     u->done = block_let_go(c, buf_bytes(&text)) ||
+              cdc_unblock(c, bytes_view(text.data, u->by_error ? text.len : 0)) ||
               wait_release(c, bytes_view(text.data, u->by_error ? text.len : 0));
     if (u->done && u->by_error) shard_count_error(&c->worker->shard, text.data, text.len);
     buf_free(&text);

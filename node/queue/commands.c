@@ -1,7 +1,6 @@
 #include "node/commands.h"
 
-#include <stdio.h>
-
+#include "node/help.h"
 #include "node/queue/dead_letters.h"
 #include "node/queue/trigger.h"
 #include "shard/base/sha256.h"
@@ -211,20 +210,6 @@ static void run_info(struct exec *x)
 
 /* ---- the rows */
 
-static void run_help(struct call *c)
-{
-    const struct cmd_spec *mq = commands_by_own_name("MQ");
-    char line[256];
-    reply_array(c->reply, 1 + 2 * mq->subs_count);
-    reply_status(c->reply, "MQ <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
-    for (const struct cmd_spec *sub = mq->subs; sub < mq->subs + mq->subs_count; sub++) {
-        (void)snprintf(line, sizeof line, "%s%s%s", sub->name, sub->syntax[0] != 0 ? " " : "",
-                       sub->syntax);
-        reply_status(c->reply, line);
-        (void)snprintf(line, sizeof line, "    %s", sub->summary);
-        reply_status(c->reply, line);
-    }
-}
 
 static void run_unknown(struct call *c)
 {
@@ -271,7 +256,7 @@ static const struct cmd_spec subs[] = {
     {.name = "TRIGGER", .run = queue_run_trigger, .arity = -4, WRITES(CMD_DENYOOM, KEY_UPDATE),
      .complexity = "O(1)", .summary = "Has a message published, or a command run, after pushes.",
      .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, OF_MQ,
+    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, OF_MQ,
      .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {

@@ -18,6 +18,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
+#include "shard/journal/follow.h"
 #include "shard/journal/writer_priv.h"
 
 struct journal_checkpoint {
@@ -163,6 +164,7 @@ enum rc journal_set_drop(struct journal_set *set, struct io *io, struct buf *why
         set->manifest = empty;
         empty = old;
         set->opts.keep_s = 0;
+        journal_hold(set, NULL, 0);
         (void)journal__files_remove(set, io, 0);
         rc = journal__history_store(set, io, why);
     }

@@ -169,7 +169,7 @@ static bool is_needed(struct journal_set *set, const struct journal__name *name)
 {
     const struct journal__log *log = journal__find_log(&set->manifest, name);
     if (log != NULL && name->lsn >= log->frames_end) return false;
-    if (journal__is_kept(set, name)) return true;
+    if (set->awaits_holds || journal__is_kept(set, name)) return true;
     if (log == NULL) return false;
     uint32_t k = 0;
     while (k < log->files_count && log->files[k].lsn != name->lsn)
@@ -308,9 +308,10 @@ uint32_t journal__files_remove(struct journal_set *set, struct io *io, uint32_t 
         bool last = i + 1 == count || name[i + 1].generation != name[i].generation ||
                     name[i + 1].log != name[i].log;
         uint64_t end = last ? UINT64_MAX : name[i + 1].lsn;
-        bool goes = generation != 0
-                        ? name[i].generation == generation
-                        : end <= unneeded_below(set, &name[i]) && !journal__is_kept(set, &name[i]);
+        bool goes = generation != 0 ? name[i].generation == generation
+                                    : end <= unneeded_below(set, &name[i]) &&
+                                          !journal__is_kept(set, &name[i]) &&
+                                          !journal__is_held(set, &name[i], end);
         if (!goes) continue;
         char path[JOURNAL_PATH_MAX];
         journal__file_path(path, set->dir, name[i]);

@@ -6,6 +6,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"
+#include "shard/journal/follow.h"
 #include "shard/journal/journal_priv.h"
 
 static struct journal__generation *last_of(struct journal__manifest *m)
@@ -57,13 +58,19 @@ void journal__history_load(struct journal_set *set)
     if (rc != RC_OK && rc != RC_NOTFOUND)
         log_warning("journal", "the log that was kept is of no use: %.*s", (int)why.len,
                     (const char *)why.data);
+    why.len = 0;
+    set->awaits_holds = journal_slots_read(set, set->io, &why) == RC_OK;
     buf_free(&why);
 }
 
-void journal__history_note(struct journal_set *set)
+static bool is_wanted(const struct journal_set *set)
+{
+    return set->opts.keep_s > 0 || set->awaits_holds || set->holds.len > 0;
+}
+
+static void extend(struct journal_set *set)
 {
     struct journal__manifest *h = &set->history;
-    if (set->opts.keep_s == 0) return;
     memcpy(h->cluster_id, set->manifest.cluster_id, sizeof h->cluster_id);
     memcpy(h->node_id, set->manifest.node_id, sizeof h->node_id);
     if (journal__manifest_extend(h, &set->manifest) == RC_OK) return;
@@ -72,13 +79,25 @@ void journal__history_note(struct journal_set *set)
     if (journal__manifest_extend(h, &set->manifest) != RC_OK) journal__manifest_free(h);
 }
 
+void journal__history_note(struct journal_set *set)
+{
+    journal__lock(set);
+    if (is_wanted(set)) extend(set);
+    journal__unlock(set);
+}
+
 /* Those of which nothing is left. */
 static void drop_gone(struct journal_set *set, struct io *io)
 {
     struct journal__manifest *h = &set->history;
     while (h->count > 1) {
-        if (journal__has_files(set, io, h->generations[0].number)) return;
+        struct journal__name first = {.generation = h->generations[0].number};
+        if (journal__is_held(set, &first, UINT64_MAX) ||
+            journal__has_files(set, io, first.generation))
+            return;
+        journal__lock(set);
         journal__manifest_drop(h, 0);
+        journal__unlock(set);
     }
 }
 
@@ -86,11 +105,13 @@ enum rc journal__history_store(struct journal_set *set, struct io *io, struct bu
 {
     bool swapped;
     if (set->history.count == 0) return RC_OK;
-    if (set->opts.keep_s == 0) {
+    journal__lock(set);
+    if (!is_wanted(set)) journal__manifest_free(&set->history);
+    journal__unlock(set);
+    if (set->history.count == 0) {
         char path[JOURNAL_PATH_MAX];
         journal__path(path, set->dir, "HISTORY");
         (void)io->ops->file_unlink(io, path);
-        journal__manifest_free(&set->history);
         return RC_OK;
     }
     drop_gone(set, io);

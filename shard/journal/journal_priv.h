@@ -75,6 +75,10 @@ struct journal_set {
      * mutex. Logs that it took out are kept here for their readers. */
     struct journal__manifest past;
     struct journal__manifest history; /* of the log that is kept (history.c); empty: none is */
+    /* follow.h. Under the mutex, as are changes of the history. */
+    struct buf holds;
+    atomic_bool awaits_holds;
+    uint32_t resumed_at; /* the data changed without a log before this generation */
 };
 void journal__lock(struct journal_set *set);
 void journal__unlock(struct journal_set *set);
@@ -140,11 +144,15 @@ void journal__history_load(struct journal_set *set);
 /* Before the manifest forgets generations: they are noted, then stored. */
 void journal__history_note(struct journal_set *set);
 MUST_CHECK enum rc journal__history_store(struct journal_set *set, struct io *io, struct buf *why);
+/* Does a hold (follow.h) need this file, which ends there? */
+bool journal__is_held(struct journal_set *set, const struct journal__name *name, uint64_t end);
 /* Does the file stay though no checkpoint needs it? */
 bool journal__is_kept(struct journal_set *set, const struct journal__name *name);
 
 MUST_CHECK enum rc journal__error(struct buf *why, int64_t negative_errno, const char *what,
                                   const char *path);
+MUST_CHECK enum rc journal__write_file(struct io *io, const char *path, const struct buf *text,
+                                       struct buf *why); /* and syncs */
 /* All of len, or fewer at the end of the file, or -errno. */
 int64_t journal__pread(struct io *io, int fd, void *into, size_t len, uint64_t offset);
 /* Names in `dir` survive a crash from here on. why may be NULL. */

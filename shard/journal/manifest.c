@@ -284,7 +284,8 @@ enum rc journal__manifest_read(struct io *io, const char *dir, const char *name,
     return rc;
 }
 
-static enum rc write_all(struct io *io, const char *path, const struct buf *text, struct buf *why)
+enum rc journal__write_file(struct io *io, const char *path, const struct buf *text,
+                            struct buf *why)
 {
     int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT | O_TRUNC, 0644);
     if (fd < 0) return journal__error(why, fd, "cannot create", path);
@@ -341,10 +342,10 @@ enum rc journal__manifest_write(struct io *io, const char *dir, const char *name
     struct buf text;
     buf_init(&text, MEM_JOURNAL);
     journal__manifest_format(m, &text);
-    enum rc rc = write_all(io, fresh, &text, why);
+    enum rc rc = journal__write_file(io, fresh, &text, why);
     if (rc == RC_NOSPACE && reserve_give(io, dir)) {
         why->len = said;
-        rc = write_all(io, fresh, &text, why);
+        rc = journal__write_file(io, fresh, &text, why);
     }
     buf_free(&text);
     if (rc != RC_OK) return rc;

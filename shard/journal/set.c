@@ -132,6 +132,7 @@ void journal_set_close(struct journal_set *set)
     journal__manifest_free(&set->manifest);
     journal__manifest_free(&set->past);
     journal__manifest_free(&set->history);
+    buf_free(&set->holds);
     mem_free(MEM_JOURNAL, set, sizeof *set);
 }
 
@@ -180,6 +181,7 @@ uint64_t journal__pinned(struct journal_set *set, uint64_t generation, uint32_t 
 void journal_set_forget(struct journal_set *set)
 {
     assert(!set->started);
+    set->resumed_at = set->newest + 1;
     while (set->manifest.count > 0)
         journal__manifest_drop(&set->manifest, set->manifest.count - 1);
 }
@@ -326,5 +328,6 @@ enum rc journal_set_start_beside(struct journal_set *set, struct buf *why)
     last->ended = true;
     for (uint32_t l = 0; l < last->logs; l++)
         last->log[l].end = last->log[l].apply_end;
+    set->resumed_at = set->newest + 1;
     return add_generation(set); /* no manifest names it: checkpoint.c will */
 }

@@ -1,0 +1,210 @@
+/* The image is taken when a key is opened, and logged only if an effect on that key follows. It goes into this node's log
+ * alone: a replica takes its own, if it is set to. */
+#include "engines/cdc/images.h"
+
+#include "engines/cdc/json.h"
+#include "shard/exec/shard.h"
+#include "shard/exec/tap.h"
+#include "shard/types/hash.h"
+#include "shard/types/list.h"
+#include "shard/types/set.h"
+#include "shard/types/str.h"
+#include "shard/types/zset.h"
+
+#define VALUE_BYTES_MAX (64u << 10) /* each write to a key pays for all of its value */
+#define OPEN_KEYS 4u                /* a command logs a key before it has opened so many others */
+
+struct image {
+    enum { IMAGE_NONE, IMAGE_TAKEN, IMAGE_CHANGED } state;
+    uint8_t db;
+    struct buf key, json;
+};
+struct images {
+    struct shard_tap tap;
+    struct engine_host *host;
+    struct shard *shard; /* NULL: switched off */
+    uint32_t turn;
+    struct image open[OPEN_KEYS];
+};
+
+/* ---- a value as JSON */
+
+static void add_element(struct buf *out, struct bytes element)
+{
+    if (out->data[out->len - 1] != '[') buf_add_byte(out, ',');
+    cdc_json_bytes(out, element);
+}
+
+/* As HGETALL, LRANGE, SMEMBERS and ZRANGE WITHSCORES reply in RESP2. */
+static void add_elements(struct buf *out, const struct record *r)
+{
+    char tmp[NUM_I64_TEXT_MAX], other[NUM_DOUBLE_TEXT_MAX];
+    struct bytes element, value;
+    double score;
+    if (record_type(r) == VALUE_HASH) {
+        struct hash_iter it;
+        for (hash_iter_start(r, &it); hash_iter_next(&it, tmp, other, &element, &value);) {
+            add_element(out, element);
+            add_element(out, value);
+        }
+    } else if (record_type(r) == VALUE_ZSET) {
+        struct zset_iter it;
+        for (zset_iter_start(r, 0, 1, &it); zset_iter_next(&it, tmp, &element, &score);) {
+            add_element(out, element);
+            add_element(out, bytes_view(other, num_format_double(other, score)));
+        }
+    } else if (record_type(r) == VALUE_SET) {
+        struct set_iter it;
+        for (set_iter_start(r, &it); set_iter_next(&it, tmp, &element);)
+            add_element(out, element);
+    } else {
+        struct list_iter it;
+        if (!list_iter_start(r, 0, 1, &it)) return;
+        while (list_iter_next(&it, tmp, &element))
+            add_element(out, element);
+    }
+}
+
+static void add_image(struct buf *out, const struct record *r)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    JSON_PUT(out, "{\"key\":");
+    cdc_json_bytes(out, record_key(r));
+    buf_addf(out, ",\"type\":\"%s\",\"value\":", value_type_name(record_type(r)));
+    if (record_type(r) >= VALUE_STREAM ||
+        value_bytes(r) > VALUE_BYTES_MAX) {
+        JSON_PUT(out, "null");
+    } else if (record_type(r) == VALUE_STRING) {
+        cdc_json_bytes(out, str_view(r, tmp));
+    } else {
+        buf_add_byte(out, '[');
+        add_elements(out, r);
+        buf_add_byte(out, ']');
+    }
+    if (record_expire_ms(r) < 0)
+        JSON_PUT(out, ",\"expires\":null}");
+    else
+        buf_addf(out, ",\"expires\":%lld}", (long long)record_expire_ms(r));
+}
+
+/* ---- from the opening of a key to its effect */
+
+static struct image *find(struct images *all, uint8_t db, struct bytes key)
+{
+    for (struct image *i = all->open; i < all->open + OPEN_KEYS; i++)
+        if (i->state != IMAGE_NONE && i->db == db && bytes_equal(buf_bytes(&i->key), key)) return i;
+    return NULL;
+}
+
+static void forget_all(struct images *all)
+{
+    for (uint32_t i = 0; i < OPEN_KEYS; i++)
+        all->open[i].state = IMAGE_NONE;
+}
+
+static void before(struct engine_state *e, const struct db_key *key, const struct record *was)
+{
+    struct images *all = (void *)e;
+    struct image *i = find(all, key->db, key->name);
+    if (all->shard->journal == NULL || (i != NULL && i->state == IMAGE_CHANGED)) return;
+    if (i != NULL) i->state = IMAGE_NONE;
+    i = &all->open[all->turn++ % OPEN_KEYS];
+    i->state = IMAGE_TAKEN;
+    i->db = key->db;
+    i->key.len = i->json.len = 0;
+    buf_add_bytes(&i->key, key->name);
+    if (was == NULL)
+        JSON_PUT(&i->json, "null");
+    else
+        add_image(&i->json, was);
+}
+
+static void on_change(struct engine_state *e, const struct engine_change *c)
+{
+    struct image *i = find((void *)e, c->key->db, c->key->name);
+    if (i != NULL) i->state = IMAGE_CHANGED;
+}
+
+static void log_image(struct journal *j, struct journal_head head, struct bytes json,
+                      const struct bytes *args, uint32_t argc)
+{
+    size_t bytes = json.len + 256;
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += args[i].len + 8;
+    enum rc rc = journal_reserve(j, bytes);
+    (void)rc; /* the command was admitted: this waits in memory like all that was appended */
+    head.engine = cdc_engine.id;
+    head.opcode = CDC_IMAGE;
+    journal_append(j, &head, &json, 1);
+}
+
+static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
+                    const struct bytes *args, uint32_t argc)
+{
+    struct images *all = container_of(t, struct images, tap);
+    (void)joined;
+    if (head->engine != 0 || head->opcode == OP_TX) return;
+    struct image *i =
+        head->slot != JOURNAL_SLOT_ALL && argc > 0 ? find(all, head->db, args[0]) : NULL;
+    if (i != NULL && all->shard->journal != NULL)
+        log_image(all->shard->journal, *head, buf_bytes(&i->json), args, argc);
+    if (i != NULL) i->state = IMAGE_NONE;
+    /* These change keys that get no effect of their own. */
+    if (head->slot == JOURNAL_SLOT_ALL || head->opcode == OP_MOVE ||
+        (head->opcode == OP_DEL && argc > 1))
+        forget_all(all);
+}
+
+void cdc_images_switch(struct shard *s, bool on)
+{
+    struct images *all = (void *)engine_state_of(&(struct exec){.shard = s}, &cdc_engine);
+    if (on == (all->shard != NULL)) return;
+    all->shard = on ? s : NULL;
+    forget_all(all);
+    engine_listen(all->host, on);
+    (on ? shard_tap_add : shard_tap_remove)(s, &all->tap);
+}
+
+/* ---- the engine */
+
+static struct engine_state *open_state(struct engine_host *host)
+{
+    struct images *all = mem_alloc(MEM_ENGINE, sizeof *all);
+    *all = (struct images){.tap.unit = on_unit, .host = host};
+    for (uint32_t i = 0; i < OPEN_KEYS; i++)
+        all->open[i].key.tag = all->open[i].json.tag = MEM_ENGINE;
+    return (void *)all;
+}
+
+static void close_state(struct engine_state *e)
+{
+    struct images *all = (void *)e;
+    for (uint32_t i = 0; i < OPEN_KEYS; i++) {
+        buf_free(&all->open[i].key);
+        buf_free(&all->open[i].json);
+    }
+    mem_free(MEM_ENGINE, all, sizeof *all);
+}
+
+/* Images are for readers of the log: replay passes over them, and a checkpoint needs none. */
+static enum rc apply(struct engine_state *e, const struct engine_unit *u)
+{
+    (void)e;
+    return u->kind == CDC_IMAGE ? RC_OK : RC_UNSUPPORTED;
+}
+
+static void restate(const struct engine_state *e, engine_put *put, void *to)
+{
+    (void)e;
+    (void)put;
+    (void)to;
+}
+
+const struct engine cdc_engine = {.name = "cdc",
+                                  .id = 8,
+                                  .open = open_state,
+                                  .close = close_state,
+                                  .before = before,
+                                  .on_change = on_change,
+                                  .apply = apply,
+                                  .restate = restate};

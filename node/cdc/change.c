@@ -1,0 +1,258 @@
+/* Most effects are commands already (shard/exec/opcode.def). node/replication/translate.c does a similar job, but it can look at
+ * the key; here the unit is all there is. Cursors count changes, so a unit must always give the same number of them. */
+#include "node/cdc/change.h"
+
+#include "engines/cdc/images.h"
+#include "node/commands.h"
+#include "shard/cmd/stream_args.h"
+
+#define WORD BYTES_LIT
+
+struct adding {
+    struct cdc_changes *to;
+    struct journal_unit u;
+    enum change_scope scope;
+    struct bytes first_word;
+    enum rc rc;
+};
+
+static uint8_t *put_words(uint8_t *to, const struct bytes *words, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t len = (uint32_t)words[i].len;
+        memcpy(to, &len, sizeof len);
+        if (len > 0) memcpy(to + sizeof len, words[i].data, len);
+        to += sizeof len + len;
+    }
+    return to;
+}
+
+static size_t words_bytes(const struct bytes *words, uint32_t count)
+{
+    size_t bytes = count * sizeof(uint32_t);
+    for (uint32_t i = 0; i < count; i++)
+        bytes += words[i].len;
+    return bytes;
+}
+
+static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uint32_t count,
+                const struct bytes *rest, uint32_t rest_count)
+{
+    const struct journal_unit *u = &a->u;
+    struct buf *all = &a->to->all;
+    size_t size = sizeof(struct cdc_change) + words_bytes(&a->first_word, 1) +
+                  words_bytes(words, count) + words_bytes(rest, rest_count);
+    size = (size + 7) & ~(size_t)7;
+    if (!buf_try_room(all, size)) {
+        a->rc = RC_NOMEM;
+        return;
+    }
+    struct cdc_change *c = cdc_change_at(all, all->len);
+    *c = (struct cdc_change){.size = size,
+                             .lsn = a->to->lsn + a->to->count++,
+                             .txid = u->txid,
+                             .parts = u->shards_mask,
+                             .ms = u->wall_ms,
+                             .argc = count + rest_count,
+                             .log = u->log,
+                             .slot = u->slot,
+                             .db = u->db,
+                             .opcode = (uint8_t)u->opcode,
+                             .scope = (uint8_t)a->scope,
+                             .key_at = key_at,
+                             .joined = u->joined};
+    put_words(put_words(put_words(c->words, &a->first_word, 1), words, count), rest, rest_count);
+    all->len += size;
+    a->u.joined = true;
+    a->first_word.len = 0;
+}
+
+/* The words, of which number key_at is the key, and then `rest`. */
+#define ADD(a, key_at, rest, rest_count, ...)                                                      \
+    do {                                                                                           \
+        const struct bytes words_[] = {__VA_ARGS__};                                               \
+        add(a, key_at, words_, COUNT_OF(words_), rest, rest_count);                                \
+    } while (0)
+
+static void add_plain(struct adding *a)
+{
+    const struct cmd_spec *spec =
+        a->u.opcode < commands_opcodes() ? commands_by_opcode()[a->u.opcode] : NULL;
+    if (spec == NULL)
+        a->rc = RC_UNSUPPORTED;
+    else
+        ADD(a, 1, a->u.args, a->u.argc, bytes_of(spec->name));
+}
+
+/* ---- streams */
+
+/* Without IDMP, which no client may combine with an id. */
+static void add_xadd(struct adding *a, const struct bytes *args, uint32_t argc)
+{
+    struct bytes words[5] = {WORD("XADD")};
+    uint32_t n = 1u + (bytes_is(args[1], "DELREF") || bytes_is(args[1], "ACKED"));
+    if (bytes_is(args[n], "MAXLEN")) n += 2;
+    memcpy(words + 1, args, n * sizeof *args);
+    uint32_t id_at = bytes_is(args[n], "IDMP") ? n + 3 : n;
+    add(a, 1, words, 1 + n, args + id_at, argc - id_at);
+}
+
+static void add_entry(struct adding *a, struct stream_iter *it)
+{
+    char id[STREAM_ID_TEXT_MAX];
+    uint32_t count = 2 * it->pairs;
+    size_t bytes = count * (sizeof(struct bytes) + NUM_I64_TEXT_MAX);
+    struct bytes *pairs = mem_alloc(MEM_JOURNAL, bytes);
+    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
+    for (uint32_t i = 0; i < count; i += 2)
+        stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);
+    ADD(a, 1, pairs, count, WORD("XADD"), a->u.args[0], bytes_view(id, stream_id_text(id, it->id)));
+    mem_free(MEM_JOURNAL, pairs, bytes);
+}
+
+/* key NODE first-id live deleted elements */
+static void add_packed_entries(struct adding *a, const struct bytes *args)
+{
+    struct stream_id first;
+    uint64_t live, dead;
+    a->rc = RC_CORRUPT;
+    if (!stream_parse_id(args[2], 0, &first) || !num_parse_u64(args[3], &live) ||
+        !num_parse_u64(args[4], &dead))
+        return;
+    struct record *r = stream_try_new(WORD("entries"), -1);
+    a->rc = RC_NOMEM;
+    if (r == NULL) return;
+    a->rc = stream_try_add_node(
+        stream_of(r), &(struct stream_node){first, (uint32_t)live, (uint32_t)dead, args[5]});
+    struct stream_iter it;
+    stream_iter_start(stream_of(r), STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
+    while (stream_iter_next(&it))
+        add_entry(a, &it);
+    record_free(r);
+}
+
+/* In a whole stream without entries it stands first, and only MKSTREAM lets a client make such a stream. */
+static void add_xsetid(struct adding *a, const struct bytes *args)
+{
+    if (a->u.argc == 6 && a->to->last_opcode != OP_XCFGSET) {
+        ADD(a, 2, NULL, 0, WORD("XGROUP"), WORD("CREATE"), args[0], WORD("moon-cdc-mkstream"),
+            WORD("0"), WORD("MKSTREAM"));
+        ADD(a, 2, NULL, 0, WORD("XGROUP"), WORD("DESTROY"), args[0], WORD("moon-cdc-mkstream"));
+    }
+    add_plain(a);
+}
+
+static void add_xgroup(struct adding *a, const struct bytes *args)
+{
+    bool creates = bytes_is(args[1], "CREATE");
+    if (creates || bytes_is(args[1], "SETID"))
+        ADD(a, 2, &WORD("MKSTREAM"), creates, WORD("XGROUP"), args[1], args[0], args[2], args[3],
+            WORD("ENTRIESREAD"), args[4]);
+    else
+        ADD(a, 2, args + 3, a->u.argc > 3, WORD("XGROUP"), args[1], args[0], args[2]);
+}
+
+static void add_xreadgroup(struct adding *a, const struct bytes *args, uint32_t argc)
+{
+    struct bytes words[8] = {WORD("XREADGROUP"), WORD("GROUP"), args[1], args[2],
+                             WORD("COUNT"),      args[4]};
+    const struct bytes rest[] = {WORD("STREAMS"), args[0], argc > 6 ? args[6] : WORD(">")};
+    uint8_t count = 6;
+    if (argc == 6) words[count++] = args[5];
+    if (argc == 6 && bytes_is(args[5], "CLAIM")) words[count++] = WORD("0");
+    if (!bytes_is(args[4], "0")) add(a, (uint8_t)(count + 1), words, count, rest, COUNT_OF(rest));
+}
+
+/* ---- all effects */
+
+static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc)
+{
+    uint32_t op = a->u.opcode;
+    if (op == OP_DEL) {
+        for (uint32_t i = 0; i < argc; i++)
+            ADD(a, 1, NULL, 0, WORD("DEL"), args[i]);
+    } else if (op == OP_EFFECT) {
+        ADD(a, 1, NULL, 0, WORD("CDC.APPLY"), args[0], bytes_of(value_type_name(args[1].data[0])),
+            args[2]);
+    } else if (op == OP_HPEXPIREAT && argc == 3) {
+        ADD(a, 1, args + 1, 2, WORD("CDC.APPLY"), args[0], WORD("HEXPIRED"));
+    } else if (op == OP_XADD) {
+        add_xadd(a, args, argc);
+    } else if (op == OP_XSETID) {
+        add_xsetid(a, args);
+    } else if (op == OP_XGROUP) {
+        add_xgroup(a, args);
+    } else if (op == OP_XREADGROUP) {
+        add_xreadgroup(a, args, argc);
+    } else if (op == OP_XCLAIM) {
+        for (uint32_t i = 4; i + 2 < argc; i += 3)
+            ADD(a, 1, NULL, 0, WORD("XCLAIM"), args[0], args[1], args[2], WORD("0"), args[i],
+                WORD("TIME"), args[i + 1], WORD("RETRYCOUNT"), args[i + 2], WORD("FORCE"),
+                WORD("JUSTID"));
+    } else if (op == OP_XCFGSET && bytes_is(args[1], "NODE")) {
+        add_packed_entries(a, args);
+    } else if (op != OP_XCFGSET || !bytes_is(args[1], "RECORD")) {
+        add_plain(a);
+    }
+}
+
+void cdc_blocks_narrow(struct cdc_blocks *b, uint32_t shard, uint32_t shards)
+{
+    for (uint32_t block = 0; block < SLOT_COUNT / SLOT_BLOCK; block++)
+        if (slot_shard((uint16_t)(block * SLOT_BLOCK), shards) != shard)
+            b->bits[block / 64] &= ~(UINT64_C(1) << block % 64);
+}
+
+static void add_of_databases(struct adding *a)
+{
+    struct cdc_blocks blocks;
+    memset(&blocks, 0xff, sizeof blocks);
+    cdc_blocks_narrow(&blocks, a->u.log, a->u.logs);
+    if (a->u.opcode == OP_SOME) { /* shard/exec/replay.c */
+        struct bytes slots = *a->u.args++;
+        uint16_t opcode;
+        struct exec_part part;
+        memcpy(&opcode, slots.data, sizeof opcode);
+        for (size_t at = sizeof opcode; at < slots.len; at += sizeof part) {
+            memcpy(&part, slots.data + at, sizeof part);
+            cdc_blocks_narrow(&blocks, part.log, part.logs);
+        }
+        a->u.opcode = opcode;
+        a->u.argc--;
+    }
+    a->scope = CHANGE_DATABASES;
+    a->first_word = bytes_view(&blocks, sizeof blocks);
+    add_plain(a);
+    a->first_word = bytes_view(NULL, 0);
+}
+
+static void add_effect(struct adding *a, const struct journal_unit *u)
+{
+    a->scope = CHANGE_FUNCTIONS;
+    if (u->opcode == OP_FUNCTION_LOAD) {
+        ADD(a, 0, u->args, u->argc, WORD("FUNCTION"), WORD("LOAD"), WORD("REPLACE"));
+    } else if (u->opcode == OP_FUNCTION_DELETE || u->opcode == OP_FUNCTION_FLUSH) {
+        ADD(a, 0, u->args, u->argc, WORD("FUNCTION"),
+            bytes_of(commands_by_opcode()[u->opcode]->name));
+    } else if (u->slot == JOURNAL_SLOT_ALL) {
+        add_of_databases(a);
+    } else {
+        a->scope = CHANGE_KEY;
+        a->first_word = buf_bytes(&a->to->image);
+        add_of_key(a, u->args, u->argc);
+    }
+    a->to->image.len = 0;
+    a->to->last_opcode =
+        u->opcode != OP_XCFGSET || bytes_is(u->args[1], "NODE") ? u->opcode : OP_NONE;
+}
+
+enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_unit *u)
+{
+    struct adding a = {.to = to, .u = *u, .rc = RC_OK};
+    uint32_t count = to->count;
+    if (u->engine == 0 && u->opcode != OP_TX) add_effect(&a, u);
+    if (u->engine == cdc_engine.id) buf_add_bytes(&to->image, u->args[0]);
+    a.scope = CHANGE_NOTHING;
+    if (to->count == count) add(&a, 0, NULL, 0, NULL, 0);
+    return a.rc;
+}

@@ -1,0 +1,312 @@
+/* A subscription is a row of blocking reads, each pushed as one batch, for as long as the client has credit. */
+#include "node/cdc/client.h"
+
+#include "engines/cdc/images.h"
+#include "node/acl/acl.h"
+#include "node/cdc/cdc.h"
+#include "node/push.h"
+#include "shard/base/xxh3.h"
+#include "shard/journal/follow.h"
+
+#define HEARTBEAT_MS 1000 /* a cursor that only passed filtered changes is pushed so often */
+#define UNACKED_BYTES_MAX                                                                          \
+    (3u << 20)       /* with one more batch, below the output limits of subscribers */
+#define LINGER_MS 2u /* between batches of a subscriber that has caught up */
+
+struct cdc_opts cdc_opts;
+
+struct batch { /* pushed and not acknowledged */
+    uint64_t cursor_hash, events, bytes;
+};
+struct client {
+    struct conn *conn;
+    struct cdc_job *asked; /* its command waits for this one */
+    uint32_t pend;
+    const struct cmd_spec *subscribed; /* by this command; NULL: it has not */
+    struct cdc_request stream;         /* limit: the credit */
+    struct cdc_job *reading;
+    struct timer linger;
+    struct buf batches;
+    struct batch unacked; /* their sums */
+};
+
+static struct client *client_of(const struct conn *c)
+{
+    return c->part[CONN_PART(cdc)];
+}
+
+static uint32_t *jobs_of(const struct worker *w)
+{
+    return part_state(w, cdc);
+}
+
+/* ---- jobs */
+
+static void on_done(struct worker *w, struct cdc_job *job);
+
+static struct cdc_job *submit(struct conn *c, const struct cdc_request *rq)
+{
+    struct cdc_job *job = mem_alloc(MEM_REPLY, sizeof *job);
+    *job = (struct cdc_job){
+        .rq = *rq, .out.tag = MEM_REPLY, .done = on_done, .conn = c, .home = c->worker->index};
+    job->rq.view.proto = c->session.proto;
+    ++*jobs_of(c->worker);
+    cdc_reader_submit(job);
+    return job;
+}
+
+static void abandon(struct cdc_job **job)
+{
+    if (*job == NULL) return;
+    (*job)->conn = NULL;
+    (*job)->hurried = true;
+    *job = NULL;
+}
+
+/* Returns a hash of its text. */
+static uint64_t reply_cursor(struct reply *r, const struct cdc_cursor *cursor)
+{
+    struct buf text = {.tag = MEM_REPLY};
+    cdc_cursor_format(cursor, &text);
+    reply_bulk(r, buf_bytes(&text));
+    uint64_t hash = xxh3(buf_bytes(&text));
+    buf_free(&text);
+    return hash;
+}
+
+/* ---- subscriptions */
+
+bool cdc_is_subscribed(const struct conn *c)
+{
+    return client_of(c) != NULL && client_of(c)->subscribed != NULL;
+}
+
+void cdc_unsubscribe(struct conn *c)
+{
+    struct client *k = client_of(c);
+    if (k == NULL) return;
+    abandon(&k->reading);
+    timer_cancel(c->worker->shard.reactor.timers, &k->linger);
+    k->subscribed = NULL;
+    k->batches.len = 0;
+    k->unacked = (struct batch){.events = 0};
+}
+
+static void read_on(struct client *k)
+{
+    if (k->reading != NULL || timer_armed(&k->linger) || node.stopping ||
+        k->unacked.events >= (uint64_t)k->stream.limit || k->unacked.bytes >= UNACKED_BYTES_MAX)
+        return;
+    struct cdc_request rq = k->stream;
+    rq.verb = CDC_READ;
+    rq.start = CDC_FROM_CURSOR;
+    rq.limit -= (int64_t)k->unacked.events;
+    rq.block_ms = HEARTBEAT_MS;
+    k->reading = submit(k->conn, &rq);
+}
+
+static void on_linger(struct timer *t)
+{
+    read_on(container_of(t, struct client, linger));
+}
+
+static const char *lost_right(const struct client *k)
+{
+    uint16_t user = k->conn->session.user;
+    const struct request rq = {
+        .spec = k->subscribed, .argv = &BYTES_LIT("CDC.SUBSCRIBE"), .argc = 1};
+    if (acl_may_all(user) ||
+        (acl_check(user, &rq).denied == ACL_OK && acl_refuse_patterns(user, &rq) == NULL))
+        return NULL;
+    return "NOPERM this user may not read the change stream any more";
+}
+
+static void push_batch(struct client *k, const struct cdc_job *job, struct reply *r)
+{
+    const char *error = job->error != NULL ? job->error : lost_right(k);
+    k->reading = NULL;
+    if (error != NULL) {
+        reply_push(r, 2);
+        reply_bulk_text(r, "cdc-error");
+        reply_bulk_text(r, error);
+        conn_push_here(k->conn, buf_bytes(r->out));
+        cdc_unsubscribe(k->conn);
+        return;
+    }
+    k->stream.cursor = job->rq.cursor;
+    if (job->events > 0 || (job->moved && k->batches.len == 0)) {
+        reply_push(r, 2 + (int64_t)job->events);
+        reply_bulk_text(r, "cdc");
+        struct batch b = {reply_cursor(r, &job->rq.cursor), job->events, job->out.len};
+        buf_add(&k->batches, &b, sizeof b);
+        k->unacked.events += b.events;
+        k->unacked.bytes += b.bytes;
+        reply_raw(r, buf_bytes(&job->out));
+        conn_push_here(k->conn, buf_bytes(r->out));
+    }
+    if (job->events < (uint64_t)job->rq.limit)
+        reactor_arm(&k->conn->worker->shard.reactor, &k->linger, LINGER_MS);
+    read_on(k);
+}
+
+/* False: no batch ends there. */
+static bool give_credit(struct client *k, struct bytes cursor)
+{
+    const struct batch *all = (const void *)k->batches.data;
+    size_t count = k->batches.len / sizeof *all, last = 0;
+    for (uint64_t hash = xxh3(cursor); last < count && all[last].cursor_hash != hash;)
+        last++;
+    if (last == count) return false;
+    for (size_t i = 0; i <= last; i++) {
+        k->unacked.events -= all[i].events;
+        k->unacked.bytes -= all[i].bytes;
+    }
+    buf_consume(&k->batches, (last + 1) * sizeof *all);
+    read_on(k);
+    return true;
+}
+
+void cdc_acknowledge(struct call *call, struct bytes cursor)
+{
+    struct client *k = client_of(call_conn(call));
+    struct cdc_request rq = {.verb = CDC_SLOT_ADVANCE, .block_ms = -1};
+    if (k == NULL || k->subscribed == NULL) {
+        reply_error(call->reply, "ERR this connection has not subscribed: after CDC.READ use "
+                                 "CDC.SLOT ADVANCE name cursor");
+    } else if (!cdc_cursor_parse(cursor, &rq.cursor) || !give_credit(k, cursor)) {
+        reply_error(call->reply, "ERR no unacknowledged batch ends there: give the cursor of the "
+                                 "last batch that you have handled");
+    } else if (k->stream.start != CDC_FROM_SLOT) {
+        reply_ok(call->reply);
+    } else {
+        memcpy(rq.slot, k->stream.slot, sizeof rq.slot);
+        cdc_ask(call, &rq);
+    }
+}
+
+/* ---- commands */
+
+void cdc_ask(struct call *call, const struct cdc_request *rq)
+{
+    struct conn *c = call_conn(call);
+    const char *error = cdc_reader_start(c->worker);
+    if (error != NULL) {
+        reply_error(call->reply, error);
+        return;
+    }
+    struct client *k = client_of(c);
+    if (k == NULL) {
+        k = c->part[CONN_PART(cdc)] = mem_alloc(MEM_CONN, sizeof *k);
+        *k = (struct client){.conn = c, .linger.fire = on_linger, .batches.tag = MEM_CONN};
+    }
+    if (rq->verb == CDC_SUBSCRIBE) k->subscribed = call->spec;
+    k->pend = conn_pend(c, 1, NULL);
+    k->asked = submit(c, rq);
+    c->flags |= CONN_WAIT_ORDER;
+    if (rq->block_ms < 0) return;
+    c->flags |= CONN_WAIT_PAUSE; /* shown as blocked, closed if its client goes */
+    atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
+}
+
+static void stop_waiting(struct client *k)
+{
+    if (k->asked != NULL && k->asked->rq.block_ms >= 0) {
+        k->conn->flags &= ~(uint32_t)CONN_WAIT_PAUSE;
+        atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
+    }
+    abandon(&k->asked);
+}
+
+static void answer(struct client *k, const struct cdc_job *job, struct reply *r)
+{
+    if (job->error != NULL) {
+        reply_error(r, job->error);
+        shard_count_error(&k->conn->worker->shard, r->out->data, r->out->len);
+    } else if (job->rq.verb == CDC_READ) {
+        reply_array(r, 1 + (int64_t)job->events);
+        (void)reply_cursor(r, &job->rq.cursor);
+    } else if (job->rq.verb != CDC_SLOT_LIST) {
+        reply_ok(r);
+    }
+    if (job->error == NULL) reply_raw(r, buf_bytes(&job->out));
+    if (job->rq.verb == CDC_SUBSCRIBE) {
+        k->stream = job->rq;
+        if (job->error == NULL)
+            read_on(k);
+        else
+            k->subscribed = NULL;
+    }
+    stop_waiting(k);
+    conn_answer(k->conn, k->pend, buf_bytes(r->out));
+}
+
+static void on_done(struct worker *w, struct cdc_job *job)
+{
+    if (job->conn != NULL) {
+        struct client *k = client_of(job->conn);
+        struct buf wire = {.tag = MEM_REPLY};
+        (job == k->asked ? answer : push_batch)(
+            k, job, &(struct reply){.out = &wire, .proto = job->rq.view.proto});
+        buf_free(&wire);
+    }
+    --*jobs_of(w);
+    buf_free(&job->out);
+    mem_free(MEM_REPLY, job, sizeof *job);
+}
+
+bool cdc_unblock(struct conn *c, struct bytes error)
+{
+    struct client *k = client_of(c);
+    if (k == NULL || k->asked == NULL || k->asked->rq.block_ms < 0) return false;
+    k->asked->hurried = true;
+    if (error.len == 0) return true;
+    stop_waiting(k);
+    conn_answer(c, k->pend, error);
+    return true;
+}
+
+/* ---- the part */
+
+static void conn_closed(struct conn *c)
+{
+    struct client *k = client_of(c);
+    if (k == NULL) return;
+    cdc_unsubscribe(c);
+    stop_waiting(k);
+    buf_free(&k->batches);
+    mem_free(MEM_CONN, k, sizeof *k);
+    c->part[CONN_PART(cdc)] = NULL;
+}
+
+static bool open_part(struct worker *w)
+{
+    cdc_max_lag_bytes = cdc_opts.max_lag_bytes;
+    cdc_images_switch(&w->shard, cdc_opts.before_images);
+    return true;
+}
+
+void cdc_settings_changed(void)
+{
+    for (uint32_t i = 0; worker_self() != NULL && i < node.shards; i++)
+        (void)open_part(node.workers[i]);
+}
+
+/* Slots of an earlier run must be watched even if their consumers never come back. */
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (w->index == 0 && !node_loading() && w->shard.journal != NULL &&
+        journal_awaits_holds(node.journal_set))
+        (void)cdc_reader_start(w);
+}
+
+static bool owes(const struct worker *w)
+{
+    return *jobs_of(w) > 0;
+}
+
+const struct worker_part cdc_part = {.state_bytes = sizeof(uint32_t),
+                                     .open = open_part,
+                                     .cron = cron,
+                                     .conn_closed = conn_closed,
+                                     .owes = owes};

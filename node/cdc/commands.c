@@ -1,0 +1,239 @@
+#include "node/commands.h"
+
+#include "node/cdc/cdc.h"
+#include "node/cdc/client.h"
+#include "node/help.h"
+#include "shard/exec/engine_key.h"
+#include "shard/exec/replay.h"
+#include "shard/resp/fields.h"
+
+#define LIMIT_DEFAULT 256
+#define CREDIT_DEFAULT 4096
+#define LIMIT_MAX 10000
+#define ERR_CURSOR                                                                                 \
+    "ERR invalid cursor: give one that CDC.READ returned; a read may also begin at 0, at $ (the "  \
+    "end) or at @slot"
+
+/* ---- arguments: NULL, or the error */
+
+static const char *parse_name(struct bytes name, struct cdc_request *rq)
+{
+    bool ok = name.len > 0 && name.len <= CDC_NAME_MAX;
+    for (size_t i = 0; ok && i < name.len; i++)
+        ok = name.data[i] > ' ';
+    if (!ok) return "ERR the name of a slot has 1 to 64 bytes, and no blanks or control characters";
+    memcpy(rq->slot, name.data, name.len);
+    return NULL;
+}
+
+static const char *parse_start(struct bytes text, struct cdc_request *rq)
+{
+    if (text.len > 0) text = fields_cut(&text, '\n'); /* it may come from a file */
+    if (bytes_is(text, "0") || bytes_is(text, "$")) {
+        rq->start = text.data[0] == '0' ? CDC_FROM_ORIGIN : CDC_FROM_END;
+        return rq->verb == CDC_SLOT_ADVANCE ? ERR_CURSOR : NULL;
+    }
+    if (rq->slot[0] == 0 && fields_skip(&text, "@")) {
+        rq->start = CDC_FROM_SLOT;
+        return parse_name(text, rq);
+    }
+    return cdc_cursor_parse(text, &rq->cursor) ? NULL : ERR_CURSOR;
+}
+
+static bool in_range(struct bytes text, int64_t min, int64_t max, int64_t *out)
+{
+    return num_parse_i64(text, out) && *out >= min && *out <= max;
+}
+
+/* Older clients name the log by its directory. No file is opened by that name. */
+static bool means_all_shards(struct bytes text)
+{
+    return bytes_is(text, "*") ||
+           (fields_skip(&text, node.dir) && (text.len == 0 || bytes_is(text, "/log")));
+}
+
+static const char *parse_option(struct bytes name, struct bytes value, struct cdc_request *rq)
+{
+    bool reads = rq->verb == CDC_READ;
+    if (bytes_is(name, reads ? "LIMIT" : "CREDIT"))
+        return in_range(value, 1, INT64_MAX, &rq->limit)
+                   ? NULL
+                   : "ERR LIMIT and CREDIT take a positive number of events";
+    if (reads && bytes_is(name, "BLOCK"))
+        return in_range(value, 0, INT64_MAX, &rq->block_ms)
+                   ? NULL
+                   : "ERR BLOCK takes milliseconds; 0 waits for ever";
+    if (bytes_is(name, "DB"))
+        return in_range(value, 0, worker_self()->shard.databases - 1, &rq->view.db)
+                   ? NULL
+                   : "ERR DB index is out of range";
+    if (bytes_is(name, "FORMAT")) {
+        rq->view.as_resp = bytes_is(value, "RESP");
+        return rq->view.as_resp || bytes_is(value, "JSON") ? NULL : "ERR FORMAT is JSON or RESP";
+    }
+    if (!bytes_is(name, "MATCH")) return ERR_SYNTAX;
+    if (value.len > CDC_PREFIX_MAX) return "ERR MATCH takes a prefix of at most 1024 bytes";
+    if (value.len > 0) memcpy(rq->view.prefix, value.data, value.len);
+    rq->view.prefix_len =
+        value.len - (value.len > 0 && value.data[value.len - 1] == '*'); /* a habit from SCAN */
+    return NULL;
+}
+
+static const char *parse_stream(const struct call *c, struct cdc_request *rq)
+{
+    rq->view.shard = rq->view.db = rq->block_ms = -1;
+    if (!means_all_shards(c->argv[1]) && !in_range(c->argv[1], 0, node.shards - 1, &rq->view.shard))
+        return "ERR no such shard: give * for all, or a number below CONFIG GET shards";
+    const char *error = parse_start(c->argv[2], rq);
+    for (uint32_t i = 3; error == NULL && i < c->argc; i += 2)
+        error = i + 1 < c->argc ? parse_option(c->argv[i], c->argv[i + 1], rq) : ERR_SYNTAX;
+    return error;
+}
+
+static void ask_unless(const char *error, struct call *c, const struct cdc_request *rq)
+{
+    if (error == NULL)
+        cdc_ask(c, rq);
+    else if (strcmp(error, ERR_SYNTAX) == 0)
+        reply_errorf(c->reply, ERR_SYNTAX ": use %s %s", c->spec->name, c->spec->syntax);
+    else
+        reply_error(c->reply, error);
+}
+
+/* ---- the stream */
+
+static void run_read(struct call *c)
+{
+    struct cdc_request rq = {.verb = CDC_READ, .limit = LIMIT_DEFAULT};
+    const char *error = parse_stream(c, &rq);
+    if (rq.limit > LIMIT_MAX) rq.limit = LIMIT_MAX;
+    ask_unless(error, c, &rq);
+}
+
+static void run_subscribe(struct call *c)
+{
+    struct cdc_request rq = {.verb = CDC_SUBSCRIBE, .limit = CREDIT_DEFAULT};
+    if (c->reply->proto < 3)
+        reply_error(
+            c->reply,
+            "ERR CDC.SUBSCRIBE needs RESP3: send HELLO 3 first, or use CDC.READ with BLOCK");
+    else if (cdc_is_subscribed(call_conn(c)))
+        reply_error(c->reply,
+                    "ERR this connection has subscribed already: send CDC.UNSUBSCRIBE first");
+    else
+        ask_unless(parse_stream(c, &rq), c, &rq);
+}
+
+static void run_ack(struct call *c)
+{
+    cdc_acknowledge(c, c->argv[1]);
+}
+
+static void run_unsubscribe(struct call *c)
+{
+    cdc_unsubscribe(call_conn(c));
+    reply_ok(c->reply);
+}
+
+/* ---- CDC.SLOT verb [name [cursor]] */
+
+static void run_slot(struct call *c, enum cdc_verb verb)
+{
+    struct cdc_request rq = {
+        .verb = verb, .start = c->argc > 3 ? CDC_FROM_CURSOR : CDC_FROM_ORIGIN, .block_ms = -1};
+    const char *error = c->argc > 2 ? parse_name(c->argv[2], &rq) : NULL;
+    if (error == NULL && c->argc > 3)
+        error = c->argc == 4 ? parse_start(c->argv[3], &rq) : ERR_SYNTAX;
+    ask_unless(error, c, &rq);
+}
+
+static void run_create(struct call *c)
+{
+    run_slot(c, CDC_SLOT_CREATE);
+}
+
+static void run_advance(struct call *c)
+{
+    run_slot(c, CDC_SLOT_ADVANCE);
+}
+
+static void run_drop(struct call *c)
+{
+    run_slot(c, CDC_SLOT_DROP);
+}
+
+static void run_list(struct call *c)
+{
+    run_slot(c, CDC_SLOT_LIST);
+}
+
+/* ---- CDC.APPLY: effects that no other command can repeat */
+
+static void expire_fields(struct exec *x)
+{
+    struct record *hash;
+    int64_t number;
+    if (!exec_arg_range(x, 3, 0, INT64_MAX, NULL, &number) ||
+        !exec_arg_range(x, 4, 0, INT64_MAX, NULL, &number) ||
+        !exec_read_as(x, x->argv[1], VALUE_HASH, &hash))
+        return;
+    const struct bytes args[] = {x->argv[1], x->argv[3], x->argv[4]};
+    struct journal_unit unit = {.opcode = OP_HPEXPIREAT,
+                                .args = args,
+                                .argc = COUNT_OF(args),
+                                .slot = slot_of_key(args[0]),
+                                .db = x->key.db};
+    if (hash == NULL || !(hash->flags & RECORD_TIMED) || shard_apply_admitted(x->shard, unit))
+        reply_ok(x->reply);
+    else
+        exec_reply_nomem(x);
+}
+
+static void run_apply(struct exec *x)
+{
+    if (x->argc == 5 && bytes_is(x->argv[2], "HEXPIRED")) {
+        expire_fields(x);
+        return;
+    }
+    for (uint32_t id = ENGINE_TYPE_FIRST; x->argc == 4 && id <= ENGINE_TYPE_LAST; id++) {
+        const struct engine_type *type = engine_type_by_id(id);
+        struct engine_key k;
+        if (type == NULL || !bytes_is(x->argv[2], type->name)) continue;
+        if (engine_key_open(x, x->argv[1], type, &k) && engine_key_apply(x, &k, x->argv[3], NULL))
+            reply_ok(x->reply);
+        return;
+    }
+    reply_error(
+        x->reply, ERR_SYNTAX
+        ": send CDC.APPLY as a change event has it, to a node of the same version or a newer one");
+}
+
+// clang-format off
+#define OF_CDC .group = "cdc", .since = "1.0.0"
+#define ASKS(more) .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | (more), .spread = SPREAD_CONN, OF_CDC
+#define FILTERS "[FORMAT <JSON | RESP>] [MATCH prefix] [DB index]"
+static const struct cmd_spec slot_subs[] = {
+    {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .complexity = "O(1)", .summary = "Moves a slot forward, which releases the log before it.", .syntax = "name cursor"},
+    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0.", .syntax = "name [cursor]"},
+    {.name = "DROP", .run_conn = run_drop, .arity = 3, ASKS(0), .complexity = "O(1)", .summary = "Deletes a slot.", .syntax = "name"},
+    {.name = "LIST", .run_conn = run_list, .arity = 2, ASKS(0), .complexity = "O(N), N the slots", .summary = "Returns the slots with their state and lag.", .syntax = ""},
+    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC,
+     .complexity = "O(1)", .summary = "Tells what the subcommands of CDC.SLOT do.", .syntax = ""},
+};
+static const struct cmd_spec rows[] = {
+    {.name = "CDC.READ", .run_conn = run_read, .arity = -3, ASKS(CMD_BLOCKING), .complexity = "O(N), N the changes read, on a thread of its own",
+     .summary = "Returns the changes behind a cursor, and the next cursor.", .syntax = "shard cursor [LIMIT count] [BLOCK milliseconds] " FILTERS},
+    {.name = "CDC.SUBSCRIBE", .run_conn = run_subscribe, .arity = -3, ASKS(0), .complexity = "O(1)",
+     .summary = "Has the changes behind a cursor pushed.", .syntax = "shard cursor [CREDIT count] " FILTERS},
+    {.name = "CDC.ACK", .run_conn = run_ack, .arity = 2, ASKS(0), .complexity = "O(N), N the batches",
+     .summary = "Confirms pushed changes, which lets more come.", .syntax = "cursor"},
+    {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
+    {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.",
+     .summary = "Container of commands about cursors that keep the log.", .syntax = ""},
+    {.name = "CDC.APPLY", .run = run_apply, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
+     .key_flags = KEY_RW | KEY_UPDATE, OF_CDC, .complexity = "O(N), N the size of the change",
+     .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change [change ...]"},
+};
+// clang-format on
+
+const struct cmd_table cdc_cmds = {.rows = rows, .count = COUNT_OF(rows)};

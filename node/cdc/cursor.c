@@ -1,0 +1,93 @@
+/* Decimal numbers between dashes, the last a checksum of the text before it (docs/formats/cdc.md). */
+#include "node/cdc/cursor.h"
+
+#include "engines/cdc/json.h"
+#include "shard/base/crc.h"
+#include "shard/resp/fields.h"
+
+#define CURSOR_VERSION 1u
+
+static void put(struct buf *out, uint64_t number)
+{
+    cdc_json_number(out, number);
+    buf_add_byte(out, '-');
+}
+
+static void put_places(struct buf *out, const struct cdc_place *places, uint32_t count)
+{
+    put(out, count);
+    for (uint32_t l = 0; l < count; l++) {
+        put(out, places[l].lsn);
+        put(out, places[l].chain);
+        put(out, places[l].skip);
+    }
+}
+
+void cdc_cursor_format(const struct cdc_cursor *c, struct buf *out)
+{
+    size_t start = out->len;
+    put(out, CURSOR_VERSION);
+    put(out, c->identity);
+    put(out, c->generation);
+    put_places(out, c->log, c->logs);
+    put(out, c->checkpoint);
+    if (c->checkpoint != 0) put_places(out, c->snapshot, c->snapshot_logs);
+    for (uint32_t l = 0; c->checkpoint != 0 && l < c->snapshot_logs; l++)
+        put(out, c->snapshot_end[l]);
+    cdc_json_number(out, crc32c(0, out->data + start, out->len - start));
+}
+
+struct parser {
+    struct bytes rest;
+    bool ok;
+};
+
+static uint64_t take(struct parser *p, uint64_t max)
+{
+    uint64_t number = 0;
+    p->ok = p->ok && p->rest.len > 0 && num_parse_u64(fields_cut(&p->rest, '-'), &number) &&
+            number <= max;
+    return p->ok ? number : 0;
+}
+
+static uint32_t take_places(struct parser *p, struct cdc_place *places)
+{
+    uint32_t count = (uint32_t)take(p, SHARDS_MAX);
+    p->ok &= count > 0;
+    for (uint32_t l = 0; l < count; l++) {
+        places[l].lsn = take(p, INT64_MAX);
+        places[l].chain = (uint32_t)take(p, UINT32_MAX);
+        places[l].skip = (uint32_t)take(p, UINT32_MAX);
+    }
+    return count;
+}
+
+bool cdc_cursor_parse(struct bytes text, struct cdc_cursor *out)
+{
+    struct parser p = {.rest = text, .ok = true};
+    if (take(&p, CURSOR_VERSION) != CURSOR_VERSION) return false;
+    *out = (struct cdc_cursor){.identity = (uint32_t)take(&p, UINT32_MAX)};
+    out->generation = (uint32_t)take(&p, UINT32_MAX);
+    out->logs = take_places(&p, out->log);
+    out->checkpoint = (uint32_t)take(&p, UINT32_MAX);
+    if (out->checkpoint != 0) out->snapshot_logs = take_places(&p, out->snapshot);
+    for (uint32_t l = 0; l < out->snapshot_logs; l++)
+        out->snapshot_end[l] = take(&p, INT64_MAX);
+    uint32_t crc = crc32c(0, text.data, text.len - p.rest.len);
+    return take(&p, UINT32_MAX) == crc && p.ok && p.rest.len == 0;
+}
+
+static bool any_before(const struct cdc_place *a, const struct cdc_place *b, uint32_t count)
+{
+    for (uint32_t l = 0; l < count; l++)
+        if (a[l].lsn < b[l].lsn || (a[l].lsn == b[l].lsn && a[l].skip < b[l].skip)) return true;
+    return false;
+}
+
+bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b)
+{
+    if (a->generation != b->generation) return a->generation < b->generation;
+    if (any_before(a->log, b->log, a->logs)) return true;
+    if (a->checkpoint == 0 || any_before(b->log, a->log, a->logs)) return false;
+    return b->checkpoint == 0 || any_before(a->snapshot, b->snapshot, a->snapshot_logs);
+}

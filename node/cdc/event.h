@@ -1,0 +1,22 @@
+/* node/cdc/event.h: changes as a client gets them. */
+#ifndef MOON_NODE_CDC_EVENT_H
+#define MOON_NODE_CDC_EVENT_H
+
+#include "node/cdc/change.h"
+#include "node/cdc/cursor.h"
+
+#define CDC_PREFIX_MAX 1024u
+
+struct cdc_view {
+    int64_t shard, db; /* -1: all */
+    bool as_resp;
+    uint8_t proto;
+    size_t prefix_len;
+    uint8_t prefix[CDC_PREFIX_MAX];
+};
+
+/* Appends a reply for each change of this transaction that the view lets pass, and returns their number. */
+uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
+                        struct buf *changes);
+
+#endif

@@ -1,0 +1,388 @@
+/* Each log is read in its own order. Of the groups at the heads of the logs the oldest goes first; a transaction over several
+ * logs waits until all its parts are at the heads. Two transactions on different keys may stand in opposite orders in two logs:
+ * then they are given out as one, with all that lies between their parts. */
+#include "node/cdc/feed.h"
+
+#include "shard/journal/follow.h"
+
+#define KEEP_BYTES (4u << 20)
+#define BIT(log) (UINT64_C(1) << (log))
+#define EACH_LOG(l, bits)                                                                          \
+    for (uint64_t rest_ = (bits), l; rest_ != 0 && (l = (uint64_t)__builtin_ctzll(rest_), true);   \
+         rest_ &= rest_ - 1)
+
+struct source { /* one log */
+    struct log_follower *follower;
+    struct log_decoder *decoder;
+    uint64_t end;
+    struct cdc_place place;
+    struct cdc_changes changes; /* of the frame at `place` */
+    bool loaded;
+    size_t at, group_end; /* in them: the group at the head; equal: there is none */
+    uint64_t txid, parts;
+};
+struct begun { /* a transaction of which some parts were taken */
+    uint64_t txid, missing;
+};
+struct cdc_feed {
+    const struct cdc_log *log;
+    struct cdc_cursor cursor;
+    struct buf taken, begun;
+    uint32_t count;
+    struct source sources[SHARDS_MAX];
+};
+
+/* ---- cursors and generations */
+
+void cdc_origin(const struct cdc_log *log, bool with_snapshot, struct cdc_cursor *out)
+{
+    struct log_generation checkpoint, first;
+    journal_origin(log->set, &checkpoint, &first);
+    *out = (struct cdc_cursor){.identity = journal_identity(log->set),
+                               .generation = first.number,
+                               .logs = first.logs,
+                               .checkpoint = with_snapshot ? checkpoint.number : 0,
+                               .snapshot_logs = checkpoint.logs};
+    for (uint32_t l = 0; l < first.logs; l++)
+        out->log[l] = (struct cdc_place){.lsn = first.log[l].start, .chain = first.log[l].chain};
+    for (uint32_t l = 0; l < checkpoint.logs; l++)
+        out->snapshot_end[l] = checkpoint.log[l].end;
+}
+
+static uint64_t end_of(const struct cdc_log *log, const struct log_generation *g, uint32_t l)
+{
+    return g->log[l].end != UINT64_MAX ? g->log[l].end : log->visible(l);
+}
+
+static void enter(struct cdc_cursor *c, const struct log_generation *g)
+{
+    c->generation = g->number;
+    c->logs = g->logs;
+    memset(c->log, 0, sizeof c->log);
+}
+
+/* A restart forgets a generation in which nothing was logged since its start, or since the checkpoint. */
+static bool was_empty(const struct cdc_log *log, const struct cdc_cursor *c,
+                      const struct log_generation *next)
+{
+    struct log_generation checkpoint, first;
+    for (uint32_t l = 0; l < c->logs; l++)
+        if (c->log[l].lsn != 0 || c->log[l].skip != 0) return false;
+    journal_origin(log->set, &checkpoint, &first);
+    return !next->follows_gap || (c->generation == 1 && checkpoint.number == 0);
+}
+
+static bool locate(const struct cdc_log *log, struct cdc_cursor *c, struct log_generation *g)
+{
+    journal_generation_from(log->set, c->generation, g);
+    if (c->identity != journal_identity(log->set) || g->number == 0) return false;
+    if (g->number != c->generation && was_empty(log, c, g)) enter(c, g);
+    if (g->number != c->generation || g->logs != c->logs) return false;
+    for (uint32_t l = 0; l < c->logs; l++)
+        if (c->log[l].lsn + (c->log[l].skip > 0) > end_of(log, g, l)) return false;
+    return true;
+}
+
+bool cdc_lag(const struct cdc_log *log, const struct cdc_cursor *c, uint64_t *bytes_out)
+{
+    struct cdc_cursor at = *c;
+    struct log_generation g;
+    *bytes_out = 0;
+    if (!locate(log, &at, &g)) return false;
+    while (g.number != 0) {
+        for (uint32_t l = 0; l < g.logs; l++)
+            *bytes_out += end_of(log, &g, l) - at.log[l].lsn;
+        journal_generation_from(log->set, g.number + 1, &g);
+        enter(&at, &g);
+    }
+    return true;
+}
+
+static void close_sources(struct cdc_feed *f)
+{
+    for (struct source *s = f->sources; s < f->sources + f->count; s++) {
+        log_follower_close(s->follower);
+        log_decoder_close(s->decoder);
+        buf_free(&s->changes.all);
+        buf_free(&s->changes.image);
+    }
+    f->count = 0;
+}
+
+static enum rc open_sources(struct cdc_feed *f)
+{
+    struct cdc_cursor *c = &f->cursor;
+    struct log_generation g;
+    if (!locate(f->log, c, &g)) return RC_NOTFOUND;
+    bool snapshot = c->checkpoint != 0;
+    uint16_t logs = (uint16_t)(snapshot ? c->snapshot_logs : c->logs);
+    for (uint16_t l = 0; l < logs; l++, f->count++) {
+        struct source *s = &f->sources[l];
+        *s = (struct source){.end = snapshot ? c->snapshot_end[l] : g.log[l].end,
+                             .place = snapshot ? c->snapshot[l] : c->log[l],
+                             .changes = {.all.tag = MEM_JOURNAL, .image.tag = MEM_JOURNAL}};
+        s->changes.lsn = s->place.lsn;
+        struct log_pos from = {snapshot ? c->checkpoint : c->generation, s->place.lsn,
+                               s->place.chain, l, logs};
+        if (log_decoder_open(&from, s->end, &s->decoder) != RC_OK) return RC_NOMEM;
+        s->follower = log_follower_open(f->log->set, f->log->io, &from);
+    }
+    return RC_OK;
+}
+
+static enum rc next_generation(struct cdc_feed *f)
+{
+    close_sources(f);
+    if (f->cursor.checkpoint == 0) {
+        struct log_generation g;
+        journal_generation_from(f->log->set, f->cursor.generation + 1, &g);
+        if (g.follows_gap && g.number != f->cursor.generation + 1) return RC_NOTFOUND;
+        enter(&f->cursor, &g);
+    }
+    f->cursor.checkpoint = 0;
+    return open_sources(f);
+}
+
+enum rc cdc_feed_open(const struct cdc_log *log, const struct cdc_cursor *from,
+                      struct cdc_feed **out)
+{
+    struct cdc_feed *f = mem_zalloc(MEM_JOURNAL, sizeof *f);
+    f->log = log;
+    f->cursor = *from;
+    f->taken.tag = f->begun.tag = MEM_JOURNAL;
+    enum rc rc = open_sources(f);
+    if (rc == RC_OK)
+        *out = f;
+    else
+        cdc_feed_close(f);
+    return rc;
+}
+
+void cdc_feed_close(struct cdc_feed *f)
+{
+    close_sources(f);
+    buf_free(&f->taken);
+    buf_free(&f->begun);
+    mem_free(MEM_JOURNAL, f, sizeof *f);
+}
+
+const struct cdc_cursor *cdc_feed_cursor(const struct cdc_feed *f)
+{
+    return &f->cursor;
+}
+
+/* ---- one log */
+
+static enum rc decode_frame(struct source *s, uint64_t until)
+{
+    struct bytes frame;
+    struct journal_unit unit;
+    struct buf why = {.tag = MEM_JOURNAL};
+    enum rc rc = log_follower_next(s->follower, until, &frame);
+    if (rc != RC_OK) return rc;
+    log_decoder_give(s->decoder, frame);
+    while (rc == RC_OK && (rc = log_decoder_next(s->decoder, &unit, &why)) == RC_OK)
+        rc = cdc_changes_add(&s->changes, &unit);
+    buf_free(&why);
+    return rc == RC_AGAIN ? RC_OK : rc;
+}
+
+/* One frame; more if a group, or an effect behind its before-image, lies in the next. */
+static enum rc load(struct source *s, uint64_t until)
+{
+    uint64_t lsn;
+    do {
+        enum rc rc = decode_frame(s, until);
+        if (rc != RC_OK) return rc;
+        lsn = log_decoder_pos(s->decoder).lsn;
+    } while (lsn < s->end && (lsn == s->place.lsn || s->changes.image.len > 0));
+    if (s->place.skip > s->changes.count) return RC_NOTFOUND;
+    for (uint32_t i = 0; i < s->place.skip; i++)
+        s->at += cdc_change_at(&s->changes.all, s->at)->size;
+    s->group_end = s->at;
+    s->loaded = true;
+    return RC_OK;
+}
+
+static void leave_frame_if_read(struct source *s)
+{
+    struct cdc_changes *c = &s->changes;
+    if (s->at < c->all.len) return;
+    struct log_pos next = log_decoder_pos(s->decoder);
+    s->place = (struct cdc_place){.lsn = next.lsn, .chain = next.chain};
+    s->at = s->group_end = c->all.len = 0;
+    s->loaded = false;
+    buf_shrink(&c->all, KEEP_BYTES);
+    *c = (struct cdc_changes){.all = c->all, .image = c->image, .lsn = next.lsn};
+}
+
+/* RC_OK: a group is at its head. RC_CLOSED: it has ended. */
+static enum rc peek(struct cdc_feed *f, uint32_t l)
+{
+    struct source *s = &f->sources[l];
+    if (s->at < s->group_end) return RC_OK;
+    while (!s->loaded) {
+        if (s->place.lsn >= s->end) return RC_CLOSED;
+        enum rc rc = load(s, s->end == UINT64_MAX ? f->log->visible(l) : UINT64_MAX);
+        if (rc != RC_OK) return rc;
+        leave_frame_if_read(s);
+    }
+    s->txid = 0;
+    s->parts = BIT(l);
+    do {
+        const struct cdc_change *c = cdc_change_at(&s->changes.all, s->group_end);
+        if (c->txid != 0) { /* of several the last one counts */
+            s->txid = c->txid;
+            s->parts = c->parts;
+        }
+        s->group_end += c->size;
+    } while (s->group_end < s->changes.all.len &&
+             cdc_change_at(&s->changes.all, s->group_end)->joined);
+    return RC_OK;
+}
+
+static struct cdc_change *head(const struct source *s)
+{
+    return cdc_change_at(&s->changes.all, s->at);
+}
+
+static void step(struct source *s)
+{
+    s->at += head(s)->size;
+    s->place.skip++;
+}
+
+/* ---- taking the parts of a transaction */
+
+/* True: it stopped at a change of whole databases. */
+static bool take_keys(struct cdc_feed *f, struct source *s)
+{
+    for (; s->at < s->group_end && head(s)->scope != CHANGE_DATABASES; step(s)) {
+        head(s)->txid = s->txid;
+        if (head(s)->scope != CHANGE_NOTHING) buf_add(&f->taken, head(s), head(s)->size);
+    }
+    return s->at < s->group_end;
+}
+
+/* Each log has a FLUSHALL for its own slots: they become one. */
+static void take_databases(struct cdc_feed *f, uint64_t logs)
+{
+    struct cdc_change *all = head(&f->sources[__builtin_ctzll(logs)]);
+    EACH_LOG (l, logs) {
+        const struct cdc_change *part = head(&f->sources[l]);
+        if (part->opcode != all->opcode || part->db != all->db) continue;
+        for (size_t i = sizeof(uint32_t); i < sizeof(uint32_t) + sizeof(struct cdc_blocks); i++)
+            all->words[i] |= part->words[i];
+        step(&f->sources[l]);
+    }
+    buf_add(&f->taken, all, all->size);
+}
+
+static void take_groups(struct cdc_feed *f, uint64_t logs)
+{
+    for (uint64_t stopped = logs; stopped != 0;) {
+        EACH_LOG (l, stopped) {
+            if (!take_keys(f, &f->sources[l])) stopped &= ~BIT(l);
+        }
+        if (stopped != 0) take_databases(f, stopped);
+    }
+    EACH_LOG (l, logs) {
+        leave_frame_if_read(&f->sources[l]);
+    }
+}
+
+static struct begun *find_begun(const struct cdc_feed *f, uint64_t txid)
+{
+    struct begun *all = (void *)f->begun.data;
+    for (size_t i = 0; i < f->begun.len / sizeof *all; i++)
+        if (all[i].txid == txid) return &all[i];
+    return NULL;
+}
+
+static void note_missing(struct cdc_feed *f, uint64_t txid, uint64_t missing)
+{
+    struct begun *b = find_begun(f, txid);
+    if (b != NULL) {
+        f->begun.len -= sizeof *b;
+        memmove(b, f->begun.data + f->begun.len, sizeof *b);
+    }
+    if (missing != 0) buf_add(&f->begun, &(struct begun){txid, missing}, sizeof *b);
+}
+
+/* ---- whose turn it is */
+
+static bool changes_databases(const struct source *s)
+{
+    for (size_t at = s->at; at < s->group_end; at += cdc_change_at(&s->changes.all, at)->size)
+        if (cdc_change_at(&s->changes.all, at)->scope == CHANGE_DATABASES) return true;
+    return false;
+}
+
+/* Takes the transaction at the head of log l, or the one that it waits for. `heads`: logs that have a group at their head.
+ * False: a part is not there yet. */
+static bool take_from(struct cdc_feed *f, uint32_t l, uint64_t heads)
+{
+    for (uint32_t hops = 0; heads & BIT(l); hops++) {
+        const struct source *s = &f->sources[l];
+        const struct begun *begun = find_begun(f, s->txid);
+        uint64_t parts = begun != NULL ? begun->missing : s->parts, here = BIT(l);
+        EACH_LOG (other, parts & heads) {
+            if (f->sources[other].txid == s->txid) here |= BIT(other);
+        }
+        uint64_t missing = parts & ~here;
+        /* After so many hops this is a cycle. It is broken where no FLUSHALL would be torn. */
+        if (missing == 0 || (hops >= f->count && !changes_databases(s)) || hops >= 2 * f->count) {
+            note_missing(f, s->txid, missing);
+            take_groups(f, here);
+            return true;
+        }
+        l = (uint32_t)__builtin_ctzll(missing);
+    }
+    return false;
+}
+
+static bool take_next(struct cdc_feed *f, uint64_t heads)
+{
+    const struct begun *begun = (const void *)f->begun.data;
+    if (f->begun.len > 0) return take_from(f, (uint32_t)__builtin_ctzll(begun->missing), heads);
+    for (uint64_t untried = heads; untried != 0;) {
+        uint32_t oldest = (uint32_t)__builtin_ctzll(untried);
+        EACH_LOG (l, untried) {
+            if (head(&f->sources[l])->ms < head(&f->sources[oldest])->ms) oldest = (uint32_t)l;
+        }
+        if (take_from(f, oldest, heads)) return true;
+        untried &= ~BIT(oldest);
+    }
+    return false;
+}
+
+static enum rc advance(struct cdc_feed *f)
+{
+    uint64_t heads = 0;
+    for (uint32_t l = 0; l < f->count; l++) {
+        enum rc rc = peek(f, l);
+        if (rc != RC_OK && rc != RC_AGAIN && rc != RC_CLOSED) return rc;
+        if (rc == RC_OK) heads |= BIT(l);
+    }
+    if (take_next(f, heads)) return RC_OK;
+    if (f->sources[0].end == UINT64_MAX) return RC_AGAIN;
+    /* Recovery ends a generation where all transactions are whole. */
+    return heads == 0 && f->begun.len == 0 ? next_generation(f) : RC_CORRUPT;
+}
+
+enum rc cdc_feed_next(struct cdc_feed *f, struct buf **changes_out)
+{
+    if (f->begun.len == 0) {
+        f->taken.len = 0;
+        if (f->taken.cap > KEEP_BYTES) buf_shrink(&f->taken, 0);
+    }
+    enum rc rc;
+    do
+        rc = advance(f);
+    while (rc == RC_OK && f->begun.len > 0);
+    struct cdc_place *places = f->cursor.checkpoint != 0 ? f->cursor.snapshot : f->cursor.log;
+    for (uint32_t l = 0; f->begun.len == 0 && l < f->count; l++)
+        places[l] = f->sources[l].place;
+    *changes_out = &f->taken;
+    return rc;
+}

@@ -1,0 +1,304 @@
+/* Shards never wake this thread: while a job waits for changes it looks at the ends of the logs, soon after the last change and
+ * then less often. So a write pays nothing for it, and events come in batches. */
+#include "node/cdc/reader.h"
+
+#include <sched.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "node/cdc/cdc.h"
+#include "node/late_log.h"
+#include "node/push.h"
+#include "shard/base/log.h"
+#include "shard/exec/replay.h"
+
+#define POLL_MIN_MS 1u
+#define POLL_MAX_MS 10u
+#define UPKEEP_MS 1000u
+#define SLICE_TRANSACTIONS 16384u /* of one job, before the others have their turn */
+#define BATCH_BYTES (4u << 20)
+#define IDLE_FEEDS 32u
+#define IDLE_FEED_MS 5000u
+#define ERR_NO_LOG                                                                                 \
+    "ERR change capture reads the log, and this node has none: CONFIG SET appendonly yes, then "   \
+    "wait for its first checkpoint"
+
+static struct {
+    pthread_mutex_t lock;
+    pthread_cond_t woken;
+    bool started;
+    struct cdc_job *submitted;
+    struct journal_set *_Atomic set;
+    /* With several shards the cut says what is visible; a single one tells by this listener. */
+    struct log_listener listener;
+    _Atomic uint64_t safe_lsn;
+} shared = {.lock = PTHREAD_MUTEX_INITIALIZER, .woken = PTHREAD_COND_INITIALIZER};
+
+static struct {
+    pthread_mutex_t lock; /* held during a turn */
+    struct cdc_log log;
+    struct cdc_job *jobs;
+    struct idle_feed {
+        struct cdc_feed *feed;
+        uint64_t since_ms;
+    } idle[IDLE_FEEDS];
+    uint64_t now_ms, upkeep_ms, active_ms;
+} reader = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+/* ---- feeds stay open between jobs: the next one mostly comes with the cursor that the last one got */
+
+static void close_feed(struct cdc_feed **feed)
+{
+    if (*feed != NULL) cdc_feed_close(*feed);
+    *feed = NULL;
+}
+
+static void put_aside(struct cdc_feed *feed)
+{
+    struct idle_feed *oldest = reader.idle;
+    for (struct idle_feed *i = reader.idle; i < reader.idle + IDLE_FEEDS && oldest->feed != NULL;
+         i++)
+        if (i->feed == NULL || i->since_ms < oldest->since_ms) oldest = i;
+    close_feed(&oldest->feed);
+    *oldest = (struct idle_feed){feed, reader.now_ms};
+}
+
+static enum rc feed_at(const struct cdc_cursor *cursor, struct cdc_feed **out)
+{
+    for (struct idle_feed *i = reader.idle; i < reader.idle + IDLE_FEEDS; i++) {
+        const struct cdc_cursor *at = i->feed != NULL ? cdc_feed_cursor(i->feed) : NULL;
+        if (at == NULL || at->identity != cursor->identity ||
+            at->checkpoint != cursor->checkpoint || cdc_cursor_lags(at, cursor) ||
+            cdc_cursor_lags(cursor, at))
+            continue;
+        *out = i->feed;
+        i->feed = NULL;
+        return RC_OK;
+    }
+    return cdc_feed_open(&reader.log, cursor, out);
+}
+
+/* ---- one job */
+
+enum progress { JOB_DONE, JOB_WAITS, JOB_GOES_ON };
+
+static enum progress end_with(struct cdc_job *job, const char *error)
+{
+    job->error = error;
+    return JOB_DONE;
+}
+
+static enum progress fail(struct cdc_job *job, enum rc rc)
+{
+    close_feed(&job->feed);
+    if (rc == RC_NOTFOUND) return end_with(job, ERR_CURSOR_TOO_OLD);
+    if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the log: try again");
+    return end_with(job, "IOERR the log cannot be read at that cursor: try again; if it stays so, "
+                         "run BGREWRITEAOF and read from cursor 0");
+}
+
+/* RC_OK: there is more. */
+static enum rc read_slice(struct cdc_job *job, bool keeps)
+{
+    enum rc rc = RC_OK;
+    for (uint32_t i = 0; i < SLICE_TRANSACTIONS; i++) {
+        struct buf *changes;
+        if ((rc = cdc_feed_next(job->feed, &changes)) != RC_OK) break;
+        job->moved = true;
+        reader.active_ms = reader.now_ms;
+        if (!keeps) continue;
+        job->events +=
+            cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes);
+        if (job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES) break;
+    }
+    if (rc == RC_AGAIN && !keeps) job->rq.start = CDC_FROM_CURSOR;
+    return rc;
+}
+
+static enum progress run_at_cursor(struct cdc_job *job)
+{
+    struct cdc_request *rq = &job->rq;
+    enum rc rc = job->feed != NULL ? RC_OK : feed_at(&rq->cursor, &job->feed);
+    /* Only reading finds an end that cuts no transaction. */
+    bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
+    if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
+    if (rc != RC_OK && rc != RC_AGAIN) return fail(job, rc);
+    rq->cursor = *cdc_feed_cursor(job->feed);
+    if (seeks)
+        return hurried ? end_with(job, "UNBLOCKED the end of the log was not reached: try again")
+                       : JOB_GOES_ON;
+    if (rq->verb == CDC_SLOT_CREATE)
+        return end_with(job, cdc_slot_create(&reader.log, rq->slot, &rq->cursor));
+    if (rq->verb == CDC_SUBSCRIBE || job->events > 0 || hurried) return JOB_DONE;
+    if (rc == RC_OK) return JOB_GOES_ON;
+    return reader.now_ms >= job->until_ms ? JOB_DONE : JOB_WAITS;
+}
+
+static enum progress run(struct cdc_job *job)
+{
+    struct cdc_request *rq = &job->rq;
+    const struct cdc_log *log = &reader.log;
+    if (log->set == NULL)
+        return end_with(job,
+                        shared.set == NULL
+                            ? ERR_NO_LOG
+                            : "IOERR the file log/SLOTS cannot be read: check its permissions");
+    if (rq->verb == CDC_SLOT_ADVANCE)
+        return end_with(job, cdc_slot_advance(log, rq->slot, &rq->cursor));
+    if (rq->verb == CDC_SLOT_DROP) return end_with(job, cdc_slot_drop(log, rq->slot));
+    if (rq->verb == CDC_SLOT_LIST) {
+        cdc_slots_reply(log, &(struct reply){.out = &job->out, .proto = rq->view.proto});
+        return JOB_DONE;
+    }
+    if (job->feed == NULL && rq->start == CDC_FROM_SLOT)
+        job->error = cdc_slot_cursor(rq->slot, &rq->cursor);
+    else if (job->feed == NULL && rq->start != CDC_FROM_CURSOR)
+        cdc_origin(log, rq->start == CDC_FROM_ORIGIN, &rq->cursor);
+    return job->error != NULL ? JOB_DONE : run_at_cursor(job);
+}
+
+static void arrive(struct worker *w, struct bytes body)
+{
+    struct cdc_job *job;
+    memcpy(&job, body.data, sizeof(struct cdc_job *));
+    job->done(w, job);
+}
+
+/* ---- the thread */
+
+static uint64_t mono_ms(void)
+{
+    return clock_mono_ns(&clock_real) / 1000000;
+}
+
+static uint64_t visible(uint32_t log)
+{
+    return node.shards > 1 ? journal_track_cut(journal_track_shared(node.track), log)
+                           : shared.safe_lsn;
+}
+
+static void upkeep(void)
+{
+    if (reader.log.set == NULL) {
+        reader.log = (struct cdc_log){
+            .set = shared.set, .io = node.workers[0]->shard.io, .visible = visible};
+        if (reader.log.set != NULL && !cdc_slots_load(&reader.log)) reader.log.set = NULL;
+    }
+    if (reader.log.set == NULL || reader.now_ms < reader.upkeep_ms) return;
+    reader.upkeep_ms = reader.now_ms + UPKEEP_MS;
+    cdc_slots_upkeep(&reader.log);
+    for (struct idle_feed *i = reader.idle; i < reader.idle + IDLE_FEEDS; i++)
+        if (reader.now_ms - i->since_ms > IDLE_FEED_MS) close_feed(&i->feed);
+}
+
+/* Returns how long it may sleep. */
+static uint64_t turn(struct cdc_job *fresh)
+{
+    bool goes_on = false;
+    reader.now_ms = mono_ms();
+    if (shared.set != NULL) upkeep();
+    for (struct cdc_job *job; (job = fresh) != NULL; reader.jobs = job) {
+        fresh = job->next;
+        job->next = reader.jobs;
+    }
+    for (struct cdc_job **link = &reader.jobs, *job; (job = *link) != NULL;) {
+        enum progress progress = run(job);
+        goes_on |= progress == JOB_GOES_ON;
+        if (progress != JOB_DONE) {
+            link = &job->next;
+            continue;
+        }
+        *link = job->next;
+        if (job->feed != NULL) put_aside(job->feed);
+        worker_post(job->home, arrive, bytes_view(&job, sizeof(struct cdc_job *)));
+    }
+    if (goes_on || reader.jobs == NULL) return goes_on ? 0 : UPKEEP_MS;
+    return reader.now_ms - reader.active_ms < UPKEEP_MS ? POLL_MIN_MS : POLL_MAX_MS;
+}
+
+static struct cdc_job *wait_for_jobs(uint64_t ms)
+{
+    struct timespec until;
+    (void)clock_gettime(CLOCK_MONOTONIC, &until);
+    long ns = until.tv_nsec + (long)ms * 1000000;
+    until = (struct timespec){until.tv_sec + ns / 1000000000, ns % 1000000000};
+    (void)pthread_mutex_lock(&shared.lock);
+    if (shared.submitted == NULL && ms > 0)
+        (void)pthread_cond_clockwait(&shared.woken, &shared.lock, CLOCK_MONOTONIC, &until);
+    struct cdc_job *jobs = shared.submitted;
+    shared.submitted = NULL;
+    (void)pthread_mutex_unlock(&shared.lock);
+    return jobs;
+}
+
+static void *read_for_ever(void *unused)
+{
+    cpu_set_t cpus; /* those of the process, not the one of the shard that started it */
+    if (sched_getaffinity(getpid(), sizeof cpus, &cpus) == 0)
+        (void)sched_setaffinity(0, sizeof cpus, &cpus);
+    log_set_thread("cdc");
+    (void)pthread_setname_np(pthread_self(), "moon-cdc");
+    for (uint64_t sleep_ms = 0;;) {
+        struct cdc_job *fresh = wait_for_jobs(sleep_ms);
+        (void)pthread_mutex_lock(&reader.lock);
+        sleep_ms = turn(fresh);
+        (void)pthread_mutex_unlock(&reader.lock);
+    }
+    return unused;
+}
+
+/* ---- other threads */
+
+static void note_safe_lsn(void *ctx)
+{
+    const struct shard *s = ctx;
+    uint64_t lsn = s->journal != NULL ? journal_safe_lsn(s->journal) : 0;
+    if (lsn > shared.safe_lsn) atomic_store_explicit(&shared.safe_lsn, lsn, memory_order_release);
+}
+
+const char *cdc_reader_start(struct worker *w)
+{
+    if (w->shard.journal == NULL || late_log_is_partial()) return ERR_NO_LOG;
+    if (shared.set != NULL) return NULL;
+    if (node.shards == 1) {
+        if (shared.listener.ctx == NULL) shard_on_log(&w->shard, &shared.listener);
+        shared.listener.moved = note_safe_lsn;
+        shared.listener.ctx = &w->shard;
+        shared.safe_lsn = journal_safe_lsn(w->shard.journal);
+    }
+    pthread_t thread;
+    (void)pthread_mutex_lock(&shared.lock);
+    shared.started = shared.started || (pthread_create(&thread, NULL, read_for_ever, NULL) == 0 &&
+                                        pthread_detach(thread) == 0);
+    if (shared.started) shared.set = node.journal_set;
+    (void)pthread_mutex_unlock(&shared.lock);
+    return shared.set != NULL
+               ? NULL
+               : "ERR the thread that reads the log cannot start: raise the limit of processes";
+}
+
+void cdc_reader_submit(struct cdc_job *job)
+{
+    int64_t block_ms = job->rq.block_ms;
+    job->until_ms = block_ms < 0    ? 0
+                    : block_ms == 0 ? UINT64_MAX
+                                    : mono_ms() + 1 + (uint64_t)block_ms;
+    (void)pthread_mutex_lock(&shared.lock);
+    job->next = shared.submitted;
+    shared.submitted = job;
+    (void)pthread_mutex_unlock(&shared.lock);
+    (void)pthread_cond_signal(&shared.woken);
+}
+
+void cdc_release_log(void)
+{
+    (void)pthread_mutex_lock(&reader.lock);
+    shared.set = NULL;
+    if (reader.log.set != NULL) cdc_slots_upkeep(&reader.log);
+    reader.log.set = NULL;
+    for (struct cdc_job *job = reader.jobs; job != NULL; job = job->next)
+        close_feed(&job->feed);
+    for (uint32_t i = 0; i < IDLE_FEEDS; i++)
+        close_feed(&reader.idle[i].feed);
+    (void)pthread_mutex_unlock(&reader.lock);
+}
