@@ -67,6 +67,7 @@ enum rc journal__frame_open(const uint8_t *frame, const struct journal_frame_hea
                                 bytes_view(text, len), text + len, plain->data);
     *what = rc == RC_NOTFOUND ? "encrypted with a key that encryption-key-file does not hold"
                               : "a frame that its key does not open";
+    if (rc == RC_OK) *what = NULL;
     plain->len = len;
     *body = buf_bytes(plain);
     return rc == RC_NOTFOUND ? RC_INVALID : rc;
