@@ -71,8 +71,7 @@ static void add_image(struct buf *out, const struct record *r)
     JSON_PUT(out, "{\"key\":");
     cdc_json_bytes(out, record_key(r));
     buf_addf(out, ",\"type\":\"%s\",\"value\":", value_type_name(record_type(r)));
-    if (record_type(r) >= VALUE_STREAM ||
-        value_bytes(r) > VALUE_BYTES_MAX) {
+    if (record_type(r) >= VALUE_STREAM || value_bytes(r) > VALUE_BYTES_MAX) {
         JSON_PUT(out, "null");
     } else if (record_type(r) == VALUE_STRING) {
         cdc_json_bytes(out, str_view(r, tmp));

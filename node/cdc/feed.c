@@ -3,6 +3,7 @@
  * then they are given out as one, with all that lies between their parts. */
 #include "node/cdc/feed.h"
 
+#include "shard/base/log.h"
 #include "shard/journal/follow.h"
 
 #define KEEP_BYTES (4u << 20)
@@ -183,6 +184,7 @@ static enum rc decode_frame(struct source *s, uint64_t until)
     log_decoder_give(s->decoder, frame);
     while (rc == RC_OK && (rc = log_decoder_next(s->decoder, &unit, &why)) == RC_OK)
         rc = cdc_changes_add(&s->changes, &unit);
+    if (why.len > 0) log_warning("cdc", "%.*s", (int)why.len, (const char *)why.data);
     buf_free(&why);
     return rc == RC_AGAIN ? RC_OK : rc;
 }

@@ -92,6 +92,7 @@ static enum progress fail(struct cdc_job *job, enum rc rc)
 {
     close_feed(&job->feed);
     if (rc == RC_NOTFOUND) return end_with(job, ERR_CURSOR_TOO_OLD);
+    log_warning("cdc", "the log cannot be read: %s", rc_text(rc));
     if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the log: try again");
     return end_with(job, "IOERR the log cannot be read at that cursor: try again; if it stays so, "
                          "run BGREWRITEAOF and read from cursor 0");
@@ -218,10 +219,8 @@ static uint64_t turn(struct cdc_job *fresh)
 
 static struct cdc_job *wait_for_jobs(uint64_t ms)
 {
-    struct timespec until;
-    (void)clock_gettime(CLOCK_MONOTONIC, &until);
-    long ns = until.tv_nsec + (long)ms * 1000000;
-    until = (struct timespec){until.tv_sec + ns / 1000000000, ns % 1000000000};
+    int64_t ns = (int64_t)(clock_mono_ns(&clock_real) + ms * 1000000);
+    const struct timespec until = {ns / 1000000000, ns % 1000000000};
     (void)pthread_mutex_lock(&shared.lock);
     if (shared.submitted == NULL && ms > 0)
         (void)pthread_cond_clockwait(&shared.woken, &shared.lock, CLOCK_MONOTONIC, &until);

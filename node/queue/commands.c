@@ -210,7 +210,6 @@ static void run_info(struct exec *x)
 
 /* ---- the rows */
 
-
 static void run_unknown(struct call *c)
 {
     reply_error(c->reply, "ERR unknown MQ subcommand. Try MQ HELP.");
