@@ -14,6 +14,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/flow/client.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/queue/trigger.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha256.h"
@@ -59,14 +60,20 @@ bool peer__layout_held(struct call *c)
 
 /* ---- the session */
 
-/* The client's own node has checked the request. Only what a script calls has to be checked where it runs. */
+/* The client's own node has checked the request. Only what a script or a trigger does has to be checked where it runs. */
+uint32_t peer__user_flags(const struct cmd_spec *spec)
+{
+    if (spec->spread == SPREAD_SCRIPT) return JOB_SCRIPT;
+    return spec->run == queue_run_trigger ? JOB_AS_USER : 0;
+}
+
 void peer__write_session(const struct proxy_job *j, struct buf *out)
 {
     const struct conn *c = j->client->conn;
     const struct flow_client *fc = c->part[CONN_PART(flow)];
-    bool restricted = (j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user);
+    bool as_user = (j->flags & JOB_AS_USER) || ((j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user));
     char rules[SHA256_TEXT + 1] = "";
-    if (restricted) acl_digest(c->session.user, rules);
+    if (as_user) acl_digest(c->session.user, rules);
     struct reply r = {.out = out, .proto = 2};
     reply_array(&r, 7 + workspace_is_bound(c));
     reply_bulk_text(&r, "@SESSION");
@@ -74,7 +81,7 @@ void peer__write_session(const struct proxy_job *j, struct buf *out)
     reply_bulk_i64(&r, c->session.access & ACCESS_NO_TOUCH);
     reply_bulk_i64(&r, fc != NULL ? fc->durability : 0);
     reply_bulk_i64(&r, j->flags & JOB_SAME_LAYOUT ? (int64_t)peer__layout(j->map) : 0);
-    reply_bulk_text(&r, restricted ? acl_user_name(c->session.user) : "");
+    reply_bulk_text(&r, as_user ? acl_user_name(c->session.user) : "");
     reply_bulk_text(&r, rules);
     if (workspace_is_bound(c)) reply_bulk(&r, workspace_scope(c));
 }
@@ -133,7 +140,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
     else if (p->peer.denied)
         dispatch_refuse(c, rq,
-                        "NOPERM This script runs on another node, where your user is missing or "
+                        "NOPERM This script or trigger runs on another node, where your user is missing or "
                         "has other rules. Define the user alike on all nodes");
     else
         return true;

@@ -42,6 +42,7 @@ enum job_flag {
     JOB_UNWATCH = 1 << 7,     /* the peer first forgets what the client watched earlier */
     JOB_OWN_NODE = 1 << 8,    /* also for this node, if it is a replica */
     JOB_DEFINES = 1 << 9,     /* the indexes and libraries that it makes may exist already */
+    JOB_AS_USER = 1 << 10, /* the peer needs the client's user, even one who may do everything */
 };
 
 /* One request of a client. */
@@ -153,6 +154,7 @@ void peer__init(void);
 bool peer__open(struct worker *w, const struct bus_bulk *bulk);
 void peer__write_session(const struct proxy_job *j, struct buf *out);
 bool peer__layout_held(struct call *c); /* false: slots moved while c ran, and that is its reply */
+uint32_t peer__user_flags(const struct cmd_spec *spec); /* JOB_SCRIPT, JOB_AS_USER or 0 */
 bool peer__admits(struct conn *c, const struct request *rq);
 uint64_t peer__layout(const struct slotmap *m); /* a checksum of which node has which slots */
 

@@ -123,7 +123,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     if (flags != JOB_BLOCKS && route__is_local(w, slot))
         return overlaps && !config.strict_order ? PROXY_LOCAL : after_jobs(c, rq);
     if (!route__may_start(c, rq, overlaps)) return PROXY_TAKEN;
-    if (rq->spec->spread == SPREAD_SCRIPT) flags |= JOB_SCRIPT;
+    flags |= peer__user_flags(rq->spec);
     struct proxy_job *j = job__new(c, flags, replies__first);
     fragment__add_command(job__add(j, slot), rq->argv, rq->argc);
     job__submit(j);

@@ -46,7 +46,8 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 struct survey { /* of the queued commands */
     uint16_t slot, first_slot;
     uint32_t commands;
-    bool scripts, writes, indivisible;
+    uint32_t user_flags; /* enum job_flag */
+    bool writes, indivisible;
     const char *refusal; /* why they cannot be forwarded */
 };
 
@@ -67,7 +68,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     if (s->slot == NO_SLOT) s->first_slot = slot;
     s->indivisible |= slot == MANY_SLOTS;
     if (slot != NO_SLOT) s->slot = s->slot == NO_SLOT || s->slot == slot ? slot : MANY_SLOTS;
-    s->scripts |= rq->spec->spread == SPREAD_SCRIPT;
+    s->user_flags |= peer__user_flags(rq->spec);
     s->writes |= (rq->spec->flags & MAY_WRITE) != 0;
     if (!runs_anywhere(rq->spec))
         s->refusal = "its keys are on another node, so it cannot hold searches or commands about "
@@ -85,7 +86,7 @@ static void add_queued(struct conn *c, const struct request *rq, void *fragment)
 static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
-    struct proxy_job *j = job__new(c, flags | (s->scripts ? JOB_SCRIPT : 0), replies__first);
+    struct proxy_job *j = job__new(c, flags | s->user_flags, replies__first);
     struct fragment *f = job__add(j, s->slot);
     f->asking = flags == JOB_WATCHED && j->client->watch.asking;
     add_word(f, "MULTI");
@@ -114,7 +115,7 @@ static void deal_queued(struct conn *c, const struct request *rq, void *ctx)
 /* cluster-proxy-split-multi: one transaction for each slot. */
 static void split_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
-    struct proxy_job *j = job__new(c, JOB_UNWATCH | (s->scripts ? JOB_SCRIPT : 0), replies__by_key);
+    struct proxy_job *j = job__new(c, JOB_UNWATCH | s->user_flags, replies__by_key);
     j->keys = s->commands;
     multi_each_of_exec(c, rq, deal_queued, &(struct dealer){.job = j, .slot = s->first_slot});
     split__dealt(j);
