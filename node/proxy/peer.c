@@ -71,7 +71,8 @@ void peer__write_session(const struct proxy_job *j, struct buf *out)
 {
     const struct conn *c = j->client->conn;
     const struct flow_client *fc = c->part[CONN_PART(flow)];
-    bool as_user = (j->flags & JOB_AS_USER) || ((j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user));
+    bool as_user =
+        (j->flags & JOB_AS_USER) || ((j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user));
     char rules[SHA256_TEXT + 1] = "";
     if (as_user) acl_digest(c->session.user, rules);
     struct reply r = {.out = out, .proto = 2};
@@ -139,9 +140,10 @@ bool peer__admits(struct conn *c, const struct request *rq)
     else if (node_loading())
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
     else if (p->peer.denied)
-        dispatch_refuse(c, rq,
-                        "NOPERM This script or trigger runs on another node, where your user is missing or "
-                        "has other rules. Define the user alike on all nodes");
+        dispatch_refuse(
+            c, rq,
+            "NOPERM This script or trigger runs on another node, where your user is missing or "
+            "has other rules. Define the user alike on all nodes");
     else
         return true;
     proxy_fence(c); /* if that was MULTI, its commands must not run one by one */

@@ -42,7 +42,7 @@ enum job_flag {
     JOB_UNWATCH = 1 << 7,     /* the peer first forgets what the client watched earlier */
     JOB_OWN_NODE = 1 << 8,    /* also for this node, if it is a replica */
     JOB_DEFINES = 1 << 9,     /* the indexes and libraries that it makes may exist already */
-    JOB_AS_USER = 1 << 10, /* the peer needs the client's user, even one who may do everything */
+    JOB_AS_USER = 1 << 10,    /* the peer needs the client's user, even one who may do everything */
 };
 
 /* One request of a client. */

@@ -220,7 +220,8 @@ static const char *refuse_command(uint16_t user, struct bytes key, const struct 
                "a data command, "
                "PUBLISH, EVAL or FCALL";
     if (is_forwarded(user))
-        return "ERR a forwarded script has no user for the trigger to run as: send MQ TRIGGER outside of the script";
+        return "ERR a forwarded script has no user for the trigger to run as: send MQ TRIGGER "
+               "outside of the script";
     if (scope_of(key).len > 0)
         return NULL; /* rights are about prefixed keys: checked when it runs */
     struct request rq = {.spec = spec, .argv = argv, .argc = argc};

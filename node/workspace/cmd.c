@@ -46,6 +46,13 @@ void workspace_add_id(struct worker *w, struct request *rq)
     rq->wire_bytes += 2 * SCOPE_ID_TEXT;
 }
 
+/* A dropped workspace that is created again must not get some of its keys back. */
+static void finish_drop(struct exec *x, struct workspace *ws)
+{
+    ws->purge_cursor = 0;
+    (void)workspace_purge(x, ws, UINT32_MAX);
+}
+
 static void run_create(struct exec *x)
 {
     struct workspace_definition def;
@@ -53,7 +60,12 @@ static void run_create(struct exec *x)
     if (error != NULL || def.scope.len == 0) {
         reply_error(x->reply, error != NULL ? error : WORKSPACE_BAD_ID);
     } else if (exec_reserve(x, UNITS_BYTES)) {
+        struct workspace *was = workspace_find(x->shard, scope_bytes(&def.scope));
+        bool was_dropped = was != NULL && was->state == WORKSPACE_DROPPED;
+        exec_log_group_begin(x);
         workspace_put(x, &def, WORKSPACE_ACTIVE);
+        if (was_dropped) finish_drop(x, was);
+        exec_log_group_end(x);
         stat_bump(&x->shard->stats.dirty, 1);
         reply_id(x->reply, &def);
     }

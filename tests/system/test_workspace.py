@@ -106,11 +106,18 @@ def test_a_large_flush_runs_in_slices_that_the_workspace_does_not_see(ws):
         assert size == 12000
     rival.call("RPUSH", "l", "x")
     assert [heard(c) for _ in range(3)] == [b"OK", b"OK", [b"l", b"x"]] and ws.admin.call("DBSIZE") == ws.info()["keys"] == 1
-    assert int(re.search(rb"cmdstat_flushdb:calls=(\d+)", ws.admin.call("INFO", "commandstats"))[1]) > 2
+    assert int(re.search(rb"cmdstat_flushdb:calls=(\d+)", ws.admin.call("INFO", "commandstats"))[1]) > 3
     fill(c, 6000)
     c.send(encode(["FLUSHALL"]))
     c.close()
     assert rival.pipeline([["FLUSHALL"], ["DBSIZE"]]) == [b"OK", 0] and ws.info()["keys"] == 0
+
+
+def test_a_dropped_workspace_comes_back_empty(server):
+    ws = Workspace(server, "SPREAD")
+    fill(ws.client(), 12000)
+    replies = ws.admin.pipeline([["MULTI"], ["WS", "DROP", ws.id], ["KEYS", ws.prefix + b"k1*"], ["WS", "CREATE", "again", "ID", ws.id], ["EXEC"]])
+    assert replies[-1][1] and ws.client().call("KEYS", "*") == []
 
 
 def test_scripts_functions_and_sort(ws):
@@ -312,6 +319,19 @@ def test_replica_and_promotion():
         assert "quota" in refusal(spaces[0][0].client(replica), "SET", "new", 1)
 
 
+def set_triggers_through_either_node(cluster):
+    ws = Workspace(cluster.nodes[0])
+    for node in cluster.nodes:
+        node.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + ws.id)
+    for node in cluster.nodes:
+        for user in "default", "u":
+            c = ws.client(node)
+            assert c.pipeline([["AUTH", user, "p"], ["MQ", "CREATE", "q"], ["MQ", "TRIGGER", "q", "CMD", 2, "DEL", "q", "DEBOUNCE", 0]]) == [b"OK"] * 3
+            assert user == "default" or "NOPERM" in refusal(c, "MQ", "TRIGGER", "q", "on a channel that is not the user's")
+            c.call("MQ", "PUSH", "q", "f", "v")
+            until(lambda c=c: c.call("DBSIZE") == 0)
+
+
 def test_cluster_with_moving_slots_and_a_new_primary():
     with start_cluster(primaries=2, shards=2, args=STEADY) as cluster:
         cluster.wait_ok()
@@ -329,6 +349,7 @@ def test_cluster_with_moving_slots_and_a_new_primary():
                 if node is first:
                     c.call("MSET", *(word for i in range(5000) for word in (f"{{t}}{i}", 1)))
                 assert c.pipeline([["FLUSHALL"], ["DBSIZE"]]) == [b"OK", 0]
+        set_triggers_through_either_node(cluster)
         third = cluster.add()
         cluster.settle()
         first.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 8000, "NODE", third.id)
