@@ -25,6 +25,7 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
                  {replicas_has(c), 'S'},
                  {channel_any(c), 'P'},
                  {c->flags & CONN_MULTI, 'x'},
+                 {c->flags & CONN_TXN, 'X'},
                  {block_shown(c) || (c->flags & CONN_WAIT_PAUSE), 'b'},
                  {t != NULL, 't'},
                  {t != NULL && (t->how & TRACKING_BROKEN), 'R'},

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from ._operation import Steps
-from ._search import decode
+from ._search import decode, option
 from .types import GraphEdge, GraphNode, GraphPath, QueryResult
 
 Params = Mapping[str, Any] | None
@@ -49,13 +49,14 @@ def with_params(query: str, params: Params) -> str:
 class _Reader:
     """Asks for names when it first meets one. They are not kept between queries: a graph can be deleted and built again."""
 
-    def __init__(self, graph: str) -> None:
+    def __init__(self, graph: str, past: list[Any]) -> None:
+        self._past = past  # a graph of an earlier time may number its names differently
         self._graph = graph
         self._names: dict[str, list[str]] = {}
 
     def _name(self, procedure: str, number: int) -> Steps[str]:
         if procedure not in self._names:
-            reply = yield ["GRAPH.RO_QUERY", self._graph, f"CALL db.{procedure}()"]
+            reply = yield ["GRAPH.RO_QUERY", self._graph, f"CALL db.{procedure}()", *self._past]
             self._names[procedure] = [decode(row[0]) for row in reply[1]]
         return self._names[procedure][number]
 
@@ -90,9 +91,20 @@ class _Reader:
         return values
 
 
-def run(command: str, graph: str, query: str, params: Params = None) -> Steps[QueryResult]:
-    *table, statistics = yield [command, graph, with_params(query, params), "--compact", "--iso-times"]
+def run(
+    command: str, graph: str, query: str, params: Params = None, *, valid_at: int | None = None, as_of: int | None = None
+) -> Steps[QueryResult]:
+    past = option("AS_OF", as_of)
+    *table, statistics = yield [
+        command,
+        graph,
+        with_params(query, params),
+        "--compact",
+        "--iso-times",
+        *option("VALID_AT", valid_at),
+        *past,
+    ]
     header, body = table or ([], [])
-    rows = yield from _Reader(graph).values((_ARRAY, row) for row in body)
+    rows = yield from _Reader(graph, past).values((_ARRAY, row) for row in body)
     stats = {name: float(value.split()[0]) for name, value in (line.split(": ", 1) for line in decode(statistics))}
     return QueryResult([decode(name) for _, name in header], rows, stats)

@@ -4,7 +4,9 @@ An operation is a generator: it yields a command, is sent the reply, and returns
 """
 
 import functools
-from collections.abc import Callable, Coroutine, Generator
+import math
+import time
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from types import MethodType
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
@@ -16,6 +18,22 @@ Steps = Generator[list[Any], Any, T]
 
 # Replies hold vectors, which decode_responses=True would fail on.
 _RAW = {NEVER_DECODE: True}
+
+_BLOCK_STEP_MS = 500
+
+
+def block_steps(block_ms: int | None) -> Iterator[list[Any]]:
+    """BLOCK options that add up to `block_ms` (0: for ever). One long wait would run into the client's socket_timeout."""
+    if block_ms is None:
+        yield []
+        return
+    if block_ms < 0:
+        raise ValueError("block_ms is negative: pass None not to wait, or 0 to wait for ever")
+    left = block_ms or math.inf
+    deadline = time.monotonic() * 1000 + left
+    while left > 0:
+        yield ["BLOCK", math.ceil(min(left, _BLOCK_STEP_MS))]
+        left = deadline - time.monotonic() * 1000
 
 
 class Blocking:

@@ -1,9 +1,11 @@
-"""Arguments and replies that the FT.* commands share. Replies come in RESP2 or RESP3."""
+"""Arguments and replies that the namespaces share. Replies come in RESP2 or RESP3."""
 
+import dataclasses
 import shlex
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
+from ._operation import T
 from .encoding import escape
 from .types import SearchResult
 
@@ -28,9 +30,12 @@ def returning(fields: Sequence[str] | None, *always: str) -> list[Any]:
     return [] if fields is None else counted("RETURN", [*names(fields), *always])
 
 
-def create_command(name: str, prefix: str, schema: Schema, on: str = "HASH", language: str | None = None) -> list[Any]:
+def create_command(
+    name: str, prefix: str, schema: Schema, on: str = "HASH", language: str | None = None, retain_ms: int | None = None
+) -> list[Any]:
     fields = [word for field, kind in dict(schema).items() for word in (field, *shlex.split(kind))]
-    return ["FT.CREATE", name, "ON", on, "PREFIX", 1, prefix, *option("LANGUAGE", language), "SCHEMA", *fields]
+    history = [] if retain_ms is None else ["TEMPORAL", "RETAIN", retain_ms]
+    return ["FT.CREATE", name, "ON", on, "PREFIX", 1, prefix, *option("LANGUAGE", language), *history, "SCHEMA", *fields]
 
 
 def knn_query(k: int, field: str, filter_expr: str | None = None) -> str:
@@ -54,6 +59,12 @@ def as_map(reply: Any) -> dict[str, Any]:
     """Of a map, or of a list in which names and values alternate."""
     pairs = reply.items() if isinstance(reply, dict) else zip(reply[::2], reply[1::2], strict=False)
     return {decode(name): decode(value) for name, value in pairs}
+
+
+def as_dataclass(kind: type[T], reply: Any) -> T:
+    """Of a map whose names are those of the fields. Names that a newer server adds are ignored."""
+    values = {name.replace("-", "_"): value for name, value in as_map(reply).items()}
+    return kind(**{field.name: values.get(field.name) for field in dataclasses.fields(cast(Any, kind))})
 
 
 def documents(reply: Any, *, scores: bool = False, content: bool = True) -> list[tuple[str, float, dict[str, Any]]]:

@@ -34,9 +34,11 @@ class GraphCommands(Namespace[Runner]):
         return run("GRAPH.QUERY", graph, cypher, params)
 
     @operation
-    def ro_query(self, graph: str, cypher: str, params: Params = None) -> Steps[QueryResult]:
-        """Like query(), but a write is an error."""
-        return run("GRAPH.RO_QUERY", graph, cypher, params)
+    def ro_query(
+        self, graph: str, cypher: str, params: Params = None, *, valid_at: int | None = None, as_of: int | None = None
+    ) -> Steps[QueryResult]:
+        """Like query(), but a write is an error. `valid_at` hides what was not valid then; `as_of` reads a retained graph."""
+        return run("GRAPH.RO_QUERY", graph, cypher, params, valid_at=valid_at, as_of=as_of)
 
     @operation
     def explain(self, graph: str, cypher: str, params: Params = None) -> Steps[list[str]]:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Sequence
 
 from ._operation import Namespace, Runner, Steps, operation
-from ._search import decode, knn_command, nearest
+from ._search import decode, knn_command, nearest, option
 from .encoding import Vector, encode_vector
 from .types import SearchResult
 
@@ -14,11 +14,18 @@ def _history(session_key: str) -> Steps[list[str]]:
 
 
 def search_unseen(
-    index: str, session_key: str | None, blob: bytes, k: int, field: str, filter_expr: str | None, return_fields: Sequence[str] | None
+    index: str,
+    session_key: str | None,
+    blob: bytes,
+    k: int,
+    field: str,
+    filter_expr: str | None,
+    return_fields: Sequence[str] | None,
+    as_of: int | None = None,
 ) -> Steps[list[SearchResult]]:
     """Without a session this is a plain KNN search."""
     seen = set() if session_key is None else set((yield from _history(session_key)))
-    reply = yield knn_command(index, blob, k + len(seen), field, filter_expr, return_fields)
+    reply = yield [*knn_command(index, blob, k + len(seen), field, filter_expr, return_fields), *option("AS_OF", as_of)]
     results = [result for result in nearest(reply, field, return_fields) if result.key not in seen][:k]
     if results and session_key is not None:
         now = time.time()

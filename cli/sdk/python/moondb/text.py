@@ -15,10 +15,17 @@ _ROWS_MAX = 1_000_000  # the most that LIMIT takes
 class TextCommands(Namespace[Runner]):
     @operation
     def create_text_index(
-        self, name: str, schema: Schema, *, prefix: str = "doc:", on: str = "HASH", language: str | None = None
+        self,
+        name: str,
+        schema: Schema,
+        *,
+        prefix: str = "doc:",
+        on: str = "HASH",
+        language: str | None = None,
+        retain_ms: int | None = None,
     ) -> Steps[None]:
-        """`schema` is like {"title": "TEXT WEIGHT 2", "price": "NUMERIC SORTABLE"}."""
-        yield create_command(name, prefix, schema, on, language)
+        """`schema` is like {"title": "TEXT WEIGHT 2", "price": "NUMERIC SORTABLE"}. `retain_ms` keeps history for `as_of`."""
+        yield create_command(name, prefix, schema, on, language, retain_ms)
 
     @operation
     def drop_text_index(self, name: str, delete_docs: bool = False) -> Steps[None]:
@@ -37,12 +44,13 @@ class TextCommands(Namespace[Runner]):
         highlight: bool = False,
         highlight_fields: Sequence[str] = (),
         lang: str | None = None,
+        as_of: int | None = None,
     ) -> Steps[list[TextSearchHit]]:
         """The best matches by BM25. `query` is in the query language; any_word() makes one of free text."""
         command = ["FT.SEARCH", index, query, "WITHSCORES", *returning(return_fields), *option("LANGUAGE", lang), "LIMIT", offset, limit]
         if highlight or highlight_fields:
             command += ["HIGHLIGHT", *(counted("FIELDS", highlight_fields) if highlight_fields else [])]
-        reply = yield command
+        reply = yield [*command, *option("AS_OF", as_of)]
         return [TextSearchHit(*row) for row in documents(reply, scores=True, content=return_fields is None or bool(return_fields))]
 
     @operation

@@ -46,12 +46,14 @@ class VectorCommands(Namespace[Runner]):
         ef_runtime: int | None = None,
         quantization: str | None = None,
         extra_schema: Schema = (),
+        retain_ms: int | None = None,
     ) -> Steps[None]:
         """Indexes the hashes under `prefix`. `extra_schema` adds fields to filter by: {"topic": "TAG"}."""
         options = ["TYPE", dtype, "DIM", dim, "DISTANCE_METRIC", metric, *option("QUANTIZATION", quantization)]
         if algorithm.upper() == "HNSW":
             options += ["M", m, "EF_CONSTRUCTION", ef_construction, *option("EF_RUNTIME", ef_runtime)]
-        yield [*_search.create_command(name, prefix, extra_schema), field_name, "VECTOR", *_search.counted(algorithm, options)]
+        command = _search.create_command(name, prefix, extra_schema, retain_ms=retain_ms)
+        yield [*command, field_name, "VECTOR", *_search.counted(algorithm, options)]
 
     @operation
     def drop_index(self, name: str, delete_docs: bool = False) -> Steps[None]:
@@ -91,13 +93,14 @@ class VectorCommands(Namespace[Runner]):
         session_key: str | None = None,
         expand_graph: str | None = None,
         expand_depth: int = 2,
+        as_of: int | None = None,
     ) -> Steps[list[SearchResult]]:
         """The k nearest documents among those that match `filter_expr`, nearest first.
 
         `session_key` leaves out what that session has seen. `expand_graph` appends what expand() finds from the hits.
-        For a field that is not FLOAT32, pass encode_vector(vector, dtype).
+        For a field that is not FLOAT32, pass encode_vector(vector, dtype). `as_of` needs an index with `retain_ms`.
         """
-        results = yield from search_unseen(index, session_key, encode_vector(vector), k, field_name, filter_expr, return_fields)
+        results = yield from search_unseen(index, session_key, encode_vector(vector), k, field_name, filter_expr, return_fields, as_of)
         if expand_graph is not None:
             results += yield from _expand(expand_graph, [result.key for result in results], expand_depth)
         return results

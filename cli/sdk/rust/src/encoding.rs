@@ -28,3 +28,13 @@ pub fn escape(text: &str) -> String {
 pub fn any_word(text: &str) -> String {
     text.split(is_syntax).filter(|word| word.contains(char::is_alphanumeric)).collect::<Vec<_>>().join("|")
 }
+
+/// Rounded up, as 0 often means "for ever" or "remove".
+pub(crate) fn millis(time: std::time::Duration) -> u64 {
+    time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
+}
+
+/// The arguments `word value`, or none.
+pub(crate) fn option<T>(word: &'static str, value: Option<T>) -> Option<(&'static str, T)> {
+    value.map(|value| (word, value))
+}

@@ -1,6 +1,7 @@
 use redis::{ErrorKind, Value, cmd};
 
 use crate::cypher::{Names, identifier, needs_names, with_params};
+use crate::encoding::option;
 use crate::reply::{items, parse, unexpected};
 use crate::{Fields, GraphNode, GraphValue, MoonClient, Result};
 
@@ -55,12 +56,17 @@ impl GraphCommands {
 
     /// Pass users' values in `params` and write `$name` in the query.
     pub async fn query_with_params(&self, graph: &str, cypher: &str, params: Params<'_>) -> Result<QueryResult> {
-        self.run("GRAPH.QUERY", graph, cypher, params).await
+        self.run("GRAPH.QUERY", graph, cypher, params, None).await
     }
 
     /// Like [`query_with_params`](Self::query_with_params), but a write is an error.
     pub async fn ro_query(&self, graph: &str, cypher: &str, params: Params<'_>) -> Result<QueryResult> {
-        self.run("GRAPH.RO_QUERY", graph, cypher, params).await
+        self.run("GRAPH.RO_QUERY", graph, cypher, params, None).await
+    }
+
+    /// Like [`ro_query`](Self::ro_query), over the nodes and edges that were valid at a time in Unix milliseconds.
+    pub async fn query_at(&self, graph: &str, cypher: &str, params: Params<'_>, valid_at: i64) -> Result<QueryResult> {
+        self.run("GRAPH.RO_QUERY", graph, cypher, params, Some(valid_at)).await
     }
 
     /// The plan, a line for each operator.
@@ -113,9 +119,17 @@ impl GraphCommands {
         Ok(Names { labels: read(&labels)?, types: read(&types)?, properties: read(&properties)? })
     }
 
-    async fn run(&self, command: &str, graph: &str, cypher: &str, params: Params<'_>) -> Result<QueryResult> {
+    async fn run(
+        &self,
+        command: &str,
+        graph: &str,
+        cypher: &str,
+        params: Params<'_>,
+        valid_at: Option<i64>,
+    ) -> Result<QueryResult> {
         let query = with_params(cypher, params)?;
-        let reply: Value = self.0.run(cmd(command).arg((graph, query, "--compact", "--iso-times"))).await?;
+        let reply: Value =
+            self.0.run(cmd(command).arg((graph, query, "--compact", "--iso-times", option("VALID_AT", valid_at)))).await?;
         match items(&reply) {
             [stats] => Ok(QueryResult { stats: parse(stats)?, ..QueryResult::default() }),
             [header, body, stats] => {

@@ -1,14 +1,17 @@
+use std::time::Duration;
+
 use redis::{Cmd, Value, cmd};
 
+use crate::encoding::{millis, option};
 use crate::reply::{documents, items, results};
 use crate::{Fields, MoonClient, Result, SearchOptions, SearchResult, encode_vector};
 
 /// Candidates that a hybrid search takes from each side, at least.
 const HYBRID_WINDOW: usize = 60;
 
-pub(crate) fn create_command(name: &str, prefix: &str, schema: &[(&str, &str)]) -> Cmd {
+pub(crate) fn create_command(name: &str, prefix: &str, schema: &[(&str, &str)], retain: Option<Duration>) -> Cmd {
     let mut command = cmd("FT.CREATE");
-    command.arg((name, "ON", "HASH", "PREFIX", 1, prefix, "SCHEMA"));
+    command.arg((name, "ON", "HASH", "PREFIX", 1, prefix, retain.map(|time| ("TEMPORAL", "RETAIN", millis(time))), "SCHEMA"));
     for (field, kind) in schema {
         command.arg(field).arg(kind.split_whitespace().collect::<Vec<_>>());
     }
@@ -57,12 +60,30 @@ pub struct TextCommands(pub(crate) MoonClient);
 impl TextCommands {
     /// `schema` is like `&[("title", "TEXT WEIGHT 2"), ("price", "NUMERIC")]`.
     pub async fn create_index(&self, name: &str, prefix: &str, schema: &[(&str, &str)]) -> Result<()> {
-        self.0.run(&create_command(name, prefix, schema)).await
+        self.0.run(&create_command(name, prefix, schema, None)).await
+    }
+
+    /// An index that keeps history for [`search_as_of`](Self::search_as_of).
+    pub async fn create_temporal_index(&self, name: &str, prefix: &str, schema: &[(&str, &str)], retain: Duration) -> Result<()> {
+        self.0.run(&create_command(name, prefix, schema, Some(retain))).await
     }
 
     /// The best matches by BM25. [`any_word`](crate::any_word) makes a query of free text.
     pub async fn search(&self, index: &str, query: &str, offset: usize, limit: usize) -> Result<Vec<SearchResult>> {
         documents(&self.0.run(cmd("FT.SEARCH").arg((index, query, "WITHSCORES", "LIMIT", offset, limit))).await?, true)
+    }
+
+    /// Like [`search`](Self::search), among the documents of an earlier time.
+    pub async fn search_as_of(
+        &self,
+        index: &str,
+        query: &str,
+        offset: usize,
+        limit: usize,
+        as_of: i64,
+    ) -> Result<Vec<SearchResult>> {
+        let args = (index, query, "WITHSCORES", "LIMIT", offset, limit, "AS_OF", as_of);
+        documents(&self.0.run(cmd("FT.SEARCH").arg(args)).await?, true)
     }
 
     /// Words and a vector in one ranking, by reciprocal rank.
@@ -87,6 +108,7 @@ impl TextCommands {
             .arg(options.filter.map(|filter| ("FILTER", filter)))
             .arg(("COMBINE", "RRF", 2, "WINDOW", window, "LOAD", load.len(), load))
             .arg(options.return_fields.is_none().then_some(("LOAD", "*")))
+            .arg(option("AS_OF", options.as_of)) // refused by the server rather than ignored
             .arg(("LIMIT", 0, limit, "PARAMS", 2, "vector", encode_vector(vector)));
         let rows = results(&self.0.run(&command).await?)?;
         rows.into_iter()

@@ -1,5 +1,8 @@
+use std::time::Duration;
+
 use redis::{Cmd, cmd};
 
+use crate::encoding::option;
 use crate::reply::{items, nearest};
 use crate::text::create_command;
 use crate::{Fields, MoonClient, Result, SearchResult, encode_vector, escape};
@@ -26,12 +29,14 @@ pub struct VectorIndexOptions<'a> {
     pub ef_construction: usize,
     /// More fields, to filter by: `&[("topic", "TAG")]`.
     pub extra_schema: &'a [(&'a str, &'a str)],
+    /// Keeps history for [`SearchOptions::as_of`].
+    pub retain: Option<Duration>,
 }
 
 impl VectorIndexOptions<'_> {
     /// For the field `vec` of the hashes under `doc:`.
     pub fn new(dim: usize, metric: Metric) -> Self {
-        Self { dim, metric, prefix: "doc:", field: DEFAULT_FIELD, m: 16, ef_construction: 200, extra_schema: &[] }
+        Self { dim, metric, prefix: "doc:", field: DEFAULT_FIELD, m: 16, ef_construction: 200, extra_schema: &[], retain: None }
     }
 }
 
@@ -42,11 +47,13 @@ pub struct SearchOptions<'a> {
     /// A query that the documents must match.
     pub filter: Option<&'a str>,
     pub return_fields: Option<&'a [&'a str]>,
+    /// Searches the documents of an earlier time. Not for hybrid searches.
+    pub as_of: Option<i64>,
 }
 
 impl Default for SearchOptions<'_> {
     fn default() -> Self {
-        Self { field: DEFAULT_FIELD, filter: None, return_fields: None }
+        Self { field: DEFAULT_FIELD, filter: None, return_fields: None, as_of: None }
     }
 }
 
@@ -60,7 +67,9 @@ impl SearchOptions<'_> {
             "vector",
             encode_vector(vector),
         ));
-        command.arg(self.return_fields.map(|fields| ("RETURN", fields.len() + 1, DISTANCE, fields)))
+        command
+            .arg(self.return_fields.map(|fields| ("RETURN", fields.len() + 1, DISTANCE, fields)))
+            .arg(option("AS_OF", self.as_of))
     }
 }
 
@@ -86,7 +95,7 @@ impl VectorCommands {
             Metric::Cosine => "COSINE",
             Metric::InnerProduct => "IP",
         };
-        let mut command = create_command(name, options.prefix, options.extra_schema);
+        let mut command = create_command(name, options.prefix, options.extra_schema, options.retain);
         command.arg((options.field, "VECTOR", "HNSW", 10, "TYPE", "FLOAT32", "DIM", options.dim, "DISTANCE_METRIC", metric));
         self.0.run(command.arg(("M", options.m, "EF_CONSTRUCTION", options.ef_construction))).await
     }

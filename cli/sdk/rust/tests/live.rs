@@ -101,7 +101,136 @@ fn graph() -> Result<()> {
         let result = graph.ro_query("g", "MATCH ()-[e]->() RETURN e, $v AS v", &[("v", value.clone())]).await?;
         assert!(matches!(&result.rows[0][0], GraphValue::Edge(edge) if edge.edge_type == "ORBITS" && edge.dst == jupiter));
         assert_eq!((result.headers[1].as_str(), &result.rows[0][1]), ("v", &value));
-        assert_eq!(graph.list_graphs().await?, ["g"]);
+        assert!(graph.list_graphs().await?.contains(&"g".into()));
         graph.delete("g").await
+    })
+}
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[test]
+fn transactions() -> Result<()> {
+    with_client(async |mut client| {
+        client.mq().create("x:q", QueueOptions::default()).await?;
+        let mut tx = client.txn().read_committed().begin().await?;
+        let mut escaped = tx.clone();
+        tx.set("x:n", 1).await?;
+        tx.mq().publish("x:q", &[("n", 1)], PushOptions::default()).await?;
+        assert!(tx.exists("x:n").await? && !client.exists("x:n").await? && tx.txn().begin().await.is_err());
+        tx.commit().await?;
+        assert!(escaped.set("x:n", 50).await.is_err());
+        assert_eq!(client.mq().peek("x:q", 5).await?.len(), 1);
+
+        client.txn().begin().await?.set("x:n", 60).await?;
+        let mut tx = client.txn().begin().await?;
+        tx.set("x:n", 70).await?;
+        tx.abort().await?;
+
+        let rival = client.clone();
+        let add_ten = move |mut tx: MoonClient| {
+            let mut rival = rival.clone();
+            async move {
+                let value = tx.incr("x:n", 10).await?;
+                if value < 15 {
+                    rival.incr("x:n", 1).await?;
+                }
+                Ok(value)
+            }
+        };
+        assert!(is_conflict(&client.txn().attempts(2).run(&add_ten).await.unwrap_err()));
+        assert_eq!(client.get_int("x:n").await?, Some(3));
+        assert_eq!(tokio::spawn(async move { client.txn().run(add_ten).await }).await.unwrap()?, 15);
+        Ok(())
+    })
+}
+
+#[test]
+fn queues() -> Result<()> {
+    with_client(async |client| {
+        let (mq, consumer) = (client.mq(), client.mq());
+        mq.create("q", QueueOptions { max_delivery: Some(2), lease: Some(HOUR), ..Default::default() }).await?;
+        assert_eq!(mq.pop("q", 1, Some(Duration::from_nanos(1))).await?, []);
+        let waiting = tokio::spawn(async move { consumer.pop("q", 5, Some(Duration::ZERO)).await });
+        while client.info().await?.get("blocked_clients") == Some(0) {}
+        let id = mq.push("q", &[("delay", b"\xff")]).await?;
+        let first = waiting.await.unwrap()?;
+        assert_eq!((&first[0].id, first[0].fields.get::<Vec<u8>>("delay")?), (&id, vec![255]));
+        assert_eq!((mq.extend("q", &first, HOUR).await?, mq.nack("q", &first, Duration::ZERO).await?), (1, 1));
+        let second = mq.pop("q", 1, Some(HOUR)).await?;
+        assert_eq!((mq.ack("q", &first).await.unwrap_err().code(), second[0].deliveries), (Some("LEASEEXPIRED"), Some(2)));
+        mq.nack("q", &second, Duration::ZERO).await?;
+        assert_eq!((mq.dlq_len("q").await?, mq.dlq_read("q", 5).await?.len(), mq.dlq_replay("q", 5).await?), (1, 1, 1));
+        assert_eq!(mq.ack("q", &mq.pop("q", 1, None).await?).await?, 1);
+        let later = PushOptions { delay: HOUR, dedup: "once" };
+        assert_eq!(mq.push_opts("q", &[("n", 1)], later).await?, mq.push_opts("q", &[("n", 2)], later).await?);
+        mq.trigger("q", "wake", None).await?;
+        mq.trigger_command("q", &["INCR", "q:woken"], Some(HOUR)).await?;
+        let info = mq.info("q").await?;
+        assert_eq!((info.get("delayed")?, info.get("trigger")?), (1, "command".to_string()));
+        mq.drop("q", true).await
+    })
+}
+
+#[test]
+fn workspaces() -> Result<()> {
+    with_client(async |mut client| {
+        let workspaces = client.workspace();
+        let id = workspaces.create("acme", WorkspaceOptions { token: Some("s3cret"), ..Default::default() }).await?;
+        workspaces.set_quota(&id, Quota { keys: Some(2), ..Default::default() }).await?;
+        assert!(client.in_workspace(&id, Some("wrong")).await.is_err());
+        let mut tenant = client.in_workspace(&id, Some("s3cret")).await?;
+        tenant.set("w:a", 1).await?;
+        tenant.txn().run(|mut tx| async move { tx.set("w:b", 1).await }).await?;
+        assert!(tenant.set("w:c", 1).await.unwrap_err().to_string().contains("quota"));
+        assert_eq!((client.keys("w:*").await?.len(), workspaces.info(&id).await?.get("keys")?), (0, 2));
+        assert_eq!(tenant.workspace().list().await?[0].name, "acme");
+        workspaces.drop(&id).await
+    })
+}
+
+#[test]
+fn history() -> Result<()> {
+    with_client(async |mut client| {
+        let past = client.temporal();
+        past.retain("p:", HOUR).await?;
+        client.text().create_temporal_index("words", "h:", &[("note", "TEXT")], HOUR).await?;
+        let options = VectorIndexOptions { prefix: "h:", retain: Some(HOUR), ..VectorIndexOptions::new(1, Metric::L2) };
+        client.vector().create_index("points", options).await?;
+        client.hset_multiple("h:1", &[("note", b"tea".to_vec()), ("vec", encode_vector(&[1.0]))]).await?;
+        client.set("p:n", 4).await?;
+        let then = past.snapshot_at().await?;
+        client.incr("p:n", 5).await?;
+        client.del("h:1").await?;
+        assert_eq!((past.get("p:n", then).await?, past.get::<i64>("p:none", then).await?), (Some(4), None));
+        let last = past.history("p:n", HistoryOptions { count: Some(1), reverse: true, ..Default::default() }).await?;
+        assert_eq!((last[0].command.as_str(), &last[0].args), ("INCRBY", &vec![b"5".to_vec()]));
+        assert_eq!((past.restore("p:n", then).await?, client.get_int("p:n").await?), (true, Some(4)));
+        assert!(past.rules().await?.iter().any(|rule| rule.get::<String>("prefix").is_ok_and(|prefix| prefix == "p:")));
+        assert_eq!(keys(&client.text().search_as_of("words", "tea", 0, 5, then).await?), ["h:1"]);
+        let options = SearchOptions { as_of: Some(then), ..Default::default() };
+        assert_eq!(keys(&client.vector().search_opts("points", &[0.0], 5, options).await?), ["h:1"]);
+        past.invalidate(Entity::Node(client.graph().add_node("staff", "Person", &[]).await?), "staff", Some(2000)).await?;
+        for (time, rows) in [(1999, 1), (2000, 0)] {
+            assert_eq!(client.graph().query_at("staff", "MATCH (n) RETURN n", &[], time).await?.rows.len(), rows);
+        }
+        past.retain("p:", Duration::ZERO).await
+    })
+}
+
+#[test]
+fn changes() -> Result<()> {
+    with_client(async |mut client| {
+        let cdc = client.cdc();
+        cdc.create_slot("sink", "$").await?;
+        client.set("cdc:k", b"\xff").await?;
+        let options = ReadOptions { prefix: Some("cdc:"), ..Default::default() };
+        let batch = cdc.read("@sink", ReadOptions { block: Some(HOUR), ..options }).await?;
+        let event = &batch.events[0];
+        assert_eq!((event.command.as_str(), event.db, event.seq, event.total), ("SET", 0, 1, 1));
+        assert_eq!(event.args, [&b"cdc:k"[..], b"\xff"]);
+        cdc.advance_slot("sink", &batch.cursor).await?;
+        assert_eq!(cdc.read("@sink", options).await?.events, []);
+        assert_eq!(cdc.list_slots().await?[0].get::<String>("cursor")?, batch.cursor);
+        cdc.drop_slot("sink").await
     })
 }

@@ -1,0 +1,104 @@
+"""client.workspace, and the pools of client.in_workspace()."""
+
+import inspect
+from dataclasses import dataclass
+from typing import Any
+
+import redis
+import redis.asyncio
+
+from ._operation import Namespace, Runner, Steps, operation
+from ._search import as_dataclass, decode, option
+
+
+@dataclass(frozen=True)
+class WorkspaceInfo:
+    """A quota of 0 means none. Unbound connections see the workspace's keys under `prefix`."""
+
+    id: str
+    name: str
+    created_at: int
+    mode: str
+    state: str
+    prefix: str
+    quota_keys: int
+    quota_bytes: int
+    quota_ops: int
+    keys: int
+    bytes: int
+    quota_refusals: int
+
+
+def _quotas(keys: int | None, size: int | str | None, ops: int | None) -> list[Any]:
+    return [*option("KEYS", keys), *option("BYTES", size), *option("OPS", ops)]
+
+
+class WorkspaceCommands(Namespace[Runner]):
+    @operation
+    def create(
+        self,
+        name: str,
+        *,
+        token: str | None = None,
+        spread: bool = False,
+        max_keys: int | None = None,
+        max_bytes: int | str | None = None,
+        max_ops: int | None = None,
+    ) -> Steps[str]:
+        """Returns the id for in_workspace(). `spread` puts the keys in all slots rather than in one."""
+        options = ["SPREAD" if spread else "TAGGED", *option("TOKEN", token), *_quotas(max_keys, max_bytes, max_ops)]
+        return str(decode((yield ["WS", "CREATE", name, *options])))
+
+    @operation
+    def set_quota(
+        self, workspace_id: str, *, max_keys: int | None = None, max_bytes: int | str | None = None, max_ops: int | None = None
+    ) -> Steps[None]:
+        """Changes the given limits; 0 removes one. `max_bytes` may be like "64mb"; `max_ops` is per second."""
+        yield ["WS", "QUOTA", workspace_id, *_quotas(max_keys, max_bytes, max_ops)]
+
+    @operation
+    def info(self, workspace_id: str) -> Steps[WorkspaceInfo]:
+        return as_dataclass(WorkspaceInfo, (yield ["WS", "INFO", workspace_id]))
+
+    @operation
+    def list_workspaces(self) -> Steps[dict[str, str]]:
+        """Names by id."""
+        return {row[0]: row[1] for row in decode((yield ["WS", "LIST"]))}
+
+    @operation
+    def drop(self, workspace_id: str) -> Steps[None]:
+        """Deletes the workspace with all its keys and indexes."""
+        yield ["WS", "DROP", workspace_id]
+
+
+# WS AUTH is part of each connection's handshake: sent as a command, it would bind one connection of the pool until it reconnects.
+
+
+def _pool_options(pool: Any, handshake: Any) -> dict[str, Any]:
+    # redis-py adds its maintenance state, which belongs to one pool, to these arguments.
+    options = {name: value for name, value in pool.connection_kwargs.items() if not name.startswith(("maint_", "orig_"))}
+    return {**options, "connection_class": pool.connection_class, "max_connections": pool.max_connections, "redis_connect_func": handshake}
+
+
+def _log_in(pool: Any, connection: Any) -> Any:
+    custom = pool.connection_kwargs.get("redis_connect_func")
+    return custom(connection) if custom else connection.on_connect()
+
+
+def bound_pool(pool: redis.ConnectionPool, workspace_id: str, token: str | None) -> redis.ConnectionPool:
+    def handshake(connection: Any) -> None:
+        _log_in(pool, connection)
+        connection.send_command("WS", "AUTH", workspace_id, *([token] if token else []), check_health=False)
+        connection.read_response()
+
+    return redis.ConnectionPool(**_pool_options(pool, handshake))
+
+
+def async_bound_pool(pool: redis.asyncio.ConnectionPool, workspace_id: str, token: str | None) -> redis.asyncio.ConnectionPool:
+    async def handshake(connection: Any) -> None:
+        if inspect.isawaitable(login := _log_in(pool, connection)):
+            await login
+        await connection.send_command("WS", "AUTH", workspace_id, *([token] if token else []), check_health=False)
+        await connection.read_response()
+
+    return redis.asyncio.ConnectionPool(**_pool_options(pool, handshake))
