@@ -13,7 +13,9 @@ from moonlib.together import until
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 VIEWS = {"overview": "XADD", "cluster": "not in a cluster", "browser?key=orders": "shipping", "search": "of the variance",
-         "memory": "product:*", "activity": "shop", "settings": "appendfsync", "help": "ACL SETUSER"}
+         "memory": "product:*", "activity": "shop", "settings": "appendfsync", "help": "ACL SETUSER",
+         "queues": "No queue found", "history": "No history is kept", "changes": "appendonly yes", "transactions": "No transaction is open",
+         "workspaces": "No workspace found"}
 
 
 def test_overview_is_small_and_live(ui, db):

@@ -15,6 +15,8 @@ export const traffic = (bytes: number) => scaled(bytes, 1000, ["B", "kB", "MB", 
 export const micros = (value: number) => scaled(value, 1000, ["µs", "ms", "s"]);
 export const percent = (share: number) => (Number.isFinite(share) ? `${Number((share * 100).toFixed(1))} %` : "–");
 export const clock = (ms: number) => new Date(ms).toTimeString().slice(0, 8);
+/** Local time. Swedish dates are those of ISO 8601. */
+export const timestamp = (ms: number) => `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}.${String(ms % 1000).padStart(3, "0")}`;
 export const plural = (n: number, noun: string) => `${count(n)} ${n === 1 ? noun : noun.replace(/ry$/, "rie") + "s"}`;
 export const clip = (text: string, length = 300) => (text.length > length ? `${text.slice(0, length)}…` : text);
 export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
@@ -24,6 +26,21 @@ export function duration(seconds: number): string {
   if (seconds < 120) return `${Math.ceil(seconds)} s`;
   if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
   return seconds < 172800 ? `${Math.round(seconds / 3600)} h` : `${count(seconds / 86400)} d`;
+}
+
+const UNITS: [RegExp, number][] = [
+  [/^(s|secs?|seconds?|)$/, 1],
+  [/^(m|mins?|minutes?)$/, 60],
+  [/^(h|hours?)$/, 3600],
+  [/^(d|days?)$/, 86400],
+];
+
+/** Milliseconds of "90" or "15 min". `alternative` ends the error message. */
+export function parseDuration(typed: string, alternative = ""): number {
+  const [, amount, unit = ""] = /^([\d.]+)\s*(\w*)$/.exec(typed.trim().toLowerCase()) ?? [];
+  const ms = Math.round(Number(amount) * 1000 * (UNITS.find(([pattern]) => pattern.test(unit))?.[1] ?? NaN));
+  if (Number.isNaN(ms)) throw new Error(`Write a time such as 90, 15 min, 2 h or 7 d${alternative}.`);
+  return ms;
 }
 
 /** Changes only white space, so that long numbers keep every digit. Throws if the text is not JSON. */

@@ -41,6 +41,24 @@ export const VIEWS: View[] = [
     component: lazy(() => import("../views/graph/Graph")),
   },
   {
+    id: "queues",
+    title: "Queues",
+    icon: "M2 4v8M5 4v8M8 8h6M11.5 5.5 14 8l-2.5 2.5",
+    component: lazy(() => import("../views/queues/Queues")),
+  },
+  {
+    id: "history",
+    title: "History",
+    icon: "M2.5 9a5.6 5.6 0 1 0 .8-4M2.5 2v3.5H6M8 5.5V8l2 1",
+    component: lazy(() => import("../views/history/History")),
+  },
+  {
+    id: "changes",
+    title: "Change stream",
+    icon: "M2 5q3-3 6 0t6 0M2 11q3-3 6 0t6 0",
+    component: lazy(() => import("../views/changes/Changes")),
+  },
+  {
     id: "memory",
     title: "Memory & hot keys",
     section: "Operate",
@@ -48,6 +66,18 @@ export const VIEWS: View[] = [
     component: lazy(() => import("../views/memory/Memory")),
   },
   { id: "activity", title: "Slow log & clients", icon: `${RING}M8 5v3l2 2`, component: lazy(() => import("../views/activity/Activity")) },
+  {
+    id: "transactions",
+    title: "Transactions",
+    icon: "M4 2.5H2v11h2M12 2.5h2v11h-2M5.5 8l2 2 3-4",
+    component: lazy(() => import("../views/transactions/Transactions")),
+  },
+  {
+    id: "workspaces",
+    title: "Workspaces",
+    icon: "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z",
+    component: lazy(() => import("../views/workspaces/Workspaces")),
+  },
   {
     id: "settings",
     title: "Settings & ACL",

@@ -58,6 +58,8 @@ export function Try({ command }: { command: string }) {
   );
 }
 
+export const LinkButton = (props: ComponentProps<"button">) => <button type="button" className="link" {...props} />;
+
 export function Empty({ title, children }: { title: string; children?: ReactNode }) {
   return (
     <div className="empty">

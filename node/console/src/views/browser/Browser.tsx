@@ -11,6 +11,9 @@ import { KeyTree } from "./KeyTree";
 import { TYPES } from "./types";
 import { KEYS_MAX, useKeyScan } from "./useKeyScan";
 
+/** The types of New key, and those that their own views create. */
+const KINDS = [...TYPES, "queue", "graphdata"];
+
 export default function Browser() {
   const [keyParam, matchParam] = [useParam("key"), useParam("match")];
   const [filter, setFilter] = useState({ match: "", type: "", expiry: "" });
@@ -41,7 +44,7 @@ export default function Browser() {
         </div>
         <QueryBar label="Name, prefix or pattern" initial={filter.match} action="Scan" onSubmit={find} />
         <div className="toolbar">
-          <Select label="Type" none="All types" options={TYPES} value={filter.type} onChange={(type) => setFilter({ ...filter, type })} />
+          <Select label="Type" none="All types" options={KINDS} value={filter.type} onChange={(type) => setFilter({ ...filter, type })} />
           <Select
             label="Expiry"
             none="Any expiry"

@@ -4,7 +4,7 @@ import { type Bytes, display } from "../../lib/bytes";
 import { clip, duration, plural } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { num } from "../../lib/reply";
-import { Loaded, QueryBar } from "../../ui/basics";
+import { LinkButton, Loaded, QueryBar } from "../../ui/basics";
 import { Form, openDialog, toast } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 import type { Collection, Item, Page } from "./collections";
@@ -69,12 +69,8 @@ function Items({ page: { items, ttls = [] }, ...props }: Props & { page: Page })
     "",
     (item) => (
       <>
-        <button className="link" onClick={() => openItem(props, item)}>
-          {update ? "Edit" : "View"}
-        </button>
-        <button className="link" onClick={() => removeItem(props, item)}>
-          Remove
-        </button>
+        <LinkButton onClick={() => openItem(props, item)}>{update ? "Edit" : "View"}</LinkButton>
+        <LinkButton onClick={() => removeItem(props, item)}>Remove</LinkButton>
       </>
     ),
     "right",

@@ -1,6 +1,6 @@
 import { useState } from "react";
 import { call, checked } from "../../lib/api";
-import { type Bytes, display } from "../../lib/bytes";
+import { type Bytes, display, escapeBytes } from "../../lib/bytes";
 import { clip, duration, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { list, record, text } from "../../lib/reply";
@@ -8,6 +8,7 @@ import { href } from "../../lib/route";
 import { Card, Empty, Loaded } from "../../ui/basics";
 import { confirmCommand, openDialog } from "../../ui/dialogs";
 import { Table } from "../../ui/Table";
+import { QueuePanel } from "../queues/QueuePanel";
 import { CollectionEditor } from "./CollectionEditor";
 import { COLLECTIONS } from "./collections";
 import { ExpiryForm, RenameForm } from "./keyForms";
@@ -32,7 +33,9 @@ export function KeyPanel({ name, onEdit, onGone }: Props & { onGone: () => void 
   const now = useQuery(() => describe(name), [name], 1000);
   if (!query.data) return <Loaded query={query}>{() => null}</Loaded>;
   const { type } = query.data;
-  if (type === "none") return <Empty title="This key does not exist">It was deleted, has expired, or is in another database.</Empty>;
+  const history = <a href={href("history", { key: escapeBytes(name) })}>History</a>;
+  if (type === "none")
+    return <Empty title="This key does not exist">It was deleted, has expired, or is in another database.{history}</Empty>;
   const { ttl, size: bytes } = now.data ?? query.data;
   return (
     <>
@@ -41,6 +44,7 @@ export function KeyPanel({ name, onEdit, onGone }: Props & { onGone: () => void 
         <TypeBadge type={type} />
         <span className="dim">{ttl === -2 ? "no longer exists" : size(bytes)}</span>
         <div className="actions">
+          {history}
           <button
             className={ttl >= 0 ? ttlTone(ttl) : ""}
             onClick={() => openDialog("Expiry", <ExpiryForm name={name} ttl={ttl} onDone={onEdit} />)}
@@ -62,6 +66,7 @@ function Editor({ type, ...props }: Props & { type: string }) {
   const kind = COLLECTIONS[type];
   if (kind) return <CollectionEditor kind={kind} {...props} />;
   if (type === "string") return <StringEditor {...props} />;
+  if (type === "queue") return <QueuePanel {...props} />;
   if (type.startsWith("graph"))
     return (
       <Empty title="This key holds a graph">

@@ -3,7 +3,7 @@ import { type Bytes, display, toArray, toRaw } from "../../lib/bytes";
 import { size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { bytes, num } from "../../lib/reply";
-import { Loaded } from "../../ui/basics";
+import { LinkButton, Loaded } from "../../ui/basics";
 import { Form, toast, toastError } from "../../ui/dialogs";
 import { readValues, ValueInput } from "./ValueInput";
 
@@ -47,9 +47,7 @@ export function StringEditor({ name, onEdit }: { name: Bytes; onEdit: () => void
             {partial
               ? `The first ${size(PREVIEW_BYTES)} of ${size(length)}: too long to edit here.`
               : `${size(length)}. Saving keeps the TTL.`}{" "}
-            <button type="button" className="link" onClick={() => download(name, length).catch(toastError)}>
-              Download
-            </button>
+            <LinkButton onClick={() => download(name, length).catch(toastError)}>Download</LinkButton>
           </p>
         </Form>
       )}

@@ -2,7 +2,7 @@
 import { useState } from "react";
 import { type Bytes, display, escapeBytes, fromHex, isPlainText, toHex, unescapeBytes } from "../../lib/bytes";
 import { indentJson, messageOf } from "../../lib/format";
-import { Problem, Segments } from "../../ui/basics";
+import { LinkButton, Problem, Segments } from "../../ui/basics";
 import type { Item } from "./collections";
 
 const ENCODINGS = {
@@ -48,9 +48,7 @@ export function ValueInput({ label, initial = "", rows = 2, readOnly }: Props) {
       <div className="toolbar">
         <span className="grow">{label}</span>
         {encoding === "Text" && /^\s*[[{]/.test(text) && (
-          <button type="button" className="link" onClick={() => rewrite(() => indentJson(text))}>
-            Format JSON
-          </button>
+          <LinkButton onClick={() => rewrite(() => indentJson(text))}>Format JSON</LinkButton>
         )}
         <Segments label="Encoding" options={["Text", "Escaped", "Hex"]} value={encoding} onChange={(to) => rewrite(() => convert(to))} />
       </div>

@@ -3,6 +3,7 @@ import { useState } from "react";
 import { call } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";
 import type { Command } from "../../lib/commandLine";
+import { parseDuration } from "../../lib/format";
 import { keyHref } from "../../lib/keys";
 import { go } from "../../lib/route";
 import { Field, Segments } from "../../ui/basics";
@@ -11,21 +12,13 @@ import { COLLECTIONS } from "./collections";
 import { TYPES } from "./types";
 import { readValues, ValueInput } from "./ValueInput";
 
-const UNITS: [RegExp, number][] = [
-  [/^(s|secs?|seconds?|)$/, 1],
-  [/^(m|mins?|minutes?)$/, 60],
-  [/^(h|hours?)$/, 3600],
-  [/^(d|days?)$/, 86400],
-];
 const TAKEN = "A key of this name exists already.";
 
 /** Reads "90", "15 min" or "none", and returns what makes the command for a key. */
 export function expiryCommand(typed: string): (key: Bytes) => Command {
   const text = typed.trim().toLowerCase();
   if (["", "none", "never", "-1"].includes(text)) return (key) => ["PERSIST", key];
-  const [, amount, unit = ""] = /^([\d.]+)\s*(\w*)$/.exec(text) ?? [];
-  const ms = Math.round(Number(amount) * 1000 * (UNITS.find(([pattern]) => pattern.test(unit))?.[1] ?? NaN));
-  if (Number.isNaN(ms)) throw new Error("Write a time such as 90, 15 min, 2 h or 7 d, or none.");
+  const ms = parseDuration(text, ", or none");
   if (ms === 0) throw new Error("A TTL of 0 deletes at once. Use Delete for that, or write none for no expiry.");
   return (key) => ["PEXPIRE", key, ms];
 }

@@ -1,7 +1,7 @@
 // The nodes and edges of a result, and an inspector for one node.
 import { useEffect, useMemo, useState } from "react";
 import { plural } from "../../lib/format";
-import { Card, Facts, Segments } from "../../ui/basics";
+import { Card, Facts, LinkButton, Segments } from "../../ui/basics";
 import type { Position } from "../../ui/drawScene";
 import { categorize, Legend, Scene } from "../../ui/Scene";
 import { Table } from "../../ui/Table";
@@ -68,9 +68,7 @@ interface InspectorProps extends Pick<GraphResult, "nodes" | "edges"> {
 function Inspector({ nodes, edges, places, selected, onSelect, onQuery }: InspectorProps) {
   const node = nodes[selected];
   const link = (id: string, place = places.get(id) ?? -1) => (
-    <button className="link" onClick={() => onSelect(place)}>
-      {nodes[place]?.caption || `#${id}`}
-    </button>
+    <LinkButton onClick={() => onSelect(place)}>{nodes[place]?.caption || `#${id}`}</LinkButton>
   );
   return node ? (
     <Card

@@ -9,7 +9,7 @@ import { buildTree, type Folder, keyHref, scan } from "../../lib/keys";
 import { num } from "../../lib/reply";
 import { go } from "../../lib/route";
 import { color, COLORS } from "../../lib/theme";
-import { Card, Empty, Loaded, Spinner, Swatch } from "../../ui/basics";
+import { Card, Empty, LinkButton, Loaded, Spinner, Swatch } from "../../ui/basics";
 import { KeyLink, Table } from "../../ui/Table";
 
 interface Part {
@@ -87,13 +87,7 @@ export function Prefixes() {
               (part) => (
                 <>
                   <Swatch color={part.color} />
-                  {part.open ? (
-                    <button className="link" onClick={part.open}>
-                      {part.label}
-                    </button>
-                  ) : (
-                    part.label
-                  )}
+                  {part.open ? <LinkButton onClick={part.open}>{part.label}</LinkButton> : part.label}
                 </>
               ),
               "mono wide",

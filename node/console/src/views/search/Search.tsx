@@ -6,7 +6,7 @@ import { count, percent, plural, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { list, text } from "../../lib/reply";
 import { go, href, useParam } from "../../lib/route";
-import { Card, Empty, Field, Loaded, Page, QueryBar, Select } from "../../ui/basics";
+import { Card, Empty, Field, LinkButton, Loaded, Page, QueryBar, Select } from "../../ui/basics";
 import { confirmCommand, Form, openDialog } from "../../ui/dialogs";
 import { type Column, KeyLink, Table } from "../../ui/Table";
 import { describeIndex, findDocuments, type Hit, type Index, PAGE, readableFields } from "./indexes";
@@ -130,16 +130,7 @@ function Documents({ index, query, onSimilar }: { index: Index; query: string; o
     ...readableFields(index).map((name): Column<Hit> => [name, (hit) => text(hit.fields[name])]),
   ];
   if (found.data?.hits.some(({ score }) => score)) columns.push(["Score", (hit) => hit.score.toFixed(3), "right"]);
-  if (onSimilar)
-    columns.push([
-      "",
-      (hit) => (
-        <button className="link" onClick={() => onSimilar(hit.key)}>
-          Similar
-        </button>
-      ),
-      "right",
-    ]);
+  if (onSimilar) columns.push(["", (hit) => <LinkButton onClick={() => onSimilar(hit.key)}>Similar</LinkButton>, "right"]);
   const actions = (
     <>
       <a href={href("console", { command: formatCommand(["FT.EXPLAIN", index.name, query]) })}>Explain</a>

@@ -4,7 +4,7 @@ import { useQuery } from "../../lib/hooks";
 import { parseInfo } from "../../lib/live";
 import { pairs, text } from "../../lib/reply";
 import { go, href, useParam } from "../../lib/route";
-import { Card, Field, Filter, Loaded, Page, Segments } from "../../ui/basics";
+import { Card, Field, Filter, LinkButton, Loaded, Page, Segments } from "../../ui/basics";
 import { confirmCommand, Form, openDialog, toast } from "../../ui/dialogs";
 import { Table } from "../../ui/Table";
 import { Users } from "./Users";
@@ -81,9 +81,9 @@ function Config({ initialFilter }: { initialFilter: string }) {
               [
                 "",
                 (row) => (
-                  <button className="link" aria-label={`Edit ${row[0]}`} onClick={() => editSetting(row, query.reload)}>
+                  <LinkButton aria-label={`Edit ${row[0]}`} onClick={() => editSetting(row, query.reload)}>
                     Edit
-                  </button>
+                  </LinkButton>
                 ),
               ],
             ]}

@@ -2,7 +2,7 @@ import { call } from "../../lib/api";
 import { duration } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { list, num, record, type Reply, text } from "../../lib/reply";
-import { Card, Field, Loaded, Status } from "../../ui/basics";
+import { Card, Field, LinkButton, Loaded, Status } from "../../ui/basics";
 import { confirmCommand, Form, openDialog, toast } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 
@@ -71,14 +71,8 @@ export function Users() {
       "",
       (user) => (
         <>
-          {user.name !== "default" && (
-            <button className="link" onClick={() => remove(user)}>
-              Delete
-            </button>
-          )}
-          <button className="link" onClick={() => edit(user)}>
-            Edit
-          </button>
+          {user.name !== "default" && <LinkButton onClick={() => remove(user)}>Delete</LinkButton>}
+          <LinkButton onClick={() => edit(user)}>Edit</LinkButton>
         </>
       ),
       "right",

@@ -16,7 +16,8 @@ const ENTRIES_MAX = 100;
 const PUSHES_MAX = 300;
 const HISTORY_MAX = 200;
 const HISTORY_LINE_MAX = 10_000;
-const MAY_HOLD_SECRET = /^(auth|acl setuser|(hello|migrate)(?= .*auth)|config set(?= .*(pass|auth|secret)))\b/i;
+const MAY_HOLD_SECRET =
+  /^(auth|acl setuser|ws auth|ws create(?= .*token)|(hello|migrate)(?= .*auth)|config set(?= .*(pass|auth|secret)))\b/i;
 
 export const history = persisted<string[]>("history", []);
 
@@ -74,7 +75,7 @@ export class Connection {
     socket.onopen = () => this.unsent.splice(0).forEach((message) => socket.send(message));
     socket.onclose = ({ reason }) => {
       this.close("No reply came. The command may have run.");
-      const reply = { error: `${reason || "The connection was lost."} MULTI, WATCH and subscriptions have ended.` };
+      const reply = { error: `${reason || "The connection was lost."} MULTI, WATCH, TXN, WS AUTH and subscriptions have ended.` };
       this.entries.set([...this.entries.get(), { id: this.nextId++, line: "(disconnected)", reply }]);
     };
     socket.onmessage = ({ data }: MessageEvent<string>) => {

@@ -3,7 +3,7 @@ import { memo, useState } from "react";
 import { escapeBytes } from "../../lib/bytes";
 import { clip, indentJson, micros } from "../../lib/format";
 import { has, isNested, lines, list, pairs, record, type Reply, text } from "../../lib/reply";
-import { Segments } from "../../ui/basics";
+import { LinkButton, Segments } from "../../ui/basics";
 import { type Column, Table } from "../../ui/Table";
 import type { Entry } from "./Connection";
 
@@ -99,11 +99,7 @@ function Body({ form, line, reply }: { form?: string; line: string; reply: Reply
   return (
     <pre tabIndex={0} className={has(reply, "error") ? "bad" : ""}>
       {clip(shown, limit)}
-      {shown.length > limit && (
-        <button className="link" onClick={() => setLimit(limit * 4)}>
-          Show more
-        </button>
-      )}
+      {shown.length > limit && <LinkButton onClick={() => setLimit(limit * 4)}>Show more</LinkButton>}
     </pre>
   );
 }

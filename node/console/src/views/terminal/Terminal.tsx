@@ -15,7 +15,7 @@ import { Connection, history } from "./Connection";
 import { createEditor, setText } from "./editor";
 import { Result } from "./Result";
 
-const DESTRUCTIVE = /^(flushall|flushdb|shutdown|cluster reset|ft\.dropindex .* dd$)/i;
+const DESTRUCTIVE = /^(flushall|flushdb|shutdown|cluster reset|ws drop|mq drop .* force$|ft\.dropindex .* dd$)/i;
 const COMMANDS_MAX = 10_000;
 
 let opened = 0;

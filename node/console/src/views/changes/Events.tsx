@@ -1,0 +1,80 @@
+// The latest changes of the chosen database. Reading them moves no slot.
+import { useRef, useState } from "react";
+import { call, database } from "../../lib/api";
+import type { Bytes } from "../../lib/bytes";
+import { formatCommand } from "../../lib/commandLine";
+import { clip, indentJson, timestamp } from "../../lib/format";
+import { useQuery } from "../../lib/hooks";
+import { list, text } from "../../lib/reply";
+import { Card, LinkButton, Loaded, QueryBar } from "../../ui/basics";
+import { closeDialog, openDialog } from "../../ui/dialogs";
+import { type Column, KeyLink, Table } from "../../ui/Table";
+
+type Word = string | { _b64: string };
+interface Change {
+  json: string;
+  op: string;
+  ts_ms: number;
+  after: { command: string; args: Word[]; key: Word | null };
+}
+
+const KEPT = 200;
+const KINDS: Record<string, string> = { r: "snapshot", c: "create", u: "write", d: "delete" };
+const bytesOf = (word: Word): Bytes => (typeof word === "string" ? word : { base64: word._b64 });
+const parse = (json: string): Change => ({ ...(JSON.parse(json) as Change), json });
+const showJson = ({ json }: Change) =>
+  openDialog(
+    "Event",
+    <div className="form">
+      <pre tabIndex={0}>{clip(indentJson(json), 100_000)}</pre>
+      <button onClick={closeDialog}>Close</button>
+    </div>,
+  );
+
+const COLUMNS: Column<Change>[] = [
+  ["Time", (change) => timestamp(change.ts_ms)],
+  ["Kind", ({ op }) => KINDS[op] ?? op],
+  ["Key", ({ after }) => after.key !== null && <KeyLink name={bytesOf(after.key)} />, "mono"],
+  ["Change", ({ after }) => formatCommand([after.command, ...after.args.map(bytesOf)]), "mono wide"],
+  ["", (change) => <LinkButton onClick={() => showJson(change)}>JSON</LinkButton>, "right"],
+];
+
+/** `restart` goes to the end of the stream. That costs the node a pass over its log, so only the user asks for it. */
+function useLatestChanges(prefix: string, paused: boolean) {
+  const [round, setRound] = useState(0);
+  const start = { id: `${round} ${prefix}`, cursor: "$", rows: [] as Change[], behind: false };
+  const tail = useRef(start);
+  async function poll(signal: AbortSignal) {
+    const old = tail.current.id === start.id ? tail.current : start;
+    if (paused) return old;
+    const [cursor, ...events] = list(await call("CDC.READ", "*", old.cursor, "LIMIT", KEPT, "DB", database.get(), "MATCH", prefix));
+    signal.throwIfAborted();
+    const fresh = (events.slice(-KEPT) as string[]).map(parse).reverse();
+    return (tail.current = { ...old, rows: [...fresh, ...old.rows].slice(0, KEPT), cursor: text(cursor), behind: fresh.length === KEPT });
+  }
+  const restart = () => setRound(round + 1);
+  return { ...useQuery(poll, [start.id], 1000), reload: restart };
+}
+
+export function Events() {
+  const [prefix, setPrefix] = useState("");
+  const [paused, setPaused] = useState(false);
+  const query = useLatestChanges(prefix, paused);
+  return (
+    <Card
+      title="Live changes"
+      hint={query.data?.behind ? "falling behind: filter, or skip to now" : "latest first"}
+      actions={
+        <>
+          <QueryBar label="Key prefix" initial={prefix} action="Filter" onSubmit={setPrefix} />
+          <button onClick={query.reload}>Skip to now</button>
+          <button onClick={() => setPaused(!paused)}>{paused ? "Resume" : "Pause"}</button>
+        </>
+      }
+    >
+      <Loaded query={query}>
+        {({ rows }) => <Table rows={rows} columns={COLUMNS} empty={prefix ? `Waiting for a write to ${prefix}…` : "Waiting for a write"} />}
+      </Loaded>
+    </Card>
+  );
+}
