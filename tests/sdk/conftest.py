@@ -26,7 +26,7 @@ class Awaited:
 
 @pytest.fixture(name="shared_node", scope="session")
 def fixture_shared_node():
-    with start_moon(shards=2) as node:
+    with start_moon(shards=2, appendonly="yes", args=["--appendfsync", "no"]) as node:
         yield node
 
 

@@ -64,7 +64,7 @@ class CdcCommands(Namespace[Runner]):
         shard: int | None = None,
     ) -> Steps[ChangeBatch]:
         """Changes after `cursor`: that of a batch, "0" (all data), "$" (now) or "@slot". `block_ms` 0 waits for ever."""
-        options = [*option("LIMIT", limit), *option("MATCH", None if prefix is None else f"{prefix}*"), *option("DB", db)]
+        options = [*option("LIMIT", limit), *option("MATCH", prefix), *option("DB", db)]
         for block in block_steps(block_ms):
             cursor, *events = yield ["CDC.READ", "*" if shard is None else shard, cursor, *options, *block]
             if events:

@@ -67,7 +67,7 @@ impl CdcCommands {
     /// The changes after `cursor`: that of a batch, `0` (all data), `$` (now) or `@slot`.
     pub async fn read(&self, cursor: &str, options: ReadOptions<'_>) -> Result<ChangeBatch> {
         let shard = options.shard.map_or("*".into(), |shard| shard.to_string());
-        let filter = (option("MATCH", options.prefix.map(|prefix| format!("{prefix}*"))), option("DB", options.db));
+        let filter = (option("MATCH", options.prefix), option("DB", options.db));
         let args = (shard, cursor, "FORMAT", "RESP", option("LIMIT", options.limit), filter);
         let reply = self.0.run_blocking(cmd("CDC.READ").arg(args), options.block).await?;
         let [cursor, events @ ..] = items(&reply) else { return Err(unexpected("a cursor")) };

@@ -151,7 +151,7 @@ fn queues() -> Result<()> {
         mq.create("q", QueueOptions { max_delivery: Some(2), lease: Some(HOUR), ..Default::default() }).await?;
         assert_eq!(mq.pop("q", 1, Some(Duration::from_nanos(1))).await?, []);
         let waiting = tokio::spawn(async move { consumer.pop("q", 5, Some(Duration::ZERO)).await });
-        while client.info().await?.get("blocked_clients") == Some(0) {}
+        while !waiting.is_finished() && client.info().await?.get("blocked_clients") == Some(0) {}
         let id = mq.push("q", &[("delay", b"\xff")]).await?;
         let first = waiting.await.unwrap()?;
         assert_eq!((&first[0].id, first[0].fields.get::<Vec<u8>>("delay")?), (&id, vec![255]));
