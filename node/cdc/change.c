@@ -134,7 +134,7 @@ static void add_packed_entries(struct adding *a, const struct bytes *args)
 /* In a whole stream without entries it stands first, and only MKSTREAM lets a client make such a stream. */
 static void add_xsetid(struct adding *a, const struct bytes *args)
 {
-    if (a->u.argc == 6 && a->to->last_opcode != OP_XCFGSET) {
+    if (a->u.argc == 6 && !a->to->after_entries) {
         ADD(a, 2, NULL, 0, WORD("XGROUP"), WORD("CREATE"), args[0], WORD("moon-cdc-mkstream"),
             WORD("0"), WORD("MKSTREAM"));
         ADD(a, 2, NULL, 0, WORD("XGROUP"), WORD("DESTROY"), args[0], WORD("moon-cdc-mkstream"));
@@ -242,8 +242,7 @@ static void add_effect(struct adding *a, const struct journal_unit *u)
         add_of_key(a, u->args, u->argc);
     }
     a->to->image.len = 0;
-    a->to->last_opcode =
-        u->opcode != OP_XCFGSET || bytes_is(u->args[1], "NODE") ? u->opcode : OP_NONE;
+    a->to->after_entries = u->opcode == OP_XCFGSET && bytes_is(u->args[1], "NODE");
 }
 
 enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_unit *u)

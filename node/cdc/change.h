@@ -45,8 +45,8 @@ struct cdc_changes {
     struct buf all;
     struct buf image; /* for the next effect */
     uint32_t count;
-    uint64_t lsn; /* of the first one; the others count on from it */
-    uint32_t last_opcode;
+    uint64_t lsn;       /* of the first one; the others count on from it */
+    bool after_entries; /* the last effect held packed entries of a stream */
 };
 /* Adds at least one change. RC_UNSUPPORTED, RC_CORRUPT, RC_NOMEM. */
 MUST_CHECK enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_unit *u);

@@ -42,6 +42,7 @@ static struct {
         struct cdc_feed *feed;
         uint64_t since_ms;
     } idle[IDLE_FEEDS];
+    struct cdc_cursor last_end; /* where a job last caught up; generation 0: none has */
     uint64_t now_ms, upkeep_ms, active_ms;
 } reader = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -125,6 +126,7 @@ static enum progress run_at_cursor(struct cdc_job *job)
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
     if (rc != RC_OK && rc != RC_AGAIN) return fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
+    if (rc == RC_AGAIN && job->moved) reader.last_end = rq->cursor;
     if (seeks)
         return hurried ? end_with(job, "UNBLOCKED the end of the log was not reached: try again")
                        : JOB_GOES_ON;
@@ -155,6 +157,9 @@ static enum progress run(struct cdc_job *job)
         job->error = cdc_slot_cursor(rq->slot, &rq->cursor);
     else if (job->feed == NULL && rq->start != CDC_FROM_CURSOR)
         cdc_origin(log, rq->start == CDC_FROM_ORIGIN, &rq->cursor);
+    if (job->feed == NULL && rq->start == CDC_FROM_END &&
+        !cdc_cursor_lags(&reader.last_end, &rq->cursor))
+        rq->cursor = reader.last_end;
     return job->error != NULL ? JOB_DONE : run_at_cursor(job);
 }
 
@@ -295,6 +300,7 @@ void cdc_release_log(void)
     shared.set = NULL;
     if (reader.log.set != NULL) cdc_slots_upkeep(&reader.log);
     reader.log.set = NULL;
+    reader.last_end.generation = 0;
     for (struct cdc_job *job = reader.jobs; job != NULL; job = job->next)
         close_feed(&job->feed);
     for (uint32_t i = 0; i < IDLE_FEEDS; i++)

@@ -83,7 +83,7 @@ def sets(server, count, depth, cursor, form):
 
 
 def changes():
-    for depth, count in (1, 60_000), (16, 400_000):
+    for depth, count in (1, 20_000), (16, 320_000):
         with start_moon(appendonly="yes", args=NO_CHECKPOINTS) as plain, start_moon(appendonly="yes", args=NO_CHECKPOINTS) as moon:
             c = moon.client(timeout=60)
             cases = {"no CDC": (plain, None), "a slot": (moon, None), "JSON subscriber": (moon, "JSON"), "RESP subscriber": (moon, "RESP"),

@@ -3,10 +3,13 @@ import json
 import random
 import re
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
 
+from moonlib.cluster import soon, start_cluster
+from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.psync import info
 from moonlib.resp import Disconnected, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
@@ -216,6 +219,37 @@ def test_a_log_that_is_switched_on_and_off(c):
             assert commands(events) == [f"SET k {turn}"]
             o.call("CONFIG", "SET", "appendonly", "no")
             assert "appendonly yes" in refusal(o, "CDC.READ", "*", cursor, "BLOCK", 0)
+
+
+def test_the_first_format_is_read(tmp_path):
+    shutil.copytree(Path(ROOT, "tests/fixtures/cdc-v1/log"), tmp_path / "log")
+    with start(tmp_path, 1) as node, connect(node) as c:
+        [event] = read_all(c, "@s")[1]
+        assert (event["before"]["value"], commands([event])) == ("old", ["SET k new"])
+
+
+def keys_by_stream(c):
+    keys = set()
+    for event in read_all(c, 0)[1]:
+        {"SET": keys.add, "DEL": keys.remove}[event["after"]["command"]](event["after"]["key"].encode())
+    return keys
+
+
+@pytest.mark.full
+def test_each_primary_has_its_stream_through_a_migration_and_a_failover():
+    with start_cluster(2, 1, args=["--appendonly", "yes", "--cluster-lease-time", 10000]) as cluster:
+        (source, _), (target, heir) = map(in_sync, groups_of(cluster))
+        keys = {b"{b}%d" % i for i in range(100)}  # of slot 3300
+        for key in keys:
+            source.call("SET", key, 1)
+        source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", target.id)
+        soon(lambda: (keys_by_stream(source), keys_by_stream(target)) == (set(), keys))
+        cursor = end(target)
+        hand_over(heir)
+        soon(lambda: in_sync([target, heir])[0] is heir)
+        assert heir.error("CDC.READ", "*", cursor).startswith("CURSORTOOOLD")
+        checkpoint(heir)
+        assert keys_by_stream(heir) == keys
 
 
 class Bank:
