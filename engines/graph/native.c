@@ -107,7 +107,7 @@ static bool invalidate(struct gargs *a, struct greply *out)
     struct gvalue entity = edge ? gv_edge((uint32_t)id) : gv_node((uint32_t)id);
     if (!gargs_end(a)) return false;
     if (id > UINT32_MAX || !graph_exists(a->c->txn, entity))
-        return gctx_fail(a->c, "ERR entity not found in graph");
+        return gctx_fail(a->c, "ERR entity not found in graph: give the number that id() returns");
     reply_ok(&out->r);
     return graph_invalidate(a->c, entity, at_ms);
 }

@@ -14,6 +14,11 @@ static void run_retain(struct exec *x)
             "ERR the retention is a number of milliseconds, up to 100 years; 0 removes the rule",
             &r.retain_ms))
         return;
+    if (r.retain_ms > 0 && r.prefix.len > 0 && r.prefix.data[r.prefix.len - 1] == '*') {
+        reply_error(x->reply,
+                    "ERR a prefix is no pattern: leave out the final *; \"\" means all keys");
+        return;
+    }
     if (r.retain_ms > 0 && h->stats.rules >= RULES_MAX && *rules_find(h, &r) == NULL) {
         reply_errorf(x->reply,
                      "ERR there are %u retention rules already: use shorter prefixes, or remove "
