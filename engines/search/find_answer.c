@@ -3,6 +3,7 @@
 
 #include "engines/search/find.h"
 #include "engines/search/past.h"
+#include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
 #define LOADS_AT_ONCE 64u /* between two looks at the clock */
@@ -340,6 +341,17 @@ static void load_one(struct loading *l, struct bytes name, struct buf *out)
         write_fields(l, r, out);
 }
 
+/* Is the next document in memory? If not it is read together with the few behind it, while the shard serves others. */
+static bool next_is_resident(const struct loading *l)
+{
+    struct asked ahead = l->w.asked;
+    for (uint32_t i = 0; i < LOADS_AT_ONCE && l->next + i < l->count; i++) {
+        struct db_key key = db_key(ahead.db, read_bytes(&ahead.rest));
+        if (engine_prefetch(l->e->host, &key) && i == 0) return true;
+    }
+    return false;
+}
+
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
@@ -359,6 +371,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
     bool more = l->next < l->count;
     while (more) {
+        if (scope.len == 0 && !next_is_resident(l)) break;
         struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);
         if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)]) load_one(l, key, a->out);
         more = ++l->next < l->count;

@@ -23,6 +23,7 @@ struct client {
     uint64_t batch;      /* the last one that was looked at */
     uint64_t seen_until; /* the last request that was */
     uint64_t put_off;    /* this one and those behind it are looked at again in its turn; 0: none */
+    uint64_t rechecked;  /* the last one that was looked at again */
     uint64_t granted_ms;
     bool is_active, waits_for_memory;
 };
@@ -151,6 +152,21 @@ static bool may_need_memory(struct conn *c, const struct request *rq)
     return needs;
 }
 
+/* A value that was resident may have gone to disk while the connection waited for others. */
+static bool went_cold(struct worker *w, const struct client *client, const struct request *rq)
+{
+    const struct conn *c = client->conn;
+    int32_t first = rq->spec->keys.first;
+    if (client->granted == NULL || c->commands == client->rechecked) return false;
+    if (first <= 0 || (uint32_t)first >= rq->argc ||
+        slot_shard(rq->key.slot, w->shard.count) != w->index)
+        return false;
+    struct db_key key = rq->key;
+    key.db = c->session.db;
+    return spec_reads_values(rq->spec, rq->argv, rq->argc) &&
+           tier_find_cold(offload_of(w)->tier, &key) != NULL;
+}
+
 bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
 {
     struct offload *o = offload_of(w);
@@ -164,8 +180,10 @@ bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
         stall(w, client);
         return false;
     }
-    if (client->put_off != 0 && c->commands >= client->put_off)
+    if ((client->put_off != 0 && c->commands >= client->put_off) || went_cold(w, client, rq)) {
         client->seen_until = client->put_off = 0;
+        client->rechecked = c->commands;
+    }
     if (client->batch == w->batch_id && c->commands <= client->seen_until) return true;
     client->batch = w->batch_id;
     claim_cold_keys(client, rq);

@@ -273,6 +273,16 @@ uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
     return db_scan(h->shard->ks, db, cursor, each, ctx);
 }
 
+bool engine_prefetch(const struct engine_host *h, const struct db_key *key)
+{
+    struct db_tier *tier = db_tier(h->shard->ks);
+    if (tier == NULL) return true;
+    const struct record *r = db_peek(h->shard->ks, key);
+    if (r == NULL || !record_is_cold(r)) return true;
+    tier->fetch(tier, key);
+    return false;
+}
+
 void engine_with_value(const struct engine_host *h, struct record *r,
                        void (*each)(void *ctx, struct record *r), void *ctx)
 {

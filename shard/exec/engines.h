@@ -12,6 +12,8 @@ struct shard;
 extern _Thread_local const struct exec *engine_opener;
 
 struct shard *engine_shard(const struct engine_host *host);
+/* For work in slices. False: the value is cold and being read; engine_find() would block until a later slice. */
+bool engine_prefetch(const struct engine_host *host, const struct db_key *key);
 /* Does an engine look at the value of that key when it changes? */
 bool engines_need_value(const struct shard *s, const struct db_key *key);
 /* NULL: this program does not have that engine. */

@@ -165,14 +165,19 @@ static struct tier_fetch *fetch_of(struct tier *t, const struct db_key *key)
     return f;
 }
 
-void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
+static void pin(struct tier *t, struct tier_fetch *f, struct tier_pin *p)
 {
-    struct tier_fetch *f = p->fetch = fetch_of(t, key);
-    if (f->waiting == NULL) aim_at(f, db_peek(t->shard->ks, key));
+    p->fetch = f;
+    if (f->waiting == NULL) aim_at(f, db_peek(t->shard->ks, &f->key));
     f->pins++;
     p->next = f->waiting;
     f->waiting = p;
     start_reads(&t->fetches);
+}
+
+void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
+{
+    pin(t, fetch_of(t, key), p);
 }
 
 /* With no memory to spare, a value that was only read is dropped again: its bytes are still on disk. So reads cannot push
@@ -200,4 +205,32 @@ void tier_unpin(struct tier *t, struct tier_pin *p)
         stub_free(f->stub);
     mem_free(MEM_EXEC, f, sizeof *f);
     tier__may_find(t);
+}
+
+/* ---- for work that looks again in each slice: the pins last until the next tick */
+
+static void linger(struct tier_pin *p)
+{
+    struct fetches *all = &p->fetch->tier->fetches;
+    p->next = all->lingering;
+    all->lingering = p;
+}
+
+void fetch__in_background(struct db_tier *plug, const struct db_key *key)
+{
+    struct tier *t = tier__of(plug);
+    struct tier_fetch *f = fetch_of(t, key);
+    if (f->waiting != NULL) return;
+    struct tier_pin *p = mem_alloc(MEM_EXEC, sizeof *p);
+    p->ready = linger;
+    pin(t, f, p);
+}
+
+void fetch__tick(struct tier *t)
+{
+    for (struct tier_pin *p; (p = t->fetches.lingering) != NULL;) {
+        t->fetches.lingering = p->next;
+        tier_unpin(t, p);
+        mem_free(MEM_EXEC, p, sizeof *p);
+    }
 }

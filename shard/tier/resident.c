@@ -37,10 +37,12 @@ const struct record *tier_find_cold(struct tier *t, const struct db_key *key)
 
 void tier__free_value(struct tier *t, struct record *r)
 {
-    if (t->keeps_up || value_free_cost(r) <= FREE_AT_ONCE_MAX)
-        record_free(r);
-    else
+    if (!t->keeps_up && value_free_cost(r) > FREE_AT_ONCE_MAX) {
         shard_free_record(t->shard, r);
+        return;
+    }
+    while (!value_free_slice(r, UINT32_MAX)) /* a snapshot that walks it gets the rest first */
+        continue;
 }
 
 /* Of two records with RECORD_OUT, one of which is cold. */

@@ -81,7 +81,7 @@ static void weigh(struct tier *t)
     t->over_limit = used - max;
     t->over_threshold = used - max / 100 * tier_settings.threshold;
     if (t->over_limit <= 0) t->spill.laps_over = 0;
-    /* Not just under the limit: eviction gets there all the time. */
+    /* Not just under the limit: eviction gets there all the time. The highest threshold lies below this. */
     if (t->over_limit <= -max / 50 && atomic_load(&drained_shards) != 0)
         atomic_store(&drained_shards, 0);
 }
@@ -206,6 +206,7 @@ static void on_tick(struct timer *timer)
 {
     struct tier *t = container_of(timer, struct tier, tick);
     reactor_arm(&t->shard->reactor, timer, TICK_MS);
+    fetch__tick(t);
     if (++t->ticks % RETRY_TICKS == 0) store_retry(&t->store);
     if (tier_disk_is_full() && store_has_free(&t->store, 2)) set_full(t, false);
     if (t->min_value_bytes != tier_settings.min_value_bytes) tier__may_find(t);
@@ -223,6 +224,7 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
     }
     t->plug = (struct db_tier){.load = tier__load_now,
                                .copy = tier__copy_now,
+                               .fetch = fetch__in_background,
                                .opened = opened,
                                .save_later = saving__add,
                                .save_step = saving__step,

@@ -17,6 +17,7 @@ struct fetches {
     struct tier_fetch **chains; /* by the key's hash */
     uint32_t chains_count, count, reading;
     struct fetch_queue unstarted, steppable;
+    struct tier_pin *lingering; /* of fetch__in_background(), once they are ready */
 };
 
 struct spill {
@@ -95,6 +96,8 @@ struct record *tier__copy_now(struct db_tier *plug, const struct record *r);
 
 /* ---- fetch.c */
 void fetch__poll(struct tier *t);
+void fetch__in_background(struct db_tier *plug, const struct db_key *key);
+void fetch__tick(struct tier *t);
 bool fetch__is_pinned(const struct tier *t, uint64_t hash);
 void fetch__opened(struct tier *t, uint64_t hash);
 

@@ -139,13 +139,24 @@ def test_clients_that_leave_while_they_wait(node, c):
     check(c, range(20), 100_000)
 
 
+def test_transactions_over_cold_values(c):
+    fill(c, range(3))
+    chill(c, *keys(3))
+    assert c.pipeline([["TXN", "BEGIN"], ["APPEND", "k0", "x"], ["DEL", "k1"]]) == [b"OK", 1001, 1]
+    c.call("TXN", "COMMIT")
+    assert c.call("MGET", "k0", "k1") == [value("0 0") + b"x", None]
+
+
 def test_search_over_cold_hashes(c):
     for i in range(20):
         c.call("HSET", f"k{i}", "n", i, "v", struct.pack("2f", i, 1))
     chill(c, *keys(20))
     c.call("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC", "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
     until(lambda: c.call("FT.SEARCH", "ix", "@n:[0 99]", "LIMIT", 0, 0) == [20])
+    blocking = count(c, "blocking_loads")
+    assert len(c.call("FT.SEARCH", "ix", "@n:[12 99]")) == 17
     c.call("DEL", "k7")
+    assert count(c, "blocking_loads") == blocking
     nearest = ["FT.SEARCH", "ix", "*=>[KNN 1 @v $q]", "PARAMS", 2, "q", struct.pack("2f", 7.2, 1), "RETURN", 1, "n", "DIALECT", 2]
     until(lambda: c.call(*nearest) == [1, b"k8", [b"n", b"8"]])
     c.call("FT.DROPINDEX", "ix")
@@ -187,8 +198,9 @@ def test_a_dump_has_the_values_of_its_moment_and_a_replica_all(tmp_path):
         r.call("REPLICAOF", "NO", "ONE")
         assert r.call("DEBUG", "DIGEST") == digest
         until(lambda: number(c, "rdb_bgsave_in_progress") == 0)
+        saved = count(c, "snapshot_values")
         c.call("BGSAVE")
-        until(lambda: count(c, "snapshot_values") > 320)
+        until(lambda: count(c, "snapshot_values") > saved)
         c.pipeline([["APPEND", "long", "x"], ["DEL", "zset"], ["SET", "k1", 1], ["FLUSHDB"]])
         until(lambda: number(c, "rdb_bgsave_in_progress") == 0)
         primary.kill()
@@ -298,6 +310,23 @@ def test_clients_see_their_own_writes_under_pressure(tmp_path):
         node.kill()
     with start_moon(2, folder=str(tmp_path), appendonly="yes", args=ON) as again:
         assert again.client(timeout=60).call("DEBUG", "DIGEST") == digest
+
+
+@pytest.mark.full
+def test_large_values_change_while_they_are_written_and_read():
+    def grow(c):
+        for i in range(300):
+            assert c.pipeline([["RPUSH", "list", *range(200)], ["SADD", "set", *range(i * 100, i * 100 + 100)]]) == [200 * (i + 1), 100]
+            if i % 20 == 0:
+                until_cold(c, "list", "set")
+
+    def disturb(c):
+        for _ in range(300):
+            c.pipeline([["EXPIRE", "list", 9000], ["SCARD", "set"], ["PERSIST", "list"], ["BGSAVE"]])
+
+    with start_moon(2, args=ALL_COLD) as node:
+        together(client_of(node, grow), client_of(node, disturb))
+        assert node.client().call("LRANGE", "list", 0, -1) == [b"%d" % i for i in range(200)] * 300
 
 
 def test_a_slot_moves_without_reading_the_others():
