@@ -56,7 +56,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--gigabytes", type=float, default=10)
     parser.add_argument("--seconds", type=float, default=6)
-    parser.add_argument("--exponent", type=float, default=1.12, help="the default gives about 90 %% hits")
+    parser.add_argument("--exponent", type=float, default=1.13, help="the default gives about 90 %% hits")
     parser.add_argument("--only", choices=["offload", "memory"])
     parser.add_argument("--save", action="store_true", help="time a dump at the end")
     options = parser.parse_args()
