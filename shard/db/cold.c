@@ -15,9 +15,9 @@ struct db_tier *db_tier(const struct keyspace *ks)
     return ks->tier;
 }
 
-void db_keep_up(const struct keyspace *ks)
+void db_keep_up(const struct keyspace *ks, size_t built_bytes)
 {
-    if (unlikely(ks->tier != NULL)) ks->tier->keep_up(ks->tier);
+    if (unlikely(ks->tier != NULL)) ks->tier->keep_up(ks->tier, built_bytes);
 }
 
 void db_with_value(const struct keyspace *ks, struct record *r,

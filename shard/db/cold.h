@@ -21,15 +21,16 @@ struct db_tier {
     uint64_t unsaved; /* such records */
     /* Can offloading still bring the node under maxmemory? Then the policy neither evicts nor refuses. */
     bool (*makes_room)(const struct db_tier *t);
-    /* Between two units of a log or a snapshot, which no admission holds back. */
-    void (*keep_up)(struct db_tier *t);
+    /* Between two units of a log or a snapshot, which no admission holds back. built_bytes: of a value that was made
+     * before its key was opened, which db_grown_bytes() does not show. */
+    void (*keep_up)(struct db_tier *t, size_t built_bytes);
 };
 /* A walk pauses at so many. The more there are, the more of them are neighbours on disk. */
 #define DB_UNSAVED_MAX 32768u
 
 void db_set_tier(struct keyspace *ks, struct db_tier *t);
 struct db_tier *db_tier(const struct keyspace *ks); /* NULL: none */
-void db_keep_up(const struct keyspace *ks);
+void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 
 /* For a scan that needs values: calls `each` with r, or with a resident copy that lasts for the call. */
 void db_with_value(const struct keyspace *ks, struct record *r,

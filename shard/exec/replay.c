@@ -251,7 +251,7 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
     struct arena_mark mark = arena_mark(&s->scratch);
     enum rc rc = apply_command(s, &r, &u, why);
     arena_rewind(&s->scratch, mark);
-    if (!s->tx.open) db_keep_up(s->ks);
+    if (!s->tx.open) db_keep_up(s->ks, 0);
     return rc;
 }
 
@@ -297,7 +297,7 @@ size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max)
         at += u.bytes;
     if (unlikely(r.x.events != NULL)) exec__tell_events(&r.x);
     arena_rewind(&s->scratch, mark);
-    db_keep_up(s->ks);
+    db_keep_up(s->ks, 0);
     return at;
 }
 
@@ -312,9 +312,10 @@ enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)
     x.replay = REPLAY_UNIT | REPLAY_UNSTAMPED;
     x.now_ms = 0;
     struct arena_mark mark = arena_mark(&s->scratch);
+    size_t built_bytes = value_bytes(r);
     bool ok = exec_put_value(&x, *key, r, NOTIFY_GENERIC, NULL);
     arena_rewind(&s->scratch, mark);
-    db_keep_up(s->ks);
+    db_keep_up(s->ks, built_bytes);
     return ok ? RC_OK : RC_NOMEM;
 }
 
@@ -377,7 +378,7 @@ static bool replay_unit(void *ctx, const struct journal_unit *unit)
     p->reply.errored = false;
     p->run.x.spec->run(&p->run.x);
     arena_rewind(&s->scratch, mark);
-    db_keep_up(s->ks);
+    db_keep_up(s->ks, 0);
     p->units++;
     if (p->reply.errored) p->bad = "a unit that its command refuses";
     return p->bad == NULL;

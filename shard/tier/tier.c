@@ -142,9 +142,10 @@ static bool run(struct task *task, uint32_t budget_us)
 }
 
 /* Frees twice what the load has added, and blocks on the disk if that is slower. */
-static void keep_up(struct db_tier *plug)
+static void keep_up(struct db_tier *plug, size_t built_bytes)
 {
     struct tier *t = tier__of(plug);
+    t->kept_up_to -= (int64_t)built_bytes;
     int64_t grown = db_grown_bytes(t->shard->ks) - t->kept_up_to;
     if (grown >= 0 && grown < KEEP_UP_BYTES) return;
     t->kept_up_to += grown;

@@ -222,7 +222,7 @@ def test_half_dead_blocks_are_used_again():
         assert offload_file(node).stat().st_size <= 12 * MB
 
 
-@pytest.mark.parametrize("cause", ["size limit", "write errors"])
+@pytest.mark.parametrize("cause", ["size limit", pytest.param("write errors", marks=pytest.mark.full)])
 def test_a_full_disk_leaves_it_to_the_policy(cause):
     with start_moon(2, args=ON, prefix=["env", "--ignore-signal=XFSZ"]) as node:
         c = node.client(timeout=60)
@@ -329,6 +329,24 @@ def test_large_values_change_while_they_are_written_and_read():
         assert node.client().call("LRANGE", "list", 0, -1) == [b"%d" % i for i in range(200)] * 300
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_a_start_offloads_as_it_loads(tmp_path, appendonly):
+    options = {"folder": str(tmp_path), "appendonly": appendonly, "args": [*ON, "--maxmemory", "40mb"]}
+    with start_moon(2, **options) as node:
+        c = node.client(timeout=60)
+        fill(c, range(6000), 30_000)
+        if appendonly == "no":
+            c.call("SAVE")
+        node.kill()
+    with start_moon(3, **options) as node:
+        c = node.client(timeout=60)
+        assert number(c, "used_memory_peak") < 90 * MB
+        check(c, range(0, 6000, 100), 30_000)
+        node.kill()
+
+
+@pytest.mark.full
 def test_a_slot_moves_without_reading_the_others():
     with start_cluster(primaries=2, args=[*ALL_COLD, "--cluster-lease-time", 10000]) as cluster:
         source, target = sides(cluster, 0)
