@@ -164,10 +164,17 @@ help:
 
 # ---- compile
 
+# Link-time optimisation pays on the path of a request. Elsewhere it only makes every link longer, which no cache saves.
+# The three warnings appear only without it, and are guesses about paths that cannot be taken.
+NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% \
+    $(patsubst %,node/%/%,admin cluster config http import migrate)
+NO_LTO_release := -fno-lto -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
+flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/route.c,$1)),$(NO_LTO_$(MODE)))
+
 $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h
 	@mkdir -p $(@D)
 	$(if $(V),,@echo '  CC   $(OUT)/$*.o')
-	$(Q)$(CCACHE) $(COMPILE) $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
+	$(Q)$(CCACHE) $(COMPILE) $(call flags_of,$<) $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
 
 # -w: generated code is not ours to mend.
 $(OUT)/%.pb-c.c: %.proto $(OUT)/.flags
