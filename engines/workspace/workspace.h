@@ -10,7 +10,8 @@
 
 #define WORKSPACE_NAME_MAX 64u
 #define WORKSPACE_TOKEN_MAX 1024u
-#define WORKSPACE_BAD_ID "ERR invalid workspace ID format"
+#define WORKSPACE_BAD_ID                                                                           \
+    "ERR invalid workspace ID format: give the ID as WS CREATE or WS LIST shows it"
 
 enum workspace_quota { QUOTA_KEYS, QUOTA_BYTES, QUOTA_OPS, QUOTAS };
 

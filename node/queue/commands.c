@@ -65,7 +65,8 @@ static bool parse_push(struct exec *x, struct push_args *a)
 {
     *a = (struct push_args){.count = x->argc - 3};
     if (a->count % 2 != 0) {
-        reply_error(x->reply, "ERR wrong number of arguments for 'mq|push' command");
+        reply_error(x->reply, "ERR wrong number of arguments for 'mq|push' command: give each "
+                              "field and option a value");
         return false;
     }
     const struct queue_option delay = {"DELAY", &a->delay_ms, 0, QUEUE_SPAN_MAX_MS};

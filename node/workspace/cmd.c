@@ -5,7 +5,7 @@
 #include "node/text.h"
 #include "node/workspace/workspace_priv.h"
 
-#define NOT_FOUND "ERR workspace not found"
+#define NOT_FOUND "ERR workspace not found: WS LIST shows those that exist"
 #define UNITS_BYTES 512u         /* of a change of the catalog in the log */
 #define DROP_FIRST_BUCKETS 2048u /* purged before the reply: about 10,000 keys a shard */
 
