@@ -134,6 +134,14 @@ uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)
     return (e->version << 40) + (ix != NULL ? ix->changes : 0);
 }
 
+bool search_covers(struct shard *s, const struct db_key *key)
+{
+    const struct engine_state *e = engine_state_of(&(struct exec){.shard = s}, &search_engine);
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        if (definition_covers(ix->def, key->db, key->name)) return true;
+    return false;
+}
+
 void search_scan(struct engine_state *e, struct index *ix)
 {
     ix->scans = true;

@@ -30,6 +30,7 @@ struct draft {
     struct overlay *overlay[SHARDS_MAX];
     uint64_t shards, written; /* bits: those with an overlay; with something to commit */
     uint32_t flags;           /* CMD_DENYOOM if the commit may need memory */
+    uint32_t documents;       /* written keys that an index covers */
     int64_t keys, bytes;
     struct saved_list {
         struct saved_args *first, *last;

@@ -1,5 +1,6 @@
 /* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no log. The transaction's copies
  * of the command's keys are mounted there for that one command, and a tap keeps the effects that it would have logged. */
+#include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/tap.h"
@@ -38,6 +39,7 @@ static void keep_effect(struct shard_tap *tap, const struct journal_head *head, 
         k = draft__find(b->draft, &key);
         b->strayed |= k == NULL || !k->mounted;
         if (b->strayed) return;
+        if (!k->written) b->draft->documents += search_covers(k->overlay->shard, &key);
         k->written = true;
         if (head->opcode == OP_DEL || head->opcode == OP_SET) k->kind = COPY_WHOLE;
     }

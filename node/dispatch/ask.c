@@ -1,4 +1,6 @@
 /* A question of an engine to all shards: each worker answers its part in slices between passes. */
+#include "node/dispatch/ask.h"
+
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy.h"
 #include "shard/exec/engines.h"
@@ -11,13 +13,40 @@ struct question {
     void *arg;
     struct question *next, **link; /* of the worker that asked */
     const struct conn *conn;       /* NULL: closed */
-    bool saw_eof;
-    _Atomic bool cancelled;
+    uint64_t commits;              /* when it was asked */
+    bool saw_eof, repeated;
+    _Atomic bool cancelled, overtaken;
+    struct asked_part {
+        struct question *question;
+        struct everywhere *ask;
+    } part[]; /* by shard */
 };
 
 struct questions {
     struct question *first; /* under way */
 };
+
+static _Atomic uint64_t commits, repeating, releases;
+
+void ask_note_commit(void)
+{
+    commits++;
+}
+
+bool ask_holds_commits(void)
+{
+    return repeating > 0;
+}
+
+uint64_t ask_releases(void)
+{
+    return releases;
+}
+
+static size_t question_bytes(void)
+{
+    return sizeof(struct question) + node.shards * sizeof(struct asked_part);
+}
 
 static void cancel_closed(struct conn *c)
 {
@@ -46,33 +75,51 @@ const struct worker_part questions_part = {.state_bytes = sizeof(struct question
 
 static void answered(struct shard *s, void *ctx)
 {
-    worker_answer_gated(container_of(s, struct worker, shard), ctx, shard_gate(s));
+    const struct asked_part *p = ctx;
+    if (p->question->commits != commits) p->question->overtaken = true;
+    worker_answer_gated(container_of(s, struct worker, shard), p->ask, shard_gate(s));
 }
 
 static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct question *q = arg;
     bool hides = q->foreign != NULL && proxy_foreign_keys(w, q->foreign) > 0;
+    q->part[w->index] = (struct asked_part){.question = q, .ask = ask};
     engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), hides ? q->foreign : NULL,
-                        &q->cancelled, worker_answer_out(w, ask), answered, ask);
+                        &q->cancelled, worker_answer_out(w, ask), answered, &q->part[w->index]);
+}
+
+static bool must_repeat(const struct question *q, const struct call *c)
+{
+    return q->overtaken && !q->cancelled && !c->reply->muted &&
+           strcmp(q->engine->name, "search") == 0;
 }
 
 static void join_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct question *q = arg;
+    if (must_repeat(q, c)) {
+        if (!q->repeated) repeating++;
+        q->repeated = true;
+        q->overtaken = false;
+        q->commits = commits;
+        worker_ask_all(c, begin_part, join_parts, q);
+        return;
+    }
+    if (q->repeated && --repeating == 0) releases++;
     *q->link = q->next;
     if (q->next != NULL) q->next->link = q->link;
     q->join(c, q->arg, parts, count);
     buf_free(&q->text);
     if (q->foreign != NULL) mem_free(MEM_REPLY, q->foreign, SLOT_COUNT);
-    mem_free(MEM_REPLY, q, sizeof *q);
+    mem_free(MEM_REPLY, q, question_bytes());
 }
 
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
                           engine_join *join, void *arg)
 {
     if (proxy_scatter(c, engine, question, join, arg)) return;
-    struct question *q = mem_alloc(MEM_REPLY, sizeof *q);
+    struct question *q = mem_alloc(MEM_REPLY, question_bytes());
     const struct conn *conn = call_conn(c);
     struct questions *all = part_state(conn->worker, questions);
     bool closed = (conn->flags & CONN_CLOSING) != 0;
@@ -82,6 +129,7 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .next = all->first,
                            .link = &all->first,
                            .conn = closed ? NULL : conn,
+                           .commits = commits,
                            .cancelled = closed};
     if (q->next != NULL) q->next->link = &q->next;
     all->first = q;

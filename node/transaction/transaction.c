@@ -9,6 +9,7 @@
 #include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
+#include "node/dispatch/ask.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
 #include "node/dispatch/step.h"
@@ -19,7 +20,8 @@
 #include "node/transaction/rules.h"
 #include "node/workspace/workspace.h"
 
-#define NOT_OPEN "ERR not in a cross-store transaction"
+#define NOT_OPEN                                                                                   \
+    "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
 #define CONFLICT "-TXNCONFLICT"
 
 enum outcome { ABORTED, COMMITTED, CONFLICTED, TIMED_OUT, OUTCOMES };
@@ -32,6 +34,8 @@ struct transaction {
     struct request rq; /* of the step */
     struct buf args;   /* of rq, if the step is detached */
     bool read_committed, stepping, step_ok;
+    struct timer hold;    /* armed while the commit waits for a repeated search */
+    uint64_t held_at;     /* ask_releases() when that wait began */
     enum outcome outcome; /* if it ended now */
     uint64_t used_ms, bytes;
     uint32_t refused;
@@ -73,6 +77,7 @@ static void roll_back(struct transaction *t)
 static void end(struct transaction *t)
 {
     struct transactions *all = all_of(t->worker);
+    if (timer_armed(&t->hold)) timer_cancel(t->worker->shard.reactor.timers, &t->hold);
     if (t->conn != NULL) {
         t->conn->flags &= ~(uint32_t)CONN_TXN;
         t->conn->part[CONN_PART(transaction)] = NULL;
@@ -230,6 +235,7 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     struct draft *d = &t->draft;
     uint64_t began = clock_ticks();
     if (fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
+        if (d->documents > 1) ask_note_commit();
         /* From a shard that has logged: messages wait for its log as the reply does. */
         draft_each_message(d, publish,
                            d->shard[__builtin_ctzll(s->writes ? d->written : s->shards)]);
@@ -290,6 +296,27 @@ static bool admit_commit(struct conn *c, const struct request *rq, const struct 
     return admitted;
 }
 
+static void poll_hold(struct timer *timer)
+{
+    struct transaction *t = container_of(timer, struct transaction, hold);
+    if (t->held_at == ask_releases())
+        reactor_arm(&t->worker->shard.reactor, timer, 1);
+    else
+        conn_unblock(t->conn, CONN_WAIT_PAUSE);
+}
+
+/* A commit waits for one release at most. True: its request comes again. */
+static bool waits_for_searches(struct transaction *t)
+{
+    if (t->draft.documents < 2) return false;
+    if (t->hold.fire == NULL) t->held_at = ask_releases(); /* first, so that none is missed */
+    if (!ask_holds_commits() || t->held_at != ask_releases()) return false;
+    t->hold.fire = poll_hold;
+    reactor_arm(&t->worker->shard.reactor, &t->hold, 1);
+    dispatch__stall(t->worker, t->conn, CONN_WAIT_PAUSE);
+    return true;
+}
+
 static void commit(struct transaction *t, const struct request *rq)
 {
     struct draft *d = &t->draft;
@@ -301,11 +328,12 @@ static void commit(struct transaction *t, const struct request *rq)
             (void)snprintf(error, sizeof error,
                            "EXECABORT TXN.COMMIT discarded because of previous errors: %u "
                            "operation(s) rejected inside the transaction (first: %s) -- rolled "
-                           "back and NOT committed",
+                           "back and NOT committed. Correct that command, and retry from TXN BEGIN",
                            t->refused, t->first_refused);
         refuse(t->conn, rq, error);
         return;
     }
+    if (waits_for_searches(t)) return;
     if (t->worker->map != NULL && !draft_each_slot(d, is_served_here, t)) return;
     if (admit_commit(t->conn, rq, d))
         start(t, rq,
@@ -412,7 +440,9 @@ static void run_begin(struct call *call)
     } else if (c->flags & CONN_MULTI) {
         reply_error(call->reply, "ERR cannot use TXN while in MULTI block");
     } else if (c->flags & CONN_TXN) {
-        reply_error(call->reply, "ERR already in a cross-store transaction");
+        reply_error(
+            call->reply,
+            "ERR already in a cross-store transaction: end it with TXN COMMIT or TXN ABORT");
     } else {
         struct transaction *t = mem_alloc(MEM_CONN, sizeof *t);
         *t = (struct transaction){.draft.shard = all_of(c->worker)->shard,

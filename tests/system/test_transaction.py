@@ -17,6 +17,7 @@ from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
+from test_checkpoint import wait_rewritten
 
 BEGIN, COMMIT, ABORT = ("TXN", "BEGIN"), ("TXN", "COMMIT"), ("TXN", "ABORT")
 KEYS = [key_on(shard, 3) for shard in range(3)]
@@ -183,6 +184,13 @@ def test_others_hear_of_it_at_the_commit(node, a, b):
         run(a, BEGIN, "PUBLISH c sent", "SET x 1", "RENAME x y", "RPUSH jobs 1 2", COMMIT)
         assert {to_python(parse(listener.read_raw()))[3] for _ in range(3)} == {b"sent", b"rename_from", b"rename_to"}
         assert to_python(parse(waiter.read_raw())) == [b"jobs", b"1"]
+
+
+def test_events_name_fields_not_values(node, a, b):
+    with node.client(timeout=60) as listener, setting(b, "notify-keyspace-events", "Sh"):
+        listener.call("PSUBSCRIBE", "__subkeyspace@*")
+        run(a, BEGIN, "HSET h f secret g 2", COMMIT)
+        assert to_python(parse(listener.read_raw()))[3] == b"hset|1:f,1:g"
 
 
 def test_published_messages_conflict_with_nobody(a, b):
@@ -355,6 +363,55 @@ def test_a_large_commit_has_one_time_in_history_and_outlasts_a_kill(tmp_path):
         own.kill()
     with start_moon(shards=3, folder=str(tmp_path), appendonly="yes", args=DEBUG) as own:
         assert digest(own.client(timeout=120)) == before
+
+
+@pytest.mark.parametrize("log", ["yes", "no"])
+def test_encrypted_checkpoints_and_dumps_hold_whole_commits(tmp_path, log):
+    (tmp_path / "key").write_text("ab" * 32)
+    (data := tmp_path / "data").mkdir()
+    options = {"folder": str(data), "appendonly": log,
+               "args": [*DEBUG, "--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", str(tmp_path / "key")]}
+    rng = random.Random(3)
+    commits = [[BEGIN, *(("INCR", key) for key in KEYS), "MQ PUBLISH q f top-secret", *(small_command(rng, "", serial) for _ in range(8)), COMMIT]
+               for serial in range(60)]
+    with start_moon(shards=3, **options) as own:
+        c, idle = own.client(timeout=120), own.client(timeout=120)
+        fill(c, "", 600)
+        run(c, "MQ CREATE q", ("DEBUG", "POPULATE", 200000 if FULL else 5000))
+        run(idle, BEGIN, "SET uncommitted 1", "HSET h uncommitted 1", "GRAPH.ADDNODE g Uncommitted")
+        values = ("DEBUG", "DIGEST-VALUE", *"hzsltxvgq", *KEYS, "uncommitted")
+        states = [run(c, *commits[0], values)[-1]]
+        states += [run(c, "BGREWRITEAOF" if log == "yes" else "BGSAVE", *commits[1], values)[-1]]
+        states += [run(c, *commit, values)[-1] for commit in commits[2:]]
+        if log == "yes":
+            wait_rewritten(c, 1, seconds=120)
+        until(lambda: info(c, "persistence")["rdb_bgsave_in_progress"] == "0", seconds=120)
+        own.kill()
+    assert not [path for path in data.rglob("*") if path.is_file() and b"top-secret" in path.read_bytes()]
+    with start_moon(shards=2, **options) as own:
+        assert own.client(timeout=120).call(*values) in (states[-1:] if log == "yes" else states)
+
+
+@pytest.mark.parametrize("shards", [1, 4] if FULL else [4])
+def test_a_search_matches_all_documents_of_a_commit_or_none(shards):
+    ended, old = [], 20000 if FULL else 0  # so many take several slices
+
+    def write(c):
+        try:
+            keys = [f"doc:{c.call('CLIENT', 'ID')}:{i}" for i in range(8)]
+            for _ in range(50):
+                run(c, BEGIN, *(("HSET", key, "t", "word") for key in keys), COMMIT, BEGIN, ("DEL", *keys), COMMIT)
+        finally:
+            ended.append(True)
+
+    def search(c):
+        while len(ended) < 2:
+            replies = run(c, *[("FT.SEARCH", "docs", "word", "NOCONTENT", "SORTBY", "t", "TIMEOUT", 0)] * 10)
+            assert {reply[0] - old for reply in replies} <= {0, 8, 16}
+
+    with start_moon(shards=shards) as own:
+        run(own.client(timeout=120), "FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT", *(("HSET", f"doc:{i}", "t", "word") for i in range(old)))
+        together(*(client_of(own, work, timeout=120) for work in (write, search) * 2))
 
 
 def test_beside_other_writers_and_clients_that_vanish():
