@@ -241,7 +241,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
     prune_if_due(w);
     if (config.appendonly && node.journal_set == NULL) late_log_open();
-    late_log_end(w);
+    if (!atomic_load(&run.prunes)) late_log_end(w); /* that thread uses node.journal_set */
     bool late = late_log_ready();
     if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
     bool scheduled = atomic_load(&run.scheduled);
