@@ -325,14 +325,23 @@ static struct acl_verdict check_keys(const struct acl_rights *r, const struct re
     return v;
 }
 
+/* The text is compared, not matched: "?" and "[^a]*" match the key "*" too. */
+static bool may_all_keys(const struct acl_rights *r, uint32_t need)
+{
+    const struct acl_item *i;
+    for (size_t at = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;)
+        if ((i->tag & need) == need && bytes_is(item_text(i), "*")) return true;
+    return r->all_keys;
+}
+
 bool rights__may_read_all(const struct acl_rights *r)
 {
-    return r->all_keys || may_key(r, BYTES_LIT("*"), KEY_MAY_READ);
+    return may_all_keys(r, KEY_MAY_READ);
 }
 
 bool rights__may_write_all(const struct acl_rights *r)
 {
-    return r->all_keys || may_key(r, BYTES_LIT("*"), KEY_MAY_WRITE);
+    return may_all_keys(r, KEY_MAY_WRITE);
 }
 
 bool rights__may_channel(const struct acl_rights *r, struct bytes channel, bool is_pattern)
