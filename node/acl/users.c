@@ -266,7 +266,8 @@ const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
     if (strncmp(spec->name, "FT.", 3) == 0 && spec->keys.first == 0) return refuse_search(user, rq);
     if (strcmp(spec->name, "TEMPORAL.RETAIN") == 0 && !may_with(user, spec, rights__may_write_all))
         return "NOPERM TEMPORAL.RETAIN needs the right to change all keys";
-    if ((spec->flags & CMD_ADMIN) && spec->group != NULL && strcmp(spec->group, "cdc") == 0 && !may_with(user, spec, rights__may_read_all))
+    if ((spec->flags & CMD_ADMIN) && spec->group != NULL && strcmp(spec->group, "cdc") == 0 &&
+        !may_with(user, spec, rights__may_read_all))
         return "NOPERM change capture needs the right to read all keys";
     if (strncmp(spec->name, "SORT", 4) != 0 || may_with(user, spec, rights__may_read_all))
         return NULL;

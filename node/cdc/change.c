@@ -4,6 +4,7 @@
 
 #include "engines/cdc/images.h"
 #include "node/commands.h"
+#include "shard/base/crc.h"
 #include "shard/cmd/stream_args.h"
 
 #define WORD BYTES_LIT
@@ -165,6 +166,11 @@ static void add_xreadgroup(struct adding *a, const struct bytes *args, uint32_t 
 
 /* ---- all effects */
 
+uint32_t cdc_checksum(uint8_t type, struct bytes effect)
+{
+    return crc32c(type, effect.data, effect.len);
+}
+
 static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc)
 {
     uint32_t op = a->u.opcode;
@@ -172,8 +178,9 @@ static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc
         for (uint32_t i = 0; i < argc; i++)
             ADD(a, 1, NULL, 0, WORD("DEL"), args[i]);
     } else if (op == OP_EFFECT) {
+        char crc[NUM_I64_TEXT_MAX];
         ADD(a, 1, NULL, 0, WORD("CDC.APPLY"), args[0], bytes_of(value_type_name(args[1].data[0])),
-            args[2]);
+            args[2], bytes_view(crc, num_format_u64(crc, cdc_checksum(args[1].data[0], args[2]))));
     } else if (op == OP_HPEXPIREAT && argc == 3) {
         ADD(a, 1, args + 1, 2, WORD("CDC.APPLY"), args[0], WORD("HEXPIRED"));
     } else if (op == OP_XADD) {

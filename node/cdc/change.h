@@ -41,6 +41,9 @@ static inline struct bytes cdc_next_word(const uint8_t **at)
     return bytes_view(*at - len, len);
 }
 
+/* The last argument of a CDC.APPLY for a key of an engine's type. */
+uint32_t cdc_checksum(uint8_t type, struct bytes effect);
+
 struct cdc_changes {
     struct buf all;
     struct buf image; /* for the next effect */

@@ -4,6 +4,7 @@
 #include "engines/cdc/images.h"
 #include "node/acl/acl.h"
 #include "node/cdc/cdc.h"
+#include "node/flow/flow.h"
 #include "node/push.h"
 #include "shard/base/xxh3.h"
 #include "shard/journal/follow.h"
@@ -21,6 +22,7 @@ struct batch { /* pushed and not acknowledged */
 struct client {
     struct conn *conn;
     struct cdc_job *asked; /* its command waits for this one */
+    const struct cmd_spec *asked_by;
     uint32_t pend;
     const struct cmd_spec *subscribed; /* by this command; NULL: it has not */
     struct cdc_request stream;         /* limit: the credit */
@@ -110,11 +112,11 @@ static void on_linger(struct timer *t)
     read_on(container_of(t, struct client, linger));
 }
 
-static const char *lost_right(const struct client *k)
+static const char *lost_right(const struct client *k, const struct cmd_spec *spec)
 {
     uint16_t user = k->conn->session.user;
-    const struct request rq = {
-        .spec = k->subscribed, .argv = &BYTES_LIT("CDC.SUBSCRIBE"), .argc = 1};
+    const struct bytes name = bytes_of(spec->name);
+    const struct request rq = {.spec = spec, .argv = &name, .argc = 1};
     if (acl_may_all(user) ||
         (acl_check(user, &rq).denied == ACL_OK && acl_refuse_patterns(user, &rq) == NULL))
         return NULL;
@@ -123,7 +125,7 @@ static const char *lost_right(const struct client *k)
 
 static void push_batch(struct client *k, const struct cdc_job *job, struct reply *r)
 {
-    const char *error = job->error != NULL ? job->error : lost_right(k);
+    const char *error = job->error != NULL ? job->error : lost_right(k, k->subscribed);
     k->reading = NULL;
     if (error != NULL) {
         reply_push(r, 2);
@@ -201,6 +203,7 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
     }
     if (rq->verb == CDC_SUBSCRIBE) k->subscribed = call->spec;
     k->pend = conn_pend(c, 1, NULL);
+    k->asked_by = call->spec;
     k->asked = submit(c, rq);
     c->flags |= CONN_WAIT_ORDER;
     if (rq->block_ms < 0) return;
@@ -245,6 +248,9 @@ static void on_done(struct worker *w, struct cdc_job *job)
     if (job->conn != NULL) {
         struct client *k = client_of(job->conn);
         struct buf wire = {.tag = MEM_REPLY};
+        if (job == k->asked && job->error == NULL && job->rq.block_ms >= 0)
+            job->error = lost_right(k, k->asked_by);
+        if (job->events > 0) flow_gate_output(job->conn);
         (job == k->asked ? answer : push_batch)(
             k, job, &(struct reply){.out = &wire, .proto = job->rq.view.proto});
         buf_free(&wire);

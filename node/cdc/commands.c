@@ -10,6 +10,7 @@
 #define LIMIT_DEFAULT 256
 #define CREDIT_DEFAULT 4096
 #define LIMIT_MAX 10000
+#define DEL_BYTES 64u /* in the log, beside its key */
 #define ERR_CURSOR                                                                                 \
     "ERR invalid cursor: give one that CDC.READ returned; a read may also begin at 0, at $ (the "  \
     "end) or at @slot"
@@ -189,18 +190,52 @@ static void expire_fields(struct exec *x)
         exec_reply_nomem(x);
 }
 
+/* A change that was made for another value may fail halfway. The log and the replicas then get what it has left. */
+static void log_whole_value(struct exec *x, const struct engine_type *type)
+{
+    struct engine_key k;
+    if (strcmp(type->name, "graphdata") == 0) return; /* a graph rolls back */
+    if (!engine_key_open(x, x->argv[1], type, &k) || k.value == NULL ||
+        !exec_try_reserve(x,
+                          exec_value_log_bytes(k.change.e.record) + x->argv[1].len + DEL_BYTES) ||
+        !exec_commit(x, &k.change, NOTIFY_MODULE, NULL))
+        return;
+    exec_log(x, &k.change, OP_DEL, &x->argv[1], 1);
+    exec_log_value(x, &k.change);
+}
+
+static void apply_effect(struct exec *x, const struct engine_type *type)
+{
+    struct engine_key k;
+    uint64_t checksum;
+    if (!num_parse_u64(x->argv[4], &checksum) || checksum != cdc_checksum(type->id, x->argv[3])) {
+        reply_error(x->reply, "ERR the change does not match its checksum: send the bytes that the "
+                              "event has, with _b64 decoded");
+        return;
+    }
+    if (!engine_key_open(x, x->argv[1], type, &k)) return;
+    bool may_be_empty = type->may_be_empty || k.value == NULL || type->len(k.value) == 0;
+    exec_log_group_begin(x);
+    if (engine_key_apply(x, &k, x->argv[3], NULL)) {
+        if (!may_be_empty && type->len(k.value) == 0 && engine_key_open(x, x->argv[1], type, &k))
+            engine_key_delete(x, &k, NULL);
+        reply_ok(x->reply);
+    } else {
+        log_whole_value(x, type);
+    }
+    exec_log_group_end(x);
+}
+
 static void run_apply(struct exec *x)
 {
-    if (x->argc == 5 && bytes_is(x->argv[2], "HEXPIRED")) {
+    if (bytes_is(x->argv[2], "HEXPIRED")) {
         expire_fields(x);
         return;
     }
-    for (uint32_t id = ENGINE_TYPE_FIRST; x->argc == 4 && id <= ENGINE_TYPE_LAST; id++) {
+    for (uint32_t id = ENGINE_TYPE_FIRST; id <= ENGINE_TYPE_LAST; id++) {
         const struct engine_type *type = engine_type_by_id(id);
-        struct engine_key k;
         if (type == NULL || !bytes_is(x->argv[2], type->name)) continue;
-        if (engine_key_open(x, x->argv[1], type, &k) && engine_key_apply(x, &k, x->argv[3], NULL))
-            reply_ok(x->reply);
+        apply_effect(x, type);
         return;
     }
     reply_error(
@@ -230,9 +265,9 @@ static const struct cmd_spec rows[] = {
     {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
     {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.",
      .summary = "Container of commands about cursors that keep the log.", .syntax = ""},
-    {.name = "CDC.APPLY", .run = run_apply, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
+    {.name = "CDC.APPLY", .run = run_apply, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
      .key_flags = KEY_RW | KEY_UPDATE, OF_CDC, .complexity = "O(N), N the size of the change",
-     .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change [change ...]"},
+     .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change detail"},
 };
 // clang-format on
 

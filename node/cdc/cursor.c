@@ -34,6 +34,11 @@ void cdc_cursor_format(const struct cdc_cursor *c, struct buf *out)
     if (c->checkpoint != 0) put_places(out, c->snapshot, c->snapshot_logs);
     for (uint32_t l = 0; c->checkpoint != 0 && l < c->snapshot_logs; l++)
         put(out, c->snapshot_end[l]);
+    const struct cdc_place *read = c->checkpoint != 0 ? c->snapshot : c->log;
+    for (uint32_t l = 0; l < (c->checkpoint != 0 ? c->snapshot_logs : c->logs); l++) {
+        put(out, read[l].seen_lsn);
+        put(out, read[l].seen_crc);
+    }
     cdc_json_number(out, crc32c(0, out->data + start, out->len - start));
 }
 
@@ -73,8 +78,31 @@ bool cdc_cursor_parse(struct bytes text, struct cdc_cursor *out)
     if (out->checkpoint != 0) out->snapshot_logs = take_places(&p, out->snapshot);
     for (uint32_t l = 0; l < out->snapshot_logs; l++)
         out->snapshot_end[l] = take(&p, INT64_MAX);
+    struct cdc_place *read = out->checkpoint != 0 ? out->snapshot : out->log;
+    bool has_seen = p.rest.len > 0 && memchr(p.rest.data, '-', p.rest.len) != NULL;
+    for (uint32_t l = 0; has_seen && l < (out->checkpoint != 0 ? out->snapshot_logs : out->logs);
+         l++) {
+        read[l].seen_lsn = take(&p, INT64_MAX);
+        read[l].seen_crc = (uint32_t)take(&p, UINT32_MAX);
+    }
     uint32_t crc = crc32c(0, text.data, text.len - p.rest.len);
     return take(&p, UINT32_MAX) == crc && p.ok && p.rest.len == 0;
+}
+
+static bool all_equal(const struct cdc_place *a, const struct cdc_place *b, uint32_t count)
+{
+    for (uint32_t l = 0; l < count; l++)
+        if (a[l].lsn != b[l].lsn || a[l].skip != b[l].skip || a[l].chain != b[l].chain ||
+            a[l].seen_crc != b[l].seen_crc)
+            return false;
+    return true;
+}
+
+bool cdc_cursor_equal(const struct cdc_cursor *a, const struct cdc_cursor *b)
+{
+    return a->identity == b->identity && a->generation == b->generation && a->logs == b->logs &&
+           a->checkpoint == b->checkpoint && all_equal(a->log, b->log, a->logs) &&
+           (a->checkpoint == 0 || all_equal(a->snapshot, b->snapshot, a->snapshot_logs));
 }
 
 static bool any_before(const struct cdc_place *a, const struct cdc_place *b, uint32_t count)

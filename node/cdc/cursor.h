@@ -9,6 +9,9 @@ struct cdc_place {
     uint64_t lsn;   /* of a frame */
     uint32_t chain; /* the checksum before it */
     uint32_t skip;  /* changes of that frame which were read */
+    /* The last frame that was read from; checksum 0: none. After a power loss or a restore other frames may lie at these LSNs. */
+    uint64_t seen_lsn;
+    uint32_t seen_crc;
 };
 struct cdc_cursor {
     uint32_t identity, generation, logs;
@@ -22,6 +25,7 @@ struct cdc_cursor {
 
 void cdc_cursor_format(const struct cdc_cursor *c, struct buf *out);
 MUST_CHECK bool cdc_cursor_parse(struct bytes text, struct cdc_cursor *out);
+bool cdc_cursor_equal(const struct cdc_cursor *a, const struct cdc_cursor *b);
 /* Is a before b in any log? */
 bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b);
 

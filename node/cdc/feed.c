@@ -5,6 +5,7 @@
 
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
+#include "shard/journal/record.h"
 
 #define KEEP_BYTES (4u << 20)
 #define BIT(log) (UINT64_C(1) << (log))
@@ -17,7 +18,8 @@ struct source { /* one log */
     struct log_decoder *decoder;
     uint64_t end;
     struct cdc_place place;
-    struct cdc_changes changes; /* of the frame at `place` */
+    struct cdc_changes changes;      /* of the frame at `place` */
+    struct journal_frame_head frame; /* the last one that was decoded */
     bool loaded;
     size_t at, group_end; /* in them: the group at the head; equal: there is none */
     uint64_t txid, parts;
@@ -110,6 +112,20 @@ static void close_sources(struct cdc_feed *f)
     f->count = 0;
 }
 
+/* RC_NOTFOUND: the frame that the consumer saw last was lost, and something else was logged in its place. */
+static enum rc check_seen(const struct cdc_log *log, struct log_pos at, const struct cdc_place *p)
+{
+    struct journal_frame_head head;
+    if (p->seen_crc == 0) return RC_OK;
+    at.lsn = p->seen_lsn;
+    struct log_follower *follower = log_follower_open(log->set, log->io, &at);
+    enum rc rc = log_follower_peek(follower, at.lsn + FRAME_HEAD_BYTES, &head);
+    log_follower_close(follower);
+    if (rc == RC_NOTFOUND)
+        return RC_OK; /* a checkpoint removed its file; the next frame's chain still tells */
+    return rc == RC_CORRUPT || (rc == RC_OK && head.crc != p->seen_crc) ? RC_NOTFOUND : rc;
+}
+
 static enum rc open_sources(struct cdc_feed *f)
 {
     struct cdc_cursor *c = &f->cursor;
@@ -125,6 +141,8 @@ static enum rc open_sources(struct cdc_feed *f)
         s->changes.lsn = s->place.lsn;
         struct log_pos from = {snapshot ? c->checkpoint : c->generation, s->place.lsn,
                                s->place.chain, l, logs};
+        enum rc rc = check_seen(f->log, from, &s->place);
+        if (rc != RC_OK) return rc;
         if (log_decoder_open(&from, s->end, &s->decoder) != RC_OK) return RC_NOMEM;
         s->follower = log_follower_open(f->log->set, f->log->io, &from);
     }
@@ -181,6 +199,7 @@ static enum rc decode_frame(struct source *s, uint64_t until)
     struct buf why = {.tag = MEM_JOURNAL};
     enum rc rc = log_follower_next(s->follower, until, &frame);
     if (rc != RC_OK) return rc;
+    if (!journal_frame_decode(frame.data, &s->frame)) return RC_CORRUPT;
     log_decoder_give(s->decoder, frame);
     while (rc == RC_OK && (rc = log_decoder_next(s->decoder, &unit, &why)) == RC_OK)
         rc = cdc_changes_add(&s->changes, &unit);
@@ -209,9 +228,14 @@ static enum rc load(struct source *s, uint64_t until)
 static void leave_frame_if_read(struct source *s)
 {
     struct cdc_changes *c = &s->changes;
+    if (s->at == 0 && c->all.len > 0) return;
+    s->place.seen_lsn = s->frame.lsn;
+    s->place.seen_crc = s->frame.crc;
     if (s->at < c->all.len) return;
     struct log_pos next = log_decoder_pos(s->decoder);
-    s->place = (struct cdc_place){.lsn = next.lsn, .chain = next.chain};
+    s->place.lsn = next.lsn;
+    s->place.chain = next.chain;
+    s->place.skip = 0;
     s->at = s->group_end = c->all.len = 0;
     s->loaded = false;
     buf_shrink(&c->all, KEEP_BYTES);

@@ -67,11 +67,7 @@ static void put_aside(struct cdc_feed *feed)
 static enum rc feed_at(const struct cdc_cursor *cursor, struct cdc_feed **out)
 {
     for (struct idle_feed *i = reader.idle; i < reader.idle + IDLE_FEEDS; i++) {
-        const struct cdc_cursor *at = i->feed != NULL ? cdc_feed_cursor(i->feed) : NULL;
-        if (at == NULL || at->identity != cursor->identity ||
-            at->checkpoint != cursor->checkpoint || cdc_cursor_lags(at, cursor) ||
-            cdc_cursor_lags(cursor, at))
-            continue;
+        if (i->feed == NULL || !cdc_cursor_equal(cdc_feed_cursor(i->feed), cursor)) continue;
         *out = i->feed;
         i->feed = NULL;
         return RC_OK;

@@ -24,6 +24,8 @@ static inline bool flow_admits(const struct worker *w, struct conn *c, const str
 /* Whether a change that no client has asked for would reach the replicas. The slot map names this node as primary earlier than
  * that after a restart or a promotion, and longer in a handover. Workers are woken when the answer changes. */
 bool flow_may_write(const struct worker *w);
+/* What is added to c's output next may show any write so far: on a primary it waits until those are committed. */
+void flow_gate_output(struct conn *c);
 /* Of a connection with CONN_COMMITS: how many of the first `ready` bytes of c->out may be sent. It is flushed again
  * when more may. */
 size_t flow_gate(struct conn *c, size_t ready);

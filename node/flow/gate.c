@@ -104,6 +104,11 @@ void flow__gate_reply(struct conn *c, uint16_t slot)
         fc->slots_count = UINT32_MAX;
 }
 
+void flow_gate_output(struct conn *c)
+{
+    if (flows.leads) flow__gate_reply(c, JOURNAL_SLOT_ALL);
+}
+
 static void read_needs(struct flow_client *fc)
 {
     bool all = fc->slots_count > CLIENT_SLOTS_MAX;

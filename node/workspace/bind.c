@@ -2,6 +2,7 @@
 #include <pthread.h>
 #include <stdio.h>
 
+#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/heed.h"
@@ -25,7 +26,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
     if ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 || channel_any(c) ||
-        tracking_of(c) != NULL || monitor_is(c))
+        tracking_of(c) != NULL || monitor_is(c) || cdc_is_subscribed(c))
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
     struct binding *b = c->part[CONN_PART(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);

@@ -164,12 +164,18 @@ static enum rc need(struct log_follower *f, size_t bytes, uint64_t until)
     return rc;
 }
 
+enum rc log_follower_peek(struct log_follower *f, uint64_t until, struct journal_frame_head *out)
+{
+    enum rc rc = need(f, FRAME_HEAD_BYTES, until);
+    if (rc != RC_OK) return rc;
+    return journal_frame_decode(f->window.data + f->used, out) ? RC_OK : RC_CORRUPT;
+}
+
 enum rc log_follower_next(struct log_follower *f, uint64_t until, struct bytes *frame_out)
 {
     struct journal_frame_head head;
-    enum rc rc = need(f, FRAME_HEAD_BYTES, until);
+    enum rc rc = log_follower_peek(f, until, &head);
     if (rc != RC_OK) return rc;
-    if (!journal_frame_decode(f->window.data + f->used, &head)) return RC_CORRUPT;
     size_t bytes = FRAME_HEAD_BYTES + (size_t)head.length;
     rc = need(f, bytes, until);
     if (rc != RC_OK) return rc;

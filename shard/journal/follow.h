@@ -29,6 +29,10 @@ struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
 /* The next frame, borrowed until the next call. RC_AGAIN: it does not end at or below `until`. RC_NOTFOUND: its file is gone. */
 MUST_CHECK enum rc log_follower_next(struct log_follower *f, uint64_t until,
                                      struct bytes *frame_out);
+/* The same for its head alone, without moving on. RC_CORRUPT: no frame begins there. */
+struct journal_frame_head;
+MUST_CHECK enum rc log_follower_peek(struct log_follower *f, uint64_t until,
+                                     struct journal_frame_head *out);
 void log_follower_close(struct log_follower *f);
 
 /* ---- holds. Their owner describes them in <log>/SLOTS, in its own words. If that file is there at a start, nothing is removed

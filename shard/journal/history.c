@@ -83,6 +83,9 @@ void journal__history_note(struct journal_set *set)
 {
     journal__lock(set);
     if (is_wanted(set)) extend(set);
+    /* Writes went unlogged before that generation. After a restart only the beginning of HISTORY can say so. */
+    while (set->history.count > 0 && set->history.generations[0].number < set->resumed_at)
+        journal__manifest_drop(&set->history, 0);
     journal__unlock(set);
 }
 

@@ -15,7 +15,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         text.len = 0;
         cdc_cursor_format(&first, &text);
         bool parsed = cdc_cursor_parse(buf_bytes(&text), &again);
-        assert(parsed);
+        assert(parsed && cdc_cursor_equal(&first, &again));
         assert(!cdc_cursor_lags(&first, &again) && !cdc_cursor_lags(&again, &first));
     }
     buf_free(&text);

@@ -1,15 +1,19 @@
 """The change stream. tests/compat/test_captured.py runs all commands through it."""
 import json
+import os
 import random
 import re
+import select
 import shlex
 import shutil
+import signal
+import socket
 from pathlib import Path
 
 import pytest
 
 from moonlib.cluster import soon, start_cluster
-from moonlib.groups import groups_of, hand_over, in_sync
+from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
 from moonlib.psync import info
 from moonlib.resp import Disconnected, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
@@ -85,7 +89,7 @@ def test_refusals_say_what_to_do(node, c):
         "READ 2 0": "no such shard", "READ elsewhere/log 0": "no such shard", f"READ * {cursor[:-1]}": "invalid cursor", "READ * ''": "invalid cursor",
         "READ * 0 LIMIT 0": "positive", "READ * 0 LIMIT": "use CDC.READ", "READ * 0 FORMAT XML": "JSON or RESP", "READ * 0 DB 99": "range",
         "READ * @none": "CDC.SLOT CREATE", "SUBSCRIBE * @none": "no such slot", f"ACK {cursor}": "not subscribed", "SLOT CREATE 'a b'": "no blanks",
-        "SLOT DROP none": "no such slot", "SLOT ADVANCE none 0": "invalid cursor", "APPLY k queue x": "cannot read", "APPLY k list x": "syntax",
+        "SLOT DROP none": "no such slot", "SLOT ADVANCE none 0": "invalid cursor", "APPLY k queue x 1": "checksum", "APPLY k list x 1": "syntax",
     }.items():
         assert wanted in refusal(c, *shlex.split("CDC." + command)), command
     assert c.call("CDC.READ", "*", f" {cursor}\r\n") == [cursor.encode()]
@@ -176,6 +180,83 @@ def test_a_subscriber_gets_as_much_as_its_credit(node, c):
     c.call("CDC.SLOT", "DROP", "s")
 
 
+def test_only_the_pattern_of_all_keys_gives_the_stream(node, c):
+    c.call("ACL", "SETUSER", "some", "on", ">pw", "+@all")
+    with connect(node) as u:
+        u.call("AUTH", "some", "pw")
+        for rule in "~?", "~[^s]*", "~\\*", "%W~*", "~own:*":
+            c.call("ACL", "SETUSER", "some", "resetkeys", rule)
+            for command in "READ * $", "SUBSCRIBE * $", "SLOT CREATE s", "SLOT DROP s":
+                assert refusal(u, *f"CDC.{command}".split()).startswith("NOPERM"), (rule, command)
+
+
+def test_a_reader_that_loses_its_right_gets_no_more(node, c):
+    c.call("ACL", "SETUSER", "former", "on", ">pw", "+@all", "%R~*")
+    with connect(node) as u:
+        u.call("AUTH", "former", "pw")
+        u.send(encode(["CDC.READ", "*", end(u), "BLOCK", 0]))
+        until(lambda: info(c, "clients")["blocked_clients"] == "1")
+        c.pipeline([("ACL", "SETUSER", "former", "resetkeys"), ("SET", "k", "secret")])
+        assert u.read_raw().startswith(b"-NOPERM")
+
+
+def test_a_subscriber_cannot_enter_a_workspace(node, c):
+    workspace, cursor = Workspace(node), end(c)
+    c.call("SET", "k", 1)
+    c.call("CDC.SUBSCRIBE", "*", cursor, "CREDIT", 1)
+    assert receive(c)[0] == b"cdc"
+    assert "RESET" in refusal(c, "WS", "AUTH", workspace.id)
+
+
+def test_a_refused_change_leaves_memory_and_log_equal(tmp_path):
+    with start(tmp_path, 1) as node, connect(node) as c:
+        c.pipeline([("VADD", "wide", "VALUES", 3, 1, 2, 3, "a"), ("VADD", "narrow", "VALUES", 2, 1, 2, "a")])
+        cursor = end(c)
+        c.pipeline([("VADD", "wide", "VALUES", 3, 3, 2, 1, "b"), ("VREM", "wide", "b"), ("VADD", "wide", "VALUES", 3, 3, 2, 1, "c"), ("VREM", "wide", "a")])
+        add, *_, remove = (event[3][2:] for event in c.call("CDC.READ", "*", cursor, "FORMAT", "RESP")[1:])
+        assert refusal(c, "CDC.APPLY", "wide", add[0], add[1] + b"\xff", *add[2:]) and c.call("VCARD", "wide") == 1
+        c.pipeline([("COPY", "narrow", "emptied"), ("CDC.APPLY", "emptied", *remove)])
+        assert c.call("EXISTS", "emptied") == 0
+        assert refusal(c, "CDC.APPLY", "narrow", *add)
+        count = c.call("VCARD", "narrow")
+    with start(tmp_path, 1) as node, connect(node) as c:
+        assert (c.call("VCARD", "narrow"), c.call("EXISTS", "emptied")) == (count, 0)
+
+
+def test_a_cursor_into_lost_writes_is_refused_though_others_took_their_place(tmp_path):
+    """The copy is what a power loss soon after a clean start leaves, or a restored backup."""
+    def write(c, value):
+        c.pipeline([("SET", "k", value)] * 2)
+        return [c.call("CDC.READ", "*", kept, "LIMIT", limit)[0] for limit in (1, 2)]
+
+    (tmp_path / "a").mkdir()
+    with start(tmp_path / "a", 1) as node, connect(node) as c:
+        c.call("SET", "k", 0)
+        kept = end(c)
+    shutil.copytree(tmp_path / "a", tmp_path / "b")
+    with start(tmp_path / "a", 1) as node, connect(node) as c:
+        lost = write(c, 1)
+    with start(tmp_path / "b", 1) as node, connect(node) as c:
+        for _ in range(3):
+            for cursor in lost:
+                assert c.call_raw("CDC.READ", "*", cursor).startswith(b"-CURSORTOOOLD")
+            write(c, 2)
+
+
+@pytest.mark.full
+def test_a_restart_does_not_hide_that_the_log_was_off(tmp_path):
+    with start(tmp_path, 1, "--save", "") as node, connect(node) as c:
+        c.pipeline([("SET", "k", 1), ("CDC.SLOT", "CREATE", "s")])
+        cursor = end(c)
+        c.call("CONFIG", "SET", "log-retention", 3600, "appendonly", "no")
+        refusal(c, "CDC.READ", "*", cursor, "BLOCK", 0)
+        c.pipeline([("SET", "unlogged", 1), ("CONFIG", "SET", "appendonly", "yes")])
+        until(lambda: c.call_raw("CDC.READ", "*", 0).startswith(b"*"))
+        c.call("SET", "k", 2)
+    with start(tmp_path, 1, "--log-retention", 3600) as node, connect(node) as c:
+        assert c.call_raw("CDC.READ", "*", cursor).startswith(b"-CURSORTOOOLD")
+
+
 def test_a_slot_keeps_snapshot_and_log_until_it_lags_too_far(tmp_path):
     (tmp_path / "key").write_text("ab" * 32)
     (tmp_path / "key").chmod(0o600)
@@ -250,6 +331,32 @@ def test_each_primary_has_its_stream_through_a_migration_and_a_failover():
         assert heir.error("CDC.READ", "*", cursor).startswith("CURSORTOOOLD")
         checkpoint(heir)
         assert keys_by_stream(heir) == keys
+
+
+@pytest.mark.full
+def test_events_of_a_sync_group_wait_for_its_replica():
+    with start_cluster(2, 1, args=["--appendonly", "yes", "--cluster-lease-time", 10000]) as cluster:
+        members = groups_of(cluster)[0]
+        set_mode(members, "sync")
+        primary, replica = in_sync(members)
+        with connect(primary) as writer, connect(primary) as reader, connect(primary) as subscriber:
+            cursor = end(reader)
+            subscriber.call("CDC.SUBSCRIBE", "*", cursor)
+            reader.send(encode(["CDC.READ", "*", cursor, "BLOCK", 0]))
+            until(lambda: info(primary, "clients")["blocked_clients"] == "1")
+            replica.signal(signal.SIGSTOP)
+            try:
+                os.waitid(os.P_PID, replica.server.pid, os.WSTOPPED)
+                writer.send(encode(["SET", "b", 1]))
+                until(lambda: info(primary, "clients")["blocked_clients"] == "0")
+                early = b"".join(sock.recv(9999, socket.MSG_PEEK) for sock in select.select([reader.socket, subscriber.socket], [], [], 0.3)[0])
+                assert b"SET" not in early or str(group_info(primary)).count("standing=in-sync") == 1
+            finally:
+                replica.signal(signal.SIGCONT)
+            assert b"SET" in reader.read_raw()
+            while len(batch := receive(subscriber)) == 2:
+                pass
+            assert b"SET" in batch[2]
 
 
 class Bank:
