@@ -54,6 +54,8 @@ struct engine_write {
     size_t bytes;             /* of the requests, and some more */
 };
 
+struct request;
+
 /* An effect on what an engine holds itself. Kinds are numbered by the engine and never reused. */
 struct engine_unit {
     uint32_t kind;
@@ -96,10 +98,14 @@ struct engine {
         struct engine_host *host); /* small and fixed: cannot fail, as mem_alloc() */
     void (*close)(struct engine_state *e);
 
-    /* These six are called while the engine listens: engine_listen(). */
+    /* These are called while the engine listens: engine_listen(). */
 
     /* May this write begin? Asked before anything is changed, of commands that may need memory. False: -OOM. */
     bool (*admit)(struct engine_state *e, const struct engine_write *w);
+    /* The error for a write that must not run, or NULL. Of a command for all shards each must say the same. */
+    const char *(*refusal)(struct engine_state *e, const struct request *rq);
+    /* True: the key is not evicted. */
+    bool (*keeps)(const struct engine_state *e, const struct db_key *key);
     /* A key is opened to be changed, and nothing has moved yet: its old value (NULL: none) can be read for the last
      * time. It may stay as it is after all. */
     void (*before)(struct engine_state *e, const struct db_key *key, const struct record *was);

@@ -312,6 +312,8 @@ static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
     if (def == NULL) {
         buf_add_byte(&why, 0);
         reply_error(x->reply, (const char *)why.data);
+    } else if (catalog_look(e, def->db, def->name) == NULL && !past_may_retain(x, def)) {
+        definition_free(def);
     } else {
         exec_log_group_begin(x);
         log_change(e, UNIT_DEFINE, def->db, def->argv, def->argc);

@@ -36,6 +36,9 @@ struct find {
     uint32_t dialect, timeout_ms;
 };
 #define HOPS_MAX 5u
+#define FIND_NO_AS_OF                                                                              \
+    "ERR only FT.SEARCH takes AS_OF: fetch the documents with it, and group or combine them in "   \
+    "the client"
 #define FIND_RESULTS_MAX 1000000u
 /* argv[1] is the index. False: `why`. */
 MUST_CHECK bool find_read(struct find *f, const struct bytes *argv, uint32_t argc,

@@ -187,6 +187,7 @@ static bool read_option(struct call *c, struct hybrid *h, struct args *a)
     if (args_word(a, "PARAMS"))
         return (args_list(a, &h->params) && h->params.count % 2 == 0) ||
                refuse(c, "Parameters must be specified in PARAM VALUE pairs");
+    if (args_word(a, "AS_OF")) return refuse(c, FIND_NO_AS_OF);
     reply_errorf(c->reply, "Unknown argument `%.*s`", (int)a->v[a->at].len,
                  (const char *)a->v[a->at].data);
     return false;

@@ -34,6 +34,8 @@ struct view {
     struct timer idle;
 };
 
+static _Atomic uint64_t all_copies_bytes; /* of the node */
+
 static struct shard *shard_of(const struct engine_state *e)
 {
     return engine_shard(e->host);
@@ -56,6 +58,7 @@ static void free_copy(void *view, void *item)
     struct view *v = view;
     struct copy *c = item;
     v->copies_bytes -= sizeof *c + value_bytes(c->hash);
+    all_copies_bytes -= sizeof *c + value_bytes(c->hash);
     record_free(c->hash);
     mem_free(MEM_ENGINE, c, sizeof *c);
 }
@@ -66,6 +69,7 @@ static void add_copy(struct view *v, struct copy copy)
     *c = copy;
     if (!table_insert(&v->copies, hash_of(c), c, hash_of, NULL)) mem_die(sizeof *c);
     v->copies_bytes += sizeof *c + value_bytes(c->hash);
+    all_copies_bytes += sizeof *c + value_bytes(c->hash);
 }
 
 /* False: out of memory. */
@@ -178,6 +182,13 @@ static struct view *choose_view(struct engine_state *e, const struct index *live
     return unused;
 }
 
+/* Copies are neither offloaded nor evicted, and their documents may be larger than all memory. */
+static bool is_too_large(const struct view *v)
+{
+    uint64_t max = shard_of(v->engine)->shared->maxmemory;
+    return max != 0 && all_copies_bytes > max / 2;
+}
+
 /* Keys first: one that is deleted meanwhile has a history by then. */
 static void build_step(struct view *v)
 {
@@ -218,13 +229,15 @@ struct index *past_prepare(struct engine_state *e, const struct index *live, int
         if (v == NULL) return NULL;
         v->users++;
     }
-    while (v->stage != VIEW_READY) {
+    while (v->stage != VIEW_READY && !v->lacks_memory) {
         build_step(v);
+        v->lacks_memory |= is_too_large(v);
         if (slice_over(until)) return NULL;
     }
     if (!v->lacks_memory) return v->index;
     drop_view(v);
-    buf_addf(why, "OOM out of memory for the documents of that time");
+    buf_addf(why, "OOM no room for copies of the documents of that time, which may take half of "
+                  "maxmemory: raise it, or read single keys with TEMPORAL.GET");
     return NULL;
 }
 
@@ -258,6 +271,14 @@ const struct record *index_hash(const struct engine_host *host, const struct ind
 int64_t index_time_ms(const struct engine_host *host, const struct index *ix)
 {
     return ix->view != NULL ? ix->view->at_ms : engine_now_ms(host);
+}
+
+bool past_may_retain(struct exec *x, const struct definition *def)
+{
+    bool all = def->prefixes.count == 0;
+    return def->retain_ms == 0 ||
+           temporal_rules_fit(x, def->scope, all ? &def->scope : def->prefixes.v,
+                              all ? 1 : def->prefixes.count);
 }
 
 void past_retain(struct exec *x, const struct definition *def, bool on)

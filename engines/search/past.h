@@ -20,6 +20,7 @@ int64_t index_time_ms(const struct engine_host *host, const struct index *ix);
 
 /* Has the history of the index's keys recorded, or no more. */
 void past_retain(struct exec *x, const struct definition *def, bool on);
+bool past_may_retain(struct exec *x, const struct definition *def); /* false: replied */
 void past_drop_views(struct engine_state *e, const struct index *live);
 bool past_work(struct engine_state *e, uint32_t budget_us); /* true: more to do */
 uint64_t past_bytes(const struct engine_state *e);

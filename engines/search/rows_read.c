@@ -302,6 +302,10 @@ static bool read_step(struct parser *p, struct args *v)
         (void)load(p, BYTES_LIT("__score"), BYTES_LIT("__score"), true);
         return true;
     }
+    if (args_word(v, "AS_OF")) {
+        buf_addf(p->why, FIND_NO_AS_OF);
+        return false;
+    }
     bool took;
     if (!find_read_common(&a->find, v, p->why, &took)) return false;
     if (took) return true;

@@ -1,5 +1,6 @@
 /* The chain of entries that each changed key has. */
 #include "engines/temporal/history_priv.h"
+#include "engines/workspace/workspace.h"
 
 #define FREED_AT_ONCE 256u
 
@@ -29,6 +30,13 @@ static void count_table(struct history *h, int64_t data_before)
     stat_bump(&h->stats.bytes, (uint64_t)grown);
 }
 
+/* `bytes` may be negated. */
+static void count_bytes(struct history *h, const struct chain *c, uint64_t bytes)
+{
+    stat_bump(&h->stats.bytes, bytes);
+    workspace_count_history(h->shard, name_of(c), (int64_t)bytes);
+}
+
 static struct chain *chain_new(struct history *h, const struct db_key *key)
 {
     int64_t data_before = mem_thread_data_bytes();
@@ -39,7 +47,7 @@ static struct chain *chain_new(struct history *h, const struct db_key *key)
     if (h->sweep == &h->chains) h->sweep = &c->next;
     h->chains = c;
     count_table(h, data_before);
-    stat_bump(&h->stats.bytes, sizeof *c + c->key_len);
+    count_bytes(h, c, sizeof *c + c->key_len);
     stat_bump(&h->stats.keys, 1);
     return c;
 }
@@ -84,7 +92,7 @@ static void resize(struct history *h, struct chain *c)
     if (c->first > 0) memmove(c->entries, c->entries + c->first, count * sizeof *c->entries);
     c->entries =
         mem_resize(MEM_ENGINE, c->entries, c->cap * sizeof *c->entries, cap * sizeof *c->entries);
-    stat_bump(&h->stats.bytes, ((uint64_t)cap - c->cap) * sizeof *c->entries);
+    count_bytes(h, c, ((uint64_t)cap - c->cap) * sizeof *c->entries);
     c->first = 0;
     c->end = count;
     c->cap = cap;
@@ -103,7 +111,7 @@ struct chain *chain_append(struct history *h, struct chain *c, const struct db_k
     if (!(e->flags & (ENTRY_BASE | ENTRY_IMAGE))) c->change_bytes += entry_bytes(e->args_bytes);
     if (e->time_ms > h->newest_ms) h->newest_ms = e->time_ms;
     h->late_entries += e->time_ms <= h->watched_ms && !(e->flags & ENTRY_IMAGE);
-    stat_bump(&h->stats.bytes, entry_bytes(e->args_bytes));
+    count_bytes(h, c, entry_bytes(e->args_bytes));
     stat_bump(&h->stats.entries, 1);
     return c;
 }
@@ -126,7 +134,7 @@ bool chain_trim(struct history *h, struct chain *c, uint32_t end)
     for (uint32_t n = 0; c->first < end; n++) {
         if (n == FREED_AT_ONCE) return true;
         struct entry *e = c->entries[c->first++];
-        stat_bump(&h->stats.bytes, -entry_bytes(e->args_bytes));
+        count_bytes(h, c, -entry_bytes(e->args_bytes));
         stat_bump(&h->stats.entries, UINT64_MAX);
         entry_free(e);
     }
@@ -139,7 +147,7 @@ void chain_free_some(struct history *h, struct chain **link)
     struct chain *c = *link;
     if (chain_trim(h, c, c->end)) return;
     *link = c->next;
-    stat_bump(&h->stats.bytes, -(c->cap * sizeof *c->entries + sizeof *c + c->key_len));
+    count_bytes(h, c, -(c->cap * sizeof *c->entries + sizeof *c + c->key_len));
     mem_free(MEM_ENGINE, c->entries, c->cap * sizeof *c->entries);
     mem_free(MEM_ENGINE, c, sizeof *c + c->key_len);
 }

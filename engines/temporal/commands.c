@@ -3,8 +3,6 @@
 #include "shard/base/scope.h"
 #include "shard/types/hash.h"
 
-#define RULES_MAX 1024u /* a write to a key without history looks at each */
-
 static void run_retain(struct exec *x)
 {
     struct history *h = history_of(x->shard);
@@ -19,13 +17,9 @@ static void run_retain(struct exec *x)
                     "ERR a prefix is no pattern: leave out the final *; \"\" means all keys");
         return;
     }
-    if (r.retain_ms > 0 && h->stats.rules >= RULES_MAX && *rules_find(h, &r) == NULL) {
-        reply_errorf(x->reply,
-                     "ERR there are %u retention rules already: use shorter prefixes, or remove "
-                     "one with TEMPORAL.RETAIN prefix 0",
-                     RULES_MAX);
+    if (r.retain_ms > 0 && *rules_find(h, &r) == NULL &&
+        !temporal_rules_fit(x, scope_of(r.prefix), &r.prefix, 1))
         return;
-    }
     rules_change(x, r);
     reply_ok(x->reply);
 }
@@ -202,7 +196,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the rules", .summary = "Sets how long the history of keys with a prefix is kept.", .syntax = "prefix milliseconds"},
     {.name = "TEMPORAL.RULES", .run = run_rules, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, OF_TEMPORAL,
      .complexity = "O(N), N the rules", .summary = "Returns the retention rules of this database with their horizons.", .syntax = ""},
-    {.name = "TEMPORAL.SNAPSHOT_AT", .run_conn = history_run_snapshot, .arity = 1, .flags = CMD_READONLY | CMD_NOSCRIPT | CMD_NO_MULTI,
+    {.name = "TEMPORAL.SNAPSHOT_AT", .run_conn = history_run_snapshot, .arity = -1, .flags = CMD_READONLY | CMD_NOSCRIPT | CMD_NO_MULTI,
      .spread = SPREAD_CONN, OF_TEMPORAL,
      .complexity = "O(1)", .summary = "Returns a time that lies after all earlier writes and before all later ones.", .syntax = ""},
 };

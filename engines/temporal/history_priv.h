@@ -134,9 +134,12 @@ void recording_add(struct recording *r, uint32_t opcode, const struct bytes *arg
 /* False: this command needs an image. */
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value);
 void history_switch(struct history *h, bool on);
-bool history_needs_value(const struct engine_state *e, const struct db_key *key);
+bool history_covers(const struct engine_state *e, const struct db_key *key);
 void history_before(struct engine_state *e, const struct db_key *key, const struct record *was);
 void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
+
+/* ---- limits.c */
+const char *history_refusal(struct engine_state *e, const struct request *rq);
 
 /* ---- rebuild.c */
 void history_free_sandbox(struct history *h);

@@ -119,7 +119,7 @@ static bool record_undo(struct recording r, const struct record *was)
     return true;
 }
 
-bool history_needs_value(const struct engine_state *e, const struct db_key *key)
+bool history_covers(const struct engine_state *e, const struct db_key *key)
 {
     return temporal_records(history_from((struct engine_state *)(uintptr_t)e)->shard, key);
 }

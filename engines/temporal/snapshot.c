@@ -56,5 +56,11 @@ static void on_times(struct call *c, void *arg, const struct bytes *parts, uint3
 
 void history_run_snapshot(struct call *c)
 {
+    if (c->argc > 1) {
+        reply_error(c->reply, "ERR wrong number of arguments for 'temporal.snapshot_at' command: "
+                              "snapshots have no labels. Store the time that it returns; "
+                              "TEMPORAL.RETAIN sets how long that can be read");
+        return;
+    }
     engine_ask(c, &temporal_engine, BYTES_LIT("0"), on_times, NULL);
 }

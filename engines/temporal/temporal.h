@@ -24,6 +24,8 @@ extern const struct engine temporal_engine;
 
 bool temporal_is_on(const struct shard *s); /* there are rules, or history is left */
 bool temporal_records(const struct shard *s, const struct db_key *key);
+/* A write without CMD_DENYOOM that deletes nothing, so that repeating it makes a history grow without end. */
+bool temporal_grows_by(const struct cmd_spec *spec);
 /* The data is loaded: changes are recorded from now on. */
 void temporal_start(struct shard *s);
 /* Before the log is replayed once more; temporal_start() follows. */
@@ -57,6 +59,9 @@ bool temporal_purge_step(struct shard *s, const bool *slots);
 MUST_CHECK bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms,
                               struct record **out);
 
+/* Is there room for new rules with these prefixes? False: replied. */
+MUST_CHECK bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
+                                   uint32_t count);
 /* Sets and logs a rule of an index; retain_ms 0 removes it. */
 void temporal_retain_for(struct exec *x, struct bytes index, struct bytes prefix,
                          int64_t retain_ms);

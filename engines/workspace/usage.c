@@ -48,6 +48,15 @@ void workspace__on_change(struct engine_state *e, const struct engine_change *c)
               (int64_t)c->bytes - (int64_t)c->bytes_before);
 }
 
+void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes)
+{
+    struct bytes scope = scope_of(key);
+    if (scope.len == 0) return;
+    struct workspace *ws = workspace__get(engine_state_on(s, &workspace_engine), scope);
+    ws->totals->bytes += bytes;
+    ws->totals->history_bytes += bytes;
+}
+
 /* ---- many keys at once */
 
 struct transfer {

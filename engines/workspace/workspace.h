@@ -28,6 +28,7 @@ struct workspace_totals { /* shared by all shards of the node */
     struct scope scope;
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
+    _Atomic int64_t history_bytes; /* a part of `bytes` */
     _Atomic uint64_t ops_until_ns; /* the operations so far have used the quota up to this time */
     /* A flush in slices: how many have begun, whether one runs, whether a shard wants another slice. */
     _Atomic uint32_t flushes;
@@ -79,6 +80,8 @@ const char *workspace_parse_quota(struct bytes kind, struct bytes value,
 bool workspace_token_fits(const struct workspace_definition *def, struct bytes token);
 
 /* ---- usage.c */
+/* The history of a key, which may be in no workspace, has grown or shrunk. */
+void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* on this shard; ws may be NULL */
 

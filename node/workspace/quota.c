@@ -87,7 +87,9 @@ static enum workspace_quota exceeded(const struct workspace *ws, struct workspac
     if (quota[QUOTA_KEYS] > 0 && growth.keys > 0 &&
         ws->totals->keys + growth.keys > quota[QUOTA_KEYS])
         return QUOTA_KEYS;
-    if (quota[QUOTA_BYTES] > 0 && growth.bytes > 0 &&
+    bool has_history = ws->totals->history_bytes > 0; /* it keeps what a write replaces */
+    if (has_history && growth.bytes < 0) growth.bytes = 0;
+    if (quota[QUOTA_BYTES] > 0 && (growth.bytes > 0 || has_history) &&
         ws->totals->bytes + growth.bytes > quota[QUOTA_BYTES])
         return QUOTA_BYTES;
     return QUOTAS;
@@ -99,6 +101,13 @@ static bool admits(const struct workspace *ws, struct workspace_usage growth, st
     enum workspace_quota quota = exceeded(ws, growth);
     if (quota == QUOTAS) return true;
     ws->totals->refusals++;
+    if (quota == QUOTA_BYTES && ws->totals->history_bytes > 0) {
+        reply_errorf(reply,
+                     "ERR workspace quota of %lld bytes exceeded; history takes %lld. Shorten "
+                     "TEMPORAL.RETAIN, delete data, or have it raised with WS QUOTA id BYTES n",
+                     (long long)ws->def.quota[quota], (long long)ws->totals->history_bytes);
+        return false;
+    }
     reply_errorf(reply,
                  "ERR workspace quota of %lld %s exceeded. Delete data, or have it raised with WS "
                  "QUOTA id %s n",
@@ -134,4 +143,11 @@ void workspace__run_within_quota(struct exec *x)
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
     if (is_under_way || fits(x)) x->spec->run(x);
+}
+
+void workspace__run_if_history_fits(struct exec *x)
+{
+    x->spec = commands_by_id(x->spec->id);
+    if (workspace_has_room(x->shard, scope_of(x->argv[x->spec->keys.first]), 0, 0, x->reply))
+        x->spec->run(x);
 }

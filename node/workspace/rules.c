@@ -1,4 +1,5 @@
 /* How each command is kept inside a workspace. A command without a rule is refused. */
+#include "engines/temporal/temporal.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/workspace/workspace_priv.h"
@@ -206,6 +207,7 @@ void workspace__init_rules(void)
         const struct cmd_spec *spec = commands_by_id(id);
         struct plan *p = &plans[id];
         *p = (struct plan){.rule = rule_of(spec), .spec = *spec};
+        if (temporal_grows_by(spec)) p->spec.run = workspace__run_if_history_fits;
         if (may_grow(spec)) p->spec.run = workspace__run_within_quota;
         if (p->rule != NULL && p->rule->run != NULL) p->spec.run = p->rule->run;
         if (p->spec.run == workspace_run_flush) {

@@ -43,5 +43,6 @@ bool workspace__is_operation(const struct cmd_spec *spec); /* it counts for the 
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
 /* Runs the registered command of x->spec->id unless it would pass the KEYS or BYTES quota. */
 cmd_run workspace__run_within_quota;
+cmd_run workspace__run_if_history_fits; /* likewise, for one that adds only to history */
 
 #endif

@@ -249,6 +249,28 @@ bool engine__admits(struct shard *s, const struct engine_write *w)
     return true;
 }
 
+bool engines_refuse(const struct shard *s, const struct request *rq, struct reply *reply)
+{
+    const char *error = NULL;
+    for (uint32_t i = 0; error == NULL && i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        if (h->listens && h->engine->refusal != NULL) error = h->engine->refusal(h->state, rq);
+    }
+    if (error != NULL) reply_error(reply, error);
+    return error != NULL;
+}
+
+bool engines_keep(const struct shard *s, uint8_t db, struct bytes name)
+{
+    for (uint32_t i = 0; i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        if (!h->listens || h->engine->keeps == NULL) continue;
+        struct db_key key = db_key(db, name);
+        if (h->engine->keeps(h->state, &key)) return true;
+    }
+    return false;
+}
+
 /* ---- what an engine asks of its host */
 
 void engine_wake(struct engine_host *h)

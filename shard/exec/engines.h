@@ -16,6 +16,10 @@ struct shard *engine_shard(const struct engine_host *host);
 bool engine_prefetch(const struct engine_host *host, const struct db_key *key);
 /* Does an engine look at the value of that key when it changes? */
 bool engines_need_value(const struct shard *s, const struct db_key *key);
+/* The `keeps` and `refusal` of all engines that listen. */
+bool engines_keep(const struct shard *s, uint8_t db, struct bytes name);
+bool engines_refuse(const struct shard *s, const struct request *rq,
+                    struct reply *reply); /* true: replied */
 /* NULL: this program does not have that engine. */
 struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine);
 

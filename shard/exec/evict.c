@@ -12,6 +12,7 @@
  * An evicted key is deleted as any other: the log has its DEL, watchers and subscribers are told. */
 #include "shard/base/limits.h"
 #include "shard/db/cold.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 
@@ -41,7 +42,7 @@ struct evict {
     int64_t grown_bytes;   /* db_grown_bytes(), when it was last looked at */
     int64_t owed;          /* bytes */
     uint32_t databases;    /* those behind have no keys that may go */
-    bool drew_kept;        /* a key of a type that is never evicted */
+    bool drew_kept;        /* a key that is never evicted */
     atomic_bool starved;   /* the last draws found only such keys; other shards read it */
     struct task task;
     uint32_t pooled;
@@ -153,8 +154,9 @@ static bool is_pooled(const struct evict *e, const struct record *r)
     return false;
 }
 
-static bool is_kept(const struct record *r)
+static bool is_kept(const struct shard *s, uint8_t db, const struct record *r)
 {
+    if (s->engines_listen > 0 && engines_keep(s, db, record_key(r))) return true;
     return record_is_engine(r) && engine_value_of(r)->type->never_evicted;
 }
 
@@ -162,7 +164,7 @@ static void offer(void *ctx, uint16_t slot, struct record *r)
 {
     const struct draw *d = ctx;
     struct evict *e = d->s->evict;
-    if (is_kept(r)) {
+    if (is_kept(d->s, d->db, r)) {
         e->drew_kept = true;
         return;
     }
@@ -213,7 +215,7 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
         *out = e->pool[--e->pooled];
         const struct record *r = out->record;
         if (!db_holds(s->ks, out->db, out->slot, out->hash, r)) continue;
-        if (is_kept(r)) continue; /* it took the place of the one that was drawn */
+        if (is_kept(s, out->db, r)) continue; /* it took the place of the one that was drawn */
         if (policy->expiring && !(r->flags & RECORD_EXPIRES)) continue;
         if (policy->order == EVICT_RANDOM || disuse_of(s, r, now_ms) >= out->disuse) return true;
     }

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "shard/base/log.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/resp/value.h"
 
@@ -88,7 +89,8 @@ COLD static bool engines_admit_request(struct shard *s, const struct request *rq
 {
     const struct cmd_spec *spec = rq->spec;
     bool one_key = spec->keys.first > 0 && spec->keys.first == spec->keys.last;
-    if (ask_engines(s, spec->flags, one_key ? &rq->key : NULL, log_bytes(rq))) return true;
+    if (ask_engines(s, spec->flags, one_key ? &rq->key : NULL, log_bytes(rq)))
+        return !engines_refuse(s, rq, reply);
     reply_error(reply, ERR_OOM);
     return false;
 }
@@ -240,6 +242,9 @@ void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_m
     s->gate_lsn = 0;
     if (!part) stat_bump(&s->stats.commands, 1);
     reply->errored = false;
+    if (unlikely(s->engines_listen != 0) && rq->spec->spread == SPREAD_EVERY_OK &&
+        engines_refuse(s, rq, reply))
+        return;
     if ((rq->spec->flags & CMD_WRITE) && s->journal != NULL) {
         /* Asked when it was granted; if the log has begun to refuse since, this part waits in memory like all
          * that was appended. */

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from moonlib.offload import ALL_COLD
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import parse, to_python
 from moonlib.server import ROOT, start_moon
@@ -80,8 +81,8 @@ def replayed(node, ms, folder):
 
 @pytest.mark.parametrize("seed", range(0, 200 if FULL else 1, 10))
 def test_as_of_equals_the_past(seed, tmp_path):
-    folder = str(tmp_path)
-    with start_moon(shards=3 - seed % 3, folder=folder, appendonly="yes") as node, start_moon(shards=2) as replica:
+    folder, args = str(tmp_path), ALL_COLD if seed % 20 else []
+    with start_moon(shards=3 - seed % 3, folder=folder, appendonly="yes", args=args) as node, start_moon(shards=2, args=args) as replica:
         c, r = node.client(timeout=60), replica.client(timeout=60)
         witness = Witness(c, node.client(resp=3, timeout=60), seed)
         write(c, seed + 9)
@@ -104,7 +105,7 @@ def test_as_of_equals_the_past(seed, tmp_path):
         assert_history(replica, witness.moments)
         node.kill()
     assert len({repr(held) for held in witness.moments.values()}) > 15
-    with start_moon(shards=2, folder=folder, appendonly="yes") as node:
+    with start_moon(shards=2, folder=folder, appendonly="yes", args=args) as node:
         assert_history(node, witness.moments)
         node.client(timeout=60).call("SAVE")
     (tmp_path / "dumped").mkdir()
