@@ -41,7 +41,9 @@ struct flow_source { /* one flow */
     struct snap_effects walk;
     struct flow_lane *walk_for; /* NULL while it walks: given up */
     bool walks;
-    uint64_t backlog_bytes; /* stat_get() */
+    uint64_t walked_ns;             /* when the turn of the walk's last slice began */
+    uint64_t commands, commands_ns; /* the shard's count, and when the walk saw it rise */
+    uint64_t backlog_bytes;         /* stat_get() */
     /* Every awaited replica has applied so much; they and this node have so much on disk. */
     _Alignas(64) _Atomic uint64_t committed, committed_durable;
 };

@@ -12,6 +12,12 @@
 #define ABSENT_MS 60000u /* so long the backlog is kept for a replica without a link */
 #define HURRY_FACTOR 20u
 
+/* A snapshot beside clients. */
+#define ACTIVE_NS 2000000u /* they count as active so long after a command */
+#define SHORT_SLICE_US 10u
+#define SHORT_SEND_BYTES (16u << 10) /* in place of both SNAPSHOT_…_BYTES */
+#define STARVED_NS 200000u           /* a walk that has waited so long takes a whole slice */
+
 static struct flow_source *source_of(const struct flow_worker *fw)
 {
     return &flow_primary.sources[fw->worker->index];
@@ -88,18 +94,46 @@ void flow__snapshot_cancel(uint32_t flow, struct flow_lane *lane)
     lane->snapshot_due = false;
 }
 
+static bool must_hurry(const struct flow_source *source)
+{
+    return source->backlog_bytes > backlog_limit() / 4 / node.shards;
+}
+
+static bool yields_to_clients(const struct flow_source *source)
+{
+    return source->walk.shard->reactor.mono_ns < source->commands_ns + ACTIVE_NS &&
+           !must_hurry(source);
+}
+
 static bool may_walk(const struct flow_source *source)
 {
     const struct flow_lane *lane = source->walk_for;
-    return source->walks &&
-           (lane == NULL || lane->snapshot.end - lane->snapshot_sent < SNAPSHOT_AHEAD_BYTES);
+    if (!source->walks || lane == NULL) return source->walks;
+    return lane->snapshot.end - lane->snapshot_sent <
+           (yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_AHEAD_BYTES);
 }
 
-/* Under heavy writes the walk takes longer slices, so that it ends before the backlog overflows. */
+/* Replies leave only after the pass's slice of the walk, and a new request waits for its end. So a pass that ran commands gets
+ * no slice, and passes in between get short ones.
+ * Under heavy writes slices are long, so that the walk ends before the backlog overflows. */
+static uint32_t slice_us(struct flow_source *source, uint32_t budget_us)
+{
+    const struct shard *s = source->walk.shard;
+    uint64_t now_ns = s->reactor.mono_ns;
+    bool replies = source->commands != s->stats.commands;
+    source->commands = s->stats.commands;
+    if (replies) source->commands_ns = now_ns;
+    if (must_hurry(source)) return budget_us * HURRY_FACTOR;
+    if (!yields_to_clients(source)) return budget_us;
+    if (!replies) return SHORT_SLICE_US;
+    return now_ns >= source->walked_ns + STARVED_NS ? budget_us : 0;
+}
+
 static void walk(struct flow_source *source, uint32_t budget_us)
 {
+    if (budget_us == 0) return;
+    source->walked_ns = source->walk.shard->reactor.mono_ns;
     if (source->walk_for == NULL) snap_effects_give_up(&source->walk);
-    if (source->backlog_bytes > backlog_limit() / 4 / node.shards) budget_us *= HURRY_FACTOR;
     if (snap_effects_step(&source->walk, budget_us)) return;
     source->walks = false;
     source->walk_for = NULL;
@@ -125,7 +159,8 @@ static void put_range(struct flow_link *link, enum flow_type type, struct flow_b
 static void put_snapshot(const struct flow_source *source, struct flow_lane *lane)
 {
     bool walked = source->walk_for != lane;
-    if (!walked && lane->snapshot.end - lane->snapshot_sent < SNAPSHOT_SEND_BYTES) return;
+    uint64_t least = yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_SEND_BYTES;
+    if (!walked && lane->snapshot.end - lane->snapshot_sent < least) return;
     put_range(lane->link, FLOW_SNAPSHOT, &lane->snapshot, &lane->snapshot_sent, lane->snapshot.end);
     flow_backlog_trim(&lane->snapshot, lane->snapshot_sent);
     if (!walked || lane->snapshot_sent < lane->snapshot.end) return;
@@ -204,7 +239,7 @@ static void trim_backlog(struct flow_worker *fw)
 bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
 {
     struct flow_source *source = source_of(fw);
-    if (may_walk(source)) walk(source, budget_us);
+    if (may_walk(source)) walk(source, slice_us(source, budget_us));
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
         send_lane(fw, flow_primary.feeds[i]);
     if (flows.leads) trim_backlog(fw);
