@@ -6,7 +6,7 @@
 #include "shard/exec/engines.h"
 
 #define SLICE_NS 500000u /* of a pass */
-#define BATCH_GROUPS 16u /* prefetched together; between two looks at the clock */
+#define BATCH_GROUPS 32u /* prefetched together; between two looks at the clock */
 #define BATCH_STRINGS 128u
 
 /* Whole groups. Each reader holds the block that it is in; the last to leave one frees it. */
@@ -112,12 +112,12 @@ static void run_unit(struct shard *s, const struct journal_unit *u)
 static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit_raw *raw)
 {
     struct buf *args = &appliers[s->index].args;
-    struct bytes rest = raw->args, arg;
+    struct bytes rest = raw->args;
     args->len = 0;
-    while (journal_unit_arg(&rest, &arg))
-        buf_add(args, &arg, sizeof arg);
+    while (rest.len > 0 && journal_unit_arg(&rest, (void *)buf_room(args, sizeof rest)))
+        args->len += sizeof rest;
     struct journal_unit u = {.args = (const void *)args->data,
-                             .argc = (uint32_t)(args->len / sizeof arg),
+                             .argc = (uint32_t)(args->len / sizeof rest),
                              .opcode = raw->opcode,
                              .slot = raw->slot,
                              .db = raw->db,
@@ -182,11 +182,11 @@ static bool is_for_all(const struct reader *r, const struct flow_group *g)
            ((g->shards & (g->shards - 1)) != 0 || (g->flows & (g->flows - 1)) != 0);
 }
 
-/* Keys of a stream come in no order, so each costs two cache misses: overlap them. */
+/* Keys of a stream come in no order, so each costs two or three cache misses: overlap them. */
 static void prefetch(const struct shard *s, const struct flow_group *groups, uint32_t count)
 {
     struct db_key keys[BATCH_GROUPS];
-    uint32_t n = 0;
+    uint32_t n = 0, overflow[BATCH_GROUPS], overflows = 0;
     for (uint32_t i = 0; i < count; i++) {
         const struct journal_unit_raw *u = &groups[i].first;
         struct bytes args = u->args, name;
@@ -195,13 +195,16 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
             continue;
         keys[n] = (struct db_key){.name = name, .hash = hash_bytes(name), .slot = u->slot};
         db_prefetch_slot(s->ks, &keys[n++]);
+        __builtin_prefetch(&flows.slot_offset[u->slot], 1);
     }
     for (uint32_t i = 0; i < n; i++) {
         db_prefetch_bucket(s->ks, &keys[i]);
         db_prefetch_counters(s->ks, &keys[i]);
     }
     for (uint32_t i = 0; i < n; i++)
-        (void)db_prefetch_record(s->ks, &keys[i]);
+        if (db_prefetch_record(s->ks, &keys[i])) overflow[overflows++] = i;
+    for (uint32_t i = 0; i < overflows; i++)
+        db_prefetch_overflow(s->ks, &keys[overflow[i]]);
 }
 
 static bool load_strings(struct shard *s, struct reader *r)
