@@ -4,14 +4,16 @@
     tests/bench/replicas.py full-sync | latency | modes | cut
 
 full-sync  seconds until a new replica has all keys, of an idle primary
-latency    p99 of GET at a fixed rate, without and during a full sync
-modes      SET at pipeline 16: alone, with an async replica, in sync mode
+latency    GET at a fixed rate, without and during a full sync: medians of short runs
+modes      SET at pipeline 16: alone, with an async replica, in sync mode, taking turns; the CPU time of each process
 cut        the flows are cut for 10 s under writes: what is copied afterwards
 """
 import argparse
+import collections
 import contextlib
 import json
 import os
+import resource
 import signal
 import statistics
 import subprocess
@@ -38,9 +40,7 @@ def pin(server, cpu):
 
 def bench(server, *options):
     argv = [binaries()[1], "bench", "-p", server.port, "--cpu", LAST, "--warmup", 0, "-o", "json", *options]
-    before = cpu_us_of(server.pid)
-    result = json.loads(subprocess.run(list(map(str, argv)), capture_output=True, check=True).stdout)["tests"][0]
-    return {**result, "cpu_us": (cpu_us_of(server.pid) - before) / result["requests"]}
+    return json.loads(subprocess.run(list(map(str, argv)), capture_output=True, check=True).stdout)["tests"][0]
 
 
 def load(server, keys):
@@ -81,36 +81,64 @@ def full_sync(args):
     print(f"{args.keys:,} keys: moon {ours:.2f} s, redis-server {theirs:.2f} s: {theirs / ours:.1f} times the rate")
 
 
+def medians(runs):
+    return {field: statistics.median(run[field] for run in runs) for field in runs[0]}
+
+
 def latency(args):
+    pace = ["-c", 1] if args.one_client else ["--rate", 20000]
+
+    def reads():
+        return bench(primary.server, "-t", "get", "-r", args.keys, *pace, "-d", 0.2)["latency_us"]
+
     with moon_pair(args, args.keys) as (primary, replica):
         for thread in os.listdir(f"/proc/{replica.server.pid}/task"):  # it must not delay the generator
             os.sched_setscheduler(int(thread), os.SCHED_IDLE, os.sched_param(0))
-        reads = ["-t", "get", "-r", args.keys, "--rate", 20000, "-d", 1]
-        print("without, µs:", bench(primary.server, *reads)["latency_us"])
+        without, during = [reads() for _ in range(args.rounds)], []
         replica.call("CLUSTER", "REPLICATE", primary.id)
         soon(lambda: copies(replica)[0])
-        print("during, µs: ", bench(primary.server, *reads)["latency_us"])
-        assert replication(replica)["master_sync_in_progress"], "the sync ended first: take more keys"
+        begun = time.monotonic()
+        while replication(replica)["master_sync_in_progress"]:
+            during.append(reads())
+        assert len(during) > 1, "the sync ended first: take more keys"
+        print(f"the sync took {time.monotonic() - begun:.1f} s")
+        print("without, µs:", medians(without + [reads() for _ in range(args.rounds)]))
+        print("during, µs: ", medians(during[:-1]))
 
 
-def print_sets(name, server):
-    runs = [bench(server, "-t", "set", "-P", 16, "-d", 1) for _ in range(3)]
-    rate, cpu = (statistics.median(run[field] for run in runs) for field in ("ops_per_s", "cpu_us"))
-    print(f"{name:26} {rate:10,.0f} SET/s  {cpu:.3f} µs of the primary's CPU each", flush=True)
+def sets(primary, replica=None):
+    """One run: its rate, and the µs of CPU that each process took for a SET."""
+    def cpu_us():
+        ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return {"primary": cpu_us_of(primary.pid), "replica": cpu_us_of(replica.pid) if replica else 0,
+                "generator": (ended.ru_utime + ended.ru_stime) * 1e6}
+
+    before = cpu_us()
+    result = bench(primary, "-t", "set", "-P", 16, "-d", 0.4)
+    return {"rate": result["ops_per_s"], **{who: (us - before[who]) / result["requests"] for who, us in cpu_us().items()}}
+
+
+def print_sets(name, runs):
+    print("{0:26} {rate:10,.0f} SET/s  µs of CPU each: primary {primary:.2f}, replica {replica:.2f}, generator {generator:.2f}"
+          .format(name, **medians(runs)), flush=True)
 
 
 def modes(args):
-    with moon_pair(args, 1_000_000) as (primary, replica):
-        print_sets("moon alone", primary.server)
+    runs = collections.defaultdict(list)
+    with moon_pair(args, 1_000_000) as (alone, _), moon_pair(args, 1_000_000) as (primary, replica):
         seconds_to_follow(replica, "CLUSTER", "REPLICATE", primary.id)
-        for mode in ("async", "sync", "sync-fsync")[:3 if args.appendonly == "yes" else 2]:
-            set_mode([primary, replica], mode)
-            print_sets(f"moon {mode}", primary.server)
+        for _ in range(args.rounds):
+            runs["alone"].append(sets(alone.server))
+            for mode in ("async", "sync", "sync-fsync")[:3 if args.appendonly == "yes" else 2]:
+                set_mode([primary, replica], mode)
+                runs[mode].append(sets(primary.server, replica.server))
         assert copies(replica) == (1, 0)
+    for mode, results in runs.items():
+        print_sets(f"moon {mode}", results)
     with redis_pair(1_000_000) as (primary, replica):
-        print_sets("redis-server alone", primary)
+        print_sets("redis-server alone", [sets(primary) for _ in range(args.rounds)])
         seconds_to_follow(replica, "REPLICAOF", "127.0.0.1", primary.port)
-        print_sets("redis-server with replica", primary)
+        print_sets("redis-server with replica", [sets(primary, replica) for _ in range(args.rounds)])
 
 
 def cut(args):
@@ -133,6 +161,8 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("part", choices=parts)
     parser.add_argument("--keys", type=int, default=5_000_000)
+    parser.add_argument("--rounds", type=int, default=9, help="of latency and modes")
+    parser.add_argument("--one-client", action="store_true", help="latency: one request at a time, so a stall counts once")
     parser.add_argument("--appendonly", choices=("no", "yes"), default="no", help="of Moon; redis-server has no log")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the servers end too
