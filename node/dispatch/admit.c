@@ -209,7 +209,7 @@ const char *admit_call(const struct request *rq, bool wrote)
 
 /* ---- */
 
-static COLD bool fits_role(struct conn *c, const struct request *rq)
+static bool fits_role(struct conn *c, const struct request *rq)
 {
     if (failover_runs() && pause_holds(c->worker, c, rq)) return false; /* it may be given up */
     const char *error = role_refusal(c, rq);
@@ -217,11 +217,16 @@ static COLD bool fits_role(struct conn *c, const struct request *rq)
     return error == NULL;
 }
 
+/* Well formed, from a user who may do everything, on a primary outside a cluster. */
+HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
+{
+    return rq->spec != NULL && w->map == NULL && fits_arity(rq) && !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) &&
+           acl_may_all(c->session.user) && !role_is_limited();
+}
+
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
 {
-    return rq->spec != NULL && fits_arity(rq) && !(rq->spec->flags & CMD_PROTECTED) &&
-           acl_may_all(c->session.user) && w->map == NULL && !role_is_limited() &&
-           (!(c->flags & CONN_OFFLOADS) || offload_covers_batch(c));
+    return is_plain(w, c, rq) && (!(c->flags & CONN_OFFLOADS) || offload_covers_batch(c));
 }
 
 HOT_INLINE bool may_run(struct worker *w, struct conn *c, const struct request *rq, bool heeded)
@@ -251,12 +256,12 @@ __attribute__((noinline)) static bool admit_heeded(struct worker *w, struct conn
 }
 
 /* Another node has checked the arity, and may then have appended the prefix of a workspace. */
-static COLD bool was_rewritten(const struct conn *c, const struct request *rq)
+static bool was_rewritten(const struct conn *c, const struct request *rq)
 {
     return workspace_is_bound(c) && proxy_is_peer(c) && (int64_t)rq->argc == rq->spec->arity + 1;
 }
 
-bool admit__request(struct worker *w, struct conn *c, struct request *rq)
+__attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c, struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     if (unlikely(spec == NULL)) {
@@ -286,4 +291,10 @@ bool admit__request(struct worker *w, struct conn *c, struct request *rq)
     }
     if (unlikely(c->flags & (CONN_HEEDED | CONN_OFFLOADS))) return admit_heeded(w, c, rq);
     return may_run(w, c, rq, false);
+}
+
+bool admit__request(struct worker *w, struct conn *c, struct request *rq)
+{
+    if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL && !(c->flags & (CONN_HEEDED | CONN_OFFLOADS)))) return true;
+    return check_all(w, c, rq);
 }

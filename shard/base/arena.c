@@ -57,12 +57,8 @@ void *arena_alloc_slow(struct arena *a, size_t bytes)
     return block_start(b);
 }
 
-void arena_rewind(struct arena *a, struct arena_mark mark)
+__attribute__((noinline)) static void rewind_blocks(struct arena *a, struct arena_mark mark)
 {
-    if (a->head == mark.head && mark.head != NULL) {
-        a->next = mark.next;
-        return;
-    }
     /* A mark of an empty arena has no block: it stands for "before the first one". */
 #ifndef MOON_SANITIZE
     while (a->head != NULL && a->head->prev != mark.head)
@@ -79,4 +75,13 @@ void arena_rewind(struct arena *a, struct arena_mark mark)
     }
     a->next = mark.next;
     a->end = mark.head != NULL ? block_end(mark.head) : NULL;
+}
+
+/* Runs after every command, most of which took nothing. */
+void arena_rewind(struct arena *a, struct arena_mark mark)
+{
+    if (likely(a->head == mark.head))
+        a->next = mark.next;
+    else
+        rewind_blocks(a, mark);
 }
