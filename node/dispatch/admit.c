@@ -220,8 +220,9 @@ static bool fits_role(struct conn *c, const struct request *rq)
 /* Well formed, from a user who may do everything, on a primary outside a cluster. */
 HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
 {
-    return rq->spec != NULL && w->map == NULL && fits_arity(rq) && !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) &&
-           acl_may_all(c->session.user) && !role_is_limited();
+    return rq->spec != NULL && w->map == NULL && fits_arity(rq) &&
+           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && acl_may_all(c->session.user) &&
+           !role_is_limited();
 }
 
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
@@ -261,7 +262,8 @@ static bool was_rewritten(const struct conn *c, const struct request *rq)
     return workspace_is_bound(c) && proxy_is_peer(c) && (int64_t)rq->argc == rq->spec->arity + 1;
 }
 
-__attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c, struct request *rq)
+__attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c,
+                                                struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     if (unlikely(spec == NULL)) {
@@ -295,6 +297,8 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
 
 bool admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
-    if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL && !(c->flags & (CONN_HEEDED | CONN_OFFLOADS)))) return true;
+    if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL &&
+               !(c->flags & (CONN_HEEDED | CONN_OFFLOADS))))
+        return true;
     return check_all(w, c, rq);
 }
