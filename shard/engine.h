@@ -45,7 +45,7 @@ struct engine_change {
     enum engine_why why;
     enum value_type type_before; /* VALUE_NONE: there was no such key */
     int64_t expire_before_ms;    /* -1: none */
-    size_t bytes_before, bytes;  /* value_bytes(); 0: no key */
+    size_t bytes_before, bytes;  /* value_stored_bytes(); 0: no key */
     int64_t now_ms;              /* 0 in replay */
 };
 
@@ -112,6 +112,8 @@ struct engine {
     /* Do `before` and `on_change` look at this key's value? If not, the records that they get may be cold (types/cold.h), and
      * deleting or overwriting it reads no disk. The key may be another shard's. NULL: they do. */
     bool (*needs_value)(const struct engine_state *e, const struct db_key *key);
+    /* A value went to disk or came back, which changed its value_stored_bytes() by so much. */
+    void (*resized)(struct engine_state *e, const struct db_key *key, int64_t bytes);
     /* Inside the commit of one key: bounded, cannot fail, logs nothing and changes no key. Long work: `work`. */
     void (*on_change)(struct engine_state *e, const struct engine_change *c);
     /* Before it is done: database `db` is emptied (with: -1), or databases db and `with` change places, which is told

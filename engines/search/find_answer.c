@@ -342,14 +342,18 @@ static void load_one(struct loading *l, struct bytes name, struct buf *out)
 }
 
 /* Is the next document in memory? If not it is read together with the few behind it, while the shard serves others. */
-static bool next_is_resident(const struct loading *l)
+static bool next_is_resident(struct loading *l, struct bytes scope)
 {
     struct asked ahead = l->w.asked;
-    for (uint32_t i = 0; i < LOADS_AT_ONCE && l->next + i < l->count; i++) {
-        struct db_key key = db_key(ahead.db, read_bytes(&ahead.rest));
-        if (engine_prefetch(l->e->host, &key) && i == 0) return true;
+    struct arena_mark mark = arena_mark(&l->w.arena);
+    bool resident = false;
+    for (uint32_t i = 0; !resident && i < LOADS_AT_ONCE && l->next + i < l->count; i++) {
+        struct db_key key =
+            db_key(ahead.db, scope_add(scope, read_bytes(&ahead.rest), &l->w.arena));
+        resident = engine_prefetch(l->e->host, &key) && i == 0;
     }
-    return false;
+    arena_rewind(&l->w.arena, mark);
+    return resident;
 }
 
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -371,7 +375,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
     bool more = l->next < l->count;
     while (more) {
-        if (scope.len == 0 && !next_is_resident(l)) break;
+        if (!next_is_resident(l, scope)) break;
         struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);
         if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)]) load_one(l, key, a->out);
         more = ++l->next < l->count;

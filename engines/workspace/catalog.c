@@ -262,6 +262,7 @@ const struct engine workspace_engine = {
     .open = open_state,
     .close = close_state,
     .needs_value = engine_needs_no_value,
+    .resized = workspace__resized,
     .on_change = workspace__on_change,
     .flushed = workspace__flushed,
     .apply = apply,

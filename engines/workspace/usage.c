@@ -2,6 +2,7 @@
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/limits.h"
 #include "shard/exec/engines.h"
+#include "shard/types/cold.h"
 
 static struct workspace_usage usage_in(const struct workspace *ws, uint32_t db)
 {
@@ -41,6 +42,11 @@ static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int
     set_usage(ws, db, u.keys > 0 ? u : (struct workspace_usage){0});
 }
 
+void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes)
+{
+    add_usage(e, key->name, key->db, 0, bytes);
+}
+
 void workspace__on_change(struct engine_state *e, const struct engine_change *c)
 {
     if (c->bytes == c->bytes_before) return;
@@ -70,8 +76,8 @@ static void transfer_key(void *ctx, struct record *r)
     const struct transfer *t = ctx;
     struct bytes key = record_key(r);
     if (scope_of(key).len == 0 || slot_of_key(key) != t->slot) return;
-    if (t->to >= 0) add_usage(t->e, key, (uint32_t)t->to, 1, (int64_t)value_bytes(r));
-    if (t->from >= 0) add_usage(t->e, key, (uint32_t)t->from, -1, -(int64_t)value_bytes(r));
+    if (t->to >= 0) add_usage(t->e, key, (uint32_t)t->to, 1, (int64_t)value_stored_bytes(r));
+    if (t->from >= 0) add_usage(t->e, key, (uint32_t)t->from, -1, -(int64_t)value_stored_bytes(r));
 }
 
 /* Moves the usage of the keys in these slots (NULL: all). */

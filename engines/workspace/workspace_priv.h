@@ -21,6 +21,7 @@ void workspace__write(const struct workspace_definition *def, uint32_t kind, eng
 
 /* ---- usage.c */
 void workspace__count_all(struct engine_state *e);
+void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes);
 void workspace__on_change(struct engine_state *e, const struct engine_change *c);
 void workspace__flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
 

@@ -7,6 +7,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/node.h"
 #include "node/offload/offload_priv.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 
@@ -115,6 +116,7 @@ static const struct request *next_of(const struct conn *c, const struct request 
     const struct worker *w = c->worker;
     size_t at = ((uintptr_t)rq - (uintptr_t)w->batch) / sizeof *w->batch + 1;
     if (at >= w->batch_count || w->batch[at].conn != c) return NULL;
+    if (workspace_is_bound(c)) return NULL; /* its keys get their prefix only in its turn */
     return is_plain(rq) && is_plain(&w->batch[at].rq) ? &w->batch[at].rq : NULL;
 }
 
@@ -195,7 +197,7 @@ bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
 bool offload_covers_batch(const struct conn *c)
 {
     const struct client *client = c->part[CONN_PART(offload)];
-    return client != NULL && client->put_off == 0;
+    return client != NULL && client->put_off == 0 && !workspace_is_bound(c);
 }
 
 void offload__granted(struct claim *claim)

@@ -2,6 +2,7 @@
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 #include "shard/exec/job.h"
+#include "shard/types/cold.h"
 
 #define SECOND_NS UINT64_C(1000000000)
 
@@ -45,7 +46,7 @@ static void look_at_key(struct exec *x, uint32_t arg, uint32_t flags,
     if (r == NULL)
         growth->keys++;
     else if (flags & KEY_OW)
-        growth->bytes -= (int64_t)value_bytes(r);
+        growth->bytes -= (int64_t)value_stored_bytes(r);
 }
 
 /* Counts the keys that it would make, and takes off the values that it would replace. */
@@ -76,7 +77,8 @@ static int64_t padding_of(struct exec *x)
         offset < 0 || offset > INT64_MAX / 2)
         return 0;
     const struct record *r = exec_peek(x, &x->key);
-    int64_t padding = (bits ? offset / 8 : offset) - (r != NULL ? (int64_t)value_bytes(r) : 0);
+    int64_t padding =
+        (bits ? offset / 8 : offset) - (r != NULL ? (int64_t)value_stored_bytes(r) : 0);
     return padding > 0 ? padding : 0;
 }
 

@@ -32,6 +32,8 @@ void db_set_tier(struct keyspace *ks, struct db_tier *t);
 struct db_tier *db_tier(const struct keyspace *ks); /* NULL: none */
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 
+/* Makes the value of an open key resident. Blocks. */
+void db_load(struct keyspace *ks, const struct db_key *key, struct db_entry *entry);
 /* For a scan that needs values: calls `each` with r, or with a resident copy that lasts for the call. */
 void db_with_value(const struct keyspace *ks, struct record *r,
                    void (*each)(void *ctx, struct record *r), void *ctx);

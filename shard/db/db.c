@@ -2,6 +2,7 @@
 #include "shard/db/db.h"
 
 #include "shard/db/db_priv.h"
+#include "shard/types/cold.h"
 
 #define GARBAGE_AT_ONCE 64u /* elements of a flushed value that are freed in one go */
 
@@ -140,10 +141,10 @@ COLD static void tell_open(struct keyspace *ks, const struct db_key *key, struct
     if (ks->walk.held != NULL) db__walk_release(ks, r);
     if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
     if (ks->on_open == NULL) return;
+    ks->on_open(ks->on_open_ctx, key, r); /* first: it may load the value */
     entry->before = (struct db_before){.type = r != NULL ? record_type(r) : VALUE_NONE,
                                        .expire_ms = r != NULL ? record_expire_ms(r) : -1,
-                                       .bytes = r != NULL ? value_bytes(r) : 0};
-    ks->on_open(ks->on_open_ctx, key, r);
+                                       .bytes = r != NULL ? value_stored_bytes(r) : 0};
 }
 
 void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out)
@@ -155,10 +156,16 @@ void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry 
     if (unlikely(ks->tells)) tell_open(ks, key, entry_out);
 }
 
+void db_load(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
+{
+    if (entry->record != NULL && record_is_cold(entry->record))
+        entry->before.bytes = value_bytes(with_value(ks, key, entry->record));
+}
+
 void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out)
 {
     db_open_key(ks, key, entry_out);
-    (void)with_value(ks, key, entry_out->record);
+    db_load(ks, key, entry_out);
 }
 
 void db_reopen(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)

@@ -11,6 +11,7 @@
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
+#include "shard/types/cold.h"
 
 #define ANSWER_SLICE_US 50u /* the first one, before others have their turn */
 
@@ -166,6 +167,14 @@ bool engines_need_value(const struct shard *s, const struct db_key *key)
     return false;
 }
 
+void engines_resized(const struct shard *s, const struct db_key *key, int64_t bytes)
+{
+    for (uint32_t i = 0; s->engines_listen > 0 && i < s->engines->count; i++) {
+        const struct engine_host *h = &s->engines->host[i];
+        if (h->listens && h->engine->resized != NULL) h->engine->resized(h->state, key, bytes);
+    }
+}
+
 static void tell_before(void *ctx, const struct db_key *key, const struct record *was)
 {
     const struct shard *s = ctx;
@@ -206,7 +215,7 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
                                  .expire_before_ms = before->expire_ms,
                                  .bytes_before = before->bytes,
                                  .now_ms = x->now_ms};
-    before->bytes = told.bytes = told.record != NULL ? value_bytes(told.record) : 0;
+    before->bytes = told.bytes = told.record != NULL ? value_stored_bytes(told.record) : 0;
     if (why == ENGINE_WRITTEN && x->move != NULL) {
         const struct exec_move *m = x->move;
         told.why = m->from->db == m->to->db ? ENGINE_RENAMED : ENGINE_MOVED;

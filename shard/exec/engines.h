@@ -14,6 +14,7 @@ extern _Thread_local const struct exec *engine_opener;
 struct shard *engine_shard(const struct engine_host *host);
 /* For work in slices. False: the value is cold and being read; engine_find() would block until a later slice. */
 bool engine_prefetch(const struct engine_host *host, const struct db_key *key);
+void engines_resized(const struct shard *s, const struct db_key *key, int64_t bytes);
 /* Does an engine look at the value of that key when it changes? */
 bool engines_need_value(const struct shard *s, const struct db_key *key);
 /* The `keeps` and `refusal` of all engines that listen. */

@@ -4,6 +4,7 @@
 #include <math.h>
 
 #include "shard/base/scope.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -206,10 +207,10 @@ void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
 }
 
 /* Dispatch has the values of a request read before it runs. One that is cold all the same is read here, which blocks. */
-static void load_if_needed(struct exec *x, const struct db_key *key, const struct record *r)
+static bool must_load(const struct exec *x, const struct record *r)
 {
-    if (r == NULL || !record_is_cold(r)) return;
-    if (x->spec == NULL || spec_reads_values(x->spec, x->argv, x->argc)) (void)db_find(x->ks, key);
+    return r != NULL && record_is_cold(r) &&
+           (x->spec == NULL || spec_reads_values(x->spec, x->argv, x->argc));
 }
 
 /* One test for the common record, which has no expiry and is in memory. */
@@ -223,8 +224,7 @@ COLD static struct record *find_due_or_cold(struct exec *x, const struct db_key 
                                             struct record *r)
 {
     if (record_is_due(r, x->now_ms)) r = find_due(x, key, r);
-    load_if_needed(x, key, r);
-    return r;
+    return must_load(x, r) ? db_find(x->ks, key) : r;
 }
 
 /* The record may be cold. */
@@ -386,7 +386,7 @@ COLD static void open_due_or_cold(struct exec *x, struct change *c)
         see_to_due(x, c);
         db_open_key(x->ks, &c->key, &c->e);
     }
-    load_if_needed(x, &c->key, c->e.record);
+    if (must_load(x, c->e.record)) db_load(x->ks, &c->key, &c->e);
 }
 
 HOT_INLINE void open_key(struct exec *x, struct change *c)

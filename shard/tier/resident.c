@@ -1,4 +1,5 @@
-/* A key's value leaves memory, or comes back. Neither is a change of the key: log, watchers and engines hear nothing. */
+/* A key's value leaves memory, or comes back. Neither is a change of the key: the log and watchers hear nothing. */
+#include "shard/exec/engines.h"
 #include "shard/tier/tier_priv.h"
 #include "shard/types/value.h"
 
@@ -63,6 +64,7 @@ void tier__make_cold(struct tier *t, const struct db_key *key, struct record *r,
 {
     int64_t freed = (int64_t)value_bytes(r) - (int64_t)value_bytes(stub);
     set_hint(t, key, false);
+    engines_resized(t->shard, key, cold_disk_bytes(stub) - freed);
     db_move_bytes(t->shard->ks, key, -freed);
     t->over_threshold -= freed;
     t->over_limit -= freed;
@@ -80,7 +82,9 @@ void tier__make_resident(struct tier *t, const struct db_key *key, struct record
                          struct record *value)
 {
     struct shard *s = t->shard;
+    int64_t stored = (int64_t)value_stored_bytes(r);
     swap_values(r, value);
+    engines_resized(s, key, (int64_t)value_bytes(r) - stored);
     record_free(value);
     db_move_bytes(s->ks, key, (int64_t)(value_bytes(r) - record_block_bytes(r)));
     db_touch_read(r, reactor_now_ms(&s->reactor), &s->rng);

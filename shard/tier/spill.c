@@ -3,7 +3,6 @@
  * a snapshot will ask for them. */
 #include <stdlib.h>
 
-#include "shard/base/scope.h"
 #include "shard/tier/tier_priv.h"
 #include "shard/types/value.h"
 
@@ -84,7 +83,6 @@ static void go_on_writing(struct tier *t)
 static bool may_go(const struct record *r)
 {
     if (!codec_takes(r) || record_key(r).len > ENTRY_KEY_BYTES_MAX) return false;
-    if (scope_of(record_key(r)).len > 0) return false; /* a workspace's quota counts its memory */
     return (record_is_full(r) ? value_bytes(r) : record_blob(r).len) >=
            tier_settings.min_value_bytes;
 }

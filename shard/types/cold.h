@@ -4,6 +4,7 @@
 #define MOON_TYPES_COLD_H
 
 #include "shard/types/record.h"
+#include "shard/types/value.h"
 
 /* The head of whatever record_out.ptr of a cold record points to. */
 struct cold_owner {
@@ -20,6 +21,12 @@ static inline void cold_release(const struct record *r)
 static inline uint32_t cold_disk_bytes(const struct record *r)
 {
     return record_out(r)->cap;
+}
+
+/* Of any record: what it takes in memory and on disk together. */
+static inline size_t value_stored_bytes(const struct record *r)
+{
+    return value_bytes(r) + (record_is_cold(r) ? cold_disk_bytes(r) : 0);
 }
 
 #endif

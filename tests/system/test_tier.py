@@ -12,6 +12,7 @@ from moonlib.offload import ALL_COLD, ON, chill, count, number, until_cold
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, start_moon
 from moonlib.together import client_of, together, until
+from moonlib.workspaces import Workspace
 from test_resharding import TAGS, begin, outcome, sides
 
 MB = 1 << 20
@@ -145,6 +146,23 @@ def test_transactions_over_cold_values(c):
     assert c.pipeline([["TXN", "BEGIN"], ["APPEND", "k0", "x"], ["DEL", "k1"]]) == [b"OK", 1001, 1]
     c.call("TXN", "COMMIT")
     assert c.call("MGET", "k0", "k1") == [value("0 0") + b"x", None]
+
+
+def test_a_workspace_counts_its_values_wherever_they_are(node, c):
+    ws = Workspace(node, "TAGGED")
+    inside = ws.client()
+    inside.call("SET", "last", 1)
+    chill(c, ws.prefix + b"last")
+    alone = ws.info()["bytes"]
+    names = make_all_kinds(inside)
+    chill(c, *(ws.prefix + name.encode() for name in names))
+    assert ws.info()["bytes"] > 1200_000
+    blocking = count(c, "blocking_loads")
+    assert inside.pipeline([["GET", "raw"], ["HLEN", "hash"], ["SET", "zeros", 0], ["EXPIRE", "set", 9000]]) == [value(1), 1501, b"OK", 1]
+    assert count(c, "blocking_loads") == blocking
+    c.call("EVAL", "return redis.call('RPUSH', ARGV[1], 1)", 0, ws.prefix + b"quick")  # loaded while it is open
+    inside.call("DEL", *names)
+    assert ws.info()["bytes"] == alone
 
 
 def test_search_over_cold_hashes(c):
