@@ -19,8 +19,8 @@ struct db_tier {
     void (*save_later)(struct db_tier *t, uint8_t db, uint16_t slot, const struct record *r);
     bool (*save_step)(struct db_tier *t);
     uint64_t unsaved; /* such records */
-    /* Can offloading still bring the node under maxmemory? Then the policy neither evicts nor refuses. */
-    bool (*makes_room)(const struct db_tier *t);
+    /* Bytes above maxmemory that neither offloading nor time will free. Only for these does the policy evict or refuse. */
+    int64_t (*excess)(struct db_tier *t);
     /* Between two units of a log or a snapshot, which no admission holds back. built_bytes: of a value that was made
      * before its key was opened, which db_grown_bytes() does not show. */
     void (*keep_up)(struct db_tier *t, size_t built_bytes);

@@ -103,17 +103,14 @@ static void weigh(struct shard *s)
 {
     struct evict *e = s->evict;
     int64_t over = bytes_over(s);
+    struct db_tier *tier = db_tier(s->ks);
+    if (over > 0 && tier != NULL) over = tier->excess(tier);
     take_debt(s);
     if (over <= 0) e->owed = 0;
     if (over <= 0 && e->starved) e->starved = false;
     s->pressure = PRESSURE_NONE;
     e->over = 0;
     if (over <= 0 || !e->started) return; /* what was there is loaded, whatever the limit is now */
-    const struct db_tier *tier = db_tier(s->ks);
-    if (tier != NULL && tier->makes_room(tier)) {
-        e->owed = 0;
-        return;
-    }
     s->pressure = PRESSURE_FULL;
     if (policy_of(s)->order == EVICT_NOTHING) return;
     e->over = over / s->count + 1;

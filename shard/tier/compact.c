@@ -58,7 +58,11 @@ static void begin(struct tier *t)
     c->databases = DATABASES_MAX;
     while (c->databases > 0 && db_count(t->shard->ks, (uint8_t)(c->databases - 1)) == 0)
         c->databases--;
-    store_read(&c->read, (struct extent){.block = b, .bytes = b->used}, NULL, NULL);
+    struct extent whole = {.block = b, .bytes = b->used};
+    if (t->keeps_up)
+        store_read_now(&c->read, whole);
+    else
+        store_read(&c->read, whole, NULL, NULL);
 }
 
 /* What is live in one block needs one free block at most, and spilling always leaves one. */

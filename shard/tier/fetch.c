@@ -3,6 +3,8 @@
 #include "shard/tier/tier_priv.h"
 
 #define READING_MAX 128u /* fetches of a shard that have reads under way */
+#define LARGE_CHUNKS_MAX                                                                           \
+    96u /* of the values of several chunks among them; one more may be of any size */
 #define CHAINS_MIN 256u
 #define POLL_NS 200000u
 
@@ -14,6 +16,7 @@ struct tier_fetch {
     struct loader *loader;
     struct record *unchanged; /* the key's record, from the load until the key is opened */
     struct tier_pin *waiting; /* NULL: the read is over */
+    int64_t transient_bytes;
     uint32_t pins;
     bool queued;
 };
@@ -86,14 +89,22 @@ static void queue_if_steppable(void *ctx)
     if (!f->queued && loader_can_step(f->loader)) push(&f->tier->fetches.steppable, f);
 }
 
+static void start(struct fetches *all, struct tier_fetch *f)
+{
+    all->reading++;
+    all->large_chunks += stub_chunks(f->stub) - 1;
+    f->loader = mem_alloc(MEM_EXEC, sizeof *f->loader);
+    loader_begin(f->loader, f->stub, queue_if_steppable, f);
+    queue_if_steppable(f);
+}
+
 static void start_reads(struct fetches *all)
 {
-    for (; all->unstarted.first != NULL && all->reading < READING_MAX; all->reading++) {
-        struct tier_fetch *f = pop(&all->unstarted);
-        f->loader = mem_alloc(MEM_EXEC, sizeof *f->loader);
-        loader_begin(f->loader, f->stub, queue_if_steppable, f);
-        queue_if_steppable(f);
-    }
+    while (all->large.first != NULL && all->reading < READING_MAX &&
+           all->large_chunks < LARGE_CHUNKS_MAX)
+        start(all, pop(&all->large));
+    while (all->small.first != NULL && all->reading < READING_MAX)
+        start(all, pop(&all->small));
 }
 
 static void aim_at(struct tier_fetch *f, const struct record *cold)
@@ -102,7 +113,7 @@ static void aim_at(struct tier_fetch *f, const struct record *cold)
     f->stub = stub_clone(cold);
     f->key.name = record_key(f->stub);
     f->unchanged = NULL;
-    push(&f->tier->fetches.unstarted, f);
+    push(stub_chunks(cold) > 1 ? &f->tier->fetches.large : &f->tier->fetches.small, f);
 }
 
 static void finish(struct tier *t, struct tier_fetch *f, struct record *value)
@@ -110,6 +121,7 @@ static void finish(struct tier *t, struct tier_fetch *f, struct record *value)
     struct record *r = db_peek(t->shard->ks, &f->key);
     mem_free(MEM_EXEC, f->loader, sizeof *f->loader);
     t->fetches.reading--;
+    t->fetches.large_chunks -= stub_chunks(f->stub) - 1;
     if (stub_is_same(f->stub, r)) {
         tier__make_resident(t, &f->key, r, value);
         if (record_expire_ms(r) == record_expire_ms(f->stub)) f->unchanged = r;
@@ -140,7 +152,7 @@ void fetch__poll(struct tier *t)
     uint64_t until_ns = clock_mono_ns(clock) + POLL_NS;
     do {
         struct tier_fetch *f = pop(&t->fetches.steppable);
-        struct record *value = loader_step(f->loader);
+        struct record *value = tier__load_step(f->loader, &f->transient_bytes);
         if (value != NULL)
             finish(t, f, value);
         else
@@ -185,7 +197,7 @@ void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
 static bool is_to_be_dropped(const struct tier *t, const struct tier_fetch *f)
 {
     const struct keyspace *ks = t->shard->ks;
-    return (t->over_limit > 0 || tier_settings.threshold == 0) && f->unchanged != NULL &&
+    return (t->is_tight || tier_settings.threshold == 0) && f->unchanged != NULL &&
            db_peek(ks, &f->key) == f->unchanged && !db_walk_holds(ks, f->unchanged);
 }
 
@@ -199,10 +211,13 @@ void tier_unpin(struct tier *t, struct tier_pin *p)
     *link = f->next;
     if (--t->fetches.count == 0 && t->fetches.chains_count > CHAINS_MIN * 16)
         resize(&t->fetches, CHAINS_MIN);
-    if (is_to_be_dropped(t, f))
+    if (is_to_be_dropped(t, f)) {
         tier__make_cold(t, &f->key, f->unchanged, f->stub);
-    else
+    } else {
+        tier__add_missed(t, f->transient_bytes);
         stub_free(f->stub);
+    }
+    tier__add_transient(-f->transient_bytes);
     mem_free(MEM_EXEC, f, sizeof *f);
     tier__may_find(t);
 }

@@ -91,6 +91,16 @@ void tier__make_resident(struct tier *t, const struct db_key *key, struct record
     stat_bump(&t->stats.loads, 1);
 }
 
+struct record *tier__load_step(struct loader *l, int64_t *bytes)
+{
+    int64_t before = mem_thread_data_bytes();
+    struct record *value = loader_step(l);
+    int64_t grown = mem_thread_data_bytes() - before;
+    tier__add_transient(grown);
+    *bytes += grown;
+    return value;
+}
+
 /* Perhaps on another shard's thread, and while keys are open. */
 void tier__load_now(struct db_tier *plug, const struct db_key *key, struct record *r)
 {
@@ -100,6 +110,7 @@ void tier__load_now(struct db_tier *plug, const struct db_key *key, struct recor
     tier__make_resident(t, key, r, tier__copy_now(plug, r));
     db_grew_beside(t->shard->ks, mem_thread_data_bytes() - before);
     (void)slab_use(own);
+    tier__add_missed(t, (int64_t)value_bytes(r));
     tier__may_find(t);
 }
 

@@ -60,6 +60,10 @@ static bool free_shown(struct tier *t)
     if (db_walk_holds(t->shard->ks, s->shown)) return false;
     tier__free_value(t, s->shown);
     s->shown = NULL;
+    if (s->loading == NULL && s->transient_bytes != 0) {
+        tier__add_transient(-s->transient_bytes);
+        s->transient_bytes = 0;
+    }
     return true;
 }
 
@@ -109,7 +113,8 @@ static void step_large(struct tier *t)
 {
     struct saving *s = &t->saving;
     if (s->loading != NULL) {
-        struct record *value = loader_can_step(&s->loader) ? loader_step(&s->loader) : NULL;
+        struct record *value =
+            loader_can_step(&s->loader) ? tier__load_step(&s->loader, &s->transient_bytes) : NULL;
         if (value != NULL) save_first(t, &s->loading, value);
     } else if (s->large != NULL && !db_walk_is_wanted(t->shard->ks)) {
         save_first(t, &s->large, NULL);

@@ -118,10 +118,12 @@ static void take_victim(struct tier *t)
     struct bytes name = record_key(c.record);
     c.hash = hash_bytes(name); /* another key may lie at that address by now */
     if (is_in_use(t, &c)) {
-        s->lap.busy_bytes += value_bytes(c.record);
+        s->lap.met_busy = true;
+        if (!fetch__is_pinned(t, c.hash)) tier__add_missed(t, (int64_t)value_bytes(c.record));
         return;
     }
     s->record = c.record;
+    s->record_bytes = (int64_t)value_bytes(c.record);
     s->key = (struct db_key){.name = name, .hash = c.hash, .slot = c.slot, .db = c.db};
     encoder_begin(&s->encoder, c.record);
     write_chunk(t);
@@ -148,7 +150,7 @@ static void sweep(struct tier *t)
 {
     struct spill *s = &t->spill;
     if (!s->lap.is_open) {
-        s->lap = (struct lap){.is_open = true};
+        s->lap = (struct lap){.is_open = true, .missed_before = t->missed_bytes};
         s->may_find = false;
         if (t->over_limit > 0 && s->laps_over < LAST_LAP) s->laps_over++;
     }
@@ -163,12 +165,14 @@ static void end_lap(struct tier *t)
 {
     struct spill *s = &t->spill;
     uint64_t now_ms = reactor_mono_ms(&t->shard->reactor);
-    if (s->laps_over >= LAST_LAP && t->over_limit > (int64_t)s->lap.busy_bytes)
-        tier__set_drained(t);
+    if (s->laps_over >= LAST_LAP) {
+        tier__add_missed(t, -s->lap.missed_before);
+        if (t->over_limit > 0) tier__set_drained(t);
+    }
     if (s->lap.candidates > 0) s->may_find = true;
     if (s->lap.candidates < s->lap.keys / POOR_LAP_KEYS)
         s->rest_until_ms = now_ms + s->lap.keys / POOR_LAP_KEYS;
-    else if (s->lap.busy_bytes > 0)
+    else if (s->lap.met_busy)
         s->rest_until_ms = now_ms + 1;
     if (tier_settings.threshold == 0) store_flush(&t->store);
     s->lap = (struct lap){.is_open = false};

@@ -1,7 +1,10 @@
 /* When a shard offloads, and when the memory policy takes over.
  *
  * Above the threshold every shard spills in the background. Above maxmemory clients' writes wait for that. Only when no
- * shard can spill any more, because its disk is full or it is drained, does the policy evict or refuse. */
+ * shard can spill any more, because its disk is full or it is drained, does the policy evict or refuse.
+ *
+ * Only lasting memory counts for the last two. Evicting a cold key frees so little that one large reply, or the values that a
+ * few readers have pinned, would otherwise cost all keys. */
 #include "shard/tier/tier.h"
 
 #include <errno.h>
@@ -19,6 +22,7 @@
 /* Bits of shards. */
 static _Atomic uint64_t full_shards, drained_shards;
 static _Atomic int64_t last_full_ms;
+static _Atomic int64_t transient_bytes, missed_bytes; /* of all shards */
 
 static uint64_t bit_of(const struct tier *t)
 {
@@ -42,6 +46,8 @@ static void set_full(struct tier *t, bool full)
     if (full != ((atomic_load(&full_shards) & bit_of(t)) != 0))
         atomic_fetch_xor(&full_shards, bit_of(t));
     if (!full) return;
+    tier__add_missed(t, -t->missed_bytes);
+    t->spill.lap.missed_before = 0;
     /* A value that is larger than the room left is not tried again at once. */
     if (t->spill.record != NULL)
         t->spill.rest_until_ms =
@@ -61,16 +67,37 @@ void tier__set_drained(struct tier *t)
     atomic_fetch_or(&drained_shards, bit_of(t));
 }
 
-static bool makes_room(const struct db_tier *plug)
+void tier__add_transient(int64_t bytes)
 {
-    const struct tier *t = (const struct tier *)(const void *)plug;
+    atomic_fetch_add(&transient_bytes, bytes);
+}
+
+void tier__add_missed(struct tier *t, int64_t bytes)
+{
+    t->missed_bytes += bytes;
+    atomic_fetch_add(&missed_bytes, bytes);
+}
+
+static int64_t last_excess(const struct tier *t)
+{
     uint64_t all = UINT64_MAX >> (64 - t->shard->count);
-    return (atomic_load(&full_shards) | atomic_load(&drained_shards)) != all;
+    if ((atomic_load(&full_shards) | atomic_load(&drained_shards)) != all) return 0;
+    return t->over_limit - atomic_load(&missed_bytes);
 }
 
 bool tier_is_behind(const struct tier *t)
 {
-    return t->over_limit > 0 && makes_room(&t->plug);
+    return t->over_limit > 0 && last_excess(t) <= 0;
+}
+
+/* Without buffers of clients, replies, scripts, snapshots and replicas. */
+static int64_t lasting_bytes(const struct shard_shared *shared)
+{
+    static const enum mem_tag tags[] = {MEM_DATA, MEM_TABLE, MEM_ENGINE, MEM_RT};
+    int64_t bytes = -atomic_load(&transient_bytes) - atomic_load(&shared->freeing);
+    for (size_t i = 0; i < COUNT_OF(tags); i++)
+        bytes += (int64_t)mem_live_bytes(tags[i]);
+    return bytes;
 }
 
 static void weigh(struct tier *t)
@@ -78,12 +105,19 @@ static void weigh(struct tier *t)
     struct shard_shared *shared = t->shard->shared;
     int64_t max = (int64_t)atomic_load_explicit(&shared->maxmemory, memory_order_relaxed);
     int64_t used = max == 0 ? 0 : (int64_t)mem_limited_bytes() - atomic_load(&shared->freeing);
-    t->over_limit = used - max;
+    t->is_tight = used > max;
+    t->over_limit = (t->is_tight ? lasting_bytes(shared) : used) - max;
     t->over_threshold = used - max / 100 * tier_settings.threshold;
     if (t->over_limit <= 0) t->spill.laps_over = 0;
     /* Not just under the limit: eviction gets there all the time. The highest threshold lies below this. */
     if (t->over_limit <= -max / 50 && atomic_load(&drained_shards) != 0)
         atomic_store(&drained_shards, 0);
+}
+
+static int64_t excess(struct db_tier *plug)
+{
+    weigh(tier__of(plug));
+    return last_excess(tier__of(plug));
 }
 
 /* ---- the work */
@@ -93,7 +127,8 @@ static bool wants_to_spill(const struct tier *t)
     const struct spill *s = &t->spill;
     if (s->record != NULL) return true;
     if (t->over_threshold <= 0 && tier_settings.threshold != 0) return false;
-    if (t->over_limit > 0 && !(atomic_load(&drained_shards) & bit_of(t))) return true;
+    bool drained = (atomic_load(&drained_shards) & bit_of(t)) && t->missed_bytes == 0;
+    if (t->over_limit > 0 && !drained) return true;
     return s->lap.is_open ||
            (s->may_find && reactor_mono_ms(&t->shard->reactor) >= s->rest_until_ms);
 }
@@ -122,7 +157,7 @@ static bool step(struct tier *t)
 static uint64_t slice_ns(const struct tier *t, uint32_t budget_us)
 {
     int64_t factor = 1;
-    if (t->over_limit >= 0)
+    if (t->is_tight || t->over_limit >= 0)
         factor = HURRY_FACTOR;
     else if (t->over_threshold > 0)
         factor += HURRY_FACTOR * t->over_threshold / (t->over_threshold - t->over_limit);
@@ -154,7 +189,10 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     struct slab *own = slab_use(t->shard->slab);
     int64_t goal = t->over_limit - 2 * grown;
     t->keeps_up = true;
-    for (uint32_t laps = 0; t->over_limit > goal && laps < 2 && can_spill(t);) {
+    for (uint32_t laps = 0; t->over_limit > goal && laps < 2;) {
+        while (compact__can_step(t))
+            compact__step(t);
+        if (!can_spill(t)) break;
         spill__step(t);
         laps += !t->spill.lap.is_open;
     }
@@ -197,7 +235,10 @@ static void opened(struct db_tier *plug, const struct db_key *key)
 {
     struct tier *t = tier__of(plug);
     t->last_opened = key->hash;
-    if (t->spill.record != NULL && t->spill.key.hash == key->hash) spill__abandon(&t->spill);
+    if (t->spill.record != NULL && t->spill.key.hash == key->hash) {
+        tier__add_missed(t, t->spill.record_bytes);
+        spill__abandon(&t->spill);
+    }
     fetch__opened(t, key->hash);
     tier__may_find(t);
 }
@@ -229,7 +270,7 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
                                .opened = opened,
                                .save_later = saving__add,
                                .save_step = saving__step,
-                               .makes_room = makes_room,
+                               .excess = excess,
                                .keep_up = keep_up};
     t->shard = s;
     t->task = (struct task){.run = run, .name = "offload"};

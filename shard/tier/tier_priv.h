@@ -15,9 +15,9 @@ struct fetch_queue {
 
 struct fetches {
     struct tier_fetch **chains; /* by the key's hash */
-    uint32_t chains_count, count, reading;
-    struct fetch_queue unstarted, steppable;
-    struct tier_pin *lingering; /* of fetch__in_background(), once they are ready */
+    uint32_t chains_count, count, reading, large_chunks;
+    struct fetch_queue small, large, steppable; /* the first two: not started yet */
+    struct tier_pin *lingering;                 /* of fetch__in_background(), once they are ready */
 };
 
 struct spill {
@@ -25,8 +25,9 @@ struct spill {
     struct buf pool;  /* of struct candidate */
     uint32_t victims; /* so many at its end are chosen */
     struct lap {
-        uint64_t keys, candidates, busy_bytes;
-        bool is_open, is_swept;
+        uint64_t keys, candidates;
+        int64_t missed_before;
+        bool met_busy, is_open, is_swept;
     } lap;
     uint32_t laps_over; /* laps begun since the node was last under maxmemory */
     bool may_find;      /* something has changed since a lap began that found nothing */
@@ -34,6 +35,7 @@ struct spill {
     /* The value that is being written. */
     struct record *record; /* NULL: none */
     struct db_key key;
+    int64_t record_bytes;
     struct encoder encoder;
     struct buf chunk, extents;
 };
@@ -52,7 +54,8 @@ struct saving {
     } reads[SAVING_READS];
     struct unsaved *large, *loading; /* values of several chunks, one at a time */
     struct loader loader;
-    struct record *shown; /* given to the walk, which may hold it */
+    int64_t transient_bytes; /* of that value */
+    struct record *shown;    /* given to the walk, which may hold it */
 };
 
 struct tier {
@@ -63,11 +66,14 @@ struct tier {
     struct task task;
     struct timer tick;
     uint32_t ticks;
-    int64_t over_threshold, over_limit; /* bytes of the node, as last weighed */
-    int64_t kept_up_to;                 /* db_grown_bytes() */
-    uint64_t last_opened;               /* the hash of that key */
-    uint64_t min_value_bytes;           /* the setting, as last seen */
-    bool keeps_up;                      /* inside of keep_up() */
+    /* Bytes of the node, as last weighed: all memory over the threshold, and lasting memory over maxmemory. */
+    int64_t over_threshold, over_limit;
+    bool is_tight;            /* all memory is over maxmemory */
+    int64_t missed_bytes;     /* tier__add_missed() */
+    int64_t kept_up_to;       /* db_grown_bytes() */
+    uint64_t last_opened;     /* the hash of that key */
+    uint64_t min_value_bytes; /* the setting, as last seen */
+    bool keeps_up;            /* inside of keep_up() */
     struct fetches fetches;
     struct spill spill;
     struct compaction compaction;
@@ -83,6 +89,12 @@ static inline struct tier *tier__of(struct db_tier *plug)
 /* ---- tier.c */
 void tier__set_drained(
     struct tier *t); /* it has offloaded all that it can, and that was not enough */
+/* Bytes of values that are in memory only for a request or a snapshot. */
+void tier__add_transient(int64_t bytes);
+/* Bytes of values that could go to disk, though a lap may have passed them: they were in use, or came back behind the hand. */
+void tier__add_missed(struct tier *t, int64_t bytes);
+/* loader_step(); what it allocates is transient, and is added to *bytes. */
+struct record *tier__load_step(struct loader *l, int64_t *bytes);
 void tier__may_find(struct tier *t);
 
 /* ---- resident.c. r is the key's record; `stub` and `value` are taken. */

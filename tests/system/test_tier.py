@@ -253,7 +253,7 @@ def test_a_full_disk_leaves_it_to_the_policy(cause):
 
         allow(2 * MB)
         limit_memory(c, 2 * MB)
-        replies = fill(c, range(1400), 8000)
+        replies = fill(c, range(1800), 8000)
         assert {reply.text[:3] for reply in replies if isinstance(reply, ReplyError)} == {b"OOM"}
         stored = [i for i, reply in enumerate(replies) if reply == b"OK"]
         check(c, stored, 8000)
@@ -267,6 +267,22 @@ def test_a_full_disk_leaves_it_to_the_policy(cause):
         check(c, range(3000, 3600), 8000)
 
 
+def test_reading_more_than_maxmemory_at_once_evicts_nothing():
+    with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
+        c = node.client(timeout=60)
+        limit_memory(c, 2 * MB)
+        for i in range(24):
+            fill(c, [i], 500_000)
+        readers = [node.client(timeout=60) for _ in range(24)]
+        for i, reader in enumerate(readers):
+            reader.send(encode(["STRLEN", f"k{i}"]))
+        assert {reader.read_raw() for reader in readers} == {b":500000\r\n"}
+        assert c.call("MGET", *keys(24)) == [value(f"{i} 0", 500_000) for i in range(24)]
+        assert c.call("EVAL", "for i = 0, 23 do redis.call('STRLEN', 'k' .. i) end", 0) is None
+        assert c.call("SET", "after", 1) == b"OK"
+        assert number(c, "evicted_keys") == 0
+
+
 def test_the_policy_applies_when_nothing_can_go_and_not_before():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
         c = node.client(timeout=60)
@@ -275,7 +291,7 @@ def test_the_policy_applies_when_nothing_can_go_and_not_before():
             c.call("SET", f"{{one}}{i}", value(i, 60_000))
         assert number(c, "evicted_keys") == 0
         c.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "disk-offload-min-value-size", MB)
-        assert any(isinstance(reply, ReplyError) for reply in fill(c, range(600), 8000))
+        assert any(isinstance(reply, ReplyError) for reply in fill(c, range(1000), 8000))
 
 
 @pytest.mark.parametrize("cipher", ["off", "aes-256-gcm"])
