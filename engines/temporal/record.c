@@ -144,12 +144,17 @@ struct scan {
     uint8_t db;
 };
 
+static void record_scanned(void *recording, struct record *value)
+{
+    record_value(recording, value);
+}
+
 static void record_if_unknown(void *ctx, struct record *value)
 {
     const struct scan *s = ctx;
     struct recording *r = s->recording;
     if (select_key(r, db_key(s->db, record_key(value))) && lacks_image(r->chain))
-        record_value(r, engine_find(r->history->host, &r->key)); /* it may be cold */
+        engine_with_value(r->history->host, value, record_scanned, r);
 }
 
 /* The retained keys of a database that have no image yet. */

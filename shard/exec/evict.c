@@ -15,6 +15,7 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
+#include "shard/types/cold.h"
 
 #define POOL_MAX 16u
 /* Between two looks at the clock. */
@@ -231,7 +232,8 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
         .key = {.name = name, .hash = hash_bytes(name), .slot = victim->slot, .db = victim->db}};
     db_open_key(s->ks, &c.key, &c.e);
     assert(c.e.record == victim->record);
-    int64_t bytes = (int64_t)value_bytes(c.e.record), before = mem_thread_data_bytes();
+    /* The disk space of a cold value counts: another value can go there. */
+    int64_t bytes = (int64_t)value_stored_bytes(c.e.record), before = mem_thread_data_bytes();
     exec_log(x, &c, OP_DEL, &name, 1); /* before the delete: the name lies in the record */
     exec_delete(x, &c, NOTIFY_EVICTED, "evicted");
     if (mem_thread_data_bytes() > before - bytes / 2) s->evict->deferred += bytes;

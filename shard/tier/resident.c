@@ -110,6 +110,7 @@ void tier__load_now(struct db_tier *plug, const struct db_key *key, struct recor
     tier__make_resident(t, key, r, tier__copy_now(plug, r));
     db_grew_beside(t->shard->ks, mem_thread_data_bytes() - before);
     (void)slab_use(own);
+    t->loaded_now = true;
     tier__add_missed(t, (int64_t)value_bytes(r));
     tier__may_find(t);
 }

@@ -3,7 +3,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -29,7 +28,6 @@ struct block_write {
 };
 
 struct tier_settings tier_settings;
-static _Atomic uint64_t all_files_bytes;
 
 static uint64_t position_of(const struct block *b)
 {
@@ -157,11 +155,9 @@ static bool file_system_has_room(const struct store *s)
 
 static bool grow(struct store *s)
 {
-    uint64_t max = tier_settings.max_disk_bytes, all = atomic_load(&all_files_bytes);
-    do {
-        if (max != 0 && all + STORE_BLOCK_BYTES > max) return false;
-        if (s->failed_count > 0 || !file_system_has_room(s)) return false;
-    } while (!atomic_compare_exchange_weak(&all_files_bytes, &all, all + STORE_BLOCK_BYTES));
+    uint64_t max = tier_settings.max_disk_bytes;
+    if (max != 0 && s->blocks >= max / s->shards / STORE_BLOCK_BYTES) return false;
+    if (s->failed_count > 0 || !file_system_has_room(s)) return false;
     struct block *b = mem_alloc(MEM_EXEC, sizeof *b);
     *b = (struct block){.owner.release = release_record, .store = s, .index = s->blocks++};
     stat_bump(&s->stats->file_bytes, STORE_BLOCK_BYTES);

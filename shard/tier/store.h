@@ -34,6 +34,7 @@ struct extent {
 struct store {
     struct io *io;
     struct tier_stats *stats;
+    uint32_t shards; /* each gets an equal share of the size limit */
     int fd;
     uint32_t align; /* of reads and writes */
     uint32_t blocks, free_count, writing, failed_count;
@@ -45,7 +46,7 @@ struct store {
     struct buf packed, plain, unpacked;
 };
 
-/* io and stats are set. False: errno says why. */
+/* io, stats and shards are set. False: errno says why. */
 MUST_CHECK bool store_create(struct store *s, const char *dir);
 /* Once a second: failed writes are tried again, and blocks that were set aside may be compacted again. */
 void store_retry(struct store *s);

@@ -217,6 +217,12 @@ static void wake_others(struct tier *t)
 void tier_poll(struct tier *t)
 {
     fetch__poll(t);
+    /* A query that reads cold values by itself brings them back faster than the task sends them away. */
+    if (t->loaded_now)
+        keep_up(&t->plug, 0);
+    else if (t->over_limit <= 0)
+        t->kept_up_to = db_grown_bytes(t->shard->ks);
+    t->loaded_now = false;
     weigh(t);
     if (t->over_threshold > 0) wake_others(t);
     if (!store_is_busy(&t->store) && (can_spill(t) || compact__can_step(t)))
@@ -258,7 +264,7 @@ static void on_tick(struct timer *timer)
 struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
 {
     struct tier *t = mem_zalloc(MEM_EXEC, sizeof *t);
-    t->store = (struct store){.io = s->io, .stats = &t->stats};
+    t->store = (struct store){.io = s->io, .stats = &t->stats, .shards = s->count};
     if (!store_create(&t->store, dir)) {
         buf_addf(why, "%s", strerror(errno));
         mem_free(MEM_EXEC, t, sizeof *t);

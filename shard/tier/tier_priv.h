@@ -73,6 +73,7 @@ struct tier {
     int64_t kept_up_to;       /* db_grown_bytes() */
     uint64_t last_opened;     /* the hash of that key */
     uint64_t min_value_bytes; /* the setting, as last seen */
+    bool loaded_now;          /* tier__load_now() ran since the last poll */
     bool keeps_up;            /* inside of keep_up() */
     struct fetches fetches;
     struct spill spill;

@@ -267,7 +267,7 @@ def test_a_full_disk_leaves_it_to_the_policy(cause):
         check(c, range(3000, 3600), 8000)
 
 
-def test_reading_more_than_maxmemory_at_once_evicts_nothing():
+def test_more_than_maxmemory_in_flight_evicts_nothing():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
         c = node.client(timeout=60)
         limit_memory(c, 2 * MB)
@@ -279,7 +279,7 @@ def test_reading_more_than_maxmemory_at_once_evicts_nothing():
         assert {reader.read_raw() for reader in readers} == {b":500000\r\n"}
         assert c.call("MGET", *keys(24)) == [value(f"{i} 0", 500_000) for i in range(24)]
         assert c.call("EVAL", "for i = 0, 23 do redis.call('STRLEN', 'k' .. i) end", 0) is None
-        assert c.call("SET", "after", 1) == b"OK"
+        together(*(client_of(node, lambda own, i=i: own.call("SET", f"new{i}", value(i, 500_000))) for i in range(16)))
         assert number(c, "evicted_keys") == 0
 
 
