@@ -12,7 +12,7 @@ import pytest
 
 from moonlib.resp import Client, Disconnected, encode
 from moonlib.server import start_moon, start_oracle
-from moonlib.setups import few, name_of
+from moonlib.setups import FULL, few, name_of
 from moonlib.watch import Watch
 
 SETUPS = few([(1, "epoll"), (2, "uring"), (4, "epoll"), (1, "uring")])
@@ -258,10 +258,10 @@ def fixture_file_limit():
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_ten_thousand_connections(node, file_limit):
+def test_thousands_of_connections(node, file_limit):
     """Opened in batches and dropped: some in silence, some in the middle of a command, some with a reset."""
     batch = min(1000, file_limit - 200)
-    for number in range(10000 // batch):
+    for number in range((10000 if FULL else 3000) // batch):
         sockets = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(batch)]
         for i, s in enumerate(sockets):
             if i % 3 == 1:

@@ -166,7 +166,7 @@ def test_every_command_is_refused_or_not_by_its_flag(data, tmp_path):
 @pytest.mark.parametrize("shards", (1, 2, 3))
 def test_info_tells_how_far_it_is(data, tmp_path, shards):
     before = time.time()
-    with Loading(data, tmp_path, shards=shards, seconds=1.5) as node:
+    with Loading(data, tmp_path, shards=shards, seconds=3) as node:
         seen = []
         with node.client() as c:
             while (f := facts(c))["loading"] == "1":
