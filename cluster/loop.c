@@ -152,6 +152,8 @@ static void on_link(void *ctx, const struct bus_node *node, bool up)
         peers__learn_ip(l, node->id);
         health__on_link(l, p);
     }
+    const struct peer *lost = up || l->changing ? NULL : peers__find(l, node->id);
+    if (lost != NULL && ctl_raft(l->ctl) != NULL) rl_link_lost(ctl_raft(l->ctl), lost->raft_id);
     EACH_PART(l, on_link, l, node, up);
 }
 

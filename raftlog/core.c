@@ -456,6 +456,21 @@ void rl_tick(struct rl *rl, uint64_t now_ms)
     rl__pump(rl);
 }
 
+/* Only the election timer moves, on which no safety rests: the leader counts as silent for an election's time, so
+ * this member votes (rl__before_vote), and stands after a random delay. If the leader lives, the others refuse the
+ * pre-vote, and its next heartbeat resets the timer. */
+void rl_link_lost(struct rl *rl, uint64_t id)
+{
+    struct raft *r = &rl->raft;
+    uint32_t election_ms = rl->opts.election_ms;
+    if (rl->failed || rl->closing || r->state != RAFT_FOLLOWER || id == 0 || leader_of(rl) != id)
+        return;
+    if (rl->now_ms < election_ms || rl->now_ms - r->election_timer_start >= election_ms) return;
+    r->election_timer_start = rl->now_ms - election_ms;
+    r->follower_state.randomized_election_timeout =
+        election_ms + rl->opts.heartbeat_ms + (unsigned)rng_below(&rl->rng, election_ms / 2);
+}
+
 void rl_announce_commit(struct rl *rl)
 {
     struct raft *r = &rl->raft;

@@ -99,6 +99,8 @@ void rl_run(struct rl *rl);
 void rl_announce_commit(struct rl *rl);
 /* Every 25 ms or so: the grain of all timers. */
 void rl_tick(struct rl *rl, uint64_t now_ms);
+/* The connection to that member broke. If it is the leader, an election begins soon unless it is heard again. */
+void rl_link_lost(struct rl *rl, uint64_t id);
 
 /* ---- calls: embedded in what waits for them, kept until `done`, which comes exactly once */
 
