@@ -1,74 +1,171 @@
-"""Cluster clients keep working while primaries change, with no more than timeouts and their own refresh of the slot map set.
+"""Cluster clients with their default options while primaries change, on Moon and on a cluster of redis-servers. With -s it
+prints what each went through: the source of the table in docs/clients.md. A name with `-tuned` has the options advised there.
 
-Each program adds 0, 1, 2 … to the sets `<library>:<number % 12>` through one client object, prints `ok <number>` or
+Each program adds 0, 1, 2 … to the sets `<name>:<number % 12>` through one client object, prints `ok <number>` or
 `error <text>`, and tries a number again after an error."""
 import contextlib
+import itertools
 import signal
 import subprocess
 import sys
+import threading
+import time
 
 import pytest
 import redis
 
 from built import HERE, command
-from moonlib.cluster import soon, start_cluster
-from moonlib.groups import groups_of, hand_over, in_sync, set_mode
-from moonlib.server import die_with_parent
+from moonlib.cluster import CALL_SECONDS, SLOTS, Cluster, Node, soon, start_cluster
+from moonlib.groups import groups_of, in_sync, set_mode
+from moonlib.server import die_with_parent, start_oracle
 from moonlib.together import until
 
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # they may have to build
+
 KEYS = 12
+AWAY_SECONDS = 20  # a node comes back when all clients go on without it, or after this time
+CALM_SECONDS = 6  # between events: Lettuce reads the slot map at most once in 5 s
 BUILT = {"ioredis": ("node", "through_failover.mjs"), "go-redis": ("go", "bin/throughfailover"),
          "jedis": ("java", "clients.ThroughFailover"), "lettuce": ("java", "clients.ThroughFailover")}
+TUNED = ("ioredis-tuned", "go-redis-tuned", "lettuce-tuned")
+
+
+class Writer:
+    """A running program, the times of its writes, and its errors."""
+
+    def __init__(self, name, port):
+        built = BUILT.get(name.removesuffix("-tuned"))
+        argv, folder = command(*built) if built else ([sys.executable, "through_failover.py"], f"{HERE}/python")
+        self.name, self.writes, self.errors = name, [], []
+        self.process = subprocess.Popen([*argv, str(port), name], cwd=folder, stdout=subprocess.PIPE, text=True,
+                                        preexec_fn=die_with_parent)
+        self.reader = threading.Thread(target=self.read)
+        self.reader.start()
+
+    def read(self):
+        for line in self.process.stdout:
+            if line.startswith("ok"):
+                self.writes.append(time.monotonic())
+            elif line.startswith("error"):
+                self.errors.append(line.strip())
+
+    def close(self):
+        with self.process:
+            self.process.kill()
+            self.reader.join()
 
 
 @contextlib.contextmanager
-def running(library, port, output):
-    argv, folder = command(*BUILT[library]) if library in BUILT else ([sys.executable, "through_failover.py"], f"{HERE}/python")
-    with open(output, "wb") as file, subprocess.Popen([*argv, str(port), library], cwd=folder, stdout=file,
-                                                      preexec_fn=die_with_parent) as process:
-        try:
-            yield
-        finally:
-            process.kill()
-            print(library, "ends with", output.read_text().splitlines()[-2:])
+def writing(port):
+    with contextlib.ExitStack() as stack:
+        writers = [stack.enter_context(contextlib.closing(Writer(name, port))) for name in ("redis-py", *BUILT, *TUNED)]
+        assert not stalled(writers, 300)
+        yield writers
 
 
-def count(output, word):
-    return sum(line.startswith(word) for line in output.read_text().splitlines())
+def stalled(writers, seconds):
+    """The names of those that do not write to every key within that time."""
+    goals = {writer: len(writer.writes) + KEYS + 1 for writer in writers}
+    deadline = time.monotonic() + seconds
+    while (behind := {w.name for w in writers if len(w.writes) < goals[w]}) and time.monotonic() < deadline:
+        time.sleep(0.1)
+    return behind
 
 
-def all_go_on(outputs, after):
-    goals = {output: count(output, "ok") + 2 * KEYS for output in outputs}
-    soon(lambda: all(count(output, "ok") >= goal for output, goal in goals.items()))
-    print(f"errors up to {after}:", {output.name: count(output, "error") for output in outputs})
+# Each event yields while the former primary is away.
+
+def planned(_, replica):
+    replica.call("CLUSTER", "FAILOVER")
+    soon(lambda: replica.call("ROLE")[0] == b"master")
+    yield
 
 
-@pytest.mark.full
-@pytest.mark.timeout(1500)  # it may have to build
-def test_clients_work_through_failovers(tmp_path):
-    outputs = [tmp_path / library for library in ("redis-py", *BUILT)]
-    with start_cluster(primaries=3, replicas=1) as cluster, contextlib.ExitStack() as programs:
+def sigterm(primary, _):
+    primary.stop()
+    yield
+    primary.start()
+
+
+def sigkill_and_restart(primary, _):
+    primary.kill()
+    primary.start()
+    yield
+
+
+def sigkill(primary, _):
+    primary.kill()
+    yield
+    primary.start()
+
+
+def sigstop(primary, _):
+    primary.signal(signal.SIGSTOP)
+    yield
+    primary.signal(signal.SIGCONT)
+
+
+def go_through_events(writers, groups, wait_in_sync):
+    """Yields each event, who passed errors on, and who stalled while the node was away. Afterwards all must go on."""
+    for event, group in ((planned, 1), (sigterm, 0), (sigkill_and_restart, 2), (sigkill, 1), (sigstop, 2)):
+        members = wait_in_sync(groups[group])  # group 0 has the only node that the clients were told of
+        time.sleep(CALM_SECONDS)
+        last = {writer: len(writer.writes) - 1 for writer in writers}
+        for writer in writers:
+            writer.errors.clear()
+        with contextlib.contextmanager(event)(*members):
+            waiting = stalled(writers, AWAY_SECONDS)
+        assert not stalled(writers, 120), event.__name__
+        for w in writers:
+            pause = max(b - a for a, b in itertools.pairwise(w.writes[last[w]:]))
+            print(f"{event.__name__:20}{w.name:15}", "until it is back" if w.name in waiting else f"{pause:14.1f} s",
+                  f"{len(w.errors):4} errors", *sorted({error[5:100] for error in w.errors})[:3], flush=True)
+        yield event, {writer.name for writer in writers if writer.errors}, waiting
+
+
+def test_on_moon():
+    with start_cluster(primaries=3, replicas=1, appendonly="yes") as cluster:
         groups = groups_of(cluster)
         for members in groups:
             set_mode(members, "sync")
-        for output in outputs:
-            programs.enter_context(running(output.name, cluster.nodes[0].port, output))
-            until(lambda output=output: count(output, "ok"), seconds=300, pause=0.1)
-        for members in groups * 2:
-            hand_over(in_sync(members)[1])
-            all_go_on(outputs, "a planned failover")
-        for members in groups:  # the first victim is the only node that the clients were told of
-            victim = in_sync(members)[0]
-            victim.kill()
-            all_go_on(outputs, "SIGKILL")
-            victim.start()
-            victim = in_sync(members)[0]
-            victim.signal(signal.SIGSTOP)
-            all_go_on(outputs, "SIGSTOP")
-            victim.signal(signal.SIGCONT)
-            in_sync(members)
-        programs.close()
+        with writing(cluster.nodes[0].port) as writers:
+            for event, failed, waiting in go_through_events(writers, groups, in_sync):
+                assert not waiting & {"redis-py", "jedis", *TUNED}, event.__name__
+                if event in (planned, sigterm):  # on a busy machine short timeouts fire, and Lettuce is late to read the map
+                    assert waiting | failed <= {"lettuce", *TUNED}, event.__name__
+                refused = [error for writer in writers for error in writer.errors if "LOADING" in error or "CLUSTERDOWN" in error]
+                assert not refused, event.__name__
         with redis.RedisCluster(host="127.0.0.1", port=cluster.nodes[0].port) as reader:
-            for output in outputs:
-                stored = {int(number) for key in range(KEYS) for number in reader.smembers(f"{output.name}:{key}")}
-                assert stored >= set(range(count(output, "ok"))), output.name
+            for writer in writers:
+                stored = {int(number) for key in range(KEYS) for number in reader.smembers(f"{writer.name}:{key}")}
+                assert stored >= set(range(len(writer.writes))), writer.name
+
+
+class RedisNode(Node):
+    def start(self):
+        """Its node timeout is as short as Moon's lease, not the default of 15 s."""
+        self.server = start_oracle(["--cluster-enabled", "yes", "--cluster-node-timeout", 1000, "--appendonly", "yes",
+                                    "--repl-diskless-sync-delay", 0], self.folder, self.port)
+        self.port = self.server.port
+        self.connection = self.client(timeout=CALL_SECONDS)
+        self.id = self.text("CLUSTER", "MYID")
+        return self
+
+
+def test_on_redis():
+    def wait_in_sync(members):
+        replica, = until(lambda: [node for node in members if "master_link_status:up" in node.text("INFO", "replication")], pause=0.1)
+        soon(lambda: all(node.view()[replica.id].flags == {"slave"} for node in cluster.nodes))
+        cluster.wait_ok()
+        return sorted(members, key=lambda node: node is replica)
+
+    with Cluster() as cluster:
+        cluster.nodes = cluster.started = nodes = [RedisNode(f"{cluster.folder}/{i}").start() for i in range(6)]
+        groups = [nodes[i::3] for i in range(3)]
+        for one, other in itertools.combinations(nodes, 2):
+            one.meet(other)
+        for i, (primary, replica) in enumerate(groups):
+            primary.call("CLUSTER", "ADDSLOTSRANGE", i * SLOTS // 3, (i + 1) * SLOTS // 3 - 1)
+            replica.call("CLUSTER", "REPLICATE", primary.id)
+        cluster.wait_ok()
+        with writing(nodes[0].port) as writers:
+            list(go_through_events(writers, groups, wait_in_sync))

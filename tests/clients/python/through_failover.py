@@ -5,7 +5,7 @@ import time
 import redis
 
 KEYS = 12
-cluster = redis.RedisCluster(host="127.0.0.1", port=int(sys.argv[1]), socket_timeout=2, socket_connect_timeout=2)
+cluster = redis.RedisCluster(host="127.0.0.1", port=int(sys.argv[1]))
 done = 0
 while True:
     try:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,13 +14,15 @@ import (
 const keys = 12
 
 func main() {
-	cluster := redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs:                      []string{"127.0.0.1:" + os.Args[1]},
-		ReadTimeout:                2 * time.Second,
-		ClusterStateReloadInterval: 2 * time.Second,
-	})
+	name := os.Args[2]
+	options := redis.ClusterOptions{Addrs: []string{"127.0.0.1:" + os.Args[1]}}
+	if strings.HasSuffix(name, "-tuned") {
+		options.ReadTimeout = 2 * time.Second
+		options.ClusterStateReloadInterval = 2 * time.Second
+	}
+	cluster := redis.NewClusterClient(&options)
 	for done := 0; ; time.Sleep(20 * time.Millisecond) {
-		if err := cluster.SAdd(context.Background(), fmt.Sprint("go-redis:", done%keys), done).Err(); err != nil {
+		if err := cluster.SAdd(context.Background(), fmt.Sprint(name, ":", done%keys), done).Err(); err != nil {
 			fmt.Println("error", err)
 			continue
 		}

@@ -17,6 +17,10 @@ public final class ThroughFailover {
     }
 
     private static BiConsumer<String, String> lettuce(int port) {
+        return io.lettuce.core.cluster.RedisClusterClient.create(RedisURI.create("127.0.0.1", port)).connect().sync()::sadd;
+    }
+
+    private static BiConsumer<String, String> tunedLettuce(int port) {
         var client = io.lettuce.core.cluster.RedisClusterClient.create(
                 RedisURI.Builder.redis("127.0.0.1", port).withTimeout(Duration.ofSeconds(2)).build());
         var refresh = ClusterTopologyRefreshOptions.builder().enablePeriodicRefresh(Duration.ofSeconds(2)).build();
@@ -31,7 +35,11 @@ public final class ThroughFailover {
         for (int done = 0; ; Thread.sleep(20)) {
             try {
                 if (add == null) {
-                    add = library.equals("jedis") ? jedis(port) : lettuce(port);
+                    add = switch (library) {
+                        case "jedis" -> jedis(port);
+                        case "lettuce" -> lettuce(port);
+                        default -> tunedLettuce(port);
+                    };
                 }
                 add.accept(library + ":" + done % KEYS, String.valueOf(done));
                 System.out.println("ok " + done++);
