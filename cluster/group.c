@@ -319,9 +319,12 @@ bool group_step(struct group *g, const struct group_inputs *in)
 
 struct group_status group_status(const struct group *g)
 {
+    bool due = g->tenure.bound && g->in.now_ms - g->tenure.bound_ms < tenths(g, 10);
     return (struct group_status){.orders = &g->orders,
                                  .state = g->state,
                                  .lease_until_ms = g->lease_until_ms,
+                                 .successor = g->tenure.successor,
+                                 .promotion_due = due,
                                  .request_pending = g->request.kind != GROUP_NO_REQUEST,
                                  .request_error = g->request.error,
                                  .lost_bytes = g->lost_bytes};

@@ -49,6 +49,7 @@ struct group_inputs {
     struct topo_member me; /* it does nothing until the topology knows this incarnation */
     struct group_settings settings;
     const struct group_report *report; /* fetched after now_ms was read */
+    bool stopping; /* the node is about to stop: a primary hands over, a replica does not stand */
 };
 
 struct group;
@@ -79,6 +80,8 @@ struct group_status {
     const struct group_orders *orders;
     const char *state; /* a word: the table in docs/failover.md */
     uint64_t lease_until_ms;
+    struct topo_id successor; /* of a primary, if it had to stop now; none: no replica is fit */
+    bool promotion_due;       /* this member has proposed itself, less than a lease ago */
     bool request_pending;
     const char *request_error; /* of the last request; NULL: none */
     /* The most that another member is known to have had beyond this one, when it was last promoted. */

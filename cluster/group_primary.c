@@ -190,9 +190,23 @@ static bool all_is_committed(const struct group *g, uint64_t written_ms)
     return true;
 }
 
+/* Of the in-sync replicas that are willing, the one that lags least. */
+static struct topo_id best_successor(const struct group *g)
+{
+    const struct peer *best = NULL;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        if (!is_in_sync(g, p) || !group__hears(g, p) || (p->beat.flags & BEAT_DOES_NOT_STAND) != 0)
+            continue;
+        if (best == NULL || p->synced_ms > best->synced_ms) best = p;
+    }
+    return best != NULL ? best->who.node : (struct topo_id){{0}};
+}
+
 static void hand_over(struct group *g)
 {
     struct attempt *a = &g->tenure.handover;
+    g->tenure.successor = best_successor(g);
     if (attempt_advance(g, a) && all_is_committed(g, a->obeyed_ms)) {
         attempt_bind(g, a);
         log_notice("group", "handing over to %s, which has all writes",
@@ -203,8 +217,9 @@ static void hand_over(struct group *g)
     if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
     for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        if ((p->beat.flags & BEAT_ASKS_HANDOVER) != 0 && is_in_sync(g, p) && is_near(g, p))
-            attempt_begin(g, a, p);
+        bool wanted = (p->beat.flags & BEAT_ASKS_HANDOVER) != 0 ||
+                      (g->in.stopping && topo_id_equal(p->who.node, g->tenure.successor));
+        if (wanted && is_in_sync(g, p) && is_near(g, p)) attempt_begin(g, a, p);
     }
 }
 

@@ -61,10 +61,11 @@ struct tenure {
     uint64_t opens_ms; /* before it, the former primary may still have a lease */
     bool opened;       /* all that it had at its promotion is committed */
     struct attempt join, handover;
+    struct topo_id successor; /* see group_status */
     /* Of the others: */
     uint64_t gone_ms; /* since when the primary counts as gone; 0: it does not */
     bool bound; /* its promotion may be applied at any time, until the group leaves bound_epoch */
-    uint64_t bound_epoch;
+    uint64_t bound_epoch, bound_ms;
     enum topo_cause cause;
     bool was_in_sync;
 };

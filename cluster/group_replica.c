@@ -202,6 +202,7 @@ static void stand(struct group *g, enum topo_cause cause)
     if (g->hurry || !propose_promotion(g, cause)) return;
     t->bound = true;
     t->bound_epoch = g->topo->epoch;
+    t->bound_ms = g->in.now_ms;
     t->cause = cause;
     t->was_in_sync = self(g)->standing == TOPO_IN_SYNC;
     if (cause == TOPO_RECOVER)
@@ -231,7 +232,7 @@ void group__follow(struct group *g)
     g->beat.claim = own_claim(g);
     if (!is_primary_node(g, g->in.me.node)) {
         g->next.service = GROUP_SERVE; /* the slot map sends clients elsewhere */
-        if (g->in.settings.no_failover || g->in.report->disk_failed)
+        if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.stopping)
             g->beat.flags |= BEAT_DOES_NOT_STAND;
     }
     if (!primary_is_gone(g))
@@ -244,7 +245,9 @@ void group__follow(struct group *g)
         (void)propose_promotion(g, t->cause);
         return;
     }
-    if (primary != NULL) g->next.role = GROUP_REPLICA;
+    /* Back in the in-sync set, a node that stops would only make the primary wait for it. */
+    bool stays_out = g->in.stopping && self(g)->standing != TOPO_IN_SYNC;
+    if (primary != NULL && !stays_out) g->next.role = GROUP_REPLICA;
     g->state = t->gone_ms != 0 ? "primary-gone" : "following";
     enum topo_cause cause = cause_to_stand(g);
     /* Without a majority nobody can be promoted: to withhold leases would stop the group for nothing. */

@@ -124,6 +124,16 @@ bool health__votes(const struct loop *l, struct topo_id node)
     return false;
 }
 
+bool membership_reaches_majority(const struct loop *l)
+{
+    uint32_t reached = 0;
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
+        struct topo_id voter = l->quorum.voters[i].node;
+        reached += loop__is_me(l, voter) || peers__is_linked(l, voter);
+    }
+    return 2 * reached > l->quorum.voters_count;
+}
+
 void health__take_own_log(struct loop *l)
 {
     struct rl_status s;

@@ -185,7 +185,9 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
 
 static bool serves_reads(const struct cluster_view *v, uint16_t replica)
 {
-    return !v->map->nodes[replica].down && v->peers[replica].offset != 0;
+    /* A dead primary is a replica long before it is marked as down; clients must not try it. */
+    const struct cluster_peer *peer = &v->peers[replica];
+    return !v->map->nodes[replica].down && peer->connected && peer->offset != 0;
 }
 
 void cluster_show_slots(const struct cluster_view *v, struct reply *r)

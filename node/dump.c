@@ -15,6 +15,7 @@
 
 #include "engines/temporal/temporal.h"
 #include "node/admin/pause.h"
+#include "node/cluster/handover.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
@@ -395,6 +396,7 @@ static void give_up_stop(void)
     log_warning("stop",
                 "the keys could not be saved: the node goes on. A second signal or SHUTDOWN "
                 "NOSAVE stops it without that");
+    handover_cancel();
     if (run.last_tries > 0) pause_writes(false);
     replication_wake(UINT64_MAX, WAKE_PAUSE);
     run.last_tries = 0;

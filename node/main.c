@@ -13,6 +13,7 @@
 #include "node/background.h"
 #include "node/checkpoint.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/handover.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
@@ -205,6 +206,17 @@ static void reload(void)
     notify_service("READY=1");
 }
 
+/* Another SIGTERM or SIGINT ends the wait. */
+static void hand_over(const sigset_t *signals)
+{
+    const struct timespec moment = {.tv_nsec = HANDOVER_POLL_MS * 1000000L};
+    handover_begin();
+    while (!handover_is_over()) {
+        int signal_number = sigtimedwait(signals, NULL, &moment);
+        if (signal_number == SIGINT || signal_number == SIGTERM) return;
+    }
+}
+
 static void wait_for_stop(const sigset_t *signals)
 {
     const struct timespec look = {.tv_sec = LOG_FOLLOW_S};
@@ -219,6 +231,7 @@ static void wait_for_stop(const sigset_t *signals)
             continue;
         }
         const char *name = signal_number == SIGINT ? "SIGINT" : "SIGTERM";
+        if (!saves && !atomic_load(&node.stopping)) hand_over(signals);
         if (!saves && !atomic_load(&node.stopping) && dump_is_due_at_stop()) {
             log_notice("stop", "%s received: saving all keys first", name);
             dump_and_stop();

@@ -1,6 +1,8 @@
 /* SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF, SHUTDOWN. Worker 0 leads what is saved, so it is asked. */
 #include "node/checkpoint.h"
+#include "node/cluster/handover.h"
 #include "node/commands.h"
+#include "node/config/config.h"
 #include "node/dump.h"
 
 struct asked {
@@ -8,6 +10,10 @@ struct asked {
     const char *error; /* NULL: `status` */
     const char *status;
     enum { SAVE_NOW, SAVE_SCHEDULE, SAVE_CANCEL } how;
+    /* Of SHUTDOWN: */
+    bool save, now;
+    uint32_t from; /* the worker of its connection */
+    struct timer poll;
 };
 
 static void reply_asked(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
@@ -22,11 +28,17 @@ static void reply_asked(struct call *c, void *arg, const struct bytes *parts, ui
     mem_free(MEM_NODE, a, sizeof *a);
 }
 
-static void ask(struct call *c, ask_begin *begin, everywhere_join *join, struct asked asked)
+static void ask_worker(struct call *c, uint32_t worker, ask_begin *begin, everywhere_join *join,
+                       struct asked asked)
 {
     struct asked *a = mem_alloc(MEM_NODE, sizeof *a);
     *a = asked;
-    worker_ask(c, 0, begin, join, a);
+    worker_ask(c, worker, begin, join, a);
+}
+
+static void ask(struct call *c, ask_begin *begin, everywhere_join *join, struct asked asked)
+{
+    ask_worker(c, 0, begin, join, asked);
 }
 
 /* ---- BGREWRITEAOF */
@@ -135,9 +147,9 @@ static void run_lastsave(struct call *c)
 
 /* ---- SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT */
 
-static bool parse_shutdown(const struct call *c, bool *abort_out, bool *save_out)
+static bool parse_shutdown(const struct call *c, bool *abort_out, struct asked *out)
 {
-    bool abort = false, save = false, nosave = false, other = false;
+    bool abort = false, save = false, nosave = false, force = false;
     for (uint32_t i = 1; i < c->argc; i++) {
         if (bytes_is(c->argv[i], "abort"))
             abort = true;
@@ -145,22 +157,41 @@ static bool parse_shutdown(const struct call *c, bool *abort_out, bool *save_out
             save = true;
         else if (bytes_is(c->argv[i], "nosave"))
             nosave = true;
-        else if (bytes_is(c->argv[i], "now") || bytes_is(c->argv[i], "force"))
-            other = true;
+        else if (bytes_is(c->argv[i], "now"))
+            out->now = true;
+        else if (bytes_is(c->argv[i], "force"))
+            force = true;
         else
             return false;
     }
     *abort_out = abort;
-    *save_out = save || (!nosave && !abort && dump_is_due_at_stop());
-    return !(save && nosave) && !(abort && (save || nosave || other));
+    out->save = save || (!nosave && !abort && dump_is_due_at_stop());
+    return !(save && nosave) && !(abort && (save || nosave || force || out->now));
 }
 
-static void begin_last_save(struct worker *w, struct everywhere *e, void *arg)
+static void stop_after_handover(struct timer *t)
+{
+    struct asked *a = container_of(t, struct asked, poll);
+    struct worker *w = worker_self();
+    if (!a->now && !handover_is_over()) {
+        reactor_arm(&w->shard.reactor, t, HANDOVER_POLL_MS);
+    } else if (a->save && !atomic_load(&node.stopping)) {
+        dump_last(w);
+        dump_wait(w, on_saved, a);
+    } else {
+        node_stop();
+        worker_answer(w, a->ask);
+    }
+}
+
+static void begin_shutdown(struct worker *w, struct everywhere *e, void *arg)
 {
     struct asked *a = arg;
+    (void)w;
     a->ask = e;
-    dump_last(w);
-    dump_wait(w, on_saved, a);
+    a->poll.fire = stop_after_handover;
+    if (!a->now) handover_begin();
+    stop_after_handover(&a->poll);
 }
 
 /* No reply: the connection closes when the log is safe. */
@@ -169,21 +200,26 @@ static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *part
     struct asked *a = arg;
     (void)parts;
     (void)count;
+    handover_shutdowns[a->from]--;
     if (a->error != NULL) reply_error(c->reply, "ERR Errors trying to SHUTDOWN. Check logs.");
     mem_free(MEM_NODE, a, sizeof *a);
 }
 
 static void run_shutdown(struct call *c)
 {
-    bool abort, save;
-    if (!parse_shutdown(c, &abort, &save))
+    bool abort;
+    struct asked a = {.from = call_conn(c)->worker->index};
+    if (!parse_shutdown(c, &abort, &a)) {
         reply_error(c->reply, ERR_SYNTAX);
-    else if (abort)
+    } else if (abort) {
         reply_error(c->reply, "ERR No shutdown in progress.");
-    else if (save)
-        ask(c, begin_last_save, reply_if_unsaved, (struct asked){.error = NULL});
-    else
+    } else if (a.save || (config.cluster_enabled && !a.now && !node_loading())) {
+        handover_shutdowns[a.from]++;
+        /* Only a dump needs worker 0, which a script may hold. */
+        ask_worker(c, a.save ? 0 : a.from, begin_shutdown, reply_if_unsaved, a);
+    } else {
         node_stop();
+    }
 }
 
 // clang-format off

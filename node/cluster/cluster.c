@@ -6,6 +6,7 @@
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 #include "node/commands.h"
+#include "node/flow/flow.h"
 #include "node/slots/slots.h"
 #include "shard/base/log.h"
 #include "shard/script/script.h"
@@ -220,7 +221,15 @@ struct cluster_client cluster_client_of(const struct conn *c)
                                    .tls = (c->flags & CONN_TLS) != 0};
 }
 
-bool cluster_admits(const struct conn *c, const struct request *rq, struct reply *reply)
+/* A node that has restarted hears from the control log in a moment, and can then serve or redirect. The group
+ * limits the wait, as that of a primary without a lease. */
+static bool awaits_confirmation(const struct worker *w, enum route r)
+{
+    return w->map->unconfirmed && (r == ROUTE_DOWN || r == ROUTE_DOWN_WRITE) &&
+           !cluster_group_refusing;
+}
+
+bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply)
 {
     struct worker *w = c->worker;
     const struct cmd_spec *spec = rq->spec;
@@ -232,6 +241,8 @@ bool cluster_admits(const struct conn *c, const struct request *rq, struct reply
         const char *error = (spec->flags & CMD_WRITE) != 0 ? refused_database(rq) : NULL;
         if (likely(error == NULL)) return true;
         reply_error(reply, error);
+    } else if (awaits_confirmation(w, r)) {
+        flow_postpone(c);
     } else {
         route_reply(r, w->map, slot, cluster_client_of(c), reply);
         stat_bump(&w->shard.cmd_stats[spec->id].rejected, 1);

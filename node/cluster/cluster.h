@@ -52,8 +52,9 @@ bool cluster_data_fits(void); /* false: why was logged */
 /* ---- any worker */
 /* Rises with each new map. */
 extern _Atomic uint64_t cluster_map_version;
-/* In cluster mode (w->map): false: the request may not run here, `reply` says why. */
-bool cluster_admits(const struct conn *c, const struct request *rq, struct reply *reply);
+/* In cluster mode (w->map): false: the request may not run here, `reply` says why; or it waits
+ * (c->skip_batch). */
+bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply);
 /* A command of a script: in cluster mode there is database 0 only. NULL: it may run; else the error. */
 const char *cluster_refuses(const struct request *rq);
 /* The same of requests that run together: *slot is that of all keys so far, SLOTMAP_NONE at first. */

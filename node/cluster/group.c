@@ -1,10 +1,13 @@
 /* The state machine of the group takes one step at the end of every turn of the ctl thread. */
 #include "node/cluster/group.h"
 
+#include "node/cluster/handover.h"
 #include "node/flow/flow.h"
 
+#define LOADING_HOLD_LEASES 2u
+
 struct group_settings cluster_group_settings;
-atomic_bool cluster_group_refusing;
+atomic_bool cluster_group_refusing, cluster_group_promotion_due;
 _Atomic uint64_t cluster_group_lost_bytes;
 
 static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
@@ -15,6 +18,7 @@ static struct group *group;
 static struct ctl_call proposal;
 static struct group_wait *waits;
 static bool has_loaded;
+static uint64_t opened_ms;
 
 void cluster_group_settings_changed(void)
 {
@@ -22,6 +26,14 @@ void cluster_group_settings_changed(void)
     settings = cluster_group_settings;
     settings.restart_wait_ms = (uint64_t)cluster_opts.node_timeout_ms;
     (void)pthread_mutex_unlock(&settings_lock);
+}
+
+struct group_settings cluster_group_settings_copy(void)
+{
+    (void)pthread_mutex_lock(&settings_lock);
+    struct group_settings copy = settings;
+    (void)pthread_mutex_unlock(&settings_lock);
+    return copy;
 }
 
 struct group *cluster_group(void)
@@ -102,20 +114,25 @@ static void turn(struct loop *l)
     const struct ctl *ctl = loop_ctl(l);
     struct group_report report;
     has_loaded |= !node_loading(); /* a later load is a full sync, which the report tells of */
-    if (!has_loaded) return;
+    if (!has_loaded) {
+        uint64_t hold_ms = (uint64_t)cluster_group_settings_copy().lease_ms * LOADING_HOLD_LEASES;
+        cluster_group_refusing = group_clock_ms() - opened_ms > hold_ms;
+        return;
+    }
     struct group_inputs in = {.now_ms = group_clock_ms(),
                               .topology = ctl_topology(ctl),
                               .me = {ctl_me(ctl), ctl_life(ctl)},
-                              .report = &report};
-    (void)pthread_mutex_lock(&settings_lock);
-    in.settings = settings;
-    (void)pthread_mutex_unlock(&settings_lock);
+                              .settings = cluster_group_settings_copy(),
+                              .report = &report,
+                              .stopping = handover__is_stopping()};
     flow_report(&report);
     /* Without its control log a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
     bool hurry = group_step(group, &in);
     cluster_group_lost_bytes = group_status(group).lost_bytes;
+    cluster_group_promotion_due = group_status(group).promotion_due;
     ask_waits(&in);
+    handover__after_step(l);
     if (hurry || (waits != NULL && report.serial != group_status(group).orders->serial))
         loop_wake_in(l, 1);
 }
@@ -123,6 +140,7 @@ static void turn(struct loop *l)
 static void open_part(struct loop *l)
 {
     cluster_group_settings_changed();
+    opened_ms = group_clock_ms();
     group = group_new(&(struct group_outputs){
         .send = send_beat, .propose = propose, .obey = obey, .set_lease = set_lease, .ctx = l});
 }

@@ -11,7 +11,10 @@ extern struct group_settings cluster_group_settings;
 void cluster_group_settings_changed(void);
 
 /* ---- any thread */
-extern atomic_bool cluster_group_refusing;        /* GROUP_REFUSE, for CLUSTER INFO */
+struct group_settings cluster_group_settings_copy(void);
+/* Requests have been held long enough: GROUP_REFUSE, or the node is still loading. */
+extern atomic_bool cluster_group_refusing;
+extern atomic_bool cluster_group_promotion_due;   /* of group_status */
 extern _Atomic uint64_t cluster_group_lost_bytes; /* of group_status, for INFO */
 
 /* ---- the ctl thread */

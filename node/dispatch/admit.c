@@ -89,7 +89,7 @@ static void refuse_browser(struct conn *c)
     conn_close_now(c);
 }
 
-/* In cluster mode. False: replied. */
+/* In cluster mode. False: replied, or it waits. */
 static bool is_served_here(struct conn *c, const struct request *rq)
 {
     if (unlikely(slots_moving[c->worker->index])) {
@@ -99,7 +99,7 @@ static bool is_served_here(struct conn *c, const struct request *rq)
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);
-    dispatch__refusal_end(c, &reply, start);
+    if (c->skip_batch != c->worker->batch_id) dispatch__refusal_end(c, &reply, start);
     return false;
 }
 

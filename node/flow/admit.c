@@ -1,5 +1,5 @@
 /* Which requests about data a member of a group takes: the primary by its orders, a replica by what the client has allowed. */
-#include "node/cluster/cluster.h"
+#include "node/cluster/group.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/flow/client.h"
@@ -41,6 +41,12 @@ static void add_access(struct conn *c, const struct request *rq, void *ctx)
                  (script && (spec->flags & CMD_MAY_REPLICATE) && !script_says_no_writes(rq));
     a->any_slot |= script || slot == JOURNAL_SLOT_ALL;
     if (slot != JOURNAL_SLOT_ALL) a->slot = slot;
+}
+
+void flow_postpone(struct conn *c)
+{
+    flow__hold_request(c);
+    flow__retry(flow__worker(c->worker->index));
 }
 
 /* ---- a primary */
@@ -97,6 +103,11 @@ bool flow__redirect_blocked(struct conn *c)
 static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
 {
     size_t start;
+    /* The former primary may know of the promotion first, and would send the client straight back. */
+    if (cluster_group_promotion_due) {
+        flow_postpone(c);
+        return false;
+    }
     if (slot == JOURNAL_SLOT_ALL || slotmap_owner(c->worker->map, slot) == NULL) {
         dispatch_refuse(c, rq, "TRYAGAIN This replica is further behind than READONLY allows");
         return false;
@@ -143,8 +154,18 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     if (fc->after == NULL || flow__token_is_applied(fc->after)) return true;
     if (fc->after_ms == 0) fc->after_ms = now_ms;
     if (now_ms > fc->after_ms + AFTER_WAIT_MS) return redirect(c, rq, a->slot);
-    flow__hold_request(c);
-    flow__retry(flow__worker(c->worker->index));
+    flow_postpone(c);
+    return false;
+}
+
+/* Most libraries follow MOVED and pass LOADING on. A primary that has restarted is about to be replaced. */
+static bool loading_admits(struct conn *c, const struct request *rq, const struct access *a,
+                           const struct slotmap_group *group)
+{
+    if (a->slot == JOURNAL_SLOT_ALL || group->members_count == 1) return true;
+    if (group->primary != c->worker->map_me) return redirect(c, rq, a->slot);
+    if (cluster_group_refusing) return true;
+    flow_postpone(c);
     return false;
 }
 
@@ -155,7 +176,8 @@ bool flow_admits_in_group(struct conn *c, const struct request *rq)
     uint16_t group = w->map->nodes[w->map_me].group;
     add_access(c, rq, &a);
     if (unlikely(c->flags & CONN_MULTI)) multi_each_of_exec(c, rq, add_access, &a);
-    if (!a.data || group == SLOTMAP_NONE || node_loading()) return true;
+    if (!a.data || group == SLOTMAP_NONE) return true;
+    if (node_loading()) return loading_admits(c, rq, &a, &w->map->groups[group]);
     return w->map->groups[group].primary == w->map_me ? primary_admits(c, rq, &a)
                                                       : replica_admits(c, rq, &a);
 }

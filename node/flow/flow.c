@@ -3,6 +3,7 @@
 #include "node/flow/flow.h"
 
 #include "node/cluster/cluster.h"
+#include "node/cluster/handover.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/flow/primary.h"
@@ -286,7 +287,8 @@ static void pass_end(struct worker *w)
     if (woken || fw->moved) flow__want_output(fw);
     if (fw->moved) flow__log_position(fw);
     flow__clients_pass(w);
-    bool busy = w->outstanding > 0 || w->txn.open > 0 || w->txn.waits > 0;
+    bool busy =
+        w->outstanding > handover_shutdowns[w->index] || w->txn.open > 0 || w->txn.waits > 0;
     if (fw->obeyed != flows.orders.serial && !(busy && flows.orders.service == GROUP_HOLD))
         fw->obeyed = flows.orders.serial;
     if (!flow_alone[w->index] && !timer_armed(&fw->tick))

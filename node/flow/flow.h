@@ -21,6 +21,8 @@ static inline bool flow_admits(const struct worker *w, struct conn *c, const str
     return (flow_alone[w->index] && c->part[CONN_PART(flow)] == NULL) ||
            flow_admits_in_group(c, rq);
 }
+/* The request that is being admitted is parsed again in a moment. */
+void flow_postpone(struct conn *c);
 /* Whether a change that no client has asked for would reach the replicas. The slot map names this node as primary earlier than
  * that after a restart or a promotion, and longer in a handover. Workers are woken when the answer changes. */
 bool flow_may_write(const struct worker *w);

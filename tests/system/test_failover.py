@@ -1,5 +1,7 @@
 """Failover as an operator meets it: docs/failover.md. Histories under faults: tests/history/test_failover_faults.py."""
+import contextlib
 import signal
+import statistics
 import time
 
 import pytest
@@ -7,6 +9,7 @@ import pytest
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import ask, group_info, hand_over, in_sync, lost_bytes, serving, set_mode
 from moonlib.resp import Disconnected, ReplyError
+from moonlib.server import Server
 
 
 def one_group(members=2, others=1, appendonly="yes", args=()):
@@ -77,6 +80,92 @@ def test_a_primary_that_restarts_empty_is_replaced(steady):
     hand_over(primary)
     assert ask(steady.group, "GET", "kept") == b"yes"
     assert group_info(primary)["mode"] == "sync"
+
+
+@pytest.mark.parametrize("how", ["SIGTERM", "SHUTDOWN", pytest.param("SHUTDOWN SAVE", marks=pytest.mark.full)])
+def test_a_primary_hands_over_before_it_stops(steady, how):
+    primary, replica = in_sync(steady.group)
+    steady.settle()
+    count = ask(steady.group, "INCR", "count")
+    with primary.client(timeout=60) as blocked:
+        blocked.send(b"BLPOP nothing 0\r\n")
+        soon(lambda: "blocked_clients:1" in primary.text("INFO", "clients"))
+        if how == "SIGTERM":
+            primary.signal(signal.SIGTERM)
+        else:
+            primary.connection.send(how.encode() + b"\r\n")
+        assert blocked.read_raw().startswith(b"-MOVED")
+    assert primary.server.process.wait(60) == 0
+    assert ask([replica], "INCR", "count") == count + 1
+    assert group_info(replica)["in_sync"] == "1", "it does not wait for the node that has stopped"
+    primary.stop()
+    primary.start()
+
+
+def test_clients_are_not_sent_to_a_dead_replica_and_redirected_by_a_restarted_one(steady):
+    primary, replica = in_sync(steady.group)
+    ask(steady.group, "SET", "k", "v")
+    soon(lambda: replica.id in str(primary.call("CLUSTER", "SLOTS")))
+    replica.kill()
+    soon(lambda: not primary.view()[replica.id].connected)
+    assert replica.id not in str(primary.call("CLUSTER", "SLOTS"))
+    for node in steady.others:  # so that nobody confirms its map
+        node.signal(signal.SIGSTOP)
+    with replica.start().client(timeout=60) as client:
+        client.send(b"GET k\r\n")
+        assert replica.info()["state"] == "fail"
+        for node in steady.others:
+            node.signal(signal.SIGCONT)
+        assert client.read_raw().startswith(b"-MOVED")
+
+
+def test_a_restarted_primary_redirects_while_it_loads():
+    def connect():
+        with contextlib.suppress(OSError, Disconnected):
+            return primary.client(timeout=60)
+
+    with one_group(args=["--cluster-lease-time", "30000"]) as cluster:
+        primary, replica = in_sync(cluster.group)
+        primary.call("CONFIG", "SET", "appendfsync", "always")
+        ask(cluster.group, "SET", "k", "v")
+        primary.kill()
+        primary.server = Server([*primary.server.argv, "--key-load-delay", "100000000"], primary.port, primary.folder, False)
+        client = soon(connect)
+        assert client.call_raw("SET", "k", "w") == b"-MOVED 7629 127.0.0.1:%d\r\n" % replica.port
+        assert client.call_raw("PING").startswith(b"-LOADING")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("first, why", [("group", "no in-sync replica"), ("others", "the control log has no majority")])
+def test_a_stop_does_not_wait_for_a_handover_that_cannot_be(first, why):
+    with one_group(others=3, args=["--cluster-lease-time", "30000"]) as cluster:
+        primary, _ = in_sync(cluster.group)
+        for node in {*getattr(cluster, first)} - {primary}:
+            assert node.stop() == 0
+        assert primary.stop() == 0
+        assert f"without a handover: {why}" in primary.log()
+
+
+@pytest.mark.full
+def test_a_broken_link_to_the_leader_starts_the_election():
+    """By silence alone no election begins within half a second. Prints the times for docs/benchmarks.md."""
+    elections, failovers = [], []
+    with one_group(members=3, others=0) as cluster:
+        for _ in range(20):
+            in_sync(cluster.group)
+            victim = cluster.leader()
+            hand_over(victim)
+            in_sync(cluster.group)
+            began = time.monotonic()
+            victim.kill()
+            cluster.leader()
+            elections.append(time.monotonic() - began)
+            ask(cluster.group, "SET", "k", "v")
+            failovers.append(time.monotonic() - began)
+            victim.start()
+    for name, times in (("new leader", elections), ("first write", failovers)):
+        print(f"{name}: median {statistics.median(times):.2f} s, longest {max(times):.2f} s")
+    assert min(elections) < 0.45
 
 
 @pytest.mark.full

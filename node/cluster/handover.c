@@ -1,0 +1,76 @@
+/* The group does the handover (group_inputs.stopping); this file decides how long the stop waits for it. Whoever
+ * stops the node polls and checks the deadline itself, so a ctl thread that hangs cannot hold the node. */
+#include "node/cluster/handover.h"
+
+#include "cluster/membership.h"
+#include "node/cluster/group.h"
+#include "shard/base/log.h"
+
+/* If a whole cluster is stopped, the replicas have said so by then, and all nodes keep their roles. */
+#define HEAD_START_MS 60u
+#define WAIT_LEASES 3u
+#define WAIT_MS_MAX 8000u /* Docker kills after ten seconds */
+/* Clients learn of the new primary from MOVED; some libraries learn nothing from a closed connection. */
+#define REDIRECT_MS 1000u
+
+uint32_t handover_shutdowns[SHARDS_MAX];
+
+static _Atomic uint64_t began_ms; /* 0: the node is not stopping */
+static _Atomic uint64_t deadline_ms;
+static _Atomic uint64_t primary_ms; /* when it was last seen as primary since */
+static atomic_bool done;
+
+void handover_begin(void)
+{
+    if (!config.cluster_enabled || node_loading() || began_ms != 0) return;
+    uint64_t now_ms = group_clock_ms();
+    uint64_t wait_ms = (uint64_t)cluster_group_settings_copy().lease_ms * WAIT_LEASES;
+    deadline_ms = now_ms + (wait_ms < WAIT_MS_MAX ? wait_ms : WAIT_MS_MAX);
+    primary_ms = 0;
+    done = false;
+    began_ms = now_ms;
+}
+
+bool handover_is_over(void)
+{
+    return began_ms == 0 || done || node.stopping || group_clock_ms() >= deadline_ms;
+}
+
+void handover_cancel(void)
+{
+    began_ms = 0;
+}
+
+bool handover__is_stopping(void)
+{
+    uint64_t since_ms = began_ms;
+    if (since_ms == 0) return false;
+    return group_status(cluster_group()).orders->role != GROUP_PRIMARY ||
+           group_clock_ms() - since_ms >= HEAD_START_MS;
+}
+
+/* NULL: a handover may still succeed. */
+static const char *obstacle(struct loop *l, const struct group_status *s)
+{
+    if (!membership_peer(l, s->successor).connected) return "no in-sync replica can take over";
+    if (!membership_reaches_majority(l)) return "the control log has no majority";
+    return NULL;
+}
+
+void handover__after_step(struct loop *l)
+{
+    if (handover_is_over()) return;
+    struct group_status s = group_status(cluster_group());
+    if (s.orders->role != GROUP_PRIMARY) {
+        done = primary_ms == 0 || group_clock_ms() - primary_ms >= REDIRECT_MS ||
+               node.clients == 0 || !membership_peer(l, s.orders->primary.node).connected;
+        return;
+    }
+    const char *why = obstacle(l, &s);
+    if (why != NULL && s.orders->replicas_count > 0)
+        log_notice("stop", "this primary stops without a handover: %s", why);
+    else if (why == NULL && primary_ms == 0)
+        log_notice("stop", "handing over to a replica first; a second signal skips that");
+    primary_ms = group_clock_ms();
+    done = why != NULL;
+}
