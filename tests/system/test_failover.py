@@ -104,6 +104,7 @@ def test_a_primary_hands_over_before_it_stops(steady, how):
 
 def test_clients_are_not_sent_to_a_dead_replica_and_redirected_by_a_restarted_one(steady):
     primary, replica = in_sync(steady.group)
+    steady.settle()
     ask(steady.group, "SET", "k", "v")
     soon(lambda: replica.id in str(primary.call("CLUSTER", "SLOTS")))
     replica.kill()
