@@ -126,6 +126,14 @@ class Bench:
             raise Failed(f"{server.side}: {test['first_error']}")
         return test
 
+    def answered_run(self, server, load, more):
+        """On a busy machine a short run can end before the server has had a CPU."""
+        for _ in range(20):
+            run = self.generate(server, load, more)
+            if report.cpu(run) > 0:
+                return run
+        raise Failed(f"{server.side} answered nothing within a run: raise --seconds")
+
     def half_rate(self, row):
         """Half of what the second server answers when it is asked as fast as it answers."""
         full = self.generate(self.servers[1], row.load, ["-c", str(self.options.conns), "-P", str(row.pipeline), "-d", "1"])
@@ -143,7 +151,7 @@ class Bench:
         amount = ["-n", str(count)] if row.requests else ["-d", str(options.seconds), "--warmup", str(options.warmup)]
         load = ["-c", str(options.conns), "-P", str(row.pipeline), *amount]
         if not rate:
-            return self.generate(server, row.load, load)
+            return self.answered_run(server, row.load, load)
         cpu_us, spin_us = server.cpu_us(), server.spin_us()
         run = self.generate(server, row.load, [*load, "--rate", str(rate)])
         run["spin_share"] = (server.spin_us() - spin_us) / (server.cpu_us() - cpu_us)
