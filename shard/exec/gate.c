@@ -33,13 +33,15 @@ void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
 {
     assert(!s->tx.open);
     assert((txid == 0) == (shards_mask == 0));
+    s->tx.admitted = true;
     if (!shard_has_effects(s)) return;
     reserve_mark(s);
     s->tx = (struct shard_tx){.txid = txid,
                               .shards_mask = shards_mask,
                               .begin_lsn = position(s),
                               .since_lsn = position(s),
-                              .open = true};
+                              .open = true,
+                              .admitted = true};
     shard__group_begin(s);
 }
 
@@ -81,6 +83,7 @@ void shard_tx_mark(struct shard *s)
 
 void shard_tx_end(struct shard *s)
 {
+    s->tx.admitted = false;
     if (!s->tx.open) return;
     if (lacks_part(s)) mark_more(s);
     shard__group_end(s);
@@ -98,6 +101,7 @@ bool shard_tx_has_logged(const struct shard *s)
 
 void shard_tx_cancel(struct shard *s)
 {
+    s->tx.admitted = false;
     if (!s->tx.open) return;
     assert(!shard_tx_has_logged(s));
     shard__group_end(s);

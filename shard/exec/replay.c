@@ -143,7 +143,7 @@ bool shard_run_unit(struct shard *s, struct journal_unit u)
 /* Inside shard_tx_begin() room was asked for, and nobody comes between. */
 static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
 {
-    if (s->tx.open) {
+    if (s->tx.admitted) {
         enum rc rc = s->journal != NULL ? journal_reserve(s->journal, bytes) : RC_OK;
         (void)rc; /* it waits in memory like all that was appended */
         return RC_OK;
@@ -224,7 +224,7 @@ static enum rc apply_engine(struct shard *s, const struct journal_unit *u, struc
     struct journal_head head = {
         .opcode = u->opcode, .slot = u->slot, .db = u->db, .engine = u->engine};
     enum rc rc = shard_may_run(s, CMD_WRITE, log_bytes(u));
-    if (rc != RC_OK && !s->tx.open) return rc;
+    if (rc != RC_OK && !s->tx.admitted) return rc;
     bool known = u->slot != JOURNAL_SLOT_ALL || u->logs == s->count;
     if (known && u->slot == JOURNAL_SLOT_ALL && u->log != s->index) return RC_OK;
     if (!known || !engine_apply(s, u, &bad)) {

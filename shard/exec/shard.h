@@ -95,6 +95,7 @@ struct shard_tx {
     uint64_t begin_lsn;
     uint64_t since_lsn; /* units from there on name txid */
     bool open;
+    bool admitted; /* begun; unlike `open`, also on a shard whose effects nobody takes */
 };
 
 #define NOTABLE_NOTHING                                                                            \

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from moonlib.cluster import SLOTS, soon, start_cluster
+from moonlib.faulty import build_library
 from moonlib.groups import in_sync, set_mode
 from moonlib.resp import Client, encode
 from moonlib.server import ROOT, start_oracle
@@ -433,3 +434,34 @@ if FULL:
             soon(lambda: not pair[moved].error("GET", "{b}0"))
             assert count_in(pair[moved], 3300) == 5000
             soon(lambda: count_in(pair[not moved], 3300) == count_in(replicas[not moved], 3300) == 0)
+
+
+def test_a_target_without_a_log_imports_while_all_its_shards_are_read():
+    with start_cluster(primaries=2, shards=3, args=["--shard-lending", "no"]) as cluster:
+        source, target = sides(cluster, 0)
+        source.call("EVAL", "for i = 1, 5000 do redis.call('set', KEYS[1] .. i, ARGV[1]) end", 1, TAGS[0], "v" * 1000)
+        readers = [Client(target.port, timeout=60) for _ in range(6)]
+        begin(source, target, 0, 0)
+        while newest(source)[b"state"] not in (b"success", b"failed"):
+            for reader in readers:
+                reader.send((encode(["DBSIZE"]) + encode(["KEYS", "none*"])) * 10)
+            for reader in readers * 20:
+                reader.read_raw()
+        assert outcome(source) == b"success" and count_in(target, 0) == 5000
+
+
+@pytest.mark.full
+def test_a_migration_waits_for_the_disk_of_its_target(tmp_path, monkeypatch):
+    with start_cluster(primaries=1, shards=1) as cluster:
+        source, order = cluster.nodes[0], tmp_path / "order"
+        monkeypatch.setenv("MOON_FAULT", str(order))
+        monkeypatch.setenv("LD_PRELOAD", str(build_library("faulty_disk", tmp_path)))
+        target = cluster.add(shards=8, io="epoll", args=ARGS)
+        cluster.settle()
+        source.call("EVAL", "for i = 1, 5000 do redis.call('set', KEYS[1] .. i, ARGV[1]) end", 1, "{a}", "v" * 100000)
+        begin(source, target, 15495, 15495)
+        until(lambda: count_in(target, 15495) > 0)
+        order.write_text("hang log-\n")
+        time.sleep(10)
+        order.unlink()
+        assert outcome(source) == b"success" and count_in(target, 15495) == 5000
