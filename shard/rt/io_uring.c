@@ -355,11 +355,20 @@ static void prepare_request(struct io_uring_sqe *sqe, const struct io__request *
 
 static void ops_start(struct uring *u)
 {
-    while (u->base.ops.head != NULL) {
-        struct io_uring_sqe *sqe = take_sqe(u, tagged(u->base.ops.head, TAG_OP));
+    for (struct io_op *op; (op = u->base.ops.head) != NULL;) {
+        struct io_uring_sqe *sqe = take_sqe(u, tagged(op, TAG_OP));
         if (sqe == NULL) return;
-        prepare_request(sqe, io__request(io__ops_pop(&u->base.ops)));
+        (void)io__ops_pop(&u->base.ops);
+        prepare_request(sqe, io__request(op));
     }
+}
+
+/* The kernel hands reads to the disk only when a submission ends. Submitted by themselves, they run during the turn's sends. */
+static void reads_start(struct uring *u)
+{
+    if (u->todo.head == NULL || io__request(u->base.ops.head)->kind != IO__READ) return;
+    ops_start(u);
+    (void)io_uring_submit(&u->ring); /* what it leaves goes with the sends */
 }
 
 /* ---- turn */
@@ -452,6 +461,7 @@ static uint32_t uring_turn(struct io *io, int64_t timeout_us)
 {
     struct uring *u = uring_of(io);
     buffers_recycle(u);
+    if (u->base.ops.head != NULL) reads_start(u);
     uint32_t gone = streams_start(u);
     io->asked = false;
     ops_start(u);
