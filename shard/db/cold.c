@@ -77,6 +77,8 @@ bool db_sweep(const struct keyspace *ks, struct db_hand *hand, db_sampled *each,
     struct sweep s = {.each = each, .ctx = ctx, .slot = (uint16_t)hand->slot};
     uint32_t end = hand->bucket + SWEEP_BUCKETS;
     if (end > t->buckets) end = t->buckets;
+    for (uint32_t i = hand->bucket; i < end + SWEEP_BUCKETS && i < t->buckets; i++)
+        table_prefetch_bucket(t, i); /* a bucket's index is one of its hashes */
     for (uint32_t i = hand->bucket; i < end; i++)
         table_bucket_each(t, i, prefetch_item, NULL);
     for (; hand->bucket < end; hand->bucket++)

@@ -5,6 +5,9 @@
 #include "shard/base/crc.h"
 
 #define PACK_BYTES_MIN 96u
+/* After so many chunks in a row that did not compress, only one in so many is tried, until one does. */
+#define PACK_FAILURES_MAX 64u
+#define PACK_RETRY_EVERY 7u
 
 struct frame {
     uint32_t crc, bytes;
@@ -35,10 +38,13 @@ void entry_pack(struct store *s, struct entry *e, struct bytes chunk)
     e->payload = chunk;
     e->unpacked_len = 0;
     if (chunk.len < PACK_BYTES_MIN) return;
+    if (++s->incompressible > PACK_FAILURES_MAX && s->incompressible % PACK_RETRY_EVERY != 0)
+        return;
     char *to = buf_room(&s->packed, chunk.len);
     int worth = (int)(chunk.len - chunk.len / 8);
     int len = LZ4_compress_default((const char *)chunk.data, to, (int)chunk.len, worth);
     if (len <= 0) return;
+    s->incompressible = 0;
     e->payload = bytes_view(to, (size_t)len);
     e->unpacked_len = (uint16_t)chunk.len;
 }

@@ -1,4 +1,4 @@
-/* Which values go to disk. A clock hand passes over all keys; of every 64 resident values that it meets, the quarter that
+/* Which values go to disk. A clock hand passes over all keys; of every 64 resident values that it meets, the half that
  * was used least goes. Unlike random samples, a lap can tell that nothing is left, and it writes values in the order in which
  * a snapshot will ask for them. */
 #include <stdlib.h>
@@ -7,7 +7,7 @@
 #include "shard/types/value.h"
 
 #define POOL_CANDIDATES 64u
-#define VICTIM_SHARE 4u
+#define VICTIM_SHARE 2u
 /* If the node stays over maxmemory, this lap takes all that it meets; after it the memory policy applies. */
 #define LAST_LAP 4u
 /* A lap that finds less than one value in so many keys is followed by a rest, of a millisecond for as many keys. */

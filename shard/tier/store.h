@@ -44,6 +44,7 @@ struct store {
     struct cipher *encrypts, *decrypts;
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
     struct buf packed, plain, unpacked;
+    uint32_t incompressible; /* chunks since the last one that was compressed */
 };
 
 /* io, stats and shards are set. False: errno says why. */
