@@ -137,15 +137,15 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
     /* As in Redis, a script may run after READONLY, and fails at its first write. */
     bool writes = a->writes && rq->spec->spread != SPREAD_SCRIPT;
-    bool is_copy = flows.stream != 0 && !flows.loading && !flows.leads;
+    bool loading = flows.loading || flow__copy_is_due();
+    bool is_copy = flows.stream != 0 && !loading && !flows.leads;
     if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))
         return redirect(c, rq, a->slot);
     if (a->writes && !role_is_replica()) { /* the map is ahead of the orders */
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
-    if (flows.loading && !writes &&
-        strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
+    if (loading && !writes && strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
         return false;
     }

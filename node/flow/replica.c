@@ -10,6 +10,8 @@
 #define RETRY_MS_MIN 25u
 #define RETRY_MS_MAX 800u
 #define DRAIN_MS 1000u /* then the slots that are ahead of the others are left to a repair */
+#define READ_PAUSES_MAX                                                                            \
+    100u /* reads need two or three; other commands must not put off a copy for ever */
 
 struct flow_replica flow_replica;
 
@@ -17,6 +19,7 @@ static struct {
     uint64_t since_ms; /* of the stage */
     uint64_t dial_ms;  /* the next time */
     uint32_t retry_ms;
+    uint32_t read_pauses; /* in which the plan has waited for reads */
     atomic_bool failed;
     char why[160], logged[160]; /* by the worker that set `failed` */
 } session = {.retry_ms = RETRY_MS_MIN};
@@ -37,6 +40,17 @@ void flow__replica_fail(const char *why)
 }
 
 /* ---- paused */
+
+/* A copy begins by dropping keys, which a read that is on its way to its shard would find missing. No new ones are admitted. */
+static bool wait_for_reads(void)
+{
+    bool under_way = false;
+    for (uint32_t i = 0; i < node.shards; i++)
+        under_way |= node.workers[i]->outstanding > 0 || node.workers[i]->txn.waits > 0;
+    if (!under_way || !flow__copy_is_due() || ++session.read_pauses > READ_PAUSES_MAX) return false;
+    flow__ask_pause();
+    return true;
+}
 
 static void begin_streaming(void)
 {
@@ -90,7 +104,7 @@ bool flow__replica_paused(bool leave)
     bool open = flow_replica.stage != REPLICA_IDLE && flow_replica.stage != REPLICA_DRAINS;
     if (open && (leave || session.failed)) close_session(now_ms);
     session.failed = false;
-    if (flow_replica.stage == REPLICA_PLANNED) begin_streaming();
+    if (flow_replica.stage == REPLICA_PLANNED && !wait_for_reads()) begin_streaming();
     if (flow_replica.stage >= REPLICA_STREAMS && flows.loading && flow__apply_loaded())
         end_loading(now_ms);
     if (flow_replica.stage == REPLICA_DRAINS &&
@@ -181,6 +195,7 @@ static const char *on_message(struct flow_inlet *in, const struct flow_message *
         on_offer(in, &m->offer);
     } else if (m->type == FLOW_PLAN && stage == REPLICA_ASKS) {
         flow_replica.plan = m->plan;
+        session.read_pauses = 0;
         enter(REPLICA_PLANNED);
         flow__ask_pause();
     } else if (m->type == FLOW_REFUSE) {

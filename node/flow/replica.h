@@ -12,7 +12,7 @@ enum replica_stage {
     REPLICA_DIALS,
     REPLICA_GREETS,  /* MSYNC was sent */
     REPLICA_ASKS,    /* HAVE was sent */
-    REPLICA_PLANNED, /* the plan has come, and begins in the next pause */
+    REPLICA_PLANNED, /* the plan has come, and begins in a pause */
     REPLICA_STREAMS,
     REPLICA_DRAINS, /* the links are closed; what was received is still applied */
 };
@@ -40,6 +40,11 @@ extern struct flow_replica {
     uint64_t down_ms; /* when it last ceased to stream; 0: it never streamed */
     struct flow_plan plan;
 } flow_replica;
+/* A repair or a full sync is about to begin. */
+static inline bool flow__copy_is_due(void)
+{
+    return flow_replica.stage == REPLICA_PLANNED && flow_replica.plan.kind != FLOW_CONTINUE;
+}
 
 /* ---- replica.c: the session with the primary */
 /* Paused. `leave`: the session is to end. False: it has not yet. */
