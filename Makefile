@@ -129,6 +129,9 @@ TSAN_SRCS := $(filter tests/unit/shard/rt/test_mailbox% tests/unit/shard/rt/test
 SIM_SRCS := $(sort $(wildcard tests/sim/sim_*.c))
 # sim_cluster replaces the bus, so its world stays out of the archive that every test links.
 SIM_CLUSTER_SRCS := tests/sim/sim_cluster.c $(sort $(wildcard tests/sim/cluster/*.c))
+# So does that of sim_group, which replaces the journal and all of node/ but node/flow.
+SIM_GROUP_SRCS := tests/sim/sim_group.c $(sort $(wildcard tests/sim/group/*.c))
+SIM_PROCESS_SRCS := $(sort $(wildcard node/flow/*.c tests/sim/group/process_*.c))
 FUZZ_SRCS := $(sort $(wildcard tests/fuzz/fuzz_*.c))
 BENCH_SRCS := $(sort $(wildcard tests/bench/bench_*.c))
 # tests/proc: programs that the system tests run as processes.
@@ -247,7 +250,14 @@ $(foreach s,$(UNIT_SRCS),$(if $(call unit_room,$s),,$(error $s: its folder is no
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s $(call unit_shared,$s)),$(call \
         unit_room,$s) $(BELOW_$(call unit_room,$s)),$(HELP_LIB),,-lcmocka)))
 $(eval $(call link_rule,$(OUT)/tests/sim/sim_cluster,$(call objs_of,$(SIM_CLUSTER_SRCS)),cluster $(BELOW_cluster),$(HELP_LIB)))
-$(foreach s,$(filter-out $(SIM_CLUSTER_SRCS),$(SIM_SRCS)) $(BENCH_SRCS) $(PROC_SRCS),\
+# A copy of node/flow, with its global variables, for each simulated node: tests/sim/group/process.h.
+SIM_PROCESSES := $(foreach n,0 1 2 3,$(OUT)/tests/sim/group/node$n.o)
+$(SIM_PROCESSES): tests/sim/group/process.ld $(call objs_of,$(SIM_PROCESS_SRCS))
+	$(Q)$(LD) -r -o $@ -T $^
+	$(Q)objcopy --wildcard --localize-symbol='*' $@
+$(eval $(call link_rule,$(OUT)/tests/sim/sim_group,$(SIM_PROCESSES) $(call objs_of,$(filter-out \
+    $(SIM_PROCESS_SRCS),$(SIM_GROUP_SRCS))),cluster raftlog shard/cmd $(BELOW_shard)))
+$(foreach s,$(filter-out $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS),$(SIM_SRCS)) $(BENCH_SRCS) $(PROC_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB))))
 $(foreach s,$(FUZZ_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB),-fsanitize=fuzzer)))
@@ -350,5 +360,5 @@ clean:
 	rm -rf build/release build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
-    $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \
+    $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \
     $(foreach s,$(UNIT_SRCS),$(call unit_shared,$s)))

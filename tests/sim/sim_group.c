@@ -1,27 +1,54 @@
-/* tests/sim/sim_group.c: failover of one group with data, under every fault we know, one seed each (group_world.h).
+/* tests/sim/sim_group.c: failover of one group with data, under every fault we know, one seed each (group/world.h).
  *
  *     sim_group                      the seeds of `make sim`, and each guard switched off
  *     sim_group --seed N             one seed, loudly
  *     sim_group --from N --count M   a campaign
- *     sim_group … --off GUARD        with a guard switched off, by its number (it should fail then) */
+ *     sim_group … --off GUARD        with a guard switched off, by its number, in its focus (it should fail then) */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "shard/base/log.h"
-#include "tests/sim/group_world.h"
+#include "shard/base/planted.h"
+#include "tests/sim/group/world.h"
 
 #define SEEDS (getenv("MOON_TEST_FULL") != NULL ? 20000u : 300u)
-#define GUARD_SEEDS 20000u /* tried at most, until one fails without the guard */
+#define GUARD_SEEDS 5000u            /* tried at most, until one fails without the guard */
+#define GUARD_GATE GROUP_GUARD_COUNT /* of node/flow */
+#define GUARDS (GUARD_GATE + 1)
 
 #define GUARD_RULE(name, rule) rule,
-static const char *const rules[] = {GROUP_GUARDS(GUARD_RULE)};
-/* Where the search begins for guards that few seeds need. It only saves time: after a change, put here what is printed. */
-static const uint64_t first_seed[GROUP_GUARD_COUNT] = {
-    [GROUP_GUARD_LOG_LEASE] = 430, [GROUP_GUARD_CLOCK_MARGIN] = 37,
-    [GROUP_GUARD_FENCE] = 35,      [GROUP_GUARD_ELIGIBLE_WAITS] = 4455,
-    [GROUP_GUARD_INTACT] = 39,     [GROUP_GUARD_RESTART_WAITS] = 65,
-    [GROUP_GUARD_CATCH_UP] = 206,  [GROUP_GUARD_JOINER_STAYS] = 56,
+static const char *const rules[] = {
+    GROUP_GUARDS(GUARD_RULE) "in sync modes a reply waits for its commit"};
+
+/* The faults against which each guard protects: with them alone, far fewer seeds are needed. */
+#define F(name) (1u << FAULT_##name)
+// clang-format off
+static const struct world_focus focus_of[GUARDS] = {
+    [GROUP_GUARD_LEASE]              = {F(ISOLATE), TOPO_ASYNC, 2, 1},
+    [GROUP_GUARD_LEASE_FROM_SENDING] = {F(PAUSE_CTL) | F(SLOW), TOPO_ASYNC, 2, 1},
+    [GROUP_GUARD_LOG_LEASE]          = {F(CUT_FROM_GROUP) | F(LOG_DEAF), TOPO_SYNC, 3, 2},
+    [GROUP_GUARD_PROMISE]            = {F(ISOLATE), TOPO_ASYNC, 2, 1},
+    [GROUP_GUARD_CLOCK_MARGIN]       = {F(FORCE), TOPO_ASYNC, 2, 1},
+    [GROUP_GUARD_FENCE]              = {F(CUT) | F(LOG_DEAF), TOPO_ASYNC, 2, 1},
+    [GROUP_GUARD_ELIGIBLE_WAITS]     = {F(CUT_FROM_GROUP) | F(LOG_DEAF), TOPO_SYNC, 3, 2},
+    [GROUP_GUARD_INTACT]             = {F(KILL) | F(SLOW), TOPO_SYNC_FSYNC, 2, 2},
+    [GROUP_GUARD_IN_SYNC_ONLY]       = {F(CUT), TOPO_SYNC, 2, 1},
+    [GROUP_GUARD_RESTART_WAITS]      = {F(POWER_LOSS_OF_ALL), TOPO_SYNC, 2, 1},
+    [GROUP_GUARD_SHRINK_FIRST]       = {F(ISOLATE), TOPO_SYNC, 2, 1},
+    [GROUP_GUARD_CATCH_UP]           = {F(HANDOVER) | F(CUT_STREAM), TOPO_ASYNC, 2, 1},
+    [GROUP_GUARD_JOINER_STAYS]       = {F(ISOLATE), TOPO_SYNC, 2, 1},
+    [GROUP_GUARD_TOO_FEW]            = {F(CUT), TOPO_SYNC, 3, 2},
+    [GROUP_GUARD_HANDOVER_HOLDS]     = {F(HANDOVER), TOPO_ASYNC, 2, 1},
+    [GUARD_GATE]                     = {F(ISOLATE), TOPO_SYNC, 2, 1},
+};
+// clang-format on
+/* Where the search begins. It only saves time: after a change, put here what is printed. */
+static const uint64_t first_seed[GUARDS] = {
+    [GROUP_GUARD_LEASE_FROM_SENDING] = 10, [GROUP_GUARD_LOG_LEASE] = 178,
+    [GROUP_GUARD_CLOCK_MARGIN] = 16,       [GROUP_GUARD_FENCE] = 285,
+    [GROUP_GUARD_ELIGIBLE_WAITS] = 199,    [GROUP_GUARD_INTACT] = 129,
+    [GROUP_GUARD_RESTART_WAITS] = 24,
 };
 
 static uint32_t passed, failed;
@@ -32,41 +59,57 @@ static void tally(bool ok)
     failed += !ok;
 }
 
+static void switch_off(uint32_t guard) /* GUARDS: none */
+{
+    group_guards_off = guard < GROUP_GUARD_COUNT ? 1u << guard : 0;
+    plant_nothing();
+    if (guard == GUARD_GATE) plant(PLANT_ACK_EARLY);
+}
+
+/* Some seed violates safety without the guard, and passes with it. */
 static bool is_needed(uint32_t guard)
 {
     struct world_counts counts = {0};
-    group_guards_off = 1u << guard;
+    switch_off(guard);
     for (uint64_t seed = first_seed[guard]; seed < first_seed[guard] + GUARD_SEEDS; seed++) {
-        const char *violation = world_run(seed, false, &counts);
+        const char *violation = world_run(seed, focus_of[guard], false, &counts);
         if (violation == NULL || violation == world_not_healed) continue;
         printf("guard %u off (%s): seed %" PRIu64 ": %s\n", guard, rules[guard], seed, violation);
-        return true;
+        switch_off(GUARDS);
+        violation = world_run(seed, focus_of[guard], false, &counts);
+        if (violation != NULL) printf("and with the guard on: %s\n", violation);
+        return violation == NULL;
     }
     printf("guard %u off (%s): NO SEED FAILS\n", guard, rules[guard]);
     return false;
 }
 
 /* False: the seeds met too little to prove anything. */
-static bool run_seeds(uint64_t first, uint64_t count, bool loud)
+static bool run_seeds(uint64_t first, uint64_t count, struct world_focus focus)
 {
     struct world_counts c = {0};
     for (uint64_t seed = first; seed < first + count; seed++) {
-        const char *violation = world_run(seed, loud, &c);
+        const char *violation = world_run(seed, focus, count == 1, &c);
         if (violation != NULL) printf("seed %" PRIu64 ": %s\n", seed, violation);
         tally(violation == NULL);
     }
     printf("%" PRIu64 " replies judged, %" PRIu64 " faults; %" PRIu64 " shrinks, %" PRIu64
            " grows; %" PRIu64 " failovers, %" PRIu64 " handovers, %" PRIu64 " recoveries (%" PRIu64
-           " in mode sync after every in-sync copy was lost)\n",
+           " lost writes in mode sync, after a power loss)\n",
            c.replies, c.faults, c.shrinks, c.grows, c.promotions[TOPO_FAILOVER],
            c.promotions[TOPO_PLANNED], c.promotions[TOPO_RECOVER], c.beyond_promise);
-    return c.shrinks > 0 && c.promotions[TOPO_FAILOVER] > 0 && c.promotions[TOPO_PLANNED] > 0 &&
+    printf("%" PRIu64 " reads on replicas; %" PRIu64 " partial resyncs, %" PRIu64
+           " repairs, %" PRIu64 " full syncs\n",
+           c.replica_reads, c.resyncs[FLOW_CONTINUE], c.resyncs[FLOW_REPAIR], c.resyncs[FLOW_FULL]);
+    return c.replica_reads > 0 && c.resyncs[FLOW_CONTINUE] > 0 && c.resyncs[FLOW_REPAIR] > 0 &&
+           c.shrinks > 0 && c.promotions[TOPO_FAILOVER] > 0 && c.promotions[TOPO_PLANNED] > 0 &&
            c.promotions[TOPO_RECOVER] > 0;
 }
 
 int main(int argc, char **argv)
 {
     uint64_t first = 1, count = SEEDS;
+    struct world_focus focus = {0};
     for (int i = 1; i < argc; i += 2) {
         uint64_t value = i + 1 < argc ? strtoull(argv[i + 1], NULL, 10) : 0;
         if (strcmp(argv[i], "--seed") == 0) {
@@ -76,18 +119,20 @@ int main(int argc, char **argv)
             first = value;
         } else if (strcmp(argv[i], "--count") == 0) {
             count = value;
-        } else if (strcmp(argv[i], "--off") == 0 && value < GROUP_GUARD_COUNT) {
-            group_guards_off |= 1u << value;
+        } else if (strcmp(argv[i], "--off") == 0 && value < GUARDS) {
+            switch_off((uint32_t)value);
+            focus = focus_of[value];
         } else {
             fprintf(stderr, "sim_group: what is %s?\n", argv[i]);
             return 2;
         }
     }
-    log_set_level(LOG_NOTHING);
-    bool met_enough = run_seeds(first, count, count == 1);
+    (void)setvbuf(stdout, NULL, _IOLBF, 0);
+    log_set_level(count == 1 ? LOG_NOTICE : LOG_NOTHING);
+    bool met_enough = run_seeds(first, count, focus);
     if (argc == 1) {
         tally(met_enough);
-        for (uint32_t guard = 0; guard < GROUP_GUARD_COUNT; guard++)
+        for (uint32_t guard = 0; guard < GUARDS; guard++)
             tally(is_needed(guard));
     }
     printf("sim: %u passed, %u failed\n", passed, failed);

@@ -1,19 +1,17 @@
-/* tests/sim/group_world.c: nodes, network, control log and faults of group_world.h. */
-#include "tests/sim/group_world.h"
+/* tests/sim/group/world.c: nodes, network, control log and faults of world.h. */
+#include "tests/sim/group/world.h"
 
 #include <stdio.h>
 
 #include "shard/base/assert.h"
+#include "tests/sim/group/process.h"
 
-#define FAULTY_MS 20000u
+#define FAULTY_MS 12000u
 #define HEAL_MS 30000u /* after the last fault began: all are in sync and writes are answered */
 #define PATIENCE_MS 2500u
 
 const char world_not_healed[] = "the group has not healed";
 static const struct topo_id group_id = {{0x77}};
-
-#define SAY(w, format, ...)                                                                        \
-    ((w)->loud ? (void)printf("%6u " format "\n", (unsigned)(w)->now_ms, __VA_ARGS__) : (void)0)
 
 uint64_t world_clock(const struct world_node *n)
 {
@@ -25,18 +23,12 @@ static const struct topo_group *the_group(const struct world *w)
     return topology_group_find(w->topology, group_id);
 }
 
-static struct world_node *node_of(struct world *w, struct topo_id id)
-{
-    return &w->nodes[id.bytes[0] - 1];
-}
-
 /* ---- the network */
 
-void world_send(struct world *w, struct packet packet)
+static void send_packet(struct world *w, struct packet packet)
 {
     const struct world_node *from = &w->nodes[packet.from];
     if (w->now_ms < from->cut_ms[packet.to]) return;
-    if (packet.kind == PACKET_DATA && w->now_ms < w->nodes[packet.to].stream_cut_ms) return;
     if (w->faulty && world_draw(w, 100) < w->loss_percent) return;
     uint32_t copies = w->faulty && world_draw(w, 100) == 0 ? 2 : 1;
     for (uint32_t i = 0; i < copies && w->packets_count < COUNT_OF(w->packets); i++) {
@@ -53,11 +45,7 @@ static void deliver(struct world *w)
         if (w->packets[i].due_ms > w->now_ms || w->now_ms < to->paused_ms) continue;
         struct packet p = w->packets[i];
         w->packets[i] = w->packets[--w->packets_count];
-        if (to->group == NULL) continue;
-        if (p.kind == PACKET_BEAT)
-            group_receive(to->group, w->nodes[p.from].me.node, &p.beat);
-        else
-            data_receive(to, &p);
+        if (to->group != NULL) group_receive(to->group, w->nodes[p.from].me.node, &p.beat);
     }
 }
 
@@ -88,24 +76,43 @@ static bool commit(struct world *w, struct buf entry)
     return apply_next(w, w->topology);
 }
 
-/* Whether the mode allows that a promotion of this cause loses what clients have seen. */
-static bool may_lose(struct world *w, uint32_t cause)
+static bool has_all_seen(const struct world_node *n)
+{
+    const struct world *w = n->world;
+    for (uint16_t key = 0; key < HISTORY_KEYS; key++)
+        if (!history_contains(w, n->process->version(key), w->history.seen[key])) return false;
+    return true;
+}
+
+static bool is_known_to_be_behind(const struct world_node *n, const struct world_node *other)
+{
+    struct group_position a = n->process->position(), b = other->process->position();
+    return a.offset != 0 && (a.history != b.history ? a.history < b.history : a.offset < b.offset);
+}
+
+/* Whether docs/failover.md allows that this promotion loses what clients have seen. In mode sync that takes a restart of all
+ * in-sync members, a power loss of the promoted one, and positions that point to no member with everything. */
+static bool may_lose(struct world *w, const struct world_node *promoted, uint32_t cause)
 {
     const struct topo_group *g = the_group(w);
     if (w->mode == TOPO_ASYNC) return cause != TOPO_PLANNED;
-    if (w->mode == TOPO_SYNC_FSYNC || cause != TOPO_RECOVER) return false;
-    for (uint32_t i = 0; i < g->members_count; i++)
-        if (g->members[i].standing != TOPO_OUTSIDE &&
-            data_contains(w, node_of(w, g->members[i].node)->version, w->seen))
+    if (w->mode == TOPO_SYNC_FSYNC || cause != TOPO_RECOVER || !promoted->lost_power ||
+        has_all_seen(promoted))
+        return false;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        const struct world_node *n = world_node_of(w, g->members[i].node);
+        if (g->members[i].standing != TOPO_OUTSIDE && has_all_seen(n) &&
+            is_known_to_be_behind(promoted, n))
             return false;
-    return true; /* every in-sync copy went with the power */
+    }
+    return true;
 }
 
 static void decide(struct world *w, const struct world_proposal *p)
 {
-    bool loses = p->type == TOPO_PROMOTE && may_lose(w, p->cause);
+    bool loses = p->type == TOPO_PROMOTE && may_lose(w, &w->nodes[p->node], p->cause);
     if (p->type == TOPO_PROMOTE && w->faulty && world_draw(w, 3) == 0) /* it is the last to know */
-        node_of(w, the_group(w)->primary)->log_deaf_ms = w->now_ms + world_draw(w, 3000);
+        world_node_of(w, the_group(w)->primary)->log_deaf_ms = w->now_ms + world_draw(w, 3000);
     bool applied = commit(w, p->entry);
     if (w->nodes[p->node].proposal == p->number)
         w->nodes[p->node].proposal_index = topology_version(w->topology);
@@ -116,7 +123,7 @@ static void decide(struct world *w, const struct world_proposal *p)
     w->counts->grows += p->type == TOPO_ISR_GROW;
     w->counts->promotions[p->cause] += p->type == TOPO_PROMOTE;
     w->counts->beyond_promise += loses && w->mode != TOPO_ASYNC;
-    if (loses) w->seen = 0;
+    if (loses) history_forget(w);
 }
 
 static void run_log(struct world *w)
@@ -152,23 +159,22 @@ static void follow_log(struct world_node *n)
 
 /* ---- faults */
 
-// clang-format off
-#define FAULTS(X) \
-    X(KILL) X(POWER_LOSS) X(POWER_LOSS_OF_ALL) X(PAUSE) X(PAUSE_CTL) X(ISOLATE) X(CUT) X(CUT_ONE_WAY) X(SLOW) \
-    X(CUT_FROM_GROUP) X(CUT_STREAM) X(LOG_DEAF) X(LOG_MUTE) X(NO_QUORUM) X(DISK_FULL) X(HANDOVER) X(FORCE) X(NEW_EPOCH) X(NEW_MINIMUM)
-#define FAULT_ENUM(name) FAULT_##name,
 #define FAULT_NAME(name) #name,
-enum fault { FAULTS(FAULT_ENUM) FAULT_COUNT };
 static const char *const fault_names[] = {FAULTS(FAULT_NAME)};
-// clang-format on
 
+/* The next process replays the disk at once, so that may_lose() sees its keys; it runs from `until_ms` on. */
 static void kill_node(struct world_node *n, bool power_loss, uint64_t until_ms)
 {
-    if (n->group != NULL) group_free(n->group);
-    n->group = NULL;
     n->dead_ms = until_ms;
-    if (power_loss) n->version = n->durable;
-    if (!n->world->persistent) n->loads_until_ms = n->version = n->durable = 0;
+    if (n->group == NULL) return;
+    group_free(n->group);
+    n->group = NULL;
+    n->lost_power |= power_loss;
+    process_kill(n, power_loss);
+    if (world_draw(n->world, 8) == 0) n->shards = 1 + world_draw(n->world, WORLD_SHARDS_MAX);
+    SAY(n->world, "node %u %s, and will have %u shards", n->index,
+        power_loss ? "loses power" : "is killed", n->shards);
+    process_start(n);
 }
 
 static void cut_from_group(struct world_node *n, uint64_t until_ms)
@@ -185,6 +191,7 @@ static void pause_others(struct world_node *n, uint32_t ms)
 
 static uint32_t draw_minimum(struct world *w)
 {
+    if (w->focus.min_in_sync != 0) return w->focus.min_in_sync;
     return w->mode == TOPO_ASYNC ? 1 : 1 + world_draw(w, w->nodes_count == 4 ? 3 : 2);
 }
 
@@ -204,16 +211,20 @@ static void strike(struct world_node *n, enum fault fault)
     case FAULT_POWER_LOSS:  kill_node(n, true, until); break;
     case FAULT_PAUSE:       n->paused_ms = until; break;
     case FAULT_PAUSE_CTL:   n->ctl_paused_ms = until; break;
+    case FAULT_PAUSE_SHARD: n->shard_paused_ms[world_draw(w, n->shards)] = until; break;
     case FAULT_ISOLATE:     cut_from_group(n, until); n->log_deaf_ms = n->log_mute_ms = until; break;
     case FAULT_CUT_FROM_GROUP: cut_from_group(n, until); pause_others(n, world_draw(w, 2) * 2200); break;
     case FAULT_CUT:         n->cut_ms[other] = w->nodes[other].cut_ms[n->index] = until; break;
     case FAULT_CUT_ONE_WAY: n->cut_ms[other] = until; break;
     case FAULT_SLOW:        w->nodes[other].slow_ms[n->index] = until; break;
     case FAULT_CUT_STREAM:  w->nodes[other].stream_cut_ms = until; break;
+    case FAULT_RESET_STREAM: sockets_break(n, 0); break;
     case FAULT_LOG_DEAF:    n->log_deaf_ms = until; break;
     case FAULT_LOG_MUTE:    n->log_mute_ms = until; break;
     case FAULT_NO_QUORUM:   w->no_quorum_ms = until; break;
     case FAULT_DISK_FULL:   n->disk_full_ms = until; break;
+    case FAULT_DISK_SLOW:   n->disk_slow_ms = until; break;
+    case FAULT_LARGE_WRITE: n->large_write_due = true; break;
     case FAULT_NEW_EPOCH:   (void)commit(w, encode(TOPO_GROUP_EPOCH, &epoch)); break;
     case FAULT_NEW_MINIMUM: (void)commit(w, encode(TOPO_GROUP_MODE, &mode)); break;
     case FAULT_HANDOVER:
@@ -234,11 +245,12 @@ static void strike(struct world_node *n, enum fault fault)
 /* Half of them hit the primary. */
 static void strike_some(struct world *w, uint32_t kinds)
 {
-    for (uint32_t count = 1 + world_draw(w, 3); count > 0; count--) {
+    for (uint32_t count = world_draw(w, 3); count > 0;) {
         enum fault fault = (enum fault)world_draw(w, FAULT_COUNT);
+        if ((kinds >> fault & 1) == 0) continue;
         struct world_node *any = &w->nodes[world_draw(w, w->nodes_count)];
-        if ((kinds >> fault & 1) != 0)
-            strike(world_draw(w, 2) == 0 ? any : node_of(w, the_group(w)->primary), fault);
+        strike(world_draw(w, 2) == 0 ? any : world_node_of(w, the_group(w)->primary), fault);
+        count--;
     }
 }
 
@@ -247,10 +259,9 @@ static void strike_some(struct world *w, uint32_t kinds)
 static void send_beat(void *ctx, struct topo_id to, const struct group_beat *beat)
 {
     struct world_node *n = ctx;
-    world_send(n->world, (struct packet){.kind = PACKET_BEAT,
-                                         .from = n->index,
-                                         .to = node_of(n->world, to)->index,
-                                         .beat = *beat});
+    send_packet(
+        n->world,
+        (struct packet){.from = n->index, .to = world_node_of(n->world, to)->index, .beat = *beat});
 }
 
 static bool propose(void *ctx, uint32_t type, const void *body)
@@ -279,15 +290,14 @@ static bool propose(void *ctx, uint32_t type, const void *body)
 static void obey(void *ctx, const struct group_orders *orders)
 {
     struct world_node *n = ctx;
-    n->given = *orders;
-    SAY(n->world, "node %u: %s, role %u, service %u, epoch %u; has version %u, seen is %u",
-        n->index, group_status(n->group).state, orders->role, orders->service,
-        (unsigned)orders->epoch, n->version, n->world->seen);
+    n->process->obey(orders);
+    SAY(n->world, "node %u: %s, role %u, service %u, epoch %u", n->index,
+        group_status(n->group).state, orders->role, orders->service, (unsigned)orders->epoch);
 }
 
 static void set_lease(void *ctx, uint64_t until_ms)
 {
-    ((struct world_node *)ctx)->lease_until_ms = until_ms;
+    ((struct world_node *)ctx)->process->set_lease(until_ms);
 }
 
 /* ---- nodes */
@@ -297,8 +307,6 @@ static void start_node(struct world_node *n)
     n->group = group_new(&(struct group_outputs){send_beat, propose, obey, set_lease, n});
     n->me.incarnation++;
     n->registered = n->proposing = false;
-    n->given = n->orders = (struct group_orders){0};
-    n->lease_until_ms = n->stream_ms = n->held_count = 0;
 }
 
 static void step_node(struct world_node *n)
@@ -307,10 +315,12 @@ static void step_node(struct world_node *n)
     struct group_report report;
     if (w->now_ms < n->dead_ms || w->now_ms < n->paused_ms) return;
     if (n->group == NULL) start_node(n);
-    data_step(n);
+    n->process->run_workers();
     if (w->now_ms < n->ctl_paused_ms) return;
     follow_log(n);
-    data_report(n, &report);
+    const struct topo_group *known = topology_group_find(n->topology, group_id);
+    n->process->run_ctl(known != NULL ? world_node_of(w, known->primary)->index : 0);
+    n->process->report(&report);
     struct group_inputs in = {.now_ms = world_clock(n),
                               .topology = n->topology,
                               .me = n->me,
@@ -332,9 +342,12 @@ static struct topology *new_topology(void)
 static void build(struct world *w)
 {
     w->mode = (enum topo_mode)(TOPO_ASYNC + world_draw(w, 3));
+    if (w->focus.mode != 0) w->mode = w->focus.mode;
     w->persistent = w->mode != TOPO_ASYNC || world_draw(w, 2) == 0;
     w->nodes_count = 2 + world_draw(w, WORLD_NODES_MAX - 1);
-    w->commands_per_write = world_draw(w, 4) == 0 ? 200 : 6; /* reads wait behind writes */
+    if (w->focus.nodes != 0) w->nodes_count = w->focus.nodes;
+    w->has_transactions = world_draw(w, 4) == 0;             /* they turn repairs into full syncs */
+    w->commands_per_write = world_draw(w, 4) == 0 ? 100 : 3; /* reads wait behind writes */
     w->loss_percent = world_draw(w, 3) == 0 ? world_draw(w, 30) : 0;
     w->topology = new_topology();
     (void)commit(w, encode(TOPO_CLUSTER_INIT, &(struct topo_cluster_init){{{1}}, TOPOLOGY_LEVEL}));
@@ -345,6 +358,9 @@ static void build(struct world *w)
                                  .me.node = {{(uint8_t)(i + 1)}},
                                  .clock_permille = 1000 + 100 * world_draw(w, 2),
                                  .topology = new_topology()};
+        n->shards = 1 + world_draw(w, WORLD_SHARDS_MAX);
+        SAY(w, "node %u has %u shards", i, n->shards);
+        process_start(n);
         start_node(n);
         register_node(n);
         struct topo_group_create create = {group_id, (uint8_t)w->mode, draw_minimum(w), n->me};
@@ -359,7 +375,10 @@ static void build(struct world *w)
 static void tear_down(struct world *w)
 {
     for (uint32_t i = 0; i < w->nodes_count; i++) {
-        kill_node(&w->nodes[i], false, 0);
+        if (w->nodes[i].group != NULL) group_free(w->nodes[i].group);
+        w->nodes[i].process->free();
+        disk_close_logs(&w->nodes[i].disk);
+        buf_free(&w->nodes[i].disk.recovered);
         topology_free(w->nodes[i].topology);
     }
     for (uint64_t i = 1; i <= topology_version(w->topology); i++)
@@ -370,22 +389,32 @@ static void tear_down(struct world *w)
     mem_free(MEM_CLUSTER, w, sizeof *w);
 }
 
-static bool is_healed(const struct world *w)
+/* Writes are answered again, and all members are in sync with the same keys. */
+static bool is_healed(struct world *w)
 {
-    for (uint32_t i = 0; i < w->nodes_count; i++)
-        if (w->nodes[i].group == NULL || w->nodes[i].version != w->seen) return false;
-    return w->written_ms > FAULTY_MS && topo_group_isr(the_group(w)) == w->nodes_count;
+    if (w->history.written_ms <= FAULTY_MS || topo_group_isr(the_group(w)) < w->nodes_count)
+        return false;
+    for (uint32_t i = 0; i < w->nodes_count; i++) {
+        if (w->nodes[i].group == NULL) return false;
+        for (uint16_t key = 0; key <= HISTORY_KEYS; key++)
+            if (w->nodes[i].process->version(key) != w->nodes[0].process->version(key))
+                return false;
+    }
+    return has_all_seen(&w->nodes[0]);
 }
 
-const char *world_run(uint64_t seed, bool loud, struct world_counts *counts)
+const char *world_run(uint64_t seed, struct world_focus focus, bool loud,
+                      struct world_counts *counts)
 {
     struct world *w = mem_zalloc(MEM_CLUSTER, sizeof *w);
     rng_seed(&w->rng, seed);
+    w->focus = focus;
     w->loud = loud;
     w->counts = counts;
     build(w);
     /* Each seed has its own half of the kinds of faults, so that rare ones meet. */
-    uint32_t kinds = (uint32_t)rng_next(&w->rng), steps_per_fault = 30 + world_draw(w, 100);
+    uint32_t kinds = focus.faults != 0 ? focus.faults : 1 + world_draw(w, (1u << FAULT_COUNT) - 1);
+    uint32_t steps_per_fault = 20 + world_draw(w, 80);
     while (w->violation == NULL && !is_healed(w)) {
         w->now_ms += WORLD_STEP_MS;
         w->faulty = w->now_ms < FAULTY_MS;

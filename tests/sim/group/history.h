@@ -1,0 +1,46 @@
+/* tests/sim/group/history.h: what clients have written and seen, and the check of every reply against it.
+ *
+ * A write appends its own number, a version, to a key. So a value lists all writes that made it, and one that was lost,
+ * repeated or reordered shows. Version 0 is a missing key. */
+#ifndef MOON_TESTS_SIM_GROUP_HISTORY_H
+#define MOON_TESTS_SIM_GROUP_HISTORY_H
+
+#include "shard/base/bytes.h"
+
+#define HISTORY_KEYS 12u
+
+struct world;
+
+struct history {
+    struct version {
+        uint16_t parent;
+        uint32_t seen_ms; /* when a primary first answered with it; 0: never */
+    } versions[8192];
+    uint16_t versions_count;
+    uint16_t seen[HISTORY_KEYS]; /* the newest that a primary has answered with */
+    uint64_t seen_tenure;        /* group_orders.history of the newest primary that has answered */
+    uint64_t written_ms;
+    struct history_token { /* the last CLIENT TOKEN, and what had been seen by then */
+        char text[128];
+        uint16_t seen[HISTORY_KEYS];
+    } token;
+};
+
+/* A command that was admitted. */
+struct operation {
+    uint16_t key;
+    uint16_t version; /* that it wrote or read */
+    uint16_t floor;   /* that it must not be older than */
+    bool on_replica, on_partial_copy;
+    uint64_t tenure, floor_tenure;
+};
+
+void history_violation(struct world *w, const char *what);
+uint16_t history_new_version(struct world *w, uint16_t parent);
+uint16_t history_version_of(struct world *w, struct bytes value); /* and checks the value */
+bool history_contains(const struct world *w, uint16_t version, uint16_t earlier);
+uint16_t history_seen_ago(const struct world *w, uint16_t key, uint32_t ms);
+void history_reply(struct world *w, const struct operation *op);
+void history_forget(struct world *w); /* after a promotion that may lose writes */
+
+#endif

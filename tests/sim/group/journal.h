@@ -1,0 +1,28 @@
+/* tests/sim/group/journal.h: a model of the writing and replaying calls of shard/journal/journal.h, linked in their place:
+ * real units in memory, without frames and files, under `appendfsync everysec`. */
+#ifndef MOON_TESTS_SIM_GROUP_JOURNAL_H
+#define MOON_TESTS_SIM_GROUP_JOURNAL_H
+
+#include "shard/journal/journal.h"
+
+#define WORLD_SHARDS_MAX 3u
+
+struct world_node;
+
+struct journal {
+    struct buf units;
+    size_t written, syncing, durable; /* bytes of them */
+    bool in_group, joins;
+};
+struct journal_set {
+    struct journal logs[WORLD_SHARDS_MAX];
+    struct buf recovered; /* what is left of the logs of earlier processes */
+};
+
+/* Completes the sync that was asked for. False: there is none. */
+bool disk_complete_sync(struct journal *j);
+/* The node's process has ended: keeps what recovery would. */
+void disk_crash(struct world_node *n, bool power_loss);
+void disk_close_logs(struct journal_set *disk);
+
+#endif

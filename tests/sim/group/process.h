@@ -1,0 +1,29 @@
+/* tests/sim/group/process.h: the data plane of one node: node/flow, and the process_*.c that stand in for the rest of node/.
+ *
+ * node/flow keeps its state in global variables. So the Makefile joins all of this into one object without global symbols,
+ * and links that once for each node. Each copy announces itself by process_register(). */
+#ifndef MOON_TESTS_SIM_GROUP_PROCESS_H
+#define MOON_TESTS_SIM_GROUP_PROCESS_H
+
+#include "cluster/bus_bulk.h"
+#include "tests/sim/group/world.h"
+
+struct process {
+    uint64_t *globals, *globals_end;
+    void (*start)(struct world_node *n); /* replays its disk */
+    void (*free)(void);
+    void (*run_workers)(void);
+    uint16_t (*version)(uint16_t key); /* of its copy */
+    struct group_position (*position)(void);
+    /* The ctl thread. `primary`: the index of that node, for the slot map. */
+    void (*run_ctl)(uint32_t primary);
+    void (*accept)(const struct bus_bulk *bulk);
+    void (*obey)(const struct group_orders *orders);
+    void (*set_lease)(uint64_t until_ms);
+    void (*report)(struct group_report *out);
+};
+void process_register(const struct process *p);
+void process_start(struct world_node *n); /* with its global variables as at the program's start */
+void process_kill(struct world_node *n, bool power_loss);
+
+#endif

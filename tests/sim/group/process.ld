@@ -1,0 +1,9 @@
+/* Puts all variables of a simulated process side by side, so that a restart can reset them (process.h). */
+SECTIONS {
+    .data : {
+        process_globals = .;
+        *(.data .data.* .bss .bss.*)
+        . = ALIGN(8);
+        process_globals_end = .;
+    }
+}

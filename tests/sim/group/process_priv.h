@@ -1,0 +1,28 @@
+/* tests/sim/group/process_priv.h: what the process_*.c of one node share. */
+#ifndef MOON_TESTS_SIM_GROUP_PROCESS_PRIV_H
+#define MOON_TESTS_SIM_GROUP_PROCESS_PRIV_H
+
+#include "node/flow/flow.h"
+#include "tests/sim/group/process.h"
+
+extern const struct worker_part flow_part;
+
+/* ---- process_workers.c */
+extern struct world_node *this_node;
+extern bool promoted_while_loading;
+void workers_wake(uint32_t index);
+void workers_write_log(struct shard *s);
+
+/* ---- process_clients.c */
+void clients_open(void);
+void clients_close(void);
+void clients_send(bool to_primary); /* perhaps one more request */
+void clients_run(struct worker *w);
+void clients_flush(struct worker *w);
+uint16_t clients_version(uint16_t key);
+
+/* ---- stubs.c, shared by all nodes */
+#define COMMAND_OPCODES 1024u
+const struct cmd_spec *const *command_rows(void); /* by opcode; GET stands at OP_NONE */
+
+#endif

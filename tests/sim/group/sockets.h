@@ -1,0 +1,33 @@
+/* tests/sim/group/sockets.h: the stream calls of shard/rt/io.h between simulated nodes. As with TCP, bytes arrive in order,
+ * in pieces of any size, late or never; a cut link holds them back. */
+#ifndef MOON_TESTS_SIM_GROUP_SOCKETS_H
+#define MOON_TESTS_SIM_GROUP_SOCKETS_H
+
+#include "shard/base/buf.h"
+#include "shard/rt/io.h"
+
+struct world_node;
+
+struct sim_socket {          /* its descriptor is its index in the world */
+    struct world_node *node; /* NULL: free */
+    struct sim_socket *peer, *next;
+    struct io_stream *stream;
+    struct buf incoming;
+    uint64_t due_ms; /* of `incoming`, or of the news that the peer is shut */
+    bool shut;       /* it sends nothing more */
+    bool sending, paused, told_of_end, closing, closed;
+};
+struct socket_io { /* of one worker */
+    struct io io;
+    struct world_node *node;
+    struct sim_socket *sockets;
+};
+
+void sockets_init(struct socket_io *io, struct world_node *n);
+bool sockets_have_events(const struct socket_io *io);
+/* The descriptor of `from`; that of `to` is the next one. -1: they do not reach each other. */
+int sockets_connect(struct world_node *from, struct world_node *to);
+/* Breaks the node's connections. Some of what it has sent is lost, and its peers learn of it at `known_ms`. */
+void sockets_break(struct world_node *n, uint64_t known_ms);
+
+#endif

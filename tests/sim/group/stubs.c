@@ -1,0 +1,79 @@
+/* tests/sim/group/stubs.c: what node/flow and the shards call besides, and what needs no state of a node. */
+#include <stdlib.h>
+
+#include "node/cluster/group.h"
+#include "node/cluster/handover.h"
+#include "node/config/config.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/block.h"
+#include "node/dispatch/dispatch.h"
+#include "node/dump.h"
+#include "node/proxy/proxy.h"
+#include "node/replication/role.h"
+#include "shard/script/script.h"
+#include "tests/sim/group/process_priv.h"
+
+#pragma GCC diagnostic ignored "-Wunused-parameter"
+
+extern const struct cmd_table string_cmds, keys_cmds, scan_cmds;
+
+struct config config = {.cluster_enabled = true, .output_limit[CLIENT_REPLICA].hard = 64u << 10};
+_Atomic uint64_t cluster_group_lost_bytes;
+
+static void flush_no_functions(struct exec *x) {}
+
+static const struct cmd_spec *find_row(const struct cmd_table *table, const char *name)
+{
+    for (uint32_t i = 0; i < table->count; i++)
+        if (strcmp(table->rows[i].name, name) == 0) return &table->rows[i];
+    abort();
+}
+
+const struct cmd_spec *const *command_rows(void)
+{
+    static const struct cmd_spec function_flush = {.name = "FLUSH", .run = flush_no_functions};
+    static const struct cmd_spec *rows[COMMAND_OPCODES] = {[OP_FUNCTION_FLUSH] = &function_flush};
+    if (rows[OP_NONE] != NULL) return rows;
+    rows[OP_NONE] = find_row(&string_cmds, "GET");
+    rows[OP_SET] = find_row(&string_cmds, "SET");
+    rows[OP_APPEND] = find_row(&string_cmds, "APPEND");
+    rows[OP_DEL] = find_row(&keys_cmds, "DEL");
+    rows[OP_FLUSHALL] = find_row(&scan_cmds, "FLUSHALL");
+    return rows;
+}
+
+// clang-format off
+uint64_t node_txid(struct worker *w) { return ++w->txids * SHARDS_MAX + w->index; }
+
+/* Only one worker runs at a time. */
+bool barrier_begin(struct worker *w) { return true; }
+void barrier_end(void) {}
+
+/* Errors and redirections say nothing about data, so they are dropped. */
+void dispatch_refuse(struct conn *c, const struct request *rq, const char *error) {}
+void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
+struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
+
+/* Statistics, INFO, ROLE and WAIT. */
+void cluster_set_offset(uint64_t offset) {}
+void role_acknowledged(void) {}
+void role_add_source(const struct role_source *source) {}
+void role_count_replicas(void) {}
+void role_set_limit(enum role_limit limit, bool on) {}
+uint64_t journal_replay_done_bytes(const struct journal_replay *r) { return 0; }
+
+/* What does not occur in this world. */
+atomic_bool cluster_group_refusing, cluster_group_promotion_due;
+uint32_t handover_shutdowns[SHARDS_MAX];
+bool journal_behind(const struct journal *j) { return false; }
+void journal_cut_known(struct journal *j, uint64_t lsn) {}
+bool dump_is_last(void) { return false; }
+void script_each_library(void (*each)(void *ctx, struct bytes text), void *ctx) {}
+bool script_says_no_writes(const struct request *rq) { return false; }
+bool block_waits(const struct conn *c) { return false; }
+bool block_let_go(struct conn *c, struct bytes wire) { abort(); }
+const struct request *block_request(const struct conn *c) { abort(); }
+void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *each, void *ctx) { abort(); }
+void multi_reset(struct conn *c) { abort(); }
+void proxy_take_bulk(const struct bus_bulk *bulk) { abort(); }
+// clang-format on
