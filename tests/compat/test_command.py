@@ -5,7 +5,7 @@ import families
 from moonlib.resp import ReplyError
 
 # Accept any arguments, or none, without saying so: their syntax has no words.
-SYNTAX_WITHOUT_ARGUMENTS = {"command", "quit"}
+SYNTAX_WITHOUT_ARGUMENTS = {"command", "quit", "temporal.snapshot_at"}
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,12 @@
  * the archive. */
 #include "node/main.c"
 
+#include "engines/cdc/images.h"
 #include "engines/engines.h"
+#include "engines/txn/draft.h"
+#include "engines/workspace/workspace.h"
 #include "tests/lib/probe_engine.h"
 
-const struct engine *const engines[] = {&probe_engine, NULL};
+/* Every worker needs the other three. */
+const struct engine *const engines[] = {&probe_engine, &workspace_engine, &txn_engine, &cdc_engine,
+                                        NULL};

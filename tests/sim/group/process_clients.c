@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "cluster/slotmap.h"
-#include "node/flow/flow_priv.h"
+#include "node/flow/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
 #include "shard/types/str.h"
 #include "tests/sim/group/process_priv.h"
 
