@@ -1,24 +1,37 @@
-"""The crash matrix on nodes that send every value to disk."""
-import pytest
-import test_kill9
-import test_steps
+"""kill -9 while values go to disk, come back and are read for a checkpoint. test_offload_matrix.py is the long form."""
+from test_kill9 import SEED, Rewriter, State, Writer
 
-from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401
-from moonlib.offload import ALL_COLD
+from moonlib.offload import ALL_COLD, count
+from moonlib.server import start_moon
+from moonlib.together import until
 
-pytestmark = pytest.mark.full
-
-
-@pytest.fixture(autouse=True)
-def all_cold(monkeypatch):
-    monkeypatch.setenv("MOON_TEST_ARGS", " ".join(ALL_COLD))
+SETUPS = [(2, "uring", "everysec"), (4, "epoll", "always"), (1, "uring", "no"), (3, "epoll", "everysec")]
+WRITERS = 3
+LOADS = 100  # of cold values before each kill
 
 
-@pytest.mark.timeout(60 + 8 * test_kill9.ROUNDS)
-def test_no_acknowledged_write_is_missing(tmp_path):
-    test_kill9.test_no_acknowledged_write_is_missing(tmp_path)
+def kill_at_work(node, client, states, where):
+    loads = count(client, "loads")
+    threads = [Rewriter(node.port, where), *(Writer(i, state, node.port, f"{where} {i}") for i, state in enumerate(states))]
+    for thread in threads:
+        thread.start()
+    until(lambda: any(state.failures for state in states)
+          or (count(client, "loads") >= loads + LOADS and count(client, "snapshot_values") > 0), pause=0.02)
+    node.kill()
+    for thread in threads:
+        thread.join()
+    assert not [failure for state in states for failure in state.failures], where
 
 
-@pytest.mark.timeout(60 + 8 * test_steps.ROUNDS)
-def test_killed_at_any_step(faulty, monkeypatch, library, tmp_path):
-    test_steps.test_killed_at_any_step(faulty, monkeypatch, library, tmp_path)
+def test_no_acknowledged_write_of_a_cold_value_is_missing(tmp_path):
+    states = [State() for _ in range(WRITERS)]
+    for setup in SETUPS:
+        shards, io, fsync = setup
+        where = f"seed {SEED} shards {shards} io {io} appendfsync {fsync}"
+        with start_moon(shards, io, [*ALL_COLD, "--appendfsync", fsync], str(tmp_path), appendonly="yes") as node:
+            client = node.client(timeout=60)
+            for state in states:
+                state.check(client, where)
+            if setup != SETUPS[-1]:
+                kill_at_work(node, client, states, where)
+    assert sum(state.checked for state in states) > 0

@@ -1,42 +1,82 @@
-"""Histories over shards while values go to disk and come back."""
+"""Histories over shards while values go to disk and come back.
+
+The judged values are too small to fill any memory. So another database holds ballast, of which half fits under maxmemory. A client
+reads it at random, and each value that it loads pushes others to disk, the judged ones among them."""
+import collections
 import contextlib
-import threading
+import random
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
 
 import pytest
 
 import workload
-from campaign import Campaign
-from moonlib.offload import ALL_COLD, count
-from moonlib.resp import Disconnected, ReplyError
+from campaign import Campaign, draw_settings, start_drawn_moon
+from moonlib.offload import ALL_COLD, ON, count, limit_memory
+from moonlib.resp import Disconnected
+from moonlib.setups import FULL
+from moonlib.together import until
 from test_history import SECONDS, SEED, run
 
-pytestmark = pytest.mark.full
+BALLAST = [f"ballast{i}" for i in range(256)]
+BALLAST_BYTES = 60_000
+LONG_SECONDS = min(SECONDS, 120)
 
 
-@pytest.mark.timeout(SECONDS + 120)
-@pytest.mark.parametrize("share", [0.5, 1])
-def test_histories_with_cold_keys(tmp_path, monkeypatch, share):
-    """The keys are too small beside the buffers for maxmemory to select a share of them, so offloading is switched."""
-    seen = []
+def several_shards(rng):
+    return draw_settings(rng)._replace(shards=rng.choice([2, 4, 8] if FULL else [2, 4]))
 
-    def steer(server, over):
-        with contextlib.suppress(Disconnected, ReplyError, OSError), server.client() as c:
-            while not over.wait(0.01):
-                seen.append(count(c, "cold_keys") / max(1, c.call("DBSIZE")))
-                c.call("CONFIG", "SET", "disk-offload-memory-percent", 0 if seen[-1] <= share else 95)
+
+def start_half_cold(settings, folder):
+    server = start_drawn_moon(settings, folder)
+    with contextlib.ExitStack() as on_failure, server.client(timeout=60) as c:
+        on_failure.callback(server.kill)
+        c.call("SELECT", 1)
+        c.pipeline([["SETRANGE", key, BALLAST_BYTES - 1, "x"] for key in BALLAST])
+        limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)  # clients' buffers and the offload threshold make it a half
+        until(lambda: count(c, "cold_keys") > len(BALLAST) // 4)
+        on_failure.pop_all()
+    return server
+
+
+def read_ballast(server, over, seen):
+    """Counts in `seen` where it finds the keys."""
+    rng = random.Random(SEED)
+    with contextlib.suppress(Disconnected, OSError), server.client(timeout=60) as ballast, server.client(timeout=60) as judged:
+        ballast.call("SELECT", 1)
+        while not over.is_set():
+            ballast.call("TOUCH", *BALLAST)  # else the judged keys are always the most recently used
+            assert set(ballast.pipeline([["STRLEN", key] for key in rng.sample(BALLAST, 64)])) == {BALLAST_BYTES}
+            for name, client, keys in ("ballast", ballast, BALLAST), ("judged", judged, judged.call("KEYS", "*")):
+                seen[name].update(client.pipeline([["OBJECT", "TIER", key] for key in rng.sample(keys, min(8, len(keys)))]))
+
+
+@pytest.mark.timeout(LONG_SECONDS + 240)
+def test_histories_with_half_of_the_keys_cold(tmp_path, monkeypatch):
+    seen = collections.defaultdict(collections.Counter)
 
     @contextlib.contextmanager
     def beside(server):
-        over = threading.Event()
-        thread = threading.Thread(target=steer, args=(server, over))
-        thread.start()
-        try:
-            yield
-        finally:
-            over.set()
-            thread.join()
+        over = Event()
+        with ThreadPoolExecutor(1) as pool:
+            reader = pool.submit(read_ballast, server, over, seen)
+            try:
+                yield
+            finally:
+                over.set()
+            reader.result()
 
+    monkeypatch.setenv("MOON_TEST_ARGS", " ".join([*ON, "--disk-offload-min-value-size", "0"]))
+    campaign = Campaign(SEED, tmp_path / "data", workload.PLACES, start_half_cold, several_shards, (0.2, 1.3 if FULL else 0.4), beside=beside)
+    run(campaign, LONG_SECONDS if FULL else 1)
+    if FULL:
+        shares = {name: round(tiers[b"disk"] / (tiers[b"disk"] + tiers[b"memory"]), 2) for name, tiers in seen.items()}
+        print(f"share of cold keys: {shares}")
+        assert 0.25 < shares["ballast"] < 0.75 and shares["judged"] > 0.25
+
+
+@pytest.mark.full
+@pytest.mark.timeout(LONG_SECONDS + 120)
+def test_histories_with_all_keys_cold(tmp_path, monkeypatch):
     monkeypatch.setenv("MOON_TEST_ARGS", " ".join(ALL_COLD))
-    run(Campaign(SEED, tmp_path / "data", workload.PLACES, beside=beside), min(SECONDS, 120))
-    print(f"cold on average: {sum(seen) / len(seen):.0%}")
-    assert max(seen) > 0
+    run(Campaign(SEED, tmp_path / "data", workload.PLACES), LONG_SECONDS)

@@ -22,3 +22,11 @@ def chill(client, *keys):
     client.call("CONFIG", "SET", "disk-offload-memory-percent", 0)
     until_cold(client, *keys)
     client.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
+
+
+def limit_memory(client, more):
+    """Sets maxmemory to so many bytes above what is in use, and returns it."""
+    client.pipeline([["SET", f"first{i}", 1] for i in range(50)])  # the tables of a database come with its first key
+    limit = number(client, "used_memory") - number(client, "mem_not_counted_for_evict") + more
+    client.call("CONFIG", "SET", "maxmemory", limit)
+    return limit

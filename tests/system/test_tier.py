@@ -8,11 +8,14 @@ import struct
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.offload import ALL_COLD, ON, chill, count, number, until_cold
+from moonlib.offload import ALL_COLD, ON, chill, count, limit_memory, number, until_cold
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, start_moon
 from moonlib.together import client_of, together, until
 from moonlib.workspaces import Workspace
+from test_cdc import checkpoint, end, read_all
+from test_disk_faults import fixture_small_disk, free_bytes  # noqa: F401 (fixture)
+from test_queue import Queue
 from test_resharding import TAGS, begin, outcome, sides
 
 MB = 1 << 20
@@ -50,13 +53,6 @@ def make_all_kinds(c):
     for command in commands:
         c.call(*command)
     return sorted({command[1] for command in commands})
-
-
-def limit_memory(c, more):
-    c.pipeline([["SET", f"first{i}", 1] for i in range(50)])  # the tables of a database come with its first key
-    limit = number(c, "used_memory") - number(c, "mem_not_counted_for_evict") + more
-    c.call("CONFIG", "SET", "maxmemory", limit)
-    return limit
 
 
 def until_within(c, limit):
@@ -267,6 +263,55 @@ def test_a_full_disk_leaves_it_to_the_policy(cause):
         check(c, range(3000, 3600), 8000)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("io", ["epoll", "uring"])
+@pytest.mark.parametrize("filler", ["the node", "another program"])
+def test_a_full_file_system_loses_nothing(small_disk, tmp_path, io, filler):
+    disk = small_disk(32 * MB)
+    options = {"folder": str(tmp_path), "appendonly": "yes", "args": [*ON, "--disk-offload-dir", disk]}
+    (disk / "other").write_bytes(bytes(24 * MB))
+    with start_moon(2, io, **options) as node:
+        c = node.client(timeout=60)
+        limit = limit_memory(c, 2 * MB)
+        replies = fill(c, range(600), 8000)
+        if filler == "another program":  # it also takes the room of blocks that the node has counted on
+            with (disk / "rest").open("wb", buffering=0) as file:
+                file.write(bytes(8 * MB))
+        replies += fill(c, range(600, 2000), 8000)
+        assert {reply.text[:3] for reply in replies if isinstance(reply, ReplyError)} == {b"OOM"}
+        assert count(c, "disk_full") == 1 and (filler == "the node" or count(c, "write_errors") > 0)
+        stored = [i for i, reply in enumerate(replies) if reply == b"OK"]
+        checkpoint(c)
+        check(c, stored, 8000)
+        assert node.log_tail().count("no more values can be offloaded") == 1
+        (disk / "other").unlink()
+        until(lambda: count(c, "disk_full") == 0 and set(fill(c, range(3000, 3600), 8000)) == {b"OK"}, pause=0.2)
+        stored += range(3000, 3600)
+        check(c, stored, 8000)
+        node.kill()
+    (disk / "other").write_bytes(bytes(free_bytes(disk)))
+    options["args"] += ["--maxmemory", limit]
+    with start_moon(3, io, **options) as node:
+        check(node.client(timeout=60), stored, 8000)
+
+
+def test_queues_and_the_change_stream_beside_cold_values():
+    with start_moon(2, appendonly="yes", args=[*ON, "--cdc-before-images", "yes"]) as node:
+        c = node.client(timeout=60)
+        queue = Queue(c).create()
+        message = queue("PUSH", "body", value(1))
+        old = {key: key * 100 for key in keys(5)}
+        c.pipeline([["SET", *pair] for pair in old.items()])
+        chill(c, *old)
+        assert "WRONGTYPE" in Queue(c, "k4").refusal("PUSH", "a", 1)
+        cursor = end(c)
+        for command in ["SET", "k0", 1], ["DEL", "k1"], ["APPEND", "k2", "x"], ["EXPIRE", "k3", 9000]:
+            c.call(*command)
+        assert {event["after"]["key"]: event["before"]["value"] for event in read_all(c, cursor)[1]} == {key: old[key] for key in keys(4)}
+        assert c.call("OBJECT", "TIER", "q") == b"memory"
+        assert queue.ids("POP") == [message]
+
+
 def test_more_than_maxmemory_in_flight_evicts_nothing():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
         c = node.client(timeout=60)
@@ -360,7 +405,7 @@ def test_large_values_change_while_they_are_written_and_read():
 
     with start_moon(2, args=ALL_COLD) as node:
         together(client_of(node, grow), client_of(node, disturb))
-        assert node.client().call("LRANGE", "list", 0, -1) == [b"%d" % i for i in range(200)] * 300
+        assert node.client(timeout=60).call("LRANGE", "list", 0, -1) == [b"%d" % i for i in range(200)] * 300
 
 
 @pytest.mark.full
