@@ -313,7 +313,10 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);
-    if (active) send_beats(g);
+    /* After a restart the data plane finds its position with the first orders. An earlier beat would say that this member has
+     * no data, and one with less would be promoted. */
+    bool has_reported = in->report->intact || in->report->serial != 0;
+    if (active && has_reported) send_beats(g);
     return g->hurry;
 }
 

@@ -46,9 +46,9 @@ static const struct world_focus focus_of[GUARDS] = {
 /* Where the search begins. It only saves time: after a change, put here what is printed. */
 static const uint64_t first_seed[GUARDS] = {
     [GROUP_GUARD_LEASE_FROM_SENDING] = 10, [GROUP_GUARD_LOG_LEASE] = 178,
-    [GROUP_GUARD_CLOCK_MARGIN] = 16,       [GROUP_GUARD_FENCE] = 285,
-    [GROUP_GUARD_ELIGIBLE_WAITS] = 199,    [GROUP_GUARD_INTACT] = 129,
-    [GROUP_GUARD_RESTART_WAITS] = 24,
+    [GROUP_GUARD_CLOCK_MARGIN] = 16,       [GROUP_GUARD_FENCE] = 287,
+    [GROUP_GUARD_ELIGIBLE_WAITS] = 226,    [GROUP_GUARD_INTACT] = 236,
+    [GROUP_GUARD_RESTART_WAITS] = 117,
 };
 
 static uint32_t passed, failed;
@@ -106,6 +106,9 @@ static bool run_seeds(uint64_t first, uint64_t count, struct world_focus focus)
            c.promotions[TOPO_RECOVER] > 0;
 }
 
+/* All restart, and a shard of the member with most data is late. */
+static const uint64_t past_failures[] = {11062, 11786, 12436};
+
 int main(int argc, char **argv)
 {
     uint64_t first = 1, count = SEEDS;
@@ -132,6 +135,8 @@ int main(int argc, char **argv)
     bool met_enough = run_seeds(first, count, focus);
     if (argc == 1) {
         tally(met_enough);
+        for (size_t i = 0; i < COUNT_OF(past_failures); i++)
+            (void)run_seeds(past_failures[i], 1, focus);
         for (uint32_t guard = 0; guard < GUARDS; guard++)
             tally(is_needed(guard));
     }
