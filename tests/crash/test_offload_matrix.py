@@ -1,4 +1,5 @@
-"""The crash tests of this folder again, on nodes that send every value to disk. pytest collects the imported tests."""
+"""The crash tests of this folder again, on nodes that send every value to disk. pytest collects the imported tests.
+Left out: test_it_is_told_when_the_write_ends, which expects a GET to be answered while the disk hangs."""
 # ruff: noqa: F401
 import pytest
 from test_blocked_kill9 import test_each_element_is_given_to_one_or_kept
@@ -10,7 +11,7 @@ from test_halves import (
     test_what_was_dropped_does_not_come_back,
 )
 from test_kill9 import ROUNDS, test_clean_stop_and_start_keeps_everything, test_killed_after_the_policy_was_always, test_no_acknowledged_write_is_missing
-from test_policy_change import test_it_fails_after_the_change, test_it_is_told_when_the_write_ends, test_what_was_told_survives
+from test_policy_change import test_it_fails_after_the_change, test_what_was_told_survives
 from test_standing import test_a_move_that_fails_tells_of_its_target, test_a_read_over_several_shards
 from test_steps import test_killed_at_any_step
 
