@@ -470,6 +470,7 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
     else
         reply_error(&reply, error);
     if (error != NULL) shard_count_error(&w->shard, text.data, text.len);
+    if (error == NULL) tell_slowlog(w, b, text.len);
     w->shard.gate_lsn = 0;
     answer(w, b, &text);
 }

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from moonlib.pair import has_reply
+from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.slots import key_on, shards_of
@@ -367,3 +367,14 @@ def test_large_requests_and_replies_are_kept(moon):
         for words in (["GET", "1", "nosuch"], ["LEN", "nosuch"], ["RESET", "nosuch"]):
             with pytest.raises(ReplyError, match="type should be one of the following: slow, large-request, large-reply"):
                 c.call("COMMANDLOG", *words)
+
+
+def test_a_wait_whose_time_is_over_before_its_shard_has_looked_is_logged():
+    with start_moon(shards=2, args=[*DEBUG, "--shard-lending", "no"]) as node:
+        pair = Pair(node)
+        waiter, sleeper = pair.on(0), pair.on(1)
+        everything(waiter)
+        sleeper.send(encode(["DEBUG", "SLEEP", "0.3"]))
+        time.sleep(0.05)
+        assert waiter.call("BLPOP", pair.b, "0.01") is None
+        assert [words[0] for words in arguments(waiter.call("SLOWLOG", "GET", "-1"))].count(b"BLPOP") == 1
