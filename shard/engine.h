@@ -4,9 +4,9 @@
  *
  *     struct engine_state { struct engine_host *host; … };
  *     static struct engine_state *open(struct engine_host *host) { …; engine_listen(host, true); … }
- *     const struct engine my_engine = {.name = "mine", .id = 7, .open = open, .close = close, .on_change = …};
+ *     const struct engine my_engine = {.name = "mine", .id = ENGINE_ID(my), .open = open, .close = close, .on_change = …};
  *
- * and a line in engines/engines.c. A function left NULL costs nothing, and a node in which no engine listens pays one
+ * and a line in engines/engines.def. A function left NULL costs nothing, and a node in which no engine listens pays one
  * predictable branch per change.
  *
  * What happens to a key is told in this order: `admit`, `before`, the change itself, `on_change`, the log, events
@@ -25,7 +25,6 @@
 struct exec;
 struct engine_host;  /* its shard, as one engine sees it: exec/engine.c */
 struct engine_state; /* what an engine keeps for a shard: its own */
-struct snap_out;     /* to come, with snapshots */
 
 enum engine_why {
     ENGINE_WRITTEN, /* the value or its expiry is another one, or the key is new */
@@ -85,9 +84,7 @@ typedef void engine_join(struct call *c, void *arg, const struct bytes *parts, u
 
 struct engine {
     const char *name; /* as in INFO: its section, and the start of its fields' names */
-    uint8_t
-        id; /* in every unit and snapshot section: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
-    uint8_t format; /* of its snapshot sections: newest version written; nobody reads it yet */
+    uint8_t id;       /* in every unit: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
     const struct cmd_table *cmds;    /* NULL: none */
     const struct engine_type *types; /* of keys: types/engine_value.h */
     uint8_t types_count;
@@ -143,13 +140,6 @@ struct engine {
 
     /* Walks the structure; tests call it, DEBUG may. False: why. */
     bool (*check)(const struct engine_state *e, struct buf *why_out);
-
-    /* Declared so that engines and their callers can be written at the same time; nobody calls them yet. */
-    size_t (*shrink)(struct engine_state *e,
-                     size_t bytes); /* eviction: frees so much, returns what it freed */
-    bool (*slot_save)(struct engine_state *e, uint16_t slot, struct snap_out *to,
-                      uint32_t budget_us); /* migration */
-    void (*slot_drop)(struct engine_state *e, uint16_t slot);
 };
 #define ENGINE_ID_MAX 63u
 

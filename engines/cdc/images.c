@@ -3,6 +3,7 @@
 #include "engines/cdc/images.h"
 
 #include "engines/cdc/json.h"
+#include "engines/engines.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
@@ -200,7 +201,7 @@ static void restate(const struct engine_state *e, engine_put *put, void *to)
 }
 
 const struct engine cdc_engine = {.name = "cdc",
-                                  .id = 8,
+                                  .id = ENGINE_ID(cdc),
                                   .open = open_state,
                                   .close = close_state,
                                   .before = before,

@@ -1,6 +1,7 @@
 /* The graph engine and its commands. */
 #include "engines/graph/commands.h"
 
+#include "engines/engines.h"
 #include "engines/graph/job.h"
 
 // clang-format off
@@ -87,7 +88,7 @@ static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t bud
 
 const struct engine graph_engine = {
     .name = "graph",
-    .id = 3,
+    .id = ENGINE_ID(graph),
     .cmds = &cmds,
     .types = &graph_type,
     .types_count = 1,

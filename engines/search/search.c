@@ -1,5 +1,6 @@
 /* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
 #include "engines/search/search.h"
+#include "engines/engines.h"
 #include "engines/search/units.h"
 
 #include "engines/search/past.h"
@@ -395,8 +396,7 @@ static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 const struct engine search_engine = {
     .name = "search",
-    .id = SEARCH_ENGINE_ID,
-    .format = 1,
+    .id = ENGINE_ID(search),
     .cmds = &cmds,
     .open = open_state,
     .close = close_state,

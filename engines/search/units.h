@@ -4,8 +4,6 @@
 
 #include "shard/exec/spec.h"
 
-#define SEARCH_ENGINE_ID 1
-
 enum {                       /* kinds of units; arguments */
        UNIT_DEFINE = 1,      /* number, name, options of FT.CREATE …: made, or with more fields */
        UNIT_DROP = 2,        /* number, name */

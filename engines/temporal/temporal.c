@@ -1,5 +1,7 @@
 /* The engine: its life, its units in logs and snapshots, INFO. */
 #include "engines/temporal/history_priv.h"
+
+#include "engines/engines.h"
 #include "shard/exec/engines.h"
 
 #define SAVED_BYTES_PER_STEP 4096u
@@ -246,7 +248,7 @@ static void info(const struct engine_state *const *shards, uint32_t count, struc
 
 const struct engine temporal_engine = {
     .name = "temporal",
-    .id = TEMPORAL_ENGINE_ID,
+    .id = ENGINE_ID(temporal),
     .cmds = &history_commands,
     .open = open_state,
     .close = close_state,

@@ -5,7 +5,6 @@
 
 #include "shard/engine.h"
 
-#define TEMPORAL_ENGINE_ID 9
 #define TEMPORAL_RETAIN_MS_MAX (INT64_C(100) * 366 * 86400 * 1000)
 #define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"
 

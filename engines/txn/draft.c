@@ -2,6 +2,8 @@
  * overlay. */
 #include "engines/txn/draft_priv.h"
 
+#include "engines/engines.h"
+
 struct txn_settings txn_settings;
 
 /* By shard. Not in the engine's state: at a stop, a connection of another thread may outlive that. */
@@ -274,7 +276,7 @@ static void close_engine(struct engine_state *e)
 }
 
 const struct engine txn_engine = {.name = "txn",
-                                  .id = 4,
+                                  .id = ENGINE_ID(txn),
                                   .open = open_engine,
                                   .close = close_engine,
                                   .needs_value = engine_needs_no_value,

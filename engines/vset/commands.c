@@ -1,6 +1,7 @@
 /* The engine, its command table, and the commands that need no search. */
 #include "engines/vset/commands.h"
 
+#include "engines/engines.h"
 #include "engines/vset/vset.h"
 #include "shard/base/xxh3.h"
 
@@ -309,7 +310,7 @@ static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 const struct engine vset_engine = {
     .name = "vectorset",
-    .id = 2,
+    .id = ENGINE_ID(vset),
     .cmds = &cmds,
     .types = &vset_type,
     .types_count = 1,

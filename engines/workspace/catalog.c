@@ -1,6 +1,7 @@
 /* The workspaces of one shard. A change is a unit in the log of every shard, all in one transaction. */
 #include <pthread.h>
 
+#include "engines/engines.h"
 #include "engines/workspace/units.h"
 #include "engines/workspace/workspace_priv.h"
 #include "shard/exec/engines.h"
@@ -257,8 +258,7 @@ static void close_state(struct engine_state *e)
 
 const struct engine workspace_engine = {
     .name = "workspace",
-    .id = WORKSPACE_ENGINE_ID,
-    .format = 1,
+    .id = ENGINE_ID(workspace),
     .open = open_state,
     .close = close_state,
     .needs_value = engine_needs_no_value,

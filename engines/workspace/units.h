@@ -3,7 +3,6 @@
 #ifndef MOON_WORKSPACE_UNITS_H
 #define MOON_WORKSPACE_UNITS_H
 
-#define WORKSPACE_ENGINE_ID 5
 #define WORKSPACE_UNIT_ARGS_MAX 11
 
 enum workspace_unit {

@@ -1,5 +1,6 @@
 /* Indexes, workspaces and functions belong to no slot, and a primary that joined after they were made lacks them. The source of its
  * first slots sends them as the commands that make them. */
+#include "engines/engines.h"
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/units.h"
@@ -31,10 +32,10 @@ static void add_unit(void *d, uint8_t engine, const struct engine_unit *u)
                                            [UNIT_ALIAS] = "FT.ALIASUPDATE",
                                            [UNIT_WORDS] = "FT.DICTADD",
                                            [UNIT_SYNONYMS] = "FT.SYNUPDATE"};
-    if (engine == WORKSPACE_ENGINE_ID && u->kind == WORKSPACE_UNIT_DEFINE) add_workspace(d, u);
-    if (engine == SEARCH_ENGINE_ID && u->kind < COUNT_OF(commands) && commands[u->kind] != NULL)
+    if (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_UNIT_DEFINE) add_workspace(d, u);
+    if (engine == ENGINE_ID(search) && u->kind < COUNT_OF(commands) && commands[u->kind] != NULL)
         add_command(d, commands[u->kind], u->args + 1, u->argc - 1);
-    if (engine == TEMPORAL_ENGINE_ID && u->kind == TEMPORAL_RULE && u->argc == 3)
+    if (engine == ENGINE_ID(temporal) && u->kind == TEMPORAL_RULE && u->argc == 3)
         add_command(d, "TEMPORAL.RETAIN", u->args, 2);
 }
 

@@ -2,6 +2,7 @@
  * open migration in its map, so one that a restart or a failover has orphaned is ended, too. */
 #include "node/slots/export.h"
 
+#include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/saving.h"
 #include "shard/base/planted.h"
@@ -38,7 +39,7 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
 /* Of engines only history moves with its slot; its rules go along to be compared. */
 static bool is_exported(const struct journal_head *head)
 {
-    if (head->engine == 0 ? !effect_is_of_key(head->opcode) : head->engine != TEMPORAL_ENGINE_ID)
+    if (head->engine == 0 ? !effect_is_of_key(head->opcode) : head->engine != ENGINE_ID(temporal))
         return false;
     return head->slot == JOURNAL_SLOT_ALL ||
            (slot_export.slots[head->slot / 64] >> head->slot % 64 & 1);

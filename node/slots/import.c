@@ -1,5 +1,6 @@
 /* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
  * slots at its end purges them. Both go through the log, and so reach the replicas. */
+#include "engines/engines.h"
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
 #include "node/checkpoint.h"
@@ -83,7 +84,7 @@ static bool is_expected(const struct journal_unit_raw *u, const uint8_t *states)
 {
     bool staged = u->slot < SLOT_COUNT && states[u->slot] >= SLOT_STAGED;
     if (u->flags == 0) return staged && effect_is_of_key(u->opcode);
-    return u->flags == UNIT_ENGINE && u->engine == TEMPORAL_ENGINE_ID &&
+    return u->flags == UNIT_ENGINE && u->engine == ENGINE_ID(temporal) &&
            (staged || u->slot == JOURNAL_SLOT_ALL);
 }
 

@@ -384,7 +384,6 @@ const struct cmd_table probe_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 const struct engine probe_engine = {
     .name = "probe",
     .id = ENGINE_ID_MAX,
-    .format = 1,
     .cmds = &probe_cmds,
     .open = open,
     .close = close,
