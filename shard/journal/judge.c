@@ -90,11 +90,25 @@ static uint64_t look_at_head(struct search *s, uint64_t lsn)
     return lsn + bytes;
 }
 
-static void note_written(struct search *s, uint64_t lsn, const uint8_t *p, size_t n)
+static bool is_empty_sector(const uint8_t *p)
 {
     static const uint8_t zeros[SECTOR_BYTES];
-    while (n >= sizeof zeros && memcmp(p + n - sizeof zeros, zeros, sizeof zeros) == 0)
-        n -= sizeof zeros; /* segments made ready: many MB of them */
+    return memcmp(p, zeros, sizeof zeros) == 0;
+}
+
+/* Segments that were made ready hold many MB of zeros, over which memmem() is slow. No frame begins with a zero. */
+static size_t empty_prefix(const uint8_t *p, size_t n)
+{
+    size_t empty = 0;
+    while (n - empty >= SECTOR_BYTES && is_empty_sector(p + empty))
+        empty += SECTOR_BYTES;
+    return empty;
+}
+
+static void note_written(struct search *s, uint64_t lsn, const uint8_t *p, size_t n)
+{
+    while (n >= SECTOR_BYTES && is_empty_sector(p + n - SECTOR_BYTES))
+        n -= SECTOR_BYTES;
     while (n > 0 && p[n - 1] == 0)
         n--;
     if (n > 0 && lsn + n > s->written_end) s->written_end = lsn + n;
@@ -108,6 +122,9 @@ static uint64_t search_run(struct search *s, uint64_t lsn)
         const uint8_t *p = NULL;
         size_t n = journal__reader_view(&s->r, lsn, FRAME_BYTES_MAX, &p);
         if (n == 0) break;
+        size_t empty = empty_prefix(p, n);
+        lsn += empty;
+        if (empty > 0) continue;
         const uint8_t *hit = memmem(p, n, journal_frame_magic, magic);
         size_t passed = hit != NULL ? (size_t)(hit - p) : n >= magic ? n - magic + 1 : n;
         note_written(s, lsn, p, passed);
