@@ -172,6 +172,8 @@ const char *topology__mode_fault(uint8_t mode, uint32_t min_isr);
 /* ---- topology_slots.c */
 
 struct topo_group *topology__owner(const struct topology *t, uint16_t slot);
+/* Behind the last of the slots from this one on that have its owner, or likewise none. */
+uint32_t topology__run_end(const struct topology *t, uint32_t slot);
 void topology__give(struct topology *t, struct topo_range range, struct topo_group *g);
 /* NULL, or what is wrong: ranges rise, inside the slots, at least one. */
 const char *topology__ranges_fault(const struct topo_range *ranges, uint32_t count);

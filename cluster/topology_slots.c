@@ -496,15 +496,24 @@ const struct topo_group *topology_owner(const struct topology *t, uint16_t slot)
     return topology__owner(t, slot);
 }
 
+uint32_t topology__run_end(const struct topology *t, uint32_t slot)
+{
+    enum { STRIDE = 64 };
+    const uint16_t *h = t->slot_handle;
+    /* Handles that equal their successors are all one. */
+    while (slot + STRIDE < SLOT_COUNT && memcmp(h + slot, h + slot + 1, STRIDE * sizeof *h) == 0)
+        slot += STRIDE;
+    while (slot + 1 < SLOT_COUNT && h[slot + 1] == h[slot])
+        slot++;
+    return slot + 1;
+}
+
 bool topology_next_range(const struct topology *t, uint32_t from, struct topo_range *range,
                          const struct topo_group **owner_out)
 {
-    while (from < SLOT_COUNT && t->slot_handle[from] == NO_HANDLE)
-        from++;
+    if (from < SLOT_COUNT && t->slot_handle[from] == NO_HANDLE) from = topology__run_end(t, from);
     if (from >= SLOT_COUNT) return false;
-    uint32_t last = from;
-    while (last + 1 < SLOT_COUNT && t->slot_handle[last + 1] == t->slot_handle[from])
-        last++;
+    uint32_t last = topology__run_end(t, from) - 1;
     *range = (struct topo_range){.first = (uint16_t)from, .last = (uint16_t)last};
     *owner_out = topology__owner(t, (uint16_t)from);
     return true;

@@ -43,7 +43,7 @@ static uint32_t get_u32(const uint8_t *p)
 /* The ranges of each group as a chain, so that a snapshot walks the slots once and not once per group. A range is named
  * by its first slot; SLOT_COUNT ends a chain. */
 struct range_index {
-    uint16_t first[TOPOLOGY_GROUPS_MAX]; /* by handle */
+    uint16_t first[TOPOLOGY_GROUPS_MAX], last[TOPOLOGY_GROUPS_MAX]; /* by handle */
     uint16_t next[SLOT_COUNT];
     struct topo_range ranges[TOPOLOGY_RANGES_MAX]; /* room for those of one group */
 };
@@ -52,11 +52,15 @@ static void index_ranges(struct range_index *index, const struct topology *t)
 {
     for (uint32_t handle = 0; handle < t->handles.count; handle++)
         index->first[handle] = SLOT_COUNT;
-    for (uint32_t slot = SLOT_COUNT; slot-- > 0;) {
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot = topology__run_end(t, slot)) {
         uint16_t handle = t->slot_handle[slot];
-        if (handle == NO_HANDLE || (slot > 0 && t->slot_handle[slot - 1] == handle)) continue;
-        index->next[slot] = index->first[handle];
-        index->first[handle] = (uint16_t)slot;
+        if (handle == NO_HANDLE) continue;
+        if (index->first[handle] == SLOT_COUNT)
+            index->first[handle] = (uint16_t)slot;
+        else
+            index->next[index->last[handle]] = (uint16_t)slot;
+        index->last[handle] = (uint16_t)slot;
+        index->next[slot] = SLOT_COUNT;
     }
 }
 
