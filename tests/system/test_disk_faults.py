@@ -1,5 +1,6 @@
 """Disks that are full or broken: writes are refused on all shards, reads go on, nothing that was acknowledged is
 lost, and writes come back when there is room again."""
+import errno
 import os
 import signal
 import socket
@@ -71,10 +72,13 @@ def free_bytes(where):
 
 
 def fill(where, leave):
-    with open(where / "ballast", "ab") as f:
+    with open(where / "ballast", "ab", buffering=0) as f:
         while (left := free_bytes(where) - leave) > 0:
-            f.write(b"b" * min(left, 1 << 20))
-            f.flush()
+            try:
+                f.write(b"b" * min(left, 1 << 20))
+            except OSError as error:
+                if error.errno != errno.ENOSPC:  # a running node may have taken the room meanwhile
+                    raise
 
 
 def write_until_refused(node, key, model, value):

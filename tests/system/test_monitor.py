@@ -5,6 +5,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.setups import crossing
+from moonlib.slots import shards_of
 
 SETUPS = crossing((1, 4), ("epoll", "uring"))
 LINE = re.compile(rb"\+\d+\.\d{6} \[(\d+) ([^ ]+)\] (.*)\r\n")
@@ -48,11 +49,12 @@ def test_transactions_and_scripts(node, monitor):
             c.read_raw()
         c.call("EVAL", "return redis.call('GET', KEYS[1])", 1, "a")
         c.send(b"".join(map(encode, (["MULTI"], ["SET", "a", "2"], ["DISCARD"], ["PING"]))))
-        lines = lines_until(monitor, b'"PING"')
-    assert [(db, text) for db, _, text in lines] == [
+        lines = [LINE.fullmatch(monitor.read_raw()).groups() for _ in range(10)]
+    assert [(db, text) for db, who, text in lines if who != b"lua"] == [
         (b"0", b'"SELECT" "2"'), (b"2", b'"MULTI"'), (b"2", b'"SET" "a" "1"'), (b"2", b'"INCR" "b"'), (b"2", b'"EXEC"'),
-        (b"2", b'"EVAL" "return redis.call(\'GET\', KEYS[1])" "1" "a"'), (b"2", b'"GET" "a"'), (b"2", b'"MULTI"'), (b"2", b'"DISCARD"'), (b"2", b'"PING"')]
-    assert lines[6][1] == b"lua"
+        (b"2", b'"EVAL" "return redis.call(\'GET\', KEYS[1])" "1" "a"'), (b"2", b'"MULTI"'), (b"2", b'"DISCARD"'), (b"2", b'"PING"')]
+    # The script may run on another shard than its connection, and lines of different shards come in any order.
+    assert (b"2", b"lua", b'"GET" "a"') in (lines[6:7] if shards_of(node) == 1 else lines)
 
 
 def test_secrets_and_administration_are_not_told(node, monitor):
