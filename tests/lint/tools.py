@@ -21,6 +21,7 @@ VENV = os.path.join(HERE, "../../build/venv/bin")  # of deploy/setup, with the t
 # Beside the compiler's cache, and as that of use to a fresh clone.
 KNOWN = os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "moon-lint")
 KNOWN_MAX = 20000
+BATCH = 16  # files: clang's tools take as long to start as to read a small one
 
 # As compilers, linters and type checkers write it. The column, where there is one, is of no use here.
 FIND = re.compile(r"^([^\s:]+):(\d+):(?:\d+:)? *(.*)$", re.M)
@@ -75,8 +76,8 @@ def state_of(tree, source):
 
 
 def look_at_each(tree, check, sources, look, settings, first=None):
-    """All finds of look(source), several files at a time. A file without any is looked at again when its state, the
-    settings or the lint are others: a file of KNOWN holds those states, for all work trees. `first` runs before the
+    """All finds of look(paths), which gets the files in batches. A file of a batch without finds is looked at again when its
+    state, the settings or the lint are others: a file of KNOWN holds those states, for all work trees. `first` runs before the
     first look."""
     known_path = os.path.join(KNOWN, check)
     with_all = [*settings, *(read(HERE, name) for name in ("lint", "tools.py"))]
@@ -87,11 +88,13 @@ def look_at_each(tree, check, sources, look, settings, first=None):
         return []
     if first is not None:
         first()
+    batches = [new[at:at + BATCH] for at in range(0, len(new), BATCH)]
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        finds = dict(zip(new, pool.map(look, new)))
+        finds = list(pool.map(look, ([source.path for source in batch] for batch in batches)))
+    doubtful = {source for batch, found in zip(batches, finds) if found for source in batch}
     os.makedirs(os.path.dirname(known_path), exist_ok=True)
     with open(f"{known_path}.{os.getpid()}", "w", encoding="ascii") as f:
-        known.update((state, None) for source, state in states.items() if not finds.get(source))
+        known.update((state, None) for source, state in states.items() if source not in doubtful)
         f.writelines(state + "\n" for state in list(known)[-KNOWN_MAX:])
     os.replace(f.name, known_path)
-    return [find for each in finds.values() for find in each]
+    return [find for each in finds for find in each]
