@@ -3,7 +3,7 @@ import contextlib
 import subprocess
 import threading
 
-from moonlib.server import die_with_parent, free_port, start_moon, start_oracle
+from moonlib.server import dying_with_us, free_port, start_moon, start_oracle
 from moonlib.together import until
 
 SECONDS_MAX = 600
@@ -53,8 +53,8 @@ class Served:
         """Returns what it printed and its status. `restart` on a line of its own asks for that, and waits for a line."""
         argv = [*argv, self.port, self.tls_port, self.cluster.port, self.certs.folder, *([word] if word else [])]
         lines = []
-        with subprocess.Popen(list(map(str, argv)), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                              preexec_fn=die_with_parent, **more) as program:
+        with subprocess.Popen(dying_with_us(argv), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                              **more) as program:
             watchdog = threading.Timer(SECONDS_MAX, program.kill)
             watchdog.start()
             try:

@@ -17,7 +17,7 @@ import redis
 from built import HERE, command
 from moonlib.cluster import CALL_SECONDS, SLOTS, Cluster, Node, soon, start_cluster
 from moonlib.groups import groups_of, in_sync, set_mode
-from moonlib.server import die_with_parent, start_oracle
+from moonlib.server import dying_with_us, start_oracle
 from moonlib.together import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # they may have to build
@@ -37,8 +37,7 @@ class Writer:
         built = BUILT.get(name.removesuffix("-tuned"))
         argv, folder = command(*built) if built else ([sys.executable, "through_failover.py"], f"{HERE}/python")
         self.name, self.writes, self.errors = name, [], []
-        self.process = subprocess.Popen([*argv, str(port), name], cwd=folder, stdout=subprocess.PIPE, text=True,
-                                        preexec_fn=die_with_parent)
+        self.process = subprocess.Popen(dying_with_us([*argv, port, name]), cwd=folder, stdout=subprocess.PIPE, text=True)
         self.reader = threading.Thread(target=self.read)
         self.reader.start()
 

@@ -8,7 +8,7 @@ import pytest
 
 import families
 import generators
-from moonlib.resp import Client, Disconnected, encode, parse_at, reply_end
+from moonlib.resp import Client, Disconnected, encode, parse, reply_end
 from moonlib.server import start_oracle
 from moonlib.setups import usually
 from pair import Pair
@@ -66,7 +66,7 @@ class Proxy:
                 buffer += data
                 at, replies = 0, []
                 while at < len(buffer) and (end := reply_end(buffer, at)) > 0:
-                    request, _ = parse_at(buffer, at)
+                    request = parse(buffer[at:end])
                     words = [node.held for node in request.held]
                     try:
                         replies.append(self.answer(upstream, words))

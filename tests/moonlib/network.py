@@ -1,13 +1,13 @@
 """Several hosts on one machine: a network namespace each, joined by a bridge that lies in one more. The thread that enters
 `network()`, and threads that it starts, live in that one meanwhile; the machine's own network is not touched."""
 import contextlib
+import ctypes
 import os
 import subprocess
 
 import pytest
 
-from moonlib.server import LIBC
-
+LIBC = ctypes.CDLL(None)
 NOBODY = "02:00:00:00:00:ff"  # a hardware address that no host has
 
 

@@ -12,7 +12,7 @@ import subprocess
 import threading
 import time
 
-from moonlib.server import ROOT, die_with_parent, free_port
+from moonlib.server import ROOT, dying_with_us, free_port
 
 PROGRAM = os.path.join(ROOT, "build", "release", "tests", "proc", "proc_raft")
 CLUSTER = "c1" * 16 + "0" * 8
@@ -31,8 +31,7 @@ class Member:
         os.makedirs(self.folder, exist_ok=True)
         self.lives += 1
         with open(os.path.join(self.folder, "stderr.log"), "ab") as log:
-            self.process = subprocess.Popen(self.argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True,
-                                            preexec_fn=die_with_parent)
+            self.process = subprocess.Popen(dying_with_us(self.argv), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
         line = self.process.stdout.readline()
         if line != "ready\n":
             self.process.wait(10)

@@ -8,6 +8,8 @@ import ssl
 import time
 
 RECV_BYTES = 1 << 16
+BLOBS, LINES, ATTRIBUTES = frozenset(b"$!="), frozenset(b"+-:,#_("), ord("|")
+VALUES_PER_ITEM = {**dict.fromkeys(b"*~>", 1), **dict.fromkeys(b"%|", 2)}
 
 
 class ReplyError(Exception):
@@ -63,47 +65,50 @@ def encode(args):
     """A request as an array of bulk strings."""
     parts = [b"*%d\r\n" % len(args)]
     for arg in args:
-        data = encode_one(arg)
+        kind = type(arg)
+        data = arg.encode() if kind is str else arg if kind is bytes else b"%d" % arg if kind is int else encode_one(arg)
         parts.append(b"$%d\r\n%s\r\n" % (len(data), data))
     return b"".join(parts)
 
 
+def skip(buffer, at, missing):
+    """Passes over up to `missing` values. Returns where it stopped, and how many are missing from there on."""
+    find, length = buffer.find, len(buffer)
+    while missing:
+        line_end = find(b"\r\n", at)
+        if line_end < 0:
+            break
+        kind, end = buffer[at], line_end + 2
+        if kind in BLOBS:
+            size = int(buffer[at + 1:line_end])
+            if size >= 0:
+                end += size + 2
+                if end > length:
+                    break
+        elif kind not in LINES:
+            if kind not in VALUES_PER_ITEM:
+                raise ValueError(f"not RESP: {bytes(buffer[at:at + 60])!r}")
+            missing += VALUES_PER_ITEM[kind] * max(0, int(buffer[at + 1:line_end])) + (kind == ATTRIBUTES)
+        missing -= 1
+        at = end
+    return at, missing
+
+
 def reply_end(buffer, at):
     """Where the reply that begins at `at` ends, -1 if it is not all there."""
-    missing = 1
-    while missing:
-        line_end = buffer.find(b"\r\n", at)
-        if line_end < 0:
-            return -1
-        kind = chr(buffer[at])
-        missing -= 1
-        if kind in "$!=":
-            size = int(buffer[at + 1:line_end])
-            at = line_end + 2 if size < 0 else line_end + 2 + size + 2
-            if at > len(buffer):
-                return -1
-            continue
-        if kind in "*~>":
-            missing += max(0, int(buffer[at + 1:line_end]))
-        elif kind == "%":
-            missing += 2 * int(buffer[at + 1:line_end])
-        elif kind == "|":
-            missing += 2 * int(buffer[at + 1:line_end]) + 1
-        elif kind not in "+-:,#_(":
-            raise ValueError(f"not RESP: {bytes(buffer[at:at + 60])!r}")
-        at = line_end + 2
-    return at
+    end, missing = skip(buffer, at, 1)
+    return -1 if missing else end
 
 
 def parse_at(raw, at):
     line_end = raw.index(b"\r\n", at)
-    kind, line = chr(raw[at]), bytes(raw[at + 1:line_end])
+    kind, line = chr(raw[at]), raw[at + 1:line_end]
     at = line_end + 2
     if kind in "$!=":
         size = int(line)
         if size < 0:
             return Node(kind, None), at
-        return Node(kind, bytes(raw[at:at + size])), at + size + 2
+        return Node(kind, raw[at:at + size]), at + size + 2
     if kind in "*~>%|":
         count = int(line)
         if count < 0:
@@ -122,7 +127,7 @@ def parse_at(raw, at):
 
 def parse(raw):
     """The Node of one whole reply."""
-    node, at = parse_at(raw, 0)
+    node, at = parse_at(bytes(raw), 0)
     if at != len(raw):
         raise ValueError(f"more than one reply: {bytes(raw[:80])!r}")
     return node
@@ -130,22 +135,33 @@ def parse(raw):
 
 def to_python(node):
     """bytes, int, float, bool, None, list, dict (of a map), ReplyError."""
+    kind, held = node.kind, node.held
+    if kind in "$:+_":
+        return held
     if node.is_error:
-        return ReplyError(node.held)
-    if node.held is None:
-        return None
-    if node.kind == "%":
-        items = [to_python(item) for item in node.held]
-        return dict(zip(items[::2], items[1::2]))
+        return ReplyError(held)
     if node.is_aggregate:
-        return [to_python(item) for item in node.held]
-    if node.kind == ",":
-        return float(node.held)
-    if node.kind == "#":
-        return node.held == b"t"
-    if node.kind == "=":
-        return node.held[4:]
-    return node.held
+        items = [item.held if item.kind in "$:" else to_python(item) for item in held]
+        return dict(zip(items[::2], items[1::2])) if kind == "%" else items
+    if held is None:
+        return None
+    if kind == ",":
+        return float(held)
+    if kind == "#":
+        return held == b"t"
+    return held[4:] if kind == "=" else held
+
+
+def value_of(raw):
+    """to_python(parse(raw)), with a short way for what nearly all replies are."""
+    kind = raw[:1]
+    if kind == b"+":
+        return raw[1:-2]
+    if kind == b":":
+        return int(raw[1:-2])
+    if kind == b"$" and not raw.startswith(b"$-"):
+        return raw[raw.index(b"\n") + 1:-2]
+    return to_python(parse(raw))
 
 
 def threads_of(pid):
@@ -218,9 +234,13 @@ class Client:
 
     def read_raw(self, timeout=None):
         """The bytes of the next reply or push."""
-        deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
-        while (end := reply_end(self.buffer, self.at)) < 0:
-            self.fill(deadline, tell=timeout is None)
+        end, missing = skip(self.buffer, self.at, 1)
+        if missing:
+            deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
+            while missing:
+                passed = end - self.at  # fill() may move the buffer
+                self.fill(deadline, tell=timeout is None)
+                end, missing = skip(self.buffer, self.at + passed, missing)
         raw = bytes(self.buffer[self.at:end])
         self.at = end
         return raw
@@ -247,7 +267,7 @@ class Client:
 
     def pipeline_raw(self, commands):
         """Sends all, then reads one reply for each."""
-        self.send(b"".join(encode(command) for command in commands))
+        self.send(b"".join(map(encode, commands)))
         return [self.read_raw() for _ in commands]
 
     def call_raw(self, *args):
@@ -259,11 +279,11 @@ class Client:
 
     def call(self, *args):
         """The value, as Python sees it; an error reply is raised."""
-        value = to_python(self.call_node(*args))
+        value = value_of(self.call_raw(*args))
         if isinstance(value, ReplyError):
             raise value
         return value
 
     def pipeline(self, commands):
         """The values; error replies are ReplyError objects among them."""
-        return [to_python(parse(raw)) for raw in self.pipeline_raw(commands)]
+        return [value_of(raw) for raw in self.pipeline_raw(commands)]

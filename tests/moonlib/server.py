@@ -5,7 +5,6 @@
 
 Programs come from MOON_BIN and MOON_REFERENCE_BIN (tests/README.md says what unset means).
 """
-import ctypes
 import itertools
 import os
 import random
@@ -23,16 +22,14 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 START_SECONDS_MAX = 20
 STOP_SECONDS_MAX = 10
 LOG_TAIL_BYTES = 4000
-PR_SET_PDEATHSIG = 1
 SANITIZERS_SAY = re.compile(r"(WARNING: ThreadSanitizer|ERROR: AddressSanitizer|runtime error:).*", re.DOTALL)
-LIBC = ctypes.CDLL(None)
 PORTS_FIRST, PORTS_COUNT = map(int, os.environ.get("MOON_TEST_PORTS", "11000 10000").split())
 PORTS_TAKEN = itertools.count(random.randrange(PORTS_COUNT))
 
 
-def die_with_parent():
-    """In the child: a test run that is killed leaves no servers behind."""
-    LIBC.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+def dying_with_us(argv):
+    """A test run that is killed leaves no servers behind. A preexec_fn would make Python copy itself for each start."""
+    return ["setpriv", "--pdeathsig", "KILL", *map(str, argv)]
 
 
 class StartFailed(Exception):
@@ -89,8 +86,8 @@ class Server:
         self.log_path = os.path.join(folder, "stderr.log")
         self.clients = []
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(argv, cwd=folder, stdin=subprocess.DEVNULL, stdout=log,
-                                            stderr=subprocess.STDOUT, preexec_fn=die_with_parent)
+            self.process = subprocess.Popen(dying_with_us(argv), cwd=folder, stdin=subprocess.DEVNULL, stdout=log,
+                                            stderr=subprocess.STDOUT)
 
     def __enter__(self):
         return self
