@@ -5,6 +5,7 @@ import shutil
 import signal
 import socket
 import statistics
+import struct
 import subprocess
 import time
 
@@ -269,6 +270,13 @@ def test_the_first_format_of_the_member_file(tmp_path):
         (tmp_path / "raft" / "member").write_bytes(damaged)
         with pytest.raises(StartFailed, match="raft/member: "):
             Node(str(tmp_path)).start()
+
+
+def test_the_first_format_of_the_incarnation_file(tmp_path):
+    """It was written with the clock 200 years ahead, so only reading it gives the next number."""
+    shutil.copytree(os.path.join(ROOT, "tests", "fixtures", "incarnation-v1"), tmp_path / "raft")
+    with start_moon(folder=str(tmp_path), args=["--cluster-enabled", "yes"]):
+        assert struct.unpack("<qq", (tmp_path / "raft" / "incarnation").read_bytes()) == (8105426936883217, ~8105426936883217)
 
 
 # ---- addresses
