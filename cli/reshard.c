@@ -6,8 +6,8 @@
 #include "shard/base/num.h"
 
 #define BATCH_SLOTS                                                                                \
-    1024u /* in one migration: bounds what a failure repeats, and what is held twice */
-#define ATTEMPTS 6u
+    1024u           /* in one migration: bounds what a failure repeats, and what is held twice */
+#define ATTEMPTS 8u /* with 13 s of pauses between them, which outlast a failover */
 #define POLL_S 0.02
 #define GO_ON "Every slot has one owner with all its keys. Run the command again to go on."
 
@@ -137,9 +137,9 @@ uint32_t reshard_show(const struct reshard *r)
 enum outcome { MOVED, CANCELLED, FAILED };
 
 /* *why_out is good until the next call. */
-static enum outcome migrate(const struct move *m, const char *progress, struct bytes *why_out)
+static enum outcome migrate(const struct move *m, struct peer *target, const char *progress,
+                            struct bytes *why_out)
 {
-    struct peer *target = member_peer(m->to);
     char first[12], last[12], id[41];
     snprintf(first, sizeof first, "%u", m->first);
     snprintf(last, sizeof last, "%u", m->end - 1);
@@ -159,23 +159,61 @@ static enum outcome migrate(const struct move *m, const char *progress, struct b
         if (bytes_is(state, "completed")) return MOVED;
         if (bytes_is(state, "canceled")) return CANCELLED;
         if (bytes_is(state, "failed")) return FAILED;
-        cli_progress("%s; %s-%s to %s: %.*s", progress, first, last, m->to->address,
+        cli_progress("%s; %s-%s to %s: %.*s", progress, first, last, target->address,
                      BYTES_ARG(state));
     }
 }
 
-static enum cli_exit move_with_retries(const struct move *m, const char *progress)
+static struct peer *reconnected(struct member *m)
 {
-    for (uint32_t attempt = 1;; cli_sleep(0.05 * (1u << attempt++))) {
+    struct peer *p = member_peer(m);
+    if (p->failure != CLI_OK) (void)peer_connect(p);
+    return p;
+}
+
+/* The planned target, or the replica that has taken over from it. */
+static struct peer *primary_now(const struct members *all, struct member *planned)
+{
+    EACH_MEMBER (m, all) {
+        if (members_primary_of(all, m) != planned) continue;
+        const struct resp_value *role = PEER_TRY(reconnected(m), "ROLE");
+        if (role->count > 0 && bytes_is(role->items[0].text, "master")) return m->peer;
+    }
+    return reconnected(planned);
+}
+
+/* A target can be lost after the commit and before it has told of it. */
+static bool has_arrived(const struct move *m, struct peer *target)
+{
+    struct members view = members_read(target, false);
+    struct reshard *now = reshard_new(&view);
+    bool all = true;
+    for (uint32_t slot = m->first; slot < m->end; slot++)
+        all &= now->from[slot] == view.self;
+    reshard_free(now);
+    members_free(&view);
+    return all;
+}
+
+static enum cli_exit move_with_retries(const struct members *all, const struct move *m,
+                                       const char *progress)
+{
+    struct peer *target = member_peer(m->to);
+    for (uint32_t attempt = 1;; attempt++) {
         struct bytes why = BYTES_LIT("");
-        enum outcome outcome = cli_interrupted ? CANCELLED : migrate(m, progress, &why);
+        enum outcome outcome = cli_interrupted ? CANCELLED : migrate(m, target, progress, &why);
         if (outcome == MOVED) return CLI_OK;
         cli_progress_end();
         if (outcome == CANCELLED) return cli_fail(CLI_FAILED, GO_ON, "the move was cancelled");
-        if (m->to->peer->failure != CLI_OK) return peer_check(m->to->peer);
+        if (target->failure != CLI_OK &&
+            (attempt == ATTEMPTS || target->failure == CLI_AUTH || cli_interrupted))
+            return peer_check(target);
         if (attempt == ATTEMPTS)
             return cli_fail(CLI_FAILED, GO_ON, "slots %u-%u stay at %s: %.*s", m->first, m->end - 1,
                             m->from->address, BYTES_ARG(why));
+        cli_sleep(0.05 * (1u << attempt));
+        target = primary_now(all, m->to);
+        if (has_arrived(m, target)) return CLI_OK;
     }
 }
 
@@ -187,7 +225,7 @@ enum cli_exit reshard_run(struct reshard *r)
     snprintf(progress, sizeof progress, "0 of %u slots", total);
     cli_catch_interrupt();
     for (struct move m = {0}; next_move(r, BATCH_SLOTS, &m);) {
-        enum cli_exit code = move_with_retries(&m, progress);
+        enum cli_exit code = move_with_retries(r->members, &m, progress);
         if (code != CLI_OK) return code;
         done += m.end - m.first;
         snprintf(progress, sizeof progress, "%u of %u slots, about %.0f s left", done, total,

@@ -209,11 +209,26 @@ struct departure {
     struct buf channels; /* of each: length, name */
 };
 
+static bool is_elsewhere(const struct worker *w, uint16_t slot)
+{
+    return slotmap_owner(w->map, slot) != NULL &&
+           w->map->group_of[slot] != w->map->nodes[w->map_me].group;
+}
+
 static bool has_left(const struct departure *d, uint16_t slot)
 {
-    const struct slotmap_group *owner = slotmap_owner(d->worker->map, slot);
-    return d->before->map->group_of[slot] == d->before->group && owner != NULL &&
-           d->worker->map->group_of[slot] != d->worker->map->nodes[d->worker->map_me].group;
+    return d->before->map->group_of[slot] == d->before->group && is_elsewhere(d->worker, slot);
+}
+
+/* A client that followed ASK waits here for a slot that will not come after all. */
+static bool import_was_abandoned(const struct departure *d, uint16_t slot)
+{
+    const struct slotmap *map = d->worker->map;
+    if (d->before->state[slot] != SLOT_IMPORTING || !is_elsewhere(d->worker, slot)) return false;
+    for (uint32_t i = 0; i < map->marks_count; i++)
+        if (map->marks[i].slot == slot)
+            return !slots__is_ours(d->before, map->marks[i].importing_to);
+    return true;
 }
 
 static void note_channel(void *ctx, struct bytes name)
@@ -250,7 +265,7 @@ void slots__redirect(struct conn *c, const struct slots_worker *before)
     if (channel_count(c, CHANNEL_SHARD) > 0) unsubscribe(c, &d);
     if (!block_waits(c)) return;
     struct keys k = keys_of(c, block_request(c), NULL);
-    if (k.count == 0 || !has_left(&d, k.slot)) return;
+    if (k.count == 0 || !(has_left(&d, k.slot) || import_was_abandoned(&d, k.slot))) return;
     struct buf wire = {.tag = MEM_REPLY};
     route_reply(ROUTE_MOVED, c->worker->map, k.slot, cluster_client_of(c),
                 &(struct reply){.out = &wire, .proto = c->session.proto});

@@ -76,7 +76,7 @@ void slots__begin_drain(struct conn *c);
 bool slots__visit_clients(struct worker *w, bool news);
 void slots__client_closed(struct conn *c);
 
-/* ---- admit.c: tells a waiter or subscriber of slots that were ours in `before`, and are not in its worker's map */
+/* ---- admit.c: tells a waiter or subscriber of slots that were served here in `before`, and are not in its worker's map */
 void slots__redirect(struct conn *c, const struct slots_worker *before);
 
 /* ---- hide.c */
