@@ -9,6 +9,7 @@ import pytest
 
 import campaign
 from campaign import Campaign, Settings, Violation, start_drawn_moon
+from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import encode
 from moonlib.server import start_moon
@@ -87,16 +88,33 @@ def seen_ahead(node, duration):
     return seen
 
 
-@pytest.mark.parametrize("mistake", [None, "run-before-grant"])
-def test_writes_of_one_pipeline_are_seen_in_order(plant, mistake):
-    plant(mistake)
+def test_writes_of_one_pipeline_are_seen_in_order(plant):
+    plant(None)
     with start_moon(shards=2, args=["--shard-lending", "no"]) as node:
-        laps = 1
-        seen = seen_ahead(node, 1)
-        while mistake is not None and not seen and laps < 30:
-            seen = seen_ahead(node, 1)
-            laps += 1
-    assert bool(seen) == (mistake is not None), seen
+        assert not seen_ahead(node, 1)
+
+
+def overtakes(pair):
+    """Does the second write of a pipeline run while the shard of the first one still sleeps? A GET would wait for its intent,
+    so INFO is asked."""
+    writer, reader = pair.on(1), pair.on(1)
+    reader.call("DEL", pair.a, pair.b)
+    sleeper = pair.stop(0)
+    writer.send(b"".join(encode(["SET", key, 1]) for key in (pair.a, pair.b) * 20))
+    seen = False
+    while not seen and not has_reply(sleeper, 0.01):
+        seen = b"db0:keys=1," in reader.call("INFO", "keyspace") and not has_reply(sleeper, 0.1)
+    assert [writer.read_raw() for _ in range(40)] == [b"+OK\r\n"] * 40
+    return seen
+
+
+@pytest.mark.parametrize("mistake", [None, "run-before-grant"])
+def test_a_write_waits_for_the_shard_of_the_one_before_it(plant, mistake):
+    plant(mistake)
+    with start_moon(shards=2, args=[*DEBUG, "--shard-lending", "no"]) as node:
+        pair = Pair(node)
+        tries = 20 if mistake else 1  # a busy machine may let the sleep pass before the reader has asked
+        assert any(overtakes(pair) for _ in range(tries)) == (mistake is not None)
 
 
 # ---- turns of those who wait: no order of operations tells them
