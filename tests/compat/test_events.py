@@ -25,13 +25,15 @@ class Ear:
 
     def run(self, command):
         """Its reply, and what was told until it had run everywhere."""
-        reply = self.speaker.call_raw(*command)
+        return self.speaker.call_raw(*command), self.heard()
+
+    def heard(self):
         self.speaker.call("DBSIZE")
         self.listener.send(encode(["PING", MARK]))
         told = []
         while (node := parse(self.listener.read_raw())).held != MARK:
             told.append((node.held[2].held, node.held[3].held))
-        return reply, told
+        return told
 
     def close(self):
         self.speaker.call("CONFIG", "SET", "notify-keyspace-events", "")
@@ -58,6 +60,9 @@ def test_same_events(family, shards, oracle, moons):
     try:
         for index, command in enumerate(generators.draw_sequence(f"events {family}", LENGTH, [*names, "SET", "EXPIRE"])):
             (theirs, told_there), (ours, told_here) = hear_both(ears, command, index)
+            if ours != theirs or len(told_here) < len(told_there):
+                # A shard answers before it sends its events, and the listener's shard takes those in when its next pass begins.
+                told_here += ears[1].heard() + ears[1].heard()
             if ours != theirs:
                 continue  # replies have tests of their own, which know where they differ
             if shards > 1:
