@@ -40,8 +40,10 @@ class Stage:
         words = [[str(self.ids[word[1:]]) if isinstance(word, str) and word[:1] == "@" else word for word in c] for c in commands]
         self.clients[name].send(b"".join(encode(c) for c in words))
         heard = {name: self.heard(name)}
-        self.control.call("DBSIZE")  # all shards have ended the pass in which it happened
-        for other in self.clients:
+        # Each twice: a shard answers before it sends its pushes, and another takes those in when its next pass begins.
+        for _ in range(2):
+            self.control.call("DBSIZE")
+        for other in [*self.clients] * 2:
             replies, told = self.heard(other)
             first = heard.setdefault(other, ([], []))
             first[0].extend(replies)
