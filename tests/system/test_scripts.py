@@ -411,7 +411,7 @@ def test_rights_while_a_script_takes_long():
 @pytest.mark.parametrize("shards, io", [(1, "epoll"), (2, "uring")])
 def test_memory_ends_the_script_only(nodes, shards, io):
     node = nodes.get(shards, io)
-    with node.client() as c:
+    with node.client(timeout=90) as c:  # filling a script's memory takes seconds of CPU
         for text in ("local s = 'x' while true do s = s .. s end", "local t = {} while true do t[#t+1] = {} end", "return string.rep('x', 2^31)",
                      "local function f() return f() + 1 end return f()", "local t = {} for i = 1, 40 do t = {t, t} end return t",
                      "return {string.rep('x', 2^20), string.rep('x', 2^33)}", "return loadstring('return ' .. string.rep('(', 100000))()",
