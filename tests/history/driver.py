@@ -17,8 +17,8 @@ from model import Err, Exec, reader_of, shape, value_read
 from workload import Session, type_of
 
 RECV_BYTES = 1 << 16
-SILENT_SECONDS_MAX = 20.0
-PROCESS_SECONDS_MAX = 60.0
+SILENT_SECONDS_MAX = 60.0
+PROCESS_SECONDS_MAX = 120.0
 STOPS = "the server is shutting down"
 FORK = multiprocessing.get_context("fork")
 

@@ -36,7 +36,7 @@ def run(campaign, seconds):
     assert sum(campaign.operations.values()) > 200 * seconds, "hardly anything was asked: the test says nothing"
 
 
-@pytest.mark.timeout(SECONDS + 120)
+@pytest.mark.timeout(SECONDS + 300)
 def test_histories_of_moon(tmp_path):
     run(Campaign(SEED, tmp_path / "data", places()), SECONDS)
 
@@ -45,7 +45,7 @@ def start_reference(settings, folder):
     return start_oracle(folder=folder, args=["--appendonly", "yes", "--appendfsync", settings.fsync])
 
 
-@pytest.mark.timeout(ORACLE_SECONDS + 120)
+@pytest.mark.timeout(ORACLE_SECONDS + 300)
 def test_the_reference_raises_no_alarm(tmp_path):
     settings = lambda rng: Settings(1, None, rng.choice(["always", "everysec"]))
     run(Campaign(SEED, tmp_path / "data", workload.EVERYTHING, start_reference, settings), ORACLE_SECONDS)

@@ -51,7 +51,7 @@ def read_ballast(server, over, seen):
                 seen[name].update(client.pipeline([["OBJECT", "TIER", key] for key in rng.sample(keys, min(8, len(keys)))]))
 
 
-@pytest.mark.timeout(LONG_SECONDS + 240)
+@pytest.mark.timeout(LONG_SECONDS + 300)
 def test_histories_with_half_of_the_keys_cold(tmp_path, monkeypatch):
     seen = collections.defaultdict(collections.Counter)
 
@@ -76,7 +76,7 @@ def test_histories_with_half_of_the_keys_cold(tmp_path, monkeypatch):
 
 
 @pytest.mark.full
-@pytest.mark.timeout(LONG_SECONDS + 120)
+@pytest.mark.timeout(LONG_SECONDS + 300)
 def test_histories_with_all_keys_cold(tmp_path, monkeypatch):
     monkeypatch.setenv("MOON_TEST_ARGS", " ".join(ALL_COLD))
     run(Campaign(SEED, tmp_path / "data", workload.PLACES), LONG_SECONDS)

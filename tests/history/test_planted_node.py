@@ -15,6 +15,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import usually
 from moonlib.slots import key_on
+from moonlib.together import until
 from workload import EVERYTHING
 
 # Each is found among the first 20,000 on two cores that are free, but where twelve threads want them one in 30,000 to 60,000
@@ -123,12 +124,10 @@ def served(node):
     """Who got which element: five wait one after the other, then five come."""
     with node.client() as control:
         waiting = []
-        for number in range(5):
+        for _ in range(5):
             waiting.append(node.client())
             waiting[-1].send(encode(["BLPOP", "queue", 0]))
-            deadline = time.monotonic() + 5
-            while f"blocked_clients:{number + 1}\r".encode() not in control.call("INFO", "clients"):
-                assert time.monotonic() < deadline
+            until(lambda: b"blocked_clients:%d\r" % len(waiting) in control.call("INFO", "clients"))
         control.call("RPUSH", "queue", *range(5))
         return [int(client.read_raw().split(b"\r\n")[4]) for client in waiting]
 

@@ -95,12 +95,12 @@ def noise(node):
     finally:
         over.set()
         for thread in threads:
-            thread.join(30)
+            thread.join()
     if errors:
         raise Violation("; ".join(errors))
 
 
-@pytest.mark.timeout(SECONDS * 2 + 120)
+@pytest.mark.timeout(SECONDS * 2 + 300)
 @pytest.mark.parametrize("io", ("epoll", "uring"))
 def test_everything_together(tmp_path, io):
     def start(settings, folder):

@@ -4,7 +4,7 @@ import subprocess
 
 
 def run(*argv):
-    subprocess.run(argv, check=True, capture_output=True, timeout=30)
+    subprocess.run(argv, check=True, capture_output=True, timeout=60)
 
 
 class Certificates:

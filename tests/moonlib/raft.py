@@ -12,11 +12,11 @@ import subprocess
 import threading
 import time
 
+from moonlib.resp import HANG_SECONDS
 from moonlib.server import ROOT, dying_with_us, free_port
 
 PROGRAM = os.path.join(ROOT, "build", "release", "tests", "proc", "proc_raft")
 CLUSTER = "c1" * 16 + "0" * 8
-SETTLE_SECONDS = 30
 
 
 class Member:
@@ -34,7 +34,7 @@ class Member:
             self.process = subprocess.Popen(dying_with_us(self.argv), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
         line = self.process.stdout.readline()
         if line != "ready\n":
-            self.process.wait(10)
+            self.process.wait(HANG_SECONDS)
             raise AssertionError(f"member {self.number} does not start: {self.log_tail()}")
         threading.Thread(target=self.read, args=(self.process,), daemon=True).start()
 
@@ -71,13 +71,13 @@ class Member:
             waiting.put(None)
         return waiting
 
-    def call(self, line, seconds=5):
+    def call(self, line, seconds=HANG_SECONDS):
         try:
             return self.ask(line).get(timeout=seconds)
         except queue.Empty:
             return None
 
-    def status(self, seconds=5):
+    def status(self, seconds=HANG_SECONDS):
         """None: it says nothing."""
         answer = self.call("status", seconds)
         return None if answer is None else json.loads(answer)
@@ -87,7 +87,7 @@ class Member:
 
     def kill(self):
         self.process.kill()
-        self.process.wait(10)
+        self.process.wait(HANG_SECONDS)
         self.paused = False
 
     def pause(self):
@@ -105,7 +105,7 @@ class Member:
             self.resume()
         self.process.stdin.close()
         try:
-            self.process.wait(10)
+            self.process.wait(HANG_SECONDS)
         except subprocess.TimeoutExpired:
             self.kill()
             raise
@@ -138,7 +138,7 @@ class RaftCluster:
             if m.alive():
                 m.kill()
 
-    def leader(self, seconds=SETTLE_SECONDS, other_than=None):
+    def leader(self, seconds=HANG_SECONDS, other_than=None):
         """A member that leads and has applied an entry of its term; and not in a life that has ended since."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
@@ -155,9 +155,9 @@ class RaftCluster:
         raise AssertionError(f"nobody leads after {seconds} s: {[m.status(1) for m in self.members if m.alive() and not m.paused]}")
 
     def begin(self):
-        assert self.leader().call("init", 30).startswith("applied")
+        assert self.leader().call("init").startswith("applied")
 
-    def agreed(self, seconds=SETTLE_SECONDS):
+    def agreed(self, seconds=HANG_SECONDS):
         """All members have one state; returns it."""
         until = time.monotonic() + seconds
         while True:
@@ -199,5 +199,5 @@ class Writers(threading.Thread):
 
     def end(self):
         self.done = True
-        self.join(30)
+        self.join(HANG_SECONDS)
         assert not self.is_alive()

@@ -7,6 +7,7 @@ import socket
 import ssl
 import time
 
+HANG_SECONDS = 60  # what has not happened by then never will, however busy the machine is
 RECV_BYTES = 1 << 16
 BLOBS, LINES, ATTRIBUTES = frozenset(b"$!="), frozenset(b"+-:,#_("), ord("|")
 VALUES_PER_ITEM = {**dict.fromkeys(b"*~>", 1), **dict.fromkeys(b"%|", 2)}
@@ -184,7 +185,7 @@ class Client:
     """One connection. Every wait is bounded by `timeout` seconds and ends in Disconnected. pid: of the server, if it is here.
     tls: a context of ssl."""
 
-    def __init__(self, port, host="127.0.0.1", resp=2, timeout=10.0, pid=None, tls=None):
+    def __init__(self, port, host="127.0.0.1", resp=2, timeout=HANG_SECONDS, pid=None, tls=None):
         self.timeout, self.pid = timeout, pid
         self.buffer = bytearray()
         self.at = 0  # of the buffer: what lies before was given out

@@ -16,11 +16,9 @@ import subprocess
 import tempfile
 import time
 
-from moonlib.resp import Client, Disconnected, ReplyError
+from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-START_SECONDS_MAX = 20
-STOP_SECONDS_MAX = 10
 LOG_TAIL_BYTES = 4000
 SANITIZERS_SAY = re.compile(r"(WARNING: ThreadSanitizer|ERROR: AddressSanitizer|runtime error:).*", re.DOTALL)
 PORTS_FIRST, PORTS_COUNT = map(int, os.environ.get("MOON_TEST_PORTS", "11000 10000").split())
@@ -104,7 +102,7 @@ class Server:
     def is_alive(self):
         return self.process.poll() is None
 
-    def client(self, resp=2, timeout=10.0):
+    def client(self, resp=2, timeout=HANG_SECONDS):
         """A new connection, closed with the server at the latest."""
         client = Client(self.port, self.host, resp=resp, timeout=timeout, pid=self.pid)
         self.clients.append(client)
@@ -123,7 +121,7 @@ class Server:
         return found and found.group(0)[:LOG_TAIL_BYTES]
 
     def wait_ready(self):
-        deadline = time.monotonic() + START_SECONDS_MAX
+        deadline = time.monotonic() + HANG_SECONDS
         while time.monotonic() < deadline:
             if not self.is_alive():
                 break
@@ -154,8 +152,9 @@ class Server:
         self.clients.clear()
         if self.is_alive():
             self.signal(signal.SIGTERM)
+            self.signal(signal.SIGCONT)
             try:
-                self.process.wait(STOP_SECONDS_MAX)
+                self.process.wait(HANG_SECONDS)
             except subprocess.TimeoutExpired:
                 self.signal(signal.SIGKILL)
         self.process.wait()

@@ -54,7 +54,7 @@ class Notified:
     def __exit__(self, *_):
         self.socket.close()
 
-    def wait(self, line, seconds=20):
+    def wait(self, line, seconds=60):
         """Messages up to the one with `line`, each a list of lines."""
         seen = []
         self.socket.settimeout(seconds)

@@ -2,6 +2,8 @@
 import threading
 import time
 
+from moonlib.resp import HANG_SECONDS
+
 
 def together(*functions):
     """Runs them in threads; the first exception is raised here."""
@@ -22,14 +24,14 @@ def together(*functions):
         raise failed[0]
 
 
-def client_of(node, work, timeout=30):
+def client_of(node, work, timeout=HANG_SECONDS):
     def run():
         with node.client(timeout=timeout) as c:
             work(c)
     return run
 
 
-def until(happens, seconds=60, pause=0.002):
+def until(happens, seconds=HANG_SECONDS, pause=0.002):
     """Waits for what will happen, however busy the machine is; the time bounds a hang."""
     end = time.monotonic() + seconds
     while not (found := happens()):

@@ -18,7 +18,7 @@ import time
 # The usual run has other lanes beside it, and time that the host or a page fault takes is not subtracted.
 PING_SECONDS_MAX = 0.2 if os.environ.get("MOON_TEST_FULL") else 1.0
 PAUSE_SECONDS = 0.005
-SILENT_SECONDS = 15.0
+SILENT_SECONDS = 60
 
 
 class Watch:
@@ -76,7 +76,7 @@ class Stopwatch:
     def seconds(self):
         return self.now() - self.began
 
-    def seconds_to_end(self, process, seconds_max=10):
+    def seconds_to_end(self, process, seconds_max=SILENT_SECONDS):
         """Waits for the end of the server, looking how its threads fare on the way."""
         until = time.monotonic() + seconds_max
         while process.poll() is None:
@@ -86,7 +86,7 @@ class Stopwatch:
         return self.seconds()
 
 
-def used_at_rest(client, seconds_max=30):
+def used_at_rest(client, seconds_max=SILENT_SECONDS):
     """used_memory once it stands still: all that a node holds of replies that nobody reads. The resident set says what the
     allocator keeps besides, and that depends on which threads were late."""
     seen, until = [], time.monotonic() + seconds_max

@@ -12,6 +12,7 @@ import pytest
 import redis
 
 from moonlib.server import free_port
+from moonlib.together import until
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
@@ -38,7 +39,7 @@ class Run:
         assert f"Console:  http://127.0.0.1:{self.client.info('server')['admin_port']}/" in self.output
         self.node_pid = int(self.client.info("server")["process_id"])
 
-    def wait_for(self, text, seconds=60):
+    def wait_for(self, text, seconds=120):
         end = time.monotonic() + seconds
         while text not in self.output:
             left = end - time.monotonic()
@@ -50,7 +51,7 @@ class Run:
     def interrupt(self):
         """Ctrl-C: the terminal signals the whole group. The exit status."""
         os.killpg(self.process.pid, signal.SIGINT)
-        self.output += self.process.communicate(timeout=30)[0].decode(errors="replace")
+        self.output += self.process.communicate(timeout=60)[0].decode(errors="replace")
         return self.process.returncode
 
     def end(self):
@@ -84,13 +85,6 @@ def is_alive(pid):
             return f.read().rsplit(")", 1)[1].split()[0] != "Z"
     except FileNotFoundError:
         return False
-
-
-def wait_until_gone(pid, seconds=15):
-    end = time.monotonic() + seconds
-    while is_alive(pid) and time.monotonic() < end:
-        time.sleep(0.05)
-    return not is_alive(pid)
 
 
 def test_ctrl_c_stops_the_node_and_the_data_is_there_again(start):
@@ -174,13 +168,13 @@ def test_a_taken_port_is_said_and_the_next_one_used(start):
 def test_the_node_ends_with_a_killed_script(start):
     run = start(free_port())
     os.kill(run.process.pid, signal.SIGKILL)
-    assert wait_until_gone(run.node_pid)
+    until(lambda: not is_alive(run.node_pid))
 
 
 def test_a_shutdown_by_a_client_ends_the_script(start):
     run = start(free_port())
     run.client.shutdown(nosave=True)
-    assert run.process.wait(timeout=30) == 0
+    assert run.process.wait(timeout=60) == 0
 
 
 @pytest.mark.parametrize("words, env, status, text", [

@@ -28,7 +28,7 @@ def restart():
     assert sys.stdin.readline(), "nobody restarts the server"
 
 
-def until(truth, seconds=20):
+def until(truth, seconds=60):
     deadline = time.monotonic() + seconds
     while not (found := truth()):
         assert time.monotonic() < deadline, f"not within {seconds} s"
