@@ -6,12 +6,27 @@ and shows in replies is an entry of DIFFERENCES, with its reason, and is counted
 full run never meets is an error, so the list cannot outlive its reasons.
 """
 import collections
+import contextlib
+import time
 
 import families
 from moonlib.resp import parse
 
 TIME_SLACK_SECONDS = 2
 TIME_SLACK_MS = 2000
+
+
+class Lag:
+    """How much later than the other a server may have run a command since both were emptied: the longest time that it took
+    to ask both. Next to nothing, unless a busy machine held one of them up."""
+    seconds = 0.0
+
+    @classmethod
+    @contextlib.contextmanager
+    def measured(cls):
+        began = time.monotonic()
+        yield
+        cls.seconds = max(cls.seconds, time.monotonic() - began)
 
 
 # ---- known differences
@@ -56,12 +71,13 @@ def same_pairs(oracle, moon):
     return same_bag(oracle, moon, in_pairs)
 
 
-def same_time(slack):
-    """Integers at most `slack` apart; negative ones (no key, no expiry) must be equal."""
+def same_time(slack, per_second=1):
+    """Integers at most `slack` apart, and the lag with which they were set and read; negative ones (no key, no expiry) must
+    be equal."""
     def same(oracle, moon):
         if oracle.kind != ":" or moon.kind != ":" or oracle.held < 0 or moon.held < 0:
             return oracle == moon
-        return abs(oracle.held - moon.held) <= slack
+        return abs(oracle.held - moon.held) <= slack + 2 * Lag.seconds * per_second
     return same
 
 

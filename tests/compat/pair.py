@@ -9,10 +9,10 @@ import time
 
 import compare
 import families
-from moonlib.resp import Disconnected, encode_one, parse
+from moonlib.resp import Disconnected, encode, encode_one, parse
 
 SCAN_CALLS_MAX = 20000
-DEATH_SECONDS_MAX = 5.0
+DEATH_SECONDS_MAX = 60.0
 DATABASES = range(4)  # as many as generators name
 LISTPACK_ENTRIES_MAX, LISTPACK_BYTES_MAX = 128, 64
 
@@ -30,7 +30,7 @@ def name_of(command):
 class Pair:
     """`oracle` and `subject` are servers (moonlib.server). `start_subject` replaces one that died."""
 
-    def __init__(self, oracle, subject, resp, start_subject=None, timeout=5.0, batch=64):
+    def __init__(self, oracle, subject, resp, start_subject=None, timeout=60.0, batch=64):
         self.oracle, self.subject, self.resp, self.timeout = oracle, subject, resp, timeout
         self.start_subject, self.batch = start_subject, batch
         self.last_words = ""
@@ -75,21 +75,22 @@ class Pair:
 
     def empty(self):
         for client in (self.o, self.m):
-            client.call("FLUSHALL")
-            client.call("SELECT", 0)
+            assert client.pipeline([["FLUSHALL"], ["SELECT", 0]]) == [b"OK"] * 2
+        compare.Lag.seconds = 0.0
 
     # ---- running
 
     def both(self, commands):
         """Raw replies of both, commands overlapping in time."""
-        data = b"".join(map(encode_command, commands))
-        self.o.send(data)
-        try:
-            self.m.send(data)
-            moon = [self.m.read_raw() for _ in commands]
-        except (Disconnected, ValueError) as error:  # gone, silent, or not RESP
-            raise Died(str(error)) from error
-        return [self.o.read_raw() for _ in commands], moon
+        data = b"".join(map(encode, commands))
+        with compare.Lag.measured():
+            self.o.send(data)
+            try:
+                self.m.send(data)
+                moon = [self.m.read_raw() for _ in commands]
+            except (Disconnected, ValueError) as error:  # gone, silent, or not RESP
+                raise Died(str(error)) from error
+            return [self.o.read_raw() for _ in commands], moon
 
     def run(self, commands):
         """The first Mismatch, or None. After one the two hold different data: reset()."""
@@ -142,22 +143,13 @@ class Pair:
             return f"db ? key ?: died, or hung: {error}"
 
     def compare_databases(self):
-        for db in DATABASES:
-            for client in (self.o, self.m):
-                client.call("SELECT", db)
+        with compare.Lag.measured():
             oracle, moon = dump(self.o), dump(self.m)
-            for client in (self.o, self.m):
-                client.call("SELECT", 0)
-            for key in sorted(set(oracle) | set(moon)):
-                why = compare_key(oracle.get(key), moon.get(key))
-                if why:
-                    return f"db {db} key {key!r}: {why}"
+        for db, key in sorted(set(oracle) | set(moon)):
+            why = compare_key(oracle.get((db, key)), moon.get((db, key)))
+            if why:
+                return f"db {db} key {key!r}: {why}"
         return None
-
-
-def encode_command(command):
-    words = [encode_one(word) for word in command]
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
 
 
 # ---- commands that run alone: check(pair, command, oracle_raw, moon_raw) → why not, or None
@@ -259,16 +251,20 @@ Stored = collections.namedtuple("Stored", "type encoding pttl content")
 
 
 def dump(client):
-    """{key: Stored} of the selected database."""
-    keys = [node.held for node in client.call_node("KEYS", "*").held]
-    facts = [client_nodes(client, [(*head, key) for key in keys]) for head in (("TYPE",), ("OBJECT", "ENCODING"), ("PTTL",))]
-    reads = [(CONTENTS[kind.held][0], key, *CONTENTS[kind.held][1:]) for key, kind in zip(keys, facts[0])]
-    contents = client_nodes(client, reads)
-    return {key: Stored(facts[0][i].held, facts[1][i].held, facts[2][i], contents[i]) for i, key in enumerate(keys)}
-
-
-def client_nodes(client, commands):
-    return [parse(raw) for raw in client.pipeline_raw(commands)]
+    """{(database, key): Stored}, the content as it was on the wire. Leaves database 0 selected."""
+    found = {}
+    listed = client.pipeline([words for db in DATABASES for words in (("SELECT", db), ("KEYS", "*"))])
+    for db, keys in zip(DATABASES, listed[1::2]):
+        if not keys:
+            continue
+        asked = [(*head, key) for key in keys for head in (("TYPE",), ("OBJECT", "ENCODING"), ("PTTL",))]
+        facts = [parse(raw) for raw in client.pipeline_raw([("SELECT", db), *asked])[1:]]
+        kinds = [node.held for node in facts[::3]]
+        contents = client.pipeline_raw([(CONTENTS[kind][0], key, *CONTENTS[kind][1:]) for key, kind in zip(keys, kinds)])
+        for key, kind, encoding, pttl, content in zip(keys, kinds, facts[1::3], facts[2::3], contents):
+            found[db, key] = Stored(kind, encoding.held, pttl, content)
+    client.call("SELECT", 0)
+    return found
 
 
 def compare_key(oracle, moon):
@@ -278,11 +274,14 @@ def compare_key(oracle, moon):
         return f"type {oracle.type!r}, Moon {moon.type!r}"
     if not compare.same_encoding(oracle.type.decode(), oracle.encoding, moon.encoding):
         return f"encoding {oracle.encoding!r}, Moon {moon.encoding!r}"
-    if not compare.same_time(compare.TIME_SLACK_MS)(oracle.pttl, moon.pttl):
+    if not compare.same_time(compare.TIME_SLACK_MS, 1000)(oracle.pttl, moon.pttl):
         return f"PTTL {oracle.pttl!r}, Moon {moon.pttl!r}"
+    if oracle.content == moon.content:
+        return None
+    theirs, ours = parse(oracle.content), parse(moon.content)
     ordered = oracle.encoding == moon.encoding and oracle.encoding in ORDERED_ENCODINGS
     if ordered or oracle.type not in (b"hash", b"set"):
-        same = compare.same_tree(oracle.content, moon.content)
+        same = compare.same_tree(theirs, ours)
     else:
-        same = (compare.same_pairs if oracle.type == b"hash" else compare.same_bag)(oracle.content, moon.content)
-    return None if same else f"content {str(oracle.content)[:300]}, Moon {str(moon.content)[:300]}"
+        same = (compare.same_pairs if oracle.type == b"hash" else compare.same_bag)(theirs, ours)
+    return None if same else f"content {str(theirs)[:300]}, Moon {str(ours)[:300]}"

@@ -2,12 +2,15 @@
 
 A step sends one command and then waits until nothing moves any more: every client that was sent a command has its
 reply or is one of those that INFO counts as blocked. So who waits, and since when, is the same on every server.
+A client that another shard is serving still counts as blocked, for any number of passes: so a step on Moon is told how many
+replies the reference gave, and waits for as many.
 """
+import select
 import time
 
 from moonlib.resp import Disconnected, encode
 
-SETTLE_SECONDS_MAX = 10.0
+SETTLE_SECONDS_MAX = 60.0
 
 
 class Stage:
@@ -33,20 +36,20 @@ class Stage:
                 return int(line.split(b":")[1])
         raise AssertionError("no blocked_clients in INFO")
 
-    def step(self, index, *commands, until_all=False):
+    def step(self, index, *commands, until_all=False, least=0):
         """Sends to one client that does not wait (several: in one packet). What came, by client: [(index, raw)]. until_all:
-        nobody waits for long."""
+        nobody waits for long. least: so many will come."""
         assert index not in self.waits, commands
         self.clients[index].send(b"".join(map(encode, commands)))
         self.owed[index] = len(commands)
-        return self.settle(until_all)
+        return self.settle(until_all, least)
 
-    def let_go(self, index, *how):
+    def let_go(self, index, *how, least=0):
         """CLIENT UNBLOCK by the control connection: its reply counts as one of client -1."""
         done = self.control.call("CLIENT", "UNBLOCK", self.ids[index], *how)
-        return [(-1, done), *self.settle()]
+        return [(-1, done), *self.settle(least=least - 1)]
 
-    def settle(self, until_all=False):
+    def settle(self, until_all=False, least=0):
         came, quiet = [], 0
         deadline = time.monotonic() + SETTLE_SECONDS_MAX
         while time.monotonic() < deadline:
@@ -55,17 +58,20 @@ class Stage:
                     came.append((i, raw))
                     self.owed[i] -= 1
             self.owed = {i: n for i, n in self.owed.items() if n}
-            quiet = quiet + 1 if self.at_rest() and not (until_all and self.owed) else 0
+            more_comes = self.owed and (until_all or len(came) < least)
+            quiet = quiet + 1 if not more_comes and self.at_rest() else 0
             # Somebody may wait again before the replies to what he sent in between have left.
-            if quiet > (2 if any(n > 1 for n in self.owed.values()) or len(came) > 2 else 0):
+            if quiet > (2 if any(n > 1 for n in self.owed.values()) or (self.owed and len(came) > 2) else 0):
                 return sorted(came, key=lambda reply: reply[0])
-            time.sleep(0.0005)
+            select.select([self.clients[i].socket for i in self.owed], [], [], 1 if more_comes else 0.0005)
         raise AssertionError(f"no rest: owed {self.owed}, blocked {self.blocked()}, came {came}")
 
     def at_rest(self):
         """What a command over several shards made ready is served by each shard before anything else: DBSIZE asks all."""
         if len(self.owed) != self.blocked():
             return False
+        if not self.owed:
+            return True
         self.control.call("DBSIZE")
         return len(self.owed) == self.blocked()
 

@@ -1,6 +1,7 @@
 """After random commands of all families, AS_OF answers equal what was there at that time and what a replay of the log to that
 time holds: on the primary, on a replica, and after kill -9, a checkpoint and a dump with other numbers of shards."""
 import datetime
+import functools
 import os
 import random
 import subprocess
@@ -21,6 +22,7 @@ READS = {b"string": ("GET",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",),
          b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"stream": ("XRANGE", "-", "+")}
 
 
+@functools.lru_cache(maxsize=4096)  # most values are the same at most moments
 def comparable(reply):
     """The bytes of a RESP3 reply, without the order of a set or a map, the count that a HyperLogLog caches, and the sign of a
     zero score, which a small sorted set does not keep."""
@@ -50,8 +52,12 @@ def assert_history(node, moments):
     names = sorted({name for held in moments.values() for name in held})
     with node.client(resp=3, timeout=60) as c:
         for ms, held in moments.items():
-            replies = c.pipeline_raw([words for db, key in names for words in (("SELECT", db), ("TEMPORAL.GET", key, "AS_OF", ms))])
-            assert {name: comparable(reply) for name, reply in zip(names, replies[1::2]) if reply != b"_\r\n"} == held
+            found = {}
+            for db in DATABASES:
+                own = [name for name in names if name[0] == db]
+                replies = c.pipeline_raw([("SELECT", db), *(("TEMPORAL.GET", key, "AS_OF", ms) for _, key in own)])
+                found |= {name: comparable(reply) for name, reply in zip(own, replies[1:]) if reply != b"_\r\n"}
+            assert found == held
 
 
 class Witness:

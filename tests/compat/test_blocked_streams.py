@@ -2,6 +2,7 @@
 otherwise than later versions is tested in tests/system/test_streams.py."""
 import pytest
 
+from moonlib.setups import crossing
 from test_blocking import SHARDS, T, both
 
 GROUP = (3, "XGROUP", "CREATE", "k", "g", "$", "MKSTREAM")
@@ -63,7 +64,6 @@ SCRIPTS = {
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
-@pytest.mark.parametrize("resp", [2, 3], ids=["resp2", "resp3"])
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards, resp", crossing(SHARDS, (2, 3)))
 def test_scripts(oracle, moons, shards, resp, name):
     both(oracle, moons.get(shards), 4, resp, SCRIPTS[name])

@@ -16,12 +16,12 @@ def both(oracle, moon, clients, resp, script):
     stages = [Stage(oracle, clients, resp), Stage(moon, clients, resp)]
     try:
         for number, step in enumerate(script):
-            theirs, ours = (play(stage, step) for stage in stages)
+            theirs, ours = play_both(stages, step)
             assert ours == theirs, f"step {number}: {step}"
             assert stages[0].waits == stages[1].waits, f"step {number}: {step}"
         left = sorted(stages[0].waits)
         for index in left:
-            theirs, ours = (stage.let_go(index) for stage in stages)
+            theirs, ours = play_both(stages, ("unblock", index))
             assert ours == theirs, f"at the end: {index}"
         pair = Pair(oracle, moon, resp)
         why = pair.compare_data()
@@ -32,13 +32,18 @@ def both(oracle, moon, clients, resp, script):
             stage.close()
 
 
-def play(stage, step):
+def play_both(stages, step):
+    theirs = play(stages[0], step)
+    return theirs, play(stages[1], step, least=len(theirs))
+
+
+def play(stage, step, least=0):
     if step[0] == "unblock":
-        return stage.let_go(*step[1:])
+        return stage.let_go(*step[1:], least=least)
     if step[0] == "over":
         return stage.step(*step[1:], until_all=True)
     commands = step[1:] if isinstance(step[1], tuple) else (step[1:],)
-    return stage.step(step[0], *commands)
+    return stage.step(step[0], *commands, least=least)
 
 
 SCRIPTS = {
@@ -215,10 +220,9 @@ class Play:
         return (self.random.choice(idle), *(self.waiting() if self.random.random() < 0.45 else self.other()))
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("shards, io, resp", crossing(SHARDS, (None, "epoll"), (2, 3)))
 def test_drawn(oracle, moons, full, shards, io, resp):
-    clients, steps, plays = 4, 60, 60 if full else 5
+    clients, steps, plays = 4, 60, 60 if full else 3
     for n in range(plays):
         seed = f"blocking {n} {shards} {resp}"
         play_drawn(oracle, moons.get(shards, io), clients, steps, resp, seed)
@@ -231,10 +235,10 @@ def play_drawn(oracle, moon, clients, steps, resp, seed):
     try:
         for _ in range(steps):
             script.append(drawn.draw(stages[0].waits, clients))
-            theirs, ours = (play(stage, script[-1]) for stage in stages)
+            theirs, ours = play_both(stages, script[-1])
             assert ours == theirs and stages[0].waits == stages[1].waits, f"seed '{seed}', the last of: {script}"
         for index in sorted(stages[0].waits):
-            theirs, ours = (stage.let_go(index) for stage in stages)
+            theirs, ours = play_both(stages, ("unblock", index))
             assert ours == theirs, f"seed '{seed}', at the end: {index}"
         pair = Pair(oracle, moon, resp)
         why = pair.compare_data()

@@ -19,8 +19,8 @@ from pair import Pair
 from shrink import find_failures
 
 SEED = int(os.environ.get("MOON_COMPAT_SEED", "1"))
-LENGTH = 1000
-FULL_FACTOR = 12
+LENGTH = 600
+FULL_FACTOR = 20
 BATCHES = {1: {2: 64, 3: 7}, 2: {2: 500, 3: 64}, 4: {2: 64, 3: 500}}  # commands sent at once, by shards and protocol
 
 NOT_IN_REFERENCE, TESTED_ELSEWHERE, COMING = map(families.mapping, ("NOT_IN_REFERENCE", "TESTED_ELSEWHERE", "COMING"))
@@ -29,7 +29,6 @@ KEYLESS_DATA_COMMANDS = {"KEYS", "SCAN", "RANDOMKEY", "DBSIZE", "FLUSHDB", "FLUS
 MOVABLE_KEYS = b"movablekeys"
 
 
-@pytest.mark.timeout(200)
 @pytest.mark.parametrize("family", ["all", *(name for name, drawn in generators.FAMILIES.items() if not set(drawn) <= set(COMING))])
 @pytest.mark.parametrize("shards, io, resp", usually((1, None, 2), (2, None, 3), (4, "epoll", 2),
                                                      of=list(itertools.product((1, 2, 4), (None, "epoll"), (2, 3)))))

@@ -9,6 +9,7 @@ import pytest
 import compare
 import families
 import generators
+from moonlib.setups import crossing
 from pair import Pair, name_of
 from test_differential import SEED
 
@@ -185,9 +186,7 @@ CALLERS = ["return redis.call(unpack(ARGV))", "return redis.pcall(unpack(ARGV))"
            "local ok, r = pcall(redis.call, unpack(ARGV)) return r"]
 
 
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("resp", [2, 3], ids=["resp2", "resp3"])
-@pytest.mark.parametrize("shards", [1, 4], ids=["shards1", "shards4"])
+@pytest.mark.parametrize("shards, resp", crossing((1, 4), (2, 3)))
 def test_drawn_commands_in_scripts(oracle, moons, full, shards, resp):
     """Keys are declared or not: on several shards such a script is run again with all of them."""
     rng = random.Random(f"{SEED} scripts {shards} {resp}")
@@ -281,7 +280,7 @@ local ok = tokens >= want
 if ok then tokens = tokens - want end
 redis.call('hset', KEYS[1], 'tokens', tokens, 'at', now)
 redis.call('expire', KEYS[1], math.ceil(burst / rate * 2))
-return {ok and 1 or 0, tostring(tokens)}""", [[1, "tb", "2.5", 10, str(1700000000000000 + i * 130000), 4] for i in range(6)]),
+return {ok and 1 or 0, tostring(tokens)}""", [[1, "tb", "0.025", 10, str(1700000000000000 + i * 13000000), 4] for i in range(6)]),
     "gcra, as go-redis": ("""local burst, rate, period, cost = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 local interval = period / rate
 local increment, offset = interval * cost, interval * burst
@@ -295,7 +294,7 @@ local remaining = diff / interval
 if remaining < 0 then return {0, 0, tostring(interval - diff), tostring(tat - now)} end
 local reset_after = new_tat - now
 if reset_after > 0 then redis.call('SET', KEYS[1], new_tat, 'EX', math.ceil(reset_after)) end
-return {cost, remaining, tostring(-1), tostring(reset_after)}""", [[1, "gcra", 3, 10, 60, 1, i * 1000] for i in range(6)]),
+return {cost, remaining, tostring(-1), tostring(reset_after)}""", [[1, "gcra", 3, 10, 6000, 1, i * 1000] for i in range(6)]),
     "rate-limiter-flexible": ("""redis.call('set', KEYS[1], 0, 'EX', ARGV[2], 'NX')
 local consumed = redis.call('incrby', KEYS[1], ARGV[1])
 local ttl = redis.call('ttl', KEYS[1])

@@ -1,5 +1,7 @@
 """Keyspace events beside redis-server: commands are drawn as for the differential tests, and after each of them a listener must
 have heard the same on both. On several shards the events of one command may come in another order."""
+import functools
+
 import pytest
 
 import families
@@ -7,7 +9,7 @@ import generators
 from moonlib.resp import Disconnected, encode, parse
 from moonlib.setups import usually
 
-LENGTH = 400
+LENGTH, BATCH = 400, 50
 MARK = b"is that all?"
 CLASSES = "KEAmn"
 # Looks without an event; and what makes consumers since 7.2 also if there is nothing for them.
@@ -23,29 +25,56 @@ class Ear:
         self.speaker.call("CONFIG", "SET", "notify-keyspace-events", CLASSES)
         self.listener.call_raw("PSUBSCRIBE", "__key*")
 
-    def run(self, command):
-        """Its reply, and what was told until it had run everywhere."""
-        return self.speaker.call_raw(*command), self.heard()
+    def __enter__(self):
+        return self
+
+    def run_all(self, commands):
+        """(reply, what was told) of each, where one thread does everything: a message behind each command parts their events."""
+        for at in range(0, len(commands), BATCH):
+            some = commands[at:at + BATCH]
+            replies = self.speaker.pipeline_raw([words for command in some for words in (command, ("PUBLISH", "__key", MARK))])
+            for reply in replies[::2]:
+                yield reply, list(iter(lambda: event_of(parse(self.listener.read_raw())), (b"__key", MARK)))
+
+    def run(self, command, expected):
+        """The same on several shards. One answers before it sends its events, and the listener's shard takes those in when its
+        next pass begins: what is late takes more rounds."""
+        reply, _ = self.speaker.pipeline_raw([command, ["DBSIZE"]])
+        told = self.heard()
+        if reply != expected[0] or len(told) < len(expected[1]):
+            told += self.rest()
+        return reply, told
+
+    def rest(self):
+        told = []
+        for _ in range(3):
+            self.speaker.call("DBSIZE")
+            told += self.heard()
+        return told
 
     def heard(self):
-        self.speaker.call("DBSIZE")
         self.listener.send(encode(["PING", MARK]))
         told = []
         while (node := parse(self.listener.read_raw())).held != MARK:
-            told.append((node.held[2].held, node.held[3].held))
+            told.append(event_of(node))
         return told
 
-    def close(self):
+    def __exit__(self, *_):
         self.speaker.call("CONFIG", "SET", "notify-keyspace-events", "")
         self.speaker.close()
         self.listener.close()
 
 
-def hear_both(ears, command, index):
-    try:
-        return [ear.run(command) for ear in ears]
-    except (Disconnected, ValueError) as error:
-        pytest.fail(f"command {index} {command}: {error}", pytrace=False)
+def event_of(node):
+    return node.held[2].held, node.held[3].held
+
+
+@functools.cache
+def drawn_and_told(oracle, family, names):
+    """Commands, and what the reference makes of them: the same for every number of shards."""
+    commands = generators.draw_sequence(f"events {family}", LENGTH, [*names, "SET", "EXPIRE"])
+    with Ear(oracle) as ear:
+        return commands, list(ear.run_all(commands))
 
 
 @pytest.mark.parametrize("shards", usually(1, 4, of=(1, 2, 4)))
@@ -56,19 +85,17 @@ def test_same_events(family, shards, oracle, moons):
     names = [name for name in generators.FAMILIES[family] if name not in by_chance and not generators.is_blocking(name)]
     if not names:
         pytest.skip("nothing of it is told, or all by chance")
-    ears = [Ear(oracle), Ear(moon)]
-    try:
-        for index, command in enumerate(generators.draw_sequence(f"events {family}", LENGTH, [*names, "SET", "EXPIRE"])):
-            (theirs, told_there), (ours, told_here) = hear_both(ears, command, index)
-            if ours != theirs or len(told_here) < len(told_there):
-                # A shard answers before it sends its events, and the listener's shard takes those in when its next pass begins.
-                told_here += ears[1].heard() + ears[1].heard()
+    commands, expected = drawn_and_told(oracle, family, tuple(names))
+    with Ear(moon) as ear:
+        found = ear.run_all(commands) if shards == 1 else map(ear.run, commands, expected)
+        for index, (command, (theirs, told_there)) in enumerate(zip(commands, expected)):
+            try:
+                ours, told_here = next(found)
+            except (Disconnected, ValueError) as error:
+                pytest.fail(f"command {index} {command}: {error}", pytrace=False)
             if ours != theirs:
                 continue  # replies have tests of their own, which know where they differ
             if shards > 1:
-                told_there.sort()
-                told_here.sort()
+                told_there, told_here = sorted(told_there), sorted(told_here)
             assert told_here == told_there, f"command {index} {command}: {ours!r}"
-    finally:
-        for ear in ears:
-            ear.close()
+        assert not ear.rest()

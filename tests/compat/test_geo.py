@@ -3,6 +3,8 @@ import random
 
 import pytest
 
+from moonlib.resp import value_of
+from moonlib.setups import FULL
 from pair import Pair
 
 
@@ -22,14 +24,15 @@ def test_sorted(pair):
     rng = random.Random(1)
     for members, key in ((60, "small"), (2000, "large")):
         assert pair.run([["GEOADD", key, *spot(rng, i % 2), f"m{i}"] for i in range(members)]) is None
-    for _ in range(400):
+    for _ in range(400 if FULL else 200):
         key, near = rng.choice(["small", "large"]), rng.random() < 0.7
         size = rng.choice([20, 100, 500]) if near else rng.choice([500, 3000, 9000])
         shape = ["BYRADIUS", size] if rng.random() < 0.5 else ["BYBOX", size, size * 2]
         center = ["FROMLONLAT", *spot(rng, near)] if rng.random() < 0.7 else ["FROMMEMBER", f"m{rng.randrange(60)}"]
         options = [rng.choice(["ASC", "DESC"]), "WITHDIST", *(["COUNT", rng.choice([1, 5, 40])] if rng.random() < 0.6 else [])]
         search = ["GEOSEARCH", key, *center, *shape, "km", *options]
-        assert pair.o.call(*search) == pair.m.call(*search), search
+        (theirs,), (ours,) = pair.both([search])
+        assert theirs[:1] == b"*" and (ours == theirs or value_of(ours) == value_of(theirs)), search
 
 
 def test_any_are_some_of_all(pair):

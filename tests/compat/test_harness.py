@@ -224,7 +224,7 @@ def test_failures_shrink_to_what_matters(oracle, second):
     pair = Pair(oracle, proxy, 2)
     commands = generators.draw_sequence("long", 2000, ["LLEN", *generators.FAMILIES["strings"], *generators.FAMILIES["lists"]])
     failure = attempt(pair, commands)
-    short, last = shrink(pair, commands, failure)
+    short, last = shrink(pair, commands, failure, seconds=200.0)
     assert failure.index >= len(short)
     assert len(short) <= 5, short
     assert last.kind == failure.kind
@@ -238,7 +238,7 @@ def test_find_failures_tells_faults_apart(oracle, second):
         return other_null(words, plus_one(words, reply))
     proxy = Proxy(second, corrupt=two_faults)
     pair = Pair(oracle, proxy, 2)
-    texts = find_failures(pair, generators.draw_sequence("two", 1000, ["GET", "SET", "LLEN", "RPUSH"]), seconds=30.0)
+    texts = find_failures(pair, generators.draw_sequence("two", 1000, ["GET", "SET", "LLEN", "RPUSH"]), seconds=200.0)
     assert len(texts) == 2, texts
     assert any("LLEN" in text.upper() for text in texts)
     assert any("GET" in text.upper() for text in texts)
@@ -268,7 +268,7 @@ def test_an_answer_that_lies_there_is_taken_however_late(second):
     """The test itself may be what came late."""
     with second.client() as c:
         c.send(encode(["PING"]))
-        assert select.select([c.socket], [], [], 10)[0]
+        assert select.select([c.socket], [], [], 60)[0]
         assert c.read_raw(timeout=0) == b"+PONG\r\n"
         with pytest.raises(Disconnected, match="no answer"):
             c.read_raw(timeout=0)

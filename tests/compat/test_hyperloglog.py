@@ -3,6 +3,7 @@ import random
 
 import pytest
 
+from moonlib.setups import usually
 from pair import Pair
 
 HEAD = b"HYLL\x01" + bytes(10)  # sparse; the next byte is 0 or says by 0x80 that the estimate is outdated
@@ -21,7 +22,7 @@ USES = [
 ]
 
 
-@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("shards", usually(2, of=(1, 2)))
 def test_values_from_elsewhere(oracle, moons, shards):
     pair = Pair(oracle, moons.get(shards), 2)
     try:

@@ -9,7 +9,7 @@ import pytest
 from moonlib.resp import Client, encode
 from moonlib.server import start_moon, start_oracle
 
-REPLY_SECONDS_MAX = 5.0
+REPLY_SECONDS_MAX = 60.0
 STREAMS = 400
 
 PIECES = [

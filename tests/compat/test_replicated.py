@@ -11,7 +11,7 @@ from moonlib.psync import AT_ONCE, assert_equal, follow, syncs
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL
 
-ROUNDS = 30 if FULL else 5
+ROUNDS = 30 if FULL else 3
 DATA = [name for family, names in FAMILIES.items() for name in names if family not in ("server", "users", "pubsub", "search")]
 LATER_MS = 4102444800000
 

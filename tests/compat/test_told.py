@@ -1,6 +1,7 @@
 """Pub/sub beside redis-server: several clients in a scripted order; what each is answered and told must be the same."""
 import pytest
 
+from moonlib.setups import crossing
 from moonlib.told import play
 
 SHARDS = [1, 2, 4]
@@ -106,8 +107,7 @@ def test_tracking(name, shards, oracle, moons):
     compare(TRACKING[name], {"a": 3, "b": 2, "c": 2}, oracle, moons.get(shards))
 
 
-@pytest.mark.parametrize("resp", (2, 3), ids=lambda resp: f"resp{resp}")
-@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("shards, resp", crossing(SHARDS, (2, 3)))
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_as_redis(name, shards, resp, oracle, moons):
     compare(SCRIPTS[name], {"a": resp, "b": 5 - resp, "c": resp}, oracle, moons.get(shards))

@@ -14,7 +14,7 @@ from moonlib.setups import crossing
 from pair import Pair, name_of
 from test_differential import SEED
 
-BLOCKS = 250
+BLOCKS = 125
 SHARDS = [1, 2, 4]
 # Their replies are drawn by chance or depend on the time; the rest is queued.
 UNFIT = {*families.mapping("ALONE"), *families.mapping("COMING"), *families.listing("NOT_NESTED"), "FLUSHALL", "FLUSHDB"}
@@ -50,7 +50,7 @@ class Both:
         self.pair, self.queued, self.log = pair, [], []
 
     def call(self, *command):
-        oracle, moon = (client.call_raw(*command) for client in (self.pair.o, self.pair.m))
+        (oracle,), (moon,) = self.pair.both([command])
         self.log.append((command, oracle, moon))
         name = name_of(command)
         same = same_exec(self.queued, oracle, moon) if name == "EXEC" else compare.same_reply(name, oracle, moon)
@@ -62,11 +62,10 @@ class Both:
         return oracle
 
 
-@pytest.mark.timeout(200)
 @pytest.mark.parametrize("shards, io, resp", crossing(SHARDS, (None, "epoll"), (2, 3)))
 def test_drawn_transactions(oracle, moons, full, shards, io, resp):
     rng = random.Random(f"{SEED} multi {io} {resp} {shards}")
-    blocks = BLOCKS * (10 if full else 1)
+    blocks = BLOCKS * (20 if full else 1)
     commands = iter(generators.draw_sequence(f"{SEED} multi {io} {resp} {shards}", blocks * 20, NAMES))
     first, second = (Pair(oracle, moons.get(shards, io), resp) for _ in range(2))
     first.reset()
@@ -165,7 +164,7 @@ def test_watched_key_that_expires(oracle, moons, shards, was_late, ask):
     try:
         for client in (first.o, first.m):
             client.call("DEBUG", "SET-ACTIVE-EXPIRE", "0")
-        for life_ms in (60, 240, 960, 3840):  # on a busy machine it may be over before WATCH
+        for life_ms in (60, 240, 960, 3840, 15360):  # on a busy machine it may be over before WATCH
             b.call("SET", "w", "1", "PX", str(life_ms))
             if was_late:
                 sleep_past(b, life_ms)

@@ -52,8 +52,8 @@ SPREAD_FREELY = {"DEL", "UNLINK", "EXISTS", "TOUCH"}
 
 RULES = {
     "KEYS": same_bag,
-    "TTL": same_time(TIME_SLACK_SECONDS), "PTTL": same_time(TIME_SLACK_MS),
-    "EXPIRETIME": same_time(TIME_SLACK_SECONDS), "PEXPIRETIME": same_time(TIME_SLACK_MS),
+    "TTL": same_time(TIME_SLACK_SECONDS), "PTTL": same_time(TIME_SLACK_MS, 1000),
+    "EXPIRETIME": same_time(TIME_SLACK_SECONDS), "PEXPIRETIME": same_time(TIME_SLACK_MS, 1000),
     "OBJECT": same_time(TIME_SLACK_SECONDS),  # IDLETIME; encodings are compared with their type known
 }
 
