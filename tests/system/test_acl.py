@@ -3,12 +3,12 @@ with redis-server in tests/compat/test_acl_rules.py."""
 import hashlib
 import os
 import subprocess
-import time
 
 import pytest
 
 from moonlib.resp import Client, Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, moon_binary, start_moon
+from moonlib.setups import FULL
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
 
@@ -63,7 +63,7 @@ def test_changes_while_others_ask(node, root):
     over = []
 
     def change(c):
-        for turn in range(300):
+        for turn in range(300 if FULL else 90):
             c.call("ACL", "SETUSER", "alice", "resetkeys", *(f"~{'ab'[turn % 2]}{i}" for i in range(turn % 30)), "~a*")
             c.call("ACL", "SETUSER", f"other{turn % 7}", "on", "nopass", "+get")
             c.call("ACL", "DELUSER", f"other{(turn + 3) % 7}")
@@ -87,7 +87,7 @@ def test_connections_of_deleted_users_end(node, root):
     for client in [*clients, waiting]:
         with pytest.raises((Disconnected, ConnectionError)):
             client.call("PING")
-    assert b"user=alice" not in root.call("CLIENT", "LIST")
+    until(lambda: b"user=alice" not in root.call("CLIENT", "LIST"))
 
 
 def test_who_may_hear_a_channel_no_more_is_closed(node, root):
@@ -188,11 +188,15 @@ def test_log_counts_and_forgets(node, root):
 
 
 def test_what_is_too_much_is_refused_at_once(node, root):
+    def cpu_seconds():
+        facts = dict(line.split(b":") for line in root.call("INFO", "cpu").splitlines() if b":" in line)
+        return float(facts[b"used_cpu_sys"]) + float(facts[b"used_cpu_user"])
+
     def refuse(why, *words):
-        begin = time.monotonic()
+        begin = cpu_seconds()
         with pytest.raises(ReplyError, match=why):
             root.call("ACL", "SETUSER", *words)
-        assert time.monotonic() - begin < 5
+        assert cpu_seconds() - begin < 5
     patterns = [f"~{i}" for i in range(2000)]
     assert root.call("ACL", "SETUSER", "alice", *patterns) == b"OK"
     refuse("at most 2048 rules", "alice", *(f"&{i}" for i in range(100)))

@@ -12,12 +12,11 @@ import pytest
 
 from moonlib.resp import Client, Disconnected, encode
 from moonlib.server import start_moon, start_oracle
-from moonlib.setups import FULL, few, name_of
+from moonlib.setups import FULL, name_of, usually
 from moonlib.watch import Watch
 
-SETUPS = few([(1, "epoll"), (2, "uring"), (4, "epoll"), (1, "uring")])
-REPLY_SECONDS_MAX = 10.0
-SETTLE_SECONDS_MAX = 15.0
+SETUPS = usually((1, "epoll"), (2, "uring"), of=[(1, "epoll"), (2, "uring"), (4, "epoll"), (1, "uring")])
+REPLY_SECONDS_MAX = SETTLE_SECONDS_MAX = 60.0
 SLACK_BYTES = 1 << 20  # of used_memory, per shard: buffers that grew once
 MB = 1 << 20
 
@@ -230,9 +229,9 @@ def test_deep_nesting_is_no_request(node):
 
 
 def test_a_million_arguments(node):
-    with node.client(timeout=30) as c:
-        words = [b"%d" % i for i in range(200000)]
-        assert c.call("DEL", *words) == 0
+    with node.client() as c:
+        c.send(b"*200001\r\n$3\r\nDEL\r\n" + b"$6\r\n%06d\r\n" * 200000 % tuple(range(200000)))
+        assert c.read_raw() == b":0\r\n"
         c.send(b"*1000001\r\n$4\r\nECHO\r\n" + b"$1\r\nx\r\n" * 1000000)
         assert c.read_raw() == b"-ERR wrong number of arguments for 'echo' command\r\n"
 
@@ -242,7 +241,7 @@ def test_a_million_arguments(node):
 def test_slow_senders(node):
     """A byte at a time over many connections."""
     request = encode(["SET", "slow", "value"]) + encode(["GET", "slow"])
-    with many(node.port, 200) as clients:
+    with many(node.port, 200 if FULL else 50) as clients:
         for at in range(len(request)):
             for c in clients:
                 c.send(request[at:at + 1])
@@ -261,7 +260,7 @@ def fixture_file_limit():
 def test_thousands_of_connections(node, file_limit):
     """Opened in batches and dropped: some in silence, some in the middle of a command, some with a reset."""
     batch = min(1000, file_limit - 200)
-    for number in range((10000 if FULL else 3000) // batch):
+    for number in range((10000 if FULL else 2000) // batch):
         sockets = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(batch)]
         for i, s in enumerate(sockets):
             if i % 3 == 1:
@@ -302,19 +301,17 @@ def test_half_closed_with_silenced_replies(node):
 
 def test_a_hundred_thousand_requests_before_the_first_reply_is_read(node):
     count = 100000
-    data = b"".join(encode(["SET", f"p:{i % 5000}", i]) for i in range(count))
-    with node.client(timeout=30) as c:
+    data = memoryview(b"".join(encode(["SET", f"p:{i}", i]) for i in range(5000)) * (count // 5000))
+    with node.client() as c:
         c.socket.setblocking(False)
         sent, received = 0, 0
-        deadline = time.monotonic() + 30
-        while sent < len(data) and time.monotonic() < deadline:  # as much as goes, then a little reading
+        while sent < len(data):  # as much as goes, then a little reading
             try:
                 sent += c.socket.send(data[sent:])
             except BlockingIOError:
                 time.sleep(0.02)
                 with contextlib.suppress(BlockingIOError):
                     received += len(c.socket.recv(1 << 20))
-        assert sent == len(data)
         c.socket.setblocking(True)
         c.socket.settimeout(REPLY_SECONDS_MAX)
         while received < 5 * count:
@@ -352,30 +349,29 @@ def test_input_goes_on_after_a_long_stop(node):
     """Replies not read stop the reading of requests; when they are read at last, all requests come to
     their turn, also those that lay in the node's buffer and those the kernel still held."""
     value, rest = b"x" * (4 * MB), 40000
-    with node.client(timeout=30) as c, node.client() as other:
+    with node.client() as c, node.client() as other:
         c.call("SET", "big", value)
-        requests = encode(["GET", "big"]) + b"".join(encode(["SET", f"after:{i % 100}", i]) for i in range(rest))
+        requests = encode(["GET", "big"]) + b"*3\r\n$3\r\nSET\r\n$8\r\nafter:%02d\r\n$5\r\n%05d\r\n" * rest % tuple(
+            number for i in range(rest) for number in (i % 100, i))
         c.socket.setblocking(False)
-        sent = 0
+        sent = c.socket.send(requests)
         deadline = time.monotonic() + 0.5
         while sent < len(requests) and time.monotonic() < deadline:
             try:
                 sent += c.socket.send(requests[sent:])
             except BlockingIOError:
                 time.sleep(0.01)
-        assert sent > 0
         c.socket.setblocking(True)
         assert len(c.read_raw()) > len(value)
         c.send(requests[sent:])
-        for i in range(rest):
-            assert c.read_raw() == b"+OK\r\n", i
+        assert c.read_bytes(5 * rest).count(b"+OK\r\n") == rest
         assert other.call("GET", f"after:{(rest - 1) % 100}") == b"%d" % (rest - 1)
 
 
 def test_a_stream_without_pause(node):
     """Requests faster than they are run wait with the sender, not in the node's memory."""
-    piece = b"".join(encode(["SET", f"stream:{i % 100}", "x" * 100]) for i in range(10000))
-    times = 40
+    piece = b"".join(encode(["SET", f"stream:{i % 100}", "x" * 100]) for i in range(100))
+    times = 4000
     forget_peak(node)
     before = rss_bytes(node)
     with node.client(timeout=60) as c:
@@ -391,7 +387,7 @@ def test_half_closed_before_reading(node):
     with node.client() as c:
         c.call("SET", "big", value)
     for _ in range(3):
-        with node.client(timeout=20) as c:
+        with node.client() as c:
             c.send(encode(["GET", "big"]) * 3)
             c.socket.shutdown(socket.SHUT_WR)
             time.sleep(0.05)

@@ -4,12 +4,12 @@ import re
 import socket
 import ssl
 import struct
-import time
 
 import pytest
 
 from moonlib.certs import Certificates
 from moonlib.server import StartFailed, free_port, start_moon
+from moonlib.together import until
 
 ON = ["--cluster-enabled", "yes"]
 
@@ -37,7 +37,7 @@ def read_frame(s):
 
 
 def connect(port):
-    return socket.create_connection(("127.0.0.1", port), timeout=10)
+    return socket.create_connection(("127.0.0.1", port), timeout=60)
 
 
 def connect_tls(certs, port, pair):
@@ -48,13 +48,8 @@ def connect_tls(certs, port, pair):
     return context.wrap_socket(connect(port))
 
 
-def wait_log(node, pattern, seconds=5):
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        if re.search(pattern, node.log_tail()):
-            return
-        time.sleep(0.02)
-    raise AssertionError(f"{pattern} not in: {node.log_tail()}")
+def wait_log(node, pattern):
+    until(lambda: re.search(pattern, node.log_tail()), pause=0.02)
 
 
 @pytest.mark.parametrize("io", ("epoll", None))
@@ -116,10 +111,7 @@ def test_certificates_change_while_it_runs(certs):
         assert serial(certs, bus, second) == before
         assert c.call("CONFIG", "SET", "tls-cert-file", second[0], "tls-key-file", second[1]) == b"OK"
         wait_log(node, "certificates were read anew")
-        until = time.monotonic() + 30
-        while serial(certs, bus, second) == before:
-            assert time.monotonic() < until
-            time.sleep(0.02)
+        until(lambda: serial(certs, bus, second) != before, pause=0.02)
 
 
 @pytest.mark.parametrize("args, says", [

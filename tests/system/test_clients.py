@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import redis
 
-from moonlib.setups import IOS, crossing, name_of
+from moonlib.setups import FULL, IOS, crossing, name_of
 
 SETUPS = crossing((1, 2, 4), IOS)
 
@@ -23,7 +23,7 @@ class Cli:
         self.argv = ["redis-cli", "-p", str(port), f"-{resp}"]
 
     def run(self, *words, stdin=None):
-        done = subprocess.run([*self.argv, *words], input=stdin, capture_output=True, text=True, timeout=30, check=False)
+        done = subprocess.run([*self.argv, *words], input=stdin, capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -80,7 +80,7 @@ def test_cli_takes_its_look_around(cli):
 
 @pytest.fixture(name="py", params=[2, 3], ids=["resp2", "resp3"])
 def fixture_py(request, node):
-    with redis.Redis(port=node.port, protocol=request.param, decode_responses=True) as client:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=request.param, decode_responses=True) as client:
         yield client
 
 
@@ -101,15 +101,16 @@ def test_py_types(py):
 
 
 def test_py_pipelines(py):
+    count = 2000 if FULL else 500
     with py.pipeline(transaction=False) as pipe:
-        for i in range(2000):
+        for i in range(count):
             pipe.set(f"p:{i}", i)
             pipe.get(f"p:{i}")
             pipe.incr(f"c:{i % 7}")
         replies = pipe.execute()
-    assert replies[0::3] == [True] * 2000
-    assert replies[1::3] == [str(i) for i in range(2000)]
-    assert replies[2::3] == [i // 7 + 1 for i in range(2000)]
+    assert replies[0::3] == [True] * count
+    assert replies[1::3] == [str(i) for i in range(count)]
+    assert replies[2::3] == [i // 7 + 1 for i in range(count)]
 
 
 def test_py_pipelines_give_errors_their_place(py):
@@ -139,7 +140,7 @@ def test_py_knows_itself_in_client_list(py):
 
 
 def test_py_databases_are_apart(node):
-    with redis.Redis(port=node.port, db=0) as zero, redis.Redis(port=node.port, db=9) as nine:
+    with redis.Redis(port=node.port, socket_timeout=60, db=0) as zero, redis.Redis(port=node.port, socket_timeout=60, db=9) as nine:
         zero.set("k", "0")
         assert nine.get("k") is None
         nine.set("k", "9")

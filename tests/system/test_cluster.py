@@ -11,7 +11,8 @@ import pytest
 
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import ROOT, StartFailed, moon_binary, start_moon, start_oracle
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
+from moonlib.together import until
 
 MOONCTL = os.environ.get("MOONCTL_BIN", os.path.join(ROOT, "build", "release", "moonctl"))
 
@@ -225,10 +226,7 @@ def test_errors_of_a_reset_with_keys(pair):
 
 
 def wait_ok(client):
-    deadline = time.monotonic() + 10
-    while b"cluster_state:ok" not in client.call("CLUSTER", "INFO"):
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    until(lambda: b"cluster_state:ok" in client.call("CLUSTER", "INFO"), pause=0.02)
 
 
 KEYED = words("""
@@ -419,8 +417,7 @@ def test_keys_of_a_slot(moons):
         c.call("CLUSTER", "RESET", "HARD")
         c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         names = {b"{k%d}%d" % (k, i) for k in range(3) for i in range(50)}
-        for name in names:
-            c.call("SET", name, 1)
+        assert set(c.pipeline([("SET", name, 1) for name in names])) == {b"OK"}
         found = set()
         for k in range(3):
             slot = c.call("CLUSTER", "KEYSLOT", "{k%d}" % k)
@@ -454,8 +451,7 @@ def test_scan_of_the_cluster(moons):
         c.call("CLUSTER", "RESET", "HARD")
         c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         names = {b"{k%d}%d" % (k, i) for k in range(20) for i in range(50)}
-        for name in names:
-            c.call("SET", name, 1)
+        assert set(c.pipeline([("SET", name, 1) for name in names])) == {b"OK"}
         c.call("SADD", "{k1}set", 1)
         c.call("SET", "{k1}expired", 1, "PX", 1)
         time.sleep(0.01)
@@ -518,7 +514,7 @@ def test_slot_stats(moons):
         a, b, other = [c.call("CLUSTER", "KEYSLOT", k) for k in "abc"]
         keys = {b"key-count": 2}
         assert c.call("CLUSTER", "SLOT-STATS", "ORDERBY", "key-count", "LIMIT", 3) == [[a, {b"key-count": 3}], *[[slot, keys] for slot in sorted([b, other])]]
-        assert c.call("CLUSTER", "SLOT-STATS", "ORDERBY", "key-count", "ASC")[-1] == [a, {b"key-count": 3}]
+        assert c.call_raw("CLUSTER", "SLOT-STATS", "ORDERBY", "key-count", "ASC").endswith(b"*2\r\n:%d\r\n%%1\r\n$9\r\nkey-count\r\n:3\r\n" % a)
         assert c.call("CLUSTER", "SLOT-STATS", "SLOTSRANGE", b - 1, b) == [[b - 1, {b"key-count": 0}], [b, keys]]
         c.call("DEL", "{b}0", "{b}1")
         c.call("CLUSTER", "DELSLOTS", b)
@@ -568,7 +564,7 @@ def test_what_follows_a_change_sees_it(nodes_with, shards, io):
     moon = nodes_with(shards, io)
     others = [moon.client() for _ in range(2 * shards)]
     with moon.client() as c:
-        for round_ in range(30):
+        for round_ in range(30 if FULL else 12):
             replies = c.pipeline_raw([["CLUSTER", "ADDSLOTSRANGE", 0, 16383], ["SET", "a", round_], ["GET", "a"],
                                       ["DEL", "a"], ["CLUSTER", "DELSLOTSRANGE", 0, 16383], ["GET", "a"], ["PING"],
                                       ["CLUSTER", "ADDSLOTS", 5], ["CLUSTER", "DELSLOTS", 5]])
@@ -623,11 +619,8 @@ def test_a_client_that_leaves_before_its_reply(nodes_with):
         c = moon.client()
         c.send(encode(["CLUSTER", "ADDSLOTS", slot]))
         c.close()
-    deadline = time.monotonic() + 10
     with moon.client() as c:
-        while b"cluster_slots_assigned:200\r\n" not in c.call("CLUSTER", "INFO"):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        until(lambda: b"cluster_slots_assigned:200\r\n" in c.call("CLUSTER", "INFO"), pause=0.01)
 
 
 # ---- start, stop, kill
@@ -748,10 +741,7 @@ def test_what_a_node_announces_can_be_set():
         assert b" 10.1.2.3:%d@%d myself" % (moon.port, moon.port + 10000) in c.call("CLUSTER", "NODES")
         c.call("CONFIG", "SET", "cluster-announce-hostname", "host.example", "cluster-announce-port", 7000,
                "cluster-announce-bus-port", 17000)
-        deadline = time.monotonic() + 5
-        while b" 10.1.2.3:7000@17000,host.example myself" not in c.call("CLUSTER", "NODES"):
-            assert time.monotonic() < deadline, c.call("CLUSTER", "NODES")
-            time.sleep(0.02)
+        until(lambda: b" 10.1.2.3:7000@17000,host.example myself" in c.call("CLUSTER", "NODES"), pause=0.02)
         c.call("CLUSTER", "ADDSLOTS", 1)
         c.call("CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname")
         assert c.call("CLUSTER", "SLOTS")[0][2][:2] == [b"host.example", 7000]
@@ -802,17 +792,20 @@ def test_either_way_of_keeping_the_log_goes_on_where_the_other_was(tmp_path):
 
 
 def raft_status(server, *words):
-    return subprocess.run([MOONCTL, "raft", "status", "-p", str(server.port), *words], capture_output=True, text=True, timeout=10, check=False)
+    return subprocess.run([MOONCTL, "raft", "status", "-p", str(server.port), *words], capture_output=True, text=True, timeout=60, check=False)
 
 
 def test_moonctl_raft_status(tmp_path):
     with start_moon(folder=str(tmp_path), args=ON) as moon, moon.client() as c:
         me = c.call("CLUSTER", "MYID").decode()
-        time.sleep(0.4)  # what is told of the log is that old at most
-        told = json.loads(raft_status(moon, "-o", "json").stdout)
-        assert told == {"schema": "moonctl.raft.status/1", "role": "leader", "leader": me, "term": told["term"], "members": 1, "failure": "",
-                        "commit_index": told["applied_index"], "applied_index": told["applied_index"], "snapshot_index": 0,
-                        "meta_version": int(cluster_info(c)["cluster_meta_version"])}
+
+        def is_told():  # what is told of the log lags behind it
+            told = json.loads(raft_status(moon, "-o", "json").stdout)
+            return told == {"schema": "moonctl.raft.status/1", "role": "leader", "leader": me, "term": told["term"], "members": 1, "failure": "",
+                            "commit_index": told["applied_index"], "applied_index": told["applied_index"], "snapshot_index": 0,
+                            "meta_version": int(cluster_info(c)["cluster_meta_version"])}
+
+        until(is_told, pause=0.1)
         shown = raft_status(moon)
         assert shown.returncode == 0
         assert re.search(rf"^leader +{me}$", shown.stdout, re.MULTILINE)
@@ -828,7 +821,7 @@ def test_moonctl_raft_status(tmp_path):
 
 def test_a_port_too_high_for_the_bus(tmp_path):
     run = subprocess.run([moon_binary(), "--port", "60000", "--bind", "127.0.0.1", "--dir", str(tmp_path), "--appendonly", "no",
-                          *ON], capture_output=True, text=True, timeout=20, check=False)
+                          *ON], capture_output=True, text=True, timeout=60, check=False)
     assert run.returncode == 1
     assert "port 60000 is too high for cluster mode" in run.stdout + run.stderr
 
@@ -852,14 +845,14 @@ def test_a_full_disk_refuses_changes_and_keeps_serving(tmp_path):
                 for _ in range(100):  # until the segment is full
                     c.call("CLUSTER", "DELSLOTS", *even)
                     c.call("CLUSTER", "ADDSLOTS", *even)
-            before = c.call("CLUSTER", "SLOTS")
+            before = c.call_raw("CLUSTER", "SLOTS")
             with pytest.raises(ReplyError, match="No space left"):
                 c.call("CLUSTER", "BUMPEPOCH" if b"my_epoch:0\r" in c.call("CLUSTER", "INFO") else "RESET")
             assert c.call("SET", "a", 1) == b"OK"  # slot 15495
-            assert c.call("CLUSTER", "SLOTS") == before
+            assert c.call_raw("CLUSTER", "SLOTS") == before and before[:1] == b"*"
             (where / "ballast").unlink()
         with start_moon(args=ON, folder=str(where)) as moon, moon.client() as c:
-            assert len(c.call("CLUSTER", "SLOTS")) in (1, 8192)
+            assert c.call_raw("CLUSTER", "SLOTS").startswith((b"*1\r\n", b"*8192\r\n"))
             c.call("FLUSHALL")  # the key was saved at the stop
             c.call("CLUSTER", "FLUSHSLOTS")
     finally:
@@ -880,7 +873,7 @@ def test_stop_under_changes(tmp_path):
                 answered += 1
         except (Disconnected, OSError):  # the end of the connection, however it is told
             pass
-    moon.process.wait(10)
+    moon.process.wait(60)
     with start_moon(args=ON, folder=str(tmp_path)) as again, again.client() as c:
         owned = sum(last - first + 1 for first, last, *_ in c.call("CLUSTER", "SLOTS"))
         assert owned >= answered

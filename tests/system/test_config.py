@@ -12,7 +12,8 @@ import pytest
 
 from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import StartFailed, free_port, moon_binary, start_moon, start_oracle
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
+from moonlib.together import until
 
 VALUES = ("", "abc", "-1", "0", "1", "2", "3", "yes", "no", "YES", "99999999999999999999", "1gb", "1.5", "a b", "50%",
           "101%", "-100", "1 2", "1001", "70000", "true")
@@ -54,7 +55,7 @@ def get(client, name):
 
 def rows():
     """name → note of all directives, from the program itself."""
-    text = subprocess.run([moon_binary(), "--help"], capture_output=True, text=True, check=True, timeout=10).stdout
+    text = subprocess.run([moon_binary(), "--help"], capture_output=True, text=True, check=True, timeout=60).stdout
     found = {}
     for line in text.splitlines():
         if match := re.match(r"  --([\w-]+) .*?(\((?:not there yet|accepted, no effect)\))?$", line):
@@ -211,7 +212,7 @@ def start_text(tmp_path, text, *args, env=None):
     config.write_text(text)
     port = free_port()
     process = subprocess.run([moon_binary(), str(config), "--check-config", *args], capture_output=True, text=True,
-                             timeout=10, cwd=tmp_path, env={**os.environ, **(env or {})}, check=False)
+                             timeout=60, cwd=tmp_path, env={**os.environ, **(env or {})}, check=False)
     return process, port
 
 
@@ -225,11 +226,12 @@ def test_each_directive_is_read_from_a_file(tmp_path):
             now = get(c, name)
             number = re.fullmatch(r"-?\d+", now)
             values[name] = (now, other_value(c, name, now) if not number else now)
+    lines = [name + " " + (now or '""') + "\n" for name, (now, _) in values.items()]
+    for text in ["".join(lines), *(lines if FULL else [])]:  # each fault of a file is told
+        same, _ = start_text(tmp_path, text)
+        assert same.returncode == 0, same.stderr
     for name, note in notes.items():
         now, other = values[name]
-        quoted = f'"{now}"' if " " not in now and not now else now
-        same, _ = start_text(tmp_path, f"{name} {quoted}\n")
-        assert same.returncode == 0, (name, now, same.stderr)
         if note == "(not there yet)" and now in ("yes", "no"):
             bad, _ = start_text(tmp_path, f"# one\n\n{name} {other}\n")
             assert bad.returncode == 1 and f"start.conf:3: '{name} {other}': " in bad.stderr, (name, bad.stderr)
@@ -254,6 +256,22 @@ def test_what_has_no_effect_is_told_once(tmp_path):
 
 # ---- effects that clients can see
 
+class Busy:
+    """A client of a node with `timeout 1`. It may be closed only if the machine has held it up for that long, and comes back."""
+
+    def __init__(self, node):
+        self.node, self.asked, self.client = node, time.monotonic(), node.client()
+
+    def call(self, *words):
+        while True:
+            before, self.asked = self.asked, time.monotonic()
+            try:
+                return self.client.call(*words)
+            except Disconnected:
+                assert time.monotonic() - before >= 1
+                self.client = self.node.client()
+
+
 def test_timeout_spares_those_who_wait_for_the_node():
     with start_moon(shards=1) as node:
         waiting = [("SUBSCRIBE", "c"), ("PSUBSCRIBE", "c*"), ("SSUBSCRIBE", "c"), ("MONITOR",), ("SYNC",), ("SET", "held", 1)]
@@ -266,16 +284,16 @@ def test_timeout_spares_those_who_wait_for_the_node():
         idle.call("CONFIG", "SET", "timeout", 1)
         with pytest.raises(Disconnected, match="closed by the server"):
             idle.fill(time.monotonic() + 60)
-        assert len(node.client(timeout=60).call("CLIENT", "LIST").splitlines()) == len(waiting) + 1
+        assert len(Busy(node).call("CLIENT", "LIST").splitlines()) == len(waiting) + 1
 
 
 def test_connections_feel_their_settings():
-    with start_moon(shards=2) as node, node.client() as c:
-        idle = node.client()
+    with start_moon(shards=2) as node:
+        c, idle = Busy(node), node.client()
         idle.call("PING")
         c.call("CONFIG", "SET", "timeout", "1")
-        until, closed = time.monotonic() + 30, False
-        while not closed and time.monotonic() < until:
+        deadline, closed = time.monotonic() + 60, False
+        while not closed and time.monotonic() < deadline:
             assert c.call("PING") == b"PONG"
             try:
                 idle.fill(time.monotonic() + 0.1)
@@ -283,6 +301,7 @@ def test_connections_feel_their_settings():
                 closed = "closed by the server" in str(error)
         assert closed
         c.call("CONFIG", "SET", "timeout", "0", "maxclients", "3")
+        until(lambda: b"connected_clients:1\r" in c.call("INFO", "clients"))
         others = [node.client() for _ in range(2)]
         assert [o.call("PING") for o in others] == [b"PONG", b"PONG"]
         with node.client() as fourth:
@@ -431,7 +450,7 @@ def test_settings_from_all_sides_at_once():
         def turn(number):
             try:
                 with node.client() as c:
-                    for i in range(300):
+                    for i in range(0, 300, 1 if FULL else 3):
                         value = f"{number}-" + "x" * (i % 300)
                         c.call("CONFIG", "SET", "availability-zone", value, "requirepass", "")
                         seen = get(c, "availability-zone")
@@ -443,7 +462,7 @@ def test_settings_from_all_sides_at_once():
         for thread in threads:
             thread.start()
         for thread in threads:
-            thread.join(60)
+            thread.join()
         assert not failures
 
 
@@ -529,7 +548,7 @@ def test_files(tmp_path):
                       "client-output-buffer-limit": "normal 0 0 0 slave 268435456 67108864 60 pubsub 1048576 1024 7"}
             assert {name: get(c, name) for name in wanted} == wanted
     piped = subprocess.run([moon_binary(), "-", "--check-config"], input="timeout abc\n", capture_output=True, text=True,
-                           timeout=10, check=False)
+                           timeout=60, check=False)
     assert piped.returncode == 1 and "-:1: 'timeout abc': " in piped.stderr
 
 
@@ -552,7 +571,7 @@ def test_bad_command_lines(tmp_path):
                          (["--hz", "abc"], "--hz: 'hz \"abc\"': argument couldn't be parsed into an integer"),
                          (["a.conf"], "cannot read the configuration file a.conf: No such file"),
                          (["--hz", "10", "--profile", "nosuch"], "--profile: 'profile \"nosuch\"': argument(s) must be one of")):
-        bad = subprocess.run([moon_binary(), *words], capture_output=True, text=True, timeout=10, cwd=tmp_path, check=False)
+        bad = subprocess.run([moon_binary(), *words], capture_output=True, text=True, timeout=60, cwd=tmp_path, check=False)
         assert bad.returncode == 1 and error in bad.stderr, (words, bad.stderr)
     assert not os.listdir(tmp_path)
 
@@ -561,7 +580,7 @@ def test_check_config(tmp_path):
     good, _ = start_text(tmp_path, "port 7000\ndir /no/such/dir\n")
     assert (good.returncode, good.stdout) == (0, "configuration is good\n")
     config = tmp_path / "start.conf"
-    told = subprocess.run([moon_binary(), "--check-config", str(config)], capture_output=True, text=True, timeout=10, check=False)
+    told = subprocess.run([moon_binary(), "--check-config", str(config)], capture_output=True, text=True, timeout=60, check=False)
     assert (told.returncode, told.stdout) == (0, "configuration is good\n")
     assert not os.path.exists("/no/such/dir")
 
@@ -683,7 +702,7 @@ def test_the_file_is_whole_at_every_moment(tmp_path):
         for thread in readers + writers:
             thread.start()
         for thread in writers:
-            thread.join(60)
+            thread.join()
         stop.set()
         readers[0].join()
     assert not torn

@@ -5,18 +5,20 @@ import time
 import pytest
 
 from moonlib.server import start_moon
+from moonlib.setups import seconds
 
-SECONDS = 1.5
+SECONDS, ROUNDS_MIN = seconds(0.5), 20
 LONG, SHORT = "x" * 4000, "y"
 
 
 def hammer(node, commands, errors):
     try:
         with node.client() as c:
-            until = time.monotonic() + SECONDS
-            while time.monotonic() < until:
+            until, rounds = time.monotonic() + SECONDS, 0
+            while time.monotonic() < until or rounds < ROUNDS_MIN:
+                rounds += 1
                 for command in commands:
-                    c.call(*command)
+                    assert c.call_raw(*command)[:1] in b"+*", command
     except Exception as error:  # pylint: disable=broad-except
         errors.append(error)
 

@@ -10,6 +10,7 @@ import pytest
 
 from moonlib.resp import Client, Disconnected
 from moonlib.server import free_port, moon_binary, reference_binary, start_moon
+from moonlib.together import until
 
 # What redis.conf of Debian 12, Redis 5 to 8 and Valkey spell out and Moon might take amiss, and what their CONFIG REWRITE adds.
 STOCK = """\
@@ -57,7 +58,7 @@ SHOWN = ("port", "bind", "save", "requirepass", "timeout", "hz", "maxclients", "
 
 def check(*words, stdin=None, env=None, cwd=None):
     """moon --check-config: status and what it says."""
-    run = subprocess.run([moon_binary(), *map(str, words)], input=stdin, capture_output=True, timeout=20, check=False, cwd=cwd,
+    run = subprocess.run([moon_binary(), *map(str, words)], input=stdin, capture_output=True, timeout=60, check=False, cwd=cwd,
                          env={**os.environ, **(env or {})})
     return run.returncode, (run.stdout + run.stderr).decode()
 
@@ -131,9 +132,10 @@ def test_renamed_commands(tmp_path):
     for binary in (reference_binary(), moon_binary()):
         port = free_port()
         with subprocess.Popen([binary, *words, "--port", str(port)], stdout=subprocess.DEVNULL) as process:
-            until, replies = time.monotonic() + 15, None
+            deadline, replies = time.monotonic() + 60, None
             while replies is None:
-                assert process.poll() is None and time.monotonic() < until
+                assert process.poll() is None and time.monotonic() < deadline
+                time.sleep(0.01)
                 with contextlib.suppress(OSError), Client(port) as c:
                     if c.call_raw("ping") == b"+PONG\r\n":
                         replies = [c.call_raw(*request) for request in asked]
@@ -158,20 +160,26 @@ def test_renames_that_redis_refuses(tmp_path, line):
 PASSWORDS = ("a b", "it's", "#s3cret", "ab c", 'A\t"z', "pass#word", "--x7Qz", "x", "-", "# x", "--port", "--", 'a"b', "a'b", "a\\b", "a\\qb", "aqb")
 
 
+def shown(client):
+    flat = [x.decode() for x in client.call("CONFIG", "GET", *SHOWN)]
+    found = dict(zip(flat[::2], flat[1::2]))
+    return {name: found[name] for name in SHOWN}
+
+
 def settings_of(port, process):
     """None: it did not start."""
-    until = time.monotonic() + 15
+    deadline = time.monotonic() + 60
     while process.poll() is None:
-        assert time.monotonic() < until, "neither up nor gone"
+        assert time.monotonic() < deadline, "neither up nor gone"
         try:
             with Client(port) as c:
                 said = c.call_raw("PING")
                 if said.startswith(b"-LOADING"):
                     continue
                 if said == b"+PONG\r\n":
-                    return {name: settings(c)[name] for name in SHOWN}
+                    return shown(c)
                 found = [word for word in PASSWORDS if c.call_raw("AUTH", word) == b"+OK\r\n"]
-                return {**{name: settings(c)[name] for name in SHOWN}, "requirepass": found[0]}
+                return {**shown(c), "requirepass": found[0]}
         except (OSError, Disconnected):  # not yet, or the listener of one that was killed
             time.sleep(0.01)
     return None
@@ -325,7 +333,7 @@ def run_stock(folder, text, *words, env=None):
 
 def stop(process):
     process.send_signal(signal.SIGTERM)
-    return process.communicate(timeout=20)[0].decode()
+    return process.communicate(timeout=60)[0].decode()
 
 
 def test_a_stock_file_keeps_its_data(tmp_path):
@@ -365,19 +373,16 @@ def test_an_installed_file_starts_unchanged(tmp_path, path):
 def test_daemonize(tmp_path):
     """The call returns when the node listens, or says why it does not."""
     port, process = run_stock(tmp_path, "daemonize yes\nlogfile moon.log\n")
-    assert process.wait(20) == 0
+    assert process.wait(60) == 0
     with Client(port) as c:
         assert c.call("PING") == b"PONG"
         pid = int((tmp_path / "redis.pid").read_text())
         assert pid != process.pid and os.getsid(pid) == pid
         assert f"process_id:{pid}\r".encode() in c.call("INFO", "server")
-    again = subprocess.run([moon_binary(), tmp_path / "redis.conf"], capture_output=True, timeout=20, check=False)
+    again = subprocess.run([moon_binary(), tmp_path / "redis.conf"], capture_output=True, timeout=60, check=False)
     assert again.returncode == 1
     os.kill(pid, signal.SIGTERM)
-    until = time.monotonic() + 20
-    while (tmp_path / "redis.pid").exists():
-        assert time.monotonic() < until
-        time.sleep(0.01)
+    until(lambda: not (tmp_path / "redis.pid").exists())
     assert "Ready to accept" in (tmp_path / "moon.log").read_text()
     process.stdout.close()
 

@@ -62,10 +62,9 @@ def test_loadaof_builds_all_keys_again(shards, appendfsync):
     args = ["--enable-debug-command", "yes", "--appendfsync", appendfsync]
     with start_moon(shards=shards, args=args, appendonly="yes") as moon, moon.client() as c:
         c.call("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 5 end)")
-        for i in range(100):
-            c.call("SET", f"s:{i}", i, "EX", 1000 + i)
-            c.call("HSET", f"h:{i}", "f", i, "g", 2)
-            c.call("XADD", f"x:{i}", "1-1", "a", i)
+        c.pipeline([words for i in range(100) for words in (
+            ("SET", f"s:{i}", i, "EX", 1000 + i), ("HSET", f"h:{i}", "f", i, "g", 2), ("XADD", f"x:{i}", "1-1", "a", i))])
+        assert c.call("DBSIZE") == 300
         c.call("HPEXPIREAT", "h:5", "9999999999999", "FIELDS", "1", "f")
         c.call("XGROUP", "CREATE", "x:5", "g", "0")
         c.call("SELECT", "3")

@@ -7,30 +7,32 @@ import time
 
 import pytest
 
-from moonlib.resp import ReplyError, parse, to_python
+from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import usually
+from moonlib.together import until
 
 MIB = 1 << 20
 SLACK = 1 << 16  # the answer that is being written
 POLICIES = ("allkeys-lru", "allkeys-lfu", "allkeys-random", "allkeys-lrm", "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl")
 
 
-def info(client):
-    lines = client.call("INFO", "everything").decode().split("\r\n")
+def info(client, section="everything"):
+    lines = client.call("INFO", section).decode().split("\r\n")
     return dict(line.split(":", 1) for line in lines if ":" in line)
 
 
 def counted(client):
     """What the limit is about."""
-    now = info(client)
+    now = info(client, "memory")
     return int(now["used_memory"]) - int(now["mem_not_counted_for_evict"])
 
 
 def write(client, numbers, value="x" * 100, *options):
+    head, tail = encode(["SET", "KEY", value, *options]).split(b"$3\r\nKEY\r\n")
     for some in chunks(numbers, 500):
-        answers = client.pipeline([("SET", f"k{i}", value, *options) for i in some])
-        assert set(answers) == {b"OK"}, next(a for a in answers if a != b"OK")
+        client.send(b"".join(b"%s$%d\r\n%s\r\n%s" % (head, len(key), key, tail) for key in (b"k%d" % i for i in some)))
+        assert set(client.read_bytes(5 * len(some)).split(b"\r\n")) == {b"+OK", b""}
 
 
 def chunks(numbers, size):
@@ -39,18 +41,12 @@ def chunks(numbers, size):
         yield some
 
 
-def until(holds):
-    deadline = time.monotonic() + 60
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def all_keys(client):
     cursor, keys = b"0", set()
     while True:
-        cursor, found = client.call("SCAN", cursor, "COUNT", 1000)
-        keys.update(found)
+        lines = client.call_raw("SCAN", cursor, "COUNT", 1000).split(b"\r\n")  # no key has a line end
+        cursor = lines[2]
+        keys.update(lines[5::2])
         if cursor == b"0":
             return keys
 
@@ -63,13 +59,14 @@ def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
     args = ["--maxmemory", limit, "--maxmemory-policy", policy]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client(timeout=60) as c:
         write(c, range(50_000), "x" * 100, "EX", "10000")
-        until(lambda: counted(c) < limit + MIB / 2)
+        until(lambda: counted(c) < limit + MIB / 2, pause=0.01)
         assert counted(c) > limit - MIB
         c.call("CONFIG", "SET", "maxmemory", 0)  # the answers, too, need memory
         now = info(c)
         assert now["maxmemory_policy"] == policy
         assert int(now["evicted_keys"]) == 50_000 - c.call("DBSIZE") > 5000
         kept = all_keys(c)
+        assert len(kept) == c.call("DBSIZE")
         node.kill()
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
         assert all_keys(c) == kept
@@ -108,7 +105,7 @@ def test_the_soonest_go_first():
             c.pipeline([("SET", f"k{i}", "x" * 100, "EX", 1000 + i) for i in some])
         limit = counted(c) - 1_000_000
         c.call("CONFIG", "SET", "maxmemory", limit)
-        until(lambda: counted(c) <= limit + SLACK)
+        until(lambda: counted(c) <= limit + SLACK, pause=0.01)
         c.call("CONFIG", "SET", "maxmemory", 0)  # nothing more goes while the rest is counted
         left = [c.call("EXISTS", *(f"k{i}" for i in range(start, start + 5000))) for start in range(0, 20_000, 5000)]
         gone = [5000 - n for n in left]
@@ -121,7 +118,7 @@ def test_a_lower_limit_is_reached_without_writes():
         write(c, range(50_000))
         limit = counted(c) // 2
         c.call("CONFIG", "SET", "maxmemory", limit)
-        until(lambda: counted(c) <= limit + SLACK)
+        until(lambda: counted(c) <= limit + SLACK, pause=0.01)
         assert counted(c) > 0.9 * limit
 
 
@@ -144,7 +141,7 @@ def test_more_than_the_limit_is_loaded_and_then_evicted(tmp_path):
                     with pytest.raises(ReplyError, match="^OOM"):
                         c.call("SET", "k", "v")
                     continue
-                until(lambda: counted(c) <= limit + SLACK)
+                until(lambda: counted(c) <= limit + SLACK, pause=0.01)
                 assert 10_000 < c.call("DBSIZE") < 40_000
 
 
@@ -166,7 +163,7 @@ def test_those_who_listen_are_told():
         tracks.call("CLIENT", "TRACKING", "ON")
         tracks.call("MGET", *(f"k{i}" for i in range(1000)))
         c.call("CONFIG", "SET", "maxmemory", counted(c) - 20_000)
-        until(lambda: c.call("DBSIZE") < 950)
+        until(lambda: c.call("DBSIZE") < 950, pause=0.01)
         c.call("CONFIG", "SET", "maxmemory", 0)
         gone = {k for k in (b"k%d" % i for i in range(1000)) if not c.call("EXISTS", k)}
         assert len(gone) > 50
@@ -180,7 +177,8 @@ def test_those_who_listen_are_told():
 
 
 def test_use_is_told():
-    with start_moon(args=["--maxmemory-policy", "allkeys-lfu"]) as node, node.client() as c:
+    """Without decay: a minute may end between any two commands."""
+    with start_moon(args=["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", 0]) as node, node.client() as c:
         c.call("SET", "k", "v")
         assert c.call("OBJECT", "FREQ", "k") == 5
         c.pipeline([("GET", "k")] * 500)

@@ -13,6 +13,7 @@ import pytest
 from moonlib.resp import Client
 from moonlib.server import moon_binary, start_moon
 from moonlib.service import FORBIDDEN, Notified, filtered
+from moonlib.together import until
 
 MIB = 1 << 20
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
@@ -26,7 +27,7 @@ def info(client, section):
 def end(node):
     """Its exit status after SIGTERM."""
     node.signal(signal.SIGTERM)
-    return node.process.wait(20)
+    return node.process.wait(60)
 
 
 def cpus_of_shards(node):
@@ -174,10 +175,7 @@ def test_the_log_file_is_followed(tmp_path):
         assert "after" in log.read_text() and "after" not in rotated.read_text()
         log.rename(rotated)
         node.signal(signal.SIGHUP)
-        until = time.monotonic() + 20
-        while not log.exists():
-            assert time.monotonic() < until
-            time.sleep(0.01)
+        until(log.exists)
 
 
 # ---- the load of the machine

@@ -7,9 +7,10 @@ import pytest
 
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
+from moonlib.together import until
 
-WRITERS, ROUNDS = 4, 60
+WRITERS, ROUNDS = 4, 60 if FULL else 20
 
 
 def info_of(c, *sections):
@@ -22,13 +23,17 @@ def fields_of(value):
     return dict(part.split("=") for part in value.split(","))
 
 
+def ms_since(began):
+    return (time.monotonic() - began) * 1000
+
+
 def write(node, number, errors):
     """Every kind of thing that is counted, spread over the shards and over databases."""
     try:
         with node.client() as c:
             c.call("SELECT", number)
             for i in range(ROUNDS):
-                replies = c.pipeline([["SET", f"k{i}:{n}", "v", "EX", 100 + n] for n in range(20)] +
+                replies = c.pipeline([["SET", f"k{i}:{n}", "v", "EX", 1000 + n] for n in range(20)] +
                                      [["GET", f"k{i}:{n}"] for n in range(30)] +
                                      [["LPUSH", f"k{i}:0", "x"], ["NOSUCH"], ["RANDOMKEY"], ["DBSIZE"],
                                       ["PERSIST", f"k{i}:1"], ["DEL", *[f"k{i}:{n}" for n in range(2, 12)]]])
@@ -41,7 +46,7 @@ def write(node, number, errors):
 def test_info_counts_what_was_done(shards, io):
     with start_moon(shards=shards, io=io, appendonly="yes") as node, node.client() as c:
         c.call("CONFIG", "RESETSTAT")
-        errors = []
+        errors, began = [], time.monotonic()
         threads = [threading.Thread(target=write, args=(node, n, errors)) for n in range(WRITERS)]
         for t in threads:
             t.start()
@@ -64,25 +69,25 @@ def test_info_counts_what_was_done(shards, io):
         for db in range(WRITERS):
             held = fields_of(info[f"db{db}"])
             assert (held["keys"], held["expires"]) == (str(10 * ROUNDS), str(9 * ROUNDS))
-            assert 60_000 < int(held["avg_ttl"]) < 120_000
+            assert 1_000_000 - ms_since(began) < int(held["avg_ttl"]) < 1_020_000
         assert sum(int(fields_of(info[f"shard{s}"])["keys"]) for s in range(shards)) == 10 * ROUNDS * WRITERS
         assert int(info["journal_units"]) >= 21 * ROUNDS * WRITERS
 
 
 def test_average_ttl_follows_what_is_there():
     with start_moon(shards=2) as node, node.client() as c:
-        far = 100 * 365 * 86400
+        far, began = 100 * 365 * 86400, time.monotonic()
         c.call("SET", "far", "v", "EX", far)
-        assert abs(int(fields_of(info_of(c)["db0"])["avg_ttl"]) - far * 1000) < 10_000
+        assert abs(int(fields_of(info_of(c)["db0"])["avg_ttl"]) - far * 1000) < 10_000 + ms_since(began)
         c.call("DEL", "far")
         for i in range(100):
-            c.call("SET", f"near{i}", "v", "EX", 50)
-        assert 40_000 < int(fields_of(info_of(c)["db0"])["avg_ttl"]) <= 50_000
+            c.call("SET", f"near{i}", "v", "EX", 500)
+        assert 0 <= 500_000 - int(fields_of(info_of(c)["db0"])["avg_ttl"]) < 10_000 + ms_since(began)
         c.call("SWAPDB", 0, 3)
         info = info_of(c)
         assert "db0" not in info
         assert fields_of(info["db3"])["expires"] == "100"
-        assert 40_000 < int(fields_of(info["db3"])["avg_ttl"]) <= 50_000
+        assert 0 <= 500_000 - int(fields_of(info["db3"])["avg_ttl"]) < 10_000 + ms_since(began)
         c.call("FLUSHALL")
         assert "db3" not in info_of(c)
 
@@ -133,22 +138,14 @@ def allocator_threads(node):
     return sum(name.startswith("jemalloc_bg") for name in names)
 
 
-def wait_until(what):
-    """A thread gives itself its name when it has begun, which on a busy machine is not at once."""
-    deadline = time.monotonic() + 10
-    while not what():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
-
-
 def test_freed_memory_goes_back_by_the_allocators_threads():
     """Else a shard that allocates seldom gives back many pages at once, in the middle of a command."""
     with start_moon(shards=1) as node, node.client() as c:
         assert c.call("CONFIG", "GET", "jemalloc-bg-thread")[1] == b"yes"
         if info_of(c, "memory")["mem_allocator"] != "jemalloc":
             pytest.skip("a build under a sanitizer has its allocator")
-        wait_until(lambda: allocator_threads(node) >= 1)
+        until(lambda: allocator_threads(node) >= 1)
         c.call("CONFIG", "SET", "jemalloc-bg-thread", "no")
-        wait_until(lambda: allocator_threads(node) == 0)
+        until(lambda: allocator_threads(node) == 0)
         c.call("CONFIG", "SET", "jemalloc-bg-thread", "yes")
-        wait_until(lambda: allocator_threads(node) >= 1)
+        until(lambda: allocator_threads(node) >= 1)

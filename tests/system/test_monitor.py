@@ -6,6 +6,7 @@ import pytest
 from moonlib.resp import encode
 from moonlib.setups import crossing
 from moonlib.slots import shards_of
+from moonlib.together import until
 
 SETUPS = crossing((1, 4), ("epoll", "uring"))
 LINE = re.compile(rb"\+\d+\.\d{6} \[(\d+) ([^ ]+)\] (.*)\r\n")
@@ -19,6 +20,8 @@ def fixture_node(request, nodes):
 @pytest.fixture(name="monitor")
 def fixture_monitor(node):
     with node.client() as c:
+        # While the monitor of the test before is there, commands are told of, and may come late.
+        until(lambda: b" flags=O" not in c.call("CLIENT", "LIST"))
         assert c.call("MONITOR") == b"OK"
         yield c
 

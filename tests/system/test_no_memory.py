@@ -1,6 +1,4 @@
 """A request over several shards that finds no memory to have them to itself is refused, and its connection goes on."""
-import time
-
 import pytest
 
 from moonlib.pair import DEBUG, Pair
@@ -49,9 +47,9 @@ def test_it_is_refused(poor, what):
     load = b"".join(encode(["MSET", f"{poor.a}{i}", "1", f"{poor.b}{i}", "1"]) for i in range(1000))
     *before, last = [names(poor, command) for command in REQUESTS[what]]
     refused = (b"-EXECABORT Transaction discarded because of: " if what == "EXEC" else b"-") + REFUSED + b"\r\n"
-    seen, until = [], time.monotonic() + 20
+    seen = []
     while refused not in seen:
-        assert time.monotonic() < until, set(seen)
+        assert len(seen) < 10000, set(seen)
         assert asker.call("MSET", poor.a2, "v", poor.b2, "w") == b"OK"
         for other in others:
             other.send(load)
@@ -60,7 +58,7 @@ def test_it_is_refused(poor, what):
                 assert asker.call(*command) in (b"OK", b"QUEUED")
             seen.append(asker.call_raw(*last))
         for other in others:
-            assert [other.read_raw() for _ in range(1000)] == [b"+OK\r\n"] * 1000
+            assert other.read_bytes(5000) == b"+OK\r\n" * 1000
     good = [raw for raw in seen if raw != refused]
     assert all(raw.startswith((EXPECTED[what], b"-ERR no such key")) for raw in good), set(good)
     assert asker.call("MSET", poor.a2, "v", poor.b2, "w") == b"OK"

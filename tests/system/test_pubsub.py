@@ -25,7 +25,7 @@ def told(client):
 def take(pubsub, count):
     messages = []
     while len(messages) < count:
-        message = pubsub.get_message(timeout=10)
+        message = pubsub.get_message(timeout=60)
         assert message is not None, f"{len(messages)} of {count} messages: {messages[-3:]}"
         messages.append(message)
     return messages
@@ -33,7 +33,8 @@ def take(pubsub, count):
 
 @pytest.mark.parametrize("protocol", (2, 3))
 def test_redis_py(node, protocol):
-    with redis.Redis(port=node.port, protocol=protocol) as client, client.pubsub() as listener:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=protocol) as client, client.pubsub() as listener:
+        until(lambda: client.pubsub_numpat() == 0)  # the listener of the test before has gone
         listener.subscribe("news")
         listener.psubscribe("n*")
         assert [m["data"] for m in take(listener, 2)] == [1, 2]
@@ -135,12 +136,9 @@ def test_events_of_what_takes_the_place_of_another(node):
                 ("SADD {t}u 1", ""), ("SUNIONSTORE {t}u {t}u", "overwritten"), ("SUNIONSTORE {t}k {t}u", "overwritten type_changed"), ("RENAME {t}k {t}u", "overwritten"),
                 ("COPY {t}u {t}s REPLACE", "overwritten type_changed"), ("RENAME {t}u new", ""), ("MSET {t}s 1 {t}x 1", "overwritten type_changed"), ("BITOP NOT {t}x {t}x", "overwritten")):
             c.call(*command.split())
+            assert [told(listener)[2].split(b":")[1].decode() for _ in events.split()] == events.split(), command
             c.call("DBSIZE")
-            listener.send(encode(["PING", "all"]))
-            heard = []
-            while (told_ := parse(listener.read_raw())).held != b"all":
-                heard.append(told_.held[2].held.split(b":")[1].decode())
-            assert " ".join(heard) == events, command
+            assert listener.call("PING", "no more") == b"no more", command
         c.call("CONFIG", "SET", "notify-keyspace-events", "")
 
 

@@ -28,7 +28,7 @@ def fixture_node(request):
 
 @pytest.fixture(name="db")
 def fixture_db(node):
-    with redis.Redis(port=node.port, protocol=2, decode_responses=True) as db:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=2, decode_responses=True) as db:
         for name in db.execute_command("FT._LIST"):
             db.ft(name).dropindex()
         db.flushall()
@@ -241,13 +241,19 @@ def test_a_filter_chooses_the_documents(db):
     assert ids(db.ft("dear").search("*")) == ["f:2"]
 
 
-def test_a_query_that_takes_too_long_is_an_error(db):
+def write_hashes(node, count, fields):
+    """k0, k1, …, with the number for each # in the fields. Inline: redis-py takes long to encode so many."""
+    with node.client() as c:
+        for start in range(0, count, 1500):
+            numbers = range(start, min(count, start + 1500))
+            c.send("".join(f"HSET k# {fields}\r\n".replace("#", str(i)) for i in numbers).encode())
+            assert c.read_bytes(4 * len(numbers)) == b":%d\r\n" % (len(fields.split()) // 2) * len(numbers)
+
+
+def test_a_query_that_takes_too_long_is_an_error(node, db):
     ft = db.ft("t")
     ft.create_index([NumericField("n")])
-    with db.pipeline(transaction=False) as p:
-        for i in range(60000):
-            p.hset(f"k{i}", "n", i)
-        p.execute()
+    write_hashes(node, 60000, "n #")
     with pytest.raises(redis.ResponseError, match="Timeout limit was reached"):
         db.execute_command("FT.AGGREGATE", "t", "*", "LOAD", "*", "TIMEOUT", 1)
     assert ft.search("@n:[100 200]").total == 101
@@ -290,7 +296,7 @@ def test_words_and_vectors_in_one_order(db):
 
 def test_resp3(node, db):
     make_fruit(db)
-    with redis.Redis(port=node.port, protocol=3, decode_responses=True) as resp3:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=3, decode_responses=True) as resp3:
         found = resp3.ft("fruit").search(Query("kiwi").return_fields("price").with_scores())
         assert found["total_results"] == 1 and found["results"][0]["id"] == "fruit:kiwi"
         assert found["results"][0]["extra_attributes"] == {"price": "3"} and found["results"][0]["score"] > 0
@@ -307,7 +313,7 @@ def test_many_questions_at_once(node, db):
     stop, wrong = time.monotonic() + 1, []
 
     def ask(number):
-        with redis.Redis(port=node.port, protocol=2, decode_responses=True) as own:
+        with redis.Redis(port=node.port, socket_timeout=60, protocol=2, decode_responses=True) as own:
             while time.monotonic() < stop:
                 own.hset(f"fruit:{number}", mapping={"name": f"fig{number} of many", "price": number, "tags": f"t{number}"})
                 if ids(own.ft("fruit").search(f"fig{number} @tags:{{t{number}}}")) != [f"fruit:{number}"]:
@@ -333,7 +339,7 @@ def test_who_may_not_read_all_keys_may_not_search(node, db):
     db.acl_setuser("some", enabled=True, nopass=True, keys=["fruit:*"], commands=["+@all"])
     db.acl_setuser("reads", enabled=True, nopass=True, commands=["+@all"])
     db.execute_command("ACL", "SETUSER", "reads", "%R~*")
-    with redis.Redis(port=node.port, username="some", password="x") as some, redis.Redis(port=node.port, username="reads", password="x") as reads:
+    with redis.Redis(port=node.port, socket_timeout=60, username="some", password="x") as some, redis.Redis(port=node.port, socket_timeout=60, username="reads", password="x") as reads:
         for command in ("FT.SEARCH", "FT.AGGREGATE"):
             with pytest.raises(redis.exceptions.NoPermissionError):
                 some.execute_command(command, "fruit", "*")
@@ -347,25 +353,24 @@ def test_who_may_not_read_all_keys_may_not_search(node, db):
 def test_documents_that_change_under_a_query_are_there_once(node, db, count):
     ft = db.ft("t")
     ft.create_index([TextField("t"), TagField("g")])
-    with db.pipeline(transaction=False) as p:
-        for i in range(count):
-            p.hset(f"k{i}", mapping={"t": f"word{i}", "g": "all"})
-        p.execute()
+    write_hashes(node, count, "t word# g all")
     stop = threading.Event()
 
     def change():
-        with redis.Redis(port=node.port, protocol=2) as own:
+        with node.client() as own:
             for i in itertools.count():
                 if stop.is_set():
                     return
-                own.hset(f"k{i * 7919 % count}", "t", f"word{i} again")
+                own.call("HSET", f"k{i * 7919 % count}", "t", f"word{i} again")
 
     thread = threading.Thread(target=change)
     thread.start()
     try:
-        for _ in range(10):
-            total, *keys = db.execute_command("FT.SEARCH", "t", "@g:{all}", "SORTBY", "t", "NOCONTENT", "LIMIT", 0, count)
-            assert (total, len(keys), len(set(keys))) == (count, count, count)
+        with node.client() as c:
+            for _ in range(10):
+                lines = c.call_raw("FT.SEARCH", "t", "@g:{all}", "SORTBY", "t", "NOCONTENT", "LIMIT", 0, count).split()
+                total, keys = int(lines[1][1:]), lines[3::2]
+                assert (total, len(keys), len(set(keys))) == (count, count, count)
     finally:
         stop.set()
         thread.join()

@@ -20,7 +20,7 @@ def fixture_node(request):
 
 @pytest.fixture(name="db")
 def fixture_db(node):
-    with redis.Redis(port=node.port, protocol=2, decode_responses=True) as db:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=2, decode_responses=True) as db:
         for name in db.execute_command("FT._LIST"):
             db.ft(name).dropindex()
         db.flushall()
@@ -159,7 +159,7 @@ def test_suggestions(db):
 
 
 def test_after_a_restart(tmp_path):
-    with start_moon(shards=2, folder=tmp_path, appendonly="yes") as node, redis.Redis(port=node.port, protocol=2) as db:
+    with start_moon(shards=2, folder=tmp_path, appendonly="yes") as node, redis.Redis(port=node.port, socket_timeout=60, protocol=2) as db:
         ft = db.ft("any")
         ft.dict_add("names", *[f"name{i:03}" for i in range(200)])
         ft.dict_del("names", "name007")
@@ -167,7 +167,7 @@ def test_after_a_restart(tmp_path):
         ft.sugadd("s", Suggestion("hello", 5))
         ft.create_index([TextField("t")])
         ft.synupdate("group", False, "one", "two")
-    with start_moon(shards=3, folder=tmp_path, appendonly="yes") as node, redis.Redis(port=node.port, protocol=2, decode_responses=True) as db:
+    with start_moon(shards=3, folder=tmp_path, appendonly="yes") as node, redis.Redis(port=node.port, socket_timeout=60, protocol=2, decode_responses=True) as db:
         ft = db.ft("any")
         assert len(ft.dict_dump("names")) == 199
         assert ft.syndump() == {"one": ["group"], "two": ["group"]}

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from moonlib.pair import DEBUG, Pair, has_reply
+from moonlib.pair import DEBUG, Pair
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.slots import key_on, shards_of
@@ -62,7 +62,7 @@ def test_an_entry(client):
     number, at, took_us, args, peer, name = entry
     assert number >= 0
     assert before <= at <= time.time()
-    assert 20_000 <= took_us < 10_000_000
+    assert 20_000 <= took_us < (time.time() - before) * 1e6
     assert args == [b"DEBUG", b"SLEEP", b"0.02"]
     assert peer == address(client)
     assert name == b"me"
@@ -109,8 +109,8 @@ def test_who_left_is_nobody(moon, client):
     if shards_of(moon) == 1:
         return  # runs to its end before anything is heard of the close
     client.call("CONFIG", "SET", "shard-lending", "no")
-    sleeper, slept = moon.client(), False
-    while not slept:  # else the machine was so busy that they left later
+    sleeper = moon.client()
+    for _ in range(50):  # on a busy machine the sleep may begin after their commands, or end before they have left
         others = [moon.client() for _ in range(shards_of(moon))]
         sleeper.send(encode(["DEBUG", "SLEEP", "0.3"]))
         time.sleep(0.05)
@@ -120,14 +120,14 @@ def test_who_left_is_nobody(moon, client):
         for other in others:
             other.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             other.close()
-        time.sleep(0.05)
-        slept = not has_reply(sleeper)
         sleeper.read_raw()
-    time.sleep(0.05)
+        time.sleep(0.05)
+        senders = {(entry[4], entry[5]) for entry in client.call("SLOWLOG", "GET", "-1") if entry[3][0] == b"SET"}
+        if (b"", b"") in senders:
+            break
     nothing(client)
-    entries = [entry for entry in client.call("SLOWLOG", "GET", "-1") if entry[3][0] == b"SET"]
     client.call("CONFIG", "SET", "shard-lending", "yes")
-    assert (b"", b"") in {(entry[4], entry[5]) for entry in entries}
+    assert (b"", b"") in senders
 
 
 def test_a_waiter_that_is_tried_elsewhere_is_nobody_elses(moon, client):
@@ -337,6 +337,7 @@ def test_monitor_keeps_what_took_long(moon):
         c.call("CONFIG", "SET", "latency-monitor-threshold", "20")
         for seconds in ("0.03", "0.06"):
             c.call("DEBUG", "SLEEP", seconds)
+        c.call("CONFIG", "SET", "latency-monitor-threshold", "0")  # else a look that is held up is a sample
         ((name, at, last, most),) = c.call("LATENCY", "LATEST")
         samples = c.call("LATENCY", "HISTORY", "command")
         assert name == b"command" and [at, last] == samples[-1] and most >= 60
@@ -345,7 +346,6 @@ def test_monitor_keeps_what_took_long(moon):
         with pytest.raises(ReplyError, match="No samples available for event 'nosuch'"):
             c.call("LATENCY", "GRAPH", "nosuch")
         assert c.call("LATENCY", "RESET", "nosuch") == 0 and c.call("LATENCY", "RESET") == 1
-        c.call("CONFIG", "SET", "latency-monitor-threshold", "0")
         c.call("DEBUG", "SLEEP", "0.03")
         assert c.call("LATENCY", "LATEST") == []
 

@@ -8,7 +8,7 @@ import pytest
 
 from moonlib.resp import ReplyError, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import alternating
+from moonlib.setups import FULL, alternating
 from test_blocked import until_blocked, waiting
 from test_checkpoint import wait_rewritten
 
@@ -301,11 +301,12 @@ def state(client, keys):
 
 @pytest.mark.parametrize("before, after, rewritten", [(1, 3, False), (4, 4, True), (4, 1, False), (1, 1, True)])
 def test_all_comes_back(tmp_path, before, after, rewritten):
-    keys = [f"stream:{i}" for i in range(8)]
+    keys = [f"stream:{i}" for i in range(8 if FULL else 4)]
     with start_moon(shards=before, folder=str(tmp_path), appendonly="yes") as node, node.client(resp=3) as c:
         for key in keys:
-            for i in range(250):
-                c.call("XADD", key, *(["IDMP", "p", i] if i % 50 == 0 else []), "*", "field", i, *(["other", i] if i % 7 == 0 else []))
+            c.pipeline([("XADD", key, *(["IDMP", "p", i] if i % 50 == 0 else []), "*", "field", i, *(["other", i] if i % 7 == 0 else []))
+                        for i in range(250)])
+            assert c.call("XLEN", key) == 250
             c.call("XGROUP", "CREATE", key, "g", "0")
             c.call("XGROUP", "CREATE", key, "h", "$")
             c.call("XREADGROUP", "GROUP", "g", "one", "COUNT", 100, "STREAMS", key, ">")

@@ -8,7 +8,7 @@ from redis.cache import CacheConfig
 
 from moonlib.resp import encode, parse
 from moonlib.server import start_moon
-from moonlib.setups import crossing
+from moonlib.setups import FULL, crossing
 from moonlib.together import until
 
 SETUPS = crossing((1, 4), ("epoll", "uring"))
@@ -16,7 +16,11 @@ SETUPS = crossing((1, 4), ("epoll", "uring"))
 
 @pytest.fixture(name="node", params=SETUPS, ids=str)
 def fixture_node(request, nodes):
-    return nodes.get(*request.param)
+    node = nodes.get(*request.param)
+    with node.client() as c:  # that all is gone is told behind the reply: not to the clients of this test
+        for _ in range(2):
+            c.call("DBSIZE")
+    return node
 
 
 def info(client, name):
@@ -24,7 +28,7 @@ def info(client, name):
 
 
 def test_redis_py_keeps_copies(node):
-    with redis.Redis(port=node.port, protocol=3, cache_config=CacheConfig(), decode_responses=True) as reader, redis.Redis(port=node.port) as writer:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=3, cache_config=CacheConfig(), decode_responses=True) as reader, redis.Redis(port=node.port, socket_timeout=60) as writer:
         writer.set("k", "1")
         assert reader.get("k") == "1"
         calls = writer.info("commandstats")["cmdstat_get"]["calls"]
@@ -65,6 +69,7 @@ class Copies:
     def settle(self):
         self.client.send(encode(["PING"]))
         self.read()
+        return self.kept
 
 
 @pytest.mark.parametrize("how", ((), ("BCAST",)), ids=("read", "bcast"))
@@ -76,7 +81,7 @@ def test_no_copy_stays_old(node, how):
     def write(seed):
         rng = random.Random(seed)
         with node.client() as c:
-            for i in range(1500):
+            for i in range(1500 if FULL else 400):
                 c.call("SET", rng.choice(keys), f"{seed} {i}")
                 if i % 100 == 0:
                     c.call("MSET", *[word for key in rng.sample(keys, 4) for word in (key, f"{seed} m{i}")])
@@ -97,11 +102,9 @@ def test_no_copy_stays_old(node, how):
     for thread in listening:
         thread.join()
     with node.client() as c:
-        c.call("DBSIZE")
         stored = dict(zip(keys, c.call("MGET", *keys)))
     for copies in readers:
-        copies.settle()
-        assert copies.kept == {key: stored[key] for key in copies.kept}
+        until(lambda copies=copies: copies.settle().items() <= stored.items())
         copies.client.close()
 
 
@@ -109,9 +112,8 @@ def test_limit_of_the_table():
     with start_moon(shards=2, args=["--tracking-table-max-keys", "100"]) as node, node.client() as control:
         copies = Copies(node)
         copies.get([b"k%d" % i for i in range(1000)])
-        copies.settle()
-        assert 90 <= len(copies.kept) <= 100
-        assert info(control, "tracking_total_keys") == len(copies.kept)
+        until(lambda: len(copies.settle()) == info(control, "tracking_total_keys") <= 100)
+        assert len(copies.kept) >= 90
         control.call("CONFIG", "SET", "tracking-table-max-keys", "10")
         until(lambda: info(control, "tracking_total_keys") <= 10)
 

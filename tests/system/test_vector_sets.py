@@ -85,7 +85,7 @@ def test_replies_are_those_of_redis(node, resp):
 
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_redis_py(node, c, protocol):
-    with redis.Redis(host="127.0.0.1", port=node.port, protocol=protocol, decode_responses=True) as client:
+    with redis.Redis(host="127.0.0.1", port=node.port, socket_timeout=60, protocol=protocol, decode_responses=True) as client:
         v = client.vset()
         assert v.vadd("k", [1, 0], "east", attributes={"city": "Zürich 🌙", "open": True})
         assert v.vadd("k", struct.pack("<2f", 0, 2), "north")

@@ -1,5 +1,6 @@
 """Every command of the table, with arguments made from COMMAND DOCS: inside a workspace it is refused, or it answers as on a
 server of its own. Keys of the same names outside and in a neighbour workspace stay unread and unchanged."""
+import functools
 import itertools
 import random
 import struct
@@ -29,6 +30,7 @@ def servers():
         yield shared, alone
 
 
+@functools.cache
 def table(server):
     """name → (has keys, its documentation)"""
     client = server.client(resp=3)
