@@ -39,6 +39,10 @@ def test_same_replies(oracle, moons, full, shards, io, resp, family):
     seed = f"{SEED} {family} {resp} {shards} {io}"
     length = LENGTH * (2 if family == "all" else 1) * (FULL_FACTOR if full else 1)
     commands = generators.draw_sequence(seed, length, with_data(names), exclude=lacking)
+    # What is too rare for this draw comes once all the same; early, since it may empty all.
+    drawn = {"|".join(map(str, words[:count])).upper() for words in commands for count in (1, 2)}
+    for name in sorted(set(generators.FAMILIES.get(family, ())) - drawn - lacking):
+        commands[100:100] = generators.draw_sequence(seed, 1, [name])
     pair = Pair(oracle, moons.get(shards, io), resp, start_subject=lambda: moons.get(shards, io), batch=BATCHES[shards][resp])
     failures = find_failures(pair, commands)
     pair.close()
