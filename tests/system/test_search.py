@@ -15,6 +15,7 @@ from redis.commands.search.query import Query
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
+from moonlib.setups import seconds
 from moonlib.together import until
 
 FRUIT = {"kiwi": (3, "green,small", "13.4,52.5"), "melon": (9, "green,big", "2.35,48.85"), "plum": (4, "blue,small", "13.5,52.4")}
@@ -310,11 +311,13 @@ def test_resp3(node, db):
 def test_many_questions_at_once(node, db):
     """Searches, changes and drops of several connections, none of which waits for the others."""
     ft = make_fruit(db)
-    stop, wrong = time.monotonic() + 1, []
+    stop, wrong = time.monotonic() + seconds(0.4), []
 
     def ask(number):
         with redis.Redis(port=node.port, socket_timeout=60, protocol=2, decode_responses=True) as own:
-            while time.monotonic() < stop:
+            for turn in itertools.count():
+                if turn >= 3 and time.monotonic() > stop:
+                    break
                 own.hset(f"fruit:{number}", mapping={"name": f"fig{number} of many", "price": number, "tags": f"t{number}"})
                 if ids(own.ft("fruit").search(f"fig{number} @tags:{{t{number}}}")) != [f"fruit:{number}"]:
                     wrong.append(number)

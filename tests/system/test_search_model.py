@@ -1,5 +1,4 @@
 """Random documents, changes and queries: Moon finds what a look at every document finds, on any number of shards."""
-import os
 import random
 import struct
 
@@ -8,9 +7,10 @@ import pytest
 from moonlib.found import TAGS, WORDS, Documents, text_of
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
+from moonlib.setups import FULL
 from moonlib.together import until
 
-ROUNDS = 900 if os.environ.get("MOON_TEST_FULL") else 100
+ROUNDS = 900 if FULL else 100
 KEYS = [f"d:{i}" for i in range(60)]
 SCHEMA = "SCHEMA text TEXT NOSTEM tag TAG num NUMERIC SORTABLE".split()
 
@@ -106,7 +106,7 @@ def test_indexes_come_back_after_a_restart(shards, then, tmp_path):
     with start_moon(shards=then, appendonly="yes", folder=folder) as node, node.client() as c:
         assert sorted(c.call("FT._LIST")) == [b"i"] + [b"j"] * (shards == 4)
         until(lambda: indexing(c) == 0)
-        for _ in range(50):
+        for _ in range(50 if FULL else 20):
             compare(rng, c, docs)
             compare(rng, c, docs, "other")
             change(rng, c, docs)
@@ -132,7 +132,7 @@ def test_definitions_are_whole_or_gone_after_a_crash(tmp_path):
     """They are in the log of each shard, as one transaction."""
     rng = random.Random(5)
     folder, names, made = str(tmp_path), [f"i{n}" for n in range(6)], set()
-    for _ in range(6):
+    for _ in range(6 if FULL else 4):
         with start_moon(shards=4, appendonly="yes", folder=folder) as node, node.client() as c:
             there = {name.decode() for name in c.call("FT._LIST")}
             for name in names:  # every shard is asked, and one without it would say so

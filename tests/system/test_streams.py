@@ -8,7 +8,7 @@ import pytest
 
 from moonlib.resp import ReplyError, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, alternating
+from moonlib.setups import FULL, alternating, usually
 from test_blocked import until_blocked, waiting
 from test_checkpoint import wait_rewritten
 
@@ -299,7 +299,8 @@ def state(client, keys):
     return [told(client.call("XINFO", "STREAM", key, "FULL", "COUNT", 0)) for key in keys]
 
 
-@pytest.mark.parametrize("before, after, rewritten", [(1, 3, False), (4, 4, True), (4, 1, False), (1, 1, True)])
+@pytest.mark.parametrize("before, after, rewritten", usually((1, 3, False), (4, 4, True), (4, 1, False),
+                                                             of=[(1, 3, False), (4, 4, True), (4, 1, False), (1, 1, True)]))
 def test_all_comes_back(tmp_path, before, after, rewritten):
     keys = [f"stream:{i}" for i in range(8 if FULL else 4)]
     with start_moon(shards=before, folder=str(tmp_path), appendonly="yes") as node, node.client(resp=3) as c:
