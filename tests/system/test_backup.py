@@ -8,7 +8,8 @@ import time
 import pytest
 
 from moonlib.server import ROOT, free_port, start_moon
-from moonlib.setups import crossing, usually
+from moonlib.setups import FULL, crossing, usually
+from moonlib.together import until
 from test_checkpoint import STARTED, Mover, end_movers, wait_rewritten
 from test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
@@ -39,12 +40,13 @@ def test_a_backup_of_a_busy_node(shards, fsync, tmp_path):
     folder, made = tmp_path / "backups", []
     args = ["--appendfsync", fsync]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
-        c = node.client(timeout=30)
-        movers = [Mover(node, n) for n in range(3)]
+        c = node.client()
+        movers = [Mover(node, n, pause=0.002) for n in range(3)]
         for mover in movers:
             mover.start()
-        for i in range(4):
-            if i == 2:
+        count = 4 if FULL else 2
+        for i in range(count):
+            if i == count // 2:
                 assert c.call("BGREWRITEAOF") == STARTED
                 wait_rewritten(c, 1)
             c.call("SET", "count", i)
@@ -67,7 +69,7 @@ def test_a_backup_of_a_busy_node(shards, fsync, tmp_path):
 
 def test_what_has_not_changed_is_shared(tmp_path):
     folder = tmp_path / "backups"
-    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path)) as node, node.client(timeout=30) as c:
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
         for i in range(100):
             c.call("SET", f"k{i}", "v" * (400 << 10))
         assert c.call("BGREWRITEAOF") == STARTED
@@ -134,7 +136,7 @@ def test_back_to_a_moment(shards, tmp_path):
             c.pipeline([("MULTI",), ("SET", "{a}", n), ("SET", "{b}", n), ("DEL", f"{n - 1}"), ("SET", f"{n}", "x" * 1000), ("EXEC",)])
             moments.append(now())
 
-    with start_moon(shards=shards, appendonly="yes", folder=str(data), args=args) as node, node.client(timeout=30) as c:
+    with start_moon(shards=shards, appendonly="yes", folder=str(data), args=args) as node, node.client() as c:
         write(c, 1)
         create(node, folder)
         write(c, 3)
@@ -143,7 +145,7 @@ def test_back_to_a_moment(shards, tmp_path):
             wait_rewritten(c, count)
             write(c, 2)
         node.kill()
-    with start_moon(shards=shards + 1, appendonly="yes", folder=str(data), args=args) as node, node.client(timeout=30) as c:
+    with start_moon(shards=shards + 1, appendonly="yes", folder=str(data), args=args) as node, node.client() as c:
         write(c, 2)
         assert c.call("BGREWRITEAOF") == STARTED
         wait_rewritten(c, 1)
@@ -165,7 +167,7 @@ def test_back_to_a_moment(shards, tmp_path):
 
 def test_the_log_is_kept_as_long_as_was_said(tmp_path):
     folder, log = tmp_path / "backups", tmp_path / "log"
-    with start_moon(appendonly="yes", folder=str(tmp_path), args=["--log-retention", "3600"]) as node, node.client(timeout=30) as c:
+    with start_moon(appendonly="yes", folder=str(tmp_path), args=["--log-retention", "3600"]) as node, node.client() as c:
         create(node, folder)
         for i in range(120):
             c.call("SET", f"k{i % 2}", "v" * (400 << 10))
@@ -176,10 +178,8 @@ def test_the_log_is_kept_as_long_as_was_said(tmp_path):
         assert before <= set(os.listdir(log))
         moment = now()
         c.call("CONFIG", "SET", "log-retention", 0)
-        until = time.monotonic() + 20  # then a segment in use is left, and two ahead
-        while (len(before & set(os.listdir(log))) > 3 or "HISTORY" in os.listdir(log)) and time.monotonic() < until:
-            time.sleep(0.05)
-        assert len(before & set(os.listdir(log))) <= 3 and "HISTORY" not in os.listdir(log)
+        # Then a segment in use is left, and two ahead.
+        until(lambda: len(before & set(os.listdir(log))) <= 3 and "HISTORY" not in os.listdir(log), pause=0.05)
         code, _, err = ctl("pitr", "restore", between, tmp_path / "none", "-p", node.port, "--from", folder)
         assert code == 5 and "reaches back" in err
         assert ctl("pitr", "restore", moment, tmp_path / "new", "-p", node.port, "--from", folder)[0] == 0

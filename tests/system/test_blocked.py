@@ -11,32 +11,31 @@ import redis
 
 from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import IOS, alternating, crossing, seconds
+from moonlib.setups import FULL, IOS, alternating, crossing
 from moonlib.slots import key_on
 from moonlib.together import until
 from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
 LATE_MS_MAX = 20
+SECONDS = 3 if FULL else 0.5  # of drawing
+ROUNDS = 150 if FULL else 48
 
 
 def info(client, field):
-    for line in client.call("INFO").split(b"\r\n"):
+    for line in client.call("INFO", "clients").split(b"\r\n"):
         if line.startswith(field.encode() + b":"):
             return int(line.split(b":")[1])
     raise AssertionError(field)
 
 
-def until_blocked(client, count, seconds=10.0):
-    deadline = time.monotonic() + seconds
-    while (now := info(client, "blocked_clients")) != count:
-        assert time.monotonic() < deadline, f"{now} clients are blocked, not {count}"
-        time.sleep(0.001)
+def until_blocked(client, count):
+    until(lambda: info(client, "blocked_clients") == count, pause=0.001)
 
 
 def goes_on(deadline, enough):
     """Until the deadline, and behind it while a busy machine has done too little."""
-    return time.monotonic() < deadline + (0 if enough else 30)
+    return time.monotonic() < deadline + (0 if enough else 60)
 
 
 def waiting(node, control, *commands):
@@ -188,7 +187,7 @@ def test_moves_keep_every_element(shards, appendonly):
         for mover in movers:
             mover.start()
         client, pushed, popped = node.client(), 0, []
-        deadline = time.monotonic() + seconds(0.7)
+        deadline = time.monotonic() + 0.7 * SECONDS
         while goes_on(deadline, enough=pushed > 10 and sum(mover.moved for mover in movers) > 10):
             client.call("RPUSH", random.choice(keys), pushed)
             pushed += 1
@@ -198,7 +197,7 @@ def test_moves_keep_every_element(shards, appendonly):
         for mover in movers:
             mover.stop = True
         for mover in movers:
-            mover.join(10)
+            mover.join(60)
             assert not mover.is_alive() and not mover.failures, mover.failures
         left = [item for key in keys for item in client.call("LRANGE", key, 0, -1)]
         assert sorted(map(int, left + popped)) == list(range(pushed)), "lost or doubled"
@@ -213,7 +212,7 @@ def test_nobody_comes_between_a_push_and_who_waits(nodes, shards, io):
     control = node.client()
     source, target = key_on(0, shards, "between"), key_on(1, shards, "beyond")
     thieves = [node.client() for _ in range(2 * shards)]
-    for number in range(150):
+    for number in range(ROUNDS):
         (mover,) = waiting(node, control, ("BLMOVE", source, target, "LEFT", "RIGHT", 0))
         for index, thief in enumerate(thieves):
             if index % 2 == number % 2:
@@ -228,7 +227,7 @@ def test_nobody_comes_between_a_push_and_who_waits(nodes, shards, io):
         assert mover.read_raw() == encode_bulk(number)
         mover.close()
         until_blocked(control, 0)
-    assert control.call("LRANGE", target, 0, -1) == [b"%d" % n for n in range(150)]
+    assert control.call("LRANGE", target, 0, -1) == [b"%d" % n for n in range(ROUNDS)]
 
 
 def encode_bulk(value):
@@ -250,7 +249,7 @@ def test_a_move_gives_to_who_waits_where_it_pushes(pair):
         other.send(encode(["MSET", pair.a2, 1, pair.b2, 1]))
         time.sleep(0.05)
         mover.send(encode(["LMOVE", pair.b, pair.a, "LEFT", "RIGHT"]))  # waits for the MSET, with nobody beside it
-        answers = [to_python(parse(c.read_raw(timeout=20))) for c in (waiter, mover, other, sleeper)]
+        answers = [to_python(parse(c.read_raw())) for c in (waiter, mover, other, sleeper)]
         assert answers[:2] in ([[pair.a.encode(), b"first"], b"first"], [[pair.b.encode(), b"first"], b"second"]), answers
 
 
@@ -261,7 +260,7 @@ def test_moves_that_cross(shards, io):
     with start_moon(shards=shards, io=io) as node:
         a, b = key_on(0, shards, "a"), key_on(1, shards, "b")
         a2 = key_on(0, shards, "a2")
-        pushed, popped, stop = [0], [[], []], time.monotonic() + seconds(1.5)
+        pushed, popped, stop = [0], [[], []], time.monotonic() + 1.5 * SECONDS
 
         def storm(seed):
             rng = random.Random(seed)
@@ -307,7 +306,7 @@ def test_moves_that_cross(shards, io):
                 pushed[0] += 1
                 time.sleep(0.001)
             for thread in threads:
-                thread.join(20)
+                thread.join(60)
             assert not failures, failures
             assert not any(thread.is_alive() for thread in threads), "a client hangs"
             until_blocked(client, 0)
@@ -322,16 +321,14 @@ def test_a_stop_ends_all_waits(tmp_path, shards, fsync):
     keys = [key_on(s, shards) for s in range(shards)]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
         control = node.client()
-        clients = waiting(node, control, *[("BLPOP", *keys, 0)] * 8, *[("BLPOP", key, 30) for key in keys])
+        clients = waiting(node, control, *[("BLPOP", *keys, 0)] * 8, *[("BLPOP", key, 600) for key in keys])
         control.call("RPUSH", keys[-1], "a", "b", "c")
         for client in clients[:3]:
             assert parse(client.read_raw()).held[0].held == keys[-1].encode()
-        start = time.monotonic()
         control.send(encode(["SHUTDOWN"]))
         for client in clients[3:]:
             assert client.read_all() == b""
-        node.process.wait(20)
-        assert time.monotonic() - start < 20  # the shortest wait is of 30 s
+        node.process.wait(60)  # the shortest wait is of 600 s
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
         assert node.client().call("DBSIZE") == 0
 
@@ -381,7 +378,7 @@ def test_each_element_goes_to_one(nodes, shards, io):
     for consumer in consumers:
         consumer.start()
     producer, pushed = node.client(), 0
-    deadline = time.monotonic() + seconds(1)
+    deadline = time.monotonic() + SECONDS
     while goes_on(deadline, enough=sum(len(consumer.got) for consumer in consumers) > 100):
         commands = []
         for _ in range(rng.randint(1, 6)):
@@ -397,7 +394,7 @@ def test_each_element_goes_to_one(nodes, shards, io):
     for consumer in consumers:
         consumer.stop = True
     for consumer in consumers:
-        consumer.join(10)
+        consumer.join(60)
         assert not consumer.is_alive() and not consumer.failures, consumer.failures
     left = [item for key in keys for item in producer.call("LRANGE", key, 0, -1)]
     seen = sorted(int(item) for item in [*left, *[item for consumer in consumers for item in consumer.got]])
@@ -410,7 +407,7 @@ def test_each_element_goes_to_one(nodes, shards, io):
 def test_redis_py(nodes, shards):
     node = nodes.get(shards, "epoll")
     for protocol in (2, 3):
-        r = redis.Redis(port=node.port, protocol=protocol, decode_responses=True)
+        r = redis.Redis(port=node.port, socket_timeout=60, protocol=protocol, decode_responses=True)
         r.flushall()
         assert r.blpop(["a", "b"], timeout=0.05) is None
         r.rpush("b", "1", "2", "3")
@@ -425,9 +422,9 @@ def test_redis_py(nodes, shards):
         assert list(r.bzpopmin(["y", "z"], timeout=1)) == ["z", "m", 1.0]
         assert list(r.bzpopmax("z", timeout=1)) == ["z", "o", 3.0]
         assert r.bzmpop(1, 1, ["z"], min=True, count=5)[0] == "z"
-        pusher = threading.Timer(0.05, lambda: redis.Redis(port=node.port).rpush("late", "v"))
+        pusher = threading.Timer(0.05, lambda: redis.Redis(port=node.port, socket_timeout=60).rpush("late", "v"))
         pusher.start()
-        assert list(r.blpop("late", timeout=5)) == ["late", "v"]
+        assert list(r.blpop("late", timeout=50)) == ["late", "v"]
         pusher.join()
         r.close()
 

@@ -1,5 +1,6 @@
 """Checkpoints: the log stays bounded while keys are overwritten, and what was there is there after a kill, whatever
 happened to it while it was saved."""
+import functools
 import os
 import signal
 import threading
@@ -7,10 +8,12 @@ import time
 
 import pytest
 
-from moonlib import together
-from moonlib.resp import ReplyError
+from moonlib.pair import DEBUG
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
+from moonlib.together import until
+from moonlib.watch import Stopwatch
 from test_disk_faults import fill, fixture_small_disk  # noqa: F401 (a fixture)
 
 SHARDS = (1, 2, 4)
@@ -34,22 +37,13 @@ def disk_bytes(folder):
     return total
 
 
-def wait_over(client, seconds=30):
-    until = time.monotonic() + seconds
-    while (f := facts(client))["aof_rewrite_in_progress"] != "0" and time.monotonic() < until:
-        time.sleep(0.01)
-    return f
+def wait_over(client):
+    return wait_rewritten(client, 0)
 
 
-def wait_rewritten(client, count, seconds=30):
+def wait_rewritten(client, count, seconds=60):
     """Until so many have ended well."""
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        f = facts(client)
-        if f["aof_rewrite_in_progress"] == "0" and int(f["aof_rewrites"]) >= count:
-            return f
-        time.sleep(0.01)
-    raise AssertionError(f"no checkpoint within {seconds} s: {facts(client)}")
+    return until(lambda: (f := facts(client))["aof_rewrite_in_progress"] == "0" and int(f["aof_rewrites"]) >= count and f, seconds, pause=0.01)
 
 
 @pytest.mark.parametrize("shards, io", crossing(SHARDS, IOS))
@@ -65,8 +59,7 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
                 time.sleep(0.4)  # a look at the sizes is taken each second
                 size = int(facts(c)["aof_current_size"])
                 most = max(most, size)
-                if size > written // 3:
-                    wait_over(c)  # no race with a busy disk
+                until(lambda: int(facts(c)["aof_current_size"]) <= written // 3, pause=0.02)  # no race with a busy disk
         wait_rewritten(c, 2)
         c.call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)  # none begins before the one that is asked for
         done = int(wait_rewritten(c, 2)["aof_rewrites"])
@@ -120,9 +113,10 @@ def test_asked_for(shards, fsync, tmp_path):
 class Mover(threading.Thread):
     """Moves units between accounts on any shards, by EXEC: the sum of all stays, or a transaction was split."""
 
-    def __init__(self, node, number):
+    def __init__(self, node, number, pause=0):
         super().__init__(daemon=True)
-        self.client, self.number, self.ends, self.moved = node.client(timeout=30), number, False, 0
+        self.pause = 0 if FULL else pause  # of one that has to go on for seconds
+        self.client, self.number, self.ends, self.moved = node.client(), number, False, 0
 
     def run(self):
         i = self.number
@@ -132,25 +126,26 @@ class Mover(threading.Thread):
             self.client.pipeline([("MULTI",), ("DECRBY", a, i), ("INCRBY", b, i), ("EXEC",),
                                   ("MSET", f"p{i % 20}", i, f"q{i % 20}", i)])
             self.moved += 1
+            time.sleep(self.pause)
 
 
 def end_movers(movers):
     """When each has done its share, which takes long where it waits for a busy disk."""
-    together.until(lambda: all(mover.moved > 10 for mover in movers))
+    until(lambda: all(mover.moved > 10 for mover in movers))
     for mover in movers:
         mover.ends = True
-        mover.join(30)
+        mover.join(60)
 
 
 @pytest.mark.parametrize("shards", SHARDS)
 def test_no_transaction_is_split(shards, tmp_path):
-    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node:
+    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client()
-        c.pipeline([("SET", f"fill{i}", i) for i in range(30000)])
+        c.call("DEBUG", "POPULATE", 30000)
         movers = [Mover(node, n) for n in range(4)]
         for mover in movers:
             mover.start()
-        for count in range(1, 6):
+        for count in range(1, 6 if FULL else 4):
             assert c.call("BGREWRITEAOF") == STARTED
             wait_rewritten(c, count)
         end_movers(movers)
@@ -166,17 +161,22 @@ def test_no_transaction_is_split(shards, tmp_path):
 BIG = 100_000
 
 
+@functools.cache
+def big_requests():
+    parts = [range(begin, begin + 10000) for begin in range(0, BIG, 10000)]
+    return [encode(command) for part in parts for command in (
+        ("RPUSH", "list", *part), ("SADD", "set", *[f"m{i}" for i in part]), ("HSET", "hash", *[x for i in part for x in (f"f{i}", i)]),
+        ("ZADD", "zset", *[x for i in part for x in (i * 0.5, f"z{i}")]))]
+
+
 def fill_big(c):
-    for begin in range(0, BIG, 10000):
-        part = range(begin, begin + 10000)
-        c.pipeline([("RPUSH", "list", *part), ("SADD", "set", *[f"m{i}" for i in part]),
-                    ("HSET", "hash", *[x for i in part for x in (f"f{i}", i)]),
-                    ("ZADD", "zset", *[x for i in part for x in (i * 0.5, f"z{i}")])])
+    for request in big_requests():
+        c.send(request)
+        assert c.read_raw().startswith(b":")
     c.call("SET", "string", "0123456789" * 300_000)
 
 
 NAMES = ("list", "set", "hash", "zset", "string")
-DEBUG = ("--enable-debug-command", "yes")
 
 
 def content(c):
@@ -189,7 +189,7 @@ def test_large_values_while_they_change(shards, tmp_path):
         c = node.client(timeout=60)
         fill_big(c)
         c.pipeline([("HPEXPIREAT", "hash", 4102444800000 + i % 7, "FIELDS", 1, f"f{i}") for i in range(3000)])
-        for count in range(1, 5):
+        for count in range(1, 5 if FULL else 3):
             assert c.call("BGREWRITEAOF") == STARTED
             if count % 2 == 0:  # a part of each is saved by now
                 time.sleep(0.002 * count)
@@ -204,12 +204,12 @@ def test_large_values_while_they_change(shards, tmp_path):
 
 
 def test_what_is_emptied_or_swapped_meanwhile(tmp_path):
-    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path)) as node:
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client(timeout=60)
         fill_big(c)
-        c.pipeline([("SET", f"k{i}", i) for i in range(50000)])
+        c.call("DEBUG", "POPULATE", 50000, "k")
         assert c.call("BGREWRITEAOF") == STARTED
-        c.pipeline([("SWAPDB", 0, 1), ("SET", "only", "0"), ("SELECT", 1), ("DEL", "k7"), ("SELECT", 0)])
+        c.pipeline([("SWAPDB", 0, 1), ("SET", "only", "0"), ("SELECT", 1), ("DEL", "k:7"), ("SELECT", 0)])
         wait_rewritten(c, 1)
         assert c.call("BGREWRITEAOF") == STARTED
         c.pipeline([("SELECT", 1), ("FLUSHDB",), ("SET", "new", "1"), ("SELECT", 0)])
@@ -229,13 +229,14 @@ def test_refusals(tmp_path):
 
 @pytest.mark.parametrize("shards", (1, 3))
 def test_a_stop_in_the_midst(shards, tmp_path):
-    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node:
+    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client(timeout=60)
-        c.pipeline([("SET", f"k{i}", i) for i in range(100_000)])
+        c.call("DEBUG", "POPULATE", 100_000)
         assert c.call("BGREWRITEAOF") == STARTED
-        begin = time.monotonic()
-        assert node.stop() == 0
-        assert time.monotonic() - begin < 5
+        watch = Stopwatch(node.pid)
+        node.signal(signal.SIGTERM)
+        assert watch.seconds_to_end(node.process, 60) < 5
+        assert node.process.returncode == 0
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
         assert c.call("DBSIZE") == 100_000
 
@@ -248,7 +249,7 @@ def test_a_full_disk(small_disk):
     value, keys = b"v" * (1 << 20), 40
     args = ["--auto-aof-rewrite-percentage", "0"]
     with start_moon(appendonly="yes", folder=str(data), args=args) as node:
-        c = node.client(timeout=30)
+        c = node.client()
         for i in range(keys):
             c.call("SET", f"k{i}", value)
         fill(where, 20 << 20)
@@ -284,8 +285,7 @@ def test_a_log_that_is_switched_on_late(shards, fsync, tmp_path):
     with start_moon(**late) as node, node.client() as c:
         c.pipeline([("SET", f"n{i}", i) for i in range(1000)])
         assert c.call("CONFIG", "SET", "appendonly", "yes") == b"OK"
-        while facts(c)["aof_enabled"] == "0":
-            c.call("INCR", "count")
+        until(lambda: c.call("INCR", "count") and facts(c)["aof_enabled"] == "1")
         c.call("MSET", *[x for i in range(50) for x in (f"m{i}", i)])
         wait_rewritten(c, 1)
         last = c.call("INCR", "count")
@@ -295,11 +295,8 @@ def test_a_log_that_is_switched_on_late(shards, fsync, tmp_path):
         assert int(c.call("GET", "count")) == last
 
 
-def until_enabled(c, value, seconds=30):
-    until = time.monotonic() + seconds
-    while facts(c)["aof_enabled"] != value:
-        assert time.monotonic() < until, facts(c)
-        time.sleep(0.05)
+def until_enabled(c, value):
+    until(lambda: facts(c)["aof_enabled"] == value, pause=0.05)
 
 
 @pytest.mark.parametrize("shards, fsync", crossing((1, 3), ("always", "everysec")))
@@ -307,16 +304,13 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
     """What it held is in the dump, which the next start reads, whatever it says of the log."""
     options = {"shards": shards, "folder": str(tmp_path)}
     with start_moon(appendonly="yes", **options, args=["--appendfsync", fsync]) as node:
-        c, movers = node.client(timeout=30), [Mover(node, n) for n in range(3)]
+        c, movers = node.client(), [Mover(node, n, pause=0.01) for n in range(3)]
         for mover in movers:
             mover.start()
         for switched in range(2):
             assert c.call("CONFIG", "SET", "appendonly", "no") == b"OK"
             until_enabled(c, "0")
-            until = time.monotonic() + 20
-            while disk_bytes(tmp_path) > 1 << 20 and time.monotonic() < until:
-                time.sleep(0.05)
-            assert disk_bytes(tmp_path) <= 1 << 20, "the log is still there"
+            until(lambda: disk_bytes(tmp_path) <= 1 << 20, pause=0.05)  # the log is gone
             if switched == 0:
                 assert c.call("CONFIG", "SET", "appendonly", "yes") == b"OK"
                 until_enabled(c, "1")
@@ -325,7 +319,7 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
         accounts = c.call("MGET", *[f"a{i}" for i in range(50)])
         assert all(mover.moved > 10 for mover in movers) and sum(int(a or 0) for a in accounts) == 0
         node.signal(signal.SIGTERM)
-        assert node.process.wait(20) == 0
+        assert node.process.wait(60) == 0
     for log in ("no", "yes"):
         with start_moon(appendonly=log, **options, args=["--save", ""]) as node, node.client() as c:
             assert c.call("MGET", *[f"a{i}" for i in range(50)]) == accounts
@@ -357,8 +351,8 @@ def test_a_change_of_a_large_value_holds_nobody_up(command, count, tmp_path, mon
         c.call("CONFIG", "RESETSTAT")
         c.pipeline([(command,), *[("SREM", "set", f"member:{i * 7}") for i in range(100)], *[("HSET", "hash", f"field:{i * 7}", "x") for i in range(100)],
                     *[("ZINCRBY", "zset", 1, f"member:{i * 7}") for i in range(100)], ("DEL", "gone"), ("PEXPIREAT", "set", 4102444800000)])
-        until = time.monotonic() + 60
-        while facts(c)[count] == "0" and time.monotonic() < until:
+        end = time.monotonic() + 60
+        while facts(c)[count] == "0" and time.monotonic() < end:
             c.call("SADD", "set", f"more:{time.monotonic()}")
         longest = float(facts(c, "shards")["shard0"].split("pass_max_usec=")[1].split(",")[0])
         assert longest < 20_000

@@ -9,13 +9,15 @@ import time
 
 import pytest
 
-from moonlib import together
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
+from moonlib.pair import has_reply
 from moonlib.resp import encode, reply_end
 from moonlib.server import moon_binary, start_moon
 from moonlib.setups import IOS, crossing, meeting
+from moonlib.slots import key_on
+from moonlib.together import until
 from moonlib.watch import Stopwatch
-from test_flow import key_on
+from test_flow import until_at_rest
 
 POLICIES = ("always", "everysec", "no")
 SHARDS = (1, 2, 4)
@@ -31,11 +33,11 @@ def facts(client):
 def until_prepared(node, shards):
     """Until the segments that are made ahead have taken their room."""
     with node.client() as c:
-        together.until(lambda: int(facts(c)["journal_segments"]) >= 3 * shards, seconds=30)
+        until(lambda: int(facts(c)["journal_segments"]) >= 3 * shards, pause=0.01)
 
 
 def log_is_whole(folder):
-    said = subprocess.run([moon_binary(), "--check-log", str(folder)], capture_output=True, text=True, timeout=30, check=False)
+    said = subprocess.run([moon_binary(), "--check-log", str(folder)], capture_output=True, text=True, timeout=60, check=False)
     return said.returncode == 0 and "the log is whole" in said.stdout
 
 
@@ -75,7 +77,7 @@ def fill(where, leave):
     with open(where / "ballast", "ab", buffering=0) as f:
         while (left := free_bytes(where) - leave) > 0:
             try:
-                f.write(b"b" * min(left, 1 << 20))
+                os.posix_fallocate(f.fileno(), os.fstat(f.fileno()).st_size, min(left, 1 << 20))
             except OSError as error:
                 if error.errno != errno.ENOSPC:  # a running node may have taken the room meanwhile
                     raise
@@ -85,14 +87,23 @@ def write_until_refused(node, key, model, value):
     """Pipelines of 8 SETs until one is refused; acknowledged ones go into the model. Under `always` the last ones
     may be held: their bytes are in memory, not on the disk."""
     held = []
-    with node.client(timeout=3) as c:
+
+    def is_held(c):
+        """Not merely late: the log refuses, and the node has nothing left to do."""
+        with node.client() as other:
+            if facts(other)["journal_refusing_shards"] == "0":
+                return False
+        until_at_rest(node.pid)
+        return not has_reply(c)
+
+    with node.client() as c:
         for number in range(100000):
             c.send(encode(["SET", key, b"%d:" % number + value]))
-            try:
-                raw = c.read_raw(timeout=1.5)
-            except Exception:  # held: no answer, no refusal
+            until(lambda: has_reply(c, 1.5) or is_held(c))
+            if not has_reply(c):
                 held.append(number)
                 break
+            raw = c.read_raw()
             if raw != b"+OK\r\n":
                 assert raw.startswith(b"-MISCONF Errors writing to the log: no space left on device"), raw
                 break
@@ -114,16 +125,12 @@ def test_a_full_disk(small_disk, io, shards, fsync):
             for key in keys:
                 assert c.call("SET", key, b"0:first") == b"OK"
                 model[key] = 0
-            until = time.monotonic() + 10
-            while int(facts(c)["journal_segments"]) < 3 * shards and time.monotonic() < until:
-                time.sleep(0.02)  # all that is prepared ahead is there
+        until_prepared(node, shards)
         fill(where, 1 << 20)
         # One log runs out of room …
         held = write_until_refused(node, keys[0], model, value)
         with node.client() as c:
-            until = time.monotonic() + 30
-            while facts(c)["journal_refusing_shards"] == "0" and time.monotonic() < until:
-                time.sleep(0.02)
+            until(lambda: facts(c)["journal_refusing_shards"] != "0", pause=0.02)
             f = facts(c)
             assert (f["journal_refusing_shards"], f["aof_last_write_status"]) == ("1", "err")
             assert f["journal_memory_newer_than_disk"] == "0"
@@ -141,9 +148,7 @@ def test_a_full_disk(small_disk, io, shards, fsync):
         # Room returns: so do writes.
         os.unlink(where / "ballast")
         with node.client() as c:
-            until = time.monotonic() + 30
-            while facts(c)["journal_refusing_shards"] != "0" and time.monotonic() < until:
-                time.sleep(0.02)
+            until(lambda: facts(c)["journal_refusing_shards"] == "0", pause=0.02)
             f = facts(c)
             assert (f["journal_refusing_shards"], f["aof_last_write_status"]) == ("0", "ok")
             for number in held:
@@ -198,7 +203,7 @@ def test_a_stop_on_a_full_disk_is_no_hang(small_disk, io):
         with node.client() as c:
             assert facts(c)["journal_refusing_shards"] == "1"
         node.signal(signal.SIGTERM)
-        assert node.process.wait(30) == 0
+        assert node.process.wait(60) == 0
         os.unlink(where / "ballast")
         with start_moon(io=io, appendonly="yes", folder=str(data), args=args) as again, again.client() as c:
             assert int(c.call("GET", "k").split(b":")[0]) >= model["k"]
@@ -225,16 +230,16 @@ class Asker:
             rows = [row for row in map(str.split, table) if [row[1][-4:], row[2][-4:]] == ports]
         return all(row[4].endswith(":00000000") for row in rows)
 
-    def take(self, count, seconds=20):
+    def take(self, count, seconds=60):
         """That many replies, or those that came in time; "closed" at the end if the node closed."""
-        until, replies, at = time.monotonic() + seconds, [], 0
-        while len(replies) < count and time.monotonic() < until:
+        deadline, replies, at = time.monotonic() + seconds, [], 0
+        while len(replies) < count and time.monotonic() < deadline:
             while len(replies) < count and (end := reply_end(self.buffer, at)) > 0:
                 replies.append(bytes(self.buffer[at:end]))
                 at = end
             if len(replies) == count:
                 break
-            self.socket.settimeout(max(0.01, until - time.monotonic()))
+            self.socket.settimeout(max(0.01, deadline - time.monotonic()))
             try:
                 data = self.socket.recv(1 << 16)
             except socket.timeout:
@@ -269,11 +274,12 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
     per_asker = len(commands_of(keys, 0))
     for number, asker in enumerate(askers):
         asker.send(*commands_of(keys, number))
-    together.until(lambda: all(asker.was_read() for asker in askers))
-    time.sleep(0.3)
+    until(lambda: all(asker.was_read() for asker in askers))
+    until_at_rest(f.node.pid)
     reader = Asker(f.node.port)
     reader.send(("GET", keys[0]))
-    together.until(reader.was_read)
+    until(reader.was_read)
+    until_at_rest(f.node.pid)
     for asker in askers:
         assert asker.take(1, seconds=0.05) == [], "an answer left before its log was safe"
     assert reader.take(1, seconds=0.05) == [], "a read told what is not safe"
@@ -308,7 +314,7 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
         asker.send(("PING",))
         assert asker.take(1) == [b"+PONG\r\n"]
     f.node.signal(signal.SIGTERM)
-    assert f.node.process.wait(30) == 0
+    assert f.node.process.wait(60) == 0
     with f.start() as again, again.client() as c:
         assert c.call("GET", keys[0]) is not None
         for key in acknowledged:
@@ -328,11 +334,12 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
     if fsync == "always":
         f.tell("hang", log=0)
         writer.send(mset)
-        together.until(writer.was_read)
-        time.sleep(0.3)
+        until(writer.was_read)
+        until_at_rest(f.node.pid)
         behind.send(("APPEND", keys[1], "!"))
         reader.send(("GET", keys[1]))
-        together.until(lambda: behind.was_read() and reader.was_read())
+        until(lambda: behind.was_read() and reader.was_read())
+        until_at_rest(f.node.pid)
         assert writer.take(1, seconds=0.3) == [], "half of it is safe"
         assert behind.take(1, seconds=0.05) == [], "safe in its own log, but behind half a transaction"
         assert reader.take(1, seconds=0.05) == [], "a read told what may be dropped"
@@ -355,7 +362,7 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
     assert watch.seconds() < 2
     f.heal()
     f.node.signal(signal.SIGTERM)
-    assert f.node.process.wait(30) == 0
+    assert f.node.process.wait(60) == 0
     with f.start() as again, again.client() as c:
         assert {value.rstrip(b"!") for value in c.call("MGET", *keys)} in ({b"before"}, {b"after"})
 
@@ -370,11 +377,7 @@ def test_a_failed_sync_under_everysec(faulty, shards):
             assert c.call("SET", key, "safe") == b"OK"
         time.sleep(1.2)
         f.tell("fail", log=shards - 1)
-        until = time.monotonic() + 30
-        raw = b"+OK\r\n"
-        while raw == b"+OK\r\n" and time.monotonic() < until:
-            raw = c.call_raw("SET", keys[-1], "lost?")
-            time.sleep(0.02)
+        raw = until(lambda: (said := c.call_raw("SET", keys[-1], "lost?")) != b"+OK\r\n" and said, pause=0.02)
         assert raw.startswith(b"-MISCONF Errors writing to the log: input/output error")
         for key in keys:
             assert c.call_raw("SET", key, "x").startswith(b"-MISCONF")
@@ -395,10 +398,7 @@ def test_the_policy_is_changed_after_a_log_failed(faulty, shards, before):
     with f.node.client() as c:
         assert c.call("SET", key, "safe") == b"OK"
         f.tell("fail", log=0)
-        until, raw = time.monotonic() + 30, b""
-        while not raw.startswith(b"-MISCONF") and time.monotonic() < until:
-            raw = c.call_raw("SET", key, "lost?")
-            time.sleep(0.02)
+        until(lambda: c.call_raw("SET", key, "lost?").startswith(b"-MISCONF"), pause=0.02)
         for policy in ("everysec", "always", "no", "always"):
             assert c.call("CONFIG", "SET", "appendfsync", policy) == b"OK"
             reader = Asker(f.node.port)
@@ -422,8 +422,8 @@ def test_replies_of_both_protocols(faulty):
     f.tell("hang")
     for asker in askers:
         asker.send(*commands)
-    together.until(lambda: all(asker.was_read() for asker in askers))
-    time.sleep(0.3)
+    until(lambda: all(asker.was_read() for asker in askers))
+    until_at_rest(f.node.pid)
     f.tell("fail")
     for asker in askers:
         replies = asker.take(len(commands))
@@ -454,9 +454,7 @@ def test_a_start_on_a_full_disk(small_disk, shards, fsync, killed):
         if not killed:
             assert c.call_raw("SET", "k", "x").startswith(b"-MISCONF Errors writing to the log: no space left on device")
         os.unlink(where / "ballast")
-        until = time.monotonic() + 30
-        while c.call_raw("SET", "k", "new") != b"+OK\r\n" and time.monotonic() < until:
-            time.sleep(0.05)
+        until(lambda: c.call_raw("SET", "k", "new") == b"+OK\r\n", pause=0.05)
         assert c.call("BGREWRITEAOF")
         node.kill()
     with start_moon(shards=shards, appendonly="yes", folder=str(data), args=args) as node, node.client() as c:
@@ -467,14 +465,12 @@ def test_a_dump_on_a_full_disk(small_disk):
     where = small_disk(5 * SEGMENT)
     data = where / "data"
     data.mkdir()
-    with start_moon(appendonly="yes", folder=str(data), args=["--save", ""]) as node, node.client(timeout=30) as c:
+    with start_moon(appendonly="yes", folder=str(data), args=["--save", ""]) as node, node.client() as c:
         for i in range(60):
             assert c.call("SET", f"k{i}", "v" * (200 << 10)) == b"OK"
         assert c.call("SAVE") == b"OK" and (data / "dump.rdb").stat().st_size < 1 << 20  # it shrinks
         assert c.call("CONFIG", "SET", "rdbcompression", "no") == b"OK"
-        until = time.monotonic() + 10
-        while int(facts(c)["journal_segments"]) < 3 and time.monotonic() < until:
-            time.sleep(0.02)
+        until_prepared(node, 1)
         fill(where, 2 << 20)
         size = (data / "dump.rdb").stat().st_size
         raw = c.call_raw("SAVE")

@@ -46,10 +46,10 @@ def test_nothing_can_be_read(shards, fsync, tmp_path, keys):
     data = tmp_path / "data"
     data.mkdir()
     options = {"folder": str(data), "appendonly": "yes", "args": args(keys, "--appendfsync", fsync, "--save", "")}
-    with start_moon(shards=shards, **options) as node, node.client(timeout=30) as c:
+    with start_moon(shards=shards, **options) as node, node.client() as c:
         write(c, "a")
         node.kill()
-    with start_moon(shards=shards + 1, **options) as node, node.client(timeout=30) as c:
+    with start_moon(shards=shards + 1, **options) as node, node.client() as c:
         check(c, "a")
         write(c, "b")
         assert c.call("BGREWRITEAOF") == STARTED
@@ -62,7 +62,7 @@ def test_nothing_can_be_read(shards, fsync, tmp_path, keys):
         assert code == 0, err
         code, _, err = ctl("export", "rdb", tmp_path / "dump.rdb", "-p", node.port)
         assert code == 0, err
-    with start_moon(shards=shards + 1, **options) as node, node.client(timeout=30) as c:  # after a clean stop
+    with start_moon(shards=shards + 1, **options) as node, node.client() as c:  # after a clean stop
         check(c, "b")
         assert c.call("GET", "a1") is None
     assert files_with(tmp_path, SECRET) == [str(tmp_path / "dump.rdb")]
@@ -70,7 +70,7 @@ def test_nothing_can_be_read(shards, fsync, tmp_path, keys):
     code, out, err = ctl("backup", "verify", backup)
     assert code == 1 and "encrypted with a key that encryption-key-file does not hold" in out + err
     for folder in (backup, str(tmp_path / "then")):
-        with start_moon(shards=2, **{**options, "folder": folder}) as node, node.client(timeout=30) as c:
+        with start_moon(shards=2, **{**options, "folder": folder}) as node, node.client() as c:
             check(c, "a")
             check(c, "b")
     with start_oracle(folder=str(tmp_path)) as redis, redis.client() as c:
@@ -82,12 +82,12 @@ def test_a_dump_without_a_log(tmp_path, keys):
     data.mkdir()
     for i in range(2):
         node = start_moon(shards=2, folder=str(data), args=args(keys))
-        c = node.client(timeout=30)
+        c = node.client()
         if i == 0:
             write(c, "a")
         check(c, "a")
         c.send(encode(["SHUTDOWN"]))
-        assert node.process.wait(20) == 0
+        assert node.process.wait(60) == 0
     assert not files_with(data, SECRET)
     (tmp_path / "other").write_text(secrets.token_hex(32))
     with pytest.raises(StartFailed, match="dump.rdb.*encrypted with a key that encryption-key-file does not hold"):
@@ -101,13 +101,13 @@ def test_keys_change(tmp_path, keys):
     options = {"shards": 2, "folder": str(data), "appendonly": "yes"}
     old = open(keys, encoding="ascii").read()
     new = secrets.token_hex(32) + "\n"
-    with start_moon(**options) as node, node.client(timeout=30) as c:  # plain at first
+    with start_moon(**options) as node, node.client() as c:  # plain at first
         write(c, "a")
     for content, plain in ((old, False), (f"\ufeff# new\r\n{new.upper()}\n{old}", False), (new, False), (new, True)):
         with open(keys, "w", encoding="utf-8", newline="") as f:
             f.write(content)
         given = ["--encryption-key-file", keys] if plain else args(keys)
-        with start_moon(**options, args=given) as node, node.client(timeout=30) as c:
+        with start_moon(**options, args=given) as node, node.client() as c:
             check(c, "a")
             assert c.call("BGREWRITEAOF") == STARTED
             wait_rewritten(c, 1)
@@ -116,7 +116,7 @@ def test_keys_change(tmp_path, keys):
         assert bool(files_with(data, SECRET)) == plain
     with open(keys, "w", encoding="ascii") as f:
         f.write(old)
-    with start_moon(**options) as node, node.client(timeout=30) as c:
+    with start_moon(**options) as node, node.client() as c:
         check(c, "a")
 
 

@@ -1,7 +1,5 @@
 """EXEC with commands about the connection that ask all shards (SLOWLOG, CLIENT LIST, CONFIG): however many, and whatever
 else is under way, they wait for room and answer what they would alone."""
-import time
-
 import pytest
 
 from moonlib.pair import DEBUG, Pair
@@ -9,6 +7,8 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import IOS, crossing
 from moonlib.slots import key_on
+from moonlib.together import until
+from test_flow import until_at_rest
 
 MANY = 3000  # more than fit between two shards
 ASKING = [("SLOWLOG", "LEN"), ("CONFIG", "RESETSTAT"), ("INFO", "server"), ("CLIENT", "SETNAME", "name"), ("CLIENT", "NO-TOUCH", "off")]
@@ -21,7 +21,7 @@ def send_exec(conn, *commands):
 def read_exec(conn, count):
     assert conn.read_raw() == b"+OK\r\n"
     assert {conn.read_raw() for _ in range(count)} == {b"+QUEUED\r\n"}
-    raw = conn.read_raw(timeout=20)
+    raw = conn.read_raw()
     head, rest = raw.split(b"\r\n", 1)
     assert head == b"*%d" % count, raw[:200]
     return rest
@@ -37,7 +37,7 @@ def test_more_than_there_is_room_for(io, where):
     """The data lies on the shard of the connection, on another, on both."""
     with start_moon(shards=2, io=io) as node:
         keys = {"none": [], "0": [key_on(0, 2)], "1": [key_on(1, 2)], "both": [key_on(0, 2), key_on(1, 2)]}[where]
-        conns = [node.client(timeout=30) for _ in range(2)]  # one lives on the shard of the key
+        conns = [node.client() for _ in range(2)]  # one lives on the shard of the key
         for c in conns:
             data = [("INCR", key) for key in keys]
             send_exec(c, *data, *ASKING * (MANY // len(ASKING)), *data)
@@ -65,7 +65,7 @@ def test_what_comes_behind_runs_behind(pair):
     nap = pair.stop(1)
     send_exec(c, *[("SLOWLOG", "LEN")] * MANY, ("SELECT", "1"))
     c.send(encode(["SET", pair.a, "1"]) + encode(["CLIENT", "SETNAME", "n"]) + encode(["MULTI"]) + encode(["GET", pair.a]) + encode(["EXEC"]))
-    time.sleep(0.1)
+    until_at_rest(pair.node.pid)
     assert other.call("GET", pair.a) == b"0"
     assert read_exec(c, MANY + 1).endswith(b":0\r\n+OK\r\n")
     assert [c.read_raw() for _ in range(5)] == [b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", b"+QUEUED\r\n", b"*1\r\n$1\r\n1\r\n"]
@@ -78,10 +78,7 @@ def ids_of(asker):
 
 
 def wait_until_gone(asker, ids):
-    until = time.monotonic() + 10
-    while ids & ids_of(asker):
-        assert time.monotonic() < until, "a connection is still there"
-        time.sleep(0.05)
+    until(lambda: not ids & ids_of(asker), pause=0.05)
 
 
 @pytest.mark.parametrize("how", ["close", "kill"])
@@ -91,7 +88,7 @@ def test_who_leaves_while_it_waits_for_room(pair, how):
     nap = pair.stop(1)
     for c in (*leaving, staying):
         send_exec(c, *[("SLOWLOG", "LEN")] * MANY)
-    time.sleep(0.2)
+    until_at_rest(pair.node.pid)
     for i in (1, 0, 2):
         if how == "close":
             leaving[i].close()

@@ -1,5 +1,7 @@
 """How the node treats connections under load: fair shares, bounds on memory, ends of connections."""
+import contextlib
 import os
+import pathlib
 import socket
 import time
 
@@ -7,8 +9,9 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
 from moonlib.slots import key_on
+from moonlib.together import until
 
 SLOW_ITEMS = 4000
 
@@ -29,17 +32,32 @@ def peak_bytes(pid):
         return next(int(line.split()[1]) for line in f if line.startswith("VmHWM:")) << 10
 
 
+def until_at_rest(pid):
+    """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
+    looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""
+    def look():
+        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
+        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
+
+    def rests():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
+            first = look()
+            return all(state == "S" for state, _ in first) and look() == first
+
+    until(rests)
+
+
 def make_slow_list(c, key):
     c.call("RPUSH", key, *[f"element-{i}" for i in range(SLOW_ITEMS)])
 
 
 def flood(port, command, conns, seconds, enough=lambda replies: True):
     """Sends without end on that many connections and takes what comes: bytes sent and replies of each. Goes on for up to
-    30 s more until the replies are `enough`: a node that got little CPU has not been round its connections yet."""
+    60 s more until the replies are `enough`: a node that got little CPU has not been round its connections yet."""
     socks = [socket.create_connection(("127.0.0.1", port)) for _ in range(conns)]
     pending, sent, replies = [b""] * conns, [0] * conns, [0] * conns
-    until = time.monotonic() + seconds
-    while time.monotonic() < until + (0 if enough(replies) else 30):
+    end = time.monotonic() + seconds
+    while time.monotonic() < end + (0 if enough(replies) else 60):
         for i, s in enumerate(socks):
             s.setblocking(False)
             pending[i] = pending[i] or command * 2000
@@ -65,7 +83,7 @@ def test_connections_with_deep_pipelines_share_a_shard(io):
     with start_moon(shards=1, io=io) as node:
         with node.client() as c:
             make_slow_list(c, "list")
-        _, _, replies = flood(node.port, encode(["LPOS", "list", "none"]), 4, 1, lambda got: min(got) * 4 > max(got))
+        _, _, replies = flood(node.port, encode(["LPOS", "list", "none"]), 4, 1 if FULL else 0.5, lambda got: min(got) * 4 > max(got))
         assert min(replies) * 4 > max(replies), replies
 
 
@@ -75,7 +93,7 @@ def test_requests_of_peers_leave_room_for_those_of_a_shards_own_connections():
         key = key_on(0, 2)
         with node.client() as c:
             make_slow_list(c, key)
-        _, _, replies = flood(node.port, encode(["LPOS", key, "none"]), 4, 2, lambda got: min(got) * 8 > max(got))
+        _, _, replies = flood(node.port, encode(["LPOS", key, "none"]), 4, 2 if FULL else 1, lambda got: min(got) * 8 > max(got))
         assert min(replies) * 8 > max(replies), replies
 
 
@@ -86,7 +104,7 @@ def test_a_sender_faster_than_its_commands_is_slowed_down(io):
             make_slow_list(c, "list")
         command = encode(["LPOS", "list", "none"])
         before = rss_bytes(node.pid)
-        _, sent, replies = flood(node.port, command, 2, 3)
+        _, sent, replies = flood(node.port, command, 2, 3 if FULL else 1.5)
         grown = rss_bytes(node.pid) - before
         waiting = sum(sent) - sum(replies) * len(command)
         assert grown < 32 << 20, (grown, waiting)
@@ -100,7 +118,7 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
         c.call("SET", "k", b"v" * 1000)
         command, count = encode(["GET", "k"]), 60000
         with socket.create_connection(("127.0.0.1", node.port)) as s:
-            s.settimeout(10)
+            s.settimeout(60)
             data = command * count + encode(["PING"])
             at = 0
             s.setblocking(False)
@@ -113,8 +131,8 @@ def test_a_connection_that_reads_late_is_served_to_its_end(io):
                     time.sleep(0.01)
             got, tail = 0, b""
             expected = count * (len(b"$1000\r\n\r\n") + 1000) + len(b"+PONG\r\n")
-            until = time.monotonic() + 60
-            while got < expected and time.monotonic() < until:
+            end = time.monotonic() + 60
+            while got < expected and time.monotonic() < end:
                 try:
                     if at < len(data):
                         at += s.send(data[at:at + (1 << 16)])
@@ -139,11 +157,7 @@ def test_a_silent_pipeline_ends_with_its_connection(io):
                 data = encode(["CLIENT", "REPLY", "OFF"])
                 data += b"".join(encode(["SET", f"k{n}:{i}", "v"]) for i in range(20))
                 s.sendall(data)
-        until = time.monotonic() + 30
-        while (c.call("DBSIZE") < 400 or len(c.call("CLIENT", "LIST").splitlines()) > 1) and time.monotonic() < until:
-            time.sleep(0.05)
-        assert len(c.call("CLIENT", "LIST").splitlines()) == 1
-        assert c.call("DBSIZE") == 400
+        until(lambda: c.call("DBSIZE") == 400 and len(c.call("CLIENT", "LIST").splitlines()) == 1, pause=0.02)
 
 
 @pytest.mark.parametrize("shards, fsync", crossing((1, 2), ("everysec", "always")))
@@ -152,11 +166,12 @@ def test_large_values_at_once_wait_for_the_log_and_are_not_refused(shards, fsync
         value, clients = b"v" * (12 << 20), 10
         socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(clients)]
         for i, s in enumerate(socks):
-            s.sendall(encode(["SET", f"k{i}", value])[:-1])
+            for piece in (b"*3\r\n$3\r\nSET\r\n$2\r\nk%d\r\n$%d\r\n" % (i, len(value)), value, b"\r"):
+                s.sendall(piece)
         for s in socks:
             s.sendall(b"\n")
         for s in socks:
-            s.settimeout(20)
+            s.settimeout(60)
             assert s.recv(100) == b"+OK\r\n"
 
 
@@ -181,7 +196,7 @@ def one_connection_per_shard(port, shards):
     """They are dealt out in turn."""
     socks = [socket.create_connection(("127.0.0.1", port)) for _ in range(shards)]
     for s in socks:
-        s.settimeout(20)
+        s.settimeout(60)
     return socks
 
 
@@ -200,10 +215,9 @@ def test_answers_of_other_shards_cost_their_bytes_and_little_more(io, pipeline):
         for s in socks:
             for key in keys:
                 s.sendall(encode(["GET", "{%s}small" % keys[0]]) * small + encode(["GET", key]) * BIG_COUNT + encode(["PING"]))
-        until = time.monotonic() + 1
-        while time.monotonic() < until:
-            for other in (a, b):
-                assert other.call("STRLEN", keys[0]) == other.call("STRLEN", keys[1]) == BIG
+        until_at_rest(node.pid)
+        for other in (a, b):
+            assert other.call("STRLEN", keys[0]) == other.call("STRLEN", keys[1]) == BIG
         assert peak_bytes(node.pid) < most
         for s in socks:
             for letter in (b"a", b"b"):

@@ -1,4 +1,5 @@
 """Data of redis-server and Valkey in the directory of a new node: it is there at the first start, once."""
+import functools
 import json
 import os
 import random
@@ -8,8 +9,10 @@ import time
 import pytest
 
 from moonlib.contents import contents
+from moonlib.resp import encode
 from moonlib.server import ROOT, Server, StartFailed, free_port, moon_binary, start_moon, start_oracle
-from moonlib.setups import IOS, crossing, seconds
+from moonlib.setups import FULL, IOS, crossing, seconds
+from moonlib.together import until
 
 SAMPLES = os.environ.get("MOON_SAMPLES") or os.path.join(ROOT, "..", "shared", "samples", "rdb")
 LATE_MS = 4102444800000
@@ -39,55 +42,66 @@ def test_samples_of_all_versions(name, sample, tmp_path):
         shutil.copytree(source, tmp_path, dirs_exist_ok=True, copy_function=shutil.copy)
     else:
         shutil.copy(source, tmp_path / "dump.rdb")
-    for _ in range(2):
+    # The second start reads the node's own log, which is the same whatever version wrote the sample: all types are in these.
+    for _ in range(2 if FULL or name.startswith(("aof-", "own-", "v12-")) or "stream" in name else 1):
         with start_moon(folder=str(tmp_path), appendonly="yes", shards=2) as node, node.client() as c:
             assert contents(c) == with_floats(sample["keys"])
 
 
 # ---- data of redis-server, made here
 
-def fill(c, seed=1):
+@functools.cache
+def filling(seed):
     """All types in all encodings, with and without a time, in several databases."""
-    rng = random.Random(seed)
+    rng, requests = random.Random(seed), []
+
+    def add(*command):
+        requests.append(encode(command))
 
     def word():
         return rng.choice([str(rng.randrange(-70000, 70000)), str(rng.randrange(1 << 40)), "w" * rng.randrange(90),
-                           bytes(rng.randrange(256) for _ in range(rng.randrange(30)))])
+                           rng.randbytes(rng.randrange(30))])
 
     for db in (0, 3, 15):
-        c.call("SELECT", db)
+        add("SELECT", db)
         for size in (1, 5, 200, 700):
             words = [word() for _ in range(size)]
-            c.call("RPUSH", f"list {size}", *words)
-            c.call("SADD", f"set {size}", *words)
-            c.call("SADD", f"numbers {size}", *range(size))
-            c.call("HSET", f"hash {size}", *[part for w in words for part in (w, word())])
-            c.call("ZADD", f"zset {size}", *[part for w in words for part in (rng.choice((rng.random(), rng.randrange(9), 1e300)), w)])
+            add("RPUSH", f"list {size}", *words)
+            add("SADD", f"set {size}", *words)
+            add("SADD", f"numbers {size}", *range(size))
+            add("HSET", f"hash {size}", *[part for w in words for part in (w, word())])
+            add("ZADD", f"zset {size}", *[part for w in words for part in (rng.choice((rng.random(), rng.randrange(9), 1e300)), w)])
         for i in range(50):
-            c.call("SET", f"string {i}", word())
-        c.call("SET", "long", b"abc" * 100000)
-        c.call("SET", "random", rng.randbytes(100000))
-        c.call("RPUSH", "large elements", rng.randbytes(20000), b"x" * 20000)
-        c.call("SET", b"\x00key\xff", "v", "PXAT", LATE_MS)
-        c.call("PEXPIREAT", "hash 200", LATE_MS + 1)
-        fill_streams(c, word)
-    c.call("SELECT", 0)
+            add("SET", f"string {i}", word())
+        add("SET", "long", b"abc" * 100000)
+        add("SET", "random", rng.randbytes(100000))
+        add("RPUSH", "large elements", rng.randbytes(20000), b"x" * 20000)
+        add("SET", b"\x00key\xff", "v", "PXAT", LATE_MS)
+        add("PEXPIREAT", "hash 200", LATE_MS + 1)
+        fill_streams(add, word)
+    add("SELECT", 0)
+    return requests
 
 
-def fill_streams(c, word):
-    c.call("DEL", "stream", "hollow")
-    c.call("XGROUP", "CREATE", "hollow", "none", "$", "MKSTREAM")
+def fill(c, seed=1):
+    c.send(b"".join(filling(seed)))
+    assert not [reply for reply in (c.read_raw() for _ in filling(seed)) if reply.startswith(b"-")]
+
+
+def fill_streams(add, word):
+    add("DEL", "stream", "hollow")
+    add("XGROUP", "CREATE", "hollow", "none", "$", "MKSTREAM")
     for i in range(1, 400):
-        c.call("XADD", "stream", f"{i // 3}-{i}", "a", word(), "b", i, *(["c", word()] if i % 7 == 0 else []))
-    c.call("XDEL", "stream", "1-3", "50-151", "133-399")
+        add("XADD", "stream", f"{i // 3}-{i}", "a", word(), "b", i, *(["c", word()] if i % 7 == 0 else []))
+    add("XDEL", "stream", "1-3", "50-151", "133-399")
     for name, start in (("readers", "0"), ("late", "$"), ("between", "60-0")):
-        c.call("XGROUP", "CREATE", "stream", name, start)
+        add("XGROUP", "CREATE", "stream", name, start)
     for consumer in ("ann", "bob"):
-        c.call("XREADGROUP", "GROUP", "readers", consumer, "COUNT", 40, "STREAMS", "stream", ">")
-    c.call("XREADGROUP", "GROUP", "readers", "ann", "COUNT", 10, "STREAMS", "stream", "0")
-    c.call("XACK", "stream", "readers", "2-6", "3-9")
-    c.call("XGROUP", "CREATECONSUMER", "stream", "between", "idle")
-    c.call("XTRIM", "stream", "MINID", "2")
+        add("XREADGROUP", "GROUP", "readers", consumer, "COUNT", 40, "STREAMS", "stream", ">")
+    add("XREADGROUP", "GROUP", "readers", "ann", "COUNT", 10, "STREAMS", "stream", "0")
+    add("XACK", "stream", "readers", "2-6", "3-9")
+    add("XGROUP", "CREATECONSUMER", "stream", "between", "idle")
+    add("XTRIM", "stream", "MINID", "2")
 
 
 @pytest.fixture(scope="module", name="dump")
@@ -154,13 +168,6 @@ def test_a_node_that_was_emptied_stays_empty(dump, tmp_path):
         assert c.call("DBSIZE") == 0
 
 
-def until(what, seconds=20):
-    end = time.monotonic() + seconds
-    while not what():
-        assert time.monotonic() < end
-        time.sleep(0.002)
-
-
 @pytest.mark.parametrize("shards", (1, 3))
 def test_an_import_that_was_killed_begins_anew(dump, tmp_path, shards):
     path, held = dump
@@ -169,7 +176,7 @@ def test_an_import_that_was_killed_begins_anew(dump, tmp_path, shards):
     for wait in (0, 0.05, 0.2):
         port = free_port()
         argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(tmp_path), "--shards", str(shards),
-                "--key-load-delay", "20000"]
+                "--key-load-delay", "2000000"]
         node = Server(argv, port, str(tmp_path), False)
         until(lambda: mark.exists() and mark.read_text().startswith("begun"))
         time.sleep(wait)

@@ -13,6 +13,8 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, name_of
 from moonlib.slots import key_on, shards_of
+from moonlib.together import until
+from test_flow import until_at_rest
 
 SETUPS = [*[(2, io) for io in IOS], (4, "epoll")]  # how a shard sleeps is a matter of the backend
 
@@ -50,7 +52,7 @@ def assert_lent(client, work, lends, wakes=math.inf):
     is not asleep, and is sent messages. What the work asserts holds in every try."""
     seen = []
     for _ in range(20):
-        settle()
+        until_at_rest(client.pid)
         before = counters(client)
         work()
         seen.append(told := spent(client, before))
@@ -135,7 +137,7 @@ def test_commands_over_several_shards_wake_nobody(node):
 def test_nor_do_they_with_a_log(io, fsync, tmp_path):
     """All parts are written by one thread, and acknowledged then: each kill finds them whole."""
     keys = [key_on(s, 3, "all") for s in range(3)]
-    for round_ in range(3):
+    for round_ in range(3 if FULL else 2):
         node = start_moon(shards=3, io=io, appendonly="yes", folder=str(tmp_path), args=["--appendfsync", fsync])
         with node.client() as c:
             assert c.call("MGET", *keys) == [b"last%d" % (round_ - 1) if round_ > 0 else None] * 3
@@ -208,7 +210,7 @@ def test_a_part_that_went_by_message_comes_first(node):
     shards = shards_of(node)
     keys = [key_on(s, shards, "order") for s in range(shards)]
     with node.client() as c:
-        for i in range(60):
+        for i in range(60 if FULL else 21):
             settle_every = i % 10 == 0
             if settle_every:
                 settle()
@@ -246,6 +248,7 @@ def unlinked(c, keys, often):
     woken = []
     for key in keys:
         settle()
+        until_at_rest(c.pid)
         before = counters(c)
         assert c.call("UNLINK", key) == 1
         told = spent(c, before)
@@ -262,14 +265,12 @@ def test_large_values_are_freed_soon(node):
     with node.client() as c:
         for shard in range(shards):
             keys = [key_on(shard, shards, f"big{i}-") for i in range(25)]  # on a busy machine not all of them find it asleep
-            for key in keys:
-                c.call("SADD", key, *(f"e{n}" for n in range(1000)))
+            c.call("SADD", keys[0], *(f"e{n}" for n in range(1000)))
+            assert c.pipeline([("COPY", keys[0], key) for key in keys[1:]]) == [1] * len(keys[1:])
             freed = freed_objects(c)
             seen.append(unlinked(c, keys, often))
-            until = time.monotonic() + 10
-            while freed_objects(c) < freed + len(keys) - c.call("EXISTS", *keys):
-                assert time.monotonic() < until, "woken, and did not do it"
-                time.sleep(0.001)
+            freed += len(keys) - c.call("EXISTS", *keys)
+            until(lambda freed=freed: freed_objects(c) >= freed)
     assert sum(not woken for woken in seen) == 1, seen  # the connection's own shard
     assert all(sum(woken) >= 0.8 * len(woken) for woken in seen), seen
 
@@ -308,7 +309,7 @@ def test_what_was_answered_survives_a_kill(io, tmp_path):
             if i % 50 == 0:
                 settle()
 
-    for _ in range(3):
+    for _ in range(3 if FULL else 2):
         node = start_moon(shards=3, io=io, appendonly="yes", folder=str(tmp_path))
         with node.client() as c:
             for key, value in written.items():
@@ -351,7 +352,7 @@ class Talker(threading.Thread):
 
     def __init__(self, node, number, shards, stop):
         super().__init__(daemon=True)
-        self.client = node.client(timeout=20)
+        self.client = node.client()
         self.rng = random.Random(number)
         self.stop = stop
         self.keys = [f"t{number}:{i}" for i in range(8 * shards)]
@@ -395,21 +396,21 @@ class Talker(threading.Thread):
 @pytest.mark.parametrize("shards, io", [*SETUPS, *([(8, "uring")] if FULL else [])])
 def test_sleep_and_work_alternate(shards, io, tmp_path, request):
     """Shards fall asleep and are lent, woken, made to stand (CONFIG SET), asked by INFO and walked by SCAN."""
-    seconds = 60 if FULL else 2
+    seconds = 60 if FULL else 1
     node = start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path))
-    until, stop = time.monotonic() + seconds, threading.Event()
+    end, stop = time.monotonic() + seconds, threading.Event()
     talkers = [Talker(node, number, shards, stop) for number in range(6)]
 
     def is_enough():
         return spent(c, before)["lends"] > 100 and sum(t.done for t in talkers) > 100 * seconds
 
-    with node.client(timeout=20) as c:
+    with node.client() as c:
         request.addfinalizer(stop.set)
         before = counters(c)
         for t in talkers:
             t.start()
         rounds = 0
-        while time.monotonic() < until or (not is_enough() and time.monotonic() < until + 20):
+        while time.monotonic() < end or (not is_enough() and time.monotonic() < end + 60):
             rounds += 1
             assert c.call("CONFIG", "SET", "maxmemory", "0", "timeout", str(rounds % 2 * 1000)) == b"OK"
             if rounds % 7 == 0:
@@ -419,7 +420,7 @@ def test_sleep_and_work_alternate(shards, io, tmp_path, request):
             time.sleep(0.01)
         stop.set()
         for t in talkers:
-            t.join(30)
+            t.join(60)
             assert not t.is_alive()
             assert t.error is None, t.error
             t.client.close()

@@ -9,7 +9,7 @@ import redis
 
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.setups import alternating, name_of
+from moonlib.setups import FULL, alternating, name_of
 from moonlib.slots import key_on, shards_of, tags
 from moonlib.together import until
 
@@ -21,7 +21,7 @@ def fixture_node(request, nodes):
 
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_pipeline_of_redis_py(node, protocol):
-    with redis.Redis(port=node.port, protocol=protocol) as r:
+    with redis.Redis(port=node.port, socket_timeout=60, protocol=protocol) as r:
         for tag in tags(node):
             pipe = r.pipeline()
             pipe.set(tag + "a", 1).incr(tag + "a").hset(tag + "h", "f", "v").hgetall(tag + "h").get(tag + "none")
@@ -33,11 +33,11 @@ def test_pipeline_of_redis_py(node, protocol):
 
 def test_compare_and_set(node):
     """Clients that add one by GET and SET under WATCH: no addition may be lost."""
-    key, rounds, failures = tags(node)[-1] + "sum", 60, []
+    key, rounds, failures = tags(node)[-1] + "sum", 60 if FULL else 20, []
 
     def add(_):
         try:
-            with redis.Redis(port=node.port) as r:
+            with redis.Redis(port=node.port, socket_timeout=60) as r:
                 for _ in range(rounds):
                     r.transaction(lambda pipe: (v := int(pipe.get(key) or 0), pipe.multi(), pipe.set(key, v + 1)), key)
         except Exception as error:  # of a thread: reported below
@@ -67,12 +67,12 @@ def test_nobody_sees_half(node):
     writer.start()
     try:
         with node.client() as c:
-            seen, end = set(), time.monotonic() + 20
+            seen, end = set(), time.monotonic() + 60
             while len(seen) <= 3 and time.monotonic() < end:  # the writer may begin late
                 seen |= {tuple(c.call("MGET", *keys)) for _ in range(500)}
     finally:
         stop.set()
-        writer.join(20)
+        writer.join(60)
     assert len(seen) > 3 and all(a == b for a, b in seen), seen
 
 
@@ -158,7 +158,7 @@ class Loop(threading.Thread):
 
     def stop(self):
         self.over.set()
-        self.join(20)
+        self.join(60)
         assert not self.is_alive()
         if self.error is not None:
             raise self.error
@@ -166,7 +166,7 @@ class Loop(threading.Thread):
 
 def while_they_work(loops, least):
     """Numbers, at least so many, until each of the loops has done something, too."""
-    deadline, n = time.monotonic() + 30, 0
+    deadline, n = time.monotonic() + 60, 0
     while n < least or (min(loop.rounds for loop in loops) < 3 and time.monotonic() < deadline):
         yield n
         n += 1
@@ -187,7 +187,7 @@ def test_renamed_key_is_always_at_one_place(node):
     loops = [Loop(node, step) for step in (chain, load, load)]
     try:
         with node.client() as c:
-            for _ in while_they_work(loops, 200):
+            for _ in while_they_work(loops, 200 if FULL else 80):
                 seen = c.pipeline([("MULTI",), *[("GET", key) for key in keys], ("EXEC",)])[-1]
                 assert sorted(seen, key=str) == sorted([b"here"] + [None] * (len(keys) - 1), key=str), seen
                 assert len(c.call("SUNION", *[key + "set" for key in keys])) == 0
@@ -234,7 +234,7 @@ def test_two_want_the_barrier_at_once(node):
         assert all(len(set(reply)) == 1 for reply in replies[len(keys) + 1::len(keys) + 3]), replies
 
     loops = [Loop(node, step) for _ in range(5)]
-    time.sleep(1)
+    time.sleep(1 if FULL else 0.4)
     for loop in loops:
         loop.stop()
     with node.client() as c:

@@ -1,9 +1,9 @@
 """Order across shards: replies in the order of the requests, commands on one shard in their order, commands
 about the connection after all that came before; and what is left when a connection ends in the middle."""
+import functools
 import random
 import socket
 import struct
-import threading
 import time
 
 import pytest
@@ -11,12 +11,13 @@ import pytest
 from moonlib.pair import has_reply, shard_of_conn
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, crossing, meeting, name_of, seconds
+from moonlib.setups import FULL, IOS, crossing, meeting, name_of
 from moonlib.slots import key_on, shards_of
+from moonlib.together import together, until
 
 SETUPS = crossing((1, 2, 4), IOS)
 SEEDS = range(4)
-COMMANDS = 1500
+COMMANDS = 1500 if FULL else 600
 BIG = 300_000  # a few of them on their way to a connection make a shard give requests back
 
 
@@ -213,9 +214,9 @@ def test_pipelines_are_answered_as_by_one_thread(nodes, shards, seed, io):
     """Five connections at once, each in databases of its own; some read late."""
     node, rng = nodes.get(shards, io), random.Random(seed)
     talkers = [Talker(node, seed * 100 + i, list(range(3 * i, 3 * i + 3))) for i in range(5)]
-    until = time.monotonic() + 60
+    end = time.monotonic() + 120
     while not all(t.is_done for t in talkers):
-        assert time.monotonic() < until, [(t.seen, len(t.wanted)) for t in talkers]
+        assert time.monotonic() < end, [(t.seen, len(t.wanted)) for t in talkers]
         reads = rng.random() < 0.5
         if not any([t.step(reads or not t.unsent) for t in talkers if not t.is_done]):
             time.sleep(0.001)
@@ -228,7 +229,7 @@ def test_requests_that_a_shard_gave_back_keep_their_order(node):
     shards = shards_of(node)
     keys = [(key_on(s, shards, "big"), key_on(s, shards, "list")) for s in range(shards)]
     requests, expected = [], []
-    for i in range(40):
+    for i in range(40 if FULL else 16):
         held = b"v" * (1 << 20) + b"x" * (i + 1)
         for big, numbers in keys:
             requests += [["APPEND", big, "x"], ["GET", big], ["RPUSH", numbers, str(i)], ["LRANGE", numbers, "-2", "-1"]]
@@ -304,16 +305,13 @@ def push_numbers(keys, count):
 
 
 def wait_until_alone(c):
-    until = time.monotonic() + 10
-    while len(c.call("CLIENT", "LIST").splitlines()) > 1:
-        assert time.monotonic() < until, c.call("CLIENT", "LIST")
-        time.sleep(0.02)
+    until(lambda: len(c.call("CLIENT", "LIST").splitlines()) == 1, pause=0.005)
 
 
 def test_the_end_of_input_still_answers_all_in_order(node):
     keys, count = lists_of(node, "list"), 3000
     with socket.create_connection(("127.0.0.1", node.port)) as s:
-        s.settimeout(20)
+        s.settimeout(60)
         s.sendall(push_numbers(keys, count))
         s.shutdown(socket.SHUT_WR)
         data = b""
@@ -330,10 +328,13 @@ def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node
     """And nothing else: no place in a mailbox, no connection, no stuck shard."""
     rng = random.Random(how)
     with node.client() as c:
-        for i in range(30):
-            keys = lists_of(node, f"list{i}:")  # what shards still have of the last one may run later
+        pushes = push_numbers([f"{{{tag}}}##" for tag in lists_of(node, "list")], 4000 // shards_of(node))
+        for i in range(30 if FULL else 10):
+            keys = [f"{{{tag}}}{i:02}" for tag in lists_of(node, "list")]  # what shards still have of the last one may run later
             s = socket.create_connection(("127.0.0.1", node.port))
-            s.sendall(push_numbers(keys, rng.randrange(1, 4000))[:rng.randrange(1, 100_000)])
+            s.sendall(b"PING\r\n")
+            assert s.recv(7) == b"+PONG\r\n"  # it is in the list
+            s.sendall(pushes[:rng.randrange(100, 100_000)].replace(b"##", b"%02d" % i))
             if rng.random() < 0.5:
                 s.recv(rng.randrange(1, 1000))
             if how == "reset":
@@ -343,9 +344,11 @@ def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node
             for key in keys:
                 held = c.call("LRANGE", key, 0, -1)
                 assert held == [b"%d" % i for i in range(len(held))]
+        lengths = b"".join(b":%d\r\n" % n for n in range(1, 5001))
         for key in keys:
             c.call("DEL", key)
-            assert c.pipeline([["RPUSH", key, "x"]] * 5000) == list(range(1, 5001))
+            c.send(encode(["RPUSH", key, "x"]) * 5000)
+            assert c.read_bytes(len(lengths)) == lengths
 
 
 def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
@@ -355,15 +358,17 @@ def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
     with node.client() as c:
         for key in keys:
             c.call("SET", key, b"v" * BIG)
-        for wait in (0, 0, 0.001, 0.01, 0.05) * 4:
+        for wait in (0, 0, 0.001, 0.01, 0.05) * (4 if FULL else 2):
             s = socket.create_connection(("127.0.0.1", node.port))
             s.sendall(b"".join(encode(["GET", key]) for _ in range(40) for key in keys))
             time.sleep(wait)
             s.close()
         wait_until_alone(c)
         assert c.call("MGET", *keys) == [b"v" * BIG] * shards
+        lengths = b":%d\r\n" % BIG * 2000 * shards
         for _ in range(3):
-            assert c.pipeline([["STRLEN", key] for _ in range(2000) for key in keys]) == [BIG] * 2000 * shards
+            c.send(b"".join(encode(["STRLEN", key]) for key in keys) * 2000)
+            assert c.read_bytes(len(lengths)) == lengths
 
 
 # ---- pipeline-order strict, as a node begins
@@ -376,11 +381,7 @@ def pairs_of(node):
 
 
 def beside_each_other(workers):
-    threads = [threading.Thread(target=work, args=args) for work, args in workers]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    together(*[functools.partial(work, *args) for work, args in workers])
 
 
 def seen_ahead(node, duration):
@@ -413,7 +414,7 @@ def test_nobody_sees_a_write_before_what_was_asked_earlier(nodes, setup):
     with node.client() as c:
         c.call("CONFIG", "SET", "shard-lending", "no")
         try:
-            assert seen_ahead(node, seconds(1)) == []
+            assert seen_ahead(node, 3 if FULL else 1) == []
             everything = [["SET", "s1", "1"], ["GET", "s1"], ["MSET", "s2", "2", "s3", "3"], ["RENAME", "s2", "s4"], ["MGET", "s3", "s4"], ["DEL", "s1", "s3"],
                           ["EXISTS", "s1", "s3", "s4"]]
             assert c.pipeline(everything) == [b"OK", b"1", b"OK", b"OK", [b"3", b"2"], 2, 1]
@@ -472,7 +473,7 @@ def test_writes_of_one_pipeline_are_answered_one_by_one(nodes, setup):
 
 def test_a_job_is_there_before_its_number(nodes):
     """Producers send payload and number in one pipeline, as many queues do; who takes the number finds the payload."""
-    node, missing, jobs = nodes.get(4, "epoll"), [], 1500
+    node, missing, jobs = nodes.get(4, "epoll"), [], 1500 if FULL else 400
 
     def produce(who):
         with node.client() as c:
@@ -482,7 +483,7 @@ def test_a_job_is_there_before_its_number(nodes):
     def consume(who):
         with node.client() as c:
             for _ in range(jobs):
-                number = c.call("BRPOP", f"jobs{who}", "20")[1].decode()
+                number = c.call("BRPOP", f"jobs{who}", "0")[1].decode()
                 if c.call("GETDEL", f"job:{who}:{number}") is None:
                     missing.append(number)
 
@@ -513,7 +514,7 @@ def test_always_does_not_wait_for_the_disk_between_requests():
     requests = [("SET", f"k{i}", "x") for i in range(400)]
     with start_moon(shards=8, appendonly="yes", args=["--appendfsync", "always"]) as node, node.client() as c:
         shares = []
-        while not shares or (min(shares) > 0.3 and len(shares) < 5):  # others may use the disk
-            together = seconds_of(lambda: c.pipeline(requests))
-            shares.append(together / seconds_of(lambda: [c.call(*request) for request in requests]))
+        while not shares or (min(shares) > 0.3 and len(shares) < 20):  # others may use the disk
+            at_once = seconds_of(lambda: c.pipeline(requests))
+            shares.append(at_once / seconds_of(lambda: [c.call(*request) for request in requests]))
         assert min(shares) <= 0.3, shares

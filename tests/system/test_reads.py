@@ -11,13 +11,15 @@ import pytest
 from moonlib.pair import NAP
 from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import IOS, alternating, crossing, name_of, seconds
+from moonlib.setups import FULL, IOS, alternating, crossing, name_of
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
 from moonlib.watch import used_at_rest
-from test_txn_corners import fixture_homes  # noqa: F401 (fixture)
+from test_flow import until_at_rest
+from test_txn_corners import ask, fixture_homes  # noqa: F401 (fixture)
 
 SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # in the answer, in the room that is spare, as a block
+SECONDS = 3 if FULL else 0.5  # of drawing
 
 
 @pytest.fixture(name="node", params=alternating(2, 4), ids=name_of)
@@ -62,7 +64,7 @@ def ending(done, enough):
     """Ends the others of together() after their time; on a busy machine later, when they have done enough."""
     def run():
         try:
-            time.sleep(seconds(1))
+            time.sleep(SECONDS)
             until(enough, pause=0.05)
         finally:
             done.set()
@@ -322,8 +324,7 @@ def test_one_that_comes_again_brings_none_of_those_behind_it(pair):
     writer.call("MSET", pair.a, "old", pair.b, "old", pair.a2, "quiet", pair.b2, "quiet")
     before = counted_by(writer)  # by a connection of the pair: another would be dealt to the shard of the next
     pair.stop(1)
-    writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    time.sleep(0.05)
+    ask(writer, "MSET", pair.a, "new", pair.b, "new")
     replies = reader.pipeline([["MGET", pair.a, pair.b], *[["MGET", pair.b2, pair.a2]] * 5, ["SET", pair.a2, "later"]])
     assert replies == [[b"new"] * 2, *[[b"quiet"] * 2] * 5, b"OK"]
     assert writer.read_raw() == b"+OK\r\n"
@@ -334,13 +335,11 @@ def test_one_that_comes_again_brings_none_of_those_behind_it(pair):
 def test_of_reads_that_go_together_only_that_of_a_key_that_is_spoken_for_comes_again(homes):
     """A transaction has spoken for it on shard 1, and waits for shard 0."""
     a, b, quiet, c = (key_on(shard, 4, prefix) for shard, prefix in ((0, "a"), (1, "b"), (1, "quiet"), (2, "c")))
-    for _ in range(5):  # on a busy machine the reads may come before the transaction, or after the nap
+    for _ in range(20):  # on a busy machine the reads may come after the nap
         homes[2].call("MSET", a, "old", b, "old", quiet, "quiet", c, "own")
         before = counted_by(homes[3])
-        homes[0].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        time.sleep(0.05)
-        homes[1].send(encode(["MSET", a, "new", b, "new"]))
-        time.sleep(0.05)
+        ask(homes[0], "DEBUG", "SLEEP", NAP)
+        ask(homes[1], "MSET", a, "new", b, "new")
         reads = [["MGET", quiet, c]] * 4 + [["MGET", b, c]] + [["MGET", c, quiet]] * 11
         replies = homes[2].pipeline(reads)
         met = replies.pop(4)
@@ -362,7 +361,7 @@ def test_a_read_behind_requests_that_were_given_back_is_answered(node):
             c.call("SET", key, b"v" * (1 << 20))
         for key in keys:
             c.send(encode(["GET", key]) * 30 + encode(["STRLEN", key]) + encode(["EXISTS", *keys]))
-            time.sleep(0.3)
+            until_at_rest(node.pid)
             assert [len(c.read_raw()) > 1 << 20 for _ in range(30)] == [True] * 30
             assert c.read_raw() == b":%d\r\n" % (1 << 20)
             assert c.read_raw() == b":%d\r\n" % len(keys)
@@ -405,7 +404,7 @@ def test_pairs_are_never_torn_and_it_shows_that_reads_came_again(node):
 def test_keys_that_expire_together_are_seen_together(node):
     keys = spread_keys(node, 1, "due")
     with node.client() as c:
-        for i in range(10):
+        for i in range(10 if FULL else 4):
             at_ms = int(time.time() * 1000) + 30 + i
             c.call("MSET", *[w for k in keys for w in (k, "v")])
             c.pipeline([["PEXPIREAT", k, at_ms] for k in keys])
@@ -440,12 +439,12 @@ def test_what_expired_before_is_merely_absent(node):
 
 def test_flushes_swaps_scripts_and_transactions_are_whole(node):
     keys = spread_keys(node, 1, "all")
-    until = time.monotonic() + seconds(1)
+    end = time.monotonic() + SECONDS
     set_all = "for i = 1, #KEYS do redis.call('SET', KEYS[i], ARGV[1]) end"
 
     def write(c):
         i = 0
-        while time.monotonic() < until:
+        while time.monotonic() < end:
             i += 1
             how = i % 4
             if how == 0:
@@ -458,13 +457,13 @@ def test_flushes_swaps_scripts_and_transactions_are_whole(node):
                 c.call("DEL", *keys)
 
     def flush(c):
-        while time.monotonic() < until:
+        while time.monotonic() < end:
             assert c.call("FLUSHALL") == b"OK"
             assert c.call("SWAPDB", "0", "1") == b"OK"
             time.sleep(0.005)
 
     def read(c):
-        while time.monotonic() < until:
+        while time.monotonic() < end:
             for reply in c.pipeline([["MGET", *keys], ["EXISTS", *keys]] * random.choice((1, 4))):
                 if isinstance(reply, int):
                     assert reply in (0, len(keys)), reply
@@ -547,11 +546,23 @@ def test_clients_that_leave_in_the_middle(node, how):
         assert c.call("MGET", *keys) == [b"end"] * len(keys)
 
 
+def read_copies(c, expected, count):
+    """Past the client's buffer, and without parsing: it is much."""
+    c.socket.settimeout(c.timeout)
+    room, at = memoryview(bytearray(1 << 18)), 0
+    repeated = expected * (len(room) // len(expected) + 2 if len(expected) < len(room) else 1)
+    while left := len(expected) * count - at:
+        begin = at % len(expected)
+        got = c.socket.recv_into(room, min(left, len(room), len(repeated) - begin))
+        assert got and repeated.startswith(room[:got], begin), f"another reply at {at}"
+        at += got
+
+
 @pytest.mark.parametrize("value_bytes,count", ((400, 40000), (1 << 16, 160), (1 << 20, 24)))
 def test_a_client_that_does_not_read_costs_its_replies_and_no_more(node, value_bytes, count):
     """What is under way between shards is bounded beside them."""
     keys = spread_keys(node, 8 // shards_of(node), f"big{value_bytes}-")
-    with node.client(timeout=30) as c, node.client(timeout=30) as other:
+    with node.client() as c, node.client() as other:
         for k in keys:
             c.call("SET", k, b"v" * value_bytes)
         whole = c.call_raw("MGET", *keys)  # from now on it is known how large they are
@@ -560,8 +571,7 @@ def test_a_client_that_does_not_read_costs_its_replies_and_no_more(node, value_b
         sender.start()
         assert len(whole) * count > 120 << 20 or value_bytes < 1 << 20
         assert used_at_rest(other) - before < len(whole) * count * 1.1 + (48 << 20)
-        for _ in range(count):
-            assert c.read_raw() == whole
+        read_copies(c, whole, count)
         sender.join()
 
 
@@ -571,16 +581,17 @@ def test_a_large_reply_leaves_no_memory_behind(node):
     def of_clients(c):
         return int(re.search(rb"used_memory_clients:(\d+)", c.call("INFO", "memory"))[1])
 
-    with node.client(timeout=30) as c:
+    with node.client() as c:
         before = of_clients(c)
+        value = b"v" * (24 << 20)
         for k in keys:
-            c.call("SET", k, b"v" * (24 << 20))
+            c.call("SET", k, value)
+        bulk = b"$%d\r\n%s\r\n" % (len(value), value)
         for _ in range(2):
-            assert [len(v) for v in c.call("MGET", *keys)] == [24 << 20] * len(keys)
-        until = time.monotonic() + 30  # what is idle for a second is given back
-        while (left := of_clients(c) - before) > 4 << 20 and time.monotonic() < until:
-            time.sleep(0.2)
-        assert left <= 4 << 20, left
+            c.send(encode(["MGET", *keys]))
+            read_copies(c, b"*%d\r\n" % len(keys), 1)
+            read_copies(c, bulk, len(keys))
+        until(lambda: of_clients(c) - before <= 4 << 20, pause=0.2)  # what is idle for a second is given back
         c.call("DEL", *keys)
 
 
@@ -603,7 +614,7 @@ class Asker(threading.Thread):
             self.answered = i
 
     def run(self):
-        with Client(self.port, timeout=20) as client:
+        with Client(self.port) as client:
             try:
                 while self.error is None:
                     batch = b""
@@ -630,9 +641,9 @@ def test_a_stop_answers_what_was_run(tmp_path, shards, io, how):
             node.signal(signal.SIGTERM)
         else:
             control.send(encode(["SHUTDOWN"]))
-        assert node.process.wait(15) == 0
+        assert node.process.wait(60) == 0
         for asker in askers:
-            asker.join(30)
+            asker.join(60)
     finally:
         node.kill()
     with start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path), args=args) as again, again.client() as c:

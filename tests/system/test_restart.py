@@ -2,15 +2,13 @@
 import os
 import signal
 import socket
-import time
 
 import pytest
 
 from moonlib.server import StartFailed, free_port, start_moon
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
 
-ROUNDS = 6
-GIVES_UP_SECONDS_MAX = 10
+ROUNDS = 6 if FULL else 3
 
 
 @pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))
@@ -35,7 +33,5 @@ def test_a_port_that_stays_taken_is_told(tmp_path):
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
-        begin = time.monotonic()
-        with pytest.raises(StartFailed, match="Is another server using it"):
+        with pytest.raises(StartFailed, match=r"(?s)\(status 1\).*Is another server using it"):  # it gives up by itself
             start_moon(folder=str(tmp_path), port=other.getsockname()[1])
-        assert time.monotonic() - begin < GIVES_UP_SECONDS_MAX

@@ -5,26 +5,22 @@ import time
 
 import pytest
 
-from moonlib.contents import contents
+from moonlib.contents import contents, stream
+from moonlib.pair import DEBUG
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import IOS, crossing, usually
-from moonlib.together import client_of, together
-from test_checkpoint import STARTED, Mover, facts
+from moonlib.together import client_of, together, until
+from test_checkpoint import STARTED, Mover, end_movers, facts
+from test_flow import until_at_rest
 
 SHARDS = (1, 2, 4)
 BEGUN = b"Background saving started"
 LATE_MS = 4102444800000
 
 
-def wait_saved(client, count, seconds=30):
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        f = facts(client)
-        if f["rdb_bgsave_in_progress"] == "0" and int(f["rdb_saves"]) >= count:
-            return f
-        time.sleep(0.01)
-    raise AssertionError(f"no dump within {seconds} s: {facts(client)}")
+def wait_saved(client, count):
+    return until(lambda: (f := facts(client))["rdb_bgsave_in_progress"] == "0" and int(f["rdb_saves"]) >= count and f, pause=0.01)
 
 
 def fill_all_types(c):
@@ -40,7 +36,7 @@ def fill_all_types(c):
 @pytest.mark.parametrize("shards, io", crossing(SHARDS, IOS))
 def test_redis_reads_it(shards, io, tmp_path):
     with start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path)) as node:
-        c = node.client(timeout=30)
+        c = node.client()
         fill_all_types(c)
         time.sleep(0.01)
         before = int(time.time())
@@ -60,28 +56,36 @@ def test_redis_reads_it(shards, io, tmp_path):
 
 @pytest.mark.parametrize("shards", SHARDS)
 def test_of_one_moment(shards, tmp_path):
-    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node:
-        c = node.client(timeout=30)
-        c.pipeline([("SET", f"fill{i}", i) for i in range(20000)])
+    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
+        c = node.client()
+        c.call("DEBUG", "POPULATE", 20000)
         movers = [Mover(node, n) for n in range(3)]
         for mover in movers:
             mover.start()
-        time.sleep(0.1)
+        until(lambda: all(mover.moved > 10 for mover in movers))
         assert c.call("SAVE") == b"OK"
-        for mover in movers:
-            mover.ends = True
-            mover.join(30)
+        end_movers(movers)
     with start_oracle(folder=str(tmp_path)) as redis, redis.client() as c:
         assert sum(int(a or 0) for a in c.call("MGET", *[f"a{i}" for i in range(50)])) == 0
         assert c.call("MGET", *[f"p{i}" for i in range(20)]) == c.call("MGET", *[f"q{i}" for i in range(20)])
         assert c.call("DBSIZE") > 20000
 
 
+def large_contents(c):
+    """Of the next test; contents() would take seconds. Where the order is given, the bytes of replies do."""
+    found = [c.call("INFO", "keyspace").split(b"db0:")[1].split(b",")[:2], c.call_raw("MGET", *[f"k:{k}" for k in range(20000)])]
+    for i in range(2):
+        fields = c.call_raw("HGETALL", f"hash{i}").split()[2::2]
+        found += [c.pipeline_raw([("LRANGE", f"list{i}", 0, -1), ("ZRANGE", f"zset{i}", 0, -1, "WITHSCORES"), ("GET", f"string{i}")]),
+                  sorted(c.call_raw("SMEMBERS", f"set{i}").split()), sorted(zip(fields[::2], fields[1::2])), stream(c, f"stream{i}")]
+    return found
+
+
 @pytest.mark.parametrize("shards", usually(3, of=(1, 3)))
 def test_large_values_come_in_pieces(shards, tmp_path):
     """While they are saved others change, and at the end they do, too: the file has them as they were."""
     names = [f"{kind}{i}" for kind in ("list", "set", "hash", "zset", "string") for i in range(2)]
-    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node:
+    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
         c = node.client(timeout=60)
         for i in range(2):
             for begin in range(0, 6000, 1500):
@@ -91,30 +95,30 @@ def test_large_values_come_in_pieces(shards, tmp_path):
                             ("ZADD", f"zset{i}", *[x for k in part for x in (k * 0.5, f"z{k}")])])
             c.call("SET", f"string{i}", "0123456789" * 200_000)
             c.pipeline([("XADD", f"stream{i}", f"{k}-1", "field", f"value {k}") for k in range(1, 3000)])
-        c.pipeline([("SET", f"k{k}", k) for k in range(20000)])
-        held = contents(c)
+        c.call("DEBUG", "POPULATE", 20000, "k")
+        held = large_contents(c)
         for count in range(1, 4):
             assert c.call("BGSAVE") == BEGUN
-            c.pipeline([("SET", f"k{k}", k) for k in range(0, 20000, 7)])
+            c.pipeline([("SET", f"k:{k}", f"value:{k}") for k in range(0, 20000, 7)])
             if count == 2:
                 c.pipeline([("DEL", *names[::2]), ("LPOP", "list1"), ("SADD", "set1", "new"), ("HDEL", "hash1", "f1"), ("RENAME", "zset1", "other"),
                             ("APPEND", "string1", "x"), ("XTRIM", "stream1", "MAXLEN", 5), ("FLUSHALL",)])
             wait_saved(c, count)
-            with start_oracle(folder=str(tmp_path), args=["--dbfilename", "dump.rdb"]) as redis, redis.client(timeout=30) as r:
-                assert contents(r) == (held if count < 3 else {})
+            with start_oracle(folder=str(tmp_path), args=["--dbfilename", "dump.rdb"]) as redis, redis.client() as r:
+                assert large_contents(r) == held if count < 3 else contents(r) == {}
 
 
 def test_replies(tmp_path):
     """As redis-server 7.0.15 and Valkey 9.1 answer."""
-    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path)) as node:
-        c = node.client(timeout=30)
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
+        c = node.client()
         with pytest.raises(ReplyError, match="ERR syntax error"):
             c.call("BGSAVE", "x")
         with pytest.raises(ReplyError, match="ERR Background saving is currently not in progress or scheduled"):
             c.call("BGSAVE", "CANCEL")
         assert c.call("BGSAVE", "SCHEDULE") == BEGUN
         wait_saved(c, 1)
-        c.pipeline([("SET", f"k{i}", i) for i in range(150_000)])
+        c.call("DEBUG", "POPULATE", 150_000)
         replies = c.pipeline([("BGREWRITEAOF",), ("BGSAVE",), ("BGSAVE", "SCHEDULE"), ("BGSAVE", "CANCEL"), ("BGSAVE", "SCHEDULE")])
         assert replies[0] == STARTED
         assert replies[1].text.startswith(b"ERR Another child process is active (AOF?): can't BGSAVE right now.")
@@ -124,9 +128,7 @@ def test_replies(tmp_path):
         assert replies[0] == BEGUN
         assert [r.text for r in replies[1:3]] == [b"ERR Background save already in progress"] * 2
         assert replies[3:] == [b"Background append only file rewriting scheduled", b"Background saving cancelled"]
-        until = time.monotonic() + 20
-        while facts(c)["aof_rewrites"] != "2" and time.monotonic() < until:
-            time.sleep(0.05)
+        until(lambda: facts(c)["aof_rewrites"] == "2", pause=0.05)
         f = facts(c)
         assert (f["aof_rewrites"], f["rdb_saves"], f["rdb_last_bgsave_status"]) == ("2", "2", "ok")
         assert c.pipeline([("MULTI",), ("SAVE",)])[1].text == b"ERR Command not allowed inside a transaction"
@@ -150,7 +152,7 @@ def test_shutdown_save(tmp_path):
     c = node.client()
     c.call("SET", "k", "v")
     c.send(encode(["SHUTDOWN", "SAVE"]))
-    assert node.process.wait(20) == 0
+    assert node.process.wait(60) == 0
     with start_oracle(folder=str(tmp_path)) as redis, redis.client() as c:
         assert c.call("GET", "k") == b"v"
 
@@ -161,7 +163,7 @@ def test_without_a_log_a_shutdown_saves_and_a_start_reads(tmp_path):
         c = node.client()
         assert c.call("INCR", "starts") == i + 1
         c.send(encode(["SHUTDOWN"]))
-        assert node.process.wait(20) == 0
+        assert node.process.wait(60) == 0
 
 
 def test_without_a_log_a_signal_saves(tmp_path):
@@ -172,13 +174,11 @@ def test_without_a_log_a_signal_saves(tmp_path):
         if i == 2:  # it cannot: the node goes on, and a second signal ends it
             (tmp_path / f"temp-{node.pid}.rdb").mkdir()
             node.signal(number)
-            until = time.monotonic() + 10
-            while facts(c)["rdb_last_bgsave_status"] == "ok" and time.monotonic() < until:
-                time.sleep(0.02)
-            time.sleep(0.1)
+            until(lambda c=c: facts(c)["rdb_last_bgsave_status"] != "ok", pause=0.02)
+            until_at_rest(node.pid)
             assert c.call("SET", "writes", "go on") == b"OK"
         node.signal(number)
-        assert node.process.wait(20) == 0
+        assert node.process.wait(60) == 0
     with start_moon(folder=str(tmp_path), args=["--save", ""]) as node, node.client() as c:
         assert c.call("GET", "starts") == b"2"
 

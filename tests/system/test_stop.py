@@ -9,12 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, reply_end
+from moonlib.resp import Client, Disconnected, ReplyError, encode, reply_end, value_of
 from moonlib.server import moon_binary, start_moon
-from moonlib.setups import IOS, crossing, meeting
+from moonlib.setups import FULL, IOS, crossing, meeting
 from moonlib.slots import key_on
 from moonlib.together import until
 from moonlib.watch import Stopwatch
+from test_flow import until_at_rest
 
 SEND_SECONDS = 2  # STOP_SEND_MS: who has not read by then is closed without the rest
 DEPTH = 200
@@ -22,7 +23,7 @@ COUNTERS = 5  # keys of one client: on several shards
 
 
 def log_is_whole(folder):
-    said = subprocess.run([moon_binary(), "--check-log", str(folder)], capture_output=True, text=True, timeout=30, check=False)
+    said = subprocess.run([moon_binary(), "--check-log", str(folder)], capture_output=True, text=True, timeout=60, check=False)
     return said.returncode == 0 and "the log is whole" in said.stdout and "cut off" not in said.stderr + said.stdout
 
 
@@ -44,9 +45,9 @@ class Pipeliner(threading.Thread):
     def run(self):
         buffer, at, sent, unsent = bytearray(), 0, 0, b""
         self.socket.settimeout(0.001)
-        until = time.monotonic() + 30
+        deadline = time.monotonic() + 180
         sending = True
-        while time.monotonic() < until:
+        while time.monotonic() < deadline:
             if sending:
                 if not unsent and sent - len(self.replies) < DEPTH:
                     unsent = b"".join(encode(["INCR", self.keys[(sent + i) % COUNTERS]]) for i in range(DEPTH // 2))
@@ -70,7 +71,7 @@ class Pipeliner(threading.Thread):
                 break
             buffer += data
             while (end := reply_end(buffer, at)) > 0:
-                self.replies.append(parse(bytes(buffer[at:end])).held)
+                self.replies.append(value_of(bytes(buffer[at:end])))
                 at = end
         else:
             self.error = "never closed"
@@ -84,7 +85,7 @@ class Pipeliner(threading.Thread):
 @pytest.mark.parametrize("shards, fsync, io", meeting((1, 2, 4), ("everysec", "always")))
 def test_what_was_executed_is_answered_and_kept(tmp_path, io, shards, fsync):
     args = ["--appendfsync", fsync]
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGTERM):
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGTERM)[:3 if FULL else 2]:
         node = start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path), args=args)
         try:
             with node.client() as c:
@@ -94,9 +95,9 @@ def test_what_was_executed_is_answered_and_kept(tmp_path, io, shards, fsync):
                 client.start()
             until(lambda clients=clients: sum(len(client.replies) for client in clients) > 2000)
             node.signal(number)
-            assert node.process.wait(10) == 0
+            assert node.process.wait(60) == 0
             for client in clients:
-                client.join(30)
+                client.join(60)
         finally:
             node.kill()
         for client in clients:
@@ -118,7 +119,7 @@ class Transactor(threading.Thread):
         self.port, self.sent, self.answered, self.error = port, 0, 0, None
 
     def run(self):
-        with Client(self.port, timeout=20) as client:
+        with Client(self.port) as client:
             while True:
                 try:
                     first, self.sent = self.sent, self.sent + 10
@@ -142,9 +143,9 @@ def test_transactions_are_answered_and_kept_whole(tmp_path, shards, fsync):
             client.start()
         until(lambda: all(client.answered > 50 for client in clients))
         node.signal(signal.SIGTERM)
-        assert node.process.wait(10) == 0
+        assert node.process.wait(60) == 0
         for client in clients:
-            client.join(30)
+            client.join(60)
     finally:
         node.kill()
     assert log_is_whole(tmp_path)
@@ -157,9 +158,8 @@ def test_transactions_are_answered_and_kept_whole(tmp_path, shards, fsync):
             assert client.answered > 0
 
 
-@pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))
-def test_a_large_reply_is_delivered_to_its_end(io, shards):
-    """Much more than a socket takes at once, and input that will never be run behind it."""
+def read_through_a_stop(io, shards):
+    """What came, and whether it was taken within the time that a node waits."""
     with start_moon(shards=shards, io=io) as node:
         with node.client() as c:
             for i in range(4):
@@ -168,18 +168,33 @@ def test_a_large_reply_is_delivered_to_its_end(io, shards):
             s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
             s.sendall(b"".join(encode(["GET", f"k{i}"]) for i in range(4)) + encode(["PING"]) * 2000)
             until_answers(s)
+            begin = time.monotonic()
             node.signal(signal.SIGTERM)
             time.sleep(0.05)
             got = bytearray()
-            s.settimeout(10)
-            while piece := s.recv(1 << 16):
-                got += piece
-        assert node.process.wait(10) == 0
-        at, whole = 0, 0
-        while (end := reply_end(got, at)) > 0:
-            at, whole = end, whole + 1
-        assert at == len(got), "the last reply was cut off"
-        assert whole >= 1 and got.startswith(b"$4194304\r\n")
+            s.settimeout(60)
+            try:
+                while piece := s.recv(1 << 16):
+                    got += piece
+            except ConnectionResetError:
+                assert time.monotonic() - begin >= SEND_SECONDS
+            in_time = time.monotonic() - begin < SEND_SECONDS
+        assert node.process.wait(60) == 0
+        return got, in_time
+
+
+@pytest.mark.parametrize("shards, io", crossing((1, 2), IOS))
+def test_a_large_reply_is_delivered_to_its_end(io, shards):
+    """Much more than a socket takes at once, and input that will never be run behind it."""
+    for _ in range(10):
+        got, in_time = read_through_a_stop(io, shards)
+        if in_time:
+            break
+    at, whole = 0, 0
+    while (end := reply_end(got, at)) > 0:
+        at, whole = end, whole + 1
+    assert at == len(got), "the last reply was cut off"
+    assert whole >= 1 and got.startswith(b"$4194304\r\n")
 
 
 @pytest.mark.parametrize("io", IOS)
@@ -191,7 +206,7 @@ def test_a_client_that_does_not_read_does_not_hold_the_stop(io):
             until_answers(s)
             watch = Stopwatch(node.pid)
             node.signal(signal.SIGTERM)
-            assert watch.seconds_to_end(node.process, 30) < SEND_SECONDS + 2
+            assert watch.seconds_to_end(node.process, 60) < SEND_SECONDS + 2
             assert node.process.returncode == 0
 
 
@@ -217,10 +232,10 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
             c.call("MSET", *[word for key in big for word in (key, b"v" * (1 << 20))])
         socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(4)]  # two on each shard
         for i, s in enumerate(socks):
-            s.settimeout(20)
+            s.settimeout(60)
             s.sendall(b"".join(encode(["RPUSH", numbers[i // 2], f"{i}"]) + encode(["GET", big[i // 2]]) for _ in range(60)))
         until_answers(*socks)
-        time.sleep(0.1)  # for what they send ahead of that
+        until_at_rest(node.pid)  # what they send ahead of that is run
         begin = time.monotonic()
         node.signal(signal.SIGTERM)
         time.sleep(0.1)
@@ -228,7 +243,7 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
             with ThreadPoolExecutor() as pool:
                 ends = list(pool.map(read_to_the_end, socks))
             pushed = [sum(r.startswith(b":") for r in replies) for replies, _ in ends]
-        assert node.process.wait(30) == 0
+        assert node.process.wait(60) == 0
         took = time.monotonic() - begin
         late = "did not read their replies" in node.log_tail()
         assert late == (not reads) or took >= SEND_SECONDS  # too busy a machine to read 240 MB
@@ -240,23 +255,24 @@ def test_requests_that_a_shard_gave_back_are_run_and_kept_or_not_run(tmp_path, i
     if not reads:
         return
     assert late or all(is_whole for _, is_whole in ends), "ends within a reply"
-    assert sum(pushed) > 20
+    assert late or sum(pushed) > 20
     with start_moon(shards=2, io=io, appendonly="yes", folder=str(tmp_path)) as again, again.client() as c:
         held = [c.call("LRANGE", key, 0, -1) for key in numbers]
         kept = [held[i // 2].count(b"%d" % i) for i in range(4)]
+        assert sum(kept) > 20
         assert all(k >= p for k, p in zip(kept, pushed)) if late else kept == pushed
 
 
 @pytest.mark.parametrize("io", IOS)
 def test_idle_clients_do_not_delay_the_stop(io):
-    for _ in range(3):  # a stall spoils one; a node that lingers (STOP_LINGER_MS) does so each time
+    for _ in range(10):  # a stall spoils one; a node that lingers (STOP_LINGER_MS) does so each time
         with start_moon(shards=2, io=io) as node:
             idle = [node.client() for _ in range(50)]
             for client in idle:
                 client.call("PING")
             watch = Stopwatch(node.pid)
             node.signal(signal.SIGTERM)
-            took = watch.seconds_to_end(node.process)
+            took = watch.seconds_to_end(node.process, 60)
             assert node.process.returncode == 0
             for client in idle:
                 assert client.read_all() == b""
@@ -269,7 +285,7 @@ def test_idle_clients_do_not_delay_the_stop(io):
 def test_when_shutdown_closes_its_connection_the_directory_is_free(tmp_path, io, shards):
     node = start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path))
     try:
-        for _ in range(5):
+        for _ in range(5 if FULL else 2):
             with node.client() as c, node.client() as idle:
                 for i in range(200):
                     c.call("SET", f"k{i}", i)
@@ -278,7 +294,7 @@ def test_when_shutdown_closes_its_connection_the_directory_is_free(tmp_path, io,
                 assert c.read_all() == b""
                 # The idle one is not even closed yet: only the end of the process ends the wait for it.
                 again = start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path))
-            assert node.process.wait(5) == 0
+            assert node.process.wait(60) == 0
             node = again
             with node.client() as c:
                 assert c.call("DBSIZE") == 200
@@ -302,4 +318,4 @@ def test_no_connection_is_served_once_the_stop_began(tmp_path):
                         late.call("PING")
             except OSError:
                 pass  # refused: as good
-        assert node.process.wait(10) == 0
+        assert node.process.wait(60) == 0

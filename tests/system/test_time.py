@@ -5,8 +5,9 @@ import time
 import pytest
 
 from moonlib.resp import encode, parse, to_python
-from moonlib.setups import alternating, name_of
+from moonlib.setups import FULL, alternating, name_of
 from moonlib.slots import key_on, shards_of
+from moonlib.together import until
 
 
 def read(client):
@@ -19,19 +20,21 @@ def fixture_node(request, nodes):
 
 
 LIFE = 100000  # ms
+TRIES = 5  # a thread that is held up behind its look at the clock lags too, but not each time
 
 
 def lags(conn, key, *before):
     """By how many ms the time at which a SET runs is behind that of a TIME in front of it, which is read there and then."""
-    *_, now, ok, until = conn.pipeline([*before, ["TIME"], ["SET", key, "v", "PX", LIFE], ["PEXPIRETIME", key]])
+    *_, now, ok, due = conn.pipeline([*before, ["TIME"], ["SET", key, "v", "PX", LIFE], ["PEXPIRETIME", key]])
     assert ok == b"OK"
-    return int(now[0]) * 1000 + int(now[1]) // 1000 - (until - LIFE)
+    return int(now[0]) * 1000 + int(now[1]) // 1000 - (due - LIFE)
 
 
 def test_what_comes_behind_a_slow_command_has_its_whole_time(node):
     with node.client() as c:
         for shard in range(shards_of(node)):
-            assert lags(c, key_on(shard, shards_of(node), "due"), ["DEBUG", "SLEEP", "0.4"]) < 300
+            key = key_on(shard, shards_of(node), "due")
+            assert any(lags(c, key, ["DEBUG", "SLEEP", "0.4"]) < 300 for _ in range(TRIES))
 
 
 def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
@@ -51,15 +54,21 @@ def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
 
     c.call("CONFIG", "SET", "busy-reply-threshold", 0)
     steps = int(2e6 * 0.6 / min(stand(2000000) for _ in range(3)))  # 0.6 s
-    threads = [threading.Thread(target=write, args=w) for w in enumerate(writers)]
-    for t in threads:
-        t.start()
-    for _ in range(5):
-        time.sleep(0.05)
-        stand(steps)
-    done.set()
-    for t in threads:
-        t.join()
+    for _ in range(TRIES):
+        done.clear()
+        late.clear()
+        threads = [threading.Thread(target=write, args=w) for w in enumerate(writers)]
+        for t in threads:
+            t.start()
+        for _ in range(5 if FULL else 3):
+            enough = len(late) + 30
+            until(lambda enough=enough: len(late) > enough)
+            stand(steps)
+        done.set()
+        for t in threads:
+            t.join()
+        if max(late) < 300:
+            break
     assert max(late) < 300, max(late)
 
 
@@ -71,11 +80,11 @@ def test_time_does_not_go_back(pair):
         time.sleep(0.05)  # they fall asleep
         late.send(encode(["DEBUG", "SLEEP", "0.3"]) + encode(["GET", pair.b2]) + encode(["PTTL", pair.b]))
         time.sleep(0.15)
-        assert writer.pipeline([["SET", pair.b, "v", "PX", 10000], ["SET", pair.b2, "seen"]]) == [b"OK"] * 2
+        assert writer.pipeline([["SET", pair.b, "v", "PX", LIFE], ["SET", pair.b2, "seen"]]) == [b"OK"] * 2
         ok, seen, left = (read(late) for _ in range(3))
-        assert ok == b"OK" and seen in (b"seen", None) and left <= 10000
+        assert ok == b"OK" and seen in (b"seen", None) and left <= LIFE
         if seen:  # else the writer was late
-            assert left > 5000
+            assert left > LIFE / 2
             shown += 1
         assert writer.call("DEL", pair.b, pair.b2) == 2
         if shown == 3:

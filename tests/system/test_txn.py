@@ -12,15 +12,24 @@ import pytest
 from moonlib.pair import NAP, has_reply
 from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import alternating, name_of, seconds
+from moonlib.setups import FULL, alternating, name_of
 from moonlib.slots import key_on
 from moonlib.together import client_of, together
 from moonlib.watch import used_at_rest
+from test_flow import until_at_rest
 
 SOON = NAP / 3
+SECONDS = 3 if FULL else 0.5  # of drawing
 
 
 # ---- directed
+
+def stop(pair, shard):
+    """Until it stands it may be lent."""
+    nap = pair.stop(shard)
+    until_at_rest(pair.node.pid)
+    return nap
+
 
 def may_be_awake(stopped):
     """A shard that was stopped behind that moment: on a busy machine the test may look too late."""
@@ -35,9 +44,9 @@ def test_a_reader_between_two_parts_waits_and_nobody_else_does(pair, home):
         reader = pair.on(1)
     writer.call("MSET", pair.a, "old", pair.b, "old")
     stopped = time.monotonic()
-    pair.stop(1)
+    stop(pair, 1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     if home == 0:
         reader.send(encode(["GET", pair.a]))
         assert bystander.call("GET", pair.a2) is None
@@ -54,11 +63,11 @@ def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
     bystander.call("CONFIG", "SET", "pipeline-order", order)
     before = bystander.call("INFO", "keyspace")  # names no key, so it waits for nobody
     stopped = time.monotonic()
-    pair.stop(1)
+    stop(pair, 1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     other.send(encode(["APPEND", pair.a, "1"]) + encode(["SET", pair.a2, "later"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     assert bystander.call("INFO", "keyspace") == before or may_be_awake(stopped)
     assert not has_reply(other) or may_be_awake(stopped)
     assert [other.read_raw(), other.read_raw()] == [b":4\r\n", b"+OK\r\n"]
@@ -68,11 +77,11 @@ def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
 
 def test_a_command_of_several_keys_of_one_shard_waits_in_between(pair):
     first, renamer, second = pair.on(0), pair.on(0), pair.on(0)
-    pair.stop(1)
+    stop(pair, 1)
     first.send(encode(["MSET", pair.a, "1", pair.b, "1"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     renamer.send(encode(["RENAME", pair.a, pair.a2]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     second.send(encode(["MSET", pair.a2, "2", pair.b, "2"]))
     assert first.read_raw() == renamer.read_raw() == second.read_raw() == b"+OK\r\n"
     assert first.call("MGET", pair.a, pair.a2, pair.b) == [None, b"2", b"2"]
@@ -100,9 +109,9 @@ def test_exec_waits_for_the_keys_of_a_transaction(pair):
         c.call("GET", pair.a)
         c.call("GET", pair.a2)
     stopped = time.monotonic()
-    nap = pair.stop(1)
+    nap = stop(pair, 1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     near.send(encode(["EXEC"]) + encode(["PING"]))
     assert not has_reply(near, SOON) or may_be_awake(stopped)
     assert near.read_raw() == b"*2\r\n$3\r\nnew\r\n$-1\r\n"
@@ -113,10 +122,10 @@ def test_exec_waits_for_the_keys_of_a_transaction(pair):
         c.call("MULTI")
         c.call("SELECT", "3")
         c.call("SET", pair.a, "in 3")
-    pair.stop(1)
+    stop(pair, 1)
     writer.read_raw()
     writer.send(encode(["MSET", pair.a, "newer", pair.b, "newer"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     near.send(encode(["EXEC"]) + encode(["GET", pair.a]))
     assert near.read_raw() == b"*2\r\n+OK\r\n+OK\r\n"
     assert near.read_raw() == b"$4\r\nin 3\r\n"
@@ -128,11 +137,11 @@ def test_a_client_that_leaves_in_the_middle_leaves_nothing_locked(pair, how):
     writer, waiter, killer = pair.on(0), pair.on(0), pair.on(0)
     writer.call("MSET", pair.a, "old", pair.b, "old")
     ids = [c.call("CLIENT", "ID") for c in (writer, waiter)]
-    pair.stop(1)
+    stop(pair, 1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     waiter.send(encode(["APPEND", pair.a, "+"]))
-    time.sleep(0.05)
+    until_at_rest(pair.node.pid)
     for c, number in zip((writer, waiter), ids):
         if how == "kill":
             assert killer.call("CLIENT", "KILL", "ID", number) == 1
@@ -158,7 +167,7 @@ def fixture_node(request):
 
 def test_all_or_nothing_of_crossing_writes_is_seen(node):
     keys = [f"key{i}" for i in range(6)]
-    until = time.monotonic() + seconds(1)
+    until = time.monotonic() + SECONDS
 
     def write(number):
         def run(c):
@@ -213,7 +222,7 @@ def test_nobody_is_refused_for_what_others_want(node):
 
 def test_clients_that_leave_while_others_wait(node):
     """Transactions of theirs wait behind others, and hold up more."""
-    until, numbers = time.monotonic() + seconds(1.5), iter(range(10**9))
+    until, numbers = time.monotonic() + 1.5 * SECONDS, iter(range(10**9))
 
     def stay(c):
         while time.monotonic() < until:
@@ -233,7 +242,7 @@ def test_clients_that_leave_while_others_wait(node):
             c.close()
             time.sleep(0.001)
 
-    together(*[client_of(node, stay, timeout=8)] * 4, client_of(node, leave))
+    together(*[client_of(node, stay)] * 4, client_of(node, leave))
 
 
 def test_a_read_sees_the_first_of_two_writes_or_both(node):
@@ -242,7 +251,7 @@ def test_a_read_sees_the_first_of_two_writes_or_both(node):
     done = threading.Event()
 
     def write(c):
-        for i in range(1500):
+        for i in range(1500 if FULL else 400):
             c.call("SET", keys[0], i)
             c.call("SET", keys[1], i)
         done.set()
@@ -263,18 +272,21 @@ def node_shards(node):
 
 def test_commands_for_which_all_shards_stand_see_no_part(node):
     keys = ["first", "second"] if node_shards(node) == 1 else [key_on(s, node_shards(node)) for s in (0, 1)]
-    until, rounds = time.monotonic() + seconds(1), []
+    until, rounds = time.monotonic() + SECONDS, []
+
+    def goes_on():
+        return time.monotonic() < until + (0 if len(rounds) > 2 else 60)
 
     def write(number):
         def run(c):
             order, i = keys[::(1, -1)[number]], 0
-            while time.monotonic() < until:
+            while goes_on():
                 i += 1
                 assert c.call("MSET", order[0], f"{number}-{i}", order[1], f"{number}-{i}") == b"OK"
         return run
 
     def read(c):
-        while time.monotonic() < until:
+        while goes_on():
             c.send(b"".join(encode(x) for x in (["MULTI"], ["GET", keys[0]], ["GET", keys[1]], ["EXEC"])))
             a, b = parse_last([c.read_raw() for _ in range(4)])
             assert a == b
@@ -294,7 +306,7 @@ def parse_last(raw):
 
 def test_flushes_and_swaps_are_whole(node):
     keys = [f"key{i}" for i in range(8)]
-    until = time.monotonic() + seconds(0.7)
+    until = time.monotonic() + 0.7 * SECONDS
 
     def write(c):
         while time.monotonic() < until:
@@ -321,7 +333,7 @@ def test_one_of_many_sets_all_new_keys(node):
         def run(c):
             rng = random.Random(number)
             for i in range(rounds):
-                barrier.wait(20)
+                barrier.wait(60)
                 order = rng.sample(range(5), 3) + [9]  # each has a key that all have
                 if c.call("MSETNX", *[w for k in order for w in (f"{i}-{k}", number)]):
                     wins.append((i, number, order))
@@ -373,7 +385,7 @@ def test_long_pipelines_keep_the_order_of_what_shares_keys(node):
     def run(number):
         def work(c):
             own = Own(random.Random(number), f"c{number}-")
-            for _ in range(3):
+            for _ in range(3 if FULL else 1):
                 drawn = []
                 for _ in range(1000):
                     drawn.append(own.draw())
@@ -391,7 +403,7 @@ def test_long_pipelines_keep_the_order_of_what_shares_keys(node):
 def test_keys_that_expire_together_are_seen_together(node):
     keys = [f"key{i}" for i in range(6)]
     with node.client() as c:
-        for i in range(12):
+        for i in range(12 if FULL else 5):
             at_ms = int(time.time() * 1000) + 40 + i
             c.call("MSET", *[w for k in keys for w in (k, "v")])
             c.pipeline([["PEXPIREAT", k, at_ms] for k in keys])

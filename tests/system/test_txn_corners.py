@@ -1,4 +1,5 @@
 """Corners of transactions over several shards, each the scene of a bug that was mended."""
+import re
 import socket
 import struct
 import threading
@@ -9,16 +10,23 @@ import pytest
 from moonlib.pair import DEBUG, NAP, Pair, has_reply, shard_of_conn
 from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, crossing
+from moonlib.setups import FULL, IOS, crossing
 from moonlib.slots import key_on
 from moonlib.together import until
 from moonlib.watch import Stopwatch
+from test_flow import until_at_rest
 
 SHARDS = 4
 
 
 def used_memory(client):
     return int(client.call("INFO", "memory").split(b"used_memory:")[1].split(b"\r\n")[0])
+
+
+def ask(c, *command):
+    """Not for its reply: what is sent next comes behind it."""
+    c.send(encode(command))
+    until_at_rest(c.pid)
 
 
 def test_who_leaves_while_its_exec_waits_watches_no_longer(pair):
@@ -32,11 +40,10 @@ def test_who_leaves_while_its_exec_waits_watches_no_longer(pair):
         assert c.call("WATCH", f"{name}{i}") == b"OK"
         c.pipeline([["MULTI"], ["GET", pair.a]])
     nap = pair.stop(1)
-    other.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    time.sleep(0.05)
+    ask(other, "MSET", pair.a, "new", pair.b, "new")
     for c in leaving:
         c.send(encode(["EXEC"]))
-    time.sleep(0.05)
+    until_at_rest(other.pid)
     for c in leaving:
         c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         c.close()
@@ -107,10 +114,8 @@ def test_a_command_over_several_shards_comes_behind_one_that_waits_for_a_key_of_
     others, (first, second) = ("MSET", "x", "T", "a", "T", "b", "T"), commands
     for _ in range(2 if FULL else 1):
         homes[0].call("FLUSHALL")
-        homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        time.sleep(0.05)
-        homes[3].send(encode([names.get(word, word) for word in others]))  # granted on the shard of a, not on that of b
-        time.sleep(0.05)
+        ask(homes[1], "DEBUG", "SLEEP", str(NAP))
+        ask(homes[3], *[names.get(word, word) for word in others])  # granted on the shard of a, not on that of b
         homes[home].send(b"".join(encode([names.get(word, word) for word in command]) for command in (first, second)))
         replies = [to_python(parse(homes[home].read_raw())) for _ in range(2)]
         assert homes[3].read_raw() == b"+OK\r\n" and homes[1].read_raw() == b"+OK\r\n"
@@ -123,10 +128,8 @@ def test_a_command_over_several_shards_comes_behind_one_that_waits_for_a_key_of_
 def test_and_behind_one_that_waits_for_its_own_connection_alone(homes, home):
     """SET waits behind GET, which waits for a transaction that has nothing to do with the rest."""
     a, b, c, d = key_on(0, SHARDS, "a"), key_on(1, SHARDS, "b"), key_on(3, SHARDS, "c"), key_on(0, SHARDS, "d")
-    homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-    time.sleep(0.05)
-    homes[3].send(encode(["MSET", a, "T", b, "T"]))
-    time.sleep(0.05)
+    ask(homes[1], "DEBUG", "SLEEP", str(NAP))
+    ask(homes[3], "MSET", a, "T", b, "T")
     homes[home].send(encode(["GET", a]) + encode(["SET", d, "1"]) + encode(["MGET", d, c]))
     assert [homes[home].read_raw() for _ in range(3)][1:] == [b"+OK\r\n", b"*2\r\n$1\r\n1\r\n$-1\r\n"]
 
@@ -140,11 +143,10 @@ def test_transactions_that_wait_leave_room_for_others():
         for c in writers:
             for pair in pairs[:5]:
                 c.call("MGET", *pair)  # how many it may have open grows by small replies
-        homes[2].send(encode(["DEBUG", "SLEEP", "1.5"]))
-        time.sleep(0.05)
+        ask(homes[2], "DEBUG", "SLEEP", "1.5")
         for c in writers:
             c.send(b"".join(encode(["MGET", *pair]) for pair in pairs))
-        time.sleep(0.3)
+        until_at_rest(node.pid)
         watch = Stopwatch(node.pid)
         for home in (0, 3):
             assert homes[home].call("SET", key_on(1, SHARDS, "beside"), "v") == b"OK"
@@ -160,11 +162,10 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
     key, other = key_on(0, SHARDS, "long-name"), key_on(1, SHARDS)
     values = {"of none": b"1", "long": b"2"}
     homes[0].call("MSET", "", values["of none"], key, values["long"])
-    homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-    time.sleep(0.05)
+    ask(homes[1], "DEBUG", "SLEEP", str(NAP))
     homes[0].send(encode(["PING"]) + encode(["MSET", key if held == "long" else "", "new", other, "new"]))
     assert homes[0].read_raw() == b"+PONG\r\n"  # its shard has read both
-    time.sleep(0.05)
+    until_at_rest(homes[0].pid)
     values[held] = b"new"
     reply = homes[2].call(command, "", key)
     assert homes[0].read_raw() == b"+OK\r\n"
@@ -183,55 +184,51 @@ def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, h
     """EXEC with a script in it, which waits for one that runs on another shard and then wants the one of the key."""
     watched, own = key_on(2, SHARDS, "watched"), key_on(2, SHARDS, "own")
     script = "for i = 1, 30000000 do end redis.call('set', ARGV[1], 'changed') return redis.call('del', ARGV[2])"
-    shown = 0
-    for _ in range(10):
+    shown, wanted = 0, 2 if FULL else 1
+    for late in range(20):
         homes[home].call("WATCH", watched)
         homes[home].pipeline([["MULTI"], ["EVAL", "return redis.call('incr', KEYS[1])", 1, own]])
         homes[0].send(encode(["EVAL", script, 1, key_on(0, SHARDS), watched, own]))
-        time.sleep(0.05)
+        time.sleep(0.05 * (1 + late - shown))
         replies = homes[home].call("EXEC"), homes[0].read_raw()
         assert replies in ((None, b":0\r\n"), ([1], b":1\r\n"))  # the second: the script was late, and saw what EXEC did
         assert homes[home].call("GET", own) is None
         shown += replies[0] is None
-        if shown == 2:
+        if shown == wanted:
             break
-    assert shown == 2, "EXEC comes first: the test says nothing"
+    assert shown == wanted, "EXEC comes first: the test says nothing"
+
+
+def cpu_seconds(client):
+    return sum(map(float, re.findall(rb"used_cpu_(?:sys|user):([\d.]+)", client.call("INFO", "cpu"))))
 
 
 def busy(client, key, seconds):
-    """Commands on a list that take that long on this machine and build."""
-    client.call("RPUSH", key, *range(300_000))
-    took = []
-    for _ in range(2):  # a stall in one would make them too few
-        began = time.monotonic()
-        client.pipeline([["LPOS", key, "none"]] * 10)
-        took.append(time.monotonic() - began)
-    return [["LPOS", key, "none"]] * int(10 * seconds / min(took))
+    """Commands on a list that take so much CPU time on this machine and build."""
+    client.call("RPUSH", key, *[1] * 50_000)
+    before, count = cpu_seconds(client), 0
+    while (took := cpu_seconds(client) - before) < 0.03:
+        count += len(client.pipeline([["LPOS", key, "none"]] * 10))
+    return [["LPOS", key, "none"]] * int(count * seconds / took)
 
 
-@pytest.mark.parametrize("asks", ["EXEC", "WATCH", "SCAN"])
-def test_what_was_seen_of_a_transaction_has_happened_on_all_its_shards(asks):
-    """One shard is told that all have granted while it is in a long EXEC of another's; what comes by message behind that was
-    sent by who has seen the transaction, and names no key of it."""
+def ask_behind_a_long_exec(asks, nap):
+    """False: that EXEC was over before the transaction was seen."""
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
         late = second_of_home(node, homes)[3]
-        for c in (late, *homes.values()):
-            c.timeout = 60
         a, a2, b = key_on(0, SHARDS, "a"), key_on(0, SHARDS, "other"), key_on(1, SHARDS, "b")
-        long = busy(homes[0], key_on(0, SHARDS, "items"), 3 * NAP)
+        long = busy(homes[0], key_on(0, SHARDS, "items"), 3 * nap)
         homes[3].pipeline([["MULTI"], *long])
         if asks == "EXEC":
             late.pipeline([["WATCH", a], ["MULTI"], ["SET", a2, "set"]])
-        homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        time.sleep(0.05)
-        homes[2].send(encode(["MSET", a, "new", b, "new"]))
-        time.sleep(0.05)
+        ask(homes[1], "DEBUG", "SLEEP", nap)
+        ask(homes[2], "MSET", a, "new", b, "new")
+        waits = not has_reply(homes[1])
         homes[3].send(encode(["EXEC"]))
         assert homes[1].read_raw() == b"+OK\r\n"
-        while homes[1].call("GET", b) != b"new":
-            continue
-        assert not has_reply(homes[3]), "it is long over, and the test says nothing"
+        until(lambda: homes[1].call("GET", b) == b"new")
+        in_time = waits and not has_reply(homes[3])
         if asks == "EXEC":
             assert late.call("EXEC") is None
         elif asks == "WATCH":
@@ -239,6 +236,15 @@ def test_what_was_seen_of_a_transaction_has_happened_on_all_its_shards(asks):
         else:
             assert a.encode() in late.call("SCAN", "0", "COUNT", "1000")[1]  # begins with shard 0
         assert homes[2].read_raw() == b"+OK\r\n" and len(parse(homes[3].read_raw()).held) == len(long)
+        return in_time
+
+
+@pytest.mark.parametrize("asks", ["EXEC", "WATCH", "SCAN"])
+def test_what_was_seen_of_a_transaction_has_happened_on_all_its_shards(asks):
+    """One shard is told that all have granted while it is in a long EXEC of another's; what comes by message behind that was
+    sent by who has seen the transaction, and names no key of it."""
+    naps = [*(() if FULL else (NAP / 5, NAP / 2)), *[NAP] * 5]
+    assert any(ask_behind_a_long_exec(asks, nap) for nap in naps), "it is long over, and the test says nothing"
 
 
 @pytest.mark.parametrize("thief", ["LMOVE", "EXEC"])
@@ -251,10 +257,8 @@ def test_who_has_everything_to_himself_takes_nothing_from_who_waits(thief):
         homes[1].call("RPUSH", source, "item")
         waiter.send(encode(["BLPOP", key, 0]))
         until(lambda: b"blocked_clients:1\r" in homes[0].call("INFO", "clients"))
-        homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        time.sleep(0.05)
-        homes[3].send(encode(["MSET", key_on(0, SHARDS, "x"), "1", key_on(1, SHARDS, "y"), "1"]))  # granted on shard 0
-        time.sleep(0.05)
+        ask(homes[1], "DEBUG", "SLEEP", str(NAP))
+        ask(homes[3], "MSET", key_on(0, SHARDS, "x"), "1", key_on(1, SHARDS, "y"), "1")  # granted on shard 0
         take = ["LMOVE", key, target, "LEFT", "LEFT"]
         second = [take] if thief == "LMOVE" else [["MULTI"], take, ["EXEC"]]
         homes[0].send(b"".join(encode(command) for command in [["LMOVE", source, key, "LEFT", "LEFT"], *second]))
@@ -272,10 +276,8 @@ def test_an_element_is_kept_for_a_move_that_waits_for_its_target():
         source, target = key_on(0, SHARDS, "source"), key_on(0, SHARDS, "target")
         waiter.send(encode(["BLMOVE", source, target, "LEFT", "LEFT", 0]))
         until(lambda: b"blocked_clients:1\r" in homes[0].call("INFO", "clients"))
-        homes[1].send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        time.sleep(0.05)
-        homes[2].send(encode(["DEL", target, key_on(1, SHARDS)]))
-        time.sleep(0.05)
+        ask(homes[1], "DEBUG", "SLEEP", str(NAP))
+        ask(homes[2], "DEL", target, key_on(1, SHARDS))
         homes[0].send(encode(["DEBUG", "SLEEP", str(2 * NAP)]) + encode(["RPUSH", source, "item"]) + encode(["LPOP", source]))
         assert [homes[0].read_raw() for _ in range(3)] == [b"+OK\r\n", b":1\r\n", b"$-1\r\n"]
         assert waiter.read_raw() == b"$4\r\nitem\r\n" and homes[0].call("LRANGE", target, 0, -1) == [b"item"]
@@ -302,7 +304,7 @@ def calls(client, command):
 def test_who_has_everything_to_himself_needs_no_room(how):
     """The mailbox to the other shard is always full, of commands that wait for him, and something is always under way."""
     with start_moon(shards=2, args=(*DEBUG, "--shard-lending", "no")) as node:
-        pair, stop, rounds = Pair(node), threading.Event(), 8
+        pair, stop, rounds = Pair(node), threading.Event(), 8 if FULL else 3
         watcher, items = pair.on(1), "{%s}" % pair.b
         watcher.call("RPUSH", items, *range(5000))
         askers = [pair.on(0) for _ in range(rounds)]
@@ -311,13 +313,10 @@ def test_who_has_everything_to_himself_needs_no_room(how):
                 c.pipeline([["MULTI"], ["RENAME", pair.a2, pair.b2], ["RENAME", pair.b2, pair.a2]])
         watcher.call("SET", pair.a2, "v")
         readers = [pair.on(0) for _ in range(8)]
-        for c in readers:
-            c.timeout = 60
         threads = [repeat(stop, pair.on(1), [["MSET", pair.a, "1", pair.b, "1"]]) for _ in range(4)]
         threads += [repeat(stop, c, [["LPOS", items, "none"]] * 400) for c in readers]
         try:
-            time.sleep(0.3)
-            before = calls(watcher, b"lpos")
+            before = until(lambda: (count := calls(watcher, b"lpos")) > 400 and count)
             for n, c in enumerate(askers):
                 c.send(encode(["EXEC"] if how == "EXEC" else ["RENAME", *((pair.a2, pair.b2), (pair.b2, pair.a2))[n % 2]]))
                 assert c.read_raw(timeout=60).endswith(b"+OK\r\n")
@@ -352,8 +351,7 @@ def test_who_waits_for_everything_to_himself_is_not_forgotten_behind_others():
             thread.join(60)
 
 
-@pytest.mark.parametrize("fsync", ["everysec", "no"])
-@pytest.mark.parametrize("io", ("epoll", "uring"))
+@pytest.mark.parametrize("io, fsync", crossing(IOS, ["everysec", "no"]))
 def test_exec_on_one_shard_with_a_watched_key_of_another_outlives_a_kill(tmp_path, io, fsync):
     """It runs while the other shard stands at the begin of a pass, which then takes long."""
     options = {"shards": 2, "io": io, "folder": str(tmp_path), "appendonly": "yes", "args": (*DEBUG, "--appendfsync", fsync)}
@@ -362,8 +360,7 @@ def test_exec_on_one_shard_with_a_watched_key_of_another_outlives_a_kill(tmp_pat
         near, first, second = pair.on(0), pair.on(1), pair.on(1)
         near.call("WATCH", pair.a)
         near.pipeline([["MULTI"], ["SET", pair.b, "kept"]])
-        first.send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        time.sleep(0.05)
+        ask(first, "DEBUG", "SLEEP", str(NAP))
         second.send(encode(["DEBUG", "SLEEP", "5"]))
         near.send(encode(["EXEC"]))
         assert near.read_raw() == b"*1\r\n+OK\r\n"
@@ -404,14 +401,9 @@ class LazyReaders:
             s.close()
 
 
-def all_go_on(counters, seconds=20):
-    """Each rises by some within the time, which is ample for a node under sanitizers."""
-    before, end = list(counters), time.monotonic() + seconds
-    while not all(b >= a + 3 for a, b in zip(before, counters)):
-        if time.monotonic() > end:
-            return False
-        time.sleep(0.05)
-    return True
+def until_all_go_on(counters):
+    before = list(counters)
+    until(lambda: all(b >= a + 3 for a, b in zip(before, counters)), pause=0.02)
 
 
 @pytest.mark.parametrize("shards", [2, 4])
@@ -425,7 +417,7 @@ def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
         stopped, done = threading.Event(), [0] * 8
 
         def write(number):
-            with node.client(timeout=30) as c:
+            with node.client() as c:
                 while not stopped.is_set():
                     c.pipeline([mset] * 8)
                     done[number] += 1
@@ -433,14 +425,16 @@ def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
         writers = [threading.Thread(target=write, args=(n,)) for n in range(len(done))]
         for t in writers:
             t.start()
-        time.sleep(0.5)
-        for s in lazy.sockets:
-            s.sendall(encode(mset) + b"".join(encode(["GET", "{%s}" % key]) * 20 for key in keys))
-        time.sleep(1)
-        assert all_go_on(done)
-        lazy.close()
-        assert all_go_on(done)
-        stopped.set()
+        try:
+            until_all_go_on(done)
+            for s in lazy.sockets:
+                s.sendall(encode(mset) + b"".join(encode(["GET", "{%s}" % key]) * 20 for key in keys))
+            time.sleep(1 if FULL else 0.3)
+            until_all_go_on(done)
+            lazy.close()
+            until_all_go_on(done)
+        finally:
+            stopped.set()
         for t in writers:
             t.join()
 
@@ -450,16 +444,13 @@ def test_select_inside_exec_needs_no_room_in_the_mailboxes_of_others():
     gets = 4000  # more than twice of what may be under way
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
-        asking = [node.client(timeout=30) for _ in range(2 * SHARDS)]  # some of them on shard 0
+        asking = [node.client() for _ in range(2 * SHARDS)]  # some of them on shard 0
         key, held = key_on(1, SHARDS), key_on(2, SHARDS)
         homes[0].call("SET", held, "v")
         homes[0].pipeline([["MULTI"], ["SELECT", "3"], ["SET", key, "in 3"], ["CLIENT", "NO-TOUCH", "on"]])
-        homes[2].send(encode(["DEBUG", "SLEEP", str(NAP / 2)]))
-        time.sleep(0.05)
-        homes[1].send(encode(["MSET", key, "v", held, "v"]))
-        time.sleep(0.02)
-        homes[0].send(encode(["EXEC"]))
-        time.sleep(0.02)
+        ask(homes[2], "DEBUG", "SLEEP", str(NAP / 2))
+        ask(homes[1], "MSET", key, "v", held, "v")
+        ask(homes[0], "EXEC")
         for c in asking:
             c.send(encode(["GET", held]) * gets)
         assert homes[0].read_raw() == b"*3\r\n" + b"+OK\r\n" * 3

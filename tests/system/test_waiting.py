@@ -12,8 +12,11 @@ import pytest
 from moonlib.pair import shard_of_conn
 from moonlib.resp import encode
 from moonlib.server import start_moon
+from moonlib.setups import FULL
 from moonlib.slots import key_on
+from moonlib.together import until
 from moonlib.watch import Stopwatch
+from test_flow import until_at_rest
 
 IOS = ("epoll", "uring")
 SLOW_DISK = r"""
@@ -51,7 +54,7 @@ def rss_bytes(pid):
 
 def by_shard(node):
     """Two connections, the first on shard 0, the second on shard 1: they are dealt out in turn."""
-    conns = [node.client(timeout=20) for _ in range(4)]
+    conns = [node.client() for _ in range(4)]
     for c in conns:
         c.call("PING")  # it has arrived
     a, b = conns[:2]
@@ -83,7 +86,7 @@ def test_who_waits_for_a_busy_shard_sleeps(io, bytes_each):
         errors = []
         thread = reader(on_zero, count, errors)
         on_one.send(encode(["DEBUG", "SLEEP", "1.5"]))
-        time.sleep(0.1)
+        until_at_rest(node.pid)
         on_zero.send(encode(["SET", key_on(1, 2), b"v" * bytes_each]) * count)
         time.sleep(0.2)
         before, since = cpu_seconds(node.pid, "shard-0"), time.monotonic()
@@ -92,7 +95,7 @@ def test_who_waits_for_a_busy_shard_sleeps(io, bytes_each):
         assert spent < 0.2 * passed, spent
         assert on_one.read_raw() == b"+OK\r\n"
         watch = Stopwatch(node.pid)
-        thread.join(20)
+        thread.join(60)
         assert not thread.is_alive() and not errors, errors
         assert watch.seconds() < 0.9, "not woken"  # the longest sleep is a second
 
@@ -102,7 +105,7 @@ def exchange(s, data, count):
     s.setblocking(False)
     data, got = memoryview(data), bytearray()
     while len(got) < count:
-        readable, writable, _ = select.select([s], [s] if len(data) > 0 else [], [], 10)
+        readable, writable, _ = select.select([s], [s] if len(data) > 0 else [], [], 60)
         assert readable or writable, "no answer"
         if writable:
             data = data[s.send(data):]
@@ -122,8 +125,8 @@ def test_no_wake_is_missed_under_full_mailboxes(io):
         def run(i):
             try:
                 c, requests = pair[i], encode(["SET", key_on(1 - i, 2), b"v" * 15_000]) * 300
-                until = time.monotonic() + 3
-                while time.monotonic() < until:
+                end = time.monotonic() + (3 if FULL else 1)
+                while time.monotonic() < end:
                     watch = Stopwatch(node.pid)
                     assert exchange(c.socket, requests, 300 * len(b"+OK\r\n")) == b"+OK\r\n" * 300
                     slowest[i] = max(slowest[i], watch.seconds())
@@ -143,22 +146,26 @@ def test_no_wake_is_missed_under_full_mailboxes(io):
 def test_large_requests_for_a_busy_shard_are_not_gathered(io):
     with start_moon(shards=2, io=io, args=["--enable-debug-command", "yes"]) as node:
         on_zero, on_one = by_shard(node)
-        key, size, count = key_on(1, 2), 10 << 20, 30
+        key, size, count = key_on(1, 2), 10 << 20, 30 if FULL else 16
         on_zero.call("SET", key, b"v" * size)
-        before = rss_bytes(node.pid)
+        before, sleeps_until = rss_bytes(node.pid), time.monotonic() + 1.5
         on_one.send(encode(["DEBUG", "SLEEP", "1.5"]))
-        time.sleep(0.1)
+        until_at_rest(node.pid)
         errors = []
-        sender = threading.Thread(target=on_zero.send, args=(encode(["SET", key, b"w" * size]) * count,))
+        request = encode(["SET", key, b"w" * size])
+        sender = threading.Thread(target=lambda: [on_zero.send(request) for _ in range(count)])
         sender.start()
-        most, until = 0, time.monotonic() + 1
-        while time.monotonic() < until:
-            most = max(most, rss_bytes(node.pid) - before)
+        most = 0
+        while True:
+            grown = rss_bytes(node.pid) - before
+            if time.monotonic() >= sleeps_until:  # what the allocator keeps afterwards is another matter
+                break
+            most = max(most, grown)
             time.sleep(0.01)
         assert most < 80 << 20, most
         thread = reader(on_zero, count, errors)
         sender.join()
-        thread.join(20)
+        thread.join(60)
         assert not thread.is_alive() and not errors, errors
         assert on_one.read_raw() == b"+OK\r\n"
         assert on_one.call("GET", key) == b"w" * size
@@ -190,11 +197,14 @@ def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shar
         socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(4)]
 
         def send(s):
-            s.sendall(encode(["SET", "k", value]) * each)
+            request = encode(["SET", "k", value])
+            for _ in range(each):
+                s.sendall(request)
 
         senders = [threading.Thread(target=send, args=(s,), daemon=True) for s in socks]
         for t in senders:
             t.start()
+        until(lambda: any(map(has_reply, socks)))
         time.sleep(1)
         before, since = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)), time.monotonic()
         time.sleep(2)

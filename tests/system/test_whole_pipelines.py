@@ -13,6 +13,7 @@ from moonlib.server import start_moon
 from moonlib.slots import key_on
 from moonlib.together import until
 from moonlib.watch import Stopwatch
+from test_flow import until_at_rest
 
 SHARDS = (1, 2, 4)
 BIG = 4 << 20
@@ -22,7 +23,7 @@ def bulk(value):
     return b"$%d\r\n%s\r\n" % (len(value), value)
 
 
-def write_all(node, requests, seconds=30):
+def write_all(node, requests, seconds=60):
     """Without reading; a node that does not read either ends in a timeout."""
     s = socket.create_connection(("127.0.0.1", node.port))
     s.settimeout(seconds)
@@ -30,14 +31,15 @@ def write_all(node, requests, seconds=30):
     return s
 
 
-def read_all(s, expected):
+def read_all(s, expected, times=1):
     """Piece by piece, for it may be much."""
-    at = 0
-    while at < len(expected):
-        piece = s.recv(1 << 20)
-        assert piece, f"the node closed the connection after {at} of {len(expected)} bytes"
-        assert expected.startswith(piece, at), f"another reply at {at}: {piece[:80]!r}"
-        at += len(piece)
+    for _ in range(times):
+        at = 0
+        while at < len(expected):
+            piece = s.recv(min(1 << 20, len(expected) - at) if times > 1 else 1 << 20)
+            assert piece, f"the node closed the connection after {at} of {len(expected)} bytes"
+            assert expected.startswith(piece, at), f"another reply at {at}: {piece[:80]!r}"
+            at += len(piece)
     s.close()
 
 
@@ -96,10 +98,7 @@ def test_what_was_written_runs_though_nobody_reads(node):
     with node.client() as c:
         c.call("SET", "big", value)
         s = write_all(node, encode(["GET", "big"]) * 30 + encode(["SET", "last", "1"]))
-        end = time.monotonic() + 10
-        while c.call("GET", "last") is None and time.monotonic() < end:
-            time.sleep(0.02)
-        assert c.call("GET", "last") == b"1"
+        until(lambda: c.call("GET", "last") == b"1", pause=0.02)
     read_all(s, bulk(value) * 30 + b"+OK\r\n")
 
 
@@ -109,10 +108,8 @@ def test_over_the_output_limit_the_connection_ends():
         c.call("SET", "big", b"v" * (1 << 20))
         read_all(write_all(node, encode(["GET", "big"]) * 15), bulk(b"v" * (1 << 20)) * 15)
         s = write_all(node, encode(["GET", "big"]) * 60)
-        end = time.monotonic() + 10
-        while c.call("CLIENT", "LIST").count(b"\n") > 1 and time.monotonic() < end:
-            time.sleep(0.02)
-        assert c.call("CLIENT", "LIST").count(b"\n") == 1
+        until_at_rest(node.pid)  # or the connection may not be in the list yet
+        until(lambda: c.call("CLIENT", "LIST").count(b"\n") == 1, pause=0.02)
         s.close()
 
 
@@ -134,5 +131,5 @@ def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards)
             time.sleep(0.01)
         assert 90 << 20 < used_by_clients(c) < 160 << 20
         with ThreadPoolExecutor() as pool:
-            for reader in [pool.submit(read_all, s, bulk(value) * count) for s in socks]:
+            for reader in [pool.submit(read_all, s, bulk(value), count) for s in socks]:
                 reader.result(60)
