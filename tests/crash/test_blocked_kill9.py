@@ -8,6 +8,8 @@ import time
 
 from moonlib.resp import Client, Disconnected
 from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.together import until
 
 ROUNDS = int(os.environ.get("MOON_CRASH_ROUNDS", "12"))
 SEED = int(os.environ.get("MOON_SEED", "1"))
@@ -23,7 +25,7 @@ class Worker(threading.Thread):
 
     def run(self):
         try:
-            with Client(self.port, timeout=20) as client:
+            with Client(self.port) as client:
                 while True:
                     self.work(client)
         except (Disconnected, OSError):
@@ -79,11 +81,11 @@ def test_each_element_is_given_to_one_or_kept(tmp_path):
             workers = [*producers, *consumers, *[Mover(server.port, draw()) for _ in range(MOVERS)]]
             for worker in workers:
                 worker.start()
-            time.sleep(rng.uniform(0.1, 0.5))
+            time.sleep(rng.uniform(0.1, 0.5) * (1 if FULL else 0.4))
             at_work(consumers)
             server.kill()
             for worker in workers:
-                worker.join(30)
+                worker.join(60)
                 assert not worker.is_alive() and not worker.failures, (where, worker.failures)
         finally:
             server.kill()
@@ -97,10 +99,7 @@ def test_each_element_is_given_to_one_or_kept(tmp_path):
 
 def at_work(consumers):
     """A kill before anything was given says nothing; on a busy machine that takes a while."""
-    until = time.monotonic() + 20
-    while sum(len(consumer.got) for consumer in consumers) < 20:
-        assert time.monotonic() < until, "hardly anything is given"
-        time.sleep(0.01)
+    until(lambda: sum(len(consumer.got) for consumer in consumers) >= 20, pause=0.01)
 
 
 def check(server, acked, given, lost_max, where):

@@ -1,6 +1,7 @@
 """kill -9 while one log holds its part of a transaction and another does not: all of it is dropped with what came behind
 it, nobody had been told of either, and what one recovery dropped stays dropped, however often the node is killed again."""
 import contextlib
+import pathlib
 import select
 import time
 
@@ -11,10 +12,31 @@ from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.slots import key_on
+from moonlib.together import until
 
 POLICIES = ("always", "everysec")
 BY_MESSAGE = (*DEBUG, "--shard-lending", "no")
 SOON = 0.2
+
+
+def until_one_stands(node):
+    """A thread of it is in DEBUG SLEEP, or in a call that the disk stalls."""
+    until(lambda: any("nanosleep" in path.read_text() for path in pathlib.Path(f"/proc/{node.pid}/task").glob("*/wchan")))
+
+
+def until_at_rest(pid):
+    """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
+    looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""
+    def look():
+        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
+        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
+
+    def rests():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
+            first = look()
+            return all(state == "S" for state, _ in first) and look() == first
+
+    until(rests)
 
 
 @contextlib.contextmanager
@@ -38,10 +60,7 @@ def logs_with(f, word):
 
 
 def until_logs_have(f, word, logs):
-    until = time.monotonic() + 10
-    while (found := logs_with(f, word)) != logs:
-        assert time.monotonic() < until, f"{word} is in {found}, not {logs}"
-        time.sleep(0.01)
+    until(lambda: logs_with(f, word) == logs, pause=0.01)
 
 
 def leave_half(f, soon=SOON):
@@ -94,7 +113,7 @@ def test_what_was_dropped_does_not_come_back(faulty, fsync):
             assert c.call("MGET", pair.a, pair.b, pair.a2) == [b"old", b"old", None]
 
 
-@pytest.mark.parametrize("mistake, says, soon", [("own-gate", "an acknowledged write is missing", 10),
+@pytest.mark.parametrize("mistake, says, soon", [("own-gate", "an acknowledged write is missing", 60),
                                                  ("keep-halves", "half a transaction", SOON),
                                                  ("same-generation", "acknowledged between two crashes", SOON)])
 def test_a_planted_mistake_is_found(plant, faulty, mistake, says, soon):
@@ -132,7 +151,7 @@ def test_reads_over_several_shards_tell_nothing_of_a_half(faulty, log):
 def test_a_planted_mistake_is_found_by_reads(plant, faulty):
     plant("own-gate")
     with pytest.raises(AssertionError, match="told of a half"):
-        tells_nothing_of_a_half(faulty(3, "always", BY_MESSAGE), 1, soon=10)
+        tells_nothing_of_a_half(faulty(3, "always", BY_MESSAGE), 1, soon=60)
 
 
 # ---- one thread runs and writes all parts, as the other shards sleep
@@ -140,11 +159,12 @@ def test_a_planted_mistake_is_found_by_reads(plant, faulty):
 def stands_between(f, pair, writer, log, new):
     """Whether one thread does both parts and stands with the second. Else the other shard was awake, and did its own."""
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
-    time.sleep(SOON)
+    until_at_rest(f.node.pid)
     f.tell("stall", log=log)
     writer.send(encode(["MSET", pair.a, new, pair.b, new]))
     if log == 0:
         until_logs_have(f, new, [1])
+    until_one_stands(f.node)
     time.sleep(SOON)
     if logs_with(f, new) == ([1] if log == 0 else []):
         return True
@@ -178,7 +198,7 @@ def test_one_of_two_logs_cannot_be_written(faulty, log):
     pair = Pair(f.node)
     writer, reader = pair.on(0), pair.on(1)
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
-    time.sleep(SOON)
+    until_at_rest(f.node.pid)
     f.tell("fail", log=log)
     with pytest.raises(ReplyError, match="IOERR .* outcome is unknown"):
         writer.call("MSET", pair.a, "new", pair.b, "new")

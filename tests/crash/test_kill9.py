@@ -14,7 +14,8 @@ import pytest
 
 from moonlib.resp import Client, Disconnected
 from moonlib.server import Server, free_port, moon_binary, start_moon
-from moonlib.setups import IOS, crossing
+from moonlib.setups import FULL, IOS, crossing
+from moonlib.together import until
 
 ROUNDS = int(os.environ.get("MOON_CRASH_ROUNDS", "12"))
 SEED = int(os.environ.get("MOON_SEED", "1"))
@@ -86,7 +87,7 @@ class Writer(threading.Thread):
 
     def run(self):
         try:
-            with Client(self.port, timeout=20) as client:
+            with Client(self.port) as client:
                 while True:
                     batch = []
                     for _ in range(self.rng.randrange(1, DEPTH)):
@@ -114,7 +115,7 @@ class Rewriter(threading.Thread):
 
     def run(self):
         try:
-            with Client(self.port, timeout=20) as client:
+            with Client(self.port) as client:
                 while True:
                     self.begun += client.call_raw("BGREWRITEAOF").startswith(b"+")
                     time.sleep(self.rng.choice([0, 0.002, 0.02]))
@@ -167,6 +168,18 @@ def kill_while_loading(folder, shards, seconds):
     server.kill()
 
 
+def acknowledged(states):
+    return sum(sum(state.acked.values()) for state in states)
+
+
+def set_to_work(threads, states):
+    """A kill before anything was done says nothing; on a busy machine that takes a while."""
+    before, rewriters = acknowledged(states), [thread for thread in threads if isinstance(thread, Rewriter)]
+    for thread in threads:
+        thread.start()
+    until(lambda: any(state.failures for state in states) or acknowledged(states) > before + 100 and all(one.begun for one in rewriters))
+
+
 def test_no_acknowledged_write_is_missing(tmp_path):
     rng = random.Random(SEED)
     states = [State() for _ in range(WRITERS)]
@@ -188,18 +201,17 @@ def test_no_acknowledged_write_is_missing(tmp_path):
             writers = [Writer(i, states[i], server.port, rng.random()) for i in range(WRITERS)]
             if rng.random() < 0.7:
                 writers.append(Rewriter(server.port, rng.random()))
-            for writer in writers:
-                writer.start()
-            time.sleep(rng.uniform(0.05, 0.5))
+            set_to_work(writers, states)
+            time.sleep(rng.uniform(0.05, 0.5) * (1 if FULL else 0.4))
             server.kill()
             for writer in writers:
-                writer.join(30)
+                writer.join(60)
                 assert not writer.is_alive()
             assert not [failure for state in states for failure in state.failures], where
             drawn["checkpoints"] += sum(writer.begun for writer in writers if isinstance(writer, Rewriter))
         finally:
             server.kill()
-    written = sum(sum(state.acked.values()) for state in states)
+    written = acknowledged(states)
     print(f"{ROUNDS} rounds in {time.monotonic() - begin:.0f} s, {sum(state.checked for state in states)} acknowledged writes "
           f"checked; rounds by draw: {dict(sorted(drawn.items()))}")
     assert written > ROUNDS * 100, "hardly anything was written: the test says nothing"
@@ -208,6 +220,7 @@ def test_no_acknowledged_write_is_missing(tmp_path):
 
 @pytest.mark.parametrize("shards", [1, 2, 4])
 def test_clean_stop_and_start_keeps_everything(tmp_path, shards):
+    begin = time.monotonic()
     server = start_moon(shards=shards, appendonly="yes", folder=str(tmp_path))
     with server.client() as client:
         for i in range(500):
@@ -223,7 +236,7 @@ def test_clean_stop_and_start_keeps_everything(tmp_path, shards):
             assert client.call("DBSIZE") in (502, 503)
             assert client.call("GET", "gone") is None
             assert [client.call("GET", f"k{i}") for i in range(500)] == [f"v{i}".encode() for i in range(500)]
-            assert 990 < client.call("TTL", "k1") <= 1000
+            assert 1000 >= client.call("TTL", "k1") > 998 - (time.monotonic() - begin)
             assert client.call("LRANGE", "list", 0, -1) == [str(i).encode() for i in range(1000)]
             assert client.call("SCARD", "set") == 1000
 

@@ -18,7 +18,7 @@ from test_steps import test_killed_at_any_step
 from moonlib.faulty import fixture_faulty, fixture_library
 from moonlib.offload import ALL_COLD
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(120 + 8 * ROUNDS)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300 + 8 * ROUNDS)]
 
 
 @pytest.fixture(autouse=True)

@@ -1,8 +1,7 @@
 """CONFIG SET appendfsync from `always` to another level while a write is under way: what waits for that write, and what
 comes behind it in memory, is told when the kernel has it. kill -9 before that loses nothing that was told."""
-import time
-
 import pytest
+from test_halves import until_at_rest
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import has_reply
@@ -10,12 +9,10 @@ from moonlib.resp import encode
 from moonlib.setups import crossing
 from moonlib.slots import key_on
 
-SOON = 0.2
-
 
 def ask(conn, *command):
     conn.send(encode(list(command)))
-    time.sleep(SOON)
+    until_at_rest(conn.pid)
 
 
 def change_while_writing(f, policy):
@@ -36,7 +33,7 @@ def change_while_writing(f, policy):
 def test_what_was_told_survives(faulty, policy, shards):
     f = faulty(shards, "always")
     first, later, conns = change_while_writing(f, policy)
-    before, _, behind, reader = [has_reply(c) for c in conns]
+    before, _, behind, reader = [has_reply(c, 0.05) for c in conns]
     f.node.kill()
     f.heal()
     for c in conns:
@@ -57,7 +54,7 @@ def test_it_is_told_when_the_write_ends(faulty, policy, shards):
     f = faulty(shards, "always")
     first, later, conns = change_while_writing(f, policy)
     f.heal()
-    assert [c.read_raw(timeout=5) for c in conns] == [b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", b"$3\r\nnew\r\n"]
+    assert [c.read_raw() for c in conns] == [b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", b"$3\r\nnew\r\n"]
     # From here on the new level holds: a disk that hangs in syncs alone keeps nobody waiting.
     f.tell("hang", log=0)
     for c in conns:
@@ -79,6 +76,6 @@ def test_it_fails_after_the_change(faulty):
     first, _, conns = change_while_writing(f, "everysec")
     f.tell("fail", log=0)
     for c in conns:
-        assert c.read_raw(timeout=5).startswith(b"-IOERR the log failed")
+        assert c.read_raw().startswith(b"-IOERR the log failed")
     assert conns[0].call("GET", first) == b"new"
     assert conns[0].call_raw("SET", first, "x").startswith(b"-MISCONF")

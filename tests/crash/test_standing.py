@@ -3,6 +3,7 @@ tells of them meanwhile, from another thread, does so when the kernel has them: 
 import time
 
 import pytest
+from test_halves import until_at_rest, until_one_stands
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import DEBUG, Pair, has_reply
@@ -18,7 +19,7 @@ def come_to_stand(f, pair, writer):
     that, its batch not at its end. From now on its log cannot be written."""
     f.tell("stall", log=1)
     writer.send(lines(("SET", pair.b, "a string"), ("DEBUG", "SLEEP", "0.4"), ("RENAME", pair.b2, pair.a2)))
-    time.sleep(0.2)
+    until_one_stands(f.node)
 
 
 def check(f, pair, told):
@@ -42,7 +43,7 @@ def test_a_move_that_fails_tells_of_its_target(faulty):
     waiter, pusher, writer = pair.on(0), pair.on(0), pair.on(1)
     assert writer.call("SET", pair.b2, "x") == b"OK"
     waiter.send(encode(["BLMOVE", pair.a, pair.b, "LEFT", "RIGHT", "0"]))
-    time.sleep(0.2)
+    until_at_rest(f.node.pid)
     come_to_stand(f, pair, writer)
     pusher.send(encode(["LPUSH", pair.a, "element"]))
     time.sleep(0.8)

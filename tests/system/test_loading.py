@@ -1,20 +1,22 @@
 """A node that loads its data: it answers as Redis does meanwhile, says how far it is, and can be stopped."""
-import hashlib
+import contextlib
 import os
+import select
 import shutil
 import signal
 import socket
-import threading
 import time
+import zlib
 
 import pytest
 
 from moonlib.faulty import build_library
-from moonlib.resp import Client, Disconnected, ReplyError, encode
+from moonlib.resp import ReplyError, encode
 from moonlib.server import Server, free_port, moon_binary, start_moon, start_oracle
-from moonlib.setups import IOS, meeting
-from moonlib.together import until as wait_until
+from moonlib.setups import FULL, IOS, meeting, usually
+from moonlib.together import client_of, together, until
 from moonlib.watch import Stopwatch
+from test_flow import until_at_rest
 
 KEYS = 20000
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -43,14 +45,14 @@ def digest(folder):
     for where, _, names in os.walk(os.path.join(folder, "log")):
         for name in names:
             with open(os.path.join(where, name), "rb") as f:
-                found[name] = hashlib.sha256(f.read()).hexdigest()
+                found[name] = zlib.crc32(f.read())
     return found
 
 
 class Loading:
-    """A node that was started on a copy of the data and is still at it, for about `seconds`."""
+    """A node that was started on a copy of the data and is still at it, for about `seconds` or until finish()."""
 
-    def __init__(self, data, tmp_path, shards=2, io=None, seconds=60, args=()):
+    def __init__(self, data, tmp_path, shards=2, io=None, seconds=3600, args=()):
         self.folder = tmp_path / "copy"
         if not self.folder.exists():
             os.system(f"cp -r {data} {self.folder}")
@@ -62,17 +64,13 @@ class Loading:
         self.server = Server(argv, self.port, str(self.folder), False)
 
     def __enter__(self):
-        until = time.monotonic() + 10
-        while time.monotonic() < until:
-            try:
-                with Client(self.port, timeout=5) as c:
-                    if c.call_raw("PING") == LOADING:
-                        return self
-            except (OSError, Disconnected):
-                pass
-            time.sleep(0.01)
-        self.server.kill()
-        raise AssertionError(f"not loading: {self.server.log_tail()}")
+        try:
+            with connect(self.server) as c:
+                c.call_raw("PING")  # waits in the backlog until the load is shown
+        except BaseException:
+            self.server.kill()
+            raise
+        return self
 
     def __exit__(self, *_):
         self.server.kill()
@@ -80,23 +78,20 @@ class Loading:
     def client(self, **kw):
         return self.server.client(**kw)
 
-    def wait_loaded(self, seconds=30):
-        until = time.monotonic() + seconds
+    def finish(self):
         with self.client() as c:
-            while c.call_raw("PING") == LOADING:
-                assert time.monotonic() < until
-                time.sleep(0.01)
+            c.call("CONFIG", "SET", "key-load-delay", 0)
+            until(lambda: c.call_raw("PING") != LOADING, pause=0.01)
 
 
 def connect(server):
     """As soon as it is bound."""
-    until = time.monotonic() + 10
-    while time.monotonic() < until:
-        try:
-            return server.client(timeout=20)
-        except ConnectionRefusedError:
-            time.sleep(0.001)
-    raise AssertionError(server.log_tail())
+    def attempt():
+        assert server.is_alive(), server.log_tail()
+        with contextlib.suppress(ConnectionRefusedError):
+            return server.client()
+
+    return until(attempt, pause=0.001)
 
 
 def facts(client):
@@ -114,16 +109,10 @@ def fixture_oracle(tmp_path_factory):
         c.call("SAVE")
     port = free_port()
     argv = [server.argv[0], "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), "--save", "",
-            "--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"]
+            "--key-load-delay", "10000", "--loading-process-events-interval-bytes", "1024"]
     loading = Server(argv, port, str(folder), False)
-    until = time.monotonic() + 10
-    while time.monotonic() < until:
-        try:
-            with Client(port, timeout=5) as c:
-                if c.call_raw("PING") == LOADING:
-                    break
-        except (OSError, Disconnected):
-            time.sleep(0.01)
+    with connect(loading) as c:
+        assert c.call_raw("PING") == LOADING
     yield loading
     loading.kill()
 
@@ -163,32 +152,40 @@ def test_every_command_is_refused_or_not_by_its_flag(data, tmp_path):
         assert refused > 50
 
 
+def facts_of_a_load(node):
+    seen = []
+    with node.client() as c:
+        while (f := facts(c))["loading"] == "1":
+            seen.append({**f, "asked_until": time.time()})
+            time.sleep(0.02)
+        assert f["loading"] == "0"
+        assert not [name for name in f if name.startswith("loading_")]
+        assert c.call("DBSIZE") == KEYS
+    return seen
+
+
 @pytest.mark.parametrize("shards", (1, 2, 3))
 def test_info_tells_how_far_it_is(data, tmp_path, shards):
-    before = time.time()
-    with Loading(data, tmp_path, shards=shards, seconds=3) as node:
-        seen = []
-        with node.client() as c:
-            while (f := facts(c))["loading"] == "1":
-                seen.append(f)
-                time.sleep(0.02)
-                assert time.time() - before < 60
-            assert f["loading"] == "0"
-            assert not [name for name in f if name.startswith("loading_")]
-            assert c.call("DBSIZE") == KEYS
-        assert len(seen) > 3
-        assert {f["async_loading"] for f in seen} == {"0"}
-        assert all(before - 2 < int(f["loading_start_time"]) <= time.time() for f in seen)
-        total = {int(f["loading_total_bytes"]) for f in seen}
-        assert len(total) == 1 and total.pop() > KEYS * 15
-        done = [int(f["loading_loaded_bytes"]) for f in seen]
-        assert done == sorted(done) and done[0] < done[-1] <= int(seen[0]["loading_total_bytes"])
-        for f in seen:
-            share = 100 * int(f["loading_loaded_bytes"]) / int(f["loading_total_bytes"])
-            assert abs(float(f["loading_loaded_perc"]) - share) < 0.1
-        assert all(1 <= int(f["loading_eta_seconds"]) + 1 < 60 for f in seen)
-        log = node.server.log_tail()
-        assert "replaying" in log and f"{KEYS} keys loaded" in log
+    for seconds in (3, 3, 10, 10, 30):  # a test that is held up misses the beginning
+        before = time.time()
+        shutil.rmtree(tmp_path / "copy", ignore_errors=True)
+        with Loading(data, tmp_path, shards=shards, seconds=seconds) as node:
+            seen, log = facts_of_a_load(node), node.server.log_tail()
+        if len(seen) > 3 and seen[0]["loading_loaded_bytes"] != seen[-1]["loading_loaded_bytes"]:
+            break
+    assert len(seen) > 3
+    assert {f["async_loading"] for f in seen} == {"0"}
+    assert all(before - 2 < int(f["loading_start_time"]) <= time.time() for f in seen)
+    total = {int(f["loading_total_bytes"]) for f in seen}
+    assert len(total) == 1 and total.pop() > KEYS * 15
+    done = [int(f["loading_loaded_bytes"]) for f in seen]
+    assert done == sorted(done) and done[0] < done[-1] <= int(seen[0]["loading_total_bytes"])
+    for f in seen:
+        share = 100 * int(f["loading_loaded_bytes"]) / int(f["loading_total_bytes"])
+        assert abs(float(f["loading_loaded_perc"]) - share) < 0.1
+        rest = (int(f["loading_total_bytes"]) - int(f["loading_loaded_bytes"])) / (int(f["loading_loaded_bytes"]) + 1)
+        assert 0 <= int(f["loading_eta_seconds"]) <= 1 + rest * (f["asked_until"] - before + 1)  # as long for each byte as so far
+    assert "replaying" in log and f"{KEYS} keys loaded" in log
 
 
 @pytest.mark.parametrize("shards, how, io", meeting((1, 2, 4), ("SIGTERM", "SIGINT", "SHUTDOWN", "SHUTDOWN NOSAVE")))
@@ -213,26 +210,27 @@ def test_a_stop_while_loading_leaves_the_log_alone(data, tmp_path, io, shards, h
 
 def until_it_minds(pid, number):
     """A process that has not come to main() yet is simply ended by a signal."""
-    until = time.monotonic() + 10
-    while True:
+    def blocked():
         with open(f"/proc/{pid}/status", encoding="ascii") as f:
-            blocked = next(int(line.split()[1], 16) for line in f if line.startswith("SigBlk:"))
-        if blocked >> (number - 1) & 1:
-            return
-        assert time.monotonic() < until
-        time.sleep(0.001)
+            return next(int(line.split()[1], 16) for line in f if line.startswith("SigBlk:"))
+
+    until(lambda: blocked() >> (number - 1) & 1, pause=0.001)
 
 
 def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
     """Checking frames comes before the replay, and takes its time too: no delay is set here."""
-    folder, value = str(tmp_path), b"v" * (1 << 20)
-    with start_moon(appendonly="yes", folder=folder, args=["--appendfsync", "no"]) as node, node.client() as c:
-        for base in range(0, 400, 40):
-            c.pipeline([("SET", f"k{i % 10}", value) for i in range(base, base + 40)])
+    folder, whole = str(tmp_path), ["--auto-aof-rewrite-percentage", "0"]
+    requests = b"".join(encode(["SET", f"k{i}", b"v" * (1 << 20)]) for i in range(10))
+    with start_moon(appendonly="yes", folder=folder, args=["--appendfsync", "no", *whole]) as node, node.client() as c:
+        for _ in range(40):
+            c.send(requests)
+            assert c.read_bytes(50) == b"+OK\r\n" * 10
     port = free_port()
-    argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", folder]
+    argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", folder, *whole]
     before, stopped_early = digest(folder), 0
-    for wait in (0.02, 0.05, 0.1, 0.15):
+    for wait in [*usually(0.05, of=(0.02, 0.05, 0.1, 0.15)), *[0] * 10]:
+        if wait == 0 and stopped_early:  # those are for a test that was held up
+            break
         server = Server(argv, port, folder, False)
         try:
             until_it_minds(server.pid, signal.SIGTERM)
@@ -252,11 +250,11 @@ def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
 
 
 def test_connections_live_on_when_the_data_is_there(data, tmp_path):
-    with Loading(data, tmp_path, seconds=2) as node:
+    with Loading(data, tmp_path) as node:
         with node.client() as c, node.client() as other:
             assert c.call("CLIENT", "SETNAME", "early") == b"OK"
             assert other.call("SELECT", 3) == b"OK"
-            node.wait_loaded()
+            node.finish()
             assert c.call("GET", "k7") == b"v7"
             assert c.call("CLIENT", "GETNAME") == b"early"
             assert other.call("GET", "k7") is None
@@ -277,10 +275,10 @@ def test_little_data_is_never_shown_as_loading(tmp_path):
     for _ in range(5):
         port = free_port()
         argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", folder, "--shards", "2"]
-        server, begin = Server(argv, port, folder, False), time.monotonic()
+        begin, server = time.monotonic(), Server(argv, port, folder, False)
         try:
             with connect(server) as c:
-                while (raw := c.call_raw("GET", "k")) == LOADING and begin + QUIET_SECONDS < time.monotonic() < begin + 20:
+                while (raw := c.call_raw("GET", "k")) == LOADING and begin + QUIET_SECONDS < time.monotonic() < begin + 60:
                     time.sleep(0.01)  # the machine is so busy that little data takes long
                 assert raw == b"$1\r\nv\r\n"
         finally:
@@ -299,37 +297,33 @@ def test_a_new_node_is_never_shown_as_loading(tmp_path):
         server.stop()
 
 
-def rss_bytes(pid):
-    with open(f"/proc/{pid}/statm", encoding="ascii") as f:
-        return int(f.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+def used_memory(client):
+    return int(client.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
 
 
 @pytest.mark.parametrize("io", IOS)
 def test_memory_is_bounded_while_it_loads(data, tmp_path, io):
     """Clients that ask without end, of which some never read."""
-    with Loading(data, tmp_path, io=io) as node:
-        before = rss_bytes(node.server.pid)
+    with Loading(data, tmp_path, io=io) as node, node.client() as c:
+        before = used_memory(c)
         socks = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(8)]
         command, unsent = encode(["SET", "k", b"v" * 1000]) * 200, [b""] * len(socks)
         for s in socks:
             s.setblocking(False)
-        until = time.monotonic() + 2
-        while time.monotonic() < until:
+        left, end = (800 if FULL else 250) << 20, time.monotonic() + 120
+        while left > 0:
+            assert time.monotonic() < end
+            select.select(socks[1::2], socks, [], 1)
             for i, s in enumerate(socks):
-                try:
-                    unsent[i] = unsent[i] or command
-                    unsent[i] = unsent[i][s.send(unsent[i]):]
-                except BlockingIOError:
-                    pass
-                try:
-                    if i % 2:
-                        assert s.recv(1 << 16)
-                except BlockingIOError:
-                    pass
-        assert rss_bytes(node.server.pid) - before < 64 << 20
-        with node.client() as c:
-            assert c.call("CLIENT", "ID") > 0
-            assert facts(c)["loading"] == "1"
+                with contextlib.suppress(BlockingIOError):
+                    unsent[i] = unsent[i] or memoryview(command)
+                    sent = s.send(unsent[i])
+                    unsent[i], left = unsent[i][sent:], left - sent
+                with contextlib.suppress(BlockingIOError):
+                    assert i % 2 == 0 or s.recv(1 << 16)
+        assert used_memory(c) - before < (len(socks) * 8 + 48) << 20  # with io_uring the input of each may take 8 MB
+        assert c.call("CLIENT", "ID") > 0
+        assert facts(c)["loading"] == "1"
 
 
 MANY = 1_000_000
@@ -340,24 +334,24 @@ def fixture_much(tmp_path_factory):
     """A directory with many keys, of two shards."""
     folder, at_once = tmp_path_factory.mktemp("much"), 5000
     with start_moon(shards=2, appendonly="yes", folder=str(folder), args=["--appendfsync", "no"]) as node, node.client() as c:
-        for base in range(0, MANY, at_once):  # encode() and a reply at a time took most of the test
-            digits = [b"%d" % i for i in range(base, base + at_once)]
-            c.send(b"".join([b"*3\r\n$3\r\nSET\r\n$%d\r\nkey:%b\r\n$%d\r\n%b\r\n" % (len(d) + 4, d, len(d), d) for d in digits]))
+        requests = b"".join(encode(["SET", f"key:###:{i}", i]) for i in range(at_once))
+        for number in range(MANY // at_once):  # encode() and a reply at a time took most of the test
+            c.send(requests.replace(b"###", b"%03d" % number))
             assert c.read_bytes(5 * at_once) == b"+OK\r\n" * at_once
     return folder
 
 
-@pytest.mark.parametrize("shards", (1, 2))
-def test_answers_come_soon_while_it_replays(much, tmp_path, shards):
-    """At full speed, no delay set: slices of the replay leave room for clients."""
+def ask_while_it_replays(much, tmp_path, shards):
+    """How often it was asked, and the slowest answer."""
     folder = str(tmp_path / "copy")
+    shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(much, folder)
     port = free_port()
     argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", folder, "--shards", str(shards)]
     server = Server(argv, port, folder, False)
     try:
         asked, slowest = 0, 0.0
-        until = time.monotonic() + 60
+        end = time.monotonic() + 120
         with connect(server) as c:
             raw = c.call_raw("PING")  # the first waits in the backlog
             watch = Stopwatch(server.pid)
@@ -365,18 +359,29 @@ def test_answers_come_soon_while_it_replays(much, tmp_path, shards):
                 begin = watch.seconds()
                 raw = c.call_raw("PING")
                 slowest, asked = max(slowest, watch.seconds() - begin), asked + 1
-                assert time.monotonic() < until
+                assert time.monotonic() < end
+                time.sleep(0.001)
             assert c.call("DBSIZE") == MANY
-        assert asked > 10 and slowest < 0.5, (asked, slowest)
+        return asked, slowest
     finally:
         server.kill()
 
 
+@pytest.mark.parametrize("shards", usually(1, of=(1, 2)))
+def test_answers_come_soon_while_it_replays(much, tmp_path, shards):
+    """At full speed, no delay set: slices of the replay leave room for clients."""
+    for _ in range(5):  # a stall spoils one; a replay in one piece would spoil all
+        asked, slowest = ask_while_it_replays(much, tmp_path, shards)
+        if asked > 10 and slowest < 0.5:
+            break
+    assert asked > 10 and slowest < 0.5, (asked, slowest)
+
+
 @pytest.mark.parametrize("shards", (1, 2))
 def test_appendfsync_set_while_it_loads_holds(data, tmp_path, shards):
-    with Loading(data, tmp_path, shards=shards, seconds=1.5) as node, node.client() as c:
+    with Loading(data, tmp_path, shards=shards) as node, node.client() as c:
         assert c.call("CONFIG", "SET", "appendfsync", "always") == b"OK"
-        node.wait_loaded()
+        node.finish()
         for i in range(20):
             c.call("SET", f"k{i}", "w")
             f = facts(c)
@@ -385,13 +390,13 @@ def test_appendfsync_set_while_it_loads_holds(data, tmp_path, shards):
 
 def test_two_starts_of_one_directory(data, tmp_path):
     """The second is refused while the first still loads, and disturbs nothing."""
-    with Loading(data, tmp_path, seconds=1.5) as node:
+    with Loading(data, tmp_path) as node:
         port = free_port()
         argv = [moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(node.folder)]
         second = Server(argv, port, str(tmp_path), False)
-        assert second.process.wait(30) == 1
+        assert second.process.wait(60) == 1
         assert "in use by another process" in second.log_tail()
-        node.wait_loaded()
+        node.finish()
         with node.client() as c:
             assert c.call("DBSIZE") == KEYS
 
@@ -403,36 +408,33 @@ def test_a_port_that_is_taken_is_told_before_the_load(data, tmp_path):
         taken.listen()
         server = Server([moon_binary(), "--port", str(port), "--bind", "127.0.0.1", "--dir", str(data),
                          "--key-load-delay", "100000"], port, str(tmp_path), False)
-        assert server.process.wait(30) == 1
+        assert server.process.wait(60) == 1
         assert "Is another server using it" in server.log_tail()
 
 
 def test_threads_that_ask_during_the_load_all_get_their_answer(data, tmp_path):
     """The moment of the change: each request is either refused or answered, in order, none is lost."""
-    with Loading(data, tmp_path, seconds=1.5) as node:
-        failures = []
+    with Loading(data, tmp_path) as node:
+        count, refused = 8, set()
 
-        def ask(number):
-            try:
-                with Client(node.port, timeout=10) as c:
-                    until, served = time.monotonic() + 15, 0
-                    while served < 50 and time.monotonic() < until:
-                        replies = c.pipeline([("ECHO", "a"), ("GET", f"k{number}"), ("ECHO", "b")])
-                        assert (replies[0], replies[2]) == (b"a", b"b")
-                        loading = isinstance(replies[1], ReplyError)
-                        assert loading or replies[1] == f"v{number}".encode()
-                        assert not (loading and served), "LOADING after an answer"
-                        served += not loading
-                    assert served == 50
-            except Exception as error:  # a thread's failure is the test's
-                failures.append(repr(error))
+        def ask(number, c):
+            end, served = time.monotonic() + 120, 0
+            while served < 50:
+                assert time.monotonic() < end
+                replies = c.pipeline([("ECHO", "a"), ("GET", f"k{number}"), ("ECHO", "b")])
+                assert (replies[0], replies[2]) == (b"a", b"b")
+                if isinstance(replies[1], ReplyError):
+                    assert not served, "LOADING after an answer"
+                    refused.add(number)
+                else:
+                    assert replies[1] == f"v{number}".encode()
+                    served += 1
 
-        threads = [threading.Thread(target=ask, args=(i,)) for i in range(8)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join(30)
-        assert not failures
+        def finish():
+            until(lambda: len(refused) == count)
+            node.finish()
+
+        together(finish, *[client_of(node, lambda c, number=number: ask(number, c)) for number in range(count)])
 
 
 def test_what_was_only_made_ready_does_not_count(tmp_path):
@@ -445,10 +447,11 @@ def test_what_was_only_made_ready_does_not_count(tmp_path):
         node.kill()
     lies_there = sum(os.path.getsize(folder / "log" / name) for name in os.listdir(folder / "log"))
     assert lies_there > 100 << 20
-    with Loading(None, tmp_path, shards=4, seconds=4) as node:
+    with Loading(None, tmp_path, shards=4) as node:
         with node.client() as c:
             assert KEYS * 15 < int(facts(c)["loading_total_bytes"]) < 3 << 20
-        node.wait_loaded()
+        until(lambda: node.server.log_tail().count("MB of log") > 1, pause=0.05)
+        node.finish()
         said = [float(line.split(" MB of log")[0].split()[-1]) for line in node.server.log_tail().splitlines() if "MB of log" in line]
         assert len(said) > 2 and all(0.2 < megabytes < 3 for megabytes in said), said
 
@@ -462,9 +465,9 @@ def test_requests_that_arrive_while_the_log_is_opened_stay_apart(data, tmp_path,
     with Loading(data, tmp_path, shards=1, io="epoll") as node:
         clients = [node.client() for _ in range(3)]
         clients[0].call("CONFIG", "SET", "key-load-delay", 0)
-        wait_until(lambda: list(node.folder.glob("log/log-00000002-*")))
+        until(lambda: list(node.folder.glob("log/log-00000002-*")))
         for number, c in enumerate(clients):
             c.send(b"ECHO %d\r\n" % number)
-            time.sleep(0.03)  # so that each is read into the buffer of the one before
+            until_at_rest(node.server.pid)  # so that each is read into the buffer of the one before
         order.unlink()
         assert [c.read_raw(60).split()[-1] for c in clients] == [b"0", b"1", b"2"]

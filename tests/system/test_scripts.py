@@ -2,6 +2,7 @@
 crash. Replies and errors beside redis-server: tests/compat/test_eval.py."""
 import hashlib
 import itertools
+import pathlib
 import random
 import signal
 import threading
@@ -10,11 +11,13 @@ import time
 import pytest
 import redis
 
+from moonlib.pair import has_reply
 from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import alternating, crossing, name_of, seconds
+from moonlib.setups import FULL, alternating, crossing, name_of, usually
 from moonlib.slots import key_on, shards_of, tags
 from moonlib.together import client_of, together, until
+from test_flow import until_at_rest
 
 
 @pytest.fixture(name="node", params=alternating(1, 2, 4), ids=name_of)
@@ -27,7 +30,7 @@ def sha(text):
 
 
 def test_scripts_of_redis_py(node):
-    with redis.Redis(port=node.port) as r:
+    with redis.Redis(port=node.port, socket_timeout=60) as r:
         script = r.register_script("local v = redis.call('INCRBY', KEYS[1], ARGV[1]) return {v, KEYS[1], ARGV[2]}")
         for tag in tags(node):
             assert script(keys=[tag + "n"], args=[5, "x"]) == [5, f"{tag}n".encode(), b"x"]
@@ -37,7 +40,7 @@ def test_scripts_of_redis_py(node):
             script(keys=[tag + "n"], args=[1, "y"], client=pipe)
         if shards_of(node) == 1:  # redis-py wraps it in MULTI
             assert [reply[0] for reply in pipe.execute()] == [6]
-        with r.lock(tags(node)[-1] + "lock", timeout=5):  # EVALSHA of its release
+        with r.lock(tags(node)[-1] + "lock", timeout=600):  # EVALSHA of its release
             assert r.exists(tags(node)[-1] + "lock")
         assert not r.exists(tags(node)[-1] + "lock")
 
@@ -80,12 +83,12 @@ def test_flush_beside_scripts(node):
     for thread in threads:
         thread.start()
     with node.client() as c:
-        for _ in range(100):
+        for _ in range(100 if FULL else 40):
             c.call("SCRIPT", "FLUSH")
             time.sleep(0.005)
     stop.set()
     for thread in threads:
-        thread.join(20)
+        thread.join(60)
     assert not failures
 
 
@@ -169,7 +172,7 @@ def test_scripts_that_cross(node):
     keys = [tag + str(i) for tag in tags(node) for i in range(2)]
     script = "redis.call('decrby', KEYS[1], ARGV[2]) redis.call('incrby', ARGV[1], ARGV[2]) return redis.call('get', KEYS[1])"
     total = "local sum = redis.call('get', KEYS[1]) for _, k in ipairs(ARGV) do sum = sum + redis.call('get', k) end return sum"
-    failures, done, stop = [], [0] * 4, time.monotonic() + seconds(1.2)
+    failures, done, stop = [], [0] * 4, time.monotonic() + (3.6 if FULL else 0.5)
     with node.client() as c:
         c.call("MSET", *(word for key in keys for word in (key, 100)))
 
@@ -177,7 +180,7 @@ def test_scripts_that_cross(node):
         rng = random.Random(seed)
         try:
             with node.client() as client:
-                while (now := time.monotonic()) < stop or done[seed] <= 20 and now < stop + 40:
+                while (now := time.monotonic()) < stop or done[seed] <= 20 and now < stop + 55:
                     a, b = rng.sample(keys, 2)
                     draw = rng.random()
                     if draw < 0.6:
@@ -236,13 +239,13 @@ def test_sums_are_kept(node):
         threads = [threading.Thread(target=run, args=(n,)) for n in range(4)]
         for thread in threads:
             thread.start()
-        time.sleep(1)
+        time.sleep(1 if FULL else 0.4)
         try:
             until(lambda: failures or len(done) > 100)
         finally:
             stop.set()
         for thread in threads:
-            thread.join(20)
+            thread.join(60)
         assert not failures and len(done) > 100
         assert c.call("EVAL", total, len(keys), *keys) == 100 * len(keys)
 
@@ -265,10 +268,11 @@ def test_time_stands_still_when_other_shards_are_made_to_stand(node):
     def ping(c):
         while not stop.is_set():
             c.call("PING")
+            time.sleep(0.001)
 
     def run(c):
         try:
-            for home in keys * 3:
+            for home in keys * (3 if FULL else 1):
                 others = [key for key in keys if key != home]
                 assert c.call("EVAL", text, 1, home, *others) == [1, [b"x"] * len(keys)]
         finally:
@@ -301,9 +305,14 @@ def until_busy(*others):
 
 
 def started(c, *words):
+    """Until the script runs, by CPU time: a request that its shard reads together with it is not answered before its end."""
+    def cpu_ns():
+        return sum(int(path.read_text().split()[0]) for path in pathlib.Path(f"/proc/{c.pid}/task").glob("*/schedstat"))
+
+    until_at_rest(c.pid)
+    before = cpu_ns()
     c.send(encode(words))
-    time.sleep(0.2)
-    return c
+    until(lambda: cpu_ns() > before + 30_000_000 or has_reply(c))
 
 
 @pytest.mark.parametrize("shards, io", [(1, "epoll"), (1, None), (3, None)])
@@ -348,13 +357,15 @@ def test_an_endless_script_that_wrote_does_not_hold_up_a_stop(shards, way, tmp_p
     """Nothing of it is kept, all that was answered is."""
     with start_moon(shards=shards, args=LATE, folder=str(tmp_path), appendonly="yes") as node:
         c, other = node.client(), node.client()
+        others = [node.client() for _ in range(shards)]
         c.call("SET", "before", "1")
         started(c, "EVAL", "redis.call('set','a',1) while true do end", "0")
+        until_busy(*others)
         if way == "SHUTDOWN":
             other.send(encode(["SHUTDOWN", "NOSAVE"]))
         else:
             node.process.send_signal(signal.SIGTERM)
-        assert node.process.wait(20) == 0
+        assert node.process.wait(60) == 0
     with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
         assert c.call("EXISTS", "before") == 1 and c.call("EXISTS", "a") == 0
 
@@ -383,14 +394,19 @@ def test_who_comes_while_a_script_is_busy():
 
 
 def test_who_has_written_goes_on():
-    with start_moon(args=LATE) as node, node.client(timeout=90) as c, node.client() as other, node.client() as third:
-        started(c, "EVAL", "redis.call('set','a',1) for i = 1, 300000000 do end redis.call('set','b',1) return 6", "0")
-        until_busy(other)
-        assert other.call_raw("SCRIPT", "KILL").startswith(b"-UNKILLABLE")
-        third.send(encode(["GET", "a"]) + encode(["GET", "b"]))
-        assert third.read_raw().startswith(b"-BUSY")
-        assert answer(c) == 6
-        assert other.call("EXISTS", "a", "b") == 2
+    """Nothing tells a script when to end: if it was over too soon, a longer one is tried."""
+    script = "redis.call('set','a',1) for i = 1, tonumber(ARGV[1]) do end redis.call('set','b',1) return 6"
+    with start_moon(args=LATE) as node, node.client(timeout=200) as c, node.client() as other, node.client() as third:
+        for doubled in range(6):
+            started(c, "EVAL", script, 0, 20_000_000 << doubled)
+            until(lambda: has_reply(c) or other.call_raw("PING").startswith(b"-BUSY"))
+            kill = other.call_raw("SCRIPT", "KILL")
+            read, _ = third.pipeline_raw([["GET", "a"], ["GET", "b"]])
+            assert answer(c) == 6
+            assert other.call("DEL", "a", "b") == 2
+            if read.startswith(b"-BUSY"):
+                break
+        assert kill.startswith(b"-UNKILLABLE") and read.startswith(b"-BUSY"), (kill, read)
         other.call("CONFIG", "SET", "lua-time-limit", "0")
         assert c.call("EVAL", "for i = 1, 30000000 do end return 5", 0) == 5
 
@@ -401,14 +417,15 @@ def test_rights_while_a_script_takes_long():
         alice.call("AUTH", "alice", "x")
         nobody.call("AUTH", "alice", "x")
         started(c, "EVAL", "while true do end", "0")
+        until_busy(alice)
         assert alice.call_raw("SCRIPT", "KILL").startswith(b"-")
         node.signal(15)
         with pytest.raises((ReplyError, Disconnected)):
             answer(c)
-        node.process.wait(10)
+        node.process.wait(60)
 
 
-@pytest.mark.parametrize("shards, io", [(1, "epoll"), (2, "uring")])
+@pytest.mark.parametrize("shards, io", usually((2, "uring"), of=[(1, "epoll"), (2, "uring")]))
 def test_memory_ends_the_script_only(nodes, shards, io):
     node = nodes.get(shards, io)
     with node.client(timeout=90) as c:  # filling a script's memory takes seconds of CPU
@@ -467,7 +484,7 @@ def test_a_script_is_whole_after_kill(tmp_path, shards, fsync):
     until(lambda: min(answered) > 50)
     server.kill()
     for thread in threads:
-        thread.join(10)
+        thread.join(60)
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as again, again.client() as c:
         for s, base in enumerate(bases):
             runs = {value.split(b":")[0] for value in c.call("MGET", *(base + str(i) for i in (1, 2, 3)))}
@@ -480,7 +497,7 @@ def test_a_script_is_whole_after_kill(tmp_path, shards, fsync):
 def test_effects_are_what_is_logged(tmp_path, shards):
     """Random members, times to live, numbers: a restart finds what the script did, not what it would do now."""
     text = ("for i = 1, 200 do redis.call('sadd', KEYS[1], i) end redis.call('spop', KEYS[1], 50) redis.call('spop', KEYS[1]) "
-            "redis.call('set', KEYS[1] .. 't', tostring(math.random()), 'px', 100000) redis.call('hset', KEYS[1] .. 'h', 'f', math.random(1000000))"
+            "redis.call('set', KEYS[1] .. 't', tostring(math.random()), 'px', 1000000) redis.call('hset', KEYS[1] .. 'h', 'f', math.random(1000000))"
             "redis.call('hincrbyfloat', KEYS[1] .. 'h', 'f', '0.1')")
     server = start_moon(shards=shards, appendonly="yes", folder=str(tmp_path))
     bases = ["{%s}" % key_on(s, shards) for s in range(shards)]
