@@ -8,6 +8,9 @@ from test_halves import until_at_rest, until_one_stands
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.resp import encode
+from moonlib.setups import FULL
+
+NAP = 0.4 if FULL else 0.2
 
 
 def lines(*commands):
@@ -18,7 +21,7 @@ def come_to_stand(f, pair, writer):
     """The thread of shard 1 writes a string to pair.b, works on for a moment, and comes to stand for who began before
     that, its batch not at its end. From now on its log cannot be written."""
     f.tell("stall", log=1)
-    writer.send(lines(("SET", pair.b, "a string"), ("DEBUG", "SLEEP", "0.4"), ("RENAME", pair.b2, pair.a2)))
+    writer.send(lines(("SET", pair.b, "a string"), ("DEBUG", "SLEEP", NAP), ("RENAME", pair.b2, pair.a2)))
     until_one_stands(f.node)
 
 
@@ -46,7 +49,7 @@ def test_a_move_that_fails_tells_of_its_target(faulty):
     until_at_rest(f.node.pid)
     come_to_stand(f, pair, writer)
     pusher.send(encode(["LPUSH", pair.a, "element"]))
-    time.sleep(0.8)
+    time.sleep(2 * NAP)
     told = has_reply(waiter)
     if told:
         assert waiter.read_raw().startswith(b"-WRONGTYPE")
@@ -69,5 +72,5 @@ def test_a_read_over_several_shards(faulty, how):
         assert [reader.call(*c) for c in (("MULTI",), ("GET", pair.a), ("GET", pair.b))] == [b"OK", b"QUEUED", b"QUEUED"]
     come_to_stand(f, pair, writer)
     reader.send(encode(READERS[how](pair.a, pair.b)))
-    time.sleep(0.8)
+    time.sleep(2 * NAP)
     check(f, pair, has_reply(reader))

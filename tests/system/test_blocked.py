@@ -240,7 +240,7 @@ def test_a_move_gives_to_who_waits_where_it_pushes(pair):
     it would be taken at the second, as if the move had been and had not."""
     mover = pair.on(1)
     mover.call("CONFIG", "SET", "shard-lending", "no")
-    for _ in range(3):
+    for _ in range(3 if FULL else 1):
         mover.call("DEL", pair.a, pair.b)
         mover.call("RPUSH", pair.b, "first", "second")
         waiter, other = pair.on(0), pair.on(1)

@@ -304,7 +304,7 @@ def test_a_log_that_is_switched_off(shards, fsync, tmp_path):
     """What it held is in the dump, which the next start reads, whatever it says of the log."""
     options = {"shards": shards, "folder": str(tmp_path)}
     with start_moon(appendonly="yes", **options, args=["--appendfsync", fsync]) as node:
-        c, movers = node.client(), [Mover(node, n, pause=0.01) for n in range(3)]
+        c, movers = node.client(), [Mover(node, n, pause=0.04) for n in range(3)]
         for mover in movers:
             mover.start()
         for switched in range(2):

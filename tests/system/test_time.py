@@ -53,7 +53,7 @@ def test_what_waited_while_all_shards_stood_has_its_whole_time(pair):
             late.append(lags(conn, key_on(1, 2, f"writer{number}-")))
 
     c.call("CONFIG", "SET", "busy-reply-threshold", 0)
-    steps = int(2e6 * 0.6 / min(stand(2000000) for _ in range(3)))  # 0.6 s
+    steps = int(2e6 * (0.6 if FULL else 0.45) / min(stand(2000000) for _ in range(3)))  # seconds
     for _ in range(TRIES):
         done.clear()
         late.clear()

@@ -206,6 +206,7 @@ def test_who_waits_for_a_slow_disk_sleeps(monkeypatch, slow_disk, tmp_path, shar
             t.start()
         until(lambda: any(map(has_reply, socks)))
         time.sleep(1)
+        until_at_rest(node.pid)  # what it takes in before it waits is work
         before, since = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)), time.monotonic()
         time.sleep(2)
         spent = sum(cpu_seconds(node.pid, f"shard-{i}") for i in range(shards)) - before
