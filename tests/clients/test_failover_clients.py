@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from built import HERE, command
-from moonlib.cluster import CALL_SECONDS, SLOTS, Cluster, Node, soon, start_cluster
+from moonlib.cluster import SLOTS, Cluster, Node, soon, start_cluster
 from moonlib.groups import groups_of, in_sync, set_mode
 from moonlib.server import dying_with_us, start_oracle
 from moonlib.together import until
@@ -145,7 +145,7 @@ class RedisNode(Node):
         self.server = start_oracle(["--cluster-enabled", "yes", "--cluster-node-timeout", 1000, "--appendonly", "yes",
                                     "--repl-diskless-sync-delay", 0], self.folder, self.port)
         self.port = self.server.port
-        self.connection = self.client(timeout=CALL_SECONDS)
+        self.connection = self.client()
         self.id = self.text("CLUSTER", "MYID")
         return self
 

@@ -50,7 +50,7 @@ def present(c):
 
 def assert_history(node, moments):
     names = sorted({name for held in moments.values() for name in held})
-    with node.client(resp=3, timeout=60) as c:
+    with node.client(resp=3) as c:
         for ms, held in moments.items():
             found = {}
             for db in DATABASES:
@@ -82,15 +82,15 @@ def replayed(node, ms, folder):
     moment = datetime.datetime.fromtimestamp(ms // 1000, datetime.timezone.utc).strftime(f"%Y-%m-%dT%H:%M:%S.{ms % 1000:03}999Z")
     subprocess.run([MOONCTL, "pitr", "restore", moment, folder, "-p", str(node.port)], check=True, capture_output=True, timeout=60)
     with start_moon(folder=folder, appendonly="yes") as then:
-        return present(then.client(resp=3, timeout=60))
+        return present(then.client(resp=3))
 
 
 @pytest.mark.parametrize("seed", range(0, 200 if FULL else 1, 10))
 def test_as_of_equals_the_past(seed, tmp_path):
     folder, args = str(tmp_path), ALL_COLD if seed % 20 else []
     with start_moon(shards=3 - seed % 3, folder=folder, appendonly="yes", args=args) as node, start_moon(shards=2, args=args) as replica:
-        c, r = node.client(timeout=60), replica.client(timeout=60)
-        witness = Witness(c, node.client(resp=3, timeout=60), seed)
+        c, r = node.client(), replica.client()
+        witness = Witness(c, node.client(resp=3), seed)
         write(c, seed + 9)
         c.pipeline([("SELECT", 1), ("RPUSH", "undone", *range(1000))])
         for db in DATABASES:
@@ -113,7 +113,7 @@ def test_as_of_equals_the_past(seed, tmp_path):
     assert len({repr(held) for held in witness.moments.values()}) > 15
     with start_moon(shards=2, folder=folder, appendonly="yes", args=args) as node:
         assert_history(node, witness.moments)
-        node.client(timeout=60).call("SAVE")
+        node.client().call("SAVE")
     (tmp_path / "dumped").mkdir()
     (tmp_path / "dump.rdb").rename(tmp_path / "dumped/dump.rdb")
     with start_moon(shards=3, folder=str(tmp_path / "dumped")) as node:

@@ -32,7 +32,7 @@ def write_the_rest(c, n):
 
 
 def state(node):
-    with node.client(timeout=60) as c:
+    with node.client() as c:
         found = contents(c)
         found.pop("0/cdc-sink:cursor", None)
         for entry in found.values():
@@ -48,7 +48,7 @@ def test_the_sink_ends_equal(tmp_path):
         for turn in range(20 if FULL else 2):
             images = ["--cdc-before-images", "yes" if turn % 2 else "no"]
             with start_moon(shards=3 - turn % 3, folder=str(tmp_path), appendonly="yes", args=args + images) as source:
-                c = source.client(timeout=60)
+                c = source.client()
                 write(c, turn)
                 write_the_rest(c, turn)
                 c.call("BGREWRITEAOF")

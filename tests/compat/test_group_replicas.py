@@ -52,7 +52,7 @@ class Load(threading.Thread):
     def run(self):
         while not self.ends:
             for node in self.nodes:
-                with contextlib.suppress(OSError, Disconnected), node.client(timeout=60) as client:
+                with contextlib.suppress(OSError, Disconnected), node.client() as client:
                     while not self.ends and self.push(client):
                         client.pipeline_raw(draw_sequence(self.number, 100, self.names))
 

@@ -23,7 +23,7 @@ def timeless(client):
 
 def test_inside_as_outside():
     with start_moon(shards=3) as one, start_moon() as other:
-        inside, outside = one.client(timeout=60), other.client(timeout=60)
+        inside, outside = one.client(), other.client()
         committed = 0
         for seed in range(20 if FULL else 1):
             drawn = [words for words in draw_sequence(seed, 900, DATA, BY_CHANCE) if not (words[0].upper() == "SORT" and len(words) > 3)]

@@ -75,7 +75,7 @@ def test_replicas_of_moon(shards, log):
     with ExitStack() as stack:
         nodes = [stack.enter_context(start()) for start in
                  (lambda: start_moon(shards=shards, appendonly=log), lambda: start_moon(shards=2), start_oracle)]
-        primary, moon, redis = (node.client(timeout=60) for node in nodes)
+        primary, moon, redis = (node.client() for node in nodes)
         read = contents if redis.call("COMMAND", "INFO", "HPEXPIREAT") != [None] else without_field_times
         write(primary, 1000)
         follow(moon, nodes[0].port)
@@ -92,7 +92,7 @@ def test_replicas_of_moon(shards, log):
 def test_moon_between_two_of_redis(diskless, shards, log):
     with start_oracle([*AT_ONCE, "--repl-diskless-sync", diskless]) as first, start_moon(shards=shards, appendonly=log) as middle, \
             start_oracle() as last:
-        primary, moon, redis = (node.client(timeout=60) for node in (first, middle, last))
+        primary, moon, redis = (node.client() for node in (first, middle, last))
         write(primary, 2000)
         follow(moon, first.port)
         assert_equal(primary, moon)

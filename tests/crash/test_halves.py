@@ -12,7 +12,7 @@ from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 
 POLICIES = ("always", "everysec")
 BY_MESSAGE = (*DEBUG, "--shard-lending", "no")
@@ -22,21 +22,6 @@ SOON = 0.2
 def until_one_stands(node):
     """A thread of it is in DEBUG SLEEP, or in a call that the disk stalls."""
     until(lambda: any("nanosleep" in path.read_text() for path in pathlib.Path(f"/proc/{node.pid}/task").glob("*/wchan")))
-
-
-def until_at_rest(pid):
-    """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
-    looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""
-    def look():
-        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
-        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
-
-    def rests():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
-            first = look()
-            return all(state == "S" for state, _ in first) and look() == first
-
-    until(rests)
 
 
 @contextlib.contextmanager

@@ -29,7 +29,7 @@ def test_no_acknowledged_write_of_a_cold_value_is_missing(tmp_path):
         shards, io, fsync = setup
         where = f"seed {SEED} shards {shards} io {io} appendfsync {fsync}"
         with start_moon(shards, io, [*ALL_COLD, "--appendfsync", fsync], str(tmp_path), appendonly="yes") as node:
-            client = node.client(timeout=60)
+            client = node.client()
             for state in states:
                 state.check(client, where)
             if setup != SETUPS[-1]:

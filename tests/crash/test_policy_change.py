@@ -1,13 +1,13 @@
 """CONFIG SET appendfsync from `always` to another level while a write is under way: what waits for that write, and what
 comes behind it in memory, is told when the kernel has it. kill -9 before that loses nothing that was told."""
 import pytest
-from test_halves import until_at_rest
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import has_reply
 from moonlib.resp import encode
 from moonlib.setups import crossing
 from moonlib.slots import key_on
+from moonlib.together import until_at_rest
 
 
 def ask(conn, *command):

@@ -3,12 +3,13 @@ tells of them meanwhile, from another thread, does so when the kernel has them: 
 import time
 
 import pytest
-from test_halves import until_at_rest, until_one_stands
+from test_halves import until_one_stands
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.resp import encode
 from moonlib.setups import FULL
+from moonlib.together import until_at_rest
 
 NAP = 0.4 if FULL else 0.2
 

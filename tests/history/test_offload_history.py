@@ -29,7 +29,7 @@ def several_shards(rng):
 
 def start_half_cold(settings, folder):
     server = start_drawn_moon(settings, folder)
-    with contextlib.ExitStack() as on_failure, server.client(timeout=60) as c:
+    with contextlib.ExitStack() as on_failure, server.client() as c:
         on_failure.callback(server.kill)
         c.call("SELECT", 1)
         c.pipeline([["SETRANGE", key, BALLAST_BYTES - 1, "x"] for key in BALLAST])
@@ -42,7 +42,7 @@ def start_half_cold(settings, folder):
 def read_ballast(server, over, seen):
     """Counts in `seen` where it finds the keys."""
     rng = random.Random(SEED)
-    with contextlib.suppress(Disconnected, OSError), server.client(timeout=60) as ballast, server.client(timeout=60) as judged:
+    with contextlib.suppress(Disconnected, OSError), server.client() as ballast, server.client() as judged:
         ballast.call("SELECT", 1)
         while not over.is_set():
             ballast.call("TOUCH", *BALLAST)  # else the judged keys are always the most recently used

@@ -16,7 +16,6 @@ from moonlib.server import start_moon
 from moonlib.together import until
 
 SLOTS = 16384
-CALL_SECONDS = 60
 
 
 def soon(happens):
@@ -50,7 +49,7 @@ class Node:
         args = ["--cluster-enabled", "yes", "--save", "", *self.options.get("args", ())]
         self.server = start_moon(**{**self.options, "args": args}, folder=self.folder, port=self.port)
         self.port = self.server.port
-        self.connection = self.client(timeout=CALL_SECONDS)
+        self.connection = self.client()
         self.id = self.text("CLUSTER", "MYID")
         return self
 

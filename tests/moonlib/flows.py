@@ -24,7 +24,7 @@ def copies(node):
 
 
 def reader(node, *options):
-    client = node.client(timeout=60)
+    client = node.client()
     client.call("READONLY", *options)
     return client
 

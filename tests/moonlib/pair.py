@@ -5,6 +5,7 @@ import time
 
 from moonlib.resp import encode
 from moonlib.slots import key_on
+from moonlib.together import until_at_rest
 
 DEBUG = ("--enable-debug-command", "yes")
 NAP = 0.6  # of a shard that stands still
@@ -49,13 +50,13 @@ class Pair:
         """The shard does nothing for NAP seconds. Until its thread has woken for that it is lent, and asked again."""
         c, probe = self.on(shard), self.on(1 - shard)
         c.send(encode(["DEBUG", "SLEEP", str(NAP)]))
-        asked = True
-        while asked:
+        while not has_reply(c):
             probe.send(encode(["GET", (self.a, self.b)[shard]]))
-            asked = has_reply(probe, 0.05)
-            if asked:
-                probe.read_raw()
-        return c
+            until_at_rest(self.node.pid)
+            if not has_reply(probe):
+                return c
+            probe.read_raw()
+        return self.stop(shard)  # the test was held up, and has missed it
 
     def close(self):
         for c in self.conns:

@@ -1,4 +1,6 @@
 """Several clients at once, and what they wait for."""
+import contextlib
+import pathlib
 import threading
 import time
 
@@ -38,3 +40,18 @@ def until(happens, seconds=HANG_SECONDS, pause=0.002):
         assert time.monotonic() < end, "it does not happen"
         time.sleep(pause)
     return found
+
+
+def until_at_rest(pid):
+    """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
+    looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""
+    def look():
+        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
+        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
+
+    def rests():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
+            first = look()
+            return all(state == "S" for state, _ in first) and look() == first
+
+    until(rests)

@@ -4,17 +4,17 @@ MODES = ["TAGGED", "SPREAD"]
 
 class Workspace:
     def __init__(self, server, *options, token=None):
-        self.server, self.admin, self.token = server, server.client(resp=3, timeout=60), [token] if token else []
+        self.server, self.admin, self.token = server, server.client(resp=3), [token] if token else []
         self.id = self.admin.call("WS", "CREATE", "tenant", *options, *(["TOKEN", token] if token else []))
         self.prefix = self.info()["prefix"]
 
     def client(self, server=None, resp=2):
-        client = (server or self.server).client(resp=resp, timeout=60)
+        client = (server or self.server).client(resp=resp)
         assert client.call("WS", "AUTH", self.id, *self.token) == b"OK"
         return client
 
     def info(self, server=None):
-        admin = server.client(resp=3, timeout=60) if server else self.admin
+        admin = server.client(resp=3) if server else self.admin
         return {name.decode(): value for name, value in admin.call("WS", "INFO", self.id).items()}
 
     def quota(self, *words):

@@ -332,7 +332,7 @@ def read_bytes(c, count):
 def test_big_replies_not_read(calm):
     """300 MB of replies asked for and not read: the node keeps them once, beside others that it serves."""
     value, node, keys = b"x" * (10 * MB), calm.node, 1 if calm.shards == 1 else 8
-    with node.client(timeout=60) as c, node.client(timeout=60) as greedy:
+    with node.client() as c, node.client() as greedy:
         for k in range(keys):
             c.call("SET", f"big:{k}", value)
         forget_peak(node)
@@ -374,7 +374,7 @@ def test_a_stream_without_pause(node):
     times = 4000
     forget_peak(node)
     before = rss_bytes(node)
-    with node.client(timeout=60) as c:
+    with node.client() as c:
         c.send(encode(["CLIENT", "REPLY", "OFF"]) + piece * times + encode(["CLIENT", "REPLY", "ON"]))
         assert c.read_raw() == b"+OK\r\n"
         assert c.call("GET", "stream:99") == b"x" * 100

@@ -38,7 +38,7 @@ def fixture_client(node):
 
 
 def connect(node):
-    return node.client(resp=3, timeout=60)
+    return node.client(resp=3)
 
 
 def start(folder, shards, *args):

@@ -52,7 +52,7 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
     value, keys, rounds = "v" * 20000, 100, 60
     written = rounds * keys * len(value)
     with start_moon(shards=shards, io=io, appendonly="yes", folder=str(tmp_path), args=args) as node:
-        c, most = node.client(timeout=60), 0
+        c, most = node.client(), 0
         for i in range(rounds):
             c.pipeline([("SET", f"k{k}", f"{i}:{value}") for k in range(keys)])
             if i % 10 == 0:
@@ -78,7 +78,7 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
 def test_asked_for(shards, fsync, tmp_path):
     args = ["--appendfsync", fsync]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node:
-        c = node.client(timeout=60)  # a disk may take long
+        c = node.client()  # a disk may take long
         c.pipeline([("SET", f"k{i % 100}", i) for i in range(500)])
         c.call("PEXPIREAT", "k1", 4102444800000)
         c.call("SELECT", 3)
@@ -186,7 +186,7 @@ def content(c):
 @pytest.mark.parametrize("shards", (1, 2))
 def test_large_values_while_they_change(shards, tmp_path):
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         fill_big(c)
         c.pipeline([("HPEXPIREAT", "hash", 4102444800000 + i % 7, "FIELDS", 1, f"f{i}") for i in range(3000)])
         for count in range(1, 5 if FULL else 3):
@@ -199,13 +199,13 @@ def test_large_values_while_they_change(shards, tmp_path):
             wait_rewritten(c, count)
         before = content(c)
         node.kill()
-    with start_moon(shards=3, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node, node.client(timeout=60) as c:
+    with start_moon(shards=3, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node, node.client() as c:
         assert content(c) == before
 
 
 def test_what_is_emptied_or_swapped_meanwhile(tmp_path):
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         fill_big(c)
         c.call("DEBUG", "POPULATE", 50000, "k")
         assert c.call("BGREWRITEAOF") == STARTED
@@ -230,12 +230,12 @@ def test_refusals(tmp_path):
 @pytest.mark.parametrize("shards", (1, 3))
 def test_a_stop_in_the_midst(shards, tmp_path):
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         c.call("DEBUG", "POPULATE", 100_000)
         assert c.call("BGREWRITEAOF") == STARTED
         watch = Stopwatch(node.pid)
         node.signal(signal.SIGTERM)
-        assert watch.seconds_to_end(node.process, 60) < 5
+        assert watch.seconds_to_end(node.process) < 5
         assert node.process.returncode == 0
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as node, node.client() as c:
         assert c.call("DBSIZE") == 100_000
@@ -343,7 +343,7 @@ def test_a_change_of_a_large_value_holds_nobody_up(command, count, tmp_path, mon
     """The time of a pass is CPU time. Whole, each of these would take a tenth of a second."""
     monkeypatch.setenv("MOON_PASS_CPU_EVERY", "1")
     names, members = ("set", "hash", "zset", "gone"), 300_000
-    with start_moon(appendonly="yes", folder=str(tmp_path), args=(*DEBUG, "--save", "")) as node, node.client(timeout=60) as c:
+    with start_moon(appendonly="yes", folder=str(tmp_path), args=(*DEBUG, "--save", "")) as node, node.client() as c:
         for begin in range(0, members, 5000):
             part = range(begin, begin + 5000)
             c.pipeline([("SADD", "set", *[f"member:{i}" for i in part]), ("HSET", "hash", *[x for i in part for x in (f"field:{i}", i)]),
@@ -358,5 +358,5 @@ def test_a_change_of_a_large_value_holds_nobody_up(command, count, tmp_path, mon
         assert longest < 20_000
         held = [c.call("DEBUG", "DIGEST-VALUE", *names[:3]), c.call("DBSIZE")]
         node.kill()
-    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=(*DEBUG, "--save", "")) as node, node.client(timeout=60) as c:
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=(*DEBUG, "--save", "")) as node, node.client() as c:
         assert [c.call("DEBUG", "DIGEST-VALUE", *names[:3]), c.call("DBSIZE")] == held

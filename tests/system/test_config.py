@@ -275,7 +275,7 @@ class Busy:
 def test_timeout_spares_those_who_wait_for_the_node():
     with start_moon(shards=1) as node:
         waiting = [("SUBSCRIBE", "c"), ("PSUBSCRIBE", "c*"), ("SSUBSCRIBE", "c"), ("MONITOR",), ("SYNC",), ("SET", "held", 1)]
-        idle, *others = (node.client(timeout=60) for _ in range(len(waiting) + 1))
+        idle, *others = (node.client() for _ in range(len(waiting) + 1))
         idle.call("CLIENT", "PAUSE", 10 ** 6, "WRITE")
         for client, words in zip(others, waiting, strict=True):
             client.send(encode(words))

@@ -15,9 +15,8 @@ from moonlib.resp import encode, reply_end
 from moonlib.server import moon_binary, start_moon
 from moonlib.setups import IOS, crossing, meeting
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
-from test_flow import until_at_rest
 
 POLICIES = ("always", "everysec", "no")
 SHARDS = (1, 2, 4)

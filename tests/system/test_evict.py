@@ -57,7 +57,7 @@ def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
     """What was evicted is gone after a restart, too."""
     limit = (6 if shards == 1 else 8) * MIB  # four shards and their tables take 5.5 without any key
     args = ["--maxmemory", limit, "--maxmemory-policy", policy]
-    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client(timeout=60) as c:
+    with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client() as c:
         write(c, range(50_000), "x" * 100, "EX", "10000")
         until(lambda: counted(c) < limit + MIB / 2, pause=0.01)
         assert counted(c) > limit - MIB
@@ -75,7 +75,7 @@ def test_writes_go_on_near_the_limit(shards, policy, tmp_path):
 def test_large_values_make_room_among_small_ones():
     """A slice of time for each write was not enough: the node grew to ten times its limit."""
     args = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]
-    with start_moon(args=args) as node, node.client(timeout=60) as c:
+    with start_moon(args=args) as node, node.client() as c:
         write(c, range(110_000))
         for some in chunks(range(400), 10):
             assert set(c.pipeline([("SET", f"large{i}", "x" * 60_000) for i in some])) == {b"OK"}

@@ -7,8 +7,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import IOS, crossing
 from moonlib.slots import key_on
-from moonlib.together import until
-from test_flow import until_at_rest
+from moonlib.together import until, until_at_rest
 
 MANY = 3000  # more than fit between two shards
 ASKING = [("SLOWLOG", "LEN"), ("CONFIG", "RESETSTAT"), ("INFO", "server"), ("CLIENT", "SETNAME", "name"), ("CLIENT", "NO-TOUCH", "off")]

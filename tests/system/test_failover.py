@@ -27,7 +27,7 @@ def wait_state(node, state):
 
 def refusal(node, *words):
     """As Node.error(), on a connection that may be closed instead."""
-    with node.client(timeout=60) as client:
+    with node.client() as client:
         try:
             client.call(*words)
         except (ReplyError, Disconnected) as error:
@@ -56,7 +56,7 @@ def test_wrong_commands_say_what_is_right(steady):
 def test_a_planned_failover_loses_nothing_and_redirects_who_waits(steady):
     primary, replica = in_sync(steady.group)
     steady.wait_ok()
-    with primary.client(timeout=60) as blocked, replica.client(timeout=60) as operator:
+    with primary.client() as blocked, replica.client() as operator:
         blocked.send(b"BLPOP nothing 0\r\n")
         soon(lambda: "blocked_clients:1" in primary.text("INFO", "clients"))
         count = primary.call("INCR", "count")
@@ -87,7 +87,7 @@ def test_a_primary_hands_over_before_it_stops(steady, how):
     primary, replica = in_sync(steady.group)
     steady.settle()
     count = ask(steady.group, "INCR", "count")
-    with primary.client(timeout=60) as blocked:
+    with primary.client() as blocked:
         blocked.send(b"BLPOP nothing 0\r\n")
         soon(lambda: "blocked_clients:1" in primary.text("INFO", "clients"))
         if how == "SIGTERM":
@@ -112,7 +112,7 @@ def test_clients_are_not_sent_to_a_dead_replica_and_redirected_by_a_restarted_on
     assert replica.id not in str(primary.call("CLUSTER", "SLOTS"))
     for node in steady.others:  # so that nobody confirms its map
         node.signal(signal.SIGSTOP)
-    with replica.start().client(timeout=60) as client:
+    with replica.start().client() as client:
         client.send(b"GET k\r\n")
         assert replica.info()["state"] == "fail"
         for node in steady.others:
@@ -123,7 +123,7 @@ def test_clients_are_not_sent_to_a_dead_replica_and_redirected_by_a_restarted_on
 def test_a_restarted_primary_redirects_while_it_loads():
     def connect():
         with contextlib.suppress(OSError, Disconnected):
-            return primary.client(timeout=60)
+            return primary.client()
 
     with one_group(args=["--cluster-lease-time", "30000"]) as cluster:
         primary, replica = in_sync(cluster.group)

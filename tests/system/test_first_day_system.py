@@ -136,7 +136,7 @@ def test_lcs_of_long_texts_takes_little():
         with open(f"/proc/{node.pid}/status", encoding="ascii") as f:
             return next(int(line.split()[1]) for line in f if line.startswith("VmHWM:")) << 10
 
-    with start_moon() as node, node.client(timeout=60) as c:
+    with start_moon() as node, node.client() as c:
         c.call("MSET", "a", "ab" * 3000, "b", "ba" * 3000)
         before = peak(node)
         assert len(c.call("LCS", "a", "b")) == 5999

@@ -1,7 +1,5 @@
 """How the node treats connections under load: fair shares, bounds on memory, ends of connections."""
-import contextlib
 import os
-import pathlib
 import socket
 import time
 
@@ -11,7 +9,7 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 
 SLOW_ITEMS = 4000
 
@@ -30,21 +28,6 @@ def peak_bytes(pid):
     """The most RSS since the last forget_peak()."""
     with open(f"/proc/{pid}/status", encoding="ascii") as f:
         return next(int(line.split()[1]) for line in f if line.startswith("VmHWM:")) << 10
-
-
-def until_at_rest(pid):
-    """Until the node has done all that it can about what was sent so far: each of its threads sleeps, and none has run between two
-    looks. A thread that waits for a CPU is not at rest; one in DEBUG SLEEP, or on a disk that hangs, is."""
-    def look():
-        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
-        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
-
-    def rests():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
-            first = look()
-            return all(state == "S" for state, _ in first) and look() == first
-
-    until(rests)
 
 
 def make_slow_list(c, key):

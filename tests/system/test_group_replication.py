@@ -135,7 +135,7 @@ def test_a_reader_sees_no_half_of_a_transaction(group):
 def test_in_sync_mode_a_write_and_its_readers_wait_for_the_replica(group):
     primary, replica, proxy = group
     set_mode([primary, replica], "sync")
-    with primary.client(timeout=60) as writer, primary.client(timeout=60) as looker, primary.client(timeout=60) as popper:
+    with primary.client() as writer, primary.client() as looker, primary.client() as popper:
         popper.send(encode(["BLPOP", "list", 0]))
         soon(lambda: "blocked_clients:1" in primary.text("INFO", "clients"))
         assert writer.call("CLIENT", "DURABILITY", "async") == b"OK" and writer.call("CLIENT", "DURABILITY") == b"sync"
@@ -149,7 +149,7 @@ def test_in_sync_mode_a_write_and_its_readers_wait_for_the_replica(group):
 
 def test_a_connection_may_ask_for_more_than_its_group(group, pair):
     primary, _, proxy = group
-    with primary.client(timeout=60) as sync, primary.client(timeout=60) as fsync:
+    with primary.client() as sync, primary.client() as fsync:
         sync.call("CLIENT", "DURABILITY", "SYNC")
         fsync.call("CLIENT", "DURABILITY", "sync-fsync")
         with proxy.stalled():

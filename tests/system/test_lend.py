@@ -13,8 +13,7 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, name_of
 from moonlib.slots import key_on, shards_of
-from moonlib.together import until
-from test_flow import until_at_rest
+from moonlib.together import until, until_at_rest
 
 SETUPS = [*[(2, io) for io in IOS], (4, "epoll")]  # how a shard sleeps is a matter of the backend
 

@@ -14,9 +14,8 @@ from moonlib.faulty import build_library
 from moonlib.resp import ReplyError, encode
 from moonlib.server import Server, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, meeting, usually
-from moonlib.together import client_of, together, until
+from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import Stopwatch
-from test_flow import until_at_rest
 
 KEYS = 20000
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -199,7 +198,7 @@ def test_a_stop_while_loading_leaves_the_log_alone(data, tmp_path, io, shards, h
             with node.client() as c:
                 c.send(encode(how.split()))
                 assert c.read_all() == b""
-        assert watch.seconds_to_end(node.server.process, 60) < 1
+        assert watch.seconds_to_end(node.server.process) < 1
         assert node.server.process.returncode == 0
         assert idle.read_all() == b""
         assert digest(node.folder) == before
@@ -237,7 +236,7 @@ def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
             time.sleep(wait)
             watch = Stopwatch(server.pid)
             server.signal(signal.SIGTERM)
-            assert watch.seconds_to_end(server.process, 60) < 1
+            assert watch.seconds_to_end(server.process) < 1
             assert server.process.returncode == 0
             stopped_early += "received while the data is loaded" in server.log_tail()
         finally:

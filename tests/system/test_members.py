@@ -73,7 +73,7 @@ def test_create_check_and_info(six):
 
 def test_redis_py_uses_all_primaries(six):
     pairs = {f"key:{i}": str(i).encode() for i in range(200)}
-    with redis.RedisCluster("127.0.0.1", six.nodes[3].port) as client:
+    with redis.RedisCluster("127.0.0.1", six.nodes[3].port, socket_timeout=60) as client:
         client.mset_nonatomic(pairs)
         assert client.mget_nonatomic(list(pairs)) == list(pairs.values())
         assert client.pipeline().incr(FIRST).incr(LAST).incr(FIRST).execute() == [1, 1, 2]
@@ -84,7 +84,7 @@ def test_redis_py_uses_all_primaries(six):
 
 def test_published_messages_reach_all_nodes_in_order(six):
     messages = [b"%d" % i for i in range(200)] + [random.Random(1).randbytes(5 << 20), b""]
-    subscribers = [node.client(timeout=60) for node in six.nodes]
+    subscribers = [node.client() for node in six.nodes]
     for client in subscribers:
         client.call("PSUBSCRIBE", "news.*")
     assert six.nodes[0].connection.pipeline([("PUBLISH", "news.1", message) for message in messages]) == [1] * len(messages)
@@ -96,7 +96,7 @@ def test_published_messages_reach_all_nodes_in_order(six):
 
 def test_sharded_messages_reach_replicas(six):
     primary = owner(six, FIRST)
-    with six.replicas_of(primary)[0].client(timeout=60) as client:
+    with six.replicas_of(primary)[0].client() as client:
         client.call("SSUBSCRIBE", FIRST)
         primary.call("SPUBLISH", FIRST, "hello")
         assert heard(client) == [b"smessage", b"b", b"hello"]
@@ -405,7 +405,7 @@ def test_twelve_nodes_meet_at_once_and_two_voters_die():
     with Cluster(args=IMPATIENT) as cluster:
         first, *others = cluster.nodes = [cluster.start_node() for _ in range(12)]
         pairs = [(first, node) for node in others] + [(node, first) for node in others]
-        together(*(lambda a=a, b=b: a.client(timeout=60).call("CLUSTER", "MEET", "127.0.0.1", b.port) for a, b in pairs))
+        together(*(lambda a=a, b=b: a.client().call("CLUSTER", "MEET", "127.0.0.1", b.port) for a, b in pairs))
         cluster.settle()
         paused = cluster.with_role("observer")[0]
         for node in (cluster.leader(), cluster.with_role("follower")[0]):
@@ -465,7 +465,7 @@ def test_a_large_cluster_is_quiet_and_outlives_its_leader():
             return int(observer.info()["stats_messages_sent"]) - before
 
         soon(lambda: messages_in_a_second() < 40)  # statuses to all would be 140
-        subscriber = other.client(timeout=60)
+        subscriber = other.client()
         subscriber.call("SUBSCRIBE", "news")
         observer.call("PUBLISH", "news", "over an idle link")
         assert heard(subscriber)[2] == b"over an idle link"

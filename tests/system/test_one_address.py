@@ -39,7 +39,7 @@ def alone(shared):
 
 
 def connect(node, **options):
-    return node.client(timeout=60, **options)
+    return node.client(**options)
 
 
 def same(client, reference, commands):

@@ -40,7 +40,7 @@ def test_redirects_stay_hidden():
         target.call("CLUSTER", "SETSLOT", SLOT, "NODE", target.id)
         cluster.settle()
 
-        writers = [node.client(timeout=60) for node in cluster.nodes]
+        writers = [node.client() for node in cluster.nodes]
         counts = [0, 0, 0]
 
         def has_moved_back():
@@ -100,7 +100,7 @@ def test_proxy_ports_beside_the_cluster_port(tmp_path):
         cluster.settle()
         cluster.wait_ok()
         both = [("MULTI",), ("PING",), ("INCR", "a"), ("RPUSH", "b", "x"), ("INCR", "b"), ("INCR", "a"), ("EXEC",)]
-        with Client(port, timeout=60) as plain:
+        with Client(port) as plain:
             assert plain.pipeline_raw(both)[-1].startswith(b"-CROSSSLOT")
             front.call("CONFIG", "SET", "cluster-proxy-split-multi", "yes")
             assert plain.pipeline_raw([("WATCH", "a"), *both])[-1].startswith(b"-CROSSSLOT")

@@ -20,7 +20,7 @@ DEBUG = ["--enable-debug-command", "yes"]
 class Two:
     def __init__(self, primary, replica):
         self.primary, self.replica = primary, replica
-        self.p, self.r = primary.client(timeout=60), replica.client(timeout=60)
+        self.p, self.r = primary.client(), replica.client()
 
 
 @pytest.fixture(scope="module", name="servers")
@@ -39,9 +39,9 @@ def fixture_two(request, servers):
     until(lambda: two.p.call("ROLE")[2])
     yield two
     for node in servers.values():
-        node.client(timeout=60).call("REPLICAOF", "NO", "ONE")
+        node.client().call("REPLICAOF", "NO", "ONE")
     for node in (two.replica, two.primary):
-        until(lambda c=node.client(timeout=60): info(c)["connected_slaves"] == "0")  # noqa: B008
+        until(lambda c=node.client(): info(c)["connected_slaves"] == "0")  # noqa: B008
 
 
 either_way = pytest.mark.parametrize("two", ["moon-logged", "moon-redis", "redis-moon"], indirect=True)
@@ -69,7 +69,7 @@ def test_what_clients_see(two):
     assert "replica" in refused(r, "WAIT", 0, 0)
     assert r.call("REPLICAOF", "127.0.0.1", two.primary.port).startswith(b"OK Already")
     assert "host" in refused(r, "REPLICAOF", "a\r\nrole:master", 1)
-    listener, reader = two.replica.client(timeout=60), two.replica.client(timeout=60)
+    listener, reader = two.replica.client(), two.replica.client()
     listener.call("SUBSCRIBE", "news")
     reader.send(encode(("XREAD", "BLOCK", 0, "STREAMS", "s", "$")))
     until(lambda: info(r, "clients")["blocked_clients"] == "1")
@@ -78,7 +78,7 @@ def test_what_clients_see(two):
 
 
 def test_caches_of_a_replicas_clients_are_invalidated(two):
-    cache = two.replica.client(resp=3, timeout=60)
+    cache = two.replica.client(resp=3)
     cache.call("CLIENT", "TRACKING", "ON")
     for client, commands in ((two.p, [("SET", "k", 1)]), (two.p, [("FLUSHALL",), ("SET", "other", 1), ("WAIT", 1, 0)]),
                              (two.r, [("REPLICAOF", "NO", "ONE"), ("REPLICAOF", "127.0.0.1", two.primary.port)])):
@@ -89,7 +89,7 @@ def test_caches_of_a_replicas_clients_are_invalidated(two):
 
 
 def test_a_client_in_wait_can_be_released_or_leave(two):
-    waiter = two.primary.client(timeout=60)
+    waiter = two.primary.client()
     name = waiter.call("CLIENT", "ID")
     waiter.send(encode(("WAIT", 5, 0)) * 2)
     until(lambda: two.p.call("CLIENT", "UNBLOCK", name, "ERROR"))
@@ -188,7 +188,7 @@ def test_transactions_stay_whole_and_in_order_through_a_full_sync(two, lending):
 def test_failover_loses_no_write(two):
     p, r = two.p, two.r
     catch_up(p, r)
-    popper, counted = two.primary.client(timeout=60), []
+    popper, counted = two.primary.client(), []
     popper.send(encode(("BLPOP", "queue", 0)))
     until(lambda: info(p, "clients")["blocked_clients"] == "1")
     full, partial = syncs(r)
@@ -274,7 +274,7 @@ def test_min_replicas_and_stale_data(two):
 
 
 def test_a_sibling_follows_the_promoted_replica_without_a_full_sync(two, servers):
-    sibling = servers["redis"].client(timeout=60)
+    sibling = servers["redis"].client()
     follow(sibling, two.primary.port)
     catch_up(two.p, sibling)
     sibling.call("REPLICAOF", "127.0.0.1", servers["redis"].port)  # it stays behind
@@ -288,7 +288,7 @@ def test_a_sibling_follows_the_promoted_replica_without_a_full_sync(two, servers
 
 
 def test_vector_sets_reach_moon_and_do_not_disturb_redis(two, servers):
-    p, redis = two.p, servers["redis"].client(timeout=60)
+    p, redis = two.p, servers["redis"].client()
     two.r.call("REPLICAOF", "NO", "ONE")
     p.call("VADD", "v", "VALUES", 2, 1, 0, "a")
     for replica in (two.r, redis):
@@ -301,9 +301,9 @@ def test_vector_sets_reach_moon_and_do_not_disturb_redis(two, servers):
 
 
 def test_redis_follows_a_primary_of_a_cluster(two, servers):
-    redis = servers["redis"].client(timeout=60)
+    redis = servers["redis"].client()
     with start_moon(shards=2, args=["--cluster-enabled", "yes"]) as member:
-        c = member.client(timeout=60)
+        c = member.client()
         c.call_raw("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         until(lambda: c.pipeline([("SET", "before", 1)]) == [b"OK"])
         assert "cluster mode" in refused(c, "REPLICAOF", "127.0.0.1", two.primary.port)
@@ -323,7 +323,7 @@ def test_redis_cli_fetches_a_dump(two, tmp_path):
 def test_evictions_large_values_and_many_databases():
     many = ["--databases", 200]
     with start_moon(shards=3, args=[*many, "--shard-lending", "no"]) as primary, start_moon(shards=2, appendonly="yes", args=many) as replica:
-        p, r = primary.client(timeout=60), replica.client(timeout=60)
+        p, r = primary.client(), replica.client()
         r.call("SET", "old", 1)
         p.pipeline([("SELECT", 199), ("SADD", "set", *range(100000)), ("RPUSH", "list", *range(100000)), ("SETRANGE", "text", 5 * 10 ** 7, "x")])
         follow(r, primary.port)
@@ -365,10 +365,10 @@ def test_from_the_start_over_tls_as_a_user_until_the_primary_stops(tmp_path):
     tls = certs.args(certs.make("node", "DNS:node"))
     conf.write_text(f"replicaof 127.0.0.1 {tls_port}\ntls-replication yes\nmasteruser copy\nmasterauth wrong\nreplica-announce-ip db.example\n")
     with start_moon(shards=2, args=[*tls, *DEBUG, "--tls-port", tls_port]) as primary:
-        p = primary.client(timeout=60)
+        p = primary.client()
         p.pipeline([("ACL", "SETUSER", "copy", "on", ">secret", "+psync", "+replconf", "+ping"), ("DEBUG", "POPULATE", 20000)])
         with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=[*tls, "--config", conf]) as replica:
-            r = replica.client(timeout=60)
+            r = replica.client()
             until(lambda: "masterauth is refused" in replica.log_tail())
             r.call("CONFIG", "SET", "masterauth", "secret")
             catch_up(p, r)

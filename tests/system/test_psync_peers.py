@@ -61,7 +61,7 @@ def fixture_node():
 
 @pytest.fixture(name="c")
 def fixture_c(node):
-    with node.client(timeout=60) as c:
+    with node.client() as c:
         until(lambda: c.pipeline([("FLUSHALL",), ("SET", "old", 1)]) == [b"OK", b"OK"])
         yield c
         c.call("REPLICAOF", "NO", "ONE")
@@ -127,7 +127,7 @@ def test_an_empty_replica_says_loading_and_can_be_called_off(c):
 
 def test_old_data_is_served_saved_and_recovered_while_new_data_loads(tmp_path):
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path)) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         c.call("SET", "old", 1)
         primary = Primary(c)
         primary.link.sendall(FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + MANY_KEYS)
@@ -137,7 +137,7 @@ def test_old_data_is_served_saved_and_recovered_while_new_data_loads(tmp_path):
     with start_oracle(folder=str(tmp_path)) as redis:
         assert redis.client().call("KEYS", "*") == [b"old"]
     with start_moon(shards=1, appendonly="yes", folder=str(tmp_path)) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         assert c.call("KEYS", "*") == [b"old"]
         until(lambda: int(info(c, "everything")["lazyfreed_objects"]) > 1000)
 
@@ -156,7 +156,7 @@ def replica_link(node, *commands):
 
 def test_the_last_dump_does_not_wait_for_a_slow_full_sync(tmp_path):
     with start_moon(shards=2, folder=str(tmp_path), args=["--repl-timeout", 1000]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         c.pipeline([("SET", i, random.Random(i).randbytes(1 << 20)) for i in range(24)])
         link, stream = replica_link(node, ("REPLCONF", "capa", "eof"), ("SYNC",))
         with link, stream:
@@ -169,7 +169,7 @@ def test_the_last_dump_does_not_wait_for_a_slow_full_sync(tmp_path):
 @pytest.mark.full
 def test_no_save_point_replaces_the_dump_with_half_a_copy():
     with start_moon(args=["--databases", 200]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         primary = Primary(c)
         primary.link.sendall(FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + MANY_KEYS)
         until(lambda: c.call_raw("DBSIZE").startswith(b"-LOADING"))

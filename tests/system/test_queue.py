@@ -54,7 +54,7 @@ def fixture_client(node):
 
 
 def connect(node):
-    return node.client(resp=3, timeout=60)
+    return node.client(resp=3)
 
 
 def reports(c, line):
@@ -147,7 +147,7 @@ def test_blocked_consumers_wake(node, c, key):
     q = Queue(c, key).create("MAXDELIVERY", 0)
     q("PUSH", "not", "yet", "DELAY", HOUR)
     assert (q("POP", "BLOCK", 1), q("POP", "COUNT", 1)) == (None, [])
-    with node.client(timeout=60) as waiter:
+    with node.client() as waiter:
         def woken_by(*command):
             waiter.send(encode(["MQ", "POP", key, "BLOCK", 0]))
             until(lambda: reports(c, "blocked_clients:1"))

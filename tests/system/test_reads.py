@@ -13,9 +13,8 @@ from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_pyt
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, alternating, crossing, name_of
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until
+from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import used_at_rest
-from test_flow import until_at_rest
 from test_txn_corners import ask, fixture_homes  # noqa: F401 (fixture)
 
 SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # in the answer, in the room that is spare, as a block
@@ -105,7 +104,7 @@ def drawn_reads(rng, count):
 
 @pytest.mark.parametrize("resp", (2, 3))
 def test_answers_are_those_of_one_shard(node, one, resp):
-    with node.client(resp=resp, timeout=60) as c, one.client(resp=resp, timeout=60) as reference:
+    with node.client(resp=resp) as c, one.client(resp=resp) as reference:
         for each in (c, reference):
             fill(each)
             assert each.call("CLIENT", "NO-TOUCH", "ON") == b"OK"
@@ -181,7 +180,7 @@ def test_many_in_a_row(node, value_bytes):
     keys = spread_keys(node, 20 // shards_of(node), "row")
     value_of = {k: f"{i}-".encode() * value_bytes for i, k in enumerate(keys[:-3])}
     rng = random.Random(value_bytes)
-    with node.client(timeout=60) as c:
+    with node.client() as c:
         c.call("MSET", *[w for k, v in value_of.items() for w in (k, v)])
         c.call("SADD", keys[-1], "not a string")
         before = counted(node)[0]
@@ -356,7 +355,7 @@ def test_a_read_behind_requests_that_were_given_back_is_answered(node):
     """Nobody reads: the other shard gives back GETs of large values, and must not run what came behind them. Its refusal is
     the last that the connection hears before these are sent again."""
     keys = spread_keys(node, 1, "big")
-    with node.client(timeout=60) as c:
+    with node.client() as c:
         for key in keys:
             c.call("SET", key, b"v" * (1 << 20))
         for key in keys:

@@ -70,7 +70,7 @@ class Counter(threading.Thread):
         port, asking = self.port, []
         while True:
             if port not in self.clients:
-                self.clients[port] = Client(port, timeout=60)
+                self.clients[port] = Client(port)
             replies = self.clients[port].pipeline_raw([*asking, *commands])
             error = next((reply for reply in replies if reply.startswith(b"-")), None)
             if error is None:
@@ -188,7 +188,7 @@ def test_all_types_move_and_waiters_are_told(cluster):
         source.call("MQ", verb, "{b}MQ", *rest)
     assert source.call("XREAD", "BLOCK", 0, "STREAMS", "{b}MQ::mq:dlq", 0)
     before = source.call("DEBUG", "DIGEST-VALUE", *keys), source.call("PEXPIRETIME", "{b}SET")
-    waiter, subscriber = source.client(timeout=60), source.client(timeout=60)
+    waiter, subscriber = source.client(), source.client()
     subscriber.call("SSUBSCRIBE", "b")
     waiter.send(encode(["BLPOP", "{b}empty", 0]))
     soon(lambda: "blocked_clients:1" in source.text("INFO", "clients"))
@@ -440,7 +440,7 @@ def test_a_target_without_a_log_imports_while_all_its_shards_are_read():
     with start_cluster(primaries=2, shards=3, args=["--shard-lending", "no"]) as cluster:
         source, target = sides(cluster, 0)
         source.call("EVAL", "for i = 1, 5000 do redis.call('set', KEYS[1] .. i, ARGV[1]) end", 1, TAGS[0], "v" * 1000)
-        readers = [Client(target.port, timeout=60) for _ in range(6)]
+        readers = [Client(target.port) for _ in range(6)]
         begin(source, target, 0, 0)
         while newest(source)[b"state"] not in (b"success", b"failed"):
             for reader in readers:

@@ -48,7 +48,7 @@ def moved_to(node):
 
 
 def waiter_on(node):
-    client = node.client(timeout=60)
+    client = node.client()
     client.call("ASKING")
     client.send(encode(["BLPOP", "{b}list", 0]))
     soon(lambda: "blocked_clients:1" in node.text("INFO", "clients"))
@@ -96,7 +96,7 @@ def test_shard_channels_belong_to_the_source_until_the_handover(pair):
     source, target = pair
     staying = next(name for name in ("a", "c") if not source.error("SPUBLISH", name, ""))
     mark(source, target)
-    subscriber = source.client(timeout=60)
+    subscriber = source.client()
     assert [subscriber.call("SSUBSCRIBE", name)[2] for name in (staying, "b")] == [1, 2]
     assert target.connection.call_raw("SSUBSCRIBE", "b") == moved_to(source)
     give(source, target)
@@ -154,7 +154,7 @@ def test_a_flood_of_writes_during_the_snapshot(pair):
     keys = [f"{{b}}{i}" for i in range(200000 if FULL else 20000)]
     source.call("EVAL", "for i = 0, ARGV[1] - 1 do redis.call('hset', '{b}' .. i, 'pad', ARGV[2]) end", 1, "b", len(keys), os.urandom(500))
     hot = keys[::len(keys) // 500]
-    burst, writer = b"".join(encode(["HINCRBY", key, "n", 1]) for key in hot) * 4, source.client(timeout=60)
+    burst, writer = b"".join(encode(["HINCRBY", key, "n", 1]) for key in hot) * 4, source.client()
     counts, during_snapshot, state = dict.fromkeys(hot, 0), 0, None
     begin(source, target, SLOT, SLOT)
     while state not in (b"success", b"failed"):
@@ -197,7 +197,7 @@ def test_replicas_know_of_a_marked_slot(groups):
     """That of the source does not call a moved key missing, and that of the target goes on importing after a failover."""
     (source, mirror), (target, heir) = groups
     source.call("MSET", "{b}gone", 1, "{b}late", 2)
-    subscriber = mirror.client(timeout=60)
+    subscriber = mirror.client()
     subscriber.call("SSUBSCRIBE", "b")
     mark(source, target)
     soon(lambda: int(mirror.info()["meta_version"]) >= int(source.info()["meta_version"]))

@@ -10,9 +10,8 @@ from moonlib.pair import DEBUG
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import IOS, crossing, usually
-from moonlib.together import client_of, together, until
+from moonlib.together import client_of, together, until, until_at_rest
 from test_checkpoint import STARTED, Mover, end_movers, facts
-from test_flow import until_at_rest
 
 SHARDS = (1, 2, 4)
 BEGUN = b"Background saving started"
@@ -86,7 +85,7 @@ def test_large_values_come_in_pieces(shards, tmp_path):
     """While they are saved others change, and at the end they do, too: the file has them as they were."""
     names = [f"{kind}{i}" for kind in ("list", "set", "hash", "zset", "string") for i in range(2)]
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         for i in range(2):
             for begin in range(0, 6000, 1500):
                 part = range(begin, begin + 1500)

@@ -16,8 +16,7 @@ from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, alternating, crossing, name_of, usually
 from moonlib.slots import key_on, shards_of, tags
-from moonlib.together import client_of, together, until
-from test_flow import until_at_rest
+from moonlib.together import client_of, together, until, until_at_rest
 
 
 @pytest.fixture(name="node", params=alternating(1, 2, 4), ids=name_of)

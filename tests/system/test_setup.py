@@ -35,7 +35,7 @@ class Run:
         self.wait_for("Ctrl-C")
         self.port = int(re.search(r"Moon answers on 127\.0\.0\.1:(\d+)\.", self.output).group(1))
         self.folder = os.path.join(ROOT, re.search(r"Data: +(\S+)", self.output).group(1))
-        self.client = redis.Redis(port=self.port)
+        self.client = redis.Redis(port=self.port, socket_timeout=60)
         assert f"Console:  http://127.0.0.1:{self.client.info('server')['admin_port']}/" in self.output
         self.node_pid = int(self.client.info("server")["process_id"])
 
@@ -103,8 +103,8 @@ def test_run_3_is_a_cluster_with_replicas(start):
     run = start(free_ports(6), "3")
     nodes = run.client.execute_command("CLUSTER NODES")
     assert sorted(node["flags"].removeprefix("myself,") for node in nodes.values()) == ["master"] * 3 + ["slave"] * 3
-    pids = [redis.Redis(port=run.port + i).info("server")["process_id"] for i in range(6)]
-    with redis.RedisCluster("127.0.0.1", run.port) as client:
+    pids = [redis.Redis(port=run.port + i, socket_timeout=60).info("server")["process_id"] for i in range(6)]
+    with redis.RedisCluster("127.0.0.1", run.port, socket_timeout=60) as client:
         assert [client.incr(key) for key in "abca"] == [1, 1, 1, 2]
     assert run.interrupt() == 0, run.output
     assert not any(map(is_alive, pids))
@@ -116,7 +116,7 @@ def test_the_data_of_a_cluster_is_there_again(start):
     for count in (1, 2, 3):
         began = time.monotonic()
         run = start(port, "3")
-        with redis.RedisCluster("127.0.0.1", port) as client:
+        with redis.RedisCluster("127.0.0.1", port, socket_timeout=60) as client:
             assert [client.incr(key) for key in "abc"] == [count] * 3
         print(f"start {count}: served after {time.monotonic() - began:.1f} s")
         began = time.monotonic()

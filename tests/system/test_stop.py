@@ -13,9 +13,8 @@ from moonlib.resp import Client, Disconnected, ReplyError, encode, reply_end, va
 from moonlib.server import moon_binary, start_moon
 from moonlib.setups import FULL, IOS, crossing, meeting
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
-from test_flow import until_at_rest
 
 SEND_SECONDS = 2  # STOP_SEND_MS: who has not read by then is closed without the rest
 DEPTH = 200
@@ -206,7 +205,7 @@ def test_a_client_that_does_not_read_does_not_hold_the_stop(io):
             until_answers(s)
             watch = Stopwatch(node.pid)
             node.signal(signal.SIGTERM)
-            assert watch.seconds_to_end(node.process, 60) < SEND_SECONDS + 2
+            assert watch.seconds_to_end(node.process) < SEND_SECONDS + 2
             assert node.process.returncode == 0
 
 
@@ -272,7 +271,7 @@ def test_idle_clients_do_not_delay_the_stop(io):
                 client.call("PING")
             watch = Stopwatch(node.pid)
             node.signal(signal.SIGTERM)
-            took = watch.seconds_to_end(node.process, 60)
+            took = watch.seconds_to_end(node.process)
             assert node.process.returncode == 0
             for client in idle:
                 assert client.read_all() == b""

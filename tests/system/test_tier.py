@@ -71,7 +71,7 @@ def node(request):
 
 @pytest.fixture
 def c(node):
-    with node.client(timeout=60) as client:
+    with node.client() as client:
         yield client
         client.call("FLUSHALL")
         until(lambda: count(client, "cold_keys") == count(client, "live_bytes") == 0)
@@ -178,7 +178,7 @@ def test_search_over_cold_hashes(c):
 
 def test_more_data_than_memory_survives_a_checkpoint_and_a_crash(tmp_path):
     with start_moon(2, folder=str(tmp_path), appendonly="yes", args=ON) as first:
-        c = first.client(timeout=60)
+        c = first.client()
         limit = limit_memory(c, 6 * MB)
         make_all_kinds(c)
         assert set(fill(c, range(2400), 8000)) == {b"OK"}
@@ -191,7 +191,7 @@ def test_more_data_than_memory_survives_a_checkpoint_and_a_crash(tmp_path):
         digest = c.call("DEBUG", "DIGEST")
         first.kill()
     with start_moon(1, folder=str(tmp_path), appendonly="yes", args=[*ON, "--maxmemory", limit]) as second:
-        c = second.client(timeout=60)
+        c = second.client()
         until(lambda: number(c, "loading") == 0)
         assert count(c, "cold_keys") > 0
         assert c.call("DEBUG", "DIGEST") == digest
@@ -200,7 +200,7 @@ def test_more_data_than_memory_survives_a_checkpoint_and_a_crash(tmp_path):
 
 def test_a_dump_has_the_values_of_its_moment_and_a_replica_all(tmp_path):
     with start_moon(2, folder=str(tmp_path), args=[*ALL_COLD, "--repl-diskless-sync-delay", 0]) as primary, start_moon(1, args=ALL_COLD) as replica:
-        c, r = primary.client(timeout=60), replica.client(timeout=60)
+        c, r = primary.client(), replica.client()
         fill(c, range(300))
         until_cold(c, *make_all_kinds(c), *keys(300))
         r.call("REPLICAOF", "127.0.0.1", primary.port)
@@ -219,14 +219,14 @@ def test_a_dump_has_the_values_of_its_moment_and_a_replica_all(tmp_path):
         until(lambda: number(c, "rdb_bgsave_in_progress") == 0)
         primary.kill()
     with start_moon(3, folder=str(tmp_path), args=ALL_COLD) as again:
-        c = again.client(timeout=60)
+        c = again.client()
         until(lambda: number(c, "loading") == 0)
         assert c.call("DEBUG", "DIGEST") == digest
 
 
 def test_half_dead_blocks_are_used_again():
     with start_moon(args=[*ON, "--disk-offload-max-size", 12 * MB]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         limit_memory(c, 2 * MB)
         for at in range(0, 3000, 750):  # 24 MB, of which every fifth value stays
             assert set(fill(c, range(at, at + 750), 8000)) == {b"OK"}
@@ -239,7 +239,7 @@ def test_half_dead_blocks_are_used_again():
 @pytest.mark.parametrize("cause", ["size limit", pytest.param("write errors", marks=pytest.mark.full)])
 def test_a_full_disk_leaves_it_to_the_policy(cause):
     with start_moon(2, args=ON, prefix=["env", "--ignore-signal=XFSZ"]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
 
         def allow(size):
             if cause == "size limit":
@@ -271,7 +271,7 @@ def test_a_full_file_system_loses_nothing(small_disk, tmp_path, io, filler):
     options = {"folder": str(tmp_path), "appendonly": "yes", "args": [*ON, "--disk-offload-dir", disk]}
     (disk / "other").write_bytes(bytes(24 * MB))
     with start_moon(2, io, **options) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         limit = limit_memory(c, 2 * MB)
         replies = fill(c, range(600), 8000)
         if filler == "another program":  # it also takes the room of blocks that the node has counted on
@@ -292,12 +292,12 @@ def test_a_full_file_system_loses_nothing(small_disk, tmp_path, io, filler):
     (disk / "other").write_bytes(bytes(free_bytes(disk)))
     options["args"] += ["--maxmemory", limit]
     with start_moon(3, io, **options) as node:
-        check(node.client(timeout=60), stored, 8000)
+        check(node.client(), stored, 8000)
 
 
 def test_queues_and_the_change_stream_beside_cold_values():
     with start_moon(2, appendonly="yes", args=[*ON, "--cdc-before-images", "yes"]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         queue = Queue(c).create()
         message = queue("PUSH", "body", value(1))
         old = {key: key * 100 for key in keys(5)}
@@ -314,11 +314,11 @@ def test_queues_and_the_change_stream_beside_cold_values():
 
 def test_more_than_maxmemory_in_flight_evicts_nothing():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         limit_memory(c, 2 * MB)
         for i in range(24):
             fill(c, [i], 500_000)
-        readers = [node.client(timeout=60) for _ in range(24)]
+        readers = [node.client() for _ in range(24)]
         for i, reader in enumerate(readers):
             reader.send(encode(["STRLEN", f"k{i}"]))
         assert {reader.read_raw() for reader in readers} == {b":500000\r\n"}
@@ -330,7 +330,7 @@ def test_more_than_maxmemory_in_flight_evicts_nothing():
 
 def test_the_policy_applies_when_nothing_can_go_and_not_before():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         limit_memory(c, 2 * MB)
         for i in range(100):  # the other shard has nothing to offload
             c.call("SET", f"{{one}}{i}", value(i, 60_000))
@@ -344,7 +344,7 @@ def test_the_file_is_encrypted_as_the_log_is_and_damage_is_noticed(tmp_path, cip
     (tmp_path / "keys").write_text("0123456789abcdef" * 4)
     with start_moon(args=[*ALL_COLD, "--encryption-key-file", tmp_path / "keys", "--encryption-at-rest", cipher,
                           "--disk-offload-dir", tmp_path / "cold"]) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         c.call("SET", "secret-name", value(1))
         until(lambda: count(c, "written_bytes") > 0)
         path = offload_file(node)
@@ -381,14 +381,14 @@ def test_clients_see_their_own_writes_under_pressure(tmp_path):
                 c.call_raw("BGREWRITEAOF")
 
     with start_moon(3, folder=str(tmp_path), appendonly="yes", args=ON) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         limit_memory(c, 12 * MB)
         together(*(client_of(node, lambda own, name=name: work(own, name)) for name in "abcd"))
         assert count(c, "compactions") > 0
         digest = c.call("DEBUG", "DIGEST")
         node.kill()
     with start_moon(2, folder=str(tmp_path), appendonly="yes", args=ON) as again:
-        assert again.client(timeout=60).call("DEBUG", "DIGEST") == digest
+        assert again.client().call("DEBUG", "DIGEST") == digest
 
 
 @pytest.mark.full
@@ -405,7 +405,7 @@ def test_large_values_change_while_they_are_written_and_read():
 
     with start_moon(2, args=ALL_COLD) as node:
         together(client_of(node, grow), client_of(node, disturb))
-        assert node.client(timeout=60).call("LRANGE", "list", 0, -1) == [b"%d" % i for i in range(200)] * 300
+        assert node.client().call("LRANGE", "list", 0, -1) == [b"%d" % i for i in range(200)] * 300
 
 
 @pytest.mark.full
@@ -413,13 +413,13 @@ def test_large_values_change_while_they_are_written_and_read():
 def test_a_start_offloads_as_it_loads(tmp_path, appendonly):
     options = {"folder": str(tmp_path), "appendonly": appendonly, "args": [*ON, "--maxmemory", "40mb"]}
     with start_moon(2, **options) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         fill(c, range(6000), 30_000)
         if appendonly == "no":
             c.call("SAVE")
         node.kill()
     with start_moon(3, **options) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         assert number(c, "used_memory_peak") < 90 * MB
         check(c, range(0, 6000, 100), 30_000)
         node.kill()
@@ -429,7 +429,7 @@ def test_a_start_offloads_as_it_loads(tmp_path, appendonly):
 def test_a_slot_moves_without_reading_the_others():
     with start_cluster(primaries=2, args=[*ALL_COLD, "--cluster-lease-time", 10000]) as cluster:
         source, target = sides(cluster, 0)
-        c = source.client(timeout=60)
+        c = source.client()
         names = [f"{tag}{i}" for tag in TAGS[:2] for i in range(20)]
         for name in names:
             c.call("SET", name, value(name, 40_000 if name.endswith("0") else 1000))

@@ -30,13 +30,13 @@ def fixture_node(nodes):
 
 @pytest.fixture(name="a")
 def fixture_a(node):
-    with node.client(timeout=60) as client:
+    with node.client() as client:
         yield client
 
 
 @pytest.fixture(name="b")
 def fixture_b(node):
-    with node.client(timeout=60) as client:
+    with node.client() as client:
         yield client
 
 
@@ -177,7 +177,7 @@ def test_expiry(a, b):
 
 
 def test_others_hear_of_it_at_the_commit(node, a, b):
-    with node.client(timeout=60) as listener, setting(b, "notify-keyspace-events", "Kg"), node.client(timeout=60) as waiter:
+    with node.client() as listener, setting(b, "notify-keyspace-events", "Kg"), node.client() as waiter:
         listener.call("PSUBSCRIBE", "*")
         waiter.send(encode(["BLPOP", "jobs", 0]))
         run(a, BEGIN, "PUBLISH c dropped", "SET x 1", "DEL x", "RPUSH jobs dropped", ABORT)
@@ -187,7 +187,7 @@ def test_others_hear_of_it_at_the_commit(node, a, b):
 
 
 def test_events_name_fields_not_values(node, a, b):
-    with node.client(timeout=60) as listener, setting(b, "notify-keyspace-events", "Sh"):
+    with node.client() as listener, setting(b, "notify-keyspace-events", "Sh"):
         listener.call("PSUBSCRIBE", "__subkeyspace@*")
         run(a, BEGIN, "HSET h f secret g 2", COMMIT)
         assert to_python(parse(listener.read_raw()))[3] == b"hset|1:f,1:g"
@@ -216,7 +216,7 @@ def test_a_queue_is_a_key_like_others(node, a, b):
         assert run(a, BEGIN, "MQ POP q", ("MQ", "ACK", "q", first), ending, "MQ LEN q")[2:] == [1, b"OK", left]
     run(a, BEGIN, "MQ POP q LEASE 1", COMMIT)
     until(lambda: b.call("MQ", "DLQLEN", "q") == 1)
-    with node.client(timeout=60) as listener:
+    with node.client() as listener:
         run(b, "MQ TRIGGER q news DEBOUNCE 1")
         listener.call("PSUBSCRIBE", "*")
         run(a, BEGIN, "MQ PUBLISH q n 3", COMMIT)
@@ -306,7 +306,7 @@ def test_indexes_of_a_graph_show_own_writes_only_to_the_writer(a, b, size):
 
 def test_a_value_that_goes_to_the_disk_meanwhile_has_not_changed():
     with start_moon(shards=2, args=[*ON, *DEBUG]) as own:
-        a, b = own.client(timeout=60), own.client(timeout=60)
+        a, b = own.client(), own.client()
         run(a, ("HSET", "h", *range(4000)), BEGIN)
         for command, wanted in ("HINCRBY h 2 10", 13), ("HGET h 4", b"5"), (COMMIT, b"OK"), ("HGET h 2", b"13"):
             chill(b, "h")
@@ -339,7 +339,7 @@ def test_rights(a):
 
 def test_in_a_workspace(node, a, b):
     workspace = b.call("WS", "CREATE", "shop")
-    with node.client(timeout=60) as neighbour:
+    with node.client() as neighbour:
         run(neighbour, ("WS", "AUTH", workspace), "SET old 1")
         run(a, ("WS", "AUTH", workspace), BEGIN, "DEL old", "EVAL 'redis.call(\"SET\", KEYS[1], 1)' 1 new")
         assert run(a, "KEYS *", "DBSIZE") == [[b"new"], 1]
@@ -427,14 +427,14 @@ def test_beside_other_writers_and_clients_that_vanish():
             replies = run(c, *[("MSET", KEYS[0], n, KEYS[1], -n), ("MGET", *KEYS[:2])] * 5)
             assert all(int(x) + int(y) == 0 for x, y in replies[1::2])
 
-    with start_moon(shards=3, args=["--shard-lending", "no"]) as node, node.client(timeout=60) as a:
+    with start_moon(shards=3, args=["--shard-lending", "no"]) as node, node.client() as a:
         together(*(client_of(node, work, timeout=120) for work in (transfer, overwrite) * 2))
         until(lambda: info(a, "txn")["txn_open"] == "0")
 
 
 def test_a_replica_gets_commits_and_makes_none(node, a):
     with start_moon(shards=2, args=DEBUG) as other:
-        admin, client = other.client(timeout=60), other.client(timeout=60)
+        admin, client = other.client(), other.client()
         run(client, BEGIN, "SET late 1")
         follow(admin, node.port)
         fails(client, COMMIT, "READONLY")

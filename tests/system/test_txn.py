@@ -14,9 +14,8 @@ from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, alternating, name_of
 from moonlib.slots import key_on
-from moonlib.together import client_of, together
+from moonlib.together import client_of, together, until_at_rest
 from moonlib.watch import used_at_rest
-from test_flow import until_at_rest
 
 SOON = NAP / 3
 SECONDS = 3 if FULL else 0.5  # of drawing

@@ -12,9 +12,8 @@ from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
-from test_flow import until_at_rest
 
 SHARDS = 4
 
@@ -318,7 +317,7 @@ def passed_while_he_waits(how):
             before = until(lambda: (count := calls(watcher, b"lpos")) > 400 and count)
             for n, c in enumerate(askers):
                 c.send(encode(["EXEC"] if how == "EXEC" else ["RENAME", *((pair.a2, pair.b2), (pair.b2, pair.a2))[n % 2]]))
-                assert c.read_raw(timeout=60).endswith(b"+OK\r\n")
+                assert c.read_raw().endswith(b"+OK\r\n")
             spent = calls(watcher, b"lpos") - before
         finally:
             stop.set()
@@ -349,7 +348,7 @@ def test_who_waits_for_everything_to_himself_is_not_forgotten_behind_others():
         threads = [repeat(stop, c, [["MSET", pair.a, "1", pair.b, "1"]]) for c in writers]
         time.sleep(0.3)
         renamer.send(encode(["RENAME", pair.a2, pair.b2]))
-        assert renamer.read_raw(timeout=60) == b"+OK\r\n"
+        assert renamer.read_raw() == b"+OK\r\n"
         left = sum(not has_reply(c) or len(c.socket.recv(1 << 20, socket.MSG_PEEK)) < naps * 5 for c in sleepers)
         stop.set()
         assert left == len(sleepers), "when the others were through"

@@ -14,9 +14,8 @@ from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
-from test_flow import until_at_rest
 
 IOS = ("epoll", "uring")
 SLOW_DISK = r"""

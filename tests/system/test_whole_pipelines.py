@@ -11,9 +11,8 @@ import pytest
 from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 from moonlib.watch import Stopwatch
-from test_flow import until_at_rest
 
 SHARDS = (1, 2, 4)
 BIG = 4 << 20

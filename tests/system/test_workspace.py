@@ -47,7 +47,7 @@ def test_the_example_of_the_manual(server):
     steps, clients, ids = re.findall(r"^(\w+)> (.*)\n(.*)", page, re.M), {}, {}
     assert len(steps) > 10
     for who, line, shown in steps:
-        client = clients.setdefault(who, server.client(timeout=60))
+        client = clients.setdefault(who, server.client())
         raw = client.call_raw(*shlex.split(re.sub(r"[-\da-f]{36}", lambda m: ids[m[0]], line)))
         text = raw.decode().splitlines()[-1]
         if line.startswith("WS CREATE"):
@@ -58,7 +58,7 @@ def test_the_example_of_the_manual(server):
 
 
 def test_catalog_and_binding(server):
-    one, other, c = Workspace(server, token="sesame"), Workspace(server), server.client(timeout=60)
+    one, other, c = Workspace(server, token="sesame"), Workspace(server), server.client()
     assert uuid.UUID(one.id.decode()).version == 7
     assert [one.id, b"tenant", one.info()["created_at"]] in c.call("WS", "LIST")
     for words, said in [(["CREATE", "x" * 65], "exceeds 64"), (["CREATE", ""], "empty"), (["CREATE", "x", "TOKEN"], "syntax"), (["CREATE"], "number"),
@@ -68,7 +68,7 @@ def test_catalog_and_binding(server):
         assert said in refusal(c, "WS", *words)
     c.call("WATCH", "k")
     assert "RESET" in refusal(c, "WS", "AUTH", other.id)
-    monitor = server.client(timeout=60)
+    monitor = server.client()
     monitor.call("MONITOR")
     c.pipeline([["UNWATCH"], ["WS", "AUTH", one.id.replace(b"-", b"").upper(), "sesame"], ["RESET"], ["RPUSH", "k", 1]])
     assert b"(redacted)" in heard(monitor) + heard(monitor)
@@ -242,7 +242,7 @@ def test_quota_of_operations(server):
 def test_users(ws):
     ws.admin.call("ACL", "SETUSER", "u", "reset", "on", ">p", "+@all", b"~" + ws.prefix + b"a*", b"workspace=" + ws.id)
     assert ws.admin.call("ACL", "GETUSER", "u")[b"workspace"] == ws.id and b"workspace=" + ws.id in ws.admin.call("ACL", "LIST")[-1]
-    c, elsewhere = ws.server.client(timeout=60), Workspace(ws.server).client()
+    c, elsewhere = ws.server.client(), Workspace(ws.server).client()
     assert c.pipeline([["AUTH", "u", "p"], ["SET", "a", 1], ["KEYS", "*"]]) == [b"OK", b"OK", [b"a"]] and ws.info()["keys"] == 1
     assert "NOPERM" in refusal(c, "GET", "b") and "NOPERM" in refusal(c, "ACL", "SETUSER", "u", "noworkspace")
     elsewhere.call("AUTH", "u", "p")
@@ -260,11 +260,11 @@ def test_a_tenant_on_the_admin_port():
 def test_version_1_of_the_format_is_read(tmp_path):
     shutil.copytree(pathlib.Path(__file__).parents[1] / "fixtures/workspaces-v1/logged", tmp_path / "data")
     with start_moon(folder=str(tmp_path / "data"), appendonly="yes") as node:
-        c = node.client(timeout=60)
+        c = node.client()
         rows = c.call("WS", "LIST")
         assert sorted(row[1] for row in rows) == [b"SPREAD", b"TAGGED"]
         for row in rows:
-            replies = node.client(timeout=60).pipeline_raw([["WS", "AUTH", row[0], "sesame"], ["GET", "k"], ["SET", "new", 1]])
+            replies = node.client().pipeline_raw([["WS", "AUTH", row[0], "sesame"], ["GET", "k"], ["SET", "new", 1]])
             assert row[1] in replies[1] and b"quota" in replies[2]
 
 
@@ -298,7 +298,7 @@ def test_restart_in_the_middle_of_a_drop(tmp_path, how):
         node.kill()
     assert not any(b"sesame" in path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
     with start_moon(shards=2, **options) as node:
-        c = node.client(timeout=60)
+        c = node.client()
         assert_whole(node, spaces)
         until(lambda: c.call("DBSIZE") == 100, pause=0.05)
         assert "not found" in refusal(c, "WS", "INFO", gone.id) and c.call("FT._LIST") == []
@@ -308,7 +308,7 @@ def test_restart_in_the_middle_of_a_drop(tmp_path, how):
 
 def test_replica_and_promotion():
     with start_moon(shards=3, args=["--repl-diskless-sync-delay", "0"]) as primary, start_moon(shards=2) as replica:
-        spaces, p, r = populate(primary), primary.client(timeout=60), replica.client(timeout=60)
+        spaces, p, r = populate(primary), primary.client(), replica.client()
         follow(r, primary.port)
         spaces += populate(primary)
         p.call("WS", "DROP", spaces.pop()[0].id)

@@ -77,7 +77,7 @@ def test_every_command_stays_inside(servers, mode, way):
     neighbour = Workspace(shared, mode)
     for client in own.admin, neighbour.client():
         client.call("MSET", "a", "foreign", "b", "foreign", 1, "foreign", "foreign", "foreign")
-    outside, inside, reference, refused = own.admin.call("DEBUG", "DIGEST"), own.client(), alone.client(timeout=60), set()
+    outside, inside, reference, refused = own.admin.call("DEBUG", "DIGEST"), own.client(), alone.client(), set()
     for name, (has_keys, doc) in table(shared).items():
         assert not has_keys or names_a_key(doc[b"arguments"]), f"COMMAND DOCS names no key of {name}"
         if any(word in name for word in CHANGES_CONNECTION):
@@ -123,7 +123,7 @@ def fill(client, text, links):
 @pytest.mark.parametrize("mode", MODES)
 def test_search_and_graphs_answer_as_on_a_server_of_their_own(servers, mode):
     own = Workspace(servers[0], mode)
-    inside, neighbour, reference = own.client(), Workspace(servers[0], mode).client(), servers[1].client(timeout=60)
+    inside, neighbour, reference = own.client(), Workspace(servers[0], mode).client(), servers[1].client()
     for client, text, links in (own.admin, "mind", 5), (neighbour, "mint", 6), (inside, "mine", 7), (reference, "mine", 7):
         client.call("HELLO", 2)
         client.call("SELECT", 1 + MODES.index(mode))

@@ -12,11 +12,11 @@ PATIENT = {"retry": Retry(ConstantBackoff(0.05), 200)}
 
 
 def client(server, **more):
-    return redis.Redis(**{"port": server.port, "decode_responses": True, "protocol": 3, **more})
+    return redis.Redis(**{"port": server.port, "decode_responses": True, "protocol": 3, "socket_timeout": 60, **more})
 
 
 def cluster(server, **more):
-    return RedisCluster(startup_nodes=[ClusterNode("127.0.0.1", server.cluster_port)], decode_responses=True, **more)
+    return RedisCluster(startup_nodes=[ClusterNode("127.0.0.1", server.cluster_port)], decode_responses=True, socket_timeout=60, **more)
 
 
 def prepare(server):
