@@ -13,6 +13,8 @@
 #include "shard/rt/io.h"
 #include "tests/unit/raftlog/rfix.h"
 
+#define TURNS_MAX 30000 /* a minute: it bounds a hang, and a sync may take long on a busy disk */
+
 struct member {
     struct io *io;
     struct rl *rl;
@@ -83,7 +85,7 @@ static void propose(struct member *m, uint64_t counter, struct rl_result *out)
     struct call c = {.call.done = on_done};
     struct rl_request r = {.node = 9, .incarnation = 1, .counter = counter, .done_below = counter};
     assert_int_equal(rl_propose(m->rl, &c.call, &r, bytes_view(&counter, sizeof counter)), RC_OK);
-    for (int i = 0; i < 5000 && !c.done; i++)
+    for (int i = 0; i < TURNS_MAX && !c.done; i++)
         turn(m);
     assert_true(c.done);
     assert_int_equal(c.result.outcome, RL_APPLIED);
@@ -129,7 +131,9 @@ static void over(enum io_kind kind)
     assert_true(segments < 5); /* of the about ten that were written */
     rl_close(m.rl);
     member_open(&m, false);
-    for (int i = 0; i < 100; i++)
+    for (int i = 0; i < TURNS_MAX && m.machine.count < before.count; i++)
+        turn(&m);
+    for (int i = 0; i < 100; i++) /* and nothing more comes */
         turn(&m);
     assert_memory_equal(&m.machine, &before, sizeof before);
     rl_close(m.rl);

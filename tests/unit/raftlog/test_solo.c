@@ -14,12 +14,15 @@
 #include "shard/base/log.h"
 #include "tests/unit/raftlog/rfix.h"
 
+#define REAL_TURNS_MAX 30000 /* a minute: a sync may take long on a busy disk */
+
 struct alone {
     struct io *io;
     const char *dir;
     struct solo *solo;
     struct rmachine machine;
     uint64_t counter;
+    bool real; /* its disk */
     char why[768];
 };
 struct call {
@@ -83,7 +86,7 @@ static bool propose_all(struct alone *a, uint64_t count)
         uint64_t before = a->machine.count;
         if (propose(a, &c, i) != RC_OK) return false;
         assert_false(c.done);
-        for (int turns = 0; turns < 5000 && !c.done; turns++)
+        for (int turns = 0; turns < (a->real ? REAL_TURNS_MAX : 5000) && !c.done; turns++)
             (void)io_turn(a->io, 2000);
         if (!c.done || c.result.outcome == RL_UNKNOWN) return false;
         assert_int_equal(c.result.outcome, RL_APPLIED);
@@ -98,7 +101,7 @@ static void over(enum io_kind kind)
 {
     const struct io_opts io = {.kind = kind, .entries = 64, .buffers = 16, .buffer_bytes = 4096};
     char dir[] = "/tmp/moon-test-solo-XXXXXX", raft[64];
-    struct alone a = {.dir = raft}, second = {.dir = raft};
+    struct alone a = {.dir = raft, .real = true}, second = {.dir = raft};
     struct call many[100];
     const char *why = NULL;
     if (io_open(&io, &a.io, &why) != RC_OK) skip(); /* no io_uring here: the reason is known */

@@ -88,7 +88,7 @@ static void run(struct node *n, const char *dir, enum journal_fsync fsync)
             append(n, written++);
             if (i % 3 == 0) turn(n);
         }
-        uint64_t until = clock_mono_ns(&clock_real) + 20000000000u;
+        uint64_t until = clock_mono_ns(&clock_real) + 120000000000u;
         while (n->durable < journal_lsn(n->j) && clock_mono_ns(&clock_real) < until)
             turn(n);
         assert_int_equal(n->durable, journal_lsn(n->j));

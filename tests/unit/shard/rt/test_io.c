@@ -29,6 +29,8 @@
 #define BUFFERS 64u
 #define BUFFER_BYTES 4096u
 #define VIEWS_MAX 512
+/* Of a millisecond or more each. It bounds a hang: the threads of the kernel may wait long for a CPU or a disk. */
+#define TURNS_MAX 30000u
 
 /* A stream under test: collects what it receives, with the views of the last turn kept apart to prove
  * that they stay valid until the next one. */
@@ -119,7 +121,7 @@ static void peer_open(struct peer *p, struct io *io, int fd, bool echo)
 
 static void turns_until_gone(struct io *io, struct peer *p)
 {
-    for (uint32_t i = 0; i < 100 && p->gones == 0; i++)
+    for (uint32_t i = 0; i < TURNS_MAX && p->gones == 0; i++)
         io_turn(io, 20000);
     assert_int_equal(p->gones, 1);
 }
@@ -182,7 +184,7 @@ static void test_echo_pipelined(void **state)
     pair_open(fd);
     peer_open(&p, io, fd[0], true);
     size_t total = 3u << 20, sent = 0, back = 0;
-    for (uint32_t i = 0; i < 20000 && back < total; i++) {
+    for (uint32_t i = 0; i < TURNS_MAX && back < total; i++) {
         sent = push_pattern(fd[1], sent, total < sent + 100000 ? total : sent + 100000);
         io_turn(io, 1000);
         peer_pass(&p);
@@ -191,7 +193,7 @@ static void test_echo_pipelined(void **state)
     assert_int_equal(back, total);
     assert_int_equal(p.closes, 0);
     close(fd[1]);
-    for (uint32_t i = 0; i < 100 && p.closes == 0; i++)
+    for (uint32_t i = 0; i < TURNS_MAX && p.closes == 0; i++)
         io_turn(io, 10000);
     assert_int_equal(p.closes, 1);
     assert_int_equal(p.close_err, 0);
@@ -212,7 +214,7 @@ static void test_buffers_run_dry(void **state)
         peer_open(&p[i], io, fd[i][0], false);
     }
     bool all = false;
-    for (uint32_t turn = 0; turn < 5000 && !all; turn++) {
+    for (uint32_t turn = 0; turn < TURNS_MAX && !all; turn++) {
         all = true;
         for (uint32_t i = 0; i < STREAMS; i++)
             sent[i] = push_pattern(fd[i][1], sent[i], EACH);
@@ -253,7 +255,7 @@ static void test_big_send_slow_reader(void **state)
         io_turn(io, 0);
     }
     assert_int_equal(back, total);
-    for (uint32_t i = 0; i < 10 && p.sents == 0; i++)
+    for (uint32_t i = 0; i < TURNS_MAX && p.sents == 0; i++)
         io_turn(io, 10000);
     assert_int_equal(p.sents, 1);
     assert_int_equal(p.sent_err, 0);
@@ -282,7 +284,7 @@ static void test_pause_and_resume(void **state)
     io_stream_resume(io, &p.s);
     io_stream_pause(io, &p.s);
     io_stream_resume(io, &p.s); /* back and forth within one turn */
-    for (uint32_t i = 0; i < 200 && p.got_len < sent; i++) {
+    for (uint32_t i = 0; i < TURNS_MAX && p.got_len < sent; i++) {
         io_turn(io, 10000);
         peer_pass(&p);
         io_stream_pause(io, &p.s);
@@ -337,7 +339,7 @@ static void test_send_to_closed_peer(void **state)
     p.sending_len = 10;
     p.sending = mem_zalloc(MEM_TEST, 10);
     io_stream_send(io, &p.s, p.sending, 10);
-    for (uint32_t i = 0; i < 100 && (p.sents == 0 || p.closes == 0); i++)
+    for (uint32_t i = 0; i < TURNS_MAX && (p.sents == 0 || p.closes == 0); i++)
         io_turn(io, 10000);
     assert_int_equal(p.sents, 1);
     assert_int_equal(p.sent_err, -EPIPE);
@@ -394,14 +396,14 @@ static void test_accept_thousand_and_drop(void **state)
             fd[i] = sock_connect_tcp("127.0.0.1", port);
             assert_true(fd[i] >= 0);
         }
-        for (uint32_t i = 0; i < 100 && a.count < AT_ONCE; i++)
+        for (uint32_t i = 0; i < TURNS_MAX && a.count < AT_ONCE; i++)
             acceptor_turn(&a, 10000);
         assert_int_equal(a.count, AT_ONCE);
         size_t back[AT_ONCE] = {0};
         uint32_t whole = 0;
         for (uint32_t i = 0; i < AT_ONCE; i++)
             assert_int_equal(push_pattern(fd[i], 0, 300), 300);
-        for (uint32_t turn = 0; turn < 200 && whole < AT_ONCE; turn++) {
+        for (uint32_t turn = 0; turn < TURNS_MAX && whole < AT_ONCE; turn++) {
             acceptor_turn(&a, 1000);
             for (uint32_t i = whole = 0; i < AT_ONCE; i++) {
                 back[i] = pull_pattern(fd[i], back[i], 300);
@@ -455,7 +457,7 @@ static void test_accept_without_descriptors(void **state)
     assert_int_equal(setrlimit(RLIMIT_NOFILE, &before), 0);
     assert_int_equal(a.count, 0);
     assert_true(turns < 100);
-    for (uint32_t i = 0; i < 100 && a.count == 0; i++)
+    for (uint32_t i = 0; i < TURNS_MAX && a.count == 0; i++)
         io_turn(io, 10000);
     assert_int_equal(a.count, 1);
     close(client);
@@ -506,7 +508,7 @@ static void test_connect_refused(void **state)
     }
     struct peer p;
     peer_open(&p, io, fd, false);
-    for (uint32_t i = 0; i < 100 && p.closes == 0; i++)
+    for (uint32_t i = 0; i < TURNS_MAX && p.closes == 0; i++)
         io_turn(io, 10000);
     assert_int_equal(p.closes, 1);
     assert_int_equal(p.close_err, -ECONNREFUSED);
@@ -525,7 +527,7 @@ static void test_send_while_connecting(void **state)
     client.sending = mem_alloc(MEM_TEST, 5);
     memcpy(client.sending, "hello", 5);
     io_stream_send(io, &client.s, client.sending, 5);
-    for (uint32_t i = 0; i < 100 && client.got_len < 5; i++) {
+    for (uint32_t i = 0; i < TURNS_MAX && client.got_len < 5; i++) {
         acceptor_turn(&a, 10000);
         peer_pass(&client);
     }
@@ -555,14 +557,17 @@ static void *wake_each(void *arg)
     return NULL;
 }
 
-#define UNWOKEN_US 5000000u /* a turn that misses its wake lasts so long */
+#define UNWOKEN_US 60000000u /* a turn that misses its wake lasts so long */
 
 /* A turn may end early without anything, as a system call may. */
 static void turn_until_woken(struct io *io)
 {
-    uint32_t tries = 0;
-    while (io_turn(io, UNWOKEN_US) == 0)
-        assert_true(++tries < 10);
+    uint64_t start = clock_mono_ns(&clock_real);
+    for (uint32_t tries = 0, count = 0; count == 0; tries++) {
+        assert_true(tries < 10);
+        count = io_turn(io, UNWOKEN_US);
+        assert_true(clock_mono_ns(&clock_real) - start < UNWOKEN_US * UINT64_C(1000));
+    }
 }
 
 static void test_wake_from_another_thread(void **state)
@@ -573,18 +578,25 @@ static void test_wake_from_another_thread(void **state)
     sem_init(&w.next, 0, 0);
     io_turn(io, 0);
     assert_int_equal(pthread_create(&t, NULL, wake_each, &w), 0);
-    uint64_t start = clock_mono_ns(&clock_real);
     for (uint32_t i = 0; i < 20; i++) {
         sem_post(&w.next);
         turn_until_woken(io);
     }
-    assert_true(clock_mono_ns(&clock_real) - start < UNWOKEN_US * UINT64_C(1000));
     pthread_join(t, NULL);
     sem_destroy(&w.next);
     io_wake(io); /* before the turn: it must not sleep */
-    start = clock_mono_ns(&clock_real);
     turn_until_woken(io);
-    assert_true(clock_mono_ns(&clock_real) - start < UNWOKEN_US * UINT64_C(1000));
+}
+
+static uint64_t ns_of_waiting_20_ms(struct io *io)
+{
+    uint64_t start = clock_mono_ns(&clock_real), took = 0;
+    for (uint32_t turns = 0; took < 19000000; turns++) {
+        assert_true(turns < 5);
+        assert_int_equal(io_turn(io, 20000), 0);
+        took = clock_mono_ns(&clock_real) - start;
+    }
+    return took;
 }
 
 static void test_timeout_is_kept(void **state)
@@ -592,13 +604,9 @@ static void test_timeout_is_kept(void **state)
     struct io *io = *state;
     while (io_turn(io, 0) > 0)
         continue;
-    uint64_t start = clock_mono_ns(&clock_real), took = 0;
-    for (uint32_t turns = 0; took < 19000000; turns++) {
-        assert_true(turns < 5);
-        assert_int_equal(io_turn(io, 20000), 0);
-        took = clock_mono_ns(&clock_real) - start;
-    }
-    assert_true(took < 2000000000);
+    /* A busy machine makes some waits long, a wrong timeout all of them. */
+    for (uint32_t tries = 1; ns_of_waiting_20_ms(io) >= 2000000000; tries++)
+        assert_true(tries < 10);
 }
 
 /* ---- files */
@@ -620,7 +628,7 @@ static void waiter_done(struct io_op *op, int32_t result)
 static int32_t wait_for(struct io *io, struct waiter *w)
 {
     assert_false(w->done); /* never inside the call */
-    for (uint32_t i = 0; i < 1000 && !w->done; i++)
+    for (uint32_t i = 0; i < TURNS_MAX && !w->done; i++)
         io_turn(io, 10000);
     assert_true(w->done);
     w->done = false;

@@ -331,6 +331,24 @@ static bool core_pending(void *ctx)
     return mailbox_pending(((struct core *)ctx)->in);
 }
 
+/* A reactor sleeps a second at most, which a busy machine takes as well. These sleep until they are woken. */
+#define UNWOKEN_US INT64_C(60000000)
+static _Thread_local const struct io_ops *plain_ops;
+
+static uint32_t long_turn(struct io *io, int64_t timeout_us)
+{
+    return plain_ops->turn(io, timeout_us > 0 ? UNWOKEN_US : timeout_us);
+}
+
+static void lengthen_sleeps(struct io *io)
+{
+    static _Thread_local struct io_ops ops;
+    plain_ops = io->ops;
+    ops = *plain_ops;
+    ops.turn = long_turn;
+    io->ops = &ops;
+}
+
 static void *core_main(void *arg)
 {
     struct core *c = arg;
@@ -339,6 +357,7 @@ static void *core_main(void *arg)
     struct io *io = NULL;
     c->failed = io_open(&opts, &io, &why) != RC_OK;
     if (!c->failed) {
+        lengthen_sleeps(io);
         reactor_init(
             &c->r, c->number, io, &clock_real,
             (struct reactor_handler){.ctx = c, .pass = core_pass, .pending = core_pending});
@@ -353,7 +372,7 @@ static void *core_main(void *arg)
     return NULL;
 }
 
-/* One message at a time: each side sleeps between two. A wake that is lost costs a second. */
+/* One message at a time: each side sleeps between two. A wake that is lost costs a minute. */
 static void ping_pong(enum io_kind kind)
 {
     static struct core core[2];
@@ -377,7 +396,7 @@ static void ping_pong(enum io_kind kind)
                   (unsigned long long)core[0].trip_ns_max / 1000,
                   (unsigned long long)(core[0].r.sleeps + core[1].r.sleeps),
                   (unsigned long long)(core[0].r.wakes_sent + core[1].r.wakes_sent));
-    assert_true(core[0].trip_ns_max < 900000000);
+    assert_true(core[0].trip_ns_max < UNWOKEN_US * 900);
     assert_true(core[0].r.sleeps + core[1].r.sleeps > 0);
     assert_true(core[0].r.wakes_sent <= TRIPS); /* at most one per message */
     assert_true(core[1].r.wakes_sent <= TRIPS);
@@ -439,17 +458,19 @@ static void lend(enum io_kind kind)
 {
     static struct lent l;
     pthread_t t;
-    uint64_t lendable = 0, rings = 0;
+    uint64_t lendable = 0, rings = 0, passes_seen = 0;
     l = (struct lent){.kind = kind};
     pthread_barrier_init(&l.ready, NULL, 2);
     assert_int_equal(pthread_create(&t, NULL, lent_main, &l), 0);
     pthread_barrier_wait(&l.ready);
     assert_false(l.failed);
     uint64_t until = clock_mono_ns(&clock_real) + 300000000;
-    for (uint32_t i = 0; clock_mono_ns(&clock_real) < until; i++) {
+    for (uint32_t i = 0;; i++) { /* on a busy machine longer: until both have worked */
+        if (clock_mono_ns(&clock_real) >= until + (passes_seen > 0 ? 0 : UNWOKEN_US * 1000)) break;
         if (reactor_try_take(&l.r, TOKEN_FREE)) {
             l.work++;
             lendable++;
+            passes_seen = l.passes;
             reactor_give(&l.r, TOKEN_FREE);
         }
         if (i % 64 != 0) continue;

@@ -21,7 +21,7 @@
 static void wait_ready(int fd, short events)
 {
     struct pollfd p = {.fd = fd, .events = events};
-    assert_int_equal(poll(&p, 1, 2000), 1);
+    assert_int_equal(poll(&p, 1, 60000), 1);
 }
 
 static int accept_one(int listener)
@@ -174,7 +174,7 @@ static void test_end_of_output(void **state)
     assert_int_equal(read(client, got, sizeof got), 3);
     wait_ready(client, POLLIN);
     assert_int_equal(read(client, got, sizeof got), 0); /* the end */
-    for (uint32_t i = 0; i < 200 && !sock_all_received(server); i++)
+    for (uint32_t i = 0; i < 6000 && !sock_all_received(server); i++)
         usleep(10000); /* the receipt may come late */
     assert_true(sock_all_received(server));
     assert_int_equal(write(client, "late", 4), 4); /* the other way is still open */
