@@ -428,8 +428,11 @@ uint64_t fixture_digest(const struct fixture *f)
     struct digest d = {0};
     for (d.db = 0; d.db < FIXTURE_DATABASES; d.db++) {
         if (db_count(f->shard.ks, d.db) == 0) continue;
-        for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+            slot = db_next_slot(f->shard.ks, d.db, slot);
+            if (slot == SLOT_COUNT) break;
             db_slot_each(f->shard.ks, d.db, (uint16_t)slot, digest_record, &d);
+        }
     }
     return d.sum;
 }
