@@ -89,9 +89,17 @@ static void model_save(void *ctx, struct buf *out)
     /* Ballast: snapshots of several pieces and chunks. */
     uint32_t ballast = (uint32_t)(n->seed % 5) * 20000;
     uint8_t *at = buf_room(out, ballast + 1);
-    for (uint32_t i = 0; i < ballast; i++)
-        at[i] = (uint8_t)(node->model.chain >> (i % 8 * 8));
+    if (ballast > 0) memcpy(at, &node->model.chain, sizeof node->model.chain);
+    for (size_t done = sizeof node->model.chain; done < ballast; done *= 2)
+        memcpy(at + done, at, done < ballast - done ? done : ballast - done);
     out->len += ballast;
+}
+
+/* The word, again and again. */
+static bool is_ballast(struct bytes b, uint64_t word)
+{
+    size_t head = b.len < sizeof word ? b.len : sizeof word;
+    return memcmp(b.data, &word, head) == 0 && memcmp(b.data, b.data + head, b.len - head) == 0;
 }
 
 static enum rc model_restore(void *ctx, uint64_t index, struct bytes saved)
@@ -114,9 +122,7 @@ static enum rc model_restore(void *ctx, uint64_t index, struct bytes saved)
     if (n->world != NULL && topology_version(node->topology) != m.index)
         net_fail(n, "node %u restores version %llu with entry %llu", place,
                  (unsigned long long)topology_version(node->topology), (unsigned long long)m.index);
-    for (size_t i = 0; i < saved.len; i++)
-        if (saved.data[i] != (uint8_t)(m.chain >> (i % 8 * 8)))
-            net_fail(n, "node %u restores damaged bytes", place);
+    if (!is_ballast(saved, m.chain)) net_fail(n, "node %u restores damaged bytes", place);
     net_sums[NET_SUM_RESTORED]++;
     if (node->rl != NULL) net_sums[NET_SUM_INSTALLED]++;
     node->model = m;

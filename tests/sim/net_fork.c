@@ -25,11 +25,25 @@ struct report { /* of a run that passed */
 };
 static_assert(sizeof(struct report) <= PIPE_BUF, "it fits the pipe though nobody reads yet");
 
+#ifdef __SANITIZE_ADDRESS__
+static bool nobody_reads;
+
+/* Called before a report. One that goes to /dev/null is not worth reading the debug information for. */
+void __asan_on_error(void);
+void __asan_on_error(void)
+{
+    if (nobody_reads) _exit(1);
+}
+#endif
+
 static void child(uint64_t seed, uint64_t (*run)(uint64_t seed), bool quiet, int to)
 {
     struct rlimit most = {SECONDS_MAX, SECONDS_MAX};
     (void)setrlimit(RLIMIT_CPU, &most);
     if (quiet) {
+#ifdef __SANITIZE_ADDRESS__
+        nobody_reads = true;
+#endif
         int null = open("/dev/null", O_WRONLY | O_CLOEXEC);
         (void)dup2(null, STDOUT_FILENO);
         (void)dup2(null, STDERR_FILENO);

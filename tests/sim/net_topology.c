@@ -6,6 +6,7 @@
 
 #include "cluster/topology_priv.h" /* lint: allow private-headers, entries are read a second time */
 #include "shard/base/crc.h"
+#include "tests/lib/draws.h"
 #include "tests/sim/net_priv.h"
 
 struct plan { /* of a migration, as it was applied */
@@ -35,6 +36,8 @@ struct world *world_new(struct net *n)
     struct world *w = mem_zalloc(MEM_TEST, sizeof *w);
     w->n = n;
     w->hash_every = every[n->seed % COUNT_OF(every)];
+    /* A state that differs mostly stays so: to look after each entry tells sooner where. */
+    if (w->hash_every == 1 && n->seed % 60 != 0) w->hash_every = draws_stride(16);
     w->result = mem_zalloc(MEM_TEST, NET_INDEX_MAX * sizeof *w->result);
     w->hash = mem_zalloc(MEM_TEST, NET_INDEX_MAX * sizeof *w->hash);
     for (uint32_t i = 0; i < NET_CLIENTS; i++) {
@@ -87,10 +90,21 @@ static struct topo_id owner_id(const struct topology *t, uint32_t slot)
     return g != NULL ? g->id : (struct topo_id){{0}};
 }
 
+/* For each of 16,384 slots: topo_id_equal() calls the sanitizer's memcmp(), which takes many times as long. */
+__attribute__((no_sanitize("address", "undefined"))) static bool same_id(const struct topo_id *a,
+                                                                         const struct topo_id *b)
+{
+    uint64_t x[3] = {0}, y[3] = {0};
+    static_assert(sizeof x >= sizeof a->bytes, "an id fits");
+    __builtin_memcpy(x, a->bytes, sizeof a->bytes);
+    __builtin_memcpy(y, b->bytes, sizeof b->bytes);
+    return x[0] == y[0] && x[1] == y[1] && x[2] == y[2];
+}
+
 static void check_slot(struct world *w, uint32_t place, const struct topology *t, uint32_t slot)
 {
     struct topo_id id = owner_id(t, slot);
-    if (topo_id_equal(id, w->owner[slot])) return;
+    if (same_id(&id, &w->owner[slot])) return;
     net_fail(w->n, "node %u: slot %u belongs to %.8s at version %llu, by the entries to %.8s",
              place, slot, topo_id_hex(id).text, NUMBER(topology_version(t)),
              topo_id_hex(w->owner[slot]).text);

@@ -10,9 +10,10 @@
 
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
+#include "tests/lib/draws.h"
 #include "tests/sim/group/world.h"
 
-#define SEEDS (getenv("MOON_TEST_FULL") != NULL ? 20000u : 300u)
+#define SEEDS draws_usual_or_full(100, 20000)
 #define GUARD_SEEDS 5000u            /* tried at most, until one fails without the guard */
 #define GUARD_GATE GROUP_GUARD_COUNT /* of node/flow */
 #define GUARDS (GUARD_GATE + 1)

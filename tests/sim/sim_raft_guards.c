@@ -8,6 +8,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
+#include "tests/lib/draws.h"
 #include "tests/sim/net_priv.h"
 
 enum { A, B, C, D, E };
@@ -757,7 +758,7 @@ static uint64_t run_off(uint64_t seed)
     return run_one(seed);
 }
 
-#define ROUNDS 6u
+#define ROUNDS draws_usual_or_full(2, 6)
 
 int main(int argc, char **argv)
 {

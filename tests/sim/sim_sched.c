@@ -27,8 +27,9 @@
 #include "shard/base/planted.h"
 #include "shard/base/rng.h"
 #include "shard/exec/tx.h"
+#include "tests/lib/draws.h"
 
-#define SEEDS 10000u
+#define SEEDS draws_of(10000)
 #define SHARDS 5u
 #define KEYS 12u
 #define CLIENTS 6u
