@@ -3,6 +3,7 @@
 
 #include "shard/rt/tls.h"
 #include "tests/lib/certs.h"
+#include "tests/lib/draws.h"
 
 static enum io_kind backend; /* of the group that runs */
 
@@ -208,9 +209,10 @@ static void test_plain_text_to_a_bus_with_tls(void **state)
 static void test_a_crowd_of_half_handshakes(void **state)
 {
     (void)state;
-    enum { CROWD = 300 };
+    enum { CROWD_MAX = 300 };
+    const uint32_t crowd = draws_usual_or_full(BUS_STRANGERS_MAX + 4 * BUS_LOG_BURST, CROWD_MAX);
     struct world w;
-    int fds[CROWD];
+    int fds[CROWD_MAX];
     if (!world_open(&w)) skip();
     start_good(&w, 0);
     log_catch(&w.f);
@@ -219,7 +221,7 @@ static void test_a_crowd_of_half_handshakes(void **state)
     const char *why = NULL;
     buf_init(&words, MEM_TEST);
     assert_int_equal(tls_send(client, bytes_view(NULL, 0), &words, &why), RC_OK);
-    for (uint32_t i = 0; i < CROWD; i++) {
+    for (uint32_t i = 0; i < crowd; i++) {
         fds[i] = raw_open(&w.f, 0);
         /* All of the client's first words, so that the server has made its keys; or half of them. */
         raw_send(fds[i], words.data, i % 2 == 0 ? words.len : words.len / 2);
@@ -229,8 +231,8 @@ static void test_a_crowd_of_half_handshakes(void **state)
     start_good(&w, 1);
     busfix_peer(&w.f, 0, 1);
     busfix_link(&w.f, 0, 1);
-    assert_true(busfix_refused(&w.f, 0, BUS_REFUSED_CROWD) >= CROWD - BUS_STRANGERS_MAX);
-    for (uint32_t i = 0; i < CROWD; i++)
+    assert_true(busfix_refused(&w.f, 0, BUS_REFUSED_CROWD) >= crowd - BUS_STRANGERS_MAX);
+    for (uint32_t i = 0; i < crowd; i++)
         raw_close(fds[i]);
     busfix_steps(&w.f, 800);
     assert_int_equal(busfix_stats(&w.f, 0).strangers, 0);

@@ -3,9 +3,10 @@
  * from the first entry on or from a snapshot on the way; and now and then the first is thrown away for
  * what its snapshot restores. */
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/cluster/model.h"
 
-#define SEEDS 12
+#define SEEDS draws_usual_or_full(4, 12)
 #define STEPS 600
 
 struct run {
@@ -441,8 +442,8 @@ static void test_random_entries(void **state)
     }
     for (uint32_t type = 0; type <= TOPO_TYPE_COUNT; type++) {
         if (topology__handler(type) == NULL) continue;
-        assert_true(applied_of[type] > 4 || type == TOPO_FEATURE_LEVEL);
-        assert_true(refused_of[type] > 4 || type == TOPO_RESERVE);
+        assert_true(applied_of[type] > draws_of(4) || type == TOPO_FEATURE_LEVEL);
+        assert_true(refused_of[type] > draws_of(4) || type == TOPO_RESERVE);
     }
 }
 

@@ -9,6 +9,7 @@
 
 #include "shard/base/crc.h"
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 #define FIXTURE "tests/fixtures/topology-v1/"
 
@@ -194,7 +195,7 @@ static void test_every_byte_flipped(void **state)
     buf_init(&snapshot, MEM_TEST);
     topo_snapshot(w.t, &snapshot);
     rng_seed(&r, 3);
-    for (size_t i = 0; i < snapshot.len; i++) {
+    for (size_t i = 0; i < snapshot.len; i += draws_stride(3)) {
         uint8_t was = snapshot.data[i];
         uint8_t trailer[4];
         memcpy(trailer, snapshot.data + snapshot.len - 4, 4);
@@ -209,7 +210,7 @@ static void test_every_byte_flipped(void **state)
         memcpy(snapshot.data + snapshot.len - 4, trailer, 4);
     }
     assert_true(taken > 0); /* a port, a letter of a host name */
-    assert_true(taken < snapshot.len / 2);
+    assert_true(taken < snapshot.len / 2 / draws_stride(3));
     buf_free(&snapshot);
     tworld_free(&w);
 }
@@ -224,7 +225,7 @@ static void test_cut_anywhere(void **state)
     buf_init(&whole, MEM_TEST);
     buf_init(&cut, MEM_TEST);
     topo_snapshot(w.t, &whole);
-    for (size_t n = 0; n < whole.len; n++) {
+    for (size_t n = 0; n < whole.len; n += n < 64 || n + 64 > whole.len ? 1 : draws_stride(3)) {
         cut.len = 0;
         buf_add(&cut, whole.data, n);
         assert_int_equal(restore(&cut, NULL), RC_CORRUPT);

@@ -2,6 +2,7 @@
  * majority on the way, and ends with the right voters. */
 #include "cluster/voter_plan.h"
 
+#include "tests/lib/draws.h"
 #include "tests/unit/cluster/tfix.h"
 
 #define NODES_MAX 7u
@@ -124,7 +125,8 @@ static uint32_t pairs_on_one_host(const struct voter_node *nodes)
 static void test_replicas_get_the_majority_but_hosts_come_first(void **state)
 {
     (void)state;
-    for (uint32_t placement = 0; placement < 3 * 3 * 3 * 3 * 3 * 3 * 3; placement += 3)
+    for (uint32_t placement = 0; placement < 3 * 3 * 3 * 3 * 3 * 3 * 3;
+         placement += 3 * draws_stride(5))
         for (uint32_t replicas = 0; replicas < 1u << NODES_MAX; replicas++) {
             struct voter_node nodes[NODES_MAX];
             for (uint32_t i = 0, hosts = placement; i < NODES_MAX; i++, hosts /= 3)

@@ -423,7 +423,7 @@ static void copy_with_seed(uint64_t seed, uint64_t *keys)
     node_start(b, 1 + (uint32_t)rng_below(&rng, SHARDS));
     for (uint32_t i = 0; i < a->count; i++)
         link_open(&l[i], a, i);
-    for (uint32_t i = 0; i < 120; i++) {
+    for (uint32_t i = 0; i < draws_usual_or_full(50, 120); i++) {
         load(a, &rng);
         uint32_t log = (uint32_t)rng_below(&rng, a->count);
         if (rng_below(&rng, 3) == 0) (void)copy_some(&l[log], a, b);
@@ -450,9 +450,9 @@ static void test_copy_of_a_working_node_is_equal(void **state)
 {
     (void)state;
     uint64_t keys = 0;
-    for (uint64_t seed = 0; seed < draws_of(16); seed++)
+    for (uint64_t seed = 0; seed < draws_usual_or_full(3, 16); seed++)
         copy_with_seed(seed, &keys);
-    assert_true(keys > draws_of(500));
+    assert_true(keys > draws_usual_or_full(94, 500));
 }
 
 int main(void)

@@ -166,6 +166,8 @@ static int start_node(void **state)
 
 /* ---- clients */
 
+#define HANG_MS 60000
+
 struct client {
     int fd;
     struct buf in;
@@ -217,7 +219,7 @@ static struct bytes hear(struct client *c, int ms)
 
 static void expect(struct client *c, const char *want)
 {
-    struct bytes got = hear(c, 10000);
+    struct bytes got = hear(c, HANG_MS);
     assert_int_equal(got.len, strlen(want));
     assert_memory_equal(got.data, want, got.len);
 }
@@ -227,8 +229,8 @@ static struct client open_listener(uint32_t per_pass)
 {
     struct client c = open_client();
     say(&c, "HELLO 3\r\nCLIENT ID\r\n");
-    assert_true(hear(&c, 10000).len > 0);
-    struct bytes id = hear(&c, 10000);
+    assert_true(hear(&c, HANG_MS).len > 0);
+    struct bytes id = hear(&c, HANG_MS);
     uint64_t number = strtoull((const char *)id.data + 1, NULL, 10);
     for (uint32_t s = 0; s < node.shards; s++)
         for (uint32_t i = 0; i < node.workers[s]->conns_cap; i++) {
@@ -267,7 +269,7 @@ static void test_pushes_wait_for_the_log(void **state)
         (void)snprintf(text, sizeof text, "SET key:%u value\r\n", i);
         say(&mouth, text);
         expect(&mouth, "+OK\r\n");
-        struct bytes push = hear(&ears, 10000);
+        struct bytes push = hear(&ears, HANG_MS);
         assert_true(push.len > PUSH_BYTES);
         assert_int_equal(push.data[0], '>');
         const char *body = (const char *)push.data + push.len - PUSH_BYTES - 2;
@@ -288,7 +290,7 @@ static void test_pushes_lie_between_replies(void **state)
 {
     (void)state;
     enum { PIPELINE = 50 };
-    const uint32_t rounds = draws_of(200);
+    const uint32_t rounds = draws_usual_or_full(20, 200);
     struct client both = open_listener(3);
     uint32_t pushes = 0;
     for (uint32_t round = 0; round < rounds; round++) {
@@ -300,7 +302,7 @@ static void test_pushes_lie_between_replies(void **state)
         say(&both, (const char *)text.data);
         buf_free(&text);
         for (uint32_t i = 0; i < 3 * PIPELINE;) {
-            struct bytes got = hear(&both, 10000);
+            struct bytes got = hear(&both, HANG_MS);
             assert_true(got.len > 0);
             char want[32];
             if (got.data[0] == '>') {

@@ -12,6 +12,7 @@
 
 #include "raftlog/solo.h"
 #include "shard/base/log.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/raftlog/rfix.h"
 
 #define REAL_TURNS_MAX 30000 /* a minute: a sync may take long on a busy disk */
@@ -198,7 +199,7 @@ static uint32_t losing_turn(struct io *io, int64_t timeout_us)
 static void test_power_loss_at_any_moment(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 3; seed++) {
+    for (uint64_t seed = 1; seed <= draws_of(3); seed++) {
         struct rworld w;
         struct alone a;
         world(&w, &a, seed);
@@ -214,7 +215,7 @@ static void test_power_loss_at_any_moment(void **state)
         w.io->ops = real_ops;
         rworld_free(&w);
     }
-    assert_true(loss.copies > 600);
+    assert_true(loss.copies > 200 * draws_of(3));
 }
 
 /* ---- damage */

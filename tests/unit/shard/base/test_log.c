@@ -243,14 +243,20 @@ static void test_lines_of_threads_do_not_mix(void **state)
     }
     for (size_t i = 0; i < THREADS; i++)
         pthread_join(threads[i], NULL);
+    regex_t whole; /* compiled once: that takes far longer than to match */
+    assert_int_equal(regcomp(&whole,
+                             "^ts=[^ ]+ level=notice pid=[0-9]+ role=M thread=thread-name-too "
+                             "room=r msg=\"line of some length [0-9]+ end\"$",
+                             REG_EXTENDED | REG_NOSUB),
+                     0);
     int lines = 0;
     read_log(path);
     char *end;
     for (char *line = content; (end = strchr(line, '\n')) != NULL; line = end + 1, lines++) {
         *end = '\0';
-        assert_matches(line, "^ts=[^ ]+ level=notice pid=[0-9]+ role=M thread=thread-name-too "
-                             "room=r msg=\"line of some length [0-9]+ end\"$");
+        if (regexec(&whole, line, 0, NULL, 0) != 0) fail_msg("mixed: %s", line);
     }
+    regfree(&whole);
     assert_int_equal(lines, THREADS * LINES);
 }
 

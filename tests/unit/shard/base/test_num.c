@@ -12,6 +12,7 @@
 #include <cmocka.h>
 
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 /* ---- integers */
 
@@ -226,11 +227,11 @@ static size_t count_digits(const char *text)
 static void test_doubles_read_back_and_are_nearly_always_shortest(void **state)
 {
     (void)state;
-    enum { COUNT = 100000 };
+    const uint32_t count = draws_usual_or_full(10000, 100000);
     struct rng r;
     rng_seed(&r, 7);
     size_t longer = 0;
-    for (int i = 0; i < COUNT; i++) {
+    for (uint32_t i = 0; i < count; i++) {
         double v = random_double(&r);
         char text[NUM_DOUBLE_TEXT_MAX + 1], shortest[64];
         size_t len = num_format_double(text, v);
@@ -246,7 +247,7 @@ static void test_doubles_read_back_and_are_nearly_always_shortest(void **state)
         if (fabs(v) >= 0x1p53) continue; /* integers in full may have more digits than needed */
         longer += count_digits(text) > count_digits(shortest);
     }
-    assert_true(longer < COUNT / 500);
+    assert_true(longer < count / 500);
 }
 
 static void check_parse_double(const char *text)

@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/cmd/journal_memory.h"
 
 enum { SHARDS = 3, WORDS_MAX = 10 };
@@ -20,6 +21,7 @@ static const struct cmd_table *const tables[] = {
     &set_algebra_cmds, &zset_cmds, &zset_range_cmds, &zset_algebra_cmds, NULL};
 
 struct node {
+    bool one_of_many; /* alike: the usual form replays each into one number of shards, in turn */
     struct fixture *shard[SHARDS];
     uint32_t count;
     struct cross cross;
@@ -49,8 +51,12 @@ static void check(const struct node *n)
 {
     for (uint32_t i = 0; i < n->count; i++)
         assert_true(keyspace_check(n->shard[i]->shard.ks));
+    static uint32_t turn;
+    uint32_t only = n->one_of_many && !draws_are_full() ? 1 + turn++ % SHARDS : 0;
+    uint64_t held = digest(n);
     for (uint32_t shards = 1; shards <= SHARDS; shards++)
-        assert_true(fixture_replay_digest(n->shard[0], shards) == digest(n));
+        if (only == 0 || shards == only)
+            assert_true(fixture_replay_digest(n->shard[0], shards) == held);
 }
 
 static void end(struct node *n)
@@ -253,6 +259,7 @@ static bool fails_whole(const char *const *args, uint32_t nth)
 {
     struct node n;
     start(&n, 2);
+    n.one_of_many = true;
     for (size_t i = 0; i < COUNT_OF(fill); i++)
         (void)run_over(&n, fill[i]);
     uint64_t before = digest(&n), logged = units(&n);
@@ -332,6 +339,7 @@ static void test_widened(void **state)
             for (uint32_t after = 0; after <= SHARDS; after++) {
                 struct node n;
                 start(&n, SHARDS);
+                n.one_of_many = true;
                 begin(&n, mask, true);
                 uint32_t at = before == SHARDS
                                   ? 0

@@ -117,7 +117,7 @@ static void test_all_or_nothing(void **state)
             fail_msg("%s logs %d units: not for this test", commands[i][0], (int)(last - first));
         assert_true(before != after);
         /* One unit more or less of a long row of the same makes no difference. */
-        const uint64_t step = last - first < 20 ? 1 : 8 / draws_of(8);
+        const uint64_t step = last - first < 20 ? 1 : draws_stride(37);
         for (uint64_t cut = first; cut < last; cut += step)
             if (digest_after(f, cut) != before)
                 fail_msg("%s, cut after %d of %d units: half is there", commands[i][0],

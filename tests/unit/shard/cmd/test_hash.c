@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define NOT_INT "-ERR value is not an integer or out of range\r\n"
 #define WRONGTYPE "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
@@ -365,15 +366,17 @@ static void test_randfield_distinct(void **state)
         snprintf(count, sizeof count, "%d", cases[i].wanted);
         snprintf(head, sizeof head, "*%d\r\n", least);
         struct tally all = {.fields = 0};
-        for (int round = 0; round < 400; round++) {
+        /* Fewer are enough where nearly all fields come each time. */
+        const int rounds = least >= 900 ? (int)draws_usual_or_full(140, 400) : 400;
+        for (int round = 0; round < rounds; round++) {
             struct tally t = {.fields = 0};
             tally_fields(&t, after(run(f, "HRANDFIELD", key, count), head), "", false);
             expect_distinct(&t, (uint32_t)least);
             for (int k = 0; k < cases[i].fields; k++)
                 all.seen[k] = (uint16_t)(all.seen[k] + t.seen[k]);
         }
-        /* Expected draws of a field: 400 × wanted / fields, 16 at least; off by half is 8 sigma away or so. */
-        uint32_t mean = 400u * (uint32_t)least / (uint32_t)cases[i].fields;
+        /* Expected draws of a field: rounds × wanted / fields, 16 at least; off by half is 8 sigma away or so. */
+        uint32_t mean = (uint32_t)rounds * (uint32_t)least / (uint32_t)cases[i].fields;
         for (int k = 0; k < cases[i].fields; k++) {
             if (mean >= 120) assert_in_range(all.seen[k], mean / 2, mean + mean / 2);
             assert_true(all.seen[k] > 0);
@@ -639,7 +642,7 @@ static void test_random_changes(void **state)
     struct rng rng;
     rng_seed(&rng, 7);
     char key[8], field[16], value[128];
-    for (int i = 0; i < 6000; i++) {
+    for (uint32_t i = 0; i < draws_of(6000); i++) {
         snprintf(key, sizeof key, "h%d", (int)rng_below(&rng, 4));
         snprintf(field, sizeof field, "f%d", (int)rng_below(&rng, 700));
         size_t len = rng_below(&rng, 20) == 0 ? 100 : rng_below(&rng, 20);

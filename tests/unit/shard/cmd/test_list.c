@@ -10,6 +10,7 @@
 #include <cmocka.h>
 
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define NOT_INT "-ERR value is not an integer or out of range\r\n"
 #define NOT_POSITIVE "-ERR value is out of range, must be positive\r\n"
@@ -549,6 +550,22 @@ static void test_long_list(void **state)
 
 /* Whatever allocation fails: the reply says so, no element is lost, and what is stored is what is logged
  * (fixture_free). "t": three elements; "k" absent, small, or of many chunks. */
+/* As fill(), in one request: each one has the engine of the fixture read the whole list twice. */
+static void fill_at_once(struct fixture *f, const char *key, int count)
+{
+    enum { MOST = 1200 };
+    static char elements[MOST][16];
+    static const char *args[MOST + 3] = {"RPUSH"};
+    assert_true(count <= MOST);
+    args[1] = key;
+    for (int i = 0; i < count; i++) {
+        snprintf(elements[i], sizeof elements[i], "%d", i);
+        args[2 + i] = elements[i];
+    }
+    args[2 + count] = NULL;
+    if (count > 0) (void)fixture_run(f, args);
+}
+
 static void test_no_memory(void **state)
 {
     (void)state;
@@ -582,7 +599,7 @@ static void test_no_memory(void **state)
                 (void)run(f, "LTRIM", "k", "1", "0");
                 (void)run(f, "LTRIM", "t", "1", "0");
                 expect(f, ":3\r\n", "RPUSH", "t", "a", "b", middle);
-                fill(f, "k", sizes[s]);
+                fill_at_once(f, "k", sizes[s]);
                 uint64_t digest = fixture_digest(f);
                 mem_fault_arm(nth);
                 struct bytes wire = fixture_run(f, requests[i]);
@@ -664,7 +681,7 @@ static void test_random_changes(void **state)
     struct fixture *f = start();
     struct rng rng;
     rng_seed(&rng, 11);
-    for (int i = 0; i < 6000; i++) {
+    for (uint32_t i = 0; i < draws_of(6000); i++) {
         f->db = i % 5 == 0;
         change_once(f, &rng);
     }

@@ -14,6 +14,7 @@
 
 #include "shard/resp/value.h"
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define OK "+OK\r\n"
 #define NIL "$-1\r\n"
@@ -52,8 +53,13 @@ static void node_check(const struct node *n)
 {
     for (uint32_t i = 0; i < n->count; i++)
         assert_true(keyspace_check(n->shard[i]->shard.ks));
+    /* The usual form replays into as many shards as wrote, and into one other number in turn. */
+    static uint32_t turn;
+    uint32_t other = 1 + (n->count + turn++ % 3) % 4;
+    uint64_t digest = node_digest(n);
     for (uint32_t shards = 1; shards <= 4; shards++)
-        assert_true(fixture_replay_digest(n->shard[0], shards) == node_digest(n));
+        if (shards == n->count || shards == other || draws_are_full())
+            assert_true(fixture_replay_digest(n->shard[0], shards) == digest);
 }
 
 static void node_free(struct node *n)

@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define SYNTAX "-ERR syntax error\r\n"
 #define WRONGTYPE "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
@@ -402,8 +403,8 @@ static void test_no_memory(void **state)
     };
     for (size_t i = 0; i < COUNT_OF(requests); i++) {
         for (int exists = 0; exists < 2; exists++) {
-            bool fired = true;
-            for (uint32_t nth = 1; fired; nth++) {
+            bool fired = true; /* behind the first allocations come those of one member each */
+            for (uint32_t nth = 1; fired; nth += nth < 24 ? 1 : draws_stride(13)) {
                 char key[32];
                 const char *args[8] = {NULL};
                 memcpy(args, requests[i], sizeof requests[i]);
@@ -461,7 +462,7 @@ static void test_random_changes(void **state)
     struct rng rng;
     rng_seed(&rng, 7);
     char key[4][8], member[2][16];
-    for (int i = 0; i < 6000; i++) {
+    for (uint32_t i = 0; i < draws_of(6000); i++) {
         for (int k = 0; k < 4; k++)
             snprintf(key[k], sizeof key[k], "t%d", (int)rng_below(&rng, 5));
         for (int k = 0; k < 2; k++)

@@ -12,6 +12,7 @@
 
 #include "shard/types/zset.h"
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define SYNTAX "-ERR syntax error\r\n"
 #define NOT_FLOAT "-ERR value is not a valid float\r\n"
@@ -753,7 +754,7 @@ static void test_random_changes(void **state)
     struct rng rng;
     rng_seed(&rng, 7);
     char key[8], member[16], a[32], b[32];
-    for (int i = 0; i < 8000; i++) {
+    for (uint32_t i = 0; i < draws_of(8000); i++) {
         snprintf(key, sizeof key, "z%d", (int)rng_below(&rng, 4));
         snprintf(member, sizeof member, rng_below(&rng, 2) ? "m%d" : "%d",
                  (int)rng_below(&rng, 400));

@@ -9,6 +9,7 @@
 #include <cmocka.h>
 
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define NOT_INT "-ERR value is not an integer or out of range\r\n"
 #define SYNTAX "-ERR syntax error\r\n"
@@ -363,7 +364,7 @@ static void test_random_changes(void **state)
     struct rng rng;
     rng_seed(&rng, 7);
     char key[4][8], member[2][16], score[16];
-    for (int i = 0; i < 6000; i++) {
+    for (uint32_t i = 0; i < draws_of(6000); i++) {
         for (int k = 0; k < 4; k++)
             snprintf(key[k], sizeof key[k], "z%d", (int)rng_below(&rng, 5));
         for (int k = 0; k < 2; k++)

@@ -11,6 +11,7 @@
 
 #include "shard/types/zset.h"
 #include "tests/lib/cmd_fixture.h"
+#include "tests/lib/draws.h"
 
 #define SYNTAX "-ERR syntax error\r\n"
 #define NOT_INT "-ERR value is not an integer or out of range\r\n"
@@ -544,7 +545,7 @@ static void test_random_removals(void **state)
     struct rng rng;
     rng_seed(&rng, 5);
     char key[8], member[16], a[16], b[16];
-    for (int i = 0; i < 6000; i++) {
+    for (uint32_t i = 0; i < draws_of(6000); i++) {
         snprintf(key, sizeof key, "z%d", (int)rng_below(&rng, 4));
         snprintf(member, sizeof member, "m%d", (int)rng_below(&rng, 300));
         snprintf(a, sizeof a, "%d", (int)rng_below(&rng, 10));

@@ -14,6 +14,7 @@
 
 #include "shard/types/hash.h"
 #include "shard/types/str.h"
+#include "tests/lib/draws.h"
 
 enum { KEYS_MAX = 120000, DATABASES = 3 };
 
@@ -271,14 +272,14 @@ static void run_model(uint32_t count, uint32_t ops, uint64_t seed)
 static void test_model_small(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 12; seed++)
+    for (uint64_t seed = 1; seed <= 12; seed += draws_stride(5))
         run_model(5 + (uint32_t)(seed * seed * 10), 8000, seed);
 }
 
 static void test_model_large(void **state)
 {
     (void)state;
-    run_model(40000, 400000, 42);
+    run_model(40000, draws_of(400000), 42);
 }
 
 /* ---- expiry */
@@ -416,7 +417,7 @@ static void test_scan_guarantee(void **state)
     (void)state;
     struct rng rng;
     rng_seed(&rng, 17);
-    for (uint32_t round = 0; round < 30; round++) {
+    for (uint32_t round = 0; round < draws_usual_or_full(5, 30); round++) {
         struct keyspace *ks = start(6000);
         bool present = rng_below(&rng, 2);
         /* Keys below 2000 stay; the others come and go between the calls. */

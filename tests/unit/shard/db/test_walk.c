@@ -13,6 +13,7 @@
 
 #include "shard/base/num.h"
 #include "shard/types/str.h"
+#include "tests/lib/draws.h"
 
 enum { KEYS = 6000, DATABASES = 3 };
 
@@ -142,7 +143,7 @@ static void check_seen(void)
 static void test_as_it_was(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 10; seed++) {
+    for (uint64_t seed = 1; seed <= draws_of(10); seed++) {
         struct world w = {.ks = keyspace_new(DATABASES)};
         rng_seed(&w.rng, seed);
         memset(now, 0, sizeof now);

@@ -210,8 +210,9 @@ static void phase(struct run *r, uint32_t steps, uint32_t inserts_in_ten)
         } else {
             remove_one(r);
         }
-        if (i % 97 == 0) look(r);
-        if (i % 401 == 0 || r->m.count < 10) compare(&r->t, &r->m, &r->rng);
+        if (i % draws_usual_or_full(389, 97) == 0) look(r);
+        if (i % draws_usual_or_full(2999, 401) == 0 || r->m.count < 10)
+            compare(&r->t, &r->m, &r->rng);
     }
 }
 

@@ -149,7 +149,7 @@ static void test_model_small(void **state)
 static void test_model_large(void **state)
 {
     (void)state;
-    run_model(GOOD, ITEMS_MAX, 900000, 7);
+    run_model(GOOD, ITEMS_MAX, draws_usual_or_full(360000, 900000), 7);
 }
 
 static void test_model_collisions(void **state)
@@ -228,7 +228,7 @@ static void test_scan_guarantee(void **state)
     (void)state;
     struct rng rng;
     rng_seed(&rng, 99);
-    for (uint32_t round = 0; round < 120; round++) {
+    for (uint32_t round = 0; round < draws_usual_or_full(16, 120); round++) {
         items_make(GOOD, 12000);
         struct table t = {0};
         uint32_t keep = 1 + (uint32_t)rng_below(&rng, 3000), more = (uint32_t)rng_below(&rng, 9000);

@@ -608,7 +608,7 @@ static void test_against_the_model(void **state)
 {
     (void)state;
     uint32_t recalled = 0, passed = 0, refused = 0;
-    for (uint64_t seed = 1; seed <= draws_of(400); seed++) {
+    for (uint64_t seed = 1; seed <= draws_usual_or_full(40, 400); seed++) {
         struct model m = {.count = 0};
         rng_seed(&m.rng, seed);
         sched_init(&m.s);
@@ -636,9 +636,9 @@ static void test_against_the_model(void **state)
         refused += m.refused;
         assert_empty(&m.s);
     }
-    assert_true(recalled > draws_of(1000));
-    assert_true(passed > draws_of(1000));
-    assert_true(refused > draws_of(100));
+    assert_true(recalled > draws_usual_or_full(100, 1000));
+    assert_true(passed > draws_usual_or_full(100, 1000));
+    assert_true(refused > draws_usual_or_full(10, 100));
 }
 
 /* ---- size and failure */

@@ -48,6 +48,22 @@ struct jrun *jmodel_add_run(struct jmodel *m, uint32_t logs)
     return run;
 }
 
+/* Not watched by the sanitizers, and by words: tests write and compare hundreds of megabytes. */
+__attribute__((no_sanitize("address", "undefined"))) static void fill_from(uint64_t x, uint8_t *p,
+                                                                           size_t bytes)
+{
+    size_t at = 0;
+    for (; at + sizeof x <= bytes; at += sizeof x) {
+        x = x * 6364136223846793005u + 1442695040888963407u;
+        uint64_t word = x ^ x >> 32;
+        __builtin_memcpy(p + at, &word, sizeof word);
+    }
+    for (; at < bytes; at++) {
+        x = x * 6364136223846793005u + 1442695040888963407u;
+        p[at] = (uint8_t)(x >> 56);
+    }
+}
+
 /* Bytes of a unit: who it is, and as many more as asked, all from its name. */
 void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, struct buf *out)
 {
@@ -56,10 +72,7 @@ void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, stru
     buf_add(out, who, sizeof who);
     uint8_t *p = buf_room(out, bytes);
     uint32_t x = run * 2654435761u ^ log * 40503u ^ number * 2246822519u;
-    for (uint32_t i = 0; i < bytes; i++) {
-        x = x * 1664525u + 1013904223u;
-        p[i] = (uint8_t)(x >> 24);
-    }
+    fill_from(x, p, bytes);
     out->len += bytes;
 }
 
@@ -144,7 +157,7 @@ bool jfound_unit(void *ctx, const struct journal_unit *u)
     const struct junit *want = &run->log[who[1]].unit[*count];
     jlib_args(who[0], who[1], who[2], want->bytes, &r->text);
     assert_int_equal(u->args[1].len, want->bytes);
-    assert_memory_equal(u->args[1].data, r->text.data + sizeof who, want->bytes);
+    assert_true(bytes_equal(u->args[1], bytes_view(r->text.data + sizeof who, want->bytes)));
     assert_int_equal(u->opcode, 1 + who[2] % 300);
     assert_int_equal(u->slot, who[1] * SLOT_BLOCK + who[2] % SLOT_BLOCK);
     assert_int_equal(u->db, who[2] % 3);

@@ -350,7 +350,7 @@ static void run_seed(uint64_t seed, struct campaign *total)
 static void test_power_loss(void **state)
 {
     (void)state;
-    struct campaign total = {.crashes_max = draws_of(1000)};
+    struct campaign total = {.crashes_max = draws_usual_or_full(120, 1000)};
     const char *asked = getenv("JOURNAL_CRASHES");
     const char *first = getenv("JOURNAL_SEED");
     uint64_t v = 0;

@@ -154,7 +154,7 @@ static void check_all_found(struct test *t)
 static void test_follows_while_it_is_written(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < draws_usual_or_full(8, 16); seed++) {
+    for (uint64_t seed = 0; seed < draws_usual_or_full(3, 16); seed++) {
         struct test t;
         init(&t, seed);
         start(&t, 1 + (uint32_t)(seed % 3), (enum journal_fsync)rng_below(&t.rng, 3));
@@ -187,7 +187,7 @@ static void test_follows_while_it_is_written(void **state)
         jworld_close(&t.w, true);
         fini(&t);
     }
-    assert_true(loads_of_all > 100); /* files were read, too */
+    assert_true(loads_of_all > draws_usual_or_full(20, 100)); /* files were read, too */
 }
 
 /* ---- over starts */
@@ -229,7 +229,7 @@ static void catch_up(struct test *t, struct reached *r)
 static void test_goes_on_after_restarts(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < draws_usual_or_full(6, 12); seed++) {
+    for (uint64_t seed = 0; seed < draws_usual_or_full(2, 12); seed++) {
         struct test t;
         struct reached r = {0};
         init(&t, seed);
@@ -260,7 +260,7 @@ static void test_power_loss(void **state)
 {
     (void)state;
     uint32_t ahead = 0, behind = 0;
-    for (uint64_t seed = 0; seed < 60; seed++) {
+    for (uint64_t seed = 0; seed < draws_usual_or_full(30, 60); seed++) {
         struct test t;
         init(&t, seed);
         start(&t, 1, seed % 2 == 0 ? JOURNAL_ALWAYS : JOURNAL_EVERYSEC);
@@ -293,8 +293,8 @@ static void test_power_loss(void **state)
         jworld_close(&t.w, true);
         fini(&t);
     }
-    assert_true(ahead > 3);
-    assert_true(behind > 20);
+    assert_true(ahead > draws_usual_or_full(1, 3));
+    assert_true(behind > draws_usual_or_full(10, 20));
 }
 
 /* ---- one thing at a time */

@@ -161,12 +161,12 @@ static void test_every_byte_flipped(void **state)
     (void)state;
     struct golden g;
     load(&g, "basic");
-    flip_all(&g, step_from(4 / draws_of(4)));
+    flip_all(&g, step_from(draws_stride(11)));
     print_message("basic: %u refused, %u cut, %u whole\n", g.refused, g.cut, g.whole);
     assert_true(g.refused > g.cut);
     unload(&g);
     load(&g, "chain");
-    flip_all(&g, step_from(draws_usual_or_full(80021, 20011)));
+    flip_all(&g, step_from(draws_usual_or_full(320009, 20011)));
     print_message("chain: %u refused, %u cut, %u whole\n", g.refused, g.cut, g.whole);
     assert_true(g.refused > 0);
     unload(&g);
@@ -189,12 +189,12 @@ static void test_every_length(void **state)
     (void)state;
     struct golden g;
     load(&g, "basic");
-    cut_all(&g, step_from(11));
+    cut_all(&g, step_from(draws_usual_or_full(43, 11)));
     assert_true(g.refused > 0);
     assert_true(g.cut > 0);
     unload(&g);
     load(&g, "chain");
-    cut_all(&g, step_from(draws_usual_or_full(160001, 40009)));
+    cut_all(&g, step_from(draws_usual_or_full(480013, 40009)));
     assert_true(g.refused + g.cut > 0);
     unload(&g);
 }

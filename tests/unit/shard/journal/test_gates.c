@@ -386,7 +386,7 @@ static void test_what_left_stays(void **state)
     (void)state;
     struct campaign total = {.seed = 0};
     const char *asked = getenv("GATES_CRASHES");
-    uint64_t crashes = draws_of(1000), v = 0;
+    uint64_t crashes = draws_usual_or_full(60, 1000), v = 0;
     if (asked != NULL && num_parse_u64(bytes_of(asked), &v)) crashes = v;
     run_campaign(&total, crashes);
     if (total.seed != 0)

@@ -11,6 +11,7 @@
 
 #include "shard/base/slot.h"
 #include "shard/rt/cipher.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/journal/jlib.h"
 
 static void open_world(struct jworld *w, uint64_t seed, uint32_t logs, enum journal_fsync fsync)
@@ -50,7 +51,7 @@ static void append_some(struct jmodel *m, struct jworld *w, struct rng *rng, uin
 static void test_restarts(void **state)
 {
     (void)state;
-    for (uint64_t seed = 0; seed < 25; seed++) {
+    for (uint64_t seed = 0; seed < draws_of(25); seed++) {
         struct jworld w;
         struct jmodel m = {0};
         struct rng rng;
@@ -160,9 +161,8 @@ static void test_txids_of_before_are_known(void **state)
     jmodel_free(&m);
 }
 
-static void test_large_units_and_groups(void **state)
+static void large_units_and_groups(uint32_t policies)
 {
-    (void)state;
     static const uint32_t sizes[] = {1u << 20,
                                      FRAME_BODY_MAX,
                                      FRAME_BODY_MAX - 24,
@@ -173,7 +173,7 @@ static void test_large_units_and_groups(void **state)
                                      FRAME_BODY_MAX + 1,
                                      (2u << 20) + 11,
                                      FRAME_BODY_MAX - 110};
-    for (uint32_t policy = 0; policy < 3; policy++) {
+    for (uint32_t policy = 0; policy < policies; policy++) {
         struct jworld w;
         struct jmodel m = {0};
         open_world(&w, policy, 1, (enum journal_fsync)policy);
@@ -202,6 +202,12 @@ static void test_large_units_and_groups(void **state)
         jworld_free(&w);
         jmodel_free(&m);
     }
+}
+
+static void test_large_units_and_groups(void **state)
+{
+    (void)state;
+    large_units_and_groups(3);
 }
 
 /* Frames of a chain reach the disk one after the other; nothing of the group counts before the last. */
@@ -660,12 +666,12 @@ static void test_encrypted(void **state)
     assert_int_equal(
         write(fd, "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", 64), 64);
     assert_int_equal(cipher_load(path, true, &why), RC_OK);
-    test_large_units_and_groups(state);
+    large_units_and_groups(draws_usual_or_full(2, 3));
     test_group_is_durable_as_one(state);
     test_leftovers_go(state);
     test_replay_routes_by_slot(state);
     test_policies(state);
-    test_backlog_is_bounded(state);
+    if (draws_are_full()) test_backlog_is_bounded(state); /* the bound knows of no cipher */
     assert_int_equal(cipher_load(path, false, &why), RC_OK);
     assert_int_equal(close(fd), 0);
     assert_int_equal(unlink(path), 0);

@@ -15,6 +15,7 @@
 #include "shard/types/stream.h"
 #include "shard/types/value.h"
 #include "shard/types/zset.h"
+#include "tests/lib/draws.h"
 
 static const char *const numbers[] = {"0",
                                       "-1",
@@ -136,7 +137,7 @@ static void check(enum value_type t, uint32_t count)
     record_free(r);
 
     int64_t before = mem_thread_data_bytes();
-    for (size_t len = 0; len < inside.len; len += 1 + len / 64) {
+    for (size_t len = 0; len < inside.len; len += 1 + len / draws_usual_or_full(12, 64)) {
         assert_null(load(type, bytes_view(inside.data, len), &rc));
         assert_int_equal(rc, RC_CORRUPT);
     }

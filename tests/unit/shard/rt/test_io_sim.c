@@ -142,10 +142,10 @@ static void test_crash_keeps_what_was_synced(void **state)
 {
     (void)state;
     uint64_t lost = 0, kept = 0;
-    for (uint64_t seed = 1; seed <= draws_of(2000); seed++)
+    for (uint64_t seed = 1; seed <= draws_usual_or_full(125, 2000); seed++)
         run_contents(seed, &lost, &kept);
-    assert_true(lost > draws_of(1000000)); /* the dice do fall both ways */
-    assert_true(kept > draws_of(1000000));
+    assert_true(lost > draws_usual_or_full(62500, 1000000)); /* the dice do fall both ways */
+    assert_true(kept > draws_usual_or_full(62500, 1000000));
     assert_int_equal(mem_live_bytes(MEM_TEST), 0);
 }
 

@@ -253,7 +253,7 @@ static void test_what_is_no_tls(void **state)
         side_close(&server);
     }
     /* A damaged byte anywhere in the client's first words or in what follows. */
-    for (uint32_t round = 0; round < draws_of(200); round++) {
+    for (uint32_t round = 0; round < draws_usual_or_full(20, 200); round++) {
         struct side client;
         struct side server;
         side_open(&client, c, false);

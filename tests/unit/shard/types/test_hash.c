@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "shard/types/value.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/types/texts.h"
 
 #define FIELDS 600u
@@ -102,10 +103,13 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t fields, size_t ke
     memset(run.value, 0xff, sizeof run.value);
     run.r = hash_try_new(bytes_view(key, key_len), seed % 2 == 0 ? -1 : 12345);
     assert_non_null(run.r);
-    for (uint32_t i = 0; i < 4000; i++) {
-        step(&run, i / 1000 % 2 == 0 ? 8 : 3);
-        if (i % 101 == 0 || i < 60) compare(&run);
-        if (i % 101 == 0) check_bytes(run.r);
+    /* Many fields grow and shrink once, in the long form twice; a few need less for it. */
+    const uint32_t phase = fields < FIELDS ? draws_of(1000) : 1000;
+    const uint32_t look = draws_usual_or_full(333, 101);
+    for (uint32_t i = 0; i < phase * draws_usual_or_full(2, 4); i++) {
+        step(&run, i / phase % 2 == 0 ? 8 : 3);
+        if (i % look == 0 || i < 60) compare(&run);
+        if (i % look == 0) check_bytes(run.r);
     }
     compare(&run);
     assert_int_equal(record_expire_ms(run.r), seed % 2 == 0 ? -1 : 12345);

@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 enum { VALUE_MAX = 5000, KEY_MAX = 700 };
 
@@ -102,7 +103,7 @@ static void test_model(void **state)
     rng_seed(&rng, 11);
     uint64_t before = mem_live_bytes(MEM_DATA);
     static struct shadow s;
-    for (uint32_t round = 0; round < 3000; round++) {
+    for (uint32_t round = 0; round < draws_of(3000); round++) {
         struct record *r = make(&rng, &s);
         assert_non_null(r);
         check(r, &s);
@@ -121,7 +122,7 @@ static void test_every_failure_changes_nothing(void **state)
     uint64_t before = mem_live_bytes(MEM_DATA);
     static struct shadow s;
     uint32_t failures = 0;
-    for (uint64_t seed = 1; seed < 2000; seed++) {
+    for (uint64_t seed = 1; seed < draws_of(2000); seed++) {
         bool fired = true;
         for (uint32_t nth = 1; fired; nth++) {
             struct rng rng;
@@ -139,7 +140,7 @@ static void test_every_failure_changes_nothing(void **state)
             assert_int_equal(mem_live_bytes(MEM_DATA), before);
         }
     }
-    assert_true(failures > 2000);
+    assert_true(failures > draws_of(2000));
 }
 
 /* What performance.md's memory table counts on. */

@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "shard/types/value.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/types/texts.h"
 
 #define MEMBERS 700u
@@ -99,19 +100,21 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t members, bool int
     run.r = set_try_new(BYTES_LIT("a key"), text_of(integers ? 2 : 3, text), 1,
                         seed % 2 == 0 ? -1 : 99);
     assert_non_null(run.r);
-    for (uint32_t i = 0; i < 3000; i++) {
+    /* A few members are all there, and gone again, long before. */
+    const uint32_t steps = members < MEMBERS ? draws_of(3000) : 3000;
+    for (uint32_t i = 0; i < steps; i++) {
         uint32_t n = (uint32_t)rng_below(&run.rng, members),
                  dice = (uint32_t)rng_below(&run.rng, 10);
         if (integers) n = n / 4 * 4 + 2;
         if (integers && n >= members) continue;
-        if (dice < (i / 1000 == 1 ? 3 : 7)) {
+        if (dice < (i / (steps / 3) == 1 ? 3 : 7)) {
             add(&run, n);
         } else if (dice == 9) {
             pop(&run);
         } else {
             remove_one(&run, n);
         }
-        if (i % 71 == 0 || i < 60) compare(&run);
+        if (i % draws_usual_or_full(499, 71) == 0 || i < 60) compare(&run);
     }
     compare(&run);
     assert_int_equal(record_expire_ms(run.r), seed % 2 == 0 ? -1 : 99);

@@ -8,6 +8,7 @@
 
 #include "shard/base/hash.h"
 #include "shard/types/value.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/types/texts.h"
 
 #define MEMBERS 3000u
@@ -214,7 +215,7 @@ static void test_against_arrays(void **state)
         limits_set(limits);
         for (uint32_t k = 0; k < COUNT_OF(members); k++) {
             struct model *m = model_new(limits * 10 + k, members[k]);
-            for (uint32_t i = 0; i < 40; i++) {
+            for (uint32_t i = 0; i < draws_usual_or_full(members[k] == MEMBERS ? 4 : 13, 40); i++) {
                 struct choice c;
                 choose(m, &c, i % 2 == 0);
                 expect_each(m, &c);
@@ -226,7 +227,7 @@ static void test_against_arrays(void **state)
         }
     }
     limits_set(0);
-    assert_in_range(in_order, 100, 400); /* both ways */
+    assert_in_range(in_order, draws_of(100), draws_of(400)); /* both ways */
 }
 
 /* Where many sets are gathered any allocation may fail, and then nothing was told. */

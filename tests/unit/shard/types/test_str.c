@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "shard/base/rng.h"
+#include "tests/lib/draws.h"
 
 enum { TEXT_MAX = 6000 };
 
@@ -110,7 +111,7 @@ static void test_model(void **state)
     uint64_t before = mem_live_bytes(MEM_DATA);
     static struct shadow s;
     uint8_t room[2048];
-    for (uint32_t round = 0; round < 5000; round++) {
+    for (uint32_t round = 0; round < draws_of(5000); round++) {
         struct bytes v = pick(&rng, room);
         struct record *r = str_try_new(BYTES_LIT("some:key"), v, -1);
         shadow_set(&s, v, -1);

@@ -9,6 +9,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/types/value.h"
+#include "tests/lib/draws.h"
 #include "tests/unit/shard/types/texts.h"
 
 #define MEMBERS 600u
@@ -230,9 +231,12 @@ static void run_model(uint64_t seed, uint32_t limits, uint32_t members, uint32_t
     rng_seed(&run.rng, seed);
     run.r = zset_try_new(BYTES_LIT("a key"), seed % 2 == 0 ? -1 : 99);
     assert_non_null(run.r);
-    for (uint32_t i = 0; i < 2500; i++) {
-        step(&run, i / 800 == 1 ? 3 : 8);
-        if (i % 151 == 0 || i < 40) compare(&run);
+    /* A few members are all there, and gone again, long before; some allocations are rare. */
+    const uint32_t steps = members < MEMBERS && fail_one_in == 0 ? draws_of(2500) : 2500;
+    const uint32_t look = fail_one_in == 0 ? draws_usual_or_full(601, 151) : 151;
+    for (uint32_t i = 0; i < steps; i++) {
+        step(&run, i / (steps * 8 / 25) == 1 ? 3 : 8);
+        if (i % look == 0 || i < 40) compare(&run);
     }
     compare(&run);
     assert_int_equal(record_expire_ms(run.r), seed % 2 == 0 ? -1 : 99);

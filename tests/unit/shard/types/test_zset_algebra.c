@@ -127,7 +127,6 @@ static bool wanted(const struct model *m, const struct choice *c, enum op op, ui
                    double *score_out)
 {
     uint32_t order[SOURCES_MAX], in = 0;
-    order_of(m, c, order);
     if (op == DIFF) {
         for (uint32_t i = 1; i < c->count; i++)
             if (c->index[i] >= 0 && m->has[c->index[i]][n]) return false;
@@ -135,6 +134,7 @@ static bool wanted(const struct model *m, const struct choice *c, enum op op, ui
         *score_out = m->score[c->index[0]][n];
         return true;
     }
+    order_of(m, c, order);
     for (uint32_t k = 0; k < c->count; k++) {
         int32_t i = c->index[order[k]];
         if (i < 0 || !m->has[i][n]) continue;
@@ -219,7 +219,7 @@ static void test_against_arrays(void **state)
         limits_set(limits);
         for (uint32_t k = 0; k < COUNT_OF(members); k++) {
             struct model *m = model_new(limits * 10 + k, members[k]);
-            for (uint32_t i = 0; i < draws_of(40); i++) {
+            for (uint32_t i = 0; i < draws_usual_or_full(members[k] == MEMBERS ? 2 : 8, 40); i++) {
                 struct choice c;
                 choose(m, &c);
                 for (enum op op = UNION; op < OPS; op++)
@@ -235,7 +235,7 @@ static void test_no_memory(void **state)
 {
     (void)state;
     struct model *m = model_new(5, 300);
-    for (uint32_t k = 0; k < draws_of(20); k++) {
+    for (uint32_t k = 0; k < draws_usual_or_full(2, 20); k++) {
         struct choice c;
         choose(m, &c);
         for (enum op op = UNION; op < OPS; op++) {

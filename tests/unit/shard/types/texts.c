@@ -50,10 +50,9 @@ uint32_t number_of(struct bytes text, uint32_t count)
         memcpy(&n, text.data, sizeof n);
         n &= 0x7fffffff;
     }
-    uint8_t *out = mem_alloc(MEM_TEST, TEXT_MAX);
+    static uint8_t out[TEXT_MAX];
     assert_true(n < count);
     assert_true(bytes_equal(text, text_of(n, out)));
-    mem_free(MEM_TEST, out, TEXT_MAX);
     return n;
 }
 

@@ -96,7 +96,7 @@ static void test_order(void **state)
     struct rng rng;
     rng_seed(&rng, 1);
     struct lexicon l = {.roots = NULL};
-    for (uint32_t round = 0; round < draws_of(400); round++) {
+    for (uint32_t round = 0; round < draws_usual_or_full(45, 400); round++) {
         bool shrinks = round % 40 >= 30;
         for (uint32_t i = 0; i < 300; i++) {
             struct entry e = draw(&rng);

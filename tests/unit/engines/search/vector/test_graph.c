@@ -224,7 +224,7 @@ static void test_radius(void **state)
 static void test_programs(void **state)
 {
     (void)state;
-    for (uint32_t seed = 0; seed < draws_of(12); seed++) {
+    for (uint32_t seed = 0; seed < draws_usual_or_full(2, 12); seed++) {
         struct vfix f;
         struct rng r;
         rng_seed(&r, seed);
