@@ -396,7 +396,7 @@ static void test_random(void **state)
         struct rng rng;
         rng_seed(&rng, seed);
         struct world *w = world_new(1 + seed % SHARDS_MAX);
-        for (uint32_t round = 0; round < 12; round++) {
+        for (uint32_t round = 0; round < draws_usual_or_full(5, 12); round++) {
             uint32_t puts = (uint32_t)rng_below(&rng, 300);
             for (uint32_t i = 0; i < puts; i++)
                 put(w, &rng);
