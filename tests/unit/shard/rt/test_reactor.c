@@ -364,6 +364,7 @@ static void *core_main(void *arg)
         c->r.pass_cpu_every = 1;
     }
     pthread_barrier_wait(&both_ready); /* the peer's reactor must be there before it is woken */
+    if (!c->failed) reactor_turn(&c->r, false); /* nobody wakes it for the first message */
     if (!c->failed) reactor_run(&c->r);
     pthread_barrier_wait(&both_ready); /* and may be woken or stopped until here */
     if (c->failed) return NULL;
