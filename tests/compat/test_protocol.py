@@ -1,6 +1,7 @@
 """Raw bytes, right and wrong, on redis-server and on Moon: the same replies, the same protocol errors, and
 the connection closed in the same cases. Commands in the streams are unknown ones: the error that answers
 them quotes the arguments, so that every reading of the bytes shows."""
+import contextlib
 import random
 import socket
 
@@ -34,14 +35,13 @@ def answer(port, data, half_close=True):
     """All that the server says to `data` until it closes."""
     with socket.create_connection(("127.0.0.1", port), timeout=REPLY_SECONDS_MAX) as s:
         said = b""
-        try:
+        with contextlib.suppress(OSError):  # it may answer and close before all is sent
             s.sendall(data)
             if half_close:
                 s.shutdown(socket.SHUT_WR)
+        with contextlib.suppress(ConnectionError):
             while part := s.recv(1 << 16):
                 said += part
-        except ConnectionError:  # closed while we were still sending: what it said may be lost
-            pass
         return said
 
 

@@ -120,8 +120,8 @@ AFTER = encode(["GET", "k"])
 
 def said_to(port, data):
     with Client(port, timeout=REPLY_SECONDS_MAX) as c:
-        c.send(data)
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, Disconnected):  # it may answer and close before all is sent
+            c.send(data)
             c.socket.shutdown(socket.SHUT_WR)
         return c.read_all()
 
@@ -208,7 +208,8 @@ def test_announced_and_never_sent(node):
 
 def test_inline_without_end(node):
     with node.client() as c:
-        c.send(b"x" * 70000)
+        with contextlib.suppress(Disconnected):  # it may answer and close before all is sent
+            c.send(b"x" * 70000)
         assert c.read_all() == b"-ERR Protocol error: too big inline request\r\n"
 
 
@@ -223,9 +224,7 @@ def test_garbage_in_large_amounts(node):
 
 
 def test_deep_nesting_is_no_request(node):
-    with node.client() as c:
-        c.send(b"*1\r\n" * 100000)
-        assert c.read_raw() == b"-ERR Protocol error: expected '$', got '*'\r\n"
+    assert said_to(node.port, b"*1\r\n" * 100000) == b"-ERR Protocol error: expected '$', got '*'\r\n"
 
 
 def test_a_million_arguments(node):

@@ -295,8 +295,9 @@ def say(port, data, seconds=60):
     """All that comes back."""
     heard = b""
     with socket.create_connection(("127.0.0.1", port), timeout=seconds) as s:
-        with contextlib.suppress(ConnectionError, socket.timeout):
+        with contextlib.suppress(ConnectionError):  # it may answer and close before all is sent
             s.sendall(data)
+        with contextlib.suppress(ConnectionError, socket.timeout):
             while data := s.recv(1 << 16):
                 heard += data
     return heard
