@@ -158,6 +158,20 @@ def test_suggestions(db):
             db.execute_command("FT." + command[0], *command[1:])
 
 
+@pytest.mark.parametrize("near", [(), ("SLOP", 1), ("SLOP", 1, "INORDER")])
+def test_words_near_each_other_in_a_field_without_stems(db, near):
+    db.ft("any").create_index([TextField("plain", no_stem=True), TextField("stemmed")])
+    db.hset("forms", mapping={"plain": "walks dogs", "stemmed": "walks dogs"})
+    db.hset("words", mapping={"plain": "walk dog"})
+    db.hset("mixed", mapping={"plain": "walk dogs", "stemmed": "dogs"})
+
+    def found(query):
+        return sorted(db.execute_command("FT.SEARCH", "any", query, "NOCONTENT", *near, "DIALECT", 2)[1:])
+
+    assert found("@plain:(walk dog)") == ["words"]
+    assert found("@stemmed:(walk dog)") == ["forms"]
+
+
 def test_after_a_restart(tmp_path):
     with start_moon(shards=2, folder=tmp_path, appendonly="yes") as node, redis.Redis(port=node.port, socket_timeout=60, protocol=2) as db:
         ft = db.ft("any")

@@ -290,6 +290,7 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
     for (uint32_t i = 0; i < picks->count; i++) {
         struct term *term = picks->terms[i];
         add_reader(s, term, fields, counts, true);
+        if (stemmed == 0) continue; /* all are NOSTEM; to a reader no field would mean any */
         for (struct term *w = term->sibling; term->is_stem && w != NULL; w = w->sibling) {
             if (!has(picks, w)) add_reader(s, w, stemmed, counts, false);
         }
