@@ -152,7 +152,9 @@ def test_a_flood_of_writes_during_the_snapshot(pair):
     """As fast as the source takes them, also to keys that the snapshot has not reached."""
     source, target = pair
     keys = [f"{{b}}{i}" for i in range(200000 if FULL else 20000)]
-    source.call("EVAL", "for i = 0, ARGV[1] - 1 do redis.call('hset', '{b}' .. i, 'pad', ARGV[2]) end", 1, "b", len(keys), os.urandom(500))
+    fill = "for i = ARGV[1], ARGV[1] + 9999 do redis.call('hset', '{b}' .. i, 'pad', ARGV[2]) end"
+    for first in range(0, len(keys), 10000):  # a script cannot wait for a log that is behind
+        source.call("EVAL", fill, 1, "b", first, os.urandom(500))
     hot = keys[::len(keys) // 500]
     burst, writer = b"".join(encode(["HINCRBY", key, "n", 1]) for key in hot) * 4, source.client()
     counts, during_snapshot, state = dict.fromkeys(hot, 0), 0, None
