@@ -1,4 +1,6 @@
 """SORT."""
+from collections import Counter
+
 from moonlib.resp import encode_one, parse
 
 # Weights and what GET names lie in other keys, on any shard. Without numbers for all of them most sorts would be refused.
@@ -44,6 +46,17 @@ def again(pair, command):
         return pair.o.call_raw(*command)
 
 
+def has_no_order(pair, command, words):
+    """A set that is not sorted; or texts that are equal to Redis, which the two servers do put in different orders."""
+    if b"NOSORT" in words:
+        return pair.o.call("TYPE", command[1]) == b"set"
+    if b"ALPHA" not in words:
+        return False
+    bare = [word for at, word in enumerate(command) if at < 2 or b"GET" not in words[max(2, at - 1):at + 1]]
+    oracle, moon = (client.call_node(*bare) for client in (pair.o, pair.m))
+    return oracle != moon and texts(oracle) == texts(moon)
+
+
 def check_sort(pair, command, oracle_raw, moon_raw):
     if oracle_raw.startswith(b"-ERR One or more scores") and not moon_raw.startswith(b"-"):
         oracle_raw = again(pair, command)
@@ -53,7 +66,11 @@ def check_sort(pair, command, oracle_raw, moon_raw):
         return None
     oracle, moon = parse(oracle_raw), parse(moon_raw)
     words = [encode_one(word).upper() for word in command]
-    if b"ALPHA" in words and oracle.is_aggregate and moon.is_aggregate and texts(oracle) == texts(moon):
+    if not (oracle.is_aggregate and moon.is_aggregate and len(oracle.held) == len(moon.held)):
+        return "replies differ"
+    if b"ALPHA" in words and texts(oracle) == texts(moon):
+        return None
+    if has_no_order(pair, command, words) and (b"LIMIT" in words or Counter(oracle.held) == Counter(moon.held)):
         return None
     return "replies differ"
 
