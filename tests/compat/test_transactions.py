@@ -19,7 +19,7 @@ SHARDS = [1, 2, 4]
 # Their replies are drawn by chance or depend on the time; the rest is queued.
 UNFIT = {*families.mapping("ALONE"), *families.mapping("COMING"), *families.listing("NOT_NESTED"), "FLUSHALL", "FLUSHDB"}
 NAMES = [name for name in generators.GENERATORS if name not in UNFIT]
-REFUSED = [["NOSUCH", "x"], ["GET"], ["EXEC", "x"], ["DISCARD", "x"], ["WATCH"], ["SHUTDOWN"], ["CLIENT"], ["CLIENT", "NOSUCH"]]
+REFUSED = [["NOSUCH", "x"], ["GET"], ["EXEC", "x"], ["DISCARD", "x"], ["WATCH"], ["SHUTDOWN", "x"], ["CLIENT"], ["CLIENT", "NOSUCH"]]
 ODD = [["MULTI"], ["WATCH", "s1"], ["UNWATCH"], ["PING"], ["ECHO", "x"], ["SELECT", "1"], ["SELECT", "0"], ["SELECT", "99"],
        ["CLIENT", "GETNAME"], ["FLUSHDB"], ["SWAPDB", "0", "1"], ["DBSIZE"], ["CONFIG", "SET", "maxmemory", "0"]]
 

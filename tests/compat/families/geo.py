@@ -32,7 +32,8 @@ def length(d):
 
 
 def extras(d):
-    return d.some(["WITHCOORD"], ["WITHDIST"], ["WITHHASH"], ["ASC"], ["DESC"], ["COUNT", d.one(1, 3, 10, 0, -1, "x")], ["ANY"] if d.chance(0.05) else [])
+    words = d.some(["WITHCOORD"], ["WITHDIST"], ["WITHHASH"], ["ASC"], ["DESC"], ["COUNT", d.one(1, 3, 10, 0, -1, "x")], ["ANY"] if d.chance(0.05) else [])
+    return [10000 if word in (1, 3, 10) else word for word in words] if "ANY" in words else words  # of fewer than all it may take others
 
 
 def area(d):

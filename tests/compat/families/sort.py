@@ -42,7 +42,8 @@ def pack_again(pair, key):
 
 def again(pair, command):
     """Redis refuses to sort for an errno that an earlier command left; a new connection leaves it another one."""
-    with pair.oracle.client():
+    with pair.oracle.client() as other:
+        other.call("PING")  # it has been accepted
         return pair.o.call_raw(*command)
 
 
