@@ -152,7 +152,7 @@ class Server:
         self.clients.clear()
         if self.is_alive():
             self.signal(signal.SIGTERM)
-            self.signal(signal.SIGCONT)
+            self.signal(signal.SIGCONT)  # a test may have left it paused
             try:
                 self.process.wait(HANG_SECONDS)
             except subprocess.TimeoutExpired:

@@ -12,6 +12,7 @@ import os
 
 IOS = ("epoll", "uring")
 FULL = bool(os.environ.get("MOON_TEST_FULL"))
+DRAW_SECONDS = 3 if FULL else 0.5  # for tests that keep several clients and shards busy meanwhile
 
 
 def few(setups, full=FULL):

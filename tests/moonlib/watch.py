@@ -9,6 +9,7 @@ server: the time its threads and this process were ready to run and waited for a
 """
 import json
 import os
+import re
 import select
 import socket
 import subprocess
@@ -86,6 +87,15 @@ class Stopwatch:
         return self.seconds()
 
 
+def cpu_seconds(client):
+    """Of its server, so far."""
+    return sum(map(float, re.findall(rb"used_cpu_(?:sys|user):([\d.]+)", client.call("INFO", "cpu"))))
+
+
+def used_memory(client):
+    return int(client.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
+
+
 def used_at_rest(client, seconds_max=SILENT_SECONDS):
     """used_memory once it stands still: all that a node holds of replies that nobody reads. The resident set says what the
     allocator keeps besides, and that depends on which threads were late."""
@@ -93,7 +103,7 @@ def used_at_rest(client, seconds_max=SILENT_SECONDS):
     while len(seen) < 4 or max(seen[-4:]) - min(seen[-4:]) > 1 << 20:
         assert time.monotonic() < until, f"it does not come to rest: {seen[-10:]}"
         time.sleep(0.05)
-        seen.append(int(client.call("INFO", "memory").split(b"used_memory:")[1].split(b"\r\n")[0]))
+        seen.append(used_memory(client))
     return seen[-1]
 
 

@@ -11,6 +11,7 @@ from moonlib.server import StartFailed, moon_binary, start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
+from moonlib.watch import cpu_seconds
 
 SHARDS = 4
 CHANGED = "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. "
@@ -188,15 +189,11 @@ def test_log_counts_and_forgets(node, root):
 
 
 def test_what_is_too_much_is_refused_at_once(node, root):
-    def cpu_seconds():
-        facts = dict(line.split(b":") for line in root.call("INFO", "cpu").splitlines() if b":" in line)
-        return float(facts[b"used_cpu_sys"]) + float(facts[b"used_cpu_user"])
-
     def refuse(why, *words):
-        begin = cpu_seconds()
+        begin = cpu_seconds(root)
         with pytest.raises(ReplyError, match=why):
             root.call("ACL", "SETUSER", *words)
-        assert cpu_seconds() - begin < 5
+        assert cpu_seconds(root) - begin < 5
     patterns = [f"~{i}" for i in range(2000)]
     assert root.call("ACL", "SETUSER", "alice", *patterns) == b"OK"
     refuse("at most 2048 rules", "alice", *(f"&{i}" for i in range(100)))

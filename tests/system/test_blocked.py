@@ -11,14 +11,13 @@ import redis
 
 from moonlib.resp import Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, alternating, crossing
+from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing
 from moonlib.slots import key_on
 from moonlib.together import until
 from moonlib.watch import Stopwatch
 
 SHARDS = (1, 2, 4)
 LATE_MS_MAX = 20
-SECONDS = 3 if FULL else 0.5  # of drawing
 ROUNDS = 150 if FULL else 48
 
 
@@ -187,7 +186,7 @@ def test_moves_keep_every_element(shards, appendonly):
         for mover in movers:
             mover.start()
         client, pushed, popped = node.client(), 0, []
-        deadline = time.monotonic() + 0.7 * SECONDS
+        deadline = time.monotonic() + 0.7 * DRAW_SECONDS
         while goes_on(deadline, enough=pushed > 10 and sum(mover.moved for mover in movers) > 10):
             client.call("RPUSH", random.choice(keys), pushed)
             pushed += 1
@@ -260,7 +259,7 @@ def test_moves_that_cross(shards, io):
     with start_moon(shards=shards, io=io) as node:
         a, b = key_on(0, shards, "a"), key_on(1, shards, "b")
         a2 = key_on(0, shards, "a2")
-        pushed, popped, stop = [0], [[], []], time.monotonic() + 1.5 * SECONDS
+        pushed, popped, stop = [0], [[], []], time.monotonic() + 1.5 * DRAW_SECONDS
 
         def storm(seed):
             rng = random.Random(seed)
@@ -378,7 +377,7 @@ def test_each_element_goes_to_one(nodes, shards, io):
     for consumer in consumers:
         consumer.start()
     producer, pushed = node.client(), 0
-    deadline = time.monotonic() + SECONDS
+    deadline = time.monotonic() + DRAW_SECONDS
     while goes_on(deadline, enough=sum(len(consumer.got) for consumer in consumers) > 100):
         commands = []
         for _ in range(rng.randint(1, 6)):

@@ -15,7 +15,7 @@ from moonlib.resp import ReplyError, encode
 from moonlib.server import Server, free_port, moon_binary, start_moon, start_oracle
 from moonlib.setups import FULL, IOS, meeting, usually
 from moonlib.together import client_of, together, until, until_at_rest
-from moonlib.watch import Stopwatch
+from moonlib.watch import Stopwatch, used_memory
 
 KEYS = 20000
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -294,10 +294,6 @@ def test_a_new_node_is_never_shown_as_loading(tmp_path):
             assert c.call_raw("PING") == b"+PONG\r\n"
     finally:
         server.stop()
-
-
-def used_memory(client):
-    return int(client.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
 
 
 @pytest.mark.parametrize("io", IOS)

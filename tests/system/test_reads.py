@@ -11,14 +11,13 @@ import pytest
 from moonlib.pair import NAP
 from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, IOS, alternating, crossing, name_of
+from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing, name_of
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import used_at_rest
 from test_txn_corners import ask, fixture_homes  # noqa: F401 (fixture)
 
 SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # in the answer, in the room that is spare, as a block
-SECONDS = 3 if FULL else 0.5  # of drawing
 
 
 @pytest.fixture(name="node", params=alternating(2, 4), ids=name_of)
@@ -63,7 +62,7 @@ def ending(done, enough):
     """Ends the others of together() after their time; on a busy machine later, when they have done enough."""
     def run():
         try:
-            time.sleep(SECONDS)
+            time.sleep(DRAW_SECONDS)
             until(enough, pause=0.05)
         finally:
             done.set()
@@ -438,7 +437,7 @@ def test_what_expired_before_is_merely_absent(node):
 
 def test_flushes_swaps_scripts_and_transactions_are_whole(node):
     keys = spread_keys(node, 1, "all")
-    end = time.monotonic() + SECONDS
+    end = time.monotonic() + DRAW_SECONDS
     set_all = "for i = 1, #KEYS do redis.call('SET', KEYS[i], ARGV[1]) end"
 
     def write(c):

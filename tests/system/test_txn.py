@@ -12,23 +12,15 @@ import pytest
 from moonlib.pair import NAP, has_reply
 from moonlib.resp import encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.setups import FULL, alternating, name_of
+from moonlib.setups import DRAW_SECONDS, FULL, alternating, name_of
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until_at_rest
 from moonlib.watch import used_at_rest
 
 SOON = NAP / 3
-SECONDS = 3 if FULL else 0.5  # of drawing
 
 
 # ---- directed
-
-def stop(pair, shard):
-    """Until it stands it may be lent."""
-    nap = pair.stop(shard)
-    until_at_rest(pair.node.pid)
-    return nap
-
 
 def may_be_awake(stopped):
     """A shard that was stopped behind that moment: on a busy machine the test may look too late."""
@@ -43,7 +35,7 @@ def test_a_reader_between_two_parts_waits_and_nobody_else_does(pair, home):
         reader = pair.on(1)
     writer.call("MSET", pair.a, "old", pair.b, "old")
     stopped = time.monotonic()
-    stop(pair, 1)
+    pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     until_at_rest(pair.node.pid)
     if home == 0:
@@ -62,7 +54,7 @@ def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
     bystander.call("CONFIG", "SET", "pipeline-order", order)
     before = bystander.call("INFO", "keyspace")  # names no key, so it waits for nobody
     stopped = time.monotonic()
-    stop(pair, 1)
+    pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     until_at_rest(pair.node.pid)
     other.send(encode(["APPEND", pair.a, "1"]) + encode(["SET", pair.a2, "later"]))
@@ -76,7 +68,7 @@ def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
 
 def test_a_command_of_several_keys_of_one_shard_waits_in_between(pair):
     first, renamer, second = pair.on(0), pair.on(0), pair.on(0)
-    stop(pair, 1)
+    pair.stop(1)
     first.send(encode(["MSET", pair.a, "1", pair.b, "1"]))
     until_at_rest(pair.node.pid)
     renamer.send(encode(["RENAME", pair.a, pair.a2]))
@@ -108,7 +100,7 @@ def test_exec_waits_for_the_keys_of_a_transaction(pair):
         c.call("GET", pair.a)
         c.call("GET", pair.a2)
     stopped = time.monotonic()
-    nap = stop(pair, 1)
+    nap = pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     until_at_rest(pair.node.pid)
     near.send(encode(["EXEC"]) + encode(["PING"]))
@@ -121,7 +113,7 @@ def test_exec_waits_for_the_keys_of_a_transaction(pair):
         c.call("MULTI")
         c.call("SELECT", "3")
         c.call("SET", pair.a, "in 3")
-    stop(pair, 1)
+    pair.stop(1)
     writer.read_raw()
     writer.send(encode(["MSET", pair.a, "newer", pair.b, "newer"]))
     until_at_rest(pair.node.pid)
@@ -136,7 +128,7 @@ def test_a_client_that_leaves_in_the_middle_leaves_nothing_locked(pair, how):
     writer, waiter, killer = pair.on(0), pair.on(0), pair.on(0)
     writer.call("MSET", pair.a, "old", pair.b, "old")
     ids = [c.call("CLIENT", "ID") for c in (writer, waiter)]
-    stop(pair, 1)
+    pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     until_at_rest(pair.node.pid)
     waiter.send(encode(["APPEND", pair.a, "+"]))
@@ -166,7 +158,7 @@ def fixture_node(request):
 
 def test_all_or_nothing_of_crossing_writes_is_seen(node):
     keys = [f"key{i}" for i in range(6)]
-    until = time.monotonic() + SECONDS
+    until = time.monotonic() + DRAW_SECONDS
 
     def write(number):
         def run(c):
@@ -221,7 +213,7 @@ def test_nobody_is_refused_for_what_others_want(node):
 
 def test_clients_that_leave_while_others_wait(node):
     """Transactions of theirs wait behind others, and hold up more."""
-    until, numbers = time.monotonic() + 1.5 * SECONDS, iter(range(10**9))
+    until, numbers = time.monotonic() + 1.5 * DRAW_SECONDS, iter(range(10**9))
 
     def stay(c):
         while time.monotonic() < until:
@@ -271,7 +263,7 @@ def node_shards(node):
 
 def test_commands_for_which_all_shards_stand_see_no_part(node):
     keys = ["first", "second"] if node_shards(node) == 1 else [key_on(s, node_shards(node)) for s in (0, 1)]
-    until, rounds = time.monotonic() + SECONDS, []
+    until, rounds = time.monotonic() + DRAW_SECONDS, []
 
     def goes_on():
         return time.monotonic() < until + (0 if len(rounds) > 2 else 60)
@@ -305,7 +297,7 @@ def parse_last(raw):
 
 def test_flushes_and_swaps_are_whole(node):
     keys = [f"key{i}" for i in range(8)]
-    until = time.monotonic() + 0.7 * SECONDS
+    until = time.monotonic() + 0.7 * DRAW_SECONDS
 
     def write(c):
         while time.monotonic() < until:

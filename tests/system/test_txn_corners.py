@@ -1,5 +1,4 @@
 """Corners of transactions over several shards, each the scene of a bug that was mended."""
-import re
 import socket
 import struct
 import threading
@@ -13,13 +12,9 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
-from moonlib.watch import Stopwatch
+from moonlib.watch import Stopwatch, cpu_seconds, used_memory
 
 SHARDS = 4
-
-
-def used_memory(client):
-    return int(client.call("INFO", "memory").split(b"used_memory:")[1].split(b"\r\n")[0])
 
 
 def ask(c, *command):
@@ -196,10 +191,6 @@ def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, h
         if shown == wanted:
             break
     assert shown == wanted, "EXEC comes first: the test says nothing"
-
-
-def cpu_seconds(client):
-    return sum(map(float, re.findall(rb"used_cpu_(?:sys|user):([\d.]+)", client.call("INFO", "cpu"))))
 
 
 def busy(client, key, seconds):
