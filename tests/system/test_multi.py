@@ -235,6 +235,7 @@ def test_two_want_the_barrier_at_once(node):
 
     loops = [Loop(node, step) for _ in range(5)]
     time.sleep(1 if FULL else 0.4)
+    until(lambda: all(loop.rounds or not loop.is_alive() for loop in loops))  # else nothing has met, and the test says nothing
     for loop in loops:
         loop.stop()
     with node.client() as c:
