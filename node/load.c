@@ -218,8 +218,11 @@ bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     if (*failed_out || atomic_load(&node.stopping)) return false;
     *failed_out = !import_run(io, signals) && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
-    enter_phase(NODE_SERVES);
-    *failed_out = !wait_workers(signals, "starting") && !atomic_load(&node.stopping);
+    /* Clients may be answered from here on: a signal stays pending for the stop that saves and hands over. */
+    sigset_t bell;
+    (void)sigemptyset(&bell);
+    (void)sigaddset(&bell, LOAD_BELL);
+    *failed_out = !load_step(NODE_SERVES, &bell, "starting") && !atomic_load(&node.stopping);
     return !*failed_out && !atomic_load(&node.stopping);
 }
 

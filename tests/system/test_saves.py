@@ -6,6 +6,7 @@ import time
 import pytest
 
 from moonlib.contents import contents, stream
+from moonlib.faulty import build_library
 from moonlib.pair import DEBUG
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_oracle
@@ -180,6 +181,17 @@ def test_without_a_log_a_signal_saves(tmp_path):
         assert node.process.wait(60) == 0
     with start_moon(folder=str(tmp_path), args=["--save", ""]) as node, node.client() as c:
         assert c.call("GET", "starts") == b"2"
+
+
+@pytest.mark.parametrize("shards", (1, 3))
+def test_a_signal_saves_as_soon_as_clients_are_served(tmp_path, shards):
+    """Shards serve before the main thread knows that they do."""
+    late = ["env", f"LD_PRELOAD={build_library('faulty_bell', tmp_path)}", "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"]
+    with start_moon(shards=shards, folder=str(tmp_path), prefix=late) as node:
+        assert node.client().call("SET", "k", "answered") == b"OK"
+        assert node.stop() == 0
+    with start_moon(folder=str(tmp_path), args=["--save", ""]) as node:
+        assert node.client().call("GET", "k") == b"answered"
 
 
 @pytest.mark.parametrize("how", ["signal", "command"])
