@@ -12,7 +12,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
-#include "node/load.h"
+#include "node/persistence/load.h"
 #include "node/proxy/proxy.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"

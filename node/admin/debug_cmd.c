@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "node/commands.h"
-#include "node/log_reload.h"
+#include "node/persistence/log_reload.h"
 #include "node/text.h"
 #include "node/worker.h"
 #include "shard/base/crc.h"

@@ -1,13 +1,13 @@
 /* Parts of INFO about what is on the disk. */
 #include "node/admin/info.h"
-#include "node/checkpoint.h"
 #include "node/config/config.h"
-#include "node/dump.h"
-#include "node/import/import.h"
-#include "node/load.h"
+#include "node/persistence/checkpoint.h"
+#include "node/persistence/dump.h"
+#include "node/persistence/import/import.h"
+#include "node/persistence/load.h"
+#include "node/persistence/saving.h"
 #include "node/replication/role.h"
 #include "node/replication/staging.h"
-#include "node/saving.h"
 
 void loading_info(struct info_writer *w, const struct info_sums *t)
 {

@@ -1,9 +1,9 @@
 /* SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF, SHUTDOWN. Worker 0 leads what is saved, so it is asked. */
-#include "node/checkpoint.h"
 #include "node/cluster/handover.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/dump.h"
+#include "node/persistence/checkpoint.h"
+#include "node/persistence/dump.h"
 
 struct asked {
     struct everywhere *ask;

@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "node/cdc/cdc.h"
-#include "node/late_log.h"
+#include "node/persistence/late_log.h"
 #include "node/push.h"
 #include "shard/base/log.h"
 #include "shard/exec/replay.h"

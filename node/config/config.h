@@ -50,8 +50,9 @@ struct config {
     bool appendonly;
     bool log_repair; /* cut the log at damage instead of refusing to start, saying what was lost */
     bool check_log;  /* --check-log: look at the log of `dir`, report, exit */
-    const char *copy_log[5]; /* --copy-log: its words (node/log_copy.c); [0] NULL: not asked for */
-    const char *decrypt_dump[2]; /* --decrypt-dump: likewise (node/dump_file.h) */
+    const char *copy_log
+        [5]; /* --copy-log: its words (node/persistence/log_copy.c); [0] NULL: not asked for */
+    const char *decrypt_dump[2]; /* --decrypt-dump: likewise (node/persistence/dump_file.h) */
     enum { ENCRYPT_OFF, ENCRYPT_AES_256_GCM } encrypts;
     char key_file[256]; /* encryption-key-file */
     enum journal_fsync appendfsync;

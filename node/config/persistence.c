@@ -1,9 +1,9 @@
 /* Settings of the log and of snapshots. */
 #include <stdio.h>
 
-#include "node/checkpoint.h"
 #include "node/config/rows.h"
 #include "node/node.h"
+#include "node/persistence/checkpoint.h"
 #include "shard/base/num.h"
 #include "shard/rdb/rdb.h"
 

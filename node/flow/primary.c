@@ -1,9 +1,9 @@
 /* The primary's members and what they say: handshakes and acknowledgements. */
 #include "node/flow/primary.h"
 
-#include "node/dump.h"
+#include "node/persistence/dump.h"
+#include "node/persistence/saving.h"
 #include "node/replication/role.h"
-#include "node/saving.h"
 #include "shard/base/log.h"
 
 #define STRANGER_LOG_MS 10000u

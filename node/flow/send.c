@@ -1,7 +1,7 @@
 /* What a primary sends: each worker its own flow to all replicas, from one backlog; and how far that flow is committed. */
 #include "node/config/config.h"
 #include "node/flow/primary.h"
-#include "node/saving.h"
+#include "node/persistence/saving.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 

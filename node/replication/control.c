@@ -2,6 +2,7 @@
 
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/saving.h"
 #include "node/replication/backlog.h"
 #include "node/replication/failover.h"
 #include "node/replication/feed.h"
@@ -11,7 +12,6 @@
 #include "node/replication/replicas.h"
 #include "node/replication/snapshot.h"
 #include "node/replication/staging.h"
-#include "node/saving.h"
 #include "shard/base/log.h"
 #include "shard/journal/bound.h"
 

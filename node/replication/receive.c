@@ -4,7 +4,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/dump_unit.h"
+#include "node/persistence/dump_unit.h"
 #include "node/replication/apply.h"
 #include "node/replication/feed.h"
 #include "node/replication/part.h"

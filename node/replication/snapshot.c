@@ -2,7 +2,7 @@
 
 #include <unistd.h>
 
-#include "node/dump.h"
+#include "node/persistence/dump.h"
 #include "node/replication/feed.h"
 #include "node/replication/part.h"
 #include "node/replication/staging.h"

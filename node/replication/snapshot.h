@@ -1,4 +1,4 @@
-/* node/replication/snapshot.h: the RDB of a full sync, from the walk over the shards (node/dump.h) to the replicas. Replicas
+/* node/replication/snapshot.h: the RDB of a full sync, from the walk over the shards (node/persistence/dump.h) to the replicas. Replicas
  * that wait together and want the same form share one. */
 #ifndef MOON_NODE_REPLICATION_SNAPSHOT_H
 #define MOON_NODE_REPLICATION_SNAPSHOT_H

@@ -2,7 +2,7 @@
  * worker 0 runs them in slices, in the primary's order, and adds their bytes to this node's backlog. */
 #include "node/admin/pause.h"
 #include "node/config/config.h"
-#include "node/import/import.h"
+#include "node/persistence/import/import.h"
 #include "node/replication/apply.h"
 #include "node/replication/translate.h"
 #include "node/replication/upstream.h"

@@ -4,7 +4,7 @@
 
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
-#include "node/saving.h"
+#include "node/persistence/saving.h"
 #include "shard/base/planted.h"
 #include "shard/exec/engines.h"
 

@@ -1,7 +1,7 @@
 /* tests/fuzz/fuzz_config.c: files of settings. Checked: no bad access (sanitizers), a refusal has a reason, and what is
  * accepted is read the same again after CONFIG REWRITE has written it. */
 #include "node/config/config_priv.h" /* lint: allow private-headers, readers are not public */
-#include "node/log_check.h"
+#include "node/persistence/log_check.h"
 #include "tests/fuzz/without_main.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

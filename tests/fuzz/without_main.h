@@ -2,8 +2,8 @@
 #ifndef MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 #define MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 
-#include "node/log_check.h"
 #include "node/node.h"
+#include "node/persistence/log_check.h"
 
 struct node node;
 

@@ -1,5 +1,5 @@
 /* Preloaded: the main thread of a node hears late that its shards are through with a step of the start, as on a busy
- * machine. Their bell (LOAD_BELL of node/load.h) is dropped, so it finds out by its look once a second. */
+ * machine. Their bell (LOAD_BELL of node/persistence/load.h) is dropped, so it finds out by its look once a second. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <pthread.h>

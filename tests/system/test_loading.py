@@ -263,7 +263,7 @@ def test_connections_live_on_when_the_data_is_there(data, tmp_path):
             assert b"errorstat_LOADING:count=" in c.call("INFO", "errorstats")
 
 
-QUIET_SECONDS = 0.1  # node/load.c
+QUIET_SECONDS = 0.1  # node/persistence/load.c
 
 
 def test_little_data_is_never_shown_as_loading(tmp_path):

@@ -5,8 +5,8 @@
 #include "node/dispatch/dispatch.h"
 #include "node/flow/primary.h"
 #include "node/flow/replica.h"
+#include "node/persistence/saving.h"
 #include "node/replication/role.h"
-#include "node/saving.h"
 #include "tests/sim/group/process_priv.h"
 
 #define CLOCK_READ_NS 20000u /* time passes within a step too, so that slices of work end */

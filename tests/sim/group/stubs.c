@@ -7,7 +7,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
-#include "node/dump.h"
+#include "node/persistence/dump.h"
 #include "node/proxy/proxy.h"
 #include "node/replication/role.h"
 #include "shard/script/script.h"

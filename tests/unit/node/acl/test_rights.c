@@ -7,8 +7,8 @@
 
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
-#include "node/log_check.h"
 #include "node/node.h"
+#include "node/persistence/log_check.h"
 #include "shard/base/arena.h"
 #include "shard/base/assert.h"
 #include "shard/exec/shard.h"

@@ -1,0 +1,301 @@
+/*
+ *   1 all shards are paused (saving.h): each log is cut, each walk begins
+ *   2 every shard saves its keys beside its work (snapshot/checkpoint.h); the last one to end starts a thread
+ *   3 the thread makes the checkpoint valid and removes what is older (journal_checkpoint_commit): it may wait for the disk
+ *
+ * What fails or is cut short by a stop leaves the log as it was. */
+#include "node/persistence/checkpoint.h"
+
+#include <unistd.h>
+
+#include "engines/engines.h"
+#include "node/config/config.h"
+#include "node/flow/flow.h"
+#include "node/persistence/late_log.h"
+#include "node/persistence/saving.h"
+#include "shard/base/log.h"
+#include "shard/exec/engines.h"
+#include "shard/script/script.h"
+#include "shard/snapshot/checkpoint.h"
+
+#define PAUSE_MS_MIN 30000 /* after one that failed; twice as long each time … */
+#define PAUSE_DOUBLINGS 7u /* … up to an hour */
+#define PRUNE_MS 60000
+
+_Atomic uint64_t checkpoint_imported_bytes;
+struct checkpoint_opts checkpoint_opts;
+
+static enum rc cut_logs(struct worker *w);
+static void cannot_begin(enum rc rc);
+static const struct saving checkpoint = {.begin = cut_logs, .failed = cannot_begin};
+
+static struct {
+    _Atomic uint32_t left; /* shards */
+    _Atomic uint32_t rc;   /* the first failure */
+    struct journal_checkpoint *cp;
+    uint64_t cut_bytes; /* log_bytes() where it begins */
+    /* Others read what follows. */
+    _Atomic int64_t last_ms;
+    _Atomic uint64_t count, failures;
+    /* What was logged since the last one is log_bytes() + before - since. */
+    _Atomic uint64_t base_bytes, before_bytes, since_bytes;
+    atomic_bool scheduled;
+    int64_t not_before_ms;
+    atomic_bool prunes;
+    int64_t prune_ms;        /* the next time */
+    _Atomic uint32_t kept_s; /* the retention that the files follow */
+} run = {.last_ms = -1};
+
+static int64_t mono_ms(void)
+{
+    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
+}
+
+/* Appended since the start. */
+static uint64_t log_bytes(void)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < node.shards; i++)
+        bytes += stat_get(&node.workers[i]->shard.log_stats.bytes);
+    return bytes;
+}
+
+static void note_end(bool ok)
+{
+    uint64_t failures = ok ? 0 : atomic_load(&run.failures) + 1;
+    uint64_t doublings = failures < PAUSE_DOUBLINGS ? failures : PAUSE_DOUBLINGS;
+    if (ok) atomic_fetch_add(&run.count, 1);
+    atomic_store(&run.failures, failures);
+    atomic_store(&run.last_ms, saving_ms(&checkpoint));
+    run.not_before_ms = ok ? 0 : mono_ms() + ((int64_t)PAUSE_MS_MIN << doublings) / 2;
+    saving_over();
+}
+
+/* ---- 3 */
+
+static enum rc commit(struct io *io)
+{
+    struct journal_checkpoint_stats stats;
+    struct buf why;
+    buf_init(&why, MEM_NODE);
+    while (atomic_load(&run.prunes))
+        (void)usleep(1000);
+    uint32_t keep_s = checkpoint_opts.retention_s;
+    if (keep_s > atomic_load(&run.kept_s)) atomic_store(&run.kept_s, keep_s);
+    journal_set_keep(node.journal_set, keep_s);
+    enum rc rc = journal_checkpoint_commit(run.cp, io, &stats, &why);
+    if (rc == RC_OK) {
+        late_log_counts();
+        atomic_store(&run.base_bytes, stats.bytes);
+        atomic_store(&checkpoint_imported_bytes, 0);
+        atomic_store(&run.before_bytes, 0);
+        atomic_store(&run.since_bytes, run.cut_bytes);
+        log_notice("checkpoint", "%.1f MB written in %lld s; %u files of the log removed",
+                   (double)stats.bytes / (1 << 20), (long long)saving_ms(&checkpoint) / 1000,
+                   stats.files_removed);
+    } else {
+        log_warning("checkpoint", "not valid: %s%s%.*s; the log stays as it is", rc_text(rc),
+                    why.len > 0 ? ": " : "", (int)why.len, (const char *)why.data);
+    }
+    buf_free(&why);
+    return rc;
+}
+
+static void *finish(void *arg)
+{
+    enum rc rc = (enum rc)atomic_load(&run.rc);
+    log_set_thread("checkpoint");
+    if (rc == RC_OK) {
+        rc = commit(arg);
+    } else {
+        journal_checkpoint_drop(run.cp, arg);
+        if (!atomic_load(&node.stopping))
+            log_warning("checkpoint", "given up: %s; the log stays as it is", rc_text(rc));
+    }
+    note_end(rc == RC_OK);
+    return NULL;
+}
+
+/* ---- 2 */
+
+static void on_over(struct snap_checkpoint *c, enum rc rc)
+{
+    uint32_t none = RC_OK;
+    pthread_t thread;
+    if (rc != RC_OK) (void)atomic_compare_exchange_strong(&run.rc, &none, (uint32_t)rc);
+    if (atomic_fetch_sub(&run.left, 1) > 1) return;
+    if (pthread_create(&thread, NULL, finish, c->shard->io) == 0)
+        (void)pthread_detach(thread);
+    else
+        (void)finish(c->shard->io);
+}
+
+/* ---- 1 */
+
+static struct snap_checkpoint *part_of(const struct worker *w)
+{
+    return part_state(w, checkpoint);
+}
+
+/* As FUNCTION LOAD does, in the first log. */
+static void save_library(void *log, struct bytes text)
+{
+    const struct journal_head head = {.opcode = OP_FUNCTION_LOAD};
+    journal_append(log, &head, &text, 1);
+}
+
+static void save_unit(void *log, uint8_t engine, const struct engine_unit *u)
+{
+    const struct journal_head head = {
+        .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
+    journal_append(log, &head, u->args, u->argc);
+}
+
+static enum rc cut_logs(struct worker *leader)
+{
+    (void)leader;
+    if (node.journal_set == NULL) late_log_begin();
+    enum rc rc = journal_checkpoint_begin(node.journal_set, &run.cp);
+    if (rc != RC_OK) return rc;
+    atomic_store(&run.left, node.shards);
+    atomic_store(&run.rc, RC_OK);
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct worker *w = node.workers[i];
+        shard_pass_end(&w->shard);
+        snap_checkpoint_begin(part_of(w), run.cp);
+        flow_restate(w, part_of(w)->log);
+        engines_restate(&w->shard, save_unit, part_of(w)->log);
+    }
+    script_each_library(save_library, part_of(node.workers[0])->log);
+    run.cut_bytes = log_bytes();
+    return RC_OK;
+}
+
+static void cannot_begin(enum rc rc)
+{
+    if (rc != RC_CLOSED) log_warning("checkpoint", "cannot begin: %s", rc_text(rc));
+    note_end(false);
+}
+
+const char *checkpoint_ask(struct worker *w, bool *scheduled_out)
+{
+    *scheduled_out = false;
+    if (w->shard.journal == NULL && !late_log_ready())
+        return "ERR there is no log to rewrite: appendonly is no";
+    for (const struct engine *const *e = engines; *e != NULL; e++)
+        if ((*e)->apply != NULL && (*e)->restate == NULL)
+            return "ERR an engine is in use whose data only the log holds";
+    if (saving_begin(w, &checkpoint)) {
+        atomic_store(&run.scheduled, false);
+        return NULL;
+    }
+    if (saving_now() == &checkpoint)
+        return "ERR Background append only file rewriting already in progress";
+    *scheduled_out = true;
+    atomic_store(&run.scheduled, true);
+    return NULL;
+}
+
+/* ---- by itself */
+
+static bool has_grown(void)
+{
+    struct checkpoint_facts f;
+    checkpoint_facts(&f);
+    uint64_t base = (f.base_bytes > 0 ? f.base_bytes : 1) + checkpoint_imported_bytes;
+    return checkpoint_opts.percentage > 0 && f.bytes > checkpoint_opts.min_bytes &&
+           f.bytes / base * 100 + f.bytes % base * 100 / base >=
+               100 + (uint64_t)checkpoint_opts.percentage;
+}
+
+static void *prune(void *io)
+{
+    log_set_thread("prune");
+    journal_set_prune(node.journal_set, io);
+    atomic_store(&run.prunes, false);
+    return NULL;
+}
+
+/* Log that was kept long enough goes, at once if less of it is to be kept. */
+static void prune_if_due(struct worker *w)
+{
+    pthread_t thread;
+    uint32_t keep_s = checkpoint_opts.retention_s;
+    bool due = keep_s < atomic_load(&run.kept_s) || (keep_s > 0 && mono_ms() >= run.prune_ms);
+    if (!due || w->shard.journal == NULL || saving_now() != NULL || atomic_load(&run.prunes))
+        return;
+    atomic_store(&run.kept_s, keep_s);
+    run.prune_ms = mono_ms() + PRUNE_MS;
+    journal_set_keep(node.journal_set, keep_s);
+    atomic_store(&run.prunes, true);
+    if (pthread_create(&thread, NULL, prune, w->shard.io) == 0)
+        (void)pthread_detach(thread);
+    else
+        atomic_store(&run.prunes, false);
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    late_log_step(w);
+    if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
+    prune_if_due(w);
+    if (config.appendonly && node.journal_set == NULL) late_log_open();
+    if (!atomic_load(&run.prunes)) late_log_end(w); /* that thread uses node.journal_set */
+    bool late = late_log_ready();
+    if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
+    bool scheduled = atomic_load(&run.scheduled);
+    if (!scheduled && (mono_ms() < run.not_before_ms || (!late && !has_grown()))) return;
+    const char *why = checkpoint_ask(w, &scheduled);
+    if (why != NULL) run.not_before_ms = mono_ms() + 60 * PAUSE_MS_MIN;
+}
+
+static bool open_part(struct worker *w)
+{
+    struct snap_checkpoint *c = part_of(w);
+    c->shard = &w->shard;
+    c->over = on_over;
+    c->stops = &node.stopping;
+    snap_checkpoint_init(c);
+    return true;
+}
+
+static bool owes(const struct worker *w)
+{
+    return part_of(w)->log != NULL || late_log_busy(w) ||
+           (w->index == 0 && (saving_now() == &checkpoint || atomic_load(&run.prunes)));
+}
+
+const struct worker_part checkpoint_part = {
+    .state_bytes = sizeof(struct snap_checkpoint), .open = open_part, .cron = cron, .owes = owes};
+
+/* ---- for INFO */
+
+void checkpoint_found(uint64_t base_bytes, uint64_t bytes)
+{
+    atomic_store(&run.base_bytes, base_bytes);
+    atomic_store(&checkpoint_imported_bytes, 0);
+    atomic_store(&run.before_bytes, bytes);
+    atomic_store(&run.since_bytes, 0);
+    atomic_store(&run.kept_s, checkpoint_opts.retention_s);
+}
+
+void checkpoint_facts(struct checkpoint_facts *out)
+{
+    bool runs = saving_now() == &checkpoint;
+    *out = (struct checkpoint_facts){
+        .runs = runs,
+        .last_ms = atomic_load(&run.last_ms),
+        .current_ms = saving_ms(&checkpoint),
+        .scheduled = atomic_load(&run.scheduled),
+        .failures = atomic_load(&run.failures),
+        .count = atomic_load(&run.count),
+        .base_bytes = atomic_load(&run.base_bytes),
+    };
+    out->bytes = out->base_bytes + atomic_load(&run.before_bytes) + log_bytes() -
+                 atomic_load(&run.since_bytes);
+    for (uint32_t i = 0; runs && i < node.shards; i++) {
+        out->keys += stat_get(&part_of(node.workers[i])->walk.keys);
+        out->keys_total += stat_get(&part_of(node.workers[i])->walk.keys_total);
+    }
+}

@@ -1,0 +1,544 @@
+/*
+ *   1 all shards are paused (saving.h): each walk begins
+ *   2 shards append pieces to a queue; a thread writes them to a file beside the last dump
+ *   3 when all have come the file is synced and takes the name
+ *
+ * A dump that fails, is cancelled or is cut short by a stop leaves the last one as it is. */
+#include "node/persistence/dump.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "engines/temporal/temporal.h"
+#include "node/admin/pause.h"
+#include "node/cluster/handover.h"
+#include "node/config/config.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
+#include "node/persistence/dump_file.h"
+#include "node/persistence/dump_unit.h"
+#include "node/persistence/saving.h"
+#include "node/replication/part.h"
+#include "node/replication/role.h"
+#include "node/replication/staging.h"
+#include "node/text.h"
+#include "shard/base/cpu.h"
+#include "shard/base/crc.h"
+#include "shard/base/log.h"
+#include "shard/rdb/rdb.h"
+#include "shard/script/script.h"
+#include "shard/snapshot/dump.h"
+#include "shard/snapshot/pieces.h"
+
+#define SYNC_EVERY_BYTES (32u << 20) /* so that the last sync is short */
+#define AGAIN_MS 5000                /* after one that failed, at a save point */
+#define TICK_MS 5u
+#define LAST_TRIES 3u
+
+struct piece {
+    struct piece *next;
+    struct snap_piece p;
+    _Atomic uint64_t *waiting; /* counts it */
+};
+struct told {
+    struct told *next;
+    dump_told *told;
+    void *ctx;
+};
+
+static enum rc begin_walks(struct worker *w);
+static void cannot_begin(enum rc rc);
+static const struct saving dump = {.begin = begin_walks, .failed = cannot_begin};
+static void cannot_send(enum rc rc);
+static const struct saving sending = {.begin = begin_walks, .failed = cannot_send};
+
+static struct {
+    pthread_mutex_t mutex;
+    pthread_cond_t came;
+    struct piece *head, **tail; /* under the mutex */
+    const void *key;            /* a large value is being written: only its pieces may come */
+    uint32_t left;              /* shards; likewise */
+    _Atomic uint64_t waiting;   /* bytes in the queue */
+    atomic_bool stops;
+    struct snap_dump out[SHARDS_MAX];
+    struct buf libraries; /* of functions, and what engines keep beside the keys */
+    uint64_t begin_dirty;
+    const struct dump_sink *sink; /* NULL: the file */
+
+    /* Others read these. */
+    atomic_bool failed; /* for a reason: not if it was cancelled */
+    atomic_bool whole;  /* the last one is */
+    _Atomic int64_t saved_s, last_ms;
+    _Atomic uint64_t saved_dirty, count;
+
+    atomic_bool stop_asked, last;
+
+    /* Worker 0's. */
+    struct told *waiters;
+    bool scheduled;
+    uint32_t last_tries; /* of the dump before a stop; above 0 writes are held */
+    int64_t tried_ms;
+    struct timer tick;
+} run = {.mutex = PTHREAD_MUTEX_INITIALIZER, .came = PTHREAD_COND_INITIALIZER, .last_ms = -1};
+
+static struct snap_pieces *part_of(const struct worker *w)
+{
+    return part_state(w, dump);
+}
+
+static uint64_t dirty(void)
+{
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < node.shards; i++)
+        sum += stat_get(&node.workers[i]->shard.stats.dirty);
+    return sum;
+}
+
+/* ---- 2, shards */
+
+static void push(struct piece *p)
+{
+    (void)pthread_mutex_lock(&run.mutex);
+    if (p != NULL) {
+        *run.tail = p;
+        run.tail = &p->next;
+    } else {
+        run.left--;
+    }
+    (void)pthread_cond_signal(&run.came);
+    (void)pthread_mutex_unlock(&run.mutex);
+}
+
+static void on_piece(struct snap_pieces *d, const struct snap_piece *piece)
+{
+    struct piece *p = mem_alloc(MEM_EXEC, sizeof *p);
+    *p = (struct piece){.p = *piece,
+                        .waiting = piece->key != NULL ? &d->held_waiting : &run.waiting};
+    atomic_fetch_add(p->waiting, piece->bytes.len);
+    push(p);
+}
+
+static void on_over(struct snap_pieces *d)
+{
+    (void)d;
+    push(NULL);
+}
+
+/* The first that may come; NULL: none yet. */
+static struct piece *take_piece(void)
+{
+    struct piece **link = &run.head;
+    while (*link != NULL && run.key != NULL && (*link)->p.key != run.key)
+        link = &(*link)->next;
+    struct piece *p = *link;
+    if (p == NULL) return NULL;
+    *link = p->next;
+    if (run.tail == &p->next) run.tail = link;
+    run.key = p->p.more ? p->p.key : NULL;
+    return p;
+}
+
+/* NULL: no more will come. (What was begun when the rest was given up stays half: the file is, too.) */
+static struct piece *next_piece(void)
+{
+    (void)pthread_mutex_lock(&run.mutex);
+    struct piece *p = take_piece();
+    while (p == NULL && run.left > 0) {
+        (void)pthread_cond_wait(&run.came, &run.mutex);
+        p = take_piece();
+    }
+    run.key = p == NULL ? NULL : run.key;
+    if (p == NULL) p = take_piece();
+    (void)pthread_mutex_unlock(&run.mutex);
+    return p;
+}
+
+/* ---- 2, the file */
+
+struct file {
+    char path[64];
+    struct dump_file out;
+    int fd, err; /* errno of the first failure */
+    uint64_t sum, bytes, synced;
+};
+
+static void fail(struct file *f, int err)
+{
+    if (f->err == 0) f->err = err;
+    atomic_store(&run.stops, true); /* what still comes is dropped */
+}
+
+static void write_out(struct file *f, struct bytes b, bool sums)
+{
+    if (sums) f->sum = crc64(f->sum, b.data, b.len);
+    if (run.sink != NULL) {
+        if (atomic_load(&run.stops) || !run.sink->write(b)) fail(f, ECANCELED);
+        return;
+    }
+    int err = f->err == 0 ? dump_file_write(&f->out, b) : 0;
+    if (err != 0) fail(f, err);
+    f->bytes += b.len;
+    if (f->err != 0 || f->bytes - f->synced < SYNC_EVERY_BYTES) return;
+    f->synced = f->bytes;
+    if (fdatasync(f->fd) != 0) fail(f, errno);
+}
+
+static void sync_dir(struct file *f)
+{
+    int dir = open(".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (dir < 0 || fsync(dir) != 0) fail(f, errno);
+    if (dir >= 0) (void)close(dir);
+}
+
+static void write_all(struct file *f)
+{
+    struct buf around;
+    buf_init(&around, MEM_EXEC);
+    rdb_save_head(&around, REDIS_VERSION_SPOKEN, clock_wall_us(&clock_real) / 1000000);
+    write_out(f, buf_bytes(&around), true);
+    write_out(f, buf_bytes(&run.libraries), true);
+    buf_free(&run.libraries);
+    for (struct piece *p = next_piece(); p != NULL; p = next_piece()) {
+        if (!atomic_load(&run.stops)) write_out(f, buf_bytes(&p->p.bytes), true);
+        atomic_fetch_sub(p->waiting, p->p.bytes.len);
+        buf_free(&p->p.bytes);
+        mem_free(MEM_EXEC, p, sizeof *p);
+    }
+    around.len = 0;
+    rdb_save_end(&around, f->sum);
+    write_out(f, buf_bytes(&around), false);
+    buf_free(&around);
+    int err = f->err == 0 && run.sink == NULL ? dump_file_end(&f->out) : 0;
+    if (err != 0) fail(f, err);
+}
+
+/* True: it has taken the place of the last one. */
+static bool publish(struct file *f)
+{
+    char name[256];
+    config_text("dbfilename", name);
+    if (f->fd >= 0 && f->err == 0 && fdatasync(f->fd) != 0) fail(f, errno);
+    if (f->fd >= 0 && close(f->fd) != 0) fail(f, errno);
+    bool whole = f->err == 0 && !atomic_load(&run.stops);
+    if (whole && rename(f->path, name) != 0) fail(f, errno);
+    if (whole && f->err == 0) sync_dir(f);
+    if (!whole || f->err != 0) (void)unlink(f->path);
+    return whole && f->err == 0;
+}
+
+static void note_end(bool ok, bool failed)
+{
+    atomic_store(&run.whole, ok);
+    if (ok || failed) atomic_store(&run.failed, failed);
+    atomic_store(&run.last_ms, saving_ms(&dump));
+    if (ok) {
+        atomic_store(&run.saved_s, clock_wall_us(&clock_real) / 1000000);
+        atomic_store(&run.saved_dirty, run.begin_dirty);
+        atomic_fetch_add(&run.count, 1);
+    }
+    saving_over();
+}
+
+static void *write_file(void *arg)
+{
+    (void)arg;
+    struct file f = {.fd = -1};
+    log_set_thread("dump");
+    (void)snprintf(f.path, sizeof f.path, "temp-%d.rdb", (int)getpid());
+    f.fd = open(f.path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
+    int err = f.fd < 0 ? errno : dump_file_begin(&f.out, f.fd);
+    if (err != 0) fail(&f, err);
+    write_all(&f);
+    dump_file_free(&f.out);
+    bool ok = publish(&f);
+    if (ok)
+        log_notice("dump", "%.1f MB saved", (double)f.bytes / (1 << 20));
+    else if (f.err != 0)
+        log_warning("dump", "not saved, the last one stays: %s", strerror(f.err));
+    else
+        log_notice("dump", "given up, the last one stays");
+    note_end(ok, f.err != 0);
+    return NULL;
+}
+
+static void *write_to_sink(void *arg)
+{
+    (void)arg;
+    struct file f = {.fd = -1};
+    log_set_thread("dump");
+    cpu_unpin_thread();
+    write_all(&f);
+    run.sink->end(f.err == 0);
+    saving_over();
+    return NULL;
+}
+
+/* ---- 1 */
+
+static bool is_data(uint8_t db, const struct record *r)
+{
+    (void)r;
+    return !staging_owns(db);
+}
+
+static enum rc begin_walks(struct worker *leader)
+{
+    pthread_t thread;
+    run.tail = &run.head;
+    run.key = NULL;
+    run.left = node.shards;
+    run.begin_dirty = dirty();
+    atomic_store(&run.stops, false);
+    buf_init(&run.libraries, MEM_EXEC);
+    script_save_libraries(&run.libraries);
+    engines_restate(&leader->shard, dump_unit_write, &run.libraries); /* the same on all shards */
+    int64_t now_ms = reactor_now_ms(&leader->shard.reactor);
+    for (uint32_t i = 0; i < node.shards; i++) {
+        snap_dump_init(&run.out[i], now_ms);
+        run.out[i].out.wants = is_data;
+        run.out[i].out.engine_unit = dump_unit_write;
+    }
+    bool keeps_expired = run.sink != NULL || temporal_is_on(&leader->shard);
+    if (run.sink != NULL) run.sink->begin(&run.libraries, run.out);
+    for (uint32_t i = 0; i < node.shards; i++)
+        snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, keeps_expired ? 0 : now_ms);
+    /* Without a thread there is nobody to write, nor to end it. */
+    int err = pthread_create(&thread, NULL, run.sink != NULL ? write_to_sink : write_file, NULL);
+    assert(err == 0);
+    (void)pthread_detach(thread);
+    return RC_OK;
+}
+
+static void cannot_begin(enum rc rc)
+{
+    if (rc != RC_CLOSED) log_warning("dump", "cannot begin: %s", rc_text(rc));
+    atomic_store(&run.whole, false);
+    atomic_store(&run.failed, true);
+    saving_over();
+}
+
+static void cannot_send(enum rc rc)
+{
+    (void)rc;
+    run.sink->end(false);
+    saving_over();
+}
+
+/* ---- worker 0 */
+
+bool dump_send(struct worker *w, const struct dump_sink *sink)
+{
+    if (!saving_begin(w, &sending)) return false;
+    run.sink = sink;
+    return true;
+}
+
+static void arm(struct worker *w)
+{
+    if (!timer_armed(&run.tick)) reactor_arm(&w->shard.reactor, &run.tick, TICK_MS);
+}
+
+enum dump_begin dump_begin(struct worker *w)
+{
+    if (saving_begin(w, &dump)) {
+        run.sink = NULL;
+        run.tried_ms = (int64_t)reactor_mono_ms(&w->shard.reactor);
+        return DUMP_BEGINS;
+    }
+    return saving_now() == &dump ? DUMP_RUNS : DUMP_HINDERED;
+}
+
+void dump_wait(struct worker *w, dump_told *told, void *ctx)
+{
+    struct told *n = mem_alloc(MEM_NODE, sizeof *n);
+    *n = (struct told){.next = run.waiters, .told = told, .ctx = ctx};
+    run.waiters = n;
+    arm(w);
+}
+
+void dump_schedule(struct worker *w)
+{
+    run.scheduled = true;
+    arm(w);
+}
+
+enum dump_cancelled dump_cancel(struct worker *w)
+{
+    (void)w;
+    if (dump_is_last()) return DUMP_NONE;
+    if (saving_now() == &dump) {
+        atomic_store(&run.stops, true);
+        return DUMP_CANCELLED;
+    }
+    bool was = run.scheduled;
+    run.scheduled = false;
+    return was ? DUMP_UNSCHEDULED : DUMP_NONE;
+}
+
+static void tell_waiters(struct worker *w)
+{
+    struct told *list = run.waiters;
+    run.waiters = NULL;
+    while (list != NULL) {
+        struct told *n = list;
+        list = n->next;
+        n->told(w, n->ctx, atomic_load(&run.whole));
+        mem_free(MEM_NODE, n, sizeof *n);
+    }
+}
+
+static void give_up_stop(void)
+{
+    log_warning("stop",
+                "the keys could not be saved: the node goes on. A second signal or SHUTDOWN "
+                "NOSAVE stops it without that");
+    handover_cancel();
+    if (run.last_tries > 0) pause_writes(false);
+    replication_wake(UINT64_MAX, WAKE_PAUSE);
+    run.last_tries = 0;
+    atomic_store(&run.whole, false);
+    atomic_store(&run.last, false);
+}
+
+static void after_dump(struct worker *w)
+{
+    if (dump_is_last() && !atomic_load(&node.stopping)) {
+        if (run.last_tries == 0) return;
+        if (!atomic_load(&run.whole)) {
+            give_up_stop();
+        } else if (dirty() != run.begin_dirty && !role_is_replica() &&
+                   run.last_tries++ < LAST_TRIES) {
+            run.scheduled = true; /* a write was on its way to another shard */
+            return;
+        } else {
+            node_stop();
+        }
+    }
+    tell_waiters(w);
+}
+
+static void on_tick(struct timer *t)
+{
+    (void)t;
+    struct worker *w = node.workers[0];
+    if (saving_now() != &dump && !run.scheduled) after_dump(w);
+    if (run.scheduled && dump_begin(w) == DUMP_BEGINS) run.scheduled = false;
+    if (run.scheduled || run.waiters != NULL || dump_is_last()) arm(w);
+}
+
+/* ---- save points */
+
+static bool is_due(const struct worker *w)
+{
+    char text[256];
+    int64_t seconds, changes, now_s = reactor_now_ms(&w->shard.reactor) / 1000;
+    struct dump_facts f;
+    dump_facts(&f);
+    if (f.failed && (int64_t)reactor_mono_ms(&w->shard.reactor) - run.tried_ms < AGAIN_MS)
+        return false;
+    config_text("save", text);
+    for (char *at = text, *end; *at != 0; at = end) {
+        seconds = strtoll(at, &end, 10);
+        changes = strtoll(end, &end, 10);
+        if (end == at) return false; /* it was cut */
+        if (f.changes >= (uint64_t)changes && now_s - f.saved_s > seconds) return true;
+    }
+    return false;
+}
+
+/* ---- before a stop */
+
+bool dump_is_due_at_stop(void)
+{
+    char points[256];
+    config_text("save", points);
+    return !config.appendonly && points[0] != 0 && !node_loading() &&
+           !(atomic_load(&role_limits) & ROLE_LOADING);
+}
+
+void dump_and_stop(void)
+{
+    atomic_store(&run.stop_asked, true);
+}
+
+bool dump_is_last(void)
+{
+    return atomic_load(&run.last);
+}
+
+static void hold_writes(struct worker *w, bool alone)
+{
+    if (!alone || !barrier_begin(w)) {
+        give_up_stop();
+        return;
+    }
+    pause_writes(true);
+    barrier_end();
+    run.last_tries = 1;
+    if (saving_now() == &dump) atomic_store(&run.stops, true); /* it began too early */
+    dump_schedule(w);
+}
+
+void dump_last(struct worker *w)
+{
+    if (!atomic_exchange(&run.last, true)) txn_when_alone(w, hold_writes);
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
+    if (atomic_exchange(&run.stop_asked, false)) dump_last(w);
+    if (saving_now() != NULL || dump_is_last()) return;
+    if (atomic_load(&role_limits) & ROLE_LOADING) return; /* a full sync has dropped the keys */
+    if (is_due(w)) (void)dump_begin(w);
+}
+
+static bool open_part(struct worker *w)
+{
+    struct snap_pieces *d = part_of(w);
+    d->shard = &w->shard;
+    d->piece = on_piece;
+    d->over = on_over;
+    d->waiting = &run.waiting;
+    d->stops = &run.stops;
+    snap_pieces_init(d);
+    if (w->index != 0) return true;
+    atomic_store(&run.saved_s, node.start_wall_us / 1000000);
+    run.tick = (struct timer){.fire = on_tick};
+    return true;
+}
+
+static bool owes(const struct worker *w)
+{
+    bool runs = saving_now() == &dump || saving_now() == &sending;
+    if (runs) atomic_store(&run.stops, true);
+    return part_of(w)->out != NULL || (w->index == 0 && (runs || run.waiters != NULL));
+}
+
+const struct worker_part dump_part = {
+    .state_bytes = sizeof(struct snap_pieces), .open = open_part, .cron = cron, .owes = owes};
+
+/* ---- for INFO */
+
+void dump_facts(struct dump_facts *out)
+{
+    bool runs = saving_now() == &dump;
+    *out = (struct dump_facts){
+        .runs = runs,
+        .failed = atomic_load(&run.failed),
+        .saved_s = atomic_load(&run.saved_s),
+        .last_ms = atomic_load(&run.last_ms),
+        .current_ms = saving_ms(&dump),
+        .changes = dirty() - atomic_load(&run.saved_dirty),
+        .count = atomic_load(&run.count),
+    };
+    for (uint32_t i = 0; runs && i < node.shards; i++) {
+        out->keys += stat_get(&part_of(node.workers[i])->keys);
+        out->keys_total += stat_get(&part_of(node.workers[i])->keys_total);
+    }
+}

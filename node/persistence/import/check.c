@@ -1,0 +1,150 @@
+/* Before anything of it is taken: all checksums, lengths and kinds of values of the files. What is in a value that the file's
+ * checksum does not vouch for is found out when it is built. */
+#include "node/config/config.h"
+#include "node/persistence/import/import_priv.h"
+#include "shard/base/log.h"
+#include "shard/resp/parse.h"
+
+#define TELL_BYTES (4u << 20)
+
+/* False: stop. */
+static bool tell(struct import_check *c, const struct import_file *f, uint64_t *told)
+{
+    uint64_t at = rdb_offset(&f->in);
+    if (likely(at - *told < TELL_BYTES)) return true;
+    *told = at;
+    return c->watch(c->ctx, c->done + at, c->total);
+}
+
+static bool fits(struct rdb_file *f)
+{
+    if (f->db < config.databases) return true;
+    return rdb_fail_at(f->in, f->key_offset, RC_UNSUPPORTED,
+                       "a key in database %u, but there are %u: set databases %u", f->db,
+                       config.databases, f->db + 1);
+}
+
+static bool one_database(struct rdb_file *f)
+{
+    if (!config.cluster_enabled || f->db == 0) return true;
+    return rdb_fail_at(f->in, f->key_offset, RC_UNSUPPORTED,
+                       "a key in database %u: in cluster mode only database 0 exists", f->db);
+}
+
+static void add_name(struct buf *why, struct bytes name)
+{
+    size_t shown = name.len < 80 ? name.len : 80;
+    buf_add_byte(why, '"');
+    for (size_t i = 0; i < shown; i++) {
+        uint8_t ch = name.data[i];
+        if (ch >= ' ' && ch < 127 && ch != '"' && ch != '\\')
+            buf_add_byte(why, ch);
+        else
+            buf_addf(why, "\\x%02x", ch);
+    }
+    buf_addf(why, "%s\"", shown < name.len ? "..." : "");
+}
+
+static void name_key(const struct rdb_file *f, struct buf *why)
+{
+    buf_addf(why, " (key ");
+    add_name(why, f->key);
+    buf_addf(why, " of database %u)", f->db);
+}
+
+enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *end_out,
+                           struct buf *why)
+{
+    struct import_file file;
+    struct rdb_file f;
+    uint64_t told = 0;
+    enum rdb_what what = RDB_BAD;
+    bool in_key = false;
+    enum rc rc = import__open(&file, c->io, path, why);
+    if (rc != RC_OK) return rc;
+    file.in.sums = true;
+    if (rdb_open(&f, &file.in)) what = rdb_next(&f);
+    while (what != RDB_BAD && what != RDB_END) {
+        in_key = what == RDB_KEY;
+        if (!tell(c, &file, &told)) rc = RC_CLOSED;
+        if (rc != RC_OK) break;
+        if (in_key && (!fits(&f) || !one_database(&f) || !rdb_skip_value(&file.in, f.type))) break;
+        in_key = false;
+        what = rdb_next(&f);
+    }
+    if (rc == RC_OK && file.in.rc != RC_OK) {
+        rc = import__explain(&file, why);
+        if (in_key) name_key(&f, why);
+    }
+    *end_out = rdb_offset(&file.in);
+    c->done += *end_out;
+    import__close(&file);
+    return rc;
+}
+
+/* ---- commands */
+
+static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, bool in_multi)
+{
+    log_warning("import",
+                "%s ends in the middle of a %s: its last %llu bytes, from offset %llu on, "
+                "never counted and are left out",
+                f->path, in_multi ? "transaction (MULTI)" : "command",
+                (unsigned long long)(size - end), (unsigned long long)end);
+}
+
+/* The last file may end anywhere: what is behind its last whole command, or before the EXEC of one, never counted. */
+static enum rc judge_end(const struct import_check *c, const struct import_file *f, enum rc rc,
+                         uint64_t end, bool in_multi, struct buf *why)
+{
+    if (end == f->in.size) return RC_OK;
+    if (!c->last) {
+        buf_addf(why,
+                 "%s, at offset %llu: the file ends in the middle of a %s, but others follow it",
+                 f->path, (unsigned long long)end, in_multi ? "transaction" : "command");
+        return RC_CORRUPT;
+    }
+    tell_cut(f, end, f->in.size, in_multi && rc == RC_NOTFOUND);
+    return RC_OK;
+}
+
+enum rc import__check_commands(struct import_check *c, const char *path, uint64_t from,
+                               uint64_t *end_out, struct buf *why)
+{
+    struct import_file f;
+    struct arena args;
+    struct resp_request rq;
+    const struct cmd_spec *spec;
+    uint64_t told = from;
+    bool in_multi = false;
+    enum rc rc = import__open(&f, c->io, path, why);
+    if (rc != RC_OK) return rc;
+    import__go_to(&f, from, f.in.size);
+    arena_init(&args);
+    *end_out = from;
+    for (;;) {
+        struct arena_mark mark = arena_mark(&args);
+        uint64_t at = rdb_offset(&f.in);
+        rc = import__next_command(&f, &args, &rq);
+        if (rc == RC_OK && !import__can_run(&f.in, at, &rq, &spec)) break;
+        if (rc == RC_OK && bytes_is(rq.argv[0], "multi")) in_multi = true;
+        if (rc == RC_OK && bytes_is(rq.argv[0], "exec")) in_multi = false;
+        arena_rewind(&args, mark);
+        if ((rc == RC_OK || rc == RC_NOTFOUND) && !in_multi) *end_out = rdb_offset(&f.in);
+        if (rc == RC_OK && !tell(c, &f, &told)) rc = RC_CLOSED;
+        if (rc != RC_OK) break;
+    }
+    if (rc == RC_NOTFOUND || rc == RC_AGAIN)
+        rc = judge_end(c, &f, rc, *end_out, in_multi, why);
+    else if (rc != RC_CLOSED)
+        rc = import__explain(&f, why);
+    if (rc == RC_UNSUPPORTED && rq.argc > 1) {
+        buf_addf(why, " (about ");
+        add_name(why, rq.argv[1]);
+        buf_addf(why, ")");
+    }
+    c->done += f.in.size - from;
+    arena_free(&args);
+    import__close(&f);
+    return rc;
+}

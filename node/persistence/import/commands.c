@@ -1,0 +1,229 @@
+/* Commands of an append-only file run one after the other on worker 0, on the data of all shards, while the others are
+ * paused: they may name keys of any. Times were decided when they were written, so nothing expires on the way. */
+#include "node/commands.h"
+#include "node/dispatch/dispatch.h"
+#include "node/persistence/import/import_priv.h"
+#include "shard/base/num.h"
+#include "shard/resp/parse.h"
+
+#define SLICE_NS UINT64_C(1000000)
+
+/* ---- reading */
+
+/* "#TS:…" and other notes of Redis 7. */
+static enum rc skip_notes(struct rdb_in *in)
+{
+    while (in->rc == RC_OK && rdb_offset(in) < in->size) {
+        if (!rdb_need(in, 1)) return in->rc;
+        if (*in->at != '#') return RC_OK;
+        size_t len = 0;
+        do {
+            if (rdb_offset(in) + ++len > in->size) return RC_AGAIN;
+            if (!rdb_need(in, len)) return in->rc;
+        } while (in->at[len - 1] != '\n');
+        in->at += len;
+    }
+    return in->rc != RC_OK ? in->rc : RC_NOTFOUND;
+}
+
+enum rc import__next_command(struct import_file *f, struct arena *args, struct resp_request *out)
+{
+    static const struct resp_limits limits = {
+        .multibulk_max = INT32_MAX, .bulk_max = STRING_BYTES_MAX, .authenticated = true};
+    struct rdb_in *in = &f->in;
+    struct resp_parser parser = {0};
+    enum rc rc = skip_notes(in);
+    if (rc != RC_OK) return rc;
+    if (*in->at != '*') {
+        (void)rdb_fail(in, RC_CORRUPT, "a command is to begin here with '*', not with 0x%02x",
+                       *in->at);
+        return RC_CORRUPT;
+    }
+    for (;;) {
+        size_t have = (size_t)(in->end - in->at);
+        switch (resp_parse(&parser, &limits, args, in->at, have, out)) {
+        case RESP_DONE:
+            in->at += out->wire_bytes;
+            if (out->argc > 0) return RC_OK;
+            (void)rdb_fail(in, RC_CORRUPT, "a command without a name");
+            return RC_CORRUPT;
+        case RESP_BAD:
+            (void)rdb_fail(in, RC_CORRUPT, "%s", parser.error);
+            return RC_CORRUPT;
+        case RESP_MORE:
+            break;
+        }
+        uint64_t left = in->size - rdb_offset(in);
+        size_t want = parser.bytes_wanted > have ? parser.bytes_wanted : have + 1;
+        if (want > left) return RC_AGAIN;
+        if (!rdb_need(in, want)) return in->rc;
+    }
+}
+
+/* ---- what may stand there */
+
+static bool refuse(struct rdb_in *in, uint64_t at, const struct resp_request *r, const char *why)
+{
+    return rdb_fail_at(in, at, RC_UNSUPPORTED, "%.*s: %s",
+                       (int)(r->argv->len < 40 ? r->argv->len : 40), (const char *)r->argv->data,
+                       why);
+}
+
+static bool is_one_of(struct bytes name, const char *const *names)
+{
+    while (*names != NULL && !bytes_is(name, *names))
+        names++;
+    return *names != NULL;
+}
+
+/* They say nothing about data. MULTI and EXEC: the check has seen to their pairs. SCRIPT LOAD: of versions before 7. */
+static bool is_passed(struct bytes name)
+{
+    static const char *const names[] = {"multi", "exec", "ping", "script", NULL};
+    return is_one_of(name, names);
+}
+
+bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *r,
+                     const struct cmd_spec **out)
+{
+    *out = NULL;
+    if (is_passed(r->argv[0]) || bytes_is(r->argv[0], "select")) return true;
+    const struct cmd_spec *spec = commands_find(r->argv[0]);
+    if (spec != NULL && spec->subs != NULL && r->argc > 1)
+        spec = commands_find_sub(spec, r->argv[1]);
+    if (spec == NULL) return refuse(in, at, r, "a command that is not there yet");
+    if (spec->subs_count > 0 && r->argc > 1) spec = commands_find_sub(spec, r->argv[1]);
+    if (spec == NULL || spec->run == NULL) return refuse(in, at, r, "no command that changes data");
+    int32_t arity = spec->arity;
+    if (arity > 0 ? r->argc != (uint32_t)arity : r->argc < (uint32_t)-arity)
+        return refuse(in, at, r, "wrong number of arguments");
+    *out = spec;
+    return true;
+}
+
+/* ---- running */
+
+struct replay {
+    struct worker *worker;
+    struct import_file *file;
+    struct buf said;
+    uint64_t at; /* where the command begins */
+    uint8_t db;
+};
+
+static bool select_db(struct replay *p, const struct resp_request *r)
+{
+    int64_t db;
+    if (r->argc != 2 || !num_parse_i64(r->argv[1], &db) || db < 0 ||
+        db >= p->worker->shard.databases)
+        return refuse(&p->file->in, p->at, r,
+                      "no such database; the setting `databases` says how many there are");
+    p->db = (uint8_t)db;
+    return true;
+}
+
+/* From now on: the few commands that say so count from the time at which they are read, as in Redis. */
+int64_t import_time_of(const struct resp_request *r)
+{
+    static const char *const relative[] = {"expire", "pexpire", "setex", "psetex",
+                                           "eval",   "evalsha", NULL};
+    static const char *const may_be[] = {"set", "getex", "restore", NULL};
+    bool is = is_one_of(r->argv[0], relative);
+    int64_t then_ms;
+    for (uint32_t i = 5; i + 1 < r->argc && bytes_is(r->argv[0], "xclaim"); i++)
+        if (bytes_is(r->argv[i], "time") && num_parse_i64(r->argv[i + 1], &then_ms)) return then_ms;
+    if (is_one_of(r->argv[0], may_be)) {
+        is = bytes_is(r->argv[0], "restore");
+        for (uint32_t i = 2; i < r->argc; i++) {
+            if (bytes_is(r->argv[i], "absttl")) is = false;
+            if (i > 2 && (bytes_is(r->argv[i], "ex") || bytes_is(r->argv[i], "px"))) is = true;
+        }
+    }
+    return is ? clock_wall_us(&clock_real) / 1000 : 0;
+}
+
+static bool run(struct replay *p, const struct resp_request *r)
+{
+    struct cross *cross = &p->worker->cross;
+    const struct cmd_spec *spec;
+    if (bytes_is(r->argv[0], "select")) return select_db(p, r);
+    if (!import__can_run(&p->file->in, p->at, r, &spec)) return false;
+    if (spec == NULL) return true;
+    struct request rq = {.spec = spec,
+                         .argv = r->argv,
+                         .argc = r->argc,
+                         .wire_bytes =
+                             (uint32_t)(r->wire_bytes < UINT32_MAX ? r->wire_bytes : UINT32_MAX),
+                         .key = {.db = p->db}};
+    if (spec->keys.first > 0 && (uint32_t)spec->keys.first < r->argc)
+        rq.key = db_key(p->db, r->argv[spec->keys.first]);
+    struct reply reply = {.out = &p->said, .proto = 2};
+    p->said.len = 0;
+    cross->home_ms = cross->others_ms = cross->home->run.now_ms = import_time_of(r);
+    multi_run_spread(cross, &rq, &reply);
+    if (!reply.errored) return true;
+    return rdb_fail_at(&p->file->in, p->at, RC_CORRUPT, "%.*s is refused: %.*s",
+                       (int)r->argv[0].len, (const char *)r->argv[0].data,
+                       (int)(p->said.len > 2 ? p->said.len - 2 : 0), (const char *)p->said.data);
+}
+
+static bool logs_behind(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct journal *j = node.workers[i]->shard.journal;
+        if (j != NULL && journal_behind(j)) return true;
+    }
+    return false;
+}
+
+/* For about a millisecond. RC_NOTFOUND: no more. */
+static enum rc run_some(struct replay *p)
+{
+    struct worker *w = p->worker;
+    struct resp_request r;
+    uint64_t until_ns = clock_mono_ns(&clock_real) + SLICE_NS;
+    enum rc rc = RC_OK;
+    if (!cross_take_all(w)) return RC_CLOSED;
+    while (rc == RC_OK && clock_mono_ns(&clock_real) < until_ns && !logs_behind()) {
+        struct arena_mark mark = arena_mark(&w->args);
+        p->at = rdb_offset(&p->file->in);
+        rc = import__next_command(p->file, &w->args, &r);
+        if (rc == RC_OK && !run(p, &r)) rc = p->file->in.rc;
+        arena_rewind(&w->args, mark);
+    }
+    cross_leave_all(w);
+    return rc;
+}
+
+static enum rc run_file(struct worker *w, const struct import_part *part, uint64_t *done,
+                        struct buf *why)
+{
+    struct import_file f;
+    enum rc rc = import__open(&f, w->shard.io, part->path, why);
+    if (rc != RC_OK) return rc;
+    import__go_to(&f, part->from, part->to);
+    struct replay p = {.worker = w, .file = &f};
+    buf_init(&p.said, MEM_NODE);
+    while (rc == RC_OK) {
+        rc = run_some(&p);
+        for (uint32_t i = 0; i < node.shards; i++) /* all of them are through so far */
+            atomic_store_explicit(&node.workers[i]->replayed_bytes,
+                                  *done + rdb_offset(&f.in) - part->from, memory_order_relaxed);
+        reactor_turn(&w->shard.reactor, false);
+        if (atomic_load(&node.stopping)) rc = RC_CLOSED;
+    }
+    *done += part->to - part->from;
+    if (rc != RC_NOTFOUND && rc != RC_CLOSED) rc = import__explain(&f, why);
+    buf_free(&p.said);
+    import__close(&f);
+    return rc == RC_NOTFOUND ? RC_OK : rc;
+}
+
+enum rc import__commands(struct worker *w, struct buf *why)
+{
+    uint64_t done = import__plan.keys.to;
+    enum rc rc = RC_OK;
+    for (uint32_t i = 0; i < import__plan.count && rc == RC_OK; i++)
+        rc = run_file(w, &import__plan.commands[i], &done, why);
+    return rc;
+}

@@ -1,0 +1,147 @@
+/* How the load of a node (load.c) takes the data of redis-server in. Main looks through all files first, then:
+ *
+ *   IMPORTS each worker builds its keys of an RDB file
+ *   FOLLOWS worker 0 runs the commands of an append-only file, the others turn
+ *
+ * What is built goes into the log as if clients had written it. A mark beside the log says that an import has begun, and
+ * that it is done; a start that finds it begun only throws away what is there and begins anew. */
+#include "node/cluster/cluster.h"
+#include "node/config/config.h"
+#include "node/dispatch/dispatch.h"
+#include "node/persistence/import/import_priv.h"
+#include "node/persistence/load.h"
+#include "shard/base/log.h"
+#include "shard/journal/checkpoint.h"
+
+static void say(const char *what, enum rc rc, struct buf *why)
+{
+    log_warning("import", "%s: %.*s", what, (int)why->len,
+                why->len > 0 ? (const char *)why->data : rc_text(rc));
+}
+
+/* ---- main */
+
+static bool had_data; /* though the log may hold none now */
+
+void import_drop_part(struct io *io)
+{
+    had_data = journal_has_checkpoint(node.journal_set);
+    if (import__state(io) != IMPORT_CUT) return;
+    log_notice("import", "the data of redis-server was not taken over to its end: once more");
+    journal_set_forget(node.journal_set);
+}
+
+static void begin_progress(uint64_t bytes)
+{
+    node.load.source = "data of redis-server";
+    for (uint32_t i = 0; i < node.shards; i++)
+        atomic_store_explicit(&node.workers[i]->replayed_bytes, 0, memory_order_relaxed);
+    atomic_store_explicit(&node.load.replay_bytes, bytes, memory_order_relaxed);
+}
+
+static bool look(struct io *io, const sigset_t *signals, bool *found_out)
+{
+    struct load_watch w = {.signals = signals, .told_ns = clock_mono_ns(&clock_real)};
+    struct buf why;
+    buf_init(&why, MEM_NODE);
+    begin_progress(0);
+    enum rc rc = import__look(io, load_watch, &w, found_out, &why);
+    if (rc != RC_OK && rc != RC_CLOSED) {
+        buf_addf(&why, ". Nothing was changed. To start without this data, move it away");
+        say("the data of redis-server in this directory cannot be taken over", rc, &why);
+    }
+    buf_free(&why);
+    return rc == RC_OK;
+}
+
+static bool mark(struct io *io, enum rc (*how)(struct io *io, struct buf *why))
+{
+    struct buf why;
+    buf_init(&why, MEM_NODE);
+    enum rc rc = how(io, &why);
+    if (rc != RC_OK) say("cannot note how far the data of redis-server is read", rc, &why);
+    buf_free(&why);
+    return rc == RC_OK;
+}
+
+bool import_run(struct io *io, const sigset_t *signals)
+{
+    bool found;
+    bool done = config.appendonly && import__state(io) == IMPORT_DONE;
+    if (done || (config.appendonly && (atomic_load(&node.load.units) > 0 || had_data))) {
+        import__pass_over();
+        return done || !had_data || mark(io, import__end); /* the next start cannot see it */
+    }
+    if (!look(io, signals, &found)) return false;
+    if (!found) return true;
+    uint64_t bytes = import__bytes();
+    begin_progress(bytes);
+    if (!mark(io, import__begin) || !load_step(NODE_IMPORTS, signals, "reading") ||
+        !load_step(NODE_FOLLOWS, signals, "reading") || !cluster_data_fits() ||
+        !mark(io, import__end))
+        return false;
+    load_tell(bytes);
+    return true;
+}
+
+/* ---- a worker */
+
+/* What was logged is with the kernel, or on the disk if the policy wants it there. */
+static bool is_written(const struct worker *w)
+{
+    const struct journal *j = w->shard.journal;
+    return j == NULL || journal_safe_lsn(j) >= journal_lsn(j);
+}
+
+static bool write_out(struct worker *w)
+{
+    while (!is_written(w)) {
+        if (atomic_load(&node.stopping) || w->refuses) return false;
+        reactor_turn(&w->shard.reactor, true);
+    }
+    return true;
+}
+
+/* The same of all logs. Each is written by its own thread, between the moments at which all are paused. */
+static bool write_all_out(struct worker *w)
+{
+    for (;;) {
+        uint32_t written = 0;
+        bool refuses = false;
+        if (!cross_take_all(w)) return false;
+        for (uint32_t i = 0; i < node.shards; i++) {
+            written += is_written(node.workers[i]);
+            refuses |= node.workers[i]->refuses;
+        }
+        cross_leave_all(w);
+        if (written == node.shards || refuses) return !refuses;
+        reactor_turn(&w->shard.reactor, false);
+    }
+}
+
+static bool take(struct worker *w, enum rc (*part)(struct worker *w, struct buf *why))
+{
+    struct buf why;
+    buf_init(&why, MEM_NODE);
+    shard_pass_begin(&w->shard); /* there may have been none, and commands are run */
+    enum rc rc = part(w, &why);
+    if (rc != RC_OK && rc != RC_CLOSED)
+        say("the data of redis-server cannot be taken over", rc, &why);
+    buf_free(&why);
+    return rc == RC_OK;
+}
+
+static bool take_keys(struct worker *w)
+{
+    return take(w, import__keys) && write_out(w);
+}
+
+static bool take_commands(struct worker *w)
+{
+    return w->index != 0 || (take(w, import__commands) && write_all_out(w));
+}
+
+bool import_follow(struct worker *w)
+{
+    return load_take(w, NODE_IMPORTS, take_keys) && load_take(w, NODE_FOLLOWS, take_commands);
+}

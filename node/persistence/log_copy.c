@@ -1,0 +1,89 @@
+#include "node/persistence/log_copy.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include "node/config/config.h"
+#include "node/node.h"
+#include "node/persistence/log_check.h"
+#include "shard/journal/copy.h"
+
+#define TELL_NS UINT64_C(10000000000) /* between two lines; on a terminal one line changes */
+#define CHANGE_NS UINT64_C(200000000)
+
+struct progress {
+    uint64_t begun_ns, told_ns;
+    bool terminal, told;
+};
+
+static void tell(void *ctx, uint64_t done, uint64_t total)
+{
+    struct progress *p = ctx;
+    uint64_t now_ns = clock_mono_ns(&clock_real);
+    if (now_ns - p->told_ns < (p->terminal ? CHANGE_NS : TELL_NS)) return;
+    double seconds = (double)(now_ns - p->begun_ns) / 1e9, rate = (double)done / seconds;
+    (void)fprintf(stderr, "%s%.1f of %.1f MB, %.1f MB/s, %.0f s left%s", p->terminal ? "\r" : "",
+                  (double)done / 1e6, (double)total / 1e6, rate / 1e6,
+                  total > done ? (double)(total - done) / rate : 0, p->terminal ? "   " : "\n");
+    p->told_ns = now_ns;
+    p->told = true;
+}
+
+static const char *word(uint32_t i)
+{
+    return config.copy_log[i][0] == 0 ? NULL : config.copy_log[i];
+}
+
+/* All files of the source are open at once. */
+static void raise_limit(void)
+{
+    struct rlimit r;
+    if (getrlimit(RLIMIT_NOFILE, &r) != 0) return;
+    r.rlim_cur = r.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &r);
+}
+
+static int exit_of(enum rc rc)
+{
+    if (rc == RC_OK) return LOG_CHECK_OK;
+    if (rc == RC_NOTFOUND) return LOG_CHECK_NOT_FOUND;
+    if (rc == RC_INVALID || rc == RC_LOCKED) return LOG_CHECK_IN_USE;
+    return rc == RC_CORRUPT ? LOG_CHECK_DAMAGED : LOG_CHECK_FAILED;
+}
+
+int log_copy_run(struct io *io)
+{
+    struct progress p = {.begun_ns = clock_mono_ns(&clock_real), .terminal = isatty(STDERR_FILENO)};
+    int64_t until_us = strtoll(config.copy_log[2], NULL, 10);
+    struct journal_copy c = {.source = config.copy_log[0],
+                             .target = word(1),
+                             .until_us = until_us == 0 ? INT64_MAX : until_us,
+                             .base = word(3),
+                             .previous = word(4),
+                             .watch = tell,
+                             .watch_ctx = &p};
+    struct journal_copied done;
+    struct buf why;
+    buf_init(&why, MEM_NODE);
+    node.shards = 1; /* whoever starts on the copy has as many as he likes */
+    p.told_ns = p.begun_ns;
+    raise_limit();
+    struct journal_opts opts = node_journal_opts(false);
+    enum rc rc = journal_copy_run(&c, &opts, io, &done, &why);
+    if (p.terminal && p.told) (void)fputc('\n', stderr);
+    if (rc != RC_OK)
+        (void)fprintf(stderr, "moon: %s%s%.*s\n", why.len > 0 ? "" : rc_text(rc),
+                      why.len > 0 ? "" : "\n", (int)why.len,
+                      why.len > 0 ? (const char *)why.data : "");
+    else if (c.target == NULL)
+        (void)printf("%" PRId64 "\n", done.from_us);
+    else
+        (void)printf("%.1f MB copied and checked, %.1f MB of them shared with %s\n",
+                     (double)done.bytes / 1e6, (double)done.shared_bytes / 1e6,
+                     c.previous == NULL ? "nothing" : c.previous);
+    buf_free(&why);
+    return exit_of(rc);
+}

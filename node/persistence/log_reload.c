@@ -1,0 +1,131 @@
+/* As after a kill: the log is opened beside who writes it, and read by worker 0 while all others are paused. What is wrong
+ * with a log is known before anything is forgotten. */
+#include "node/persistence/log_reload.h"
+
+#include "engines/temporal/temporal.h"
+#include "node/config/config.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
+#include "node/persistence/log_check.h"
+#include "node/worker.h"
+#include "shard/base/log.h"
+#include "shard/base/mem.h"
+#include "shard/exec/replay.h"
+#include "shard/script/script.h"
+
+#define TRIES_MAX 100000u
+
+static struct {             /* of worker 0 */
+    struct everywhere *ask; /* NULL: none is under way */
+    struct buf *why;
+    uint32_t tries;
+} run;
+
+static enum rc replay(struct shard *s, struct journal_set *set)
+{
+    struct shard_replay *p;
+    bool more = true;
+    enum rc rc = shard_replay_begin(s, set, &p);
+    if (rc != RC_OK) return rc;
+    while (rc == RC_OK && more)
+        rc = shard_replay_step(p, UINT32_MAX, &more, run.why);
+    shard_replay_end(p);
+    return rc;
+}
+
+static enum rc reload_shard(struct shard *s, struct journal_set *set)
+{
+    struct slab *own = slab_use(s->slab);
+    const struct journal_unit flush = {.opcode = OP_FLUSHALL, .slot = JOURNAL_SLOT_ALL, .logs = 1};
+    temporal_reset(s);
+    enum rc rc = shard_run_unit(s, flush) ? replay(s, set) : RC_CORRUPT; /* engines hear of it */
+    temporal_start(s);
+    (void)slab_use(own);
+    return rc;
+}
+
+static enum rc reload_all(struct worker *w)
+{
+    struct journal_opts opts = node_journal_opts(false);
+    struct journal_set *set;
+    opts.beside = true;
+    shard_pass_end(&w->shard); /* the others have ended theirs */
+    enum rc rc = journal_set_open(&opts, w->shard.io, &set, run.why);
+    if (rc != RC_OK) return rc;
+    script_forget_libraries();
+    for (uint32_t i = 0; i < node.shards && rc == RC_OK; i++)
+        rc = reload_shard(&node.workers[i]->shard, set);
+    journal_set_close(set);
+    return rc;
+}
+
+/* Under `always` what is on its way to the disk is in no file yet. */
+static bool all_written(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct journal *j = node.workers[i]->shard.journal;
+        if (config.appendfsync == JOURNAL_ALWAYS && journal_durable_lsn(j) < journal_lsn(j))
+            return false;
+    }
+    return true;
+}
+
+static void when_alone(struct worker *w, bool alone)
+{
+    enum rc rc = alone ? RC_CLOSED : RC_NOMEM;
+    if (alone && barrier_begin(w)) {
+        bool ready = all_written();
+        rc = ready ? reload_all(w) : RC_AGAIN;
+        barrier_end();
+        if (!ready && ++run.tries < TRIES_MAX) {
+            txn_when_alone(w, when_alone);
+            return;
+        }
+    }
+    if (rc != RC_OK) {
+        if (run.why->len == 0) buf_addf(run.why, "%s", rc_text(rc));
+        log_warning("recovery", "DEBUG LOADAOF: %.*s", (int)run.why->len,
+                    (const char *)run.why->data);
+    }
+    struct everywhere *ask = run.ask;
+    run.ask = NULL;
+    worker_answer(w, ask);
+}
+
+static void begin(struct worker *w, struct everywhere *ask, void *why)
+{
+    if (run.ask != NULL) {
+        buf_addf(why, "another DEBUG LOADAOF is under way");
+        worker_answer(w, ask);
+        return;
+    }
+    run.ask = ask;
+    run.why = why;
+    run.tries = 0;
+    txn_when_alone(w, when_alone);
+}
+
+static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct buf *why = arg;
+    (void)parts;
+    (void)count;
+    if (why->len == 0)
+        reply_ok(c->reply);
+    else
+        reply_errorf(c->reply, "ERR Error trying to load the log: %.*s", (int)why->len,
+                     (const char *)why->data);
+    buf_free(why);
+    mem_free(MEM_EXEC, why, sizeof *why);
+}
+
+void log_reload(struct call *c)
+{
+    if (!config.appendonly || node.journal_set == NULL) {
+        reply_error(c->reply, "ERR there is no log: appendonly is no");
+        return;
+    }
+    struct buf *why = mem_alloc(MEM_EXEC, sizeof *why);
+    buf_init(why, MEM_EXEC);
+    worker_ask(c, 0, begin, join, why);
+}

@@ -1,0 +1,48 @@
+#include "node/persistence/saving.h"
+
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
+
+static const struct saving *_Atomic now;
+static _Atomic int64_t begin_ms;
+
+static int64_t mono_ms(void)
+{
+    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
+}
+
+static void when_alone(struct worker *w, bool alone)
+{
+    const struct saving *s = atomic_load(&now);
+    enum rc rc = alone ? RC_CLOSED : RC_NOMEM;
+    if (alone && barrier_begin(w)) {
+        rc = s->begin(w);
+        barrier_end();
+    }
+    if (rc != RC_OK) s->failed(rc);
+}
+
+bool saving_begin(struct worker *w, const struct saving *s)
+{
+    const struct saving *none = NULL;
+    assert(w->index == 0);
+    if (!atomic_compare_exchange_strong(&now, &none, s)) return false;
+    atomic_store(&begin_ms, mono_ms());
+    txn_when_alone(w, when_alone);
+    return true;
+}
+
+void saving_over(void)
+{
+    atomic_store(&now, NULL);
+}
+
+const struct saving *saving_now(void)
+{
+    return atomic_load(&now);
+}
+
+int64_t saving_ms(const struct saving *s)
+{
+    return saving_now() == s ? mono_ms() - atomic_load(&begin_ms) : -1;
+}
