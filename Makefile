@@ -129,9 +129,9 @@ TSAN_SRCS := $(filter tests/unit/shard/rt/test_mailbox% tests/unit/shard/rt/test
 SIM_SRCS := $(sort $(wildcard tests/sim/sim_*.c))
 # sim_cluster replaces the bus, so its world stays out of the archive that every test links.
 SIM_CLUSTER_SRCS := tests/sim/sim_cluster.c $(sort $(wildcard tests/sim/cluster/*.c))
-# So does that of sim_group, which replaces the journal and all of node/ but node/flow.
+# So does that of sim_group, which replaces the journal and all of node/ but node/replication/group.
 SIM_GROUP_SRCS := tests/sim/sim_group.c $(sort $(wildcard tests/sim/group/*.c))
-SIM_PROCESS_SRCS := $(sort $(wildcard node/flow/*.c tests/sim/group/process_*.c))
+SIM_PROCESS_SRCS := $(sort $(wildcard node/replication/group/*.c tests/sim/group/process_*.c))
 FUZZ_SRCS := $(sort $(wildcard tests/fuzz/fuzz_*.c))
 BENCH_SRCS := $(sort $(wildcard tests/bench/bench_*.c))
 # tests/proc: programs that the system tests run as processes.
@@ -250,7 +250,7 @@ $(foreach s,$(UNIT_SRCS),$(if $(call unit_room,$s),,$(error $s: its folder is no
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s $(call unit_shared,$s)),$(call \
         unit_room,$s) $(BELOW_$(call unit_room,$s)),$(HELP_LIB),,-lcmocka)))
 $(eval $(call link_rule,$(OUT)/tests/sim/sim_cluster,$(call objs_of,$(SIM_CLUSTER_SRCS)),cluster $(BELOW_cluster),$(HELP_LIB)))
-# A copy of node/flow, with its global variables, for each simulated node: tests/sim/group/process.h.
+# A copy of node/replication/group, with its global variables, for each simulated node: tests/sim/group/process.h.
 SIM_PROCESSES := $(foreach n,0 1 2 3,$(OUT)/tests/sim/group/node$n.o)
 $(SIM_PROCESSES): tests/sim/group/process.ld $(call objs_of,$(SIM_PROCESS_SRCS))
 	$(Q)$(LD) -r -o $@ -T $^

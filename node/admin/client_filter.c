@@ -9,7 +9,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/pubsub/subscribers.h"
-#include "node/replication/replicas.h"
+#include "node/replication/psync/replicas.h"
 
 enum { IS, IS_NOT, SIDES };
 enum text {

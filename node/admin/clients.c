@@ -9,8 +9,8 @@
 #include "node/pubsub/monitor.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
-#include "node/replication/follow.h"
-#include "node/replication/replicas.h"
+#include "node/replication/psync/follow.h"
+#include "node/replication/psync/replicas.h"
 #include "node/replication/wait.h"
 
 /* ---- a line of LIST */

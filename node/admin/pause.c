@@ -4,7 +4,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/book.h"
 #include "node/pubsub/heed.h"
-#include "node/replication/replicas.h"
+#include "node/replication/psync/replicas.h"
 #include "shard/script/script.h"
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* who changes the three below */

@@ -6,8 +6,8 @@
 #include "node/persistence/import/import.h"
 #include "node/persistence/load.h"
 #include "node/persistence/saving.h"
+#include "node/replication/psync/staging.h"
 #include "node/replication/role.h"
-#include "node/replication/staging.h"
 
 void loading_info(struct info_writer *w, const struct info_sums *t)
 {

@@ -1,4 +1,4 @@
-/* Most effects are commands already (shard/exec/opcode.def). node/replication/translate.c does a similar job, but it can look at
+/* Most effects are commands already (shard/exec/opcode.def). node/replication/psync/translate.c does a similar job, but it can look at
  * the key; here the unit is all there is. Cursors count changes, so a unit must always give the same number of them. */
 #include "node/cdc/change.h"
 

@@ -4,8 +4,8 @@
 #include "engines/cdc/images.h"
 #include "node/acl/acl.h"
 #include "node/cdc/cdc.h"
-#include "node/flow/flow.h"
 #include "node/push.h"
+#include "node/replication/group/flow.h"
 #include "shard/base/xxh3.h"
 #include "shard/journal/follow.h"
 

@@ -6,7 +6,7 @@
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 #include "node/commands.h"
-#include "node/flow/flow.h"
+#include "node/replication/group/flow.h"
 #include "node/slots/slots.h"
 #include "shard/base/log.h"
 #include "shard/script/script.h"

@@ -9,7 +9,7 @@
 #include "node/commands.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
-#include "node/flow/flow.h"
+#include "node/replication/group/flow.h"
 #include "node/slots/slots.h"
 #include "node/text.h"
 #include "shard/rt/sock.h"

@@ -2,7 +2,7 @@
 #include "node/cluster/group.h"
 
 #include "node/cluster/handover.h"
-#include "node/flow/flow.h"
+#include "node/replication/group/flow.h"
 
 #define LOADING_HOLD_LEASES 2u
 

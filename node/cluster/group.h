@@ -1,5 +1,5 @@
 /* node/cluster/group.h: this node in its group. Runs cluster/group.h on the ctl thread, between the bus, the control
- * log and the data plane (node/flow). */
+ * log and the data plane (node/replication/group). */
 #ifndef MOON_NODE_CLUSTER_GROUP_H
 #define MOON_NODE_CLUSTER_GROUP_H
 

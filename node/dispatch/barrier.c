@@ -6,7 +6,7 @@
 
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/txn_priv.h"
-#include "node/replication/feed.h"
+#include "node/replication/psync/feed.h"
 
 void barrier_idle(struct worker *w, uint32_t *spins)
 {

@@ -26,7 +26,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/txn_priv.h"
-#include "node/replication/feed.h"
+#include "node/replication/psync/feed.h"
 
 #define HOLD_NS_MAX 50000u /* what a wake takes; in ticks, too, or less */
 /* Of one command over several shards: more is done sooner side by side. */

@@ -15,7 +15,7 @@
  * connection takes no answers now, or has sent something else there before. */
 #include "node/dispatch/txn_priv.h"
 
-#include "node/replication/feed.h"
+#include "node/replication/psync/feed.h"
 #include "shard/base/log.h"
 
 #define OPEN_MAX                                                                                   \

@@ -10,9 +10,9 @@
 
 #include "engines/engines.h"
 #include "node/config/config.h"
-#include "node/flow/flow.h"
 #include "node/persistence/late_log.h"
 #include "node/persistence/saving.h"
+#include "node/replication/group/flow.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"

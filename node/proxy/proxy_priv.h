@@ -3,8 +3,8 @@
 #define MOON_NODE_PROXY_PROXY_PRIV_H
 
 #include "cluster/slotmap.h"
-#include "node/flow/link.h"
 #include "node/proxy/proxy.h"
+#include "node/replication/group/link.h"
 
 #define NO_SLOT 0xffffu
 #define MANY_SLOTS 0xfffeu

@@ -6,7 +6,7 @@
 #include "node/commands.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
-#include "node/replication/feed.h"
+#include "node/replication/psync/feed.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 

@@ -1,8 +1,8 @@
 /* The commands of replication. */
 #include "node/commands.h"
-#include "node/replication/failover.h"
-#include "node/replication/follow.h"
-#include "node/replication/replicas.h"
+#include "node/replication/psync/failover_cmd.h"
+#include "node/replication/psync/follow.h"
+#include "node/replication/psync/replicas.h"
 #include "node/replication/role.h"
 #include "node/replication/wait.h"
 

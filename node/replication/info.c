@@ -1,11 +1,11 @@
 /* What INFO says about replication, in Redis's fields: Sentinel and operators read them. */
 #include "node/admin/info.h"
 
-#include "node/replication/apply.h"
-#include "node/replication/backlog.h"
-#include "node/replication/failover.h"
-#include "node/replication/feed.h"
 #include "node/replication/options.h"
+#include "node/replication/psync/apply.h"
+#include "node/replication/psync/backlog.h"
+#include "node/replication/psync/failover_cmd.h"
+#include "node/replication/psync/feed.h"
 #include "node/replication/role.h"
 
 void sync_info(struct info_writer *w, const struct info_sums *t)

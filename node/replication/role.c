@@ -2,9 +2,9 @@
 
 #include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
-#include "node/replication/follow.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
+#include "node/replication/psync/follow.h"
 #include "shard/base/log.h"
 
 #define SOURCES_MAX 2u /* PSYNC and the cluster */

@@ -3,8 +3,8 @@
 #include "node/replication/wait.h"
 
 #include "node/config/config.h"
-#include "node/replication/feed.h"
 #include "node/replication/part.h"
+#include "node/replication/psync/feed.h"
 #include "node/replication/role.h"
 
 #define DISK_POLL_MS 5u /* logs do not tell other workers when they are synced */

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_SLOTS_EXPORT_H
 #define MOON_NODE_SLOTS_EXPORT_H
 
-#include "node/flow/backlog.h"
+#include "node/replication/group/backlog.h"
 #include "node/slots/slots_priv.h"
 #include "shard/snapshot/effects.h"
 

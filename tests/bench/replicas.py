@@ -24,7 +24,7 @@ from servers import binaries, cpu_us_of
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from moonlib.cluster import Cluster, soon, start_cluster
-from moonlib.flows import STEADY, BusProxy, add_proxied_primary, add_replica, caught_up, copies, replication
+from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, caught_up, copies, replication
 from moonlib.groups import set_mode
 from moonlib.server import start_oracle
 

@@ -7,7 +7,7 @@ import pytest
 
 from generators import GENERATORS, draw_sequence, is_blocking
 from moonlib.cluster import Cluster, soon, start_cluster
-from moonlib.flows import STEADY, assert_equal, copies, reader
+from moonlib.group_replication import STEADY, assert_equal, copies, reader
 from moonlib.groups import ask, hand_over, in_sync, set_mode
 from moonlib.resp import Disconnected, ReplyError
 

@@ -15,7 +15,7 @@
 
 #define SEEDS draws_usual_or_full(100, 20000)
 #define GUARD_SEEDS 5000u            /* tried at most, until one fails without the guard */
-#define GUARD_GATE GROUP_GUARD_COUNT /* of node/flow */
+#define GUARD_GATE GROUP_GUARD_COUNT /* of node/replication/group */
 #define GUARDS (GUARD_GATE + 1)
 
 #define GUARD_RULE(name, rule) rule,

@@ -8,7 +8,7 @@ import pytest
 from moonlib.certs import Certificates
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.faulty import fixture_library  # noqa: F401
-from moonlib.flows import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, reader, replication, write
+from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, reader, replication, write
 from moonlib.groups import ask, hand_over, in_sync, set_mode
 from moonlib.resp import encode
 from moonlib.slots import key_on

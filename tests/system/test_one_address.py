@@ -6,7 +6,7 @@ import pytest
 
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
-from moonlib.flows import STEADY
+from moonlib.group_replication import STEADY
 from moonlib.groups import hand_over, in_sync
 from moonlib.resp import encode
 from moonlib.server import start_moon

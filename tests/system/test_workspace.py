@@ -9,7 +9,7 @@ import pytest
 
 from moonlib.admin import basic, start_with_admin
 from moonlib.cluster import start_cluster
-from moonlib.flows import STEADY
+from moonlib.group_replication import STEADY
 from moonlib.groups import hand_over, in_sync
 from moonlib.pair import DEBUG
 from moonlib.psync import catch_up, follow, info

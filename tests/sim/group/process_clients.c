@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "cluster/slotmap.h"
-#include "node/flow/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
+#include "node/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
 #include "shard/types/str.h"
 #include "tests/sim/group/process_priv.h"
 
@@ -106,7 +106,7 @@ static void run_request(struct client *c)
         run_write(OP_APPEND, &keys[op->key], bytes_view(&op->version, sizeof op->version));
 }
 
-/* ---- what node/flow calls */
+/* ---- what node/replication/group calls */
 
 static void schedule(const struct client *c, uint32_t worker)
 {

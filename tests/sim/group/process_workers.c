@@ -1,11 +1,11 @@
-/* tests/sim/group/process_workers.c: the threads of one node, as far as node/flow needs them. Each worker has a real shard
+/* tests/sim/group/process_workers.c: the threads of one node, as far as node/replication/group needs them. Each worker has a real shard
  * and reactor. They take whole turns, in an order drawn by the seed, and only when something would wake a real one. */
 #include "cluster/slotmap.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/dispatch.h"
-#include "node/flow/primary.h"
-#include "node/flow/replica.h"
 #include "node/persistence/saving.h"
+#include "node/replication/group/primary.h"
+#include "node/replication/group/replica.h"
 #include "node/replication/role.h"
 #include "tests/sim/group/process_priv.h"
 
@@ -34,7 +34,7 @@ static struct slotmap_node map_nodes[WORLD_NODES_MAX];
 static struct slotmap_group map_group;
 static struct slotmap map = {.nodes = map_nodes, .groups = &map_group};
 
-/* ---- what node/flow calls */
+/* ---- what node/replication/group calls */
 
 uint64_t clock_boot_ms(void)
 {

@@ -1,4 +1,4 @@
-/* tests/sim/group/stubs.c: what node/flow and the shards call besides, and what needs no state of a node. */
+/* tests/sim/group/stubs.c: what node/replication/group and the shards call besides, and what needs no state of a node. */
 #include <stdlib.h>
 
 #include "node/cluster/group.h"

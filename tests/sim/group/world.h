@@ -3,7 +3,7 @@
 #define MOON_TESTS_SIM_GROUP_WORLD_H
 
 #include "cluster/group.h"
-#include "node/flow/wire.h"
+#include "node/replication/group/wire.h"
 #include "shard/base/rng.h"
 #include "tests/sim/group/history.h"
 #include "tests/sim/group/journal.h"

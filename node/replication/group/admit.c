@@ -1,0 +1,183 @@
+/* Which requests about data a member of a group takes: the primary by its orders, a replica by what the client has allowed. */
+#include "node/cluster/group.h"
+#include "node/dispatch/block.h"
+#include "node/dispatch/dispatch.h"
+#include "node/replication/group/client.h"
+#include "node/replication/group/primary.h"
+#include "node/replication/group/replica.h"
+#include "node/replication/role.h"
+#include "shard/script/script.h"
+
+#define AFTER_WAIT_MS 1000u /* then the client is sent to the primary */
+#define NOT_SERVING "CLUSTERDOWN The cluster is down"
+
+struct access { /* of a request; of an EXEC, of all that it runs */
+    bool data, writes, any_slot;
+    uint16_t slot; /* JOURNAL_SLOT_ALL: it names no key */
+};
+
+static uint16_t slot_of(struct worker *w, const struct request *rq)
+{
+    if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return JOURNAL_SLOT_ALL;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    bool has_keys = spec_key_positions(rq->spec, rq->argv, rq->argc, at) > 0;
+    uint16_t slot = has_keys ? slot_of_key(rq->argv[at[0]]) : JOURNAL_SLOT_ALL;
+    arena_rewind(&w->args, mark);
+    return slot;
+}
+
+static void add_access(struct conn *c, const struct request *rq, void *ctx)
+{
+    struct access *a = ctx;
+    const struct cmd_spec *spec = rq->spec;
+    if (spec->flags & CMD_PUBSUB) return;
+    bool script = spec->spread == SPREAD_SCRIPT;
+    bool one_key = spec->keys.first > 0 && spec->keys.last == spec->keys.first;
+    uint16_t slot = one_key ? rq->key.slot : slot_of(c->worker, rq);
+    if (slot == JOURNAL_SLOT_ALL && !script && !(spec->flags & (CMD_WRITE | CMD_READONLY))) return;
+    a->data = true;
+    a->writes |= (spec->flags & CMD_WRITE) ||
+                 (script && (spec->flags & CMD_MAY_REPLICATE) && !script_says_no_writes(rq));
+    a->any_slot |= script || slot == JOURNAL_SLOT_ALL;
+    if (slot != JOURNAL_SLOT_ALL) a->slot = slot;
+}
+
+void flow_postpone(struct conn *c)
+{
+    flow__hold_request(c);
+    flow__retry(flow__worker(c->worker->index));
+}
+
+/* ---- a primary */
+
+const char *flow__write_refusal(enum topo_mode level)
+{
+    if (flows.orders.too_few) return "NOREPLICAS Not enough in-sync replicas.";
+    if (likely(level != TOPO_SYNC_FSYNC)) return NULL;
+    if (!flows.leads)
+        return "NOREPLICAS CLIENT DURABILITY sync-fsync needs a group with a replica; without one "
+               "set appendfsync always.";
+    bool logs = worker_self()->shard.journal != NULL;
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
+        logs &= !(flow_primary.feeds[i]->awaited && flow_primary.feeds[i]->lanes[0].lacks_log);
+    return logs ? NULL : "NOREPLICAS sync-fsync needs appendonly yes on every in-sync member.";
+}
+
+static bool primary_admits(struct conn *c, const struct request *rq, const struct access *a)
+{
+    const struct group_orders *o = &flows.orders;
+    bool alone = flow_alone[c->worker->index];
+    const char *error = o->service == GROUP_REFUSE ? NOT_SERVING : NULL;
+    if (error == NULL && !alone && (o->role != GROUP_PRIMARY || o->service == GROUP_HOLD)) {
+        flow__hold_request(c);
+        return false;
+    }
+    if (error == NULL && a->writes) error = flow__write_refusal(flow__level(flow__client(c)));
+    if (error != NULL)
+        dispatch_refuse(c, rq, error);
+    else if (flows.leads)
+        flow__gate_reply(c, a->any_slot ? JOURNAL_SLOT_ALL : a->slot);
+    return error == NULL;
+}
+
+bool flow__redirect_blocked(struct conn *c)
+{
+    struct worker *w = c->worker;
+    if (!block_waits(c)) return false;
+    uint16_t slot = slot_of(w, block_request(c));
+    const struct slotmap_group *owner = slot < SLOT_COUNT ? slotmap_owner(w->map, slot) : NULL;
+    struct buf wire = {.tag = MEM_REPLY};
+    struct reply reply = {.out = &wire, .proto = c->session.proto};
+    if (owner != NULL && owner->primary != w->map_me)
+        route_reply(ROUTE_MOVED, c->worker->map, slot, cluster_client_of(c), &reply);
+    else
+        reply_error(&reply, NOT_SERVING);
+    bool done = block_let_go(c, buf_bytes(&wire));
+    buf_free(&wire);
+    return done;
+}
+
+/* ---- a replica */
+
+static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
+{
+    size_t start;
+    /* The former primary may know of the promotion first, and would send the client straight back. */
+    if (cluster_group_promotion_due) {
+        flow_postpone(c);
+        return false;
+    }
+    if (slot == JOURNAL_SLOT_ALL || slotmap_owner(c->worker->map, slot) == NULL) {
+        dispatch_refuse(c, rq, "TRYAGAIN This replica is further behind than READONLY allows");
+        return false;
+    }
+    if ((c->flags & CONN_MULTI) && strcmp(rq->spec->name, "EXEC") == 0) multi_reset(c);
+    struct reply reply = conn__reply_begin(c, &start);
+    route_reply(ROUTE_MOVED, c->worker->map, slot, cluster_client_of(c), &reply);
+    shard_count_error(&c->worker->shard, reply.out->data + start, reply.out->len - start);
+    stat_bump(&c->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
+    conn_reply_end(c, &reply, start);
+    return false;
+}
+
+static bool is_fresh(uint64_t max_lag_ms, uint64_t now_ms)
+{
+    bool fresh = flows.count > 0;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        uint64_t fresh_ms = flow_replica.inlets[i].fresh_ms;
+        fresh &= fresh_ms != 0 && fresh_ms + max_lag_ms >= now_ms;
+    }
+    return fresh;
+}
+
+static bool replica_admits(struct conn *c, const struct request *rq, const struct access *a)
+{
+    struct flow_client *fc = c->part[CONN_PART(flow)];
+    uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
+    /* As in Redis, a script may run after READONLY, and fails at its first write. */
+    bool writes = a->writes && rq->spec->spread != SPREAD_SCRIPT;
+    bool loading = flows.loading || flow__copy_is_due();
+    bool is_copy = flows.stream != 0 && !loading && !flows.leads;
+    if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))
+        return redirect(c, rq, a->slot);
+    if (a->writes && !role_is_replica()) { /* the map is ahead of the orders */
+        dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
+        return false;
+    }
+    if (loading && !writes && strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
+        dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
+        return false;
+    }
+    if (fc == NULL || !c->session.readonly) return true;
+    if (fc->max_lag_ms != 0 && !is_fresh(fc->max_lag_ms, now_ms)) return redirect(c, rq, a->slot);
+    if (fc->after == NULL || flow__token_is_applied(fc->after)) return true;
+    if (fc->after_ms == 0) fc->after_ms = now_ms;
+    if (now_ms > fc->after_ms + AFTER_WAIT_MS) return redirect(c, rq, a->slot);
+    flow_postpone(c);
+    return false;
+}
+
+/* Most libraries follow MOVED and pass LOADING on. A primary that has restarted is about to be replaced. */
+static bool loading_admits(struct conn *c, const struct request *rq, const struct access *a,
+                           const struct slotmap_group *group)
+{
+    if (a->slot == JOURNAL_SLOT_ALL || group->members_count == 1) return true;
+    if (group->primary != c->worker->map_me) return redirect(c, rq, a->slot);
+    if (cluster_group_refusing) return true;
+    flow_postpone(c);
+    return false;
+}
+
+bool flow_admits_in_group(struct conn *c, const struct request *rq)
+{
+    const struct worker *w = c->worker;
+    struct access a = {.slot = JOURNAL_SLOT_ALL};
+    uint16_t group = w->map->nodes[w->map_me].group;
+    add_access(c, rq, &a);
+    if (unlikely(c->flags & CONN_MULTI)) multi_each_of_exec(c, rq, add_access, &a);
+    if (!a.data || group == SLOTMAP_NONE) return true;
+    if (node_loading()) return loading_admits(c, rq, &a, &w->map->groups[group]);
+    return w->map->groups[group].primary == w->map_me ? primary_admits(c, rq, &a)
+                                                      : replica_admits(c, rq, &a);
+}

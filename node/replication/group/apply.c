@@ -1,0 +1,477 @@
+/* A replica applies what it has received. A group of units that concerns one shard is applied by that shard, beside the
+ * others; in a cluster that is nearly everything. At any other group (FLUSHALL, an index definition, a script over several
+ * slots) the readers stop, and when all have come to it worker 0 applies it on all shards while they are paused. */
+#include "node/replication/group/replica.h"
+#include "shard/base/log.h"
+#include "shard/exec/engines.h"
+
+#define SLICE_NS 500000u /* of a pass */
+#define BATCH_GROUPS 32u /* prefetched together; between two looks at the clock */
+#define BATCH_STRINGS 128u
+
+/* Whole groups. Each reader holds the block that it is in; the last to leave one frees it. */
+struct flow_block {
+    struct flow_block *_Atomic next;
+    _Atomic uint32_t readers;
+    enum flow_type type;
+    uint64_t offset; /* of UNITS */
+    struct buf bytes;
+};
+struct reader { /* of one flow, on one shard */
+    struct flow_block *block;
+    size_t at;
+    bool stands;      /* at a group for worker 0 */
+    uint64_t written; /* applied, and handed to the log; stat_get() */
+};
+static struct applier { /* of one shard */
+    _Alignas(64) struct reader readers[SHARDS_MAX];
+    uint32_t turn;
+    uint32_t drop_slot; /* a repair first deletes the keys of its slots, from this one on */
+    uint64_t drop_cursor;
+    struct buf args; /* struct bytes */
+} appliers[SHARDS_MAX];
+
+static _Atomic uint32_t snapshots_left; /* readers that have not passed the end of theirs */
+static atomic_bool damaged;
+
+/* ---- blocks */
+
+static void add_block(struct flow_inlet *in, enum flow_type type, struct buf bytes)
+{
+    struct flow_block *b = mem_alloc(MEM_JOURNAL, sizeof *b);
+    *b = (struct flow_block){.readers = (uint32_t)__builtin_popcountll(in->layout.readers),
+                             .type = type,
+                             .offset = in->received,
+                             .bytes = bytes};
+    if (type == FLOW_UNITS) in->received += bytes.len;
+    in->queued_bytes += sizeof *b + bytes.len;
+    if (in->newest != NULL) in->newest->next = b;
+    in->newest = b;
+}
+
+void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
+{
+    bool large = in->partial.len > FLOW_BODY_MAX;
+    add_block(in, type, in->partial);
+    buf_init(&in->partial, MEM_JOURNAL);
+    if (large) add_block(in, FLOW_UNITS, in->partial); /* the newest block stays in memory */
+    flow__wake(in->layout.readers & ~(UINT64_C(1) << worker_self()->index));
+}
+
+static void leave_block(struct reader *r, uint32_t flow)
+{
+    struct flow_block *b = r->block;
+    r->block = b->next;
+    r->at = 0;
+    if (atomic_fetch_sub(&b->readers, 1) > 1) return;
+    if (atomic_fetch_sub(&flow_replica.inlets[flow].queued_bytes, sizeof *b + b->bytes.len) >
+        FLOW_QUEUE_BYTES)
+        flow__wake(UINT64_C(1) << flow % node.shards);
+    buf_free(&b->bytes);
+    mem_free(MEM_JOURNAL, b, sizeof *b);
+}
+
+/* Moves on to the next block that holds something. False: none does. */
+static bool has_units(struct reader *r, uint32_t flow)
+{
+    while (r->at == r->block->bytes.len) {
+        if (r->block->next == NULL) return false;
+        leave_block(r, flow);
+        if (r->block->type == FLOW_SNAPSHOT_END && atomic_fetch_sub(&snapshots_left, 1) == 1)
+            flow__ask_pause();
+    }
+    return true;
+}
+
+static bool scan(const struct reader *r, size_t at, uint32_t flow, struct flow_group *out)
+{
+    const struct buf *b = &r->block->bytes;
+    return flow_group_scan(bytes_view(b->data + at, b->len - at), &flow_replica.inlets[flow].layout,
+                           out);
+}
+
+/* ---- units */
+
+static COLD void damage(const char *what, const struct buf *detail)
+{
+    if (atomic_exchange(&damaged, true)) return;
+    log_warning("flow", "the primary's stream cannot be applied: %s %.*s; a full sync follows",
+                what, (int)detail->len, detail->len > 0 ? (const char *)detail->data : "");
+    flow__diverge(true);
+}
+
+static void run_unit(struct shard *s, const struct journal_unit *u)
+{
+    struct buf why = {.tag = MEM_CLUSTER};
+    enum rc rc = shard_apply(s, u, &why);
+    if (likely(rc == RC_OK)) return;
+    damage(rc_text(rc), &why);
+    buf_free(&why);
+}
+
+static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit_raw *raw)
+{
+    struct buf *args = &appliers[s->index].args;
+    struct bytes rest = raw->args;
+    args->len = 0;
+    while (rest.len > 0 && journal_unit_arg(&rest, (void *)buf_room(args, sizeof rest)))
+        args->len += sizeof rest;
+    struct journal_unit u = {.args = (const void *)args->data,
+                             .argc = (uint32_t)(args->len / sizeof rest),
+                             .opcode = raw->opcode,
+                             .slot = raw->slot,
+                             .db = raw->db,
+                             .engine = raw->engine,
+                             .log = (uint16_t)flow,
+                             .logs = (uint16_t)flows.count};
+    if (unlikely(u.engine != 0 && u.slot == JOURNAL_SLOT_ALL)) {
+        /* A definition, which every flow carries: each shard takes it from one, as its own. */
+        if (s->index % flows.count != flow) return;
+        u.log = (uint16_t)s->index;
+        u.logs = (uint16_t)s->count;
+    }
+    if (likely(rest.len == 0 && u.db == 0))
+        run_unit(s, &u);
+    else
+        damage("a malformed unit", &(struct buf){.len = 0});
+}
+
+/* The snapshot of a repair holds these already. */
+static bool is_superseded(uint32_t flow, const struct journal_unit_raw *u, uint64_t end)
+{
+    const struct flow_plan *plan = &flow_replica.plan;
+    return unlikely(end <= plan->cut[flow]) && !flow__is_wide(u->engine, u->opcode, u->slot) &&
+           flow_slots_has(&plan->slots, u->slot);
+}
+
+/* This shard's units of the group at which its reader stands, inside shard_tx_begin(). */
+static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow_group *g)
+{
+    struct shard *s = &fw->worker->shard;
+    const struct reader *r = &appliers[s->index].readers[flow];
+    const uint8_t *data = r->block->bytes.data + r->at;
+    bool live = r->block->type == FLOW_UNITS;
+    uint64_t end = r->block->offset + r->at + g->bytes;
+    struct journal_unit_raw u = g->first;
+    for (size_t at = 0; at < g->bytes; at += u.bytes) {
+        if (at > 0 && journal_unit_decode(data + at, g->bytes - at, &u) != RC_OK) return;
+        if (u.slot != JOURNAL_SLOT_ALL && slot_shard(u.slot, s->count) != s->index) continue;
+        if (live && is_superseded(flow, &u, end)) continue;
+        apply_unit(s, flow, &u);
+        const struct journal_head head = {
+            .opcode = u.opcode, .slot = u.slot, .engine = u.engine, .txid = g->txid};
+        if (live) flow__note(fw, flow, &head, end);
+    }
+}
+
+static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_group *g)
+{
+    struct reader *r = &appliers[fw->worker->index].readers[flow];
+    r->at += g->bytes;
+    r->stands = false;
+    if (r->block->type != FLOW_UNITS || unlikely(damaged)) return;
+    stat_set(&fw->applied[flow], r->block->offset + r->at);
+    fw->moved = true;
+}
+
+/* ---- a shard by itself */
+
+static bool is_for_all(const struct reader *r, const struct flow_group *g)
+{
+    return r->block->type == FLOW_UNITS &&
+           ((g->shards & (g->shards - 1)) != 0 || (g->flows & (g->flows - 1)) != 0);
+}
+
+/* Keys of a stream come in no order, so each costs two or three cache misses: overlap them. */
+static void prefetch(const struct shard *s, const struct flow_group *groups, uint32_t count)
+{
+    struct db_key keys[BATCH_GROUPS];
+    uint32_t n = 0, overflow[BATCH_GROUPS], overflows = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        const struct journal_unit_raw *u = &groups[i].first;
+        struct bytes args = u->args, name;
+        if (groups[i].shards != UINT64_C(1) << s->index ||
+            flow__is_wide(u->engine, u->opcode, u->slot) || !journal_unit_arg(&args, &name))
+            continue;
+        keys[n] = (struct db_key){.name = name, .hash = hash_bytes(name), .slot = u->slot};
+        db_prefetch_slot(s->ks, &keys[n++]);
+        __builtin_prefetch(&flows.slot_offset[u->slot], 1);
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        db_prefetch_bucket(s->ks, &keys[i]);
+        db_prefetch_counters(s->ks, &keys[i]);
+    }
+    for (uint32_t i = 0; i < n; i++)
+        if (db_prefetch_record(s->ks, &keys[i])) overflow[overflows++] = i;
+    for (uint32_t i = 0; i < overflows; i++)
+        db_prefetch_overflow(s->ks, &keys[overflow[i]]);
+}
+
+static bool load_strings(struct shard *s, struct reader *r)
+{
+    const struct buf *b = &r->block->bytes;
+    shard_tx_begin(s, 0, 0);
+    size_t done = shard_load_strings(s, bytes_view(b->data + r->at, b->len - r->at), BATCH_STRINGS);
+    shard_tx_end(s);
+    r->at += done;
+    return done > 0;
+}
+
+/* False: there was nothing to do. A batch is one group of the own log, so none of its units is told to wait. */
+static bool apply_batch(struct flow_worker *fw, uint32_t flow)
+{
+    struct shard *s = &fw->worker->shard;
+    struct reader *r = &appliers[s->index].readers[flow];
+    struct flow_group groups[BATCH_GROUPS];
+    uint32_t count = 0;
+    if (!flow__reads(fw, flow) || r->stands || !has_units(r, flow)) return false;
+    if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
+    for (size_t at = r->at; count < BATCH_GROUPS && at < r->block->bytes.len; count++) {
+        if (!scan(r, at, flow, &groups[count])) {
+            damage("a malformed unit", &(struct buf){.len = 0});
+            return false;
+        }
+        if (is_for_all(r, &groups[count])) break;
+        at += groups[count].bytes;
+    }
+    if (count == 0) {
+        r->stands = true;
+        flow__ask_pause();
+        return false;
+    }
+    if (r->block->type == FLOW_UNITS && count > 1) prefetch(s, groups, count);
+    shard_tx_begin(s, 0, 0);
+    for (uint32_t i = 0; i < count; i++) {
+        if (groups[i].shards >> s->index & 1) apply_group(fw, flow, &groups[i]);
+        pass_group(fw, flow, &groups[i]);
+    }
+    shard_tx_end(s);
+    return true;
+}
+
+static void collect_key(void *names, struct record *r)
+{
+    struct bytes key = record_key(r);
+    uint8_t length[10];
+    buf_add(names, length, (size_t)(journal_varint_put(length, key.len) - length));
+    buf_add_bytes(names, key);
+}
+
+/* Deletes one bucket of a slot that is to be repaired. False: all of them are empty. */
+static bool drop_keys(struct shard *s)
+{
+    struct applier *a = &appliers[s->index];
+    while (a->drop_slot < SLOT_COUNT && (!flow_slots_has(&flow_replica.plan.slots, a->drop_slot) ||
+                                         db_slot_count(s->ks, 0, (uint16_t)a->drop_slot) == 0))
+        a->drop_slot++;
+    if (a->drop_slot == SLOT_COUNT) return false;
+    uint16_t slot = (uint16_t)a->drop_slot;
+    struct buf names = {.tag = MEM_CLUSTER};
+    if (db_scan_slot(a->drop_cursor) != slot) a->drop_cursor = db_scan_from_slot(slot);
+    a->drop_cursor = db_scan(s->ks, 0, a->drop_cursor, collect_key, &names);
+    const struct journal_unit_raw del = {.opcode = OP_DEL, .slot = slot, .args = buf_bytes(&names)};
+    shard_tx_begin(s, 0, 0);
+    if (names.len > 0) apply_unit(s, slot_shard(slot, flows.count), &del);
+    shard_tx_end(s);
+    buf_free(&names);
+    return true;
+}
+
+static bool apply_some(struct flow_worker *fw)
+{
+    struct applier *a = &appliers[fw->worker->index];
+    if (drop_keys(&fw->worker->shard)) return true;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        if (apply_batch(fw, a->turn % flows.count)) return true;
+        a->turn++;
+    }
+    return false;
+}
+
+static bool may_apply(struct flow_worker *fw)
+{
+    struct shard *s = &fw->worker->shard;
+    if (damaged) return false;
+    if (atomic_load(&node.shared.refusing) != 0) {
+        flow__replica_fail("this node's log cannot be written");
+        return false;
+    }
+    bool may = sched_is_empty(&s->sched) && (s->journal == NULL || !journal_behind(s->journal));
+    if (!may) flow__retry(fw);
+    return may;
+}
+
+void flow__apply_pass(struct flow_worker *fw)
+{
+    struct shard *s = &fw->worker->shard;
+    if (!may_apply(fw)) return;
+    uint64_t until_ns = clock_mono_ns(s->reactor.clock) + SLICE_NS;
+    bool more = true;
+    worker_runs_for_nobody(fw->worker);
+    appliers[s->index].turn++;
+    fw->applying = true;
+    do
+        more = apply_some(fw) && !damaged;
+    while (more && clock_mono_ns(s->reactor.clock) < until_ns);
+    fw->applying = false;
+    if (more || shard_has_ready(s)) flow__wake(UINT64_C(1) << s->index);
+}
+
+bool flow__apply_publish(struct flow_worker *fw)
+{
+    bool moved = false;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        struct reader *r = &appliers[fw->worker->index].readers[i];
+        moved |= r->written != fw->applied[i];
+        stat_set(&r->written, fw->applied[i]);
+    }
+    return moved;
+}
+
+struct flow_ack flow__apply_ack(uint32_t flow)
+{
+    struct flow_ack ack = {UINT64_MAX, UINT64_MAX, worker_self()->shard.journal != NULL};
+    for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1) {
+        uint32_t shard = (uint32_t)__builtin_ctzll(left);
+        uint64_t durable = stat_get(&flow__worker(shard)->durable[flow]);
+        uint64_t written = stat_get(&appliers[shard].readers[flow].written);
+        if (written < ack.applied) ack.applied = written;
+        if (durable < ack.durable) ack.durable = durable;
+    }
+    if (ack.durable > ack.applied) ack.durable = ack.applied;
+    return ack;
+}
+
+/* ---- all shards, paused */
+
+/* One transaction of the own logs. */
+static void on_all_shards(struct worker *w, void (*work)(struct flow_worker *fw, uint64_t arg),
+                          uint64_t arg)
+{
+    uint64_t txid = node.shards > 1 ? node_txid(w) : 0;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct flow_worker *fw = flow__worker(i);
+        struct shard *s = &fw->worker->shard;
+        (void)slab_use(s->slab);
+        fw->applying = true;
+        shard_tx_begin(s, txid, txid != 0 ? UINT64_MAX >> (64 - node.shards) : 0);
+        work(fw, arg);
+        shard_tx_end(s);
+        fw->applying = false;
+    }
+    (void)slab_use(w->shard.slab);
+}
+
+static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
+{
+    for (uint32_t i = 0; i < flows.count; i++) {
+        const struct reader *r = &appliers[fw->worker->index].readers[i];
+        struct flow_group g;
+        if (!(of_flows >> i & 1) || !flow__reads(fw, i) || !scan(r, r->at, i, &g)) continue;
+        apply_group(fw, i, &g);
+        pass_group(fw, i, &g);
+    }
+}
+
+/* Do all readers of that flow stand? Then at *out. */
+static bool stands_at(uint32_t flow, struct flow_group *out)
+{
+    const struct reader *r = &appliers[flow % node.shards].readers[flow];
+    for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1)
+        if (!appliers[__builtin_ctzll(left)].readers[flow].stands) return false;
+    return scan(r, r->at, flow, out);
+}
+
+void flow__apply_paused(struct worker *w)
+{
+    struct flow_group groups[SHARDS_MAX];
+    uint64_t standing = 0, awaited = 0;
+    if (flow_replica.stage < REPLICA_STREAMS || damaged) return;
+    for (uint32_t i = 0; i < flows.count; i++)
+        standing |= (uint64_t)stands_at(i, &groups[i]) << i;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        if (!(standing >> i & 1)) continue;
+        bool whole = (groups[i].flows & ~standing) == 0;
+        for (uint64_t left = groups[i].flows; whole && left != 0; left &= left - 1)
+            whole = groups[__builtin_ctzll(left)].txid == groups[i].txid;
+        awaited |= groups[i].flows;
+        if (!whole) continue;
+        on_all_shards(w, apply_parts, groups[i].flows);
+        standing &= ~groups[i].flows;
+    }
+    /* In a cluster, transactions over several shards exclude each other, so all flows have them in one order. */
+    if (standing != 0 && awaited == standing)
+        damage("transactions that wait for each other", &(struct buf){.len = 0});
+}
+
+static void clear_shard(struct flow_worker *fw, uint64_t unused)
+{
+    struct shard *s = &fw->worker->shard;
+    (void)unused;
+    engines_clear(s);
+    run_unit(s, &(struct journal_unit){.opcode = OP_FLUSHALL,
+                                       .slot = JOURNAL_SLOT_ALL,
+                                       .log = (uint16_t)s->index,
+                                       .logs = (uint16_t)s->count});
+    if (s->index == 0) run_unit(s, &(struct journal_unit){.opcode = OP_FUNCTION_FLUSH, .logs = 1});
+    memcpy(fw->wide, flow_replica.plan.cut, sizeof fw->wide);
+}
+
+void flow__apply_clear(struct worker *w)
+{
+    on_all_shards(w, clear_shard, 0);
+}
+
+void flow__apply_begin(struct worker *w)
+{
+    const struct flow_plan *plan = &flow_replica.plan;
+    flow__place(&plan->start, plan->kind != FLOW_CONTINUE);
+    flow__tap_shards();
+    damaged = false;
+    snapshots_left = 0;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        if (flow_slots_has(&plan->slots, slot))
+            flows.slot_offset[slot] = plan->cut[slot_shard((uint16_t)slot, flows.count)];
+    for (uint32_t shard = 0; shard < node.shards; shard++)
+        appliers[shard] = (struct applier){.drop_slot = plan->kind == FLOW_REPAIR ? 0 : SLOT_COUNT,
+                                           .args.tag = MEM_CLUSTER};
+    for (uint32_t i = 0; i < flows.count; i++) {
+        struct flow_inlet *in = &flow_replica.inlets[i];
+        in->layout = flow_layout_of(i, flows.count, node.shards);
+        in->newest = NULL;
+        add_block(in, FLOW_UNITS, (struct buf){.tag = MEM_JOURNAL});
+        snapshots_left += in->newest->readers;
+        for (uint64_t left = in->layout.readers; left != 0; left &= left - 1)
+            appliers[__builtin_ctzll(left)].readers[i] =
+                (struct reader){.block = in->newest, .written = plan->start.offset[i]};
+    }
+    if (plan->kind == FLOW_FULL) flow__apply_clear(w);
+}
+
+bool flow__apply_loaded(void)
+{
+    return snapshots_left == 0 && !damaged;
+}
+
+bool flow__apply_drained(void)
+{
+    if (damaged || atomic_load(&node.shared.refusing) != 0) return true;
+    for (uint32_t shard = 0; shard < node.shards; shard++)
+        for (uint32_t i = 0; i < flows.count; i++) {
+            const struct reader *r = &appliers[shard].readers[i];
+            if (r->block != NULL && !r->stands &&
+                (r->at < r->block->bytes.len || r->block->next != NULL))
+                return false;
+        }
+    return true;
+}
+
+void flow__apply_end(void)
+{
+    for (uint32_t shard = 0; shard < node.shards; shard++) {
+        for (uint32_t i = 0; i < flows.count; i++)
+            while (appliers[shard].readers[i].block != NULL)
+                leave_block(&appliers[shard].readers[i], i);
+        buf_free(&appliers[shard].args);
+    }
+}

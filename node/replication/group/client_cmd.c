@@ -1,0 +1,130 @@
+/* What a client asks of replication: CLIENT DURABILITY, CLIENT TOKEN, and the options of READONLY. */
+#include <inttypes.h>
+
+#include "node/replication/group/client.h"
+#include "shard/base/num.h"
+
+static bool needs_cluster(struct call *c)
+{
+    if (call_conn(c)->worker->map != NULL) return false;
+    reply_error(c->reply, "ERR This instance has cluster support disabled");
+    return true;
+}
+
+void flow_run_durability(struct call *c)
+{
+    static const char *const names[] = {
+        [TOPO_ASYNC] = "async", [TOPO_SYNC] = "sync", [TOPO_SYNC_FSYNC] = "sync-fsync"};
+    if (needs_cluster(c)) return;
+    struct flow_client *fc = flow__client(call_conn(c));
+    if (c->argc == 2) {
+        reply_bulk(c->reply, bytes_of(names[flow__level(fc)]));
+        return;
+    }
+    for (uint32_t mode = TOPO_ASYNC; c->argc == 3 && mode <= TOPO_SYNC_FSYNC; mode++) {
+        if (!bytes_is(c->argv[2], names[mode])) continue;
+        fc->durability = (enum topo_mode)mode;
+        reply_ok(c->reply);
+        return;
+    }
+    reply_error(c->reply, "ERR CLIENT DURABILITY takes one of async, sync and sync-fsync");
+}
+
+/* ---- tokens: "group-history-stream-offset-offset…", in decimal */
+
+static uint64_t group_number(void)
+{
+    uint32_t number;
+    memcpy(&number, &flows.orders.group, sizeof number);
+    return number;
+}
+
+void flow_run_token(struct call *c)
+{
+    struct buf text = {.tag = MEM_REPLY};
+    if (needs_cluster(c)) return;
+    buf_addf(&text, "%" PRIu64 "-%" PRIu64 "-%" PRIu64, group_number(), flows.history,
+             flows.stream);
+    for (uint32_t i = 0; i < flows.count; i++) {
+        uint64_t most = 0; /* on a replica, some shards may have shown more than others */
+        for (uint32_t shard = 0; shard < node.shards; shard++) {
+            uint64_t applied = stat_get(&flow__worker(shard)->applied[i]);
+            if ((flows.readers[i] >> shard & 1) && applied > most) most = applied;
+        }
+        buf_addf(&text, "-%" PRIu64, most);
+    }
+    reply_bulk(c->reply, buf_bytes(&text));
+    buf_free(&text);
+}
+
+static bool parse_token(struct bytes text, struct flow_token *out)
+{
+    uint64_t numbers[3 + SHARDS_MAX] = {0};
+    uint32_t count = 0;
+    for (size_t at = 0, end = 0; at <= text.len; at = ++end) {
+        while (end < text.len && text.data[end] != '-')
+            end++;
+        if (count == COUNT_OF(numbers) ||
+            !num_parse_u64(bytes_view(text.data + at, end - at), &numbers[count++]))
+            return false;
+    }
+    *out = (struct flow_token){.group = numbers[0], .history = numbers[1], .at.stream = numbers[2]};
+    memcpy(out->at.offset, numbers + 3, sizeof out->at.offset);
+    return count >= 3;
+}
+
+/* A later primary began with all that has survived of the earlier ones. */
+bool flow__token_is_applied(const struct flow_token *t)
+{
+    if (flows.loading || flows.stream == 0) return false;
+    if (t->at.stream != flows.stream) return t->at.stream == 0 || t->history < flows.history;
+    for (uint32_t i = 0; i < flows.count; i++)
+        if (flow__applied(i) < t->at.offset[i]) return false;
+    return true;
+}
+
+/* ---- READONLY */
+
+static void set_bounds(struct flow_client *fc, uint64_t max_lag_ms, const struct flow_token *after)
+{
+    mem_free(MEM_CONN, fc->after, sizeof *fc->after);
+    fc->after = after != NULL ? mem_alloc(MEM_CONN, sizeof *after) : NULL;
+    if (after != NULL) *fc->after = *after;
+    fc->after_ms = 0;
+    fc->max_lag_ms = max_lag_ms;
+}
+
+void flow_run_readonly(struct call *c)
+{
+    struct flow_token token, *after = NULL;
+    uint64_t max_lag_ms = 0;
+    const char *error = NULL;
+    for (uint32_t i = 1; i < c->argc && error == NULL; i += 2) {
+        bool lag = bytes_is(c->argv[i], "maxlag");
+        if (i + 1 == c->argc || !(lag || bytes_is(c->argv[i], "after")))
+            error = "ERR wrong number of arguments for 'readonly' command";
+        else if (lag && (!num_parse_u64(c->argv[i + 1], &max_lag_ms) || max_lag_ms == 0 ||
+                         max_lag_ms > INT64_MAX))
+            error = "ERR MAXLAG takes a positive number of milliseconds";
+        else if (!lag && !parse_token(c->argv[i + 1], after = &token))
+            error = "ERR AFTER takes a token that CLIENT TOKEN returned";
+        else if (!lag && token.group != group_number())
+            error = "ERR the token is from another group; ask this group's primary for one";
+    }
+    if (error != NULL) {
+        reply_error(c->reply, error);
+        return;
+    }
+    if (needs_cluster(c)) return;
+    set_bounds(flow__client(call_conn(c)), max_lag_ms, after);
+    call_conn(c)->session.readonly = true;
+    reply_ok(c->reply);
+}
+
+void flow_reset_client(struct conn *c)
+{
+    struct flow_client *fc = c->part[CONN_PART(flow)];
+    if (fc == NULL) return;
+    set_bounds(fc, 0, NULL);
+    fc->durability = TOPO_ASYNC;
+}

@@ -1,0 +1,367 @@
+/* Ties the folder to the node: orders and connections from the ctl thread, the pause in which worker 0 acts on them, the tap,
+ * and the steps of a worker's pass. */
+#include "node/replication/group/flow.h"
+
+#include "node/cluster/cluster.h"
+#include "node/cluster/handover.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
+#include "node/proxy/proxy.h"
+#include "node/replication/group/primary.h"
+#include "node/replication/group/replica.h"
+#include "node/replication/role.h"
+#include "shard/base/log.h"
+
+#define STOP_WAIT_MS 2000u /* a primary that stops waits so long for its replicas */
+
+struct flow_node flows = {.lock = PTHREAD_MUTEX_INITIALIZER};
+bool flow_alone[SHARDS_MAX];
+
+static struct group_orders next_orders; /* under flows.lock */
+static atomic_bool pause_wanted = true; /* the first one recovers the position */
+static bool pause_asked;                /* worker 0's */
+static atomic_bool diverged, damaged;
+static _Atomic uint64_t
+    open_workers; /* bits; the ctl thread starts before some and ends after some */
+
+void flow__wake(uint64_t workers)
+{
+    for (workers &= open_workers; workers != 0; workers &= workers - 1) {
+        struct flow_worker *fw = flow__worker((uint32_t)__builtin_ctzll(workers));
+        if (!atomic_exchange(&fw->woken, true)) reactor_wake(&fw->worker->shard.reactor);
+    }
+}
+
+void flow__ask_pause(void)
+{
+    pause_wanted = true;
+    flow__wake(1);
+}
+
+void flow__retry(struct flow_worker *fw)
+{
+    if (!timer_armed(&fw->retry)) reactor_arm(&fw->worker->shard.reactor, &fw->retry, 1);
+}
+
+void flow__want_output(struct flow_worker *fw)
+{
+    if (!fw->output.queued) task_wake(&fw->worker->shard.reactor.tasks, &fw->output);
+}
+
+void flow__hold_keys(bool hold)
+{
+    static atomic_bool held;
+    if (atomic_exchange(&held, hold) != hold)
+        atomic_fetch_add(&node.shared.key_holds, hold ? 1 : UINT32_MAX);
+}
+
+void flow__diverge(bool is_damaged)
+{
+    if (is_damaged) damaged = true;
+    diverged = true;
+    flow__ask_pause();
+}
+
+/* ---- the ctl thread */
+
+void flow_obey(const struct group_orders *orders)
+{
+    (void)pthread_mutex_lock(&flows.lock);
+    next_orders = *orders;
+    (void)pthread_mutex_unlock(&flows.lock);
+    flow__ask_pause();
+}
+
+struct dial {
+    struct loop_post post;
+    struct topo_id primary;
+    uint32_t first_flow, end_flow;
+    uint64_t attempt;
+};
+struct arrival {
+    struct inbox_link link;
+    struct bus_bulk bulk;
+};
+
+static void run_dial(struct loop_post *post, struct loop *l)
+{
+    struct dial *d = container_of(post, struct dial, post);
+    for (uint32_t i = d->first_flow; i < d->end_flow && !node.stopping && loop_bus(l) != NULL; i++)
+        bus_dial_bulk(loop_bus(l), d->primary, BUS_KIND_FLOW + i, d->attempt);
+    mem_free(MEM_CLUSTER, d, sizeof *d);
+}
+
+void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt)
+{
+    struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
+    *d = (struct dial){.post.run = run_dial,
+                       .primary = flows.orders.primary.node,
+                       .first_flow = first_flow,
+                       .end_flow = end_flow,
+                       .attempt = attempt};
+    if (!cluster_post(&d->post)) mem_free(MEM_CLUSTER, d, sizeof *d);
+}
+
+static void on_bulk(const struct bus_bulk *bulk)
+{
+    if (bulk->kind == BUS_KIND_PROXY) {
+        proxy_take_bulk(bulk);
+        return;
+    }
+    uint32_t worker = (bulk->kind - BUS_KIND_FLOW) % node.shards;
+    struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
+    a->bulk = *bulk;
+    inbox_add(&flow__worker(worker)->arrivals, &a->link);
+    flow__wake(UINT64_C(1) << worker);
+}
+
+/* At every tick, for the bus is opened anew when the node joins another cluster. */
+static void take_bulk(struct loop *l)
+{
+    if (loop_bus(l) != NULL) bus_take_bulk(loop_bus(l), on_bulk);
+}
+
+const struct loop_part flow_loop_part = {.tick = take_bulk};
+
+/* ---- the tap */
+
+static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
+                    const struct bytes *args, uint32_t argc)
+{
+    struct flow_worker *fw = container_of(t, struct flow_worker, tap);
+    if (unlikely(head->txid != 0)) stat_bump(&fw->tx_units, 1);
+    if (!flows.leads) {
+        if (likely(fw->applying)) return;
+        if (head->engine == 0 && head->opcode == OP_TX)
+            fw->moved = true; /* no effect: a script has read several shards */
+        else
+            flow__diverge(false); /* a write that was under way when this node was demoted */
+        return;
+    }
+    uint32_t flow = fw->worker->shard.index;
+    struct flow_backlog *backlog = &flow_primary.sources[flow].backlog;
+    flow_backlog_add(backlog, head, joined, args, argc);
+    flow__note(fw, flow, head, backlog->end);
+    stat_set(&fw->applied[flow], backlog->end);
+    fw->moved = true;
+    flow__want_output(fw);
+}
+
+static void on_log_moved(void *fw)
+{
+    flow__want_output(fw);
+}
+
+void flow__tap_shards(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct flow_worker *fw = flow__worker(i);
+        if (fw->tapped == (flows.stream != 0)) continue;
+        fw->tapped = !fw->tapped;
+        (fw->tapped ? shard_tap_add : shard_tap_remove)(&fw->worker->shard, &fw->tap);
+        (fw->tapped ? shard_on_log : shard_off_log)(&fw->worker->shard, &fw->listener);
+    }
+}
+
+/* ---- the pause */
+
+static bool same_term(const struct group_orders *a, const struct group_orders *b)
+{
+    return a->role == b->role && a->history == b->history && topo_id_equal(a->group, b->group) &&
+           flow__same_member(a->me, b->me) && flow__same_member(a->primary, b->primary);
+}
+
+/* A replica that finds itself the primary of another group was reset (CLUSTER RESET): its copy is of no use there. */
+static void drop_copy_after_reset(struct worker *w, const struct group_orders *o)
+{
+    static struct topo_id replica_in;
+    if (topo_id_is_none(o->group) || topo_id_is_none(o->primary.node)) return;
+    bool primary = topo_id_equal(o->primary.node, o->me.node);
+    if (primary && !topo_id_is_none(replica_in) && !topo_id_equal(replica_in, o->group)) {
+        flow__apply_clear(w);
+        flow__place(NULL, false);
+    }
+    replica_in = primary ? (struct topo_id){{0}} : o->group;
+}
+
+static void take_orders(struct worker *w)
+{
+    drop_copy_after_reset(w, &next_orders);
+    const struct group_orders before = flows.orders, *o = &flows.orders;
+    bool led = flows.leads;
+    flows.orders = next_orders;
+    flow__primary_obey(&before);
+    bool primary = o->role == GROUP_PRIMARY;
+    role_set_replica(!primary && !topo_id_is_none(o->primary.node) &&
+                     !topo_id_equal(o->primary.node, o->me.node));
+    flow__hold_keys(!primary || o->service != GROUP_SERVE || o->too_few);
+    flow__clients_paused(flows.leads && !led, !same_term(&before, o) || o->service == GROUP_REFUSE);
+}
+
+static void while_paused(struct worker *w)
+{
+    worker_runs_for_nobody(w);
+    flow__apply_paused(w);
+    (void)pthread_mutex_lock(&flows.lock);
+    if (!flows.started) flow__recover();
+    bool leave = diverged || !same_term(&flows.orders, &next_orders);
+    bool idle = flow__replica_paused(leave);
+    if (idle && atomic_exchange(&diverged, false)) {
+        log_notice("flow", "this node's data has left its primary's stream");
+        flow__place(NULL, atomic_exchange(&damaged, false) || flows.loading);
+    }
+    if ((idle || !leave) && next_orders.serial != flows.orders.serial) take_orders(w);
+    flow__primary_paused();
+    flow__tap_shards();
+    (void)pthread_mutex_unlock(&flows.lock);
+    role_set_limit(ROLE_LINK_DOWN, role_is_replica() && flow_replica.stage != REPLICA_STREAMS);
+    memset(flow_alone, 0, sizeof flow_alone);
+}
+
+static void when_alone(struct worker *w, bool alone)
+{
+    pause_asked = false;
+    if (!alone || node.stopping || !barrier_begin(w)) return;
+    pause_wanted = false;
+    while_paused(w);
+    barrier_end();
+    flow__clients_begin_pass(w);
+    flow__wake(UINT64_MAX);
+}
+
+/* ---- a worker */
+
+static void take_arrivals(struct flow_worker *fw)
+{
+    for (struct inbox_link *at = inbox_take(&fw->arrivals), *next; at != NULL; at = next) {
+        struct arrival *a = container_of(at, struct arrival, link);
+        struct flow_link *link = flow_link_open(&fw->worker->shard.reactor, &a->bulk);
+        uint32_t flow = a->bulk.kind - BUS_KIND_FLOW;
+        next = at->next;
+        if (link != NULL && a->bulk.node.dialled)
+            flow__replica_accept(fw, link, flow, a->bulk.tag);
+        else if (link != NULL && flow < node.shards)
+            flow__primary_accept(fw, link, a->bulk.node.id);
+        else
+            flow_link_close(link);
+        mem_free(MEM_CLUSTER, a, sizeof *a);
+    }
+}
+
+static bool is_alone(const struct worker *w)
+{
+    const struct group_orders *o = &flows.orders;
+    uint16_t group = w->map != NULL ? w->map->nodes[w->map_me].group : SLOTMAP_NONE;
+    if (group == SLOTMAP_NONE || w->map->groups[group].members_count > 1) return false;
+    return flows.stream == 0 && (o->serial == 0 || (o->role == GROUP_PRIMARY &&
+                                                    o->service == GROUP_SERVE && !o->too_few));
+}
+
+bool flow_may_write(const struct worker *w)
+{
+    const struct group_orders *o = &flows.orders;
+    return flows.started &&
+           (is_alone(w) || (o->role == GROUP_PRIMARY && o->service == GROUP_SERVE));
+}
+
+static void pass_begin(struct worker *w)
+{
+    bool alone = is_alone(w);
+    if (flow_alone[w->index] != alone) flow_alone[w->index] = alone;
+    flow__clients_begin_pass(w);
+}
+
+static void pass_end(struct worker *w)
+{
+    struct flow_worker *fw = part_state(w, flow);
+    bool woken = fw->woken && atomic_exchange(&fw->woken, false);
+    if (fw->stopped || (flow_alone[w->index] && !woken && flows.started)) return;
+    if (w->index == 0 && pause_wanted && !pause_asked && !node_loading() && !node.stopping) {
+        pause_asked = true;
+        txn_when_alone(w, when_alone);
+    }
+    if (w->stage != WORKER_RUNS && fw->stop_ms == 0) fw->stop_ms = flow__now_ms(fw) + STOP_WAIT_MS;
+    if (woken) take_arrivals(fw);
+    flow__primary_pass(fw);
+    if (w->stage == WORKER_RUNS && (!flows.leads || woken)) flow__replica_pass(fw);
+    if (woken || fw->moved) flow__want_output(fw);
+    if (fw->moved) flow__log_position(fw);
+    flow__clients_pass(w);
+    bool busy =
+        w->outstanding > handover_shutdowns[w->index] || w->txn.open > 0 || w->txn.waits > 0;
+    if (fw->obeyed != flows.orders.serial && !(busy && flows.orders.service == GROUP_HOLD))
+        fw->obeyed = flows.orders.serial;
+    if (!flow_alone[w->index] && !timer_armed(&fw->tick))
+        reactor_arm(&w->shard.reactor, &fw->tick, FLOW_TICK_MS);
+}
+
+static bool output(struct task *t, uint32_t budget_us)
+{
+    struct flow_worker *fw = container_of(t, struct flow_worker, output);
+    if (fw->stopped) return false;
+    bool durable_rose = flow__fsync_step(fw);
+    if (durable_rose) flow__commit(fw);
+    if (!flows.leads) flow__replica_output(fw, durable_rose);
+    return flow__primary_output(fw, budget_us);
+}
+
+static void on_tick(struct timer *t)
+{
+    flow__clients_tick(container_of(t, struct flow_worker, tick)->worker);
+}
+
+static void on_retry(struct timer *t)
+{
+    flow__clients_tick(container_of(t, struct flow_worker, retry)->worker);
+}
+
+static bool pending(const struct worker *w)
+{
+    const struct flow_worker *fw = part_state(w, flow);
+    return fw->woken;
+}
+
+static bool open_part(struct worker *w)
+{
+    struct flow_worker *fw = part_state(w, flow);
+    if (!config.cluster_enabled) return true;
+    fw->worker = w;
+    fw->tap.unit = on_unit;
+    fw->listener = (struct log_listener){.moved = on_log_moved, .ctx = fw};
+    fw->output = (struct task){.run = output, .name = "flow"};
+    fw->tick.fire = on_tick;
+    fw->retry.fire = on_retry;
+    fw->woken = true;
+    w->shard.on_replay = flow__on_replay;
+    open_workers |= UINT64_C(1) << w->index;
+    if (w->index == 0) flow__report_open();
+    return true;
+}
+
+static bool owes(const struct worker *w)
+{
+    const struct flow_worker *fw = part_state(w, flow);
+    return flows.leads && (fw->stop_ms == 0 || flow__now_ms(fw) < fw->stop_ms) &&
+           (flow__primary_owes(fw) || flow__clients_wait(w));
+}
+
+static void stop(struct worker *w)
+{
+    struct flow_worker *fw = part_state(w, flow);
+    if (fw->worker == NULL) return;
+    fw->stopped = true;
+    open_workers &= ~(UINT64_C(1) << w->index);
+    flow__primary_stop(fw);
+    flow__replica_stop(fw);
+    flow__clients_stop(w);
+}
+
+const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
+                                      .cluster_only = true,
+                                      .open = open_part,
+                                      .pass_begin = pass_begin,
+                                      .pass_end = pass_end,
+                                      .pending = pending,
+                                      .conn_closed = flow__client_closed,
+                                      .owes = owes,
+                                      .close_files = stop};

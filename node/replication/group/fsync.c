@@ -1,0 +1,65 @@
+/* Which offsets are on this node's disk. A shard notes what it has applied and where its log ends, and waits until the log
+ * is synced that far: by `appendfsync`, or at once if a client waits for it. */
+#include "node/replication/group/flow_priv.h"
+
+void flow__want_fsync(uint32_t flow, uint64_t offset)
+{
+    uint64_t wanted = atomic_load(&flows.fsync_wanted[flow]);
+    while (wanted < offset)
+        if (atomic_compare_exchange_weak(&flows.fsync_wanted[flow], &wanted, offset)) {
+            flow__wake(flows.readers[flow]);
+            return;
+        }
+}
+
+/* Recovery drops a transaction that lacks a part in any log, and all that follows it in the others. */
+static bool transactions_are_synced(const struct shard *s)
+{
+    bool synced = !s->tail.unfinished;
+    for (uint32_t i = 0; i < node.shards; i++)
+        synced &= stat_get(&flow__worker(i)->tx_synced) == stat_get(&flow__worker(i)->tx_units);
+    return synced;
+}
+
+static bool complete(struct flow_worker *fw)
+{
+    fw->fsync.lsn = 0;
+    stat_set(&fw->tx_synced, fw->fsync.tx_units);
+    if (!transactions_are_synced(&fw->worker->shard)) {
+        flow__retry(fw);
+        return false;
+    }
+    for (uint32_t i = 0; i < flows.count; i++)
+        stat_set(&fw->durable[i], fw->fsync.applied[i]);
+    return true;
+}
+
+bool flow__fsync_step(struct flow_worker *fw)
+{
+    struct flow_fsync *f = &fw->fsync;
+    struct journal *log = fw->worker->shard.journal;
+    if (log == NULL || flows.loading) {
+        f->lsn = 0;
+        return false;
+    }
+    bool rose = f->lsn != 0 && journal_durable_lsn(log) >= f->lsn && complete(fw);
+    bool behind = fw->tx_synced != fw->tx_units, urgent = behind;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        if (!flow__reads(fw, i) || fw->durable[i] >= fw->applied[i]) continue;
+        behind = true;
+        urgent |= flows.orders.mode == TOPO_SYNC_FSYNC ||
+                  atomic_load(&flows.fsync_wanted[i]) > fw->durable[i];
+    }
+    if (behind && f->lsn == 0) {
+        f->lsn = journal_lsn(log);
+        f->tx_units = fw->tx_units;
+        f->asked = false;
+        memcpy(f->applied, fw->applied, flows.count * sizeof *f->applied);
+        if (journal_durable_lsn(log) >= f->lsn) return complete(fw) || rose;
+    }
+    if (urgent && !f->asked) {
+        journal_sync_now(log);
+        f->asked = journal_safe_lsn(log) >= f->lsn;
+    }
+    return rose;
+}

@@ -1,0 +1,263 @@
+/* Replies of a primary wait here, at the last moment before they are sent, until what they depend on is committed and the
+ * lease has been seen to hold. Commands run without waiting, so pipelines and other clients go on meanwhile.
+ *
+ * The offsets that replies need are read when they reach the gate: after their commands ran, on whatever shard. */
+#include "node/dispatch/block.h"
+#include "node/replication/group/client.h"
+#include "node/replication/group/primary.h"
+#include "shard/base/log.h"
+#include "shard/base/planted.h"
+
+#define WAIT_MS_MAX 10000u /* without enough replicas; then the connection is closed */
+
+static _Atomic uint64_t lease_until_ms;
+static _Atomic uint64_t waiting_workers; /* bits: with clients that wait */
+static uint64_t term;                    /* rises when this node ceases to answer as a primary */
+static struct gate_worker {
+    _Alignas(64) struct flow_client *waiting;
+    uint64_t term;
+    atomic_bool news;
+} gates[SHARDS_MAX];
+
+bool flow__has_lease(void)
+{
+    uint64_t until_ms = lease_until_ms;
+    return until_ms == GROUP_LEASE_FOREVER || group_clock_ms() < until_ms;
+}
+
+void flow_set_lease(uint64_t until_ms)
+{
+    lease_until_ms = until_ms;
+    flow__wake_clients();
+}
+
+/* ---- clients */
+
+static size_t client_bytes(void)
+{
+    return sizeof(struct flow_client) + node.shards * sizeof(uint64_t);
+}
+
+struct flow_client *flow__client(struct conn *c)
+{
+    struct flow_client *fc = c->part[CONN_PART(flow)];
+    if (likely(fc != NULL)) return fc;
+    fc = mem_zalloc(MEM_CONN, client_bytes());
+    fc->conn = c;
+    fc->durability = TOPO_ASYNC;
+    return c->part[CONN_PART(flow)] = fc;
+}
+
+static void begin_wait(struct flow_client *fc)
+{
+    uint32_t worker = fc->conn->worker->index;
+    struct gate_worker *g = &gates[worker];
+    if (fc->link != NULL) return;
+    if (!(waiting_workers >> worker & 1)) waiting_workers |= UINT64_C(1) << worker;
+    fc->next = g->waiting;
+    fc->link = &g->waiting;
+    if (fc->next != NULL) fc->next->link = &fc->next;
+    g->waiting = fc;
+}
+
+static void end_wait(struct flow_client *fc)
+{
+    if (fc->link == NULL) return;
+    *fc->link = fc->next;
+    if (fc->next != NULL) fc->next->link = fc->link;
+    fc->link = NULL;
+}
+
+void flow__client_closed(struct conn *c)
+{
+    struct flow_client *fc = c->part[CONN_PART(flow)];
+    if (fc == NULL) return;
+    end_wait(fc);
+    mem_free(MEM_CONN, fc->after, sizeof *fc->after);
+    mem_free(MEM_CONN, fc, client_bytes());
+    c->part[CONN_PART(flow)] = NULL;
+}
+
+void flow__hold_request(struct conn *c)
+{
+    struct flow_client *fc = flow__client(c);
+    c->flags |= CONN_WAIT_PAUSE;
+    c->skip_batch = c->worker->batch_id;
+    fc->held = true;
+    begin_wait(fc);
+}
+
+/* ---- the gate */
+
+void flow__gate_reply(struct conn *c, uint16_t slot)
+{
+    struct flow_client *fc = flow__client(c);
+    if (!(c->flags & CONN_COMMITS)) {
+        c->flags |= CONN_COMMITS;
+        fc->open_end = fc->wait_end = c->out_begin;
+        fc->term = term;
+    }
+    if (flow__level(fc) > fc->level) fc->level = flow__level(fc);
+    if (slot != JOURNAL_SLOT_ALL && fc->slots_count < CLIENT_SLOTS_MAX)
+        fc->slots[fc->slots_count++] = slot;
+    else
+        fc->slots_count = UINT32_MAX;
+}
+
+void flow_gate_output(struct conn *c)
+{
+    if (flows.leads) flow__gate_reply(c, JOURNAL_SLOT_ALL);
+}
+
+static void read_needs(struct flow_client *fc)
+{
+    bool all = fc->slots_count > CLIENT_SLOTS_MAX;
+    for (uint32_t i = 0; i < node.shards; i++)
+        fc->needs[i] = all ? stat_get(&flow__worker(i)->applied[i]) : 0;
+    for (uint32_t k = 0; !all && k < fc->slots_count; k++) {
+        uint32_t i = slot_shard(fc->slots[k], node.shards);
+        uint64_t offset = stat_get(&flows.slot_offset[fc->slots[k]]);
+        if (fc->needs[i] == 0) fc->needs[i] = stat_get(&flow__worker(i)->wide[i]);
+        if (offset > fc->needs[i]) fc->needs[i] = offset;
+    }
+    for (uint32_t i = 0; fc->wait_level == TOPO_SYNC_FSYNC && i < node.shards; i++)
+        if (flows.orders.mode != TOPO_SYNC_FSYNC) flow__want_fsync(i, fc->needs[i]);
+}
+
+/* The output up to `end` has reached the gate. */
+static void take_replies(struct flow_client *fc, uint64_t end)
+{
+    struct conn *c = fc->conn;
+    fc->wait_end = end;
+    fc->wait_ms = reactor_mono_ms(&c->worker->shard.reactor);
+    fc->wait_level = fc->level > flows.orders.mode ? fc->level : flows.orders.mode;
+    if (fc->wait_level != TOPO_ASYNC && !planted(ACK_EARLY)) read_needs(fc);
+    if (c->pends_count > 0 || end < c->out_begin + c->out.len) return;
+    fc->slots_count = 0;
+    fc->level = TOPO_ASYNC;
+}
+
+static bool may_leave(const struct flow_client *fc)
+{
+    if (fc->term != term) return false;
+    for (uint32_t i = 0; fc->wait_level != TOPO_ASYNC && flows.leads && i < node.shards; i++) {
+        const struct flow_source *s = &flow_primary.sources[i];
+        if (fc->needs[i] > (fc->wait_level == TOPO_SYNC ? s->committed : s->committed_durable))
+            return false;
+    }
+    return (flows.leads || fc->wait_level != TOPO_SYNC_FSYNC) && flow__has_lease();
+}
+
+size_t flow_gate(struct conn *c, size_t ready)
+{
+    struct flow_client *fc = c->part[CONN_PART(flow)];
+    uint64_t end = c->out_begin + ready;
+    while (fc->open_end < end) {
+        if (fc->wait_end == fc->open_end) take_replies(fc, end);
+        if (!may_leave(fc)) {
+            begin_wait(fc); /* and only then the last look, so that no news is missed */
+            if (!may_leave(fc)) return (size_t)(fc->open_end - c->out_begin);
+        }
+        fc->open_end = fc->wait_end;
+    }
+    if (c->pends_count == 0 && ready == c->out.len) c->flags &= ~(uint32_t)CONN_COMMITS;
+    return ready;
+}
+
+/* ---- news */
+
+void flow__wake_clients(void)
+{
+    uint64_t workers = waiting_workers;
+    for (uint64_t left = workers; left != 0; left &= left - 1)
+        gates[__builtin_ctzll(left)].news = true;
+    flow__wake(workers);
+}
+
+void flow__clients_tick(struct worker *w)
+{
+    gates[w->index].news = true;
+    flow__wake(UINT64_C(1) << w->index);
+}
+
+static void gate_if_under_way(struct conn *c, void *unused)
+{
+    (void)unused;
+    if (c->pends_count > 0 && c->last_spec != NULL && !(c->last_spec->flags & CMD_ADMIN))
+        flow__gate_reply(c, JOURNAL_SLOT_ALL);
+}
+
+void flow__clients_paused(bool began, bool ended)
+{
+    if (ended) term++;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        if (began && !ended) worker_each_conn(node.workers[i], gate_if_under_way, NULL);
+        gates[i].news = true;
+    }
+}
+
+/* Nobody knows whether its commands will count, and only a closed connection says that. */
+static void give_up(struct conn *c)
+{
+    log_verbose("flow", "closing client id=%llu addr=%s: its replies cannot be committed",
+                (unsigned long long)c->id, c->peer);
+    conn_close_now(c);
+}
+
+static void end_term(struct conn *c, void *unused)
+{
+    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    (void)unused;
+    if (!(c->flags & CONN_COMMITS) || fc->term == term) return;
+    bool answered = fc->open_end == c->out_begin + c->out.len;
+    if (answered && (c->pends_count == 0 || (c->pends_count == 1 && flow__redirect_blocked(c))))
+        c->flags &= ~(uint32_t)CONN_COMMITS;
+    else
+        give_up(c);
+}
+
+void flow__clients_begin_pass(struct worker *w)
+{
+    if (likely(gates[w->index].term == term)) return;
+    gates[w->index].term = term;
+    worker_each_conn(w, end_term, NULL);
+}
+
+static void look_at(struct flow_client *fc, uint64_t now_ms)
+{
+    struct conn *c = fc->conn;
+    bool held = fc->held;
+    fc->held = false;
+    if (fc->wait_end == fc->open_end || may_leave(fc)) {
+        fc->open_end = fc->wait_end;
+        end_wait(fc);
+        conn__dirty(c);
+    } else if (now_ms > fc->wait_ms + WAIT_MS_MAX && flow__write_refusal(fc->wait_level) != NULL) {
+        give_up(c);
+        return;
+    }
+    if (held) conn_unblock(c, CONN_WAIT_PAUSE);
+}
+
+void flow__clients_pass(struct worker *w)
+{
+    struct gate_worker *g = &gates[w->index];
+    if (!g->news) return;
+    g->news = false;
+    if (g->waiting == NULL) waiting_workers &= ~(UINT64_C(1) << w->index);
+    for (struct flow_client *fc = g->waiting, *next; fc != NULL; fc = next) {
+        next = fc->next;
+        look_at(fc, reactor_mono_ms(&w->shard.reactor));
+    }
+}
+
+bool flow__clients_wait(const struct worker *w)
+{
+    return gates[w->index].waiting != NULL;
+}
+
+void flow__clients_stop(struct worker *w)
+{
+    while (gates[w->index].waiting != NULL)
+        give_up(gates[w->index].waiting->conn);
+}

@@ -1,0 +1,195 @@
+/* Where this node's data stands in its stream, and how that survives a restart: after each pass that moved it, a shard
+ * appends a marker with its offsets to its own log. Replay gives every change the offset of the next marker; changes
+ * behind the last marker have no known place, and their slots are repaired. */
+#include "node/replication/group/flow_priv.h"
+
+/* The argument of an OP_TX unit, which has no effect. Only the offsets of flows that the shard reads are written. */
+struct marker {
+    uint64_t stream, history;
+    uint32_t flows, loading;
+    uint64_t offset[SHARDS_MAX];
+};
+
+uint64_t flow__applied(uint32_t flow)
+{
+    uint64_t least = UINT64_MAX;
+    for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1) {
+        uint64_t applied = stat_get(&flow__worker((uint32_t)__builtin_ctzll(left))->applied[flow]);
+        if (applied < least) least = applied;
+    }
+    return least;
+}
+
+uint64_t flow__offset(void)
+{
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < flows.count && !flows.loading; i++)
+        sum += flow__applied(i);
+    return sum;
+}
+
+void flow__changes(struct flow_changes *out)
+{
+    *out = (struct flow_changes){.slot = flows.slot_offset};
+    if (flows.loading) return;
+    out->at.stream = flows.stream;
+    out->at.flows = flows.count;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        out->at.offset[i] = flow__applied(i);
+        for (uint32_t shard = 0; shard < node.shards; shard++) {
+            uint64_t wide = stat_get(&flow__worker(shard)->wide[i]);
+            if (wide > out->wide[i]) out->wide[i] = wide;
+        }
+    }
+}
+
+static void set_stream(uint64_t stream, uint64_t history, uint32_t count)
+{
+    flows.stream = stream;
+    flows.history = history;
+    flows.count = count;
+    for (uint32_t i = 0; i < count; i++)
+        flows.readers[i] = flow_layout_of(i, count, node.shards).readers;
+}
+
+void flow__place(const struct flow_position *at, bool loading)
+{
+    static const struct flow_position nowhere;
+    if (at == NULL && flows.stream == 0 && flows.loading == loading) return;
+    if (at == NULL) at = &nowhere;
+    bool other_stream = at->stream != flows.stream;
+    if (other_stream) memset(flows.slot_offset, 0, sizeof flows.slot_offset);
+    set_stream(at->stream, at->stream != 0 ? flows.orders.history : 0, (uint32_t)at->flows);
+    flows.loading = loading;
+    flows.unplaced = false;
+    for (uint32_t i = 0; i < SHARDS_MAX; i++)
+        atomic_store(&flows.fsync_wanted[i], 0);
+    for (uint32_t shard = 0; shard < node.shards; shard++) {
+        struct flow_worker *fw = flow__worker(shard);
+        memcpy(fw->applied, at->offset, sizeof fw->applied);
+        memset(fw->durable, 0, sizeof fw->durable);
+        if (other_stream) memset(fw->wide, 0, sizeof fw->wide);
+        fw->fsync.lsn = 0;
+    }
+    flow__log_positions();
+}
+
+/* ---- into the log */
+
+static void append_marker(const struct flow_worker *fw, struct journal *log)
+{
+    struct marker m; /* not zeroed as a whole: most of it is never written */
+    uint32_t count = 0;
+    m.stream = flows.unplaced ? 0 : flows.stream;
+    m.history = flows.history;
+    m.flows = flows.unplaced ? 0 : flows.count;
+    m.loading = flows.loading;
+    for (uint32_t i = 0; i < m.flows; i++)
+        if (flow__reads(fw, i)) m.offset[count++] = fw->applied[i];
+    struct bytes arg = bytes_view(&m, offsetof(struct marker, offset) + count * sizeof *m.offset);
+    journal_append(log, &(struct journal_head){.opcode = OP_TX, .slot = JOURNAL_SLOT_ALL}, &arg, 1);
+}
+
+void flow__log_position(struct flow_worker *fw)
+{
+    fw->moved = false;
+    if (fw->worker->shard.journal != NULL) append_marker(fw, fw->worker->shard.journal);
+}
+
+void flow__log_positions(void)
+{
+    for (uint32_t shard = 0; shard < node.shards; shard++)
+        flow__log_position(flow__worker(shard));
+}
+
+/* The first marker says whether the checkpoint is a whole copy; the second gives its keys their place. */
+void flow_restate(struct worker *w, struct journal *checkpoint)
+{
+    if (flows.stream == 0 && !flows.loading) return;
+    append_marker(flow__worker(w->index), checkpoint);
+    flow__log_position(flow__worker(w->index));
+}
+
+/* ---- out of it */
+
+static struct replay { /* of one shard */
+    struct marker last;
+    uint64_t reads;   /* bits: flows of that marker */
+    uint64_t loading; /* bits: logs, of `logs`, whose last marker says so */
+    uint16_t logs;
+    struct buf slots; /* uint16_t: changed since the last marker */
+    bool wide;        /* something else was */
+} replays[SHARDS_MAX];
+
+static void enter_stream(struct replay *r, struct flow_worker *fw, const struct marker *m)
+{
+    uint32_t shard = fw->worker->index;
+    r->reads = 0;
+    for (uint32_t i = 0; i < m->flows; i++)
+        r->reads |= (flow_layout_of(i, m->flows, node.shards).readers >> shard & 1) << i;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        if (slot_shard((uint16_t)slot, node.shards) == shard) flows.slot_offset[slot] = 0;
+    memset(fw->wide, 0, sizeof fw->wide);
+    r->slots.len = 0;
+    r->wide = true; /* nothing is known of what changed before this marker */
+    flow__hold_keys(true);
+}
+
+static void read_marker(struct replay *r, struct flow_worker *fw, const struct journal_unit *u)
+{
+    struct marker m = {.stream = 0};
+    memcpy(&m, u->args[0].data, u->args[0].len < sizeof m ? u->args[0].len : sizeof m);
+    if (u->logs != r->logs) r->loading = 0;
+    r->logs = u->logs;
+    if (u->logs == node.shards && u->log != fw->worker->index) return;
+    r->loading = (r->loading & ~(UINT64_C(1) << u->log)) | (uint64_t)(m.loading != 0) << u->log;
+    if (u->logs != node.shards || m.loading != 0 || m.flows == 0 || m.flows > SHARDS_MAX) {
+        r->last.stream = 0;
+        return;
+    }
+    if (m.stream != r->last.stream) enter_stream(r, fw, &m);
+    r->last = m;
+    for (uint32_t i = 0, count = 0; i < m.flows; i++) {
+        if (!(r->reads >> i & 1)) continue;
+        fw->applied[i] = m.offset[count++];
+        if (r->wide) fw->wide[i] = fw->applied[i];
+    }
+    for (size_t at = 0; at < r->slots.len; at += sizeof(uint16_t)) {
+        uint16_t slot;
+        memcpy(&slot, r->slots.data + at, sizeof slot);
+        flows.slot_offset[slot] = fw->applied[slot_shard(slot, m.flows)];
+    }
+    r->slots.len = 0;
+    r->wide = false;
+}
+
+void flow__on_replay(struct shard *s, const struct journal_unit *u)
+{
+    struct replay *r = &replays[s->index];
+    if (u->engine == 0 && u->opcode == OP_TX && u->argc == 1) {
+        read_marker(r, flow__worker(s->index), u);
+    } else if (u->txid != 0 || flow__is_wide(u->engine, u->opcode, u->slot)) {
+        r->wide = true;
+    } else if (r->last.stream != 0 && flows.slot_offset[u->slot] != FLOW_UNKNOWN) {
+        flows.slot_offset[u->slot] = FLOW_UNKNOWN;
+        buf_add(&r->slots, &u->slot, sizeof u->slot);
+    }
+}
+
+void flow__recover(void)
+{
+    const struct marker *first = &replays[0].last;
+    bool agree = first->stream != 0, unplaced = false;
+    for (uint32_t shard = 0; shard < node.shards; shard++) {
+        struct replay *r = &replays[shard];
+        agree &= r->last.stream == first->stream;
+        unplaced |= r->wide || r->slots.len > 0;
+        flows.loading |= r->loading != 0;
+        if (r->wide) flow__worker(shard)->wide[0] = FLOW_UNKNOWN;
+        buf_free(&r->slots);
+        node.workers[shard]->shard.on_replay = NULL;
+    }
+    if (agree) set_stream(first->stream, first->history, first->flows);
+    flows.unplaced = agree && unplaced;
+    flows.started = true;
+}

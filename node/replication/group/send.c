@@ -1,0 +1,267 @@
+/* What a primary sends: each worker its own flow to all replicas, from one backlog; and how far that flow is committed. */
+#include "node/config/config.h"
+#include "node/persistence/saving.h"
+#include "node/replication/group/primary.h"
+#include "shard/exec/engines.h"
+#include "shard/script/script.h"
+
+#define SEND_BYTES (512u << 10)          /* in one send */
+#define SNAPSHOT_SEND_BYTES (128u << 10) /* gathered before any is sent */
+#define SNAPSHOT_AHEAD_BYTES (2u << 20)  /* then the walk waits for the network */
+#define KEPT_BYTES (256u << 10)          /* of the backlog, though all replicas have them */
+#define ABSENT_MS 60000u /* so long the backlog is kept for a replica without a link */
+#define HURRY_FACTOR 20u
+
+/* A snapshot beside clients. */
+#define ACTIVE_NS 2000000u /* they count as active so long after a command */
+#define SHORT_SLICE_US 10u
+#define SHORT_SEND_BYTES (16u << 10) /* in place of both SNAPSHOT_…_BYTES */
+#define STARVED_NS 200000u           /* a walk that has waited so long takes a whole slice */
+
+static struct flow_source *source_of(const struct flow_worker *fw)
+{
+    return &flow_primary.sources[fw->worker->index];
+}
+
+static uint64_t backlog_limit(void)
+{
+    uint64_t limit = config.output_limit[CLIENT_REPLICA].hard;
+    return limit == 0 ? UINT64_MAX : limit;
+}
+
+uint64_t flow__backlog_bytes(void)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < node.shards; i++)
+        bytes += stat_get(&flow_primary.sources[i].backlog_bytes);
+    return bytes;
+}
+
+/* ---- snapshots: one at a time, as a `saving` */
+
+static struct flow_slots walked_slots;
+static _Atomic uint32_t walks_left;
+
+static void save_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
+{
+    struct flow_lane *lane = container_of(t, struct flow_source, walk.out)->walk_for;
+    (void)joined;
+    if (lane != NULL) flow_backlog_add(&lane->snapshot, head, false, args, argc);
+}
+
+static void save_engine_unit(void *snapshot, uint8_t engine, const struct engine_unit *u)
+{
+    const struct journal_head head = {
+        .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
+    flow_backlog_add(snapshot, &head, false, u->args, u->argc);
+}
+
+static void save_library(void *snapshot, struct bytes text)
+{
+    flow_backlog_add(snapshot, &(struct journal_head){.opcode = OP_FUNCTION_LOAD}, false, &text, 1);
+}
+
+void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
+{
+    walked_slots = plan->slots;
+    walks_left = node.shards;
+    if (plan->kind == FLOW_FULL) script_each_library(save_library, &feed->lanes[0].snapshot);
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct shard *s = &node.workers[i]->shard;
+        struct flow_source *source = &flow_primary.sources[i];
+        struct flow_lane *lane = &feed->lanes[i];
+        if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_unit, &lane->snapshot);
+        lane->snapshot_due = true;
+        /* Giving up on a backlog that is smaller than the data would only start a longer copy. */
+        lane->keep_bytes = db_data_bytes(s->ks);
+        source->walk = (struct snap_effects){.shard = s,
+                                             .out.unit = save_unit,
+                                             .slots = walked_slots.bits,
+                                             .with_engines = plan->kind == FLOW_FULL};
+        source->walk_for = lane;
+        source->walks = true;
+        snap_effects_begin(&source->walk);
+    }
+}
+
+void flow__snapshot_cancel(uint32_t flow, struct flow_lane *lane)
+{
+    if (flow_primary.sources[flow].walk_for == lane) flow_primary.sources[flow].walk_for = NULL;
+    if (lane->snapshot_due) lane->keep = UINT64_MAX;
+    flow_backlog_reset(&lane->snapshot, 0);
+    lane->snapshot_sent = 0;
+    lane->snapshot_due = false;
+}
+
+static bool must_hurry(const struct flow_source *source)
+{
+    return source->backlog_bytes > backlog_limit() / 4 / node.shards;
+}
+
+static bool yields_to_clients(const struct flow_source *source)
+{
+    return source->walk.shard->reactor.mono_ns < source->commands_ns + ACTIVE_NS &&
+           !must_hurry(source);
+}
+
+static bool may_walk(const struct flow_source *source)
+{
+    const struct flow_lane *lane = source->walk_for;
+    if (!source->walks || lane == NULL) return source->walks;
+    return lane->snapshot.end - lane->snapshot_sent <
+           (yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_AHEAD_BYTES);
+}
+
+/* Replies leave only after the pass's slice of the walk, and a new request waits for its end. So a pass that ran commands gets
+ * no slice, and passes in between get short ones.
+ * Under heavy writes slices are long, so that the walk ends before the backlog overflows. */
+static uint32_t slice_us(struct flow_source *source, uint32_t budget_us)
+{
+    const struct shard *s = source->walk.shard;
+    uint64_t now_ns = s->reactor.mono_ns;
+    bool replies = source->commands != s->stats.commands;
+    source->commands = s->stats.commands;
+    if (replies) source->commands_ns = now_ns;
+    if (must_hurry(source)) return budget_us * HURRY_FACTOR;
+    if (!yields_to_clients(source)) return budget_us;
+    if (!replies) return SHORT_SLICE_US;
+    return now_ns >= source->walked_ns + STARVED_NS ? budget_us : 0;
+}
+
+static void walk(struct flow_source *source, uint32_t budget_us)
+{
+    if (budget_us == 0) return;
+    source->walked_ns = source->walk.shard->reactor.mono_ns;
+    if (source->walk_for == NULL) snap_effects_give_up(&source->walk);
+    if (snap_effects_step(&source->walk, budget_us)) return;
+    source->walks = false;
+    source->walk_for = NULL;
+    if (atomic_fetch_sub(&walks_left, 1) > 1) return;
+    saving_over();
+    flow__wake(1); /* the next replica may wait */
+}
+
+/* ---- sending */
+
+static void put_range(struct flow_link *link, enum flow_type type, struct flow_backlog *from,
+                      uint64_t *sent, uint64_t end)
+{
+    while (*sent < end && link->out.len < SEND_BYTES) {
+        bool more;
+        size_t max = end - *sent < FLOW_BODY_MAX ? (size_t)(end - *sent) : FLOW_BODY_MAX;
+        struct bytes piece = flow_backlog_read(from, *sent, max, &more);
+        *sent += piece.len;
+        flow_message_put(&link->out, type, more && *sent < end, piece);
+    }
+}
+
+static void put_snapshot(const struct flow_source *source, struct flow_lane *lane)
+{
+    bool walked = source->walk_for != lane;
+    uint64_t least = yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_SEND_BYTES;
+    if (!walked && lane->snapshot.end - lane->snapshot_sent < least) return;
+    put_range(lane->link, FLOW_SNAPSHOT, &lane->snapshot, &lane->snapshot_sent, lane->snapshot.end);
+    flow_backlog_trim(&lane->snapshot, lane->snapshot_sent);
+    if (!walked || lane->snapshot_sent < lane->snapshot.end) return;
+    flow_link_put(lane->link, FLOW_SNAPSHOT_END, "", 0);
+    lane->snapshot_due = false;
+}
+
+static void put_stream(uint32_t flow, struct flow_lane *lane)
+{
+    struct flow_source *source = &flow_primary.sources[flow];
+    uint64_t fsync = atomic_load(&flows.fsync_wanted[flow]);
+    if (fsync > lane->fsync_told) flow_link_put(lane->link, FLOW_FSYNC, &fsync, sizeof fsync);
+    lane->fsync_told = fsync;
+    if (lane->snapshot_due && lane->sent == lane->cut) put_snapshot(source, lane);
+    put_range(lane->link, FLOW_UNITS, &source->backlog, &lane->sent,
+              lane->snapshot_due ? lane->cut : source->backlog.end);
+}
+
+static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
+{
+    struct flow_lane *lane = &feed->lanes[fw->worker->index];
+    const struct flow_backlog *backlog = &source_of(fw)->backlog;
+    if (flow__lane_streams(feed, lane) && lane->sent < backlog->begin)
+        flow__lane_drop(fw, feed,
+                        "the replica is further behind than client-output-buffer-limit allows");
+    if (lane->link == NULL || flow_link_busy(lane->link)) return;
+    if (lane->ping != 0) {
+        /* A primary that may have been replaced vouches for nothing. */
+        const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
+                                       .offset = backlog->end};
+        flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
+        lane->ping = 0;
+    }
+    if (flow__lane_streams(feed, lane)) put_stream(fw->worker->index, lane);
+    flow_link_flush(lane->link);
+}
+
+bool flow__primary_has_output(const struct flow_worker *fw)
+{
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
+        const struct flow_feed *feed = flow_primary.feeds[i];
+        const struct flow_lane *lane = &feed->lanes[fw->worker->index];
+        if (lane->link == NULL || flow_link_busy(lane->link)) continue;
+        if (lane->link->out.len > 0 || lane->ping != 0) return true;
+        if (flow__lane_streams(feed, lane) &&
+            (lane->snapshot_due || lane->sent < source_of(fw)->backlog.end ||
+             lane->fsync_told < atomic_load(&flows.fsync_wanted[fw->worker->index])))
+            return true;
+    }
+    return may_walk(source_of(fw));
+}
+
+/* The limit is the node's: a flow may use more than its share while the others do not. */
+static void trim_backlog(struct flow_worker *fw)
+{
+    struct flow_source *source = source_of(fw);
+    struct flow_backlog *b = &source->backlog;
+    uint64_t share = backlog_limit() / node.shards, kept = KEPT_BYTES;
+    bool full = source->backlog_bytes > share && flow__backlog_bytes() > backlog_limit();
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
+        const struct flow_feed *feed = flow_primary.feeds[i];
+        struct flow_lane *lane = &feed->lanes[fw->worker->index];
+        bool gone = lane->link == NULL && flow__now_ms(fw) > lane->since_ms + ABSENT_MS;
+        if (!feed->member || gone || (lane->keep < b->begin && !flow__lane_streams(feed, lane)))
+            lane->keep = UINT64_MAX;
+        if (lane->keep > b->end) continue;
+        uint64_t wanted = b->end - lane->keep;
+        if (lane->online && wanted < KEPT_BYTES) lane->keep_bytes = 0;
+        if (full && wanted > share + lane->keep_bytes) wanted = share + lane->keep_bytes;
+        if (wanted > kept) kept = wanted;
+    }
+    if (b->end > kept) flow_backlog_trim(b, b->end - kept);
+    stat_set(&source->backlog_bytes, b->end - b->begin);
+}
+
+bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
+{
+    struct flow_source *source = source_of(fw);
+    if (may_walk(source)) walk(source, slice_us(source, budget_us));
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
+        send_lane(fw, flow_primary.feeds[i]);
+    if (flows.leads) trim_backlog(fw);
+    return may_walk(source);
+}
+
+/* ---- commits */
+
+void flow__commit(struct flow_worker *fw)
+{
+    struct flow_source *source = source_of(fw);
+    uint32_t flow = fw->worker->index;
+    if (!flows.leads || flows.orders.role != GROUP_PRIMARY || flows.orders.too_few) return;
+    uint64_t applied = source->backlog.end, durable = fw->durable[flow];
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
+        const struct flow_lane *lane = &flow_primary.feeds[i]->lanes[flow];
+        if (!flow_primary.feeds[i]->awaited) continue;
+        if (lane->applied < applied) applied = lane->applied;
+        if (lane->durable < durable) durable = lane->durable;
+    }
+    if (applied <= source->committed && durable <= source->committed_durable) return;
+    if (applied > source->committed) source->committed = applied;
+    if (durable > source->committed_durable) source->committed_durable = durable;
+    flow__wake_clients();
+}

@@ -1,0 +1,153 @@
+#include "node/replication/group/wire.h"
+
+#include "shard/base/assert.h"
+#include "shard/base/crc.h"
+
+struct head {
+    uint8_t type, more;
+    uint16_t zero;
+    uint32_t length, crc;
+};
+static_assert(sizeof(struct head) == FLOW_HEAD_BYTES && sizeof(struct flow_msync) == 48 &&
+                  sizeof(struct flow_position) == 528 && sizeof(struct flow_plan) == 3104,
+              "docs/formats/flow.md");
+
+uint32_t flow_slots_count(const struct flow_slots *s)
+{
+    uint32_t count = 0;
+    for (size_t i = 0; i < COUNT_OF(s->bits); i++)
+        count += (uint32_t)__builtin_popcountll(s->bits[i]);
+    return count;
+}
+
+/* ---- messages */
+
+static uint32_t checksum(const struct head *h, struct bytes body)
+{
+    return crc32c(crc32c(0, h, offsetof(struct head, crc)), body.data, body.len);
+}
+
+void flow_message_put(struct buf *out, enum flow_type type, bool more, struct bytes body)
+{
+    assert(body.len <= FLOW_BODY_MAX);
+    struct head h = {.type = (uint8_t)type, .more = more, .length = (uint32_t)body.len};
+    h.crc = checksum(&h, body);
+    buf_add(out, &h, sizeof h);
+    buf_add_bytes(out, body);
+}
+
+static bool is_position(const struct flow_position *p)
+{
+    return p->flows <= SHARDS_MAX && (p->stream == 0 || p->flows > 0);
+}
+
+static bool is_plan(const struct flow_plan *p)
+{
+    bool good = p->kind < FLOW_KINDS && p->start.stream != 0 && is_position(&p->start);
+    for (uint32_t i = 0; good && i < p->start.flows; i++)
+        good = p->start.offset[i] <= p->cut[i];
+    return good;
+}
+
+static bool copy(void *to, size_t bytes, struct bytes body)
+{
+    if (body.len == bytes) memcpy(to, body.data, bytes);
+    return body.len == bytes;
+}
+
+static bool read_body(struct flow_message *m)
+{
+    switch (m->type) {
+    case FLOW_MSYNC: /* of another version only the number is read */
+        m->msync = (struct flow_msync){.version = FLOW_VERSION};
+        if (m->body.len >= sizeof m->msync.version)
+            memcpy(&m->msync.version, m->body.data, sizeof m->msync.version);
+        return m->msync.version != FLOW_VERSION || copy(&m->msync, sizeof m->msync, m->body);
+    case FLOW_OFFER:
+        return copy(&m->offer, sizeof m->offer, m->body) && is_position(&m->offer.fork);
+    case FLOW_HAVE:
+        return copy(&m->have, sizeof m->have, m->body) && is_position(&m->have.base);
+    case FLOW_PLAN:
+        return copy(&m->plan, sizeof m->plan, m->body) && is_plan(&m->plan);
+    case FLOW_ACK:
+        return copy(&m->ack, sizeof m->ack, m->body) && m->ack.durable <= m->ack.applied;
+    case FLOW_PONG:
+        return copy(&m->pong, sizeof m->pong, m->body);
+    case FLOW_JOIN:
+    case FLOW_FSYNC:
+    case FLOW_PING:
+        return copy(&m->number, sizeof m->number, m->body);
+    case FLOW_SNAPSHOT_END:
+        return m->body.len == 0 && !m->more;
+    case FLOW_REFUSE:
+    case FLOW_UNITS:
+    case FLOW_SNAPSHOT:
+        return true;
+    }
+    return false;
+}
+
+enum rc flow_message_take(struct bytes *in, struct flow_message *out, const char **why_out)
+{
+    struct head h;
+    if (in->len < sizeof h) return RC_AGAIN;
+    memcpy(&h, in->data, sizeof h);
+    *why_out = "a message of an unknown type, or too long";
+    if (h.type < FLOW_MSYNC || h.type > FLOW_PONG || h.length > FLOW_BODY_MAX) return RC_CORRUPT;
+    if (in->len - sizeof h < h.length) return RC_AGAIN;
+    out->type = (enum flow_type)h.type;
+    out->more = h.more != 0;
+    out->body = bytes_view(in->data + sizeof h, h.length);
+    *why_out = "a message with a wrong checksum";
+    if (checksum(&h, out->body) != h.crc) return RC_CORRUPT;
+    *why_out = "a malformed message";
+    if (!read_body(out)) return RC_CORRUPT;
+    *in = bytes_view(out->body.data + h.length, in->len - sizeof h - h.length);
+    return RC_OK;
+}
+
+/* ---- groups */
+
+/* Block b of slots is in flow b % flows and on shard b % shards, so the two agree modulo the greatest common divisor. */
+struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards)
+{
+    struct flow_layout layout = {.flow = flow, .flows = flows, .shards = shards};
+    uint32_t divisor = shards;
+    while (flows % divisor != 0 || shards % divisor != 0)
+        divisor--;
+    for (uint32_t shard = flow % divisor; shard < shards; shard += divisor)
+        layout.readers |= UINT64_C(1) << shard;
+    return layout;
+}
+
+static bool is_joined(const uint8_t *at, const uint8_t *end)
+{
+    while (at < end && (*at++ & 0x80)) /* its length */
+        continue;
+    return at < end && (*at & UNIT_JOINED);
+}
+
+bool flow_group_scan(struct bytes units, const struct flow_layout *layout, struct flow_group *out)
+{
+    struct journal_unit_raw later, *u = &out->first;
+    out->bytes = 0;
+    out->shards = out->txid = 0;
+    out->flows = UINT64_C(1) << layout->flow;
+    do {
+        if (journal_unit_decode(units.data + out->bytes, units.len - out->bytes, u) != RC_OK)
+            return false;
+        if (u->slot == JOURNAL_SLOT_ALL)
+            out->shards |= layout->readers;
+        else if (slot_shard(u->slot, layout->flows) == layout->flow)
+            out->shards |= UINT64_C(1) << slot_shard(u->slot, layout->shards);
+        else
+            return false;
+        if (u->txid != 0) {
+            out->txid = u->txid;
+            out->flows = u->shards_mask;
+        }
+        out->bytes += u->bytes;
+        u = &later;
+    } while (is_joined(units.data + out->bytes, units.data + units.len));
+    return (out->flows >> layout->flow & 1) && out->flows >> (layout->flows - 1) <= 1;
+}

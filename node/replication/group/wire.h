@@ -1,0 +1,116 @@
+/* node/replication/group/wire.h: the messages between a primary and a replica (docs/formats/flow.md). Pure. The structs are the bytes:
+ * little-endian, without padding. */
+#ifndef MOON_NODE_REPLICATION_GROUP_WIRE_H
+#define MOON_NODE_REPLICATION_GROUP_WIRE_H
+
+#include "cluster/topology_entry.h"
+#include "shard/base/slot.h"
+#include "shard/journal/record.h"
+
+#define FLOW_VERSION 1u
+#define FLOW_HEAD_BYTES 12u
+#define FLOW_BODY_MAX (256u << 10)
+#define FLOW_BEGIN 1u /* the offset at which every flow begins; 0 means "nothing" */
+
+enum flow_type {
+    FLOW_MSYNC = 1,
+    FLOW_OFFER = 2,
+    FLOW_HAVE = 3,
+    FLOW_PLAN = 4,
+    FLOW_JOIN = 5,
+    FLOW_REFUSE = 6,
+    FLOW_UNITS = 7,
+    FLOW_SNAPSHOT = 8,
+    FLOW_SNAPSHOT_END = 9,
+    FLOW_ACK = 10,
+    FLOW_FSYNC = 11,
+    FLOW_PING = 12,
+    FLOW_PONG = 13,
+};
+
+struct flow_slots {
+    uint64_t bits[SLOT_COUNT / 64];
+};
+static inline bool flow_slots_has(const struct flow_slots *s, uint32_t slot)
+{
+    return s->bits[slot / 64] >> slot % 64 & 1;
+}
+static inline void flow_slots_add(struct flow_slots *s, uint32_t slot)
+{
+    s->bits[slot / 64] |= UINT64_C(1) << slot % 64;
+}
+uint32_t flow_slots_count(const struct flow_slots *s);
+
+/* A point in the stream of one primary: a byte offset in each of its flows. */
+struct flow_position {
+    uint64_t stream; /* drawn by the primary; 0: no position */
+    uint64_t flows;
+    uint64_t offset[SHARDS_MAX];
+};
+struct flow_msync {
+    uint32_t version;
+    struct topo_id group;
+    uint64_t history, primary_incarnation, replica_incarnation;
+};
+struct flow_offer {
+    uint64_t stream;
+    struct flow_position fork; /* where this stream left the one before it */
+};
+/* Outside of `differ`, the replica's data is that of `base`. */
+struct flow_have {
+    struct flow_position base;
+    struct flow_slots differ;
+};
+enum flow_kind { FLOW_CONTINUE, FLOW_REPAIR, FLOW_FULL, FLOW_KINDS };
+/* Each flow carries its units from `start` to `cut`, a snapshot of `slots` as of `cut`, and the units from there on. */
+struct flow_plan {
+    uint64_t session, kind;
+    struct flow_position start;
+    uint64_t cut[SHARDS_MAX];
+    struct flow_slots slots;
+};
+struct flow_ack {
+    uint64_t applied, durable, has_log;
+};
+struct flow_pong {
+    uint64_t stamp, offset;
+};
+
+struct flow_message {
+    enum flow_type type;
+    bool more;         /* UNITS, SNAPSHOT: the body ends inside a group of units */
+    struct bytes body; /* borrowed from the input */
+    union {
+        struct flow_msync msync;
+        struct flow_offer offer;
+        struct flow_have have;
+        struct flow_plan plan;
+        struct flow_ack ack;
+        struct flow_pong pong;
+        uint64_t number; /* JOIN: session; FSYNC: offset; PING: stamp */
+    };
+};
+void flow_message_put(struct buf *out, enum flow_type type, bool more, struct bytes body);
+/* Takes one message off *in. RC_AGAIN: it is not all there. RC_CORRUPT: *why_out says what is wrong. */
+MUST_CHECK enum rc flow_message_take(struct bytes *in, struct flow_message *out,
+                                     const char **why_out);
+
+/* Units that are applied together. */
+struct flow_group {
+    size_t bytes;
+    uint64_t shards; /* bits: those of the replica that it concerns */
+    uint64_t txid;   /* 0, or it is a part of a transaction … */
+    uint64_t flows;  /* … over these flows; else its own */
+    struct journal_unit_raw first;
+};
+/* Which shards of a replica hold slots of which flow. */
+struct flow_layout {
+    uint32_t flow, flows, shards;
+    uint64_t readers;
+};
+struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards);
+/* The group with which `units` begin. False: they are no units of that flow. */
+MUST_CHECK bool flow_group_scan(struct bytes units, const struct flow_layout *layout,
+                                struct flow_group *out);
+
+#endif

@@ -1,0 +1,72 @@
+#include "node/replication/psync/backlog.h"
+
+#include "node/replication/options.h"
+#include "node/replication/part.h"
+#include "shard/base/log.h"
+
+struct backlog backlog;
+static pthread_mutex_t lock =
+    PTHREAD_ADAPTIVE_MUTEX_INITIALIZER_NP; /* held for a copy: spin first */
+static uint64_t to_wake;                   /* bits of workers */
+
+void backlog_lock(void)
+{
+    (void)pthread_mutex_lock(&lock);
+}
+
+void backlog_unlock(void)
+{
+    uint64_t workers = to_wake;
+    to_wake = 0;
+    (void)pthread_mutex_unlock(&lock);
+    if (workers != 0) replication_wake(workers, WAKE_REPLICAS);
+}
+
+void backlog_wake(const struct replica *r)
+{
+    to_wake |= UINT64_C(1) << r->worker;
+}
+
+/* Replicas have no buffers of their own: the ring keeps what the slowest still needs. */
+void backlog_add(struct bytes b)
+{
+    ring_add(&backlog.ring, b);
+    uint64_t end = backlog.ring.end, size = replication_opts.backlog_bytes;
+    uint64_t keep = end > size ? end - size : 0;
+    for (const struct replica *r = backlog.replicas; r != NULL; r = r->next) {
+        if (r->state == REPLICA_WAITS || r->state == REPLICA_DROPPED || r->rdb_only) continue;
+        if (r->sent < keep) keep = r->sent;
+        if (r->state == REPLICA_ONLINE) backlog_wake(r);
+    }
+    ring_drop_before(&backlog.ring, keep);
+}
+
+void backlog_drop(struct replica *r, const char *why)
+{
+    if (r->state == REPLICA_DROPPED) return;
+    log_notice("replication", "disconnecting replica %s:%u: %s", r->host, r->port, why);
+    r->state = REPLICA_DROPPED;
+    backlog_wake(r);
+}
+
+void backlog_rename(const char *id)
+{
+    memcpy(backlog.previous_id, backlog.id, REPL_ID_LEN);
+    backlog.previous_end = (int64_t)backlog.ring.end;
+    backlog.used_ms = replication_now_ms();
+    if (id != NULL)
+        memcpy(backlog.id, id, REPL_ID_LEN);
+    else
+        rng_hex(backlog.id, REPL_ID_LEN);
+    for (struct replica *r = backlog.replicas; r != NULL; r = r->next)
+        backlog_drop(r, "the replication ID has changed");
+}
+
+void backlog_restart(const char *id, uint64_t offset)
+{
+    backlog_rename(id);
+    memset(backlog.previous_id, '0', REPL_ID_LEN);
+    backlog.previous_end = -1;
+    backlog.db = 0;
+    ring_reset(&backlog.ring, offset);
+}

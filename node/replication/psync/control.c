@@ -1,0 +1,146 @@
+#include "node/replication/psync/control.h"
+
+#include "node/config/config.h"
+#include "node/dispatch/dispatch.h"
+#include "node/persistence/saving.h"
+#include "node/replication/options.h"
+#include "node/replication/part.h"
+#include "node/replication/psync/backlog.h"
+#include "node/replication/psync/failover_cmd.h"
+#include "node/replication/psync/feed.h"
+#include "node/replication/psync/follow.h"
+#include "node/replication/psync/replicas.h"
+#include "node/replication/psync/snapshot.h"
+#include "node/replication/psync/staging.h"
+#include "shard/base/log.h"
+#include "shard/journal/bound.h"
+
+#define AGAIN_MS 5u
+
+static bool waits_for_transactions;
+
+static void on_timer(struct timer *t)
+{
+    (void)t;
+    replication_wake(1, WAKE_CONTROL);
+}
+
+static void step_later(struct worker *w)
+{
+    static struct timer timer = {.fire = on_timer};
+    if (!timer_armed(&timer)) reactor_arm(&w->shard.reactor, &timer, AGAIN_MS);
+}
+
+static bool is_backlog_unused(void)
+{
+    int64_t ttl_s = replication_opts.backlog_ttl_s;
+    if (!feed_on || role_is_replica() || ttl_s == 0 || saving_now() != NULL) return false;
+    backlog_lock();
+    bool unused =
+        backlog.replicas == NULL && (replication_now_ms() - backlog.used_ms) / 1000 >= ttl_s;
+    backlog_unlock();
+    return unused;
+}
+
+static void free_backlog(void)
+{
+    feed_switch(false);
+    backlog_lock();
+    backlog_restart(NULL, backlog.ring.end);
+    backlog_unlock();
+}
+
+static void lift_bounds(const struct cross *all, bool lifted)
+{
+    for (uint32_t i = 0; i < all->count; i++)
+        if (all->shard[i]->journal != NULL) journal_lift_bound(all->shard[i]->journal, lifted);
+}
+
+/* A replica holds what its primary holds, whatever its own limits are. */
+static enum job_result run_job(struct worker *w)
+{
+    enum shard_pressure pressure[SHARDS_MAX];
+    uint32_t count = node.shards;
+    uint64_t string_max = atomic_exchange(&node.shared.string_bytes_max, STRING_BYTES_MAX);
+    struct arena_mark mark = arena_mark(&w->args);
+    for (uint32_t i = 0; i < count; i++) {
+        pressure[i] = w->cross.shard[i]->pressure;
+        w->cross.shard[i]->pressure = PRESSURE_NONE;
+    }
+    feed_mute(true);
+    lift_bounds(&w->cross, true);
+    if (staging_needs_sweep()) staging_sweep(w);
+    enum job_result result = follow_run_job(w);
+    lift_bounds(&w->cross, false);
+    feed_mute(false);
+    for (uint32_t i = 0; i < count; i++)
+        w->cross.shard[i]->pressure = pressure[i];
+    arena_rewind(&w->args, mark);
+    atomic_store(&node.shared.string_bytes_max, string_max);
+    return result;
+}
+
+/* Gives the shards back. */
+static void work_on_all(struct worker *w)
+{
+    if (is_backlog_unused()) free_backlog();
+    failover_step();
+    enum job_result result = run_job(w);
+    cross_serve(&w->cross);
+    cross_leave_all(w);
+    if (result == JOB_DONE) follow_notify();
+    if (result == JOB_MORE) replication_wake(1, WAKE_CONTROL);
+    if (result == JOB_LATER || failover_runs()) step_later(w);
+}
+
+static void when_alone(struct worker *w, bool alone)
+{
+    waits_for_transactions = false;
+    if (alone && !atomic_load(&node.stopping) && cross_take_all(w))
+        work_on_all(w);
+    else
+        step_later(w);
+}
+
+void control_step(struct worker *w)
+{
+    if (node_loading() || atomic_load(&node.stopping)) return;
+    if (!snapshot_begin(w)) step_later(w);
+    bool wanted =
+        follow_has_job() || failover_runs() || staging_needs_sweep() || is_backlog_unused();
+    if (!wanted || waits_for_transactions || !cross_take_all(w)) return;
+    for (uint32_t i = 0; i < node.shards; i++)
+        waits_for_transactions |= !sched_is_empty(&w->cross.shard[i]->sched);
+    if (!waits_for_transactions) {
+        work_on_all(w);
+        return;
+    }
+    cross_leave_all(w);
+    txn_when_alone(w, when_alone);
+}
+
+void control_cron(void)
+{
+    static uint32_t seconds;
+    role_count_replicas();
+    if (++seconds % replication_opts.ping_s == 0 && !failover_runs()) feed_ping();
+    if (staging_needs_sweep() || is_backlog_unused()) replication_wake(1, WAKE_CONTROL);
+}
+
+bool control_open(void)
+{
+    static const struct role_source source = {.primary = follow_primary,
+                                              .each_replica = replicas_each,
+                                              .offset = replicas_offset,
+                                              .mark = feed_mark,
+                                              .count = replicas_count};
+    backlog_restart(NULL, 0);
+    role_add_source(&source);
+    if (replication_opts.host[0] == 0) return true;
+    if (config.cluster_enabled) {
+        log_warning("start", "replicaof is not allowed in cluster mode: use CLUSTER REPLICATE");
+        return false;
+    }
+    follow_start(replication_opts.host, replication_opts.port, false);
+    return true;
+}

@@ -1,0 +1,285 @@
+#include "node/replication/psync/feed.h"
+
+#include "node/config/config.h"
+#include "node/replication/part.h"
+#include "node/replication/psync/backlog.h"
+#include "node/replication/psync/translate.h"
+#include "shard/exec/tap.h"
+
+#define MULTI BYTES_LIT("*1\r\n$5\r\nMULTI\r\n")
+#define EXEC BYTES_LIT("*1\r\n$4\r\nEXEC\r\n")
+#define PING BYTES_LIT("*1\r\n$4\r\nPING\r\n")
+#define SELECT_0 BYTES_LIT("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")
+#define GETACK BYTES_LIT("*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n")
+#define KEEP_BYTES (1u << 20)
+#define UNSETTLED (UINT64_C(1) << 63)
+
+bool feed_on;
+static struct shard_tap taps[SHARDS_MAX];
+
+/* What a thread has collected. It begins and ends in database 0, so that pieces can be joined in any order. */
+static _Thread_local struct collector {
+    struct buf out;
+    uint8_t db;
+    uint32_t depth, muted;
+    bool in_stream;               /* between the two calls of on_value() */
+    size_t group_at;              /* where the open group begins */
+    enum shard_pressure pressure; /* before the part that runs */
+} mine = {.out = {.tag = MEM_JOURNAL}};
+
+/* A transaction that lacks parts, and what has come behind it. */
+struct held {
+    struct held *next;
+    const struct tx *tx;
+    uint32_t parts_left;
+    struct buf parts, behind;
+};
+static struct { /* under the backlog's lock */
+    struct held *first, *last;
+    uint64_t begun, released; /* transactions */
+    uint64_t written, asked;  /* offsets behind the last write, and before the last GETACK */
+} order;
+
+/* ---- into the backlog */
+
+static void add_writes(struct bytes b)
+{
+    if (backlog.relays || b.len == 0) return;
+    backlog_add(b);
+    order.written = backlog.ring.end;
+}
+
+static void select_db(uint8_t db)
+{
+    if (likely(mine.db == db)) return;
+    translate_select(&mine.out, db);
+    mine.db = db;
+}
+
+void feed__flush(void)
+{
+    if (mine.depth == 0) select_db(0);
+    struct bytes whole = bytes_view(mine.out.data, mine.depth == 0 ? mine.out.len : mine.group_at);
+    if (whole.len == 0) return;
+    backlog_lock();
+    if (order.first != NULL)
+        buf_add_bytes(&order.last->behind, whole);
+    else
+        add_writes(whole);
+    backlog_unlock();
+    buf_consume(&mine.out, whole.len);
+    buf_shrink(&mine.out, KEEP_BYTES);
+    mine.group_at = 0;
+}
+
+static struct held *place_of(const struct tx *tx)
+{
+    struct held **link = &order.first;
+    while (*link != NULL && ((*link)->tx != tx || (*link)->parts_left == 0))
+        link = &(*link)->next;
+    if (*link != NULL) return *link;
+    struct held *h = mem_alloc(MEM_JOURNAL, sizeof *h);
+    *h = (struct held){.tx = tx, .parts_left = tx->count};
+    buf_init(&h->parts, MEM_JOURNAL);
+    buf_init(&h->behind, MEM_JOURNAL);
+    order.begun++;
+    order.last = *link = h;
+    return h;
+}
+
+static void release_whole(void)
+{
+    while (order.first != NULL && order.first->parts_left == 0) {
+        struct held *h = order.first;
+        if (h->parts.len > 0) {
+            add_writes(MULTI);
+            add_writes(buf_bytes(&h->parts));
+            add_writes(EXEC);
+        }
+        add_writes(buf_bytes(&h->behind));
+        order.first = h->next;
+        order.released++;
+        buf_free(&h->parts);
+        buf_free(&h->behind);
+        mem_free(MEM_JOURNAL, h, sizeof *h);
+    }
+}
+
+void feed_part_begin(struct shard *s)
+{
+    assert(mine.depth == 0);
+    feed__flush();
+    mine.depth++;
+    mine.group_at = 0;
+    /* A part may stand earlier in the stream than it ran, so it must not evict keys that it does not hold. */
+    mine.pressure = s->pressure;
+    if (s->pressure == PRESSURE_EVICTS) s->pressure = PRESSURE_NONE;
+}
+
+void feed_part_end(struct shard *s, const struct tx *tx)
+{
+    s->pressure = mine.pressure;
+    mine.depth--;
+    select_db(0);
+    backlog_lock();
+    struct held *h = place_of(tx);
+    buf_add_bytes(&h->parts, buf_bytes(&mine.out));
+    h->parts_left--;
+    release_whole();
+    backlog_unlock();
+    mine.out.len = 0;
+    role_acknowledged(); /* a mark may be settled now */
+}
+
+/* ---- from the shards */
+
+static bool is_muted(void)
+{
+    return mine.muted > 0 || (unlikely(config.cluster_enabled) && role_is_replica());
+}
+
+static struct buf *collect(uint8_t db)
+{
+    if (mine.out.len == 0) replication_wake(UINT64_C(1) << worker_self()->index, WAKE_FEED);
+    select_db(db);
+    return &mine.out;
+}
+
+/* Rather a full sync than a replica that differs. */
+COLD static void give_up_replicas(void)
+{
+    backlog_lock();
+    if (!backlog.relays) backlog_restart(NULL, backlog.ring.end);
+    backlog_unlock();
+}
+
+static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
+                    const struct bytes *args, uint32_t argc)
+{
+    (void)joined;
+    if (is_muted() || (mine.in_stream && head->engine == 0)) return;
+    struct effect e = {&node.workers[t - taps]->shard, head, args, argc};
+    if (!translate_effect(collect(head->db), &e)) give_up_replicas();
+}
+
+/* Groups of several shards that one thread works on nest, and are one transaction. */
+static void on_group(bool begins)
+{
+    if (begins && mine.depth++ == 0) {
+        mine.group_at = collect(0)->len;
+        buf_add_bytes(&mine.out, MULTI);
+    } else if (!begins && --mine.depth == 0) {
+        if (mine.out.len == mine.group_at + MULTI.len)
+            mine.out.len = mine.group_at;
+        else
+            buf_add_bytes(&mine.out, EXEC);
+    }
+}
+
+/* No commands of Redis build a stream with all its state. */
+static void on_value(const struct db_key *key, const struct record *r, bool begins)
+{
+    if (record_type(r) != VALUE_STREAM) return;
+    if (begins && !is_muted() && !translate_value(collect(key->db), key->name, r))
+        give_up_replicas();
+    mine.in_stream = begins;
+}
+
+static void on_fields_expire(const struct db_key *key, const struct bytes *fields, uint32_t count)
+{
+    if (!is_muted() && count > 0) translate_hdel(collect(key->db), key->name, fields, count);
+}
+
+static void on_trimmed(const struct db_key *key, const struct record *r, struct bytes ids,
+                       bool delref)
+{
+    if (!is_muted()) translate_trimmed(collect(key->db), r, ids, delref);
+}
+
+void feed_switch(bool on)
+{
+    if (feed_on == on) return;
+    feed_flush();
+    feed_on = on;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct shard *s = &node.workers[i]->shard;
+        if (!on) {
+            shard_tap_remove(s, &taps[i]);
+            continue;
+        }
+        taps[i] = (struct shard_tap){.unit = on_unit,
+                                     .group = on_group,
+                                     .value = on_value,
+                                     .fields_expire = on_fields_expire,
+                                     .trimmed = on_trimmed};
+        shard_tap_add(s, &taps[i]);
+    }
+}
+
+void feed_mute(bool on)
+{
+    mine.muted += on ? 1 : UINT32_MAX;
+}
+
+void feed_close(void)
+{
+    buf_free(&mine.out);
+}
+
+/* ---- from the node */
+
+void feed_publish(bool sharded, struct bytes channel, struct bytes message)
+{
+    if (feed_on && !role_is_replica())
+        translate_publish(collect(mine.db), sharded, channel, message);
+}
+
+void feed_field_times(uint8_t db, const struct record *hash)
+{
+    translate_field_times(collect(db), hash);
+}
+
+void feed_ping(void)
+{
+    backlog_lock();
+    if (feed_on && !role_is_replica() && backlog.replicas != NULL) backlog_add(PING);
+    backlog_unlock();
+}
+
+void feed_take_over(void)
+{
+    feed_flush();
+    backlog_lock();
+    backlog_rename(NULL);
+    backlog.relays = false;
+    if (backlog.db != 0) backlog_add(SELECT_0);
+    backlog.db = 0;
+    order.written = backlog.ring.end;
+    order.asked = 0;
+    backlog_unlock();
+}
+
+void feed_settle(struct role_mark *mark)
+{
+    if (mark->ticket < UNSETTLED) return;
+    backlog_lock();
+    if (order.released >= mark->ticket - UNSETTLED) {
+        mark->ticket = order.written;
+        if (order.asked < order.written && backlog.replicas != NULL && !role_is_replica()) {
+            order.asked = order.written;
+            backlog_add(GETACK);
+        }
+    }
+    backlog_unlock();
+}
+
+void feed_mark(struct role_mark *mark)
+{
+    mark->ticket = 0;
+    if (!feed_on) return;
+    feed__flush();
+    backlog_lock();
+    mark->ticket = UNSETTLED + order.begun;
+    backlog_unlock();
+    feed_settle(mark);
+}

@@ -1,0 +1,246 @@
+/* The snapshot of a full sync, straight from the socket. The link's thread only finds where each value ends and checks the
+ * sum; the shards build the values, side by side (staging.h). */
+#include <errno.h>
+#include <unistd.h>
+
+#include "node/config/config.h"
+#include "node/persistence/dump_unit.h"
+#include "node/replication/part.h"
+#include "node/replication/psync/apply.h"
+#include "node/replication/psync/feed.h"
+#include "node/replication/psync/staging.h"
+#include "node/replication/psync/upstream.h"
+#include "shard/base/log.h"
+#include "shard/rdb/rdb.h"
+
+#define BATCH_BYTES (96u << 10)
+#define BATCHES_PER_SHARD 16u
+#define UNKNOWN_SIZE (UINT64_MAX / 2)
+
+struct receiver {
+    struct upstream *u;
+    struct rdb_in in; /* a view of the link's input, where link.used is the start of the value */
+    struct rdb_file file;
+    char mark[REPL_ID_LEN];
+    struct staging_load load;
+    struct staged_batch *batch[SHARDS_MAX];
+    struct buf libraries, units; /* RDB strings, kept for the swap */
+    uint64_t keys;
+};
+
+/* ---- input */
+
+/* An empty line each second tells the primary that this node is still at it. */
+static bool keep_alive(struct upstream *u)
+{
+    int64_t now_ms = replication_now_ms();
+    if (now_ms - u->spoke_ms < 1000) return true;
+    u->spoke_ms = now_ms;
+    buf_add_byte(&u->link.out, '\n');
+    if (!replication_memory_fits(0)) return upstream_fail(u, "its data does not fit into memory");
+    return link_send(&u->link) || upstream_fail(u, "%s", u->link.error);
+}
+
+static bool read_more(struct rdb_in *in, size_t need)
+{
+    struct upstream *u = container_of(in, struct receiver, in)->u;
+    uint64_t offset = rdb_offset(in);
+    size_t kept = (size_t)(in->at - upstream_unread(u).data);
+    bool ok = true;
+    rdb_sum(in);
+    while (ok && upstream_unread(u).len - kept < need)
+        ok = keep_alive(u) && upstream_receive(u);
+    uint64_t have = upstream_unread(u).len - kept;
+    if (have > in->size - offset) have = in->size - offset; /* commands follow */
+    in->summed = in->at = upstream_unread(u).data + kept;
+    in->end = in->at + have;
+    in->end_offset = offset + have;
+    atomic_store(&u->sync_bytes, in->end_offset);
+    return ok || rdb_fail(in, RC_IO, "the connection is over");
+}
+
+static void drop_read(struct receiver *r)
+{
+    r->u->link.used = (size_t)(r->in.at - r->u->link.in.data);
+}
+
+/* "$length", or "$EOF:" and the mark that follows the file. */
+static bool open_payload(struct receiver *r)
+{
+    char line[256];
+    uint64_t size = UNKNOWN_SIZE;
+    if (!upstream_line(r->u, line)) return false;
+    if (strncmp(line, "$EOF:", 5) == 0 && strlen(line) == 5 + REPL_ID_LEN)
+        memcpy(r->mark, line + 5, REPL_ID_LEN);
+    else if (line[0] != '$' || !num_parse_u64(bytes_of(line + 1), &size) || size >= UNKNOWN_SIZE)
+        return upstream_fail(r->u, "it sends \"%s\" instead of a snapshot", line);
+    rdb_in_init(&r->in, bytes_view(upstream_unread(r->u).data, 0));
+    r->in.size = size;
+    r->in.more = read_more;
+    r->in.sums = true;
+    return rdb_open(&r->file, &r->in);
+}
+
+static bool close_payload(struct receiver *r)
+{
+    struct bytes mark;
+    bool ends = r->in.size != UNKNOWN_SIZE ? rdb_offset(&r->in) == r->in.size
+                                           : rdb_take(&r->in, REPL_ID_LEN, &mark) &&
+                                                 memcmp(mark.data, r->mark, REPL_ID_LEN) == 0;
+    drop_read(r);
+    return ends || rdb_fail(&r->in, RC_CORRUPT, "it does not end as announced");
+}
+
+/* ---- keys */
+
+static bool wait_for_shards(struct receiver *r, uint32_t batches_max)
+{
+    bool ok = true;
+    while (atomic_load(&r->load.batches) > batches_max) {
+        ok = ok && keep_alive(r->u);
+        (void)usleep(1000);
+    }
+    enum rc rc = (enum rc)atomic_load(&r->load.rc);
+    return rc == RC_OK ? ok : upstream_fail(r->u, "a key cannot be stored: %s", rc_text(rc));
+}
+
+static bool take_key(struct receiver *r)
+{
+    const struct rdb_file *f = &r->file;
+    if (f->db >= config.databases)
+        return upstream_fail(r->u, "it has keys in database %u: raise `databases`", f->db);
+    struct staged_key k = {.key = db_key(staging_db((uint8_t)f->db), f->key),
+                           .expire_ms = f->expire_ms,
+                           .idle_s = f->idle_s,
+                           .frequency = (int16_t)f->frequency,
+                           .type = f->type};
+    uint32_t shard = slot_shard(k.key.slot, node.shards);
+    if (r->batch[shard] == NULL) r->batch[shard] = staging_batch_new(&r->load);
+    struct staged_batch *b = r->batch[shard];
+    buf_add_bytes(&b->bytes, f->key);
+    drop_read(r);
+    if (!rdb_skip_value(&r->in, f->type)) return false;
+    const uint8_t *value = upstream_unread(r->u).data;
+    k.value_len = (size_t)(r->in.at - value);
+    if (!buf_try_room(&b->bytes, k.value_len)) return upstream_fail(r->u, "out of memory");
+    buf_add(&b->bytes, value, k.value_len);
+    buf_add(&b->keys, &k, sizeof k);
+    r->keys++;
+    if (b->bytes.len + b->keys.len < BATCH_BYTES) return true;
+    bool large = b->bytes.len > (size_t)BATCH_BYTES * BATCHES_PER_SHARD;
+    r->batch[shard] = NULL;
+    staging_send(shard, b);
+    return wait_for_shards(r, node.shards * (large ? 1 : BATCHES_PER_SHARD));
+}
+
+static bool take_about(struct receiver *r)
+{
+    int64_t db;
+    if (bytes_is(r->file.key, DUMP_UNIT)) rdb_add_text(&r->units, r->file.value);
+    if (!bytes_is(r->file.key, "repl-stream-db") || !num_parse_i64(r->file.value, &db)) return true;
+    r->u->db = (uint8_t)(db < 0 ? 0 : db);
+    return db < config.databases ||
+           upstream_fail(r->u, "it uses database %lld: raise `databases`", (long long)db);
+}
+
+static bool take_all(struct receiver *r)
+{
+    for (;;) {
+        drop_read(r);
+        enum rdb_what what = rdb_next(&r->file);
+        if (what == RDB_END) return close_payload(r);
+        if (what == RDB_FUNCTIONS) rdb_add_text(&r->libraries, r->file.value);
+        if (what == RDB_BAD || (what == RDB_KEY && !take_key(r)) ||
+            (what == RDB_ABOUT && !take_about(r)))
+            return false;
+    }
+}
+
+/* ---- on worker 0 */
+
+static enum job_result begin(struct worker *w, struct upstream *u, void *arg)
+{
+    (void)arg;
+    if (!apply_has_room()) return JOB_LATER;
+    if (staging_begin(w) != RC_OK) (void)upstream_fail(u, "the old data cannot be dropped");
+    return JOB_DONE;
+}
+
+static enum rc load_library(struct worker *w, struct bytes source)
+{
+    const struct bytes argv[] = {BYTES_LIT("FUNCTION"), BYTES_LIT("LOAD"), source};
+    return apply_words(w, 0, argv, COUNT_OF(argv));
+}
+
+static enum rc load_unit(struct worker *w, struct bytes field)
+{
+    struct journal_unit unit;
+    struct bytes *args;
+    if (!dump_unit_read(field, &unit, &args)) return RC_CORRUPT;
+    enum rc rc = unit.engine != 0 ? apply_unit(w, unit) : RC_CORRUPT;
+    mem_free(MEM_NODE, args, unit.argc * sizeof *args + 1);
+    return rc;
+}
+
+/* One that this node refuses (RC_INVALID) was logged and counted; the keys are worth having without it. */
+static bool load_each(struct worker *w, const struct buf *texts,
+                      enum rc (*load)(struct worker *w, struct bytes text))
+{
+    struct rdb_in in;
+    struct bytes text;
+    bool ok = true;
+    if (texts->len == 0) return true;
+    rdb_in_init(&in, buf_bytes(texts));
+    while (ok && in.at < in.end) {
+        enum rc rc = rdb_take_text(&in, RDB_PASSING, &text) ? load(w, text) : in.rc;
+        ok = rc == RC_OK || rc == RC_INVALID;
+    }
+    rdb_in_free(&in);
+    return ok;
+}
+
+static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
+{
+    const struct receiver *r = arg;
+    if (!apply_has_room()) return JOB_LATER;
+    feed_switch(true);
+    cross_tx_begin(&w->cross, node_txid(w));
+    bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->units, load_unit) &&
+              load_each(w, &r->libraries, load_library) && staging_swap_in(w) == RC_OK;
+    cross_tx_end(&w->cross);
+    backlog_lock();
+    backlog_restart(ok ? u->id : NULL, ok ? u->offset : 0);
+    backlog.db = u->db;
+    backlog_unlock();
+    if (!ok) (void)upstream_fail(u, "its data could not be put in place");
+    return JOB_DONE;
+}
+
+/* ---- */
+
+bool upstream_load(struct upstream *u)
+{
+    struct receiver r = {.u = u, .load = {.cancelled = &u->cancelled}};
+    int64_t begin_ms = u->spoke_ms = replication_now_ms();
+    if (!staging_claim())
+        return upstream_fail(u, "the data directory cannot be written: %s", strerror(errno));
+    buf_init(&r.libraries, MEM_NODE);
+    buf_init(&r.units, MEM_NODE);
+    u->db = 0;
+    atomic_store(&u->sync_bytes, 0);
+    atomic_store(&u->state, ROLE_SYNC);
+    bool ok = open_payload(&r) && upstream_call(u, begin, NULL) && take_all(&r);
+    if (r.in.rc != RC_OK) (void)upstream_fail(u, "its snapshot is refused: %s", r.in.bad);
+    if (!ok) atomic_store(&r.load.rc, RC_CLOSED); /* the shards only free their batches */
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (r.batch[i] != NULL) staging_send(i, r.batch[i]);
+    ok = wait_for_shards(&r, 0) && upstream_call(u, finish, &r);
+    if (ok)
+        log_notice("replication", "%llu keys loaded in %lld ms", (unsigned long long)r.keys,
+                   (long long)(replication_now_ms() - begin_ms));
+    atomic_store(&u->heard_ms, replication_now_ms());
+    rdb_in_free(&r.in);
+    buf_free(&r.libraries);
+    buf_free(&r.units);
+    return ok;
+}

@@ -1,0 +1,210 @@
+#include "node/replication/psync/snapshot.h"
+
+#include <unistd.h>
+
+#include "node/persistence/dump.h"
+#include "node/replication/part.h"
+#include "node/replication/psync/feed.h"
+#include "node/replication/psync/staging.h"
+#include "shard/base/log.h"
+#include "shard/snapshot/dump.h"
+#include "shard/types/engine_value.h"
+
+#define AHEAD_BYTES (8u << 20) /* of the slowest replica */
+#define PLAIN_BELOW 256u       /* packing shorter texts takes longer than sending them */
+
+enum form {
+    FORM_WHOLE,
+    FORM_PORTABLE, /* only what Redis 7 loads */
+    FORM_NO_KEYS,
+};
+static struct { /* under the backlog's lock; shards read what is set when it begins */
+    struct ring ring;
+    bool runs, whole;
+    bool streams; /* it ends with `mark`; else its length comes first, so it is kept until whole */
+    enum form form;
+    char mark[REPL_ID_LEN + 1];
+    struct snap_out rdb; /* the format as dumps have it */
+    _Atomic uint64_t left_out;
+} snapshot;
+
+static enum form form_of(const struct replica *r)
+{
+    if (r->no_keys) return FORM_NO_KEYS;
+    return r->is_moon || r->rdb_only ? FORM_WHOLE : FORM_PORTABLE;
+}
+
+static struct replica *first_in(enum replica_state state)
+{
+    struct replica *r = backlog.replicas;
+    while (r != NULL && r->state != state)
+        r = r->next;
+    return r;
+}
+
+/* ---- on the shards */
+
+static bool wants(uint8_t db, const struct record *r)
+{
+    if (snapshot.form == FORM_NO_KEYS || staging_owns(db)) return false;
+    if (snapshot.form == FORM_WHOLE || !record_is_engine(r)) return true;
+    atomic_fetch_add(&snapshot.left_out, 1);
+    return false;
+}
+
+/* Redis 7.0, Redis 7.4 and Valkey share no RDB type for hashes with times. The hash goes without them, and they follow in the
+ * stream: the key has not changed since the snapshot began, so there they precede every change of it. */
+static void save_without_times(struct buf *out, int32_t *db, const struct snap_key *k)
+{
+    const struct record *r = k->record;
+    char field_text[NUM_I64_TEXT_MAX], value_text[NUM_I64_TEXT_MAX];
+    struct bytes field, value;
+    struct hash_iter it;
+    struct record *plain = hash_try_new(record_key(r), record_expire_ms(r));
+    if (plain == NULL) mem_die(record_key(r).len);
+    rdb_save_key(out, db, k->db, plain, (struct rdb_use){.idle_s = -1, .frequency = -1});
+    record_free(plain);
+    rdb_add_length(out, hash_len(r));
+    hash_iter_start(r, &it);
+    while (hash_iter_next(&it, field_text, value_text, &field, &value)) {
+        rdb_add_text(out, field);
+        rdb_add_text(out, value);
+    }
+    feed_field_times(k->db, r);
+}
+
+static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k)
+{
+    bool more = false;
+    rdb_plain_below = PLAIN_BELOW;
+    if (snapshot.form == FORM_PORTABLE && record_type(k->record) == VALUE_HASH &&
+        hash_times(k->record) > 0)
+        save_without_times(out, db, k);
+    else
+        more = snapshot.rdb.piece(to, out, db, k);
+    rdb_plain_below = 0;
+    return more;
+}
+
+/* ---- the sink */
+
+static void on_begin(struct buf *about, struct snap_dump *formats)
+{
+    char db[NUM_I64_TEXT_MAX];
+    bool followed = false;
+    feed_flush();
+    backlog_lock();
+    const struct replica *first = first_in(REPLICA_WAITS);
+    snapshot.form = first != NULL ? form_of(first) : FORM_NO_KEYS;
+    snapshot.streams = first != NULL && first->takes_eof;
+    rng_hex(snapshot.mark, REPL_ID_LEN);
+    for (struct replica *r = backlog.replicas; r != NULL; r = r->next) {
+        if (r->state != REPLICA_WAITS || form_of(r) != snapshot.form ||
+            r->takes_eof != snapshot.streams)
+            continue;
+        r->state = REPLICA_COPIES;
+        r->sent = backlog.ring.end;
+        r->heard_ms = replication_now_ms();
+        followed |= !r->rdb_only;
+    }
+    rdb_save_about(about, "repl-stream-db", bytes_view(db, num_format_u64(db, backlog.db)));
+    backlog_unlock();
+    if (followed) feed_switch(true);
+    snapshot.rdb = formats[0].out;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        formats[i].out.wants = wants;
+        formats[i].out.piece = save_piece;
+    }
+}
+
+static void tell_readers(const char *failure)
+{
+    for (struct replica *r = backlog.replicas; r != NULL; r = r->next) {
+        if (r->state != REPLICA_COPIES) continue;
+        if (failure != NULL) backlog_drop(r, failure);
+        backlog_wake(r);
+    }
+}
+
+static bool node_ends(void)
+{
+    return atomic_load(&node.stopping) || dump_is_last();
+}
+
+static bool on_write(struct bytes b)
+{
+    bool fits = snapshot.streams || replication_memory_fits(b.len);
+    backlog_lock();
+    while (snapshot.streams && snapshot.ring.end - snapshot.ring.first > AHEAD_BYTES &&
+           first_in(REPLICA_COPIES) != NULL && !node_ends()) {
+        backlog_unlock();
+        (void)usleep(1000);
+        backlog_lock();
+    }
+    ring_add(&snapshot.ring, b);
+    tell_readers(fits ? NULL : "it lacks `REPLCONF capa eof`, and memory cannot hold the snapshot");
+    bool wanted = first_in(REPLICA_COPIES) != NULL && !node_ends();
+    backlog_unlock();
+    return wanted;
+}
+
+static void on_end(bool whole)
+{
+    uint64_t left_out = atomic_exchange(&snapshot.left_out, 0);
+    if (left_out > 0)
+        log_warning("replication",
+                    "%llu keys of types that only Moon has were not sent: the replica is not Moon",
+                    (unsigned long long)left_out);
+    backlog_lock();
+    snapshot.runs = false;
+    snapshot.whole = whole;
+    tell_readers(whole ? NULL : "the snapshot was given up");
+    snapshot_trim();
+    backlog_unlock();
+}
+
+bool snapshot_begin(struct worker *w)
+{
+    static const struct dump_sink sink = {.begin = on_begin, .write = on_write, .end = on_end};
+    backlog_lock();
+    bool wanted = first_in(REPLICA_WAITS) != NULL && !atomic_load(&node.stopping);
+    bool begins = wanted && !node_ends() && !snapshot.runs && first_in(REPLICA_COPIES) == NULL &&
+                  dump_send(w, &sink);
+    if (begins) {
+        snapshot.runs = true;
+        snapshot.whole = false;
+        ring_reset(&snapshot.ring, 0);
+    }
+    backlog_unlock();
+    return !wanted;
+}
+
+/* ---- the readers */
+
+void snapshot_trim(void)
+{
+    uint64_t slowest = UINT64_MAX;
+    for (const struct replica *r = backlog.replicas; r != NULL; r = r->next)
+        if (r->state == REPLICA_COPIES && r->copied < slowest) slowest = r->copied;
+    if (slowest == UINT64_MAX)
+        ring_reset(&snapshot.ring, 0);
+    else
+        ring_drop_before(&snapshot.ring, slowest);
+}
+
+bool snapshot_read(struct replica *r, size_t max, struct buf *out)
+{
+    if (!r->told_offset && !r->old_sync)
+        buf_addf(out, "+FULLRESYNC %s %llu\r\n", backlog.id, (unsigned long long)r->sent);
+    r->told_offset = true;
+    if (!snapshot.streams && !snapshot.whole) return false;
+    if (!r->told_length && snapshot.streams)
+        buf_addf(out, "$EOF:%s\r\n", snapshot.mark);
+    else if (!r->told_length)
+        buf_addf(out, "$%llu\r\n", (unsigned long long)snapshot.ring.end);
+    r->told_length = true;
+    ring_read(&snapshot.ring, &r->copied, max, out);
+    if (!snapshot.whole || r->copied < snapshot.ring.end) return false;
+    if (snapshot.streams) buf_add(out, snapshot.mark, REPL_ID_LEN);
+    return true;
+}

@@ -1,0 +1,230 @@
+/* The primary's commands. The link's thread cuts what has come into whole transactions, parses them and hashes their keys;
+ * worker 0 runs them in slices, in the primary's order, and adds their bytes to this node's backlog. */
+#include "node/admin/pause.h"
+#include "node/config/config.h"
+#include "node/persistence/import/import.h"
+#include "node/replication/psync/apply.h"
+#include "node/replication/psync/translate.h"
+#include "node/replication/psync/upstream.h"
+
+#define SLICE_NS 250000u
+#define ACK_EVERY_MS 1000
+#define ACK_SOON_MS 50 /* at first: Redis begins to send only after an ACK that came late enough */
+
+enum step_kind { STEP_NONE, STEP_REQUEST, STEP_UNIT, STEP_MULTI, STEP_EXEC };
+struct step {
+    enum step_kind kind;
+    struct request rq; /* of every kind: key.db is the database selected behind it */
+    int64_t now_ms;    /* 0, so that nothing expires, unless the command counts from now */
+    size_t end;        /* in the unread input */
+};
+struct stream_reader {
+    struct upstream *u;
+    struct arena args;
+    /* How far the unread input was scanned; the end of its last command outside of MULTI. */
+    struct resp_parser parser;
+    size_t scanned, whole;
+    bool in_multi;
+    struct buf steps;
+    size_t done;
+    bool asked; /* for an ACK */
+    int64_t begin_ms;
+    /* For WAITAOF: `mark` lies behind the offset `marked`; `synced` is on the disk, or -1. */
+    struct role_mark mark;
+    int64_t marked, synced;
+};
+
+static const struct resp_limits limits = {
+    .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX / 4, .authenticated = true};
+
+/* ---- on worker 0 */
+
+static void prefetch(const struct step *steps, size_t count)
+{
+    const struct keyspace *ks[EXEC_KEYS_AHEAD];
+    bool late[EXEC_KEYS_AHEAD];
+    if (count > EXEC_KEYS_AHEAD) count = EXEC_KEYS_AHEAD;
+    for (size_t i = 0; i < count; i++) {
+        ks[i] = node.workers[slot_shard(steps[i].rq.key.slot, node.shards)]->shard.ks;
+        db_prefetch_slot(ks[i], &steps[i].rq.key);
+    }
+    for (size_t i = 0; i < count; i++) {
+        db_prefetch_bucket(ks[i], &steps[i].rq.key);
+        db_prefetch_counters(ks[i], &steps[i].rq.key);
+    }
+    for (size_t i = 0; i < count; i++)
+        late[i] = db_prefetch_record(ks[i], &steps[i].rq.key);
+    for (size_t i = 0; i < count; i++)
+        if (late[i]) db_prefetch_overflow(ks[i], &steps[i].rq.key);
+}
+
+static enum rc run_step(struct worker *w, const struct step *s)
+{
+    const size_t prefix = sizeof UNIT_PREFIX - 1;
+    if (s->kind == STEP_REQUEST) return apply_request(w, &s->rq, s->now_ms);
+    if (s->kind == STEP_UNIT)
+        return apply_encoded_unit(
+            w, bytes_view(s->rq.argv[1].data + prefix, s->rq.argv[1].len - prefix));
+    if (s->kind == STEP_MULTI) cross_tx_begin(&w->cross, node_txid(w));
+    if (s->kind == STEP_EXEC) cross_tx_end(&w->cross);
+    return RC_OK;
+}
+
+static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg)
+{
+    struct stream_reader *r = arg;
+    const struct step *steps = (const void *)r->steps.data;
+    size_t count = r->steps.len / sizeof *steps, from = r->done > 0 ? steps[r->done - 1].end : 0;
+    uint64_t begin_ticks = w->shard.ticks = clock_ticks();
+    bool lost = false;
+    if (pause_on() || !apply_has_room()) return JOB_LATER;
+    do {
+        if (r->done % EXEC_KEYS_AHEAD == 0) prefetch(steps + r->done, count - r->done);
+        enum rc rc = run_step(w, &steps[r->done++]);
+        lost |= rc != RC_OK && rc != RC_INVALID;
+    } while (w->cross.in_tx ||
+             (r->done < count && clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
+    const struct step *last = &steps[r->done - 1];
+    backlog_lock();
+    backlog_add(bytes_view(upstream_unread(u).data + from, last->end - from));
+    backlog.db = last->rq.key.db;
+    u->offset = backlog.ring.end;
+    if (lost) backlog_restart(NULL, 0);
+    backlog_unlock();
+    if (lost) (void)upstream_fail(u, "a write found no memory or no log, so a full sync is needed");
+    return lost || r->done == count ? JOB_DONE : JOB_MORE;
+}
+
+/* ---- on the link's thread */
+
+static bool scan(struct stream_reader *r)
+{
+    struct bytes in = upstream_unread(r->u);
+    struct resp_request c;
+    while (r->scanned < in.len) {
+        uint8_t first = in.data[r->scanned];
+        if (first != '*' && first != '\n')
+            return upstream_fail(r->u, "a command begins with 0x%02x, not with '*'", first);
+        enum resp_result result = resp_parse(&r->parser, &limits, &r->args, in.data + r->scanned,
+                                             in.len - r->scanned, &c);
+        if (result == RESP_MORE) break;
+        if (result == RESP_BAD) return upstream_fail(r->u, "%s", r->parser.error);
+        bool multi = c.argc == 1 && bytes_is(c.argv[0], "multi");
+        if (multi || (c.argc == 1 && bytes_is(c.argv[0], "exec"))) {
+            if (multi == r->in_multi) return upstream_fail(r->u, "MULTI and EXEC do not pair");
+            r->in_multi = multi;
+        }
+        r->scanned += c.wire_bytes;
+        if (!r->in_multi) r->whole = r->scanned;
+    }
+    return true;
+}
+
+static bool select_db(struct upstream *u, const struct resp_request *c)
+{
+    uint64_t db;
+    if (c->argc != 2 || !num_parse_u64(c->argv[1], &db) || db >= config.databases)
+        return upstream_fail(u, "it selects a database that this node lacks: raise `databases`");
+    u->db = (uint8_t)db;
+    return true;
+}
+
+static bool plan_step(struct stream_reader *r, struct resp_request c, struct step *s)
+{
+    if (c.argc > 3 && bytes_is(c.argv[0], "eval") && bytes_is(c.argv[1], TRY_SCRIPT)) {
+        c.argv += 3;
+        c.argc -= 3;
+    } else if (c.argc == 1 && (bytes_is(c.argv[0], "multi") || bytes_is(c.argv[0], "exec"))) {
+        s->kind = bytes_is(c.argv[0], "multi") ? STEP_MULTI : STEP_EXEC;
+        return true;
+    }
+    struct bytes name = c.argv[0];
+    s->rq = apply_prepare(r->u->db, c.argv, c.argc);
+    if (bytes_is(name, "select")) return select_db(r->u, &c);
+    if (bytes_is(name, "replconf")) {
+        r->asked = true;
+    } else if (bytes_is(name, "ping")) {
+        if (c.argc == 2 && c.argv[1].len >= sizeof UNIT_PREFIX &&
+            memcmp(c.argv[1].data, UNIT_PREFIX, sizeof UNIT_PREFIX - 1) == 0)
+            s->kind = STEP_UNIT;
+    } else if (!bytes_is(name, "script")) { /* before Redis 7; the effects of scripts follow */
+        s->kind = STEP_REQUEST;
+        s->now_ms = import_time_of(&c);
+    }
+    return true;
+}
+
+static bool apply_whole(struct stream_reader *r)
+{
+    struct bytes in = upstream_unread(r->u);
+    struct resp_parser parser = {.resume_at = 0};
+    struct resp_request c;
+    if (r->whole == 0) return true;
+    r->steps.len = r->done = 0;
+    for (size_t at = 0; at < r->whole; at += c.wire_bytes) {
+        enum resp_result result =
+            resp_parse(&parser, &limits, &r->args, in.data + at, r->whole - at, &c);
+        assert(result == RESP_DONE); /* it was scanned */
+        struct step s = {.kind = STEP_NONE, .end = at + c.wire_bytes};
+        if (c.argc > 0 && !plan_step(r, c, &s)) return false;
+        s.rq.key.db = r->u->db;
+        buf_add(&r->steps, &s, sizeof s);
+    }
+    if (!upstream_call(r->u, run_steps, r)) return false;
+    r->u->link.used += r->whole;
+    r->scanned -= r->whole;
+    r->whole = 0;
+    return true;
+}
+
+/* After `appendonly` went off and on the log counts from the start, and may never reach the mark. */
+static bool has_new_log(const struct stream_reader *r)
+{
+    struct role_mark now;
+    role_mark_logs(&now);
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (now.lsn[i] < r->mark.lsn[i]) return true;
+    return false;
+}
+
+/* True: more is on the disk than was known. */
+static bool see_disk(struct stream_reader *r)
+{
+    if ((r->marked == r->synced || has_new_log(r)) && r->synced < (int64_t)r->u->offset) {
+        r->marked = (int64_t)r->u->offset;
+        role_mark_logs(&r->mark);
+    }
+    if (r->marked == r->synced || !role_is_durable(&r->mark)) return false;
+    r->synced = r->marked;
+    return true;
+}
+
+static bool acknowledge(struct stream_reader *r)
+{
+    struct upstream *u = r->u;
+    char offset[NUM_I64_TEXT_MAX], synced[NUM_I64_TEXT_MAX];
+    int64_t now_ms = replication_now_ms();
+    int64_t every_ms = now_ms - r->begin_ms < ACK_EVERY_MS ? ACK_SOON_MS : ACK_EVERY_MS;
+    if (!see_disk(r) && !r->asked && now_ms - u->spoke_ms < every_ms) return true;
+    const struct bytes argv[] = {BYTES_LIT("REPLCONF"), BYTES_LIT("ACK"),
+                                 bytes_view(offset, num_format_u64(offset, u->offset)),
+                                 BYTES_LIT("FACK"),
+                                 bytes_view(synced, num_format_i64(synced, r->synced))};
+    link_add(&u->link, argv, r->synced >= 0 ? 5 : 3);
+    r->asked = false;
+    u->spoke_ms = now_ms;
+    return link_send(&u->link) || upstream_fail(u, "%s", u->link.error);
+}
+
+void upstream_stream(struct upstream *u)
+{
+    struct stream_reader r = {
+        .u = u, .asked = true, .begin_ms = replication_now_ms(), .marked = -1, .synced = -1};
+    arena_init(&r.args);
+    buf_init(&r.steps, MEM_NODE);
+    struct arena_mark empty = arena_mark(&r.args);
+    while (scan(&r) && apply_whole(&r) && acknowledge(&r) && upstream_receive(u))
+        arena_rewind(&r.args, empty);
+    buf_free(&r.steps);
+    arena_free(&r.args);
+}

@@ -1,0 +1,330 @@
+#include "node/replication/psync/translate.h"
+
+#include "shard/cmd/stream_args.h"
+#include "shard/journal/record.h"
+#include "shard/rdb/rdb.h"
+#include "shard/types/stream.h"
+
+#define TRY_FIELDS_MAX 1024u /* Lua unpacks a few thousand values at most */
+
+/* ---- writing commands */
+
+static void add_command(struct buf *out, const struct bytes *words, uint32_t count,
+                        const struct bytes *rest, uint32_t rest_count)
+{
+    struct reply r = {.out = out, .proto = 2};
+    reply_array(&r, count + rest_count);
+    for (uint32_t i = 0; i < count; i++)
+        reply_bulk(&r, words[i]);
+    for (uint32_t i = 0; i < rest_count; i++)
+        reply_bulk(&r, rest[i]);
+}
+
+/* The words, then `rest`. */
+#define COMMAND_WITH(out, rest, rest_count, ...)                                                   \
+    do {                                                                                           \
+        const struct bytes words_[] = {__VA_ARGS__};                                               \
+        add_command(out, words_, COUNT_OF(words_), rest, rest_count);                              \
+    } while (0)
+#define COMMAND(out, ...) COMMAND_WITH(out, NULL, 0, __VA_ARGS__)
+#define WORD BYTES_LIT
+#define TRY WORD("EVAL"), WORD(TRY_SCRIPT), WORD("0")
+#define NUMBER(v) number_in((char[NUM_I64_TEXT_MAX]){0}, (int64_t)(v))
+#define ID(id) id_in((char[STREAM_ID_TEXT_MAX]){0}, id)
+
+static struct bytes number_in(char *text, int64_t v)
+{
+    return bytes_view(text, num_format_i64(text, v));
+}
+
+static struct bytes id_in(char *text, struct stream_id id)
+{
+    return bytes_view(text, stream_id_text(text, id));
+}
+
+static bool add_as_it_is(struct buf *out, const struct effect *e)
+{
+    COMMAND_WITH(out, e->args, e->argc, bytes_of(e->shard->by_opcode[e->head->opcode]->name));
+    return true;
+}
+
+static bool add_for_moon(struct buf *out, const struct effect *e)
+{
+    uint8_t small[UNIT_HEAD_BYTES_MAX];
+    struct journal_head head = *e->head;
+    struct buf unit;
+    head.txid = head.shards_mask = 0;
+    size_t size = journal_unit_size(&head, e->args, e->argc);
+    buf_init(&unit, MEM_JOURNAL);
+    buf_add_bytes(&unit, WORD(UNIT_PREFIX));
+    buf_add(&unit, small, journal_unit_encode_head(small, &head, false, size));
+    for (uint32_t i = 0; i < e->argc; i++) {
+        buf_add(&unit, small, (size_t)(journal_varint_put(small, e->args[i].len) - small));
+        buf_add_bytes(&unit, e->args[i]);
+    }
+    COMMAND(out, WORD("PING"), buf_bytes(&unit));
+    buf_free(&unit);
+    return true;
+}
+
+static const struct record *record_of(const struct effect *e)
+{
+    struct db_key key = db_key(e->head->db, e->args[0]);
+    return db_find(e->shard->ks, &key);
+}
+
+void translate_select(struct buf *out, uint8_t db)
+{
+    COMMAND(out, WORD("SELECT"), NUMBER(db));
+}
+
+void translate_publish(struct buf *out, bool sharded, struct bytes channel, struct bytes message)
+{
+    COMMAND(out, bytes_of(sharded ? "SPUBLISH" : "PUBLISH"), channel, message);
+}
+
+bool translate_value(struct buf *out, struct bytes key, const struct record *r)
+{
+    struct buf payload;
+    int64_t expire_ms = record_expire_ms(r);
+    buf_init(&payload, MEM_JOURNAL);
+    bool ok = rdb_try_dump(&payload, r);
+    if (ok)
+        COMMAND(out, WORD("RESTORE"), key, NUMBER(expire_ms < 0 ? 0 : expire_ms),
+                buf_bytes(&payload), WORD("REPLACE"), WORD("ABSTTL"));
+    buf_free(&payload);
+    return ok;
+}
+
+/* ---- times of hash fields */
+
+void translate_hdel(struct buf *out, struct bytes key, const struct bytes *fields, uint32_t count)
+{
+    COMMAND_WITH(out, fields, count, WORD("HDEL"), key);
+}
+
+static void add_times(struct buf *out, struct bytes key, struct bytes time,
+                      const struct bytes *fields, uint32_t count)
+{
+    COMMAND_WITH(out, fields, count, TRY, WORD("HPEXPIREAT"), key, time, WORD("FIELDS"),
+                 NUMBER(count));
+}
+
+void translate_field_times(struct buf *out, const struct record *hash)
+{
+    struct hash_times_iter it;
+    struct bytes field;
+    int64_t time_ms;
+    hash_times_start(hash, &it);
+    while (hash_times_next(&it, &field, &time_ms))
+        add_times(out, record_key(hash), NUMBER(time_ms), &field, 1);
+}
+
+/* key [ms] FIELDS n field …. The form without fields is an expiry, which translate_hdel() has said. */
+static bool add_changed_times(struct buf *out, const struct effect *e)
+{
+    bool persists = e->head->opcode == OP_HPERSIST;
+    for (uint32_t i = persists ? 3 : 4; i < e->argc; i += TRY_FIELDS_MAX) {
+        uint32_t n = e->argc - i < TRY_FIELDS_MAX ? e->argc - i : TRY_FIELDS_MAX;
+        if (persists)
+            COMMAND_WITH(out, e->args + i, n, TRY, WORD("HPERSIST"), e->args[0], WORD("FIELDS"),
+                         NUMBER(n));
+        else
+            add_times(out, e->args[0], e->args[1], e->args + i, n);
+    }
+    return true;
+}
+
+/* key KEEPTTL FIELDS n field value … */
+static bool add_hsetex(struct buf *out, const struct effect *e)
+{
+    const struct record *hash = record_of(e);
+    COMMAND_WITH(out, e->args + 4, e->argc - 4, WORD("HSET"), e->args[0]);
+    for (uint32_t i = 4; hash != NULL && i < e->argc; i += 2) {
+        int64_t time_ms = hash_time(hash, e->args[i]);
+        if (time_ms >= 0) add_times(out, e->args[0], NUMBER(time_ms), &e->args[i], 1);
+    }
+    return true;
+}
+
+/* ---- streams */
+
+void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
+{
+    const struct stream *s = stream_of(r);
+    struct stream_id id;
+    for (size_t at = 0; at < ids.len; at += sizeof id) {
+        memcpy(&id, ids.data + at, sizeof id);
+        for (uint64_t i = 0; delref && i < s->groups.count; i++)
+            COMMAND(out, WORD("XACK"), record_key(r),
+                    stream_group_name(stream_names_at(&s->groups, i)), ID(id));
+        if (s->count > 0 && stream_id_compare(id, s->first) > 0) /* ACKED kept an older one */
+            COMMAND(out, WORD("XDEL"), record_key(r), ID(id));
+    }
+    COMMAND(out, WORD("XTRIM"), record_key(r), WORD("MAXLEN"), NUMBER(s->count));
+}
+
+/* XADD key [[DELREF|ACKED] MAXLEN left] [IDMP producer iid] id field value …; XTRIM ends behind `left`. */
+static bool add_xadd(struct buf *out, const struct effect *e)
+{
+    struct bytes words[4] = {bytes_of(e->head->opcode == OP_XADD ? "XADD" : "XTRIM"), e->args[0]};
+    uint32_t count = 2, i = 1;
+    struct journal_head head = *e->head;
+    bool by_groups = false; /* then translate_trimmed() follows */
+    if (bytes_is(e->args[i], "DELREF") || bytes_is(e->args[i], "ACKED")) {
+        by_groups = stream_of(record_of(e))->groups.count > 0;
+        i++;
+    }
+    if (by_groups && head.opcode == OP_XTRIM) return add_for_moon(out, e);
+    if (by_groups) {
+        i += 2;
+    } else if (bytes_is(e->args[i], "MAXLEN")) {
+        words[count++] = e->args[i++];
+        words[count++] = e->args[i++];
+    }
+    bool idempotent = i < e->argc && bytes_is(e->args[i], "IDMP");
+    if (idempotent) i += 3;
+    add_command(out, words, count, e->args + i, e->argc - i);
+    head.opcode = OP_XTRIM;
+    if (by_groups) (void)add_for_moon(out, &(struct effect){e->shard, &head, e->args, 4});
+    if (!idempotent) return true;
+    struct bytes args[] = {e->args[0], WORD("RECORD"), e->args[i - 2], e->args[i - 1], e->args[i]};
+    head.opcode = OP_XCFGSET;
+    return add_for_moon(out, &(struct effect){e->shard, &head, args, COUNT_OF(args)});
+}
+
+/* key CREATE|SETID group last read, key DESTROY group, key CREATECONSUMER|DELCONSUMER group consumer … */
+static bool add_xgroup(struct buf *out, const struct effect *e)
+{
+    const struct bytes *a = e->args;
+    bool creates = bytes_is(a[1], "CREATE");
+    if (creates || bytes_is(a[1], "SETID")) {
+        COMMAND_WITH(out, &WORD("MKSTREAM"), creates, WORD("XGROUP"), a[1], a[0], a[2], a[3],
+                     WORD("ENTRIESREAD"), a[4]);
+        return true;
+    }
+    /* Only its times tell the holder of released entries (stream_nobody) from a consumer. */
+    if (e->argc > 4 && bytes_is(a[4], "-1")) return add_for_moon(out, e);
+    COMMAND_WITH(out, a + 3, e->argc > 3, WORD("XGROUP"), a[1], a[0], a[2]);
+    return true;
+}
+
+static void add_place(struct buf *out, struct bytes key, const struct stream_group *g)
+{
+    COMMAND(out, WORD("XGROUP"), WORD("SETID"), key, stream_group_name(g), ID(g->last),
+            WORD("ENTRIESREAD"), NUMBER(g->read));
+}
+
+/* It may lower what groups have read, which it does not in Redis 7. */
+static bool add_xsetid(struct buf *out, const struct effect *e)
+{
+    const struct stream *s = stream_of(record_of(e));
+    (void)add_as_it_is(out, e);
+    for (uint64_t i = 0; i < s->groups.count; i++)
+        add_place(out, e->args[0], stream_names_at(&s->groups, i));
+    return true;
+}
+
+/* Of an effect that begins with key, group and consumer. */
+static void add_claim(struct buf *out, const struct effect *e, struct bytes id, struct bytes time,
+                      struct bytes deliveries)
+{
+    COMMAND(out, WORD("XCLAIM"), e->args[0], e->args[1], e->args[2], WORD("0"), id, WORD("TIME"),
+            time, WORD("RETRYCOUNT"), deliveries, WORD("FORCE"), WORD("JUSTID"));
+}
+
+/* key group consumer time { id delivered deliveries } … */
+static bool add_xclaim(struct buf *out, const struct effect *e)
+{
+    const struct stream *s = stream_of(record_of(e));
+    struct stream_id id;
+    bool all = true;
+    for (uint32_t i = 4; i + 2 < e->argc; i += 3) {
+        if (stream_parse_id(e->args[i], 0, &id) && stream_has(s, id))
+            add_claim(out, e, e->args[i], e->args[i + 1], e->args[i + 2]);
+        else
+            all = false; /* XNACK of a deleted entry, which XCLAIM would acknowledge */
+    }
+    return all || add_for_moon(out, e);
+}
+
+/* key group consumer time count [NOACK | CLAIM | HISTORY after]: the entries are the newest pending ones of that time. */
+static bool add_xreadgroup(struct buf *out, const struct effect *e)
+{
+    const struct stream *s = stream_of(record_of(e));
+    const struct stream_group *g = stream_group_find(s, e->args[1]);
+    const struct stream_consumer *consumer = stream_consumer_find(g, e->args[2]);
+    struct bytes form = e->argc > 5 ? e->args[5] : WORD("");
+    uint64_t time_ms, count;
+    if (!num_parse_u64(e->args[3], &time_ms) || !num_parse_u64(e->args[4], &count)) return false;
+    if (bytes_is(form, "NOACK")) count = 0;
+    if (bytes_is(form, "CLAIM") || count > g->orders) count = g->orders; /* new ones came later */
+    struct stream_id from = {.ms = time_ms, .seq = g->orders - count};
+    for (struct idtree_cursor at = idtree_from(&g->times, from); at.leaf != NULL;
+         idtree_step(&at, false)) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        if (n->delivered_ms != (int64_t)time_ms) break;
+        if (n->consumer == consumer && stream_has(s, n->id))
+            add_claim(out, e, ID(n->id), e->args[3], NUMBER(n->deliveries));
+    }
+    add_place(out, e->args[0], g);
+    return true;
+}
+
+/* XDELEX and XACKDEL, by what has become of each ID. Any other argument that reads as an ID only restates a fact. */
+static bool add_deletions(struct buf *out, const struct effect *e)
+{
+    const struct stream *s = stream_of(record_of(e));
+    struct stream_id id;
+    for (uint32_t i = 3; i < e->argc; i++) {
+        if (!stream_parse_id(e->args[i], 0, &id)) continue;
+        if (!stream_has(s, id)) COMMAND(out, WORD("XDEL"), e->args[0], ID(id));
+        for (uint64_t k = 0; k < s->groups.count; k++) {
+            const struct stream_group *g = stream_names_at(&s->groups, k);
+            if (idtree_find(&g->pending, id) == NULL)
+                COMMAND(out, WORD("XACK"), e->args[0], stream_group_name(g), ID(id));
+        }
+    }
+    return true;
+}
+
+/* ---- all effects */
+
+static bool add_function(struct buf *out, const struct effect *e)
+{
+    if (e->head->opcode == OP_FUNCTION_LOAD)
+        COMMAND(out, WORD("FUNCTION"), WORD("LOAD"), WORD("REPLACE"), e->args[0]);
+    else
+        COMMAND_WITH(out, e->args, e->argc, WORD("FUNCTION"),
+                     bytes_of(e->shard->by_opcode[e->head->opcode]->name));
+    return true;
+}
+
+/* An opcode that is not here is for Moon alone. */
+// clang-format off
+#define PLAIN(name) [OP_##name] = add_as_it_is
+static bool (*const translators[])(struct buf *out, const struct effect *e) = {
+    PLAIN(SET), PLAIN(DEL), PLAIN(PEXPIREAT), PLAIN(PERSIST), PLAIN(MOVE), PLAIN(FLUSHDB), PLAIN(FLUSHALL), PLAIN(SWAPDB),
+    PLAIN(APPEND), PLAIN(SETRANGE), PLAIN(INCRBY), PLAIN(BITFIELD), PLAIN(PFADD),
+    PLAIN(LPUSH), PLAIN(RPUSH), PLAIN(LPOP), PLAIN(RPOP), PLAIN(LSET), PLAIN(LINSERT), PLAIN(LREM), PLAIN(LTRIM),
+    PLAIN(SADD), PLAIN(SREM), PLAIN(ZADD), PLAIN(ZREM), PLAIN(ZREMRANGEBYRANK),
+    PLAIN(HSET), PLAIN(HDEL), PLAIN(HINCRBY),
+    [OP_HPEXPIREAT] = add_changed_times, [OP_HPERSIST] = add_changed_times, [OP_HSETEX] = add_hsetex,
+    PLAIN(XDEL), [OP_XSETID] = add_xsetid, PLAIN(XACK),
+    [OP_XADD] = add_xadd, [OP_XTRIM] = add_xadd, [OP_XGROUP] = add_xgroup, [OP_XCLAIM] = add_xclaim,
+    [OP_XREADGROUP] = add_xreadgroup, [OP_XDELEX] = add_deletions, [OP_XACKDEL] = add_deletions,
+    [OP_FUNCTION_LOAD] = add_function, [OP_FUNCTION_DELETE] = add_function, [OP_FUNCTION_FLUSH] = add_function,
+};
+// clang-format on
+
+bool translate_effect(struct buf *out, const struct effect *e)
+{
+    uint32_t op = e->head->engine == 0 ? e->head->opcode : OP_NONE;
+    if (unlikely(e->head->slot == JOURNAL_SLOT_ALL)) {
+        if (op == OP_SOME) return false;
+        /* Every shard has the same effect, in one transaction: the first speaks for all. */
+        if (op == OP_TX || e->shard->index != 0) return true;
+    }
+    if (op < COUNT_OF(translators) && translators[op] != NULL) return translators[op](out, e);
+    return add_for_moon(out, e);
+}

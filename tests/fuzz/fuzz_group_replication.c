@@ -1,0 +1,48 @@
+/* tests/fuzz/fuzz_group_replication.c: what a primary and a replica send each other. The input is read as messages, and once more as a
+ * type and a body that get a right checksum. Whatever is accepted is safe to plan with and to apply. */
+#include "node/replication/group/plan.h"
+#include "shard/base/assert.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static void scan_groups(struct bytes units)
+{
+    const struct flow_layout layout = flow_layout_of(0, 2, 6);
+    struct flow_group g;
+    while (units.len > 0 && flow_group_scan(units, &layout, &g)) {
+        assert(g.bytes > 0 && g.bytes <= units.len);
+        assert((g.shards & ~layout.readers) == 0 && (g.flows == 1 || g.flows == 3));
+        units = bytes_view(units.data + g.bytes, units.len - g.bytes);
+    }
+}
+
+static void read_messages(struct bytes in)
+{
+    static const uint64_t slots[SLOT_COUNT] = {40, 90}, oldest[SHARDS_MAX] = {20, 1};
+    static const struct flow_changes now = {.at = {7, 2, {100, 200}}, .slot = slots};
+    static const struct flow_changes fork = {.at = {5, 1, {300}}, .slot = slots};
+    struct flow_message m;
+    struct flow_have have;
+    struct flow_plan plan;
+    const char *why;
+    while (flow_message_take(&in, &m, &why) == RC_OK) {
+        if (m.type == FLOW_UNITS || m.type == FLOW_SNAPSHOT) scan_groups(m.body);
+        if (m.type == FLOW_OFFER) flow_plan_have(&fork, &m.offer, &have);
+        if (m.type != FLOW_HAVE) continue;
+        flow_plan_make(&now, &fork, oldest, &m.have, &plan);
+        for (uint32_t i = 0; i < now.at.flows; i++)
+            assert(plan.start.offset[i] >= oldest[i] && plan.start.offset[i] <= now.at.offset[i]);
+    }
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct buf sealed = {.tag = MEM_TEST};
+    if (size < FLOW_HEAD_BYTES || size > FLOW_BODY_MAX) return 0;
+    read_messages(bytes_view(data, size));
+    flow_message_put(&sealed, (enum flow_type)data[0], data[1] != 0,
+                     bytes_view(data + FLOW_HEAD_BYTES, size - FLOW_HEAD_BYTES));
+    read_messages(buf_bytes(&sealed));
+    buf_free(&sealed);
+    return 0;
+}
