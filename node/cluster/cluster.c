@@ -6,8 +6,8 @@
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 #include "node/commands.h"
+#include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
-#include "node/slots/slots.h"
 #include "shard/base/log.h"
 #include "shard/script/script.h"
 
@@ -38,7 +38,7 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
     (void)pthread_mutex_unlock(&newest.lock);
     slotmap_release(old);
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
-    slots_wake();
+    migration_wake();
 }
 
 void cluster__tell_worker0(void)
@@ -208,11 +208,11 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     return r;
 }
 
-/* Of a command inside a script or an EXEC, which slots_admit() has let in as a whole. */
+/* Of a command inside a script or an EXEC, which migration_admit() has let in as a whole. */
 static enum route route_inside(struct worker *w, const struct request *rq, uint16_t *slot_out)
 {
     enum route r = route(w, rq, slot_out);
-    return r == ROUTE_MOVED && slots_is_importing(w, *slot_out) ? ROUTE_HERE : r;
+    return r == ROUTE_MOVED && migration_is_importing(w, *slot_out) ? ROUTE_HERE : r;
 }
 
 struct cluster_client cluster_client_of(const struct conn *c)
@@ -253,7 +253,7 @@ bool cluster_admits(struct conn *c, const struct request *rq, struct reply *repl
 const char *cluster_refuses_script(struct worker *w, const struct request *rq, uint16_t *slot)
 {
     uint16_t own = SLOTMAP_NONE;
-    const char *why = slots_moving[w->index] ? slots_refuses_script(w, rq) : NULL;
+    const char *why = migration_moving[w->index] ? migration_refuses_script(w, rq) : NULL;
     if (why != NULL) return why;
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return NULL;
     switch (route_inside(w, rq, &own)) {

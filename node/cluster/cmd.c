@@ -9,8 +9,8 @@
 #include "node/commands.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
+#include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
-#include "node/slots/slots.h"
 #include "node/text.h"
 #include "shard/rt/sock.h"
 
@@ -296,7 +296,7 @@ static void change_set(struct call *c, bool del, const struct slot_set *set)
 static bool is_marked(const struct call *c, uint16_t slot)
 {
     const struct worker *w = call_conn(c)->worker;
-    return slots_is_importing(w, slot) || slots_is_migrating(w, slot);
+    return migration_is_importing(w, slot) || migration_is_migrating(w, slot);
 }
 
 static bool holds_keys(const struct call *c, uint16_t slot)
@@ -654,7 +654,7 @@ static void run_readwrite(struct call *c)
 static void run_asking(struct call *c)
 {
     if (!is_on(c)) return;
-    slots_asking(call_conn(c));
+    migration_asking(call_conn(c));
     reply_ok(c->reply);
 }
 

@@ -7,13 +7,13 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "node/migration/migration.h"
 #include "node/offload/offload.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/heed.h"
 #include "node/replication/group/flow.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/role.h"
-#include "node/slots/slots.h"
 #include "node/transaction/transaction.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
@@ -92,9 +92,10 @@ static void refuse_browser(struct conn *c)
 /* In cluster mode. False: replied, or it waits. */
 static bool is_served_here(struct conn *c, const struct request *rq)
 {
-    if (unlikely(slots_moving[c->worker->index])) {
-        enum slots_verdict verdict = slots_admit(c, rq);
-        if (verdict != SLOTS_ROUTE) return verdict == SLOTS_ASKED && flow_admits(c->worker, c, rq);
+    if (unlikely(migration_moving[c->worker->index])) {
+        enum migration_verdict verdict = migration_admit(c, rq);
+        if (verdict != MIGRATION_ROUTE)
+            return verdict == MIGRATION_ASKED && flow_admits(c->worker, c, rq);
     }
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);

@@ -2,8 +2,8 @@
  * IMPORTING is two jobs: one fetches the commands that define them from the slot's owner, the other runs those on this
  * node, and then the SETSLOT. No request for the slot can come here before that. */
 #include "node/dispatch/forward.h"
+#include "node/migration/export.h"
 #include "node/proxy/proxy_priv.h"
-#include "node/slots/export.h"
 #include "shard/resp/value.h"
 
 void definitions__run_list(struct call *c)

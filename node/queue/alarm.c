@@ -2,9 +2,9 @@
  * a stream of POP and ACK does not touch it. Queues whose timer has fired are handled by a task, in slices. */
 #include "node/queue/alarm.h"
 
+#include "node/migration/migration.h"
 #include "node/queue/dead_letters.h"
 #include "node/queue/trigger.h"
-#include "node/slots/slots.h"
 
 #define RETRY_MS 50         /* while the queue may not be changed, or its trigger still runs */
 #define RELOCATE_MS 500     /* while it is in no database of clients */
@@ -80,7 +80,7 @@ static bool may_change(struct exec *x)
     const struct worker *w = worker_self();
     struct db_key dead;
     if (w->stage != WORKER_RUNS || shard_keeps_keys(s->shared) || s->shared->refusing != 0 ||
-        (w->map != NULL && !slots_is_stable(w, x->key.slot)))
+        (w->map != NULL && !migration_is_stable(w, x->key.slot)))
         return false;
     if (sched_is_empty(&s->sched)) return true;
     return !sched_holds(&s->sched, x->key.hash) &&

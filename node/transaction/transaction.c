@@ -13,10 +13,10 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
 #include "node/dispatch/step.h"
+#include "node/migration/migration.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
 #include "node/queue/edit.h"
-#include "node/slots/slots.h"
 #include "node/transaction/rules.h"
 #include "node/workspace/workspace.h"
 
@@ -263,7 +263,7 @@ static bool is_served_here(void *arg, uint16_t slot)
     bool reads_copy = c->session.readonly && t->draft.written == 0 &&
                       w->map->group_of[slot] == w->map->nodes[w->map_me].group;
     if (owner != NULL && (owner->primary == w->map_me || reads_copy) &&
-        !slots_is_migrating(w, slot))
+        !migration_is_migrating(w, slot))
         return true;
     char error[160];
     (void)snprintf(error, sizeof error,

@@ -16,7 +16,7 @@ from moonlib.workspaces import Workspace
 from test_cdc import checkpoint, end, read_all
 from test_disk_faults import fixture_small_disk, free_bytes  # noqa: F401 (fixture)
 from test_queue import Queue
-from test_resharding import TAGS, begin, outcome, sides
+from test_migration import TAGS, begin, outcome, sides
 
 MB = 1 << 20
 

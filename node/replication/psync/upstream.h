@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 #define MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 
-#include "node/migrate/link.h"
+#include "node/migration/link.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/follow.h"

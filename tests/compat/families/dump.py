@@ -106,5 +106,5 @@ def check_dump(pair, command, oracle_raw, moon_raw):
 ALONE = {"DUMP": check_dump}
 NOT_NESTED = {"DUMP"}
 NOT_REPLACED = {"RESTORE", "RESTORE-ASKING"}  # a time to live beyond all times counts as past in 7.0: the key is gone
-TESTED_ELSEWHERE = {"MIGRATE": "tests/system/test_migrate.py: it needs a second node"}
+TESTED_ELSEWHERE = {"MIGRATE": "tests/system/test_migration_keys.py: it needs a second node"}
 INFO_DIFFERENCES = {("migrate", "flags"): "others are served meanwhile, so it cannot stand in a transaction or a script"}

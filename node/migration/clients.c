@@ -1,48 +1,48 @@
 /* What moving slots keep for a connection: ASKING, a request that is held, its turn, and its requests in mailboxes. */
 #include "node/dispatch/block.h"
-#include "node/slots/slots_priv.h"
+#include "node/migration/migration_priv.h"
 #include "shard/journal/record.h"
 
 #define HOLD_MS_MAX 10000u
 
 enum turn { TURN_NONE, TURN_QUEUED, TURN_ASKS, TURN_GRANTED, TURN_USED };
-struct slots_client {
+struct migration_client {
     struct conn *conn;
-    struct slots_client *next; /* in slots_worker.clients, if listed */
+    struct migration_client *next; /* in migration_worker.clients, if listed */
     bool listed, held, drains, is_migrate;
     uint64_t asking_for, held_for, missing_for; /* requests, counted as conn.commands */
     uint64_t held_ms;
     uint32_t drain_pend, turn_pend;
     enum turn turn;
     uint16_t slot; /* from here on under queue_lock */
-    struct slots_client *behind;
+    struct migration_client *behind;
     struct buf names; /* to be looked up; emptied with the answer */
     uint32_t missing;
 };
 
 /* Of all workers, in the order of arrival. The first one of each slot has the turn. */
-static struct slots_client *queue;
+static struct migration_client *queue;
 static pthread_mutex_t queue_lock = PTHREAD_MUTEX_INITIALIZER;
 
-static struct slots_client *enlist(struct conn *c)
+static struct migration_client *enlist(struct conn *c)
 {
-    struct slots_client *sc = c->part[CONN_PART(slots)];
-    if (sc == NULL) sc = c->part[CONN_PART(slots)] = mem_zalloc(MEM_CONN, sizeof *sc);
+    struct migration_client *sc = c->part[CONN_PART(migration)];
+    if (sc == NULL) sc = c->part[CONN_PART(migration)] = mem_zalloc(MEM_CONN, sizeof *sc);
     if (sc->listed) return sc;
     sc->conn = c;
     sc->listed = true;
-    sc->next = slots__of(c->worker)->clients;
-    return slots__of(c->worker)->clients = sc;
+    sc->next = migration__of(c->worker)->clients;
+    return migration__of(c->worker)->clients = sc;
 }
 
-void slots_asking(struct conn *c)
+void migration_asking(struct conn *c)
 {
     enlist(c)->asking_for = c->commands + 1;
 }
 
-bool slots__is_asking(const struct conn *c)
+bool migration__is_asking(const struct conn *c)
 {
-    const struct slots_client *sc = c->part[CONN_PART(slots)];
+    const struct migration_client *sc = c->part[CONN_PART(migration)];
     return sc != NULL && c->commands <= sc->asking_for;
 }
 
@@ -52,9 +52,9 @@ static void stall(struct conn *c, uint32_t flag)
     c->skip_batch = c->worker->batch_id;
 }
 
-bool slots__hold(struct conn *c)
+bool migration__hold(struct conn *c)
 {
-    struct slots_client *sc = enlist(c);
+    struct migration_client *sc = enlist(c);
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
     if (sc->held_for != c->commands) sc->held_ms = now_ms;
     sc->held_for = c->commands;
@@ -66,10 +66,10 @@ bool slots__hold(struct conn *c)
 /* ---- turns */
 
 /* It is the first of its slot, and waits for no look-up. Joins the queue if it is not in it. */
-static bool may_go(struct slots_client *sc)
+static bool may_go(struct migration_client *sc)
 {
     bool first = true;
-    struct slots_client **at = &queue;
+    struct migration_client **at = &queue;
     (void)pthread_mutex_lock(&queue_lock);
     for (; *at != NULL && *at != sc; at = &(*at)->behind)
         first &= (*at)->slot != sc->slot;
@@ -79,19 +79,19 @@ static bool may_go(struct slots_client *sc)
     return first;
 }
 
-bool slots__is_in_turn(uint16_t slot)
+bool migration__is_in_turn(uint16_t slot)
 {
     (void)pthread_mutex_lock(&queue_lock);
-    const struct slots_client *sc = queue;
+    const struct migration_client *sc = queue;
     while (sc != NULL && sc->slot != slot)
         sc = sc->behind;
     (void)pthread_mutex_unlock(&queue_lock);
     return sc != NULL;
 }
 
-static void end_turn(struct slots_client *sc)
+static void end_turn(struct migration_client *sc)
 {
-    struct slots_client **at = &queue;
+    struct migration_client **at = &queue;
     if (sc->turn == TURN_NONE) return;
     (void)pthread_mutex_lock(&queue_lock);
     while (*at != sc)
@@ -103,16 +103,16 @@ static void end_turn(struct slots_client *sc)
     sc->turn = TURN_NONE;
     sc->missing_for = 0;
     buf_free(&sc->names);
-    if (others) slots_wake();
+    if (others) migration_wake();
 }
 
-bool slots__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
+bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
 {
     if (c->pends_count > 0) {
         stall(c, CONN_WAIT_ORDER);
         return false;
     }
-    struct slots_client *sc = enlist(c);
+    struct migration_client *sc = enlist(c);
     if (sc->slot != slot || sc->turn == TURN_USED) {
         end_turn(sc);
         sc->slot = slot;
@@ -126,7 +126,7 @@ bool slots__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
 
 /* ---- looking for keys on another shard */
 
-uint32_t slots__count_missing(struct shard *s, struct bytes names)
+uint32_t migration__count_missing(struct shard *s, struct bytes names)
 {
     uint32_t missing = 0;
     for (struct bytes name; journal_unit_arg(&names, &name);) {
@@ -137,9 +137,9 @@ uint32_t slots__count_missing(struct shard *s, struct bytes names)
     return missing;
 }
 
-bool slots__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out)
+bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out)
 {
-    struct slots_client *sc = enlist(c);
+    struct migration_client *sc = enlist(c);
     *missing_out = sc->missing;
     if (sc->missing_for == c->commands) return true;
     (void)pthread_mutex_lock(&queue_lock);
@@ -149,22 +149,22 @@ bool slots__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_ou
     sc->missing_for = c->commands;
     sc->turn = TURN_ASKS;
     stall(c, CONN_WAIT_PAUSE);
-    slots_wake();
+    migration_wake();
     return false;
 }
 
-void slots__answer_missing(struct worker *w)
+void migration__answer_missing(struct worker *w)
 {
     bool any = false;
     (void)pthread_mutex_lock(&queue_lock);
-    for (struct slots_client *sc = queue; sc != NULL; sc = sc->behind) {
+    for (struct migration_client *sc = queue; sc != NULL; sc = sc->behind) {
         if (sc->names.len == 0 || slot_shard(sc->slot, node.shards) != w->index) continue;
-        sc->missing = slots__count_missing(&w->shard, buf_bytes(&sc->names));
+        sc->missing = migration__count_missing(&w->shard, buf_bytes(&sc->names));
         sc->names.len = 0;
         any = true;
     }
     (void)pthread_mutex_unlock(&queue_lock);
-    if (any) slots_wake();
+    if (any) migration_wake();
 }
 
 /* ---- requests that were admitted and have not run */
@@ -175,23 +175,23 @@ static bool has_work_under_way(const struct conn *c)
     const struct request *blocked = block_request(c);
     if (blocked != NULL && blocked->spec->spread == SPREAD_JOB) return true;
     if (blocked != NULL && !block_shown(c)) {
-        slots__of(c->worker)->woken = true; /* no message tells when it begins to wait */
+        migration__of(c->worker)->woken = true; /* no message tells when it begins to wait */
         return true;
     }
     if (c->flags & CONN_TXN) return true; /* its commit may be on the way to another shard */
     return (c->due | c->waits | c->txns | c->gathers_count | c->returned_count) != 0;
 }
 
-void slots__begin_drain(struct conn *c)
+void migration__begin_drain(struct conn *c)
 {
     if (c->pends_count == 0 || (c->flags & CONN_CLOSING) || !has_work_under_way(c)) return;
-    struct slots_client *sc = enlist(c);
+    struct migration_client *sc = enlist(c);
     sc->drains = true;
     sc->drain_pend = c->pends_head + c->pends_count - 1;
 }
 
 /* True: its request is to be parsed again. */
-static bool visit(struct slots_client *sc, bool news)
+static bool visit(struct migration_client *sc, bool news)
 {
     struct conn *c = sc->conn;
     if (sc->drains) sc->drains = conn_pend_at(c, sc->drain_pend) != NULL && has_work_under_way(c);
@@ -209,11 +209,11 @@ static bool visit(struct slots_client *sc, bool news)
     return true;
 }
 
-bool slots__visit_clients(struct worker *w, bool news)
+bool migration__visit_clients(struct worker *w, bool news)
 {
     bool drained = true;
-    for (struct slots_client **at = &slots__of(w)->clients; *at != NULL;) {
-        struct slots_client *sc = *at;
+    for (struct migration_client **at = &migration__of(w)->clients; *at != NULL;) {
+        struct migration_client *sc = *at;
         if (visit(sc, news)) conn_unblock(sc->conn, CONN_WAIT_PAUSE);
         if (*at != sc) continue; /* that has closed it */
         drained &= !sc->drains;
@@ -226,15 +226,16 @@ bool slots__visit_clients(struct worker *w, bool news)
     return drained;
 }
 
-void slots__client_closed(struct conn *c)
+void migration__client_closed(struct conn *c)
 {
-    struct slots_client *sc = c->part[CONN_PART(slots)], **at = &slots__of(c->worker)->clients;
+    struct migration_client *sc = c->part[CONN_PART(migration)],
+                            **at = &migration__of(c->worker)->clients;
     if (sc == NULL) return;
     end_turn(sc);
-    if (sc->drains) slots_wake();
+    if (sc->drains) migration_wake();
     while (sc->listed && *at != sc)
         at = &(*at)->next;
     if (sc->listed) *at = sc->next;
     mem_free(MEM_CONN, sc, sizeof *sc);
-    c->part[CONN_PART(slots)] = NULL;
+    c->part[CONN_PART(migration)] = NULL;
 }

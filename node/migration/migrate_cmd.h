@@ -1,8 +1,8 @@
-/* node/migrate/migrate.h: keys that move to another node, by a thread that is a client of both. */
-#ifndef MOON_NODE_MIGRATE_MIGRATE_H
-#define MOON_NODE_MIGRATE_MIGRATE_H
+/* node/migration/migrate_cmd.h: keys that move to another node, by a thread that is a client of both. */
+#ifndef MOON_NODE_MIGRATION_MIGRATE_CMD_H
+#define MOON_NODE_MIGRATION_MIGRATE_CMD_H
 
-#include "node/migrate/link.h"
+#include "node/migration/link.h"
 
 enum migrate_key { KEY_OUT, KEY_IN, KEY_SENT }; /* OUT: not there, or refused by the other node */
 

@@ -1,57 +1,57 @@
 /* Each worker derives the states of slots from its map, and tells the others when that map is in full effect. */
-#include "node/slots/slots_priv.h"
+#include "node/migration/migration_priv.h"
 
 #include "engines/temporal/temporal.h"
 
-bool slots_moving[SHARDS_MAX];
+bool migration_moving[SHARDS_MAX];
 static _Atomic uint64_t open_workers; /* bits */
 
-void slots_wake(void)
+void migration_wake(void)
 {
     for (uint64_t left = open_workers; left != 0; left &= left - 1) {
         struct worker *w = node.workers[__builtin_ctzll(left)];
-        if (!atomic_exchange(&slots__of(w)->woken, true)) reactor_wake(&w->shard.reactor);
+        if (!atomic_exchange(&migration__of(w)->woken, true)) reactor_wake(&w->shard.reactor);
     }
 }
 
-bool slots__drained(uint64_t version)
+bool migration__drained(uint64_t version)
 {
     for (uint32_t i = 0; i < node.shards; i++)
-        if (slots__of(node.workers[i])->drained < version) return false;
+        if (migration__of(node.workers[i])->drained < version) return false;
     return true;
 }
 
-bool slots__ready(uint64_t version)
+bool migration__ready(uint64_t version)
 {
     for (uint32_t i = 0; i < node.shards; i++)
-        if (slots__of(node.workers[i])->purged < version) return false;
-    return slots__drained(version);
+        if (migration__of(node.workers[i])->purged < version) return false;
+    return migration__drained(version);
 }
 
 /* ---- the map */
 
-bool slots_is_importing(const struct worker *w, uint16_t slot)
+bool migration_is_importing(const struct worker *w, uint16_t slot)
 {
-    return slots__of(w)->state[slot] == SLOT_IMPORTING;
+    return migration__of(w)->state[slot] == SLOT_IMPORTING;
 }
 
-bool slots_is_migrating(const struct worker *w, uint16_t slot)
+bool migration_is_migrating(const struct worker *w, uint16_t slot)
 {
-    return slots__of(w)->state[slot] == SLOT_MIGRATING;
+    return migration__of(w)->state[slot] == SLOT_MIGRATING;
 }
 
-bool slots_is_stable(const struct worker *w, uint16_t slot)
+bool migration_is_stable(const struct worker *w, uint16_t slot)
 {
-    const struct slots_worker *s = slots__of(w);
+    const struct migration_worker *s = migration__of(w);
     return s->map != NULL && s->map->group_of[slot] == s->group && s->state[slot] == SLOT_STABLE;
 }
 
-bool slots__is_ours(const struct slots_worker *s, struct topo_id group)
+bool migration__is_ours(const struct migration_worker *s, struct topo_id group)
 {
     return s->group != SLOTMAP_NONE && topo_id_equal(s->map->groups[s->group].id, group);
 }
 
-const struct topo_migration *slots__migration_of(const struct slotmap *map, uint16_t group)
+const struct topo_migration *migration__migration_of(const struct slotmap *map, uint16_t group)
 {
     if (group == SLOTMAP_NONE) return NULL;
     struct topo_id id = map->groups[group].id;
@@ -62,7 +62,7 @@ const struct topo_migration *slots__migration_of(const struct slotmap *map, uint
     return NULL;
 }
 
-const char *slots__obstacle(const struct slotmap *map, const struct topo_migration *m)
+const char *migration__obstacle(const struct slotmap *map, const struct topo_migration *m)
 {
     uint16_t from = slotmap_group_find(map, m->source), to = slotmap_group_find(map, m->target);
     if (from == SLOTMAP_NONE || map->nodes[map->groups[from].primary].down)
@@ -74,7 +74,7 @@ const char *slots__obstacle(const struct slotmap *map, const struct topo_migrati
     return NULL;
 }
 
-static bool read_marks(struct slots_worker *s)
+static bool read_marks(struct migration_worker *s)
 {
     bool any = false;
     for (uint32_t i = 0; i < s->map->marks_count; i++) {
@@ -82,20 +82,20 @@ static bool read_marks(struct slots_worker *s)
         if (s->map->group_of[m->slot] == s->group &&
             slotmap_group_find(s->map, m->migrating_to) != SLOTMAP_NONE)
             s->state[m->slot] = SLOT_MIGRATING;
-        else if (s->primary && slots__is_ours(s, m->importing_to))
+        else if (s->primary && migration__is_ours(s, m->importing_to))
             s->state[m->slot] = SLOT_IMPORTING;
         any |= s->state[m->slot] != SLOT_STABLE;
     }
     return any;
 }
 
-static void read_migrations(struct slots_worker *s)
+static void read_migrations(struct migration_worker *s)
 {
     bool imported = s->imports;
     s->exports = s->imports = s->freezes = false;
     EACH_MIGRATION (m, s->map) {
-        bool source = slots__is_ours(s, m->source), frozen = m->state == TOPO_MIG_SWITCH;
-        if (!migration_is_open(m) || !(source || slots__is_ours(s, m->target))) continue;
+        bool source = migration__is_ours(s, m->source), frozen = m->state == TOPO_MIG_SWITCH;
+        if (!migration_is_open(m) || !(source || migration__is_ours(s, m->target))) continue;
         s->exports |= source;
         s->imports |= !source;
         s->freezes |= source && frozen;
@@ -109,7 +109,7 @@ static void read_migrations(struct slots_worker *s)
 
 static enum temporal_slot history_state(const void *worker, uint16_t slot)
 {
-    const struct slots_worker *s = worker;
+    const struct migration_worker *s = worker;
     if (s->map->group_of[slot] == s->group) return TEMPORAL_OURS;
     if (s->state[slot] != SLOT_STABLE)
         return s->state[slot] >= SLOT_STAGED ? TEMPORAL_STAGED : TEMPORAL_IMPORTING;
@@ -118,19 +118,19 @@ static enum temporal_slot history_state(const void *worker, uint16_t slot)
 
 static void tell_history(struct worker *w)
 {
-    const struct slots_worker *s = slots__of(w);
+    const struct migration_worker *s = migration__of(w);
     if (s->primary) temporal_follow_slots(&w->shard, history_state, s);
 }
 
 static void leave_old_map(struct conn *c, void *before)
 {
-    slots__redirect(c, before);
-    slots__begin_drain(c);
+    migration__redirect(c, before);
+    migration__begin_drain(c);
 }
 
 static void pass_begin(struct worker *w)
 {
-    struct slots_worker *s = slots__of(w);
+    struct migration_worker *s = migration__of(w);
     if (likely(s->map == w->map) || w->map == NULL) return;
     if (s->map != NULL) worker_each_conn(w, leave_old_map, s);
     if (s->map != NULL &&
@@ -145,9 +145,9 @@ static void pass_begin(struct worker *w)
     s->primary = s->group != SLOTMAP_NONE && s->map->groups[s->group].primary == w->map_me;
     memset(s->state, SLOT_STABLE, sizeof s->state);
     read_migrations(s);
-    slots_moving[w->index] = read_marks(s) || s->exports || s->imports;
-    slots__hide_staged(w);
-    slots__find_stale(w);
+    migration_moving[w->index] = read_marks(s) || s->exports || s->imports;
+    migration__hide_staged(w);
+    migration__find_stale(w);
     tell_history(w);
     s->woken = true;
 }
@@ -156,40 +156,42 @@ static void pass_begin(struct worker *w)
 
 static void go_on(struct worker *w)
 {
-    struct slots_worker *s = slots__of(w);
+    struct migration_worker *s = migration__of(w);
     bool news = s->woken && atomic_exchange(&s->woken, false);
     if (s->map == NULL) return;
-    if (news) slots__answer_missing(w);
-    if ((s->clients == NULL || slots__visit_clients(w, news)) && s->drained != s->map->version) {
+    if (news) migration__answer_missing(w);
+    if ((s->clients == NULL || migration__visit_clients(w, news)) &&
+        s->drained != s->map->version) {
         s->drained = s->map->version;
-        slots_wake();
+        migration_wake();
     }
-    if (s->hide_due) slots__hide_departed(w);
+    if (s->hide_due) migration__hide_departed(w);
 }
 
 static void pass_end(struct worker *w)
 {
-    if (slots__of(w)->clients != NULL) go_on(w);
-    if (!slots__may_purge(w)) return;
-    slots__purge(w);
-    if (slots__of(w)->purge_slot == SLOT_COUNT) tell_history(w);
+    if (migration__of(w)->clients != NULL) go_on(w);
+    if (!migration__may_purge(w)) return;
+    migration__purge(w);
+    if (migration__of(w)->purge_slot == SLOT_COUNT) tell_history(w);
 }
 
 static bool pending(const struct worker *w)
 {
-    return slots__of(w)->woken || w->map_version != cluster_map_version || slots__may_purge(w);
+    return migration__of(w)->woken || w->map_version != cluster_map_version ||
+           migration__may_purge(w);
 }
 
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (slots__of(w)->clients != NULL) slots_wake(); /* some may have waited too long */
-    if (slots__of(w)->hides) slots__hide_departed(w);
+    if (migration__of(w)->clients != NULL) migration_wake(); /* some may have waited too long */
+    if (migration__of(w)->hides) migration__hide_departed(w);
 }
 
 static bool open_part(struct worker *w)
 {
-    slots__of(w)->purge_slot = SLOT_COUNT;
+    migration__of(w)->purge_slot = SLOT_COUNT;
     if (config.cluster_enabled) open_workers |= UINT64_C(1) << w->index;
     return true;
 }
@@ -201,17 +203,17 @@ static void stop(struct worker *w)
 
 static void close_part(struct worker *w)
 {
-    slotmap_release(slots__of(w)->map);
+    slotmap_release(migration__of(w)->map);
 }
 
-const struct worker_part slots_part = {.state_bytes = sizeof(struct slots_worker),
-                                       .cluster_only = true,
-                                       .open = open_part,
-                                       .pass_begin = pass_begin,
-                                       .go_on = go_on,
-                                       .pass_end = pass_end,
-                                       .pending = pending,
-                                       .cron = cron,
-                                       .conn_closed = slots__client_closed,
-                                       .close_files = stop,
-                                       .close = close_part};
+const struct worker_part migration_part = {.state_bytes = sizeof(struct migration_worker),
+                                           .cluster_only = true,
+                                           .open = open_part,
+                                           .pass_begin = pass_begin,
+                                           .go_on = go_on,
+                                           .pass_end = pass_end,
+                                           .pending = pending,
+                                           .cron = cron,
+                                           .conn_closed = migration__client_closed,
+                                           .close_files = stop,
+                                           .close = close_part};

@@ -6,9 +6,9 @@
 #include <time.h>
 
 #include "node/config/tls.h"
-#include "node/migrate/link.h"
+#include "node/migration/export.h"
+#include "node/migration/link.h"
 #include "node/replication/options.h"
-#include "node/slots/export.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/resp/fields.h"
@@ -232,7 +232,7 @@ static bool send_queue(struct driver *d, struct export_lane *lane, struct export
         (void)pthread_mutex_unlock(&lane->lock);
         slot_export.sent_bytes += chunk.len;
         d->unanswered++;
-        if (lane->walks) slots_wake();
+        if (lane->walks) migration_wake();
         if (!await_replies(d, WINDOW)) return false;
     }
     return true;
@@ -256,7 +256,7 @@ static bool copy(struct driver *d)
 {
     slot_export.stage = EXPORT_WANTS_SNAPSHOT;
     while (slot_export.stage != EXPORT_STREAMS) {
-        slots_wake();
+        migration_wake();
         if (!nap(d)) return false;
     }
     if (!send_definitions(d)) return false;
@@ -287,7 +287,7 @@ static bool hand_over(struct driver *d)
     bool copied;
     d->frozen = true;
     d->link.idle_ms_max = FROZEN_PATIENCE_MS;
-    while (!slots__drained(d->version))
+    while (!migration__drained(d->version))
         if (!nap(d) || now_ms() - since_ms > FROZEN_PATIENCE_MS)
             return fail(d, "", BYTES_LIT("a command on the source runs too long"));
     bool ok = send_lanes(d, &copied) && sync_target(d) && goes_on(d) &&
@@ -324,6 +324,6 @@ void *export__drive(void *unused)
     link_close(&d.link);
     (void)sem_destroy(&d.answered);
     slot_export.stage = EXPORT_OVER;
-    slots_wake();
+    migration_wake();
     return unused;
 }

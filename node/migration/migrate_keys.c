@@ -5,7 +5,7 @@
  * If one was changed meanwhile EXEC does nothing, and all of them are sent again: no write is lost. */
 #include <stdio.h>
 
-#include "node/migrate/migrate.h"
+#include "node/migration/migrate_cmd.h"
 #include "shard/resp/reply.h"
 
 #define ROUNDS_MAX 100u

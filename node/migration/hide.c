@@ -1,10 +1,10 @@
 /* Keeps staged keys, and those that wait for their purge, out of DBSIZE, SCAN, KEYS and RANDOMKEY. Workers take a new map one
  * after the other, and a scan may repeat a key but must miss none. So the target shows a slot from the freeze on, and the
  * source hides it only when all requests that were admitted by an older map have run. */
-#include "node/slots/slots_priv.h"
+#include "node/migration/migration_priv.h"
 #include "shard/db/hidden.h"
 
-static bool is_foreign(const struct slots_worker *s, uint32_t slot)
+static bool is_foreign(const struct migration_worker *s, uint32_t slot)
 {
     uint16_t owner = s->map->group_of[slot];
     return s->state[slot] == SLOT_STABLE && owner != s->group && owner != SLOTMAP_NONE;
@@ -12,26 +12,26 @@ static bool is_foreign(const struct slots_worker *s, uint32_t slot)
 
 static void set_hiding(struct worker *w)
 {
-    struct slots_worker *s = slots__of(w);
+    struct migration_worker *s = migration__of(w);
     s->hides = s->imports || db_count_in(w->shard.ks, 0, s->hidden) > 0;
     db_hide_slots(w->shard.ks, s->hides ? s->hidden : NULL);
 }
 
-void slots__hide_staged(struct worker *w)
+void migration__hide_staged(struct worker *w)
 {
-    struct slots_worker *s = slots__of(w);
+    struct migration_worker *s = migration__of(w);
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         s->hidden[slot] = s->state[slot] == SLOT_STAGED || (s->hidden[slot] && is_foreign(s, slot));
     s->hide_due = true;
     set_hiding(w);
 }
 
-void slots__hide_departed(struct worker *w)
+void migration__hide_departed(struct worker *w)
 {
-    struct slots_worker *s = slots__of(w);
-    if (node_loading() || !slots__drained(s->map->version)) return;
+    struct migration_worker *s = migration__of(w);
+    if (node_loading() || !migration__drained(s->map->version)) return;
     EACH_MIGRATION (m, s->map) {
-        if (!slots__is_ours(s, m->source) && !slots__is_ours(s, m->target)) continue;
+        if (!migration__is_ours(s, m->source) && !migration__is_ours(s, m->target)) continue;
         EACH_SLOT (slot, m) {
             s->hidden[slot] |= is_foreign(s, slot);
         }

@@ -3,8 +3,8 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
+#include "node/migration/migration_priv.h"
 #include "node/pubsub/subscribers.h"
-#include "node/slots/slots_priv.h"
 #include "shard/journal/record.h"
 
 #define TRY_AGAIN "TRYAGAIN Multiple keys request during rehashing of slot"
@@ -73,21 +73,21 @@ static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
     struct worker *w = c->worker;
     uint32_t shard = slot_shard(k->slot, node.shards);
     struct buf names = {.tag = MEM_CONN};
-    if (!slots__take_turn(c, k->slot, false)) return false;
+    if (!migration__take_turn(c, k->slot, false)) return false;
     *k = keys_of(c, rq, &names);
     k->names = NULL;
     bool known = shard == w->index || borrow__take(w, shard);
     if (known)
-        k->missing = slots__count_missing(&node.workers[shard]->shard, buf_bytes(&names));
+        k->missing = migration__count_missing(&node.workers[shard]->shard, buf_bytes(&names));
     else
-        known = slots__ask_missing(c, buf_bytes(&names), &k->missing);
+        known = migration__ask_missing(c, buf_bytes(&names), &k->missing);
     buf_free(&names);
     return known;
 }
 
 /* With `error`, or if that is NULL with a redirection. */
-static enum slots_verdict reject(struct conn *c, const struct request *rq, const char *error,
-                                 enum route route, uint16_t slot)
+static enum migration_verdict reject(struct conn *c, const struct request *rq, const char *error,
+                                     enum route route, uint16_t slot)
 {
     struct shard *shard = &c->worker->shard;
     size_t start;
@@ -100,45 +100,47 @@ static enum slots_verdict reject(struct conn *c, const struct request *rq, const
     stat_bump(&shard->cmd_stats[rq->spec->id].rejected, 1);
     shard_count_error(shard, reply.out->data + start, reply.out->len - start);
     conn_reply_end(c, &reply, start);
-    return SLOTS_STOPPED;
+    return MIGRATION_STOPPED;
 }
 
-static enum slots_verdict refuse(struct conn *c, const struct request *rq, const char *error)
+static enum migration_verdict refuse(struct conn *c, const struct request *rq, const char *error)
 {
     return reject(c, rq, error, ROUTE_HERE, 0);
 }
 
-static enum slots_verdict hold(struct conn *c, const struct request *rq)
+static enum migration_verdict hold(struct conn *c, const struct request *rq)
 {
-    return slots__hold(c) ? SLOTS_STOPPED
-                          : refuse(c, rq, "TRYAGAIN The slot is changing its owner");
+    return migration__hold(c) ? MIGRATION_STOPPED
+                              : refuse(c, rq, "TRYAGAIN The slot is changing its owner");
 }
 
 /* The turn lasts until the request has run, so no MIGRATE or DEL comes between the look-up and the run. */
-static enum slots_verdict admit_migrating(struct conn *c, const struct request *rq, struct keys *k)
+static enum migration_verdict admit_migrating(struct conn *c, const struct request *rq,
+                                              struct keys *k)
 {
-    if (!slots__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
-    if (c->session.user == ACL_NODE) return SLOTS_ROUTE; /* MIGRATE's thread, in its turn */
-    if (!slots__drained(c->worker->map->version)) return hold(c, rq);
+    if (!migration__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
+    if (c->session.user == ACL_NODE) return MIGRATION_ROUTE; /* MIGRATE's thread, in its turn */
+    if (!migration__drained(c->worker->map->version)) return hold(c, rq);
     if (is_named(rq, "MIGRATE"))
-        return slots__take_turn(c, k->slot, true) ? SLOTS_ROUTE : SLOTS_STOPPED;
-    if (!look_up(c, rq, k)) return SLOTS_STOPPED;
-    if (k->missing == 0) return SLOTS_ROUTE;
+        return migration__take_turn(c, k->slot, true) ? MIGRATION_ROUTE : MIGRATION_STOPPED;
+    if (!look_up(c, rq, k)) return MIGRATION_STOPPED;
+    if (k->missing == 0) return MIGRATION_ROUTE;
     return reject(c, rq, k->missing < k->count ? TRY_AGAIN : NULL, ROUTE_ASK, k->slot);
 }
 
-static enum slots_verdict admit_importing(struct conn *c, const struct request *rq, struct keys *k)
+static enum migration_verdict admit_importing(struct conn *c, const struct request *rq,
+                                              struct keys *k)
 {
     const struct slotmap *map = c->worker->map;
-    if (map->unconfirmed || slotmap_owner(map, k->slot) == NULL) return SLOTS_ROUTE;
-    if (c->session.user == ACL_NODE || is_named(rq, "MIGRATE")) return SLOTS_ASKED;
-    if (!slots__is_asking(c) && !(rq->spec->flags & CMD_ASKING))
+    if (map->unconfirmed || slotmap_owner(map, k->slot) == NULL) return MIGRATION_ROUTE;
+    if (c->session.user == ACL_NODE || is_named(rq, "MIGRATE")) return MIGRATION_ASKED;
+    if (!migration__is_asking(c) && !(rq->spec->flags & CMD_ASKING))
         return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
     const char *error = cluster_refuses(rq);
     if (error != NULL) return refuse(c, rq, error);
-    if (!slots__ready(map->version)) return hold(c, rq);
-    if (k->several && !look_up(c, rq, k)) return SLOTS_STOPPED;
-    return k->missing > 0 ? refuse(c, rq, TRY_AGAIN) : SLOTS_ASKED;
+    if (!migration__ready(map->version)) return hold(c, rq);
+    if (k->several && !look_up(c, rq, k)) return MIGRATION_STOPPED;
+    return k->missing > 0 ? refuse(c, rq, TRY_AGAIN) : MIGRATION_ASKED;
 }
 
 /* A tool takes their answers to mean that a slot is empty for good. */
@@ -149,24 +151,24 @@ static bool counts_keys(const struct request *rq)
 }
 
 /* Admitted just before the change of owner, it could reach the slot's shard after the purge has begun. */
-static bool scans_frozen_slot(const struct slots_worker *s, const struct request *rq)
+static bool scans_frozen_slot(const struct migration_worker *s, const struct request *rq)
 {
     return is_named(rq, "CLUSTERSCAN") && s->state[slot_of_key(rq->argv[1])] == SLOT_FROZEN;
 }
 
-enum slots_verdict slots_admit(struct conn *c, const struct request *rq)
+enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
 {
-    const struct slots_worker *s = slots__of(c->worker);
-    if (node_loading()) return SLOTS_ROUTE;
-    if (slots__is_asking(c) &&
+    const struct migration_worker *s = migration__of(c->worker);
+    if (node_loading()) return MIGRATION_ROUTE;
+    if (migration__is_asking(c) &&
         (c->flags & CONN_MULTI ? !(rq->spec->flags & CMD_AT_ONCE) : is_named(rq, "MULTI")))
-        slots_asking(c); /* it covers the whole transaction */
+        migration_asking(c); /* it covers the whole transaction */
     struct keys k = keys_of(c, rq, NULL);
     if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);
     if (k.undeclared && s->freezes) return hold(c, rq);
-    if (k.count == 0 && counts_keys(rq) && !slots__ready(s->map->version)) return hold(c, rq);
+    if (k.count == 0 && counts_keys(rq) && !migration__ready(s->map->version)) return hold(c, rq);
     if (k.count == 0 && scans_frozen_slot(s, rq)) return hold(c, rq);
-    if (k.count == 0 || k.cross_slot) return SLOTS_ROUTE;
+    if (k.count == 0 || k.cross_slot) return MIGRATION_ROUTE;
     switch ((enum slot_state)s->state[k.slot]) {
     case SLOT_MIGRATING:
         return admit_migrating(c, rq, &k);
@@ -178,25 +180,26 @@ enum slots_verdict slots_admit(struct conn *c, const struct request *rq)
     case SLOT_STAGED:
         break;
     }
-    return SLOTS_ROUTE;
+    return MIGRATION_ROUTE;
 }
 
-const char *slots_refuses_script(struct worker *w, const struct request *rq)
+const char *migration_refuses_script(struct worker *w, const struct request *rq)
 {
-    const struct slots_worker *s = slots__of(w);
+    const struct migration_worker *s = migration__of(w);
     struct keys k = {.worker = w};
     add_keys(NULL, rq, &k);
     if (k.flushes && (s->exports || s->imports)) return NO_FLUSH;
     if (k.count == 0 || k.cross_slot || s->state[k.slot] != SLOT_MIGRATING) return NULL;
     /* It was in a mailbox when the slot was marked, and no key leaves before it has run. */
-    if (w->running == NULL && !slots__drained(s->map->version) && !slots__is_in_turn(k.slot))
+    if (w->running == NULL && !migration__drained(s->map->version) &&
+        !migration__is_in_turn(k.slot))
         return NULL;
     uint32_t shard = slot_shard(k.slot, node.shards);
     struct buf names = {.tag = MEM_CONN};
     k.names = &names;
     add_keys(NULL, rq, &k);
     bool here = (shard == w->index || (w->borrowed >> shard & 1) || w->widened) &&
-                slots__count_missing(&node.workers[shard]->shard, buf_bytes(&names)) == 0;
+                migration__count_missing(&node.workers[shard]->shard, buf_bytes(&names)) == 0;
     buf_free(&names);
     return here ? NULL : "Script attempted to access a non local key in a cluster node";
 }
@@ -204,7 +207,7 @@ const char *slots_refuses_script(struct worker *w, const struct request *rq)
 /* ---- after the change of owner */
 
 struct departure {
-    const struct slots_worker *before;
+    const struct migration_worker *before;
     const struct worker *worker;
     struct buf channels; /* of each: length, name */
 };
@@ -227,7 +230,7 @@ static bool import_was_abandoned(const struct departure *d, uint16_t slot)
     if (d->before->state[slot] != SLOT_IMPORTING || !is_elsewhere(d->worker, slot)) return false;
     for (uint32_t i = 0; i < map->marks_count; i++)
         if (map->marks[i].slot == slot)
-            return !slots__is_ours(d->before, map->marks[i].importing_to);
+            return !migration__is_ours(d->before, map->marks[i].importing_to);
     return true;
 }
 
@@ -259,7 +262,7 @@ static void unsubscribe(struct conn *c, struct departure *d)
     buf_free(&d->channels);
 }
 
-void slots__redirect(struct conn *c, const struct slots_worker *before)
+void migration__redirect(struct conn *c, const struct migration_worker *before)
 {
     struct departure d = {.before = before, .worker = c->worker, .channels.tag = MEM_REPLY};
     if (channel_count(c, CHANNEL_SHARD) > 0) unsubscribe(c, &d);

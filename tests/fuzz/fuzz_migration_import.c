@@ -2,7 +2,7 @@
  * "opcode key argument …", which gets the right lengths and slot and so reaches its command. Checked: no bad access, and
  * whole values in staged slots only. */
 #include "node/commands.h"
-#include "node/slots/export.h"
+#include "node/migration/export.h"
 #include "shard/resp/fields.h"
 #include "tests/fuzz/without_main.h"
 
@@ -46,7 +46,7 @@ static bool import(struct bytes units)
 {
     struct buf why = {.tag = MEM_TEST};
     shard_pass_begin(&target);
-    enum rc rc = slots__apply_units(&target, states, units, &why);
+    enum rc rc = migration__apply_units(&target, states, units, &why);
     shard_pass_end(&target);
     buf_free(&why);
     return rc == RC_OK;

@@ -10,7 +10,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.groups import hand_over, in_sync, set_mode
 from moonlib.resp import encode
 from moonlib.setups import FULL
-from test_resharding import ARGS, MOONCTL, at, begin, count_in, newest, outcome, sides
+from test_migration import ARGS, MOONCTL, at, begin, count_in, newest, outcome, sides
 
 SLOT = 3300  # of b and {b}
 

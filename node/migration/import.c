@@ -3,9 +3,9 @@
 #include "engines/engines.h"
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
+#include "node/migration/export.h"
 #include "node/persistence/checkpoint.h"
 #include "node/replication/group/flow.h"
-#include "node/slots/export.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 
@@ -89,8 +89,8 @@ static bool is_expected(const struct journal_unit_raw *u, const uint8_t *states)
 }
 
 /* Every shard reads all units, and applies those of its slots. */
-enum rc slots__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
-                           struct buf *why)
+enum rc migration__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
+                               struct buf *why)
 {
     struct buf args = {.tag = MEM_CLUSTER};
     struct journal_unit_raw u;
@@ -121,12 +121,13 @@ enum rc slots__apply_units(struct shard *s, const uint8_t *states, struct bytes 
 static void deliver(struct worker *w, void *arg, struct buf *error)
 {
     const struct delivery *d = arg;
-    const struct slots_worker *s = slots__of(w);
-    const struct topo_migration *m = slots__migration_of(s->map, s->group);
-    if (m == NULL || !topo_id_equal(m->id, d->id) || !s->primary || !slots__is_ours(s, m->target)) {
+    const struct migration_worker *s = migration__of(w);
+    const struct topo_migration *m = migration__migration_of(s->map, s->group);
+    if (m == NULL || !topo_id_equal(m->id, d->id) || !s->primary ||
+        !migration__is_ours(s, m->target)) {
         buf_addf(error, "This node is not the target of that migration");
     } else if (!d->sync) {
-        enum rc rc = slots__apply_units(&w->shard, s->state, buf_bytes(&d->units), error);
+        enum rc rc = migration__apply_units(&w->shard, s->state, buf_bytes(&d->units), error);
         if (rc == RC_OK && w->index == 0) checkpoint_imported_bytes += d->units.len;
         if (rc != RC_OK && error->len == 0) buf_addf(error, "%s", rc_text(rc));
     } else if (w->shard.journal != NULL) {
@@ -149,14 +150,14 @@ static void delivered(struct call *c, void *arg, const struct bytes *errors, uin
     mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
-void slots__run_import(struct call *c)
+void migration__run_import(struct call *c)
 {
     struct delivery d = {.sync = bytes_is(c->argv[3], "sync"), .units.tag = MEM_CLUSTER};
     uint64_t version = 0;
     if (!topo_id_parse(c->argv[2], &d.id) ||
         !(d.sync ? num_parse_u64(c->argv[4], &version) : bytes_is(c->argv[3], "effects"))) {
         reply_error(c->reply, ERR_SYNTAX);
-    } else if (!slots__ready(version)) {
+    } else if (!migration__ready(version)) {
         reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
     } else {
         if (!d.sync) buf_add_bytes(&d.units, c->argv[4]);
@@ -167,7 +168,7 @@ void slots__run_import(struct call *c)
 
 /* ---- purging */
 
-static void publish(struct slots_worker *s)
+static void publish(struct migration_worker *s)
 {
     while (s->purge_slot < SLOT_COUNT && !s->stale[s->purge_slot])
         s->purge_slot++;
@@ -175,18 +176,18 @@ static void publish(struct slots_worker *s)
     for (uint32_t slot = s->purge_slot; slot < SLOT_COUNT; slot++)
         if (s->stale[slot] && s->state[slot] != SLOT_STABLE) return;
     s->purged = s->map->version;
-    slots_wake();
+    migration_wake();
 }
 
 /* A node that restarts or is promoted judges all migrations that the topology remembers. */
-void slots__find_stale(struct worker *w)
+void migration__find_stale(struct worker *w)
 {
-    struct slots_worker *s = slots__of(w);
+    struct migration_worker *s = migration__of(w);
     bool may = s->primary && !s->map->unconfirmed;
     EACH_MIGRATION (m, s->map) {
-        bool target = slots__is_ours(s, m->target);
+        bool target = migration__is_ours(s, m->target);
         bool begins = target && m->state == TOPO_MIG_PLANNED; /* nothing was sent yet */
-        bool ended = !migration_is_open(m) && (target || slots__is_ours(s, m->source));
+        bool ended = !migration_is_open(m) && (target || migration__is_ours(s, m->source));
         if (m->changed <= s->judged || !(begins || ended)) continue;
         EACH_SLOT (slot, m) {
             s->stale[slot] |= begins || s->state[slot] == SLOT_STABLE;
@@ -202,11 +203,11 @@ void slots__find_stale(struct worker *w)
     publish(s);
 }
 
-bool slots__may_purge(const struct worker *w)
+bool migration__may_purge(const struct worker *w)
 {
-    const struct slots_worker *s = slots__of(w);
+    const struct migration_worker *s = migration__of(w);
     return unlikely(s->purge_slot < SLOT_COUNT) && !node_loading() && w->stage == WORKER_RUNS &&
-           flow_may_write(w) && node.shared.refusing == 0 && slots__drained(s->map->version) &&
+           flow_may_write(w) && node.shared.refusing == 0 && migration__drained(s->map->version) &&
            sched_is_empty(&w->shard.sched) &&
            (w->shard.journal == NULL || !journal_behind(w->shard.journal));
 }
@@ -218,9 +219,9 @@ static void add_name(void *names, struct record *r)
     buf_add(names, &key, sizeof key);
 }
 
-void slots__purge(struct worker *w)
+void migration__purge(struct worker *w)
 {
-    struct slots_worker *sw = slots__of(w);
+    struct migration_worker *sw = migration__of(w);
     struct shard *s = &w->shard;
     struct buf names = {.tag = MEM_CLUSTER}, why = {.tag = MEM_CLUSTER};
     struct arena_mark mark = arena_mark(&w->args);

@@ -1,5 +1,5 @@
-/* MIGRATE: a thread of its own is a client of both nodes (keys.c), so no shard waits for the other one. */
-#include "node/migrate/migrate.h"
+/* MIGRATE: a thread of its own is a client of both nodes (migrate_keys.c), so no shard waits for the other one. */
+#include "node/migration/migrate_cmd.h"
 
 #include <pthread.h>
 #include <unistd.h>

@@ -1,4 +1,4 @@
-#include "node/migrate/link.h"
+#include "node/migration/link.h"
 
 #include <errno.h>
 #include <poll.h>

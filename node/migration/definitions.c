@@ -4,7 +4,7 @@
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/units.h"
-#include "node/slots/export.h"
+#include "node/migration/export.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 

@@ -1,6 +1,6 @@
-/* node/migrate/link.h: a connection to a node as a thread of its own uses it, which may wait. */
-#ifndef MOON_NODE_MIGRATE_LINK_H
-#define MOON_NODE_MIGRATE_LINK_H
+/* node/migration/link.h: a connection to a node as a thread of its own uses it, which may wait. */
+#ifndef MOON_NODE_MIGRATION_LINK_H
+#define MOON_NODE_MIGRATION_LINK_H
 
 #include <stdatomic.h>
 

@@ -1,10 +1,10 @@
-/* node/slots/export.h: the source of an atomic migration. Shards fill lanes (export.c); a thread sends them to the target and
+/* node/migration/export.h: the source of an atomic migration. Shards fill lanes (export.c); a thread sends them to the target and
  * proposes the steps (driver.c). A node runs one export at a time. */
-#ifndef MOON_NODE_SLOTS_EXPORT_H
-#define MOON_NODE_SLOTS_EXPORT_H
+#ifndef MOON_NODE_MIGRATION_EXPORT_H
+#define MOON_NODE_MIGRATION_EXPORT_H
 
+#include "node/migration/migration_priv.h"
 #include "node/replication/group/backlog.h"
-#include "node/slots/slots_priv.h"
 #include "shard/snapshot/effects.h"
 
 struct export_queue {
@@ -21,7 +21,7 @@ struct export_lane {      /* of one worker */
 };
 static inline struct export_lane *export__lane(uint32_t worker)
 {
-    return part_state(node.workers[worker], slots_export);
+    return part_state(node.workers[worker], migration_export);
 }
 
 struct export_definitions {

@@ -1,6 +1,6 @@
 /* The workers' side of an export: a snapshot of the slots and a tap for what follows it. Worker 0 starts the driver for any
  * open migration in its map, so one that a restart or a failover has orphaned is ended, too. */
-#include "node/slots/export.h"
+#include "node/migration/export.h"
 
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
@@ -91,7 +91,7 @@ static enum rc begin_snapshot(struct worker *w)
         lane->walks = lane->tapped = true;
     }
     (void)atomic_compare_exchange_strong(&slot_export.stage, &wanted, EXPORT_STREAMS);
-    slots_wake();
+    migration_wake();
     return RC_OK;
 }
 
@@ -105,7 +105,7 @@ static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_sna
 
 static bool lane_has_work(const struct worker *w)
 {
-    const struct export_lane *lane = part_state(w, slots_export);
+    const struct export_lane *lane = part_state(w, migration_export);
     return unlikely(lane->tapped) &&
            (slot_export.stage == EXPORT_OVER ||
             (lane->walks && lane->snapshot.unsent < SNAPSHOT_AHEAD_BYTES));
@@ -119,7 +119,7 @@ static void clear(struct export_queue *q)
 
 static void step_lane(struct worker *w)
 {
-    struct export_lane *lane = part_state(w, slots_export);
+    struct export_lane *lane = part_state(w, migration_export);
     if (lane->walks) {
         if (slot_export.stage == EXPORT_OVER) snap_effects_give_up(&lane->walk);
         if (snap_effects_step(&lane->walk, WALK_US)) return;
@@ -131,17 +131,17 @@ static void step_lane(struct worker *w)
         clear(&lane->changes);
         lane->tapped = false;
     }
-    slots_wake();
+    migration_wake();
 }
 
 /* ---- worker 0 */
 
-static void start(const struct slots_worker *s)
+static void start(const struct migration_worker *s)
 {
     struct slot_export *e = &slot_export;
-    const struct topo_migration *m = slots__migration_of(s->map, s->group);
-    const char *fault = slots__obstacle(s->map, m);
-    if (fault == NULL && !slots__is_ours(s, m->source)) return; /* a target only aborts */
+    const struct topo_migration *m = migration__migration_of(s->map, s->group);
+    const char *fault = migration__obstacle(s->map, m);
+    if (fault == NULL && !migration__is_ours(s, m->source)) return; /* a target only aborts */
     if (fault == NULL && m->state != TOPO_MIG_PLANNED) fault = "the source was restarted";
     e->map = slotmap_hold(s->map);
     e->migration = m;
@@ -168,25 +168,25 @@ static void finish(void)
     buf_free(&slot_export.definitions.commands);
     slotmap_release(slot_export.map);
     slot_export.stage = EXPORT_IDLE;
-    slots_wake();
+    migration_wake();
 }
 
 static void supervise(struct worker *w)
 {
-    const struct slots_worker *s = slots__of(w);
-    const struct topo_migration *m = slots__migration_of(s->map, s->group);
+    const struct migration_worker *s = migration__of(w);
+    const struct topo_migration *m = migration__migration_of(s->map, s->group);
     bool same = m != NULL && topo_id_equal(m->id, slot_export.migration->id);
     const char *fault =
-        same ? slots__obstacle(s->map, m) : "it was cancelled, or another one came between";
+        same ? migration__obstacle(s->map, m) : "it was cancelled, or another one came between";
     if (fault != NULL) interrupt(fault);
     if (slot_export.stage == EXPORT_WANTS_SNAPSHOT && !node.stopping && saving_begin(w, &snapshot))
-        slots_wake();
+        migration_wake();
     if (slot_export.stage == EXPORT_OVER) finish();
 }
 
 static void pass_end(struct worker *w)
 {
-    const struct slots_worker *s = slots__of(w);
+    const struct migration_worker *s = migration__of(w);
     if (lane_has_work(w)) step_lane(w);
     if (w->index != 0) return;
     if (slot_export.stage != EXPORT_IDLE)
@@ -198,7 +198,7 @@ static void pass_end(struct worker *w)
 
 static bool open_part(struct worker *w)
 {
-    struct export_lane *lane = part_state(w, slots_export);
+    struct export_lane *lane = part_state(w, migration_export);
     return pthread_mutex_init(&lane->lock, NULL) == 0;
 }
 
@@ -208,9 +208,9 @@ static bool owes(const struct worker *w)
     return slot_export.stage != EXPORT_IDLE;
 }
 
-const struct worker_part slots_export_part = {.state_bytes = sizeof(struct export_lane),
-                                              .cluster_only = true,
-                                              .open = open_part,
-                                              .pass_end = pass_end,
-                                              .pending = lane_has_work,
-                                              .owes = owes};
+const struct worker_part migration_export_part = {.state_bytes = sizeof(struct export_lane),
+                                                  .cluster_only = true,
+                                                  .open = open_part,
+                                                  .pass_end = pass_end,
+                                                  .pending = lane_has_work,
+                                                  .owes = owes};

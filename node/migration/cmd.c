@@ -1,12 +1,12 @@
 /* The commands of atomic migration, in Valkey's form and in Redis's. They only propose the plan or its abort, and show what
  * the map says. */
 #include "node/cluster/change.h"
+#include "node/migration/export.h"
 #include "node/proxy/proxy.h"
-#include "node/slots/export.h"
 
-static const struct slots_worker *state_of(const struct call *c)
+static const struct migration_worker *state_of(const struct call *c)
 {
-    return slots__of(call_conn(c)->worker);
+    return migration__of(call_conn(c)->worker);
 }
 
 static bool refuse(struct call *c, const char *error)
@@ -73,11 +73,11 @@ static void propose_plan(struct call *c, const struct selection *s, uint16_t tar
 
 static bool may_plan(struct call *c, uint16_t source, uint16_t target, bool imports)
 {
-    const struct slots_worker *s = state_of(c);
+    const struct migration_worker *s = state_of(c);
     if (!imports && source != s->group) return refuse(c, "ERR Slots are not served by this node.");
     if (source == target) return refuse(c, "ERR The target is already the owner of the slots");
-    return (slots__migration_of(s->map, source) == NULL &&
-            slots__migration_of(s->map, target) == NULL) ||
+    return (migration__migration_of(s->map, source) == NULL &&
+            migration__migration_of(s->map, target) == NULL) ||
            refuse(c, "ERR The source or the target is in another migration: wait for its end");
 }
 
@@ -123,7 +123,7 @@ static void cancel(struct call *c, const struct topo_migration *m, bool counts)
 static void run_cancel(struct call *c)
 {
     if (!is_primary(c)) return;
-    const struct topo_migration *m = slots__migration_of(state_of(c)->map, state_of(c)->group);
+    const struct topo_migration *m = migration__migration_of(state_of(c)->map, state_of(c)->group);
     if (m != NULL)
         cancel(c, m, false);
     else
@@ -183,7 +183,7 @@ static void show_as_valkey(struct call *c, const struct topo_migration *m)
     reply_map(r, 10);
     put_id(r, "name", m->id);
     put_text(r, "operation",
-             bytes_of(slots__is_ours(state_of(c), m->source) ? "EXPORT" : "IMPORT"));
+             bytes_of(migration__is_ours(state_of(c), m->source) ? "EXPORT" : "IMPORT"));
     put_ranges(r, "slot_ranges", m);
     put_primary(c, "target_node", m->target);
     put_primary(c, "source_node", m->source);
@@ -203,7 +203,7 @@ static void show_as_redis(struct call *c, const struct topo_migration *m)
     put_primary(c, "source", m->source);
     put_primary(c, "dest", m->target);
     put_text(r, "operation",
-             bytes_of(slots__is_ours(state_of(c), m->source) ? "migrate" : "import"));
+             bytes_of(migration__is_ours(state_of(c), m->source) ? "migrate" : "import"));
     put_state(r, m, "completed", "canceled");
     put_text(r, "last_error", m->reason);
     put_number(r, "retries", 0);
@@ -224,14 +224,15 @@ static bool has_name(const struct topo_migration *m, const struct bytes *name)
 static void list(struct call *c, const struct bytes *name,
                  void (*show)(struct call *c, const struct topo_migration *m))
 {
-    const struct slots_worker *s = state_of(c);
+    const struct migration_worker *s = state_of(c);
     struct reply_later head = reply_later(c->reply, '*');
     int64_t count = 0;
     for (uint64_t before = UINT64_MAX;; count++) {
         const struct topo_migration *next = NULL;
         EACH_MIGRATION (m, s->map) {
             if (m->planned < before && (next == NULL || m->planned > next->planned) &&
-                has_name(m, name) && (slots__is_ours(s, m->source) || slots__is_ours(s, m->target)))
+                has_name(m, name) &&
+                (migration__is_ours(s, m->source) || migration__is_ours(s, m->target)))
                 next = m;
         }
         if (next == NULL) break;
@@ -249,8 +250,8 @@ static void run_list(struct call *c)
 static void run_migration(struct call *c)
 {
     if (!cluster_is_on(c)) return;
-    const struct slots_worker *s = state_of(c);
-    const struct topo_migration *m = slots__migration_of(s->map, s->group);
+    const struct migration_worker *s = state_of(c);
+    const struct topo_migration *m = migration__migration_of(s->map, s->group);
     const struct bytes *name = c->argc == 5 && bytes_is(c->argv[3], "id") ? &c->argv[4] : NULL;
     bool selects = name != NULL || (c->argc == 4 && bytes_is(c->argv[3], "all"));
     if (bytes_is(c->argv[2], "import")) {
@@ -270,7 +271,7 @@ static void run_importslots(struct call *c)
 {
     if (!is_primary(c)) return;
     proxy_keep_local(call_conn(c)); /* the definitions that follow are for this node alone */
-    slots__run_import(c);
+    migration__run_import(c);
 }
 
 // clang-format off
@@ -291,4 +292,4 @@ static const struct cmd_spec subs[] = {
 static const struct cmd_spec rows[] = {{.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)}};
 // clang-format on
 
-const struct cmd_table slots_cmds = {.rows = rows, .count = COUNT_OF(rows)};
+const struct cmd_table migration_cmds = {.rows = rows, .count = COUNT_OF(rows)};
