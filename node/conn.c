@@ -30,8 +30,8 @@
 #define IDLE_KEEP_BYTES 512         /* buffers above this are given back after a quiet second */
 #define HELD_TIDY_BYTES (64u << 10) /* moved together when most of it has left */
 #define PIECE_BYTES_MIN (256u << 10)
-#define TOGETHER_BYTES_MAX (16u << 10) /* a client has enough to do with more */
-#define TOGETHER_NS_MAX 200000u        /* some passes of a busy shard */
+#define WRITE_BATCH_BYTES_MAX (16u << 10) /* a client has enough to do with more */
+#define WRITE_BATCH_NS_MAX 200000u        /* some passes of a busy shard */
 
 /* ---- life */
 
@@ -720,7 +720,7 @@ static void send(struct conn *c)
     c->out_bytes += c->sending.len;
     stat_bump(&c->worker->shard.stats.net_out_bytes, c->sending.len);
     c->flags |= CONN_SENDING;
-    c->together_ns = 0;
+    c->write_batch_ns = 0;
     if (unlikely(c->flags & CONN_TLS)) {
         secure_send(c);
         return;
@@ -780,12 +780,12 @@ static void tidy_held(struct conn *c)
 /* Other shards will answer it soon: one send for all, as if they were one; but who asks without end gets answers, too. */
 static bool is_answered_soon(struct conn *c)
 {
-    if (c->due == 0 || c->out.len >= TOGETHER_BYTES_MAX || c->pushed > 0 ||
+    if (c->due == 0 || c->out.len >= WRITE_BATCH_BYTES_MAX || c->pushed > 0 ||
         (c->flags & (CONN_WAIT_KEYS | CONN_CLOSE_AFTER_REPLY)))
         return false;
     uint64_t now_ns = c->worker->shard.reactor.mono_ns;
-    if (c->together_ns == 0) c->together_ns = now_ns;
-    return now_ns - c->together_ns < TOGETHER_NS_MAX;
+    if (c->write_batch_ns == 0) c->write_batch_ns = now_ns;
+    return now_ns - c->write_batch_ns < WRITE_BATCH_NS_MAX;
 }
 
 void conn_flush(struct conn *c)

@@ -72,7 +72,7 @@ enum conn_flag {
 /* What is under way for a connection: requests of one shard (its number), or … */
 enum pends_kind {
     PENDS_NONE = 252,
-    PENDS_TOGETHER = 253, /* writes over several, not sent yet (together.c) */
+    PENDS_TOGETHER = 253, /* writes over several, not sent yet (write_batch.c) */
     PENDS_GATHERS = 254,  /* reads over several (gather.c) */
     PENDS_MIXED = 255,
 };
@@ -101,8 +101,8 @@ struct conn {
     struct buf out, sending;
     struct out_piece *pieces, **pieces_tail; /* between the two */
     size_t pieces_bytes;
-    uint64_t together_ns; /* output waits for other shards' answers since; 0: it does not */
-    uint64_t out_begin;   /* stream position of out.data[0] */
+    uint64_t write_batch_ns; /* output waits for other shards' answers since; 0: it does not */
+    uint64_t out_begin;      /* stream position of out.data[0] */
     struct gate_mark *marks;
     uint32_t marks_head, marks_count, marks_cap;
     uint64_t gate_lsn;       /* newest position any reply so far depends on */
@@ -121,8 +121,8 @@ struct conn {
     uint8_t step_kind;   /* enum pends_kind of what it asks */
     /* What other shards do for it (answer.c). */
     uint32_t due; /* requests under way there */
-    /* Transactions over several shards (txn.c); commands of its own shard that wait for some (wait.c). */
-    uint32_t txns, txns_global, txn_window, waits;
+    /* Transactions over several shards (multishard.c); commands of its own shard that wait for some (wait.c). */
+    uint32_t txns, txns_global, multishard_window, waits;
     uint64_t
         alone_refused; /* of `commands`: the one that found no memory to have everything to itself */
     struct gather *gathers, **gathers_tail; /* of the former, reads without intents (gather.c) */
@@ -139,7 +139,7 @@ struct conn {
     size_t far_last;     /* size of the last counted answer */
     uint64_t *far_bytes; /* counted answers by shard; NULL: none so far */
     struct conn *ready_next, *dirty_next, *gated_next, *room_next;
-    uint8_t room_for;          /* CONN_WAIT_ROOM: as room__wait() was told */
+    uint8_t room_for;          /* CONN_WAIT_ROOM: as backpressure__wait() was told */
     struct conn *touched_next; /* had input in this pass: settled at its end */
     uint64_t
         skip_batch; /* the rest of its requests in this batch are not run: parsed again later */

@@ -57,8 +57,8 @@ struct node {
     struct node_park barrier;
     _Alignas(64)
         atomic_bool script; /* one runs that may want all shards to pause: node/dispatch/script.c */
-    _Alignas(
-        64) _Atomic uint64_t tickets; /* every transaction over several shards takes one: txn.c */
+    _Alignas(64) _Atomic uint64_t
+        tickets; /* every transaction over several shards takes one: multishard.c */
     _Alignas(64) atomic_bool stopping;
     _Atomic uint32_t stop_quiet, stop_logs; /* workers that have taken that step: stop.c */
     const char *io_name;                    /* of the shards: "io_uring", "epoll" or both */

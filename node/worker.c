@@ -106,7 +106,7 @@ static void run_batches(struct worker *w, struct touched *touched)
         w->batch_id++;
         struct arena_mark mark = arena_mark(&w->args);
         dispatch_take_requests(w);
-        txn_take_posts(
+        multishard_take_posts(
             w); /* after: who sent a request may have seen other parts of a transaction */
         fill_batch(w, touched);
         if (block_noted(w)) block_take(w);

@@ -8,7 +8,7 @@
 #include "node/part.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
-#include "shard/exec/tx.h"
+#include "shard/exec/multishard.h"
 #include "shard/rt/mailbox.h"
 
 #define BATCH_MAX                                                                                  \
@@ -18,7 +18,7 @@ struct held_answer;
 struct slotmap;
 
 /* Requests travel in one ring, answers in another: an answer always has room, because no more requests
- * are outstanding than answers fit (CREDIT_MAX in room.c). */
+ * are outstanding than answers fit (CREDIT_MAX in backpressure.c). */
 struct peer {
     struct worker *worker;
     struct mailbox *requests_out, *requests_in;
@@ -66,25 +66,25 @@ static inline struct for_conn asker_of(const struct queued *q) /* from a peer */
         .id = q->conn_id, .index = q->conn_index, .home = (uint16_t)q->from, .user = q->user};
 }
 
-#define TXN_KEY_CHAINS 8192u /* as many keys as 50 pipelines of 16 MGETs of 10 have open */
-struct txn_work {            /* transactions over several shards: txn.c */
+#define MULTISHARD_KEY_CHAINS 8192u /* as many keys as 50 pipelines of 16 MGETs of 10 have open */
+struct multishard_work {            /* transactions over several shards: multishard.c */
     struct tx_shard shard;
-    struct txn *retry, **retry_tail; /* of its connections: rounds to be begun again */
+    struct multishard *retry, **retry_tail; /* of its connections: rounds to be begun again */
     uint32_t open, waits; /* of its connections: transactions; lone commands that wait for some */
     size_t bytes;         /* of the former */
-    struct txn *alone;    /* a barrier that is held for a request of one of its connections */
+    struct multishard *alone; /* a barrier that is held for a request of one of its connections */
     uint32_t alone_passes;
     uint64_t posted;          /* bits: workers to be woken */
     struct buf joined;        /* scratch: the reply of one whose parts are all in */
     struct conn *gathered;    /* those that had parts in this drain of a mailbox (gather.c) */
     uint64_t gathers, redone; /* reads without intents; of them, as transactions in the end */
-    struct open_key *keys[TXN_KEY_CHAINS];
+    struct open_key *keys[MULTISHARD_KEY_CHAINS];
     _Alignas(64) struct inbox posts; /* of struct tx_part, by any worker */
 };
 
 struct worker {
     struct shard shard;
-    struct txn_work txn;
+    struct multishard_work txn;
     uint32_t index;
     pthread_t thread;
     struct peer peers[SHARDS_MAX];

@@ -12,7 +12,7 @@
  * bounded whether its client reads or not, and a connection with small answers pays two numbers per message. */
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
 /* Answers up to this size are bounded by the credit of the mailbox. */
@@ -221,7 +221,7 @@ void answer__send(struct worker *w, const struct queued *q, struct buf *out)
     out->len = 0;
 }
 
-void answer__part(struct worker *w, uint32_t to, struct txn *t, uint64_t lsn)
+void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t lsn)
 {
     struct msg_answer a = {.kind = ANSWER_TXN, .part = w->index, .txn = t};
     if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
@@ -274,7 +274,7 @@ static void fail_answer(struct worker *w, const struct held_answer *h, struct by
         return;
     }
     if (a.kind == ANSWER_TXN) {
-        txn__outcome_unknown(a.txn, w->index);
+        multishard__outcome_unknown(a.txn, w->index);
         answer__push(w, h->to, &a, bytes_view(NULL, 0));
         return;
     }
@@ -341,8 +341,8 @@ static void send_round(struct worker *w, struct conn *c)
         while (p->returned != NULL) {
             struct returned *r = p->returned;
             if (c->due > 0 && c->due >= may) return;
-            if (!room__has(w, r->shard)) {
-                room__wait(w, c, r->shard);
+            if (!backpressure__has(w, r->shard)) {
+                backpressure__wait(w, c, r->shard);
                 return;
             }
             p->returned = r->next;
@@ -415,7 +415,7 @@ static void take_answer(struct worker *w, uint32_t from, const struct msg_answer
         return;
     }
     if (a->kind == ANSWER_TXN) {
-        txn__answered(w, a->txn);
+        multishard__answered(w, a->txn);
         return;
     }
     const uint8_t *reply = a->block != NULL ? a->block : (const uint8_t *)(a + 1);

@@ -5,7 +5,7 @@
 #include "node/dispatch/barrier.h"
 
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/replication/psync/feed.h"
 
 void barrier_idle(struct worker *w, uint32_t *spins)
@@ -14,8 +14,8 @@ void barrier_idle(struct worker *w, uint32_t *spins)
     struct for_conn running_for = w->running_for;
     worker_runs_for_nobody(w); /* what others run here meanwhile is not of that connection */
     barrier_here();
-    txn_take_posts(w);
-    txn__publish(w);
+    multishard_take_posts(w);
+    multishard__publish(w);
     w->running = running;
     w->running_for = running_for;
     reactor_pause(spins);
@@ -105,7 +105,7 @@ void barrier_end(void)
 void barrier_pause_inside(struct worker *w, uint32_t turn)
 {
     uint32_t spins = 0;
-    txn__publish(w);
+    multishard__publish(w);
     w->borrowed = node.barrier.held;
     node.barrier.asleep &= ~node.barrier.held;
     barrier_end();

@@ -28,7 +28,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/gate.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "shard/exec/job.h"
 
 struct block_note {

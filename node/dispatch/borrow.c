@@ -12,7 +12,7 @@
  * its thread is needed anyway and nothing is borrowed. The same while a transaction has spoken for keys there:
  * who meets them waits, on that thread.
  *
- * A command over several shards (MGET, MSET …) is a transaction (txn.c), unless all of the shards but ours sleep and nothing
+ * A command over several shards (MGET, MSET …) is a transaction (multishard.c), unless all of the shards but ours sleep and nothing
  * is under way on any: with their tokens in hand nobody can come between its parts, so they run one after the other
  * at one time, and it needs no intents. Their frames are written there and then: gates have nothing to wait for. Of many
  * keys it is left to the shards' threads, side by side.
@@ -25,7 +25,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/gate.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/replication/psync/feed.h"
 
 #define HOLD_NS_MAX 50000u /* what a wake takes; in ticks, too, or less */
@@ -36,7 +36,7 @@ static bool may_borrow(const struct worker *owner)
 {
     const struct shard *s = &owner->shard;
     return !s->waits && sched_is_empty(&s->sched) && !shard_has_ready(s) &&
-           owner->stage == WORKER_RUNS && !room__behind(owner);
+           owner->stage == WORKER_RUNS && !backpressure__behind(owner);
 }
 
 /* Its thread, or who worked here before, may have come later into its pass than we into ours: what it told then is not
@@ -140,7 +140,8 @@ static void set_cross(struct worker *w, uint64_t mask)
         s->shard[i] = &node.workers[i]->shard;
 }
 
-static struct request part_of(const struct conn *c, const struct txn_plan *plan, uint32_t shard)
+static struct request part_of(const struct conn *c, const struct multishard_plan *plan,
+                              uint32_t shard)
 {
     uint32_t first = (uint32_t)plan->rq->spec->keys.first;
     return (struct request){.spec = plan->rq->spec,
@@ -155,8 +156,8 @@ static struct request part_of(const struct conn *c, const struct txn_plan *plan,
 }
 
 /* Asked of all before any part runs, and takes their time: the latest, for what one of them has told is not later. */
-static enum rc admit(const struct worker *w, const struct conn *c, const struct txn_plan *plan,
-                     int64_t *now_ms_out)
+static enum rc admit(const struct worker *w, const struct conn *c,
+                     const struct multishard_plan *plan, int64_t *now_ms_out)
 {
     enum rc rc = RC_OK;
     *now_ms_out = 0;
@@ -171,7 +172,7 @@ static enum rc admit(const struct worker *w, const struct conn *c, const struct 
 }
 
 /* MSETNX: is one of the keys there? Then it is a call of which no part runs. */
-static bool is_forbidden(struct worker *w, const struct conn *c, const struct txn_plan *plan,
+static bool is_forbidden(struct worker *w, const struct conn *c, const struct multishard_plan *plan,
                          int64_t now_ms)
 {
     const struct cmd_spec *spec = plan->rq->spec;
@@ -192,7 +193,7 @@ static bool is_forbidden(struct worker *w, const struct conn *c, const struct tx
 }
 
 /* The first counts as the call, the time of all is added. */
-static void run_part(struct worker *w, const struct conn *c, const struct txn_plan *plan,
+static void run_part(struct worker *w, const struct conn *c, const struct multishard_plan *plan,
                      uint32_t shard, int64_t now_ms)
 {
     struct worker *owner = node.workers[shard];
@@ -232,7 +233,7 @@ static void serve(struct worker *w)
     }
 }
 
-static void run_parts(struct worker *w, const struct conn *c, const struct txn_plan *plan,
+static void run_parts(struct worker *w, const struct conn *c, const struct multishard_plan *plan,
                       int64_t now_ms)
 {
     bool writes = plan->rq->spec->flags & CMD_WRITE;
@@ -268,7 +269,7 @@ bool borrow__take_all(struct worker *w, const struct request *rq, const uint32_t
     return rq->argc <= IN_PLACE_ARGS_MAX && take_all(w, shards_of(w, keys));
 }
 
-void borrow__run_all(struct worker *w, struct conn *c, const struct txn_plan *plan)
+void borrow__run_all(struct worker *w, struct conn *c, const struct multishard_plan *plan)
 {
     int64_t now_ms;
     size_t start;

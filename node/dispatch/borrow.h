@@ -27,9 +27,9 @@ void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *
 /* A command over several shards (keys: how many of it each has): true: it may run in place and at one time, for all of them
  * but ours sleep and nothing is under way on any. */
 MUST_CHECK bool borrow__take_all(struct worker *w, const struct request *rq, const uint32_t *keys);
-/* Then, at once: when it was dealt (txn_priv.h). Takes plan->merge. */
-struct txn_plan;
-void borrow__run_all(struct worker *w, struct conn *c, const struct txn_plan *plan);
+/* Then, at once: when it was dealt (multishard_priv.h). Takes plan->merge. */
+struct multishard_plan;
+void borrow__run_all(struct worker *w, struct conn *c, const struct multishard_plan *plan);
 
 /* What was done there is written, and its thread woken if something is left for it. */
 void borrow__give_back_all(struct worker *w);

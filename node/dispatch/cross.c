@@ -5,12 +5,12 @@
  * Its reply waits until what it did and saw on all these shards lies inside the cut (gate.h). */
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/gate.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 /* Its log is behind: an empty request is taken when it has caught up, and its answer lets the connection go on. */
 static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 {
-    if (room__must_wait(w, c)) return; /* for room */
+    if (backpressure__must_wait(w, c)) return; /* for room */
     enum reply_mode mode = c->session.reply_mode;
     struct msg_request r = {.kind = MSG_PROBE};
     message__send(c, shard, &r);
@@ -22,7 +22,7 @@ static bool logs_ready(struct worker *w, struct conn *c, uint64_t mask)
 {
     for (uint64_t left = mask & ~(UINT64_C(1) << w->index); left != 0; left &= left - 1) {
         uint32_t s = (uint32_t)__builtin_ctzll(left);
-        if (!room__behind(node.workers[s])) continue;
+        if (!backpressure__behind(node.workers[s])) continue;
         barrier_end();
         wait_for_log(w, c, s);
         return false;
@@ -58,10 +58,10 @@ enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, b
                               const char **why_out)
 {
     if (!barrier_begin(w)) return refuse(STOPS_ERROR, why_out);
-    if (!txn__is_alone(w, c)) {
+    if (!multishard__is_alone(w, c)) {
         barrier_end();
         if (c->alone_refused == c->commands) return refuse(ERR_WAIT_NOMEM, why_out);
-        txn__make_alone(w, c);
+        multishard__make_alone(w, c);
         return CROSS_WAITS;
     }
     if (writes && !logs_ready(w, c, mask)) return CROSS_WAITS;

@@ -8,7 +8,7 @@
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/transaction/transaction.h"
 #include "node/workspace/workspace.h"
 
@@ -67,8 +67,8 @@ static void run_here(struct worker *w, struct conn *c, struct request *rq)
 
 static void run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
-    if (!room__has(w, shard)) {
-        room__stall(w, c, shard);
+    if (!backpressure__has(w, shard)) {
+        backpressure__stall(w, c, shard);
         return;
     }
     rq->key.db = c->session.db;
@@ -99,7 +99,7 @@ static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_
         run_here(w, c, rq);
     else if (borrow__take(w, shard))
         run_borrowed(w, c, rq, shard);
-    else if (!together__start(w, c, rq))
+    else if (!write_batch__start(w, c, rq))
         run_there(w, c, rq, shard);
 }
 
@@ -225,7 +225,7 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     uint64_t shards;
     bool exec = rq->spec->run_conn == multi__exec;
     /* An EXEC that runs here while the others are paused needs no room, but for commands about connections, which rest. */
-    if (!(unlikely(exec) && multi__crosses(c, &shards)) && room__must_wait(w, c)) return;
+    if (!(unlikely(exec) && multi__crosses(c, &shards)) && backpressure__must_wait(w, c)) return;
     if (unlikely(exec) && !ready_for_exec(w, c)) return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
@@ -240,7 +240,7 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 /* True: it waits for a transaction of its own connection. */
 static bool held_back(struct worker *w, struct conn *c, const struct request *rq)
 {
-    if (likely(c->txns == 0) || !txn__holds_back(w, c, rq)) return false;
+    if (likely(c->txns == 0) || !multishard__holds_back(w, c, rq)) return false;
     dispatch__stall(w, c, CONN_WAIT_ORDER);
     return true;
 }
@@ -347,7 +347,7 @@ static uint8_t kind_of_pends(const struct conn *c)
 static bool may_join(struct worker *w, struct request *rq, uint8_t kind)
 {
     if (kind == PENDS_GATHERS) return gather__may(rq);
-    if (kind == PENDS_TOGETHER) return together__may(w, rq);
+    if (kind == PENDS_TOGETHER) return write_batch__may(w, rq);
     return kind != PENDS_MIXED && kind == kind_of(w, rq);
 }
 
@@ -376,9 +376,9 @@ bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq)
     uint8_t kind = kind_of(w, rq);
     /* What runs here is over when the next one's turn comes. */
     if (kind != w->index)
-        c->step_kind = gather__may(rq)        ? PENDS_GATHERS
-                       : together__may(w, rq) ? PENDS_TOGETHER
-                                              : kind;
+        c->step_kind = gather__may(rq)           ? PENDS_GATHERS
+                       : write_batch__may(w, rq) ? PENDS_TOGETHER
+                                                 : kind;
     return false;
 }
 
@@ -461,9 +461,9 @@ static void run_in_multi(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
     const struct cmd_spec *spec = q->rq.spec;
-    if (room__behind(w) && spec != NULL && spec->run_conn == multi__exec &&
+    if (backpressure__behind(w) && spec != NULL && spec->run_conn == multi__exec &&
         (c->flags & CONN_MULTI) && multi__writes(c)) {
-        room__stall(w, c, ROOM_LOG);
+        backpressure__stall(w, c, ROOM_LOG);
         return;
     }
     c->commands++;
@@ -523,9 +523,9 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
         }
     }
     if (unlikely(may_not_run(w, q))) return;
-    if (unlikely(room__behind(w)) && q->rq.argc > 0 && q->rq.spec != NULL &&
+    if (unlikely(backpressure__behind(w)) && q->rq.argc > 0 && q->rq.spec != NULL &&
         (q->rq.spec->flags & MAY_WRITE)) {
-        room__stall(w, c, ROOM_LOG);
+        backpressure__stall(w, c, ROOM_LOG);
         return;
     }
     if (likely(q->rq.argc > 0)) {
@@ -565,7 +565,7 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
 static void run_queued_peer(struct worker *w, struct queued *q)
 {
     if (q->rq.argc == 0) {
-        txn__arrive(w, q);
+        multishard__arrive(w, q);
         return;
     }
     if (q->known.hashes != NULL) {

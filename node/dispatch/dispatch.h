@@ -36,7 +36,7 @@ void dispatch_fail_gated(struct worker *w);
 bool dispatch_hand_over(struct worker *w, struct worker *to, int fd, uint32_t kind);
 void dispatch_merge_drop(struct merge *m); /* the connection is gone */
 
-/* ---- room.c: true: c waits, because what w has to tell is far ahead of its delivery (push.h) */
+/* ---- backpressure.c: true: c waits, because what w has to tell is far ahead of its delivery (push.h) */
 bool dispatch_waits_for_pushes(struct worker *w, struct conn *c);
 
 /* ---- admit.c: a request that was not admitted */
@@ -70,11 +70,11 @@ const char *script_refuses(const struct request *rq, uint16_t *slot);
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
                           engine_join *join, void *arg);
 
-/* ---- txn.c: with each batch, after the messages that came before them */
-void txn_take_posts(struct worker *w);
+/* ---- multishard.c: with each batch, after the messages that came before them */
+void multishard_take_posts(struct worker *w);
 /* Calls `work` soon, at the end of a pass of w, while no transaction is under way on any shard: none has run here and not
  * yet there. alone false: there was no memory for it. */
-typedef void txn_alone(struct worker *w, bool alone);
-void txn_when_alone(struct worker *w, txn_alone *work);
+typedef void multishard_alone(struct worker *w, bool alone);
+void multishard_when_alone(struct worker *w, multishard_alone *work);
 
 #endif

@@ -3,9 +3,9 @@
 #ifndef MOON_NODE_DISPATCH_DISPATCH_PRIV_H
 #define MOON_NODE_DISPATCH_DISPATCH_PRIV_H
 
+#include "node/dispatch/backpressure.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
-#include "node/dispatch/room.h"
 
 enum msg_kind {
     MSG_REQUEST,
@@ -65,7 +65,7 @@ struct msg_answer {
         struct everywhere *everywhere;
         struct blocked *served;
         struct push *pushes;
-        struct txn *txn; /* its part of shard `part` */
+        struct multishard *txn; /* its part of shard `part` */
     };
 };
 struct returned { /* a request given back to its connection without being run */
@@ -105,7 +105,7 @@ struct merge {
     struct buf part[]; /* by shard */
 };
 
-struct txn;
+struct multishard;
 
 /* ---- merge.c */
 void merge__reply(const struct merge *m, struct reply *reply);
@@ -144,7 +144,7 @@ void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc);
 void message__send(struct conn *c, uint32_t to, struct msg_request *m);
 /* The same of several for one place (m->pend). */
 void message__send_part(struct conn *c, uint32_t to, struct msg_request *m);
-/* A whole request, for which there is room (room.h). */
+/* A whole request, for which there is room (backpressure.h). */
 void message__send_request(struct worker *w, uint32_t to, const struct request *rq, struct conn *c,
                            uint32_t pend, uint32_t part);
 
@@ -235,7 +235,7 @@ bool answer__gave_back(struct worker *w, const struct queued *q);
 bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_index,
                         uint64_t conn_id, uint32_t round);
 /* A part of a transaction has come to its end here: when the log is durable up to lsn. */
-void answer__part(struct worker *w, uint32_t to, struct txn *t, uint64_t lsn);
+void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t lsn);
 /* The reply to a request of a peer: now, or (gated) when the log is durable. Empties `out`. */
 void answer__send(struct worker *w, const struct queued *q, struct buf *out);
 /* True: the answer of somebody who waited here is held: it may not be told yet. */

@@ -1,7 +1,7 @@
 /* A command about connections or settings that asks all workers, or one: worker_everywhere(), worker_ask() (worker.h). The
  * question is one record, which travels by address; each worker writes into its own field, and the last answer joins them. */
-#include "node/dispatch/room.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/backpressure.h"
+#include "node/dispatch/multishard_priv.h"
 
 /* A join may ask all again: the reply is then that of the last question. Room for messages was looked at before the first one,
  * so others may wait for some. */
@@ -115,7 +115,7 @@ void worker_ask_all(struct call *call, ask_begin *begin, everywhere_join *join, 
 static bool may_go_on(const struct worker *w)
 {
     const struct again *a = part_state(w, again);
-    return unlikely(a->waits != NULL) && room__has_all(w);
+    return unlikely(a->waits != NULL) && backpressure__has_all(w);
 }
 
 static void go_on(struct worker *w)

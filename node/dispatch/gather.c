@@ -7,7 +7,7 @@
  *   and no key lives at the time of its part and not at that of the reply, the latest of all.
  *
  * The moment is the one at which the stamps are looked at: whatever changed earlier, and could have been heard of, is
- * seen in them. If not, the request comes again as a transaction (txn.c), which nothing disturbs. Of one connection they
+ * seen in them. If not, the request comes again as a transaction (multishard.c), which nothing disturbs. Of one connection they
  * end in their order: those behind one that comes again are looked at when it has ended, so none is older.
  *
  * Those that a connection sends one behind the other go as one request of all their keys, if their parts are joined by
@@ -16,7 +16,7 @@
  *   request   struct msg_request, the keys' hashes, their slots (padded to 8), their lengths, their bytes
  *   answer    struct gather_answer, the part's reply */
 #include "node/dispatch/admit.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 struct gather_answer {
     uint64_t since; /* stamps_begin() */
@@ -61,7 +61,7 @@ struct gather { /* then its parts and what is pointed to, in that order */
 /* Enough to look through, for a command that may share a key with them. */
 #define OPEN_KEYS_MAX 1024u
 /* Of calls that go together: no part takes long. */
-#define TOGETHER_KEYS_MAX 256u
+#define WRITE_BATCH_KEYS_MAX 256u
 /* Answers about one key are mostly small, and may be of any size: so much in one message, in one pass. */
 #define GLANCES_BYTES_MAX (256u << 10)
 
@@ -96,14 +96,15 @@ static uint32_t count_together(const struct worker *w, const struct conn *c, con
 {
     const struct queued *end = w->batch + w->batch_count;
     size_t argc = q->rq.argc, wire_bytes = q->rq.wire_bytes;
-    uint32_t most = txn__room(c), calls = 1;
-    if (q->rq.spec->spread == SPREAD_SUM || !room__takes_parts(w) || (c->flags & CONN_HEEDED))
+    uint32_t most = multishard__room(c), calls = 1;
+    if (q->rq.spec->spread == SPREAD_SUM || !backpressure__takes_parts(w) ||
+        (c->flags & CONN_HEEDED))
         return 1;
     for (const struct queued *n = q + 1; n < end && n->conn == c && calls < most; n++) {
         if (n->rq.spec != q->rq.spec || !admit__is_free(w, c, &n->rq)) break;
         argc += n->rq.argc - 1;
         wire_bytes += n->rq.wire_bytes;
-        if (argc > TOGETHER_KEYS_MAX || !fits(wire_bytes, argc)) break;
+        if (argc > WRITE_BATCH_KEYS_MAX || !fits(wire_bytes, argc)) break;
         calls++;
     }
     return calls;
@@ -333,12 +334,12 @@ bool gather__glance(struct worker *w, struct conn *c, struct request *rq)
     struct deal d UNINITIALIZED;
     uint32_t calls = count_together(w, c, q);
     if (calls == 1 && c->gathers_count == 0) return false;
-    if (txn__is_full(w, c)) {
+    if (multishard__is_full(w, c)) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }
     deal_glances(w, q, calls, &d);
-    if (room__must_wait_for_parts(w, c, d.keys)) return true;
+    if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;
     struct request all = calls > 1 ? joined(w, q, calls) : *rq;
     start(w, c, q, calls, &all, &d);
     return true;
@@ -732,7 +733,7 @@ static void end_reply(struct worker *w, struct conn *c, uint32_t pend, struct bu
 {
     if (unlikely(out->data[start] == '-'))
         shard_count_error(&w->shard, out->data + start, out->len - start);
-    txn__adapt_window(c, out->len - start);
+    multishard__adapt_window(c, out->len - start);
     if (out == &c->out) {
         conn_answered(c, start);
         return;

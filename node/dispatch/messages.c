@@ -1,7 +1,7 @@
 /* Requests between workers are byte messages: they own what they carry, so nobody touches another shard's memory. Sending
  * them, taking them into the batch, and the moment at which they become visible. */
 #include "node/dispatch/block.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
 /* Of peers per batch: a request taken must run, so what a batch may add to the log is bounded. */
@@ -167,7 +167,8 @@ void dispatch_take_requests(struct worker *w)
      * begins with another peer. */
     uint32_t most = w->ready_head != NULL ? BATCH_MAX / 2 : BATCH_MAX;
     size_t block_bytes = 0;
-    if (unlikely(room__behind(w))) return; /* their turn comes when the disk has caught up */
+    if (unlikely(backpressure__behind(w)))
+        return; /* their turn comes when the disk has caught up */
     for (uint32_t k = 0; k < w->shard.count; k++) {
         uint32_t s = (uint32_t)((w->batch_id + k) % w->shard.count);
         if (s == w->index) continue;
@@ -219,7 +220,7 @@ HOT_INLINE void publish(struct worker *w)
 {
     if (block_served(w)) block__publish(w);
     w->owes_publish = false;
-    if (w->txn.posted != 0) txn__publish(w);
+    if (w->txn.posted != 0) multishard__publish(w);
     for (uint32_t s = 0; s < w->shard.count; s++) {
         if (s == w->index) continue;
         struct peer *p = &w->peers[s];
@@ -248,7 +249,7 @@ bool dispatch_pending(struct worker *w)
     for (uint32_t s = 0; s < w->shard.count; s++) {
         if (s == w->index) continue;
         if (mailbox_pending(w->peers[s].answers_in)) return true;
-        if (mailbox_pending(w->peers[s].requests_in) && !room__behind(w)) return true;
+        if (mailbox_pending(w->peers[s].requests_in) && !backpressure__behind(w)) return true;
     }
-    return block_noted(w) || (unlikely(w->room != NULL) && room__came(w));
+    return block_noted(w) || (unlikely(w->room != NULL) && backpressure__came(w));
 }

@@ -11,7 +11,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/gate.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/pubsub/tracking.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -128,7 +128,7 @@ static void send_unwatch(struct worker *w, uint32_t to)
     struct buf *numbers = &work->unwatch[to];
     struct peer *p = &w->peers[to];
     size_t sent = 0;
-    for (; sent < numbers->len && room__has(w, to); sent += sizeof(uint64_t)) {
+    for (; sent < numbers->len && backpressure__has(w, to); sent += sizeof(uint64_t)) {
         struct msg_request *r = mailbox_reserve(p->requests_out, sizeof *r);
         assert(r != NULL);
         *r = (struct msg_request){.kind = MSG_UNWATCH};
@@ -148,7 +148,7 @@ static void end_pass(struct worker *w)
 static bool may_unwatch(const struct worker *w)
 {
     for (uint64_t left = work_of(w)->unwatch_on; left != 0; left &= left - 1)
-        if (room__has(w, (uint32_t)__builtin_ctzll(left))) return true;
+        if (backpressure__has(w, (uint32_t)__builtin_ctzll(left))) return true;
     return false;
 }
 
@@ -610,7 +610,7 @@ static bool must_wait(struct worker *w, const struct buf *queue, uint64_t conn_i
  * it watches. */
 static void hear_of_transactions(struct worker *w)
 {
-    txn_take_posts(w);
+    multishard_take_posts(w);
 }
 
 void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request *r)
@@ -776,7 +776,7 @@ static void run_conns(struct conn *c, uint32_t number, struct join *j)
     for (; j->next < j->count && !j->dropped; j->next++) {
         const struct entry *e = entry_at(&j->body, j->from);
         if (e->spec->spread == SPREAD_CONN) {
-            if (unlikely(!room__has_all(c->worker))) {
+            if (unlikely(!backpressure__has_all(c->worker))) {
                 j->busy = false;
                 rest(c, number);
                 return;
@@ -794,7 +794,7 @@ static void run_conns(struct conn *c, uint32_t number, struct join *j)
 
 static bool may_go_on(const struct worker *w)
 {
-    return unlikely(work_of(w)->resting != NULL) && room__has_all(w);
+    return unlikely(work_of(w)->resting != NULL) && backpressure__has_all(w);
 }
 
 static void go_on(struct worker *w)

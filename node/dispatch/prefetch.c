@@ -1,7 +1,7 @@
 /* What the requests of a batch will read is asked into the cache before they run, group by group: two misses for each key,
  * overlapped with those of the others. */
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 /* The keyspace that holds the first key, if it may be looked at now. */
 static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
@@ -51,7 +51,7 @@ void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
             continue; /* gather.c loads more of them at once */
         ks[keys] = keyspace_of(w, &q[i].rq);
         if (ks[keys] == NULL) {
-            if (q[i].conn == NULL && q[i].rq.argc == 0) txn__prefetch(q[i].part_here);
+            if (q[i].conn == NULL && q[i].rq.argc == 0) multishard__prefetch(q[i].part_here);
             continue;
         }
         db_prefetch_bucket(ks[keys], &q[i].rq.key);

@@ -3,7 +3,7 @@
  * keys gives all of them and cursor 0, as many clients expect. Where the next shard cannot be asked at once the reply ends:
  * fewer keys and a cursor are always right. */
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 #define COUNT_PRESET 10 /* shard/cmd/scan_args.c */
 #define TEXT_MAX NUM_I64_TEXT_MAX
@@ -172,7 +172,7 @@ static void go_on(struct worker *w, struct conn *c, uint32_t number, struct merg
     while (more && may_run_here(w, c, m->scan->asked))
         more = run_here(w, c, m);
     borrow__give_back(w); /* this need not be a batch, which would do it in its end */
-    if (more && m->scan->asked != w->index && room__has(w, m->scan->asked)) {
+    if (more && m->scan->asked != w->index && backpressure__has(w, m->scan->asked)) {
         struct request rq = request_of(m->scan);
         message__send_request(w, m->scan->asked, &rq, c, number, 0);
         return;
@@ -185,8 +185,8 @@ void scan__start(struct worker *w, struct conn *c, struct request *rq)
     uint32_t shard = dispatch__shard_of_cursor(w, rq);
     rq->key.db = c->session.db;
     rq->access = c->session.access;
-    if (shard != w->index && !room__has(w, shard)) {
-        room__stall(w, c, shard);
+    if (shard != w->index && !backpressure__has(w, shard)) {
+        backpressure__stall(w, c, shard);
         return;
     }
     if (shard == w->index && !sched_is_empty(&w->shard.sched) && wait__here(w, c, rq)) return;

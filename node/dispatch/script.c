@@ -13,7 +13,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 #include "node/pubsub/channels.h"
 
 bool script__try_begin(void)
@@ -72,7 +72,7 @@ void script_widen(struct shard *s)
         cross_widen(&w->cross, txid);
         return;
     }
-    together__rest(w);
+    write_batch__rest(w);
     barrier_begin_inside(w);
     for (uint32_t turn = 0; one_has_begun(); turn++) {
         barrier_pause_inside(w, turn);

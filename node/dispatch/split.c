@@ -2,7 +2,7 @@
  * every shard gets the same. */
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 void split__count(struct worker *w, const struct request *rq, struct deal *d)
 {
@@ -50,22 +50,22 @@ static bool meets_own(const struct worker *w, const struct conn *c, const struct
 {
     for (uint32_t s = 0; s < w->shard.count; s++)
         for (uint32_t k = 0; k < d->keys[s]; k++)
-            if (txn__has_key(w, c, d->hashes[s][k])) return true;
+            if (multishard__has_key(w, c, d->hashes[s][k])) return true;
     return false;
 }
 
-static struct txn_plan plan_of(const struct worker *w, const struct conn *c,
-                               const struct request *rq, const struct deal *d)
+static struct multishard_plan plan_of(const struct worker *w, const struct conn *c,
+                                      const struct request *rq, const struct deal *d)
 {
     struct merge *m = merge__new(rq->spec->spread, w->shard.count, d->elements, c->session.proto);
     if (m->shard_of != NULL) memcpy(m->shard_of, d->shard_of, d->elements);
-    return (struct txn_plan){.rq = rq,
-                             .argv = d->argv,
-                             .argc = d->argc,
-                             .hashes = d->hashes,
-                             .slots = d->slots,
-                             .keys = d->keys,
-                             .merge = m};
+    return (struct multishard_plan){.rq = rq,
+                                    .argv = d->argv,
+                                    .argc = d->argc,
+                                    .hashes = d->hashes,
+                                    .slots = d->slots,
+                                    .keys = d->keys,
+                                    .merge = m};
 }
 
 bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t *shard_out)
@@ -81,8 +81,8 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
     /* Behind reads that are under way it ends in their order, wherever its keys lie. */
     bool in_order = config.strict_order && c->gathers_count > 0, reads = gather__may(rq);
     if (d.used <= 1 && !in_order) return false;
-    if (room__must_wait_for_parts(w, c, d.keys)) return true;
-    if (txn__is_full(w, c)) {
+    if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;
+    if (multishard__is_full(w, c)) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }
@@ -97,11 +97,11 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
     } else if (!borrowed && reads) {
         gather__start(w, c, rq, &d, false);
     } else {
-        struct txn_plan plan = plan_of(w, c, rq, &d);
+        struct multishard_plan plan = plan_of(w, c, rq, &d);
         if (borrowed)
             borrow__run_all(w, c, &plan);
         else
-            txn__start(w, c, &plan);
+            multishard__start(w, c, &plan);
     }
     return true;
 }
@@ -112,17 +112,17 @@ void split__again(struct worker *w, struct conn *c, const struct request *rq, ui
     struct deal d UNINITIALIZED;
     split__count(w, rq, &d);
     deal_elements(w, rq, &d);
-    struct txn_plan plan = plan_of(w, c, rq, &d);
+    struct multishard_plan plan = plan_of(w, c, rq, &d);
     plan.pend = &pend;
     plan.counted = counted;
-    txn__start(w, c, &plan);
+    multishard__start(w, c, &plan);
 }
 
 bool split__everywhere(struct worker *w, struct conn *c, struct request *rq)
 {
     struct deal d = {.used = 0};
     if (w->shard.count == 1) return false;
-    if (room__must_wait_for_parts(w, c, NULL)) return true;
+    if (backpressure__must_wait_for_parts(w, c, NULL)) return true;
     if (c->txns > 0) { /* it shares keys with all of them */
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
@@ -131,12 +131,12 @@ bool split__everywhere(struct worker *w, struct conn *c, struct request *rq)
         d.argv[s] = (struct bytes *)(uintptr_t)rq->argv;
         d.argc[s] = rq->argc;
     }
-    struct txn_plan plan = {.rq = rq,
-                            .argv = d.argv,
-                            .argc = d.argc,
-                            .keys = d.keys,
-                            .merge =
-                                merge__new(rq->spec->spread, w->shard.count, 0, c->session.proto)};
-    txn__start(w, c, &plan);
+    struct multishard_plan plan = {
+        .rq = rq,
+        .argv = d.argv,
+        .argc = d.argc,
+        .keys = d.keys,
+        .merge = merge__new(rq->spec->spread, w->shard.count, 0, c->session.proto)};
+    multishard__start(w, c, &plan);
     return true;
 }

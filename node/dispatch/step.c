@@ -4,7 +4,7 @@
 
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 static void run(struct step *s, struct worker *w)
 {
@@ -84,8 +84,8 @@ static void arrive(struct worker *w, struct everywhere *ask, void *arg)
     struct step *s = arg;
     struct wait wait = {.mode = SCHED_ALL_WRITE, .conn_id = s->asker.id};
     s->ask = ask;
-    if (s->asker.home != w->index) txn_take_posts(w);
-    together__rest(w);
+    if (s->asker.home != w->index) multishard_take_posts(w);
+    write_batch__rest(w);
     if (!sched_is_empty(&w->shard.sched) && wait__must(w, &wait))
         wait__queue(w, &wait, run_granted, s);
     else
@@ -103,7 +103,7 @@ static bool send(struct conn *c, const struct cmd_spec *spec, struct step *s, ui
 {
     struct worker *w = c->worker;
     borrow__give_back(w);
-    if (room__must_wait(w, c)) return false;
+    if (backpressure__must_wait(w, c)) return false;
     s->asker = (struct for_conn){
         .id = c->id, .index = c->index, .home = (uint16_t)w->index, .user = c->session.user};
     s->detach(s);
@@ -117,8 +117,8 @@ bool step_start(struct conn *c, const struct cmd_spec *spec, struct step *s)
     uint32_t shard = (uint32_t)__builtin_ctzll(s->shards);
     buf_init(&s->out, MEM_REPLY);
     s->reply = (struct reply){.out = &s->out, .proto = c->session.proto};
-    if (s->writes && room__behind(w)) {
-        room__stall(w, c, ROOM_LOG);
+    if (s->writes && backpressure__behind(w)) {
+        backpressure__stall(w, c, ROOM_LOG);
         return false;
     }
     if (s->pauses || (s->shards & (s->shards - 1)) != 0) return run_paused(c, s);

@@ -1,6 +1,6 @@
 /* Commands of one shard that meet keys which a transaction over several shards has spoken for: they wait in its
  * queues (shard/exec/sched), with their own copy of the request, and the shard runs other work meanwhile. */
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 /* Of one connection, of its own shard; then it is not parsed until they have run. Those of peers are bounded by
  * the mailboxes' credit. */
@@ -171,7 +171,7 @@ bool wait__peer(struct worker *w, const struct queued *q)
     struct wait wait = {.conn_id = q->conn_id};
     if (q->rq.spec->spread == SPREAD_SCRIPT) {
         wait.mode = SCHED_ALL_WRITE; /* it may use more keys than it says */
-        together__rest(w);
+        write_batch__rest(w);
     } else
         wait__add_keys(w, &wait, &q->rq);
     if (!wait__must(w, &wait)) return false;

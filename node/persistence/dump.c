@@ -485,7 +485,7 @@ static void hold_writes(struct worker *w, bool alone)
 
 void dump_last(struct worker *w)
 {
-    if (!atomic_exchange(&run.last, true)) txn_when_alone(w, hold_writes);
+    if (!atomic_exchange(&run.last, true)) multishard_when_alone(w, hold_writes);
 }
 
 static void cron(struct worker *w, int64_t now_ms)

@@ -78,7 +78,7 @@ static void when_alone(struct worker *w, bool alone)
         rc = ready ? reload_all(w) : RC_AGAIN;
         barrier_end();
         if (!ready && ++run.tries < TRIES_MAX) {
-            txn_when_alone(w, when_alone);
+            multishard_when_alone(w, when_alone);
             return;
         }
     }
@@ -102,7 +102,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *why)
     run.ask = ask;
     run.why = why;
     run.tries = 0;
-    txn_when_alone(w, when_alone);
+    multishard_when_alone(w, when_alone);
 }
 
 static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)

@@ -28,7 +28,7 @@ bool saving_begin(struct worker *w, const struct saving *s)
     assert(w->index == 0);
     if (!atomic_compare_exchange_strong(&now, &none, s)) return false;
     atomic_store(&begin_ms, mono_ms());
-    txn_when_alone(w, when_alone);
+    multishard_when_alone(w, when_alone);
     return true;
 }
 

@@ -13,7 +13,7 @@
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
-#include "shard/exec/tx.h"
+#include "shard/exec/multishard.h"
 
 struct kept {                 /* an intent of ours on a key of `at` */
     struct sched_entry entry; /* first */

@@ -30,7 +30,7 @@ struct shard_tap {
                     const struct bytes *args, uint32_t argc);
     bool has_group;
 };
-/* Between commands. To see transactions whole, tap all shards while none is under way: txn_when_alone(). */
+/* Between commands. To see transactions whole, tap all shards while none is under way: multishard_when_alone(). */
 void shard_tap_add(struct shard *s, struct shard_tap *t);
 void shard_tap_remove(struct shard *s, struct shard_tap *t);
 /* Opens a group unless one is open. Outside of `precede` the tap ends it itself. */

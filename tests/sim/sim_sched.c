@@ -26,7 +26,7 @@
 #include "shard/base/mem.h"
 #include "shard/base/planted.h"
 #include "shard/base/rng.h"
-#include "shard/exec/tx.h"
+#include "shard/exec/multishard.h"
 #include "tests/lib/draws.h"
 
 #define SEEDS draws_of(10000)

@@ -1,5 +1,5 @@
 """Transactions, of keys of one shard and of several: pipelines of a client package, compare and set by WATCH, refusals,
-ends in the middle. tests/compat/test_transactions.py compares drawn ones with redis-server."""
+ends in the middle. tests/compat/test_multi_exec.py compares drawn ones with redis-server."""
 import random
 import threading
 import time

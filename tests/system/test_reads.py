@@ -15,7 +15,7 @@ from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing, name_
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import used_at_rest
-from test_txn_corners import ask, fixture_homes  # noqa: F401 (fixture)
+from test_multishard_corners import ask, fixture_homes  # noqa: F401 (fixture)
 
 SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # in the answer, in the room that is spare, as a block
 

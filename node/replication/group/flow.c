@@ -278,7 +278,7 @@ static void pass_end(struct worker *w)
     if (fw->stopped || (flow_alone[w->index] && !woken && flows.started)) return;
     if (w->index == 0 && pause_wanted && !pause_asked && !node_loading() && !node.stopping) {
         pause_asked = true;
-        txn_when_alone(w, when_alone);
+        multishard_when_alone(w, when_alone);
     }
     if (w->stage != WORKER_RUNS && fw->stop_ms == 0) fw->stop_ms = flow__now_ms(fw) + STOP_WAIT_MS;
     if (woken) take_arrivals(fw);

@@ -116,7 +116,7 @@ void control_step(struct worker *w)
         return;
     }
     cross_leave_all(w);
-    txn_when_alone(w, when_alone);
+    multishard_when_alone(w, when_alone);
 }
 
 void control_cron(void)

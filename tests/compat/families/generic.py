@@ -100,7 +100,7 @@ DIFFERENCES = [
 TESTED_ELSEWHERE = {
     "DEBUG|DIGEST-VALUE": "test_debug.py: the digits are Moon's own, which of them are equal is not",
     "DEBUG|OBJECT": "test_debug.py: addresses, sizes and times in a line of text",
-    "WATCH": "test_transactions.py: it says nothing alone",
+    "WATCH": "test_multi_exec.py: it says nothing alone",
 }
 
 # Held against documented replies by tests/system/test_cluster.py.

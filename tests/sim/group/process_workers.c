@@ -25,7 +25,7 @@ static struct thread {
 } threads[WORLD_SHARDS_MAX];
 static struct worker *self;
 static uint64_t step_ms, within_step_ns;
-static txn_alone *pause_work;
+static multishard_alone *pause_work;
 static const struct saving *saving_due;
 static bool saves, is_replica;
 static struct inbox posts;
@@ -65,7 +65,7 @@ struct worker *worker_self(void)
     return self;
 }
 
-void txn_when_alone(struct worker *w, txn_alone *work)
+void multishard_when_alone(struct worker *w, multishard_alone *work)
 {
     pause_work = work;
     workers_wake(w->index);
@@ -172,7 +172,7 @@ void workers_write_log(struct shard *s)
 /* The other workers are between two turns, which is where a real barrier stops them. */
 static void run_barriers(struct worker *w)
 {
-    txn_alone *work = pause_work;
+    multishard_alone *work = pause_work;
     const struct saving *saving = saving_due;
     bool was_loading =
         flows.loading && !(flow_replica.stage >= REPLICA_STREAMS && flow__apply_loaded());

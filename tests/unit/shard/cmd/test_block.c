@@ -8,7 +8,7 @@
 
 #include <cmocka.h>
 
-#include "shard/exec/tx.h"
+#include "shard/exec/multishard.h"
 #include "tests/lib/cmd_fixture.h"
 
 #define ARGS_MAX 8

@@ -1,48 +1,50 @@
-/* node/dispatch/txn_priv.h: what txn.c, split.c and wait.c offer to the files about requests and answers. */
-#ifndef MOON_NODE_DISPATCH_TXN_PRIV_H
-#define MOON_NODE_DISPATCH_TXN_PRIV_H
+/* node/dispatch/multishard_priv.h: what multishard.c, split.c and wait.c offer to the files about requests and answers. */
+#ifndef MOON_NODE_DISPATCH_MULTISHARD_PRIV_H
+#define MOON_NODE_DISPATCH_MULTISHARD_PRIV_H
 
 #include "node/dispatch/dispatch_priv.h"
 
-struct txn_call { /* one of several commands that go together: together.c */
+struct multishard_call { /* one of several commands that go together: write_batch.c */
     const struct cmd_spec *spec;
     uint32_t argc, wire_bytes;
 };
 /* For a command that is dealt to several shards. Arguments and keys are views, copied here; shard_of: by element, as
  * merge; hashes of the keys by shard, in their order. */
-struct txn_plan {
+struct multishard_plan {
     const struct request *rq;
     struct bytes *const *argv; /* by shard; argc 0: no part there */
     const uint32_t *argc;
     uint64_t *const *hashes; /* NULL: about all keys */
     uint16_t *const *slots;
     const uint32_t *keys;
-    struct merge *merge;         /* taken */
-    const uint32_t *pend;        /* its place in the order of replies; NULL: a new one */
-    uint64_t counted;            /* bits: shards that have counted what it finds there */
-    const struct txn_call *call; /* by shard, with one key each; NULL: it is one command */
+    struct merge *merge;                /* taken */
+    const uint32_t *pend;               /* its place in the order of replies; NULL: a new one */
+    uint64_t counted;                   /* bits: shards that have counted what it finds there */
+    const struct multishard_call *call; /* by shard, with one key each; NULL: it is one command */
     uint32_t calls;
 };
-void txn__start(struct worker *w, struct conn *c, const struct txn_plan *plan);
+void multishard__start(struct worker *w, struct conn *c, const struct multishard_plan *plan);
 /* SCHED of a peer's, in the order of its other requests. */
-void txn__prefetch(const struct tx_part *p);
-void txn__arrive(struct worker *w, const struct queued *q);
-void txn__answered(struct worker *w, struct txn *t);
+void multishard__prefetch(const struct tx_part *p);
+void multishard__arrive(struct worker *w, const struct queued *q);
+void multishard__answered(struct worker *w, struct multishard *t);
 /* The log failed while a part's answer waited for it. */
-void txn__outcome_unknown(struct txn *t, uint32_t shard);
-void txn__publish(struct worker *w); /* wakes those that were posted to */
+void multishard__outcome_unknown(struct multishard *t, uint32_t shard);
+void multishard__publish(struct worker *w); /* wakes those that were posted to */
 /* Until a transaction of c is answered it may be refused and come back, so what shares a key with it waits. */
-bool txn__has_key(const struct worker *w, const struct conn *c, uint64_t hash);
-COLD bool txn__holds_back(struct worker *w, struct conn *c, const struct request *rq);
-bool txn__is_full(const struct worker *w, const struct conn *c); /* enough of c's are under way */
-uint32_t txn__room(const struct conn *c);                        /* until they are */
-void txn__adapt_window(struct conn *c, size_t reply_bytes);      /* by the size of the last reply */
+bool multishard__has_key(const struct worker *w, const struct conn *c, uint64_t hash);
+COLD bool multishard__holds_back(struct worker *w, struct conn *c, const struct request *rq);
+bool multishard__is_full(const struct worker *w,
+                         const struct conn *c);  /* enough of c's are under way */
+uint32_t multishard__room(const struct conn *c); /* until they are */
+void multishard__adapt_window(struct conn *c,
+                              size_t reply_bytes); /* by the size of the last reply */
 
 /* For requests that run on the data of all shards while their threads are paused (cross.c). Is nothing under way
  * anywhere? The others are paused, so their schedulers can be looked at. */
-bool txn__is_alone(const struct worker *w, const struct conn *c);
+bool multishard__is_alone(const struct worker *w, const struct conn *c);
 /* Else: c is stalled, and its request comes again with everything to itself, until the end of that pass. */
-void txn__make_alone(struct worker *w, struct conn *c);
+void multishard__make_alone(struct worker *w, struct conn *c);
 
 /* ---- split.c: where the keys of a command lie */
 /* True: done, the request runs (or waits) as a transaction, or c stalls. False: all of it belongs to *shard_out. */
@@ -63,7 +65,7 @@ struct
     uint32_t elements, used, only; /* used: shards with any; only: one of them */
 };
 void split__count(struct worker *w, const struct request *rq, struct deal *d); /* not dealt */
-/* As a transaction, at a place that c has already. counted: as in struct txn_plan. */
+/* As a transaction, at a place that c has already. counted: as in struct multishard_plan. */
 COLD void split__again(struct worker *w, struct conn *c, const struct request *rq, uint32_t pend,
                        uint64_t counted);
 
@@ -90,13 +92,13 @@ COLD void gather__go_on(struct worker *w, struct conn *c, int64_t now_ms);
 /* The answer of a part that says so; good until the next call. */
 struct bytes gather__failed(struct bytes error);
 
-/* ---- together.c: writes of one pipeline as one transaction */
-bool together__may(const struct worker *w, const struct request *rq);
+/* ---- write_batch.c: writes of one pipeline as one transaction */
+bool write_batch__may(const struct worker *w, const struct request *rq);
 /* rq: of a struct queued of the batch. True: done, with those behind it, or c stalls. False: it goes alone. */
-bool together__start(struct worker *w, struct conn *c, struct request *rq);
+bool write_batch__start(struct worker *w, struct conn *c, struct request *rq);
 /* A transaction of them; for keys that others had. */
-void together__ended(const struct worker *w, bool waited);
-void together__rest(
+void write_batch__ended(const struct worker *w, bool waited);
+void write_batch__rest(
     const struct worker *w); /* somebody wants to find no transactions: none for a while */
 
 /* ---- wait.c: commands of one shard that meet a transaction */

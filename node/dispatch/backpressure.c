@@ -1,9 +1,9 @@
 /* Is there room for a message to another shard, and who waits for some. Connections that find none stop being parsed, keep
  * their order among each other, and go on when there is: a full mailbox pushes back, and never refuses. The disk is waited for in
  * the same way. */
-#include "node/dispatch/room.h"
+#include "node/dispatch/backpressure.h"
 
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 #define CREDIT_MAX (MAILBOX_BYTES / 2 / (sizeof(struct msg_answer) + ANSWER_INLINE_MAX))
 /* Of it, for parts of transactions: they wait for others, and commands that need not shall find room. */
@@ -20,16 +20,16 @@ static bool peer_takes(const struct peer *p, uint32_t outstanding_max)
            mailbox_room(p->requests_out) >= sizeof(struct msg_request) + REQUEST_INLINE_MAX;
 }
 
-bool room__has(const struct worker *w, uint32_t to)
+bool backpressure__has(const struct worker *w, uint32_t to)
 {
     return peer_takes(&w->peers[to], CREDIT_MAX);
 }
 
 /* Any of them may be about every worker: worker_everywhere() counts on room for one message to each. */
-bool room__has_all(const struct worker *w)
+bool backpressure__has_all(const struct worker *w)
 {
     for (uint32_t s = 0; s < w->shard.count; s++)
-        if (s != w->index && !room__has(w, s)) return false;
+        if (s != w->index && !backpressure__has(w, s)) return false;
     return true;
 }
 
@@ -44,14 +44,14 @@ static uint32_t first_full(const struct worker *w, const uint32_t *arguments)
     return s;
 }
 
-bool room__takes_parts(const struct worker *w)
+bool backpressure__takes_parts(const struct worker *w)
 {
     return first_full(w, NULL) == w->shard.count;
 }
 
 /* ---- waiting for it */
 
-void room__wait(struct worker *w, struct conn *c, uint32_t wanted)
+void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted)
 {
     if (c->flags & CONN_WAIT_ROOM) return;
     c->flags |= CONN_WAIT_ROOM;
@@ -70,17 +70,17 @@ void room__wait(struct worker *w, struct conn *c, uint32_t wanted)
         w->room_shards |= UINT64_C(1) << wanted;
 }
 
-void room__stall(struct worker *w, struct conn *c, uint32_t wanted)
+void backpressure__stall(struct worker *w, struct conn *c, uint32_t wanted)
 {
-    room__wait(w, c, wanted);
+    backpressure__wait(w, c, wanted);
     c->skip_batch = w->batch_id;
 }
 
-bool room__must_wait(struct worker *w, struct conn *c)
+bool backpressure__must_wait(struct worker *w, struct conn *c)
 {
     for (uint32_t s = 0; s < w->shard.count; s++) {
-        if (s == w->index || likely(room__has(w, s))) continue;
-        room__stall(w, c, s);
+        if (s == w->index || likely(backpressure__has(w, s))) continue;
+        backpressure__stall(w, c, s);
         return true;
     }
     return false;
@@ -89,15 +89,15 @@ bool room__must_wait(struct worker *w, struct conn *c)
 bool dispatch_waits_for_pushes(struct worker *w, struct conn *c)
 {
     if (likely(!w->pushes_behind)) return false;
-    room__stall(w, c, ROOM_LOG);
+    backpressure__stall(w, c, ROOM_LOG);
     return true;
 }
 
-bool room__must_wait_for_parts(struct worker *w, struct conn *c, const uint32_t *arguments)
+bool backpressure__must_wait_for_parts(struct worker *w, struct conn *c, const uint32_t *arguments)
 {
     uint32_t s = first_full(w, arguments);
     if (likely(s == w->shard.count)) return false;
-    room__stall(w, c, s | ROOM_TXN);
+    backpressure__stall(w, c, s | ROOM_TXN);
     return true;
 }
 
@@ -134,7 +134,7 @@ static struct room room_that_came(const struct worker *w)
 {
     return (struct room){.shards = have_room(w, w->room_shards, CREDIT_MAX),
                          .txns = have_room(w, w->room_txns, CREDIT_TXNS_MAX),
-                         .log = w->room_log && !room__behind(w)};
+                         .log = w->room_log && !backpressure__behind(w)};
 }
 
 static bool is_any(const struct room *r)
@@ -142,7 +142,7 @@ static bool is_any(const struct room *r)
     return r->shards != 0 || r->txns != 0 || r->log;
 }
 
-bool room__came(const struct worker *w)
+bool backpressure__came(const struct worker *w)
 {
     struct room r = room_that_came(w);
     return is_any(&r);
@@ -181,7 +181,7 @@ void dispatch_retry_room(struct worker *w)
         list = c->room_next;
         c->flags &= ~(uint32_t)CONN_WAIT_ROOM;
         if (!takes_room(w, &came, c, promised)) {
-            room__wait(w, c, c->room_for);
+            backpressure__wait(w, c, c->room_for);
             continue;
         }
         conn_unblock(c, CONN_WAIT_ROOM);

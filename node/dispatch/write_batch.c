@@ -1,4 +1,4 @@
-/* Writes of one pipeline whose keys lie on several shards go as one transaction (txn.c), for pipeline-order strict: each shard
+/* Writes of one pipeline whose keys lie on several shards go as one transaction (multishard.c), for pipeline-order strict: each shard
  * runs its own in their order while the keys of all are spoken for, so nobody sees a later one without the earlier ones. One by
  * one each would wait until those before it have run elsewhere, a message there and back for every few.
  *
@@ -11,29 +11,29 @@
  *   where others are always in the way: transactions on the same keys follow each other by a message between shards. */
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
-#define TOGETHER_CALLS_MAX 64u /* so that their keys are soon free again */
-#define TOGETHER_BYTES_MAX (64u << 10)
+#define WRITE_BATCH_CALLS_MAX 64u /* so that their keys are soon free again */
+#define WRITE_BATCH_BYTES_MAX (64u << 10)
 #define REST_NS 100000000u
 #define IN_WAY_MAX 16u /* reached where four of five transactions wait for others */
 
 static _Atomic uint64_t rests_until_ns; /* by the monotonic clock */
 
-void together__rest(const struct worker *w)
+void write_batch__rest(const struct worker *w)
 {
     uint64_t until_ns = w->shard.reactor.mono_ns + REST_NS;
     atomic_store_explicit(&rests_until_ns, until_ns, memory_order_relaxed);
 }
 
-void together__ended(const struct worker *w, bool waited)
+void write_batch__ended(const struct worker *w, bool waited)
 {
     static _Thread_local uint32_t in_way;
     if (!waited) {
         in_way -= in_way < 4 ? in_way : 4;
     } else if (++in_way == IN_WAY_MAX) {
         in_way -= 4;
-        together__rest(w);
+        write_batch__rest(w);
     }
 }
 
@@ -51,10 +51,10 @@ static bool is_fit(const struct request *rq)
         return false;
     if (!(spec->acl & plain) && !(spec->flags & CMD_SHRINKS)) return false;
     return spec->spread == SPREAD_KEY && spec->keys.first == 1 && spec->keys.last == 1 &&
-           rq->wire_bytes <= TOGETHER_BYTES_MAX;
+           rq->wire_bytes <= WRITE_BATCH_BYTES_MAX;
 }
 
-bool together__may(const struct worker *w, const struct request *rq)
+bool write_batch__may(const struct worker *w, const struct request *rq)
 {
     return is_fit(rq) && !rests(w);
 }
@@ -77,11 +77,11 @@ static uint32_t count_calls(const struct worker *w, const struct conn *c, const 
     const struct queued *end = w->batch + w->batch_count;
     size_t bytes = q->rq.wire_bytes;
     uint32_t calls = 1, turns = 0;
-    for (const struct queued *n = q + 1; n < end && n->conn == c && calls < TOGETHER_CALLS_MAX;
+    for (const struct queued *n = q + 1; n < end && n->conn == c && calls < WRITE_BATCH_CALLS_MAX;
          n++) {
         if (!admit__is_free(w, c, &n->rq) || !is_fit(&n->rq)) break;
         bytes += n->rq.wire_bytes;
-        if (bytes > TOGETHER_BYTES_MAX) break;
+        if (bytes > WRITE_BATCH_BYTES_MAX) break;
         turns += shard_of(w, n) != shard_of(w, n - 1);
         calls++;
     }
@@ -102,9 +102,9 @@ static void count_by_shard(const struct worker *w, const struct queued *q, uint3
 
 /* Of each shard its calls, in their order. */
 static void deal_calls(struct worker *w, const struct queued *q, uint32_t calls, struct deal *d,
-                       struct txn_call *call, struct merge *m)
+                       struct multishard_call *call, struct merge *m)
 {
-    struct txn_call *next[SHARDS_MAX] UNINITIALIZED;
+    struct multishard_call *next[SHARDS_MAX] UNINITIALIZED;
     for (uint32_t s = 0; s < w->shard.count; s++) {
         if (d->keys[s] == 0) continue;
         next[s] = call;
@@ -118,8 +118,8 @@ static void deal_calls(struct worker *w, const struct queued *q, uint32_t calls,
         const struct request *rq = &q[i].rq;
         uint32_t s = shard_of(w, &q[i]);
         m->shard_of[i] = (uint8_t)s;
-        *next[s]++ =
-            (struct txn_call){.spec = rq->spec, .argc = rq->argc, .wire_bytes = rq->wire_bytes};
+        *next[s]++ = (struct multishard_call){
+            .spec = rq->spec, .argc = rq->argc, .wire_bytes = rq->wire_bytes};
         d->hashes[s][d->keys[s]] = rq->key.hash;
         d->slots[s][d->keys[s]++] = rq->key.slot;
         memcpy(d->argv[s] + d->argc[s], rq->argv, rq->argc * sizeof **d->argv);
@@ -127,28 +127,28 @@ static void deal_calls(struct worker *w, const struct queued *q, uint32_t calls,
     }
 }
 
-bool together__start(struct worker *w, struct conn *c, struct request *rq)
+bool write_batch__start(struct worker *w, struct conn *c, struct request *rq)
 {
     struct queued *q = container_of(rq, struct queued, rq);
     struct deal d UNINITIALIZED;
-    if (!together__may(w, rq) || !may_begin(w, c)) return false;
+    if (!write_batch__may(w, rq) || !may_begin(w, c)) return false;
     uint32_t calls = count_calls(w, c, q);
     if (calls == 0) return false;
     count_by_shard(w, q, calls, &d);
-    if (room__must_wait_for_parts(w, c, d.keys)) return true;
-    struct txn_call *call = arena_alloc(&w->args, calls * sizeof *call);
+    if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;
+    struct multishard_call *call = arena_alloc(&w->args, calls * sizeof *call);
     struct merge *m = merge__new(SPREAD_GATHER, w->shard.count, calls, c->session.proto);
     deal_calls(w, q, calls, &d, call, m);
-    struct txn_plan plan = {.rq = rq,
-                            .argv = d.argv,
-                            .argc = d.argc,
-                            .hashes = d.hashes,
-                            .slots = d.slots,
-                            .keys = d.keys,
-                            .merge = m,
-                            .call = call,
-                            .calls = calls};
-    txn__start(w, c, &plan);
+    struct multishard_plan plan = {.rq = rq,
+                                   .argv = d.argv,
+                                   .argc = d.argc,
+                                   .hashes = d.hashes,
+                                   .slots = d.slots,
+                                   .keys = d.keys,
+                                   .merge = m,
+                                   .call = call,
+                                   .calls = calls};
+    multishard__start(w, c, &plan);
     dispatch__take_along(c, q, calls);
     return true;
 }

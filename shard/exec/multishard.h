@@ -1,4 +1,4 @@
-/* shard/exec/tx.h: a transaction over several shards: its record, shared by the threads concerned, and the
+/* shard/exec/multishard.h: a transaction over several shards: its record, shared by the threads concerned, and the
  * steps that its parts take. No thread waits, nothing is read or written before every shard has granted, and
  * each shard lets go of its keys when its part has run. How messages travel is the caller's (struct tx_ops).
  *
@@ -13,8 +13,8 @@
  *
  * Until all shards have granted, one that did may take it back for a smaller ticket (sched.h): it counts itself
  * out of those that have, unless all have, and grants again later. No message is needed for it. */
-#ifndef MOON_EXEC_TX_H
-#define MOON_EXEC_TX_H
+#ifndef MOON_EXEC_MULTISHARD_H
+#define MOON_EXEC_MULTISHARD_H
 
 #include <stdatomic.h>
 
@@ -38,7 +38,7 @@ struct tx_part {
     uint32_t count;
     uint32_t shard;
     uint8_t post;  /* enum tx_post */
-    uint8_t state; /* the shard's: enum in tx.c */
+    uint8_t state; /* the shard's: enum in multishard.c */
 #ifdef MOON_TEST
     bool early; /* base/planted.h: it has run already */
 

@@ -13,7 +13,7 @@
  *
  * Nobody is refused for what others want (sched.h). What comes back all the same, with a new ticket, did so because its
  * connection takes no answers now, or has sent something else there before. */
-#include "node/dispatch/txn_priv.h"
+#include "node/dispatch/multishard_priv.h"
 
 #include "node/replication/psync/feed.h"
 #include "shard/base/log.h"
@@ -34,20 +34,20 @@ struct part {
     const struct bytes *argv;
     struct exec_known known;
     uint32_t argc;
-    const struct txn_call *call; /* of commands that go together: one for each key */
-    uint64_t gate_lsn;           /* what its reply waits for, on its shard */
+    const struct multishard_call *call; /* of commands that go together: one for each key */
+    uint64_t gate_lsn;                  /* what its reply waits for, on its shard */
 };
-struct txn {
+struct multishard {
     struct tx tx;                /* first */
     const struct cmd_spec *spec; /* NULL: a barrier */
-    struct txn *retry_next;
+    struct multishard *retry_next;
     uint64_t conn_id, txid, mask, counted;
     size_t bytes; /* of this block */
     struct merge *merge;
     struct open_key *keys;
     struct part *part;
-    struct txn_call *call; /* of `calls` commands that go together; NULL: it is one */
-    txn_alone *work;       /* of a barrier that no connection asked for */
+    struct multishard_call *call; /* of `calls` commands that go together; NULL: it is one */
+    multishard_alone *work;       /* of a barrier that no connection asked for */
     uint32_t conn_index, pend, keys_count, calls, wire_bytes, round;
     uint16_t user;
     uint8_t db, proto;
@@ -65,12 +65,12 @@ static struct part *part_of(struct tx_part *p)
     return (struct part *)(void *)p;
 }
 
-static struct txn *txn_of(const struct tx_part *p)
+static struct multishard *multishard_of(const struct tx_part *p)
 {
-    return (struct txn *)(void *)p->tx;
+    return (struct multishard *)(void *)p->tx;
 }
 
-static struct conn *conn_of(const struct worker *w, const struct txn *t)
+static struct conn *conn_of(const struct worker *w, const struct multishard *t)
 {
     struct conn *c = t->conn_index < w->conns_cap ? w->conns[t->conn_index] : NULL;
     return c != NULL && c->id == t->conn_id ? c : NULL;
@@ -83,7 +83,7 @@ static int64_t now_ms(void *ctx)
     return worker_of(ctx)->shard.run.now_ms;
 }
 
-static size_t log_bytes(const struct txn *t, const struct part *p)
+static size_t log_bytes(const struct multishard *t, const struct part *p)
 {
     struct request rq = {.argc = p->argc, .wire_bytes = t->wire_bytes};
     return shard_log_bytes(&rq);
@@ -91,7 +91,7 @@ static size_t log_bytes(const struct txn *t, const struct part *p)
 
 static enum rc admit(void *ctx, struct tx_part *p)
 {
-    const struct txn *t = txn_of(p);
+    const struct multishard *t = multishard_of(p);
     if (t->spec == NULL) return RC_OK;
     /* Of commands that go together each asks for memory itself. */
     uint32_t flags = t->call != NULL ? CMD_WRITE : t->spec->flags;
@@ -100,7 +100,7 @@ static enum rc admit(void *ctx, struct tx_part *p)
     return rc;
 }
 
-static int64_t time_of(const struct txn *t)
+static int64_t time_of(const struct multishard *t)
 {
     return atomic_load_explicit(&t->tx.now_ms, memory_order_relaxed);
 }
@@ -108,7 +108,7 @@ static int64_t time_of(const struct txn *t)
 static bool check(void *ctx, struct tx_part *tp)
 {
     struct worker *w = worker_of(ctx);
-    const struct txn *t = txn_of(tp);
+    const struct multishard *t = multishard_of(tp);
     struct part *p = part_of(tp);
     uint32_t first = (uint32_t)t->spec->keys.first;
     bool any = shard_has_any(&w->shard, time_of(t), t->db, p->argv + first, p->argc - first,
@@ -117,7 +117,7 @@ static bool check(void *ctx, struct tx_part *tp)
     return !any;
 }
 
-static struct for_conn asker_of_txn(const struct txn *t)
+static struct for_conn asker_of_txn(const struct multishard *t)
 {
     return (struct for_conn){.id = t->conn_id,
                              .index = t->conn_index,
@@ -136,7 +136,8 @@ static COLD void run_again(struct shard *s, struct request *rq, int64_t now_ms, 
     stat_set(&s->stats.misses, misses);
 }
 
-static void load_some(struct keyspace *ks, const struct txn *t, const struct part *p, uint32_t from)
+static void load_some(struct keyspace *ks, const struct multishard *t, const struct part *p,
+                      uint32_t from)
 {
     struct db_key keys[EXEC_KEYS_AHEAD];
     uint32_t n = 0;
@@ -147,7 +148,7 @@ static void load_some(struct keyspace *ks, const struct txn *t, const struct par
 }
 
 /* Each as if it had come alone, all at one time. */
-static void run_calls(struct worker *w, const struct txn *t, struct part *p)
+static void run_calls(struct worker *w, const struct multishard *t, struct part *p)
 {
     struct shard *s = &w->shard;
     int64_t own_ms = s->run.now_ms, now_ms = time_of(t);
@@ -155,7 +156,7 @@ static void run_calls(struct worker *w, const struct txn *t, struct part *p)
     const struct bytes *argv = p->argv;
     s->run.now_ms = now_ms;
     for (uint32_t i = 0; i < p->part.count; i++) {
-        const struct txn_call *call = &p->call[i];
+        const struct multishard_call *call = &p->call[i];
         struct reply reply = {.out = out, .proto = t->proto};
         struct request rq = {.spec = call->spec,
                              .argv = argv,
@@ -176,7 +177,7 @@ static void run_calls(struct worker *w, const struct txn *t, struct part *p)
     s->run.now_ms = now_ms > own_ms ? now_ms : own_ms;
 }
 
-static void run_together(struct worker *w, struct txn *t, struct part *p)
+static void run_together(struct worker *w, struct multishard *t, struct part *p)
 {
     worker_runs_for(w, asker_of_txn(t));
     if (unlikely(feed_on)) feed_part_begin(&w->shard);
@@ -186,7 +187,7 @@ static void run_together(struct worker *w, struct txn *t, struct part *p)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-static void run_request(struct worker *w, struct txn *t, struct part *p)
+static void run_request(struct worker *w, struct multishard *t, struct part *p)
 {
     struct request rq = {.spec = t->spec,
                          .argv = p->argv,
@@ -221,7 +222,7 @@ static void run_request(struct worker *w, struct txn *t, struct part *p)
 }
 
 /* The connection goes on, and finds itself alone. */
-static void hold_for_conn(struct worker *w, struct txn *t)
+static void hold_for_conn(struct worker *w, struct multishard *t)
 {
     struct conn *c = conn_of(w, t);
     if (c == NULL && t->work == NULL) return;
@@ -234,7 +235,7 @@ static void hold_for_conn(struct worker *w, struct txn *t)
 
 static void run(void *ctx, struct tx_part *p)
 {
-    struct txn *t = txn_of(p);
+    struct multishard *t = multishard_of(p);
     if (t->spec == NULL)
         hold_for_conn(worker_of(ctx), t);
     else if (t->call != NULL)
@@ -250,12 +251,12 @@ static void post(void *ctx, struct tx_part *p)
     w->txn.posted |= UINT64_C(1) << p->shard;
 }
 
-static void came_back(struct worker *w, struct txn *t);
+static void came_back(struct worker *w, struct multishard *t);
 
 static void answer(void *ctx, struct tx_part *p)
 {
     struct worker *w = worker_of(ctx);
-    struct txn *t = txn_of(p);
+    struct multishard *t = multishard_of(p);
     if (t->tx.coordinator == w->index)
         came_back(w, t);
     else
@@ -294,7 +295,7 @@ static bool open_part(struct worker *w)
 }
 
 /* Another thread wrote all of it a moment ago. */
-void txn__prefetch(const struct tx_part *p)
+void multishard__prefetch(const struct tx_part *p)
 {
     const struct part *part = (const struct part *)(const void *)p;
     __builtin_prefetch(p->tx, 1);
@@ -304,9 +305,9 @@ void txn__prefetch(const struct tx_part *p)
     __builtin_prefetch(part->argv + 4);
 }
 
-void txn__arrive(struct worker *w, const struct queued *q)
+void multishard__arrive(struct worker *w, const struct queued *q)
 {
-    const struct txn *t = txn_of(q->part_here);
+    const struct multishard *t = multishard_of(q->part_here);
     if (unlikely(w->peers[q->from].over > 0) &&
         answer__gives_back(w, q->from, t->conn_index, t->conn_id, t->round))
         tx_turn_away(&w->txn.shard, q->part_here);
@@ -314,7 +315,7 @@ void txn__arrive(struct worker *w, const struct queued *q)
         tx_arrive(&w->txn.shard, q->part_here);
 }
 
-void txn__outcome_unknown(struct txn *t, uint32_t shard)
+void multishard__outcome_unknown(struct multishard *t, uint32_t shard)
 {
     if (t->merge == NULL) return;
     struct buf *out = &t->merge->part[shard];
@@ -322,7 +323,7 @@ void txn__outcome_unknown(struct txn *t, uint32_t shard)
     buf_add(out, OUTCOME_UNKNOWN, sizeof OUTCOME_UNKNOWN - 1);
 }
 
-void txn_take_posts(struct worker *w)
+void multishard_take_posts(struct worker *w)
 {
     shard_let_go(&w->shard);
     if (tx_is_owed(&w->txn.shard)) tx_settle(&w->txn.shard);
@@ -334,7 +335,7 @@ void txn_take_posts(struct worker *w)
     }
 }
 
-void txn__publish(struct worker *w)
+void multishard__publish(struct worker *w)
 {
     for (uint64_t left = w->txn.posted; left != 0; left &= left - 1)
         reactor_wake(&node.workers[__builtin_ctzll(left)]->shard.reactor);
@@ -347,39 +348,39 @@ void txn__publish(struct worker *w)
 static struct open_key **chain_of(const struct worker *w, uint64_t hash, uint64_t conn_id)
 {
     uint64_t at = (hash >> 8) + conn_id;
-    return (struct open_key **)(uintptr_t)&w->txn.keys[at & (TXN_KEY_CHAINS - 1)];
+    return (struct open_key **)(uintptr_t)&w->txn.keys[at & (MULTISHARD_KEY_CHAINS - 1)];
 }
 
-bool txn__has_key(const struct worker *w, const struct conn *c, uint64_t hash)
+bool multishard__has_key(const struct worker *w, const struct conn *c, uint64_t hash)
 {
     for (const struct open_key *k = *chain_of(w, hash, c->id); k != NULL; k = k->next)
         if (k->hash == hash && k->conn_id == c->id) return true;
     return c->txns_global > 0 || (c->gathers_count > 0 && gather__has_key(c, hash));
 }
 
-bool txn__holds_back(struct worker *w, struct conn *c, const struct request *rq)
+bool multishard__holds_back(struct worker *w, struct conn *c, const struct request *rq)
 {
     if (c->txns_global > 0) return true;
     struct wait keys = {.count = 0};
     wait__add_keys(w, &keys, rq);
     for (uint32_t i = 0; i < keys.count; i++)
-        if (txn__has_key(w, c, keys.hashes[i])) return true;
+        if (multishard__has_key(w, c, keys.hashes[i])) return true;
     return false;
 }
 
-uint32_t txn__room(const struct conn *c)
+uint32_t multishard__room(const struct conn *c)
 {
-    uint32_t window = c->txn_window == 0 ? OPEN_FIRST : c->txn_window;
+    uint32_t window = c->multishard_window == 0 ? OPEN_FIRST : c->multishard_window;
     return c->txns < window ? window - c->txns : 0;
 }
 
-bool txn__is_full(const struct worker *w, const struct conn *c)
+bool multishard__is_full(const struct worker *w, const struct conn *c)
 {
     if (c->pends_count == 0) return false; /* one of any size */
-    return txn__room(c) == 0 || w->txn.bytes > OPEN_BYTES_MAX;
+    return multishard__room(c) == 0 || w->txn.bytes > OPEN_BYTES_MAX;
 }
 
-static void open_keys(struct worker *w, struct txn *t)
+static void open_keys(struct worker *w, struct multishard *t)
 {
     for (uint32_t i = 0; i < t->keys_count; i++) {
         struct open_key **chain = chain_of(w, t->keys[i].hash, t->conn_id);
@@ -390,7 +391,7 @@ static void open_keys(struct worker *w, struct txn *t)
 }
 
 /* The last one in is the first in its chain: the other way round 200,000 keys took 80 million steps. */
-static void close_keys(struct worker *w, struct txn *t)
+static void close_keys(struct worker *w, struct multishard *t)
 {
     for (uint32_t i = t->keys_count; i-- > 0;) {
         struct open_key **link = chain_of(w, t->keys[i].hash, t->conn_id);
@@ -402,7 +403,7 @@ static void close_keys(struct worker *w, struct txn *t)
 
 /* ---- the end of one */
 
-static void free_txn(struct worker *w, struct txn *t)
+static void free_txn(struct worker *w, struct multishard *t)
 {
     close_keys(w, t);
     w->txn.open--;
@@ -412,24 +413,24 @@ static void free_txn(struct worker *w, struct txn *t)
 }
 
 /* Replies of any size may come; how many at a time is judged by the last one. */
-void txn__adapt_window(struct conn *c, size_t reply_bytes)
+void multishard__adapt_window(struct conn *c, size_t reply_bytes)
 {
-    uint32_t window = c->txn_window == 0 ? OPEN_FIRST : c->txn_window;
+    uint32_t window = c->multishard_window == 0 ? OPEN_FIRST : c->multishard_window;
     size_t fit = OPEN_REPLY_BYTES / (reply_bytes + 1);
     window = window >= OPEN_MAX / 2 ? OPEN_MAX : window * 2;
     if (window > fit) window = fit == 0 ? 1 : (uint32_t)fit;
-    c->txn_window = window;
+    c->multishard_window = window;
 }
 
 /* MSETNX that found a key: a call of which no part ran. */
-static void count_forbidden(struct worker *w, const struct txn *t)
+static void count_forbidden(struct worker *w, const struct multishard *t)
 {
     if (!atomic_load_explicit(&t->tx.forbidden, memory_order_relaxed)) return;
     shard_count_call_only(&w->shard, t->spec);
 }
 
 /* The connection's request comes again and is told so (cross__begin). */
-static void refuse_alone(struct worker *w, const struct txn *t)
+static void refuse_alone(struct worker *w, const struct multishard *t)
 {
     struct conn *c = conn_of(w, t);
     if (c == NULL) return;
@@ -437,7 +438,7 @@ static void refuse_alone(struct worker *w, const struct txn *t)
     conn_answer(c, t->pend, bytes_view(NULL, 0));
 }
 
-static void refuse_call(struct worker *w, const struct txn *t, const struct cmd_spec *spec,
+static void refuse_call(struct worker *w, const struct multishard *t, const struct cmd_spec *spec,
                         struct reply *reply)
 {
     size_t start = reply->out->len;
@@ -446,7 +447,7 @@ static void refuse_call(struct worker *w, const struct txn *t, const struct cmd_
     shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
 }
 
-static void write_reply(struct worker *w, const struct txn *t, bool ran, struct reply *reply)
+static void write_reply(struct worker *w, const struct multishard *t, bool ran, struct reply *reply)
 {
     if (!ran) {
         if (t->call == NULL) refuse_call(w, t, t->spec, reply);
@@ -461,7 +462,7 @@ static void write_reply(struct worker *w, const struct txn *t, bool ran, struct 
     }
 }
 
-static void finish(struct worker *w, struct txn *t, bool ran)
+static void finish(struct worker *w, struct multishard *t, bool ran)
 {
     if (t->spec == NULL && !ran) refuse_alone(w, t);
     if (t->work != NULL && !ran) t->work(w, false);
@@ -473,7 +474,7 @@ static void finish(struct worker *w, struct txn *t, bool ran)
         write_reply(w, t, ran, &reply);
         if (t->call != NULL) {
             c->due--;
-            together__ended(w, atomic_load_explicit(&t->tx.waited, memory_order_relaxed));
+            write_batch__ended(w, atomic_load_explicit(&t->tx.waited, memory_order_relaxed));
         }
         for (uint32_t i = 0; i < t->tx.count; i++) {
             const struct part *p = &t->part[i];
@@ -481,7 +482,7 @@ static void finish(struct worker *w, struct txn *t, bool ran)
         }
         c->txns--;
         c->txns_global -= t->global;
-        txn__adapt_window(c, joined->len);
+        multishard__adapt_window(c, joined->len);
         conn_answer(c, t->pend, buf_bytes(joined));
         joined->len = 0;
         buf_shrink(joined, JOINED_KEEP_BYTES);
@@ -494,20 +495,20 @@ static void finish(struct worker *w, struct txn *t, bool ran)
 
 /* ---- rounds */
 
-static void try_later(struct worker *w, struct txn *t)
+static void try_later(struct worker *w, struct multishard *t)
 {
     t->retry_next = NULL;
     *w->txn.retry_tail = t;
     w->txn.retry_tail = &t->retry_next;
 }
 
-static void refused(struct worker *w, struct txn *t)
+static void refused(struct worker *w, struct multishard *t)
 {
     stat_bump(&w->refused, 1);
     try_later(w, t);
 }
 
-static void came_back(struct worker *w, struct txn *t)
+static void came_back(struct worker *w, struct multishard *t)
 {
     switch (tx_answered(&t->tx)) {
     case TX_OPEN:
@@ -524,16 +525,16 @@ static void came_back(struct worker *w, struct txn *t)
     }
 }
 
-void txn__answered(struct worker *w, struct txn *t)
+void multishard__answered(struct worker *w, struct multishard *t)
 {
     came_back(w, t);
 }
 
-static bool has_room(const struct worker *w, const struct txn *t)
+static bool has_room(const struct worker *w, const struct multishard *t)
 {
     for (uint32_t i = 0; i < t->tx.count; i++) {
         uint32_t s = t->tx.parts[i]->shard;
-        if (s != w->index && !room__has(w, s)) return false;
+        if (s != w->index && !backpressure__has(w, s)) return false;
     }
     return true;
 }
@@ -544,7 +545,7 @@ static bool must_wait_for_conn(const struct conn *c)
     return c != NULL && c->returned_count > 0;
 }
 
-static bool may_begin(const struct worker *w, const struct txn *t)
+static bool may_begin(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
     if (t->spec != NULL && c == NULL) return true; /* to its end */
@@ -564,7 +565,7 @@ static void send_sched(struct worker *w, struct tx_part *part)
     w->outstanding++;
 }
 
-static void begin(struct worker *w, struct txn *t)
+static void begin(struct worker *w, struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
     uint32_t count = t->tx.count;
@@ -586,12 +587,12 @@ static void begin(struct worker *w, struct txn *t)
 /* Rounds that ended in a refusal, or found no room. */
 static void retry(struct worker *w)
 {
-    struct txn *list = w->txn.retry;
+    struct multishard *list = w->txn.retry;
     if (likely(list == NULL)) return;
     w->txn.retry = NULL;
     w->txn.retry_tail = &w->txn.retry;
     while (list != NULL) {
-        struct txn *t = list;
+        struct multishard *t = list;
         list = t->retry_next;
         if (!may_begin(w, t))
             try_later(w, t);
@@ -607,7 +608,7 @@ static bool pending(const struct worker *w)
     if (inbox_pending(&w->txn.posts) || inbox_pending(&w->shard.serving.let_go)) return true;
     if (tx_is_owed(&w->txn.shard)) return true;
     if (w->txn.alone != NULL || w->txn.gathered != NULL) return true;
-    for (const struct txn *t = w->txn.retry; t != NULL; t = t->retry_next)
+    for (const struct multishard *t = w->txn.retry; t != NULL; t = t->retry_next)
         if (may_begin(w, t)) return true;
     return false;
 }
@@ -624,7 +625,7 @@ struct layout {
     size_t data; /* of the arguments, each once */
 };
 
-static struct layout measure(const struct worker *w, const struct txn_plan *plan)
+static struct layout measure(const struct worker *w, const struct multishard_plan *plan)
 {
     struct layout l = {.calls = plan->calls};
     for (uint32_t i = 0; plan->call == NULL && i < plan->rq->argc; i++)
@@ -640,20 +641,22 @@ static struct layout measure(const struct worker *w, const struct txn_plan *plan
     return l;
 }
 
-static struct txn *txn_new(struct worker *w, const struct layout *l)
+static struct multishard *multishard_new(struct worker *w, const struct layout *l)
 {
-    size_t head = aligned(sizeof(struct txn)), parts = aligned(l->parts * sizeof(struct part)),
-           list = l->parts * sizeof(struct tx_part *), calls = l->calls * sizeof(struct txn_call),
+    size_t head = aligned(sizeof(struct multishard)),
+           parts = aligned(l->parts * sizeof(struct part)),
+           list = l->parts * sizeof(struct tx_part *),
+           calls = l->calls * sizeof(struct multishard_call),
            keys = l->keys * sizeof(struct open_key), hashes = l->keys * sizeof(uint64_t),
            slots = l->keys * sizeof(uint16_t), views = l->views * sizeof(struct bytes);
     size_t bytes = head + parts + list + calls + keys + hashes + views + slots + l->data;
     uint8_t *block = mem_alloc(MEM_REPLY, bytes);
-    struct txn *t = (struct txn *)(void *)block;
+    struct multishard *t = (struct multishard *)(void *)block;
     memset(block, 0, head + parts);
     t->bytes = bytes;
     t->part = (struct part *)(void *)(block + head);
     t->tx.parts = (struct tx_part **)(void *)(block + head + parts);
-    if (calls > 0) t->call = (struct txn_call *)(void *)(block + head + parts + list);
+    if (calls > 0) t->call = (struct multishard_call *)(void *)(block + head + parts + list);
     t->calls = l->calls;
     t->keys = (struct open_key *)(void *)(block + head + parts + list + calls);
     t->keys_count = l->keys;
@@ -672,7 +675,7 @@ static struct bytes keep(uint8_t **data, struct bytes from)
     return bytes_view(at, from.len);
 }
 
-/* Where the next of each goes in the block, behind the keys: txn_new() measured it. */
+/* Where the next of each goes in the block, behind the keys: multishard_new() measured it. */
 struct filling {
     uint64_t *hash;
     struct bytes *view;
@@ -684,8 +687,8 @@ struct filling {
     uint32_t common_count;
 };
 
-static struct filling begin_filling(const struct worker *w, const struct txn *t,
-                                    const struct txn_plan *plan)
+static struct filling begin_filling(const struct worker *w, const struct multishard *t,
+                                    const struct multishard_plan *plan)
 {
     struct filling f = {.hash = (uint64_t *)(void *)(t->keys + t->keys_count), .key = t->keys};
     uint32_t views = 0;
@@ -711,7 +714,7 @@ static void fill_args(struct filling *f, struct part *p, const struct bytes *arg
     f->view += argc;
 }
 
-static void fill_keys(struct filling *f, struct part *p, const struct txn_plan *plan)
+static void fill_keys(struct filling *f, struct part *p, const struct multishard_plan *plan)
 {
     uint32_t shard = p->part.shard;
     p->part.fingerprints = f->hash;
@@ -723,10 +726,11 @@ static void fill_keys(struct filling *f, struct part *p, const struct txn_plan *
     }
 }
 
-static void fill_parts(const struct worker *w, struct txn *t, const struct txn_plan *plan)
+static void fill_parts(const struct worker *w, struct multishard *t,
+                       const struct multishard_plan *plan)
 {
     struct filling f = begin_filling(w, t, plan);
-    const struct txn_call *call = t->call;
+    const struct multishard_call *call = t->call;
     uint32_t n = 0;
     if (call != NULL) memcpy(t->call, plan->call, t->calls * sizeof *call);
     for (uint32_t s = 0; s < w->shard.count; s++) {
@@ -748,11 +752,11 @@ static enum sched_mode mode_of(const struct cmd_spec *spec, bool global)
     return global ? SCHED_ALL_READ : SCHED_READ;
 }
 
-void txn__start(struct worker *w, struct conn *c, const struct txn_plan *plan)
+void multishard__start(struct worker *w, struct conn *c, const struct multishard_plan *plan)
 {
     const struct cmd_spec *spec = plan->rq->spec;
     struct layout l = measure(w, plan);
-    struct txn *t = txn_new(w, &l);
+    struct multishard *t = multishard_new(w, &l);
     t->spec = spec;
     t->merge = plan->merge;
     t->global = plan->hashes == NULL;
@@ -782,10 +786,10 @@ void txn__start(struct worker *w, struct conn *c, const struct txn_plan *plan)
     }
 }
 
-static struct txn *barrier_new(struct worker *w)
+static struct multishard *barrier_new(struct worker *w)
 {
     struct layout l = {.parts = w->shard.count};
-    struct txn *t = txn_new(w, &l);
+    struct multishard *t = multishard_new(w, &l);
     t->tx.kind = TX_BARRIER;
     t->tx.mode = SCHED_ALL_WRITE;
     for (uint32_t s = 0; s < l.parts; s++) {
@@ -797,7 +801,7 @@ static struct txn *barrier_new(struct worker *w)
 
 /* ---- a request that wants everything to itself */
 
-bool txn__is_alone(const struct worker *w, const struct conn *c)
+bool multishard__is_alone(const struct worker *w, const struct conn *c)
 {
     if (w->txn.alone != NULL && w->txn.alone->conn_id == c->id) return true;
     for (uint32_t s = 0; s < w->shard.count; s++)
@@ -805,10 +809,10 @@ bool txn__is_alone(const struct worker *w, const struct conn *c)
     return true;
 }
 
-void txn__make_alone(struct worker *w, struct conn *c)
+void multishard__make_alone(struct worker *w, struct conn *c)
 {
-    struct txn *t = barrier_new(w);
-    together__rest(w);
+    struct multishard *t = barrier_new(w);
+    write_batch__rest(w);
     enum reply_mode mode = c->session.reply_mode;
     t->conn_id = c->id;
     t->conn_index = c->index;
@@ -818,15 +822,15 @@ void txn__make_alone(struct worker *w, struct conn *c)
     try_later(w, t);
 }
 
-void txn_when_alone(struct worker *w, txn_alone *work)
+void multishard_when_alone(struct worker *w, multishard_alone *work)
 {
-    struct txn *t = barrier_new(w);
+    struct multishard *t = barrier_new(w);
     t->work = work;
     try_later(w, t);
 }
 
 /* Its connection was not reached in this pass: others were before it. */
-static bool has_its_turn_yet(const struct worker *w, const struct txn *t)
+static bool has_its_turn_yet(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
     return c != NULL && (c->flags & CONN_READY) && c->pass_commands == 0;
@@ -836,7 +840,7 @@ static bool has_its_turn_yet(const struct worker *w, const struct txn *t)
  * else; then it asks anew. */
 static void end_pass(struct worker *w)
 {
-    struct txn *t = w->txn.alone;
+    struct multishard *t = w->txn.alone;
     if (likely(t == NULL)) return;
     if (t->work != NULL)
         t->work(w, true);
@@ -852,9 +856,9 @@ static bool owes(const struct worker *w)
 }
 
 /* Its state is w->txn: other files of this folder look into it for each request. */
-const struct worker_part txn_part = {.open = open_part,
-                                     .go_on = retry,
-                                     .pass_end = end_pass,
-                                     .pending = pending,
-                                     .conn_closed = gather__drop_all,
-                                     .owes = owes};
+const struct worker_part multishard_part = {.open = open_part,
+                                            .go_on = retry,
+                                            .pass_end = end_pass,
+                                            .pending = pending,
+                                            .conn_closed = gather__drop_all,
+                                            .owes = owes};

@@ -1,4 +1,4 @@
-#include "shard/exec/tx.h"
+#include "shard/exec/multishard.h"
 
 #include "shard/base/assert.h"
 #include "shard/base/planted.h"
