@@ -15,7 +15,7 @@
 #include "node/replication/options.h"
 #include "node/replication/role.h"
 #include "node/text.h"
-#include "node/transaction/transaction.h"
+#include "node/txn/txn.h"
 #include "version.h"
 
 /* ---- PING, ECHO, QUIT, SELECT, RESET */
@@ -80,7 +80,7 @@ static void run_reset(struct call *c)
 {
     struct session *s = &call_conn(c)->session;
     multi_reset(call_conn(c));
-    transaction_reset(call_conn(c));
+    txn_reset(call_conn(c));
     flow_reset_client(call_conn(c));
     tracking_leave(call_conn(c));
     channel_leave_all(call_conn(c));

@@ -14,7 +14,7 @@
 #include "node/replication/group/flow.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/role.h"
-#include "node/transaction/transaction.h"
+#include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 
@@ -201,7 +201,7 @@ const char *admit_call(const struct request *rq, bool wrote)
     const char *error = forbids(&by, rq, ACL_SCRIPT);
     if (error == NULL) error = cluster_refuses(rq);
     if (error == NULL && by.conn != NULL && (by.conn->flags & CONN_TXN))
-        error = transaction_refuses_call(by.conn, rq);
+        error = txn_refuses_call(by.conn, rq);
     /* A replica may go at any moment, which must not cut a script in half. */
     if (error == NULL && role_is_limited() && !wrote) error = role_refusal(NULL, rq);
     if (error == NULL) heed_call(rq);

@@ -9,7 +9,7 @@
 #include "node/commands.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/proxy/proxy.h"
-#include "node/transaction/transaction.h"
+#include "node/txn/txn.h"
 #include "node/worker.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/limits.h"
@@ -74,7 +74,7 @@ static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *re
 {
     bool ends = (c->flags & CONN_MULTI) && spec != NULL && strcmp(spec->name, "EXEC") == 0;
     multi__abort(c);
-    transaction_refused(c, spec);
+    txn_refused(c, spec);
     if (ends) {
         reply_errorf(reply, "EXECABORT Transaction discarded because of: %s", script_busy());
         multi_reset(c);

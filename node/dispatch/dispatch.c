@@ -9,7 +9,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
-#include "node/transaction/transaction.h"
+#include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 
 /* ---- running a request of a connection */
@@ -470,7 +470,7 @@ static void run_in_multi(struct worker *w, struct queued *q)
     w->running = c;
     if (spec != NULL) c->last_spec = spec;
     if (c->flags & CONN_TXN) {
-        if (transaction_request(c, &q->rq)) place(w, c, &q->rq);
+        if (txn_request(c, &q->rq)) place(w, c, &q->rq);
     } else if (!admit__request(w, c, &q->rq)) {
         if (c->skip_batch != w->batch_id) multi__abort(c); /* else it comes again */
     } else if (spec->flags & CMD_AT_ONCE)

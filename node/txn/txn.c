@@ -1,6 +1,6 @@
 /* TXN BEGIN, COMMIT and ABORT, and the requests between them. A connection has one request of its transaction under way at a
  * time, so whichever thread runs that step owns the draft. */
-#include "node/transaction/transaction.h"
+#include "node/txn/txn.h"
 
 #include <stdio.h>
 
@@ -17,7 +17,7 @@
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
 #include "node/queue/edit.h"
-#include "node/transaction/rules.h"
+#include "node/txn/rules.h"
 #include "node/workspace/workspace.h"
 
 #define NOT_OPEN                                                                                   \
@@ -51,12 +51,12 @@ struct transactions { /* of a worker */
 
 static struct transactions *all_of(const struct worker *w)
 {
-    return part_state(w, transaction);
+    return part_state(w, txn);
 }
 
-static struct transaction *transaction_of(const struct conn *c)
+static struct transaction *txn_of(const struct conn *c)
 {
-    return c->part[CONN_PART(transaction)];
+    return c->part[CONN_PART(txn)];
 }
 
 /* ---- the end */
@@ -80,7 +80,7 @@ static void end(struct transaction *t)
     if (timer_armed(&t->hold)) timer_cancel(t->worker->shard.reactor.timers, &t->hold);
     if (t->conn != NULL) {
         t->conn->flags &= ~(uint32_t)CONN_TXN;
-        t->conn->part[CONN_PART(transaction)] = NULL;
+        t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
     }
     if (t->stepping) return; /* step_done() comes here again */
@@ -91,9 +91,9 @@ static void end(struct transaction *t)
     mem_free(MEM_CONN, t, sizeof *t);
 }
 
-void transaction_reset(struct conn *c)
+void txn_reset(struct conn *c)
 {
-    if (transaction_of(c) != NULL) end(transaction_of(c));
+    if (txn_of(c) != NULL) end(txn_of(c));
 }
 
 /* COMMIT comes here only outside of a transaction. */
@@ -107,9 +107,9 @@ static bool is_commit(const struct cmd_spec *spec)
     return spec != NULL && spec->run_conn == run_commit;
 }
 
-void transaction_refused(struct conn *c, const struct cmd_spec *spec)
+void txn_refused(struct conn *c, const struct cmd_spec *spec)
 {
-    struct transaction *t = transaction_of(c);
+    struct transaction *t = txn_of(c);
     if (t == NULL) return;
     if (is_commit(spec))
         end(t);
@@ -119,7 +119,7 @@ void transaction_refused(struct conn *c, const struct cmd_spec *spec)
 
 static void refuse(struct conn *c, const struct request *rq, const char *error)
 {
-    transaction_refused(c, rq->spec);
+    txn_refused(c, rq->spec);
     dispatch__reply_error(c, error);
 }
 
@@ -149,7 +149,7 @@ static void step_done(struct step *s)
     if (t->conn == NULL || is_commit(t->rq.spec))
         end(t);
     else if (!t->step_ok)
-        transaction_refused(t->conn, t->rq.spec);
+        txn_refused(t->conn, t->rq.spec);
 }
 
 /* t may be gone afterwards. */
@@ -279,8 +279,8 @@ static bool is_served_here(void *arg, uint16_t slot)
 static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
-    if (admit__request(w, c, rq)) return transaction_of(c) != NULL;
-    if (c->skip_batch != w->batch_id) transaction_refused(c, rq->spec); /* else it comes again */
+    if (admit__request(w, c, rq)) return txn_of(c) != NULL;
+    if (c->skip_batch != w->batch_id) txn_refused(c, rq->spec); /* else it comes again */
     return false;
 }
 
@@ -381,9 +381,9 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum txn_rul
     return false;
 }
 
-bool transaction_request(struct conn *c, struct request *rq)
+bool txn_request(struct conn *c, struct request *rq)
 {
-    struct transaction *t = transaction_of(c);
+    struct transaction *t = txn_of(c);
     char error[256];
     if (c->pends_count > 0) {
         dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
@@ -412,7 +412,7 @@ bool transaction_request(struct conn *c, struct request *rq)
     return false;
 }
 
-const char *transaction_refuses_call(const struct conn *c, const struct request *rq)
+const char *txn_refuses_call(const struct conn *c, const struct request *rq)
 {
     struct arena *arena = &c->worker->args;
     enum txn_rule rule = txn_rule_of(rq);
@@ -423,7 +423,7 @@ const char *transaction_refuses_call(const struct conn *c, const struct request 
     bool declared = true;
     for (uint32_t i = 0, n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); i < n; i++) {
         struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
-        declared &= draft_is_mounted(&transaction_of(c)->draft, &key);
+        declared &= draft_is_mounted(&txn_of(c)->draft, &key);
     }
     arena_rewind(arena, mark);
     return declared ? NULL : "ERR inside TXN a script may use only the keys that it gets in KEYS";
@@ -453,7 +453,7 @@ static void run_begin(struct call *call)
                                   .args.tag = MEM_CONN,
                                   .conflict.tag = MEM_CONN,
                                   .read_committed = options == 1};
-        c->part[CONN_PART(transaction)] = t;
+        c->part[CONN_PART(txn)] = t;
         c->flags |= CONN_TXN;
         note_use(t);
         stat_bump(&all_of(c->worker)->open, 1);
@@ -463,11 +463,11 @@ static void run_begin(struct call *call)
 
 static void run_abort(struct call *call)
 {
-    if (transaction_of(call_conn(call)) == NULL) {
+    if (txn_of(call_conn(call)) == NULL) {
         reply_error(call->reply, NOT_OPEN);
         return;
     }
-    transaction_reset(call_conn(call));
+    txn_reset(call_conn(call));
     reply_ok(call->reply);
 }
 
@@ -508,7 +508,7 @@ static const struct cmd_spec rows[] = {
 };
 // clang-format on
 
-const struct cmd_table transaction_cmds = {.rows = rows, .count = COUNT_OF(rows)};
+const struct cmd_table txn_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 /* ---- the part */
 
@@ -534,7 +534,7 @@ void transactions_info(struct info_writer *w, const struct info_sums *t)
 /* The connection stays in its transaction: else the rest of its writes would take effect one by one. */
 static void time_out(struct conn *c, void *ctx)
 {
-    struct transaction *t = transaction_of(c);
+    struct transaction *t = txn_of(c);
     (void)ctx;
     if (t == NULL || t->stepping || t->outcome == TIMED_OUT) return;
     if (c->flags & (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_PAUSE)) note_use(t);
@@ -569,13 +569,13 @@ static void close_part(struct worker *w)
 
 static size_t conn_bytes(const struct conn *c)
 {
-    const struct transaction *t = transaction_of(c);
+    const struct transaction *t = txn_of(c);
     return t == NULL ? 0 : sizeof *t + t->bytes;
 }
 
-const struct worker_part transaction_part = {.state_bytes = sizeof(struct transactions),
-                                             .open = open_part,
-                                             .cron = cron,
-                                             .conn_closed = transaction_reset,
-                                             .conn_bytes = conn_bytes,
-                                             .close = close_part};
+const struct worker_part txn_part = {.state_bytes = sizeof(struct transactions),
+                                     .open = open_part,
+                                     .cron = cron,
+                                     .conn_closed = txn_reset,
+                                     .conn_bytes = conn_bytes,
+                                     .close = close_part};

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Server CPU of TXN beside MULTI/EXEC, and of a small write to a large value. Starts its own servers, without a log.
 
-    tests/bench/transactions.py [ELEMENTS]
+    tests/bench/txn.py [ELEMENTS]
 """
 import sys
 from pathlib import Path

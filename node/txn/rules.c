@@ -1,5 +1,5 @@
 /* Commands are allowed by their group, so that one of a new family is refused until somebody has thought about it. */
-#include "node/transaction/rules.h"
+#include "node/txn/rules.h"
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
-/* node/transaction/rules.h: what becomes of a command inside TXN. */
-#ifndef MOON_NODE_TRANSACTION_RULES_H
-#define MOON_NODE_TRANSACTION_RULES_H
+/* node/txn/rules.h: what becomes of a command inside TXN. */
+#ifndef MOON_NODE_TXN_RULES_H
+#define MOON_NODE_TXN_RULES_H
 
 #include "shard/exec/shard.h"
 
