@@ -109,7 +109,7 @@ LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS)
 # has the archive. Sanitizers bring their own allocator.
 LIBS_shard/base := $(if $(filter release debug,$(MODE)),-l:libjemalloc_pic.a) -lpthread -lm
 LIBS_shard/rt := -l:liburing.a -l:libssl.a -l:libcrypto.a
-LIBS_shard/tier := -l:liblz4.a
+LIBS_shard/offload := -l:liblz4.a
 LIBS_shard/script := -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := -l:libstemmer.a -l:libutf8proc.a
 LIBS_engines := -l:libpcre2-8.a

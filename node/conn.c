@@ -21,9 +21,9 @@
 #include "node/replication/psync/replicas.h"
 #include "node/secure.h"
 #include "shard/base/log.h"
+#include "shard/offload/stats.h"
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"
-#include "shard/tier/stats.h"
 
 #define IN_PAUSE_BYTES                                                                             \
     (4 * PASS_CONN_BYTES_MAX)       /* a connection that may not be parsed stops reading here */

@@ -1,7 +1,7 @@
 /* Settings of memory: its limit, what makes room, how it is given back. */
 #include "node/config/rows.h"
 #include "node/node.h"
-#include "shard/tier/stats.h"
+#include "shard/offload/stats.h"
 
 static uint64_t maxmemory; /* 0: none */
 static bool bg_thread;     /* freed pages go back by threads of the allocator (shard/base/mem.h) */

@@ -2,7 +2,7 @@
 #include "node/offload/offload.h"
 
 #include "node/config/rows.h"
-#include "shard/tier/stats.h"
+#include "shard/offload/stats.h"
 
 // clang-format off
 static const struct directive rows[] = {

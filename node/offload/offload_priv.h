@@ -3,8 +3,8 @@
 #define MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 
 #include "node/offload/offload.h"
+#include "shard/offload/tier.h"
 #include "shard/rt/inbox.h"
-#include "shard/tier/tier.h"
 
 /* Keys of one shard that a connection's next requests need. It goes to that shard, comes back when the values are pinned in
  * memory, and goes there again when the requests have run. Requests are numbered as conn.commands counts them. */

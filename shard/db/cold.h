@@ -1,4 +1,4 @@
-/* shard/db/cold.h: a keyspace some of whose values are on disk (types/cold.h). shard/tier plugs in here.
+/* shard/db/cold.h: a keyspace some of whose values are on disk (types/cold.h). shard/offload plugs in here.
  *
  * db_find(), db_open() and walks never show a cold record. db_peek(), db_open_key(), scans, samples and active expiry do. A
  * value comes back into the record that it left, so loading invalidates no pointer and no open entry. */

@@ -1,5 +1,5 @@
 /* shard/types/cold.h: a record whose value is on disk (RECORD_COLD, ENC_COLD). Key, type, expiry and stamp are as ever, and
- * it can be freed, overwritten or given another expiry. Its record_out says where the value lies, in terms of shard/tier. */
+ * it can be freed, overwritten or given another expiry. Its record_out says where the value lies, in terms of shard/offload. */
 #ifndef MOON_TYPES_COLD_H
 #define MOON_TYPES_COLD_H
 

@@ -5,7 +5,7 @@
 #include <math.h>
 
 #include "shard/base/assert.h"
-#include "shard/tier/codec.h"
+#include "shard/offload/codec.h"
 #include "shard/types/str.h"
 #include "shard/types/value.h"
 

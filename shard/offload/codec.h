@@ -1,7 +1,7 @@
-/* shard/tier/codec.h: a value as a stream of bytes, made and taken a chunk at a time. The value comes back in the encoding
+/* shard/offload/codec.h: a value as a stream of bytes, made and taken a chunk at a time. The value comes back in the encoding
  * that it had. Only the process that wrote the bytes reads them, so the format has no version. */
-#ifndef MOON_TIER_CODEC_H
-#define MOON_TIER_CODEC_H
+#ifndef MOON_OFFLOAD_CODEC_H
+#define MOON_OFFLOAD_CODEC_H
 
 #include "shard/base/buf.h"
 #include "shard/types/hash.h"

@@ -1,14 +1,14 @@
-/* shard/tier/entry.h: one chunk of a value as it lies in a block. Each is compressed, encrypted and checked by itself, so a
+/* shard/offload/entry.h: one chunk of a value as it lies in a block. Each is compressed, encrypted and checked by itself, so a
  * read takes only the sectors that it needs.
  *
  *   crc32c u32 | bytes u32 | chunk number u32 | key length u16 | unpacked length u16 | key | payload | GCM tag
  *                          '------------------ encrypted, if the log is --------------------------'
  *
  * Checksum and nonce include the block's serial and the offset: what lay there earlier does not pass for the entry. */
-#ifndef MOON_TIER_ENTRY_H
-#define MOON_TIER_ENTRY_H
+#ifndef MOON_OFFLOAD_ENTRY_H
+#define MOON_OFFLOAD_ENTRY_H
 
-#include "shard/tier/store.h"
+#include "shard/offload/store.h"
 
 #define ENTRY_CHUNK_BYTES (31u << 10) /* eight fit into a block */
 #define ENTRY_KEY_BYTES_MAX 4096u

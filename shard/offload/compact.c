@@ -1,7 +1,7 @@
 /* Compaction: when free blocks run short, the emptiest block that is at least half dead is read, and its live entries are
  * appended again. An entry is live if its key still names it. Snapshots and fetches may name others: the block is free when
  * they have let go. */
-#include "shard/tier/tier_priv.h"
+#include "shard/offload/tier_priv.h"
 
 #define FREE_BLOCKS_WANTED 8u
 #define SMALL_FILE_BLOCKS 32u /* up to here the file just grows */

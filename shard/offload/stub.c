@@ -1,4 +1,4 @@
-#include "shard/tier/stub.h"
+#include "shard/offload/stub.h"
 
 #include "shard/base/stat.h"
 

@@ -1,13 +1,13 @@
-/* shard/tier/store.h: one shard's file, an array of blocks. Entries are appended to a block in memory, which is written once,
+/* shard/offload/store.h: one shard's file, an array of blocks. Entries are appended to a block in memory, which is written once,
  * when it is full, and used again when none of its entries is referenced any more. The file has no name, so it goes with
  * the process however that ends, and it is never synced. */
-#ifndef MOON_TIER_STORE_H
-#define MOON_TIER_STORE_H
+#ifndef MOON_OFFLOAD_STORE_H
+#define MOON_OFFLOAD_STORE_H
 
 #include "shard/base/buf.h"
+#include "shard/offload/stats.h"
 #include "shard/rt/cipher.h"
 #include "shard/rt/io.h"
-#include "shard/tier/stats.h"
 #include "shard/types/cold.h"
 
 #define STORE_BLOCK_BYTES (256u << 10)

@@ -1,6 +1,6 @@
 /*   encoding u32 | length of the blob, or whether a list is a quicklist u32 | the blob, or elements
  *   an element:  length of the name u32 | length of the value u32 | name | value (of a field, or a score) */
-#include "shard/tier/codec.h"
+#include "shard/offload/codec.h"
 
 #include "shard/base/assert.h"
 #include "shard/types/value.h"

@@ -1,6 +1,6 @@
-/* shard/tier/stats.h: the settings and counters of disk offload. */
-#ifndef MOON_TIER_STATS_H
-#define MOON_TIER_STATS_H
+/* shard/offload/stats.h: the settings and counters of disk offload. */
+#ifndef MOON_OFFLOAD_STATS_H
+#define MOON_OFFLOAD_STATS_H
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "shard/tier/codec.h"
+#include "shard/offload/codec.h"
 #include "shard/types/str.h"
 #include "shard/types/value.h"
 

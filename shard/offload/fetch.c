@@ -1,6 +1,6 @@
 /* Cold values that requests wait for. All who want a key share one fetch, which reads from a stub of its own: the key may be
  * overwritten, deleted or moved on disk meanwhile, and what was read is used only if the key still names the same bytes. */
-#include "shard/tier/tier_priv.h"
+#include "shard/offload/tier_priv.h"
 
 #define READING_MAX 128u /* fetches of a shard that have reads under way */
 #define LARGE_CHUNKS_MAX                                                                           \

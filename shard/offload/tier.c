@@ -5,12 +5,12 @@
  *
  * Only lasting memory counts for the last two. Evicting a cold key frees so little that one large reply, or the values that a
  * few readers have pinned, would otherwise cost all keys. */
-#include "shard/tier/tier.h"
+#include "shard/offload/tier.h"
 
 #include <errno.h>
 
 #include "shard/base/log.h"
-#include "shard/tier/tier_priv.h"
+#include "shard/offload/tier_priv.h"
 
 #define TICK_MS 100u
 #define RETRY_TICKS 10u

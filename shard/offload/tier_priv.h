@@ -1,10 +1,10 @@
-/* shard/tier/tier_priv.h: what the files of this room share. */
-#ifndef MOON_TIER_TIER_PRIV_H
-#define MOON_TIER_TIER_PRIV_H
+/* shard/offload/tier_priv.h: what the files of this room share. */
+#ifndef MOON_OFFLOAD_TIER_PRIV_H
+#define MOON_OFFLOAD_TIER_PRIV_H
 
 #include "shard/db/cold.h"
-#include "shard/tier/stub.h"
-#include "shard/tier/tier.h"
+#include "shard/offload/stub.h"
+#include "shard/offload/tier.h"
 
 #define SAVING_READS 8u
 #define TIER_HINTS (1u << 17)

@@ -3,7 +3,7 @@
  * a snapshot will ask for them. */
 #include <stdlib.h>
 
-#include "shard/tier/tier_priv.h"
+#include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
 
 #define POOL_CANDIDATES 64u

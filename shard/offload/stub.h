@@ -1,10 +1,10 @@
-/* shard/tier/stub.h: stubs: cold records, in the keyspace or beside it. A stub names one extent, or a list of them if the
+/* shard/offload/stub.h: stubs: cold records, in the keyspace or beside it. A stub names one extent, or a list of them if the
  * value has several chunks, and keeps them from being used again. */
-#ifndef MOON_TIER_STUB_H
-#define MOON_TIER_STUB_H
+#ifndef MOON_OFFLOAD_STUB_H
+#define MOON_OFFLOAD_STUB_H
 
-#include "shard/tier/codec.h"
-#include "shard/tier/entry.h"
+#include "shard/offload/codec.h"
+#include "shard/offload/entry.h"
 
 /* Both make a stub beside the keyspace, which stub_free() frees. The first takes over the references to the extents. */
 struct record *stub_new(const struct record *like, const struct extent *chunks, uint32_t count);

@@ -1,4 +1,4 @@
-#include "shard/tier/entry.h"
+#include "shard/offload/entry.h"
 
 #include <lz4.h>
 

@@ -1,6 +1,6 @@
 /* A key's value leaves memory, or comes back. Neither is a change of the key: the log and watchers hear nothing. */
 #include "shard/exec/engines.h"
-#include "shard/tier/tier_priv.h"
+#include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
 
 #define FREE_AT_ONCE_MAX 64u /* elements */

@@ -1,4 +1,4 @@
-#include "shard/tier/store.h"
+#include "shard/offload/store.h"
 
 #include <errno.h>
 #include <fcntl.h>

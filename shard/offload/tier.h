@@ -1,10 +1,10 @@
-/* shard/tier/tier.h: disk offload, as the node sees it. One tier for each shard; it lives as long as the process. All calls
+/* shard/offload/tier.h: disk offload, as the node sees it. One tier for each shard; it lives as long as the process. All calls
  * are on the shard's own thread unless they say otherwise. */
-#ifndef MOON_TIER_TIER_H
-#define MOON_TIER_TIER_H
+#ifndef MOON_OFFLOAD_TIER_H
+#define MOON_OFFLOAD_TIER_H
 
 #include "shard/exec/shard.h"
-#include "shard/tier/stats.h"
+#include "shard/offload/stats.h"
 
 struct tier;
 

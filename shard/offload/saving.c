@@ -1,7 +1,7 @@
 /* Cold values for a snapshot. The walk leaves a stub here for each cold key that it passes, which keeps the value of that
  * moment on disk whatever happens to the key. Stubs are gathered by block, so that one read serves many. Each value is in
  * memory only while it is being saved. */
-#include "shard/tier/tier_priv.h"
+#include "shard/offload/tier_priv.h"
 
 #define STEP_VALUES 16u
 
