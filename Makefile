@@ -49,7 +49,7 @@ room_srcs = $(filter-out node/main.c cli/main.c,$(call room_all,$1))
 room_of = $(lastword $(sort $(foreach r,$(ROOMS),$(if $(filter $r $r/%,$1),$r))))
 lib_of = $(OUT)/lib$(subst /,_,$1).a
 # What protoc-c makes of a room's *.proto; in build/, never committed.
-protos_of = $(patsubst %.proto,$(OUT)/%.pb-c.o,$(wildcard $1/*.proto))
+protos_of = $(patsubst %.proto,$(OUT)/%.pb-c.o,$(wildcard $1/*.proto $1/*/*.proto))
 # A room without sources has no archive yet.
 libs_of = $(foreach r,$1,$(if $(call room_srcs,$r),$(call lib_of,$r)))
 objs_of = $(patsubst %.c,$(OUT)/%.o,$1)
@@ -172,7 +172,7 @@ help:
 NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% \
     $(patsubst %,node/%/%,admin cluster config http persistence/import) node/migration/migrate_% node/migration/link.c
 NO_LTO_release := -fno-lto -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
-flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/route.c,$1)),$(NO_LTO_$(MODE)))
+flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)))
 
 $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h
 	@mkdir -p $(@D)
@@ -243,9 +243,10 @@ $(eval $(call link_rule,$(OUT)/moon,$(OUT)/node/main.o,$(NODE_ROOMS)))
 $(eval $(call link_rule,$(OUT)/moonctl,$(OUT)/cli/main.o,$(CLI_ROOMS)))
 
 # A unit test links its room and the floors below, no others: a call upward does not link. Files
-# beside it that are not test_*.c are shared by the tests of that folder.
+# beside it or one folder up that are not test_*.c are linked with it.
 unit_room = $(call room_of,$(patsubst tests/unit/%/,%,$(dir $1)))
-unit_shared = $(filter-out $(dir $1)test_%,$(wildcard $(dir $1)*.c))
+shared_in = $(filter-out $1test_%,$(wildcard $1*.c))
+unit_shared = $(call shared_in,$(dir $1)) $(call shared_in,$(dir $(patsubst %/,%,$(dir $1))))
 $(foreach s,$(UNIT_SRCS),$(if $(call unit_room,$s),,$(error $s: its folder is no room of $(FLOORS))) \
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s $(call unit_shared,$s)),$(call \
         unit_room,$s) $(BELOW_$(call unit_room,$s)),$(HELP_LIB),,-lcmocka)))

@@ -2,7 +2,7 @@
 #ifndef MOON_NODE_CLUSTER_BUS_H
 #define MOON_NODE_CLUSTER_BUS_H
 
-#include "cluster/bus.h"
+#include "cluster/bus/bus.h"
 
 /* Where it listens, and how it speaks, by the settings as they are now; pointers live until
  * cluster_bus_free(). Blocking: reads certificates. False: why_out says what has to be changed. */

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_CLUSTER_CHANGE_H
 #define MOON_NODE_CLUSTER_CHANGE_H
 
-#include "cluster/membership.h"
+#include "cluster/membership/membership.h"
 #include "node/cluster/cluster.h"
 
 enum change_kind { CHANGE_ENTRY, CHANGE_MEET, CHANGE_FORGET, CHANGE_RESET };

@@ -1,12 +1,12 @@
 /* node/cluster/cluster.h: this node in its cluster: the control log, a slot map on every worker, and what is asked of
- * a request before it runs. In cluster mode the log is Raft's, on a thread of its own (cluster/loop.h). In a
+ * a request before it runs. In cluster mode the log is Raft's, on a thread of its own (cluster/control/loop.h). In a
  * node without cluster mode worker 0 keeps it alone and nothing else happens: no worker has a map. */
 #ifndef MOON_NODE_CLUSTER_CLUSTER_H
 #define MOON_NODE_CLUSTER_CLUSTER_H
 
-#include "cluster/loop.h"
-#include "cluster/route.h"
-#include "cluster/show.h"
+#include "cluster/control/loop.h"
+#include "cluster/topology/route.h"
+#include "cluster/topology/show.h"
 #include "node/config/config.h"
 #include "node/worker.h"
 

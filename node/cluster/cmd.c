@@ -1,8 +1,8 @@
-/* CLUSTER, READONLY, READWRITE, ASKING. What only tells is made from the worker's slot map (cluster/show.h); what
+/* CLUSTER, READONLY, READWRITE, ASKING. What only tells is made from the worker's slot map (cluster/topology/show.h); what
  * changes something is checked against it in Redis's order and then handed to change.h. */
 #include <stdio.h>
 
-#include "cluster/show.h"
+#include "cluster/topology/show.h"
 #include "node/admin/info.h"
 #include "node/cluster/change.h"
 #include "node/cluster/cluster_priv.h"

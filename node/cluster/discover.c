@@ -3,7 +3,7 @@
  * links to all of its cluster looks nothing up. */
 #include <stdio.h>
 
-#include "cluster/membership.h"
+#include "cluster/membership/membership.h"
 #include "node/cluster/cluster_priv.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"

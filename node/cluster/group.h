@@ -1,9 +1,9 @@
-/* node/cluster/group.h: this node in its group. Runs cluster/group.h on the ctl thread, between the bus, the control
+/* node/cluster/group.h: this node in its group. Runs cluster/failover/failover.h on the ctl thread, between the bus, the control
  * log and the data plane (node/replication/group). */
 #ifndef MOON_NODE_CLUSTER_GROUP_H
 #define MOON_NODE_CLUSTER_GROUP_H
 
-#include "cluster/group.h"
+#include "cluster/failover/failover.h"
 #include "node/cluster/cluster.h"
 
 /* As the rows of node/config/cluster.c write them; the ctl thread gets a copy by the call below. */

@@ -2,7 +2,7 @@
  * stops the node polls and checks the deadline itself, so a ctl thread that hangs cannot hold the node. */
 #include "node/cluster/handover.h"
 
-#include "cluster/membership.h"
+#include "cluster/membership/membership.h"
 #include "node/cluster/group.h"
 #include "shard/base/log.h"
 

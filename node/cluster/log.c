@@ -9,7 +9,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "cluster/membership.h"
+#include "cluster/membership/membership.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/config/config.h"

@@ -1,7 +1,7 @@
 /* PUBLISH reaches the subscribers of all nodes, SPUBLISH those of the publisher's group. Workers append messages to an
- * outbox; the ctl thread takes all that has gathered as one batch for cluster/broadcast.h; on the other node worker 0
+ * outbox; the ctl thread takes all that has gathered as one batch for cluster/control/broadcast.h; on the other node worker 0
  * publishes the messages of a batch. As in Redis a node without a link misses them. */
-#include "cluster/broadcast.h"
+#include "cluster/control/broadcast.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/pubsub/channels.h"
 

@@ -1,7 +1,7 @@
 /* What the ctl thread sees of the control log, the other nodes and its links, copied to where the workers can read it
  * for CLUSTER INFO, NODES and LINKS. */
-#include "cluster/large.h"
-#include "cluster/membership.h"
+#include "cluster/control/large.h"
+#include "cluster/membership/membership.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 

@@ -2,7 +2,7 @@
 #ifndef MOON_NODE_PROXY_PROXY_PRIV_H
 #define MOON_NODE_PROXY_PROXY_PRIV_H
 
-#include "cluster/slotmap.h"
+#include "cluster/topology/slotmap.h"
 #include "node/proxy/proxy.h"
 #include "node/replication/group/link.h"
 

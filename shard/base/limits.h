@@ -119,7 +119,7 @@ static_assert(RAFT_BATCH_BYTES_MAX < RAFT_SEGMENT_BYTES, "a batch fits a segment
 static_assert(TOPOLOGY_VALUE_BYTES_MAX + (64u << 10) < RAFT_ENTRY_BYTES_MAX,
               "the largest value fits an entry");
 
-/* Links between nodes (cluster/bus.h). A stranger, who has not said a good hello yet, costs 2 KiB, with TLS about
+/* Links between nodes (cluster/bus/bus.h). A stranger, who has not said a good hello yet, costs 2 KiB, with TLS about
  * 70 KiB (measured), all strangers 5 MiB. A link costs what waits to be sent and one half received message
  * per long channel, all links together no more than the sums below. */
 #define BUS_FRAME_HEAD_BYTES 16u

@@ -7,7 +7,7 @@
  *
  * Wherever it is cut, the same messages come of it and the same end; and no more memory is held than the
  * limits say. */
-#include "cluster/bus_frame.h"
+#include "cluster/bus/frame.h"
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
 #include "shard/base/rng.h"

@@ -7,7 +7,7 @@
  *
  * No link comes up whose hello does not answer our nonce, what is refused stays refused with a reason, and
  * nothing is left behind. */
-#include "cluster/bus_hello.h"
+#include "cluster/bus/hello.h"
 #include "shard/base/assert.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,5 +1,5 @@
 /* tests/fuzz/fuzz_group_beat.c: beats of other members. Whatever is read can be written, and reads the same again. */
-#include "cluster/group.h"
+#include "cluster/failover/failover.h"
 #include "shard/base/assert.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

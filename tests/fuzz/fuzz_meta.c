@@ -1,6 +1,6 @@
 /* tests/fuzz/fuzz_meta.c: the messages of membership. The first byte chooses the type; what is read can be written and
  * read again. */
-#include "cluster/meta.h"
+#include "cluster/control/meta.h"
 #include "shard/base/assert.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

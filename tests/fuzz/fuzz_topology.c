@@ -8,7 +8,7 @@
  *
  * Whatever is read, all relations hold afterwards, a refusal has a text, and a snapshot that is taken is
  * what would be written. */
-#include "cluster/topology.h"
+#include "cluster/topology/topology.h"
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
 

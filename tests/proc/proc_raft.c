@@ -16,7 +16,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "cluster/loop.h"
+#include "cluster/control/loop.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
 #include "shard/rt/tls.h"

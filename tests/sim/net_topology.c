@@ -4,7 +4,7 @@
 
 #include <string.h>
 
-#include "cluster/topology_priv.h" /* lint: allow private-headers, entries are read a second time */
+#include "cluster/topology/topology_priv.h" /* lint: allow private-headers, entries are read a second time */
 #include "shard/base/crc.h"
 #include "tests/lib/draws.h"
 #include "tests/sim/net_priv.h"

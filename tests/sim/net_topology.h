@@ -7,7 +7,7 @@
 #ifndef MOON_TESTS_NET_TOPOLOGY_H
 #define MOON_TESTS_NET_TOPOLOGY_H
 
-#include "cluster/topology.h"
+#include "cluster/topology/topology.h"
 #include "tests/sim/net_raft.h"
 
 #define DRAW_NODES 8u /* the first NET_CLIENTS make requests */

@@ -11,7 +11,7 @@
 #include <string.h>
 #include <sys/resource.h>
 
-#include "cluster/topology_priv.h" /* lint: allow private-headers, names of types */
+#include "cluster/topology/topology_priv.h" /* lint: allow private-headers, names of types */
 #include "shard/base/attr.h"
 #include "shard/base/log.h"
 #include "tests/sim/net_raft.h"

@@ -2,10 +2,10 @@
 #ifndef MOON_NODE_REPLICATION_GROUP_FLOW_H
 #define MOON_NODE_REPLICATION_GROUP_FLOW_H
 
-#include "cluster/group_orders.h"
+#include "cluster/failover/orders.h"
 #include "node/worker.h"
 
-/* ---- the ctl thread: cluster/group_orders.h */
+/* ---- the ctl thread: cluster/failover/orders.h */
 void flow_obey(const struct group_orders *orders);
 void flow_set_lease(uint64_t until_ms);
 void flow_report(struct group_report *out);

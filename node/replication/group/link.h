@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_REPLICATION_GROUP_LINK_H
 #define MOON_NODE_REPLICATION_GROUP_LINK_H
 
-#include "cluster/bus_bulk.h"
+#include "cluster/bus/bulk.h"
 #include "node/replication/group/wire.h"
 #include "shard/rt/reactor.h"
 

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_REPLICATION_GROUP_WIRE_H
 #define MOON_NODE_REPLICATION_GROUP_WIRE_H
 
-#include "cluster/topology_entry.h"
+#include "cluster/topology/entry.h"
 #include "shard/base/slot.h"
 #include "shard/journal/record.h"
 

@@ -2,8 +2,8 @@
 
 #include <stdlib.h>
 
-#include "cluster/bus_ping.h"
-#include "cluster/meta.h"
+#include "cluster/bus/ping.h"
+#include "cluster/control/meta.h"
 #include "shard/base/assert.h"
 #include "shard/base/rng.h"
 
@@ -226,7 +226,7 @@ static void receive(struct bus *b, const struct packet *p)
         signal_to(b, p->from, p->link, PONG);
 }
 
-/* ---- cluster/bus.h, as far as the loop calls it */
+/* ---- cluster/bus/bus.h, as far as the loop calls it */
 
 enum rc bus_open(const struct bus_opts *opts, struct bus **out, char *why_out, size_t why_bytes)
 {

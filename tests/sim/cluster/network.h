@@ -5,7 +5,7 @@
 #ifndef MOON_TESTS_SIM_CLUSTER_NETWORK_H
 #define MOON_TESTS_SIM_CLUSTER_NETWORK_H
 
-#include "cluster/bus.h"
+#include "cluster/bus/bus.h"
 
 #define NETWORK_PORT 10000u /* plus the host's number */
 

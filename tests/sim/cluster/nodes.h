@@ -3,8 +3,8 @@
 #ifndef MOON_TESTS_SIM_CLUSTER_NODES_H
 #define MOON_TESTS_SIM_CLUSTER_NODES_H
 
-#include "cluster/group.h"
-#include "cluster/loop_priv.h" /* lint: allow private-headers, it turns the loop and looks inside */
+#include "cluster/control/loop_priv.h" /* lint: allow private-headers, it turns the loop and looks inside */
+#include "cluster/failover/failover.h"
 #include "shard/base/rng.h"
 #include "tests/sim/cluster/network.h"
 

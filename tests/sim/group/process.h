@@ -5,7 +5,7 @@
 #ifndef MOON_TESTS_SIM_GROUP_PROCESS_H
 #define MOON_TESTS_SIM_GROUP_PROCESS_H
 
-#include "cluster/bus_bulk.h"
+#include "cluster/bus/bulk.h"
 #include "tests/sim/group/world.h"
 
 struct process {

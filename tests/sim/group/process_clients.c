@@ -2,7 +2,7 @@
  * flow_admits(), runs on the shard of its key, and its reply, a struct operation in conn.out, passes flow_gate(). */
 #include <stdio.h>
 
-#include "cluster/slotmap.h"
+#include "cluster/topology/slotmap.h"
 #include "node/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
 #include "shard/types/str.h"
 #include "tests/sim/group/process_priv.h"

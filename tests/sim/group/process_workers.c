@@ -1,6 +1,6 @@
 /* tests/sim/group/process_workers.c: the threads of one node, as far as node/replication/group needs them. Each worker has a real shard
  * and reactor. They take whole turns, in an order drawn by the seed, and only when something would wake a real one. */
-#include "cluster/slotmap.h"
+#include "cluster/topology/slotmap.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/saving.h"

@@ -2,7 +2,7 @@
 #ifndef MOON_TESTS_SIM_GROUP_WORLD_H
 #define MOON_TESTS_SIM_GROUP_WORLD_H
 
-#include "cluster/group.h"
+#include "cluster/failover/failover.h"
 #include "node/replication/group/wire.h"
 #include "shard/base/rng.h"
 #include "tests/sim/group/history.h"

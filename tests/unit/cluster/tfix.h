@@ -17,7 +17,7 @@
 
 #include <cmocka.h>
 
-#include "cluster/topology_priv.h"
+#include "cluster/topology/topology_priv.h" /* lint: allow private-headers, tests look inside */
 
 #define X(number, name, body, level) typedef struct body body_##name;
 TOPOLOGY_ENTRIES(X)

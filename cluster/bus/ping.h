@@ -1,0 +1,42 @@
+/* cluster/bus/ping.h: when a link is pinged, and when it is closed for silence. No socket or clock here, so the
+ * simulator's bus follows the same rule. */
+#ifndef MOON_CLUSTER_BUS_PING_H
+#define MOON_CLUSTER_BUS_PING_H
+
+#include "cluster/bus/bus.h"
+
+#define BUS_PING_MS 500u
+#define BUS_SILENCE_MS 3000u
+#define BUS_KEEPALIVE_S 300u /* of TCP, so that firewalls keep idle links */
+
+/* With lazy pings an idle link costs nothing: silence counts only from the first message that we send into it. */
+void bus_set_lazy_pings(struct bus *b, bool lazy);
+
+struct bus_ping {
+    uint64_t heard_ms, asked_ms;
+    bool has_sent; /* a message, since the other end was last heard */
+};
+enum bus_ping_action { BUS_PING_IDLE, BUS_PING_WAIT, BUS_PING_SEND, BUS_PING_CLOSE };
+
+static inline void bus_ping_heard(struct bus_ping *p, uint64_t now_ms)
+{
+    p->heard_ms = now_ms;
+    p->has_sent = false;
+}
+
+/* Who sends the ping sets asked_ms. */
+static inline enum bus_ping_action bus_ping_tick(struct bus_ping *p, const struct bus_opts *o,
+                                                 bool lazy, uint64_t now_ms)
+{
+    if (lazy && !p->has_sent) {
+        p->heard_ms = now_ms;
+        return BUS_PING_IDLE;
+    }
+    uint64_t silent_ms = now_ms - p->heard_ms;
+    if (silent_ms >= o->silence_ms) return BUS_PING_CLOSE;
+    /* A lazy ping waits longer than the second between two statuses. */
+    bool due = silent_ms >= (lazy ? o->silence_ms / 2 : o->ping_ms);
+    return due && now_ms - p->asked_ms >= o->ping_ms ? BUS_PING_SEND : BUS_PING_WAIT;
+}
+
+#endif

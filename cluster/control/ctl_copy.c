@@ -1,0 +1,114 @@
+/* The topology as a node learns it without its own Raft log: from its member file at a start, or from other nodes. Only
+ * committed states are ever copied, so whichever is newer, the copy or what the log has applied, is the one in use. */
+#include "cluster/control/ctl_priv.h"
+#include "shard/base/log.h"
+
+#define SAVE_REST_MS 100u
+#define SAVE_REST_MS_PER_NODE 5u /* of a large cluster: the file grows with it */
+#define SAVE_RETRY_MS 10000u
+
+void ctl__set_copy(struct ctl *c, struct topology *copy)
+{
+    if (c->t != c->applied) topology_free(c->t);
+    c->t = copy != NULL ? copy : c->applied;
+}
+
+void ctl__set_applied(struct ctl *c, struct topology *applied)
+{
+    if (c->t == c->applied) c->t = applied;
+    topology_free(c->applied);
+    c->applied = applied;
+}
+
+void ctl__use_newest(struct ctl *c)
+{
+    if (topology_version(c->applied) >= topology_version(c->t)) ctl__set_copy(c, NULL);
+    if (!c->batching) ctl__show_map(c);
+}
+
+enum rc ctl__restore(struct bytes snapshot, struct topology **out)
+{
+    struct buf why;
+    buf_init(&why, MEM_CLUSTER);
+    enum rc rc = topology_restore(snapshot, out, &why);
+    if (rc != RC_OK)
+        log_warning("cluster", "a snapshot of the topology: %.*s", (int)why.len,
+                    (const char *)why.data);
+    buf_free(&why);
+    return rc;
+}
+
+void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot)
+{
+    struct topology *t;
+    if (ctl__restore(snapshot, &t) != RC_OK) return;
+    if (topology_version(t) <= topology_version(c->t) ||
+        !topo_cluster_equal(topology_cluster_id(t), topology_cluster_id(c->t))) {
+        topology_free(t);
+        return;
+    }
+    ctl__set_copy(c, t);
+    ctl__show_map(c);
+    ctl__look_at_calls(c);
+}
+
+/* What the log has applied stays as it is: the log may go on from there if this node votes again. */
+static bool make_copy(struct ctl *c)
+{
+    struct buf snapshot;
+    struct topology *t;
+    buf_init(&snapshot, MEM_CLUSTER);
+    bool ok = topology_snapshot(c->applied, &snapshot) == RC_OK &&
+              ctl__restore(buf_bytes(&snapshot), &t) == RC_OK;
+    if (ok) ctl__set_copy(c, t);
+    buf_free(&snapshot);
+    return ok;
+}
+
+static bool observe_entry(struct ctl *c, const struct ctl_delta *delta)
+{
+    struct topology_result result;
+    if (delta->index <= topology_version(c->t)) return true;
+    if (delta->after != topology_version(c->t) || (c->t == c->applied && !make_copy(c)))
+        return false;
+    return topology_apply(c->t, delta->index, delta->entry, &result) == RC_OK;
+}
+
+bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas, uint32_t count)
+{
+    uint32_t taken = 0;
+    while (taken < count && observe_entry(c, &deltas[taken]))
+        taken++;
+    ctl__show_map(c);
+    ctl__look_at_calls(c);
+    return taken == count;
+}
+
+struct member ctl__member(const struct ctl *c)
+{
+    return (struct member){.raft_id = c->raft_id,
+                           .cluster = topology_cluster_id(c->t),
+                           .node = c->me,
+                           .topology = c->t};
+}
+
+void ctl__save_copy(struct ctl *c)
+{
+    if (!c->is_member || c->log == NULL || c->file.busy || ctl_is_forgotten(c)) return;
+    if (c->file.error < 0) {
+        log_warning("cluster",
+                    "%s cannot be saved: %s. The node goes on; after a restart it would know an "
+                    "older topology",
+                    c->file.path, strerror(-c->file.error));
+        c->file.error = 0;
+        c->saved = 0;
+        c->save_at_ms = c->now_ms + SAVE_RETRY_MS;
+    }
+    if (c->saved == topology_version(c->t) || (c->now_ms < c->save_at_ms && !c->ending)) return;
+    struct member m = ctl__member(c);
+    c->saved = topology_version(c->t);
+    c->save_at_ms = c->now_ms + SAVE_REST_MS;
+    if (cluster_is_large(c->t))
+        c->save_at_ms += (uint64_t)topology_nodes(c->t) * SAVE_REST_MS_PER_NODE;
+    member_file_save(&c->file, &m);
+}

@@ -1,0 +1,15 @@
+/* cluster/control/large.h: the size from which a cluster trades a little delay for less traffic and work per node.
+ * What changes, and why: docs/adr/0033-voters-watch-large-clusters.md. */
+#ifndef MOON_CLUSTER_CONTROL_LARGE_H
+#define MOON_CLUSTER_CONTROL_LARGE_H
+
+#include "cluster/topology/topology.h"
+
+#define CLUSTER_SMALL_NODES_MAX 32u
+
+static inline bool cluster_is_large(const struct topology *t)
+{
+    return topology_nodes(t) > CLUSTER_SMALL_NODES_MAX;
+}
+
+#endif

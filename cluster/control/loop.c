@@ -1,0 +1,411 @@
+/* A turn: completions and messages → posts → timers → what they proposed begins. A message goes to membership, to the
+ * control log or to a part; from a node of another cluster only those of a meeting are taken. */
+#include "cluster/control/loop_priv.h"
+
+#include <sched.h>
+#include <stdio.h>
+
+#include "cluster/bus/ping.h"
+#include "shard/base/assert.h"
+#include "shard/base/log.h"
+#include "shard/base/rng.h"
+
+#define TICK_MS 25u
+#define CHORE_REST_MS 500u /* after one that failed */
+
+#define EACH_PART(l, callback, ...)                                                                \
+    for (uint32_t part_ = 0; part_ < (l)->opts.parts_count; part_++)                               \
+        if ((l)->opts.parts[part_]->callback != NULL) (l)->opts.parts[part_]->callback(__VA_ARGS__)
+
+static bool has_membership(const struct loop *l)
+{
+    return l->opts.members == NULL;
+}
+
+bool loop__is_ours(const struct loop *l, const struct bus_node *node)
+{
+    return topo_cluster_equal(node->cluster, l->opts.bus.cluster);
+}
+
+const struct topo_group *loop__own_group(struct loop *l)
+{
+    const struct topo_group *g = topology_group_find(loop__topology(l), l->group);
+    if (g != NULL && topology__member(g, ctl_me(l->ctl)) != NULL) return g;
+    g = topology_group_of(loop__topology(l), ctl_me(l->ctl)); /* walks all groups */
+    if (g != NULL) l->group = g->id;
+    return g;
+}
+
+/* ---- out. What is lost is counted by the bus and sent again by who needs an answer. */
+
+void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
+                const void *message)
+{
+    struct buf body;
+    buf_init(&body, MEM_CLUSTER);
+    if (l->bus != NULL && (table == NULL || wire_encode(table, message, &body) == RC_OK))
+        (void)bus_send(l->bus, to, BUS_META, type, buf_bytes(&body));
+    buf_free(&body);
+}
+
+static void net_send(void *ctx, uint64_t to, const char *address, uint16_t channel, uint8_t type,
+                     struct bytes body)
+{
+    struct loop *l = ctx;
+    const struct peer *p = peers__by_raft_id(l, to);
+    (void)address;
+    if (p != NULL && peers__is_linked(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
+}
+
+static uint64_t net_leader(void *ctx)
+{
+    struct loop *l = ctx;
+    const struct peer *p = peers__find(l, l->quorum.leader);
+    return p != NULL ? p->raft_id : rl_leader(ctl_raft(l->ctl));
+}
+
+struct topo_id loop_leader(const struct loop *l)
+{
+    return l->quorum.leader;
+}
+
+static void chore_done(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct chore *chore = container_of(call, struct chore, call);
+    chore->busy = false;
+    if (result->outcome != CTL_APPLIED) chore->rest_until_ms = chore->loop->now_ms + CHORE_REST_MS;
+}
+
+bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const void *body)
+{
+    const char *why;
+    if (chore->busy || l->now_ms < chore->rest_until_ms) return false;
+    chore->loop = l;
+    chore->call.done = chore_done;
+    chore->busy = ctl_propose(l->ctl, &chore->call, type, body, &why);
+    return chore->busy;
+}
+
+/* ---- in */
+
+enum sender { OURS = 1, FOREIGN = 2 };
+static const struct handling {
+    uint16_t channel;
+    uint8_t type, senders;
+    const struct wire_type *table; /* NULL: the body as it is */
+    loop_handler *handle;
+} handlings[] = {
+    {BUS_HEALTH, HEALTH_STATUS, OURS, &meta_status_wire, health__on_status},
+    {BUS_HEALTH, HEALTH_ASK, OURS, NULL, health__on_ask},
+    {BUS_META, META_DELTAS, OURS, &meta_deltas_wire, observe__on_deltas},
+    {BUS_META, META_PULL, OURS | FOREIGN, &meta_pull_wire, observe__on_pull},
+    {BUS_META, META_PIECE, OURS | FOREIGN, &meta_piece_wire, observe__on_piece},
+    {BUS_META, META_ASK_OFFER, FOREIGN, NULL, meet__on_ask_offer},
+    {BUS_META, META_OFFER, FOREIGN, &meta_offer_wire, meet__on_offer},
+    {BUS_META, META_INVITE, FOREIGN, NULL, join__on_invite},
+    {BUS_META, META_JOIN, FOREIGN, &topo_absorb_wire, join__on_join},
+    {BUS_META, META_WELCOME, FOREIGN, NULL, join__on_welcome},
+    {BUS_META, META_REFUSE, FOREIGN, NULL, join__on_refuse},
+    {BUS_META, META_RETIRE, OURS, &meta_name_wire, voters__on_retire},
+};
+
+static bool handle(struct loop *l, const struct handling *h, struct peer *from, struct bytes body)
+{
+    struct wire_pool pool;
+    union meta_message m = {.text = body};
+    const char *why;
+    wire_pool_init(&pool);
+    bool readable = h->table == NULL || wire_decode(h->table, body, &pool, &m, &why) == RC_OK;
+    if (readable) h->handle(l, from, &m);
+    wire_pool_free(&pool);
+    return readable;
+}
+
+static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    struct loop *l = ctx;
+    bool ours = loop__is_ours(l, from);
+    /* The link of a meeting stays for as long as it is used; that of a forgotten node does not. */
+    struct peer *p = ours ? peers__find(l, from->id) : peers__note(l, from->id);
+    if (p == NULL || (!ours && !l->data_loaded)) return false;
+    for (const struct handling *h = handlings;
+         h < handlings + COUNT_OF(handlings) && has_membership(l); h++)
+        if (h->channel == channel && h->type == type)
+            return (h->senders & (ours ? OURS : FOREIGN)) != 0 && handle(l, h, p, body);
+    if (!ours || (!p->listed && channel != BUS_RAFT)) return false;
+    for (uint32_t i = 0; i < l->opts.parts_count; i++) {
+        const struct loop_part *part = l->opts.parts[i];
+        if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
+    }
+    return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
+}
+
+/* ---- links */
+
+static void on_link(void *ctx, const struct bus_node *node, bool up)
+{
+    struct loop *l = ctx;
+    struct peer *p = up && has_membership(l) ? peers__note(l, node->id) : NULL;
+    if (!loop__is_ours(l, node)) return;
+    if (p != NULL) {
+        peers__learn_ip(l, node->id);
+        health__on_link(l, p);
+    }
+    const struct peer *lost = up || l->changing ? NULL : peers__find(l, node->id);
+    if (lost != NULL && ctl_raft(l->ctl) != NULL) rl_link_lost(ctl_raft(l->ctl), lost->raft_id);
+    EACH_PART(l, on_link, l, node, up);
+}
+
+/* A node of this cluster that is not known here has joined since our version, or was forgotten before it. */
+static bool admit(void *ctx, const struct bus_node *node)
+{
+    const struct loop *l = ctx;
+    const struct topology *t = loop__topology(l);
+    if (!loop__is_ours(l, node)) return has_membership(l);
+    return topology_node_find(t, node->id) != NULL || node->meta_version > topology_version(t);
+}
+
+static const char *veto(void *ctx, const struct bus_node *node)
+{
+    struct loop *l = ctx;
+    if (l->changing) return LOOP_WHY_CHANGING;
+    const struct peer *p = peers__find(l, node->id);
+    if (p == NULL || !health__is_alive(l, p)) return NULL;
+    const struct bus_node *running = bus_find(l->bus, node->id);
+    bool same_place = node->address[0] != '\0' && strcmp(running->address, node->address) == 0;
+    if (running->incarnation == node->incarnation || same_place) return NULL;
+    health__send_status(l, p); /* an idle link to a dead process ends only when it is used */
+    return "another process runs with the same node id: was a data directory copied?";
+}
+
+static void take_topology(struct loop *l, bool dial_now)
+{
+    bool nodes_changed = dial_now || loop__topology(l)->nodes_version > l->version;
+    l->version = topology_version(loop__topology(l));
+    bus_set_meta_version(l->bus, l->version);
+    if (!has_membership(l)) return;
+    bus_set_lazy_pings(l->bus, cluster_is_large(loop__topology(l)));
+    if (nodes_changed) peers__take_topology(l, dial_now);
+    health__take_own_log(l);
+}
+
+void loop__before_change(struct loop *l)
+{
+    l->changing = true;
+    peers__drop_all(l);
+    bus_tick(l->bus, l->now_ms); /* ends their links */
+    observe__end_pull(l);
+    delta_backlog_clear(&l->backlog);
+    l->pushed_version = 0;
+    l->quorum = (struct quorum){0};
+    l->retiring_until_ms = 0;
+}
+
+void loop__after_change(struct loop *l)
+{
+    l->changing = false;
+    l->opts.bus.cluster = topology_cluster_id(loop__topology(l));
+    bus_set_self(l->bus, l->opts.bus.cluster, ctl_me(l->ctl), ctl_incarnation(l->ctl));
+    take_topology(l, true);
+    EACH_PART(l, on_topology, l);
+}
+
+void membership_data_loaded(struct loop *l)
+{
+    l->data_loaded = true;
+}
+
+void membership_configure(struct loop *l, const struct membership_settings *settings)
+{
+    l->settings = *settings;
+}
+
+/* ---- life */
+
+static uint64_t read_clock(const struct loop *l)
+{
+    return clock_mono_ns(l->opts.ctl.clock) / 1000000;
+}
+
+static enum rc open_ctl(struct loop *l, char *why, size_t why_bytes)
+{
+    struct ctl_opts o = l->opts.ctl;
+    struct rng rng;
+    rng_seed_random(&rng);
+    o.io = l->io;
+    o.net = (struct ctl_net){
+        .send = net_send, .on_apply = observe__on_apply, .leader = net_leader, .ctx = l};
+    o.now_ms = l->now_ms;
+    if (o.seed == 0) o.seed = rng_next(&rng);
+    if (l->opts.members == NULL) return ctl_open_voter(&o, &l->ctl, why, why_bytes);
+    return ctl_open_member(&o, l->opts.id, l->opts.members, &l->ctl, why, why_bytes);
+}
+
+static bool all_zero(struct topo_cluster_id id)
+{
+    return memcmp(&id, &(struct topo_cluster_id){{0}}, sizeof id) == 0;
+}
+
+static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
+{
+    struct bus_opts o = l->opts.bus;
+    o.io = l->io;
+    o.now_ms = l->now_ms;
+    o.cluster = topology_cluster_id(ctl_topology(l->ctl));
+    if (all_zero(o.cluster))
+        o.cluster = l->opts.ctl.new_cluster; /* its first entry is on its way */
+    o.node = ctl_me(l->ctl);
+    o.incarnation = ctl_incarnation(l->ctl);
+    o.meta_version = topology_version(ctl_topology(l->ctl));
+    o.events = (struct bus_events){.on_message = on_message,
+                                   .on_link = on_link,
+                                   .admit = admit,
+                                   .veto = veto,
+                                   .on_meet = meet__on_dialled,
+                                   .ctx = l};
+    l->opts.bus.cluster = o.cluster;
+    return bus_open(&o, &l->bus, why, why_bytes);
+}
+
+enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out, size_t why_bytes)
+{
+    struct loop *l = mem_zalloc(MEM_CLUSTER, sizeof *l);
+    struct io_opts io = {.kind = opts->io, .entries = 256, .buffers = 64, .buffer_bytes = 16384};
+    const char *why_not = NULL;
+    l->opts = *opts;
+    buf_init(&l->pull.snapshot, MEM_CLUSTER);
+    l->now_ms = l->tick_at_ms = read_clock(l);
+    delta_backlog_init(&l->backlog);
+    l->io = opts->ctl.io;
+    enum rc rc = l->io != NULL ? RC_OK : io_open(&io, &l->io, &why_not);
+    if (rc != RC_OK) {
+        (void)snprintf(why_out, why_bytes, "no way to do input and output: %s",
+                       why_not != NULL ? why_not : rc_text(rc));
+        mem_free(MEM_CLUSTER, l, sizeof *l);
+        return rc;
+    }
+    rc = open_ctl(l, why_out, why_bytes);
+    if (rc == RC_OK) rc = open_bus(l, why_out, why_bytes);
+    if (rc != RC_OK) {
+        loop_close(l);
+        return rc;
+    }
+    if (!has_membership(l)) peers__take_fixed(l, opts->members);
+    take_topology(l, true);
+    l->is_open = true;
+    EACH_PART(l, open, l);
+    *out = l;
+    return RC_OK;
+}
+
+static void run_posts(struct loop *l)
+{
+    struct inbox_link *link = inbox_take(&l->posts);
+    while (link != NULL) {
+        struct loop_post *post = container_of(link, struct loop_post, link);
+        link = link->next;
+        post->run(post, l); /* may free it */
+    }
+}
+
+static void tick(struct loop *l)
+{
+    l->tick_at_ms = l->now_ms + TICK_MS;
+    bus_tick(l->bus, l->now_ms);
+    ctl_tick(l->ctl, l->now_ms);
+    if (has_membership(l)) {
+        peers__tick(l);
+        health__tick(l);
+        observe__tick(l);
+        join__tick(l);
+        meet__tick(l);
+        leave__tick(l);
+        voters__tick(l);
+        form__tick(l);
+    }
+    EACH_PART(l, tick, l);
+}
+
+void loop__turn(struct loop *l)
+{
+    uint64_t until_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;
+    uint64_t rest_ms = until_ms > l->now_ms ? until_ms - l->now_ms : 0;
+    l->wake_at_ms = UINT64_MAX;
+    (void)io_turn(l->io, inbox_pending(&l->posts) ? 0 : (int64_t)rest_ms * 1000);
+    l->now_ms = read_clock(l);
+    run_posts(l);
+    if (l->version != topology_version(loop__topology(l))) {
+        take_topology(l, false);
+        EACH_PART(l, on_topology, l);
+    }
+    if (l->now_ms >= l->tick_at_ms) tick(l);
+    EACH_PART(l, on_turn, l);
+    ctl_run(l->ctl);
+    observe__push(l);
+    if (l->opts.on_turn != NULL) l->opts.on_turn(l->opts.ctx, l);
+}
+
+void loop_wake_in(struct loop *l, uint32_t ms)
+{
+    if (l->now_ms + ms < l->wake_at_ms) l->wake_at_ms = l->now_ms + ms;
+}
+
+void loop_run(struct loop *l)
+{
+    while (!atomic_load_explicit(&l->stop, memory_order_acquire))
+        loop__turn(l);
+}
+
+void loop_close(struct loop *l)
+{
+    while (atomic_load_explicit(&l->stop, memory_order_acquire) &&
+           !atomic_load_explicit(&l->stop_told, memory_order_acquire))
+        (void)sched_yield();
+    if (l->bus != NULL) bus_close(l->bus);
+    l->bus = NULL;
+    peers__drop_all(l);
+    if (l->ctl != NULL) {
+        run_posts(l);
+        ctl_run(l->ctl);
+        ctl_close(l->ctl);
+    }
+    meet__cancel(l, "the node stops");
+    join__close(l);
+    leave__close(l);
+    observe__end_pull(l);
+    delta_backlog_clear(&l->backlog);
+    if (l->is_open) EACH_PART(l, close, l);
+    io_free(l->io);
+    mem_free(MEM_CLUSTER, l, sizeof *l);
+}
+
+struct ctl *loop_ctl(struct loop *l)
+{
+    return l->ctl;
+}
+
+struct bus *loop_bus(struct loop *l)
+{
+    return l->bus;
+}
+
+uint64_t loop_now_ms(const struct loop *l)
+{
+    return l->now_ms;
+}
+
+/* ---- any thread */
+
+void loop_stop(struct loop *l)
+{
+    atomic_store_explicit(&l->stop, true, memory_order_release);
+    l->io->ops->wake(l->io);
+    atomic_store_explicit(&l->stop_told, true, memory_order_release);
+}
+
+void loop_post(struct loop *l, struct loop_post *post)
+{
+    inbox_add(&l->posts, &post->link);
+    l->io->ops->wake(l->io);
+}

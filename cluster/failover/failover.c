@@ -1,0 +1,334 @@
+/* What every member of a group does at a step: it reads its place from the topology, lets primary.c or
+ * replica.c decide, and passes on what has changed. Decisions are made anew from the state at each step, so
+ * whatever was lost or refused is simply done again. */
+#include "cluster/failover/failover_priv.h"
+
+#include <inttypes.h>
+
+#include "shard/base/log.h"
+
+#define PAUSE_TENTHS 4u    /* between two steps: this node stood still */
+#define PROBE_TENTHS 3u    /* between two probes of the control log */
+#define HOLD_TENTHS 20u    /* commands are held so long, then refused */
+#define REQUEST_TENTHS 50u /* a CLUSTER FAILOVER is given up */
+#define BEAT_MS_MAX 100u   /* others may still have a shorter lease time, and expect beats by it */
+#define RETRY_MS 100u      /* between two proposals of one type */
+
+#ifdef MOON_TEST
+uint32_t group_guards_off;
+#endif
+
+struct group *group_new(const struct group_outputs *outputs)
+{
+    struct group *g = mem_zalloc(MEM_CLUSTER, sizeof *g);
+    g->out = *outputs;
+    g->state = "starting";
+    return g;
+}
+
+void group_free(struct group *g)
+{
+    mem_free(MEM_CLUSTER, g, sizeof *g);
+}
+
+/* ---- members */
+
+const struct topo_group_member *group__member(const struct group *g, struct topo_id node)
+{
+    const struct topo_group_member *m = g->topo->members;
+    while (!topo_id_equal(m->node, node))
+        m++;
+    return m;
+}
+
+struct peer *group__peer(struct group *g, struct topo_id node)
+{
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++)
+        if (topo_id_equal(g->tenure.peers[i].who.node, node)) return &g->tenure.peers[i];
+    return NULL;
+}
+
+uint64_t group__since(const struct group *g, uint64_t then_ms)
+{
+    return g->in.now_ms - later(then_ms, later(g->awake_ms, g->tenure.began_ms));
+}
+
+bool group__hears(const struct group *g, const struct peer *p)
+{
+    return p->heard_ms != 0 && g->in.now_ms - p->heard_ms <= tenths(g, SUSPECT_TENTHS);
+}
+
+static struct topo_member present_life(const struct group *g, struct topo_id node)
+{
+    const struct topo_node *n = topology_node_find(g->in.topology, node);
+    return (struct topo_member){node, n != NULL ? n->info.incarnation : 0};
+}
+
+static bool is_member(const struct topo_group *topo, struct topo_id node)
+{
+    for (uint32_t i = 0; i < topo->members_count; i++)
+        if (topo_id_equal(topo->members[i].node, node)) return true;
+    return false;
+}
+
+/* What was heard from a node counts no more when it has restarted. */
+static void update_peers(struct group *g)
+{
+    struct tenure *t = &g->tenure;
+    for (uint32_t i = t->peers_count; i-- > 0;) {
+        struct topo_member who = t->peers[i].who;
+        if (!is_member(g->topo, who.node) || !same_life(who, present_life(g, who.node)))
+            t->peers[i] = t->peers[--t->peers_count];
+    }
+    for (uint32_t i = 0; i < g->topo->members_count; i++) {
+        struct topo_id node = g->topo->members[i].node;
+        if (topo_id_equal(node, g->in.me.node)) continue;
+        struct peer *p = group__peer(g, node);
+        if (p == NULL)
+            t->peers[t->peers_count++] = (struct peer){.who = present_life(g, node)};
+        else if (p->beat_is_new)
+            p->heard_ms = g->in.now_ms;
+    }
+}
+
+/* ---- beats */
+
+static void count_lost(struct group *g, struct group_position other)
+{
+    if (g->promoted_at.offset > 0 && other.history == g->promoted_at.history &&
+        other.offset > g->promoted_at.offset)
+        g->lost_bytes = later(g->lost_bytes, other.offset - g->promoted_at.offset);
+}
+
+void group_receive(struct group *g, struct topo_id from, const struct group_beat *beat)
+{
+    struct peer *p = group__peer(g, from);
+    if (p == NULL || !topo_id_equal(beat->group, g->orders.group)) return;
+    count_lost(g, beat->position);
+    if (beat->history != g->orders.history || beat->incarnation != p->who.incarnation) return;
+    p->beat = *beat;
+    p->beat_is_new = true;
+}
+
+static void send_beats(struct group *g)
+{
+    const struct group_beat *b = &g->beat, *sent = &g->sent;
+    bool news = b->history != sent->history || b->epoch != sent->epoch || b->flags != sent->flags ||
+                b->claim != sent->claim || !topo_id_equal(b->successor, sent->successor);
+    uint64_t quiet_ms = g->in.now_ms - g->sent_ms;
+    bool due = news || quiet_ms >= tenths(g, 1) || quiet_ms >= BEAT_MS_MAX;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        struct peer *p = &g->tenure.peers[i];
+        /* The primary's beat is answered at once; so is a replica that has not yet heard of it. */
+        bool answer = g->orders.role == GROUP_PRIMARY
+                          ? p->granted_ms == 0
+                          : b->stamp_ms != sent->stamp_ms && same_life(p->who, g->orders.primary);
+        if (due || (p->beat_is_new && answer)) g->out.send(g->out.ctx, p->who.node, b);
+        p->beat_is_new = false;
+    }
+    g->sent = *b;
+    if (due) g->sent_ms = g->in.now_ms;
+}
+
+/* ---- the control log */
+
+bool group__propose(struct group *g, uint32_t type, const void *body)
+{
+    if (g->log.busy || (type == g->log.type && g->in.now_ms - g->log.asked_ms < RETRY_MS))
+        return false;
+    g->log.type = type;
+    g->log.asked_ms = g->in.now_ms;
+    g->log.busy = g->out.propose(g->out.ctx, type, body);
+    return g->log.busy;
+}
+
+void group_proposed(struct group *g, bool decided)
+{
+    g->log.busy = false;
+    g->log.answered = decided;
+    if (decided) g->log.confirmed_ms = g->log.asked_ms;
+}
+
+static bool log_answered_within(const struct group *g, uint64_t ms)
+{
+    return g->log.answered_ms != 0 && g->in.now_ms - g->log.answered_ms <= ms;
+}
+
+bool group__log_answers(struct group *g)
+{
+    /* The probe is an entry that is always refused (epochs only rise): it needs a majority and changes nothing. */
+    struct topo_group_epoch probe = {.group = g->topo->id, .epoch = 0};
+    if (!log_answered_within(g, tenths(g, PROBE_TENTHS)))
+        (void)group__propose(g, TOPO_GROUP_EPOCH, &probe);
+    return log_answered_within(g, tenths(g, 10));
+}
+
+/* ---- the data plane */
+
+bool group__obeyed(const struct group *g)
+{
+    return g->in.report->serial == g->orders.serial;
+}
+
+static bool same_orders(const struct group_orders *a, const struct group_orders *b)
+{
+    if (a->role != b->role || a->service != b->service || !topo_id_equal(a->group, b->group) ||
+        a->epoch != b->epoch || a->history != b->history || a->mode != b->mode ||
+        !same_life(a->me, b->me) || !same_life(a->primary, b->primary) ||
+        a->too_few != b->too_few || a->replicas_count != b->replicas_count)
+        return false;
+    for (uint32_t i = 0; i < a->replicas_count; i++)
+        if (!same_life(a->replicas[i].who, b->replicas[i].who) ||
+            a->replicas[i].awaited != b->replicas[i].awaited)
+            return false;
+    return true;
+}
+
+/* Clients are spared the errors of a short interruption, and told of a long one. */
+static void limit_hold(struct group *g)
+{
+    uint64_t *since = &g->tenure.unserved_ms;
+    if (g->next.service == GROUP_SERVE)
+        *since = 0;
+    else if (*since == 0)
+        *since = g->in.now_ms;
+    else if (g->in.now_ms - *since > tenths(g, HOLD_TENTHS))
+        g->next.service = GROUP_REFUSE;
+    if (g->next.service == GROUP_REFUSE && g->orders.service != GROUP_REFUSE)
+        log_warning("group",
+                    "this primary answers CLUSTERDOWN (%s); CLUSTER GROUP INFO shows the members "
+                    "that it waits for",
+                    g->state);
+}
+
+static void give_orders(struct group *g)
+{
+    limit_hold(g);
+    if (g->next_lease_ms != g->lease_until_ms) g->out.set_lease(g->out.ctx, g->next_lease_ms);
+    g->lease_until_ms = g->next_lease_ms;
+    if (g->orders.serial > 0 && same_orders(&g->next, &g->orders)) return;
+    g->next.serial = g->orders.serial + 1;
+    g->orders = g->next;
+    g->out.obey(g->out.ctx, &g->orders);
+}
+
+/* ---- CLUSTER FAILOVER */
+
+void group_request(struct group *g, enum group_request request)
+{
+    g->request.kind = request;
+    g->request.since_ms = 0;
+    g->request.error = NULL;
+}
+
+static void watch_request(struct group *g, bool active)
+{
+    if (g->request.kind == GROUP_NO_REQUEST) return;
+    if (g->request.since_ms == 0) g->request.since_ms = g->in.now_ms;
+    if (g->next.role != GROUP_PRIMARY) {
+        if (g->in.now_ms - g->request.since_ms < tenths(g, REQUEST_TENTHS)) return;
+        if (g->tenure.bound)
+            g->request.error = "NOQUORUM The control log has not decided the promotion; it may "
+                               "still do so. See CLUSTER GROUP INFO";
+        else if (!active || (g->log.busy && !log_answered_within(g, tenths(g, 10))))
+            g->request.error = "NOQUORUM This node reaches no majority of the control log's "
+                               "voters, so nobody can be promoted. Bring them back first";
+        else
+            g->request.error = group__request_obstacle(g);
+    }
+    g->request.kind = GROUP_NO_REQUEST;
+}
+
+/* ---- a step */
+
+static void begin_tenure(struct group *g)
+{
+    const struct tenure *old = &g->tenure;
+    uint64_t opens_ms = 0;
+    if (old->bound && same_life(g->next.primary, g->in.me)) {
+        /* The former primary needed no lease of this member; the one of the control log ends now. */
+        if (!old->was_in_sync && guard(ELIGIBLE_WAITS))
+            opens_ms = g->in.now_ms + grace_ms(later(g->primary_lease_ms, tenths(g, 10)));
+        g->promoted_at = g->in.report->position;
+        g->lost_bytes = 0;
+        for (uint32_t i = 0; i < old->peers_count; i++)
+            count_lost(g, old->peers[i].beat.position);
+    }
+    if (g->topo->members_count > 1)
+        log_notice("group", "%s is the primary in epoch %" PRIu64,
+                   same_life(g->next.primary, g->in.me) ? "this node"
+                                                        : topo_id_hex(g->topo->primary).text,
+                   g->topo->epoch);
+    memset(&g->tenure, 0, sizeof g->tenure);
+    g->tenure.began_ms = g->in.now_ms;
+    g->tenure.opens_ms = opens_ms;
+    g->sent.stamp_ms = 0;
+}
+
+static void take_part(struct group *g)
+{
+    const struct topo_group *topo = g->topo;
+    struct group_orders *o = &g->next;
+    o->group = topo->id;
+    o->epoch = topo->epoch;
+    o->history = topo->history;
+    o->mode = (enum topo_mode)topo->mode;
+    o->primary = (struct topo_member){topo->primary, group__member(g, topo->primary)->incarnation};
+    if (!topo_id_equal(o->group, g->orders.group) || o->history != g->orders.history ||
+        !same_life(o->me, g->orders.me))
+        begin_tenure(g);
+    update_peers(g);
+    g->beat = (struct group_beat){.group = topo->id,
+                                  .history = topo->history,
+                                  .epoch = topo->epoch,
+                                  .incarnation = g->in.me.incarnation,
+                                  .flags = g->in.report->disk_failed ? BEAT_DISK_FAILED : 0,
+                                  .position = g->in.report->position};
+    if (same_life(o->primary, g->in.me))
+        group__lead(g);
+    else
+        group__follow(g);
+}
+
+static const struct topo_group *find_group(const struct group *g)
+{
+    const struct topo_group *last = topology_group_find(g->in.topology, g->orders.group);
+    if (last != NULL && is_member(last, g->in.me.node)) return last;
+    return topology_group_of(g->in.topology, g->in.me.node); /* walks all groups */
+}
+
+bool group_step(struct group *g, const struct group_inputs *in)
+{
+    if (g->started_ms == 0) g->started_ms = in->now_ms;
+    if (in->now_ms - g->in.now_ms > tenths(g, PAUSE_TENTHS)) g->awake_ms = in->now_ms;
+    if (g->log.answered) g->log.answered_ms = in->now_ms;
+    g->log.answered = g->hurry = false;
+    g->in = *in;
+    g->topo = find_group(g);
+    g->next = (struct group_orders){
+        .role = GROUP_FENCED, .service = GROUP_HOLD, .mode = TOPO_ASYNC, .me = in->me};
+    g->next_lease_ms = 0;
+    g->state = "starting";
+    bool active = g->topo != NULL && same_life(in->me, present_life(g, in->me.node));
+    if (active) take_part(g);
+    watch_request(g, active);
+    give_orders(g);
+    /* After a restart the data plane finds its position with the first orders. An earlier beat would say that this member has
+     * no data, and one with less would be promoted. */
+    bool has_reported = in->report->intact || in->report->serial != 0;
+    if (active && has_reported) send_beats(g);
+    return g->hurry;
+}
+
+struct group_status group_status(const struct group *g)
+{
+    bool due = g->tenure.bound && g->in.now_ms - g->tenure.bound_ms < tenths(g, 10);
+    return (struct group_status){.orders = &g->orders,
+                                 .state = g->state,
+                                 .lease_until_ms = g->lease_until_ms,
+                                 .successor = g->tenure.successor,
+                                 .promotion_due = due,
+                                 .request_pending = g->request.kind != GROUP_NO_REQUEST,
+                                 .request_error = g->request.error,
+                                 .lost_bytes = g->lost_bytes};
+}

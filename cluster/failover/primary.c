@@ -1,0 +1,304 @@
+/* The primary of a group. One rule covers all of this file: whoever the control log could promote, now or by an
+ * entry that is on its way, has every committed write and has promised not to stand for as long as this node
+ * answers. So a member is awaited before its entry into the in-sync set is proposed, and until its removal is
+ * applied. */
+#include "cluster/failover/failover_priv.h"
+
+#include "shard/base/log.h"
+#include "shard/base/planted.h"
+
+#define NEAR_TENTHS 3u        /* of lag: a replica is worth waiting for */
+#define LAG_TENTHS_SYNC 10u   /* of lag: it leaves the in-sync set, as clients wait for it */
+#define LAG_TENTHS_ASYNC 100u /* the same where nobody waits */
+#define ATTEMPT_TENTHS 10u    /* a join or a handover is given up */
+#define TAKE_OVER_TENTHS 20u  /* a replica that stands has been promoted by then */
+#define RESIGN_TENTHS 10u     /* without a lease: another member may do better */
+
+/* ---- what is known of the replicas */
+
+static void take_grants(struct group *g)
+{
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        struct peer *p = &g->tenure.peers[i];
+        if (!p->beat_is_new || p->beat.stamp_ms == 0 || p->beat.stamp_ms > g->in.now_ms) continue;
+        uint64_t from_ms = guard(LEASE_FROM_SENDING) ? p->beat.stamp_ms : g->in.now_ms;
+        p->granted_ms = later(p->granted_ms, from_ms);
+        p->lease_until_ms = later(p->lease_until_ms, from_ms + p->beat.lease_ms);
+    }
+}
+
+static void take_progress(struct group *g)
+{
+    const struct group_report *r = g->in.report;
+    for (uint32_t i = 0; i < r->replicas_count; i++) {
+        struct peer *p = group__peer(g, r->replicas[i].who.node);
+        uint32_t lag_ms = r->replicas[i].lag_ms;
+        if (p != NULL && same_life(p->who, r->replicas[i].who) && lag_ms != GROUP_NO_STREAM &&
+            lag_ms < g->in.now_ms)
+            p->synced_ms = later(p->synced_ms, g->in.now_ms - lag_ms);
+    }
+}
+
+static bool is_in_sync(const struct group *g, const struct peer *p)
+{
+    return group__member(g, p->who.node)->standing == TOPO_IN_SYNC;
+}
+
+static bool is_near(const struct group *g, const struct peer *p)
+{
+    uint64_t now_ms = g->in.now_ms;
+    return p->synced_ms != 0 && now_ms - p->synced_ms <= tenths(g, NEAR_TENTHS) &&
+           p->granted_ms != 0 && now_ms - p->granted_ms <= tenths(g, NEAR_TENTHS) &&
+           (p->beat.flags & BEAT_DISK_FAILED) == 0;
+}
+
+/* ---- out of the in-sync set */
+
+/* NULL: it may stay. */
+static const char *reason_to_expel(const struct group *g, const struct peer *p)
+{
+    uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
+    if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
+    if ((p->beat.flags & BEAT_DISK_FAILED) != 0) return "cannot write to its disk";
+    /* One that stands grants nothing; to expel it would undo CLUSTER FAILOVER FORCE. */
+    bool stands = group__hears(g, p) && p->beat.stamp_ms == 0;
+    uint32_t extra = stands ? TAKE_OVER_TENTHS : 0;
+    if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
+        return "does not answer";
+    if (group__since(g, p->synced_ms) > tenths(g, lag_max + extra) && !g->in.report->disk_failed)
+        return "lags too far behind";
+    return NULL;
+}
+
+/* Those who have just fallen silent may be enough to go on, while the rest is not. If so they get the time to: out
+ * of the set, their new primary would have to wait one more lease. */
+static bool others_may_take_over(const struct group *g)
+{
+    uint32_t silent = 0;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        uint64_t ms = group__since(g, p->granted_ms);
+        silent +=
+            is_in_sync(g, p) && ms > tenths(g, NEAR_TENTHS) && ms < tenths(g, TAKE_OVER_TENTHS);
+    }
+    return silent >= g->topo->min_isr && topo_group_isr(g->topo) - silent < g->topo->min_isr;
+}
+
+static void shrink(struct group *g)
+{
+    struct topo_member out[TOPOLOGY_MEMBERS_MAX];
+    const char *why[TOPOLOGY_MEMBERS_MAX];
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        why[count] = is_in_sync(g, p) ? reason_to_expel(g, p) : NULL;
+        if (why[count] == NULL) continue;
+        out[count++] =
+            (struct topo_member){p->who.node, group__member(g, p->who.node)->incarnation};
+    }
+    struct topo_isr_shrink entry = {.group = g->topo->id,
+                                    .epoch = g->topo->epoch,
+                                    .out = out,
+                                    .out_count = count,
+                                    .by = g->in.me};
+    if (count == 0 || others_may_take_over(g) || !group__propose(g, TOPO_ISR_SHRINK, &entry))
+        return;
+    for (uint32_t i = 0; i < count; i++)
+        log_warning("group", "replica %s %s: proposing to take it out of the in-sync set",
+                    topo_id_hex(out[i].node).text, why[i]);
+}
+
+/* ---- attempts: a join, a handover */
+
+/* Not without a majority of the control log: an attempt that is bound could never be ended. */
+static void attempt_begin(struct group *g, struct attempt *a, const struct peer *p)
+{
+    if (!group__log_answers(g)) return;
+    *a = (struct attempt){.stage = ATTEMPT_ORDERED, .with = p->who, .began_ms = g->in.now_ms};
+    g->hurry = true;
+}
+
+static bool attempt_is_late(const struct group *g, const struct attempt *a)
+{
+    return g->in.now_ms - a->began_ms > tenths(g, ATTEMPT_TENTHS);
+}
+
+/* Only a new epoch makes sure that an entry of the old one is never applied. */
+static void attempt_settle(struct group *g, struct attempt *a)
+{
+    struct topo_group_epoch next = {.group = g->topo->id, .epoch = a->epoch + 1};
+    if (g->topo->epoch != a->epoch)
+        a->stage = ATTEMPT_NONE;
+    else if (attempt_is_late(g, a))
+        (void)group__propose(g, TOPO_GROUP_EPOCH, &next);
+}
+
+/* True: the replica has all that was written before the data plane obeyed. */
+static bool attempt_advance(struct group *g, struct attempt *a)
+{
+    if (a->stage == ATTEMPT_BOUND) attempt_settle(g, a);
+    if (a->stage == ATTEMPT_NONE || a->stage == ATTEMPT_BOUND) return false;
+    const struct peer *p = group__peer(g, a->with.node);
+    if (p == NULL || !same_life(p->who, a->with) || attempt_is_late(g, a)) {
+        a->stage = ATTEMPT_NONE;
+        return false;
+    }
+    g->hurry = true;
+    if (a->stage == ATTEMPT_ORDERED) {
+        if (group__obeyed(g)) a->stage = ATTEMPT_CATCH_UP;
+        return false;
+    }
+    /* A step later: the clock of that one was read before its report. */
+    if (a->obeyed_ms == 0) a->obeyed_ms = g->in.now_ms;
+    return p->synced_ms > a->obeyed_ms || !guard(CATCH_UP);
+}
+
+static void attempt_bind(const struct group *g, struct attempt *a)
+{
+    a->stage = ATTEMPT_BOUND;
+    a->epoch = g->topo->epoch;
+    a->began_ms = g->in.now_ms;
+}
+
+static void grow(struct group *g)
+{
+    struct attempt *a = &g->tenure.join;
+    struct topo_isr_grow entry = {.group = g->topo->id,
+                                  .epoch = g->topo->epoch,
+                                  .in = &a->with,
+                                  .in_count = 1,
+                                  .by = g->in.me};
+    if (attempt_advance(g, a) && group__propose(g, TOPO_ISR_GROW, &entry)) {
+        attempt_bind(g, a);
+        log_notice("group", "replica %s has caught up: proposing it for the in-sync set",
+                   topo_id_hex(a->with.node).text);
+    }
+    if (g->tenure.handover.stage != ATTEMPT_NONE) return;
+    for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        if (!is_in_sync(g, p) && is_near(g, p)) attempt_begin(g, a, p);
+    }
+}
+
+/* No client is left waiting for a reply that this node could no longer give. */
+static bool all_is_committed(const struct group *g, uint64_t written_ms)
+{
+    for (uint32_t i = 0; i < g->tenure.peers_count && g->topo->mode != TOPO_ASYNC; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        if (is_in_sync(g, p) && p->synced_ms <= written_ms) return false;
+    }
+    return true;
+}
+
+/* Of the in-sync replicas that are willing, the one that lags least. */
+static struct topo_id best_successor(const struct group *g)
+{
+    const struct peer *best = NULL;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        if (!is_in_sync(g, p) || !group__hears(g, p) || (p->beat.flags & BEAT_DOES_NOT_STAND) != 0)
+            continue;
+        if (best == NULL || p->synced_ms > best->synced_ms) best = p;
+    }
+    return best != NULL ? best->who.node : (struct topo_id){{0}};
+}
+
+static void hand_over(struct group *g)
+{
+    struct attempt *a = &g->tenure.handover;
+    g->tenure.successor = best_successor(g);
+    if (attempt_advance(g, a) && all_is_committed(g, a->obeyed_ms)) {
+        attempt_bind(g, a);
+        log_notice("group", "handing over to %s, which has all writes",
+                   topo_id_hex(a->with.node).text);
+    }
+    if (a->stage == ATTEMPT_BOUND) g->beat.successor = a->with.node;
+    /* Clients get their turn between two attempts. */
+    if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
+    for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        bool wanted = (p->beat.flags & BEAT_ASKS_HANDOVER) != 0 ||
+                      (g->in.stopping && topo_id_equal(p->who.node, g->tenure.successor));
+        if (wanted && is_in_sync(g, p) && is_near(g, p)) attempt_begin(g, a, p);
+    }
+}
+
+/* ---- orders and lease */
+
+static struct group_replica order_for(const struct group *g, const struct peer *p)
+{
+    const struct topo_group_member *m = group__member(g, p->who.node);
+    const struct attempt *join = &g->tenure.join;
+    if (m->standing == TOPO_IN_SYNC)
+        return (struct group_replica){.who = {m->node, m->incarnation},
+                                      .awaited =
+                                          guard(SHRINK_FIRST) || reason_to_expel(g, p) == NULL};
+    if (join->stage != ATTEMPT_NONE && topo_id_equal(join->with.node, m->node))
+        return (struct group_replica){
+            .who = join->with, .awaited = guard(JOINER_STAYS) || join->stage != ATTEMPT_BOUND};
+    return (struct group_replica){.who = p->who};
+}
+
+static void shorten_lease(struct group *g, uint64_t until_ms)
+{
+    if (until_ms < g->next_lease_ms) g->next_lease_ms = until_ms;
+}
+
+static void list_replicas(struct group *g)
+{
+    bool any_eligible = false;
+    g->next_lease_ms = GROUP_LEASE_FOREVER;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        struct group_replica r = order_for(g, p);
+        g->next.replicas[g->next.replicas_count++] = r;
+        if (r.awaited && guard(LEASE) && !planted(NO_LEASE))
+            shorten_lease(g, same_life(r.who, p->who) ? p->lease_until_ms : 0);
+        any_eligible |= group__member(g, p->who.node)->standing == TOPO_ELIGIBLE;
+    }
+    if (!any_eligible || !guard(LOG_LEASE)) return;
+    /* They can be promoted though they grant nothing. But none was before the last entry of ours, and
+     * whoever is later waits a lease. */
+    (void)group__log_answers(g);
+    shorten_lease(g, g->log.confirmed_ms == 0 ? 0 : g->log.confirmed_ms + tenths(g, 10));
+}
+
+static void choose_service(struct group *g)
+{
+    const struct tenure *t = &g->tenure;
+    if (!t->opened) {
+        g->state = g->in.now_ms < t->opens_ms ? "awaiting-old-lease" : "too-few-in-sync";
+    } else if (t->handover.stage != ATTEMPT_NONE &&
+               (guard(HANDOVER_HOLDS) || t->handover.stage != ATTEMPT_BOUND)) {
+        g->state = "handing-over";
+    } else if (g->in.now_ms >= g->next_lease_ms) {
+        g->state = "no-lease";
+    } else {
+        g->state = g->next.too_few ? "too-few-in-sync" : "serving";
+        g->next.service = GROUP_SERVE;
+    }
+}
+
+void group__lead(struct group *g)
+{
+    struct tenure *t = &g->tenure;
+    g->next.role = GROUP_PRIMARY;
+    g->next.too_few = topo_group_isr(g->topo) < g->topo->min_isr && guard(TOO_FEW);
+    take_grants(g);
+    take_progress(g);
+    if (g->in.now_ms >= t->opens_ms) {
+        /* With too few, another member could be promoted without the newest writes that this one
+         * got as a replica: nobody may read them yet. */
+        t->opened |= !g->next.too_few;
+        shrink(g);
+        grow(g);
+        hand_over(g);
+    }
+    list_replicas(g);
+    choose_service(g);
+    g->beat.stamp_ms = g->in.now_ms;
+    g->beat.lease_ms = g->in.settings.lease_ms;
+    bool stuck = t->opened && t->unserved_ms != 0 &&
+                 group__since(g, t->unserved_ms) > tenths(g, RESIGN_TENTHS);
+    if (stuck || g->in.report->disk_failed) g->beat.flags |= BEAT_RESIGNS;
+}

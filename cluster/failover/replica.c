@@ -1,0 +1,261 @@
+/* Every member that is not the primary, a restarted primary too: it grants leases, and stands for promotion when
+ * the primary is gone. A candidate checks that the control log answers, stops granting, waits for its last lease to
+ * end, fences its data plane, and proposes itself. Of several candidates the log takes the first; the ranking here
+ * only sees to it that the best comes first. */
+#include "cluster/failover/failover_priv.h"
+
+#include "shard/base/log.h"
+
+#define RANK_TENTHS 10u /* head start of each better candidate */
+
+static const struct topo_group_member *self(const struct group *g)
+{
+    return group__member(g, g->in.me.node);
+}
+
+/* NULL: the process that was made primary has ended: its node has registered another incarnation. */
+static struct peer *primary_of(struct group *g)
+{
+    struct peer *p = group__peer(g, g->next.primary.node);
+    return p != NULL && same_life(p->who, g->next.primary) ? p : NULL;
+}
+
+static bool is_primary_node(const struct group *g, struct topo_id node)
+{
+    return topo_id_equal(g->topo->primary, node);
+}
+
+/* ---- who should be next */
+
+static bool is_known(struct group_position at)
+{
+    return at.history != 0 || at.offset != 0;
+}
+
+static enum claim own_claim(const struct group *g)
+{
+    const struct group_report *r = g->in.report;
+    const struct topo_group_member *m = self(g);
+    if (!r->intact && guard(INTACT)) return CLAIM_NONE;
+    if (m->standing != TOPO_OUTSIDE && m->incarnation == g->in.me.incarnation)
+        return CLAIM_IN_MEMORY;
+    if (m->standing != TOPO_OUTSIDE && r->persistent) return CLAIM_ON_DISK;
+    if (is_primary_node(g, m->node)) return CLAIM_EMPTY;
+    return is_known(r->position) ? CLAIM_BEHIND : CLAIM_NONE;
+}
+
+static bool is_better(const struct group *g, const struct peer *p)
+{
+    struct group_position theirs = p->beat.position, ours = g->beat.position;
+    if (p->beat.claim != g->beat.claim) return p->beat.claim > g->beat.claim;
+    /* A primary that restarts with another number of shards has all its data, and no position. */
+    if (is_primary_node(g, p->who.node) && !is_known(theirs)) return true;
+    if (is_primary_node(g, g->in.me.node) && !is_known(ours)) return false;
+    if (theirs.history != ours.history) return theirs.history > ours.history;
+    if (theirs.offset != ours.offset) return theirs.offset > ours.offset;
+    if (is_primary_node(g, g->in.me.node)) return false;
+    return is_primary_node(g, p->who.node) || topo_id_compare(p->who.node, g->in.me.node) < 0;
+}
+
+static uint32_t better_candidates(const struct group *g)
+{
+    /* Even one that does not stand is waited for, if it may be the only one with the data. */
+    bool all_count = g->beat.claim == CLAIM_EMPTY ||
+                     (g->topo->mode == TOPO_SYNC && g->beat.claim != CLAIM_IN_MEMORY);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        bool stands = (p->beat.flags & BEAT_DOES_NOT_STAND) == 0;
+        count += group__hears(g, p) && (stands || all_count) && is_better(g, p);
+    }
+    return count;
+}
+
+/* All that could have a better claim have told theirs. */
+static bool rivals_are_back(const struct group *g)
+{
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        const struct peer *p = &g->tenure.peers[i];
+        bool rival = group__member(g, p->who.node)->standing != TOPO_OUTSIDE ||
+                     g->beat.claim < CLAIM_ON_DISK;
+        if (rival && !(group__hears(g, p) && p->beat.epoch == g->topo->epoch)) return false;
+    }
+    return true;
+}
+
+/* For a member that does not have all acknowledged writes in memory; the table in docs/failover.md. */
+static bool may_recover(struct group *g)
+{
+    if (g->tenure.peers_count == 0) return true;
+    if (g->beat.claim == CLAIM_NONE) return false;
+    if (g->beat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return true;
+    if (better_candidates(g) > 0) return false;
+    if (g->beat.claim < CLAIM_ON_DISK) {
+        /* A primary that is only silent needs no lease of this member, and may be serving. */
+        if (g->topo->mode != TOPO_ASYNC || primary_of(g) != NULL) return false;
+    }
+    if (g->topo->mode == TOPO_SYNC_FSYNC || rivals_are_back(g)) return true;
+    if (g->topo->mode == TOPO_SYNC) return !guard(RESTART_WAITS);
+    return g->in.now_ms - g->tenure.gone_ms >= g->in.settings.restart_wait_ms;
+}
+
+/* ---- whether to stand */
+
+static bool primary_is_gone(struct group *g)
+{
+    const struct peer *p = primary_of(g);
+    if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
+    return (p->beat.flags & BEAT_RESIGNS) != 0 && g->beat.claim == CLAIM_IN_MEMORY &&
+           self(g)->standing == TOPO_IN_SYNC;
+}
+
+static bool is_successor(struct group *g)
+{
+    const struct peer *p = primary_of(g);
+    return p != NULL && p->beat.epoch == g->topo->epoch &&
+           topo_id_equal(p->beat.successor, g->in.me.node);
+}
+
+/* An eligible member that could not serve either would only take the place from one that can, again and again. */
+static bool could_serve(const struct group *g)
+{
+    uint32_t reached = 1;
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++)
+        reached += group__hears(g, &g->tenure.peers[i]);
+    return reached >= g->topo->min_isr;
+}
+
+#define NO_CAUSE ((enum topo_cause)0)
+
+static enum topo_cause cause_to_stand(struct group *g)
+{
+    bool gone = g->tenure.gone_ms != 0;
+    bool willing = gone && (g->beat.flags & BEAT_DOES_NOT_STAND) == 0;
+    if (g->beat.claim == CLAIM_IN_MEMORY) {
+        if (is_successor(g)) return TOPO_PLANNED;
+        if (g->request.kind >= GROUP_FORCE) return TOPO_FAILOVER;
+        if (self(g)->standing == TOPO_ELIGIBLE && !could_serve(g)) return NO_CAUSE;
+        uint64_t turn_ms = g->tenure.gone_ms + tenths(g, RANK_TENTHS * better_candidates(g));
+        return willing && g->in.now_ms >= turn_ms ? TOPO_FAILOVER : NO_CAUSE;
+    }
+    if (gone && g->request.kind == GROUP_TAKEOVER) return TOPO_RECOVER;
+    if (!willing || !may_recover(g)) return NO_CAUSE;
+    return g->tenure.peers_count == 0 ? TOPO_RESTART : TOPO_RECOVER;
+}
+
+const char *group__request_obstacle(struct group *g)
+{
+    bool gone = g->tenure.gone_ms != 0;
+    if (g->beat.claim == CLAIM_IN_MEMORY)
+        return gone ? "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE"
+                    : "ERR The primary has not handed over: this replica lags, or the primary "
+                      "reaches no majority of the control log. See CLUSTER GROUP INFO there";
+    return gone ? "ERR This node is not in sync and may lack acknowledged writes. Bring back a "
+                  "member that is, or accept the loss with CLUSTER FAILOVER TAKEOVER"
+                : "ERR This replica is not in sync with its primary. Try again when CLUSTER "
+                  "GROUP INFO says that it is";
+}
+
+/* ---- standing */
+
+static bool leases_have_ended(struct group *g, enum topo_cause cause)
+{
+    if (cause == TOPO_PLANNED || cause == TOPO_RESTART || !guard(PROMISE)) return true;
+    /* An earlier process of this node may have granted one just before it ended. */
+    if (cause == TOPO_RECOVER && g->in.now_ms - g->started_ms < grace_ms(tenths(g, 10)))
+        return false;
+    return primary_of(g) == NULL || g->in.now_ms >= g->promised_ms;
+}
+
+/* All others leave the in-sync set: they may have writes that this member lacks, and come back once repaired. */
+static bool propose_promotion(struct group *g, enum topo_cause cause)
+{
+    struct topo_member drop[TOPOLOGY_MEMBERS_MAX];
+    struct topo_promote entry = {.group = g->topo->id,
+                                 .epoch = g->topo->epoch,
+                                 .to = g->in.me,
+                                 .cause = (uint8_t)cause,
+                                 .drop = drop,
+                                 .fenced = &g->in.me,
+                                 .fenced_count = 1,
+                                 .log_intact = cause == TOPO_RESTART};
+    if (cause == TOPO_RECOVER)
+        entry.note =
+            bytes_of(g->request.kind == GROUP_TAKEOVER ? "CLUSTER FAILOVER TAKEOVER"
+                                                       : "the best member after a restart");
+    for (uint32_t i = 0; i < g->topo->members_count && cause < TOPO_RESTART; i++) {
+        const struct topo_group_member *m = &g->topo->members[i];
+        if (m != self(g) && m->standing == TOPO_IN_SYNC)
+            drop[entry.drop_count++] = (struct topo_member){m->node, m->incarnation};
+    }
+    return group__propose(g, TOPO_PROMOTE, &entry);
+}
+
+static void stand(struct group *g, enum topo_cause cause)
+{
+    struct tenure *t = &g->tenure;
+    g->state = "standing";
+    if (!leases_have_ended(g, cause)) return;
+    g->next.role = GROUP_FENCED;
+    /* Until the data plane is fenced, a full sync could begin and empty it. */
+    g->hurry = g->orders.role != GROUP_FENCED || !group__obeyed(g);
+    if (g->hurry || !propose_promotion(g, cause)) return;
+    t->bound = true;
+    t->bound_epoch = g->topo->epoch;
+    t->bound_ms = g->in.now_ms;
+    t->cause = cause;
+    t->was_in_sync = self(g)->standing == TOPO_IN_SYNC;
+    if (cause == TOPO_RECOVER)
+        log_warning("group", "no member with all writes in memory is left: proposing to go on "
+                             "with the data of this node");
+    else if (cause == TOPO_FAILOVER)
+        log_warning("group", "the lease of primary %s has ended: proposing this node in its place",
+                    topo_id_hex(g->topo->primary).text);
+}
+
+/* ---- following */
+
+static void grant(struct group *g, const struct peer *primary)
+{
+    const struct group_beat *from = primary->beat_is_new ? &primary->beat : &g->sent;
+    g->beat.stamp_ms = from->stamp_ms;
+    g->beat.lease_ms = from->lease_ms;
+    if (!primary->beat_is_new) return;
+    g->primary_lease_ms = from->lease_ms;
+    g->promised_ms = later(g->promised_ms, g->in.now_ms + grace_ms(from->lease_ms));
+}
+
+void group__follow(struct group *g)
+{
+    struct tenure *t = &g->tenure;
+    const struct peer *primary = primary_of(g);
+    g->beat.claim = own_claim(g);
+    if (!is_primary_node(g, g->in.me.node)) {
+        g->next.service = GROUP_SERVE; /* the slot map sends clients elsewhere */
+        if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.stopping)
+            g->beat.flags |= BEAT_DOES_NOT_STAND;
+    }
+    if (!primary_is_gone(g))
+        t->gone_ms = 0;
+    else if (t->gone_ms == 0)
+        t->gone_ms = g->in.now_ms;
+    if (t->bound && t->bound_epoch != g->topo->epoch) t->bound = false;
+    if (t->bound && guard(FENCE)) {
+        g->state = "standing";
+        (void)propose_promotion(g, t->cause);
+        return;
+    }
+    /* Back in the in-sync set, a node that stops would only make the primary wait for it. */
+    bool stays_out = g->in.stopping && self(g)->standing != TOPO_IN_SYNC;
+    if (primary != NULL && !stays_out) g->next.role = GROUP_REPLICA;
+    g->state = t->gone_ms != 0 ? "primary-gone" : "following";
+    enum topo_cause cause = cause_to_stand(g);
+    /* Without a majority nobody can be promoted: to withhold leases would stop the group for nothing. */
+    if (cause != NO_CAUSE && (primary == NULL || cause == TOPO_PLANNED || group__log_answers(g))) {
+        stand(g, cause);
+        return;
+    }
+    if (primary != NULL) grant(g, primary);
+    if (g->request.kind == GROUP_HANDOVER && group__log_answers(g))
+        g->beat.flags |= BEAT_ASKS_HANDOVER;
+}

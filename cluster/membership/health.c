@@ -1,0 +1,395 @@
+/* Nodes that watch each other exchange statuses. From them a node learns who is alive, who leads and votes, and whether
+ * it is behind. The leader marks a node as down when it and most witnesses that it hears suspect it.
+ *
+ * In a small cluster all nodes watch each other and all are witnesses. In a large one only the voters are witnesses and
+ * watch everybody; any other node watches the voters and its own group, and takes the leader's word for the rest. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "cluster/control/loop_priv.h"
+#include "shard/base/log.h"
+
+#define STATUS_MS 250u
+#define STATUS_MS_LARGE 1000u
+#define MISSED_MAX 6u /* periods without a status, after which a node does not count as alive */
+
+static bool is_large(const struct loop *l)
+{
+    return cluster_is_large(loop__topology(l));
+}
+
+static uint64_t period_ms(const struct loop *l)
+{
+    return is_large(l) ? STATUS_MS_LARGE : STATUS_MS;
+}
+
+static bool is_recent(const struct loop *l, uint64_t heard_ms)
+{
+    return l->now_ms - heard_ms < MISSED_MAX * period_ms(l);
+}
+
+static bool is_marked_down(const struct loop *l, const struct peer *p)
+{
+    const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
+    return node != NULL && node->down;
+}
+
+/* ---- who watches whom */
+
+static bool is_witness(const struct loop *l, struct topo_id node)
+{
+    return !is_large(l) || health__votes(l, node);
+}
+
+static bool is_watched(const struct watched *w, struct topo_id node)
+{
+    if (w->count == WATCH_ALL) return true;
+    for (uint32_t i = 0; i < w->count; i++)
+        if (topo_id_equal(w->ids[i], node)) return true;
+    return false;
+}
+
+static struct watched nodes_to_watch(struct loop *l)
+{
+    if (is_witness(l, ctl_me(l->ctl))) return (struct watched){.count = WATCH_ALL};
+    struct watched w = {0};
+    const struct topo_group *g = loop__own_group(l);
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++)
+        w.ids[w.count++] = l->quorum.voters[i].node;
+    for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
+        if (!is_watched(&w, g->members[i].node)) w.ids[w.count++] = g->members[i].node;
+    return w;
+}
+
+/* A node that was not watched owed no status: its silence counts from now. */
+static void update_watched(struct loop *l)
+{
+    struct watched w = nodes_to_watch(l);
+    if (memcmp(&w, &l->watched, sizeof w) == 0) return;
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        struct peer *p = l->peers.at[i];
+        if (!is_watched(&w, p->id) || is_watched(&l->watched, p->id)) continue;
+        p->has_status &= is_recent(l, p->heard_ms) && !is_marked_down(l, p);
+        p->heard_ms = l->now_ms;
+    }
+    l->watched = w;
+    l->status_at_ms = l->now_ms;
+}
+
+/* ---- who is alive */
+
+bool health__is_alive(const struct loop *l, const struct peer *p)
+{
+    if (!p->has_status || !peers__is_linked(l, p->id)) return false;
+    return is_watched(&l->watched, p->id) ? is_recent(l, p->heard_ms) : !is_marked_down(l, p);
+}
+
+static bool is_suspected(const struct loop *l, const struct peer *p)
+{
+    /* A new witness must not vouch for a failed node that it has never heard. */
+    bool overdue = l->now_ms - p->heard_ms >= l->settings.node_timeout_ms ||
+                   (!p->has_status && is_large(l) && is_marked_down(l, p));
+    return p->listed && overdue && is_watched(&l->watched, p->id) && !health__is_alive(l, p);
+}
+
+static int compare_names(const void *a, const void *b)
+{
+    return memcmp(a, b, sizeof(struct meta_name));
+}
+
+/* Of the witnesses that are alive, how many suspect that one. */
+static uint32_t count_reports(const struct loop *l, struct topo_id node, uint32_t *alive_out)
+{
+    uint32_t reports = 0;
+    struct meta_name name = {node};
+    bool large = is_large(l);
+    *alive_out = 0;
+    for (uint32_t i = 0; i < (large ? l->quorum.voters_count : l->peers.count); i++) {
+        const struct peer *p = large ? peers__find(l, l->quorum.voters[i].node) : l->peers.at[i];
+        if (p == NULL || !p->listed || !health__is_alive(l, p)) continue;
+        (*alive_out)++;
+        if (p->suspects.len > 0 && bsearch(&name, p->suspects.data, p->suspects.len / sizeof name,
+                                           sizeof name, compare_names) != NULL)
+            reports++;
+    }
+    return reports;
+}
+
+/* ---- who leads and votes */
+
+bool health__votes(const struct loop *l, struct topo_id node)
+{
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++)
+        if (topo_id_equal(l->quorum.voters[i].node, node)) return true;
+    return false;
+}
+
+bool membership_reaches_majority(const struct loop *l)
+{
+    uint32_t reached = 0;
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
+        struct topo_id voter = l->quorum.voters[i].node;
+        reached += loop__is_me(l, voter) || peers__is_linked(l, voter);
+    }
+    return 2 * reached > l->quorum.voters_count;
+}
+
+void health__take_own_log(struct loop *l)
+{
+    struct rl_status s;
+    ctl_status(l->ctl, &s);
+    if (s.state != RL_LEADER) {
+        if (loop__leads(l) || !is_recent(l, l->quorum.heard_ms))
+            l->quorum.leader = (struct topo_id){{0}};
+        return;
+    }
+    struct quorum q = {.leader = ctl_me(l->ctl),
+                       .term = s.term,
+                       .heard_ms = l->now_ms,
+                       .settled = !s.members_pending && !l->voter_changing};
+    for (uint32_t i = 0; i < s.members.count; i++) {
+        const struct rl_member *m = &s.members.at[i];
+        const struct peer *p = peers__by_raft_id(l, m->id);
+        if (m->role != RL_VOTER)
+            q.settled = false;
+        else
+            q.voters[q.voters_count++].node = m->id == s.id ? q.leader
+                                              : p != NULL   ? p->id
+                                                            : (struct topo_id){{0}};
+    }
+    bool is_news = !loop__leads(l) || q.settled != l->quorum.settled ||
+                   q.voters_count != l->quorum.voters_count;
+    l->quorum = q;
+    if (!is_news) return;
+    l->quorum_changed_ms = l->now_ms;
+    update_watched(l);
+    health__send_status(l, NULL);
+}
+
+static void take_quorum(struct loop *l, const struct peer *from, const struct meta_status *s)
+{
+    struct quorum *q = &l->quorum;
+    if (s->term == 0 && topo_id_equal(q->leader, from->id)) q->leader = (struct topo_id){{0}};
+    if (s->term == 0 || s->term < q->term) return;
+    *q = (struct quorum){.leader = from->id,
+                         .term = s->term,
+                         .heard_ms = l->now_ms,
+                         .voters_count = s->voters_count,
+                         .settled = s->settled};
+    for (uint32_t i = 0; i < s->voters_count; i++)
+        q->voters[i] = s->voters[i];
+}
+
+/* ---- the status */
+
+void health__on_status(struct loop *l, struct peer *from, const union meta_message *m)
+{
+    const struct meta_status *s = &m->status;
+    from->heard_ms = l->now_ms;
+    from->has_status = true;
+    from->owes_status = false;
+    from->raft_id = s->raft_id;
+    from->log_failed = s->log_failed;
+    from->offset = s->offset;
+    from->suspects.len = 0;
+    if (s->suspects_count > 0)
+        buf_add(&from->suspects, s->suspects, s->suspects_count * sizeof *s->suspects);
+    take_quorum(l, from, s);
+    observe__note_version(l, from, s->version);
+}
+
+static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
+{
+    struct buf suspects;
+    struct rl_status log;
+    ctl_status(l->ctl, &log);
+    struct meta_status s = {.raft_id = log.id,
+                            .version = topology_version(loop__topology(l)),
+                            .offset = l->opts.offset(),
+                            .log_failed = log.failure != NULL};
+    l->data_is_news |= l->had_data != (s.offset != 0);
+    l->had_data = s.offset != 0;
+    buf_init(&suspects, MEM_CLUSTER);
+    for (uint32_t i = 0;
+         with_suspects && i < l->peers.count && s.suspects_count < META_SUSPECTS_MAX; i++) {
+        const struct peer *p = l->peers.at[i];
+        if (!is_suspected(l, p)) continue;
+        buf_add(&suspects, &(struct meta_name){p->id}, sizeof(struct meta_name));
+        s.suspects_count++;
+    }
+    s.suspects = (const void *)suspects.data;
+    if (loop__leads(l)) {
+        s.term = l->quorum.term;
+        s.voters = l->quorum.voters;
+        s.voters_count = l->quorum.voters_count;
+        s.settled = l->quorum.settled;
+    }
+    if (wire_encode(&meta_status_wire, &s, out) != RC_OK) out->len = 0;
+    buf_free(&suspects);
+}
+
+/* Suspects go only from witness to witness. Each of the two forms is encoded once. */
+static void send_status(struct loop *l, const struct watched *to)
+{
+    struct buf plain, full;
+    bool all = to->count == WATCH_ALL, witness = is_witness(l, ctl_me(l->ctl));
+    buf_init(&plain, MEM_CLUSTER);
+    buf_init(&full, MEM_CLUSTER);
+    for (uint32_t i = 0; i < (all ? l->peers.count : to->count); i++) {
+        struct topo_id id = all ? ((const struct peer *)l->peers.at[i])->id : to->ids[i];
+        if (!peers__is_linked(l, id)) continue;
+        struct buf *body = witness && is_witness(l, id) ? &full : &plain;
+        if (body->len == 0) encode_status(l, body == &full, body);
+        if (body->len > 0) (void)bus_send(l->bus, id, BUS_HEALTH, HEALTH_STATUS, buf_bytes(body));
+    }
+    buf_free(&plain);
+    buf_free(&full);
+}
+
+void health__send_status(struct loop *l, const struct peer *to)
+{
+    send_status(l, to != NULL ? &(struct watched){.count = 1, .ids = {to->id}} : &l->watched);
+}
+
+void health__on_link(struct loop *l, struct peer *p)
+{
+    p->owes_status = l->statuses_owed = true;
+    health__send_status(l, p);
+}
+
+void health__on_ask(struct loop *l, struct peer *from, const union meta_message *m)
+{
+    (void)m;
+    health__send_status(l, from);
+}
+
+/* A node that is not watched sends one status when its link comes up, and not even that if it never saw the link down.
+ * And one that does not hear the leader knows of no new witness, so a witness asks whoever is late. */
+static void ask_for_statuses(struct loop *l)
+{
+    bool witness = is_witness(l, ctl_me(l->ctl));
+    if (!l->statuses_owed && !witness) return;
+    l->statuses_owed = false;
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        const struct peer *p = l->peers.at[i];
+        bool late = witness && l->now_ms - p->heard_ms >= 2 * period_ms(l);
+        if (!(p->owes_status || late) || !peers__is_linked(l, p->id)) continue;
+        l->statuses_owed = true;
+        (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_ASK, BYTES_LIT(""));
+    }
+}
+
+/* One more node in turn, so that every link is tried now and then and no offset stays old for ever. Each node begins
+ * behind its own place, or all would write to the same one. */
+static void send_status_in_turn(struct loop *l)
+{
+    bool found;
+    if (l->peers.count == 0) return;
+    uint32_t place = topology__node_place(loop__topology(l), ctl_me(l->ctl), &found);
+    const struct peer *p = l->peers.at[(place + l->rotation++) % l->peers.count];
+    if (!is_watched(&l->watched, p->id)) health__send_status(l, p);
+}
+
+/* CLUSTER SLOTS lists a replica only if it has data, so all nodes are told when that changes. */
+static void send_statuses(struct loop *l)
+{
+    bool to_all = l->data_is_news;
+    l->data_is_news = false;
+    send_status(l, to_all ? &(struct watched){.count = WATCH_ALL} : &l->watched);
+    send_status_in_turn(l);
+}
+
+/* ---- the leader's verdict */
+
+static bool should_be_down(const struct loop *l, const struct topo_node *node)
+{
+    const struct peer *p = peers__find(l, node->info.id);
+    if (p == NULL || health__is_alive(l, p)) return false;
+    /* A new witness needs time to report; until then it would seem to hear everybody. */
+    bool witnesses_are_new = is_large(l) && l->now_ms - l->quorum_changed_ms < 2 * period_ms(l);
+    if (witnesses_are_new || !is_suspected(l, p)) return node->down;
+    uint32_t alive, reports = count_reports(l, p->id, &alive);
+    return 2 * (reports + 1) > alive + 1;
+}
+
+static void judge_nodes(struct loop *l)
+{
+    const struct topology *t = loop__topology(l);
+    for (uint32_t i = 0; i < l->verdicts_count; i++)
+        if (l->verdicts[i].busy) return;
+    l->verdicts_count = 0;
+    for (uint32_t i = 0; i < topology_nodes(t) && l->verdicts_count < LOOP_VERDICTS_MAX; i++) {
+        const struct topo_node *node = topology_node_at(t, i);
+        struct topo_node_health health = {.node = node->info.id,
+                                          .incarnation = node->info.incarnation,
+                                          .down = should_be_down(l, node)};
+        if (health.down == node->down) continue;
+        if (!loop__propose(l, &l->verdicts[l->verdicts_count], TOPO_NODE_HEALTH, &health)) return;
+        l->verdicts_count++;
+        log_notice("cluster", "node %s %s", topo_id_hex(health.node).text,
+                   health.down ? "has failed" : "is back");
+    }
+}
+
+/* While this process was stopped the others were not silent: it did not listen. */
+static void discount_pause(struct loop *l)
+{
+    uint64_t since_ms = l->health_tick_ms, gap = l->now_ms - since_ms;
+    l->health_tick_ms = l->now_ms;
+    for (uint32_t i = 0; i < l->peers.count && gap > STATUS_MS; i++) {
+        struct peer *p = l->peers.at[i];
+        if (p->heard_ms <= since_ms) p->heard_ms += gap;
+    }
+}
+
+void health__tick(struct loop *l)
+{
+    discount_pause(l);
+    health__take_own_log(l);
+    update_watched(l);
+    if (loop__leads(l)) judge_nodes(l);
+    if (l->now_ms < l->status_at_ms) return;
+    l->status_at_ms = l->now_ms + period_ms(l);
+    send_statuses(l);
+    if (is_large(l)) ask_for_statuses(l);
+}
+
+/* ---- for CLUSTER NODES and INFO */
+
+struct cluster_peer membership_peer(const struct loop *l, struct topo_id node)
+{
+    if (loop__is_me(l, node))
+        return (struct cluster_peer){.connected = true, .offset = l->opts.offset()};
+    const struct peer *p = peers__find(l, node);
+    if (p == NULL) return (struct cluster_peer){0};
+    uint32_t alive;
+    int64_t heard_ms = clock_wall_us(l->opts.ctl.clock) / 1000 - (int64_t)(l->now_ms - p->heard_ms);
+    bool silent = !health__is_alive(l, p);
+    bool stale_link = silent && !is_watched(&l->watched, node); /* idle, to a failed node */
+    return (struct cluster_peer){.ping_ms = silent ? heard_ms : 0,
+                                 .pong_ms = p->has_status ? heard_ms : 0,
+                                 .connected = peers__is_linked(l, node) && !stale_link,
+                                 .suspected = is_suspected(l, p),
+                                 .reports = silent ? count_reports(l, node, &alive) : 0,
+                                 .offset = p->offset};
+}
+
+void membership_control(const struct loop *l, struct cluster_control *out)
+{
+    struct rl_status s;
+    ctl_status(l->ctl, &s);
+    /* The log of a node that lost its vote while it was away still says that it has one. */
+    bool told = l->quorum.voters_count > 0, votes = told && health__votes(l, ctl_me(l->ctl));
+    for (uint32_t i = 0; i < s.members.count && !told; i++)
+        if (s.members.at[i].id == s.id) votes = s.members.at[i].role == RL_VOTER;
+    *out = (struct cluster_control){
+        .raft_role = votes || s.state == RL_STOPPED ? rl_state_name(s.state) : "observer",
+        .raft_leader = l->quorum.leader,
+        .raft_term = votes ? s.term : l->quorum.term,
+        .raft_commit = s.commit_index,
+        .raft_applied = s.applied_index,
+        .raft_snapshot = s.snapshot_index,
+        .raft_members = told ? l->quorum.voters_count : s.members.count};
+    if (s.failure != NULL)
+        (void)snprintf(out->raft_failure, sizeof out->raft_failure, "%s", s.failure);
+}

@@ -1,0 +1,41 @@
+/* cluster/membership/membership.h: nodes that come, fail and go. All on the loop's thread. Why it works as it does:
+ * docs/adr/0016-membership.md. */
+#ifndef MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
+#define MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
+
+#include "cluster/control/loop.h"
+#include "cluster/topology/show.h"
+
+struct membership_settings {
+    uint64_t node_timeout_ms;  /* a node that is silent for so long has failed */
+    uint64_t voter_timeout_ms; /* a voter that is silent for so long is replaced */
+    /* When so many nodes have met and no slot has an owner, slots and replicas are dealt out, once. 0: never. */
+    uint32_t initial_nodes, initial_replicas;
+};
+void membership_configure(struct loop *l, const struct membership_settings *settings);
+/* Until then nobody knows whether the node has keys: it joins nobody and takes nobody in. */
+void membership_data_loaded(struct loop *l);
+
+/* Embedded in what waits for it. `done` comes once, perhaps at once; `error` is NULL if all went well. */
+struct membership_call {
+    void (*done)(struct membership_call *call, const char *error);
+};
+/* This node joins the cluster at that bus address, or the node there joins this one. If nobody answers, the call
+ * ends well after a second and the node keeps trying until the node timeout, as Redis does. */
+void membership_meet(struct loop *l, struct membership_call *call, const char *address);
+void membership_forget(struct loop *l, struct membership_call *call, struct topo_id node);
+/* Has itself forgotten, if a majority can be reached, and becomes a cluster of one. */
+void membership_reset(struct loop *l, struct membership_call *call, bool new_id);
+
+/* One round of `cluster-join`: a node alone asks these addresses and joins; a member looks for lost peers there.
+ * complete: every name could be resolved. */
+#define MEMBERSHIP_SEEDS_MAX 32u
+void membership_try_seeds(struct loop *l, const struct bus_address *seeds, uint32_t count,
+                          bool complete);
+
+/* What this node sees of another one, and of the control log. */
+struct cluster_peer membership_peer(const struct loop *l, struct topo_id node);
+bool membership_reaches_majority(const struct loop *l); /* it has links to most voters */
+void membership_control(const struct loop *l, struct cluster_control *out);
+
+#endif

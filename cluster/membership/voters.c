@@ -1,0 +1,155 @@
+/* The leader keeps the voters at one, three or five: it describes the nodes to voter_plan() and takes the step that
+ * comes back, one at a time. Nothing is remembered between steps, so any later leader goes on from where it was. */
+#include "cluster/control/loop_priv.h"
+#include "cluster/membership/voter_plan.h"
+#include "shard/base/crc.h"
+#include "shard/base/log.h"
+
+#define RETIRING_MS 2000u /* after the last request: whoever asked has given up, or is done */
+
+static void mark_retiring(struct loop *l, struct topo_id node)
+{
+    struct peer *p = peers__find(l, node);
+    if (p != NULL) p->retiring_until_ms = l->now_ms + RETIRING_MS;
+    if (loop__is_me(l, node)) l->retiring_until_ms = l->now_ms + RETIRING_MS;
+}
+
+void voters__on_retire(struct loop *l, struct peer *from, const union meta_message *m)
+{
+    if (from->listed) mark_retiring(l, m->name.node);
+}
+
+void voters__retire(struct loop *l, struct topo_id node)
+{
+    mark_retiring(l, node);
+    loop__send(l, l->quorum.leader, META_RETIRE, &meta_name_wire, &(struct meta_name){node});
+}
+
+static uint64_t host_of(const struct loop *l, struct topo_id id)
+{
+    const struct topo_node *node = topology_node_find(loop__topology(l), id);
+    return node != NULL ? crc32c(0, node->info.ip.data, node->info.ip.len) : 0;
+}
+
+static bool is_replica_in(const struct topo_group *g, struct topo_id node)
+{
+    return g != NULL && !topo_id_equal(g->primary, node);
+}
+
+/* A node is silent but not marked as down. New voters would count its silence from the start. */
+static bool awaits_verdict(const struct loop *l)
+{
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        const struct peer *p = l->peers.at[i];
+        const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
+        if (node != NULL && !node->down && !health__is_alive(l, p)) return true;
+    }
+    return false;
+}
+
+/* Roles count only when the slot map has not changed for the voter timeout, so that no vote moves for their sake in the
+ * middle of failovers or of a rolling restart. */
+static void update_roles(struct loop *l)
+{
+    const struct topology *t = loop__topology(l);
+    if (l->roles.map_version != topology_map_version(t)) {
+        l->roles.map_version = topology_map_version(t);
+        l->roles.since_ms = l->now_ms;
+        l->roles.stable = false;
+    }
+    if (l->roles.stable || l->now_ms - l->roles.since_ms < l->settings.voter_timeout_ms) return;
+    if (awaits_verdict(l)) return;
+    l->roles.stable = true;
+    l->roles.replica = is_replica_in(loop__own_group(l), ctl_me(l->ctl));
+    for (uint32_t i = 0; i < l->peers.count; i++)
+        ((struct peer *)l->peers.at[i])->replica = false;
+    for (uint32_t i = 0; i < topology_groups(t); i++) {
+        const struct topo_group *g = topology_group_at(t, i);
+        for (uint32_t j = 0; j < g->members_count; j++) {
+            struct peer *p = peers__find(l, g->members[j].node);
+            if (p != NULL) p->replica = is_replica_in(g, p->id);
+        }
+    }
+}
+
+static uint32_t describe(const struct loop *l, const struct rl_status *s, struct voter_node *nodes)
+{
+    uint32_t count = 1;
+    nodes[0] = (struct voter_node){.raft_id = s->id,
+                                   .host = host_of(l, ctl_me(l->ctl)),
+                                   .alive = true,
+                                   .replica = l->roles.stable && l->roles.replica,
+                                   .retiring = l->now_ms < l->retiring_until_ms ||
+                                               ctl_is_forgotten(l->ctl)};
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        const struct peer *p = l->peers.at[i];
+        if (topology_node_find(loop__topology(l), p->id) == NULL) continue;
+        bool alive = health__is_alive(l, p);
+        nodes[count++] = (struct voter_node){.raft_id = p->raft_id,
+                                             .host = host_of(l, p->id),
+                                             .alive = alive && !p->log_failed,
+                                             .replica = l->roles.stable && p->replica,
+                                             .failed = alive ? p->log_failed
+                                                             : l->now_ms - p->heard_ms >=
+                                                                   l->settings.voter_timeout_ms,
+                                             .retiring = l->now_ms < p->retiring_until_ms};
+    }
+    for (uint32_t i = 0; i < s->members.count; i++) {
+        const struct rl_member *m = &s->members.at[i];
+        uint32_t at = 0;
+        while (at < count && nodes[at].raft_id != m->id)
+            at++;
+        if (at == count) nodes[count++] = (struct voter_node){.raft_id = m->id, .retiring = true};
+        nodes[at].role = m->role == RL_VOTER ? VOTER_VOTES : VOTER_LEARNER;
+    }
+    return count;
+}
+
+static void step_done(struct rl_call *call, const struct rl_result *result)
+{
+    (void)result;
+    container_of(call, struct loop, voter_change)->voter_changing = false;
+}
+
+static void take_step(struct loop *l, struct voter_step step)
+{
+    static const struct {
+        enum rl_change_kind kind;
+        enum rl_role role;
+        const char *words;
+    } actions[] = {
+        [VOTER_ADD] = {RL_ADD, RL_SPARE, "is added to"},
+        [VOTER_PROMOTE] = {RL_ASSIGN, RL_VOTER, "gets a vote in"},
+        [VOTER_DEMOTE] = {RL_ASSIGN, RL_STANDBY, "loses its vote in"},
+        [VOTER_REMOVE] = {RL_REMOVE, RL_SPARE, "is removed from"},
+        [VOTER_TRANSFER] = {.words = "is asked to lead"},
+    };
+    const struct peer *p = peers__by_raft_id(l, step.raft_id);
+    struct topo_hex node = p != NULL ? topo_id_hex(p->id) : (struct topo_hex){"(forgotten)"};
+    struct rl_change change = {.kind = actions[step.action].kind,
+                               .id = step.raft_id,
+                               .address = node.text,
+                               .role = actions[step.action].role,
+                               .some_failed = step.some_failed};
+    struct rl *raft = ctl_raft(l->ctl);
+    l->voter_change.done = step_done;
+    enum rc rc = step.action == VOTER_TRANSFER ? rl_transfer(raft, &l->voter_change, step.raft_id)
+                                               : rl_change(raft, &l->voter_change, &change);
+    l->voter_changing = rc == RC_OK;
+    if (rc == RC_OK)
+        log_notice("cluster", "node %s %s the control log", node.text, actions[step.action].words);
+}
+
+void voters__tick(struct loop *l)
+{
+    struct rl_status s;
+    if (!loop__leads(l) || !ctl_is_member(l->ctl) || l->voter_changing) return;
+    ctl_status(l->ctl, &s);
+    if (!s.ready) return;
+    update_roles(l);
+    size_t bytes = (1 + l->peers.count + RAFT_MEMBERS_MAX) * sizeof(struct voter_node);
+    struct voter_node *nodes = mem_alloc(MEM_CLUSTER, bytes);
+    struct voter_step step = voter_plan(nodes, describe(l, &s, nodes));
+    mem_free(MEM_CLUSTER, nodes, bytes);
+    if (step.action != VOTER_WAIT) take_step(l, step);
+}
