@@ -10,7 +10,7 @@ struct graph *graph_of(const struct engine_value *v); /* store/graph.h */
 /* Makes an empty graph a fork of `from`: graph_fork(). */
 void graph_value_fork(struct engine_value *to, const struct engine_value *from);
 
-/* Asks all shards which documents are within `hops` edges of some keys. A shard's part, as engines/search/hits.h reads it:
+/* Asks all shards which documents are within `hops` edges of some keys. A shard's part, as engines/search/query/hits.h reads it:
  * '+', the number of graphs walked, then hops and key of each find; or '-' and an error. */
 #define GRAPH_LINKED_MAX 4096u /* finds in one graph */
 struct graph_links {

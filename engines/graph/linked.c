@@ -1,10 +1,10 @@
-/* The graph's side of FT.SEARCH … EXPAND GRAPH, FT.EXPAND and FT.NAVIGATE (engines/search/navigate.c): which documents are near
+/* The graph's side of FT.SEARCH … EXPAND GRAPH, FT.EXPAND and FT.NAVIGATE (engines/search/query/navigate.c): which documents are near
  * these, by edges of any type in either direction? A node stands for the document that its property `_key` names. */
 #include <stdlib.h>
 
 #include "engines/graph/job.h"
 #include "engines/graph/procedures/follow.h"
-#include "engines/search/hits.h"
+#include "engines/search/query/hits.h"
 #include "shard/base/scope.h"
 
 struct linked {

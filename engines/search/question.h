@@ -3,7 +3,7 @@
 #ifndef MOON_SEARCH_QUESTION_H
 #define MOON_SEARCH_QUESTION_H
 
-#include "engines/search/hits.h"
+#include "engines/search/query/hits.h"
 #include "engines/search/search.h"
 
 /* One from each shard; in a cluster, of every primary. Joins keep two arrays of them on the stack. */

@@ -3,7 +3,7 @@
 #include "engines/engines.h"
 #include "engines/search/units.h"
 
-#include "engines/search/past.h"
+#include "engines/search/index/past.h"
 #include "engines/search/version.h"
 #include "shard/base/limits.h"
 #include "shard/base/planted.h"

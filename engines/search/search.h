@@ -2,7 +2,7 @@
 #ifndef MOON_SEARCH_SEARCH_H
 #define MOON_SEARCH_SEARCH_H
 
-#include "engines/search/index.h"
+#include "engines/search/index/index.h"
 #include "engines/search/text/lexicon.h"
 #include "shard/base/clock.h"
 #include "shard/engine.h"

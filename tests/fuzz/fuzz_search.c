@@ -1,6 +1,6 @@
 /* tests/fuzz/fuzz_search.c: what FT.* read: queries, expressions, definitions, options. The first byte chooses which; arguments are
  * lines. Checked: no bad access (sanitizers), an error says why, and what was read can be explained or read again. */
-#include "engines/search/rows.h"
+#include "engines/search/aggregate/rows.h"
 #include "shard/base/mem.h"
 
 #define ARGS_MAX 256u

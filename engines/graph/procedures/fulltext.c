@@ -3,7 +3,7 @@
 #include "engines/graph/procedures/derived_priv.h"
 
 #include "engines/graph/store/valid.h"
-#include "engines/search/query.h"
+#include "engines/search/query/query.h"
 
 #define QUERY_BYTES_MAX 65536
 #define STEP_WORK 1000 /* of one step of the text index */

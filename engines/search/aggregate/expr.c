@@ -1,0 +1,374 @@
+/* engines/search/aggregate/expr.c: read by precedence: || && comparisons +- * / % ^, operators of one level from left to right. */
+#include "engines/search/aggregate/expr.h"
+
+#include <math.h>
+
+#include "shard/base/assert.h"
+#include "shard/base/num.h"
+
+enum expr_kind { EXPR_VALUE, EXPR_NAME, EXPR_CALL, EXPR_NOT, EXPR_MINUS, EXPR_BINARY };
+enum operation {
+    OP_OR,
+    OP_AND,
+    OP_EQUAL,
+    OP_DIFFERS,
+    OP_LESS,
+    OP_AT_MOST,
+    OP_GREATER,
+    OP_AT_LEAST,
+    OP_PLUS,
+    OP_MINUS,
+    OP_TIMES,
+    OP_OVER,
+    OP_MODULO,
+    OP_POWER,
+};
+
+struct expr {
+    enum expr_kind kind;
+    enum operation op;
+    uint32_t name, count; /* count: of kids */
+    struct value value;
+    const struct function *function;
+    struct expr **kids;
+};
+
+struct parser {
+    const uint8_t *data;
+    size_t len, at;
+    expr_name *name;
+    void *ctx;
+    struct arena *arena;
+    struct buf *why;
+    uint32_t depth, parts;
+};
+
+/* ---- reading */
+
+static void *syntax(struct parser *p)
+{
+    size_t left = p->len - p->at;
+    if (p->why->len == 0)
+        buf_addf(p->why, "Syntax error at offset %zu near '%.*s'", p->at,
+                 (int)(left < 16 ? left : 16), (const char *)p->data + p->at);
+    return NULL;
+}
+
+static uint8_t peek(struct parser *p)
+{
+    while (p->at < p->len && strchr(" \t\r\n", p->data[p->at]) != NULL && p->data[p->at] != 0)
+        p->at++;
+    return p->at < p->len ? p->data[p->at] : 0;
+}
+
+static bool take(struct parser *p, const char *text)
+{
+    size_t len = strlen(text);
+    (void)peek(p);
+    if (p->len - p->at < len || memcmp(p->data + p->at, text, len) != 0) return false;
+    p->at += len;
+    return true;
+}
+
+static struct expr *make(struct parser *p, enum expr_kind kind, uint32_t kids)
+{
+    if (++p->parts == EXPR_PARTS_MAX && p->why->len == 0)
+        buf_addf(p->why, "Expression has too many parts");
+    struct expr *e = arena_alloc(p->arena, sizeof *e);
+    *e = (struct expr){.kind = kind, .count = kids};
+    e->kids = arena_alloc(p->arena, kids * sizeof *e->kids + 1);
+    return e;
+}
+
+static bool is_name(uint8_t c)
+{
+    return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' ||
+           c >= 0x80;
+}
+
+static struct bytes read_name(struct parser *p)
+{
+    size_t from = p->at;
+    while (p->at < p->len && is_name(p->data[p->at]))
+        p->at++;
+    return bytes_view(p->data + from, p->at - from);
+}
+
+static struct expr *read_text(struct parser *p, uint8_t quote)
+{
+    uint8_t *to = arena_alloc(p->arena, p->len - p->at);
+    size_t len = 0;
+    for (p->at++; p->at < p->len && p->data[p->at] != quote; p->at++) {
+        if (p->data[p->at] == '\\' && p->at + 1 < p->len) p->at++;
+        to[len++] = p->data[p->at];
+    }
+    if (p->at == p->len) return syntax(p);
+    p->at++;
+    struct expr *e = make(p, EXPR_VALUE, 0);
+    e->value = value_text(bytes_view(to, len));
+    return e;
+}
+
+static struct expr *read_number(struct parser *p)
+{
+    size_t from = p->at;
+    double v;
+    while (p->at < p->len && (is_name(p->data[p->at]) || p->data[p->at] == '.' ||
+                              (p->at > from && strchr("+-", p->data[p->at]) != NULL &&
+                               (p->data[p->at - 1] | 0x20) == 'e')))
+        p->at++;
+    if (!num_parse_double(bytes_view(p->data + from, p->at - from), &v)) {
+        p->at = from;
+        return syntax(p);
+    }
+    struct expr *e = make(p, EXPR_VALUE, 0);
+    e->value = value_number(v);
+    return e;
+}
+
+static struct expr *read_level(struct parser *p, uint32_t level);
+
+static struct expr *read_call(struct parser *p, struct bytes name)
+{
+    struct expr *kids[16];
+    uint32_t count = 0;
+    const struct function *f = function_find(name);
+    if (f == NULL) {
+        if (p->why->len == 0)
+            buf_addf(p->why, "Unknown function name '%.*s'", (int)name.len,
+                     (const char *)name.data);
+        return NULL;
+    }
+    while (!take(p, ")")) {
+        if (count == COUNT_OF(kids) || (count > 0 && !take(p, ","))) return syntax(p);
+        kids[count] = read_level(p, 0);
+        if (kids[count++] == NULL) return NULL;
+    }
+    if (count < f->min || count > f->max) {
+        buf_addf(p->why, "Invalid arguments for function '%s'", f->name);
+        return NULL;
+    }
+    struct expr *e = make(p, EXPR_CALL, count);
+    e->function = f;
+    memcpy(e->kids, kids, count * sizeof *kids);
+    return e;
+}
+
+static struct expr *read_word(struct parser *p)
+{
+    struct bytes name = read_name(p);
+    if (take(p, "(")) return read_call(p, name);
+    if (bytes_is(name, "NULL")) return make(p, EXPR_VALUE, 0);
+    double v;
+    if (num_parse_double(name, &v)) {
+        struct expr *e = make(p, EXPR_VALUE, 0);
+        e->value = value_number(v);
+        return e;
+    }
+    if (p->why->len == 0)
+        buf_addf(p->why, "Unknown symbol '%.*s'", (int)name.len, (const char *)name.data);
+    return NULL;
+}
+
+static struct expr *read_one(struct parser *p)
+{
+    uint8_t c = peek(p);
+    struct expr *e;
+    if (c == '!' || c == '-') {
+        p->at++;
+        struct expr *kid = ++p->depth > EXPR_DEPTH_MAX ? syntax(p) : read_one(p);
+        p->depth--;
+        if (kid == NULL) return NULL;
+        e = make(p, c == '!' ? EXPR_NOT : EXPR_MINUS, 1);
+        e->kids[0] = kid;
+        return e;
+    }
+    if (c == '(') {
+        p->at++;
+        e = read_level(p, 0);
+        return e == NULL || take(p, ")") ? e : syntax(p);
+    }
+    if (c == '"' || c == '\'') return read_text(p, c);
+    if ((c >= '0' && c <= '9') || c == '.') return read_number(p);
+    if (c == '@') {
+        p->at++;
+        struct bytes name = read_name(p);
+        if (name.len == 0) return syntax(p);
+        e = make(p, EXPR_NAME, 0);
+        e->name = p->name(p->ctx, name, p->why);
+        return e->name == UINT32_MAX ? NULL : e;
+    }
+    return is_name(c) ? read_word(p) : syntax(p);
+}
+
+/* Longer ones before those that begin them. */
+static const struct {
+    const char *text;
+    enum operation op;
+    uint32_t level;
+} operators[] = {
+    {"||", OP_OR, 0},      {"&&", OP_AND, 1},  {"==", OP_EQUAL, 2},    {"!=", OP_DIFFERS, 2},
+    {"<=", OP_AT_MOST, 2}, {"<", OP_LESS, 2},  {">=", OP_AT_LEAST, 2}, {">", OP_GREATER, 2},
+    {"+", OP_PLUS, 3},     {"-", OP_MINUS, 3}, {"*", OP_TIMES, 4},     {"/", OP_OVER, 4},
+    {"%", OP_MODULO, 4},   {"^", OP_POWER, 5},
+};
+#define LEVELS 6u
+
+static bool take_operator(struct parser *p, uint32_t level, enum operation *out)
+{
+    for (uint32_t i = 0; i < COUNT_OF(operators); i++)
+        if (operators[i].level == level && take(p, operators[i].text)) {
+            *out = operators[i].op;
+            return true;
+        }
+    return false;
+}
+
+static struct expr *read_level(struct parser *p, uint32_t level)
+{
+    enum operation op;
+    if (level == LEVELS) return read_one(p);
+    if (level == 0 && ++p->depth > EXPR_DEPTH_MAX) return syntax(p);
+    struct expr *left = read_level(p, level + 1);
+    while (left != NULL && p->parts < EXPR_PARTS_MAX && take_operator(p, level, &op)) {
+        struct expr *right = read_level(p, level + 1);
+        if (right == NULL) return NULL;
+        struct expr *e = make(p, EXPR_BINARY, 2);
+        e->op = op;
+        e->kids[0] = left;
+        e->kids[1] = right;
+        left = e;
+    }
+    p->depth -= level == 0;
+    return left;
+}
+
+struct expr *expr_read(struct bytes text, expr_name *name, void *ctx, struct arena *arena,
+                       struct buf *why)
+{
+    struct parser p = {
+        .data = text.data, .len = text.len, .name = name, .ctx = ctx, .arena = arena, .why = why};
+    struct expr *e = read_level(&p, 0);
+    if (e != NULL && peek(&p) != 0) return syntax(&p);
+    return p.parts < EXPR_PARTS_MAX ? e : NULL;
+}
+
+/* ---- evaluating */
+
+static bool compare(enum operation op, const struct value *a, const struct value *b)
+{
+    double x, y;
+    int order = value_is_null(a) || value_is_null(b)               ? value_compare(a, b)
+                : value_as_number(a, &x) && value_as_number(b, &y) ? (x > y) - (x < y)
+                                                                   : value_compare(a, b);
+    switch ((int)op) {
+    case OP_EQUAL:
+        return order == 0;
+    case OP_DIFFERS:
+        return order != 0;
+    case OP_LESS:
+        return order < 0;
+    case OP_AT_MOST:
+        return order <= 0;
+    case OP_GREATER:
+        return order > 0;
+    default:
+        return order >= 0;
+    }
+}
+
+static double calculate(enum operation op, double a, double b)
+{
+    switch ((int)op) {
+    case OP_PLUS:
+        return a + b;
+    case OP_MINUS:
+        return a - b;
+    case OP_TIMES:
+        return a * b;
+    case OP_OVER:
+        return b == 0 ? (double)NAN : a / b;
+    case OP_MODULO: /* fmod() itself is Lua's in this program (lua51.wrap) */
+        return b == 0 ? (double)NAN : (double)fmodl((long double)trunc(a), (long double)trunc(b));
+    default:
+        return pow(a, b);
+    }
+}
+
+static bool need_number(const struct value *v, double *out, struct buf *why)
+{
+    if (value_as_number(v, out)) return true;
+    buf_addf(why, "Could not convert value to a number");
+    return false;
+}
+
+static bool eval_binary(const struct expr *e, const struct value *row, struct arena *arena,
+                        struct value *out, struct buf *why)
+{
+    struct value a, b;
+    double x, y;
+    if (!expr_eval(e->kids[0], row, arena, &a, why)) return false;
+    if (e->op == OP_OR || e->op == OP_AND) {
+        bool first = value_is_true(&a);
+        if (first == (e->op == OP_OR)) {
+            *out = value_number(first);
+            return true;
+        }
+        if (!expr_eval(e->kids[1], row, arena, &b, why)) return false;
+        *out = value_number(value_is_true(&b));
+        return true;
+    }
+    if (!expr_eval(e->kids[1], row, arena, &b, why)) return false;
+    if (e->op <= OP_AT_LEAST) {
+        *out = value_number(compare(e->op, &a, &b));
+        return true;
+    }
+    *out = (struct value){0};
+    if (value_is_null(&a) || value_is_null(&b)) return true;
+    if (!need_number(&a, &x, why) || !need_number(&b, &y, why)) return false;
+    *out = value_number(calculate(e->op, x, y));
+    return true;
+}
+
+static bool eval_call(const struct expr *e, const struct value *row, struct arena *arena,
+                      struct value *out, struct buf *why)
+{
+    struct value v[16];
+    *out = (struct value){0};
+    for (uint32_t i = 0; i < e->count; i++) {
+        if (!expr_eval(e->kids[i], row, arena, &v[i], why)) return false;
+        if (value_is_null(&v[i]) && !e->function->takes_null) return true;
+    }
+    const struct call_args a = {.v = v, .count = e->count, .arena = arena, .why = why};
+    return e->function->run(&a, out);
+}
+
+bool expr_eval(const struct expr *e, const struct value *row, struct arena *arena,
+               struct value *out, struct buf *why)
+{
+    double x;
+    switch (e->kind) {
+    case EXPR_VALUE:
+        *out = e->value;
+        return true;
+    case EXPR_NAME:
+        *out = row[e->name];
+        return true;
+    case EXPR_CALL:
+        return eval_call(e, row, arena, out, why);
+    case EXPR_BINARY:
+        return eval_binary(e, row, arena, out, why);
+    case EXPR_NOT:
+    case EXPR_MINUS:
+        break;
+    }
+    if (!expr_eval(e->kids[0], row, arena, out, why)) return false;
+    if (e->kind == EXPR_NOT) {
+        *out = value_number(!value_is_true(out));
+        return true;
+    }
+    if (value_is_null(out)) return true;
+    if (!need_number(out, &x, why)) return false;
+    *out = value_number(-x);
+    return true;
+}

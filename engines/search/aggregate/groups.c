@@ -1,0 +1,150 @@
+/* engines/search/aggregate/groups.c: GROUPBY: a hash table of groups by the bytes of their keys. */
+#include "engines/search/aggregate/rows.h"
+
+struct group {
+    uint64_t hash;
+    struct bytes key; /* the values, as written */
+    struct acc *accs;
+};
+struct groups {
+    const struct step *step;
+    struct arena *arena;
+    struct group **all;
+    uint32_t count, cap; /* cap: a power of two, twice as many slots */
+    uint32_t *slots;     /* number + 1 */
+    struct buf key;
+};
+
+struct groups *groups_new(const struct step *s, struct arena *arena)
+{
+    struct groups *g = arena_alloc(arena, sizeof *g);
+    *g = (struct groups){.step = s, .arena = arena};
+    buf_init(&g->key, MEM_ENGINE);
+    return g;
+}
+
+static void enter(struct groups *g, uint32_t number)
+{
+    uint32_t mask = 2 * g->cap - 1, at = (uint32_t)g->all[number]->hash & mask;
+    while (g->slots[at] != 0)
+        at = (at + 1) & mask;
+    g->slots[at] = number + 1;
+}
+
+static void grow(struct groups *g)
+{
+    uint32_t cap = g->cap == 0 ? 16 : g->cap * 2;
+    struct group **all = arena_alloc(g->arena, cap * sizeof *all);
+    if (g->count > 0) memcpy(all, g->all, g->count * sizeof *all);
+    g->all = all;
+    g->cap = cap;
+    g->slots = arena_alloc(g->arena, 2 * (size_t)cap * sizeof *g->slots);
+    memset(g->slots, 0, 2 * (size_t)cap * sizeof *g->slots);
+    for (uint32_t i = 0; i < g->count; i++)
+        enter(g, i);
+}
+
+/* Found, or made. */
+static struct group *find(struct groups *g, struct bytes key)
+{
+    uint64_t hash = hash_bytes(key);
+    for (uint32_t mask = 2 * g->cap - 1, at = (uint32_t)hash & mask;
+         g->cap > 0 && g->slots[at] != 0; at = (at + 1) & mask) {
+        struct group *one = g->all[g->slots[at] - 1];
+        if (one->hash == hash && bytes_equal(one->key, key)) return one;
+    }
+    if (g->count == g->cap) grow(g);
+    struct group *one = arena_alloc(g->arena, sizeof *one);
+    uint8_t *copy = arena_alloc(g->arena, key.len + 1);
+    size_t accs = g->step->reducers_count * sizeof *one->accs;
+    if (key.len > 0) memcpy(copy, key.data, key.len);
+    *one = (struct group){.hash = hash, .key = bytes_view(copy, key.len)};
+    one->accs = arena_alloc(g->arena, accs + 1);
+    memset(one->accs, 0, accs);
+    g->all[g->count] = one;
+    enter(g, g->count++);
+    return one;
+}
+
+/* ---- rows into groups */
+
+static void add_to(struct groups *g, struct group *one, const struct value *v)
+{
+    static const struct value none;
+    for (uint32_t i = 0; i < g->step->reducers_count; i++) {
+        const struct reducer *r = &g->step->reducers[i];
+        const struct value *value = r->column == UINT32_MAX ? &none : &v[r->column];
+        const struct value *by = r->by == UINT32_MAX ? &none : &v[r->by];
+        r->how->add(&one->accs[i], r, value, by, g->arena);
+    }
+}
+
+/* A list stands for each of its items. */
+static void add_by(struct groups *g, const struct value *v, uint32_t key)
+{
+    if (key == g->step->keys_count) {
+        add_to(g, find(g, buf_bytes(&g->key)), v);
+        return;
+    }
+    const struct value *by = &v[g->step->keys[key].column];
+    uint32_t items = by->kind == VALUE_ITEMS ? by->count : 1;
+    size_t len = g->key.len;
+    for (uint32_t i = 0; i < items; i++) {
+        g->key.len = len;
+        value_write(by->kind == VALUE_ITEMS ? &by->items[i] : by, &g->key);
+        add_by(g, v, key + 1);
+    }
+}
+
+void groups_add(struct groups *g, struct value *one)
+{
+    g->key.len = 0;
+    add_by(g, one, 0);
+}
+
+/* ---- from shard to shard */
+
+void groups_write(const struct groups *g, struct buf *out)
+{
+    write_u32(out, g->count);
+    for (uint32_t i = 0; i < g->count; i++) {
+        write_bytes(out, g->all[i]->key.len == 0 ? BYTES_LIT("") : g->all[i]->key);
+        for (uint32_t r = 0; r < g->step->reducers_count; r++)
+            acc_write(&g->all[i]->accs[r], out);
+    }
+}
+
+void groups_merge(struct groups *g, struct reader *r)
+{
+    for (uint32_t left = read_u32(r); left > 0; left--) {
+        struct group *one = find(g, read_bytes(r));
+        for (uint32_t i = 0; i < g->step->reducers_count; i++) {
+            const struct reducer *how = &g->step->reducers[i];
+            struct acc more;
+            acc_read(&more, r, g->arena);
+            how->how->merge(&one->accs[i], how, &more, g->arena);
+        }
+    }
+}
+
+void groups_finish(struct groups *g, struct rows *out)
+{
+    const struct step *s = g->step;
+    for (uint32_t i = 0; i < g->count; i++) {
+        struct group *one = g->all[i];
+        struct reader key = {one->key.data, one->key.data + one->key.len};
+        struct value *v = arena_alloc(g->arena, s->columns->count * sizeof *v + 1);
+        memset(v, 0, s->columns->count * sizeof *v);
+        for (uint32_t k = 0; k < s->keys_count; k++)
+            v[k] = value_read(&key, g->arena);
+        for (uint32_t r = 0; r < s->reducers_count; r++)
+            v[s->keys_count + r] =
+                s->reducers[r].how->finish(&one->accs[r], &s->reducers[r], g->arena);
+        rows_add(out, v, g->arena);
+    }
+}
+
+void groups_free(struct groups *g)
+{
+    buf_free(&g->key);
+}

@@ -1,0 +1,312 @@
+/* engines/search/aggregate/reduce.c: what REDUCE makes of the rows of a group. */
+#include <math.h>
+#include <stdlib.h>
+
+#include "engines/search/aggregate/rows.h"
+
+/* ---- bags of values */
+
+static uint64_t hash_value(const struct value *v)
+{
+    char tmp[VALUE_TEXT_MAX];
+    return hash_bytes(value_as_text(v, tmp));
+}
+
+static bool is_same(const struct value *a, const struct value *b)
+{
+    char x[VALUE_TEXT_MAX], y[VALUE_TEXT_MAX];
+    return bytes_equal(value_as_text(a, x), value_as_text(b, y));
+}
+
+static void bag_enter(struct bag *b, uint32_t number)
+{
+    uint32_t mask = b->slots_cap - 1, at = (uint32_t)hash_value(&b->v[number]) & mask;
+    while (b->slots[at] != 0)
+        at = (at + 1) & mask;
+    b->slots[at] = number + 1;
+}
+
+static bool bag_has(const struct bag *b, const struct value *v)
+{
+    if (b->slots_cap == 0) return false;
+    uint32_t mask = b->slots_cap - 1;
+    for (uint32_t at = (uint32_t)hash_value(v) & mask; b->slots[at] != 0; at = (at + 1) & mask)
+        if (is_same(&b->v[b->slots[at] - 1], v)) return true;
+    return false;
+}
+
+static void bag_add(struct bag *b, const struct value *v, bool distinct, struct arena *arena)
+{
+    if (distinct && bag_has(b, v)) return;
+    if (b->count == b->cap) {
+        uint32_t cap = b->cap == 0 ? 4 : b->cap * 2;
+        struct value *all = arena_alloc(arena, cap * sizeof *all);
+        if (b->count > 0) memcpy(all, b->v, b->count * sizeof *all);
+        b->v = all;
+        b->cap = cap;
+        if (distinct) {
+            b->slots_cap = 2 * cap;
+            b->slots = arena_alloc(arena, b->slots_cap * sizeof *b->slots);
+            memset(b->slots, 0, b->slots_cap * sizeof *b->slots);
+            for (uint32_t i = 0; i < b->count; i++)
+                bag_enter(b, i);
+        }
+    }
+    b->v[b->count++] = value_copy(v, arena);
+    if (distinct) bag_enter(b, b->count - 1);
+}
+
+static void merge_bag(struct bag *to, const struct bag *from, bool distinct, struct arena *arena)
+{
+    for (uint32_t i = 0; i < from->count; i++)
+        bag_add(to, &from->v[i], distinct, arena);
+}
+
+/* ---- from shard to shard */
+
+void acc_write(const struct acc *a, struct buf *out)
+{
+    write_double(out, a->count);
+    write_double(out, a->sum);
+    write_double(out, a->spread);
+    value_write(&a->best, out);
+    value_write(&a->by, out);
+    write_u32(out, a->bag.count);
+    for (uint32_t i = 0; i < a->bag.count; i++)
+        value_write(&a->bag.v[i], out);
+}
+
+void acc_read(struct acc *a, struct reader *r, struct arena *arena)
+{
+    *a = (struct acc){0};
+    a->count = read_double(r);
+    a->sum = read_double(r);
+    a->spread = read_double(r);
+    a->best = value_read(r, arena);
+    a->by = value_read(r, arena);
+    a->bag.count = a->bag.cap = read_u32(r);
+    a->bag.v = arena_alloc(arena, a->bag.count * sizeof *a->bag.v + 1);
+    for (uint32_t i = 0; i < a->bag.count; i++)
+        a->bag.v[i] = value_read(r, arena);
+}
+
+/* ---- numbers */
+
+#define ADD                                                                                        \
+    struct acc *a, const struct reducer *r, const struct value *v, const struct value *by,         \
+        struct arena *arena
+#define MERGE struct acc *a, const struct reducer *r, const struct acc *b, struct arena *arena
+#define FINISH struct acc *a, const struct reducer *r, struct arena *arena
+#define UNUSED (void)r, (void)arena
+
+static void add_row(ADD)
+{
+    UNUSED, (void)v, (void)by;
+    a->count++;
+}
+
+static void merge_counts(MERGE)
+{
+    UNUSED;
+    a->count += b->count;
+}
+
+static struct value finish_count(FINISH)
+{
+    UNUSED;
+    return value_number(a->count);
+}
+
+/* Chan's way to join two means and the squares around them; one number is a group of its own. */
+static void join_numbers(struct acc *a, const struct acc *b)
+{
+    double count = a->count + b->count;
+    if (b->count == 0) return;
+    double apart = b->sum / b->count - (a->count == 0 ? 0 : a->sum / a->count);
+    a->spread += b->spread + (a->count == 0 ? 0 : apart * apart * a->count * b->count / count);
+    a->sum += b->sum;
+    a->count = count;
+}
+
+static void add_number(ADD)
+{
+    double x;
+    UNUSED, (void)by;
+    if (!value_as_number(v, &x)) return;
+    double apart = x * a->count - a->sum; /* from the mean, times the count */
+    if (a->count > 0) a->spread += apart * apart / (a->count * (a->count + 1));
+    a->sum += x;
+    a->count++;
+}
+
+static void merge_numbers(MERGE)
+{
+    UNUSED;
+    join_numbers(a, b);
+}
+
+static struct value finish_sum(FINISH)
+{
+    UNUSED;
+    return value_number(a->sum);
+}
+
+static struct value finish_average(FINISH)
+{
+    UNUSED;
+    return value_number(a->count == 0 ? 0 : a->sum / a->count);
+}
+
+static struct value finish_deviation(FINISH)
+{
+    UNUSED;
+    return value_number(a->count < 2 ? 0 : sqrt(a->spread / (a->count - 1)));
+}
+
+/* ---- the least, the greatest, the first */
+
+static void take_if(struct acc *a, const struct value *v, const struct value *by, bool better,
+                    struct arena *arena)
+{
+    if (a->count++ > 0 && !better) return;
+    a->best = value_copy(v, arena);
+    a->by = value_copy(by, arena);
+}
+
+static void add_least(ADD)
+{
+    double x;
+    (void)r, (void)by;
+    if (!value_as_number(v, &x)) return;
+    struct value n = value_number(x);
+    take_if(a, &n, &n, x < a->best.number, arena);
+}
+
+static void add_greatest(ADD)
+{
+    double x;
+    (void)r, (void)by;
+    if (!value_as_number(v, &x)) return;
+    struct value n = value_number(x);
+    take_if(a, &n, &n, x > a->best.number, arena);
+}
+
+static void add_first(ADD)
+{
+    int order = value_compare(by, &a->by);
+    bool better = r->by != UINT32_MAX && !value_is_null(by) &&
+                  (value_is_null(&a->by) || (r->descending ? order > 0 : order < 0));
+    take_if(a, v, by, better, arena);
+}
+
+static void merge_best(MERGE)
+{
+    if (b->count > 0) r->how->add(a, r, &b->best, &b->by, arena);
+}
+
+static struct value finish_best(FINISH)
+{
+    UNUSED;
+    return a->best;
+}
+
+/* ---- lists */
+
+static void add_distinct(ADD)
+{
+    (void)r, (void)by;
+    for (uint32_t i = 0; v->kind == VALUE_ITEMS && i < v->count; i++)
+        bag_add(&a->bag, &v->items[i], true, arena);
+    if (v->kind != VALUE_ITEMS && !value_is_null(v)) bag_add(&a->bag, v, true, arena);
+}
+
+static void merge_distinct(MERGE)
+{
+    (void)r;
+    merge_bag(&a->bag, &b->bag, true, arena);
+}
+
+static struct value finish_distinct(FINISH)
+{
+    UNUSED;
+    return value_number(a->bag.count);
+}
+
+static struct value finish_list(FINISH)
+{
+    UNUSED;
+    return (struct value){.kind = VALUE_ITEMS, .count = a->bag.count, .items = a->bag.v};
+}
+
+static void add_to_bag(ADD)
+{
+    (void)r, (void)by;
+    double x;
+    if (!value_as_number(v, &x)) return;
+    struct value n = value_number(x);
+    bag_add(&a->bag, &n, false, arena);
+}
+
+static void merge_bags(MERGE)
+{
+    (void)r;
+    merge_bag(&a->bag, &b->bag, false, arena);
+}
+
+static int by_number(const void *a, const void *b)
+{
+    return value_compare(a, b);
+}
+
+/* The value below which such a share of them lies. */
+static struct value finish_quantile(FINISH)
+{
+    UNUSED;
+    if (a->bag.count == 0) return (struct value){0};
+    qsort(a->bag.v, a->bag.count, sizeof *a->bag.v, by_number);
+    double at = ceil(fmin(fmax(r->number, 0), 1) * a->bag.count) - 1;
+    return a->bag.v[(uint32_t)fmax(at, 0)];
+}
+
+/* A reservoir: each later one takes a place with the chance that is due to it. */
+static void add_sample(ADD)
+{
+    (void)by;
+    uint32_t keep = r->number < 1 ? 1 : r->number > 1000 ? 1000 : (uint32_t)r->number;
+    a->count++;
+    if (a->bag.count < keep) {
+        bag_add(&a->bag, v, false, arena);
+        return;
+    }
+    uint64_t at =
+        (hash_value(v) ^ (uint64_t)a->count * UINT64_C(0x9e3779b97f4a7c15)) % (uint64_t)a->count;
+    if (at < keep) a->bag.v[at] = value_copy(v, arena);
+}
+
+static void merge_samples(MERGE)
+{
+    for (uint32_t i = 0; i < b->bag.count; i++)
+        r->how->add(a, r, &b->bag.v[i], &b->by, arena);
+}
+
+static const struct reduce reducers[] = {
+    {"COUNT", 0, 0, add_row, merge_counts, finish_count},
+    {"SUM", 1, 1, add_number, merge_numbers, finish_sum},
+    {"AVG", 1, 1, add_number, merge_numbers, finish_average},
+    {"STDDEV", 1, 1, add_number, merge_numbers, finish_deviation},
+    {"MIN", 1, 1, add_least, merge_best, finish_best},
+    {"MAX", 1, 1, add_greatest, merge_best, finish_best},
+    {"FIRST_VALUE", 1, 4, add_first, merge_best, finish_best},
+    {"COUNT_DISTINCT", 1, 1, add_distinct, merge_distinct, finish_distinct},
+    {"COUNT_DISTINCTISH", 1, 1, add_distinct, merge_distinct, finish_distinct},
+    {"TOLIST", 1, 1, add_distinct, merge_distinct, finish_list},
+    {"QUANTILE", 2, 3, add_to_bag, merge_bags, finish_quantile},
+    {"RANDOM_SAMPLE", 2, 2, add_sample, merge_samples, finish_list},
+};
+
+const struct reduce *reduce_find(struct bytes name)
+{
+    for (uint32_t i = 0; i < COUNT_OF(reducers); i++)
+        if (bytes_is(name, reducers[i].name)) return &reducers[i];
+    return NULL;
+}

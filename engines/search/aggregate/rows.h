@@ -1,0 +1,117 @@
+/* engines/search/aggregate/rows.h: FT.AGGREGATE: rows, and the steps that they go through.
+ *
+ * Each shard makes rows of its documents and takes them through the first steps, as far as each row is for itself; then through as
+ * much of the next one as makes them fewer (groups of its own, the first of an order). The node that was asked does the rest. */
+#ifndef MOON_SEARCH_AGGREGATE_ROWS_H
+#define MOON_SEARCH_AGGREGATE_ROWS_H
+
+#include "engines/search/aggregate/expr.h"
+#include "engines/search/query/find.h"
+
+/* ---- columns: what a row has at some step */
+
+struct column {
+    struct bytes name, path;
+    const struct field *field; /* NULL: of the hash only, or not known here */
+    bool loaded;               /* from the document, at the begin */
+    bool lowers;               /* as the index has texts that can be sorted by */
+    uint32_t yield;            /* a distance, from 1 on */
+    bool is_score, is_key;
+};
+struct columns {
+    struct column *v;
+    uint32_t count, cap;
+    bool first;     /* of documents: more can be loaded */
+    bool takes_all; /* LOAD *: column 0 has all fields, as names and values in turn */
+};
+struct rows {
+    struct value **v;
+    uint32_t count, cap;
+};
+void rows_add(struct rows *rows, struct value *one, struct arena *arena);
+
+/* ---- steps */
+
+enum step_kind { STEP_APPLY, STEP_FILTER, STEP_SORT, STEP_LIMIT, STEP_GROUP };
+struct sort_key {
+    uint32_t column;
+    bool descending;
+};
+struct reducer {
+    const struct reduce *how;
+    uint32_t column, by; /* UINT32_MAX: none */
+    bool descending;
+    double number; /* QUANTILE, RANDOM_SAMPLE */
+};
+struct step {
+    enum step_kind kind;
+    struct step *next;
+    struct columns *columns; /* of the rows that it makes */
+    struct expr *expr;
+    uint32_t column;       /* APPLY: where to */
+    struct sort_key *keys; /* SORT, GROUP */
+    uint32_t keys_count;
+    struct reducer *reducers;
+    uint32_t reducers_count;
+    uint32_t offset, count; /* LIMIT; SORT: so many are needed */
+};
+
+struct aggregate {
+    struct find find; /* index, query, parameters */
+    struct query query;
+    struct bytes yields[YIELDS_MAX];
+    uint32_t yields_count;
+    struct columns *first, *last;
+    struct step *steps, *shared; /* shared: the first that is not of one row alone; NULL: none */
+    bool with_cursor, add_scores;
+    uint32_t cursor_count, cursor_idle_ms;
+};
+/* def NULL: nothing is known of the index; names are taken as they come, in the same order. */
+MUST_CHECK bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc,
+                               const struct definition *def, struct arena *arena, struct buf *why);
+
+/* ---- running them */
+
+/* A row through steps of one row each; false with nothing in `why`: it is filtered out. */
+bool steps_take(const struct step *from, const struct step *to, struct value *one,
+                struct arena *arena, struct buf *why);
+/* All rows through all steps from `from` on. */
+MUST_CHECK bool steps_run(const struct step *from, struct rows *rows, uint64_t *total,
+                          struct arena *arena, struct buf *why);
+void rows_sort(struct rows *rows, const struct step *s);
+
+/* ---- groups */
+
+struct groups;
+struct groups *groups_new(const struct step *s, struct arena *arena);
+void groups_add(struct groups *g, struct value *one);
+void groups_write(const struct groups *g, struct buf *out);
+void groups_merge(struct groups *g, struct reader *r);
+void groups_finish(struct groups *g, struct rows *out);
+void groups_free(struct groups *g); /* the rest lies in the arena */
+
+/* ---- reducers (reduce.c): a state that two of can become one */
+struct bag { /* values, each once if it is distinct */
+    struct value *v;
+    uint32_t count, cap;
+    uint32_t *slots; /* of a hash table, number + 1 */
+    uint32_t slots_cap;
+};
+struct acc {
+    double count, sum, spread; /* spread: of squares around the mean */
+    struct value best, by;
+    struct bag bag;
+};
+struct reduce {
+    const char *name;
+    uint8_t min, max; /* arguments */
+    void (*add)(struct acc *a, const struct reducer *r, const struct value *v,
+                const struct value *by, struct arena *arena);
+    void (*merge)(struct acc *a, const struct reducer *r, const struct acc *b, struct arena *arena);
+    struct value (*finish)(struct acc *a, const struct reducer *r, struct arena *arena);
+};
+const struct reduce *reduce_find(struct bytes name);
+void acc_write(const struct acc *a, struct buf *out);
+void acc_read(struct acc *a, struct reader *r, struct arena *arena);
+
+#endif

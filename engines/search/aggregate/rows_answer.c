@@ -1,0 +1,223 @@
+/* engines/search/aggregate/rows_answer.c: FT.AGGREGATE on one shard: rows of its documents, and what they can be made of here. */
+#include <math.h>
+
+#include "engines/search/aggregate/rows.h"
+#include "shard/types/hash.h"
+
+struct making {
+    struct engine_state *e;
+    struct index *ix;
+    struct arena arena;
+    struct arena row_arena; /* gives back each row that is filtered out or goes into a group */
+    struct asked asked;
+    struct aggregate a;
+    struct match *match;
+    struct rows rows;
+    struct groups *groups;
+    uint64_t total;
+    double unread;
+    bool needs_hash;
+    struct buf why;
+};
+
+/* ---- a row */
+
+static struct value take_all(const struct record *r, struct arena *arena)
+{
+    struct value all = {.kind = VALUE_ITEMS};
+    struct hash_iter it;
+    struct bytes name, value;
+    char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
+    all.items = arena_alloc(arena, 2 * hash_len(r) * sizeof *all.items + 1);
+    hash_iter_start(r, &it);
+    while (hash_iter_next(&it, a, b, &name, &value)) {
+        struct value n = value_text(name), v = value_text(value);
+        all.items[all.count++] = value_copy(&n, arena);
+        all.items[all.count++] = value_copy(&v, arena);
+    }
+    return all;
+}
+
+static struct value load(struct making *m, const struct column *c, const struct doc *doc,
+                         const struct record *r)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    const struct labels *labels = index_labels(m->ix, c->field);
+    struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
+    if (text.data == NULL && (r == NULL || !hash_get(r, c->path, tmp, &text)))
+        return (struct value){0};
+    struct value v = value_text(copy_bytes(text, &m->row_arena));
+    uint8_t *at = (uint8_t *)(uintptr_t)v.text.data; /* the copy is ours */
+    for (size_t i = 0; c->lowers && i < v.text.len; i++)
+        if (at[i] >= 'A' && at[i] <= 'Z') at[i] |= 0x20;
+    return v;
+}
+
+static bool is_number(const struct column *c)
+{
+    return c->field != NULL && c->field->kind == FIELD_NUMERIC && !c->field->unindexed;
+}
+
+/* The index has numbers and sortable tags: the hash, which lies elsewhere in memory, is looked up for others only. */
+static bool needs_hash(const struct index *ix, const struct columns *c)
+{
+    bool needs = c->takes_all;
+    for (uint32_t i = 1; i < c->count; i++)
+        needs |= c->v[i].loaded && c->v[i].yield == 0 && !c->v[i].is_score && !c->v[i].is_key &&
+                 !is_number(&c->v[i]) && index_labels(ix, c->v[i].field) == NULL;
+    return needs;
+}
+
+static struct value number_of(const struct index *ix, const struct column *c, const struct doc *doc)
+{
+    double v = numbers_get(ix->stores[c->field - ix->def->fields].numbers, doc->number);
+    return isnan(v) ? (struct value){0} : value_number(v);
+}
+
+static void fill_row(struct making *m, struct value *one, const struct record *r,
+                     const struct doc *doc, double score, const double *yields)
+{
+    const struct columns *c = m->a.first;
+    if (c->takes_all) one[0] = take_all(r, &m->row_arena);
+    for (uint32_t i = 1; i < c->count; i++) {
+        if (c->v[i].yield > 0)
+            one[i] = value_number(yields[c->v[i].yield - 1]);
+        else if (c->v[i].is_score)
+            one[i] = value_number(score);
+        else if (c->v[i].is_key)
+            one[i] = value_text(
+                copy_bytes(scope_remove(m->ix->def->scope, doc_key(doc)), &m->row_arena));
+        else if (c->v[i].loaded)
+            one[i] =
+                is_number(&c->v[i]) ? number_of(m->ix, &c->v[i], doc) : load(m, &c->v[i], doc, r);
+    }
+}
+
+/* The distance of KNN lies behind the columns. */
+static struct value *make_row(struct making *m, const struct doc *doc, double score,
+                              double distance)
+{
+    const struct record *r = NULL;
+    double yields[YIELDS_MAX];
+    if (m->needs_hash) {
+        struct db_key key = db_key(m->ix->def->db, doc_key(doc));
+        r = engine_find(m->e->host, &key);
+        if (r == NULL || record_type(r) != VALUE_HASH) return NULL;
+    }
+    uint32_t count = m->a.first->count;
+    struct value *one = arena_alloc(&m->row_arena, (count + 1) * sizeof *one);
+    memset(one, 0, count * sizeof *one);
+    one[count] = value_number(distance);
+    if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
+    fill_row(m, one, r, doc, score, yields);
+    return one;
+}
+
+static void on_match(void *ctx, const struct doc *doc, double score, double distance)
+{
+    struct making *m = ctx;
+    const struct step *shared = m->a.shared;
+    if (m->why.len > 0) return;
+    bool nearest = m->a.query.knn.k > 0;
+    /* The first rows are enough for a LIMIT. */
+    if (!nearest && shared != NULL && shared->kind == STEP_LIMIT && m->a.steps == shared &&
+        m->rows.count >= shared->offset + shared->count) {
+        m->total++;
+        return;
+    }
+    struct arena_mark mark = arena_mark(&m->row_arena);
+    struct value *one = make_row(m, doc, score, distance);
+    if (one == NULL) return;
+    bool taken = nearest || steps_take(m->a.steps, shared, one, &m->row_arena, &m->why);
+    m->total += taken;
+    if (taken && m->groups == NULL) {
+        rows_add(&m->rows, one, &m->arena);
+        return;
+    }
+    if (taken) groups_add(m->groups, one);
+    arena_rewind(&m->row_arena, mark);
+}
+
+/* ---- all of them */
+
+static bool begin(struct making *m, const struct engine_answer *answer)
+{
+    struct aggregate *a = &m->a;
+    question_read(&m->asked, answer->question, &m->arena);
+    m->ix = catalog_look(m->e, m->asked.db, m->asked.argv[1]);
+    if (m->ix == NULL) {
+        struct bytes name = scope_strip(m->asked.argv[1]);
+        buf_addf(&m->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
+        return false;
+    }
+    if (!aggregate_read(a, m->asked.argv, m->asked.argc, m->ix->def, &m->arena, &m->why))
+        return false;
+    if (a->query.knn.k == 0 && a->shared != NULL && a->shared->kind == STEP_GROUP)
+        m->groups = groups_new(a->shared, &m->arena);
+    m->needs_hash = needs_hash(m->ix, a->first);
+    m->unread = search_unread(m->ix);
+    m->ix->uses++;
+    a->query.hidden_slots = answer->hidden_slots;
+    if (!match_open(m->e->host, m->ix, &a->query, read_bytes(&m->asked.rest), &m->match, &m->why))
+        return false;
+    match_set_timeout(m->match, a->find.timeout_ms);
+    return true;
+}
+
+static void write_rows(struct making *m, struct buf *out)
+{
+    const struct step *shared = m->a.query.knn.k > 0 ? NULL : m->a.shared;
+    uint32_t width = m->a.first->count + 1;
+    if (shared != NULL && shared->kind == STEP_SORT) rows_sort(&m->rows, shared);
+    uint32_t count = m->rows.count;
+    if (shared != NULL && shared->kind == STEP_LIMIT && count > shared->offset + shared->count)
+        count = shared->offset + shared->count;
+    write_u32(out, count);
+    for (uint32_t i = 0; i < count; i++)
+        for (uint32_t c = 0; c < width; c++)
+            value_write(&m->rows.v[i][c], out);
+}
+
+static void end(struct making *m, struct buf *out)
+{
+    if (m->why.len > 0) {
+        buf_add_byte(&m->why, 0);
+        answer_error(out, (const char *)m->why.data);
+    } else {
+        buf_add_byte(out, '+');
+        write_u64(out, m->total);
+        write_double(out, m->unread);
+        if (m->groups != NULL)
+            groups_write(m->groups, out);
+        else
+            write_rows(m, out);
+    }
+    if (m->match != NULL) match_close(m->match);
+    if (m->groups != NULL) groups_free(m->groups);
+    buf_free(&m->why);
+    arena_free(&m->arena);
+    arena_free(&m->row_arena);
+    mem_free(MEM_ENGINE, m, sizeof *m);
+}
+
+bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    uint64_t until = slice_until(budget_us);
+    struct making *m = a->job;
+    if (m == NULL) {
+        a->job = m = mem_zalloc(MEM_ENGINE, sizeof *m);
+        m->e = e;
+        arena_init(&m->arena);
+        arena_init(&m->row_arena);
+        buf_init(&m->why, MEM_ENGINE);
+        if (!begin(m, a)) {
+            end(m, a->out);
+            return false;
+        }
+    }
+    bool more = match_step(m->match, until, on_match, m) && m->why.len == 0;
+    if (more && !a->cancelled && !match_is_late(m->match)) return true;
+    if (more) buf_addf(&m->why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
+    end(m, a->out);
+    return false;
+}

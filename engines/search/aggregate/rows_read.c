@@ -1,0 +1,353 @@
+/* engines/search/aggregate/rows_read.c: the arguments of FT.AGGREGATE. */
+#include <stdio.h>
+
+#include "engines/search/aggregate/rows.h"
+
+struct parser {
+    struct aggregate *a;
+    const struct definition *def;
+    struct arena *arena;
+    struct buf *why;
+    struct columns *columns; /* as they are at the step that is read */
+    struct step **last;
+};
+
+static bool refuse(struct parser *p, const char *text)
+{
+    if (p->why->len == 0) buf_addf(p->why, "%s", text);
+    return false;
+}
+
+/* ---- columns */
+
+static struct columns *new_columns(struct arena *arena)
+{
+    struct columns *c = arena_alloc(arena, sizeof *c);
+    *c = (struct columns){0};
+    return c;
+}
+
+static uint32_t add_column(struct parser *p, struct bytes name)
+{
+    struct columns *c = p->columns;
+    if (c->count == c->cap) {
+        uint32_t cap = c->cap == 0 ? 8 : c->cap * 2;
+        struct column *v = arena_alloc(p->arena, cap * sizeof *v);
+        if (c->count > 0) memcpy(v, c->v, c->count * sizeof *v);
+        c->v = v;
+        c->cap = cap;
+    }
+    c->v[c->count] = (struct column){.name = name};
+    return c->count++;
+}
+
+static struct bytes bare(struct bytes name)
+{
+    return name.len > 0 && name.data[0] == '@' ? bytes_view(name.data + 1, name.len - 1) : name;
+}
+
+static uint32_t find_column(const struct columns *c, struct bytes name)
+{
+    for (uint32_t i = 0; i < c->count; i++)
+        if (bytes_equal(c->v[i].name, name)) return i;
+    return UINT32_MAX;
+}
+
+static uint32_t load(struct parser *p, struct bytes path, struct bytes name, bool asked)
+{
+    uint32_t at = find_column(p->columns, name);
+    if (at != UINT32_MAX) return at;
+    at = add_column(p, name);
+    struct column *c = &p->columns->v[at];
+    c->field = p->def == NULL ? NULL : definition_field(p->def, path);
+    c->path = c->field != NULL ? c->field->path : path;
+    c->loaded = true;
+    c->lowers = !asked && c->field != NULL && c->field->sortable && !c->field->keeps_case;
+    for (uint32_t i = 0; i < p->a->yields_count; i++)
+        if (bytes_equal(p->a->yields[i], path)) c->yield = i + 1;
+    c->is_score = bytes_is(path, "__score");
+    c->is_key = bytes_is(path, "__key");
+    return at;
+}
+
+/* A field of the index need not be loaded first. */
+static uint32_t resolve(struct parser *p, struct bytes name, struct buf *why)
+{
+    uint32_t at = find_column(p->columns, name);
+    if (at != UINT32_MAX) return at;
+    bool known = p->columns->first && (p->def == NULL || p->columns->takes_all);
+    for (uint32_t i = 0; i < p->a->yields_count && p->columns->first; i++)
+        known |= bytes_equal(p->a->yields[i], name);
+    known |= p->columns->first && p->def != NULL && definition_field(p->def, name) != NULL;
+    if (known) return load(p, name, name, false);
+    if (why->len == 0)
+        buf_addf(why, "Property `%.*s` not loaded nor in pipeline", (int)name.len,
+                 (const char *)name.data);
+    return UINT32_MAX;
+}
+
+static uint32_t name_of_expr(void *ctx, struct bytes name, struct buf *why)
+{
+    return resolve(ctx, name, why);
+}
+
+static bool read_column(struct parser *p, struct args *a, uint32_t *out)
+{
+    struct bytes name;
+    if (!args_take(a, &name)) return refuse(p, "Expected a property");
+    if (name.len < 2 || name.data[0] != '@') {
+        if (p->why->len == 0)
+            buf_addf(p->why, "Bad arguments: Unknown property `%.*s`. Did you mean `@%.*s`?",
+                     (int)name.len, (const char *)name.data, (int)name.len,
+                     (const char *)name.data);
+        return false;
+    }
+    *out = resolve(p, bare(name), p->why);
+    return *out != UINT32_MAX;
+}
+
+/* ---- steps */
+
+static struct step *add_step(struct parser *p, enum step_kind kind)
+{
+    struct step *s = arena_alloc(p->arena, sizeof *s);
+    *s = (struct step){.kind = kind, .columns = p->columns};
+    *p->last = s;
+    p->last = &s->next;
+    return s;
+}
+
+static bool read_load(struct parser *p, struct args *a)
+{
+    struct args names;
+    if (!p->columns->first) return refuse(p, "LOAD must stand before GROUPBY");
+    if (args_word(a, "*")) {
+        p->columns->takes_all = true;
+        return true;
+    }
+    if (!args_list(a, &names)) return refuse(p, "Bad arguments for LOAD: Expected an argument");
+    struct shown s;
+    while (find_next_shown(&names, &s))
+        (void)load(p, s.name, s.as, true);
+    return true;
+}
+
+static bool read_apply(struct parser *p, struct args *a)
+{
+    struct bytes text, name;
+    if (!args_take(a, &text)) return refuse(p, "APPLY needs an expression");
+    struct expr *e = expr_read(text, name_of_expr, p, p->arena, p->why);
+    if (e == NULL) return false;
+    name = text;
+    if (args_word(a, "AS") && !args_take(a, &name)) return refuse(p, "AS needs argument");
+    struct step *s = add_step(p, STEP_APPLY);
+    s->expr = e;
+    s->column = find_column(p->columns, bare(name));
+    if (s->column == UINT32_MAX) s->column = add_column(p, bare(name));
+    return true;
+}
+
+static bool read_filter(struct parser *p, struct args *a)
+{
+    struct bytes text;
+    if (!args_take(a, &text)) return refuse(p, "FILTER needs an expression");
+    struct expr *e = expr_read(text, name_of_expr, p, p->arena, p->why);
+    if (e != NULL) add_step(p, STEP_FILTER)->expr = e;
+    return e != NULL;
+}
+
+static bool read_sort(struct parser *p, struct args *a)
+{
+    struct args keys;
+    if (!args_list(a, &keys) || keys.count == 0)
+        return refuse(p, "Bad arguments for SORTBY: Expected an argument");
+    struct step *s = add_step(p, STEP_SORT);
+    s->keys = arena_alloc(p->arena, keys.count * sizeof *s->keys);
+    while (args_left(&keys)) {
+        struct sort_key *k = &s->keys[s->keys_count++];
+        if (!read_column(p, &keys, &k->column)) return false;
+        k->descending = args_word(&keys, "DESC");
+        if (!k->descending) (void)args_word(&keys, "ASC");
+    }
+    s->count = 10;
+    if (args_word(a, "MAX") && !args_u32(a, FIND_RESULTS_MAX, &s->count))
+        return refuse(p, "Bad arguments for MAX: Could not convert argument to expected type");
+    if (s->count == 0) s->count = FIND_RESULTS_MAX;
+    return true;
+}
+
+/* Behind a SORTBY it says how many of the order are needed. */
+static bool read_limit(struct parser *p, struct args *a)
+{
+    uint32_t offset, count;
+    if (!args_u32(a, FIND_RESULTS_MAX, &offset) || !args_u32(a, FIND_RESULTS_MAX, &count))
+        return refuse(p, "LIMIT needs two numeric arguments");
+    struct step *before = p->last == &p->a->steps ? NULL : container_of(p->last, struct step, next);
+    struct step *s = add_step(p, STEP_LIMIT);
+    s->offset = offset;
+    s->count = count;
+    if (before != NULL && before->kind == STEP_SORT) before->count = offset + count;
+    return true;
+}
+
+/* ---- GROUPBY n @column … { REDUCE function n argument … [AS name] } */
+
+static struct bytes name_reducer(struct parser *p, const struct reduce *how, const struct args *v)
+{
+    struct buf name;
+    buf_init(&name, MEM_ENGINE);
+    buf_addf(&name, "__generated_alias");
+    for (const char *c = how->name; *c != 0; c++)
+        buf_add_byte(&name, (uint8_t)(*c >= 'A' && *c <= 'Z' ? *c | 0x20 : *c));
+    for (uint32_t i = 0; i < v->count; i++) {
+        if (i > 0) buf_add_byte(&name, ',');
+        buf_add_bytes(&name, bare(v->v[i]));
+    }
+    uint8_t *to = arena_alloc(p->arena, name.len);
+    memcpy(to, name.data, name.len);
+    struct bytes copy = bytes_view(to, name.len);
+    buf_free(&name);
+    return copy;
+}
+
+static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, struct bytes *name)
+{
+    struct bytes function;
+    struct args v;
+    if (!args_take(a, &function) || !args_list(a, &v))
+        return refuse(p, "Bad arguments for REDUCE: Expected an argument");
+    *r = (struct reducer){
+        .how = reduce_find(function), .column = UINT32_MAX, .by = UINT32_MAX, .number = 0};
+    if (r->how == NULL) {
+        buf_addf(p->why, "No such reducer: %.*s", (int)function.len, (const char *)function.data);
+        return false;
+    }
+    if (v.count < r->how->min || v.count > r->how->max) {
+        buf_addf(p->why, "Bad arguments for %s: wrong number of them", r->how->name);
+        return false;
+    }
+    *name = name_reducer(p, r->how, &v);
+    if (args_left(&v) && !read_column(p, &v, &r->column)) return false;
+    if (args_word(&v, "BY")) {
+        if (!read_column(p, &v, &r->by)) return false;
+        r->descending = args_word(&v, "DESC");
+        if (!r->descending) (void)args_word(&v, "ASC");
+    } else if (args_left(&v) && !args_double(&v, &r->number)) {
+        return refuse(p, "Bad arguments for REDUCE: Could not convert argument to expected type");
+    }
+    return !args_word(a, "AS") || args_take(a, name) || refuse(p, "AS needs argument");
+}
+
+static bool read_group(struct parser *p, struct args *a)
+{
+    struct args by;
+    struct reducer reducers[64];
+    struct bytes names[64];
+    uint32_t count = 0;
+    if (!args_list(a, &by)) return refuse(p, "Bad arguments for GROUPBY: Expected an argument");
+    struct step *s = add_step(p, STEP_GROUP);
+    s->keys = arena_alloc(p->arena, by.count * sizeof *s->keys + 1);
+    while (args_left(&by))
+        if (!read_column(p, &by, &s->keys[s->keys_count++].column)) return false;
+    for (; args_word(a, "REDUCE"); count++) {
+        if (count == COUNT_OF(reducers)) return refuse(p, "Too many reducers");
+        if (!read_reducer(p, a, &reducers[count], &names[count])) return false;
+    }
+    s->reducers = arena_alloc(p->arena, count * sizeof *s->reducers + 1);
+    memcpy(s->reducers, reducers, count * sizeof *reducers);
+    s->reducers_count = count;
+    const struct columns *from = p->columns;
+    p->columns = s->columns = new_columns(p->arena);
+    for (uint32_t i = 0; i < s->keys_count; i++)
+        (void)add_column(p, from->v[s->keys[i].column].name);
+    for (uint32_t i = 0; i < count; i++)
+        (void)add_column(p, names[i]);
+    return true;
+}
+
+/* ---- all */
+
+static bool read_cursor(struct aggregate *a, struct args *v, struct parser *p)
+{
+    a->with_cursor = true;
+    a->cursor_count = 1000;
+    a->cursor_idle_ms = 300000;
+    while (true) {
+        if (args_word(v, "COUNT")) {
+            if (!args_u32(v, FIND_RESULTS_MAX, &a->cursor_count) || a->cursor_count == 0)
+                return refuse(
+                    p, "Bad arguments for COUNT: Could not convert argument to expected type");
+        } else if (args_word(v, "MAXIDLE")) {
+            if (!args_u32(v, INT32_MAX, &a->cursor_idle_ms))
+                return refuse(
+                    p, "Bad arguments for MAXIDLE: Could not convert argument to expected type");
+        } else {
+            return true;
+        }
+    }
+}
+
+static bool read_step(struct parser *p, struct args *v)
+{
+    struct aggregate *a = p->a;
+    if (args_word(v, "LOAD")) return read_load(p, v);
+    if (args_word(v, "APPLY")) return read_apply(p, v);
+    if (args_word(v, "FILTER")) return read_filter(p, v);
+    if (args_word(v, "GROUPBY")) return read_group(p, v);
+    if (args_word(v, "SORTBY")) return read_sort(p, v);
+    if (args_word(v, "LIMIT")) return read_limit(p, v);
+    if (args_word(v, "WITHCURSOR")) return read_cursor(a, v, p);
+    if (args_word(v, "ADDSCORES")) {
+        a->add_scores = true;
+        (void)load(p, BYTES_LIT("__score"), BYTES_LIT("__score"), true);
+        return true;
+    }
+    if (args_word(v, "AS_OF")) {
+        buf_addf(p->why, FIND_NO_AS_OF);
+        return false;
+    }
+    bool took;
+    if (!find_read_common(&a->find, v, p->why, &took)) return false;
+    if (took) return true;
+    buf_addf(p->why, "Unknown argument `%.*s` at position %u for <main>", (int)v->v[v->at].len,
+             (const char *)v->v[v->at].data, v->at - 2);
+    return false;
+}
+
+/* Parameters may stand behind the steps, and the query wants them. */
+static bool read_query(struct aggregate *a, const struct args *all, struct arena *arena,
+                       struct buf *why)
+{
+    for (struct args v = *all; args_left(&v); v.at++) {
+        bool took;
+        struct args try = v;
+        if (args_next_is(&try, "PARAMS") && !find_read_common(&a->find, &try, why, &took))
+            return false;
+        if (args_next_is(&v, "VERBATIM")) a->find.verbatim = true;
+    }
+    if (!find_read_query(&a->find, &a->query, arena, why)) return false;
+    a->yields_count = match_yield_names(&a->query, arena, a->yields);
+    return true;
+}
+
+bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc,
+                    const struct definition *def, struct arena *arena, struct buf *why)
+{
+    struct args v = {.v = argv, .count = argc, .at = 3};
+    *a = (struct aggregate){
+        .find = {.index = argv[1], .text = argv[2], .slop = -1, .timeout_ms = search_timeout_ms()}};
+    if (!read_query(a, &v, arena, why)) return false;
+    struct parser p = {.a = a, .def = def, .arena = arena, .why = why, .last = &a->steps};
+    a->first = p.columns = new_columns(arena);
+    a->first->first = true;
+    (void)add_column(&p, bytes_view(NULL, 0)); /* all fields, or nothing */
+    while (args_left(&v))
+        if (!read_step(&p, &v)) return false;
+    a->query.scoring = a->find.scoring;
+    a->last = p.columns;
+    a->shared = a->steps;
+    while (a->query.knn.k == 0 && a->shared != NULL &&
+           (a->shared->kind == STEP_APPLY || a->shared->kind == STEP_FILTER))
+        a->shared = a->shared->next;
+    return true;
+}

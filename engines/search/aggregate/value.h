@@ -1,0 +1,45 @@
+/* engines/search/aggregate/value.h: what a field of a row is: FT.AGGREGATE, and expressions. Texts and lists lie in an arena. */
+#ifndef MOON_SEARCH_AGGREGATE_VALUE_H
+#define MOON_SEARCH_AGGREGATE_VALUE_H
+
+#include "engines/search/query/hits.h"
+#include "shard/resp/reply.h"
+
+enum value_kind { VALUE_NULL, VALUE_NUMBER, VALUE_TEXT, VALUE_ITEMS };
+struct value {
+    enum value_kind kind;
+    uint32_t count; /* of items */
+    union {
+        double number;
+        struct bytes text;
+        struct value *items;
+    };
+};
+
+#define VALUE_TEXT_MAX 48u /* of a number */
+static inline struct value value_number(double v)
+{
+    return (struct value){.kind = VALUE_NUMBER, .number = v};
+}
+static inline struct value value_text(struct bytes v)
+{
+    return (struct value){.kind = VALUE_TEXT, .text = v};
+}
+static inline bool value_is_null(const struct value *v)
+{
+    return v->kind == VALUE_NULL;
+}
+/* Of a list its first item. tmp: for numbers. */
+struct bytes value_as_text(const struct value *v, char tmp[VALUE_TEXT_MAX]);
+MUST_CHECK bool value_as_number(const struct value *v, double *out);
+bool value_is_true(const struct value *v);
+/* Numbers by their order, before texts; what is null comes last. */
+int value_compare(const struct value *a, const struct value *b);
+struct value value_copy(const struct value *v, struct arena *arena);
+
+void value_write(const struct value *v, struct buf *out);
+struct value value_read(struct reader *r,
+                        struct arena *arena); /* texts stay where they were read */
+void value_reply(struct reply *r, const struct value *v);
+
+#endif

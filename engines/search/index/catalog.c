@@ -1,0 +1,482 @@
+/* engines/search/index/catalog.c: definitions and their other names, on each shard the same.
+ *
+ * Each change has a number, one more than the last, and is a unit in the log of every shard, all of one transaction: a crash
+ * leaves all of them or none (docs/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
+ * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
+#include "engines/search/index/past.h"
+#include "engines/search/search.h"
+#include "engines/search/units.h"
+
+/* ---- finding */
+
+struct index *catalog_find(const struct engine_state *e, uint8_t db, struct bytes name)
+{
+    struct index *ix = e->indexes;
+    while (ix != NULL && !(ix->def->db == db && bytes_equal(ix->def->name, name)))
+        ix = ix->next;
+    return ix;
+}
+
+static struct alias **find_alias(const struct engine_state *e, uint8_t db, struct bytes name)
+{
+    struct alias *const *link = &e->aliases;
+    while (*link != NULL && !((*link)->db == db && bytes_equal((*link)->name, name)))
+        link = &(*link)->next;
+    return (struct alias **)(uintptr_t)link;
+}
+
+struct index *catalog_look(const struct engine_state *e, uint8_t db, struct bytes name)
+{
+    struct index *ix = catalog_find(e, db, name);
+    const struct alias *a = ix == NULL ? *find_alias(e, db, name) : NULL;
+    return a == NULL ? ix : catalog_find(e, db, a->index);
+}
+
+/* ---- changing: live and in replay */
+
+static size_t alias_bytes(const struct alias *a)
+{
+    return sizeof *a + a->name.len + a->index.len;
+}
+
+static void drop_alias(struct alias **link)
+{
+    struct alias *a = *link;
+    *link = a->next;
+    mem_free(MEM_ENGINE, a, alias_bytes(a));
+}
+
+static void set_alias(struct engine_state *e, uint8_t db, struct bytes name, struct bytes index)
+{
+    struct alias **link = find_alias(e, db, name);
+    if (*link != NULL) drop_alias(link);
+    struct alias *a = mem_alloc(MEM_ENGINE, sizeof *a + name.len + index.len);
+    uint8_t *text = (uint8_t *)(a + 1);
+    *a = (struct alias){.next = e->aliases,
+                        .db = db,
+                        .name = bytes_view(text, name.len),
+                        .index = bytes_view(text + name.len, index.len)};
+    if (name.len > 0) memcpy(text, name.data, name.len);
+    if (index.len > 0) memcpy(text + name.len, index.data, index.len);
+    e->aliases = a;
+}
+
+static void drop(struct engine_state *e, struct index *ix)
+{
+    past_drop_views(e, ix);
+    ix->dropped = true;
+    ix->next = e->dropped;
+    e->dropped = ix;
+    engine_wake(e->host);
+}
+
+static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
+{
+    struct index **link = &e->indexes;
+    struct index *ix = catalog_find(e, db, name);
+    if (ix == NULL) return;
+    for (struct alias **a = &e->aliases; *a != NULL;) {
+        if ((*a)->db == db && bytes_equal((*a)->index, name))
+            drop_alias(a);
+        else
+            a = &(*a)->next;
+    }
+    while (*link != ix)
+        link = &(*link)->next;
+    *link = ix->next;
+    drop(e, ix);
+}
+
+static void drop_scope(struct engine_state *e, struct bytes scope)
+{
+    for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
+        next = ix->next;
+        if (bytes_equal(ix->def->scope, scope)) drop_index(e, ix->def->db, ix->def->name);
+    }
+    dicts_drop_scope(e, scope);
+}
+
+/* In the place of *link, or at the end. */
+static void enter(struct engine_state *e, struct index **link, struct definition *def)
+{
+    struct index *ix = index_new(def), *old = *link;
+    ix->next = old == NULL ? NULL : old->next;
+    if (old != NULL) {
+        ix->synonyms = old->synonyms;
+        old->synonyms = (struct synonyms){0};
+    }
+    *link = ix;
+    if (old != NULL) drop(e, old);
+    if (!def->skips_scan) search_scan(e, ix);
+}
+
+static void define(struct engine_state *e, struct definition *def)
+{
+    struct index **link = &e->indexes;
+    while (*link != NULL &&
+           !((*link)->def->db == def->db && bytes_equal((*link)->def->name, def->name)))
+        link = &(*link)->next;
+    enter(e, link, def);
+}
+
+void catalog_restart(struct engine_state *e, struct index **link)
+{
+    struct definition *same = definition_copy((*link)->def);
+    same->skips_scan = false;
+    enter(e, link, same);
+}
+
+void catalog_free(struct engine_state *e)
+{
+    while (e->aliases != NULL)
+        drop_alias(&e->aliases);
+    dicts_free(e);
+    while (e->indexes != NULL) {
+        struct index *ix = e->indexes;
+        e->indexes = ix->next;
+        ix->next = e->dropped;
+        e->dropped = ix;
+    }
+    while (e->dropped != NULL) {
+        struct index *ix = e->dropped;
+        e->dropped = ix->next;
+        ix->readings = NULL; /* their answers are of no use any more */
+        while (index_free_some(ix))
+            continue;
+    }
+}
+
+/* ---- units */
+
+/* Was it told by another log before? */
+static bool is_known(const struct engine_state *e, const struct engine_unit *u, uint64_t version)
+{
+    return version < e->version || (version == e->version && u->log != e->version_log);
+}
+
+static enum rc change(struct engine_state *e, const struct engine_unit *u, uint64_t version)
+{
+    const struct bytes *v = u->args;
+    if (u->kind == UNIT_DEFINE) {
+        struct buf why;
+        buf_init(&why, MEM_ENGINE);
+        struct definition *def = definition_new(u->db, version, v + 1, u->argc - 1, &why);
+        buf_free(&why);
+        if (def == NULL) return RC_UNSUPPORTED;
+        define(e, def);
+        if (def->skips_scan) engine_listen(e->host, true); /* no scan will find what follows */
+    } else if (u->kind == UNIT_DROP) {
+        drop_index(e, u->db, v[1]);
+    } else if (u->kind == UNIT_DROP_SCOPE) {
+        drop_scope(e, v[1]);
+    } else if (u->kind == UNIT_ALIAS && u->argc == 3) {
+        set_alias(e, u->db, v[1], v[2]);
+    } else if (u->kind == UNIT_UNALIAS) {
+        struct alias **link = find_alias(e, u->db, v[1]);
+        if (*link != NULL) drop_alias(link);
+    } else if (u->kind == UNIT_WORDS) {
+        dicts_add(e, u->db, v + 1, u->argc - 1);
+    } else if (u->kind == UNIT_UNWORDS) {
+        dicts_remove(e, u->db, v + 1, u->argc - 1);
+    } else if (u->kind == UNIT_SYNONYMS && u->argc >= 3) {
+        struct index *ix = catalog_find(e, u->db, v[1]);
+        if (ix != NULL) index_add_synonyms(ix, v + 2, u->argc - 2);
+    } else {
+        return RC_UNSUPPORTED;
+    }
+    e->version = version;
+    e->version_log = u->log;
+    return RC_OK;
+}
+
+static void clear(struct engine_state *e)
+{
+    while (e->indexes != NULL)
+        drop_index(e, e->indexes->def->db, e->indexes->def->name);
+    dicts_free(e);
+    e->version = 0;
+}
+
+void catalog_clear(struct engine_state *e)
+{
+    if (e->version == 0) return;
+    engine_log(e->host, &(struct engine_unit){.kind = UNIT_CLEAR, .slot = ENGINE_SLOT_ALL});
+    clear(e);
+}
+
+enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u)
+{
+    uint64_t version;
+    if (u->kind == UNIT_CLEAR) {
+        clear(e);
+        return RC_OK;
+    }
+    if (u->argc < 2 || !num_parse_u64(u->args[0], &version)) return RC_CORRUPT;
+    return is_known(e, u, version) ? RC_OK : change(e, u, version);
+}
+
+/* argv: what follows the number. */
+static void log_unit(engine_put *put, void *to, uint64_t version, uint32_t kind, uint8_t db,
+                     const struct bytes *argv, uint32_t argc)
+{
+    char number[NUM_I64_TEXT_MAX];
+    struct bytes *args = mem_alloc(MEM_ENGINE, (argc + 1) * sizeof *args);
+    args[0] = bytes_view(number, num_format_u64(number, version));
+    memcpy(args + 1, argv, argc * sizeof *args);
+    const struct engine_unit u = {
+        .kind = kind, .slot = ENGINE_SLOT_ALL, .db = db, .args = args, .argc = argc + 1};
+    put(to, &u);
+    mem_free(MEM_ENGINE, args, (argc + 1) * sizeof *args);
+}
+
+enum { RESTATED_WORDS = 64 }; /* in one unit */
+
+static void restate_dict(const struct dictionary *d, engine_put *put, void *to, uint64_t version)
+{
+    struct bytes argv[1 + RESTATED_WORDS] = {d->name};
+    struct lexicon_cursor at;
+    uint32_t argc = 1;
+    lexicon_seek(&d->words, BYTES_LIT(""), &at);
+    while (lexicon_next(&at, &argv[argc]) != NULL) {
+        if (++argc < COUNT_OF(argv)) continue;
+        log_unit(put, to, version, UNIT_WORDS, d->db, argv, argc);
+        argc = 1;
+    }
+    if (argc > 1) log_unit(put, to, version, UNIT_WORDS, d->db, argv, argc);
+}
+
+static void restate_synonyms(const struct index *ix, engine_put *put, void *to, uint64_t version)
+{
+    struct synonym_cursor at;
+    struct bytes argv[3] = {ix->def->name};
+    synonyms_each(&ix->synonyms.by_group, BYTES_LIT(""), &at);
+    while (synonyms_next(&at, &argv[1], &argv[2]))
+        log_unit(put, to, version, UNIT_SYNONYMS, ix->def->db, argv, 3);
+}
+
+void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
+{
+    /* The number is kept even if nothing else is left: a primary and its replicas must count alike. */
+    if (e->version > 0 && e->indexes == NULL)
+        log_unit(put, to, e->version, UNIT_DROP, 0, &BYTES_LIT(""), 1);
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        log_unit(put, to, e->version, UNIT_DEFINE, ix->def->db, ix->def->argv, ix->def->argc);
+    for (const struct alias *a = e->aliases; a != NULL; a = a->next) {
+        const struct bytes names[] = {a->name, a->index};
+        log_unit(put, to, e->version, UNIT_ALIAS, a->db, names, 2);
+    }
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        restate_synonyms(ix, put, to, e->version);
+    for (const struct dictionary *d = e->dictionaries; d != NULL; d = d->next)
+        restate_dict(d, put, to, e->version);
+}
+
+/* ---- commands: the same on every shard */
+
+static void put_live(void *to, const struct engine_unit *u)
+{
+    struct engine_state *e = to;
+    engine_log(e->host, u);
+}
+
+static void log_change(struct engine_state *e, uint32_t kind, uint8_t db, const struct bytes *argv,
+                       uint32_t argc)
+{
+    log_unit(put_live, e, ++e->version, kind, db, argv, argc);
+}
+
+void catalog_log_dict(struct engine_state *e, bool adds, uint8_t db, const struct bytes *argv,
+                      uint32_t argc)
+{
+    log_change(e, adds ? UNIT_WORDS : UNIT_UNWORDS, db, argv, argc);
+}
+
+void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes *argv,
+                          uint32_t argc)
+{
+    log_change(e, UNIT_SYNONYMS, db, argv, argc);
+}
+
+static void listen(struct engine_state *e)
+{
+    engine_listen(e->host, e->indexes != NULL);
+}
+
+/* Makes it, or the same with more fields. */
+static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    struct buf why;
+    buf_init(&why, MEM_ENGINE);
+    struct definition *def = definition_new(x->key.db, e->version + 1, argv, argc, &why);
+    if (def == NULL) {
+        buf_add_byte(&why, 0);
+        reply_error(x->reply, (const char *)why.data);
+    } else if (catalog_look(e, def->db, def->name) == NULL && !past_may_retain(x, def)) {
+        definition_free(def);
+    } else {
+        exec_log_group_begin(x);
+        log_change(e, UNIT_DEFINE, def->db, def->argv, def->argc);
+        past_retain(x, def, true);
+        exec_log_group_end(x);
+        define(e, def);
+        listen(e);
+        reply_ok(x->reply);
+    }
+    buf_free(&why);
+}
+
+void search__run_create(struct exec *x)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    if (catalog_look(e, x->key.db, x->argv[1]) != NULL)
+        reply_error(x->reply, "Index already exists");
+    else
+        run_define(x, x->argv + 1, x->argc - 1);
+}
+
+void search__run_alter(struct exec *x)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    struct args a = {.v = x->argv, .count = x->argc, .at = 2};
+    const struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
+    (void)args_word(&a, "SKIPINITIALSCAN"); /* the new fields would be missing in what is there */
+    if (ix == NULL) {
+        reply_error(x->reply, "Unknown index name");
+    } else if (!args_word(&a, "SCHEMA")) {
+        reply_error(x->reply, "ALTER must be followed by SCHEMA");
+    } else if (!args_word(&a, "ADD")) {
+        reply_error(x->reply, "Unknown action passed to ALTER SCHEMA");
+    } else if (!args_left(&a)) {
+        reply_error(x->reply, "No fields provided");
+    } else {
+        uint32_t more = a.count - a.at, argc = ix->def->argc + more;
+        size_t bytes = 64;
+        struct bytes *argv = arena_alloc(x->scratch, argc * sizeof *argv);
+        memcpy(argv, ix->def->argv, ix->def->argc * sizeof *argv);
+        memcpy(argv + ix->def->argc, a.v + a.at, more * sizeof *argv);
+        for (uint32_t i = 0; i < argc; i++)
+            bytes += argv[i].len + 16;
+        if (exec_reserve(x, bytes)) run_define(x, argv, argc);
+    }
+}
+
+/* Keys of the index that this shard has; while it goes on each is told of as deleted. */
+static bool delete_keys(struct exec *x, const struct index *ix)
+{
+    struct buf keys;
+    uint32_t count = 0;
+    buf_init(&keys, MEM_ENGINE);
+    for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
+         base = docs_next(&ix->docs, base + WINDOW_DOCS))
+        for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
+            const struct doc *doc = docs_at(&ix->docs, base + i);
+            if (doc == NULL) continue;
+            buf_add(&keys, &doc->len, sizeof doc->len);
+            buf_add_bytes(&keys, doc_key(doc));
+            count++;
+        }
+    bool ok = exec_reserve(x, keys.len + (size_t)count * 32);
+    for (size_t at = 0; ok && at < keys.len;) {
+        uint32_t len;
+        memcpy(&len, keys.data + at, sizeof len);
+        struct bytes name = bytes_view(keys.data + at + sizeof len, len);
+        struct change c;
+        exec_open(x, name, &c);
+        at += sizeof len + len;
+        if (c.e.record == NULL) {
+            exec_put_back(x, &c);
+            continue;
+        }
+        exec_log(x, &c, OP_DEL, &name, 1);
+        exec_delete(x, &c, NOTIFY_GENERIC, "del");
+    }
+    buf_free(&keys);
+    return ok;
+}
+
+void search__run_drop(struct exec *x)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
+    bool deletes = x->argc > 2 && bytes_is(x->argv[2], "DD");
+    if (ix == NULL) {
+        reply_error(x->reply, "Unknown Index name");
+        return;
+    }
+    if (x->argc > 3 || (x->argc == 3 && !deletes && x->argv[2].len > 0)) {
+        reply_error(x->reply, "Unknown argument");
+        return;
+    }
+    exec_log_group_begin(x);
+    if (!deletes || delete_keys(x, ix)) {
+        log_change(e, UNIT_DROP, ix->def->db, &ix->def->name, 1);
+        past_retain(x, ix->def, false);
+        drop_index(e, ix->def->db, ix->def->name);
+        listen(e);
+        reply_ok(x->reply);
+    }
+    exec_log_group_end(x);
+}
+
+void search_drop_scope(struct exec *x, struct bytes scope)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    log_change(e, UNIT_DROP_SCOPE, 0, &scope, 1);
+    drop_scope(e, scope);
+    listen(e);
+}
+
+void search__run_list(struct exec *x)
+{
+    const struct engine_state *e = engine_state_of(x, &search_engine);
+    struct bytes scope = x->access & ACCESS_SCOPED ? x->argv[1] : BYTES_LIT("");
+    int64_t count = 0;
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        count += ix->def->db == x->key.db && scope_holds(scope, ix->def->name);
+    reply_set(x->reply, count);
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        if (ix->def->db == x->key.db && scope_holds(scope, ix->def->name))
+            reply_bulk(x->reply, exec_shown(x, ix->def->name));
+}
+
+/* ---- other names */
+
+static void run_alias(struct exec *x, bool may_exist)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    const struct index *ix = catalog_find(e, x->key.db, x->argv[2]);
+    if (ix == NULL) {
+        reply_error(x->reply, "Unknown index name (or name is an alias itself)");
+    } else if (catalog_find(e, x->key.db, x->argv[1]) != NULL ||
+               (!may_exist && *find_alias(e, x->key.db, x->argv[1]) != NULL)) {
+        reply_error(x->reply, "Alias already exists");
+    } else {
+        log_change(e, UNIT_ALIAS, x->key.db, x->argv + 1, 2);
+        set_alias(e, x->key.db, x->argv[1], x->argv[2]);
+        reply_ok(x->reply);
+    }
+}
+
+void search__run_alias_add(struct exec *x)
+{
+    run_alias(x, false);
+}
+
+void search__run_alias_update(struct exec *x)
+{
+    run_alias(x, true);
+}
+
+void search__run_alias_del(struct exec *x)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    struct alias **link = find_alias(e, x->key.db, x->argv[1]);
+    if (*link == NULL) {
+        reply_error(x->reply, "Alias does not exist");
+        return;
+    }
+    log_change(e, UNIT_UNALIAS, x->key.db, x->argv + 1, 1);
+    drop_alias(link);
+    reply_ok(x->reply);
+}

@@ -1,0 +1,487 @@
+#include "engines/search/index/define.h"
+
+#include <math.h>
+
+#include "engines/temporal/temporal.h"
+#include "shard/base/limits.h"
+
+#define DIM_MAX 32768u
+#define M_MAX 512u
+#define EF_MAX 4096u
+
+/* ---- words and what they set */
+
+struct flag {
+    const char *word;
+    size_t at; /* of a bool */
+};
+
+/* True: the next word is one of them, and was taken. */
+static bool take_flag(struct args *a, const struct flag *flags, uint32_t count, void *to)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (args_word(a, flags[i].word)) {
+            *(bool *)((char *)to + flags[i].at) = true;
+            return true;
+        }
+    return false;
+}
+
+struct choice {
+    const char *word;
+    int value;
+};
+
+static bool take_choice(struct args *a, const struct choice *choices, uint32_t count, int *out)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (args_word(a, choices[i].word)) {
+            *out = choices[i].value;
+            return true;
+        }
+    return false;
+}
+
+/* ---- vectors */
+
+static const struct choice vector_types[] = {
+    {"FLOAT32", VECTOR_FLOAT32},   {"FLOAT64", VECTOR_FLOAT64}, {"FLOAT16", VECTOR_FLOAT16},
+    {"BFLOAT16", VECTOR_BFLOAT16}, {"INT8", VECTOR_INT8},       {"UINT8", VECTOR_UINT8},
+};
+static const struct choice metrics[] = {
+    {"L2", VECTOR_L2}, {"COSINE", VECTOR_COSINE}, {"IP", VECTOR_IP}};
+static const struct choice codes[] = {{"NONE", 0}, {"TQ1", 1},   {"TQ2", 2}, {"TQ3", 3},
+                                      {"TQ4", 4},  {"TQ5", 5},   {"TQ6", 6}, {"TQ7", 7},
+                                      {"TQ8", 8},  {"TQ4A2", 4}, {"SQ8", 8}};
+
+struct vector_seen {
+    bool type, dim, metric, bits;
+};
+
+static bool wrong_value(struct buf *why, bool flat, struct bytes name)
+{
+    buf_addf(why, "Bad arguments for vector similarity %s index %.*s", flat ? "FLAT" : "HNSW",
+             (int)name.len, (const char *)name.data);
+    return false;
+}
+
+static bool read_vector_option(struct args *a, struct field *f, struct vector_seen *seen,
+                               struct buf *why)
+{
+    struct vector_opts *v = &f->vector;
+    uint32_t n = 0;
+    int chosen = 0;
+    struct bytes name = a->v[a->at];
+    bool ok = true;
+    if (args_word(a, "TYPE")) {
+        ok = seen->type = take_choice(a, vector_types, COUNT_OF(vector_types), &chosen);
+        v->type = (enum vector_type)chosen;
+    } else if (args_word(a, "DISTANCE_METRIC")) {
+        ok = seen->metric = take_choice(a, metrics, COUNT_OF(metrics), &chosen);
+        v->metric = (enum vector_metric)chosen;
+    } else if (args_word(a, "QUANTIZATION")) {
+        ok = seen->bits = take_choice(a, codes, COUNT_OF(codes), &chosen);
+        v->bits = (uint8_t)chosen;
+    } else if (args_word(a, "DIM")) {
+        ok = seen->dim = args_u32(a, DIM_MAX, &v->dim) && v->dim > 0;
+    } else if (args_word(a, "M")) {
+        ok = args_u32(a, M_MAX, &n) && n > 1;
+        v->m = (uint16_t)n;
+    } else if (args_word(a, "EF_CONSTRUCTION")) {
+        ok = args_u32(a, EF_MAX, &n) && n > 0;
+        v->ef_construction = (uint16_t)n;
+    } else if (args_word(a, "EF_RUNTIME")) {
+        ok = args_u32(a, EF_MAX, &f->ef_runtime);
+    } else if (args_word(a, "EPSILON")) {
+        ok = args_double(a, &f->epsilon) && f->epsilon >= 0;
+    } else if (args_word(a, "INITIAL_CAP") || args_word(a, "BLOCK_SIZE")) {
+        ok = args_u32(a, UINT32_MAX, &n); /* memory is taken as vectors come */
+    } else {
+        buf_addf(why, "Bad arguments for algorithm %s: %.*s", v->flat ? "FLAT" : "HNSW",
+                 (int)name.len, (const char *)name.data);
+        return false;
+    }
+    return ok || wrong_value(why, v->flat, name);
+}
+
+static bool read_vector(struct args *a, struct field *f, struct buf *why)
+{
+    struct vector_seen seen = {0};
+    struct args options;
+    f->vector = (struct vector_opts){.m = 16, .ef_construction = 200, .seed = 0x6d6f6f6e};
+    f->vector.flat = args_next_is(a, "FLAT");
+    if (!args_word(a, "FLAT") && !args_word(a, "HNSW")) {
+        buf_addf(why, "Bad arguments for vector similarity algorithm: Unknown argument");
+        return false;
+    }
+    if (!args_list(a, &options) || options.count % 2 != 0) {
+        buf_addf(why, "Bad number of arguments for vector similarity index: got %s",
+                 "no pairs of names and values");
+        return false;
+    }
+    while (args_left(&options))
+        if (!read_vector_option(&options, f, &seen, why)) return false;
+    const char *missing = !seen.type     ? "TYPE"
+                          : !seen.dim    ? "DIM"
+                          : !seen.metric ? "DISTANCE_METRIC"
+                                         : NULL;
+    if (missing != NULL) {
+        buf_addf(why,
+                 "Missing mandatory parameter: cannot create %s index without specifying "
+                 "%s argument",
+                 f->vector.flat ? "FLAT" : "HNSW", missing);
+        return false;
+    }
+    /* Codes of few bits say little of few dimensions. */
+    if (!seen.bits) f->vector.bits = f->vector.dim >= 256 ? 4 : 8;
+    return true;
+}
+
+/* ---- fields */
+
+static const struct choice kinds[] = {{"TEXT", FIELD_TEXT},       {"TAG", FIELD_TAG},
+                                      {"NUMERIC", FIELD_NUMERIC}, {"GEO", FIELD_GEO},
+                                      {"VECTOR", FIELD_VECTOR},   {"SPARSE", FIELD_SPARSE}};
+
+const char *field_kind_name(enum field_kind kind)
+{
+    return kinds[kind].word;
+}
+
+static bool read_tag_option(struct args *a, struct field *f, struct buf *why)
+{
+    struct bytes v;
+    if (args_word(a, "CASESENSITIVE")) {
+        f->case_sensitive = true;
+        return true;
+    }
+    if (!args_word(a, "SEPARATOR")) return false;
+    if (!args_take(a, &v)) {
+        buf_addf(why, "SEPARATOR requires an argument");
+        return false;
+    }
+    if (v.len != 1) {
+        buf_addf(why, "Tag separator must be a single character. Got `%.*s`", (int)v.len,
+                 (const char *)v.data);
+        return false;
+    }
+    f->separator = (char)v.data[0];
+    return true;
+}
+
+static bool read_text_option(struct args *a, struct field *f, struct buf *why)
+{
+    struct bytes v;
+    if (args_word(a, "NOSTEM")) {
+        f->no_stem = true;
+    } else if (args_word(a, "WEIGHT")) {
+        if (!args_double(a, &f->weight) || !isfinite(f->weight) || f->weight < 0)
+            buf_addf(why, "Bad arguments for weight: Could not convert argument to expected type");
+    } else if (args_word(a, "PHONETIC")) {
+        if (!args_take(a, &v)) buf_addf(why, "PHONETIC needs a matcher");
+    } else {
+        return false;
+    }
+    return why->len == 0;
+}
+
+static bool read_field_option(struct args *a, struct field *f, struct buf *why)
+{
+    static const struct flag flags[] = {
+        {"SORTABLE", offsetof(struct field, sortable)},
+        {"UNF", offsetof(struct field, keeps_case)},
+        {"NOINDEX", offsetof(struct field, unindexed)},
+        {"INDEXMISSING", offsetof(struct field, knows_missing)},
+        {"INDEXEMPTY", offsetof(struct field, knows_empty)},
+        {"WITHSUFFIXTRIE", offsetof(struct field, with_suffixes)},
+    };
+    if (take_flag(a, flags, COUNT_OF(flags), f)) return true;
+    if (f->kind == FIELD_SPARSE && args_word(a, "DIM")) {
+        if (args_u32(a, UINT32_MAX, &f->vector.dim) && f->vector.dim > 0) return true;
+        buf_addf(why, "Bad arguments for SPARSE: DIM needs a positive number");
+    }
+    if (f->kind == FIELD_TAG) return read_tag_option(a, f, why);
+    return f->kind == FIELD_TEXT && read_text_option(a, f, why);
+}
+
+static struct field *add_field(struct definition *d)
+{
+    if (d->fields_count == d->fields_cap) {
+        uint32_t cap = d->fields_cap == 0 ? 8 : d->fields_cap * 2;
+        d->fields = mem_resize(MEM_ENGINE, d->fields, d->fields_cap * sizeof *d->fields,
+                               cap * sizeof *d->fields);
+        d->fields_cap = cap;
+    }
+    struct field *f = &d->fields[d->fields_count];
+    *f = (struct field){.separator = ',', .weight = 1};
+    return f;
+}
+
+static bool read_field(struct definition *d, struct args *a, struct buf *why)
+{
+    int kind;
+    struct field *f = add_field(d);
+    f->path = f->name = a->v[a->at++];
+    if (args_word(a, "AS") && !args_take(a, &f->name)) {
+        buf_addf(why, "AS needs a name");
+        return false;
+    }
+    if (definition_field(d, f->name) != NULL) {
+        buf_addf(why, "Duplicate field in schema - %.*s", (int)f->name.len,
+                 (const char *)f->name.data);
+        return false;
+    }
+    if (!take_choice(a, kinds, COUNT_OF(kinds), &kind)) {
+        buf_addf(why, "Invalid field type for field `%.*s`", (int)f->name.len,
+                 (const char *)f->name.data);
+        return false;
+    }
+    f->kind = (enum field_kind)kind;
+    f->keeps_case = kind == FIELD_NUMERIC || kind == FIELD_GEO; /* they have none */
+    if (f->kind == FIELD_VECTOR && !read_vector(a, f, why)) return false;
+    while (args_left(a) && read_field_option(a, f, why))
+        continue;
+    if (why->len > 0) return false;
+    if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
+    d->fields_count++;
+    if (d->fields_count <= INDEX_FIELDS_MAX && d->texts_count <= TEXT_FIELDS_MAX) return true;
+    buf_addf(why, "Schema is limited to %u fields, %u of them TEXT", INDEX_FIELDS_MAX,
+             TEXT_FIELDS_MAX);
+    return false;
+}
+
+const struct field *definition_field(const struct definition *d, struct bytes name)
+{
+    for (uint32_t i = 0; i < d->fields_count; i++)
+        if (bytes_equal(d->fields[i].name, name)) return &d->fields[i];
+    return NULL;
+}
+
+/* ---- options before the schema */
+
+static bool wrong_option(struct buf *why, const char *name)
+{
+    buf_addf(why, "Bad arguments for %s", name);
+    return false;
+}
+
+static bool read_numbers(struct definition *d, struct args *a, struct buf *why, bool *took)
+{
+    static const struct {
+        const char *word;
+        size_t at;
+        double max;
+    } numbers[] = {{"SCORE", offsetof(struct definition, score), 1},
+                   {"BM25_K1", offsetof(struct definition, k1), 1e6},
+                   {"BM25_B", offsetof(struct definition, b), 1}};
+    *took = false;
+    for (uint32_t i = 0; i < COUNT_OF(numbers); i++) {
+        double *to = (double *)(void *)((char *)d + numbers[i].at);
+        if (!args_word(a, numbers[i].word)) continue;
+        *took = true;
+        return (args_double(a, to) && *to >= 0 && *to <= numbers[i].max) ||
+               wrong_option(why, numbers[i].word);
+    }
+    return true;
+}
+
+static bool read_names(struct definition *d, struct args *a, struct buf *why, bool *took)
+{
+    static const struct {
+        const char *word;
+        size_t at;
+    } names[] = {{"LANGUAGE", offsetof(struct definition, language)},
+                 {"FILTER", offsetof(struct definition, filter_text)}};
+    *took = false;
+    for (uint32_t i = 0; i < COUNT_OF(names); i++) {
+        if (!args_word(a, names[i].word)) continue;
+        *took = true;
+        return args_take(a, (struct bytes *)(void *)((char *)d + names[i].at)) ||
+               wrong_option(why, names[i].word);
+    }
+    return true;
+}
+
+/* Of others that are in use: better refused than without effect. */
+static const char *const unsupported[] = {"LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD",
+                                          "TEMPORARY", "INDEXALL"};
+
+static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
+{
+    struct bytes ms;
+    if (args_word(a, "RETAIN") && args_take(a, &ms) && num_parse_i64(ms, &d->retain_ms) &&
+        d->retain_ms > 0 && d->retain_ms <= TEMPORAL_RETAIN_MS_MAX)
+        return true;
+    buf_addf(why, "ERR write TEMPORAL RETAIN milliseconds, from 1 ms to 100 years");
+    return false;
+}
+
+static bool read_option(struct definition *d, struct args *a, struct buf *why)
+{
+    static const struct flag flags[] = {
+        {"SKIPINITIALSCAN", offsetof(struct definition, skips_scan)},
+        {"NOOFFSETS", offsetof(struct definition, no_offsets)},
+        {"NOFREQS", offsetof(struct definition, no_frequencies)},
+        {"NOFIELDS", offsetof(struct definition, no_field_bits)},
+        {"NOHL", offsetof(struct definition, no_highlight)},
+    };
+    bool took;
+    if (args_word(a, "ON")) {
+        if (args_word(a, "HASH")) return true;
+        buf_addf(why, args_next_is(a, "JSON") ? "Only indexes ON HASH are supported"
+                                              : "Invalid rule type: only HASH is supported");
+        return false;
+    }
+    if (args_word(a, "TEMPORAL")) return read_temporal(d, a, why);
+    if (args_word(a, "PREFIX"))
+        return (args_list(a, &d->prefixes) && d->prefixes.count > 0) || wrong_option(why, "PREFIX");
+    if (args_word(a, "STOPWORDS")) {
+        d->has_stop_words = true;
+        return args_list(a, &d->stop_words) || wrong_option(why, "STOPWORDS");
+    }
+    if (args_word(a, "MAXTEXTFIELDS") || take_flag(a, flags, COUNT_OF(flags), d)) return true;
+    if (!read_numbers(d, a, why, &took) || took) return why->len == 0;
+    if (!read_names(d, a, why, &took) || took) return why->len == 0;
+    for (uint32_t i = 0; i < COUNT_OF(unsupported); i++)
+        if (args_next_is(a, unsupported[i])) {
+            buf_addf(why, "%s is not supported by this version", unsupported[i]);
+            return false;
+        }
+    struct bytes word = a->v[a->at];
+    buf_addf(why, "Unknown argument `%.*s`", (int)word.len, (const char *)word.data);
+    return false;
+}
+
+static uint32_t name_in_filter(void *ctx, struct bytes name, struct buf *why)
+{
+    struct definition *d = ctx;
+    const struct field *f = definition_field(d, name);
+    if (f != NULL) name = f->path;
+    for (uint32_t i = 0; i < d->filter_names_count; i++)
+        if (bytes_equal(d->filter_names[i], name)) return i;
+    if (d->filter_names_count == FILTER_NAMES_MAX) {
+        buf_addf(why, "FILTER names too many fields");
+        return UINT32_MAX;
+    }
+    d->filter_names[d->filter_names_count] = name;
+    return d->filter_names_count++;
+}
+
+/* Behind the schema, whose names it may use. */
+static bool read_filter(struct definition *d, struct buf *why)
+{
+    if (d->filter_text.data == NULL) return true;
+    d->filter_names = arena_alloc(&d->arena, FILTER_NAMES_MAX * sizeof *d->filter_names);
+    d->filter = expr_read(d->filter_text, name_in_filter, d, &d->arena, why);
+    return d->filter != NULL;
+}
+
+static bool read_all(struct definition *d, struct buf *why)
+{
+    struct args a = d->options;
+    while (!args_next_is(&a, "SCHEMA")) {
+        if (!args_left(&a)) {
+            buf_addf(why, "No schema found");
+            return false;
+        }
+        if (!read_option(d, &a, why)) return false;
+    }
+    if (d->skips_scan && d->retain_ms > 0) {
+        buf_addf(why,
+                 "ERR a TEMPORAL index covers all keys of its prefixes: leave out SKIPINITIALSCAN");
+        return false;
+    }
+    if (!text_knows_language(d->language)) {
+        buf_addf(why, "Invalid language");
+        return false;
+    }
+    a.at++;
+    if (!args_left(&a)) {
+        buf_addf(why, "Fields arguments are missing");
+        return false;
+    }
+    while (args_left(&a))
+        if (!read_field(d, &a, why)) return false;
+    return read_filter(d, why);
+}
+
+/* ---- life */
+
+static void copy_args(struct definition *d, const struct bytes *argv, uint32_t argc)
+{
+    for (uint32_t i = 0; i < argc; i++)
+        d->text_bytes += argv[i].len;
+    d->text = mem_alloc(MEM_ENGINE, d->text_bytes + 1);
+    d->argv = mem_alloc(MEM_ENGINE, argc * sizeof *d->argv);
+    d->argc = argc;
+    uint8_t *to = d->text;
+    for (uint32_t i = 0; i < argc; i++) {
+        d->argv[i] = bytes_view(to, argv[i].len);
+        if (argv[i].len > 0) memcpy(to, argv[i].data, argv[i].len);
+        to += argv[i].len;
+    }
+}
+
+struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
+                                  uint32_t argc, struct buf *why)
+{
+    struct definition *d = mem_zalloc(MEM_ENGINE, sizeof *d);
+    *d = (struct definition){.db = db,
+                             .version = version,
+                             .language = BYTES_LIT("english"),
+                             .score = 1,
+                             .k1 = 1.2,
+                             .b = 0.75};
+    arena_init(&d->arena);
+    assert(argc > 0);
+    copy_args(d, argv, argc);
+    d->name = d->argv[0];
+    d->scope = scope_of(d->name);
+    d->options = (struct args){.v = d->argv + 1, .count = argc - 1};
+    if (read_all(d, why)) return d;
+    definition_free(d);
+    return NULL;
+}
+
+struct definition *definition_copy(const struct definition *d)
+{
+    struct buf why = {.tag = MEM_ENGINE};
+    struct definition *copy = definition_new(d->db, d->version, d->argv, d->argc, &why);
+    assert(copy != NULL);
+    buf_free(&why);
+    return copy;
+}
+
+void definition_free(struct definition *d)
+{
+    arena_free(&d->arena);
+    mem_free(MEM_ENGINE, d->fields, d->fields_cap * sizeof *d->fields);
+    mem_free(MEM_ENGINE, d->argv, d->argc * sizeof *d->argv);
+    mem_free(MEM_ENGINE, d->text, d->text_bytes + 1);
+    mem_free(MEM_ENGINE, d, sizeof *d);
+}
+
+size_t definition_bytes(const struct definition *d)
+{
+    return sizeof *d + d->fields_cap * sizeof *d->fields + d->argc * sizeof *d->argv +
+           d->text_bytes;
+}
+
+bool definition_within(const struct definition *d, struct bytes prefix)
+{
+    for (uint32_t i = 0; i < d->prefixes.count; i++)
+        if (bytes_is(d->prefixes.v[i], "*") || !begins_with(d->prefixes.v[i], prefix)) return false;
+    return d->prefixes.count > 0;
+}
+
+bool definition_covers(const struct definition *d, uint8_t db, struct bytes key)
+{
+    if (db != d->db || !scope_holds(d->scope, key)) return false;
+    key = scope_remove(d->scope, key);
+    for (uint32_t i = 0; i < d->prefixes.count; i++) {
+        struct bytes p = d->prefixes.v[i];
+        if (p.len == 1 && p.data[0] == '*') return true;
+        if (begins_with(key, p)) return true;
+    }
+    return d->prefixes.count == 0;
+}

@@ -1,0 +1,75 @@
+/* engines/search/index/define.h: what an index is: the arguments of FT.CREATE, read. FT.ALTER adds fields at their end, so they are
+ * all that is kept and logged. */
+#ifndef MOON_SEARCH_INDEX_DEFINE_H
+#define MOON_SEARCH_INDEX_DEFINE_H
+
+#include "engines/search/aggregate/expr.h"
+#include "engines/search/args.h"
+#include "engines/search/text/text.h"
+#include "engines/search/vector/vector.h"
+#include "shard/base/buf.h"
+#include "shard/base/scope.h"
+
+#define INDEX_FIELDS_MAX 1024u /* as RediSearch */
+#define FILTER_NAMES_MAX 32u
+
+enum field_kind { FIELD_TEXT, FIELD_TAG, FIELD_NUMERIC, FIELD_GEO, FIELD_VECTOR, FIELD_SPARSE };
+
+struct field {
+    struct bytes path, name; /* in the hash; in queries */
+    enum field_kind kind;
+    uint32_t text; /* TEXT: its number among those */
+    bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
+    bool no_stem, case_sensitive;
+    char separator;
+    double weight;
+    struct vector_opts vector; /* SPARSE: its dim alone; 0: any */
+    uint32_t ef_runtime;
+    double epsilon;
+};
+
+struct definition {
+    uint64_t version; /* of the catalog that brought it */
+    uint8_t db;
+    struct bytes name;
+    /* Of its name. The index of a workspace covers only keys in it, and queries and hits name them without that prefix. */
+    struct bytes scope;
+    struct args options; /* as given, from behind the name on */
+    struct args prefixes, stop_words;
+    bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
+    struct bytes language;
+    double score, k1, b;
+    int64_t retain_ms; /* TEMPORAL RETAIN; 0: it keeps no history */
+    /* FILTER: which hashes are documents. Names: of fields in the hash; `__key` is the key's. */
+    struct bytes filter_text;
+    struct expr *filter;
+    struct bytes *filter_names;
+    uint32_t filter_names_count;
+    struct arena arena; /* of the filter */
+    struct field *fields;
+    uint32_t fields_count, fields_cap, texts_count;
+    struct bytes *argv; /* the name, then the options */
+    uint32_t argc;
+    uint8_t *text; /* their bytes */
+    size_t text_bytes;
+};
+
+/* argv[0] is the name; all is copied. NULL: `why` says what is wrong with it, as an error reply does. */
+MUST_CHECK struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
+                                             uint32_t argc, struct buf *why);
+struct definition *definition_copy(const struct definition *d);
+void definition_free(struct definition *d);
+size_t definition_bytes(const struct definition *d);
+/* By the name that queries use. NULL: there is none. */
+const struct field *definition_field(const struct definition *d, struct bytes name);
+/* By its name; whether FILTER wants it, index_wants() says. */
+bool definition_covers(const struct definition *d, uint8_t db, struct bytes key);
+/* Do all keys that it covers begin so? */
+bool definition_within(const struct definition *d, struct bytes prefix);
+static inline bool begins_with(struct bytes key, struct bytes prefix)
+{
+    return prefix.len <= key.len && bytes_equal(bytes_view(key.data, prefix.len), prefix);
+}
+const char *field_kind_name(enum field_kind kind);
+
+#endif

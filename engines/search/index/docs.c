@@ -1,0 +1,215 @@
+#include "engines/search/index/docs.h"
+
+static struct bytes key_of(const void *item)
+{
+    return doc_key(item);
+}
+
+static uint64_t hash_of(const void *item)
+{
+    return hash_bytes(doc_key(item));
+}
+
+static size_t doc_bytes(const struct doc *doc)
+{
+    return sizeof *doc + doc->len;
+}
+
+/* ---- pages */
+
+static struct docs_page *page_of(const struct docs *d, uint32_t number)
+{
+    uint32_t at = number / WINDOW_DOCS;
+    return at < d->pages_cap ? d->pages[at] : NULL;
+}
+
+static struct docs_page *make_page(struct docs *d, uint32_t number)
+{
+    uint32_t at = number / WINDOW_DOCS;
+    if (at >= d->pages_cap) {
+        uint32_t cap = at < 8 ? 8 : at + at / 2;
+        d->pages = mem_resize(MEM_ENGINE, d->pages, d->pages_cap * sizeof *d->pages,
+                              cap * sizeof *d->pages);
+        memset(d->pages + d->pages_cap, 0, (cap - d->pages_cap) * sizeof *d->pages);
+        d->bytes += (cap - d->pages_cap) * sizeof *d->pages;
+        d->pages_cap = cap;
+    }
+    d->bytes += sizeof **d->pages;
+    d->pages[at] = mem_zalloc(MEM_ENGINE, sizeof **d->pages);
+    d->pages[at]->soonest_ms = INT64_MAX;
+    return d->pages[at];
+}
+
+static void note_expiry(struct docs_page *p, const struct doc *doc)
+{
+    if (doc->expire_ms >= 0 && doc->expire_ms < p->soonest_ms) p->soonest_ms = doc->expire_ms;
+}
+
+static void enter(struct docs *d, struct doc *doc, uint32_t number)
+{
+    struct docs_page *p = page_of(d, number);
+    if (p == NULL) p = make_page(d, number);
+    p->at[number % WINDOW_DOCS] = doc;
+    p->used++;
+    if (number != doc->first) p->moved[number % WINDOW_DOCS / 64] |= UINT64_C(1) << number % 64;
+    note_expiry(p, doc);
+}
+
+static void leave(struct docs *d, uint32_t number)
+{
+    struct docs_page *p = page_of(d, number);
+    assert(p != NULL);
+    p->at[number % WINDOW_DOCS] = NULL;
+    if (--p->used > 0) return;
+    d->pages[number / WINDOW_DOCS] = NULL;
+    d->bytes -= sizeof *p;
+    mem_free(MEM_ENGINE, p, sizeof *p);
+}
+
+static void set_live(const struct docs *d, uint32_t number, bool on)
+{
+    uint64_t *word = &page_of(d, number)->live[number % WINDOW_DOCS / 64];
+    uint64_t bit = UINT64_C(1) << number % 64;
+    *word = on ? *word | bit : *word & ~bit;
+}
+
+/* ---- documents */
+
+struct doc *docs_find(const struct docs *d, const struct db_key *key)
+{
+    return table_find(&d->by_key, key->hash, key->name, key_of, NULL);
+}
+
+struct doc *docs_add(struct docs *d, const struct db_key *key)
+{
+    struct doc *doc = mem_zalloc(MEM_ENGINE, sizeof *doc + key->name.len);
+    doc->number = doc->first = d->end++;
+    doc->slot = key->slot;
+    doc->expire_ms = -1;
+    doc->len = (uint32_t)key->name.len;
+    if (key->name.len > 0) memcpy(doc->key, key->name.data, key->name.len);
+    if (!table_insert(&d->by_key, key->hash, doc, hash_of, NULL)) mem_die(sizeof *doc);
+    enter(d, doc, doc->number);
+    set_live(d, doc->number, true);
+    d->count++;
+    d->bytes += doc_bytes(doc);
+    return doc;
+}
+
+void docs_remove(struct docs *d, struct doc *doc)
+{
+    struct table_pos pos;
+    struct doc *found = table_find(&d->by_key, hash_of(doc), doc_key(doc), key_of, &pos);
+    assert(found == doc);
+    table_remove(&d->by_key, &pos, hash_of);
+    docs_set_expire(d, doc, -1);
+    set_live(d, doc->number, false);
+    if (doc->number != doc->first) leave(d, doc->first);
+    leave(d, doc->number);
+    d->count--;
+    d->bytes -= doc_bytes(doc);
+    mem_free(MEM_ENGINE, doc, doc_bytes(doc));
+}
+
+void docs_renumber(struct docs *d, struct doc *doc)
+{
+    set_live(d, doc->number, false);
+    if (doc->number != doc->first || !d->keeps_first) leave(d, doc->number);
+    doc->number = d->end++;
+    if (!d->keeps_first) doc->first = doc->number;
+    enter(d, doc, doc->number);
+    set_live(d, doc->number, true);
+}
+
+void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms)
+{
+    d->timed += (uint32_t)(expire_ms >= 0) - (uint32_t)(doc->expire_ms >= 0);
+    doc->expire_ms = expire_ms;
+    note_expiry(page_of(d, doc->number), doc);
+}
+
+struct doc *docs_at(const struct docs *d, uint32_t number)
+{
+    const struct docs_page *p = page_of(d, number);
+    struct doc *doc = p == NULL ? NULL : p->at[number % WINDOW_DOCS];
+    return doc != NULL && doc->number == number ? doc : NULL;
+}
+
+struct doc *docs_by_first(const struct docs *d, uint32_t first)
+{
+    const struct docs_page *p = page_of(d, first);
+    struct doc *doc = p == NULL ? NULL : p->at[first % WINDOW_DOCS];
+    return doc != NULL && doc->first == first ? doc : NULL;
+}
+
+const uint64_t *docs_live(const struct docs *d, uint32_t base)
+{
+    const struct docs_page *p = page_of(d, base);
+    return p == NULL ? NULL : p->live;
+}
+
+void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits)
+{
+    struct docs_page *p = page_of(d, base);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        bits[i] &= p == NULL ? 0 : p->live[i];
+    if (p == NULL || p->soonest_ms > now_ms) return;
+    p->soonest_ms = INT64_MAX; /* that document may have gone since */
+    for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
+        const struct doc *doc = p->at[i];
+        if (doc == NULL || doc->expire_ms < 0) continue;
+        note_expiry(p, doc);
+        if (doc->expire_ms <= now_ms) bits[i / 64] &= ~(UINT64_C(1) << i % 64);
+    }
+}
+
+uint64_t docs_moved(const struct docs *d, uint32_t number)
+{
+    const struct docs_page *p = page_of(d, number);
+    return p == NULL ? 0 : p->moved[number % WINDOW_DOCS / 64];
+}
+
+void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits)
+{
+    const struct docs_page *p = page_of(d, number);
+    for (; p != NULL && bits != 0; bits &= bits - 1)
+        __builtin_prefetch(p->at[number % WINDOW_DOCS + (uint32_t)__builtin_ctzll(bits)]);
+}
+
+bool docs_may_have_expired(const struct docs *d, int64_t now_ms)
+{
+    for (uint32_t i = 0; i < d->pages_cap && d->timed > 0; i++)
+        if (d->pages[i] != NULL && d->pages[i]->soonest_ms <= now_ms) return true;
+    return false;
+}
+
+uint32_t docs_next(const struct docs *d, uint32_t base)
+{
+    for (uint32_t i = base / WINDOW_DOCS; i < d->pages_cap; i++)
+        if (d->pages[i] != NULL) return i * WINDOW_DOCS;
+    return NO_DOC;
+}
+
+uint64_t docs_bytes(const struct docs *d)
+{
+    return d->bytes + table_bytes(&d->by_key);
+}
+
+/* ---- the end */
+
+static void free_doc(void *ctx, void *item)
+{
+    struct doc *doc = item;
+    (void)ctx;
+    mem_free(MEM_ENGINE, doc, doc_bytes(doc));
+}
+
+bool docs_free_some(struct docs *d, uint32_t max)
+{
+    if (table_drain(&d->by_key, max, free_doc, NULL)) return true;
+    for (uint32_t i = 0; i < d->pages_cap; i++)
+        mem_free(MEM_ENGINE, d->pages[i], sizeof **d->pages);
+    mem_free(MEM_ENGINE, d->pages, d->pages_cap * sizeof *d->pages);
+    *d = (struct docs){0};
+    return false;
+}

@@ -1,0 +1,61 @@
+/* engines/search/index/docs.h: the documents of an index in one shard: keys and their numbers. Numbers rise and are never used twice.
+ * Words want them in ascending order, so a document whose text changes gets a new one. Its vectors keep the first: they are
+ * the costly part, and do not move because a word did. */
+#ifndef MOON_SEARCH_INDEX_DOCS_H
+#define MOON_SEARCH_INDEX_DOCS_H
+
+#include "engines/search/window.h"
+#include "shard/db/db.h"
+
+struct doc {
+    uint32_t number, first;
+    uint64_t has;      /* bits of the first 64 fields: it has them */
+    int64_t expire_ms; /* -1: never */
+    uint16_t slot;
+    uint32_t len;
+    uint8_t key[];
+};
+static inline struct bytes doc_key(const struct doc *d)
+{
+    return bytes_view(d->key, d->len);
+}
+
+struct docs_page {
+    uint64_t live[WINDOW_WORDS];  /* who has this number now */
+    uint64_t moved[WINDOW_WORDS]; /* who had another number first */
+    int64_t soonest_ms;           /* none of them expires earlier */
+    uint32_t used;
+    struct doc *at[WINDOW_DOCS]; /* by number, and by their first ones */
+};
+struct docs {
+    struct table by_key;
+    struct docs_page **pages; /* by window; NULL: all of it is gone */
+    uint32_t pages_cap;
+    uint32_t end; /* the next number */
+    bool keeps_first;
+    uint32_t count, timed; /* timed: have an expiry */
+    uint64_t bytes;
+};
+
+/* Frees up to `max` documents; true: there are more. */
+bool docs_free_some(struct docs *d, uint32_t max);
+struct doc *docs_find(const struct docs *d, const struct db_key *key);
+struct doc *docs_add(struct docs *d, const struct db_key *key);
+void docs_remove(struct docs *d, struct doc *doc);
+void docs_renumber(struct docs *d, struct doc *doc);
+void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms);
+/* Who has this number now, and who had it first. NULL: nobody. */
+struct doc *docs_at(const struct docs *d, uint32_t number);
+struct doc *docs_by_first(const struct docs *d, uint32_t first);
+/* Bits of a window; NULL: none. */
+const uint64_t *docs_live(const struct docs *d, uint32_t base);
+/* Clears the bits of a window's documents that are gone or have expired. */
+void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits);
+/* Of the 64 documents from `number` on, those whose first number was another one. */
+uint64_t docs_moved(const struct docs *d, uint32_t number);
+void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits); /* some of these 64 */
+bool docs_may_have_expired(const struct docs *d, int64_t now_ms);
+uint32_t docs_next(const struct docs *d, uint32_t base); /* as part_ops.next */
+uint64_t docs_bytes(const struct docs *d);
+
+#endif

@@ -1,0 +1,385 @@
+#include "engines/search/index/index.h"
+
+#include "shard/ds/geo.h"
+#include "shard/types/hash.h"
+
+#define FREED_DOCS 256u /* at a time */
+
+/* ---- values of a document */
+
+void values_room(struct values *v, uint32_t fields)
+{
+    if (fields <= v->cap) return;
+    v->v = mem_resize(MEM_ENGINE, v->v, v->cap * sizeof *v->v, fields * sizeof *v->v);
+    v->numbers = mem_resize(MEM_ENGINE, v->numbers, v->cap * sizeof *v->numbers,
+                            fields * sizeof *v->numbers);
+    v->cap = fields;
+}
+
+void values_free(struct values *v)
+{
+    mem_free(MEM_ENGINE, v->v, v->cap * sizeof *v->v);
+    mem_free(MEM_ENGINE, v->numbers, v->cap * sizeof *v->numbers);
+    *v = (struct values){0};
+}
+
+void values_read(struct values *v, const struct definition *def, const struct record *r)
+{
+    values_room(v, def->fields_count);
+    for (uint32_t i = 0; i < def->fields_count; i++) {
+        if (!hash_get(r, def->fields[i].path, v->numbers[i], &v->v[i]))
+            v->v[i] = bytes_view(NULL, 0);
+        else if (v->v[i].data == NULL)
+            v->v[i] = BYTES_LIT("");
+    }
+}
+
+bool read_place(struct bytes text, double *longitude, double *latitude)
+{
+    size_t at = 0;
+    while (at < text.len && text.data[at] != ',' && text.data[at] != ' ')
+        at++;
+    if (at == text.len) return false;
+    struct bytes rest = bytes_view(text.data + at + 1, text.len - at - 1);
+    while (rest.len > 0 && rest.data[0] == ' ') {
+        rest.data++;
+        rest.len--;
+    }
+    if (!num_parse_double(bytes_view(text.data, at), longitude) ||
+        !num_parse_double(rest, latitude))
+        return false;
+    return geo_is_valid((struct geo_point){.lon = *longitude, .lat = *latitude});
+}
+
+/* ---- life */
+
+static void make_text(struct index *ix)
+{
+    const struct definition *d = ix->def;
+    if (d->texts_count == 0) return;
+    char language[32] = "";
+    size_t len = d->language.len < sizeof language ? d->language.len : 0;
+    if (len > 0) memcpy(language, d->language.data, len);
+    struct text_opts o = {.language = language,
+                          .stop_words = d->has_stop_words ? d->stop_words.v : NULL,
+                          .stop_words_count = d->stop_words.count,
+                          .fields = d->texts_count,
+                          .no_offsets = d->no_offsets,
+                          .k1 = d->k1,
+                          .b = d->b};
+    static const struct bytes none;
+    if (d->has_stop_words && d->stop_words.count == 0) o.stop_words = &none;
+    for (uint32_t i = 0; i < d->fields_count; i++) {
+        const struct field *f = &d->fields[i];
+        if (f->kind != FIELD_TEXT) continue;
+        o.weights[f->text] = f->weight;
+        if (f->no_stem) o.no_stem |= UINT64_C(1) << f->text;
+    }
+    ix->text = text_new(&o);
+}
+
+static void make_stores(struct index *ix)
+{
+    const struct definition *d = ix->def;
+    ix->stores = mem_zalloc(MEM_ENGINE, d->fields_count * sizeof *ix->stores);
+    ix->docs.keeps_first = false;
+    for (uint32_t i = 0; i < d->fields_count; i++) {
+        const struct field *f = &d->fields[i];
+        struct tags_opts tags = {f->separator, f->case_sensitive, f->knows_empty};
+        if (f->kind == FIELD_TAG) ix->stores[i].tags = tags_new(&tags);
+        if (f->kind == FIELD_TAG && f->sortable) ix->stores[i].labels = labels_new();
+        if (f->kind == FIELD_NUMERIC) ix->stores[i].numbers = numbers_new();
+        if (f->kind == FIELD_GEO) ix->stores[i].places = places_new();
+        if (f->kind == FIELD_SPARSE) ix->stores[i].sparse = sparse_new();
+        if (f->kind != FIELD_VECTOR) continue;
+        ix->stores[i].vectors = vectors_new(&f->vector);
+        ix->docs.keeps_first = true;
+    }
+    make_text(ix);
+}
+
+struct index *index_new(struct definition *def)
+{
+    struct index *ix = mem_zalloc(MEM_ENGINE, sizeof *ix);
+    ix->def = def;
+    buf_init(&ix->error, MEM_ENGINE);
+    buf_init(&ix->error_key, MEM_ENGINE);
+    arena_init(&ix->scratch);
+    make_stores(ix);
+    if (ix->text != NULL) text_use_synonyms(ix->text, &ix->synonyms);
+    return ix;
+}
+
+/* True: call again. */
+static bool free_store(struct index *ix, uint32_t i)
+{
+    enum field_kind kind = ix->def->fields[i].kind;
+    if (index_labels(ix, &ix->def->fields[i]) != NULL && labels_free_some(ix->stores[i].labels))
+        return true;
+    if (kind == FIELD_TAG) tags_free(ix->stores[i].tags);
+    if (kind == FIELD_NUMERIC) numbers_free(ix->stores[i].numbers);
+    if (kind == FIELD_GEO) places_free(ix->stores[i].places);
+    if (kind == FIELD_VECTOR) vectors_free(ix->stores[i].vectors);
+    return kind == FIELD_SPARSE && sparse_free_some(ix->stores[i].sparse);
+}
+
+bool index_free_some(struct index *ix)
+{
+    assert(ix->readings == NULL);
+    if (ix->text != NULL) {
+        if (!text_free_some(ix->text)) ix->text = NULL;
+        return true;
+    }
+    if (ix->freed < ix->def->fields_count) {
+        if (!free_store(ix, ix->freed)) ix->freed++;
+        return true;
+    }
+    if (docs_free_some(&ix->docs, FREED_DOCS)) return true;
+    mem_free(MEM_ENGINE, ix->stores, ix->def->fields_count * sizeof *ix->stores);
+    synonyms_free(&ix->synonyms);
+    definition_free(ix->def);
+    buf_free(&ix->error);
+    buf_free(&ix->error_key);
+    arena_free(&ix->scratch);
+    mem_free(MEM_ENGINE, ix, sizeof *ix);
+    return false;
+}
+
+/* ---- one field of a document */
+
+static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes was)
+{
+    const struct field *f = &ix->def->fields[i];
+    if (index_labels(ix, f) != NULL) labels_remove(ix->stores[i].labels, doc->number);
+    if (was.data == NULL || f->unindexed) return;
+    switch (f->kind) {
+    case FIELD_TEXT:
+        text_remove(ix->text, doc->number, f->text, was);
+        return;
+    case FIELD_TAG:
+        tags_remove(ix->stores[i].tags, doc->number, was);
+        return;
+    case FIELD_NUMERIC:
+        numbers_remove(ix->stores[i].numbers, doc->number);
+        return;
+    case FIELD_GEO:
+        places_remove(ix->stores[i].places, doc->number);
+        return;
+    case FIELD_VECTOR:
+        vectors_remove(ix->stores[i].vectors, doc->first);
+        return;
+    case FIELD_SPARSE:
+        sparse_remove(ix->stores[i].sparse, doc->number, was);
+        return;
+    }
+}
+
+/* False: it is no value of such a field. */
+static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes v)
+{
+    const struct field *f = &ix->def->fields[i];
+    double a, b;
+    if (v.data != NULL && index_labels(ix, f) != NULL)
+        labels_put(ix->stores[i].labels, doc->number, v);
+    if (v.data == NULL || f->unindexed) return true;
+    switch (f->kind) {
+    case FIELD_TEXT:
+        text_put(ix->text, doc->number, f->text, v);
+        return true;
+    case FIELD_TAG:
+        tags_put(ix->stores[i].tags, doc->number, v);
+        return true;
+    case FIELD_NUMERIC:
+        if (!num_parse_double(v, &a)) return false;
+        numbers_put(ix->stores[i].numbers, doc->number, a);
+        return true;
+    case FIELD_GEO:
+        if (!read_place(v, &a, &b)) return false;
+        places_put(ix->stores[i].places, doc->number, a, b);
+        return true;
+    case FIELD_VECTOR:
+        return vectors_put(ix->stores[i].vectors, doc->first, v) == RC_OK;
+    case FIELD_SPARSE:
+        if (!sparse_is_valid(v, f->vector.dim)) return false;
+        sparse_put(ix->stores[i].sparse, doc->number, v);
+        return true;
+    }
+    return false;
+}
+
+/* ---- a document */
+
+static void remove_doc(struct index *ix, struct doc *doc, const struct values *was)
+{
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        remove_value(ix, i, doc, was->v[i]);
+    docs_remove(&ix->docs, doc);
+}
+
+static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, struct bytes v)
+{
+    const struct field *f = &ix->def->fields[i];
+    ix->failures++;
+    ix->error.len = ix->error_key.len = 0;
+    buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));
+    buf_addf(&ix->error, "Invalid %s value of field `%.*s`", field_kind_name(f->kind),
+             (int)f->name.len, (const char *)f->name.data);
+    if (f->kind == FIELD_VECTOR)
+        buf_addf(&ix->error, ": %zu bytes, %u dimensions expected", v.len, f->vector.dim);
+}
+
+/* What it has in the index is `was` up to field i, and `now` before it. A document with a wrong value is not in it at all: the
+ * next write may bring it back. */
+static void give_up(struct index *ix, struct doc *doc, const struct values *was,
+                    const struct values *now, uint32_t i)
+{
+    note_failure(ix, doc, i, now->v[i]);
+    for (uint32_t j = 0; j < ix->def->fields_count; j++) {
+        if (j < i) remove_value(ix, j, doc, now->v[j]);
+        if (j > i && was != NULL) remove_value(ix, j, doc, was->v[j]);
+    }
+    docs_remove(&ix->docs, doc);
+}
+
+static void note_fields(struct doc *doc, const struct values *now, uint32_t fields)
+{
+    doc->has = 0;
+    for (uint32_t i = 0; i < fields && i < 64; i++)
+        if (now->v[i].data != NULL) doc->has |= UINT64_C(1) << i;
+}
+
+static bool same(struct bytes a, struct bytes b)
+{
+    return (a.data == NULL) == (b.data == NULL) && bytes_equal(a, b);
+}
+
+static bool text_changes(const struct index *ix, const struct values *was, const struct values *now)
+{
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (ix->def->fields[i].kind == FIELD_TEXT && !same(was->v[i], now->v[i])) return true;
+    return false;
+}
+
+/* A paused query tells of a renumbered document once. It does not look at its window again, so a match that stays in that
+ * window moves to the new number. */
+static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
+{
+    uint32_t from = old - r->base, to = now - r->base;
+    if (old < r->told_below || docset_has(&r->told, old)) {
+        docset_add(&r->told, now);
+    } else if (from < WINDOW_DOCS && to < WINDOW_DOCS) {
+        r->found[to / 64] |= (r->found[from / 64] >> from % 64 & 1) << to % 64;
+        if (r->scores != NULL) r->scores[to] = r->scores[from];
+    }
+}
+
+/* A new number for a new text: what the other fields said of the old one goes with it, but for vectors. */
+static void move_doc(struct index *ix, struct doc *doc, struct values *was)
+{
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        if (ix->def->fields[i].kind == FIELD_VECTOR) continue;
+        remove_value(ix, i, doc, was->v[i]);
+        was->v[i] = bytes_view(NULL, 0);
+    }
+    uint32_t old = doc->number;
+    docs_renumber(&ix->docs, doc);
+    for (struct reading *r = ix->readings; r != NULL; r = r->next)
+        follow_doc(r, old, doc->number);
+}
+
+static void add_doc(struct index *ix, const struct db_key *key, const struct values *now,
+                    int64_t expire_ms)
+{
+    struct doc *doc = docs_add(&ix->docs, key);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (!put_value(ix, i, doc, now->v[i])) {
+            give_up(ix, doc, NULL, now, i);
+            return;
+        }
+    note_fields(doc, now, ix->def->fields_count);
+    docs_set_expire(&ix->docs, doc, expire_ms);
+}
+
+void index_change(struct index *ix, const struct db_key *key, struct values *was,
+                  const struct values *now, int64_t expire_ms)
+{
+    struct doc *doc = docs_find(&ix->docs, key);
+    if (doc == NULL) {
+        if (now != NULL) add_doc(ix, key, now, expire_ms);
+        return;
+    }
+    if (now == NULL) {
+        remove_doc(ix, doc, was);
+        return;
+    }
+    if (text_changes(ix, was, now)) move_doc(ix, doc, was);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        if (same(was->v[i], now->v[i])) continue;
+        /* A vector takes the place of the old one. */
+        if (ix->def->fields[i].kind != FIELD_VECTOR || now->v[i].data == NULL)
+            remove_value(ix, i, doc, was->v[i]);
+        if (put_value(ix, i, doc, now->v[i])) continue;
+        if (ix->def->fields[i].kind == FIELD_VECTOR) remove_value(ix, i, doc, was->v[i]);
+        give_up(ix, doc, was, now, i);
+        return;
+    }
+    note_fields(doc, now, ix->def->fields_count);
+    docs_set_expire(&ix->docs, doc, expire_ms);
+}
+
+/* ---- which hashes are documents */
+
+static struct value value_of(const struct definition *d, const struct record *r, struct bytes name,
+                             char tmp[NUM_I64_TEXT_MAX])
+{
+    struct bytes v;
+    if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
+    return hash_get(r, name, tmp, &v) ? value_text(v) : (struct value){0};
+}
+
+bool index_wants(struct index *ix, uint8_t db, const struct record *r)
+{
+    const struct definition *d = ix->def;
+    if (!definition_covers(d, db, record_key(r))) return false;
+    if (d->filter == NULL) return true;
+    static const struct arena_mark start;
+    struct value values[FILTER_NAMES_MAX], wanted;
+    char tmp[FILTER_NAMES_MAX][NUM_I64_TEXT_MAX];
+    struct buf why;
+    for (uint32_t i = 0; i < d->filter_names_count; i++)
+        values[i] = value_of(d, r, d->filter_names[i], tmp[i]);
+    buf_init(&why, MEM_ENGINE);
+    bool wants =
+        expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
+    buf_free(&why);
+    arena_rewind(&ix->scratch, start);
+    return wants;
+}
+
+/* ---- work behind the commands */
+
+bool index_work(struct index *ix, uint32_t budget_us)
+{
+    bool more = ix->text != NULL && text_work(ix->text, budget_us);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (ix->def->fields[i].kind == FIELD_VECTOR)
+            more |= vectors_work(ix->stores[i].vectors, budget_us);
+    return more;
+}
+
+uint64_t index_bytes(const struct index *ix)
+{
+    uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
+    if (ix->text != NULL) bytes += text_bytes(ix->text);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        enum field_kind kind = ix->def->fields[i].kind;
+        if (kind == FIELD_TAG) bytes += tags_bytes(ix->stores[i].tags);
+        if (index_labels(ix, &ix->def->fields[i]) != NULL)
+            bytes += labels_bytes(ix->stores[i].labels);
+        if (kind == FIELD_NUMERIC) bytes += numbers_bytes(ix->stores[i].numbers);
+        if (kind == FIELD_GEO) bytes += places_bytes(ix->stores[i].places);
+        if (kind == FIELD_VECTOR) bytes += vectors_bytes(ix->stores[i].vectors);
+        if (kind == FIELD_SPARSE) bytes += sparse_bytes(ix->stores[i].sparse);
+    }
+    return bytes;
+}

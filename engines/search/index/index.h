@@ -1,0 +1,85 @@
+/* engines/search/index/index.h: an index in one shard: its definition, its documents, and what their fields are found by. */
+#ifndef MOON_SEARCH_INDEX_INDEX_H
+#define MOON_SEARCH_INDEX_INDEX_H
+
+#include "engines/search/field/docset.h"
+#include "engines/search/field/field.h"
+#include "engines/search/index/define.h"
+#include "engines/search/index/docs.h"
+#include "engines/search/text/synonyms.h"
+
+union store { /* of a field that is not TEXT; by its kind */
+    struct {
+        struct tags *tags;
+        struct labels *labels; /* NULL unless it is SORTABLE */
+    };
+    struct numbers *numbers;
+    struct places *places;
+    struct vectors *vectors;
+    struct sparse *sparse;
+};
+
+/* A query that pauses. A document whose text changes meanwhile gets a new number, and would be told of twice, or never. */
+struct reading {
+    struct reading *next;
+    uint32_t told_below;          /* documents with lower numbers were told of … */
+    struct docset told;           /* … and these, which had such numbers */
+    uint32_t base;                /* the window at hand */
+    uint64_t found[WINDOW_WORDS]; /* who matched in it and is still to be told of */
+    double *scores;               /* of that window; NULL: nobody asks */
+};
+
+struct index {
+    struct index *next;
+    struct definition *def;
+    struct docs docs;
+    union store *stores;      /* by field */
+    struct synonyms synonyms; /* of its words */
+    struct text *text;        /* of all TEXT fields; NULL: there is none */
+    bool scans; /* keys that were there before it are still being read, from `cursor` on */
+    uint64_t cursor;
+    uint64_t failures;           /* documents that could not be indexed */
+    struct buf error, error_key; /* the last one */
+    uint64_t uses;
+    uint64_t changes;         /* of its documents, by writes */
+    struct arena scratch;     /* of its filter */
+    struct reading *readings; /* under way: it stays for them when it is dropped */
+    const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */
+    bool dropped;
+    uint32_t freed; /* stores */
+};
+
+/* Values of the fields of a definition, by field; data NULL: the document has no such field. */
+struct values {
+    struct bytes *v;
+    uint32_t cap;
+    char (*numbers)[NUM_I64_TEXT_MAX]; /* what packed hashes keep as integers */
+};
+void values_room(struct values *v, uint32_t fields);
+void values_free(struct values *v);
+void values_read(struct values *v, const struct definition *def, const struct record *r);
+
+struct index *index_new(struct definition *def); /* taken; of all documents none is in it */
+/* argv: the name of a group, then words. */
+void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc);
+/* Frees a part of one that nobody reads; true: there is more. */
+bool index_free_some(struct index *ix);
+/* Is this hash a document of it? */
+bool index_wants(struct index *ix, uint8_t db, const struct record *r);
+/* Makes it say what the key holds now. was: what its document had, if it was in it (changed by this); now NULL: it is to be in it
+ * no more. */
+void index_change(struct index *ix, const struct db_key *key, struct values *was,
+                  const struct values *now, int64_t expire_ms);
+/* The values of a field, if the index keeps them; else NULL, as for no field. */
+static inline struct labels *index_labels(const struct index *ix, const struct field *f)
+{
+    return f != NULL && f->kind == FIELD_TAG ? ix->stores[f - ix->def->fields].labels : NULL;
+}
+/* Vectors into their graph, words of the dead out. True: more to do. */
+bool index_work(struct index *ix, uint32_t budget_us);
+uint64_t index_bytes(const struct index *ix);
+
+/* Of a query's places, too: "longitude,latitude" or with a space. */
+MUST_CHECK bool read_place(struct bytes text, double *longitude, double *latitude);
+
+#endif

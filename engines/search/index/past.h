@@ -1,0 +1,29 @@
+/* engines/search/index/past.h: FT.SEARCH … AS_OF runs on a view: a second index over copies of the hashes as they were at that time. */
+#ifndef MOON_SEARCH_INDEX_PAST_H
+#define MOON_SEARCH_INDEX_PAST_H
+
+#include "engines/search/search.h"
+
+/* A slice of making a view of `live` at a time. *view is NULL at first, and kept for the caller until past_release(). Returns
+ * its index when it is ready. NULL: call again, unless `why` has an error. */
+struct index *past_prepare(struct engine_state *e, const struct index *live, int64_t at_ms,
+                           struct view **view, uint64_t until, struct buf *why);
+void past_release(struct view *v);
+/* A copy of the hash at that time, which the caller frees. NULL: there was none, or `why` has an error. */
+struct record *past_hash(struct engine_state *e, const struct index *live, const struct db_key *key,
+                         int64_t at_ms, struct buf *why);
+
+/* Of any index, live or a view's: the hash of a document, and the time by which documents have expired. */
+const struct record *index_hash(const struct engine_host *host, const struct index *ix,
+                                const struct doc *doc);
+int64_t index_time_ms(const struct engine_host *host, const struct index *ix);
+
+/* Has the history of the index's keys recorded, or no more. */
+void past_retain(struct exec *x, const struct definition *def, bool on);
+bool past_may_retain(struct exec *x, const struct definition *def); /* false: replied */
+void past_drop_views(struct engine_state *e, const struct index *live);
+bool past_work(struct engine_state *e, uint32_t budget_us); /* true: more to do */
+uint64_t past_bytes(const struct engine_state *e);
+void past_free(struct engine_state *e);
+
+#endif

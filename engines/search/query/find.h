@@ -1,0 +1,158 @@
+/* engines/search/query/find.h: FT.SEARCH: its arguments, and the questions that it asks all shards one after the other:
+ *
+ *   1 count   how many documents have each word (scores do not depend on the number of shards)
+ *   2 find    the best documents, with what they are sorted by
+ *   3 load    the fields of those that are shown */
+#ifndef MOON_SEARCH_QUERY_FIND_H
+#define MOON_SEARCH_QUERY_FIND_H
+
+#include "engines/search/query/hits.h"
+#include "engines/search/query/query.h"
+#include "engines/search/query/show.h"
+#include "engines/search/question.h"
+#include "engines/search/search.h"
+
+/* ---- arguments */
+
+struct shown { /* a field of the reply */
+    struct bytes name, as;
+};
+struct find {
+    struct bytes index, text;
+    bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
+    bool has_return, in_order, has_slop, has_sparse, descending;
+    bool has_as_of;
+    int64_t as_of_ms;
+    int32_t slop;
+    uint32_t offset, count; /* LIMIT */
+    struct bytes sort_by;   /* len 0: by score */
+    struct args returns, params, fields;
+    struct node *filters; /* FILTER, GEOFILTER, INKEYS */
+    struct bytes filter;  /* FILTER with a query */
+    uint32_t expand_hops; /* EXPAND GRAPH; 0: none */
+    struct bytes graph;   /* data NULL: every graph */
+    struct show show;
+    enum text_scoring scoring;
+    uint32_t dialect, timeout_ms;
+};
+#define HOPS_MAX 5u
+#define FIND_NO_AS_OF                                                                              \
+    "ERR only FT.SEARCH takes AS_OF: fetch the documents with it, and group or combine them in "   \
+    "the client"
+#define FIND_RESULTS_MAX 1000000u
+/* argv[1] is the index. False: `why`. */
+MUST_CHECK bool find_read(struct find *f, const struct bytes *argv, uint32_t argc,
+                          struct arena *arena, struct buf *why);
+MUST_CHECK bool find_read_option(struct find *f, struct args *a, struct arena *arena,
+                                 struct buf *why);
+/* A whole PARAMS option: these, and `value` as $OWN_PARAM, for a query that a command writes itself. */
+#define OWN_PARAM "__vector"
+struct args params_with(struct args params, struct bytes value, struct arena *arena);
+/* Options that FT.AGGREGATE has, too. */
+MUST_CHECK bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *took);
+/* Takes the next field of RETURN: `name AS other`, or a name. False: there is none. */
+bool find_next_shown(struct args *returns, struct shown *out);
+/* The query with all that options add to it. */
+MUST_CHECK bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
+                                struct buf *why);
+
+/* ---- a query over one index of a shard, in slices (match.c) */
+
+struct match;
+/* counts: the answers to `count`, joined; empty: nobody asks for scores. The index stays until match_close(). False: `why`. */
+MUST_CHECK bool match_open(struct engine_host *host, struct index *ix, struct query *q,
+                           struct bytes counts, struct match **out, struct buf *why);
+void match_close(struct match *m);
+/* From now on; a query that takes longer is an error, never a part of its answer. 0: any time. */
+void match_set_timeout(struct match *m, uint32_t timeout_ms);
+bool match_is_late(const struct match *m);
+#define ERR_CANCELLED "Query was cancelled: the client has closed its connection"
+#define ERR_LATE "Timeout limit was reached"
+/* `each` is told of every document that matches, in ascending order or the nearest first. True: call again. */
+typedef void match_each(void *ctx, const struct doc *doc, double score, double distance);
+bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
+/* From now on documents that score no more than this are only counted, which does not touch their memory. */
+void match_skip_up_to(struct match *m, double score);
+uint64_t match_skipped(const struct match *m);
+enum vector_metric match_metric(const struct match *m); /* of the vectors that it searched last */
+/* Distances that have a name; before match_open(). */
+uint32_t match_yield_names(struct query *q, struct arena *arena, struct bytes names[YIELDS_MAX]);
+void match_yields(const struct match *m, const struct doc *doc, double distance,
+                  double out[YIELDS_MAX]);
+/* What this shard has to say to `count`, in slices; true: call again, with the same but for the index, which may be another by
+ * then, or gone: match_give_up(). */
+struct match_counts {
+    uint32_t at; /* the word that is counted */
+    struct text_steps steps;
+    struct buf **each;
+};
+bool match_count(const struct index *ix, const struct query *q, struct match_counts *c,
+                 struct arena *arena, uint64_t until, struct buf *out);
+/* Must it be counted, whoever wants scores? Only there is a pattern looked for in slices. */
+bool match_has_patterns(const struct node *n);
+void match_give_up(struct match_counts *c, const struct query *q);
+/* What all have said. */
+void match_join_counts(const struct bytes *parts, uint32_t count, struct buf *out);
+
+/* ---- what it is sorted by */
+struct sorting {
+    struct order order;
+    const struct field *field; /* NULL: by score or distance */
+    uint32_t at;
+    uint32_t yield; /* by a distance with a name, from 1 on; 0: not */
+};
+MUST_CHECK bool find_sorting(const struct find *f, const struct definition *d,
+                             const struct query *q, const struct bytes *yields,
+                             uint32_t yields_count, struct sorting *out, struct buf *why);
+
+/* ---- where it was sent (find_ask.c) */
+
+/* Clients of another server know the distance of KNN by this name, whatever the field. */
+#define ANY_SCORE "__vec_score"
+
+struct asking;
+/* Told of what was found, in place of a reply; found NULL: there was an error, which was replied, or the client has gone. */
+typedef void asking_then(struct call *c, void *arg, const struct asking *found);
+typedef void asking_reply(struct call *c, const struct asking *a, const struct bytes *fields);
+struct asking {
+    struct arena arena;
+    struct bytes *argv; /* copies */
+    uint32_t argc;
+    uint8_t db;
+    struct find find;
+    struct query query;
+    struct bytes yields[YIELDS_MAX];
+    uint32_t yields_count;
+    uint64_t total;
+    double unread;             /* search_unread() of all shards */
+    enum vector_metric metric; /* of the distances */
+    struct order order;
+    struct hits hits; /* those of the reply */
+    struct profile profile;
+    asking_then *then;
+    void *arg;
+    asking_reply *reply;   /* NULL: that of FT.SEARCH */
+    bool names_keys;       /* fields begin with __key */
+    bool shows_scores;     /* `yields` are there whatever RETURN says */
+    const char *cache_hit; /* a field of each document; NULL: none */
+};
+/* Reads the arguments of FT.SEARCH. NULL: the error was replied. */
+MUST_CHECK struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t argc);
+void asking_free(struct asking *a);
+/* These three take it. */
+void asking_begin(struct call *c, struct asking *a);     /* finds, and so on */
+void asking_show(struct call *c, struct asking *a);      /* what is in `hits` */
+void asking_show_page(struct call *c, struct asking *a); /* … sorted, counted and cut to LIMIT */
+/* FT.SEARCH's reply of RESP2 in either protocol; the caller adds `more` elements. */
+void asking_reply_resp2(struct reply *r, const struct asking *a, const struct bytes *fields,
+                        uint32_t more);
+/* As a map. fields: as shards wrote them; data NULL: the key has gone meanwhile. */
+void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
+                         struct bytes fields);
+
+/* FT.SEARCH with EXPAND GRAPH (navigate.c); takes `reply`. */
+void search__expanded_find(struct call *c, struct asking *reply);
+/* FT.SEARCH with SPARSE (hybrid_args.c). */
+void search__sparse_find(struct call *c, const struct asking *read);
+
+#endif

@@ -1,0 +1,390 @@
+/* engines/search/query/find_answer.c: FT.SEARCH on one shard. */
+#include <math.h>
+
+#include "engines/search/index/past.h"
+#include "engines/search/query/find.h"
+#include "shard/exec/engines.h"
+#include "shard/types/hash.h"
+
+#define LOADS_AT_ONCE 64u /* between two looks at the clock */
+
+/* ---- reading the question; the same for all three */
+
+struct work { /* of a shard for one question */
+    struct arena arena;
+    struct asked asked;
+    struct find find;
+    struct query query;
+    struct view *view; /* of AS_OF */
+    struct buf why;
+};
+
+static bool begin(struct work *w, const struct engine_answer *a)
+{
+    arena_init(&w->arena);
+    buf_init(&w->why, MEM_ENGINE);
+    question_read(&w->asked, a->question, &w->arena);
+    return find_read(&w->find, w->asked.argv, w->asked.argc, &w->arena, &w->why) &&
+           find_read_query(&w->find, &w->query, &w->arena, &w->why);
+}
+
+static struct index *index_of(struct engine_state *e, struct work *w)
+{
+    struct index *ix = catalog_look(e, w->asked.db, w->find.index);
+    struct bytes name = scope_strip(w->find.index);
+    if (ix == NULL)
+        buf_addf(&w->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
+    return ix;
+}
+
+/* The index to search. NULL without an error: its view is not ready, call again. */
+static struct index *index_to_search(struct engine_state *e, struct work *w, uint64_t until)
+{
+    struct index *ix = index_of(e, w);
+    if (ix == NULL || !w->find.has_as_of) return ix;
+    return past_prepare(e, ix, w->find.as_of_ms, &w->view, until, &w->why);
+}
+
+static void end(struct work *w, struct buf *out)
+{
+    past_release(w->view);
+    if (w->why.len > 0) {
+        buf_add_byte(&w->why, 0);
+        answer_error(out, (const char *)w->why.data);
+    }
+    buf_free(&w->why);
+    arena_free(&w->arena);
+}
+
+/* ---- count */
+
+struct counting {
+    struct work w;
+    struct match_counts counts;
+    uint64_t end_ns; /* of TIMEOUT */
+};
+
+bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    uint64_t until = slice_until(budget_us);
+    struct counting *c = a->job;
+    bool ok = true;
+    if (c == NULL) {
+        a->job = c = mem_zalloc(MEM_ENGINE, sizeof *c);
+        ok = begin(&c->w, a);
+        buf_add_byte(a->out, '+');
+    }
+    if (c->end_ns == 0) c->end_ns = until + c->w.find.timeout_ms * UINT64_C(1000000);
+    if (ok && (a->cancelled || (c->w.find.timeout_ms > 0 && slice_over(c->end_ns)))) {
+        buf_addf(&c->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
+        ok = false;
+    }
+    const struct index *ix = ok ? index_to_search(e, &c->w, until) : NULL;
+    if (ix == NULL && c->w.why.len == 0) { /* TIMEOUT counts from when the view is ready */
+        c->end_ns = 0;
+        return true;
+    }
+    if (ix == NULL)
+        match_give_up(&c->counts, &c->w.query);
+    else if (match_count(ix, &c->w.query, &c->counts, &c->w.arena, until, a->out))
+        return true;
+    end(&c->w, a->out);
+    mem_free(MEM_ENGINE, c, sizeof *c);
+    return false;
+}
+
+/* ---- find */
+
+bool find_sorting(const struct find *f, const struct definition *d, const struct query *q,
+                  const struct bytes *yields, uint32_t yields_count, struct sorting *out,
+                  struct buf *why)
+{
+    *out = (struct sorting){.order = {.by = q->knn.k > 0 ? BY_DISTANCE : BY_SCORE}};
+    if (f->sort_by.len == 0) return true;
+    out->order.descending = f->descending;
+    for (uint32_t i = 0; i < yields_count; i++)
+        if (bytes_equal(yields[i], f->sort_by)) {
+            out->yield = i + 1;
+            out->order.by = BY_NUMBER;
+            return true;
+        }
+    out->field = definition_field(d, f->sort_by);
+    if (out->field == NULL) {
+        buf_addf(why, "Property `%.*s` not loaded nor in schema", (int)f->sort_by.len,
+                 (const char *)f->sort_by.data);
+        return false;
+    }
+    out->at = (uint32_t)(out->field - d->fields);
+    out->order.by = out->field->kind == FIELD_NUMERIC ? BY_NUMBER : BY_TEXT;
+    return true;
+}
+
+struct finding {
+    struct work w;
+    struct engine_state *e;
+    struct index *ix;
+    struct match *match;
+    struct sorting sorting;
+    struct hits hits;
+    uint64_t total;
+    uint32_t yields;
+    double unread;
+    struct buf text;
+};
+
+/* data NULL: it has none. */
+static struct bytes sort_value(const struct finding *f, const struct doc *doc,
+                               char tmp[NUM_I64_TEXT_MAX])
+{
+    const struct labels *labels = index_labels(f->ix, f->sorting.field);
+    if (labels != NULL) return labels_get(labels, doc->number);
+    const struct record *r = index_hash(f->e->host, f->ix, doc);
+    struct bytes v;
+    if (r == NULL || record_type(r) != VALUE_HASH || !hash_get(r, f->sorting.field->path, tmp, &v))
+        return bytes_view(NULL, 0);
+    return v.len > 0 ? v : BYTES_LIT("");
+}
+
+/* As the hash has it; texts of sortable fields in lower case, so that `b` comes behind `A`. */
+static struct bytes text_of(struct finding *f, const struct doc *doc)
+{
+    const struct field *by = f->sorting.field;
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes v = sort_value(f, doc, tmp);
+    if (v.data == NULL) return v;
+    f->text.len = 0;
+    buf_add_bytes(&f->text, v);
+    buf_add_byte(&f->text, 0);
+    for (size_t i = 0; by->sortable && !by->keeps_case && i < v.len; i++)
+        if (f->text.data[i] >= 'A' && f->text.data[i] <= 'Z') f->text.data[i] |= 0x20;
+    return bytes_view(f->text.data, v.len);
+}
+
+static double number_of(struct finding *f, const struct doc *doc, const struct hit *one)
+{
+    double v;
+    if (f->sorting.yield > 0) return one->yields[f->sorting.yield - 1];
+    if (!f->sorting.field->unindexed)
+        return numbers_get(f->ix->stores[f->sorting.at].numbers, doc->number);
+    return num_parse_double(text_of(f, doc), &v) ? v : (double)NAN;
+}
+
+static void on_match(void *ctx, const struct doc *doc, double score, double distance)
+{
+    struct finding *f = ctx;
+    f->total++;
+    struct hit one = {.place = doc->number,
+                      .key = scope_remove(f->ix->def->scope, doc_key(doc)),
+                      .score = score * f->ix->def->score,
+                      .distance = distance};
+    if (f->yields > 0) match_yields(f->match, doc, distance, one.yields);
+    if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
+    if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
+    hits_add(&f->hits, &one);
+    /* Later documents lose ties. Sparse vectors are nearer the more they score; dense ones are never skipped. */
+    bool by_score = f->hits.order.by == BY_SCORE || f->hits.order.by == BY_DISTANCE;
+    if (by_score && f->hits.full && f->ix->def->score == 1)
+        match_skip_up_to(f->match, f->hits.worst.score);
+}
+
+static bool begin_finding(struct finding *f, struct engine_state *e, const struct engine_answer *a)
+{
+    struct work *w = &f->w;
+    struct bytes names[YIELDS_MAX];
+    f->yields = match_yield_names(&w->query, &w->arena, names);
+    if (!find_sorting(&w->find, f->ix->def, &w->query, names, f->yields, &f->sorting, &w->why))
+        return false;
+    struct bytes counts = read_bytes(&w->asked.rest);
+    w->query.knn.k = read_u32(&w->asked.rest);
+    w->query.key_prefix = read_bytes(&w->asked.rest);
+    w->query.hidden_slots = a->hidden_slots;
+    f->unread = search_unread(f->ix);
+    if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
+    match_set_timeout(f->match, w->find.timeout_ms);
+    /* Of the nearest all are needed: those of other shards may be nearer. */
+    struct order order = f->sorting.order;
+    uint32_t keep = w->find.offset + w->find.count;
+    if (w->query.knn.k > 0) {
+        order = (struct order){.by = BY_DISTANCE};
+        keep = w->query.knn.k;
+    }
+    hits_init(&f->hits, order, keep);
+    if (keep == 0) match_skip_up_to(f->match, INFINITY);
+    f->ix->uses++;
+    return true;
+}
+
+static void end_finding(struct finding *f, struct engine_answer *a)
+{
+    if (f->match != NULL) {
+        hits_sort(&f->hits);
+        buf_add_byte(a->out, '+');
+        write_u64(a->out, f->total + match_skipped(f->match));
+        write_double(a->out, f->unread);
+        write_u32(a->out, match_metric(f->match));
+        buf_add_byte(a->out, (uint8_t)f->sorting.order.by);
+        hits_write(&f->hits, a->out);
+        hits_free(&f->hits);
+        match_close(f->match);
+    }
+    end(&f->w, a->out);
+    buf_free(&f->text);
+    mem_free(MEM_ENGINE, f, sizeof *f);
+}
+
+bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    uint64_t until = slice_until(budget_us);
+    struct finding *f = a->job;
+    if (f == NULL) {
+        a->job = f = mem_zalloc(MEM_ENGINE, sizeof *f);
+        f->e = e;
+        buf_init(&f->text, MEM_ENGINE);
+        (void)begin(&f->w, a); /* or `why` */
+    }
+    if (f->ix == NULL) {
+        if (a->cancelled && f->w.why.len == 0) buf_addf(&f->w.why, ERR_CANCELLED);
+        if (f->w.why.len == 0) f->ix = index_to_search(e, &f->w, until);
+        if (f->ix == NULL && f->w.why.len == 0) return true;
+        if (f->ix == NULL || !begin_finding(f, e, a)) {
+            end_finding(f, a);
+            return false;
+        }
+    }
+    bool more = match_step(f->match, until, on_match, f);
+    if (more && !a->cancelled && !match_is_late(f->match)) return true;
+    if (more) buf_addf(&f->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
+    end_finding(f, a);
+    return false;
+}
+
+/* ---- load: names and values of the fields of some keys */
+
+struct loading {
+    struct work w;
+    struct engine_state *e;
+    const struct definition *def; /* read again in each slice */
+    struct highlighter *words;    /* likewise */
+    struct buf shown;
+    uint32_t next, count;
+};
+
+static void write_value(struct loading *l, struct bytes name, struct bytes value, struct buf *out)
+{
+    write_bytes(out, show_value(&l->w.find.show, l->words, l->def, name, value, &l->shown));
+}
+
+static void write_all(struct loading *l, const struct record *r, struct buf *out)
+{
+    struct hash_iter it;
+    struct bytes name, value;
+    char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
+    hash_iter_start(r, &it);
+    while (hash_iter_next(&it, a, b, &name, &value)) {
+        write_bytes(out, name);
+        write_value(l, name, value.data == NULL ? BYTES_LIT("") : value, out);
+    }
+}
+
+/* A name of the index, or of the hash itself. */
+static void write_returned(struct loading *l, const struct record *r, struct buf *out)
+{
+    const struct definition *d = l->def;
+    struct args a = l->w.find.returns;
+    struct shown s;
+    while (find_next_shown(&a, &s)) {
+        const struct field *field = d == NULL ? NULL : definition_field(d, s.name);
+        struct bytes value;
+        char tmp[NUM_I64_TEXT_MAX];
+        if (!hash_get(r, field != NULL ? field->path : s.name, tmp, &value))
+            value = bytes_view(NULL, 0);
+        else if (value.data == NULL)
+            value = BYTES_LIT("");
+        write_bytes(out, s.as);
+        write_value(l, s.name, value, out);
+    }
+}
+
+static void write_fields(struct loading *l, const struct record *r, struct buf *out)
+{
+    struct buf fields;
+    buf_init(&fields, MEM_ENGINE);
+    if (l->w.find.has_return)
+        write_returned(l, r, &fields);
+    else
+        write_all(l, r, &fields);
+    write_u32(out, l->next);
+    write_bytes(out, buf_bytes(&fields));
+    buf_free(&fields);
+}
+
+static void load_past(struct loading *l, const struct db_key *key, struct buf *out)
+{
+    struct work *w = &l->w;
+    const struct index *ix = w->why.len == 0 ? index_of(l->e, w) : NULL;
+    struct record *r = ix != NULL ? past_hash(l->e, ix, key, w->find.as_of_ms, &w->why) : NULL;
+    if (r == NULL) return;
+    write_fields(l, r, out);
+    record_free(r);
+}
+
+/* Only the shard that has the key finds it. */
+static void load_one(struct loading *l, struct bytes name, struct buf *out)
+{
+    struct db_key key = db_key(l->w.asked.db, name);
+    if (l->w.find.has_as_of) {
+        load_past(l, &key, out);
+        return;
+    }
+    const struct record *r = engine_find(l->e->host, &key);
+    if (r != NULL && record_type(r) == VALUE_HASH && !record_expired(r, engine_now_ms(l->e->host)))
+        write_fields(l, r, out);
+}
+
+/* Is the next document in memory? If not it is read together with the few behind it, while the shard serves others. */
+static bool next_is_resident(struct loading *l, struct bytes scope)
+{
+    struct asked ahead = l->w.asked;
+    struct arena_mark mark = arena_mark(&l->w.arena);
+    bool resident = false;
+    for (uint32_t i = 0; !resident && i < LOADS_AT_ONCE && l->next + i < l->count; i++) {
+        struct db_key key =
+            db_key(ahead.db, scope_add(scope, read_bytes(&ahead.rest), &l->w.arena));
+        resident = engine_prefetch(l->e->host, &key) && i == 0;
+    }
+    arena_rewind(&l->w.arena, mark);
+    return resident;
+}
+
+bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    uint64_t until = slice_until(budget_us);
+    struct loading *l = a->job;
+    if (l == NULL) {
+        a->job = l = mem_zalloc(MEM_ENGINE, sizeof *l);
+        l->e = e;
+        buf_init(&l->shown, MEM_ENGINE);
+        bool ok = begin(&l->w, a);
+        assert(ok); /* it found them */
+        l->count = read_u32(&l->w.asked.rest);
+        buf_add_byte(a->out, '+');
+    }
+    const struct index *ix = catalog_look(e, l->w.asked.db, l->w.find.index);
+    l->def = ix == NULL ? NULL : ix->def;
+    l->words = show_open(&l->w.find.show, ix, &l->w.query);
+    struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
+    bool more = l->next < l->count;
+    while (more) {
+        if (!next_is_resident(l, scope)) break;
+        struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);
+        if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)]) load_one(l, key, a->out);
+        more = ++l->next < l->count;
+        if (l->next % LOADS_AT_ONCE == 0 && slice_over(until)) break;
+    }
+    if (l->words != NULL) highlighter_free(l->words);
+    if (more) return true;
+    buf_free(&l->shown);
+    end(&l->w, a->out);
+    mem_free(MEM_ENGINE, l, sizeof *l);
+    return false;
+}

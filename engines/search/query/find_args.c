@@ -1,0 +1,377 @@
+#include "engines/search/query/find.h"
+#include "engines/temporal/temporal.h"
+
+#include <math.h>
+
+static bool refuse(struct buf *why, const char *text)
+{
+    buf_addf(why, "%s", text);
+    return false;
+}
+
+/* ---- FILTER and GEOFILTER: the same as in the query */
+
+static bool read_bound(struct bytes text, double *out, bool *excluded)
+{
+    *excluded = text.len > 0 && text.data[0] == '(';
+    if (*excluded) text = bytes_view(text.data + 1, text.len - 1);
+    return num_parse_double(text, out);
+}
+
+static struct node *add_filter(struct find *f, struct arena *arena, enum node_kind kind)
+{
+    struct node *n = arena_alloc(arena, sizeof *n);
+    *n = (struct node){.kind = kind, .next = f->filters, .weight = 1, .slop = -1};
+    f->filters = n;
+    return n;
+}
+
+/* FILTER takes a query, or the bare name of a NUMERIC field and two bounds. */
+static bool is_query(struct bytes text)
+{
+    return text.len > 0 && (text.data[0] == '(' || memchr(text.data, '@', text.len) != NULL);
+}
+
+static bool read_filter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
+{
+    if (args_left(a) && is_query(a->v[a->at])) return args_take(a, &f->filter);
+    if (a->count - a->at < 3) return refuse(why, "FILTER requires 3 arguments");
+    struct node *n = add_filter(f, arena, NODE_RANGE);
+    n->fields = (struct args){.v = a->v + a->at++, .count = 1};
+    if (!read_bound(a->v[a->at], &n->range.min, &n->range.above_min) ||
+        !read_bound(a->v[a->at + 1], &n->range.max, &n->range.below_max))
+        return refuse(why, "Bad lower or upper range");
+    a->at += 2;
+    return true;
+}
+
+static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
+{
+    double unit;
+    if (a->count - a->at < 5) return refuse(why, "GEOFILTER requires 5 arguments");
+    struct node *n = add_filter(f, arena, NODE_PLACE);
+    n->fields = (struct args){.v = a->v + a->at++, .count = 1};
+    if (!args_double(a, &n->longitude) || !args_double(a, &n->latitude) ||
+        !args_double(a, &n->radius_m) || !query_unit(a->v[a->at++], &unit))
+        return refuse(why, "Bad arguments for GEOFILTER");
+    n->radius_m *= unit;
+    return true;
+}
+
+/* ---- the others */
+
+struct flag {
+    const char *word;
+    size_t at;
+};
+
+static bool read_flag(struct find *f, struct args *a)
+{
+    static const struct flag flags[] = {
+        {"NOCONTENT", offsetof(struct find, no_content)},
+        {"WITHSCORES", offsetof(struct find, with_scores)},
+        {"WITHSORTKEYS", offsetof(struct find, with_sort_keys)},
+        {"WITHPAYLOADS", offsetof(struct find, with_payloads)},
+        {"VERBATIM", offsetof(struct find, verbatim)},
+        {"NOSTOPWORDS", offsetof(struct find, no_stop_words)},
+        {"INORDER", offsetof(struct find, in_order)},
+    };
+    for (uint32_t i = 0; i < COUNT_OF(flags); i++)
+        if (args_word(a, flags[i].word)) return *(bool *)((char *)f + flags[i].at) = true;
+    return false;
+}
+
+static bool read_limit(struct find *f, struct args *a, struct buf *why)
+{
+    if (!args_u32(a, UINT32_MAX, &f->offset) || !args_u32(a, UINT32_MAX, &f->count))
+        return refuse(why, "LIMIT needs two numeric arguments");
+    if (f->offset > FIND_RESULTS_MAX || f->count > FIND_RESULTS_MAX - f->offset)
+        return refuse(why, "LIMIT exceeds maximum of 1000000");
+    return true;
+}
+
+static bool read_sort(struct find *f, struct args *a, struct buf *why)
+{
+    if (!args_field(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
+    f->descending = args_word(a, "DESC");
+    if (!f->descending) (void)args_word(a, "ASC");
+    return true;
+}
+
+static bool read_list(struct args *a, struct args *to, struct buf *why, const char *name)
+{
+    if (args_list(a, to)) return true;
+    buf_addf(why, "Bad arguments for %s: Expected an argument, but none provided", name);
+    return false;
+}
+
+static bool read_keys(struct find *f, struct args *a, struct arena *arena, struct buf *why)
+{
+    struct args keys;
+    if (!read_list(a, &keys, why, "INKEYS")) return false;
+    add_filter(f, arena, NODE_KEYS)->fields = keys;
+    return true;
+}
+
+/* Without effect on what is found; accepted because clients send them. */
+static bool read_ignored(struct args *a, struct buf *why)
+{
+    struct bytes value;
+    if (args_word(a, "LANGUAGE")) { /* that of the index is taken, which its documents have */
+        if (!args_take(a, &value) || !text_knows_language(value))
+            (void)refuse(why, "No such language");
+        return true;
+    }
+    bool took = args_word(a, "EXPANDER") || args_word(a, "PAYLOAD");
+    if (took && !args_take(a, &value)) (void)refuse(why, "Bad arguments: Expected an argument");
+    return took;
+}
+
+static bool read_scorer(struct find *f, struct args *a, struct buf *why)
+{
+    struct bytes name;
+    if (!args_take(a, &name)) return refuse(why, "Bad arguments for SCORER: Expected an argument");
+    if (text_scoring_named(name, &f->scoring)) return true;
+    buf_addf(why, "No such scorer %.*s", (int)name.len, (const char *)name.data);
+    return false;
+}
+
+bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *took)
+{
+    *took = true;
+    if (args_word(a, "VERBATIM")) return f->verbatim = true;
+    if (args_word(a, "SCORER")) return read_scorer(f, a, why);
+    if (args_word(a, "PARAMS"))
+        return (args_list(a, &f->params) && f->params.count % 2 == 0) ||
+               refuse(why, "Parameters must be specified in PARAM VALUE pairs");
+    if (args_word(a, "DIALECT"))
+        return (args_u32(a, 4, &f->dialect) && f->dialect > 0) ||
+               refuse(why, "DIALECT requires a non negative integer >=1 and <= 4");
+    if (args_word(a, "TIMEOUT"))
+        return args_u32(a, INT32_MAX, &f->timeout_ms) ||
+               refuse(why, "TIMEOUT requires a non negative integer");
+    *took = read_ignored(a, why);
+    return why->len == 0;
+}
+
+/* "2" or "depth:2" */
+static bool is_depth(const struct args *a, uint32_t at, uint64_t *out)
+{
+    struct bytes text = at < a->count ? a->v[at] : BYTES_LIT("");
+    if (text.len > 6 && bytes_is(bytes_view(text.data, 6), "depth:"))
+        text = bytes_view(text.data + 6, text.len - 6);
+    return num_parse_u64(text, out);
+}
+
+static bool read_expand(struct find *f, struct args *a, struct buf *why)
+{
+    uint64_t hops = 0;
+    bool ok = args_word(a, "GRAPH");
+    if (ok && is_depth(a, a->at + 1, &hops)) f->graph = a->v[a->at++];
+    if (!ok || !is_depth(a, a->at, &hops) || hops == 0 || hops > HOPS_MAX)
+        return refuse(why, "ERR write EXPAND GRAPH [key] depth, with a depth from 1 to 5");
+    a->at++;
+    f->expand_hops = (uint32_t)hops;
+    return true;
+}
+
+static bool read_as_of(struct find *f, struct args *a, struct buf *why)
+{
+    struct bytes ms;
+    f->has_as_of = true;
+    return (args_take(a, &ms) && num_parse_i64(ms, &f->as_of_ms) && f->as_of_ms >= 0) ||
+           refuse(why, ERR_AS_OF);
+}
+
+bool find_read_option(struct find *f, struct args *a, struct arena *arena, struct buf *why)
+{
+    bool is_show;
+    if (!show_read(&f->show, a, why, &is_show)) return false;
+    if (is_show || read_flag(f, a)) return true;
+    if (args_word(a, "LIMIT")) return read_limit(f, a, why);
+    if (args_word(a, "AS_OF")) return read_as_of(f, a, why);
+    if (args_word(a, "EXPAND")) return read_expand(f, a, why);
+    if (args_word(a, "SORTBY")) return read_sort(f, a, why);
+    if (args_word(a, "FILTER")) return read_filter(f, a, arena, why);
+    if (args_word(a, "GEOFILTER")) return read_geofilter(f, a, arena, why);
+    if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
+    if (args_word(a, "INFIELDS")) return read_list(a, &f->fields, why, "INFIELDS");
+    if (args_word(a, "RETURN")) {
+        f->has_return = true;
+        return read_list(a, &f->returns, why, "RETURN");
+    }
+    if (args_word(a, "SPARSE")) { /* hybrid_args.c reads it */
+        if (a->count - a->at < 2) return refuse(why, "SPARSE needs @field and a vector");
+        a->at += 2;
+        return f->has_sparse = true;
+    }
+    if (args_word(a, "SLOP")) {
+        f->has_slop = true;
+        return args_u32(a, INT32_MAX, (uint32_t *)&f->slop) ||
+               refuse(why, "SLOP requires a non negative integer");
+    }
+    bool took;
+    if (!find_read_common(f, a, why, &took)) return false;
+    if (took) return true;
+    buf_addf(why, "Unknown argument `%.*s` at position %u for <main>", (int)a->v[a->at].len,
+             (const char *)a->v[a->at].data, a->at - 2);
+    return false;
+}
+
+bool find_read(struct find *f, const struct bytes *argv, uint32_t argc, struct arena *arena,
+               struct buf *why)
+{
+    struct args a = {.v = argv, .count = argc, .at = 3};
+    *f = (struct find){.index = argv[1],
+                       .text = argv[2],
+                       .count = 10,
+                       .slop = -1,
+                       .timeout_ms = search_timeout_ms()};
+    while (args_left(&a))
+        if (!find_read_option(f, &a, arena, why)) return false;
+    if (f->has_as_of && (f->has_sparse || f->expand_hops > 0))
+        return refuse(why, "ERR AS_OF cannot be combined with SPARSE or EXPAND GRAPH");
+    if (f->has_return && f->returns.count == 0) f->no_content = true;
+    return true;
+}
+
+bool find_next_shown(struct args *returns, struct shown *out)
+{
+    if (!args_field(returns, &out->name)) return false;
+    out->as = out->name;
+    if (returns->count - returns->at >= 2 && args_word(returns, "AS"))
+        return args_take(returns, &out->as);
+    return true;
+}
+
+struct args params_with(struct args params, struct bytes value, struct arena *arena)
+{
+    char count[NUM_I64_TEXT_MAX];
+    struct bytes *v = arena_alloc(arena, (params.count + 4) * sizeof *v);
+    v[0] = BYTES_LIT("PARAMS");
+    v[1] = copy_bytes(bytes_view(count, num_format_u64(count, params.count + 2)), arena);
+    v[2] = BYTES_LIT(OWN_PARAM);
+    v[3] = value;
+    for (uint32_t i = 0; i < params.count; i++)
+        v[4 + i] = params.v[i];
+    return (struct args){.v = v, .count = params.count + 4};
+}
+
+/* ---- the query with them */
+
+static struct node *wrap(struct arena *arena, struct node *root, struct node *filters)
+{
+    struct node *all = arena_alloc(arena, sizeof *all);
+    *all = (struct node){.kind = NODE_AND, .kids = root, .weight = 1, .slop = -1};
+    root->next = filters;
+    return all;
+}
+
+/* Words without a field of their own. */
+static void set_fields(struct node *n, const struct args *fields)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->kind == NODE_WORD && n->fields.count == 0) n->fields = *fields;
+        set_fields(n->kids, fields);
+    }
+}
+
+/* Words that have to stand near each other are a phrase in all their forms. */
+static void join_words(struct node *all, struct arena *arena)
+{
+    struct node *first = NULL;
+    size_t len = 0;
+    for (struct node *n = all->kids; n != NULL; n = n->next)
+        if (n->kind == NODE_WORD && n->term.how == TEXT_WORD) len += n->term.text.len + 1;
+    uint8_t *text = arena_alloc(arena, len + 1);
+    len = 0;
+    for (struct node **link = &all->kids; *link != NULL;) {
+        struct node *n = *link;
+        if (n->kind != NODE_WORD || n->term.how != TEXT_WORD) {
+            link = &n->next;
+            continue;
+        }
+        memcpy(text + len, n->term.text.data, n->term.text.len);
+        len += n->term.text.len;
+        text[len++] = ' ';
+        if (first == NULL) {
+            first = n;
+            link = &n->next;
+        } else {
+            *link = n->next;
+        }
+    }
+    if (first == NULL) return;
+    first->term = (struct text_term){.how = TEXT_PHRASE,
+                                     .text = bytes_view(text, len),
+                                     .slop = all->slop,
+                                     .in_order = all->in_order,
+                                     .stems = true};
+}
+
+static void join_all_words(struct node *n, struct arena *arena)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->kind == NODE_AND && n->has_slop) join_words(n, arena);
+        join_all_words(n->kids, arena);
+    }
+}
+
+static void set_exact(struct node *n)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->kind == NODE_WORD && n->term.how == TEXT_WORD) n->term.how = TEXT_EXACT;
+        set_exact(n->kids);
+    }
+}
+
+/* Who wants no `run` has nothing against `running`. */
+static void set_exact_in_nots(struct node *n)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->kind == NODE_NOT)
+            set_exact(n->kids);
+        else
+            set_exact_in_nots(n->kids);
+    }
+}
+
+static void number_words_from(struct node *n, uint32_t first)
+{
+    for (; n != NULL; n = n->next) {
+        n->number += first;
+        number_words_from(n->kids, first);
+    }
+}
+
+/* The query of FILTER must match too, and adds nothing to the score. */
+static bool add_filter_query(const struct find *f, struct query *q, struct arena *arena,
+                             struct buf *why)
+{
+    struct query filter;
+    if (!query_read(&filter, f->filter, f->params, arena, why)) return false;
+    if (filter.knn.k > 0) return refuse(why, "KNN stands in the query, not in FILTER");
+    number_words_from(filter.root, q->words);
+    filter.root->weight = 0;
+    q->words += filter.words;
+    q->root = wrap(arena, q->root, filter.root);
+    return true;
+}
+
+bool find_read_query(const struct find *f, struct query *q, struct arena *arena, struct buf *why)
+{
+    if (!query_read(q, f->text, f->params, arena, why)) return false;
+    q->scoring = f->scoring;
+    if (f->fields.count > 0) set_fields(q->root, &f->fields);
+    if (f->has_slop || f->in_order) {
+        q->root->has_slop = true;
+        q->root->slop = f->slop;
+        q->root->in_order = f->in_order;
+    }
+    if (f->filter.len > 0 && !add_filter_query(f, q, arena, why)) return false;
+    join_all_words(q->root, arena);
+    if (f->verbatim) set_exact(q->root);
+    set_exact_in_nots(q->root);
+    if (f->filters != NULL) q->root = wrap(arena, q->root, f->filters);
+    return true;
+}

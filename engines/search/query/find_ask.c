@@ -1,0 +1,379 @@
+/* engines/search/query/find_ask.c: FT.SEARCH where it was sent: asks, puts the parts together, asks again, replies. */
+#include <math.h>
+#include <stdio.h>
+
+#include "engines/search/query/find.h"
+#include "shard/base/limits.h"
+
+void asking_free(struct asking *a)
+{
+    hits_free(&a->hits);
+    arena_free(&a->arena);
+    mem_free(MEM_ENGINE, a, sizeof *a);
+}
+
+/* ---- the reply */
+
+static void reply_sort_key(struct reply *r, const struct asking *a, const struct hit *one)
+{
+    char number[48];
+    struct buf text;
+    if (a->order.by == BY_NUMBER && !isnan(one->number)) {
+        int len = snprintf(number, sizeof number, "#%.17g", one->number);
+        reply_bulk(r, bytes_view(number, (size_t)len));
+    } else if (a->order.by == BY_TEXT && one->text.data != NULL) {
+        buf_init(&text, MEM_ENGINE);
+        buf_add_byte(&text, '$');
+        buf_add_bytes(&text, one->text);
+        reply_bulk(r, buf_bytes(&text));
+        buf_free(&text);
+    } else {
+        reply_null(r);
+    }
+}
+
+static bool has_any_score(const struct asking *a)
+{
+    return a->query.knn.k > 0 && a->query.knn.score_as.len == 0;
+}
+
+static bool yield_of(const struct asking *a, struct bytes name, uint32_t *at)
+{
+    *at = 0;
+    if (has_any_score(a) && bytes_is(name, ANY_SCORE)) return true;
+    for (uint32_t i = 0; i < a->yields_count; i++)
+        if (bytes_equal(a->yields[i], name)) {
+            *at = i;
+            return true;
+        }
+    return false;
+}
+
+static void add_pair(struct reply *r, struct bytes name, struct bytes value, int64_t *pairs)
+{
+    reply_bulk(r, name);
+    reply_bulk(r, value);
+    ++*pairs;
+}
+
+static void add_yield(struct reply *r, struct bytes name, double distance, int64_t *pairs)
+{
+    char number[48];
+    int len = snprintf(number, sizeof number, "%.12g", distance);
+    if (!isnan(distance)) add_pair(r, name, bytes_view(number, (size_t)len), pairs);
+}
+
+/* fields: as a shard wrote them; data NULL: the key has gone meanwhile. */
+void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
+                         struct bytes fields)
+{
+    int64_t pairs = 0;
+    uint32_t at;
+    if (fields.data == NULL) {
+        reply_null(r);
+        return;
+    }
+    struct reply_later later = reply_later(r, '%');
+    if (a->names_keys) add_pair(r, BYTES_LIT("__key"), one->key, &pairs);
+    for (uint32_t i = 0; i < a->yields_count && (a->shows_scores || !a->find.has_return); i++)
+        add_yield(r, a->yields[i], one->yields[i], &pairs);
+    if (has_any_score(a) && !a->find.has_return)
+        add_yield(r, BYTES_LIT(ANY_SCORE), one->yields[0], &pairs);
+    if (a->cache_hit != NULL) add_pair(r, BYTES_LIT("cache_hit"), bytes_of(a->cache_hit), &pairs);
+    struct args returns = a->find.returns;
+    struct shown s = {0};
+    for (struct reader in = {fields.data, fields.data + fields.len}; in.at < in.end;) {
+        struct bytes name = read_bytes(&in), value = read_bytes(&in);
+        bool returned = find_next_shown(&returns, &s);
+        if (returned && a->shows_scores && yield_of(a, s.as, &at)) continue; /* it stands above */
+        if (returned && yield_of(a, s.name, &at))
+            add_yield(r, s.as, one->yields[at], &pairs);
+        else if (value.data != NULL)
+            add_pair(r, name, value, &pairs);
+    }
+    reply_later_done(r, later, pairs);
+}
+
+void asking_reply_resp2(struct reply *r, const struct asking *a, const struct bytes *fields,
+                        uint32_t more)
+{
+    uint8_t proto = r->proto;
+    r->proto = 2;
+    const struct find *f = &a->find;
+    int64_t each = 1 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content;
+    reply_array(r, 1 + each * a->hits.count + more);
+    reply_i64(r, (int64_t)a->total);
+    for (uint32_t i = 0; i < a->hits.count; i++) {
+        const struct hit *one = &a->hits.v[i];
+        reply_bulk(r, one->key);
+        if (f->with_scores) reply_double(r, one->score);
+        if (f->with_payloads) reply_null(r);
+        if (f->with_sort_keys) reply_sort_key(r, a, one);
+        if (!f->no_content) asking_reply_fields(r, a, one, fields[i]);
+    }
+    r->proto = proto;
+}
+
+static void reply_maps(struct reply *r, const struct asking *a, const struct bytes *fields)
+{
+    const struct find *f = &a->find;
+    reply_map(r, 5);
+    reply_status(r, "attributes");
+    reply_array(r, 0);
+    reply_status(r, "total_results");
+    reply_i64(r, (int64_t)a->total);
+    reply_status(r, "format");
+    reply_status(r, "STRING");
+    reply_status(r, "results");
+    reply_array(r, a->hits.count);
+    for (uint32_t i = 0; i < a->hits.count; i++) {
+        const struct hit *one = &a->hits.v[i];
+        reply_map(r, 2 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content);
+        reply_status(r, "id");
+        reply_bulk(r, one->key);
+        if (f->with_scores) {
+            reply_status(r, "score");
+            reply_double(r, one->score);
+        }
+        if (f->with_payloads) {
+            reply_status(r, "payload");
+            reply_null(r);
+        }
+        if (f->with_sort_keys) {
+            reply_status(r, "sortkey");
+            reply_sort_key(r, a, one);
+        }
+        if (!f->no_content) {
+            reply_status(r, "extra_attributes");
+            asking_reply_fields(r, a, one, fields[i]);
+        }
+        reply_status(r, "values");
+        reply_array(r, 0);
+    }
+    reply_status(r, "warning");
+    reply_warnings(r, a->unread);
+}
+
+static void reply_found(struct call *c, const struct asking *a, const struct bytes *fields)
+{
+    if (a->reply != NULL) {
+        a->reply(c, a, fields);
+        return;
+    }
+    profile_begin_reply(&a->profile, c->reply);
+    if (c->reply->proto == 3)
+        reply_maps(c->reply, a, fields);
+    else
+        asking_reply_resp2(c->reply, a, fields, 0);
+    profile_end_reply(&a->profile, c->reply);
+}
+
+/* ---- the third question: their fields */
+
+static void join_load(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct asking *a = arg;
+    struct bytes part[ANSWER_PARTS_MAX];
+    profile_note(&a->profile, "Loading time");
+    if (!answers_failed(c, part, parts, count)) {
+        struct bytes *fields = arena_alloc(&a->arena, a->hits.count * sizeof *fields + 1);
+        memset(fields, 0, a->hits.count * sizeof *fields);
+        for (uint32_t i = 0; i < count; i++)
+            for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
+                uint32_t at = read_u32(&r);
+                fields[at] = read_bytes(&r);
+                if (fields[at].data == NULL) fields[at] = BYTES_LIT("");
+            }
+        reply_found(c, a, fields);
+    }
+    asking_free(a);
+}
+
+static void ask_load(struct call *c, struct asking *a)
+{
+    struct buf question;
+    buf_init(&question, MEM_ENGINE);
+    question_write(&question, ASK_LOAD, a->db, a->argv, a->argc);
+    write_u32(&question, a->hits.count);
+    for (uint32_t i = 0; i < a->hits.count; i++)
+        write_bytes(&question, a->hits.v[i].key);
+    engine_ask(c, &search_engine, buf_bytes(&question), join_load, a);
+    buf_free(&question);
+}
+
+void asking_show(struct call *c, struct asking *a)
+{
+    if (!a->find.no_content && a->hits.count > 0) {
+        ask_load(c, a);
+        return;
+    }
+    reply_found(c, a, NULL);
+    asking_free(a);
+}
+
+/* ---- the second: who matches */
+
+static void give_up(struct call *c, struct asking *a)
+{
+    if (a->then != NULL) a->then(c, a->arg, NULL);
+    asking_free(a);
+}
+
+static void cut(struct asking *a)
+{
+    struct hits *h = &a->hits;
+    uint32_t skipped = a->find.offset < h->count ? a->find.offset : h->count;
+    h->count -= skipped;
+    if (skipped > 0) memmove(h->v, h->v + skipped, h->count * sizeof *h->v);
+    if (h->count > a->find.count) h->count = a->find.count;
+}
+
+void asking_show_page(struct call *c, struct asking *a)
+{
+    hits_sort(&a->hits);
+    a->total = a->hits.count;
+    cut(a);
+    asking_show(c, a);
+}
+
+static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
+{
+    uint32_t k = a->query.knn.k, wanted = a->find.offset + a->find.count;
+    struct reader r[ANSWER_PARTS_MAX];
+    for (uint32_t i = 0; i < count; i++) {
+        r[i] = (struct reader){parts[i].data, parts[i].data + parts[i].len};
+        a->total += read_u64(&r[i]);
+        a->unread += read_double(&r[i]) / count;
+        a->metric = (enum vector_metric)read_u32(&r[i]);
+        a->order.by = (enum order_by) * r[i].at++;
+    }
+    a->order.descending = a->find.descending && a->find.sort_by.len > 0;
+    hits_init(&a->hits, k > 0 ? (struct order){.by = BY_DISTANCE} : a->order, k > 0 ? k : wanted);
+    for (uint32_t i = 0; i < count; i++)
+        hits_read(&a->hits, &r[i], i);
+    hits_sort(&a->hits);
+    if (k > 0) { /* the nearest of all, then in the order that was asked for */
+        a->total = a->hits.count;
+        a->hits.order = a->order;
+        hits_sort(&a->hits);
+    }
+    cut(a);
+}
+
+static void join_find(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct asking *a = arg;
+    struct bytes part[ANSWER_PARTS_MAX];
+    profile_note(&a->profile, "Matching time");
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        give_up(c, a);
+        return;
+    }
+    collect(a, part, count);
+    if (a->then == NULL) {
+        asking_show(c, a);
+        return;
+    }
+    a->then(c, a->arg, a);
+    asking_free(a);
+}
+
+static void ask_find(struct call *c, struct asking *a, struct bytes counts)
+{
+    struct buf question;
+    buf_init(&question, MEM_ENGINE);
+    question_write(&question, ASK_FIND, a->db, a->argv, a->argc);
+    write_bytes(&question, counts);
+    write_u32(&question, a->query.knn.k); /* commands built on a search may have set these two */
+    write_bytes(&question, a->query.key_prefix);
+    engine_ask(c, &search_engine, buf_bytes(&question), join_find, a);
+    buf_free(&question);
+}
+
+/* ---- the first: how many have the words */
+
+static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct asking *a = arg;
+    struct bytes part[ANSWER_PARTS_MAX];
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        give_up(c, a);
+        return;
+    }
+    struct buf counts;
+    profile_note(&a->profile, "Counting time");
+    buf_init(&counts, MEM_ENGINE);
+    match_join_counts(part, count, &counts);
+    ask_find(c, a, buf_bytes(&counts));
+    buf_free(&counts);
+}
+
+static void ask_count(struct call *c, struct asking *a)
+{
+    struct buf question;
+    buf_init(&question, MEM_ENGINE);
+    question_write(&question, ASK_COUNT, a->db, a->argv, a->argc);
+    engine_ask(c, &search_engine, buf_bytes(&question), join_count, a);
+    buf_free(&question);
+}
+
+/* ---- the command */
+
+struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t argc)
+{
+    struct asking *a = mem_zalloc(MEM_ENGINE, sizeof *a);
+    struct buf why;
+    buf_init(&why, MEM_ENGINE);
+    arena_init(&a->arena);
+    a->argv = copy_args(argv, argc, &a->arena);
+    a->argc = argc;
+    a->db = c->db;
+    bool ok = find_read(&a->find, a->argv, a->argc, &a->arena, &why) &&
+              find_read_query(&a->find, &a->query, &a->arena, &why);
+    if (ok) {
+        a->yields_count = match_yield_names(&a->query, &a->arena, a->yields);
+    } else {
+        buf_add_byte(&why, 0);
+        reply_error(c->reply, (const char *)why.data);
+        asking_free(a);
+    }
+    buf_free(&why);
+    return ok ? a : NULL;
+}
+
+void asking_begin(struct call *c, struct asking *a)
+{
+    bool scores = a->find.with_scores || (a->find.sort_by.len == 0 && a->query.knn.k == 0);
+    if (a->query.words > 0 && (scores || match_has_patterns(a->query.root)))
+        ask_count(c, a);
+    else
+        ask_find(c, a, bytes_view(NULL, 0));
+}
+
+void search__find(struct call *c, bool profiles)
+{
+    struct asking *a = asking_new(c, c->argv, c->argc);
+    if (a == NULL) return;
+    profile_start(&a->profile, profiles);
+    if (a->find.expand_hops > 0) {
+        search__expanded_find(c, a);
+        return;
+    }
+    if (a->find.has_sparse) {
+        if (profiles)
+            reply_error(c->reply, "FT.PROFILE does not take SPARSE: profile KNN on each field");
+        else
+            search__sparse_find(c, a);
+        asking_free(a);
+        return;
+    }
+    asking_begin(c, a);
+}
+
+void search__run_find(struct call *c)
+{
+    if (c->argc > 3 && bytes_is(c->argv[3], "HYBRID"))
+        search__run_mixed_find(c);
+    else
+        search__find(c, false);
+}

@@ -1,0 +1,206 @@
+#include "engines/search/query/hits.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#include "shard/base/assert.h"
+
+/* ---- order */
+
+static int by_double(double a, double b)
+{
+    return (a > b) - (a < b);
+}
+
+/* Those without a value last, whatever the direction. */
+static int by_presence(bool a_missing, bool b_missing)
+{
+    return (int)a_missing - (int)b_missing;
+}
+
+static int by_value(const struct hit *a, const struct hit *b, const struct order *o)
+{
+    int missing = 0, order = 0;
+    switch (o->by) {
+    case BY_SCORE:
+        return by_double(b->score, a->score);
+    case BY_DISTANCE:
+        order = by_double(a->distance, b->distance);
+        break;
+    case BY_NUMBER:
+        missing = by_presence(isnan(a->number) != 0, isnan(b->number) != 0);
+        order = by_double(a->number, b->number);
+        break;
+    case BY_TEXT:
+        missing = by_presence(a->text.data == NULL, b->text.data == NULL);
+        order = bytes_compare(a->text, b->text);
+        break;
+    }
+    return missing != 0 ? missing : o->descending ? -order : order;
+}
+
+int hit_compare(const struct hit *a, const struct hit *b, const struct order *o)
+{
+    int order = by_value(a, b, o);
+    return order != 0 ? order : (a->place > b->place) - (a->place < b->place);
+}
+
+static int compare(const void *a, const void *b, void *order)
+{
+    return hit_compare(a, b, order);
+}
+
+/* ---- the best so far */
+
+void hits_init(struct hits *h, struct order order, uint32_t keep)
+{
+    *h = (struct hits){.order = order, .keep = keep};
+    arena_init(&h->texts[0]);
+    arena_init(&h->texts[1]);
+}
+
+void hits_free(struct hits *h)
+{
+    mem_free(MEM_ENGINE, h->v, h->cap * sizeof *h->v);
+    arena_free(&h->texts[0]);
+    arena_free(&h->texts[1]);
+}
+
+static struct bytes copy(struct hits *h, struct bytes v)
+{
+    if (v.data == NULL) return v;
+    uint8_t *to = arena_alloc(&h->texts[h->texts_at], v.len + 1);
+    memcpy(to, v.data, v.len);
+    return bytes_view(to, v.len);
+}
+
+static void copy_texts(struct hits *h, struct hit *one)
+{
+    one->key = copy(h, one->key);
+    one->text = copy(h, one->text);
+}
+
+void hits_sort(struct hits *h)
+{
+    if (h->count > 1) qsort_r(h->v, h->count, sizeof *h->v, compare, &h->order);
+    if (h->count > h->keep) h->count = h->keep;
+}
+
+/* Twice as many as are wanted: the better half stays. */
+static void drop_worse(struct hits *h)
+{
+    static const struct arena_mark start;
+    hits_sort(h);
+    struct arena *old = &h->texts[h->texts_at];
+    h->texts_at ^= 1;
+    for (uint32_t i = 0; i < h->count; i++)
+        copy_texts(h, &h->v[i]);
+    arena_rewind(old, start);
+    h->worst = h->v[h->count - 1];
+    h->full = true;
+}
+
+void hits_add(struct hits *h, const struct hit *one)
+{
+    if (h->keep == 0 || (h->full && hit_compare(one, &h->worst, &h->order) >= 0)) return;
+    if (h->count == h->cap) {
+        uint32_t cap = h->cap == 0 ? 16 : h->cap * 2;
+        h->v = mem_resize(MEM_ENGINE, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);
+        h->cap = cap;
+    }
+    h->v[h->count] = *one;
+    copy_texts(h, &h->v[h->count++]);
+    if (h->count / 2 >= h->keep && h->count >= 16) drop_worse(h);
+}
+
+/* ---- from shard to shard */
+
+void write_u32(struct buf *out, uint32_t v)
+{
+    buf_add(out, &v, sizeof v);
+}
+
+void write_u64(struct buf *out, uint64_t v)
+{
+    buf_add(out, &v, sizeof v);
+}
+
+void write_double(struct buf *out, double v)
+{
+    buf_add(out, &v, sizeof v);
+}
+
+/* A length, one more than it is, so that nothing and an empty text differ. */
+void write_bytes(struct buf *out, struct bytes v)
+{
+    write_u64(out, v.data == NULL ? 0 : v.len + 1);
+    buf_add_bytes(out, v);
+}
+
+static void take(struct reader *r, void *to, size_t len)
+{
+    assert((size_t)(r->end - r->at) >= len);
+    memcpy(to, r->at, len);
+    r->at += len;
+}
+
+uint32_t read_u32(struct reader *r)
+{
+    uint32_t v;
+    take(r, &v, sizeof v);
+    return v;
+}
+
+uint64_t read_u64(struct reader *r)
+{
+    uint64_t v;
+    take(r, &v, sizeof v);
+    return v;
+}
+
+double read_double(struct reader *r)
+{
+    double v;
+    take(r, &v, sizeof v);
+    return v;
+}
+
+struct bytes read_bytes(struct reader *r)
+{
+    uint64_t len = read_u64(r);
+    if (len == 0) return bytes_view(NULL, 0);
+    assert((uint64_t)(r->end - r->at) >= len - 1);
+    struct bytes v = bytes_view(r->at, len - 1);
+    r->at += len - 1;
+    return v;
+}
+
+void hits_write(const struct hits *h, struct buf *out)
+{
+    write_u32(out, h->count);
+    for (uint32_t i = 0; i < h->count; i++) {
+        const struct hit *one = &h->v[i];
+        write_u64(out, one->place);
+        write_bytes(out, one->key);
+        write_bytes(out, one->text);
+        write_double(out, one->score);
+        write_double(out, one->distance);
+        write_double(out, one->number);
+        buf_add(out, one->yields, sizeof one->yields);
+    }
+}
+
+void hits_read(struct hits *h, struct reader *r, uint32_t shard)
+{
+    for (uint32_t left = read_u32(r); left > 0; left--) {
+        struct hit one;
+        one.place = read_u64(r) | (uint64_t)shard << 32;
+        one.key = read_bytes(r);
+        one.text = read_bytes(r);
+        one.score = read_double(r);
+        one.distance = read_double(r);
+        one.number = read_double(r);
+        take(r, one.yields, sizeof one.yields);
+        hits_add(h, &one);
+    }
+}

@@ -1,0 +1,57 @@
+/* engines/search/query/hits.h: the best documents of a query, in one shard or of all. */
+#ifndef MOON_SEARCH_QUERY_HITS_H
+#define MOON_SEARCH_QUERY_HITS_H
+
+#include "shard/base/arena.h"
+#include "shard/base/buf.h"
+
+#define YIELDS_MAX 8u /* distances that a query gives names to */
+
+enum order_by { BY_SCORE, BY_DISTANCE, BY_NUMBER, BY_TEXT };
+struct order {
+    enum order_by by;
+    bool descending;
+};
+
+struct hit {
+    uint64_t
+        place; /* shard, then the number of the document: decides between equal ones, so that pages neither repeat nor lose any */
+    struct bytes key;
+    double score, distance;
+    double number;     /* BY_NUMBER; NaN: it has none, and comes last either way */
+    struct bytes text; /* BY_TEXT; data NULL: likewise */
+    double yields[YIELDS_MAX];
+};
+int hit_compare(const struct hit *a, const struct hit *b, const struct order *o);
+
+struct hits {
+    struct order order;
+    uint32_t keep; /* so many are wanted */
+    struct hit *v;
+    uint32_t count, cap;
+    bool full; /* v[keep - 1], as last sorted, is `worst`: what comes behind it is of no use */
+    struct hit worst;
+    struct arena texts[2]; /* keys and texts are copied */
+    uint32_t texts_at;
+};
+void hits_init(struct hits *h, struct order order, uint32_t keep);
+void hits_free(struct hits *h);
+void hits_add(struct hits *h, const struct hit *one);
+void hits_sort(struct hits *h); /* in order, `keep` at most */
+
+/* From shard to shard. */
+void hits_write(const struct hits *h, struct buf *out);
+struct reader { /* of what a shard wrote */
+    const uint8_t *at, *end;
+};
+uint32_t read_u32(struct reader *r);
+uint64_t read_u64(struct reader *r);
+double read_double(struct reader *r);
+struct bytes read_bytes(struct reader *r); /* data is never NULL but for those written so */
+void write_u32(struct buf *out, uint32_t v);
+void write_u64(struct buf *out, uint64_t v);
+void write_double(struct buf *out, double v);
+void write_bytes(struct buf *out, struct bytes v);
+void hits_read(struct hits *h, struct reader *r, uint32_t shard); /* adds them */
+
+#endif

@@ -1,0 +1,230 @@
+/* engines/search/query/hybrid.c: runs the legs one after the other, each over all shards, then fuses their ranks or scores. Fusing on
+ * each shard would give documents ranks that they do not have. */
+#include "engines/search/query/hybrid.h"
+
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+void hybrid_free(struct hybrid *h)
+{
+    for (uint32_t leg = 0; leg < LEGS; leg++)
+        hits_free(&h->legs[leg].hits);
+    arena_free(&h->arena);
+    mem_free(MEM_ENGINE, h, sizeof *h);
+}
+
+/* ---- one order of all */
+
+static int by_key(const void *a, const void *b)
+{
+    return bytes_compare(((const struct hit *)a)->key, ((const struct hit *)b)->key);
+}
+
+/* What a place among the hits of a leg is worth. One hit alone keeps its full weight. */
+static double worth(const struct hybrid *h, const struct leg *leg, uint32_t at)
+{
+    if (!h->linear) return leg->weight / (h->constant + at + 1);
+    double best = leg->hits.v[0].score, worst = leg->hits.v[leg->hits.count - 1].score;
+    return leg->weight * (best > worst ? (leg->hits.v[at].score - worst) / (best - worst) : 1);
+}
+
+/* The hits of all legs by key. Each has its leg as `place`, its worth as `score`, and the leg's own score as `number`. */
+static struct hit *all_hits(struct hybrid *h, uint32_t *count_out)
+{
+    uint32_t count = 0;
+    for (uint32_t leg = 0; leg < LEGS; leg++)
+        count += h->legs[leg].hits.count;
+    struct hit *all = arena_alloc(&h->arena, count * sizeof *all + 1), *to = all;
+    for (uint32_t leg = 0; leg < LEGS; leg++)
+        for (uint32_t i = 0; i < h->legs[leg].hits.count; i++, to++) {
+            *to = h->legs[leg].hits.v[i];
+            to->place = leg;
+            to->score = worth(h, &h->legs[leg], i);
+        }
+    qsort(all, count, sizeof *all, by_key);
+    *count_out = count;
+    return all;
+}
+
+/* Equal scores go by key, so the order does not depend on the shards. */
+static void fuse(struct hybrid *h, struct hits *out)
+{
+    uint32_t count;
+    const struct hit *all = all_hits(h, &count);
+    hits_init(out, (struct order){.by = BY_SCORE}, count);
+    for (uint32_t i = 0; i < count;) {
+        struct hit one = {.place = i, .key = all[i].key, .yields = {0, NAN, NAN, NAN}};
+        for (; i < count && bytes_equal(all[i].key, one.key); i++) {
+            one.score += all[i].score;
+            if (h->legs[all[i].place].score_as.len > 0)
+                one.yields[1 + all[i].place] = all[i].number;
+        }
+        one.yields[0] = one.score;
+        hits_add(out, &one);
+    }
+}
+
+/* ---- replies */
+
+struct facts { /* beside the hits */
+    uint64_t begin_ns;
+    uint32_t hits[LEGS];
+    uint32_t first_leg; /* that the reply counts */
+};
+
+static void reply_hybrid(struct call *c, const struct asking *a, const struct bytes *fields)
+{
+    struct reply *r = c->reply;
+    char number[48];
+    reply_map(r, 4);
+    reply_status(r, "total_results");
+    reply_i64(r, (int64_t)a->total);
+    reply_status(r, "results");
+    reply_array(r, a->hits.count);
+    for (uint32_t i = 0; i < a->hits.count; i++) {
+        static const struct bytes none = {(const uint8_t *)"", 0};
+        asking_reply_fields(r, a, &a->hits.v[i], fields == NULL ? none : fields[i]);
+    }
+    reply_status(r, "warnings");
+    reply_warnings(r, a->unread);
+    reply_status(r, "execution_time");
+    const struct facts *facts = a->arg;
+    double ms = (double)(clock_mono_ns(&clock_real) - facts->begin_ns) / 1e6;
+    reply_bulk(r, bytes_view(number, (size_t)snprintf(number, sizeof number, "%.3f", ms)));
+}
+
+/* Behind the hits: how many each leg had. */
+static void reply_search(struct call *c, const struct asking *a, const struct bytes *fields)
+{
+    static const char *const names[LEGS] = {"bm25_hits", "dense_hits", "sparse_hits"};
+    const struct facts *facts = a->arg;
+    asking_reply_resp2(c->reply, a, fields, 2 * (LEGS - facts->first_leg));
+    for (uint32_t leg = facts->first_leg; leg < LEGS; leg++) {
+        reply_bulk_text(c->reply, names[leg]);
+        reply_i64(c->reply, facts->hits[leg]);
+    }
+}
+
+/* The arguments of an FT.SEARCH that shows what was found. */
+static struct asking *new_show(struct call *c, struct hybrid *h)
+{
+    char count[NUM_I64_TEXT_MAX];
+    uint32_t argc = 3, loads = h->loads_count;
+    struct bytes *argv = arena_alloc(&h->arena, (loads + 8) * sizeof *argv);
+    argv[0] = BYTES_LIT("FT.SEARCH");
+    argv[1] = h->index;
+    argv[2] = BYTES_LIT("*");
+    if (!h->loads_all) {
+        argv[argc++] = BYTES_LIT("RETURN");
+        argv[argc++] = bytes_view(count, num_format_u64(count, loads));
+        if (loads > 0) memcpy(argv + argc, h->loads, loads * sizeof *argv);
+        argc += loads;
+    }
+    return asking_new(c, argv, argc);
+}
+
+static void show(struct call *c, struct hybrid *h)
+{
+    struct asking *a = new_show(c, h);
+    assert(a != NULL); /* names of fields were read before */
+    struct facts *facts = a->arg = arena_alloc(&a->arena, sizeof *facts);
+    facts->begin_ns = h->begin_ns;
+    facts->first_leg = h->spelling == AS_SEARCH_SPARSE ? DENSE : WORDS;
+    a->yields[a->yields_count++] = copy_bytes(h->score_as, &a->arena);
+    for (uint32_t leg = 0; leg < LEGS; leg++) {
+        facts->hits[leg] = h->legs[leg].hits.count;
+        a->yields[a->yields_count++] = copy_bytes(h->legs[leg].score_as, &a->arena);
+    }
+    a->reply = h->spelling == AS_HYBRID ? reply_hybrid : reply_search;
+    a->names_keys = h->spelling == AS_HYBRID;
+    a->shows_scores = true;
+    a->unread = h->unread;
+    if (h->spelling != AS_HYBRID) a->find.no_content = false;
+    a->find.offset = h->offset;
+    a->find.count = h->count;
+    fuse(h, &a->hits);
+    hybrid_free(h);
+    asking_show_page(c, a);
+}
+
+/* ---- the legs */
+
+static void end_leg(struct call *c, void *arg, const struct asking *found)
+{
+    struct hybrid *h = arg;
+    if (found == NULL) {
+        hybrid_free(h);
+        return;
+    }
+    struct hits *hits = &h->legs[h->at].hits;
+    hits_init(hits, (struct order){.by = BY_SCORE}, found->hits.count);
+    for (uint32_t i = 0; i < found->hits.count; i++) {
+        struct hit one = found->hits.v[i];
+        double distance = h->at == DENSE && h->radius >= 0 ? one.number : one.distance;
+        if (h->at != WORDS) one.score = 1 - distance;
+        one.number = one.score;
+        if (h->at == DENSE) /* shown as a similarity from 0 to 1 */
+            one.number = found->metric == VECTOR_L2 ? 1 / (1 + distance) : 1 - distance / 2;
+        hits_add(hits, &one);
+    }
+    h->unread = fmax(h->unread, found->unread);
+    h->at++;
+    hybrid_run(c, h);
+}
+
+/* The leg as an FT.SEARCH. NULL: the error was replied. */
+static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg *leg)
+{
+    char window[NUM_I64_TEXT_MAX];
+    bool ranged = h->at == DENSE && h->radius >= 0;
+    const struct bytes head[] = {
+        BYTES_LIT("FT.SEARCH"),
+        h->index,
+        leg->query,
+        BYTES_LIT("LIMIT"),
+        BYTES_LIT("0"),
+        bytes_view(window, num_format_u64(window, h->window)),
+    };
+    const struct bytes options[][2] = {
+        {BYTES_LIT("FILTER"), leg->filter},
+        {BYTES_LIT("SCORER"), h->scorer},
+        {BYTES_LIT("TIMEOUT"), h->timeout},
+        {BYTES_LIT("SORTBY"), bytes_of(ranged ? RANGE_DISTANCE : "")},
+    };
+    struct args params = params_with(h->params, leg->vector, &h->arena);
+    struct bytes *argv =
+        arena_alloc(&h->arena, sizeof head + sizeof options + params.count * sizeof *argv);
+    uint32_t argc = COUNT_OF(head);
+    memcpy(argv, head, sizeof head);
+    for (uint32_t i = 0; i < COUNT_OF(options); i++) {
+        if (options[i][1].len == 0) continue;
+        argv[argc++] = options[i][0];
+        argv[argc++] = options[i][1];
+    }
+    memcpy(argv + argc, params.v, params.count * sizeof *argv);
+    return asking_new(c, argv, argc + params.count);
+}
+
+void hybrid_run(struct call *c, struct hybrid *h)
+{
+    while (h->at < LEGS && (h->legs[h->at].query.data == NULL || h->legs[h->at].weight == 0))
+        h->at++;
+    if (h->at == LEGS) {
+        show(c, h);
+        return;
+    }
+    struct asking *a = new_leg(c, h, &h->legs[h->at]);
+    if (a != NULL && h->at == WORDS && a->query.knn.k > 0) {
+        reply_error(c->reply, "KNN stands in VSIM, not in SEARCH");
+        asking_free(a);
+        a = NULL;
+    }
+    if (a == NULL) {
+        hybrid_free(h);
+        return;
+    }
+    a->then = end_leg;
+    a->arg = h;
+    asking_begin(c, a);
+}

@@ -1,0 +1,40 @@
+/* engines/search/query/hybrid.h: a hybrid query: up to three searches, its legs, fused into one order. */
+#ifndef MOON_SEARCH_QUERY_HYBRID_H
+#define MOON_SEARCH_QUERY_HYBRID_H
+
+#include "engines/search/query/find.h"
+
+enum { WORDS, DENSE, SPARSE, LEGS };
+enum spelling { AS_HYBRID, AS_SEARCH_HYBRID, AS_SEARCH_SPARSE };
+
+struct leg {
+    struct bytes query;         /* data NULL: there is no such leg */
+    struct bytes filter;        /* a query, too */
+    struct bytes field, vector; /* the query calls the vector $OWN_PARAM */
+    struct bytes score_as;      /* its own score, as a field of the reply */
+    double weight;              /* 0: it is not run */
+    struct hits hits;           /* the best first; the higher a score, the better */
+};
+
+struct hybrid {
+    struct arena arena;
+    enum spelling spelling;
+    struct bytes index, score_as, scorer, timeout;
+    struct args params;
+    struct bytes *loads;
+    uint32_t loads_count;
+    bool linear, loads_all;
+    uint32_t k, window, offset, count, ef;
+    double radius; /* of the dense leg; below 0: it is KNN */
+    double constant, unread;
+    struct leg legs[LEGS];
+    uint32_t at; /* the leg that runs */
+    uint64_t begin_ns;
+};
+#define RANGE_DISTANCE "__d" /* what the query of a radius calls the distance */
+
+void hybrid_free(struct hybrid *h);
+/* Takes it: runs the legs from h->at on, and replies. */
+void hybrid_run(struct call *c, struct hybrid *h);
+
+#endif

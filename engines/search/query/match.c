@@ -1,0 +1,914 @@
+/* engines/search/query/match.c: a query over one index of a shard. First the vectors within a distance, then window after window what
+ * matches, then, if it asks for the nearest, these among all that matched. Between two windows it may pause: documents may come
+ * and go, which shows or not. */
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "engines/search/field/docset.h"
+#include "engines/search/index/past.h"
+#include "engines/search/query/find.h"
+#include "engines/search/vector/blob.h"
+#include "shard/types/hash.h"
+
+#define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
+
+struct near { /* vectors within a distance */
+    struct near *next;
+    const struct node *node;
+    uint32_t field;
+    struct docset docs;
+    struct vector_hit *hits; /* by document: its number now */
+    uint32_t count;
+};
+
+enum stage { IN_NEARS, IN_WINDOWS, IN_NEAREST, OVER };
+struct match {
+    struct reading reading;
+    uint64_t end_ns; /* of its time; 0: never */
+    struct engine_host *host;
+    struct index *ix;
+    struct query *q;
+    struct arena arena;
+    struct text_scorer scorer;
+    struct bytes *word_counts;
+    bool has_scores;
+    enum stage stage;
+    struct near *nears, *near; /* all; the one that is searched */
+    uint32_t knn_field;
+    struct vector_search *search;
+    uint32_t searched;  /* its field */
+    uint64_t *only;     /* KNN: who matched, by first numbers */
+    float *only_scores; /* and how well; NULL: nobody asks */
+    uint32_t only_docs;
+    uint64_t only_count;
+    const struct sparse *sparse; /* KNN of such a field: scored window by window */
+    uint32_t next;               /* the window to go on with */
+    uint32_t word;               /* of reading.found, told up to here; WINDOW_WORDS: all */
+    double skip_score;           /* NaN: nobody is skipped */
+    uint64_t skipped;
+};
+
+/* ---- which field */
+
+static const struct field *field_of(const struct match *m, struct bytes name, enum field_kind kind,
+                                    uint32_t *at)
+{
+    const struct definition *d = m->ix->def;
+    const struct field *f = definition_field(d, name);
+    if (f == NULL || f->kind != kind || f->unindexed) return NULL;
+    *at = (uint32_t)(f - d->fields);
+    return f;
+}
+
+static uint64_t text_fields(const struct definition *d, const struct args *names)
+{
+    uint64_t bits = names->count == 0 ? UINT64_MAX : 0;
+    for (uint32_t i = 0; i < names->count; i++) {
+        const struct field *f = definition_field(d, names->v[i]);
+        if (f != NULL && f->kind == FIELD_TEXT) bits |= UINT64_C(1) << f->text;
+    }
+    return bits;
+}
+
+static size_t blob_bytes(const struct vector_opts *v)
+{
+    return (size_t)v->dim * blob_item_bytes(v->type);
+}
+
+static bool check_blob(const struct field *f, struct bytes blob, struct buf *why)
+{
+    if (blob.len == blob_bytes(&f->vector)) return true;
+    buf_addf(why,
+             "Error parsing vector similarity query: query vector blob size (%zu) does not match "
+             "index's expected size (%zu).",
+             blob.len, blob_bytes(&f->vector));
+    return false;
+}
+
+static void open_keys(struct match *m, struct node *n)
+{
+    n->docs = arena_alloc(&m->arena, sizeof *n->docs);
+    *n->docs = (struct docset){0};
+    for (uint32_t i = 0; i < n->fields.count; i++) {
+        struct db_key key =
+            db_key(m->ix->def->db, scope_add(m->ix->def->scope, n->fields.v[i], &m->arena));
+        const struct doc *doc = docs_find(&m->ix->docs, &key);
+        if (doc != NULL) docset_add(n->docs, doc->number);
+    }
+}
+
+/* ---- opening: each leaf gets its part; one that can find nothing becomes NODE_NONE */
+
+static bool open_leaf(struct match *m, struct node *n, struct buf *why)
+{
+    struct index *ix = m->ix;
+    uint32_t at = 0;
+    struct bytes name = n->fields.count > 0 ? n->fields.v[0] : BYTES_LIT("");
+    if (n->kind == NODE_WORD) {
+        n->term.fields = text_fields(ix->def, &n->fields);
+        if (ix->text != NULL && n->term.fields != 0) {
+            struct text_scorer scorer = m->scorer;
+            scorer.weight = n->weight;
+            n->part = text_part(ix->text, &n->term, m->word_counts[n->number], &scorer);
+        }
+    } else if (n->kind == NODE_TAG) {
+        if (field_of(m, name, FIELD_TAG, &at) != NULL)
+            n->part = tags_part(ix->stores[at].tags, n->how, n->text);
+    } else if (n->kind == NODE_RANGE) {
+        if (field_of(m, name, FIELD_NUMERIC, &at) != NULL)
+            n->part = numbers_part(ix->stores[at].numbers, &n->range);
+    } else if (n->kind == NODE_PLACE) {
+        if (field_of(m, name, FIELD_GEO, &at) != NULL)
+            n->part = places_part(ix->stores[at].places, n->longitude, n->latitude, n->radius_m);
+    } else if (n->kind == NODE_NEAR) {
+        const struct field *f = field_of(m, name, FIELD_VECTOR, &at);
+        if (f == NULL) {
+            n->kind = NODE_NONE;
+            return true;
+        }
+        if (!check_blob(f, n->blob, why)) return false;
+        n->near = arena_alloc(&m->arena, sizeof *n->near);
+        *n->near = (struct near){.next = m->nears, .node = n, .field = at};
+        n->docs = &n->near->docs;
+        m->nears = n->near;
+        return true;
+    } else if (n->kind == NODE_KEYS) {
+        open_keys(m, n);
+        return true;
+    }
+    if (n->part == NULL) n->kind = NODE_NONE;
+    return true;
+}
+
+static bool open_missing(const struct match *m, struct node *n, struct buf *why)
+{
+    const struct definition *d = m->ix->def;
+    struct bytes name = n->fields.v[0];
+    const struct field *f = definition_field(d, name);
+    if (f == NULL) {
+        n->kind = NODE_NONE;
+        return true;
+    }
+    if (f->knows_missing && f - d->fields < 64) {
+        n->missing_bit = UINT64_C(1) << (f - d->fields);
+        return true;
+    }
+    buf_addf(why, "'ismissing' requires field '%.*s' to be defined with 'INDEXMISSING'",
+             (int)name.len, (const char *)name.data);
+    return false;
+}
+
+/* Stop words are as if they were not there. */
+static bool is_ignored(const struct match *m, const struct node *n)
+{
+    if (n->kind == NODE_WORD) return m->ix->text != NULL && text_is_ignored(m->ix->text, &n->term);
+    return (n->kind == NODE_NOT || n->kind == NODE_OPTIONAL) && n->kids == NULL;
+}
+
+static uint64_t estimate(const struct match *m, const struct node *n)
+{
+    uint64_t all = m->ix->docs.count, sum = 0;
+    switch (n->kind) {
+    case NODE_NONE:
+        return 0;
+    case NODE_AND:
+        return estimate(m, n->kids);
+    case NODE_OR:
+        for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
+            sum += estimate(m, kid);
+        return sum;
+    case NODE_WORD:
+    case NODE_TAG:
+    case NODE_RANGE:
+    case NODE_PLACE:
+        return n->part->ops->estimate(n->part);
+    case NODE_NEAR:
+        return all / 16;
+    case NODE_KEYS:
+        return n->docs->docs;
+    case NODE_ALL:
+    case NODE_NOT:
+    case NODE_OPTIONAL:
+    case NODE_MISSING:
+        break;
+    }
+    return all;
+}
+
+/* The fewest first. */
+static void order_kids(const struct match *m, struct node *n)
+{
+    struct node *sorted = NULL;
+    while (n->kids != NULL) {
+        struct node *kid = n->kids, **link = &sorted;
+        uint64_t docs = estimate(m, kid);
+        n->kids = kid->next;
+        while (*link != NULL && estimate(m, *link) <= docs)
+            link = &(*link)->next;
+        kid->next = *link;
+        *link = kid;
+    }
+    n->kids = sorted;
+}
+
+static bool open_node(struct match *m, struct node *n, struct buf *why)
+{
+    bool had = n->kids != NULL;
+    if (n->kind == NODE_MISSING) return open_missing(m, n, why);
+    if (!had) return n->kind == NODE_ALL || n->kind == NODE_NONE || open_leaf(m, n, why);
+    for (struct node **link = &n->kids; *link != NULL;) {
+        struct node *kid = *link;
+        kid->weight *= n->weight;
+        if (!is_ignored(m, kid) && !open_node(m, kid, why)) return false;
+        if (is_ignored(m, kid))
+            *link = kid->next;
+        else
+            link = &kid->next;
+    }
+    if (n->kind == NODE_AND && n->kids != NULL) order_kids(m, n);
+    if (n->kids == NULL && (n->kind == NODE_AND || n->kind == NODE_OR)) n->kind = NODE_NONE;
+    return true;
+}
+
+static void close_node(struct node *n)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->part != NULL) n->part->ops->free(n->part);
+        n->part = NULL;
+        if (n->docs != NULL) docset_free(n->docs);
+        close_node(n->kids);
+    }
+}
+
+/* ---- one window */
+
+static void eval(struct match *m, struct node *n, struct doc_window *w);
+
+static void look_all(const struct match *m, struct doc_window *w)
+{
+    const uint64_t *live = docs_live(&m->ix->docs, w->base);
+    if (live != NULL) memcpy(w->bits, live, sizeof w->bits);
+}
+
+static bool is_empty(const struct doc_window *w)
+{
+    uint64_t any = 0;
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        any |= w->bits[i];
+    return any == 0;
+}
+
+static void look_and(struct match *m, const struct node *n, struct doc_window *w)
+{
+    eval(m, n->kids, w);
+    for (struct node *kid = n->kids->next; kid != NULL && !is_empty(w); kid = kid->next) {
+        struct doc_window one = {.base = w->base, .scores = w->scores, .among = w->bits};
+        eval(m, kid, &one);
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            w->bits[i] &= one.bits[i];
+    }
+}
+
+/* What parts of an AND add to documents that it does not match must not count here. */
+static void eval_apart(struct match *m, struct node *n, struct doc_window *w, double *sum)
+{
+    if (n->scores == NULL) n->scores = arena_alloc(&m->arena, WINDOW_DOCS * sizeof *n->scores);
+    memset(n->scores, 0, WINDOW_DOCS * sizeof *n->scores);
+    w->scores = n->scores;
+    eval(m, n, w);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
+            uint32_t at = i * 64 + (uint32_t)__builtin_ctzll(bits);
+            sum[at] += n->scores[at];
+        }
+}
+
+static void look_or(struct match *m, const struct node *n, struct doc_window *w)
+{
+    for (struct node *kid = n->kids; kid != NULL; kid = kid->next) {
+        struct doc_window one = {.base = w->base, .scores = w->scores};
+        if (kid->kind == NODE_AND && w->scores != NULL)
+            eval_apart(m, kid, &one, w->scores);
+        else
+            eval(m, kid, &one);
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            w->bits[i] |= one.bits[i];
+    }
+}
+
+static void look_not(struct match *m, const struct node *n, struct doc_window *w)
+{
+    struct doc_window one = {.base = w->base};
+    look_all(m, w);
+    if (n->kids == NULL) return; /* a stop word */
+    eval(m, n->kids, &one);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        w->bits[i] &= ~one.bits[i];
+}
+
+static void look_missing(const struct match *m, const struct node *n, struct doc_window *w)
+{
+    look_all(m, w);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
+            uint32_t b = (uint32_t)__builtin_ctzll(bits);
+            const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
+            if (doc->has & n->missing_bit) w->bits[i] &= ~(UINT64_C(1) << b);
+        }
+}
+
+/* Sets the bits, all 0, of those that match. */
+static void eval(struct match *m, struct node *n, struct doc_window *w)
+{
+    struct doc_window one = {.base = w->base, .scores = w->scores};
+    switch (n->kind) {
+    case NODE_ALL:
+        look_all(m, w);
+        return;
+    case NODE_NONE:
+        return;
+    case NODE_AND:
+        look_and(m, n, w);
+        return;
+    case NODE_OR:
+        look_or(m, n, w);
+        return;
+    case NODE_NOT:
+        look_not(m, n, w);
+        return;
+    case NODE_OPTIONAL:
+        if (w->scores != NULL && n->kids != NULL) look_or(m, n, &one);
+        look_all(m, w);
+        return;
+    case NODE_WORD:
+    case NODE_TAG:
+    case NODE_RANGE:
+    case NODE_PLACE:
+        n->part->ops->look(n->part, w);
+        return;
+    case NODE_NEAR:
+    case NODE_KEYS:
+        docset_look(n->docs, w);
+        return;
+    case NODE_MISSING:
+        look_missing(m, n, w);
+        return;
+    }
+}
+
+/* The first window at or behind base that may have any. */
+static uint32_t next(const struct match *m, const struct node *n, uint32_t base)
+{
+    uint32_t found = NO_DOC;
+    switch (n->kind) {
+    case NODE_NONE:
+        return NO_DOC;
+    case NODE_AND:
+        for (const struct node *kid = n->kids; kid != NULL && base != NO_DOC; kid = kid->next)
+            base = next(m, kid, base);
+        return base;
+    case NODE_OR:
+        for (const struct node *kid = n->kids; kid != NULL && found != base; kid = kid->next) {
+            uint32_t one = next(m, kid, base);
+            if (one < found) found = one;
+        }
+        return found;
+    case NODE_WORD:
+    case NODE_TAG:
+    case NODE_RANGE:
+    case NODE_PLACE:
+        return n->part->ops->next(n->part, base);
+    case NODE_NEAR:
+    case NODE_KEYS:
+        return docset_next(n->docs, base);
+    case NODE_ALL:
+    case NODE_NOT:
+    case NODE_OPTIONAL:
+    case NODE_MISSING:
+        break;
+    }
+    return docs_next(&m->ix->docs, base);
+}
+
+/* ---- who matched */
+
+struct visit {
+    match_each *each;
+    void *ctx;
+    int64_t now_ms;
+};
+
+static bool filters_keys(const struct query *q)
+{
+    return q->key_prefix.len > 0 || q->hidden_slots != NULL;
+}
+
+static void filter_keys(const struct match *m, struct doc_window *w)
+{
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
+            uint32_t b = (uint32_t)__builtin_ctzll(bits);
+            const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
+            bool hidden =
+                m->q->hidden_slots != NULL && m->q->hidden_slots[slot_of_key(doc_key(doc))];
+            if (hidden ||
+                !begins_with(scope_remove(m->ix->def->scope, doc_key(doc)), m->q->key_prefix))
+                w->bits[i] &= ~(UINT64_C(1) << b);
+        }
+}
+
+/* Who matches in the window at hand, before anybody is told. */
+static void find_in_window(struct match *m, int64_t now_ms)
+{
+    struct reading *r = &m->reading;
+    struct doc_window w = {.base = r->base, .scores = m->sparse == NULL ? r->scores : NULL};
+    if (r->scores != NULL) memset(r->scores, 0, WINDOW_DOCS * sizeof *r->scores);
+    eval(m, m->q->root, &w);
+    docs_keep_alive(&m->ix->docs, w.base, now_ms, w.bits);
+    if (filters_keys(m->q)) filter_keys(m, &w);
+    if (m->sparse != NULL && !is_empty(&w)) {
+        struct doc_window shares = {.base = w.base, .scores = r->scores};
+        sparse_look(m->sparse, m->q->knn.blob, &shares);
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            w.bits[i] &= shares.bits[i];
+    }
+    struct doc_window told = {.base = w.base};
+    docset_look(&r->told, &told);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        r->found[i] = w.bits[i] & ~told.bits[i];
+    m->word = 0;
+}
+
+/* The 64 documents from `at` on in the window, for the filter of KNN. Most still have their first number and go as one word. */
+static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
+{
+    const struct reading *r = &m->reading;
+    uint32_t number = r->base + at;
+    if (m->only_scores == NULL && number + 64 <= m->only_docs) {
+        uint64_t unmoved = bits & ~docs_moved(&m->ix->docs, number);
+        m->only[number / 64] |= unmoved;
+        m->only_count += (uint64_t)__builtin_popcountll(unmoved);
+        bits &= ~unmoved;
+    }
+    for (; bits != 0; bits &= bits - 1) {
+        uint32_t b = (uint32_t)__builtin_ctzll(bits);
+        const struct doc *doc = docs_at(&m->ix->docs, number + b);
+        if (doc->first >= m->only_docs) continue; /* it came later */
+        m->only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
+        m->only_count++;
+        if (m->only_scores != NULL) m->only_scores[doc->first] = (float)r->scores[at + b];
+    }
+}
+
+/* Likewise, for whoever asked. Returns how many were not skipped. */
+static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
+{
+    const double *scores = m->reading.scores;
+    uint32_t told = 0, count = 0;
+    if (isnan(m->skip_score)) docs_prefetch(&m->ix->docs, m->reading.base + at, bits);
+    for (; bits != 0; bits &= bits - 1, count++) {
+        uint32_t i = at + (uint32_t)__builtin_ctzll(bits);
+        double score = scores != NULL ? scores[i] : 0;
+        if (score <= m->skip_score) continue;
+        v->each(v->ctx, docs_at(&m->ix->docs, m->reading.base + i), score,
+                m->sparse != NULL ? 1 - score : 0);
+        told++;
+    }
+    m->skipped += count - told;
+    return told;
+}
+
+/* What is done with each may take longer than finding them. True: time is over. */
+static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
+{
+    struct reading *r = &m->reading;
+    const uint64_t *live = docs_live(&m->ix->docs, r->base); /* some may have gone in a pause */
+    uint32_t told = 0;
+    while (m->word < WINDOW_WORDS) {
+        uint32_t i = m->word++;
+        uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
+        r->told_below = r->base + m->word * 64;
+        if (bits == 0) continue;
+        if (m->only != NULL)
+            keep_for_nearest(m, i * 64, bits);
+        else
+            told += tell_some(m, v, i * 64, bits);
+        if (told < TOLD_AT_ONCE) continue;
+        if (slice_over(until)) return true;
+        told = 0;
+    }
+    return false;
+}
+
+/* True: time is over. */
+static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
+{
+    while (true) {
+        if (m->word == WINDOW_WORDS) {
+            uint32_t base = m->next == NO_DOC ? NO_DOC : next(m, m->q->root, m->next);
+            if (base == NO_DOC) return false;
+            m->next = base > NO_DOC - 2 * WINDOW_DOCS ? NO_DOC : base + WINDOW_DOCS;
+            m->reading.base = base;
+            find_in_window(m, v->now_ms);
+        }
+        if (tell_window(m, v, until) || slice_over(until)) return true;
+    }
+}
+
+void match_skip_up_to(struct match *m, double score)
+{
+    m->skip_score = score;
+}
+
+uint64_t match_skipped(const struct match *m)
+{
+    return m->skipped;
+}
+
+/* ---- vectors */
+
+/* The vector as its hash has it now. */
+static struct bytes blob_of(void *ctx, uint32_t first)
+{
+    const struct match *m = ctx;
+    const struct doc *doc = docs_by_first(&m->ix->docs, first);
+    struct bytes blob = {0};
+    char tmp[NUM_I64_TEXT_MAX];
+    if (doc == NULL) return blob;
+    const struct record *r = index_hash(m->host, m->ix, doc);
+    if (r == NULL || record_type(r) != VALUE_HASH ||
+        !hash_get(r, m->ix->def->fields[m->searched].path, tmp, &blob) ||
+        blob.data == (const uint8_t *)tmp)
+        return bytes_view(NULL, 0);
+    return blob;
+}
+
+static void begin_search(struct match *m, uint32_t field, struct vector_query *q)
+{
+    q->blob_of = blob_of;
+    q->ctx = m;
+    m->searched = field;
+    enum rc rc = vector_search_new(m->ix->stores[field].vectors, q, &m->search);
+    if (rc != RC_OK) m->search = NULL; /* a blob of no numbers is near to nothing */
+}
+
+enum vector_metric match_metric(const struct match *m)
+{
+    return m->ix->def->fields[m->searched].vector.metric;
+}
+
+static uint32_t us_left(uint64_t until)
+{
+    uint64_t now = clock_mono_ns(&clock_real);
+    return now >= until ? 1 : (uint32_t)((until - now) / 1000 + 1);
+}
+
+static int by_doc(const void *a, const void *b)
+{
+    uint32_t x = ((const struct vector_hit *)a)->doc, y = ((const struct vector_hit *)b)->doc;
+    return (x > y) - (x < y);
+}
+
+/* What is equal is at 0, not a rounding error below it. */
+static double distance_of(const struct match *m, uint32_t field, const struct vector_hit *hit)
+{
+    bool from_zero = m->ix->def->fields[field].vector.metric != VECTOR_IP;
+    return from_zero && hit->distance < 0 ? 0 : (double)hit->distance;
+}
+
+static void end_near(struct match *m, struct near *n)
+{
+    uint32_t count;
+    const struct vector_hit *hits = vector_search_hits(m->search, &count);
+    n->hits = arena_alloc(&m->arena, count * sizeof *n->hits + 1);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
+        if (doc == NULL) continue;
+        n->hits[n->count++] =
+            (struct vector_hit){doc->number, (float)distance_of(m, n->field, &hits[i])};
+        docset_add(&n->docs, doc->number);
+    }
+    qsort(n->hits, n->count, sizeof *n->hits, by_doc);
+}
+
+static bool do_nears(struct match *m, uint64_t until)
+{
+    for (; m->near != NULL; m->near = m->near->next) {
+        if (m->search == NULL) {
+            struct vector_query q = {.blob = m->near->node->blob,
+                                     .radius = (float)m->near->node->radius};
+            begin_search(m, m->near->field, &q);
+        }
+        if (m->search == NULL) continue;
+        while (vector_search_step(m->search, us_left(until)))
+            if (slice_over(until)) return true;
+        end_near(m, m->near);
+        vector_search_free(m->search);
+        m->search = NULL;
+    }
+    return false;
+}
+
+static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
+{
+    const struct knn *knn = &m->q->knn;
+    if (m->only != NULL && m->only_count == 0) return false;
+    if (m->search == NULL) {
+        struct vector_query q = {.blob = knn->blob,
+                                 .k = knn->k,
+                                 .ef = knn->ef,
+                                 .only = m->only,
+                                 .docs_max = m->only_docs,
+                                 .only_count = m->only_count};
+        if (q.ef == 0) q.ef = m->ix->def->fields[m->knn_field].ef_runtime;
+        begin_search(m, m->knn_field, &q);
+    }
+    if (m->search == NULL) return false;
+    while (vector_search_step(m->search, us_left(until)))
+        if (slice_over(until)) return true;
+    uint32_t count;
+    const struct vector_hit *hits = vector_search_hits(m->search, &count);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
+        double score = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
+        if (doc != NULL) v->each(v->ctx, doc, score, distance_of(m, m->knn_field, &hits[i]));
+    }
+    vector_search_free(m->search);
+    m->search = NULL;
+    return false;
+}
+
+/* ---- distances with names */
+
+static void name_yields(struct node *n, struct bytes *names, uint32_t *count)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->kind == NODE_NEAR && n->score_as.len > 0 && *count < YIELDS_MAX) {
+            names[(*count)++] = n->score_as;
+            n->yield = *count;
+        }
+        name_yields(n->kids, names, count);
+    }
+}
+
+uint32_t match_yield_names(struct query *q, struct arena *arena, struct bytes names[YIELDS_MAX])
+{
+    const struct knn *knn = &q->knn;
+    uint32_t count = 0;
+    if (knn->k > 0) {
+        names[0] = knn->score_as;
+        if (knn->score_as.len == 0) {
+            size_t len = knn->field.len + sizeof "___score" - 1;
+            char *name = arena_alloc(arena, len + 1);
+            (void)snprintf(name, len + 1, "__%.*s_score", (int)knn->field.len,
+                           (const char *)knn->field.data);
+            names[0] = bytes_view(name, len);
+        }
+        count = 1;
+    }
+    name_yields(q->root, names, &count);
+    return count;
+}
+
+static double distance_in(const struct near *n, uint32_t number)
+{
+    struct vector_hit key = {.doc = number};
+    const struct vector_hit *hit =
+        n == NULL || n->count == 0 ? NULL : bsearch(&key, n->hits, n->count, sizeof key, by_doc);
+    return hit == NULL ? (double)NAN : (double)hit->distance;
+}
+
+void match_yields(const struct match *m, const struct doc *doc, double distance,
+                  double out[YIELDS_MAX])
+{
+    memset(out, 0, YIELDS_MAX * sizeof *out);
+    out[0] = distance;
+    for (const struct near *n = m->nears; n != NULL; n = n->next)
+        if (n->node->yield > 0) out[n->node->yield - 1] = distance_in(n, doc->number);
+}
+
+/* ---- counts of words over all shards */
+
+static const struct node *word_at(const struct node *n, uint32_t number)
+{
+    for (; n != NULL; n = n->next) {
+        const struct node *found =
+            n->kind == NODE_WORD && n->number == number ? n : word_at(n->kids, number);
+        if (found != NULL) return found;
+    }
+    return NULL;
+}
+
+static void write_counts(uint64_t docs, uint64_t words, struct buf *const *each, uint32_t count,
+                         struct buf *out)
+{
+    write_u64(out, docs);
+    write_u64(out, words);
+    write_u32(out, count);
+    for (uint32_t i = 0; i < count; i++) {
+        write_bytes(out, buf_bytes(each[i]));
+        buf_free(each[i]);
+    }
+}
+
+static struct buf **new_bufs(uint32_t count, struct arena *arena)
+{
+    struct buf **each = arena_alloc(arena, count * sizeof *each + 1);
+    for (uint32_t i = 0; i < count; i++) {
+        each[i] = arena_alloc(arena, sizeof **each);
+        buf_init(each[i], MEM_ENGINE);
+    }
+    return each;
+}
+
+/* Of the word c->at; true: more to do. */
+static bool count_word(const struct index *ix, const struct query *q, struct match_counts *c)
+{
+    const struct node *n = word_at(q->root, c->at);
+    if (n == NULL || ix->text == NULL) return false;
+    struct text_term term = n->term;
+    term.fields = text_fields(ix->def, &n->fields);
+    return term.fields != 0 && text_count_some(ix->text, &term, c->each[c->at], &c->steps);
+}
+
+bool match_count(const struct index *ix, const struct query *q, struct match_counts *c,
+                 struct arena *arena, uint64_t until, struct buf *out)
+{
+    uint64_t docs = 0, words = 0;
+    if (c->each == NULL) c->each = new_bufs(q->words, arena);
+    while (c->at < q->words) {
+        if (!count_word(ix, q, c)) {
+            c->at++;
+            c->steps = (struct text_steps){.begun = false};
+        }
+        if (c->at < q->words && slice_over(until)) return true;
+    }
+    if (ix->text != NULL) text_totals(ix->text, &docs, &words);
+    write_counts(docs, words, c->each, q->words, out);
+    return false;
+}
+
+bool match_has_patterns(const struct node *n)
+{
+    for (; n != NULL; n = n->next) {
+        enum text_how how = n->term.how;
+        bool is = how != TEXT_WORD && how != TEXT_EXACT && how != TEXT_PHRASE;
+        if ((n->kind == NODE_WORD && is) || match_has_patterns(n->kids)) return true;
+    }
+    return false;
+}
+
+void match_give_up(struct match_counts *c, const struct query *q)
+{
+    for (uint32_t i = 0; c->each != NULL && i < q->words; i++)
+        buf_free(c->each[i]);
+}
+
+void match_join_counts(const struct bytes *parts, uint32_t count, struct buf *out)
+{
+    uint64_t docs = 0, words = 0;
+    uint32_t terms = 0;
+    struct buf **each = NULL;
+    struct arena arena;
+    arena_init(&arena);
+    for (uint32_t i = 0; i < count; i++) {
+        struct reader r = {parts[i].data, parts[i].data + parts[i].len};
+        docs += read_u64(&r);
+        words += read_u64(&r);
+        terms = read_u32(&r);
+        if (each == NULL) each = new_bufs(terms, &arena);
+        for (uint32_t t = 0; t < terms; t++) {
+            enum rc rc = text_counts_add(each[t], read_bytes(&r));
+            assert(rc == RC_OK);
+        }
+    }
+    write_counts(docs, words, each, terms, out);
+    arena_free(&arena);
+}
+
+static void read_counts(struct match *m, struct bytes counts)
+{
+    m->word_counts = arena_alloc(&m->arena, m->q->words * sizeof *m->word_counts + 1);
+    memset(m->word_counts, 0, m->q->words * sizeof *m->word_counts);
+    m->has_scores = counts.len > 0;
+    if (!m->has_scores) return;
+    m->scorer.how = m->q->scoring;
+    struct reader r = {counts.data, counts.data + counts.len};
+    m->scorer.docs = read_u64(&r);
+    m->scorer.words = read_u64(&r);
+    uint32_t terms = read_u32(&r);
+    assert(terms == m->q->words);
+    for (uint32_t i = 0; i < terms; i++)
+        m->word_counts[i] = read_bytes(&r);
+}
+
+/* ---- life */
+
+static bool open_sparse(struct match *m, const struct field *f, struct buf *why)
+{
+    m->sparse = m->ix->stores[m->knn_field].sparse;
+    if (sparse_is_valid(m->q->knn.blob, f->vector.dim)) return true;
+    buf_addf(why,
+             "ERR invalid sparse query blob (must be pairs of u32+f32 LE): up to %u, with finite "
+             "weights and dimensions below DIM",
+             SPARSE_PAIRS_MAX);
+    return false;
+}
+
+static bool open_nearest(struct match *m, struct buf *why)
+{
+    const struct knn *knn = &m->q->knn;
+    if (knn->k == 0) return true;
+    const struct field *f = field_of(m, knn->field, FIELD_SPARSE, &m->knn_field);
+    if (f != NULL) return open_sparse(m, f, why);
+    f = field_of(m, knn->field, FIELD_VECTOR, &m->knn_field);
+    if (f == NULL) {
+        buf_addf(why, "Error parsing vector similarity query: `%.*s` is no VECTOR or SPARSE field",
+                 (int)knn->field.len, (const char *)knn->field.data);
+        return false;
+    }
+    if (!check_blob(f, knn->blob, why)) return false;
+    if (m->q->root->kind == NODE_ALL && !filters_keys(m->q) &&
+        !docs_may_have_expired(&m->ix->docs, index_time_ms(m->host, m->ix)))
+        return true;
+    m->only_docs = m->ix->docs.end;
+    m->only = mem_zalloc(MEM_ENGINE, (m->only_docs / 64 + 1) * sizeof *m->only);
+    if (m->has_scores)
+        m->only_scores = mem_zalloc(MEM_ENGINE, (m->only_docs + 1) * sizeof *m->only_scores);
+    return true;
+}
+
+bool match_open(struct engine_host *host, struct index *ix, struct query *q, struct bytes counts,
+                struct match **out, struct buf *why)
+{
+    struct match *m = mem_zalloc(MEM_ENGINE, sizeof *m);
+    m->host = host;
+    m->word = WINDOW_WORDS;
+    m->ix = ix;
+    m->q = q;
+    m->skip_score = NAN;
+    if (definition_within(ix->def, q->key_prefix)) q->key_prefix.len = 0;
+    arena_init(&m->arena);
+    m->reading.next = ix->readings;
+    ix->readings = &m->reading;
+    read_counts(m, counts);
+    if (!open_node(m, q->root, why) || !open_nearest(m, why)) {
+        match_close(m);
+        return false;
+    }
+    if (is_ignored(m, q->root)) q->root->kind = NODE_NONE;
+    if (m->has_scores || m->sparse != NULL)
+        m->reading.scores = mem_alloc(MEM_ENGINE, WINDOW_DOCS * sizeof *m->reading.scores);
+    m->near = m->nears;
+    *out = m;
+    return true;
+}
+
+void match_close(struct match *m)
+{
+    close_node(m->q->root);
+    if (m->search != NULL) vector_search_free(m->search);
+    if (m->only != NULL) mem_free(MEM_ENGINE, m->only, (m->only_docs / 64 + 1) * sizeof *m->only);
+    if (m->only_scores != NULL)
+        mem_free(MEM_ENGINE, m->only_scores, (m->only_docs + 1) * sizeof *m->only_scores);
+    arena_free(&m->arena);
+    struct reading **link = &m->ix->readings;
+    while (*link != &m->reading)
+        link = &(*link)->next;
+    *link = m->reading.next;
+    docset_free(&m->reading.told);
+    if (m->reading.scores != NULL)
+        mem_free(MEM_ENGINE, m->reading.scores, WINDOW_DOCS * sizeof *m->reading.scores);
+    if (m->ix->dropped) engine_wake(m->host); /* it waits to be freed */
+    mem_free(MEM_ENGINE, m, sizeof *m);
+}
+
+void match_set_timeout(struct match *m, uint32_t timeout_ms)
+{
+    if (timeout_ms > 0) m->end_ns = clock_mono_ns(&clock_real) + timeout_ms * UINT64_C(1000000);
+}
+
+bool match_is_late(const struct match *m)
+{
+    return m->end_ns != 0 && slice_over(m->end_ns);
+}
+
+bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx)
+{
+    struct visit v = {.each = each, .ctx = ctx, .now_ms = index_time_ms(m->host, m->ix)};
+    bool dense = m->q->knn.k > 0 && m->sparse == NULL;
+    if (m->stage == IN_NEARS) {
+        if (do_nears(m, until)) return true;
+        m->stage = dense && m->only == NULL ? IN_NEAREST : IN_WINDOWS;
+    }
+    if (m->stage == IN_WINDOWS) {
+        if (do_windows(m, &v, until)) return true;
+        m->stage = dense ? IN_NEAREST : OVER;
+    }
+    if (m->stage == IN_NEAREST) {
+        if (do_nearest(m, &v, until)) return true;
+        m->stage = OVER;
+    }
+    return false;
+}

@@ -1,0 +1,290 @@
+/* engines/search/query/navigate.c: from some documents to those they link to, breadth first. Links in a TAG field take one question to
+ * all shards a hop; the edges of graphs are walked by the graph engine.
+ *
+ * FT.NAVIGATE ranks: a nearest document scores its distance, a linked one its hops times a penalty, and the k lowest are shown.
+ * FT.SEARCH … EXPAND GRAPH appends the linked ones to its page, and FT.EXPAND shows them alone. */
+#include <math.h>
+
+#include "engines/graph/graph.h"
+#include "engines/search/query/similar.h"
+#include "shard/base/limits.h"
+
+#define LINKS_MAX 4096u /* followed in one hop; documents reached through graphs */
+
+struct navigation {
+    struct asking *reply;
+    struct bytes field; /* the TAG field whose tags are keys; empty: edges are followed */
+    struct bytes graph; /* data NULL: every graph */
+    bool expands;       /* the last of the reply's yields is __graph_hops */
+    uint8_t *hops_of;   /* of the keys that graphs led to */
+    uint32_t hops, hop;
+    double penalty;
+    uint32_t linked;      /* documents found by links */
+    struct table seen;    /* keys: struct bytes in the reply's arena */
+    struct args frontier; /* the keys that are `hop` links away */
+};
+
+static struct bytes key_of(const void *item)
+{
+    return *(const struct bytes *)item;
+}
+
+static uint64_t hash_of(const void *item)
+{
+    return hash_bytes(key_of(item));
+}
+
+static void forget(void *ctx, void *item)
+{
+    (void)ctx, (void)item;
+}
+
+static void end(struct call *c, struct navigation *n, bool ok)
+{
+    while (table_drain(&n->seen, UINT32_MAX, forget, NULL))
+        continue;
+    n->reply->total += n->linked;
+    if (!ok)
+        asking_free(n->reply);
+    else if (n->reply->find.expand_hops > 0) /* LIMIT has chosen the documents to start from */
+        asking_show(c, n->reply);
+    else
+        asking_show_page(c, n->reply);
+}
+
+static struct bytes *new_frontier(struct navigation *n)
+{
+    struct bytes *keys = arena_alloc(&n->reply->arena, LINKS_MAX * sizeof *keys);
+    n->frontier = (struct args){.v = keys};
+    return keys;
+}
+
+static void reach(struct navigation *n, struct bytes *frontier, struct bytes key)
+{
+    uint64_t hash = hash_bytes(key);
+    if (table_find(&n->seen, hash, key, key_of, NULL) != NULL) return;
+    struct bytes *copy = &frontier[n->frontier.count++];
+    *copy = copy_bytes(key, &n->reply->arena);
+    if (!table_insert(&n->seen, hash, copy, hash_of, NULL)) mem_die(sizeof *copy);
+}
+
+static void add_linked(struct navigation *n, struct bytes key)
+{
+    double score = n->hop * n->penalty;
+    struct hit one = {.place = SIMILAR_K_MAX + n->linked++,
+                      .key = key,
+                      .distance = score,
+                      .yields = {0, n->hop, score}};
+    if (n->expands) {
+        one.number = (double)NAN;
+        for (uint32_t i = 0; i < n->reply->yields_count; i++)
+            one.yields[i] = i + 1 < n->reply->yields_count ? (double)NAN : n->hop;
+    }
+    hits_add(&n->reply->hits, &one);
+}
+
+static void join_hop(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct navigation *n = arg;
+    struct args keys = n->frontier;
+    struct field field = {0};
+    struct bytes *links = arena_alloc(&n->reply->arena, keys.count * sizeof *links + 1), key;
+    memset(links, 0, keys.count * sizeof *links);
+    if (!lookup_join(c, parts, count, &field, links)) {
+        end(c, n, false);
+        return;
+    }
+    for (uint32_t i = 0; i < keys.count && n->hop > 0; i++)
+        if (links[i].data != NULL) add_linked(n, keys.v[i]);
+    /* Documents further away cannot displace k linked ones. */
+    bool goes_on = n->hop++ < n->hops && n->linked < n->reply->hits.keep;
+    struct bytes *next = new_frontier(n);
+    for (uint32_t i = 0; i < keys.count && goes_on; i++)
+        while (n->frontier.count < LINKS_MAX && tags_split(&links[i], field.separator, &key))
+            reach(n, next, key);
+    if (n->frontier.count > 0)
+        lookup_ask(c, n->reply, FIELD_TAG, n->field, n->frontier, join_hop, n);
+    else
+        end(c, n, true);
+}
+
+/* ---- edges of graphs */
+
+static void join_present(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct navigation *n = arg;
+    struct field field;
+    size_t bytes = n->frontier.count * sizeof(struct bytes);
+    struct bytes *present = memset(arena_alloc(&n->reply->arena, bytes + 1), 0, bytes);
+    bool ok = lookup_join(c, parts, count, &field, present);
+    for (uint32_t i = 0; ok && i < n->frontier.count; i++) {
+        n->hop = n->hops_of[i];
+        if (present[i].data != NULL) add_linked(n, n->frontier.v[i]);
+    }
+    end(c, n, ok);
+}
+
+/* Takes the keys that are `hop` edges away. Returns how many graphs the shard walked. */
+static uint32_t reach_part(struct navigation *n, struct bytes *keys, struct bytes part,
+                           uint32_t hop)
+{
+    struct reader r = {part.data, part.data + part.len};
+    uint32_t graphs = read_u32(&r);
+    while (r.at < r.end && n->frontier.count < LINKS_MAX) {
+        bool due = read_u32(&r) == hop;
+        struct bytes key = read_bytes(&r);
+        n->hops_of[n->frontier.count] = (uint8_t)hop;
+        if (due) reach(n, keys, key);
+    }
+    return graphs;
+}
+
+static void join_graphs(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct navigation *n = arg;
+    struct bytes part[SHARDS_MAX], *keys = new_frontier(n);
+    bool ok = c->conn != NULL && !answers_failed(c, part, parts, count), any_graph = false;
+    n->hops_of = arena_alloc(&n->reply->arena, LINKS_MAX);
+    for (uint32_t hop = 0; ok && hop <= n->hops; hop++)
+        for (uint32_t i = 0; i < count; i++)
+            any_graph |= reach_part(n, keys, part[i], hop) > 0;
+    if (any_graph) {
+        lookup_ask_present(c, n->reply, n->frontier, join_present, n);
+        return;
+    }
+    if (ok)
+        reply_errorf(c->reply, "ERR graph not found on this node: GRAPH.LIST names its graphs%s",
+                     n->expands ? "" : "; to follow keys in a TAG field, write LINKS field");
+    end(c, n, false);
+}
+
+static void ask_graphs(struct call *c, struct navigation *n)
+{
+    struct graph_links links = {n->reply->db,      n->graph, n->frontier.v,
+                                n->frontier.count, n->hops,  scope_of(n->reply->find.index)};
+    graph_ask_linked(c, &links, join_graphs, n);
+}
+
+static void start_from(struct call *c, void *arg, const struct asking *found)
+{
+    struct navigation *n = arg;
+    if (found == NULL) {
+        end(c, n, false);
+        return;
+    }
+    struct bytes *frontier = new_frontier(n);
+    for (uint32_t i = 0; i < found->hits.count; i++) {
+        struct hit one = found->hits.v[i];
+        one.place = i;
+        if (n->expands) {
+            one.yields[n->reply->yields_count - 1] = 0;
+        } else {
+            one.yields[1] = 0;
+            one.yields[2] = one.distance;
+        }
+        hits_add(&n->reply->hits, &one);
+        reach(n, frontier, one.key);
+    }
+    n->reply->total = found->total;
+    n->reply->unread = found->unread;
+    n->reply->order = found->order;
+    if (n->field.len > 0)
+        lookup_ask(c, n->reply, FIELD_TAG, n->field, n->frontier, join_hop, n);
+    else
+        ask_graphs(c, n);
+}
+
+/* ---- arguments */
+
+static struct navigation *navigation_new(struct asking *reply, struct navigation options)
+{
+    struct navigation *n = arena_alloc(&reply->arena, sizeof *n);
+    *n = options;
+    n->reply = reply;
+    if (n->field.data != NULL) n->field = copy_bytes(n->field, &reply->arena);
+    if (n->graph.data != NULL) n->graph = copy_bytes(n->graph, &reply->arena);
+    if (n->expands) reply->yields[reply->yields_count++] = BYTES_LIT("__graph_hops");
+    return n;
+}
+
+static bool read_option(void *ctx, struct args *a, struct buf *why)
+{
+    struct navigation *n = ctx;
+    const char *hops = n->expands ? "DEPTH" : "HOPS";
+    if (args_word(a, hops)) {
+        if (!args_u32(a, HOPS_MAX, &n->hops))
+            buf_addf(why, "ERR %s needs a number up to %u", hops, HOPS_MAX);
+    } else if (args_word(a, "GRAPH")) {
+        if (!args_take(a, &n->graph)) buf_addf(why, "ERR GRAPH needs the key of a graph");
+    } else if (!n->expands && args_word(a, "HOP_PENALTY")) {
+        if (!args_double(a, &n->penalty) || !isfinite(n->penalty) || n->penalty < 0)
+            buf_addf(why, "ERR HOP_PENALTY needs a number that is not negative");
+    } else if (!n->expands && args_word(a, "LINKS")) {
+        if (!args_field(a, &n->field)) buf_addf(why, "ERR LINKS needs the name of a TAG field");
+    } else if (args_word(a, "DECAY")) {
+        buf_addf(why, "ERR DECAY is not supported by this version: links and edges have no age");
+    } else {
+        return false;
+    }
+    return true;
+}
+
+void search__run_navigate(struct call *c)
+{
+    struct navigation options = {.hops = 1, .penalty = 0.1};
+    struct asking *reply = similar_new(c, 3, read_option, &options);
+    if (reply == NULL) return;
+    if (options.field.len > 0 && options.graph.data != NULL) {
+        similar_refuse(c, reply, "ERR FT.NAVIGATE takes either LINKS or GRAPH");
+        return;
+    }
+    struct navigation *n = navigation_new(reply, options);
+    struct asking *a = similar_search(c, reply, c->argv[2], (struct args){0}, start_from, n);
+    if (a == NULL) return;
+    if (a->query.knn.k > SIMILAR_K_MAX) {
+        asking_free(a);
+        similar_refuse(c, reply, "ERR FT.NAVIGATE takes KNN up to 1000");
+        return;
+    }
+    reply->hits.keep = a->query.knn.k;
+    reply->yields[reply->yields_count++] = BYTES_LIT("__hop_depth");
+    reply->yields[reply->yields_count++] = BYTES_LIT("__final_score");
+    asking_begin(c, a);
+}
+
+void search__expanded_find(struct call *c, struct asking *reply)
+{
+    const struct find *f = &reply->find;
+    if (f->count > SIMILAR_K_MAX || f->has_sparse || reply->yields_count == YIELDS_MAX) {
+        similar_refuse(
+            c, reply,
+            "ERR EXPAND GRAPH takes a LIMIT up to 1000, up to 7 named distances, and no SPARSE");
+        return;
+    }
+    struct asking *a = asking_new(c, reply->argv, reply->argc);
+    assert(a != NULL); /* the same arguments were read before */
+    hits_init(&reply->hits, (struct order){.by = BY_TEXT}, FIND_RESULTS_MAX); /* never sorted */
+    a->then = start_from;
+    a->arg = navigation_new(
+        reply, (struct navigation){.expands = true, .hops = f->expand_hops, .graph = f->graph});
+    asking_begin(c, a);
+}
+
+void search__run_expand(struct call *c)
+{
+    struct navigation options = {.expands = true};
+    uint32_t end_of_keys = 3;
+    while (end_of_keys < c->argc && !bytes_is(c->argv[end_of_keys], "DEPTH"))
+        end_of_keys++;
+    if (end_of_keys == c->argc || end_of_keys - 2 > SIMILAR_K_MAX) {
+        reply_error(c->reply, "ERR FT.EXPAND takes up to 1000 keys, then DEPTH and a number");
+        return;
+    }
+    struct asking *reply = similar_new(c, end_of_keys, read_option, &options);
+    if (reply == NULL) return;
+    struct navigation *n = navigation_new(reply, options);
+    struct bytes *frontier = new_frontier(n);
+    for (uint32_t i = 2; i < end_of_keys; i++)
+        reach(n, frontier, c->argv[i]);
+    ask_graphs(c, n);
+}

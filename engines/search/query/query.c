@@ -1,0 +1,695 @@
+/* engines/search/query/query.c: by recursive descent, without tokens: what a character means depends on where it stands.
+ *
+ *   query   = any ["=>[KNN" k "@"field "$"blob {name value} ["AS" name] "]"]
+ *   any     = all {"|" all}
+ *   all     = part {part}
+ *   part    = ("-" | "~") part | one ["=>{" {"$"name ":" value ";"} "}"]
+ *   one     = "(" any ")" | "*" | word | word"*" | "*"word | "*"word"*" | "%"word"%" | "w'"pattern"'" | '"'words'"' | "$"name
+ *           | "ismissing(@"field")" | "@"field{"|"field} (":" value | comparison number)
+ *   value   = "{"tag {"|" tag}"}" | "["from to"]" | "["longitude latitude radius unit"]" | "[VECTOR_RANGE" radius "$"blob"]" | part
+ *
+ * Punctuation without a meaning separates words, as it does in texts; a backslash makes any character part of one. */
+#include "engines/search/query/query.h"
+
+#include <math.h>
+
+struct parser {
+    const uint8_t *data;
+    size_t len, at;
+    struct args params;
+    struct arena *arena;
+    struct buf *why;
+    struct bytes near; /* the last name or word, for errors */
+    uint32_t depth, parts, words;
+};
+
+static struct node *read_any(struct parser *p, struct args fields);
+
+/* ---- errors */
+
+static void *syntax(struct parser *p)
+{
+    if (p->why->len == 0)
+        buf_addf(p->why, "Syntax error at offset %zu near %.*s", p->at, (int)p->near.len,
+                 (const char *)p->near.data);
+    return NULL;
+}
+
+static void *refuse(struct parser *p, const char *text)
+{
+    if (p->why->len == 0) buf_addf(p->why, "%s", text);
+    return NULL;
+}
+
+/* ---- characters */
+
+static bool is_word(uint8_t c)
+{
+    return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' ||
+           c >= 0x80;
+}
+
+static bool is_space(uint8_t c)
+{
+    return c == ' ' || (c >= '\t' && c <= '\r');
+}
+
+/* 0 at the end, which is no character of a query. */
+static uint8_t peek_at(const struct parser *p, size_t at)
+{
+    return at < p->len ? p->data[at] : 0;
+}
+
+static uint8_t peek(const struct parser *p)
+{
+    return peek_at(p, p->at);
+}
+
+static bool is_arrow(const struct parser *p)
+{
+    return peek(p) == '=' && peek_at(p, p->at + 1) == '>';
+}
+
+static void skip_space(struct parser *p)
+{
+    while (p->at < p->len && is_space(p->data[p->at]))
+        p->at++;
+}
+
+/* … and punctuation between words. */
+static void skip_gap(struct parser *p)
+{
+    while (p->at < p->len && !is_arrow(p) &&
+           (is_space(p->data[p->at]) ||
+            (p->data[p->at] != 0 && strchr("!#&'+,./<=>?^`", p->data[p->at]) != NULL)))
+        p->at++;
+}
+
+static bool take(struct parser *p, uint8_t c)
+{
+    skip_space(p);
+    if (p->at == p->len || p->data[p->at] != c) return false;
+    p->at++;
+    return true;
+}
+
+/* ---- words and names */
+
+static bool starts_word(const struct parser *p)
+{
+    return p->at < p->len && (is_word(p->data[p->at]) || p->data[p->at] == '\\');
+}
+
+/* As typed, with its backslashes: texts are read the same way. Empty: there is none. */
+static struct bytes read_raw(struct parser *p)
+{
+    size_t from = p->at;
+    while (starts_word(p))
+        p->at += p->data[p->at] == '\\' && p->at + 1 < p->len ? 2 : 1;
+    struct bytes word = bytes_view(p->data + from, p->at - from);
+    if (word.len > 0) p->near = word;
+    return word;
+}
+
+static struct bytes unescape(struct parser *p, struct bytes raw)
+{
+    if (raw.len == 0 || memchr(raw.data, '\\', raw.len) == NULL) return raw;
+    uint8_t *to = arena_alloc(p->arena, raw.len);
+    size_t len = 0;
+    for (size_t i = 0; i < raw.len; i++) {
+        if (raw.data[i] == '\\' && i + 1 < raw.len) i++;
+        to[len++] = raw.data[i];
+    }
+    return bytes_view(to, len);
+}
+
+static struct bytes read_name(struct parser *p)
+{
+    return unescape(p, read_raw(p));
+}
+
+/* Behind a `$`. */
+static bool read_param(struct parser *p, struct bytes *out)
+{
+    struct bytes name = read_name(p);
+    for (uint32_t i = 0; i + 1 < p->params.count; i += 2)
+        if (bytes_equal(p->params.v[i], name)) {
+            *out = p->params.v[i + 1];
+            return true;
+        }
+    if (p->why->len == 0)
+        buf_addf(p->why, "No such parameter `%.*s`", (int)name.len, (const char *)name.data);
+    return false;
+}
+
+/* What stands between spaces, a parameter or as it is: of ranges and options. */
+static bool read_token(struct parser *p, struct bytes *out)
+{
+    skip_space(p);
+    if (peek(p) == '$') {
+        p->at++;
+        return read_param(p, out);
+    }
+    size_t from = p->at;
+    while (p->at < p->len && !is_space(p->data[p->at]) && strchr(",;[]{}", p->data[p->at]) == NULL)
+        p->at++;
+    *out = bytes_view(p->data + from, p->at - from);
+    if (out->len == 0) return syntax(p) != NULL;
+    p->near = *out;
+    return true;
+}
+
+static bool read_number(struct parser *p, double *out)
+{
+    struct bytes text;
+    return read_token(p, &text) && (num_parse_double(text, out) || syntax(p) != NULL);
+}
+
+/* ---- nodes */
+
+static struct node *make(struct parser *p, enum node_kind kind, struct args fields)
+{
+    if (++p->parts > QUERY_PARTS_MAX) return refuse(p, "Query has too many parts");
+    struct node *n = arena_alloc(p->arena, sizeof *n);
+    *n = (struct node){.kind = kind, .fields = fields, .weight = 1, .slop = -1};
+    return n;
+}
+
+static struct node *make_word(struct parser *p, struct args fields, enum text_how how,
+                              struct bytes text)
+{
+    struct node *n = make(p, NODE_WORD, fields);
+    if (n == NULL) return NULL;
+    n->term = (struct text_term){.how = how, .text = text, .in_order = how == TEXT_PHRASE};
+    n->number = p->words++;
+    return n;
+}
+
+/* ---- words in all their forms */
+
+/* From behind the opening quote; backslashes stay, for they mean the same in texts. */
+static bool read_quoted(struct parser *p, uint8_t quote, struct bytes *out)
+{
+    size_t from = p->at;
+    while (p->at < p->len && p->data[p->at] != quote)
+        p->at += p->data[p->at] == '\\' && p->at + 1 < p->len ? 2 : 1;
+    if (p->at >= p->len) return syntax(p) != NULL;
+    *out = bytes_view(p->data + from, p->at++ - from);
+    return true;
+}
+
+static struct node *read_fuzzy(struct parser *p, struct args fields)
+{
+    uint8_t distance = 0;
+    for (; peek(p) == '%'; p->at++)
+        distance++;
+    struct bytes word = read_raw(p);
+    if (word.len == 0 || distance > 3) return syntax(p);
+    for (uint8_t i = 0; i < distance; i++, p->at++)
+        if (peek(p) != '%') return syntax(p);
+    struct node *n = make_word(p, fields, TEXT_FUZZY, word);
+    if (n != NULL) n->term.distance = distance;
+    return n;
+}
+
+/* From a star on, which may stand for all. */
+static struct node *read_star(struct parser *p, struct args fields)
+{
+    p->at++;
+    if (!starts_word(p)) return make(p, NODE_ALL, fields);
+    struct bytes word = read_raw(p);
+    bool open = peek(p) == '*';
+    p->at += open;
+    return make_word(p, fields, open ? TEXT_INFIX : TEXT_SUFFIX, word);
+}
+
+static struct node *read_plain(struct parser *p, struct args fields)
+{
+    struct bytes word;
+    if (peek(p) == '$') {
+        p->at++;
+        if (!read_param(p, &word)) return NULL;
+    } else {
+        word = read_raw(p);
+    }
+    bool open = peek(p) == '*';
+    p->at += open;
+    return make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
+}
+
+static bool next_is(const struct parser *p, const char *text)
+{
+    size_t len = strlen(text);
+    return p->len - p->at >= len &&
+           bytes_equal_nocase(bytes_view(p->data + p->at, len), bytes_view(text, len));
+}
+
+static struct node *read_missing(struct parser *p, struct args fields)
+{
+    struct bytes *name = arena_alloc(p->arena, sizeof *name);
+    p->at += strlen("ismissing");
+    if (!take(p, '(') || !take(p, '@')) return syntax(p);
+    *name = read_name(p);
+    if (name->len == 0 || !take(p, ')')) return syntax(p);
+    fields = (struct args){.v = name, .count = 1};
+    return make(p, NODE_MISSING, fields);
+}
+
+/* ---- @field:{tags} */
+
+static struct bytes trim_end(struct bytes v)
+{
+    while (v.len > 0 && is_space(v.data[v.len - 1]))
+        v.len--;
+    return v;
+}
+
+/* Up to the next `|` or `}`. Characters that mean something elsewhere have to be escaped, so that nobody searches for what he did
+ * not mean. */
+static bool read_bare_tag(struct parser *p, struct node *n)
+{
+    uint8_t *to = arena_alloc(p->arena, p->len - p->at + 1);
+    size_t len = 0, kept = 0;
+    bool open = peek(p) == '*', closes = false;
+    p->at += open;
+    while (p->at < p->len && peek(p) != '|' && peek(p) != '}') {
+        uint8_t c = p->data[p->at];
+        if (closes && !is_space(c)) return syntax(p) != NULL;
+        if (c == '*') {
+            closes = true;
+            p->at++;
+            continue;
+        }
+        if (strchr("%-:;@[]{~\"()$", c) != NULL) return syntax(p) != NULL;
+        if (c == '\\' && p->at + 1 < p->len) {
+            c = p->data[++p->at];
+            kept = len + 1;
+        }
+        to[len++] = c;
+        p->at++;
+    }
+    struct bytes tag = trim_end(bytes_view(to, len));
+    if (tag.len < kept) tag.len = kept; /* an escaped space */
+    if (tag.len == 0) return syntax(p) != NULL;
+    p->near = n->text = tag;
+    n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
+    return true;
+}
+
+static struct node *read_tag(struct parser *p, struct args fields)
+{
+    struct node *n = make(p, NODE_TAG, fields);
+    struct bytes quoted;
+    bool ok;
+    skip_space(p);
+    if (n == NULL) return NULL;
+    if (peek(p) == '"') {
+        p->at++;
+        ok = read_quoted(p, '"', &quoted);
+        if (ok) n->text = unescape(p, quoted);
+    } else if (peek(p) == '$') {
+        p->at++;
+        ok = read_param(p, &n->text);
+        if (ok && peek(p) == '*') {
+            p->at++;
+            n->how = TAGS_PREFIX;
+        }
+    } else if (next_is(p, "w'")) {
+        p->at += 2;
+        n->how = TAGS_WILDCARD;
+        ok = read_quoted(p, '\'', &n->text);
+    } else {
+        ok = read_bare_tag(p, n);
+    }
+    skip_space(p);
+    return ok ? n : NULL;
+}
+
+static struct node *read_tags(struct parser *p, struct args fields)
+{
+    struct node *any = make(p, NODE_OR, fields);
+    struct node **last = any == NULL ? NULL : &any->kids;
+    while (last != NULL) {
+        struct node *tag = read_tag(p, fields);
+        if (tag == NULL) return NULL;
+        *last = tag;
+        last = &tag->next;
+        if (take(p, '}')) return any->kids->next == NULL ? any->kids : any;
+        if (!take(p, '|')) return syntax(p);
+    }
+    return NULL;
+}
+
+/* ---- @field:[range] */
+
+static bool read_bound(struct parser *p, double *out, bool *excluded)
+{
+    skip_space(p);
+    *excluded = peek(p) == '(';
+    p->at += *excluded;
+    return read_number(p, out);
+}
+
+bool query_unit(struct bytes name, double *meters)
+{
+    static const struct {
+        const char *name;
+        double meters;
+    } units[] = {{"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
+    for (uint32_t i = 0; i < COUNT_OF(units); i++)
+        if (bytes_is(name, units[i].name)) {
+            *meters = units[i].meters;
+            return true;
+        }
+    return false;
+}
+
+static bool read_unit(struct parser *p, double *meters)
+{
+    struct bytes unit;
+    if (!read_token(p, &unit)) return false;
+    return query_unit(unit, meters) || refuse(p, "Invalid GeoFilter unit") != NULL;
+}
+
+/* Two numbers were read: two more make it a place. */
+static struct node *read_place_rest(struct parser *p, struct node *n)
+{
+    double unit;
+    n->kind = NODE_PLACE;
+    n->longitude = n->range.min;
+    n->latitude = n->range.max;
+    if (!read_number(p, &n->radius_m) || !read_unit(p, &unit)) return NULL;
+    if (!take(p, ']')) return syntax(p);
+    if (!(fabs(n->longitude) <= 180) || !(fabs(n->latitude) <= 85.05112878))
+        return refuse(p, "Invalid GeoFilter lat/lon");
+    if (!(n->radius_m > 0)) return refuse(p, "Invalid GeoFilter radius");
+    n->radius_m *= unit;
+    return n;
+}
+
+static struct node *read_near(struct parser *p, struct node *n)
+{
+    n->kind = NODE_NEAR;
+    p->at += strlen("VECTOR_RANGE");
+    if (!read_number(p, &n->radius) || !read_token(p, &n->blob)) return NULL;
+    if (!(n->radius >= 0))
+        return refuse(p, "Error parsing vector similarity query: negative radius");
+    return take(p, ']') ? n : syntax(p);
+}
+
+static struct node *read_range(struct parser *p, struct args fields)
+{
+    struct node *n = make(p, NODE_RANGE, fields);
+    if (n == NULL) return NULL;
+    skip_space(p);
+    if (next_is(p, "VECTOR_RANGE")) return read_near(p, n);
+    if (!read_bound(p, &n->range.min, &n->range.above_min)) return NULL;
+    (void)take(p, ',');
+    if (take(p, ']')) {
+        n->range.max = n->range.min;
+        return n;
+    }
+    if (!read_bound(p, &n->range.max, &n->range.below_max)) return NULL;
+    (void)take(p, ',');
+    return take(p, ']') ? n : read_place_rest(p, n);
+}
+
+/* @field == number, and the like. */
+static struct node *read_comparison(struct parser *p, struct args fields)
+{
+    struct range r = {.min = -(double)INFINITY, .max = (double)INFINITY};
+    bool equal = next_is(p, "=="), differs = next_is(p, "!="),
+         or_equal = next_is(p, ">=") || next_is(p, "<=");
+    uint8_t first = peek(p);
+    double v;
+    if (!equal && !differs && first != '<' && first != '>') return syntax(p);
+    p->at += equal || differs || or_equal ? 2 : 1;
+    struct node *n = make(p, NODE_RANGE, fields);
+    if (n == NULL || !read_number(p, &v)) return NULL;
+    if (first != '<') r.min = v;
+    if (first != '>') r.max = v;
+    r.above_min = first == '>' && !or_equal;
+    r.below_max = first == '<' && !or_equal;
+    n->range = r;
+    if (!differs) return n;
+    struct node *not = make(p, NODE_NOT, fields);
+    if (not != NULL) not ->kids = n;
+    return not ;
+}
+
+/* ---- @field */
+
+static struct node *read_part(struct parser *p, struct args fields);
+
+static struct node *read_field(struct parser *p)
+{
+    struct bytes *names = arena_alloc(p->arena, TEXT_FIELDS_MAX * sizeof *names);
+    struct args fields = {.v = names};
+    do {
+        p->at++; /* the `@` or the `|` */
+        if (fields.count == TEXT_FIELDS_MAX) return refuse(p, "Query names too many fields");
+        names[fields.count] = read_name(p);
+        if (names[fields.count++].len == 0) return syntax(p);
+    } while (peek(p) == '|');
+    skip_space(p);
+    if (peek(p) != ':') return read_comparison(p, fields);
+    p->at++;
+    if (take(p, '{')) return read_tags(p, fields);
+    if (take(p, '[')) return read_range(p, fields);
+    return read_part(p, fields);
+}
+
+/* ---- =>{$attribute: value} */
+
+static bool set_attribute(struct parser *p, struct node *n, struct bytes name, struct bytes value)
+{
+    double number = 0;
+    bool is_number = num_parse_double(value, &number);
+    if (bytes_is(name, "weight") && is_number && number >= 0) {
+        n->weight = number;
+    } else if (bytes_is(name, "slop") && is_number && fabs(number) < INT32_MAX) {
+        n->slop = (int32_t)number;
+        n->has_slop = true;
+    } else if (bytes_is(name, "inorder")) {
+        n->in_order = bytes_is(value, "true") || bytes_is(value, "1");
+        n->has_slop = true;
+    } else if (bytes_is(name, "yield_distance_as")) {
+        n->score_as = value;
+    } else if (bytes_is(name, "epsilon") && is_number && number >= 0) {
+        n->epsilon = number;
+    } else if (!bytes_is(name, "phonetic") && !bytes_is(name, "ef_runtime")) {
+        if (p->why->len == 0)
+            buf_addf(p->why, "Invalid attribute %.*s", (int)name.len, (const char *)name.data);
+        return false;
+    }
+    return true;
+}
+
+/* From behind the arrow. */
+static bool read_attributes(struct parser *p, struct node *n)
+{
+    if (!take(p, '{')) return syntax(p) != NULL;
+    while (!take(p, '}')) {
+        struct bytes value;
+        if (!take(p, '$')) return syntax(p) != NULL;
+        struct bytes name = read_name(p);
+        if (!take(p, ':')) return syntax(p) != NULL;
+        if (!read_token(p, &value) || !set_attribute(p, n, name, value)) return false;
+        (void)take(p, ';');
+    }
+    return true;
+}
+
+static bool has_attributes(const struct parser *p)
+{
+    size_t at = p->at;
+    while (is_space(peek_at(p, at)))
+        at++;
+    if (peek_at(p, at) != '=' || peek_at(p, at + 1) != '>') return false;
+    at += 2;
+    while (is_space(peek_at(p, at)))
+        at++;
+    return peek_at(p, at) == '{';
+}
+
+/* ---- parts, and what joins them */
+
+static struct node *read_group(struct parser *p, struct args fields)
+{
+    p->at++;
+    struct node *n = read_any(p, fields);
+    if (n == NULL) return NULL;
+    skip_gap(p);
+    return take(p, ')') ? n : syntax(p);
+}
+
+static struct node *read_one(struct parser *p, struct args fields)
+{
+    struct bytes text;
+    switch (peek(p)) {
+    case '(':
+        return read_group(p, fields);
+    case '*':
+        return read_star(p, fields);
+    case '%':
+        return read_fuzzy(p, fields);
+    case '@':
+        return read_field(p);
+    case '"':
+        p->at++;
+        return read_quoted(p, '"', &text) ? make_word(p, fields, TEXT_PHRASE, text) : NULL;
+    default:
+        break;
+    }
+    if (next_is(p, "w'")) {
+        p->at += 2;
+        return read_quoted(p, '\'', &text) ? make_word(p, fields, TEXT_WILDCARD, text) : NULL;
+    }
+    if (next_is(p, "ismissing(")) return read_missing(p, fields);
+    return starts_word(p) || peek(p) == '$' ? read_plain(p, fields) : syntax(p);
+}
+
+static struct node *read_part(struct parser *p, struct args fields)
+{
+    skip_gap(p);
+    uint8_t sign = peek(p);
+    if (++p->depth > QUERY_DEPTH_MAX) return refuse(p, "Query is nested too deeply");
+    struct node *n;
+    if (sign == '-' || sign == '~') {
+        p->at++;
+        struct node *kid = read_part(p, fields);
+        n = kid == NULL ? NULL : make(p, sign == '-' ? NODE_NOT : NODE_OPTIONAL, fields);
+        if (n != NULL) n->kids = kid;
+    } else {
+        n = read_one(p, fields);
+    }
+    while (n != NULL && has_attributes(p)) {
+        skip_space(p);
+        p->at += 2;
+        if (!read_attributes(p, n)) n = NULL;
+    }
+    p->depth--;
+    return n;
+}
+
+static bool ends_all(struct parser *p)
+{
+    skip_gap(p);
+    return p->at == p->len || peek(p) == '|' || peek(p) == ')' || is_arrow(p);
+}
+
+/* Nodes of that kind around two or more; one stays as it is. */
+static struct node *join(struct parser *p, enum node_kind kind, struct args fields,
+                         struct node *kids)
+{
+    if (kids->next == NULL) return kids;
+    struct node *n = make(p, kind, fields);
+    if (n != NULL) n->kids = kids;
+    return n;
+}
+
+static struct node *read_all(struct parser *p, struct args fields)
+{
+    struct node *first = NULL, **last = &first;
+    do {
+        struct node *n = read_part(p, fields);
+        if (n == NULL) return NULL;
+        *last = n;
+        last = &n->next;
+    } while (!ends_all(p));
+    return join(p, NODE_AND, fields, first);
+}
+
+static struct node *read_any(struct parser *p, struct args fields)
+{
+    struct node *first = NULL, **last = &first;
+    do {
+        struct node *n = read_all(p, fields);
+        if (n == NULL) return NULL;
+        *last = n;
+        last = &n->next;
+    } while (take(p, '|'));
+    return join(p, NODE_OR, fields, first);
+}
+
+/* ---- =>[KNN …] */
+
+static bool read_knn_option(struct parser *p, struct knn *knn)
+{
+    struct bytes name, value;
+    uint64_t n;
+    if (!read_token(p, &name) || !read_token(p, &value)) return false;
+    if (bytes_is(name, "AS")) {
+        knn->score_as = value;
+        return true;
+    }
+    if (bytes_is(name, "EF_RUNTIME") && num_parse_u64(value, &n) && n > 0 && n <= UINT16_MAX) {
+        knn->ef = (uint32_t)n;
+        return true;
+    }
+    if (bytes_is(name, "HYBRID_POLICY") || bytes_is(name, "BATCH_SIZE")) return true;
+    return refuse(p, "Error parsing vector similarity parameters: Invalid option") != NULL;
+}
+
+static bool read_knn(struct parser *p, struct knn *knn)
+{
+    struct bytes k;
+    uint64_t n;
+    struct node attributes = {0};
+    p->at += 2;
+    if (!take(p, '[')) return syntax(p) != NULL;
+    skip_space(p);
+    if (!next_is(p, "KNN")) return syntax(p) != NULL;
+    p->at += 3;
+    if (!read_token(p, &k)) return false;
+    if (!num_parse_u64(k, &n)) return syntax(p) != NULL;
+    if (n == 0 || n > 1000000)
+        return refuse(p, "Error parsing vector similarity query: KNN needs 1 to 1000000") != NULL;
+    knn->k = (uint32_t)n;
+    if (!take(p, '@')) return syntax(p) != NULL;
+    knn->field = read_name(p);
+    skip_space(p);
+    if (peek(p) != '$') return syntax(p) != NULL;
+    if (!read_token(p, &knn->blob)) return false;
+    while (!take(p, ']'))
+        if (!read_knn_option(p, knn)) return false;
+    if (has_attributes(p)) {
+        skip_space(p);
+        p->at += 2;
+        if (!read_attributes(p, &attributes)) return false;
+        if (attributes.score_as.len > 0) knn->score_as = attributes.score_as;
+    }
+    skip_gap(p);
+    return true;
+}
+
+bool query_read(struct query *q, struct bytes text, struct args params, struct arena *arena,
+                struct buf *why)
+{
+    struct parser p = {
+        .data = text.data, .len = text.len, .params = params, .arena = arena, .why = why};
+    struct args all = {0};
+    *q = (struct query){0};
+    skip_gap(&p);
+    if (p.at == p.len) {
+        q->root = make(&p, NODE_NONE, all);
+        return true;
+    }
+    q->root = read_any(&p, all);
+    if (q->root == NULL) return false;
+    q->knn_at = p.at;
+    if (is_arrow(&p) && !read_knn(&p, &q->knn)) return false;
+    q->words = p.words;
+    return p.at == p.len || syntax(&p) != NULL;
+}
+
+void query_escape(struct bytes text, struct buf *out)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
+                     c == '_' || c >= 0x80;
+        if (!plain) buf_add_byte(out, '\\');
+        buf_add_byte(out, c);
+    }
+}

@@ -1,0 +1,82 @@
+/* engines/search/query/query.h: the query language (dialect 2), read into a tree. Knows no index: what a field is, is seen when the
+ * query runs. */
+#ifndef MOON_SEARCH_QUERY_QUERY_H
+#define MOON_SEARCH_QUERY_QUERY_H
+
+#include "engines/search/args.h"
+#include "engines/search/field/field.h"
+#include "engines/search/text/text.h"
+#include "shard/base/arena.h"
+#include "shard/base/buf.h"
+
+#define QUERY_DEPTH_MAX 128u
+#define QUERY_PARTS_MAX 1024u
+
+enum node_kind {
+    NODE_ALL,
+    NODE_NONE,
+    NODE_AND,
+    NODE_OR,
+    NODE_NOT,
+    NODE_OPTIONAL, /* adds to the score of who matches it */
+    NODE_WORD,     /* term */
+    NODE_TAG,      /* how, text */
+    NODE_RANGE,    /* range */
+    NODE_PLACE,    /* longitude, latitude, radius_m */
+    NODE_NEAR,     /* blob, radius: vectors */
+    NODE_KEYS,     /* fields: names of keys */
+    NODE_MISSING,
+};
+
+struct node {
+    enum node_kind kind;
+    struct node *next, *kids;
+    struct args fields; /* their names; none: all of TEXT */
+    struct text_term term;
+    enum tags_how how;
+    struct bytes text;
+    struct range range;
+    double longitude, latitude, radius_m;
+    struct bytes blob;
+    double radius, epsilon;
+    struct bytes score_as; /* the distance of a vector, as a field of the reply */
+    double weight;
+    int32_t slop; /* of the words of an AND; -1: any */
+    bool has_slop, in_order;
+    uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
+    uint32_t number; /* WORD: which one it is, from 0 on */
+    /* Of whoever runs the query (match.c): */
+    struct part *part;
+    struct near *near;
+    struct docset *docs;
+    double *scores;
+    uint64_t missing_bit;
+};
+
+struct knn { /* =>[KNN k @field $blob]; k 0: there is none */
+    uint32_t k, ef;
+    struct bytes field, blob, score_as;
+};
+
+struct query {
+    struct node *root;
+    struct knn knn;
+    size_t knn_at;            /* where =>[KNN begins in the text, or the text ends */
+    struct bytes key_prefix;  /* only keys that begin so match */
+    const bool *hidden_slots; /* NULL, or by slot: its keys do not match */
+    uint32_t words;           /* nodes of that kind */
+    enum text_scoring scoring;
+};
+
+/* params: names and values in turn. All of it lies in the arena or is borrowed from the arguments. False: `why`, as an error
+ * reply says it. */
+MUST_CHECK bool query_read(struct query *q, struct bytes text, struct args params,
+                           struct arena *arena, struct buf *why);
+
+/* Of a distance, in meters. */
+MUST_CHECK bool query_unit(struct bytes name, double *meters);
+
+/* Writes a name or a tag so that a query reads it as it is. */
+void query_escape(struct bytes text, struct buf *out);
+
+#endif

@@ -1,0 +1,357 @@
+/* engines/search/query/spell.c: FT.SPELLCHECK: words of a query that no document has, and what may be meant. Each shard says how many of
+ * its documents have each word and the words like it; the dictionaries are the same on all, so one shard speaks for them. */
+#include <stdlib.h>
+
+#include "engines/search/query/query.h"
+#include "engines/search/question.h"
+#include "engines/search/text/pattern.h"
+#include "engines/search/text/words.h"
+#include "shard/base/limits.h"
+
+struct asked_word {
+    struct bytes typed, folded;
+};
+struct spelling {
+    struct arena arena;
+    uint32_t distance;
+    struct asked_word *words; /* of the query, each once */
+    uint32_t count, cap;
+};
+
+/* ---- reading */
+
+static struct bytes copy(struct arena *arena, struct bytes v)
+{
+    uint8_t *to = arena_alloc(arena, v.len);
+    memcpy(to, v.data, v.len);
+    return bytes_view(to, v.len);
+}
+
+static void add_word(struct spelling *s, struct bytes typed, struct bytes folded)
+{
+    for (uint32_t i = 0; i < s->count; i++)
+        if (bytes_equal(s->words[i].folded, folded)) return;
+    if (s->count == s->cap) {
+        uint32_t cap = s->cap == 0 ? 16 : s->cap * 2;
+        struct asked_word *words = arena_alloc(&s->arena, cap * sizeof *words);
+        if (s->count > 0) memcpy(words, s->words, s->count * sizeof *words);
+        s->words = words;
+        s->cap = cap;
+    }
+    s->words[s->count++] = (struct asked_word){copy(&s->arena, typed), copy(&s->arena, folded)};
+}
+
+static void add_words(struct spelling *s, const struct node *n)
+{
+    for (; n != NULL; n = n->next) {
+        enum text_how how = n->term.how;
+        add_words(s, n->kids);
+        if (n->kind != NODE_WORD || (how != TEXT_WORD && how != TEXT_EXACT && how != TEXT_PHRASE))
+            continue;
+        struct words words;
+        struct word word;
+        words_begin(&words, n->term.text, WORDS_OF_QUESTION);
+        while (words_next(&words, &word))
+            add_word(s, bytes_view(n->term.text.data + word.at, word.len), word.text);
+    }
+}
+
+static bool refuse(struct buf *why, const char *text)
+{
+    buf_addf(why, "%s", text);
+    return false;
+}
+
+static bool read_terms(struct args *a, struct buf *why)
+{
+    struct bytes dict;
+    if (a->count - a->at < 2)
+        return refuse(why, "TERM arg is given but no TERM params comes after");
+    if (!args_word(a, "INCLUDE") && !args_word(a, "EXCLUDE"))
+        return refuse(why, "bad format, exclude/include operation was not given");
+    return args_take(a, &dict);
+}
+
+static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t argc,
+                          struct buf *why)
+{
+    struct args a = {.v = argv, .count = argc, .at = 3};
+    struct query q;
+    s->distance = 1;
+    while (args_left(&a)) {
+        if (args_word(&a, "DISTANCE")) {
+            if (!args_left(&a))
+                return refuse(why, "DISTANCE arg is given but no DISTANCE comes after");
+            if (!args_u32(&a, 4, &s->distance) || s->distance == 0)
+                return refuse(why, "bad distance given, distance must be a natural number between "
+                                   "1 to 4");
+        } else if (args_word(&a, "TERMS")) {
+            if (!read_terms(&a, why)) return false;
+        } else {
+            a.at++; /* as RediSearch: DIALECT, and whatever else */
+        }
+    }
+    if (!query_read(&q, argv[2], (struct args){.count = 0}, &s->arena, why)) return false;
+    add_words(s, q.root);
+    return true;
+}
+
+/* The next dictionary of TERMS; the arguments were read before. */
+static bool next_dict(struct args *a, bool *includes, struct bytes *name)
+{
+    while (args_left(a) && !args_word(a, "TERMS"))
+        a->at++;
+    if (!args_left(a)) return false;
+    *includes = args_word(a, "INCLUDE");
+    a->at += !*includes;
+    return args_take(a, name);
+}
+
+/* ---- on a shard: documents in all; of each word whether a dictionary or the list of stop words knows it, what dictionaries
+ * suggest, counts of the word, counts of those like it */
+
+static void suggest(const struct dictionary *d, struct bytes word, uint32_t distance,
+                    struct buf *out)
+{
+    struct fuzzy *f = fuzzy_new(word, distance);
+    struct lexicon_cursor at;
+    struct bytes like;
+    uint32_t skip;
+    lexicon_seek(&d->words, BYTES_LIT(""), &at);
+    while (lexicon_next(&at, &like) != NULL)
+        if (fuzzy_matches(f, like, &skip)) write_bytes(out, like);
+    fuzzy_free(f);
+}
+
+static void look_up(struct engine_state *e, const struct asked *q, const struct spelling *s,
+                    const struct asked_word *word, const struct text *t, struct buf *out)
+{
+    struct args a = {.v = q->argv, .count = q->argc, .at = 3};
+    struct text_term exact = {.how = TEXT_EXACT, .text = word->typed};
+    bool known = t != NULL && text_is_ignored(t, &exact), includes;
+    struct bytes name;
+    struct buf like;
+    buf_init(&like, MEM_ENGINE);
+    while (next_dict(&a, &includes, &name)) {
+        const struct dictionary *d = dicts_find(e, q->db, scope_of(q->argv[1]), name);
+        if (d == NULL) continue;
+        if (includes)
+            suggest(d, word->folded, s->distance, &like);
+        else
+            known |= dict_has(d, word->folded);
+    }
+    buf_add_byte(out, known);
+    write_bytes(out, buf_bytes(&like));
+    buf_free(&like);
+}
+
+struct spell_job {
+    struct spelling s;
+    struct asked q;
+    uint32_t at;     /* the word that is looked at */
+    bool is_half;    /* only those like it are to come */
+    struct buf like; /* so far */
+    struct text_steps steps;
+};
+
+static struct spell_job *begin(struct bytes question)
+{
+    struct spell_job *j = mem_zalloc(MEM_ENGINE, sizeof *j);
+    struct buf why;
+    buf_init(&why, MEM_ENGINE);
+    buf_init(&j->like, MEM_ENGINE);
+    arena_init(&j->s.arena);
+    question_read(&j->q, question, &j->s.arena);
+    bool ok = read_spelling(&j->s, j->q.argv, j->q.argc, &why);
+    assert(ok); /* it was read where it was sent */
+    buf_free(&why);
+    return j;
+}
+
+static void count_exact(struct text *t, struct bytes word, struct buf *out)
+{
+    struct text_term q = {.how = TEXT_EXACT, .text = word};
+    struct buf counts;
+    buf_init(&counts, MEM_ENGINE);
+    if (t != NULL) text_count(t, &q, &counts);
+    write_bytes(out, buf_bytes(&counts));
+    buf_free(&counts);
+}
+
+/* Goes on with one word; true: it is not done. */
+static bool look_at_word(struct spell_job *j, struct engine_state *e, struct text *t,
+                         struct buf *out)
+{
+    const struct asked_word *word = &j->s.words[j->at];
+    struct text_term like = {
+        .how = TEXT_FUZZY, .text = word->typed, .distance = (uint8_t)j->s.distance};
+    if (!j->is_half) {
+        look_up(e, &j->q, &j->s, word, t, out);
+        count_exact(t, word->typed, out);
+        j->is_half = true;
+    }
+    if (t != NULL && text_count_some(t, &like, &j->like, &j->steps)) return true;
+    write_bytes(out, buf_bytes(&j->like));
+    j->like.len = 0;
+    j->steps = (struct text_steps){.begun = false};
+    j->is_half = false;
+    return false;
+}
+
+bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    uint64_t until = slice_until(budget_us);
+    struct spell_job *j = a->job;
+    bool is_new = j == NULL;
+    if (is_new) a->job = j = begin(a->question);
+    const struct index *ix = catalog_look(e, j->q.db, j->q.argv[1]);
+    if (ix != NULL && is_new) {
+        buf_add_byte(a->out, '+');
+        write_u64(a->out, ix->docs.count);
+    }
+    while (ix != NULL && j->at < j->s.count) {
+        if (!look_at_word(j, e, ix->text, a->out)) j->at++;
+        if (j->at < j->s.count && slice_over(until)) return true;
+    }
+    if (ix == NULL) answer_error(a->out, "Unknown Index name");
+    buf_free(&j->like);
+    arena_free(&j->s.arena);
+    mem_free(MEM_ENGINE, j, sizeof *j);
+    return false;
+}
+
+/* ---- the reply */
+
+struct suggestion {
+    struct bytes word;
+    double score;
+};
+
+static int compare(const void *a, const void *b)
+{
+    const struct suggestion *x = a, *y = b;
+    if (x->score != y->score) return x->score < y->score ? 1 : -1;
+    return bytes_compare(x->word, y->word);
+}
+
+/* Words that documents have, then those that only a dictionary has. */
+static uint32_t gather(struct arena *arena, struct bytes counts, struct bytes like, uint64_t docs,
+                       struct suggestion **out)
+{
+    uint32_t all = 0, from_docs = 0;
+    struct bytes word, left = counts;
+    uint64_t with;
+    while (text_counts_next(&left, &word, &with))
+        all++;
+    for (struct reader r = {like.data, like.data + like.len}; r.at < r.end; all++)
+        (void)read_bytes(&r);
+    struct suggestion *v = *out = arena_alloc(arena, all * sizeof *v + 1);
+    while (text_counts_next(&counts, &word, &with))
+        v[from_docs++] = (struct suggestion){word, (double)with / (double)docs};
+    all = from_docs;
+    for (struct reader r = {like.data, like.data + like.len}; r.at < r.end;) {
+        word = read_bytes(&r);
+        uint32_t same = 0;
+        while (same < all && !bytes_equal(v[same].word, word))
+            same++;
+        if (same == all) v[all++] = (struct suggestion){word, 0};
+    }
+    qsort(v, all, sizeof *v, compare);
+    return all;
+}
+
+static void reply_word(struct reply *r, struct bytes word, const struct suggestion *v,
+                       uint32_t count)
+{
+    if (r->proto != 3) {
+        reply_array(r, 3);
+        reply_bulk_text(r, "TERM");
+    }
+    reply_bulk(r, word);
+    reply_array(r, count);
+    for (uint32_t i = 0; i < count; i++) {
+        if (r->proto == 3) {
+            reply_map(r, 1);
+            reply_bulk(r, v[i].word);
+            reply_double(r, v[i].score);
+        } else {
+            reply_array(r, 2);
+            reply_double(r, v[i].score);
+            reply_bulk(r, v[i].word);
+        }
+    }
+}
+
+/* What all shards say of one word; true: it is wrong, and replied. */
+static bool judge(struct call *c, struct spelling *s, struct bytes word, struct reader *parts,
+                  uint32_t count, uint64_t docs)
+{
+    struct buf exact, close;
+    struct bytes like = {0};
+    bool known = false;
+    buf_init(&exact, MEM_ENGINE);
+    buf_init(&close, MEM_ENGINE);
+    for (uint32_t i = 0; i < count; i++) {
+        known |= *parts[i].at++ != 0;
+        like = read_bytes(&parts[i]); /* the same of each */
+        enum rc rc = text_counts_add(&exact, read_bytes(&parts[i]));
+        if (rc == RC_OK) rc = text_counts_add(&close, read_bytes(&parts[i]));
+        assert(rc == RC_OK);
+    }
+    known |= exact.len > 0;
+    if (!known) {
+        struct suggestion *v;
+        uint32_t found = gather(&s->arena, buf_bytes(&close), like, docs, &v);
+        reply_word(c->reply, word, v, found);
+    }
+    buf_free(&exact);
+    buf_free(&close);
+    return !known;
+}
+
+static void reply_wrong(struct call *c, struct spelling *s, const struct bytes *parts,
+                        uint32_t count)
+{
+    struct reader r[ANSWER_PARTS_MAX];
+    uint64_t docs = 0;
+    int64_t wrong = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        r[i] = (struct reader){parts[i].data, parts[i].data + parts[i].len};
+        docs += read_u64(&r[i]);
+    }
+    if (c->reply->proto == 3) {
+        reply_map(c->reply, 1);
+        reply_status(c->reply, "results");
+    }
+    struct reply_later later = reply_later(c->reply, c->reply->proto == 3 ? '%' : '*');
+    for (uint32_t w = 0; w < s->count; w++)
+        wrong += judge(c, s, s->words[w].folded, r, count, docs);
+    reply_later_done(c->reply, later, wrong);
+}
+
+static void join_spell(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct spelling *s = arg;
+    struct bytes part[ANSWER_PARTS_MAX];
+    if (!answers_failed(c, part, parts, count)) reply_wrong(c, s, part, count);
+    arena_free(&s->arena);
+    mem_free(MEM_ENGINE, s, sizeof *s);
+}
+
+void search__run_spell(struct call *c)
+{
+    struct spelling *s = mem_zalloc(MEM_ENGINE, sizeof *s);
+    struct buf text;
+    buf_init(&text, MEM_ENGINE);
+    arena_init(&s->arena);
+    if (read_spelling(s, c->argv, c->argc, &text)) {
+        question_write(&text, ASK_SPELL, c->db, c->argv, c->argc);
+        engine_ask(c, &search_engine, buf_bytes(&text), join_spell, s);
+    } else {
+        buf_add_byte(&text, 0);
+        reply_error(c->reply, (const char *)text.data);
+        arena_free(&s->arena);
+        mem_free(MEM_ENGINE, s, sizeof *s);
+    }
+    buf_free(&text);
+}
