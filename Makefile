@@ -155,13 +155,13 @@ help:
 	@echo 'make check-tsan [T=…]    the tests of mailbox and reactor under TSan'
 	@echo 'make sim [T=…]           simulations with their fixed seeds'
 	@echo 'make fuzz [T=…] [FUZZ_SECONDS=10]    every fuzz target for some seconds'
-	@echo 'make bench [BENCH=--quick]   moon beside redis-server; docs/benchmarks.md'
+	@echo 'make bench [BENCH=--quick]   moon beside redis-server; docs/reference/benchmarks.md'
 	@echo 'make bench T=bench_resp  one microbenchmark of tests/bench, release build'
 	@echo 'make lint                the rules of the tree; make format rewrites by .clang-format'
 	@echo 'make install [PREFIX=/usr/local] [DESTDIR=…]'
 	@echo 'make install-service                         also the unit for systemd, and /etc/moon/moon.conf'
 	@echo 'make deb                 a Debian package in build/deb/'
-	@echo 'make docs                writes docs/commands.md and docs/configuration.md'
+	@echo 'make docs                writes docs/reference/commands.md and docs/reference/configuration.md'
 	@echo 'make kustomize           writes deploy/kustomize/moon.yaml from the chart'
 	@echo 'make clean               removes what was compiled; build/venv and build/run stay'
 
@@ -352,7 +352,7 @@ deb: $(BINARIES)
 	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(patsubst -l:%,%,$(filter -l:%,$(call third_party,$(ROOMS))))
 
 docs: $(BINARIES)
-	python3 deploy/manual/reference $(BIN) docs
+	python3 deploy/manual/reference $(BIN) docs/reference
 
 kustomize:
 	helm template moon deploy/helm --set auth.existingSecret=moon >deploy/kustomize/moon.yaml

@@ -54,7 +54,7 @@ func (r *round) runFaults(rng *rand.Rand) {
 func (r *round) strike(name string, rng *rand.Rand) {
 	candidates, onDisk := r.members(), strings.HasPrefix(name, "disk")
 	if onDisk {
-		// A primary that is alone with a bad disk serves reads of what it could not store: docs/operating.md.
+		// A primary that is alone with a bad disk serves reads of what it could not store: docs/operating/node.md.
 		candidates = filter(r.group(trio), func(n *node) bool { return n.do("PING") == nil })
 	}
 	if primaries := filter(candidates, (*node).isPrimary); rng.Intn(4) > 0 && len(primaries) > 0 {

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the fault tests and runs them: docs/fault-tests.md, or --help.
+# Builds the fault tests and runs them: docs/internals/fault-tests.md, or --help.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=$root/build/jepsen

@@ -50,7 +50,7 @@ void worker_each_conn(struct worker *w, void (*fn)(struct conn *c, void *ctx), v
         if (w->conns[i] != NULL) fn(w->conns[i], ctx);
 }
 
-/* ---- the pass (docs/life-of-a-command.md) */
+/* ---- the pass (docs/internals/life-of-a-command.md) */
 
 /* In the order of their turns: who had none in this pass comes first in the next. */
 struct touched {

@@ -1,4 +1,4 @@
-/* raftlog/store_priv.h: the files of a member (docs/formats/raftlog.md) and the one queue in which they
+/* raftlog/store_priv.h: the files of a member (docs/internals/formats/raftlog.md) and the one queue in which they
  * are written. Knows indexes, terms and bytes; nothing of libraft.
  *
  * Operations run strictly one after the other, each ends with its sync: so what a later one builds on is

@@ -1,5 +1,5 @@
 /* cluster/bus/bus.h: links between the nodes of a cluster, and messages over them. The control channel only:
- * small messages, never behind bulk. Bytes on the wire: docs/formats/bus.md.
+ * small messages, never behind bulk. Bytes on the wire: docs/internals/formats/bus.md.
  *
  * A peer is a node that we want a link to: it is dialled, and dialled again with back-off, until it is
  * removed. A node that dials us is a peer for as long as its link lives. Whoever it is, it counts only

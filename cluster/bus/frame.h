@@ -1,5 +1,5 @@
 /* cluster/bus/frame.h: frames and fragments of the bus, pure: bytes in, messages out. Bytes on the wire:
- * docs/formats/bus.md. */
+ * docs/internals/formats/bus.md. */
 #ifndef MOON_CLUSTER_BUS_FRAME_H
 #define MOON_CLUSTER_BUS_FRAME_H
 

@@ -1,5 +1,5 @@
 /* cluster/bus/hello.h: how a link begins, pure: messages as structs and their bytes, and the state machine
- * that two nodes run until they know each other. Messages and their order: docs/formats/bus.md. */
+ * that two nodes run until they know each other. Messages and their order: docs/internals/formats/bus.md. */
 #ifndef MOON_CLUSTER_BUS_HELLO_H
 #define MOON_CLUSTER_BUS_HELLO_H
 

@@ -1,6 +1,6 @@
 /* cluster/control/member_file.h: `member`, beside the control log of a node that has met others: who the node is, and the last
  * topology that it knew. With it a restarted node finds its peers before anybody leads. Replacing the file is also the
- * commit point of joining and leaving a cluster. Bytes: docs/formats/raftlog.md. */
+ * commit point of joining and leaving a cluster. Bytes: docs/internals/formats/raftlog.md. */
 #ifndef MOON_CLUSTER_CONTROL_MEMBER_FILE_H
 #define MOON_CLUSTER_CONTROL_MEMBER_FILE_H
 

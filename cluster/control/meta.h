@@ -1,4 +1,4 @@
-/* cluster/control/meta.h: the messages of meta.proto as structs. Their numbers are on the wire: docs/formats/bus.md. */
+/* cluster/control/meta.h: the messages of meta.proto as structs. Their numbers are on the wire: docs/internals/formats/bus.md. */
 #ifndef MOON_CLUSTER_CONTROL_META_H
 #define MOON_CLUSTER_CONTROL_META_H
 

@@ -1,5 +1,5 @@
 /* cluster/failover/failover.h: one member's part in keeping its group (a primary and its replicas) served: beats, leases, the
- * in-sync set, promotion. How it works for users: docs/failover.md; why it is safe: docs/adr/0019-replicas-promote-themselves.md.
+ * in-sync set, promotion. How it works for users: docs/operating/failover.md; why it is safe: docs/adr/0019-replicas-promote-themselves.md.
  *
  * A state machine without clock, socket or disk, so that the node and the simulator run the same code. In: the
  * topology, beats, the data plane's report, the time. Out: beats, proposals to the control log, and orders for the
@@ -78,7 +78,7 @@ void group_request(struct group *g, enum group_request request);
 
 struct group_status {
     const struct group_orders *orders;
-    const char *state; /* a word: the table in docs/failover.md */
+    const char *state; /* a word: the table in docs/operating/failover.md */
     uint64_t lease_until_ms;
     struct topo_id successor; /* of a primary, if it had to stop now; none: no replica is fit */
     bool promotion_due;       /* this member has proposed itself, less than a lease ago */

@@ -83,7 +83,7 @@ static bool rivals_are_back(const struct group *g)
     return true;
 }
 
-/* For a member that does not have all acknowledged writes in memory; the table in docs/failover.md. */
+/* For a member that does not have all acknowledged writes in memory; the table in docs/operating/failover.md. */
 static bool may_recover(struct group *g)
 {
     if (g->tenure.peers_count == 0) return true;

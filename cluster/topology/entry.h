@@ -1,5 +1,5 @@
 /* cluster/topology/entry.h: entries of the control log as structs, and their bytes. What each one asks
- * for before it is applied, and what it then does, stands in docs/formats/topology.md; its texts of
+ * for before it is applied, and what it then does, stands in docs/internals/formats/topology.md; its texts of
  * refusal in the file that applies it (nodes.c, _groups.c, _slots.c, _items.c).
  *
  * Numbers here are written to disks and to other nodes: never reused, never changed. */

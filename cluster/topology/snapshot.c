@@ -4,7 +4,7 @@
  *
  * Records stand in the order of their types, those of one type in the order of their keys, so a state has
  * one snapshot. Restoring takes no other bytes: what was read is written again, into a checksum only, and
- * must give that of the input. docs/formats/topology.md has every field. */
+ * must give that of the input. docs/internals/formats/topology.md has every field. */
 #include "cluster/topology/topology_priv.h"
 
 #include "shard/base/crc.h"

@@ -8,7 +8,7 @@
 #define TEMPORAL_RETAIN_MS_MAX (INT64_C(100) * 366 * 86400 * 1000)
 #define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"
 
-enum temporal_unit {                      /* docs/formats/history.md */
+enum temporal_unit {                      /* docs/internals/formats/temporal.md */
                      TEMPORAL_RULE = 1,   /* prefix, retention (0: removed), horizon [, index] */
                      TEMPORAL_ENTRY = 2,  /* key, entry */
                      TEMPORAL_FORGET = 3, /* key */

@@ -1,4 +1,4 @@
-/* Decimal numbers between dashes, the last a checksum of the text before it (docs/formats/cdc.md). */
+/* Decimal numbers between dashes, the last a checksum of the text before it (docs/internals/formats/cdc.md). */
 #include "node/cdc/cursor.h"
 
 #include "engines/cdc/json.h"

@@ -1,4 +1,4 @@
-/* node/queue/effects.h: changes of a queue as bytes (docs/formats/queue.md). */
+/* node/queue/effects.h: changes of a queue as bytes (docs/internals/formats/queue.md). */
 #ifndef MOON_NODE_QUEUE_EFFECTS_H
 #define MOON_NODE_QUEUE_EFFECTS_H
 

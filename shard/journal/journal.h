@@ -1,5 +1,5 @@
 /* shard/journal/journal.h: append-only logs of effects, one per shard, in one directory. Sees opcodes,
- * slots and bytes, never values. Format of every byte: docs/formats/journal.md; design:
+ * slots and bytes, never values. Format of every byte: docs/internals/formats/journal.md; design:
  * architecture.md §7 (frames, units, generations, cuts). Nothing here blocks a serving shard: disk
  * operations complete in a later turn of the reactor's io. */
 #ifndef MOON_JOURNAL_JOURNAL_H

@@ -1,5 +1,5 @@
 /* shard/journal/record.h: the bytes of a log: file head, frame, unit, block stamps. Pure functions, no
- * I/O, any thread. The drawing of the format is docs/formats/journal.md; both are frozen by
+ * I/O, any thread. The drawing of the format is docs/internals/formats/journal.md; both are frozen by
  * tests/fixtures/journal-v1. All integers are little-endian. */
 #ifndef MOON_JOURNAL_RECORD_H
 #define MOON_JOURNAL_RECORD_H

@@ -1,5 +1,5 @@
 /* shard/resp/to_json.h: replies written as JSON without loss, for the admin port and moonctl. The mapping is in
- * docs/admin-port.md. All functions append. */
+ * docs/reference/admin-port.md. All functions append. */
 #ifndef MOON_RESP_TO_JSON_H
 #define MOON_RESP_TO_JSON_H
 

@@ -8,7 +8,7 @@ latency, memory per key, and whether the targets are met. Needs nothing but pyth
 
 Servers: MOON_BIN, MOON_REFERENCE_BIN (default: build/release/moon, redis-server). Generator:
 MOONCTL_BIN. Exit 1 if a row could not be measured, with --check also if a target was missed.
-How to read the numbers: docs/benchmarks.md.
+How to read the numbers: docs/reference/benchmarks.md.
 """
 import argparse
 import json
@@ -41,7 +41,7 @@ def parse_options():
     parser.add_argument("--self-check", action="store_true", help="the reference on both sides: ratios must be 1")
     parser.add_argument("--io", default="auto", choices=("auto", "uring", "epoll"), help="of Moon")
     parser.add_argument("--cores", default="", metavar="S,G", help="CPUs of server and generator (0,1)")
-    parser.add_argument("--markdown", metavar="FILE", help="write the tables for docs/benchmarks.md")
+    parser.add_argument("--markdown", metavar="FILE", help="write the tables for docs/reference/benchmarks.md")
     parser.add_argument("--json", metavar="FILE", help="write every run as moonctl reported it")
     parser.add_argument("--check", action="store_true", help="exit 1 also when a target was missed")
     options = parser.parse_args()

@@ -1,5 +1,5 @@
 """Cluster clients with their default options while primaries change, on Moon and on a cluster of redis-servers. With -s it
-prints what each went through: the source of the table in docs/clients.md. A name with `-tuned` has the options advised there.
+prints what each went through: the source of the table in docs/start/clients.md. A name with `-tuned` has the options advised there.
 
 Each program adds 0, 1, 2 … to the sets `<name>:<number % 12>` through one client object, prints `ok <number>` or
 `error <text>`, and tries a number again after an error."""

@@ -68,7 +68,7 @@ def test_moon_has_every_command(moons):
     unexcused = sorted(lacking - set(COMING))
     assert not unexcused, f"Moon lacks {' '.join(unexcused)}"
     came = sorted(set(COMING) - lacking)
-    assert not came, f"Moon does have {' '.join(came)}: no longer of COMING in its family, nor of docs/compatibility"
+    assert not came, f"Moon does have {' '.join(came)}: no longer of COMING in its family, nor of docs/reference/compatibility"
 
 
 def test_every_data_command_has_a_generator(moons):

@@ -128,7 +128,7 @@ LIBRARIES = [
     "return {cmsgpack.unpack(cmsgpack.pack(1,'a',{1,2}))}", "return cmsgpack.unpack('\\204')", "return struct.pack('>I4bs',1,2,'x')", "return {struct.unpack('>HH','\\0\\1\\0\\2')}", "return struct.size('bhil')",
     "return bit.band(5,3)", "return bit.tohex(-1)", "return bit.lshift(1,31)", "return redis.sha1hex(cjson.encode({a=1}))",
 ]
-# What Lua 5.4 does in another way, and what is not there: docs/compatibility/scripts.md.
+# What Lua 5.4 does in another way, and what is not there: docs/reference/compatibility/scripts.md.
 DIFFERENT = {  # script: how Moon's reply begins
     "return 7//2": b":3",
     "return #setmetatable({}, {__len=function() return 5 end})": b":5",

@@ -45,4 +45,4 @@ def test_systemd_has_nothing_to_say_about_the_unit(programs, tmp_path):
 def test_the_generated_pages_are_fresh(programs, tmp_path):
     assert said("deploy/manual/reference", programs, tmp_path) == ""
     for page in ("commands.md", "configuration.md"):
-        assert pathlib.Path(ROOT, "docs", page).read_text().splitlines() == (tmp_path / page).read_text().splitlines(), "run `make docs`"
+        assert pathlib.Path(ROOT, "docs/reference", page).read_text().splitlines() == (tmp_path / page).read_text().splitlines(), "run `make docs`"

@@ -102,7 +102,7 @@ def test_cdc(client):
 
 def test_examples_of_the_manual(node, capsys):
     """A comment after print() is what it prints."""
-    sections = (ROOT / "docs/sdk.md").read_text().split("### Transactions")[1].split("\n## ")[0]
+    sections = (ROOT / "docs/guides/sdk.md").read_text().split("### Transactions")[1].split("\n## ")[0]
     code = "".join(re.findall(r"```python\n(.*?)```", sections, re.S))
     with MoonClient.from_url(url_of(node), decode_responses=True, socket_timeout=100) as client:
         exec(code, {"client": client})

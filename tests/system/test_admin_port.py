@@ -1,4 +1,4 @@
-"""The admin port, by docs/admin-port.md and docs/monitoring.md."""
+"""The admin port, by docs/reference/admin-port.md and docs/operating/monitoring.md."""
 import base64
 import contextlib
 import gzip

@@ -74,7 +74,7 @@ def checkpoint(c):
 
 
 def test_the_example_of_the_manual(c):
-    page = Path(ROOT, "docs/cdc.md").read_text()
+    page = Path(ROOT, "docs/guides/cdc.md").read_text()
     for line in re.findall(r"^> (.*)", page, re.M):
         reply = c.call(*line.split())
     [got], wanted = map(json.loads, reply[1:]), json.loads(re.search(r"```json(.*?)```", page, re.S)[1])

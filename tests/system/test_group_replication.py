@@ -1,4 +1,4 @@
-"""Replicas in a cluster: docs/durability.md. Random commands of all families: tests/compat/test_group_replicas.py."""
+"""Replicas in a cluster: docs/operating/group-replication.md. Random commands of all families: tests/compat/test_group_replicas.py."""
 import contextlib
 import select
 import struct

@@ -217,7 +217,7 @@ def test_refusals_and_cancel(cluster):
 
 
 def unit(opcode, *args):
-    """Of slot 0, as in docs/formats/journal.md; below 128 bytes."""
+    """Of slot 0, as in docs/internals/formats/journal.md; below 128 bytes."""
     body = bytes([0, opcode, *[1] * (opcode > 127), 0, 0]) + b"".join(bytes([len(arg)]) + arg.encode() for arg in args)
     return bytes([len(body)]) + body
 
@@ -373,7 +373,7 @@ if FULL:
 
     @pytest.mark.parametrize("keys_moved", [0, 5])
     def test_redis_cli_fixes_a_slot_under_load(keys_moved):
-        """The load is on other slots if both nodes have keys: docs/resharding.md tells why."""
+        """The load is on other slots if both nodes have keys: docs/operating/migration.md tells why."""
         with start_cluster(primaries=2, shards=2, args=ARGS) as cluster, load(cluster.nodes[0], "fix"):
             source, target = cluster.primaries
             slot, tag = (3300, "{b}") if keys_moved else (0, TAGS[0])

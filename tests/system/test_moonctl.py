@@ -1,4 +1,4 @@
-"""moonctl against real nodes, by docs/moonctl.md. The verbs about files, bench and raft have tests of their own."""
+"""moonctl against real nodes, by docs/operating/moonctl.md. The verbs about files, bench and raft have tests of their own."""
 import concurrent.futures
 import contextlib
 import json

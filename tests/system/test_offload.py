@@ -1,4 +1,4 @@
-"""Disk offload: docs/disk-offload.md."""
+"""Disk offload: docs/operating/offload.md."""
 import os
 import pathlib
 import random

@@ -1,4 +1,4 @@
-"""cluster-mode proxy, and searches over all primaries (docs/one-address.md). The reference is one node with all keys."""
+"""cluster-mode proxy, and searches over all primaries (docs/operating/proxy.md). The reference is one node with all keys."""
 import random
 import struct
 

@@ -70,7 +70,7 @@ def test_the_example_of_the_manual(c):
         return f"[{', '.join(map(shown, value))}]" if isinstance(value, list) else value.decode() if isinstance(value, bytes) else str(value)
 
     an_id, real = re.compile(r"\d{13}-\d+"), {}
-    steps = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/queues.md").read_text(), re.M)
+    steps = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/guides/queue.md").read_text(), re.M)
     assert len(steps) > 10
     for command, wanted in steps:
         got = shown(c.call(*an_id.sub(lambda m: real[m[0]], command).split()))

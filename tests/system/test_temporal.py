@@ -58,7 +58,7 @@ def refusal(c, *command):
 
 
 def test_the_examples_of_the_manual(c):
-    steps, ms = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/temporal.md").read_text(), re.M), None
+    steps, ms = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/guides/temporal.md").read_text(), re.M), None
     assert len(steps) > 10
     for command, shown in steps:
         reply = json.dumps(c.call(*shlex.split(command.replace("$t", str(ms)))), default=bytes.decode)

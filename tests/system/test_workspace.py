@@ -1,4 +1,4 @@
-"""Workspaces (docs/workspaces.md). test_workspace_confinement.py goes through the command table."""
+"""Workspaces (docs/guides/workspace.md). test_workspace_confinement.py goes through the command table."""
 import pathlib
 import re
 import shlex
@@ -43,7 +43,7 @@ def fill(client, count):
 
 
 def test_the_example_of_the_manual(server):
-    page = (pathlib.Path(__file__).parents[2] / "docs/workspaces.md").read_text(encoding="utf-8")
+    page = (pathlib.Path(__file__).parents[2] / "docs/guides/workspace.md").read_text(encoding="utf-8")
     steps, clients, ids = re.findall(r"^(\w+)> (.*)\n(.*)", page, re.M), {}, {}
     assert len(steps) > 10
     for who, line, shown in steps:

@@ -1,4 +1,4 @@
-/* engines/graph/store/codec.h: values as bytes, the same in memory and in the log (docs/formats/graph.md). */
+/* engines/graph/store/codec.h: values as bytes, the same in memory and in the log (docs/internals/formats/graph.md). */
 #ifndef MOON_GRAPH_CODEC_H
 #define MOON_GRAPH_CODEC_H
 

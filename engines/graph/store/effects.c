@@ -1,4 +1,4 @@
-/* Changes as bytes (docs/formats/graph.md). They are applied by the same functions that made them. */
+/* Changes as bytes (docs/internals/formats/graph.md). They are applied by the same functions that made them. */
 #include "engines/graph/store/store_priv.h"
 
 enum effect {

@@ -1,7 +1,7 @@
 /* engines/search/index/catalog.c: definitions and their other names, on each shard the same.
  *
  * Each change has a number, one more than the last, and is a unit in the log of every shard, all of one transaction: a crash
- * leaves all of them or none (docs/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
+ * leaves all of them or none (docs/internals/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
  * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
 #include "engines/search/index/past.h"
 #include "engines/search/search.h"

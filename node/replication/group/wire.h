@@ -1,4 +1,4 @@
-/* node/replication/group/wire.h: the messages between a primary and a replica (docs/formats/flow.md). Pure. The structs are the bytes:
+/* node/replication/group/wire.h: the messages between a primary and a replica (docs/internals/formats/group-replication.md). Pure. The structs are the bytes:
  * little-endian, without padding. */
 #ifndef MOON_NODE_REPLICATION_GROUP_WIRE_H
 #define MOON_NODE_REPLICATION_GROUP_WIRE_H

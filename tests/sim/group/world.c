@@ -90,7 +90,7 @@ static bool is_known_to_be_behind(const struct world_node *n, const struct world
     return a.offset != 0 && (a.history != b.history ? a.history < b.history : a.offset < b.offset);
 }
 
-/* Whether docs/failover.md allows that this promotion loses what clients have seen. In mode sync that takes a restart of all
+/* Whether docs/operating/failover.md allows that this promotion loses what clients have seen. In mode sync that takes a restart of all
  * in-sync members, a power loss of the promoted one, and positions that point to no member with everything. */
 static bool may_lose(struct world *w, const struct world_node *promoted, uint32_t cause)
 {

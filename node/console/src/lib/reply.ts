@@ -1,4 +1,4 @@
-// RESP3 replies in the JSON form of the admin port (docs/admin-port.md), and ways to read them.
+// RESP3 replies in the JSON form of the admin port (docs/reference/admin-port.md), and ways to read them.
 import { type Bytes, display } from "./bytes";
 
 export type Reply =

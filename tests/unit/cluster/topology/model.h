@@ -1,5 +1,5 @@
 /* tests/unit/cluster/topology/model.h: what the entries mean, said a second time: small numbers instead of ids, an
- * array element for every slot, no memory, no bytes. docs/formats/topology.md is what it was written from. */
+ * array element for every slot, no memory, no bytes. docs/internals/formats/topology.md is what it was written from. */
 #ifndef MOON_TESTS_UNIT_CLUSTER_TOPOLOGY_MODEL_H
 #define MOON_TESTS_UNIT_CLUSTER_TOPOLOGY_MODEL_H
 

@@ -284,7 +284,7 @@ static void test_nodes_come_back(void **state)
     finish(run);
 }
 
-/* Logs hold such bytes (docs/formats/journal.md): never to be edited. */
+/* Logs hold such bytes (docs/internals/formats/journal.md): never to be edited. */
 static void test_bytes_of_a_log(void **state)
 {
     (void)state;
