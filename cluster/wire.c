@@ -7,6 +7,7 @@
 #include <protobuf-c/protobuf-c.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 #include "shard/base/limits.h"
 
 /* ---- pool */
@@ -81,18 +82,12 @@ static bool scan_fail(struct scan *s, const char *why)
 
 static bool scan_varint(struct scan *s, uint64_t *out)
 {
-    uint64_t v = 0;
-    for (uint32_t shift = 0; shift < 64; shift += 7) {
-        if (s->next == s->end) return scan_fail(s, "ends inside a number");
-        uint8_t byte = *s->next++;
-        if (shift == 63 && byte > 1) return scan_fail(s, "a number over 64 bits");
-        v |= (uint64_t)(byte & 0x7f) << shift;
-        if ((byte & 0x80) == 0) {
-            *out = v;
-            return true;
-        }
-    }
-    return scan_fail(s, "a number over 64 bits");
+    const uint8_t *next = varint_get(s->next, s->end, out);
+    if (next == NULL)
+        return scan_fail(s, s->end - s->next < VARINT_BYTES_MAX ? "ends inside a number"
+                                                                : "a number over 64 bits");
+    s->next = next;
+    return true;
 }
 
 static uint64_t value_max(enum wire_kind kind)

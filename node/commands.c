@@ -5,7 +5,6 @@
 #include <ctype.h>
 
 #include "engines/engines.h"
-#include "node/queue/queue.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 #include "shard/cmd/cmd.h"
@@ -261,8 +260,8 @@ static void join_tables(void)
 {
     for (size_t t = 0; t < COUNT_OF(tables); t++)
         all[all_count++] = tables[t];
-    engine_type_register(&queue_type);
     for (const struct engine *const *e = engines; *e != NULL; e++) {
+        if ((*e)->init != NULL) (*e)->init();
         if ((*e)->cmds != NULL) all[all_count++] = (*e)->cmds;
         for (uint32_t t = 0; t < (*e)->types_count; t++)
             engine_type_register(&(*e)->types[t]);
@@ -275,13 +274,14 @@ static bool adds_only(const struct cmd_spec *row)
     return row->arity == 0;
 }
 
-static uint32_t copy_subs(const char *name, struct cmd_spec *to)
+/* Appends the subcommands that other tables add to a container. Returns their number. */
+static uint32_t copy_added_subs(const char *name, struct cmd_spec *to)
 {
     uint32_t n = 0;
     for (size_t t = 0; t < all_count; t++)
         for (uint32_t i = 0; i < all[t]->count; i++) {
             const struct cmd_spec *row = &all[t]->rows[i];
-            if (row->subs_count == 0 || strcmp(row->name, name) != 0) continue;
+            if (!adds_only(row) || strcmp(row->name, name) != 0) continue;
             memcpy(to + n, row->subs, row->subs_count * sizeof *to);
             n += row->subs_count;
         }
@@ -313,8 +313,8 @@ static void copy_rows(void)
             *r = all[t]->rows[i];
             assert(strlen(r->name) <= NAME_MAX_BYTES);
             if (r->subs_count == 0) continue;
-            r->subs = &rows[sub];
-            r->subs_count = (uint16_t)copy_subs(r->name, &rows[sub]);
+            r->subs = memcpy(&rows[sub], r->subs, r->subs_count * sizeof *rows);
+            r->subs_count += (uint16_t)copy_added_subs(r->name, &rows[sub + r->subs_count]);
             sub += r->subs_count;
         }
     assert(sub == rows_count);

@@ -89,6 +89,8 @@ struct engine {
     const struct engine_type *types; /* of keys: types/engine_value.h */
     uint8_t types_count;
 
+    /* Called once on the main thread, before any shard exists. */
+    void (*init)(void);
     /* On the shard's thread. The state lives from before the first replayed unit to after the last command. Both
      * NULL: it has no state. */
     struct engine_state *(*open)(

@@ -7,39 +7,12 @@
  * 16 bytes. Frames that arrive whole are read where they lie; `held` takes what has only begun. */
 #include "cluster/bus/frame.h"
 
-#include <endian.h>
-
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 #include "shard/base/crc.h"
 
 #define CRC_AT 12u
 #define HELD_KEEP_BYTES 4096u /* of a buffer that is empty */
-
-static uint16_t load16(const uint8_t *p)
-{
-    uint16_t v;
-    memcpy(&v, p, sizeof v);
-    return le16toh(v);
-}
-
-static uint32_t load32(const uint8_t *p)
-{
-    uint32_t v;
-    memcpy(&v, p, sizeof v);
-    return le32toh(v);
-}
-
-static void store16(uint8_t *p, uint16_t v)
-{
-    v = htole16(v);
-    memcpy(p, &v, sizeof v);
-}
-
-static void store32(uint8_t *p, uint32_t v)
-{
-    v = htole32(v);
-    memcpy(p, &v, sizeof v);
-}
 
 /* ---- writing */
 

@@ -7,6 +7,7 @@
  * must give that of the input. docs/internals/formats/topology.md has every field. */
 #include "cluster/topology/topology_priv.h"
 
+#include "shard/base/codec.h"
 #include "shard/base/crc.h"
 
 #define MAGIC "MOONTOPO"
@@ -26,17 +27,6 @@ enum record_type {
     RECORD_END,
     RECORD_COUNT,
 };
-
-static void put_u32(uint8_t *p, uint32_t v)
-{
-    for (uint32_t i = 0; i < 4; i++)
-        p[i] = (uint8_t)(v >> 8 * i);
-}
-
-static uint32_t get_u32(const uint8_t *p)
-{
-    return (uint32_t)p[0] | (uint32_t)p[1] << 8 | (uint32_t)p[2] << 16 | (uint32_t)p[3] << 24;
-}
 
 /* ---- writing */
 
@@ -91,7 +81,7 @@ static enum rc emit_record(struct writer *w, enum record_type type, const struct
     w->record.len = 0;
     enum rc rc = wire_encode(wire, body, &w->record);
     if (rc != RC_OK) return rc;
-    put_u32(head + 1, (uint32_t)w->record.len);
+    store32(head + 1, (uint32_t)w->record.len);
     w->records++;
     rc = emit(w, head, sizeof head);
     return rc == RC_OK ? emit(w, w->record.data, w->record.len) : rc;
@@ -100,7 +90,7 @@ static enum rc emit_record(struct writer *w, enum record_type type, const struct
 static enum rc emit_head(struct writer *w, const struct topology *t)
 {
     uint8_t head[HEAD_BYTES] = MAGIC;
-    put_u32(head + 8, FORMAT);
+    store32(head + 8, FORMAT);
     struct snap_head body = {.cluster_id = t->cluster_id,
                              .version = t->version,
                              .map_version = t->map_version,
@@ -166,7 +156,7 @@ enum rc topology_snapshot(const struct topology *t, struct buf *out)
     size_t before = out->len;
     uint8_t trailer[TRAILER_BYTES];
     enum rc rc = write_all(&w, t);
-    put_u32(trailer, w.crc32c);
+    store32(trailer, w.crc32c);
     if (rc == RC_OK) rc = emit(&w, trailer, sizeof trailer);
     if (rc != RC_OK) out->len = before;
     return rc;
@@ -394,7 +384,7 @@ static enum rc read_all(struct reader *r, struct bytes in)
     while (at < in.len) {
         if (r->ended) return fault(r->why, "records behind the end");
         if (in.len - at < RECORD_HEAD_BYTES) return fault(r->why, "ends inside a record");
-        uint32_t length = get_u32(in.data + at + 1);
+        uint32_t length = load32(in.data + at + 1);
         if (length > in.len - at - RECORD_HEAD_BYTES) return fault(r->why, "ends inside a record");
         uint8_t type = in.data[at];
         enum rc rc = read_record(r, type, bytes_view(in.data + at + RECORD_HEAD_BYTES, length));
@@ -412,9 +402,9 @@ static enum rc check_frame(struct bytes in, struct buf *why)
     if (in.len < HEAD_BYTES + TRAILER_BYTES || memcmp(in.data, MAGIC, 8) != 0)
         return fault(why, "not a topology snapshot");
     size_t length = in.len - TRAILER_BYTES;
-    if (crc32c(0, in.data, length) != get_u32(in.data + length))
+    if (crc32c(0, in.data, length) != load32(in.data + length))
         return fault(why, "its checksum does not match");
-    uint32_t format = get_u32(in.data + 8);
+    uint32_t format = load32(in.data + 8);
     if (format != FORMAT) {
         buf_addf(why, "format %u, this program reads format %u", format, FORMAT);
         return RC_UNSUPPORTED;

@@ -86,12 +86,18 @@ static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t bud
     return (a->question.len == 1 ? graph__answer_list : graph__answer_linked)(e, a, budget_us);
 }
 
+static void init(void)
+{
+    search_ask_graphs = graph_ask_linked;
+}
+
 const struct engine graph_engine = {
     .name = "graph",
     .id = ENGINE_ID(graph),
     .cmds = &cmds,
     .types = &graph_type,
     .types_count = 1,
+    .init = init,
     .open = gjob_open,
     .close = gjob_close,
     .work = gjob_work,

@@ -36,7 +36,7 @@ static void add_key(struct keys *k, struct bytes name)
     k->cross_slot |= slot != k->slot;
     k->several |= !bytes_equal(name, k->first);
     if (k->names == NULL) return;
-    buf_add(k->names, length, (size_t)(journal_varint_put(length, name.len) - length));
+    buf_add(k->names, length, (size_t)(varint_put(length, name.len) - length));
     buf_add_bytes(k->names, name);
 }
 

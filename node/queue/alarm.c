@@ -1,9 +1,7 @@
 /* Each queue with a deadline has one timer, for the earliest. It is not postponed when that deadline goes away, so
  * a stream of POP and ACK does not touch it. Queues whose timer has fired are handled by a task, in slices. */
-#include "node/queue/alarm.h"
-
+#include "engines/queue/dead_letters.h"
 #include "node/migration/migration.h"
-#include "node/queue/dead_letters.h"
 #include "node/queue/trigger.h"
 
 #define RETRY_MS 50         /* while the queue may not be changed, or its trigger still runs */
@@ -157,8 +155,11 @@ static void on_timer(struct timer *t)
 
 /* ---- life */
 
-void queue_alarm_set(struct queue *q, const struct exec *x, const struct db_key *key)
+/* Notes the queue's key, and arms the timer for its next deadline. */
+static void on_commit(struct queue *q, const struct exec *x, const struct db_key *key)
 {
+    if (q->trigger.len > 0) queue_trigger_check_restored(q, x);
+    if (x->shard->origin != NULL) return; /* The copy in a TXN has no timer. */
     if (q->alarm == NULL) {
         q->alarm = mem_alloc(MEM_ENGINE, sizeof *q->alarm);
         *q->alarm = (struct queue_alarm){
@@ -173,9 +174,10 @@ void queue_alarm_set(struct queue *q, const struct exec *x, const struct db_key 
     arm(a, next_deadline(q, x->now_ms));
 }
 
-void queue_alarm_free(struct queue *q)
+static void on_free(struct queue *q)
 {
     struct queue_alarm *a = q->alarm;
+    queue_trigger_detach(q);
     if (a == NULL) return;
     q->alarm = NULL;
     a->queue = NULL;
@@ -183,3 +185,13 @@ void queue_alarm_free(struct queue *q)
     buf_free(&a->key);
     if (!a->fired) mem_free(MEM_ENGINE, a, sizeof *a);
 }
+
+static bool set_hooks(struct worker *w)
+{
+    static const struct queue_hooks hooks = {
+        .committed = on_commit, .pushed = queue_trigger_schedule, .freeing = on_free};
+    if (w->index == 0) queue_hooks = &hooks; /* No worker loads data before all are open. */
+    return true;
+}
+
+const struct worker_part queue_part = {.open = set_hooks};

@@ -6,6 +6,7 @@
 
 #include "node/acl/acl.h"
 #include "node/commands.h"
+#include "node/help.h"
 #include "node/pubsub/channels.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
@@ -283,3 +284,16 @@ void queue_run_trigger(struct exec *x)
     }
     queue_close(&e, "mq-trigger");
 }
+
+// clang-format off
+static const struct cmd_spec subs[] = {
+    {.name = "TRIGGER", .run = queue_run_trigger, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_UPDATE,
+     .keys = {2, 2, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, .group = "queue", .since = "1.0.0",
+     .complexity = "O(1)", .summary = "Has a message published, or a command run, after pushes.",
+     .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
+    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0",
+     .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
+};
+// clang-format on
+static const struct cmd_spec rows[] = {{.name = "MQ", .subs = subs, .subs_count = COUNT_OF(subs)}};
+const struct cmd_table queue_cmds = {.rows = rows, .count = COUNT_OF(rows)};

@@ -2,7 +2,7 @@
 #ifndef MOON_NODE_QUEUE_TRIGGER_H
 #define MOON_NODE_QUEUE_TRIGGER_H
 
-#include "node/queue/edit.h"
+#include "engines/queue/edit.h"
 
 cmd_run queue_run_trigger;
 /* A message was pushed that is ready at this time. */

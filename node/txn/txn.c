@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "engines/queue/edit.h"
 #include "engines/txn/draft.h"
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
@@ -16,7 +17,6 @@
 #include "node/migration/migration.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
-#include "node/queue/edit.h"
 #include "node/txn/rules.h"
 #include "node/workspace/workspace.h"
 

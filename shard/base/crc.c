@@ -5,6 +5,7 @@
  *   crc32c  Castagnoli: reflected 0x82f63b78, start and result inverted; by SSE4.2 where present
  *   crc64   Jones: reflected 0x95ac9329ac4bc9b5, start as given, result as it is */
 #include "shard/base/crc.h"
+#include "shard/base/codec.h"
 
 #include "shard/base/attr.h"
 
@@ -44,16 +45,6 @@ static void tables_next(uint32_t k)
         table32c[k][i] = b >> 8 ^ table32c[0][b & 0xff];
         table64[k][i] = c >> 8 ^ table64[0][c & 0xff];
     }
-}
-
-static uint64_t load64(const uint8_t *p)
-{
-    uint64_t v;
-    memcpy(&v, p, sizeof v);
-#if __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__
-    v = __builtin_bswap64(v);
-#endif
-    return v;
 }
 
 uint16_t crc16(const void *data, size_t len)

@@ -2,6 +2,7 @@
  * per 8 bytes and three at the end: enough against collision attacks on tables, and twice as fast
  * as 2-4 on keys of 8 to 32 bytes. */
 #include "shard/base/hash.h"
+#include "shard/base/codec.h"
 
 #include "shard/base/attr.h"
 
@@ -12,26 +13,6 @@ struct sip {
 /* The state before the first word: the algorithm's constants, mixed with the key by hash_seed. */
 static struct sip start = {0x736f6d6570736575, 0x646f72616e646f6d, 0x6c7967656e657261,
                            0x7465646279746573};
-
-HOT_INLINE uint64_t load64(const uint8_t *p)
-{
-    uint64_t v;
-    memcpy(&v, p, sizeof v);
-#if __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__
-    v = __builtin_bswap64(v);
-#endif
-    return v;
-}
-
-HOT_INLINE uint32_t load32(const uint8_t *p)
-{
-    uint32_t v;
-    memcpy(&v, p, sizeof v);
-#if __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__
-    v = __builtin_bswap32(v);
-#endif
-    return v;
-}
 
 void hash_seed(const uint8_t key[16])
 {

@@ -302,7 +302,7 @@ static void put_unit(struct journal *j, const struct journal_head *head, const s
     if (head->txid != 0) note_tx(j, journal__lsn(j));
     put(j, small, journal_unit_encode_head(small, head, j->group_has_units, size));
     for (uint32_t i = 0; i < argc; i++) {
-        uint8_t *end = journal_varint_put(small, args[i].len);
+        uint8_t *end = varint_put(small, args[i].len);
         put(j, small, (size_t)(end - small));
         put(j, args[i].data, args[i].len);
     }
@@ -312,7 +312,7 @@ static void put_unit(struct journal *j, const struct journal_head *head, const s
 static COLD void append_slow(struct journal *j, const struct journal_head *head,
                              const struct bytes *args, uint32_t argc, size_t size)
 {
-    size_t whole = size + journal_varint_bytes(size);
+    size_t whole = size + varint_len(size);
     size_t room = (size_t)(j->limit - j->next);
     if (!j->group_has_units) {
         /* Nothing ties it to what stands before: alone in the next frame if it fits there at all. */
@@ -346,14 +346,14 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     uint8_t *p = j->next;
     p += journal_unit_encode_head(p, head, j->group_has_units, size);
     for (uint32_t i = 0; i < argc; i++) {
-        p = journal_varint_put(p, args[i].len);
+        p = varint_put(p, args[i].len);
         if (likely(args[i].len > 0)) memcpy(p, args[i].data, args[i].len);
         p += args[i].len;
     }
     j->next = p;
     j->frame_units++;
     j->group_has_units = j->in_group;
-    if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - journal_varint_bytes(size) - size);
+    if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - varint_len(size) - size);
 }
 
 void journal_group_begin(struct journal *j)

@@ -18,6 +18,7 @@
 #include "shard/journal/record.h"
 
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 #include "shard/base/crc.h"
 
 static const uint8_t file_magic[8] = {'M', 'O', 'O', 'N', 'L', 'O', 'G', '\n'};
@@ -32,27 +33,6 @@ static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "put and get copy integ
 static void put(uint8_t *out, size_t at, const void *value, size_t bytes)
 {
     memcpy(out + at, value, bytes);
-}
-
-static uint16_t get16(const uint8_t *in, size_t at)
-{
-    uint16_t v;
-    memcpy(&v, in + at, sizeof v);
-    return v;
-}
-
-static uint32_t get32(const uint8_t *in, size_t at)
-{
-    uint32_t v;
-    memcpy(&v, in + at, sizeof v);
-    return v;
-}
-
-static uint64_t get64(const uint8_t *in, size_t at)
-{
-    uint64_t v;
-    memcpy(&v, in + at, sizeof v);
-    return v;
 }
 
 void journal_file_head_encode(uint8_t out[static BLOCK_BYTES], const struct journal_file_head *h)
@@ -82,18 +62,18 @@ enum rc journal_file_head_decode(const uint8_t in[static BLOCK_BYTES],
                                  struct journal_file_head *out)
 {
     if (memcmp(in, file_magic, sizeof file_magic) != 0) return RC_CORRUPT;
-    if (crc32c(0, in, BLOCK_LOG_BYTES) != get32(in, BLOCK_LOG_BYTES)) return RC_CORRUPT;
-    if (get32(in, 8) != JOURNAL_FORMAT) return RC_UNSUPPORTED;
-    if (get32(in, 12) != BLOCK_BYTES) return RC_UNSUPPORTED;
+    if (crc32c(0, in, BLOCK_LOG_BYTES) != load32(in + BLOCK_LOG_BYTES)) return RC_CORRUPT;
+    if (load32(in + 8) != JOURNAL_FORMAT) return RC_UNSUPPORTED;
+    if (load32(in + 12) != BLOCK_BYTES) return RC_UNSUPPORTED;
     struct journal_file_head h = {
-        .log = get16(in, 52),
-        .logs = get16(in, 54),
-        .generation = get32(in, 56),
-        .prewritten = (get32(in, 60) & FILE_PREWRITTEN) != 0,
-        .epoch = get64(in, 64),
-        .lsn = get64(in, 72),
-        .file_bytes = get64(in, 80),
-        .created_us = (int64_t)get64(in, 88),
+        .log = load16(in + 52),
+        .logs = load16(in + 54),
+        .generation = load32(in + 56),
+        .prewritten = (load32(in + 60) & FILE_PREWRITTEN) != 0,
+        .epoch = load64(in + 64),
+        .lsn = load64(in + 72),
+        .file_bytes = load64(in + 80),
+        .created_us = (int64_t)load64(in + 88),
     };
     memcpy(h.cluster_id, in + 16, sizeof h.cluster_id);
     memcpy(h.node_id, in + 32, sizeof h.node_id);
@@ -144,16 +124,16 @@ bool journal_frame_decode(const uint8_t in[static FRAME_HEAD_BYTES], struct jour
     if (in[4] != FRAME_VERSION) return false;
     struct journal_frame_head h = {
         .flags = in[5],
-        .log = get16(in, 6),
-        .generation = get32(in, 8),
-        .count = get32(in, 12),
-        .lsn = get64(in, 16),
-        .epoch = get64(in, 24),
-        .hlc_us = (int64_t)get64(in, 32),
-        .synced = get64(in, 40),
-        .cut = get64(in, 48),
-        .length = get32(in, 56),
-        .crc = get32(in, 60),
+        .log = load16(in + 6),
+        .generation = load32(in + 8),
+        .count = load32(in + 12),
+        .lsn = load64(in + 16),
+        .epoch = load64(in + 24),
+        .hlc_us = (int64_t)load64(in + 32),
+        .synced = load64(in + 40),
+        .cut = load64(in + 48),
+        .length = load32(in + 56),
+        .crc = load32(in + 60),
     };
     if (h.length > FRAME_BODY_MAX) return false;
     if ((h.flags & ~FRAME_FLAGS_KNOWN) != 0) return false;

@@ -6,6 +6,7 @@
 
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
+#include "shard/base/codec.h"
 #include "shard/base/limits.h"
 #include "shard/base/rc.h"
 #include "shard/journal/journal.h"
@@ -127,21 +128,5 @@ size_t journal_unit_size(const struct journal_head *h, const struct bytes *args,
 /* Writes length, flags … shards into out (UNIT_HEAD_BYTES_MAX); returns the bytes used. */
 size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool joined,
                                 size_t size);
-
-/* ---- varint: 7 bits a byte, lowest first, the high bit says that more follow; shortest form. */
-static inline size_t journal_varint_bytes(uint64_t v)
-{
-    if (likely(v < 0x80)) return 1;
-    return ((size_t)(63 - __builtin_clzll(v)) * 9 + 73) / 64;
-}
-static inline uint8_t *journal_varint_put(uint8_t *p, uint64_t v)
-{
-    for (; v >= 0x80; v >>= 7)
-        *p++ = (uint8_t)(v | 0x80);
-    *p++ = (uint8_t)v;
-    return p;
-}
-/* Returns the byte after it, NULL if it does not end before `end` or is over 64 bits. */
-const uint8_t *journal_varint_get(const uint8_t *p, const uint8_t *end, uint64_t *out);
 
 #endif

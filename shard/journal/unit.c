@@ -12,37 +12,22 @@
 /* flags, opcode, slot */
 #define UNIT_SIZE_MIN 4u
 
-const uint8_t *journal_varint_get(const uint8_t *p, const uint8_t *end, uint64_t *out)
-{
-    uint64_t v = 0;
-    for (uint32_t shift = 0; shift < 64 && p < end; shift += 7) {
-        uint8_t byte = *p++;
-        if (shift == 63 && byte > 1) return NULL;
-        v |= (uint64_t)(byte & 0x7f) << shift;
-        if ((byte & 0x80) == 0) {
-            *out = v;
-            return p;
-        }
-    }
-    return NULL;
-}
-
 size_t journal_unit_size(const struct journal_head *h, const struct bytes *args, uint32_t argc)
 {
-    size_t size = 3 + journal_varint_bytes(h->opcode) + (h->db != 0) + (h->engine != 0);
-    if (unlikely(h->txid != 0)) size += 8 + journal_varint_bytes(h->shards_mask);
+    size_t size = 3 + varint_len(h->opcode) + (h->db != 0) + (h->engine != 0);
+    if (unlikely(h->txid != 0)) size += 8 + varint_len(h->shards_mask);
     for (uint32_t i = 0; i < argc; i++)
-        size += journal_varint_bytes(args[i].len) + args[i].len;
+        size += varint_len(args[i].len) + args[i].len;
     return size;
 }
 
 size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool joined,
                                 size_t size)
 {
-    uint8_t *p = journal_varint_put(out, size);
+    uint8_t *p = varint_put(out, size);
     uint8_t *flags = p++;
     uint8_t f = joined ? UNIT_JOINED : 0;
-    p = journal_varint_put(p, h->opcode);
+    p = varint_put(p, h->opcode);
     memcpy(p, &h->slot, 2);
     p += 2;
     if (h->db != 0) {
@@ -56,7 +41,7 @@ size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool
     if (unlikely(h->txid != 0)) {
         f |= UNIT_TX;
         memcpy(p, &h->txid, 8);
-        p = journal_varint_put(p + 8, h->shards_mask);
+        p = varint_put(p + 8, h->shards_mask);
     }
     *flags = f;
     return (size_t)(p - out);
@@ -77,14 +62,14 @@ static const uint8_t *decode_optional(const uint8_t *p, const uint8_t *end,
     if ((u->flags & UNIT_ENGINE) != 0) u->engine = *p++;
     if ((u->flags & UNIT_TX) == 0) return p;
     memcpy(&u->txid, p, 8);
-    return journal_varint_get(p + 8, end, &u->shards_mask);
+    return varint_get(p + 8, end, &u->shards_mask);
 }
 
 enum rc journal_unit_decode(const uint8_t *p, size_t n, struct journal_unit_raw *out)
 {
     const uint8_t *start = p;
     uint64_t size = 0;
-    p = journal_varint_get(start, start + n, &size);
+    p = varint_get(start, start + n, &size);
     if (p == NULL) return n < 10 ? RC_AGAIN : RC_CORRUPT;
     if (size < UNIT_SIZE_MIN) return RC_CORRUPT;
     if (size > n - (size_t)(p - start)) return RC_AGAIN;
@@ -92,7 +77,7 @@ enum rc journal_unit_decode(const uint8_t *p, size_t n, struct journal_unit_raw 
     struct journal_unit_raw u = {.flags = *p++};
     uint64_t opcode = 0;
     if ((u.flags & ~UNIT_FLAGS_KNOWN) != 0) return RC_CORRUPT;
-    p = journal_varint_get(p, end, &opcode);
+    p = varint_get(p, end, &opcode);
     if (p == NULL || opcode > UINT32_MAX) return RC_CORRUPT;
     u.opcode = (uint32_t)opcode;
     p = decode_optional(p, end, &u);
@@ -110,7 +95,7 @@ bool journal_unit_arg(struct bytes *args, struct bytes *out)
     if (args->len == 0) return false;
     const uint8_t *end = args->data + args->len;
     uint64_t len = 0;
-    const uint8_t *p = journal_varint_get(args->data, end, &len);
+    const uint8_t *p = varint_get(args->data, end, &len);
     if (p == NULL || len > (size_t)(end - p)) return false;
     *out = bytes_view(p, (size_t)len);
     *args = bytes_view(p + len, (size_t)(end - p - (int64_t)len));

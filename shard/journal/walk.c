@@ -204,7 +204,7 @@ static enum rc last_group(struct journal__walk *w, size_t *out)
             /* The unit goes on in the next frame; whether it opens a group or is joined stands in its
              * flags, behind the length. If even those are in the next frame, it is joined: a group
              * never begins so close to the end of a frame. */
-            const uint8_t *flags = journal_varint_get(p, p + n, &size);
+            const uint8_t *flags = varint_get(p, p + n, &size);
             if (flags != NULL && flags < p + n && (*flags & UNIT_JOINED) == 0) group = at;
             break;
         }

@@ -10,22 +10,9 @@
 #include "shard/rdb/packed.h"
 
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 
 #define END_MARK 0xffu
-
-static uint32_t get_u32(const uint8_t *p)
-{
-    uint32_t v;
-    memcpy(&v, p, sizeof v);
-    return v;
-}
-
-static uint16_t get_u16(const uint8_t *p)
-{
-    uint16_t v;
-    memcpy(&v, p, sizeof v);
-    return v;
-}
 
 /* So many bytes as a signed integer. */
 static int64_t get_int(const uint8_t *p, uint32_t width)
@@ -46,8 +33,8 @@ static size_t left(const struct rdb_packed *p)
 
 static bool start_listed(struct rdb_packed *p, size_t blob_len, size_t head)
 {
-    if (blob_len < head + 1 || get_u32(p->at) != blob_len || p->end[-1] != END_MARK) return false;
-    p->count = get_u16(p->at + head - 2);
+    if (blob_len < head + 1 || load32(p->at) != blob_len || p->end[-1] != END_MARK) return false;
+    p->count = load16(p->at + head - 2);
     if (p->count == UINT16_MAX) p->count = UINT32_MAX;
     p->at += head;
     p->end--;
@@ -71,8 +58,8 @@ bool rdb_packed_start(struct rdb_packed *p, enum rdb_packing packing, struct byt
         return start_listed(p, blob.len, 6);
     case RDB_INTSET:
         if (blob.len < 8) return false;
-        p->before = get_u32(p->at);
-        p->count = get_u32(p->at + 4);
+        p->before = load32(p->at);
+        p->count = load32(p->at + 4);
         p->at += 8;
         return (p->before == 2 || p->before == 4 || p->before == 8) &&
                left(p) == (uint64_t)p->count * p->before;
@@ -112,7 +99,7 @@ static enum rdb_packed_next next_zipmap(struct rdb_packed *p, struct bytes *out)
     if (len == 255) return RDB_PACKED_BAD;
     if (len == 254) {
         if (left(p) < 5) return RDB_PACKED_BAD;
-        len = get_u32(p->at + 1);
+        len = load32(p->at + 1);
         head = 5;
     }
     if (p->value) {
@@ -134,8 +121,7 @@ static enum rdb_packed_next ziplist_value(struct rdb_packed *p, struct bytes *ou
     case 1:
         return left(p) < 2 ? RDB_PACKED_BAD : text(p, 2, (kind & 63u) << 8 | p->at[1], out);
     case 2:
-        return left(p) < 5 ? RDB_PACKED_BAD
-                           : text(p, 5, __builtin_bswap32(get_u32(p->at + 1)), out);
+        return left(p) < 5 ? RDB_PACKED_BAD : text(p, 5, __builtin_bswap32(load32(p->at + 1)), out);
     default:
         break;
     }
@@ -156,7 +142,7 @@ static enum rdb_packed_next next_ziplist(struct rdb_packed *p, struct bytes *out
     size_t head = 1;
     if (before == 254) {
         if (left(p) < 6) return RDB_PACKED_BAD;
-        before = get_u32(p->at + 1);
+        before = load32(p->at + 1);
         head = 5;
     }
     if (before != p->before || left(p) <= head) return RDB_PACKED_BAD;
@@ -197,7 +183,7 @@ static enum rdb_packed_next listpack_value(struct rdb_packed *p, struct bytes *o
         return number(p, v < 4096 ? v : v - 8192, out);
     }
     if (kind < 0xf0) return text(p, 2, (kind & 15u) << 8 | p->at[1], out);
-    if (kind == 0xf0) return left(p) < 5 ? RDB_PACKED_BAD : text(p, 5, get_u32(p->at + 1), out);
+    if (kind == 0xf0) return left(p) < 5 ? RDB_PACKED_BAD : text(p, 5, load32(p->at + 1), out);
     if (kind > 0xf4) return RDB_PACKED_BAD;
     static const uint8_t widths[] = {2, 3, 4, 8};
     return integer(p, 1, widths[kind - 0xf1], out);

@@ -1,5 +1,5 @@
 /* The input is a queue's effects, as RESTORE takes them. The result must be whole and can be copied. */
-#include "node/queue/queue.h"
+#include "engines/queue/queue.h"
 #include "shard/base/assert.h"
 #include "shard/types/value.h"
 #include "tests/fuzz/without_main.h"

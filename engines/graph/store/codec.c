@@ -1,14 +1,13 @@
 #include "engines/graph/store/codec.h"
 
-#include "shard/base/assert.h"
+#include "shard/base/codec.h"
 
 static_assert(GV_STRING == 4 && GV_POINT == 10 && GV_DURATION == 17, "types are logged by number");
 
 void gcodec_put_number(struct buf *out, uint64_t n)
 {
-    for (; n >= 0x80; n >>= 7)
-        buf_add_byte(out, (uint8_t)(n | 0x80));
-    buf_add_byte(out, (uint8_t)n);
+    uint8_t bytes[VARINT_BYTES_MAX];
+    buf_add(out, bytes, (size_t)(varint_put(bytes, n) - bytes));
 }
 
 void gcodec_put_bytes(struct buf *out, struct bytes text)

@@ -5,11 +5,13 @@
  * FT.SEARCH … EXPAND GRAPH appends the linked ones to its page, and FT.EXPAND shows them alone. */
 #include <math.h>
 
-#include "engines/graph/graph.h"
+#include "engines/search/query/links.h"
 #include "engines/search/query/similar.h"
 #include "shard/base/limits.h"
 
 #define LINKS_MAX 4096u /* followed in one hop; documents reached through graphs */
+
+links_ask *search_ask_graphs;
 
 struct navigation {
     struct asking *reply;
@@ -162,7 +164,7 @@ static void ask_graphs(struct call *c, struct navigation *n)
 {
     struct graph_links links = {n->reply->db,      n->graph, n->frontier.v,
                                 n->frontier.count, n->hops,  scope_of(n->reply->find.index)};
-    graph_ask_linked(c, &links, join_graphs, n);
+    search_ask_graphs(c, &links, join_graphs, n);
 }
 
 static void start_from(struct call *c, void *arg, const struct asking *found)

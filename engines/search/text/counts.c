@@ -5,8 +5,8 @@
 #include <math.h>
 
 #include "engines/search/text/text_priv.h"
-#include "engines/search/text/varint.h"
 #include "shard/base/buf.h"
+#include "shard/base/codec.h"
 
 struct record {
     bool is_stem;

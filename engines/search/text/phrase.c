@@ -2,8 +2,8 @@
 #include <stdlib.h>
 
 #include "engines/search/text/text_priv.h"
-#include "engines/search/text/varint.h"
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 
 /* A leg that goes from document to document. */
 struct reader {

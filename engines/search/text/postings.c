@@ -1,7 +1,7 @@
 #include "engines/search/text/postings.h"
 
-#include "engines/search/text/varint.h"
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 #include "shard/base/mem.h"
 
 /* ---- the tail: records of (document − the one before) · 4, plus 2 if the frequency is not 1, plus 1 if the fields are not the

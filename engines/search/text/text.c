@@ -6,11 +6,11 @@
 #include <libstemmer.h>
 
 #include "engines/search/text/text_priv.h"
-#include "engines/search/text/varint.h"
 #include "engines/search/text/words.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/base/clock.h"
+#include "shard/base/codec.h"
 #include "shard/base/hash.h"
 
 enum { BATCH_WORDS = 32, FREED_TERMS = 300, PINNED_PASSED = 64 };

@@ -253,7 +253,7 @@ static void collect_key(void *names, struct record *r)
 {
     struct bytes key = record_key(r);
     uint8_t length[10];
-    buf_add(names, length, (size_t)(journal_varint_put(length, key.len) - length));
+    buf_add(names, length, (size_t)(varint_put(length, key.len) - length));
     buf_add_bytes(names, key);
 }
 

@@ -49,14 +49,14 @@ void flow_backlog_add(struct flow_backlog *b, const struct journal_head *head, b
                       const struct bytes *args, uint32_t argc)
 {
     size_t size = journal_unit_size(head, args, argc);
-    size_t whole = size + journal_varint_bytes(size);
+    size_t whole = size + varint_len(size);
     struct flow_chunk *c = b->newest;
     if (unlikely(c == NULL || (c->bytes.len + whole > CHUNK_BYTES && !joined)))
         c = add_chunk(b, whole);
     uint8_t *p = buf_room(&c->bytes, whole);
     p += journal_unit_encode_head(p, head, joined, size);
     for (uint32_t i = 0; i < argc; i++) {
-        p = journal_varint_put(p, args[i].len);
+        p = varint_put(p, args[i].len);
         if (likely(args[i].len > 0)) memcpy(p, args[i].data, args[i].len);
         p += args[i].len;
     }

@@ -59,7 +59,7 @@ static bool add_for_moon(struct buf *out, const struct effect *e)
     buf_add_bytes(&unit, WORD(UNIT_PREFIX));
     buf_add(&unit, small, journal_unit_encode_head(small, &head, false, size));
     for (uint32_t i = 0; i < e->argc; i++) {
-        buf_add(&unit, small, (size_t)(journal_varint_put(small, e->args[i].len) - small));
+        buf_add(&unit, small, (size_t)(varint_put(small, e->args[i].len) - small));
         buf_add_bytes(&unit, e->args[i]);
     }
     COMMAND(out, WORD("PING"), buf_bytes(&unit));

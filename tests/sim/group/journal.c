@@ -26,7 +26,7 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     size_t size = journal_unit_size(head, args, argc);
     buf_add(&j->units, piece, journal_unit_encode_head(piece, head, j->joins, size));
     for (uint32_t i = 0; i < argc; i++) {
-        buf_add(&j->units, piece, (size_t)(journal_varint_put(piece, args[i].len) - piece));
+        buf_add(&j->units, piece, (size_t)(varint_put(piece, args[i].len) - piece));
         buf_add_bytes(&j->units, args[i]);
     }
     j->joins = j->in_group;

@@ -16,11 +16,11 @@ static size_t encode(uint8_t *out, const struct journal_head *h, bool joined,
     size_t size = journal_unit_size(h, args, argc);
     uint8_t *p = out + journal_unit_encode_head(out, h, joined, size);
     for (uint32_t i = 0; i < argc; i++) {
-        p = journal_varint_put(p, args[i].len);
+        p = varint_put(p, args[i].len);
         memcpy(p, args[i].data, args[i].len);
         p += args[i].len;
     }
-    assert_int_equal((size_t)(p - out), size + journal_varint_bytes(size));
+    assert_int_equal((size_t)(p - out), size + varint_len(size));
     return (size_t)(p - out);
 }
 
@@ -32,16 +32,16 @@ static void test_varint(void **state)
             uint64_t v = (1ull << bit) + (uint64_t)d;
             uint8_t text[10];
             uint64_t back = 0;
-            uint8_t *end = journal_varint_put(text, v);
-            assert_int_equal((size_t)(end - text), journal_varint_bytes(v));
-            assert_ptr_equal(journal_varint_get(text, end, &back), end);
+            uint8_t *end = varint_put(text, v);
+            assert_int_equal((size_t)(end - text), varint_len(v));
+            assert_ptr_equal(varint_get(text, end, &back), end);
             assert_int_equal(back, v);
-            assert_null(journal_varint_get(text, end - 1, &back)); /* cut short */
+            assert_null(varint_get(text, end - 1, &back)); /* cut short */
         }
     }
     const uint8_t over[] = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02};
     uint64_t v = 0;
-    assert_null(journal_varint_get(over, over + sizeof over, &v));
+    assert_null(varint_get(over, over + sizeof over, &v));
 }
 
 static void test_set_costs_seven_bytes(void **state)

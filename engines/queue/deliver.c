@@ -1,6 +1,6 @@
 /* Leases: taking messages and giving them back. A message keeps its id; a receipt, "id/n", names its n-th delivery. */
-#include "node/queue/dead_letters.h"
-#include "node/queue/edit.h"
+#include "engines/queue/dead_letters.h"
+#include "engines/queue/edit.h"
 #include "shard/cmd/stream_args.h"
 
 #define ERR_LEASE_EXPIRED                                                                          \

@@ -1,6 +1,4 @@
-#include "node/queue/edit.h"
-
-#include "node/queue/trigger.h"
+#include "engines/queue/edit.h"
 
 #define EFFECTS_FIRST_BYTES 256u /* enough for most commands: one allocation */
 
@@ -52,7 +50,7 @@ const char *queue_push(struct queue_edit *e, const struct bytes *pairs, uint32_t
     if (rc == RC_NOMEM) return "OOM out of memory: the allocator refused this message";
     if (rc != RC_OK)
         return "ERR a message may take 512 MiB: store the data elsewhere and send its name";
-    if (q->trigger.len > 0) queue_trigger_schedule(e, head.due_ms);
+    if (q->trigger.len > 0) queue_hooks->pushed(e, head.due_ms);
     return NULL;
 }
 

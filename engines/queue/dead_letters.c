@@ -1,6 +1,6 @@
 /* Both keys lie in one slot, where only one key can be open at a time. So a move changes one after the other, in one group
  * of the log, and the step that can fail comes first. */
-#include "node/queue/dead_letters.h"
+#include "engines/queue/dead_letters.h"
 
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"

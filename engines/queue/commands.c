@@ -1,8 +1,5 @@
-#include "node/commands.h"
-
-#include "node/help.h"
-#include "node/queue/dead_letters.h"
-#include "node/queue/trigger.h"
+#include "engines/engines.h"
+#include "engines/queue/dead_letters.h"
 #include "shard/base/sha256.h"
 #include "shard/cmd/stream_args.h"
 
@@ -222,7 +219,7 @@ static void run_unknown(struct call *c)
 #define READS(more) .flags = CMD_READONLY | (more), .key_flags = KEY_RO | KEY_ACCESS, KEY_AT(2)
 #define WRITES(more, how) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | (how), KEY_AT(2)
 #define EACH "O(log N) for each message"
-/* The frequent ones first: subcommands are searched in this order. */
+/* The frequent ones first: subcommands are searched in this order. node/queue/trigger.c adds TRIGGER and HELP. */
 static const struct cmd_spec subs[] = {
     {.name = "PUSH", .run = run_push, .arity = -5, WRITES(CMD_DENYOOM | CMD_FAST, KEY_INSERT), .tips = "nondeterministic_output",
      .complexity = "O(log N)", .summary = "Adds a message to a queue.", .syntax = "key field value [field value ...] [DELAY milliseconds] [DEDUP id]"},
@@ -253,11 +250,6 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(M), M the count", .summary = "Returns the next messages without leasing them.", .syntax = "key [COUNT count]"},
     {.name = "PUBLISH", .run = run_publish, .arity = -5, WRITES(CMD_DENYOOM | CMD_FAST, KEY_INSERT),
      .complexity = "O(log N)", .summary = "Adds a message when the open TXN commits.", .syntax = "key field value [field value ...] [DELAY milliseconds] [DEDUP id]"},
-    {.name = "TRIGGER", .run = queue_run_trigger, .arity = -4, WRITES(CMD_DENYOOM, KEY_UPDATE),
-     .complexity = "O(1)", .summary = "Has a message published, or a command run, after pushes.",
-     .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
-    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, OF_MQ,
-     .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "MQ", .run_conn = run_unknown, .arity = -2, .subs = subs, .subs_count = COUNT_OF(subs), OF_MQ,
@@ -265,4 +257,6 @@ static const struct cmd_spec rows[] = {
 };
 // clang-format on
 
-const struct cmd_table queue_cmds = {.rows = rows, .count = COUNT_OF(rows)};
+static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
+const struct engine queue_engine = {
+    .name = "queue", .id = ENGINE_ID(queue), .cmds = &cmds, .types = &queue_type, .types_count = 1};

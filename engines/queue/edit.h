@@ -1,9 +1,9 @@
-/* node/queue/edit.h: what the commands share. A command opens its queue, applies effects one by one, and closes it, which
+/* engines/queue/edit.h: what the commands share. A command opens its queue, applies effects one by one, and closes it, which
  * logs them as one unit. */
-#ifndef MOON_NODE_QUEUE_EDIT_H
-#define MOON_NODE_QUEUE_EDIT_H
+#ifndef MOON_QUEUE_EDIT_H
+#define MOON_QUEUE_EDIT_H
 
-#include "node/queue/effects.h"
+#include "engines/queue/effects.h"
 #include "shard/exec/engine_key.h"
 
 #define ERR_NOQUEUE "NOQUEUE this key is not a durable queue: make one with MQ CREATE"

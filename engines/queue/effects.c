@@ -1,10 +1,10 @@
 /* Effects may be applied twice, as a replica does that ran out of memory in the midst of several. Those that `save` writes
  * may come in any order, so a snapshot takes an item early when a command is about to change it. */
-#include "node/queue/effects.h"
+#include "engines/queue/effects.h"
 
 #include "shard/base/assert.h"
+#include "shard/base/codec.h"
 #include "shard/base/xxh3.h"
-#include "shard/journal/record.h"
 
 struct effect {
     uint8_t kind;
@@ -36,7 +36,7 @@ void queue_effect(struct buf *out, enum queue_effect kind, const void *fixed)
 
 static void add_length(struct buf *out, size_t len)
 {
-    uint8_t *end = journal_varint_put(buf_room(out, journal_varint_bytes(len)), len);
+    uint8_t *end = varint_put(buf_room(out, varint_len(len)), len);
     out->len = (size_t)(end - out->data);
 }
 
@@ -50,7 +50,7 @@ bool queue_effect_try_words(struct buf *out, const struct bytes *words, uint32_t
 {
     size_t total = 0;
     for (uint32_t i = 0; i < count; i++)
-        total += journal_varint_bytes(words[i].len) + words[i].len;
+        total += varint_len(words[i].len) + words[i].len;
     /* With room for the small effects that follow a PUT. */
     if (!buf_try_room(out, total + (size_t)2 * QUEUE_EFFECT_BYTES)) return false;
     add_length(out, total);
@@ -148,7 +148,7 @@ bool queue_words_next(struct bytes *words, struct bytes *word_out)
 {
     if (words->len == 0) return false;
     uint64_t len;
-    const uint8_t *end = words->data + words->len, *at = journal_varint_get(words->data, end, &len);
+    const uint8_t *end = words->data + words->len, *at = varint_get(words->data, end, &len);
     if (at == NULL || len > (size_t)(end - at)) return false;
     *word_out = bytes_view(at, len);
     *words = bytes_view(at + len, (size_t)(end - at) - len);

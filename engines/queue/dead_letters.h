@@ -1,8 +1,8 @@
-/* node/queue/dead_letters.h: messages whose last lease has ended move to an ordinary stream in the slot of their queue. */
-#ifndef MOON_NODE_QUEUE_DEAD_LETTERS_H
-#define MOON_NODE_QUEUE_DEAD_LETTERS_H
+/* engines/queue/dead_letters.h: messages whose last lease has ended move to an ordinary stream in the slot of their queue. */
+#ifndef MOON_QUEUE_DEAD_LETTERS_H
+#define MOON_QUEUE_DEAD_LETTERS_H
 
-#include "node/queue/edit.h"
+#include "engines/queue/edit.h"
 
 /* The stream's key, its name in scratch. False: there is no name for it in the slot of this queue. */
 MUST_CHECK bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out);

@@ -1,7 +1,7 @@
-/* node/queue/queue.h: a message queue as a value. It reads no clock: a message is ready when its deadline has passed, which
+/* engines/queue/queue.h: a message queue as a value. It reads no clock: a message is ready when its deadline has passed, which
  * takes no change. Only effects (effects.h) change it. */
-#ifndef MOON_NODE_QUEUE_QUEUE_H
-#define MOON_NODE_QUEUE_QUEUE_H
+#ifndef MOON_QUEUE_QUEUE_H
+#define MOON_QUEUE_QUEUE_H
 
 #include "shard/ds/idtree.h"
 #include "shard/types/engine_value.h"
@@ -70,6 +70,17 @@ struct queue {
     uint32_t trigger_depth; /* how many triggers in a row led to the pending one */
 };
 extern const struct engine_type queue_type;
+
+/* Timers and triggers need a thread and connections, so the node supplies them (node/queue). */
+struct queue_edit;
+struct queue_hooks {
+    void (*committed)(struct queue *q, const struct exec *x, const struct db_key *key);
+    /* A message that is ready at ready_ms was pushed to a queue with a trigger. */
+    void (*pushed)(struct queue_edit *e, int64_t ready_ms);
+    void (*freeing)(struct queue *q);
+};
+/* Set before data is loaded. It stays NULL in programs that only read queues. */
+extern const struct queue_hooks *queue_hooks;
 
 static inline struct queue *queue_of(struct engine_value *v)
 {

@@ -1,9 +1,6 @@
-#include "node/queue/queue.h"
+#include "engines/queue/queue.h"
 
-#include "node/queue/alarm.h"
-#include "node/queue/effects.h"
-#include "node/queue/trigger.h"
-#include "shard/exec/shard.h"
+#include "engines/queue/effects.h"
 
 const struct queue_settings queue_defaults = {
     .max_deliveries = 3, .lease_ms = 30000, .dedup_window_ms = 600000};
@@ -184,6 +181,8 @@ void queue_forget(struct queue *q, struct dedup *d)
 
 /* ---- the key type */
 
+const struct queue_hooks *queue_hooks;
+
 static struct engine_value *create(void)
 {
     struct queue *q = mem_zalloc(MEM_ENGINE, sizeof *q);
@@ -196,8 +195,7 @@ static struct engine_value *create(void)
 static bool free_slice(struct engine_value *v, uint32_t max)
 {
     struct queue *q = queue_of(v);
-    queue_alarm_free(q);
-    queue_trigger_detach(q);
+    if (queue_hooks != NULL) queue_hooks->freeing(q);
     for (; max > 0 && queue_len(q) > 0; max--)
         queue_remove(q, queue_first(q->fresh.count > 0 ? &q->fresh : &q->timed));
     for (; max > 0 && q->dedup_by_id.count > 0; max--)
@@ -210,9 +208,7 @@ static bool free_slice(struct engine_value *v, uint32_t max)
 
 static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
 {
-    struct queue *q = queue_of(v);
-    if (q->trigger.len > 0) queue_trigger_check_restored(q, x);
-    if (x->shard->origin == NULL) queue_alarm_set(q, x, key); /* not for the copy of a TXN */
+    if (queue_hooks != NULL) queue_hooks->committed(queue_of(v), x, key);
 }
 
 static uint64_t len(const struct engine_value *v)

@@ -1,8 +1,8 @@
-/* node/queue/effects.h: changes of a queue as bytes (docs/internals/formats/queue.md). */
-#ifndef MOON_NODE_QUEUE_EFFECTS_H
-#define MOON_NODE_QUEUE_EFFECTS_H
+/* engines/queue/effects.h: changes of a queue as bytes (docs/internals/formats/queue.md). */
+#ifndef MOON_QUEUE_EFFECTS_H
+#define MOON_QUEUE_EFFECTS_H
 
-#include "node/queue/queue.h"
+#include "engines/queue/queue.h"
 
 /* One byte, followed by what the comment says. Logged: never renumber. */
 enum queue_effect {
