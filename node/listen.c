@@ -8,7 +8,6 @@
 #include "node/acl/acl.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
-#include "node/proxy/proxy.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
@@ -108,8 +107,8 @@ static bool bind_all_tcp(uint32_t wait_ms)
         const char *address = config.bind[i];
         if (!bind_tcp(address, config.port, 0, wait_ms) ||
             !bind_tcp(address, config.tls_port, CONN_TLS, wait_ms) ||
-            !bind_tcp(address, proxy_opts.port, 0, wait_ms) ||
-            !bind_tcp(address, proxy_opts.tls_port, CONN_TLS, wait_ms))
+            !bind_tcp(address, config.proxy_port, 0, wait_ms) ||
+            !bind_tcp(address, config.proxy_tls_port, CONN_TLS, wait_ms))
             return false;
     }
     return true;

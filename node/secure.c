@@ -6,10 +6,8 @@
 #include "node/secure.h"
 
 #include "node/acl/acl.h"
-#include "node/admin/info.h"
 #include "node/config/config.h"
 #include "node/config/tls.h"
-#include "node/proxy/proxy.h"
 #include "node/worker.h"
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
@@ -71,7 +69,7 @@ static struct tls_context *read_context(char *why_out, size_t why_bytes)
 bool secure_load(void)
 {
     char why[400] = "out of memory";
-    if (config.tls_port == 0 && proxy_opts.tls_port == 0) return true;
+    if (config.tls_port == 0 && config.proxy_tls_port == 0) return true;
     struct tls_context *made = read_context(why, sizeof why);
     if (made == NULL) {
         log_warning("tls", "%s", why);
@@ -82,11 +80,11 @@ bool secure_load(void)
     return true;
 }
 
-void certificate_info(struct info_writer *w, const struct info_sums *t)
+bool secure_seconds_left(int64_t *out)
 {
-    (void)t;
-    if ((config.tls_port != 0 || proxy_opts.tls_port != 0) && context != NULL)
-        info_i64(w, "tls_certificate_expires_in_seconds", tls_seconds_left(context));
+    if ((config.tls_port == 0 && config.proxy_tls_port == 0) || context == NULL) return false;
+    *out = tls_seconds_left(context);
+    return true;
 }
 
 void secure_unload(void)

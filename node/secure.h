@@ -13,7 +13,8 @@
 /* Reads the certificates anew, if there is a tls-port. While the other workers are paused, or before there are any.
  * False: why was logged, and the old ones stay. */
 bool secure_load(void);
-void secure_unload(void); /* the end */
+bool secure_seconds_left(int64_t *out); /* until the certificate expires; false: there is none */
+void secure_unload(void);               /* the end */
 
 /* ---- conn.c, for connections with CONN_TLS */
 

@@ -70,20 +70,7 @@ const char *acl_why(uint16_t user, struct acl_verdict v, const struct request *r
 /* What EXEC answers in place of a command that was allowed when it was queued. */
 const char *acl_why_not_any_more(enum acl_denied denied);
 
-uint64_t acl_denials(enum acl_denied denied); /* since the start, or CONFIG RESETSTAT */
 void acl_reset_denials(void);
-
-/* ---- categories */
-
-struct acl_category {
-    uint32_t bit;
-    const char *name; /* "@read" */
-};
-extern const struct acl_category acl_categories[];
-extern const uint32_t acl_categories_count;
-uint32_t acl_category_bit(struct bytes name); /* without @; 0: there is none */
-/* Those of a command: of its row, and what follows from its flags. */
-uint32_t acl_categories_of(const struct cmd_spec *s);
 
 /* ---- the start, and settings */
 
@@ -96,7 +83,7 @@ extern struct acl_opts acl_opts;
 
 /* The words behind "user" of a line of the configuration. They are judged when all settings are known. */
 void acl_take_line(const struct bytes *words, int n, const char *where);
-void acl_judge_lines(void (*fault)(const char *where, const char *why, void *ctx), void *ctx);
+void acl_judge_lines(struct buf *reasons);
 /* In the data directory, before there are workers. False: why was logged. */
 bool acl_start(void);
 /* requirepass is another one. */

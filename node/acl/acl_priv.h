@@ -3,6 +3,7 @@
 #define MOON_NODE_ACL_ACL_PRIV_H
 
 #include "node/acl/acl.h"
+#include "node/admin/categories.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
 #include "shard/base/sha256.h"

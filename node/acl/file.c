@@ -6,7 +6,7 @@
 
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
-#include "node/config/config.h"
+#include "node/config/rows.h"
 #include "node/node.h"
 #include "shard/base/log.h"
 
@@ -58,7 +58,6 @@ void acl__complete(struct acl_users *all)
 void acl_password_changed(void)
 {
     const struct acl_user *old = users__by_id(ACL_DEFAULT);
-    if (old == NULL) return; /* settings are being loaded */
     struct acl_user *u = user__copy(old);
     set_password(u);
     (void)acl__put(u);
@@ -115,7 +114,7 @@ static void judge_line(const struct buf *line, struct bytes *words, struct buf *
         (void)take_user(&lines, words + 1, n - 1, "rule", why);
 }
 
-void acl_judge_lines(void (*fault)(const char *where, const char *why, void *ctx), void *ctx)
+void acl_judge_lines(struct buf *reasons)
 {
     struct buf why;
     struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
@@ -127,7 +126,8 @@ void acl_judge_lines(void (*fault)(const char *where, const char *why, void *ctx
         judge_line(&taken[i], words, &why);
         buf_add_byte(&why, 0);
         if (why.len > 1)
-            fault((const char *)list__next(&taken[i], &at)->text, (const char *)why.data, ctx);
+            config__add_reason(reasons, (const char *)list__next(&taken[i], &at)->text, "%s",
+                               (const char *)why.data);
         buf_free(&taken[i]);
     }
     mem_free(MEM_NODE, words, WORDS_MAX * sizeof *words);

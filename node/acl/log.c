@@ -4,6 +4,7 @@
 
 #include "node/acl/acl_priv.h"
 #include "node/admin/client.h"
+#include "node/admin/info.h"
 #include "node/commands.h"
 #include "node/push.h"
 #include "shard/base/log.h"
@@ -26,9 +27,13 @@ static int64_t count;
 static uint64_t next_id;
 static _Atomic uint64_t denials[ACL_DENIED_AUTH + 1];
 
-uint64_t acl_denials(enum acl_denied denied)
+void refusals_info(struct info_writer *w, const struct info_sums *t)
 {
-    return atomic_load_explicit(&denials[denied], memory_order_relaxed);
+    (void)t;
+    info_u64(w, "acl_access_denied_auth", denials[ACL_DENIED_AUTH]);
+    info_u64(w, "acl_access_denied_cmd", denials[ACL_DENIED_COMMAND]);
+    info_u64(w, "acl_access_denied_key", denials[ACL_DENIED_KEY]);
+    info_u64(w, "acl_access_denied_channel", denials[ACL_DENIED_CHANNEL]);
 }
 
 void acl_reset_denials(void)

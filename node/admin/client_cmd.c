@@ -1,4 +1,4 @@
-/* Commands about the connection itself: PING, AUTH, HELLO, SELECT …, and CLIENT, whose words about others are in clients.c. */
+/* Commands about the connection itself: PING, SELECT …, and CLIENT, whose words about others are in clients.c. */
 #include <limits.h>
 
 #include "node/acl/acl.h"
@@ -12,8 +12,6 @@
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/replication/group/flow.h"
-#include "node/replication/options.h"
-#include "node/replication/role.h"
 #include "node/text.h"
 #include "node/txn/txn.h"
 #include "version.h"
@@ -97,23 +95,7 @@ static void run_reset(struct call *c)
     reply_status(c->reply, "RESET");
 }
 
-/* ---- AUTH and HELLO */
-
-static void run_auth(struct call *c)
-{
-    if (c->argc > 3) {
-        reply_error(c->reply, ERR_SYNTAX);
-        return;
-    }
-    if (c->argc == 2 && acl_has_no_password(ACL_DEFAULT)) {
-        reply_error(c->reply, "ERR AUTH <password> called without any password configured for the "
-                              "default user. Are you "
-                              "sure your configuration is correct?");
-        return;
-    }
-    struct bytes user = c->argc == 3 ? c->argv[1] : BYTES_LIT("default");
-    if (acl_log_in(c, user, c->argv[c->argc - 1])) reply_ok(c->reply);
-}
+/* ---- CLIENT: itself */
 
 /* Names are printable without spaces, so that CLIENT LIST stays one word per field. */
 static bool is_name(struct bytes v)
@@ -123,7 +105,7 @@ static bool is_name(struct bytes v)
     return true;
 }
 
-static bool check_name(struct call *c, struct bytes name)
+bool client_check_name(struct call *c, struct bytes name)
 {
     if (is_name(name)) return true;
     reply_error(c->reply,
@@ -131,98 +113,10 @@ static bool check_name(struct call *c, struct bytes name)
     return false;
 }
 
-static void reply_hello(struct call *c)
+void client_set_name(struct session *s, struct bytes name)
 {
-    struct conn *conn = call_conn(c);
-    reply_map(c->reply, 7);
-    reply_bulk_text(c->reply, "server");
-    reply_bulk_text(c->reply, "redis");
-    reply_bulk_text(c->reply, "version");
-    reply_bulk_text(c->reply, REDIS_VERSION_SPOKEN);
-    reply_bulk_text(c->reply, "proto");
-    reply_i64(c->reply, conn->session.proto);
-    reply_bulk_text(c->reply, "id");
-    reply_i64(c->reply, (int64_t)conn->id);
-    reply_bulk_text(c->reply, "mode");
-    reply_bulk_text(c->reply, config.cluster_enabled ? "cluster" : "standalone");
-    reply_bulk_text(c->reply, "role");
-    reply_bulk_text(c->reply, role_is_replica() ? "replica" : "master");
-    reply_bulk_text(c->reply, "modules");
-    reply_array(c->reply, 0);
+    set_text(&s->name, name);
 }
-
-struct hello {
-    int64_t proto;
-    bool auth, named;
-    struct bytes user, password, name;
-};
-
-/* False: replied why not. */
-static bool read_proto(struct call *c, struct hello *h)
-{
-    h->proto = call_conn(c)->session.proto;
-    if (c->argc == 1) return true;
-    if (!num_parse_i64(c->argv[1], &h->proto)) {
-        reply_error(c->reply, "ERR Protocol version is not an integer or out of range");
-        return false;
-    }
-    if (h->proto == 2 || h->proto == 3) return true;
-    reply_error(c->reply, "NOPROTO unsupported protocol version");
-    return false;
-}
-
-/* Likewise. */
-static bool read_hello(struct call *c, struct hello *h)
-{
-    *h = (struct hello){.auth = false};
-    if (!read_proto(c, h)) return false;
-    for (uint32_t i = 2; i < c->argc; i++) {
-        if (bytes_is(c->argv[i], "AUTH") && i + 2 < c->argc) {
-            h->auth = true;
-            h->user = c->argv[++i];
-            h->password = c->argv[++i];
-        } else if (bytes_is(c->argv[i], "SETNAME") && i + 1 < c->argc) {
-            h->named = true;
-            h->name = c->argv[++i];
-            if (!check_name(c, h->name)) return false;
-        } else {
-            reply_errorf(c->reply, "ERR Syntax error in HELLO option '%.*s'",
-                         (int)(c->argv[i].len < 128 ? c->argv[i].len : 128),
-                         (const char *)c->argv[i].data);
-            return false;
-        }
-    }
-    return true;
-}
-
-static void run_hello(struct call *c)
-{
-    struct session *s = &call_conn(c)->session;
-    struct hello h;
-    if (!read_hello(c, &h)) return;
-    if (h.auth && !acl_log_in(c, h.user, h.password)) return;
-    if (!s->authenticated) {
-        reply_error(c->reply, "NOAUTH HELLO must be called with the client already authenticated, "
-                              "otherwise the HELLO <proto> "
-                              "AUTH <user> <pass> option can be used to authenticate the client "
-                              "and select the RESP protocol "
-                              "version at the same time");
-        return;
-    }
-    if (h.named) set_text(&s->name, h.name);
-    s->proto = c->reply->proto = (uint8_t)h.proto;
-    reply_hello(c);
-}
-
-bool session_follow_hello(struct call *c, struct session *s)
-{
-    struct hello h;
-    if (!read_hello(c, &h) || (h.auth && !acl_try(s, h.user, h.password))) return false;
-    if (c->argc > 1) s->proto = (uint8_t)h.proto;
-    return true;
-}
-
-/* ---- CLIENT: itself */
 
 static void run_id(struct call *c)
 {
@@ -240,7 +134,7 @@ static void run_getname(struct call *c)
 
 static void run_setname(struct call *c)
 {
-    if (!check_name(c, c->argv[2])) return;
+    if (!client_check_name(c, c->argv[2])) return;
     set_text(&call_conn(c)->session.name, c->argv[2]);
     reply_ok(c->reply);
 }
@@ -279,7 +173,7 @@ static void run_no_evict(struct call *c)
     if (on_or_off(c, &call_conn(c)->session.no_evict)) reply_ok(c->reply);
 }
 
-static void set_access(struct call *c, enum exec_access bit)
+void client_set_access(struct call *c, enum exec_access bit)
 {
     struct session *s = &call_conn(c)->session;
     bool on;
@@ -290,15 +184,7 @@ static void set_access(struct call *c, enum exec_access bit)
 
 static void run_no_touch(struct call *c)
 {
-    set_access(c, ACCESS_NO_TOUCH);
-}
-
-static void run_import_source(struct call *c)
-{
-    if (!replication_opts.import_mode && !bytes_is(c->argv[2], "off"))
-        reply_error(c->reply, "ERR Server is not in import mode: CONFIG SET import-mode yes first");
-    else
-        set_access(c, ACCESS_EXPIRED);
+    client_set_access(c, ACCESS_NO_TOUCH);
 }
 
 /* What it can do is noted; others than these are for later versions. */
@@ -400,15 +286,11 @@ static void run_help(struct call *c)
     "[NOT-ID client-id [client-id ...]] [NOT-TYPE type] [NOT-USER username] [NOT-ADDR ip:port] "   \
     "[NOT-LADDR ip:port] [NOT-IP ip] [NOT-NAME name] [NOT-FLAGS flags] [NOT-LIB-NAME name] "       \
     "[NOT-LIB-VER version] [NOT-DB db] [NOT-CAPA capa]"
-#define CONN_FLAGS (CMD_NOSCRIPT | CMD_LOADING | CMD_STALE)
-#define CONN_ROW .acl = ACL_CONNECTION, .group = "connection", .complexity = "O(1)"
 
 // clang-format off
 static const struct cmd_spec client_subs[] = {
-    {.name = "CACHING", .run_conn = tracking_run_caching, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "6.0.0", .summary = "Says whether the next request's keys are tracked.", .syntax = "<YES | NO>"},
     {.name = "CAPA", .run_conn = run_capa, .arity = -3, .flags = CONN_FLAGS | CMD_ALLOW_BUSY, CONN_ROW, .since = "8.0.0", .summary = "Says what the client is capable of.", .syntax = "capability [capability ...]"},
     {.name = "GETNAME", .run_conn = run_getname, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "2.6.9", .summary = "Returns the name of the connection.", .syntax = ""},
-    {.name = "GETREDIR", .run_conn = tracking_run_getredir, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "6.0.0", .summary = "Returns the connection that is told in place of this one.", .syntax = ""},
     {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, CONN_ROW, .since = "5.0.0", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "ID", .run_conn = run_id, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "5.0.0", .summary = "Returns the number of the connection, unique in the process.", .syntax = ""},
     {.name = "INFO", .run_conn = run_info, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "6.2.0", .summary = "Returns facts about the connection.", .syntax = "", .tips = "nondeterministic_output"},
@@ -417,24 +299,17 @@ static const struct cmd_spec client_subs[] = {
     {.name = "LIST", .run_conn = client_run_list, .arity = -2, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(N), N the number of connections", .since = "2.4.0", .summary = "Lists the connections.",
      .syntax = "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [IDLE idle] " MORE_FILTERS, .tips = "nondeterministic_output"},
     {.name = "NO-EVICT", .run_conn = run_no_evict, .arity = 3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(1)", .since = "7.0.0", .summary = "Protects the connection from being closed for its memory.", .syntax = "<ON | OFF>"},
-    {.name = "DURABILITY", .run_conn = flow_run_durability, .arity = -2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Sets or returns what the connection's replies wait for in a cluster.", .syntax = "[ASYNC | SYNC | SYNC-FSYNC]"},
-    {.name = "TOKEN", .run_conn = flow_run_token, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Returns the node's replication position, for READONLY AFTER.", .syntax = ""},
-    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
     {.name = "NO-TOUCH", .run_conn = run_no_touch, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "7.2.0", .summary = "Keeps the connection's reads from touching the age of keys.", .syntax = "<ON | OFF>"},
     {.name = "PAUSE", .run_conn = pause_run, .arity = -3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(1)", .since = "2.9.50", .summary = "Lets commands of all connections wait.", .syntax = "timeout [WRITE | ALL]"},
     {.name = "REPLY", .run_conn = run_reply, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "3.2.0", .summary = "Tells the server whether to reply.", .syntax = "<ON | OFF | SKIP>"},
     {.name = "SETINFO", .run_conn = run_setinfo, .arity = 4, .flags = CONN_FLAGS, CONN_ROW, .since = "7.2.0", .summary = "Says which client library is at work.", .syntax = "<LIB-NAME libname | LIB-VER libver>"},
     {.name = "SETNAME", .run_conn = run_setname, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "2.6.9", .summary = "Names the connection.", .syntax = "connection-name"},
-    {.name = "TRACKING", .run_conn = tracking_run, .arity = -3, .flags = CONN_FLAGS, CONN_ROW, .since = "6.0.0", .summary = "Tells the connection when keys that it has read change.", .syntax = "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"},
-    {.name = "TRACKINGINFO", .run_conn = tracking_run_info, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "6.2.0", .summary = "Returns how the connection tracks keys.", .syntax = ""},
     {.name = "UNBLOCK", .run_conn = client_run_unblock, .arity = -3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(N), N the number of connections", .since = "5.0.0", .summary = "Ends the waiting of another connection.", .syntax = "client-id [TIMEOUT | ERROR]"},
     {.name = "UNPAUSE", .run_conn = pause_end, .arity = 2, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .complexity = "O(N), N the number of connections that wait", .since = "6.2.0", .summary = "Ends CLIENT PAUSE.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "AUTH", .run_conn = run_auth, .arity = -2, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .since = "1.0.0", .summary = "Authenticates the connection.", .syntax = "[username] password"},
     {.name = "CLIENT", .arity = -2, .group = "connection", .since = "2.4.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about connections.", .syntax = "", .subs = client_subs, .subs_count = COUNT_OF(client_subs)},
     {.name = "ECHO", .run_conn = run_echo, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, CONN_ROW, .since = "1.0.0", .summary = "Returns its argument.", .syntax = "message"},
-    {.name = "HELLO", .run_conn = run_hello, .arity = -1, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .since = "6.0.0", .summary = "Greets the server: protocol version, authentication, name.", .syntax = "[protover [AUTH username password] [SETNAME clientname]]"},
     {.name = "PING", .run_conn = run_ping, .arity = -1, .flags = CMD_WHILE_SUBSCRIBED | CMD_FAST, CONN_ROW, .since = "1.0.0", .summary = "Returns PONG, or its argument.", .syntax = "[message]", .tips = "request_policy:all_shards response_policy:all_succeeded"},
     {.name = "QUIT", .run_conn = run_quit, .arity = -1, .flags = CMD_WHILE_SUBSCRIBED | CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY | CMD_AT_ONCE, CONN_ROW, .since = "1.0.0", .summary = "Closes the connection.", .syntax = ""},
     {.name = "RESET", .run_conn = run_reset, .arity = 1, .flags = CMD_WHILE_SUBSCRIBED | CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY | CMD_AT_ONCE, CONN_ROW, .since = "6.2.0", .summary = "Puts the connection back into its first state.", .syntax = ""},

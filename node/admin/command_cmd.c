@@ -1,7 +1,7 @@
 /* COMMAND: what the registry's rows say about themselves, in the shapes of Redis 7. Whatever can follow from
  * a row does (categories from flags, key specifications from key positions), so that a row says a thing
  * once. DOCS is in command_docs.c. */
-#include "node/acl/acl.h"
+#include "node/admin/categories.h"
 #include "node/admin/command_docs.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"

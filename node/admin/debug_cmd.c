@@ -2,7 +2,6 @@
 #include <stdio.h>
 
 #include "node/commands.h"
-#include "node/persistence/log_reload.h"
 #include "node/text.h"
 #include "node/worker.h"
 #include "shard/base/crc.h"
@@ -216,7 +215,6 @@ static void run_set_disable_deny_scripts(struct call *c)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "DIGEST", .run_conn = run_digest, .arity = 2, DEBUG_ASKS, .complexity = "O(N), N the number of elements of all values", .summary = "Returns a signature of all keys.", .syntax = ""},
-    {.name = "LOADAOF", .run_conn = log_reload, .arity = 2, DEBUG_ASKS, .complexity = "O(N), N the length of the log", .summary = "Builds all keys again from the log.", .syntax = ""},
     {.name = "PAUSE-CRON", .run_conn = run_pause_cron, .arity = 3, DEBUG_ROW, .complexity = "O(1)", .summary = "Stops what is done once a second, or lets it go on.", .syntax = "<0 | 1>"},
     {.name = "PROTOCOL", .run_conn = run_protocol, .arity = 3, DEBUG_ROW, .complexity = "O(1)", .summary = "Replies with a value of a type of the protocol.", .syntax = "type"},
     {.name = "SET-DISABLE-DENY-SCRIPTS", .run_conn = run_set_disable_deny_scripts, .arity = 3, DEBUG_ROW, .complexity = "O(1)", .summary = "Lets scripts call commands that they must not, or not any more.", .syntax = "<0 | 1>"},

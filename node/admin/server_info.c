@@ -4,9 +4,9 @@
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
 #include "node/admin/info.h"
 #include "node/config/config.h"
+#include "node/secure.h"
 #include "node/text.h"
 #include "shard/exec/engines.h"
 #include "version.h"
@@ -143,13 +143,11 @@ void traffic_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "rejected_connections", t->s.connections_rejected);
 }
 
-void refusals_info(struct info_writer *w, const struct info_sums *t)
+void certificate_info(struct info_writer *w, const struct info_sums *t)
 {
+    int64_t left_s;
     (void)t;
-    info_u64(w, "acl_access_denied_auth", acl_denials(ACL_DENIED_AUTH));
-    info_u64(w, "acl_access_denied_cmd", acl_denials(ACL_DENIED_COMMAND));
-    info_u64(w, "acl_access_denied_key", acl_denials(ACL_DENIED_KEY));
-    info_u64(w, "acl_access_denied_channel", acl_denials(ACL_DENIED_CHANNEL));
+    if (secure_seconds_left(&left_s)) info_i64(w, "tls_certificate_expires_in_seconds", left_s);
 }
 
 /* Redis forks to save; Moon does not. */

@@ -17,7 +17,7 @@ static char bind_texts[CONFIG_BIND_MAX]
 static const char *binds[CONFIG_BIND_MAX];
 static struct bus_address announce;
 static struct tls_context *tls;  /* the bus has it: the ctl thread's while that runs */
-static bool reload, speaks_tls;  /* worker 0's */
+static bool speaks_tls;          /* worker 0's */
 static struct bus_secret secret; /* worker 0's: as the bus was last told */
 
 uint16_t cluster_bus_port(void)
@@ -80,7 +80,7 @@ bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes)
     if (mode == BUS_MODE_REFUSED) return false;
     if (mode == BUS_MODE_TLS && (tls = read_tls(why_out, why_bytes)) == NULL) return false;
     speaks_tls = tls != NULL;
-    reload = false;
+    tls_files_changed = false;
     secret = read_secret();
     take_announce(count);
     *out = (struct bus_opts){.announce = announce.text,
@@ -134,17 +134,12 @@ static void tls_arrives(struct loop_post *post, struct loop *l)
     mem_free(MEM_CLUSTER, p, sizeof *p);
 }
 
-void cluster_bus_reload(void)
-{
-    reload = true;
-}
-
 void cluster_bus_cron(void)
 {
     char why[256] = "";
     follow_secret();
-    if (!reload || !speaks_tls) return;
-    reload = false;
+    if (!tls_files_changed || !speaks_tls) return;
+    tls_files_changed = false;
     struct tls_context *made = read_tls(why, sizeof why);
     if (made == NULL) {
         log_warning("bus", "certificates are not changed: %s", why);

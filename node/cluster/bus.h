@@ -8,9 +8,7 @@
  * cluster_bus_free(). Blocking: reads certificates. False: why_out says what has to be changed. */
 MUST_CHECK bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes);
 void cluster_bus_free(void); /* when the bus is closed */
-/* A setting of TLS has changed: cluster_bus_cron() reads the files anew. */
-void cluster_bus_reload(void);
-/* Worker 0, about once a second. */
+/* Worker 0, about once a second: reads the TLS files again if a setting has changed. */
 void cluster_bus_cron(void);
 uint16_t cluster_bus_port(void);
 

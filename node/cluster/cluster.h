@@ -16,9 +16,11 @@ struct cluster_seed {
     uint16_t bus_port; /* 0: as this node's */
 };
 
+enum cluster_mode { CLUSTER_MODE_REDIRECT, CLUSTER_MODE_PROXY };
 /* Settings; cluster-enabled itself is config.cluster_enabled. */
 struct cluster_opts {
-    bool full_coverage, reads_when_down;
+    uint32_t mode; /* enum cluster_mode */
+    bool full_coverage, reads_when_down, proxy_splits_multi;
     uint32_t port; /* of the bus; 0: 10,000 above the clients' */
     char bus_bind[CONFIG_BIND_MAX][64];
     uint32_t bus_bind_count;                       /* 0: as bind */

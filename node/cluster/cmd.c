@@ -10,7 +10,6 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration.h"
-#include "node/replication/group/flow.h"
 #include "node/text.h"
 #include "shard/rt/sock.h"
 
@@ -651,13 +650,6 @@ static void run_readwrite(struct call *c)
     reply_ok(c->reply);
 }
 
-static void run_asking(struct call *c)
-{
-    if (!is_on(c)) return;
-    migration_asking(call_conn(c));
-    reply_ok(c->reply);
-}
-
 static void run_help(struct call *c)
 {
     static const char *const lines[] = {
@@ -774,9 +766,7 @@ static const struct cmd_spec cluster_subs[] = {
     {.name = "SLOTS", .run_conn = run_slots, .arity = 2, .flags = CMD_STALE, .group = "cluster", .since = "3.0.0", .complexity = "O(N) where N is the total number of Cluster nodes", .summary = "Lists the ranges of slots with their nodes.", .syntax = "", .tips = "nondeterministic_output", .history = "4.0.0:Added node IDs.\n7.0.0:Added additional networking metadata field."},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
     {.name = "CLUSTER", .arity = -2, .group = "cluster", .since = "3.0.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about the cluster.", .syntax = "", .subs = cluster_subs, .subs_count = COUNT_OF(cluster_subs)},
-    {.name = "READONLY", .run_conn = flow_run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
     {.name = "READWRITE", .run_conn = run_readwrite, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Ends READONLY.", .syntax = ""},
 };
 // clang-format on

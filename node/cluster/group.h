@@ -6,7 +6,7 @@
 #include "cluster/failover/failover.h"
 #include "node/cluster/cluster.h"
 
-/* As the rows of node/config/cluster.c write them; the ctl thread gets a copy by the call below. */
+/* As the rows of settings.c write them; the ctl thread gets a copy by the call below. */
 extern struct group_settings cluster_group_settings;
 void cluster_group_settings_changed(void);
 

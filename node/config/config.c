@@ -13,21 +13,29 @@ struct config config;
 const struct directive *config__table;
 uint32_t config__count;
 
-void config__join(void)
-{
-    static const struct config_subject *const subjects[] = {
+const struct config_subject *const config__subjects[] = {
 #define X(subject) &config__##subject,
 #include "node/config/subjects.def"
 #undef X
-    };
-    for (size_t i = 0; i < COUNT_OF(subjects); i++)
-        config__count += subjects[i]->count;
+    NULL};
+
+void config__join(void)
+{
+    for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
+        config__count += (*s)->count;
     struct directive *at = mem_alloc(MEM_NODE, config__count * sizeof *at);
     config__table = at;
-    for (size_t i = 0; i < COUNT_OF(subjects); i++) {
-        memcpy(at, subjects[i]->rows, subjects[i]->count * sizeof *at);
-        at += subjects[i]->count;
+    for (const struct config_subject *const *s = config__subjects; *s != NULL; s++) {
+        memcpy(at, (*s)->rows, (*s)->count * sizeof *at);
+        at += (*s)->count;
     }
+}
+
+const struct config_subject *config__subject_of_line(struct bytes word)
+{
+    for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
+        if ((*s)->line_word != NULL && bytes_is(word, (*s)->line_word)) return *s;
+    return NULL;
 }
 
 /* Texts of directives without a target, by place in the table; NULL: the preset. */
@@ -336,6 +344,8 @@ bool config__set(const struct directive *d, struct bytes text, bool apply, const
     bool ok = set_by_type(d, text, true, error_out);
     assert(ok);
     if (started && d->applied != NULL) d->applied();
+    for (const struct config_subject *const *s = config__subjects; started && *s != NULL; s++)
+        if ((*s)->changed != NULL) (*s)->changed(d);
     return true;
 }
 
@@ -396,4 +406,13 @@ bool config__is_preset(const struct directive *d)
     bool same = bytes_equal(buf_bytes(&now), bytes_of(d->preset));
     buf_free(&now);
     return same;
+}
+
+void config_text(const char *directive, char out[static 256])
+{
+    struct buf value;
+    buf_init(&value, MEM_NODE);
+    config__print(config__find(bytes_of(directive)), &value);
+    (void)snprintf(out, 256, "%.*s", (int)value.len, (const char *)value.data);
+    buf_free(&value);
 }

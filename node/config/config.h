@@ -19,7 +19,9 @@ struct config {
     /* network */
     char bind[CONFIG_BIND_MAX][64];
     uint32_t bind_count;
-    uint32_t port, tls_port; /* 0: none */
+    uint32_t port, tls_port;             /* 0: none */
+    uint32_t proxy_port, proxy_tls_port; /* their clients are served in proxy mode; 0: none */
+    bool tls_replication;
     char unixsocket[108];
     uint32_t unixsocketperm;  /* 0: as the umask says */
     char unixsocketgroup[64]; /* empty: the process's */
@@ -73,8 +75,6 @@ void config_log_warnings(void);
 
 /* The value in force, as CONFIG GET prints it; cut to fit. */
 void config_text(const char *directive, char out[static 256]);
-/* Was the log asked for, or left on? `appendonly no` is not always followed. */
-bool config_wants_log(void);
 
 /* The file, which is there, is at any moment the old one or the new one, whole. The path is absolute. False: errno. */
 bool config_replace_file(const char *path, struct bytes text);

@@ -6,7 +6,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
 #include "node/config/config_priv.h"
 #include "node/node.h"
 
@@ -87,13 +86,13 @@ static bool says_value(const struct directive *d, const struct bytes *words, int
 }
 
 /* All users are written anew. */
-static bool is_user(const struct config_words *words)
+static bool is_subject_line(const struct config_words *words)
 {
-    return words->count > 0 && bytes_is(words->at[0], "user");
+    return words->count > 0 && config__subject_of_line(words->at[0]) != NULL;
 }
 
 /* lines: words with one space between. Hashes of passwords stay as they are. */
-static void add_users(struct bytes lines, struct buf *out)
+static void add_lines(struct bytes lines, struct buf *out)
 {
     for (size_t at = 0, from = 0; at < lines.len; at++) {
         if (lines.data[at] != ' ' && lines.data[at] != '\n') continue;
@@ -117,7 +116,8 @@ static void rewrite_lines(struct bytes old, struct buf *out, bool *seen)
         config__read_words(bytes_view(start, len), &words);
         const struct directive *d = words.count > 0 ? config__find(words.at[0]) : NULL;
         bool first = d != NULL && !seen[d - config__table];
-        if (first ? says_value(d, words.at + 1, words.count - 1) : d == NULL && !is_user(&words)) {
+        if (first ? says_value(d, words.at + 1, words.count - 1)
+                  : d == NULL && !is_subject_line(&words)) {
             buf_add(out, start, len);
             buf_add_byte(out, '\n');
         } else if (first) {
@@ -202,11 +202,12 @@ void config__render(struct bytes old, bool all, struct buf *out)
         titled = true;
         add_directive(d, out);
     }
-    struct buf users;
-    buf_init(&users, MEM_NODE);
-    acl_write_lines(&users);
-    add_users(buf_bytes(&users), out);
-    buf_free(&users);
+    struct buf lines;
+    buf_init(&lines, MEM_NODE);
+    for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
+        if ((*s)->write_lines != NULL) (*s)->write_lines(&lines);
+    add_lines(buf_bytes(&lines), out);
+    buf_free(&lines);
     config_unlock();
     mem_free(MEM_NODE, seen, config__count * sizeof *seen);
 }

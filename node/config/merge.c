@@ -3,7 +3,6 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "node/acl/acl.h"
 #include "node/config/config_priv.h"
 #include "shard/base/log.h"
 
@@ -187,8 +186,9 @@ static bool is_of_module(struct bytes name)
 
 static bool take_other(const struct bytes *words, int n, const char *where)
 {
-    if (bytes_is(words[0], "user")) {
-        acl_take_line(words + 1, n - 1, where);
+    const struct config_subject *subject = config__subject_of_line(words[0]);
+    if (subject != NULL) {
+        subject->take_line(words + 1, n - 1, where);
         return true;
     }
     if (bytes_is(words[0], "rename-command")) {
@@ -429,9 +429,9 @@ bool config__judge(struct buf *why)
                                    (const char *)g->text.data);
         }
     }
-    config__settle_users(why);
+    for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
+        if ((*s)->settle != NULL) (*s)->settle(why);
     config__settle_renames(why);
-    config__settle_log();
     remember();
     return why->len == 0;
 }

@@ -3,7 +3,7 @@
 #include <unistd.h>
 
 #include "node/background.h"
-#include "node/config/rows.h"
+#include "node/config/config_priv.h"
 #include "shard/base/cpu.h"
 
 NAMES(permit_names, {"no", DEBUG_NO}, {"local", DEBUG_LOCAL}, {"yes", DEBUG_YES});

@@ -1,12 +1,11 @@
 /* Settings of TLS: of clients (node/secure.h) and of the cluster bus. */
 #include "node/config/tls.h"
 
-#include "node/cluster/bus.h"
 #include "node/config/rows.h"
-#include "node/replication/options.h"
 #include "shard/rt/tls.h"
 
 struct tls_opts tls_opts;
+bool tls_files_changed;
 
 NAMES(ask_names, {"no", TLS_ASK_NO}, {"yes", TLS_ASK_YES}, {"optional", TLS_ASK_OPTIONAL});
 NAMES(user_names, {"off", TLS_USER_OFF}, {"CN", TLS_USER_CN}, {"URI", TLS_USER_URI});
@@ -30,9 +29,14 @@ static void apply_tls_cluster(void)
     tls_opts.cluster_given = config__source_of("tls-cluster") != FROM_PRESET;
 }
 
+static void note_files_changed(void)
+{
+    tls_files_changed = true;
+}
+
 /* The bus reads them, too. */
 #define FILE_OF_BOTH(n, field, ...)                                                                \
-    TEXT(n, tls_opts.field, "", LIVE, .applied = cluster_bus_reload, __VA_ARGS__)
+    TEXT(n, tls_opts.field, "", LIVE, .applied = note_files_changed, __VA_ARGS__)
 
 // clang-format off
 static const struct directive rows[] = {
@@ -55,7 +59,7 @@ static const struct directive rows[] = {
     BOOL("tls-session-caching", tls_opts.resume, "yes", LIVE),
     U32("tls-session-cache-size", tls_opts.sessions_max, "20480", 0, INT32_MAX, LIVE),
     U32("tls-session-cache-timeout", tls_opts.session_s, "300", 0, INT32_MAX, LIVE),
-    BOOL("tls-replication", replication_opts.tls, "no", LIVE),
+    BOOL("tls-replication", config.tls_replication, "no", LIVE),
     BOOL("tls-cluster", tls_opts.cluster, "no", START, .applied = apply_tls_cluster),
     TEXT("tls-cluster-name", tls_opts.cluster_name, "", START),
 };

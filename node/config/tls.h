@@ -22,6 +22,8 @@ struct tls_opts {
     char cluster_name[256];
 };
 extern struct tls_opts tls_opts;
+/* A certificate or key was set. The cluster bus clears this when it reads them, on worker 0. */
+extern bool tls_files_changed;
 
 struct tls_files; /* shard/rt/tls.h */
 struct tls_files tls_files_given(void);

@@ -274,6 +274,13 @@ static void run_importslots(struct call *c)
     migration__run_import(c);
 }
 
+static void run_asking(struct call *c)
+{
+    if (!cluster_is_on(c)) return;
+    migration_asking(call_conn(c));
+    reply_ok(c->reply);
+}
+
 // clang-format off
 #define ADMIN(more) .flags = CMD_ADMIN | CMD_NOSCRIPT | (more), .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster"
 static const struct cmd_spec subs[] = {
@@ -289,7 +296,10 @@ static const struct cmd_spec subs[] = {
      .summary = "Starts, cancels or shows atomic migrations of slots to this node.",
      .syntax = "<IMPORT start-slot end-slot [start-slot end-slot ...] | CANCEL <ID task-id | ALL> | STATUS [ID task-id | ALL]>"},
 };
-static const struct cmd_spec rows[] = {{.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)}};
+static const struct cmd_spec rows[] = {
+    {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
+    {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},
+};
 // clang-format on
 
 const struct cmd_table migration_cmds = {.rows = rows, .count = COUNT_OF(rows)};

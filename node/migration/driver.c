@@ -168,7 +168,7 @@ static bool dial(struct driver *d)
     (void)snprintf(host, sizeof host, "%.*s", (int)to->ip.len, (const char *)to->ip.data);
     config_lock();
     struct tls_files files = tls_files_given();
-    bool secure = to->tls_port != 0 || replication_opts.tls;
+    bool secure = to->tls_port != 0 || config.tls_replication;
     enum rc rc = secure ? tls_dialer_new(&files, &tls, d->why, sizeof d->why) : RC_OK;
     config_unlock();
     if (rc != RC_OK) return false;

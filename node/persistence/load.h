@@ -33,6 +33,9 @@ void load_tell(uint64_t bytes);
 /* key-load-delay, as in Redis, for so many keys: for tests of what is slow elsewhere. */
 void load_pause(struct worker *w, uint64_t keys);
 
+/* Was the log asked for, or left on? `appendonly no` is not always followed. */
+bool log_is_wanted(void);
+
 /* Bytes of log that were looked at, and in all, for INFO: a checked byte is half of one. */
 void load_progress(uint64_t *done_out, uint64_t *total_out);
 

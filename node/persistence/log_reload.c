@@ -1,8 +1,7 @@
 /* As after a kill: the log is opened beside who writes it, and read by worker 0 while all others are paused. What is wrong
  * with a log is known before anything is forgotten. */
-#include "node/persistence/log_reload.h"
-
 #include "engines/temporal/temporal.h"
+#include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
@@ -119,7 +118,7 @@ static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t 
     mem_free(MEM_EXEC, why, sizeof *why);
 }
 
-void log_reload(struct call *c)
+static void log_reload(struct call *c)
 {
     if (!config.appendonly || node.journal_set == NULL) {
         reply_error(c->reply, "ERR there is no log: appendonly is no");
@@ -129,3 +128,12 @@ void log_reload(struct call *c)
     buf_init(why, MEM_EXEC);
     worker_ask(c, 0, begin, join, why);
 }
+
+// clang-format off
+static const struct cmd_spec subs[] = {
+    {.name = "LOADAOF", .run_conn = log_reload, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N the length of the log", .summary = "Builds all keys again from the log.", .syntax = ""},
+};
+static const struct cmd_spec rows[] = {{.name = "DEBUG", .subs = subs, .subs_count = COUNT_OF(subs)}};
+// clang-format on
+
+const struct cmd_table log_reload_cmds = {.rows = rows, .count = COUNT_OF(rows)};

@@ -2,17 +2,11 @@
 #ifndef MOON_NODE_PROXY_PROXY_H
 #define MOON_NODE_PROXY_PROXY_H
 
+#include "node/cluster/cluster.h"
 #include "node/worker.h"
 #include "shard/engine.h"
 
 struct bus_bulk;
-
-enum cluster_mode { CLUSTER_MODE_REDIRECT, CLUSTER_MODE_PROXY };
-extern uint32_t cluster_mode; /* the setting */
-extern struct proxy_opts {
-    uint32_t port, tls_port; /* their clients are served in proxy mode; 0: none */
-    bool split_multi;
-} proxy_opts;
 
 /* ---- route.c, in cluster mode, for a request that the client's user may run */
 enum proxy_verdict {
@@ -23,7 +17,7 @@ enum proxy_verdict {
 enum proxy_verdict proxy__route(struct conn *c, const struct request *rq);
 static inline enum proxy_verdict proxy_route(struct conn *c, const struct request *rq)
 {
-    bool direct = cluster_mode == CLUSTER_MODE_REDIRECT && c->part[CONN_PART(proxy)] == NULL;
+    bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && c->part[CONN_PART(proxy)] == NULL;
     return direct && rq->spec->keys.first > 0 ? PROXY_LOCAL : proxy__route(c, rq);
 }
 void proxy_attach(struct conn *c); /* from now on proxy__route() sees every command of c */

@@ -11,9 +11,6 @@
 
 #define PIPELINED_JOBS_MAX 64u /* bounds the replies on their way to a client that does not read */
 
-uint32_t cluster_mode;
-struct proxy_opts proxy_opts;
-
 uint16_t route__slot(struct worker *w, const struct request *rq)
 {
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return NO_SLOT;
@@ -252,7 +249,7 @@ static bool is_proxied(const struct conn *c)
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
     bool by_port = proxy__of(c) != NULL && proxy__of(c)->on_proxy_port;
     /* A client in a workspace cannot compute the slots of its keys. */
-    return (by_port || cluster_mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) &&
+    return (by_port || cluster_opts.mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) &&
            !c->session.readonly && c->session.user != ACL_NODE && multi_watched(c) == 0;
 }
 
@@ -263,10 +260,10 @@ void proxy_attach(struct conn *c)
 
 void proxy_accepted(struct conn *c, int fd)
 {
-    if (!config.cluster_enabled || (proxy_opts.port | proxy_opts.tls_port) == 0 ||
+    if (!config.cluster_enabled || (config.proxy_port | config.proxy_tls_port) == 0 ||
         (c->flags & (CONN_UNIX | CONN_CLOSING)))
         return;
-    if (sock_local_port(fd) == (c->flags & CONN_TLS ? proxy_opts.tls_port : proxy_opts.port))
+    if (sock_local_port(fd) == (c->flags & CONN_TLS ? config.proxy_tls_port : config.proxy_port))
         proxy__client(c)->on_proxy_port = true;
 }
 

@@ -136,7 +136,7 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq)
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (aborted)
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
-    else if (s.slot == MANY_SLOTS && (!proxy_opts.split_multi || watches || s.indivisible))
+    else if (s.slot == MANY_SLOTS && (!cluster_opts.proxy_splits_multi || watches || s.indivisible))
         dispatch__reply_error(c, CROSS_SLOT_ERROR);
     else if (s.refusal != NULL)
         dispatch_refuse(c, rq, s.refusal);

@@ -30,9 +30,6 @@ bool tracking_request(struct worker *w, struct conn *c, const struct request *rq
 void tracking_call(struct worker *w, const struct request *rq);
 void tracking_leave(struct conn *c); /* CLIENT TRACKING OFF, RESET */
 
-/* CLIENT TRACKING, TRACKINGINFO, CACHING, GETREDIR: tracking_cmd.c */
-cmd_run_conn tracking_run, tracking_run_info, tracking_run_caching, tracking_run_getredir;
-
 /* ---- tracked.c: a key has changed. Then `readers` struct entry, and the key. */
 struct tracking_news {
     uint64_t by;

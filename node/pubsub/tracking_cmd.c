@@ -1,6 +1,7 @@
 /* CLIENT TRACKING, TRACKINGINFO, CACHING, GETREDIR. */
 #include <stdlib.h>
 
+#include "node/admin/client.h"
 #include "node/commands.h"
 #include "node/pubsub/heed.h"
 #include "node/pubsub/subscribers.h"
@@ -223,7 +224,7 @@ static void listening(struct call *c, void *arg, const struct bytes *parts, uint
     asked_free(a);
 }
 
-void tracking_run(struct call *c)
+static void run_tracking(struct call *c)
 {
     struct asked *a = asked_new();
     a->scope = scope_copy(workspace_scope(call_conn(c)));
@@ -246,7 +247,7 @@ void tracking_run(struct call *c)
 
 /* ---- the others */
 
-void tracking_run_caching(struct call *c)
+static void run_caching(struct call *c)
 {
     struct conn *conn = call_conn(c);
     struct tracking *t = tracking_of(conn);
@@ -275,7 +276,7 @@ static int64_t redirect_of(const struct conn *c)
     return tracking_of(c) == NULL ? -1 : (int64_t)tracking_of(c)->to.id;
 }
 
-void tracking_run_getredir(struct call *c)
+static void run_getredir(struct call *c)
 {
     reply_i64(c->reply, redirect_of(call_conn(c)));
 }
@@ -330,7 +331,7 @@ static void write_prefixes(struct reply *r, const struct conn *c)
     arena_rewind(arena, mark);
 }
 
-void tracking_run_info(struct call *c)
+static void run_info(struct call *c)
 {
     const struct conn *conn = call_conn(c);
     reply_map(c->reply, 3);
@@ -341,3 +342,15 @@ void tracking_run_info(struct call *c)
     reply_bulk_text(c->reply, "prefixes");
     write_prefixes(c->reply, conn);
 }
+
+// clang-format off
+static const struct cmd_spec subs[] = {
+    {.name = "CACHING", .run_conn = run_caching, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .since = "6.0.0", .summary = "Says whether the next request's keys are tracked.", .syntax = "<YES | NO>"},
+    {.name = "GETREDIR", .run_conn = run_getredir, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "6.0.0", .summary = "Returns the connection that is told in place of this one.", .syntax = ""},
+    {.name = "TRACKING", .run_conn = run_tracking, .arity = -3, .flags = CONN_FLAGS, CONN_ROW, .since = "6.0.0", .summary = "Tells the connection when keys that it has read change.", .syntax = "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"},
+    {.name = "TRACKINGINFO", .run_conn = run_info, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "6.2.0", .summary = "Returns how the connection tracks keys.", .syntax = ""},
+};
+static const struct cmd_spec rows[] = {{.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)}};
+// clang-format on
+
+const struct cmd_table tracking_cmds = {.rows = rows, .count = COUNT_OF(rows)};

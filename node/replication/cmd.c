@@ -1,5 +1,7 @@
 /* The commands of replication. */
+#include "node/admin/client.h"
 #include "node/commands.h"
+#include "node/replication/options.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/follow.h"
 #include "node/replication/psync/replicas.h"
@@ -48,6 +50,14 @@ static void run_role(struct call *c)
     reply_later_done(c->reply, list, l.count);
 }
 
+static void run_import_source(struct call *c)
+{
+    if (!replication_opts.import_mode && !bytes_is(c->argv[2], "off"))
+        reply_error(c->reply, "ERR Server is not in import mode: CONFIG SET import-mode yes first");
+    else
+        client_set_access(c, ACCESS_EXPIRED);
+}
+
 #define REPLICATION .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .complexity = "O(1)"
 #define REPLICAOF                                                                                  \
     .run_conn = follow_run_replicaof, .arity = 3,                                                  \
@@ -60,7 +70,11 @@ static void run_role(struct call *c)
     .complexity = "O(1)"
 
 // clang-format off
+static const struct cmd_spec subs[] = {
+    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
+};
 static const struct cmd_spec rows[] = {
+    {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},
     {.name = "FAILOVER", .run_conn = failover_run, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .since = "6.2.0", .summary = "Changes places with a replica, losing no write.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
     {.name = "PSYNC", SYNCS, .arity = -3, .since = "2.8.0", .summary = "Asks for the replication stream from an offset on.", .syntax = "replicationid offset"},
     {.name = "REPLCONF", .run_conn = replicas_run_replconf, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ALLOW_BUSY, REPLICATION, .since = "3.0.0", .summary = "Tells a primary about its replica.", .syntax = "[option value [option value ...]]"},

@@ -1,4 +1,4 @@
-/* node/replication/options.h: the settings of replication (node/config/replication.c). Threads other than workers read them
+/* node/replication/options.h: the settings of replication (settings.c). Threads other than workers read them
  * under config_lock(). */
 #ifndef MOON_NODE_REPLICATION_OPTIONS_H
 #define MOON_NODE_REPLICATION_OPTIONS_H
@@ -13,7 +13,7 @@ struct replication_opts {
     char user[256], password[1024], announce_ip[256];
     uint32_t announce_port, priority;
     uint32_t load; /* enum replica_load */
-    bool tls, serve_stale, read_only, announced;
+    bool serve_stale, read_only, announced;
     uint32_t ping_s, timeout_s, min_replicas, max_lag_s;
     uint64_t backlog_bytes;
     int64_t backlog_ttl_s;

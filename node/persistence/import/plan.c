@@ -6,6 +6,7 @@
 
 #include "node/config/config.h"
 #include "node/persistence/import/import_priv.h"
+#include "node/persistence/load.h"
 #include "shard/base/log.h"
 #include "shard/resp/parse.h"
 
@@ -188,11 +189,11 @@ static enum rc choose(struct io *io, const struct there *t, struct names *n, str
 {
     const char *what = t->dump;
     enum rc rc = RC_OK;
-    if (config_wants_log() && t->manifest[0] != 0) {
+    if (log_is_wanted() && t->manifest[0] != 0) {
         what = t->dir;
         rc = read_manifest(io, t->dir, t->manifest, n, why);
     } else {
-        if (config_wants_log() && t->single[0] != 0) what = t->single;
+        if (log_is_wanted() && t->single[0] != 0) what = t->single;
         if (what[0] != 0) {
             n->path = mem_alloc(MEM_NODE, sizeof *n->path);
             (void)snprintf(n->path[n->count++], sizeof *n->path, "%s", what);

@@ -1,6 +1,8 @@
 /* What a client asks of replication: CLIENT DURABILITY, CLIENT TOKEN, and the options of READONLY. */
 #include <inttypes.h>
 
+#include "node/admin/client.h"
+#include "node/commands.h"
 #include "node/replication/group/client.h"
 #include "shard/base/num.h"
 
@@ -11,7 +13,7 @@ static bool needs_cluster(struct call *c)
     return true;
 }
 
-void flow_run_durability(struct call *c)
+static void run_durability(struct call *c)
 {
     static const char *const names[] = {
         [TOPO_ASYNC] = "async", [TOPO_SYNC] = "sync", [TOPO_SYNC_FSYNC] = "sync-fsync"};
@@ -39,7 +41,7 @@ static uint64_t group_number(void)
     return number;
 }
 
-void flow_run_token(struct call *c)
+static void run_token(struct call *c)
 {
     struct buf text = {.tag = MEM_REPLY};
     if (needs_cluster(c)) return;
@@ -94,7 +96,7 @@ static void set_bounds(struct flow_client *fc, uint64_t max_lag_ms, const struct
     fc->max_lag_ms = max_lag_ms;
 }
 
-void flow_run_readonly(struct call *c)
+static void run_readonly(struct call *c)
 {
     struct flow_token token, *after = NULL;
     uint64_t max_lag_ms = 0;
@@ -128,3 +130,16 @@ void flow_reset_client(struct conn *c)
     set_bounds(fc, 0, NULL);
     fc->durability = TOPO_ASYNC;
 }
+
+// clang-format off
+static const struct cmd_spec subs[] = {
+    {.name = "DURABILITY", .run_conn = run_durability, .arity = -2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Sets or returns what the connection's replies wait for in a cluster.", .syntax = "[ASYNC | SYNC | SYNC-FSYNC]"},
+    {.name = "TOKEN", .run_conn = run_token, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Returns the node's replication position, for READONLY AFTER.", .syntax = ""},
+};
+static const struct cmd_spec rows[] = {
+    {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},
+    {.name = "READONLY", .run_conn = run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
+};
+// clang-format on
+
+const struct cmd_table flow_cmds = {.rows = rows, .count = COUNT_OF(rows)};

@@ -35,9 +35,6 @@ size_t flow_gate(struct conn *c, size_t ready);
 /* A checkpoint begins, all shards are paused: the position goes into its log. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 
-void flow_run_readonly(struct call *c);   /* READONLY [MAXLAG ms] [AFTER token] */
-void flow_run_durability(struct call *c); /* CLIENT DURABILITY */
-void flow_run_token(struct call *c);      /* CLIENT TOKEN */
-void flow_reset_client(struct conn *c);   /* RESET */
+void flow_reset_client(struct conn *c); /* RESET */
 
 #endif

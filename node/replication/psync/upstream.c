@@ -90,9 +90,10 @@ static bool open_link(struct upstream *u)
     config_lock();
     u->opts = replication_opts;
     if (u->opts.announce_port == 0)
-        u->opts.announce_port = u->opts.tls && config.tls_port != 0 ? config.tls_port : config.port;
+        u->opts.announce_port =
+            config.tls_replication && config.tls_port != 0 ? config.tls_port : config.port;
     struct tls_files files = tls_files_given();
-    enum rc rc = u->opts.tls ? tls_dialer_new(&files, &tls, why, sizeof why) : RC_OK;
+    enum rc rc = config.tls_replication ? tls_dialer_new(&files, &tls, why, sizeof why) : RC_OK;
     config_unlock();
     link_init(&u->link, (int64_t)u->opts.timeout_s * 1000);
     u->link.interrupted = &u->interrupted;

@@ -1,18 +1,12 @@
-/* Settings of users; who they are and what they may is in node/acl. */
+/* Settings of users. */
 #include "node/acl/acl.h"
 #include "node/config/rows.h"
 
 NAMES(channel_names, {"allchannels", true}, {"resetchannels", false});
 
-static void add_fault(const char *where, const char *why, void *reasons)
+static void follow_password(const struct directive *d)
 {
-    config__add_reason(reasons, where, "%s", why);
-}
-
-/* Which rules are right depends on other settings. */
-void config__settle_users(struct buf *why)
-{
-    acl_judge_lines(add_fault, why);
+    if (d->target == config.requirepass) acl_password_changed();
 }
 
 // clang-format off
@@ -23,4 +17,5 @@ static const struct directive rows[] = {
 };
 // clang-format on
 
-CONFIG_SUBJECT(users);
+CONFIG_SUBJECT(users, .settle = acl_judge_lines, .changed = follow_password, .line_word = "user",
+               .take_line = acl_take_line, .write_lines = acl_write_lines);

@@ -1,5 +1,7 @@
 /* Categories of commands. Most follow from flags, so that a row says a thing once. */
-#include "node/acl/acl.h"
+#include "node/admin/categories.h"
+
+#include "shard/base/attr.h"
 
 /* Those that flags alone decide; the others have the bits of enum cmd_acl. */
 enum derived_category {

@@ -1,7 +1,6 @@
 /* Settings of disk offload. */
-#include "node/offload/offload.h"
-
 #include "node/config/rows.h"
+#include "node/offload/offload.h"
 #include "shard/offload/stats.h"
 
 // clang-format off

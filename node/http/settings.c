@@ -1,7 +1,6 @@
 /* Settings of the admin port. */
-#include "node/http/http.h"
-
 #include "node/config/rows.h"
+#include "node/http/http.h"
 
 static void note_asked_for(void)
 {

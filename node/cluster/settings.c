@@ -4,7 +4,6 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/config/rows.h"
-#include "node/proxy/proxy.h"
 
 struct cluster_opts cluster_opts;
 
@@ -105,10 +104,10 @@ static void print_seeds(struct buf *out)
 // clang-format off
 static const struct directive rows[] = {
     BOOL("cluster-enabled", config.cluster_enabled, "no", START, FIXED),
-    ENUM("cluster-mode", cluster_mode, mode_names, "redirect", LIVE),
-    U32("cluster-proxy-port", proxy_opts.port, "0", 0, 65535, START),
-    U32("cluster-proxy-tls-port", proxy_opts.tls_port, "0", 0, 65535, START),
-    BOOL("cluster-proxy-split-multi", proxy_opts.split_multi, "no", LIVE),
+    ENUM("cluster-mode", cluster_opts.mode, mode_names, "redirect", LIVE),
+    U32("cluster-proxy-port", config.proxy_port, "0", 0, 65535, START),
+    U32("cluster-proxy-tls-port", config.proxy_tls_port, "0", 0, 65535, START),
+    BOOL("cluster-proxy-split-multi", cluster_opts.proxy_splits_multi, "no", LIVE),
     WORDS("cluster-config-file", "nodes.conf", FIXED),
     {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX, .applied = cluster_group_settings_changed},
     U32("cluster-lease-time", cluster_group_settings.lease_ms, "1000", GROUP_LEASE_MS_MIN, GROUP_LEASE_MS_MAX, LIVE, .applied = cluster_group_settings_changed),

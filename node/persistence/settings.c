@@ -1,9 +1,8 @@
 /* Settings of the log and of snapshots. */
-#include <stdio.h>
-
 #include "node/config/rows.h"
 #include "node/node.h"
 #include "node/persistence/checkpoint.h"
+#include "node/persistence/load.h"
 #include "shard/base/num.h"
 #include "shard/rdb/rdb.h"
 
@@ -49,37 +48,27 @@ static bool check_live_dir(struct bytes text, const char **error_out)
  * a line. The log loses less than they do, so it stays. Who switches it off where the node is called means it. */
 static bool said_no;
 
-void config__settle_log(void)
+static void settle_log(struct buf *why)
 {
+    (void)why;
     said_no = !config.appendonly;
-    struct buf points;
-    buf_init(&points, MEM_NODE);
-    config__print(config__find(BYTES_LIT("save")), &points);
-    if (!config.appendonly && points.len > 0) {
+    char points[256];
+    config_text("save", points);
+    if (!config.appendonly && points[0] != 0) {
         config.appendonly = config__source_of("appendonly") == FROM_FILE;
-        config__warn("%s (save %.*s). With save \"\", too, this is not told",
+        config__warn("%s (save %s). With save \"\", too, this is not told",
                      config.appendonly
                          ? "'appendonly no' is not followed: beside the save points the log keeps "
                            "the data, so that none is lost"
                          : "appendonly is no: WHAT WAS CHANGED SINCE THE LAST SAVE POINT IS LOST "
                            "when this node is killed",
-                     (int)points.len, (const char *)points.data);
+                     points);
     }
-    buf_free(&points);
 }
 
-bool config_wants_log(void)
+bool log_is_wanted(void)
 {
     return config.appendonly && !said_no;
-}
-
-void config_text(const char *directive, char out[static 256])
-{
-    struct buf value;
-    buf_init(&value, MEM_NODE);
-    config__print(config__find(bytes_of(directive)), &value);
-    (void)snprintf(out, 256, "%.*s", (int)value.len, (const char *)value.data);
-    buf_free(&value);
 }
 
 // clang-format off
@@ -115,4 +104,4 @@ static const struct directive rows[] = {
 };
 // clang-format on
 
-CONFIG_SUBJECT(persistence);
+CONFIG_SUBJECT(persistence, .settle = settle_log);

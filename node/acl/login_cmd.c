@@ -1,0 +1,123 @@
+/* AUTH and HELLO. */
+#include "node/acl/acl.h"
+#include "node/admin/client.h"
+#include "node/commands.h"
+#include "node/config/config.h"
+#include "node/replication/role.h"
+#include "node/text.h"
+
+static void run_auth(struct call *c)
+{
+    if (c->argc > 3) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
+    if (c->argc == 2 && acl_has_no_password(ACL_DEFAULT)) {
+        reply_error(c->reply, "ERR AUTH <password> called without any password configured for the "
+                              "default user. Are you "
+                              "sure your configuration is correct?");
+        return;
+    }
+    struct bytes user = c->argc == 3 ? c->argv[1] : BYTES_LIT("default");
+    if (acl_log_in(c, user, c->argv[c->argc - 1])) reply_ok(c->reply);
+}
+
+static void reply_hello(struct call *c)
+{
+    struct conn *conn = call_conn(c);
+    reply_map(c->reply, 7);
+    reply_bulk_text(c->reply, "server");
+    reply_bulk_text(c->reply, "redis");
+    reply_bulk_text(c->reply, "version");
+    reply_bulk_text(c->reply, REDIS_VERSION_SPOKEN);
+    reply_bulk_text(c->reply, "proto");
+    reply_i64(c->reply, conn->session.proto);
+    reply_bulk_text(c->reply, "id");
+    reply_i64(c->reply, (int64_t)conn->id);
+    reply_bulk_text(c->reply, "mode");
+    reply_bulk_text(c->reply, config.cluster_enabled ? "cluster" : "standalone");
+    reply_bulk_text(c->reply, "role");
+    reply_bulk_text(c->reply, role_is_replica() ? "replica" : "master");
+    reply_bulk_text(c->reply, "modules");
+    reply_array(c->reply, 0);
+}
+
+struct hello {
+    int64_t proto;
+    bool auth, named;
+    struct bytes user, password, name;
+};
+
+/* False: replied why not. */
+static bool read_proto(struct call *c, struct hello *h)
+{
+    h->proto = call_conn(c)->session.proto;
+    if (c->argc == 1) return true;
+    if (!num_parse_i64(c->argv[1], &h->proto)) {
+        reply_error(c->reply, "ERR Protocol version is not an integer or out of range");
+        return false;
+    }
+    if (h->proto == 2 || h->proto == 3) return true;
+    reply_error(c->reply, "NOPROTO unsupported protocol version");
+    return false;
+}
+
+/* Likewise. */
+static bool read_hello(struct call *c, struct hello *h)
+{
+    *h = (struct hello){.auth = false};
+    if (!read_proto(c, h)) return false;
+    for (uint32_t i = 2; i < c->argc; i++) {
+        if (bytes_is(c->argv[i], "AUTH") && i + 2 < c->argc) {
+            h->auth = true;
+            h->user = c->argv[++i];
+            h->password = c->argv[++i];
+        } else if (bytes_is(c->argv[i], "SETNAME") && i + 1 < c->argc) {
+            h->named = true;
+            h->name = c->argv[++i];
+            if (!client_check_name(c, h->name)) return false;
+        } else {
+            reply_errorf(c->reply, "ERR Syntax error in HELLO option '%.*s'",
+                         (int)(c->argv[i].len < 128 ? c->argv[i].len : 128),
+                         (const char *)c->argv[i].data);
+            return false;
+        }
+    }
+    return true;
+}
+
+static void run_hello(struct call *c)
+{
+    struct session *s = &call_conn(c)->session;
+    struct hello h;
+    if (!read_hello(c, &h)) return;
+    if (h.auth && !acl_log_in(c, h.user, h.password)) return;
+    if (!s->authenticated) {
+        reply_error(c->reply, "NOAUTH HELLO must be called with the client already authenticated, "
+                              "otherwise the HELLO <proto> "
+                              "AUTH <user> <pass> option can be used to authenticate the client "
+                              "and select the RESP protocol "
+                              "version at the same time");
+        return;
+    }
+    if (h.named) client_set_name(s, h.name);
+    s->proto = c->reply->proto = (uint8_t)h.proto;
+    reply_hello(c);
+}
+
+bool session_follow_hello(struct call *c, struct session *s)
+{
+    struct hello h;
+    if (!read_hello(c, &h) || (h.auth && !acl_try(s, h.user, h.password))) return false;
+    if (c->argc > 1) s->proto = (uint8_t)h.proto;
+    return true;
+}
+
+// clang-format off
+static const struct cmd_spec rows[] = {
+    {.name = "AUTH", .run_conn = run_auth, .arity = -2, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .since = "1.0.0", .summary = "Authenticates the connection.", .syntax = "[username] password"},
+    {.name = "HELLO", .run_conn = run_hello, .arity = -1, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .since = "6.0.0", .summary = "Greets the server: protocol version, authentication, name.", .syntax = "[protover [AUTH username password] [SETNAME clientname]]"},
+};
+// clang-format on
+
+const struct cmd_table login_cmds = {.rows = rows, .count = COUNT_OF(rows)};
