@@ -9,6 +9,7 @@
 #include "shard/base/mem.h"
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/shard.h"
 
 #define PLACES 4096u /* about ten per name: few have to take the next one */
 #define NAME_MAX_BYTES 24u
@@ -203,6 +204,25 @@ const struct cmd_spec *commands_find_sub(const struct cmd_spec *container, struc
     return NULL;
 }
 
+const struct cmd_spec *commands_find_call(const struct bytes *argv, uint32_t argc)
+{
+    const struct cmd_spec *spec = commands_find(argv[0]);
+    return spec != NULL && spec->subs != NULL && argc > 1 ? commands_find_sub(spec, argv[1]) : spec;
+}
+
+bool commands_is_secret(const struct request *rq, uint32_t i)
+{
+    const struct cmd_secrets *s = &rq->spec->secrets;
+    if (s->from == SECRETS_NONE || i < s->from) return false;
+    if (!s->command) return s->holds == NULL || s->holds(rq->argv, i);
+    if (i == s->from) return false;
+    /* An inner command that is unknown, or holds yet another one, shows no arguments. */
+    struct request inner = {.argv = rq->argv + s->from, .argc = rq->argc - s->from};
+    inner.spec = commands_find_call(inner.argv, inner.argc);
+    return inner.spec == NULL || inner.spec->secrets.command ||
+           commands_is_secret(&inner, i - s->from);
+}
+
 const struct cmd_spec *commands_find_full(struct bytes name)
 {
     const uint8_t *bar = name.len > 0 ? memchr(name.data, '|', name.len) : NULL;
@@ -318,8 +338,10 @@ static void copy_rows(void)
             sub += r->subs_count;
         }
     assert(sub == rows_count);
-    for (uint32_t i = 0; i < rows_count; i++)
+    for (uint32_t i = 0; i < rows_count; i++) {
         rows[i].id = (uint16_t)i;
+        spec_apply_preset(&rows[i]);
+    }
 }
 
 static void name_rows(void)

@@ -5,12 +5,18 @@
 
 #include "shard/exec/spec.h"
 
+struct request;
+
 /* Copies and numbers all rows (subcommands too), builds the hash. */
 void commands_init(void);
 /* Top-level command or NULL. A few ns. */
 const struct cmd_spec *commands_find(struct bytes name);
 /* Subcommand of a container or NULL. */
 const struct cmd_spec *commands_find_sub(const struct cmd_spec *container, struct bytes name);
+/* The row of a whole call, subcommand included, or NULL. */
+const struct cmd_spec *commands_find_call(const struct bytes *argv, uint32_t argc);
+/* Must logs hide argument i of this call? */
+bool commands_is_secret(const struct request *rq, uint32_t i);
 /* By the name commands_full_name() gives, any case: "get", "config|get". */
 const struct cmd_spec *commands_find_full(struct bytes name);
 /* Dense ids 0 … count-1, subcommands included: they come after the top-level commands. */

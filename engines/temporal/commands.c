@@ -185,19 +185,19 @@ static void run_history(struct exec *x)
 #define OF_TEMPORAL .group = "temporal", .since = "1.0.0"
 #define READS_KEY .flags = CMD_READONLY, .keys = {1, 1, 1}, .key_flags = KEY_RO | KEY_ACCESS, .spread = SPREAD_KEY, OF_TEMPORAL
 static const struct cmd_spec rows[] = {
-    {.name = "TEMPORAL.GET", .run = run_get, .arity = -4, READS_KEY,
+    {.name = "TEMPORAL.GET", .run = run_get, .arity = -4, READS_KEY, .preset = PRESET_DATA, .txn = IN_TXN_REFUSED,
      .complexity = "O(N), N the size of the value", .summary = "Returns the value that a key had at a past time.",
      .syntax = "key AS_OF unix-time-milliseconds [DUMP]"},
-    {.name = "TEMPORAL.HISTORY", .run = run_history, .arity = -2, READS_KEY,
+    {.name = "TEMPORAL.HISTORY", .run = run_history, .arity = -2, READS_KEY, .preset = PRESET_DATA, .txn = IN_TXN_REFUSED,
      .complexity = "O(log N + M), N the changes retained, M those returned", .summary = "Returns the changes of a key with their times.",
      .syntax = "key [FROM unix-time-milliseconds] [TO unix-time-milliseconds] [COUNT count] [REV]"},
     {.name = "TEMPORAL.RETAIN", .run = run_retain, .arity = 3, .flags = CMD_WRITE | CMD_SHRINKS | CMD_NOSCRIPT, .acl = ACL_DANGEROUS,
-     .spread = SPREAD_EVERY_OK, OF_TEMPORAL, .tips = "request_policy:all_shards response_policy:all_succeeded",
+     .spread = SPREAD_EVERY_OK, OF_TEMPORAL, .tips = "request_policy:all_shards response_policy:all_succeeded", .preset = PRESET_ADMIN, .workspace = IN_WS_FIRST, .proxy = VIA_CATALOG, .temporal = HISTORY_NONE, .rights = NEEDS_RETAIN,
      .complexity = "O(N), N the rules", .summary = "Sets how long the history of keys with a prefix is kept.", .syntax = "prefix milliseconds"},
-    {.name = "TEMPORAL.RULES", .run = run_rules, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, OF_TEMPORAL,
+    {.name = "TEMPORAL.RULES", .run = run_rules, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, OF_TEMPORAL, .preset = PRESET_ADMIN, .workspace = IN_WS_SCOPED,
      .complexity = "O(N), N the rules", .summary = "Returns the retention rules of this database with their horizons.", .syntax = ""},
     {.name = "TEMPORAL.SNAPSHOT_AT", .run_conn = history_run_snapshot, .arity = -1, .flags = CMD_READONLY | CMD_NOSCRIPT | CMD_NO_MULTI,
-     .spread = SPREAD_CONN, OF_TEMPORAL,
+     .spread = SPREAD_CONN, OF_TEMPORAL, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .complexity = "O(1)", .summary = "Returns a time that lies after all earlier writes and before all later ones.", .syntax = ""},
 };
 // clang-format on

@@ -86,6 +86,11 @@ static bool read_hello(struct call *c, struct hello *h)
     return true;
 }
 
+static bool follows_auth(const struct bytes *argv, uint32_t i)
+{
+    return bytes_is(argv[i - 1], "auth") || bytes_is(argv[i - 2], "auth");
+}
+
 static void run_hello(struct call *c)
 {
     struct session *s = &call_conn(c)->session;
@@ -115,8 +120,8 @@ bool session_follow_hello(struct call *c, struct session *s)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "AUTH", .run_conn = run_auth, .arity = -2, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .since = "1.0.0", .summary = "Authenticates the connection.", .syntax = "[username] password"},
-    {.name = "HELLO", .run_conn = run_hello, .arity = -1, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .since = "6.0.0", .summary = "Greets the server: protocol version, authentication, name.", .syntax = "[protover [AUTH username password] [SETNAME clientname]]"},
+    {.name = "AUTH", .run_conn = run_auth, .arity = -2, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_SETS_USER, .secrets = {.from = 1}, .since = "1.0.0", .summary = "Authenticates the connection.", .syntax = "[username] password"},
+    {.name = "HELLO", .run_conn = run_hello, .arity = -1, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_HANDSHAKE, .secrets = {.from = 2, .holds = follows_auth}, .since = "6.0.0", .summary = "Greets the server: protocol version, authentication, name.", .syntax = "[protover [AUTH username password] [SETNAME clientname]]"},
 };
 // clang-format on
 

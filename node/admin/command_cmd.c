@@ -386,20 +386,20 @@ static void run_help(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "COUNT", .run_conn = run_count, .arity = 2, SUB, .since = "2.8.13", .complexity = "O(1)", .summary = "Returns the number of commands.", .syntax = ""},
-    {.name = "DOCS", .run_conn = run_docs, .arity = -2, SUB, .since = "7.0.0", .complexity = "O(N), N the number of commands asked for", .summary = "Returns documentation of commands.",
+    {.name = "COUNT", .run_conn = run_count, .arity = 2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(1)", .summary = "Returns the number of commands.", .syntax = ""},
+    {.name = "DOCS", .run_conn = run_docs, .arity = -2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "7.0.0", .complexity = "O(N), N the number of commands asked for", .summary = "Returns documentation of commands.",
      .syntax = "[command-name [command-name ...]]", .tips = "nondeterministic_output_order"},
-    {.name = "GETKEYS", .run_conn = run_getkeys, .arity = -3, SUB, .since = "2.8.13", .complexity = "O(N), N the number of arguments", .summary = "Finds the keys in a full command.", .syntax = "command [arg [arg ...]]"},
-    {.name = "GETKEYSANDFLAGS", .run_conn = run_getkeysandflags, .arity = -3, SUB, .since = "7.0.0", .complexity = "O(N), N the number of arguments",
+    {.name = "GETKEYS", .run_conn = run_getkeys, .arity = -3, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .secrets = {.from = 2, .command = true}, .since = "2.8.13", .complexity = "O(N), N the number of arguments", .summary = "Finds the keys in a full command.", .syntax = "command [arg [arg ...]]"},
+    {.name = "GETKEYSANDFLAGS", .run_conn = run_getkeysandflags, .arity = -3, SUB, .since = "7.0.0", .complexity = "O(N), N the number of arguments", .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .secrets = {.from = 2, .command = true},
      .summary = "Finds the keys in a full command, and what it does to them.", .syntax = "command [arg [arg ...]]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, SUB, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "INFO", .run_conn = run_info, .arity = -2, SUB, .since = "2.8.13", .complexity = "O(N), N the number of commands asked for", .summary = "Returns facts about commands.",
+    {.name = "HELP", .run_conn = run_help, .arity = 2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "INFO", .run_conn = run_info, .arity = -2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(N), N the number of commands asked for", .summary = "Returns facts about commands.",
      .syntax = "[command-name [command-name ...]]", .tips = "nondeterministic_output_order", .history = "7.0.0:Allowed to be called with no argument to get info on all commands."},
-    {.name = "LIST", .run_conn = run_list, .arity = -2, SUB, .since = "7.0.0", .complexity = "O(N), N the number of commands", .summary = "Returns the names of commands.",
+    {.name = "LIST", .run_conn = run_list, .arity = -2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "7.0.0", .complexity = "O(N), N the number of commands", .summary = "Returns the names of commands.",
      .syntax = "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]", .tips = "nondeterministic_output_order"},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "COMMAND", .run_conn = run_command, .arity = -1, SUB, .since = "2.8.13", .complexity = "O(N), N the number of commands", .summary = "Returns facts about all commands.", .syntax = "",
+    {.name = "COMMAND", .run_conn = run_command, .arity = -1, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(N), N the number of commands", .summary = "Returns facts about all commands.", .syntax = "",
      .tips = "nondeterministic_output_order", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on

@@ -66,6 +66,24 @@ static void run_get(struct call *c)
 
 /* ---- SET: all or nothing. First the names of all pairs, then their values, as in Redis. */
 
+static bool is_secret_value(const struct bytes *argv, uint32_t i)
+{
+    const struct directive *d = i % 2 == 1 ? config__find(argv[i - 1]) : NULL;
+    return d != NULL && d->sensitive;
+}
+
+static int64_t reply_plain_names(struct reply *r)
+{
+    int64_t count = 0;
+    for (const struct directive *d = config__table; d < config__table + config__count; d++) {
+        if (d->sensitive) continue;
+        reply_bulk_text(r, d->name);
+        if (d->alias != NULL) reply_bulk_text(r, d->alias);
+        count += 1 + (d->alias != NULL);
+    }
+    return count;
+}
+
 static void reply_failed(struct call *c, struct bytes name, const char *error)
 {
     reply_errorf(c->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
@@ -412,25 +430,25 @@ static void run_help(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "GET", .run_conn = run_get, .arity = -3, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0",
+    {.name = "GET", .run_conn = run_get, .arity = -3, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of directives", .summary = "Returns the values of directives by name or pattern.", .syntax = "parameter [parameter ...]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .since = "5.0.0",
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .since = "5.0.0", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "RESETSTAT", .run_conn = run_resetstat, .arity = 2, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0",
+    {.name = "RESETSTAT", .run_conn = run_resetstat, .arity = 2, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Sets the statistics that INFO reports to zero.", .syntax = "", .tips = "request_policy:all_nodes response_policy:all_succeeded"},
-    {.name = "REWRITE", .run_conn = run_rewrite, .arity = 2, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.8.0",
+    {.name = "REWRITE", .run_conn = run_rewrite, .arity = 2, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.8.0", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Writes the values in force into the configuration file.", .syntax = "", .tips = "request_policy:all_nodes response_policy:all_succeeded"},
-    {.name = "SET", .run_conn = run_set, .arity = -4, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0",
+    {.name = "SET", .run_conn = run_set, .arity = -4, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN, .secrets = {.from = 2, .holds = is_secret_value, .plain_names = reply_plain_names},
      .complexity = "O(N), N the number of directives given", .summary = "Sets directives at run time, all or none.", .syntax = "parameter value [parameter value ...]",
      .tips = "request_policy:all_nodes response_policy:all_succeeded"},
 };
 static const struct cmd_spec debug_subs[] = {
-    {.name = "CONFIG-REWRITE-FORCE-ALL", .run_conn = run_rewrite_all, .arity = 2, .flags = ADMIN | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS,
+    {.name = "CONFIG-REWRITE-FORCE-ALL", .run_conn = run_rewrite_all, .arity = 2, .flags = ADMIN | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .preset = PRESET_ADMIN,
      .group = "server", .since = "1.0.0", .complexity = "O(1)", .summary = "Writes all values into the configuration file, also built-in ones.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "DEBUG", .subs = debug_subs, .subs_count = COUNT_OF(debug_subs)},
-    {.name = "CONFIG", .arity = -2, .group = "server", .since = "2.0.0", .complexity = "Depends on subcommand.",
+    {.name = "CONFIG", .arity = -2, .group = "server", .since = "2.0.0", .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .summary = "A container for commands about settings.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on

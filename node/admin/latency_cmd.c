@@ -183,17 +183,17 @@ void latencystats_info(struct info_writer *w, const struct info_sums *t)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "DOCTOR", .run_conn = latency_run_doctor, .arity = 2, SUB, READS, .summary = "Tells what the latency monitor has seen.", .syntax = ""},
-    {.name = "GRAPH", .run_conn = latency_run_graph, .arity = 3, SUB, READS, .summary = "Draws the samples of a latency event.", .syntax = "event"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .since = "2.8.13", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "HISTOGRAM", .run_conn = run_histogram, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .since = "7.0.0", READS,
+    {.name = "DOCTOR", .run_conn = latency_run_doctor, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Tells what the latency monitor has seen.", .syntax = ""},
+    {.name = "GRAPH", .run_conn = latency_run_graph, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Draws the samples of a latency event.", .syntax = "event"},
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HISTOGRAM", .run_conn = run_histogram, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .since = "7.0.0", READS, .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of commands asked for", .summary = "Returns the cumulative distribution of the latencies of commands.", .syntax = "[command [command ...]]"},
-    {.name = "HISTORY", .run_conn = latency_run_history, .arity = 3, SUB, READS, .summary = "Returns the samples of a latency event.", .syntax = "event"},
-    {.name = "LATEST", .run_conn = latency_run_latest, .arity = 2, SUB, READS, .summary = "Returns the newest sample of each latency event.", .syntax = ""},
-    {.name = "RESET", .run_conn = latency_run_reset, .arity = -2, SUB, .summary = "Forgets the samples of latency events.", .syntax = "[event [event ...]]", .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+    {.name = "HISTORY", .run_conn = latency_run_history, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the samples of a latency event.", .syntax = "event"},
+    {.name = "LATEST", .run_conn = latency_run_latest, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the newest sample of each latency event.", .syntax = ""},
+    {.name = "RESET", .run_conn = latency_run_reset, .arity = -2, SUB, .preset = PRESET_ADMIN, .summary = "Forgets the samples of latency events.", .syntax = "[event [event ...]]", .tips = "request_policy:all_nodes response_policy:all_succeeded"},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "LATENCY", .arity = -2, .group = "server", .since = "2.8.13", .complexity = "Depends on subcommand.", .summary = "A container for commands about latencies.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+    {.name = "LATENCY", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .since = "2.8.13", .complexity = "Depends on subcommand.", .summary = "A container for commands about latencies.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on
 

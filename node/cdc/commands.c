@@ -248,25 +248,25 @@ static void run_apply(struct exec *x)
 #define ASKS(more) .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | (more), .spread = SPREAD_CONN, OF_CDC
 #define FILTERS "[FORMAT <JSON | RESP>] [MATCH prefix] [DB index]"
 static const struct cmd_spec slot_subs[] = {
-    {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .complexity = "O(1)", .summary = "Moves a slot forward, which releases the log before it.", .syntax = "name cursor"},
-    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0.", .syntax = "name [cursor]"},
-    {.name = "DROP", .run_conn = run_drop, .arity = 3, ASKS(0), .complexity = "O(1)", .summary = "Deletes a slot.", .syntax = "name"},
-    {.name = "LIST", .run_conn = run_list, .arity = 2, ASKS(0), .complexity = "O(N), N the slots", .summary = "Returns the slots with their state and lag.", .syntax = ""},
-    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC,
+    {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Moves a slot forward, which releases the log before it.", .syntax = "name cursor"},
+    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0.", .syntax = "name [cursor]"},
+    {.name = "DROP", .run_conn = run_drop, .arity = 3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Deletes a slot.", .syntax = "name"},
+    {.name = "LIST", .run_conn = run_list, .arity = 2, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the slots", .summary = "Returns the slots with their state and lag.", .syntax = ""},
+    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC, .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Tells what the subcommands of CDC.SLOT do.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "CDC.READ", .run_conn = run_read, .arity = -3, ASKS(CMD_BLOCKING), .complexity = "O(N), N the changes read, on a thread of its own",
+    {.name = "CDC.READ", .run_conn = run_read, .arity = -3, ASKS(CMD_BLOCKING), .complexity = "O(N), N the changes read, on a thread of its own", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
      .summary = "Returns the changes behind a cursor, and the next cursor.", .syntax = "shard cursor [LIMIT count] [BLOCK milliseconds] " FILTERS},
-    {.name = "CDC.SUBSCRIBE", .run_conn = run_subscribe, .arity = -3, ASKS(0), .complexity = "O(1)",
+    {.name = "CDC.SUBSCRIBE", .run_conn = run_subscribe, .arity = -3, ASKS(0), .complexity = "O(1)", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
      .summary = "Has the changes behind a cursor pushed.", .syntax = "shard cursor [CREDIT count] " FILTERS},
-    {.name = "CDC.ACK", .run_conn = run_ack, .arity = 2, ASKS(0), .complexity = "O(N), N the batches",
+    {.name = "CDC.ACK", .run_conn = run_ack, .arity = 2, ASKS(0), .complexity = "O(N), N the batches", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
      .summary = "Confirms pushed changes, which lets more come.", .syntax = "cursor"},
-    {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
-    {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.",
+    {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
+    {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .summary = "Container of commands about cursors that keep the log.", .syntax = ""},
     {.name = "CDC.APPLY", .run = run_apply, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
-     .key_flags = KEY_RW | KEY_UPDATE, OF_CDC, .complexity = "O(N), N the size of the change",
+     .key_flags = KEY_RW | KEY_UPDATE, OF_CDC, .complexity = "O(N), N the size of the change", .preset = PRESET_ADMIN, .proxy = VIA_SLOT, .rights = NEEDS_CAPTURE,
      .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change detail"},
 };
 // clang-format on

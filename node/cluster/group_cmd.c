@@ -243,10 +243,10 @@ static void run_group(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "FAILOVER", .run_conn = run_failover, .arity = -2, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "3.0.0",
+    {.name = "FAILOVER", .run_conn = run_failover, .arity = -2, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "3.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Makes a replica the master of its group.", .syntax = "[FORCE | TAKEOVER]"},
     {.name = "GROUP", .run_conn = run_group, .arity = -3, .flags = CMD_ADMIN | CMD_STALE | CMD_NOSCRIPT, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .since = "8.0.0",
-     .complexity = "O(N), N the number of members", .tips = "nondeterministic_output",
+     .complexity = "O(N), N the number of members", .tips = "nondeterministic_output", .preset = PRESET_ADMIN,
      .summary = "Shows the group of this node, or sets when its writes are acknowledged.", .syntax = "<INFO | MODE <ASYNC | SYNC | SYNC-FSYNC> [MIN-IN-SYNC count]>"},
 };
 static const struct cmd_spec rows[] = {

@@ -415,14 +415,14 @@ static void run_slot_stats(struct call *c)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "SLOT-STATS", .run_conn = run_slot_stats, .arity = -4, .flags = CMD_STALE | CMD_LOADING, .group = "cluster", .since = "8.0.0",
-     .complexity = "O(N), N the number of slots; with ORDERBY O(N log N)", .tips = "nondeterministic_output request_policy:all_shards",
+     .complexity = "O(N), N the number of slots; with ORDERBY O(N log N)", .tips = "nondeterministic_output request_policy:all_shards", .preset = PRESET_ADMIN,
      .summary = "Returns how many keys the slots of this node have.", .syntax = "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},
     {.name = "CLUSTERSCAN", .run_conn = run_clusterscan, .arity = -2, .flags = CMD_READONLY, .acl = ACL_KEYSPACE, .keys = {1, 1, 1}, .key_flags = KEY_NOT_KEY,
      .group = "generic", .since = "9.1.0", .complexity = "O(1) for every call, O(N) for a whole iteration, N the number of keys",
-     .tips = "nondeterministic_output request_policy:special response_policy:special",
+     .tips = "nondeterministic_output request_policy:special response_policy:special", .preset = PRESET_ADMIN, .proxy = VIA_SLOT, .traits = TRAIT_SCANS_SLOT,
      .summary = "Iterates over the keys of the cluster, slot by slot.", .syntax = "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]"},
 };
 // clang-format on

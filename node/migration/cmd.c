@@ -284,20 +284,20 @@ static void run_asking(struct call *c)
 // clang-format off
 #define ADMIN(more) .flags = CMD_ADMIN | CMD_NOSCRIPT | (more), .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster"
 static const struct cmd_spec subs[] = {
-    {.name = "CANCELSLOTMIGRATIONS", .run_conn = run_cancel, .arity = 2, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(1)",
+    {.name = "CANCELSLOTMIGRATIONS", .run_conn = run_cancel, .arity = 2, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Cancels the migration of slots from or to this node.", .syntax = ""},
-    {.name = "GETSLOTMIGRATIONS", .run_conn = run_list, .arity = 2, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(N), N the number of migrations",
+    {.name = "GETSLOTMIGRATIONS", .run_conn = run_list, .arity = 2, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(N), N the number of migrations", .preset = PRESET_ADMIN,
      .tips = "nondeterministic_output", .summary = "Lists the running and recent migrations of this node's slots.", .syntax = ""},
-    {.name = "IMPORTSLOTS", .run_conn = run_importslots, .arity = 5, ADMIN(CMD_WRITE | CMD_NO_MULTI | CMD_SKIP_SLOWLOG), .since = "9.0.0", .complexity = "O(N), N the bytes of the effects",
+    {.name = "IMPORTSLOTS", .run_conn = run_importslots, .arity = 5, ADMIN(CMD_WRITE | CMD_NO_MULTI | CMD_SKIP_SLOWLOG), .since = "9.0.0", .complexity = "O(N), N the bytes of the effects", .preset = PRESET_ADMIN, .temporal = HISTORY_RECORDED,
      .summary = "Internal: carries the data of a migration to its target.", .syntax = "id <EFFECTS units | SYNC version>"},
-    {.name = "MIGRATESLOTS", .run_conn = run_migrateslots, .arity = -4, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(N), N the number of slots",
+    {.name = "MIGRATESLOTS", .run_conn = run_migrateslots, .arity = -4, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(N), N the number of slots", .preset = PRESET_ADMIN,
      .summary = "Starts an atomic migration of slots to another node.", .syntax = "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id"},
-    {.name = "MIGRATION", .run_conn = run_migration, .arity = -3, ADMIN(CMD_STALE), .since = "8.4.0", .complexity = "O(N), N the number of slots",
+    {.name = "MIGRATION", .run_conn = run_migration, .arity = -3, ADMIN(CMD_STALE), .since = "8.4.0", .complexity = "O(N), N the number of slots", .preset = PRESET_ADMIN,
      .summary = "Starts, cancels or shows atomic migrations of slots to this node.",
      .syntax = "<IMPORT start-slot end-slot [start-slot end-slot ...] | CANCEL <ID task-id | ALL> | STATUS [ID task-id | ALL]>"},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
+    {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_SESSION, .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
     {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on

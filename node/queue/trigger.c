@@ -288,10 +288,10 @@ void queue_run_trigger(struct exec *x)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "TRIGGER", .run = queue_run_trigger, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_UPDATE,
-     .keys = {2, 2, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, .group = "queue", .since = "1.0.0",
+     .keys = {2, 2, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, .group = "queue", .since = "1.0.0", .preset = PRESET_DATA, .txn = IN_TXN_REFUSED, .secrets = {.from = 5, .command = true},
      .complexity = "O(1)", .summary = "Has a message published, or a command run, after pushes.",
      .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
-    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0",
+    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
 };
 // clang-format on

@@ -71,19 +71,19 @@ static void run_import_source(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
+    {.name = "IMPORT-SOURCE", .run_conn = run_import_source, .arity = 3, .flags = CONN_FLAGS | CMD_NO_MULTI, CONN_ROW, .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .traits = TRAIT_KEEPS_CACHING, .since = "8.1.0", .summary = "Lets the connection of a tool that copies data see expired keys.", .syntax = "<ON | OFF>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},
-    {.name = "FAILOVER", .run_conn = failover_run, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .since = "6.2.0", .summary = "Changes places with a replica, losing no write.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
-    {.name = "PSYNC", SYNCS, .arity = -3, .since = "2.8.0", .summary = "Asks for the replication stream from an offset on.", .syntax = "replicationid offset"},
-    {.name = "REPLCONF", .run_conn = replicas_run_replconf, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ALLOW_BUSY, REPLICATION, .since = "3.0.0", .summary = "Tells a primary about its replica.", .syntax = "[option value [option value ...]]"},
-    {.name = "REPLICAOF", REPLICAOF, .since = "5.0.0", .summary = "Makes the node a replica of another, or a primary.", .syntax = "<host port | NO ONE>"},
-    {.name = "ROLE", .run_conn = run_role, .arity = 1, .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_FAST, REPLICATION, .since = "2.8.12", .summary = "Returns the node's part in replication.", .syntax = ""},
-    {.name = "SLAVEOF", REPLICAOF, .since = "1.0.0", .summary = "The old name of REPLICAOF.", .syntax = "<host port | NO ONE>"},
-    {.name = "SYNC", SYNCS, .arity = 1, .since = "1.0.0", .summary = "Asks for a snapshot and the replication stream.", .syntax = ""},
-    {.name = "WAIT", .run_conn = wait_run, .arity = 3, WAITS, .since = "3.0.0", .summary = "Returns how many replicas have the writes of this connection.", .syntax = "numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
-    {.name = "WAITAOF", .run_conn = wait_run_aof, .arity = 4, WAITS, .since = "7.2.0", .summary = "Waits until the writes of this connection are on the disk.", .syntax = "numlocal numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
+    {.name = "FAILOVER", .run_conn = failover_run, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .preset = PRESET_ADMIN, .since = "6.2.0", .summary = "Changes places with a replica, losing no write.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
+    {.name = "PSYNC", SYNCS, .arity = -3, .preset = PRESET_ADMIN, .traits = TRAIT_BREAKS_REPLIES, .since = "2.8.0", .summary = "Asks for the replication stream from an offset on.", .syntax = "replicationid offset"},
+    {.name = "REPLCONF", .run_conn = replicas_run_replconf, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ALLOW_BUSY, REPLICATION, .preset = PRESET_ADMIN, .traits = TRAIT_BREAKS_REPLIES, .since = "3.0.0", .summary = "Tells a primary about its replica.", .syntax = "[option value [option value ...]]"},
+    {.name = "REPLICAOF", REPLICAOF, .preset = PRESET_ADMIN, .since = "5.0.0", .summary = "Makes the node a replica of another, or a primary.", .syntax = "<host port | NO ONE>"},
+    {.name = "ROLE", .run_conn = run_role, .arity = 1, .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_FAST, REPLICATION, .preset = PRESET_ADMIN, .since = "2.8.12", .summary = "Returns the node's part in replication.", .syntax = ""},
+    {.name = "SLAVEOF", REPLICAOF, .preset = PRESET_ADMIN, .since = "1.0.0", .summary = "The old name of REPLICAOF.", .syntax = "<host port | NO ONE>"},
+    {.name = "SYNC", SYNCS, .arity = 1, .preset = PRESET_ADMIN, .traits = TRAIT_BREAKS_REPLIES, .since = "1.0.0", .summary = "Asks for a snapshot and the replication stream.", .syntax = ""},
+    {.name = "WAIT", .run_conn = wait_run, .arity = 3, WAITS, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_WAIT, .script = IN_SCRIPT_RUNS, .since = "3.0.0", .summary = "Returns how many replicas have the writes of this connection.", .syntax = "numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
+    {.name = "WAITAOF", .run_conn = wait_run_aof, .arity = 4, WAITS, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_WAIT, .script = IN_SCRIPT_RUNS, .since = "7.2.0", .summary = "Waits until the writes of this connection are on the disk.", .syntax = "numlocal numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
 };
 // clang-format on
 

@@ -495,16 +495,16 @@ static void run_help(struct call *call)
 #define BEGIN .run_conn = run_begin, ROW(CMD_FAST), .complexity = "O(1)", .summary = "Begins a transaction whose commands answer at once and take effect at its commit.", .syntax = "[READCOMMITTED]"
 #define COMMIT .run_conn = run_commit, ROW(0), .complexity = "O(N), N the number of its keys and writes", .summary = "Applies all writes of a transaction, unless something that it used has changed.", .syntax = ""
 static const struct cmd_spec subs[] = {
-    {.name = "ABORT", .arity = 2, ABORT},
-    {.name = "BEGIN", .arity = -2, BEGIN},
-    {.name = "COMMIT", .arity = 2, COMMIT},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, OF_TXN, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "ABORT", .arity = 2, .preset = PRESET_SESSION, ABORT},
+    {.name = "BEGIN", .arity = -2, .preset = PRESET_SESSION, BEGIN},
+    {.name = "COMMIT", .arity = 2, .preset = PRESET_SESSION, COMMIT},
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, OF_TXN, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "TXN", .arity = -2, OF_TXN, .complexity = "Depends on subcommand.", .summary = "A container for commands about interactive transactions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
-    {.name = "TXN.ABORT", .arity = 1, ABORT},
-    {.name = "TXN.BEGIN", .arity = -1, BEGIN},
-    {.name = "TXN.COMMIT", .arity = 1, COMMIT},
+    {.name = "TXN", .arity = -2, OF_TXN, .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .complexity = "Depends on subcommand.", .summary = "A container for commands about interactive transactions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+    {.name = "TXN.ABORT", .arity = 1, .preset = PRESET_SESSION, ABORT},
+    {.name = "TXN.BEGIN", .arity = -1, .preset = PRESET_SESSION, BEGIN},
+    {.name = "TXN.COMMIT", .arity = 1, .preset = PRESET_SESSION, COMMIT},
 };
 // clang-format on
 

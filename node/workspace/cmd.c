@@ -226,25 +226,25 @@ static void run_unknown(struct call *c)
 #define ROW .group = "workspace", .since = "1.0.0"
 #define CHANGES(more) .flags = CMD_WRITE | CMD_ADMIN | CMD_NOSCRIPT | (more), .spread = SPREAD_EVERY_OK, ROW
 static const struct cmd_spec subs[] = {
-    {.name = "AUTH", .run_conn = run_auth, .arity = -3, .flags = CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, ROW,
+    {.name = "AUTH", .run_conn = run_auth, .arity = -3, .flags = CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .secrets = {.from = 3},
      .complexity = "O(log N), N the workspaces", .summary = "Binds the connection to a workspace.", .syntax = "id [token]"},
-    {.name = "CREATE", .run = run_create, .arity = -3, CHANGES(CMD_DENYOOM | CMD_NEEDS_ID),
+    {.name = "CREATE", .run = run_create, .arity = -3, CHANGES(CMD_DENYOOM | CMD_NEEDS_ID), .preset = PRESET_ADMIN, .proxy = VIA_CATALOG, .secrets = {.from = 3},
      .complexity = "O(log N), N the workspaces", .summary = "Creates a workspace and returns its id.",
      .syntax = "name [TAGGED | SPREAD] [TOKEN token] [KEYS count] [BYTES size] [OPS rate] [ID id]"},
-    {.name = "DROP", .run = run_drop, .arity = 3, CHANGES(CMD_SHRINKS),
+    {.name = "DROP", .run = run_drop, .arity = 3, CHANGES(CMD_SHRINKS), .preset = PRESET_ADMIN, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED,
      .complexity = "O(N), N its keys, in the background", .summary = "Deletes a workspace with its keys and indexes.", .syntax = "id"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, ROW,
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "INFO", .run_conn = run_info, .arity = 3, .flags = CMD_NOSCRIPT | CMD_STALE, .acl = ACL_CONNECTION, ROW,
+    {.name = "INFO", .run_conn = run_info, .arity = 3, .flags = CMD_NOSCRIPT | CMD_STALE, .acl = ACL_CONNECTION, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_CATALOG_SUM,
      .complexity = "O(log N), N the workspaces", .summary = "Returns the definition and the usage of a workspace.", .syntax = "id"},
-    {.name = "LIST", .run_conn = run_list, .arity = 2, .flags = CMD_NOSCRIPT | CMD_STALE, .acl = ACL_CONNECTION, ROW,
+    {.name = "LIST", .run_conn = run_list, .arity = 2, .flags = CMD_NOSCRIPT | CMD_STALE, .acl = ACL_CONNECTION, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .complexity = "O(N), N the workspaces", .summary = "Lists the workspaces.", .syntax = ""},
-    {.name = "QUOTA", .run = run_quota, .arity = -5, CHANGES(0),
+    {.name = "QUOTA", .run = run_quota, .arity = -5, CHANGES(0), .preset = PRESET_ADMIN, .proxy = VIA_CATALOG, .temporal = HISTORY_NONE,
      .complexity = "O(log N), N the workspaces", .summary = "Limits the keys, bytes or operations a second of a workspace.",
      .syntax = "id [KEYS count] [BYTES size] [OPS rate]"},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "WS", .run_conn = run_unknown, .arity = -2, ROW, .complexity = "Depends on subcommand.",
+    {.name = "WS", .run_conn = run_unknown, .arity = -2, ROW, .complexity = "Depends on subcommand.", .preset = PRESET_SESSION,
      .summary = "A container for commands about workspaces.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on

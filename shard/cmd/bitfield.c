@@ -239,15 +239,23 @@ static void run_bitfield(struct exec *x)
 
 /* ---- the rows */
 
+static uint32_t flags_of_bitfield(const struct bytes *argv, uint32_t argc)
+{
+    for (uint32_t i = 2; i < argc; i++)
+        if (bytes_is(argv[i], "SET") || bytes_is(argv[i], "INCRBY"))
+            return KEY_RW | KEY_ACCESS | KEY_UPDATE;
+    return KEY_RO | KEY_ACCESS;
+}
+
 // clang-format off
 #define ONE_KEY .acl = ACL_BITMAP, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "bitmap"
 
 static const struct cmd_spec rows[] = {
-    {.name = "BITFIELD", .run = run_bitfield, .arity = -2, .flags = CMD_WRITE | CMD_DENYOOM, ONE_KEY, .opcode = OP_BITFIELD,
+    {.name = "BITFIELD", .run = run_bitfield, .arity = -2, .flags = CMD_WRITE | CMD_DENYOOM, ONE_KEY, .opcode = OP_BITFIELD, .preset = PRESET_DATA, .call_key_flags = flags_of_bitfield,
      .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE | KEY_VARIABLE, .since = "3.2.0", .complexity = "O(1) for each operation",
      .summary = "Reads, sets and adds to integers of any width in a string.",
      .syntax = "key [<GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment>> ...]"},
-    {.name = "BITFIELD_RO", .run = run_bitfield_ro, .arity = -2, .flags = CMD_READONLY | CMD_FAST, ONE_KEY, .key_flags = KEY_RO | KEY_ACCESS,
+    {.name = "BITFIELD_RO", .run = run_bitfield_ro, .arity = -2, .flags = CMD_READONLY | CMD_FAST, ONE_KEY, .key_flags = KEY_RO | KEY_ACCESS, .preset = PRESET_DATA,
      .since = "6.0.0", .complexity = "O(1) for each operation", .summary = "Reads integers of any width in a string.",
      .syntax = "key [GET encoding offset [GET encoding offset ...]]"},
 };

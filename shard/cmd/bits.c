@@ -221,20 +221,20 @@ static const struct cmd_key_spec bitop_specs[] = {
     {.flags = KEY_RO | KEY_ACCESS, .begin_index = 3, .last_key = -1, .step = 1},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "BITCOUNT", .run = run_bitcount, .arity = -2, .flags = CMD_READONLY, ONE_KEY, .key_flags = RO_ACCESS, .since = "2.6.0",
+    {.name = "BITCOUNT", .run = run_bitcount, .arity = -2, .flags = CMD_READONLY, ONE_KEY, .key_flags = RO_ACCESS, .since = "2.6.0", .preset = PRESET_DATA,
      .complexity = "O(N), N the length looked at", .summary = "Counts the bits that are set in a string, or in a part of it.",
      .syntax = "key [start end [BYTE | BIT]]", .history = "7.0.0:Added the `BYTE|BIT` option."},
     {.name = "BITOP", .run = run_bitop, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM, .acl = ACL_BITMAP, .keys = {2, -1, 1}, .spread = SPREAD_KEY,
-     .key_specs = bitop_specs, .key_specs_count = COUNT_OF(bitop_specs), .group = "bitmap", .since = "2.6.0",
+     .key_specs = bitop_specs, .key_specs_count = COUNT_OF(bitop_specs), .group = "bitmap", .since = "2.6.0", .preset = PRESET_DATA,
      .complexity = "O(N), N the length of all strings", .summary = "Combines strings bit by bit and stores the result.",
      .syntax = "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
      .history = "8.2.0:Added the `DIFF`, `DIFF1`, `ANDOR` and `ONE` operations."},
-    {.name = "BITPOS", .run = run_bitpos, .arity = -3, .flags = CMD_READONLY, ONE_KEY, .key_flags = RO_ACCESS, .since = "2.8.7",
+    {.name = "BITPOS", .run = run_bitpos, .arity = -3, .flags = CMD_READONLY, ONE_KEY, .key_flags = RO_ACCESS, .since = "2.8.7", .preset = PRESET_DATA,
      .complexity = "O(N), N the length looked at", .summary = "Finds the first bit of a string that is set, or that is not.",
      .syntax = "key bit [start [end [BYTE | BIT]]]", .history = "7.0.0:Added the `BYTE|BIT` option."},
-    {.name = "GETBIT", .run = run_getbit, .arity = 3, .flags = CMD_READONLY | CMD_FAST, ONE_KEY, .key_flags = RO_ACCESS, .since = "2.2.0",
+    {.name = "GETBIT", .run = run_getbit, .arity = 3, .flags = CMD_READONLY | CMD_FAST, ONE_KEY, .key_flags = RO_ACCESS, .since = "2.2.0", .preset = PRESET_DATA,
      .complexity = "O(1)", .summary = "Returns one bit of a string.", .syntax = "key offset"},
-    {.name = "SETBIT", .run = run_setbit, .arity = 4, .flags = CMD_WRITE | CMD_DENYOOM, ONE_KEY, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE,
+    {.name = "SETBIT", .run = run_setbit, .arity = 4, .flags = CMD_WRITE | CMD_DENYOOM, ONE_KEY, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, .preset = PRESET_DATA, .traits = TRAIT_BIT_OFFSET,
      .since = "2.2.0", .complexity = "O(1)", .summary = "Sets or clears one bit of a string, lengthening it as needed.", .syntax = "key offset value"},
 };
 // clang-format on

@@ -328,35 +328,35 @@ static void run_help(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "CHANGE-REPL-ID", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)",
+    {.name = "CHANGE-REPL-ID", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Accepted without effect.", .syntax = ""},
     {.name = "DIGEST-VALUE", .run = run_digest_value, .arity = -3, DEBUG_ROW, .keys = {2, -1, 1}, .spread = SPREAD_GATHER,
-     .key_flags = KEY_RO | KEY_ACCESS, .complexity = "O(N), N the number of elements of the values",
+     .key_flags = KEY_RO | KEY_ACCESS, .complexity = "O(N), N the number of elements of the values", .preset = PRESET_ADMIN, .proxy = VIA_SLOT,
      .summary = "Returns a signature of the value of each key.", .syntax = "key [key ...]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)",
+    {.name = "HELP", .run_conn = run_help, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Tells what the subcommands of DEBUG do.", .syntax = ""},
-    {.name = "JMAP", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)",
+    {.name = "JMAP", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Accepted without effect.", .syntax = ""},
-    {.name = "OBJECT", .run = run_object, .arity = 3, DEBUG_ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY,
+    {.name = "OBJECT", .run = run_object, .arity = 3, DEBUG_ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .preset = PRESET_ADMIN, .proxy = VIA_SLOT,
      .key_flags = KEY_RO, .complexity = "O(1)", .summary = "Tells how the value of a key is kept.", .syntax = "key"},
-    {.name = "POPULATE", .run = run_populate, .arity = -3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_PROTECTED | CMD_WRITE | CMD_DENYOOM,
+    {.name = "POPULATE", .run = run_populate, .arity = -3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_PROTECTED | CMD_WRITE | CMD_DENYOOM, .preset = PRESET_ADMIN,
      .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .spread = SPREAD_EVERY_OK, .complexity = "O(N), N the number of keys",
      .summary = "Makes many strings.", .syntax = "count [prefix [size]]"},
-    {.name = "QUICKLIST-PACKED-THRESHOLD", .run_conn = run_ok, .arity = 3, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)",
+    {.name = "QUICKLIST-PACKED-THRESHOLD", .run_conn = run_ok, .arity = 3, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Accepted without effect.", .syntax = "size"},
-    {.name = "RELOAD", .run = run_reload, .arity = -2, DEBUG_ROW, .spread = SPREAD_EVERY_OK, .complexity = "O(N), N the bytes of all values",
+    {.name = "RELOAD", .run = run_reload, .arity = -2, DEBUG_ROW, .spread = SPREAD_EVERY_OK, .complexity = "O(N), N the bytes of all values", .preset = PRESET_ADMIN,
      .summary = "Saves every value as Redis does and loads it again.", .syntax = "[MERGE] [NOFLUSH] [NOSAVE]"},
-    {.name = "SET-ACTIVE-EXPIRE", .run = run_set_active_expire, .arity = 3, DEBUG_ROW, .spread = SPREAD_EVERY_OK, .complexity = "O(1)",
+    {.name = "SET-ACTIVE-EXPIRE", .run = run_set_active_expire, .arity = 3, DEBUG_ROW, .spread = SPREAD_EVERY_OK, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Switches expiry in the background on or off.", .syntax = "<0 | 1>"},
-    {.name = "SLEEP", .run_conn = run_sleep, .arity = 3, DEBUG_IN_SCRIPTS, .spread = SPREAD_CONN, .complexity = "O(1)",
+    {.name = "SLEEP", .run_conn = run_sleep, .arity = 3, DEBUG_IN_SCRIPTS, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .summary = "Stops the shard of this connection for some seconds.", .syntax = "seconds"},
-    {.name = "STRINGMATCH-LEN", .run_conn = run_stringmatch_len, .arity = 4, DEBUG_ROW, .spread = SPREAD_CONN,
+    {.name = "STRINGMATCH-LEN", .run_conn = run_stringmatch_len, .arity = 4, DEBUG_ROW, .spread = SPREAD_CONN, .preset = PRESET_ADMIN,
      .complexity = "O(N), N the length of the text; more with stars", .summary = "Matches a text of a length against a pattern.",
      .syntax = "length pattern"},
 };
 
 static const struct cmd_spec rows[] = {
-    {.name = "DEBUG", .arity = -2, DEBUG_ROW, .spread = SPREAD_CONN, .subs = subs, .subs_count = COUNT_OF(subs),
+    {.name = "DEBUG", .arity = -2, DEBUG_ROW, .spread = SPREAD_CONN, .subs = subs, .subs_count = COUNT_OF(subs), .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .complexity = "Depends on subcommand.", .summary = "Container of commands for tests.", .syntax = ""},
 };
 // clang-format on

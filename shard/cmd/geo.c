@@ -163,18 +163,18 @@ static void run_geodist(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "GEOADD", .run = run_geoadd, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, PLACES,
+    {.name = "GEOADD", .run = run_geoadd, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, PLACES, .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
      .key_flags = KEY_RW | KEY_UPDATE, .since = "3.2.0", .complexity = "O(log(N)) for each member, N the number of members",
      .summary = "Adds members with their places on the earth, or moves them.",
      .syntax = "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
      .history = "6.2.0:Added the `CH`, `NX` and `XX` options."},
     {.name = "GEODIST", .run = run_geodist, .arity = -4, .flags = CMD_READONLY, PLACES,
-     .key_flags = KEY_RO | KEY_ACCESS, .since = "3.2.0", .complexity = "O(1)",
+     .key_flags = KEY_RO | KEY_ACCESS, .since = "3.2.0", .complexity = "O(1)", .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
      .summary = "Returns the distance between two members.", .syntax = "key member1 member2 [M | KM | FT | MI]"},
-    {.name = "GEOHASH", .run = run_geohash, .arity = -2, .flags = CMD_READONLY, PLACES,
+    {.name = "GEOHASH", .run = run_geohash, .arity = -2, .flags = CMD_READONLY, PLACES, .preset = PRESET_DATA,
      .key_flags = KEY_RO | KEY_ACCESS, .since = "3.2.0", .complexity = "O(1) for each member",
      .summary = "Returns the places of members as geohash strings.", .syntax = "key [member [member ...]]"},
-    {.name = "GEOPOS", .run = run_geopos, .arity = -2, .flags = CMD_READONLY, PLACES,
+    {.name = "GEOPOS", .run = run_geopos, .arity = -2, .flags = CMD_READONLY, PLACES, .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
      .key_flags = KEY_RO | KEY_ACCESS, .since = "3.2.0", .complexity = "O(1) for each member",
      .summary = "Returns the longitudes and latitudes of members.", .syntax = "key [member [member ...]]"},
 };

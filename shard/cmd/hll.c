@@ -372,20 +372,20 @@ static const struct cmd_key_spec pfcount_specs[] = {
 };
 static const struct cmd_spec rows[] = {
     {.name = "PFADD", .run = run_pfadd, .arity = -2, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, .acl = ACL_HYPERLOGLOG, .keys = {1, 1, 1},
-     .spread = SPREAD_KEY, .opcode = OP_PFADD, .key_flags = KEY_RW | KEY_INSERT, .group = "hyperloglog", .since = "2.8.9",
+     .spread = SPREAD_KEY, .opcode = OP_PFADD, .key_flags = KEY_RW | KEY_INSERT, .group = "hyperloglog", .since = "2.8.9", .preset = PRESET_DATA,
      .complexity = "O(1) for each element", .summary = "Adds elements to a HyperLogLog, which is made if there is none.",
      .syntax = "key [element [element ...]]"},
     {.name = "PFCOUNT", .run = run_pfcount, .arity = -2, .flags = CMD_READONLY | CMD_MAY_REPLICATE, .acl = ACL_HYPERLOGLOG, .keys = {1, -1, 1}, .spread = SPREAD_KEY,
      .key_specs = pfcount_specs, .key_specs_count = COUNT_OF(pfcount_specs), .group = "hyperloglog", .since = "2.8.9",
-     .complexity = "O(1) for one key that has not changed since, else O(N), N the number of keys",
+     .complexity = "O(1) for one key that has not changed since, else O(N), N the number of keys", .preset = PRESET_DATA,
      .summary = "Estimates how many different elements HyperLogLogs have seen, together.", .syntax = "key [key ...]"},
     {.name = "PFDEBUG", .run = run_pfdebug, .arity = 3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN, .acl = ACL_HYPERLOGLOG, .keys = {2, 2, 1},
-     .spread = SPREAD_KEY, .key_flags = KEY_RW | KEY_ACCESS, .group = "hyperloglog", .since = "2.8.9", .complexity = "O(1)",
+     .spread = SPREAD_KEY, .key_flags = KEY_RW | KEY_ACCESS, .group = "hyperloglog", .since = "2.8.9", .complexity = "O(1)", .preset = PRESET_DATA, .workspace = IN_WS_REFUSED,
      .summary = "Shows the inside of a HyperLogLog: GETREG, DECODE, ENCODING, TODENSE.", .syntax = "subcommand key"},
-    {.name = "PFMERGE", .run = run_pfmerge, .arity = -2, .flags = CMD_WRITE | CMD_DENYOOM, .acl = ACL_HYPERLOGLOG, .keys = {1, -1, 1},
+    {.name = "PFMERGE", .run = run_pfmerge, .arity = -2, .flags = CMD_WRITE | CMD_DENYOOM, .acl = ACL_HYPERLOGLOG, .keys = {1, -1, 1}, .preset = PRESET_DATA,
      .spread = SPREAD_KEY, .key_specs = pfmerge_specs, .key_specs_count = COUNT_OF(pfmerge_specs), .group = "hyperloglog", .since = "2.8.9",
      .complexity = "O(N), N the number of keys", .summary = "Merges HyperLogLogs into the first.", .syntax = "destkey [sourcekey [sourcekey ...]]"},
-    {.name = "PFSELFTEST", .run_conn = run_pfselftest, .arity = 1, .flags = CMD_ADMIN, .acl = ACL_HYPERLOGLOG, .spread = SPREAD_CONN,
+    {.name = "PFSELFTEST", .run_conn = run_pfselftest, .arity = 1, .flags = CMD_ADMIN, .acl = ACL_HYPERLOGLOG, .spread = SPREAD_CONN, .preset = PRESET_ADMIN,
      .group = "hyperloglog", .since = "2.8.9", .complexity = "O(1)", .summary = "Checks that the HyperLogLogs of this build count right.", .syntax = ""},
 };
 // clang-format on

@@ -237,20 +237,20 @@ static const struct cmd_key_spec counted_specs[] = {
     {.flags = KEY_RO | KEY_ACCESS, .begin_index = 1, .keynum = true, .first_key = 1, .step = 1},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "SDIFF", .run = run_sdiff, .arity = -2, READS, .since = "1.0.0", .complexity = ALL_COST,
+    {.name = "SDIFF", .run = run_sdiff, .arity = -2, READS, .since = "1.0.0", .complexity = ALL_COST, .preset = PRESET_DATA,
      .summary = "Returns the members of a set that no other of the sets has."},
-    {.name = "SDIFFSTORE", .run = run_sdiffstore, .arity = -3, STORES, .key_specs = overwrite_specs, .since = "1.0.0", .complexity = ALL_COST,
+    {.name = "SDIFFSTORE", .run = run_sdiffstore, .arity = -3, STORES, .key_specs = overwrite_specs, .since = "1.0.0", .complexity = ALL_COST, .preset = PRESET_DATA,
      .summary = "Stores the members of a set that no other of the sets has."},
-    {.name = "SINTER", .run = run_sinter, .arity = -2, READS, .since = "1.0.0", .complexity = INTER_COST,
+    {.name = "SINTER", .run = run_sinter, .arity = -2, READS, .since = "1.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Returns the members that all of the sets have."},
     {.name = "SINTERCARD", .run = run_sintercard, .arity = -3, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, .acl = ACL_SET, .spread = SPREAD_KEY,
-     .key_specs = counted_specs, .key_specs_count = COUNT_OF(counted_specs), .group = "set", .since = "7.0.0", .complexity = INTER_COST,
+     .key_specs = counted_specs, .key_specs_count = COUNT_OF(counted_specs), .group = "set", .since = "7.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Counts the members that all of the sets have, up to a limit.", .syntax = "numkeys key [key ...] [LIMIT limit]"},
-    {.name = "SINTERSTORE", .run = run_sinterstore, .arity = -3, STORES, .key_specs = update_specs, .since = "1.0.0", .complexity = INTER_COST,
+    {.name = "SINTERSTORE", .run = run_sinterstore, .arity = -3, STORES, .key_specs = update_specs, .since = "1.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Stores the members that all of the sets have."},
-    {.name = "SUNION", .run = run_sunion, .arity = -2, READS, .since = "1.0.0", .complexity = ALL_COST,
+    {.name = "SUNION", .run = run_sunion, .arity = -2, READS, .since = "1.0.0", .complexity = ALL_COST, .preset = PRESET_DATA,
      .summary = "Returns the members that any of the sets has."},
-    {.name = "SUNIONSTORE", .run = run_sunionstore, .arity = -3, STORES, .key_specs = overwrite_specs, .since = "1.0.0", .complexity = ALL_COST,
+    {.name = "SUNIONSTORE", .run = run_sunionstore, .arity = -3, STORES, .key_specs = overwrite_specs, .since = "1.0.0", .complexity = ALL_COST, .preset = PRESET_DATA,
      .summary = "Stores the members that any of the sets has."},
 };
 // clang-format on

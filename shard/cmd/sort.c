@@ -469,12 +469,12 @@ static const struct cmd_key_spec sort_specs[] = {
 };
 static const struct cmd_spec rows[] = {
     {.name = "SORT", .run = run_sort, .arity = -2, .flags = CMD_WRITE | CMD_DENYOOM | CMD_MOVABLE_KEYS, SORTS, .find_keys = find_keys,
-     .key_specs = sort_specs, .key_specs_count = 3, .since = "1.0.0",
+     .key_specs = sort_specs, .key_specs_count = 3, .since = "1.0.0", .preset = PRESET_DATA, .workspace = IN_WS_SORT, .rights = NEEDS_SORT,
      .complexity = "O(N+M*log(M)), N the number of elements, M of those returned",
      .summary = "Sorts the elements of a list, a set or a sorted set, by themselves or by other keys.",
      .syntax = "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]"},
     {.name = "SORT_RO", .run = run_sort_ro, .arity = -2, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, SORTS, .find_keys = find_one_key,
-     .key_specs = sort_specs, .key_specs_count = 2, .since = "7.0.0",
+     .key_specs = sort_specs, .key_specs_count = 2, .since = "7.0.0", .preset = PRESET_DATA, .workspace = IN_WS_SORT, .rights = NEEDS_SORT,
      .complexity = "O(N+M*log(M)), N the number of elements, M of those returned",
      .summary = "Does what SORT does, but for STORE.",
      .syntax = "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]"},

@@ -265,19 +265,19 @@ static void run_help(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "CONSUMERS", .run = run_consumers, .arity = 4, OF_KEY, .complexity = "O(N), N the number of consumers", .tips = "nondeterministic_output",
+    {.name = "CONSUMERS", .run = run_consumers, .arity = 4, OF_KEY, .complexity = "O(N), N the number of consumers", .tips = "nondeterministic_output", .preset = PRESET_DATA,
      .summary = "Returns the consumers of a group.", .syntax = "key group", .history = "7.2.0:Added the `inactive` field."},
-    {.name = "GROUPS", .run = run_groups, .arity = 3, OF_KEY, .complexity = "O(N), N the number of groups",
+    {.name = "GROUPS", .run = run_groups, .arity = 3, OF_KEY, .complexity = "O(N), N the number of groups", .preset = PRESET_DATA,
      .summary = "Returns the groups of a stream.", .syntax = "key", .history = "7.0.0:Added the `entries-read` and `lag` fields"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN,
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .group = "stream", .since = "5.0.0", .complexity = "O(1)", .summary = "Tells what the subcommands of XINFO do.", .syntax = ""},
-    {.name = "STREAM", .run = run_stream, .arity = -3, OF_KEY, .complexity = "O(1); with FULL O(N), N the number of entries, consumers and pending entries returned",
+    {.name = "STREAM", .run = run_stream, .arity = -3, OF_KEY, .complexity = "O(1); with FULL O(N), N the number of entries, consumers and pending entries returned", .preset = PRESET_DATA,
      .summary = "Returns what a stream is like.", .syntax = "key [FULL [COUNT count]]",
      .history = "6.0.0:Added the `FULL` modifier.\n7.0.0:Added the `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag` fields\n7.2.0:Added the `active-time` field, and changed the meaning of `seen-time`."},
 };
 
 static const struct cmd_spec rows[] = {
-    {.name = "XINFO", .arity = -2, .group = "stream", .since = "5.0.0", .complexity = "Depends on subcommand.",
+    {.name = "XINFO", .arity = -2, .group = "stream", .since = "5.0.0", .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .subs = subs, .subs_count = COUNT_OF(subs), .summary = "Container of commands about what streams are like.", .syntax = ""},
 };
 // clang-format on

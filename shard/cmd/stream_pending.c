@@ -176,15 +176,15 @@ static void run_xpending(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XACK", .run = run_xack, .arity = -4, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACK,
+    {.name = "XACK", .run = run_xack, .arity = -4, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACK, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .key_flags = KEY_RW | KEY_UPDATE, .since = "5.0.0", .complexity = "O(log N) for each ID, N the number of pending entries",
      .summary = "Acknowledges entries: they are no longer pending in the group. Returns how many were.", .syntax = "key group id [id ...]"},
-    {.name = "XACKDEL", .run = run_xackdel, .arity = -6, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACKDEL,
+    {.name = "XACKDEL", .run = run_xackdel, .arity = -6, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACKDEL, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .key_flags = KEY_RW | KEY_DELETE, .since = "8.2.0", .complexity = "O(log N) for each ID and group, N the number of pending entries",
      .summary = "Acknowledges entries and deletes them, as far as other groups are done with them.",
      .syntax = "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"},
     {.name = "XPENDING", .run = run_xpending, .arity = -3, .flags = CMD_READONLY, OF_GROUP, .key_flags = KEY_RO | KEY_ACCESS,
-     .since = "5.0.0", .complexity = "O(N), N the number of entries returned; with IDLE, of those looked at",
+     .since = "5.0.0", .complexity = "O(N), N the number of entries returned; with IDLE, of those looked at", .preset = PRESET_DATA,
      .summary = "Shows what is pending in a group: how much for whom, or entry by entry.",
      .syntax = "key group [[IDLE min-idle-time] start end count [consumer]]", .tips = "nondeterministic_output",
      .history = "6.2.0:Added the `IDLE` option and exclusive range intervals."},

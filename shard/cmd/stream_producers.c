@@ -146,11 +146,11 @@ static void run_xidmprecord(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XCFGSET", .run = run_xcfgset, .arity = -2, .flags = CMD_WRITE | CMD_FAST, OF_STREAM,
+    {.name = "XCFGSET", .run = run_xcfgset, .arity = -2, .flags = CMD_WRITE | CMD_FAST, OF_STREAM, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .opcode = OP_XCFGSET, .since = "8.6.0", .complexity = "O(N), N the number of IDs that producers gave",
      .summary = "Sets how long and how many IDs that producers gave to messages are known.",
      .syntax = "key [IDMP-DURATION idmp-duration] [IDMP-MAXSIZE idmp-maxsize]"},
-    {.name = "XIDMPRECORD", .run = run_xidmprecord, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_STREAM,
+    {.name = "XIDMPRECORD", .run = run_xidmprecord, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_STREAM, .preset = PRESET_DATA,
      .since = "8.6.2", .complexity = "O(1)", .summary = "Notes which ID a producer gave to an entry.", .syntax = "key pid iid stream-id"},
 };
 // clang-format on

@@ -153,7 +153,7 @@ static void run_xnack(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XNACK", .run = run_xnack, .arity = -7, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
+    {.name = "XNACK", .run = run_xnack, .arity = -7, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_STREAM, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .key_flags = KEY_RW | KEY_UPDATE, .group = "stream", .since = "8.8.0", .complexity = "O(log N) for each ID, N the number of pending entries",
      .summary = "Gives entries that are pending for a consumer back to the group. Returns how many were.",
      .syntax = "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]"},

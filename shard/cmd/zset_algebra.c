@@ -267,19 +267,19 @@ static const struct cmd_key_spec store_specs[] = {
     {.flags = KEY_RO | KEY_ACCESS, .begin_index = 2, .keynum = true, .first_key = 1, .step = 1},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "ZDIFF", .run = run_zdiff, READS, .since = "6.2.0", .complexity = DIFF_COST,
+    {.name = "ZDIFF", .run = run_zdiff, READS, .since = "6.2.0", .complexity = DIFF_COST, .preset = PRESET_DATA,
      .summary = "Returns the members of a sorted set that no other of them has.", .syntax = "numkeys key [key ...] [WITHSCORES]"},
-    {.name = "ZDIFFSTORE", .run = run_zdiffstore, STORES, .since = "6.2.0", .complexity = DIFF_COST,
+    {.name = "ZDIFFSTORE", .run = run_zdiffstore, STORES, .since = "6.2.0", .complexity = DIFF_COST, .preset = PRESET_DATA,
      .summary = "Stores the members of a sorted set that no other of them has.", .syntax = "destination numkeys key [key ...]"},
-    {.name = "ZINTER", .run = run_zinter, READS, .since = "6.2.0", .complexity = INTER_COST,
+    {.name = "ZINTER", .run = run_zinter, READS, .since = "6.2.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Returns the members that all of the sorted sets have.", .syntax = "numkeys key [key ...]" WEIGHED " [WITHSCORES]"},
-    {.name = "ZINTERCARD", .run = run_zintercard, READS, .since = "7.0.0", .complexity = "O(N*K), N the members of the smallest sorted set, K their number",
+    {.name = "ZINTERCARD", .run = run_zintercard, READS, .since = "7.0.0", .complexity = "O(N*K), N the members of the smallest sorted set, K their number", .preset = PRESET_DATA,
      .summary = "Counts the members that all of the sorted sets have, up to a limit.", .syntax = "numkeys key [key ...] [LIMIT limit]"},
-    {.name = "ZINTERSTORE", .run = run_zinterstore, STORES, .since = "2.0.0", .complexity = INTER_COST,
+    {.name = "ZINTERSTORE", .run = run_zinterstore, STORES, .since = "2.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Stores the members that all of the sorted sets have.", .syntax = "destination numkeys key [key ...]" WEIGHED},
-    {.name = "ZUNION", .run = run_zunion, READS, .since = "6.2.0", .complexity = UNION_COST,
+    {.name = "ZUNION", .run = run_zunion, READS, .since = "6.2.0", .complexity = UNION_COST, .preset = PRESET_DATA,
      .summary = "Returns the members that any of the sorted sets has.", .syntax = "numkeys key [key ...]" WEIGHED " [WITHSCORES]"},
-    {.name = "ZUNIONSTORE", .run = run_zunionstore, STORES, .since = "2.0.0", .complexity = UNION_COST,
+    {.name = "ZUNIONSTORE", .run = run_zunionstore, STORES, .since = "2.0.0", .complexity = UNION_COST, .preset = PRESET_DATA,
      .summary = "Stores the members that any of the sorted sets has.", .syntax = "destination numkeys key [key ...]" WEIGHED},
 };
 // clang-format on

@@ -2,6 +2,27 @@
 
 #include "shard/base/num.h"
 
+void spec_apply_preset(struct cmd_spec *spec)
+{
+    static const struct {
+        uint8_t txn, workspace, proxy;
+    } presets[] = {
+        [PRESET_DATA] = {IN_TXN_KEYS, IN_WS_KEYS, VIA_SLOT},
+        [PRESET_SEARCH] = {IN_TXN_DATABASE, IN_WS_FIRST, VIA_LOCAL},
+        [PRESET_SESSION] = {IN_TXN_PLAIN, IN_WS_AS_SENT, VIA_LOCAL},
+        [PRESET_ADMIN] = {IN_TXN_REFUSED, IN_WS_REFUSED, VIA_LOCAL},
+    };
+    if (spec->preset == 0) return;
+    if (spec->txn == 0) spec->txn = presets[spec->preset].txn;
+    if (spec->workspace == 0) spec->workspace = presets[spec->preset].workspace;
+    if (spec->proxy == 0) spec->proxy = presets[spec->preset].proxy;
+    if (spec->script == 0) spec->script = spec->run ? IN_SCRIPT_RUNS : IN_SCRIPT_REFUSED;
+    if (spec->temporal == 0 && !(spec->flags & CMD_WRITE)) spec->temporal = HISTORY_NONE;
+    if (spec->temporal == 0 && (spec->flags & CMD_DENYOOM)) spec->temporal = HISTORY_RECORDED;
+    if (spec->secrets.from == 0) spec->secrets.from = SECRETS_NONE;
+    if (spec->rights == 0 && spec->preset == PRESET_SEARCH) spec->rights = NEEDS_SEARCH;
+}
+
 static uint32_t add_range(int64_t first, int64_t last, int64_t step, uint32_t argc, uint32_t *out,
                           uint32_t n)
 {
@@ -79,32 +100,10 @@ struct cmd_key_spec spec_key_spec_at(const struct cmd_spec *spec, uint32_t i)
 
 /* ---- options that decide what happens to a key */
 
-static uint32_t flags_of_set(const struct bytes *argv, uint32_t argc)
-{
-    static const char *const reads[] = {"GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"};
-    for (uint32_t i = 3; i < argc; i++)
-        for (size_t k = 0; k < COUNT_OF(reads); k++)
-            if (bytes_is(argv[i], reads[k])) return KEY_RW | KEY_ACCESS | KEY_UPDATE;
-    return KEY_OW | KEY_UPDATE;
-}
-
-static uint32_t flags_of_bitfield(const struct bytes *argv, uint32_t argc)
-{
-    for (uint32_t i = 2; i < argc; i++)
-        if (bytes_is(argv[i], "SET") || bytes_is(argv[i], "INCRBY"))
-            return KEY_RW | KEY_ACCESS | KEY_UPDATE;
-    return KEY_RO | KEY_ACCESS;
-}
-
 uint32_t spec_call_key_flags(const struct cmd_spec *spec, uint32_t flags, const struct bytes *argv,
                              uint32_t argc)
 {
-    if (!(flags & KEY_VARIABLE)) return flags;
-    if (strcmp(spec->name, "SET") == 0) return flags_of_set(argv, argc);
-    if (strcmp(spec->name, "DELEX") == 0)
-        return argc > 2 ? KEY_RW | KEY_ACCESS | KEY_DELETE : KEY_RM | KEY_DELETE;
-    if (strcmp(spec->name, "BITFIELD") == 0) return flags_of_bitfield(argv, argc);
-    return flags & ~(uint32_t)KEY_VARIABLE;
+    return flags & KEY_VARIABLE ? spec->call_key_flags(argv, argc) : flags;
 }
 
 bool spec_reads_values(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)

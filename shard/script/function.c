@@ -400,29 +400,29 @@ void script_each_library(void (*each)(void *ctx, struct bytes text), void *ctx)
 #define SUB ROW, .spread = SPREAD_FIRST
 #define ALL_NODES .tips = "request_policy:all_shards response_policy:all_succeeded"
 static const struct cmd_spec subs[] = {
-    {.name = "DELETE", .run = cmd_delete, .arity = 3, .flags = CMD_WRITE | CMD_NOSCRIPT | CMD_SHRINKS, SUB, ALL_NODES, .opcode = OP_FUNCTION_DELETE,
+    {.name = "DELETE", .run = cmd_delete, .arity = 3, .flags = CMD_WRITE | CMD_NOSCRIPT | CMD_SHRINKS, SUB, ALL_NODES, .opcode = OP_FUNCTION_DELETE, .preset = PRESET_ADMIN, .proxy = VIA_FUNCTIONS, .temporal = HISTORY_NONE,
      .complexity = "O(1)", .summary = "Forgets a library and its functions.", .syntax = "library-name"},
-    {.name = "DUMP", .run = cmd_dump, .arity = 2, .flags = CMD_NOSCRIPT, SUB, .complexity = "O(N), N the number of functions",
+    {.name = "DUMP", .run = cmd_dump, .arity = 2, .flags = CMD_NOSCRIPT, SUB, .complexity = "O(N), N the number of functions", .preset = PRESET_ADMIN,
      .summary = "Returns all libraries as one payload.", .syntax = ""},
-    {.name = "FLUSH", .run = cmd_flush, .arity = -2, .flags = CMD_WRITE | CMD_NOSCRIPT | CMD_SHRINKS, SUB, ALL_NODES, .opcode = OP_FUNCTION_FLUSH,
+    {.name = "FLUSH", .run = cmd_flush, .arity = -2, .flags = CMD_WRITE | CMD_NOSCRIPT | CMD_SHRINKS, SUB, ALL_NODES, .opcode = OP_FUNCTION_FLUSH, .preset = PRESET_ADMIN, .proxy = VIA_FUNCTIONS, .temporal = HISTORY_NONE,
      .complexity = "O(N), N the number of functions", .summary = "Forgets all libraries.", .syntax = "[ASYNC | SYNC]"},
-    {.name = "HELP", .run = cmd_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, SUB, .complexity = "O(1)", .summary = "Says what FUNCTION can do.", .syntax = ""},
-    {.name = "KILL", .run = cmd_kill, .arity = 2, .flags = CMD_NOSCRIPT | CMD_ALLOW_BUSY, ROW, .spread = SPREAD_KEY, .tips = "request_policy:all_shards response_policy:one_succeeded",
+    {.name = "HELP", .run = cmd_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Says what FUNCTION can do.", .syntax = ""},
+    {.name = "KILL", .run = cmd_kill, .arity = 2, .flags = CMD_NOSCRIPT | CMD_ALLOW_BUSY, ROW, .spread = SPREAD_KEY, .tips = "request_policy:all_shards response_policy:one_succeeded", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Ends the function that runs.", .syntax = ""},
-    {.name = "LIST", .run = cmd_list, .arity = -2, .flags = CMD_NOSCRIPT, SUB, .tips = "nondeterministic_output_order",
+    {.name = "LIST", .run = cmd_list, .arity = -2, .flags = CMD_NOSCRIPT, SUB, .tips = "nondeterministic_output_order", .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of functions", .summary = "Returns all libraries.", .syntax = "[LIBRARYNAME library-name-pattern] [WITHCODE]"},
-    {.name = "LOAD", .run = cmd_load, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_NOSCRIPT, SUB, ALL_NODES, .opcode = OP_FUNCTION_LOAD,
+    {.name = "LOAD", .run = cmd_load, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_NOSCRIPT, SUB, ALL_NODES, .opcode = OP_FUNCTION_LOAD, .preset = PRESET_ADMIN, .proxy = VIA_FUNCTIONS,
      .complexity = "O(1)", .summary = "Makes a library of functions known to the node.", .syntax = "[REPLACE] function-code"},
-    {.name = "RESTORE", .run = cmd_restore, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_NOSCRIPT, SUB, ALL_NODES,
+    {.name = "RESTORE", .run = cmd_restore, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_NOSCRIPT, SUB, ALL_NODES, .preset = PRESET_ADMIN, .proxy = VIA_FUNCTIONS,
      .complexity = "O(N), N the number of functions", .summary = "Takes the libraries of a payload.", .syntax = "serialized-value [FLUSH | APPEND | REPLACE]"},
-    {.name = "STATS", .run = cmd_stats, .arity = 2, .flags = CMD_NOSCRIPT | CMD_ALLOW_BUSY, ROW, .spread = SPREAD_KEY, .tips = "nondeterministic_output request_policy:all_shards response_policy:special",
+    {.name = "STATS", .run = cmd_stats, .arity = 2, .flags = CMD_NOSCRIPT | CMD_ALLOW_BUSY, ROW, .spread = SPREAD_KEY, .tips = "nondeterministic_output request_policy:all_shards response_policy:special", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Returns what runs now, and how many functions there are.", .syntax = ""},
 };
 #define FCALL ROW, .spread = SPREAD_SCRIPT, .key_specs_count = 1, .complexity = "Depends on the function", .syntax = "function numkeys [key [key ...]] [arg [arg ...]]"
 static const struct cmd_spec rows[] = {
-    {.name = "FCALL", .run = cmd_fcall, .arity = -3, .flags = EVAL_FLAGS | CMD_MAY_REPLICATE, FCALL, .key_specs = script__keys_rw, .summary = "Calls a function."},
-    {.name = "FCALL_RO", .run = cmd_fcall_ro, .arity = -3, .flags = EVAL_FLAGS | CMD_READONLY, FCALL, .key_specs = script__keys_ro, .summary = "Calls a function that only reads."},
-    {.name = "FUNCTION", .arity = -2, .group = "scripting", .since = "7.0.0", .complexity = "Depends on subcommand", .summary = "Commands about functions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+    {.name = "FCALL", .run = cmd_fcall, .arity = -3, .flags = EVAL_FLAGS | CMD_MAY_REPLICATE, FCALL, .key_specs = script__keys_rw, .preset = PRESET_DATA, .workspace = IN_WS_SCRIPT, .traits = TRAIT_CALLS_FUNCTION, .summary = "Calls a function."},
+    {.name = "FCALL_RO", .run = cmd_fcall_ro, .arity = -3, .flags = EVAL_FLAGS | CMD_READONLY, FCALL, .key_specs = script__keys_ro, .preset = PRESET_DATA, .workspace = IN_WS_SCRIPT, .traits = TRAIT_CALLS_FUNCTION, .summary = "Calls a function that only reads."},
+    {.name = "FUNCTION", .arity = -2, .group = "scripting", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .since = "7.0.0", .complexity = "Depends on subcommand", .summary = "Commands about functions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on
 

@@ -370,13 +370,13 @@ static void info(const struct engine_state *const *shards, uint32_t count, struc
 // clang-format off
 static const struct cmd_spec rows[] = {
     {.name = "PROBE.ADD", .run = run_add, .arity = 3, .flags = CMD_WRITE | CMD_DENYOOM, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
-     .key_flags = KEY_RW | KEY_UPDATE, .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Adds to a counter.", .syntax = "key increment"},
+     .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Adds to a counter.", .syntax = "key increment"},
     {.name = "PROBE.CHECK", .run_conn = run_check, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_CONN,
-     .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Compares what it was told with what is there.", .syntax = ""},
+     .preset = PRESET_ADMIN, .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Compares what it was told with what is there.", .syntax = ""},
     {.name = "PROBE.CLEAR", .run = run_clear, .arity = 1, .flags = CMD_WRITE, .spread = SPREAD_EVERY_OK,
-     .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Sets all counters to 0.", .syntax = ""},
+     .preset = PRESET_ADMIN, .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Sets all counters to 0.", .syntax = ""},
     {.name = "PROBE.SUM", .run_conn = run_sum, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_CONN,
-     .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Adds up all counters.", .syntax = ""},
+     .preset = PRESET_ADMIN, .group = "module", .since = "1.0.0", .complexity = "O(N)", .summary = "Adds up all counters.", .syntax = ""},
 };
 // clang-format on
 const struct cmd_table probe_cmds = {.rows = rows, .count = COUNT_OF(rows)};

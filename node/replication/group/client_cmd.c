@@ -133,12 +133,12 @@ void flow_reset_client(struct conn *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "DURABILITY", .run_conn = run_durability, .arity = -2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Sets or returns what the connection's replies wait for in a cluster.", .syntax = "[ASYNC | SYNC | SYNC-FSYNC]"},
-    {.name = "TOKEN", .run_conn = run_token, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .since = "7.4.0", .summary = "Returns the node's replication position, for READONLY AFTER.", .syntax = ""},
+    {.name = "DURABILITY", .run_conn = run_durability, .arity = -2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "7.4.0", .summary = "Sets or returns what the connection's replies wait for in a cluster.", .syntax = "[ASYNC | SYNC | SYNC-FSYNC]"},
+    {.name = "TOKEN", .run_conn = run_token, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "7.4.0", .summary = "Returns the node's replication position, for READONLY AFTER.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},
-    {.name = "READONLY", .run_conn = run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
+    {.name = "READONLY", .run_conn = run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
 };
 // clang-format on
 
