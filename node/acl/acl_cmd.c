@@ -353,12 +353,11 @@ static void run_genpass(struct call *c)
 /* NULL: replied why there is none. */
 static const struct cmd_spec *spec_to_try(struct call *c, const struct bytes *argv, uint32_t argc)
 {
-    const struct cmd_spec *s = commands_find(argv[0]);
-    if (s != NULL && s->subs_count > 0 && argc > 1) s = commands_find_sub(s, argv[1]);
+    const struct cmd_spec *s = commands_find_call(argv, argc);
     if (s == NULL) {
         reply_errorf(c->reply, "ERR Command '%.*s' not found",
                      (int)(argv[0].len < 128 ? argv[0].len : 128), (const char *)argv[0].data);
-    } else if (s->arity >= 0 ? argc != (uint32_t)s->arity : argc < (uint32_t)-s->arity) {
+    } else if (!spec_fits_arity(s, argc)) {
         reply_errorf(c->reply, "ERR wrong number of arguments for '%s' command",
                      commands_full_name(s));
         s = NULL;

@@ -357,20 +357,12 @@ bool rights__may_channel(const struct acl_rights *r, struct bytes channel, bool 
 
 static struct acl_verdict check_channels(const struct acl_rights *r, const struct request *rq)
 {
-    static const struct {
-        const char *name;
-        bool several, patterns;
-    } commands[] = {{"PUBLISH", false, false},
-                    {"SPUBLISH", false, false},
-                    {"SUBSCRIBE", true, false},
-                    {"SSUBSCRIBE", true, false},
-                    {"PSUBSCRIBE", true, true}};
-    for (size_t i = 0; i < COUNT_OF(commands); i++) {
-        if (strcmp(rq->spec->name, commands[i].name) != 0) continue;
-        for (uint32_t at = 1; at < (commands[i].several ? rq->argc : 2); at++)
-            if (!rights__may_channel(r, rq->argv[at], commands[i].patterns))
-                return (struct acl_verdict){ACL_DENIED_CHANNEL, at};
-    }
+    enum cmd_rights needs = rq->spec->rights;
+    bool several = needs == NEEDS_CHANNELS || needs == NEEDS_PATTERNS;
+    uint32_t end = several ? rq->argc : needs == NEEDS_CHANNEL ? 2 : 0;
+    for (uint32_t at = 1; at < end; at++)
+        if (!rights__may_channel(r, rq->argv[at], needs == NEEDS_PATTERNS))
+            return (struct acl_verdict){ACL_DENIED_CHANNEL, at};
     return (struct acl_verdict){ACL_OK, 0};
 }
 

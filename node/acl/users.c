@@ -254,7 +254,7 @@ static const char *refuse_search(uint16_t user, const struct request *rq)
     if (!may_with(user, rq->spec, rights__may_read_all))
         return "NOPERM Searches need the right to read all keys";
     bool deletes =
-        rq->argc > 2 && bytes_is(rq->argv[2], "DD") && strcmp(rq->spec->name, "FT.DROPINDEX") == 0;
+        rq->spec->rights == NEEDS_SEARCH_DD && rq->argc > 2 && bytes_is(rq->argv[2], "DD");
     if (deletes && !may_with(user, rq->spec, rights__may_write_all))
         return "NOPERM DD needs the right to change all keys";
     return NULL;
@@ -263,14 +263,13 @@ static const char *refuse_search(uint16_t user, const struct request *rq)
 const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    if (strncmp(spec->name, "FT.", 3) == 0 && spec->keys.first == 0) return refuse_search(user, rq);
-    if (strcmp(spec->name, "TEMPORAL.RETAIN") == 0 && !may_with(user, spec, rights__may_write_all))
+    if (spec->rights == NEEDS_SEARCH || spec->rights == NEEDS_SEARCH_DD)
+        return refuse_search(user, rq);
+    if (spec->rights == NEEDS_RETAIN && !may_with(user, spec, rights__may_write_all))
         return "NOPERM TEMPORAL.RETAIN needs the right to change all keys";
-    if ((spec->flags & CMD_ADMIN) && spec->group != NULL && strcmp(spec->group, "cdc") == 0 &&
-        !may_with(user, spec, rights__may_read_all))
+    if (spec->rights == NEEDS_CAPTURE && !may_with(user, spec, rights__may_read_all))
         return "NOPERM change capture needs the right to read all keys";
-    if (strncmp(spec->name, "SORT", 4) != 0 || may_with(user, spec, rights__may_read_all))
-        return NULL;
+    if (spec->rights != NEEDS_SORT || may_with(user, spec, rights__may_read_all)) return NULL;
     return refuse_sort(rq);
 }
 

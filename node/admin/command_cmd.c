@@ -277,14 +277,13 @@ static void run_list(struct call *c)
 /* The row of the call in argv; NULL: replied why its keys cannot be told. */
 static const struct cmd_spec *spec_of_call(struct call *c, const struct bytes *argv, uint32_t argc)
 {
-    const struct cmd_spec *s = commands_find(argv[0]);
-    if (s != NULL && s->subs_count > 0 && argc > 1) s = commands_find_sub(s, argv[1]);
+    const struct cmd_spec *s = commands_find_call(argv, argc);
     const char *error = NULL;
     if (s == NULL)
         error = "ERR Invalid command specified";
     else if (spec_key_specs(s) == 0)
         error = "ERR The command has no key arguments";
-    else if (s->arity >= 0 ? argc != (uint32_t)s->arity : argc < (uint32_t)-s->arity)
+    else if (!spec_fits_arity(s, argc))
         error = "ERR Invalid number of arguments specified for command";
     if (error == NULL) return s;
     reply_error(c->reply, error);
