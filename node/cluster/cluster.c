@@ -5,7 +5,6 @@
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
-#include "node/commands.h"
 #include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/log.h"
@@ -19,8 +18,6 @@ static struct {
     struct slotmap *map;
     uint16_t me;
 } newest = {.lock = PTHREAD_MUTEX_INITIALIZER};
-
-static const struct cmd_spec *swapdb, *move, *copy, *select_db; /* of several databases */
 
 /* ---- maps */
 
@@ -65,14 +62,6 @@ void cluster__begin_pass(struct worker *w)
     if (unlikely(w->map_version !=
                  atomic_load_explicit(&cluster_map_version, memory_order_acquire)))
         take_map(w);
-}
-
-void cluster__find_specs(void)
-{
-    swapdb = commands_by_own_name("swapdb");
-    move = commands_by_own_name("move");
-    copy = commands_by_own_name("copy");
-    select_db = commands_by_own_name("select");
 }
 
 /* ---- settings */
@@ -162,9 +151,9 @@ static bool copies_elsewhere(const struct request *rq)
 /* There is database 0 only. */
 static const char *refused_database(const struct request *rq)
 {
-    if (rq->spec == swapdb) return "ERR SWAPDB is not allowed in cluster mode";
-    if (rq->spec == move) return "ERR MOVE is not allowed in cluster mode";
-    if (rq->spec == copy && copies_elsewhere(rq))
+    if (rq->spec->opcode == OP_SWAPDB) return "ERR SWAPDB is not allowed in cluster mode";
+    if (rq->spec->traits & TRAIT_DB_ARGUMENT) return "ERR MOVE is not allowed in cluster mode";
+    if ((rq->spec->traits & TRAIT_DB_OPTION) && copies_elsewhere(rq))
         return "ERR Copying to another database is not allowed in cluster mode";
     return NULL;
 }
@@ -173,7 +162,7 @@ const char *cluster_refuses(const struct request *rq)
 {
     int64_t db;
     if (!config.cluster_enabled) return NULL;
-    if (rq->spec == select_db && num_parse_i64(rq->argv[1], &db) && db != 0)
+    if ((rq->spec->traits & TRAIT_SELECTS_DB) && num_parse_i64(rq->argv[1], &db) && db != 0)
         return "ERR SELECT is not allowed in cluster mode";
     if (rq->spec->any_key != NULL && rq->spec->any_key(rq->argv, rq->argc))
         return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "

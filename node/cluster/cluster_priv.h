@@ -8,7 +8,6 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me);
 uint64_t cluster__offset(void);
 void cluster__show_links(struct reply *r);
 void cluster__reply_usage(struct call *c);
-void cluster__find_specs(void);
 void cluster__tell_worker0(void); /* any thread: it looks at its answers */
 void cluster__take_answers(struct worker *w);
 void cluster__begin_pass(struct worker *w); /* takes a new map */

@@ -307,6 +307,7 @@ static bool holds_keys(const struct call *c, uint16_t slot)
 }
 
 static void set_slot_node(struct call *c, uint16_t slot, const struct slotmap_node *to);
+static cmd_run_conn run_addslots, run_delslots;
 
 /* `redis-cli --cluster fix` claims a slot by DELSLOTS and ADDSLOTS in one MULTI, which is one change of owner here. Then it
  * sends DELSLOTS to the other nodes that have keys of the slot, to correct their view. False: this is neither. */
@@ -316,7 +317,7 @@ static bool settles_owner(struct call *c, bool del, uint16_t slot)
     const struct slotmap_group *owner = slotmap_owner(map_of(c), slot);
     if (owner == NULL) return false;
     bool claims = multi_neighbour(call_conn(c), del ? 1 : -1, &other) && other.argc == 3 &&
-                  strcmp(other.spec->name, del ? "ADDSLOTS" : "DELSLOTS") == 0 &&
+                  other.spec->run_conn == (del ? run_addslots : run_delslots) &&
                   bytes_equal(other.argv[2], c->argv[2]);
     if (claims && !del)
         set_slot_node(c, slot, me_of(c));

@@ -122,7 +122,6 @@ static bool open_part(struct worker *w)
     if (w->index != 0) return true;
     char why[768] = "";
     enum rc rc;
-    cluster__find_specs();
     (void)snprintf(dir, sizeof dir, "%s/raft", node.dir);
     if (config.cluster_enabled) {
         rc = open_thread(why, sizeof why);

@@ -43,15 +43,11 @@ static bool read_argument(const json_t *word, struct buf *out)
 /* Commands that would change the user behind the login's back, or break the rule of one RESP3 reply for each. */
 static const char *why_refused(const struct http_command *c, bool lasting)
 {
-    struct bytes name = bytes_of(c->name);
-    if (bytes_is(name, "auth") || bytes_is(name, "reset") ||
-        (bytes_is(name, "hello") && c->argc > 1))
+    if ((c->traits & TRAIT_SETS_USER) || ((c->traits & TRAIT_HANDSHAKE) && c->argc > 1))
         return "the admin port always speaks RESP3 as the user who logged in; log in again to be "
                "another";
-    if (bytes_is(name, "client|reply") || bytes_is(name, "sync") || bytes_is(name, "psync") ||
-        bytes_is(name, "replconf"))
-        return "this command needs a Redis client";
-    if (!lasting && (c->subscribes || bytes_is(name, "monitor")))
+    if (c->traits & TRAIT_BREAKS_REPLIES) return "this command needs a Redis client";
+    if (!lasting && (c->subscribes || (c->traits & TRAIT_MONITORS)))
         return "this command needs a connection that lasts: the WebSocket /api/v1/ws";
     return NULL;
 }
@@ -78,10 +74,10 @@ const char *http_command_encode(const json_t *words, bool lasting, struct buf *o
         reply_bulk(&writer, buf_bytes(&word));
     }
     buf_free(&word);
-    *command_out =
-        (struct http_command){.name = spec != NULL ? commands_full_name(spec) : "", .argc = argc};
-    command_out->subscribes = spec != NULL && (spec->flags & CMD_PUBSUB) &&
-                              strstr(command_out->name, "subscribe") != NULL;
+    *command_out = (struct http_command){.name = "", .argc = argc};
+    if (spec != NULL)
+        *command_out = (struct http_command){commands_full_name(spec), argc, spec->traits,
+                                             spec->flags & CMD_ONE_IN_MULTI};
     if (why == NULL) why = why_refused(command_out, lasting);
     if (why != NULL) out->len = start;
     return why;

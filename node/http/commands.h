@@ -7,9 +7,9 @@
 #include "shard/base/buf.h"
 
 struct http_command {
-    const char *name; /* in the registry, as "config|set"; "" if it is unknown */
-    uint32_t argc;
-    bool subscribes; /* or unsubscribes: it is answered by pushes */
+    const char *name;      /* in the registry, as "config|set"; "" if it is unknown */
+    uint32_t argc, traits; /* enum cmd_trait */
+    bool subscribes;       /* or unsubscribes: it is answered by pushes */
 };
 /* Appends it to `out` as RESP. `lasting`: the connection can carry pushes. NULL, or why it is refused. */
 const char *http_command_encode(const json_t *words, bool lasting, struct buf *out,

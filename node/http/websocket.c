@@ -89,7 +89,7 @@ static void pass_on_value(struct websocket *ws, struct resp_value *v)
         v->type = RESP_BULK;
         add_message(ws, "{\"push\":[\"monitor\",", v, "]}");
     } else if (oldest != NULL) {
-        ws->monitors |= v->type != RESP_ERROR && strcmp(oldest->command.name, "monitor") == 0;
+        ws->monitors |= v->type != RESP_ERROR && (oldest->command.traits & TRAIT_MONITORS);
         answer_oldest(ws, v);
     }
     answer_refused(ws);
@@ -122,7 +122,7 @@ static void pass_on_message(struct websocket *ws)
     a->refusal = http_command_encode(json_object_get(message, "command"), true,
                                      &ws->x->upstream.out, &a->command);
     /* The node ignores a second MONITOR without a reply. */
-    if (ws->monitors && a->command.argc == 1 && strcmp(a->command.name, "monitor") == 0)
+    if (ws->monitors && a->command.argc == 1 && (a->command.traits & TRAIT_MONITORS))
         a->refusal = "MONITOR is already on";
     json_decref(message);
     buf_free(&ws->message);

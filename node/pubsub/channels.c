@@ -122,8 +122,7 @@ uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, st
 
 bool channel_run_in_script(struct shard *s, const struct request *rq, struct reply *reply)
 {
-    if (rq->spec->run_conn != channel__publish && rq->spec->run_conn != channel__spublish)
-        return false;
+    if (rq->spec->script != IN_SCRIPT_PUBLISH) return false;
     enum channel_kind kind = rq->spec->run_conn == channel__publish ? CHANNEL_PLAIN : CHANNEL_SHARD;
     reply_i64(reply, (int64_t)channel_publish_everywhere(node.workers[s->index], kind, rq->argv[1],
                                                          rq->argv[2]));

@@ -199,7 +199,7 @@ static bool is_forwarded(uint16_t user)
 
 void queue_trigger_check_restored(struct queue *q, const struct exec *x)
 {
-    if (x->replay || x->now_ms == 0 || x->spec == NULL || strncmp(x->spec->name, "RESTORE", 7) != 0)
+    if (x->replay || x->now_ms == 0 || x->spec == NULL || !(x->spec->traits & TRAIT_RESTORES))
         return;
     uint16_t user = queue_asker().user;
     if (is_forwarded(user) || !acl_may_all(user)) q->trigger.len = 0;

@@ -391,7 +391,7 @@ static bool check(struct exec *x, const struct search *s)
     if (s->store_arg != 0 && s->with != 0) {
         reply_errorf(x->reply,
                      "ERR %s is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
-                     x->spec->name[3] == 'S' ? "GEOSEARCHSTORE" : "STORE option in GEORADIUS");
+                     s->store_arg == 1 ? "GEOSEARCHSTORE" : "STORE option in GEORADIUS");
         return false;
     }
     bool polygon = s->shape_by != NULL && s->area.shape == GEO_POLYGON;

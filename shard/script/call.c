@@ -81,21 +81,19 @@ static void call_select(struct script *s, const struct request *rq, struct reply
     }
 }
 
-static const struct {
-    const char *name;
-    void (*run)(struct script *s, const struct request *rq, struct reply *reply);
-} here[] = {{"PING", call_ping}, {"ECHO", call_echo}, {"TIME", call_time}, {"SELECT", call_select}};
+static void (*const here[IN_SCRIPT_KINDS])(struct script *, const struct request *,
+                                           struct reply *) = {[IN_SCRIPT_PING] = call_ping,
+                                                              [IN_SCRIPT_ECHO] = call_echo,
+                                                              [IN_SCRIPT_TIME] = call_time,
+                                                              [IN_SCRIPT_SELECT] = call_select};
 
 static const char *run_here(struct script *s, const struct request *rq, struct reply *reply)
 {
     struct shard_cmd_stats *stats = &s->shard->cmd_stats[rq->spec->id];
     const struct script_host *host = script__host();
-    size_t i = 0;
-    while (i < COUNT_OF(here) && strcmp(rq->spec->name, here[i].name) != 0)
-        i++;
-    bool ran = i < COUNT_OF(here);
+    bool ran = here[rq->spec->script] != NULL;
     if (ran)
-        here[i].run(s, rq, reply);
+        here[rq->spec->script](s, rq, reply);
     else
         ran = host->run_here != NULL && host->run_here(s->shard, rq, reply);
     if (ran) {
@@ -116,17 +114,12 @@ static const struct cmd_spec *find_spec(const struct bytes *argv, uint32_t argc)
     return spec;
 }
 
-static bool fits_arity(const struct request *rq)
-{
-    int32_t arity = rq->spec->arity;
-    return arity >= 0 ? rq->argc == (uint32_t)arity : rq->argc >= (uint32_t)-arity;
-}
-
 static const char *find(const struct shard *s, struct request *rq)
 {
     rq->spec = find_spec(rq->argv, rq->argc);
     if (rq->spec == NULL) return "Unknown Redis command called from script";
-    if (!fits_arity(rq)) return "Wrong number of args calling Redis command from script";
+    if (!spec_fits_arity(rq->spec, rq->argc))
+        return "Wrong number of args calling Redis command from script";
     if ((rq->spec->flags & CMD_NOSCRIPT) && !atomic_load(&s->shared->scripts_call_all))
         return "This Redis command is not allowed from script";
     return NULL;
@@ -310,7 +303,7 @@ int script__acl_check_cmd(lua_State *l)
         why = "Lua redis lib command arguments must be strings or integers";
     else if ((rq.spec = find_spec(rq.argv, rq.argc)) == NULL)
         why = "Invalid command passed to redis.acl_check_cmd()";
-    else if (!fits_arity(&rq))
+    else if (!spec_fits_arity(rq.spec, rq.argc))
         why = "Wrong number of args for redis.acl_check_cmd()";
     else
         may = confine(s, &rq) == NULL && script__host()->allows(&rq);

@@ -295,7 +295,7 @@ static uint32_t flags_of_function(struct bytes name)
 
 bool script_says_no_writes(const struct request *rq)
 {
-    if (strcmp(rq->spec->name, "FCALL") == 0)
+    if (rq->spec->traits & TRAIT_CALLS_FUNCTION)
         return flags_of_function(rq->argv[1]) & SCRIPT_NO_WRITES;
     uint32_t flags = 0;
     size_t skip;

@@ -131,7 +131,7 @@ static void join_explain(struct call *c, void *arg, const struct bytes *parts, u
     struct buf *text = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     if (!answers_failed(c, part, parts, count)) {
-        if (strcmp(c->spec->name, "FT.EXPLAINCLI") == 0)
+        if (c->spec->traits & TRAIT_REPLIES_LINES)
             reply_lines(c->reply, buf_bytes(text));
         else
             reply_bulk(c->reply, buf_bytes(text));
