@@ -62,8 +62,6 @@
      << 20) /* the first segment of a start, if zeros are written: nobody is answered before it is ready */
 #define JOURNAL_GATHER_BYTES_MAX                                                                   \
     (32u << 20) /* unwritten log in memory above which a log asks writers to wait */
-#define JOURNAL_KEPT_CHUNKS                                                                        \
-    4u /* written frames stay in memory for readers, a frame's bytes each: a tenth of a second at full speed */
 #define JOURNAL_RESERVE_FAST_MAX (64u << 10) /* a reservation up to this is one comparison */
 
 /* Mailboxes. */

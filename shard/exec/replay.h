@@ -38,7 +38,7 @@ size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max);
  * RC_IO: as above, and r is still the caller's; else it is taken. */
 MUST_CHECK enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r);
 
-/* Told when a log_cursor_read() that said RC_AGAIN may have more: the log is safe further on, or a file was read. By
+/* Called when the WAL is safe further on, by
  * whoever works on the shard, in the midst of it: only note it (task_wake()), and read in a later turn. */
 struct log_listener {
     struct log_listener *next;

@@ -34,8 +34,6 @@ static void chunk_use(struct journal *j, struct journal__chunk *c, uint64_t lsn)
     c->next = NULL;
     c->lsn = lsn;
     c->used = 0;
-    c->lent = 0;
-    c->left = false;
     j->chunk = c;
     j->next = c->data;
     j->limit = c->data + sizeof c->data - (j->cipher != NULL ? CIPHER_TAG_BYTES : 0);
@@ -73,7 +71,7 @@ static void list_free(struct journal__chunk *c)
 
 void journal__chunks_free(struct journal *j)
 {
-    list_free(j->kept != NULL ? j->kept : j->oldest);
+    list_free(j->oldest);
     list_free(j->spare);
 }
 
@@ -113,47 +111,6 @@ static void chunk_next(struct journal *j)
     j->grant = 0; /* the next reservation looks at memory and at the bound again */
 }
 
-/* ---- chunks that stay for readers, behind those that are written: the same list, begun earlier */
-
-static void forget_first(struct journal *j)
-{
-    struct journal__chunk *c = j->kept;
-    j->kept = --j->kept_count == 0 ? NULL : c->next;
-    if (c->lent > 0)
-        c->left = true;
-    else
-        chunk_give(j, c);
-}
-
-void journal__chunks_forget(struct journal *j)
-{
-    while (j->kept != NULL)
-        forget_first(j);
-}
-
-static COLD void chunk_keep(struct journal *j, struct journal__chunk *c)
-{
-    if (j->kept == NULL) j->kept = c;
-    if (++j->kept_count > JOURNAL_KEPT_CHUNKS) forget_first(j);
-}
-
-void journal__chunk_give_back(struct journal *j, struct journal__chunk *c)
-{
-    assert(c->lent > 0);
-    if (--c->lent == 0 && c->left) chunk_give(j, c);
-}
-
-struct journal__chunk *journal__chunk_of(const struct journal *j, uint64_t lsn)
-{
-    struct journal__chunk *c = j->kept != NULL ? j->kept : j->oldest;
-    if (lsn < c->lsn) return NULL;
-    while (lsn >= c->lsn + journal__chunk_used(j, c)) {
-        assert(c != j->chunk); /* what was written lies before its end */
-        c = c->next;
-    }
-    return c;
-}
-
 void journal__chunks_written(struct journal *j)
 {
     while (j->oldest != j->chunk && j->oldest->lsn + j->oldest->used <= j->written) {
@@ -163,12 +120,8 @@ void journal__chunks_written(struct journal *j)
             j->seal_at = c->next->data;
         }
         j->oldest = c->next;
-        if (unlikely(j->readers != 0))
-            chunk_keep(j, c);
-        else
-            chunk_give(j, c);
+        chunk_give(j, c);
     }
-    if (unlikely(j->readers != 0)) return;
     if (j->written != journal__lsn(j) || j->frame != NULL) return;
     chunk_use(j, j->chunk, j->written);
     j->seal_chunk = j->chunk;

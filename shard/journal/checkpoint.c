@@ -136,14 +136,13 @@ static enum rc wind_up(struct journal *k, bool give_up)
 
 enum rc journal_switch_off(struct journal *j)
 {
-    assert(j->readers == 0);
     if (!j->closing) {
         j->events = (struct journal_events){.ctx = NULL};
         journal__append_closed(j);
         journal__seal(j, j->hlc_us);
     }
     j->closing = true;
-    if (wind_up(j, false) == RC_AGAIN || j->cursors != NULL) return RC_AGAIN;
+    if (wind_up(j, false) == RC_AGAIN) return RC_AGAIN;
     (void)j->io->ops->file_close(j->io, j->dir_fd);
     journal__abandon(j);
     return RC_OK;
@@ -220,42 +219,26 @@ static enum rc cut_last(struct journal_checkpoint *cp, struct io *io, uint32_t l
 static enum rc make_room(struct journal_set *set)
 {
     journal__lock(set);
-    bool there = journal__manifest_room(&set->past, set->manifest.count) &&
-                 journal__manifest_room(&set->manifest, 1);
+    bool there = journal__manifest_room(&set->manifest, 1);
     journal__unlock(set);
     return there ? RC_OK : RC_NOMEM;
 }
 
-/* What the manifest on the disk says now, in memory. Who reads what it says no more finds it in `past`. */
+/* What the manifest on the disk says now, in memory. */
 static void take_over(struct journal_checkpoint *cp)
 {
     struct journal_set *set = cp->set;
-    struct journal__manifest *m = &set->manifest, *past = &set->past;
+    struct journal__manifest *m = &set->manifest;
     journal__lock(set);
     struct journal__generation open = m->generations[m->count - 1];
     for (uint32_t l = 0; l < open.logs; l++) {
         open.log[l].start = cp->open->log[l].start;
         open.log[l].start_crc = cp->open->log[l].start_crc;
     }
-    memcpy(past->generations + past->count, m->generations,
-           (m->count - 1) * sizeof *m->generations);
-    past->count += m->count - 1;
     m->generations[0] = *cp->keys;
     m->generations[1] = open;
     m->count = 2;
     *cp->keys = (struct journal__generation){.number = 0};
-    journal__unlock(set);
-}
-
-static void forget_past(struct journal_set *set)
-{
-    journal__lock(set);
-    for (uint32_t i = set->past.count; i-- > 0;) {
-        const struct journal__pin *p = set->pins;
-        while (p != NULL && p->generation != set->past.generations[i].number)
-            p = p->next;
-        if (p == NULL) journal__manifest_drop(&set->past, i);
-    }
     journal__unlock(set);
 }
 
@@ -296,7 +279,6 @@ enum rc journal_checkpoint_commit(struct journal_checkpoint *cp, struct io *io,
     if (rc == RC_OK) {
         take_over(cp);
         out->files_removed = journal__files_remove(set, io, 0);
-        forget_past(set);
         journal__reserve_take(io, set->dir);
     }
     free_all(cp);

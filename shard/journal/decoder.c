@@ -1,10 +1,11 @@
 /* shard/journal/decoder.c: frames → units, pulled one by one: who applies them may have to wait in between. A chain of
  * frames is gathered until it is whole, what stands in its first frame before its group included, so that every place
- * between two calls is the beginning of a frame. See cursor.h. */
+ * between two calls is the beginning of a frame. */
+#include "shard/journal/decoder.h"
+
 #include <inttypes.h>
 
 #include "shard/base/assert.h"
-#include "shard/journal/cursor.h"
 #include "shard/journal/journal_priv.h"
 #include "shard/rt/cipher.h"
 

@@ -290,9 +290,7 @@ static int by_place(const void *a, const void *b)
 static uint64_t unneeded_below(struct journal_set *set, const struct journal__name *name)
 {
     const struct journal__log *log = journal__find_log(&set->manifest, name);
-    uint64_t start = log == NULL ? UINT64_MAX : log->start;
-    uint64_t pinned = journal__pinned(set, name->generation, name->log);
-    return pinned < start ? pinned : start;
+    return log == NULL ? UINT64_MAX : log->start;
 }
 
 uint32_t journal__files_remove(struct journal_set *set, struct io *io, uint32_t generation)

@@ -4,7 +4,7 @@
 #define MOON_JOURNAL_FOLLOW_H
 
 #include "shard/base/limits.h"
-#include "shard/journal/cursor.h"
+#include "shard/journal/decoder.h"
 
 struct log_generation {
     uint32_t number; /* 0: there is none */

@@ -51,7 +51,6 @@ void journal__abandon(struct journal *j)
     free_segments(j->retired);
     free_segments(j->making);
     free_segments(j->leaving);
-    journal__cursors_abandon(j);
     journal__chunks_free(j);
     cipher_free(j->cipher);
     mem_free_aligned(MEM_JOURNAL, j->head_block, BLOCK_BYTES, BLOCK_BYTES);
@@ -207,7 +206,7 @@ void journal_stats_read(const struct journal *j, struct journal_stats *out)
 
 bool journal__is_busy(const struct journal *j)
 {
-    return j->writing || j->syncing || j->step_busy || j->leaving != NULL || j->cursors != NULL;
+    return j->writing || j->syncing || j->step_busy || j->leaving != NULL;
 }
 
 /* Until all is on disk, or the disk refuses. */
@@ -268,7 +267,6 @@ void journal__discard(struct journal *j)
 void journal_close(struct journal *j, bool clean)
 {
     assert(!j->in_group);
-    assert(j->readers == 0); /* who reads closes his cursor first */
     j->closing = true;
     if (journal__lsn(j) != j->sealed) journal__seal(j, j->hlc_us);
     drain(j);

@@ -69,11 +69,8 @@ struct journal_set {
     uint64_t txid;        /* the highest any unit names */
     uint64_t total_bytes; /* of log below the cut: what replay reads */
     uint64_t files_bytes, checked_bytes, told_bytes; /* for opts.watch */
-    pthread_mutex_t pins_mutex;
-    struct journal__pin *pins; /* under it */
-    /* Once the logs are open the manifest changes when a checkpoint is done, on a thread of its own: under the same
-     * mutex. Logs that it took out are kept here for their readers. */
-    struct journal__manifest past;
+    /* Guards the manifest once the logs are open: a finished checkpoint changes it on a thread of its own. */
+    pthread_mutex_t mutex;
     struct journal__manifest history; /* of the log that is kept (history.c); empty: none is */
     /* follow.h. Under the mutex, as are changes of the history. */
     struct buf holds;
@@ -82,17 +79,6 @@ struct journal_set {
 };
 void journal__lock(struct journal_set *set);
 void journal__unlock(struct journal_set *set);
-
-/* Somebody reads that log from lsn on (set.c). Any thread. */
-struct journal__pin {
-    struct journal__pin *next;
-    uint64_t generation;
-    uint32_t log;
-    _Atomic uint64_t lsn; /* moved by its owner without the mutex */
-};
-void journal__pin_add(struct journal_set *set, struct journal__pin *pin); /* locked */
-void journal__pin_remove(struct journal_set *set, struct journal__pin *pin);
-uint64_t journal__pinned(struct journal_set *set, uint64_t generation, uint32_t log);
 
 MUST_CHECK bool journal__manifest_room(struct journal__manifest *m, uint32_t more);
 /* Adds a generation with `logs` empty logs. NULL: out of memory. */

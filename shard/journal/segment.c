@@ -136,7 +136,6 @@ void journal__prepare(struct journal *j)
         .lsn = lsn,
         .end = lsn + journal_file_capacity(bytes),
     };
-    if (lsn == j->run_lsn) j->first_end = s->end;
     if (s->direct && j->image == NULL)
         j->image = mem_alloc_aligned(MEM_JOURNAL, BLOCK_BYTES, WRITE_BLOCKS_MAX * BLOCK_BYTES);
     j->making = s;

@@ -103,7 +103,7 @@ enum rc journal_set_open(const struct journal_opts *opts, struct io *io, struct 
     set->opts = *opts;
     set->io = io;
     set->lock_fd = -1;
-    int err = pthread_mutex_init(&set->pins_mutex, NULL);
+    int err = pthread_mutex_init(&set->mutex, NULL);
     assert(err == 0);
     /* Both paths live in the set: the caller's string may go. */
     (void)snprintf(set->root, sizeof set->root, "%s", opts->dir);
@@ -127,55 +127,23 @@ uint64_t journal_set_txid(const struct journal_set *set)
 void journal_set_close(struct journal_set *set)
 {
     if (set->lock_fd >= 0) (void)set->io->ops->file_close(set->io, set->lock_fd);
-    assert(set->pins == NULL);
-    (void)pthread_mutex_destroy(&set->pins_mutex);
+    (void)pthread_mutex_destroy(&set->mutex);
     journal__manifest_free(&set->manifest);
-    journal__manifest_free(&set->past);
     journal__manifest_free(&set->history);
     buf_free(&set->holds);
     mem_free(MEM_JOURNAL, set, sizeof *set);
 }
 
-/* ---- who reads which files: asked before any is removed */
-
 void journal__lock(struct journal_set *set)
 {
-    int err = pthread_mutex_lock(&set->pins_mutex);
+    int err = pthread_mutex_lock(&set->mutex);
     assert(err == 0);
 }
 
 void journal__unlock(struct journal_set *set)
 {
-    int err = pthread_mutex_unlock(&set->pins_mutex);
+    int err = pthread_mutex_unlock(&set->mutex);
     assert(err == 0);
-}
-
-void journal__pin_add(struct journal_set *set, struct journal__pin *pin)
-{
-    pin->next = set->pins;
-    set->pins = pin;
-}
-
-void journal__pin_remove(struct journal_set *set, struct journal__pin *pin)
-{
-    journal__lock(set);
-    struct journal__pin **link = &set->pins;
-    while (*link != pin)
-        link = &(*link)->next;
-    *link = pin->next;
-    journal__unlock(set);
-}
-
-uint64_t journal__pinned(struct journal_set *set, uint64_t generation, uint32_t log)
-{
-    uint64_t lowest = UINT64_MAX;
-    journal__lock(set);
-    for (const struct journal__pin *p = set->pins; p != NULL; p = p->next) {
-        uint64_t lsn = atomic_load_explicit(&p->lsn, memory_order_acquire);
-        if (p->generation == generation && p->log == log && lsn < lowest) lowest = lsn;
-    }
-    journal__unlock(set);
-    return lowest;
 }
 
 void journal_set_forget(struct journal_set *set)

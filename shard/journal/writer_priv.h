@@ -19,8 +19,6 @@ struct journal__chunk {
     struct journal__chunk *next;
     uint64_t lsn;  /* of data[0] */
     uint32_t used; /* kept only once the chunk is not the newest */
-    uint32_t lent; /* cursors that have a view into it */
-    bool left;     /* no more in the list: the last of them gives it back */
     uint8_t data[FRAME_BYTES_MAX];
 };
 struct journal__segment {
@@ -59,9 +57,8 @@ struct journal {
     uint64_t tx_last;             /* the newest such unit */
 
     struct journal__chunk *oldest; /* holds `written`, or is the newest */
-    struct journal__chunk *kept;   /* written, for readers: from here to `oldest`; NULL: none */
     struct journal__chunk *spare;
-    uint32_t kept_count, spare_count;
+    uint32_t spare_count;
     struct journal__chunk *seal_chunk;
     uint8_t *seal_at;
     uint64_t sealed;
@@ -127,11 +124,7 @@ struct journal {
     int dir_fd;
     struct journal__segment *leaving; /* their descriptors are being closed */
 
-    /* Reading meanwhile (cursor.c). */
-    struct log_cursor *cursors; /* open ones, and those whose last operation is under way */
-    uint32_t readers;           /* open ones */
-    uint64_t run_lsn;           /* files from here on were made since journal_open() … */
-    uint64_t first_end;         /* … the first up to here, the others of one size */
+    uint64_t run_lsn; /* Files from here on were made since journal_open(). */
 
     uint64_t frames, units, bytes, syncs, segments, last_sync_us, delayed_syncs;
 };
@@ -145,11 +138,6 @@ void journal__chunks_free(struct journal *j);
 void journal__chunks_written(struct journal *j);
 /* Gives back what a large reservation did not use. Not between reserve and append. */
 void journal__chunks_trim(struct journal *j);
-/* For readers: the chunk that holds lsn, which was written. NULL: it is in the files only. */
-struct journal__chunk *journal__chunk_of(const struct journal *j, uint64_t lsn);
-void journal__chunk_give_back(struct journal *j,
-                              struct journal__chunk *c); /* after `lent` was raised */
-void journal__chunks_forget(struct journal *j);          /* those that were kept for readers */
 static inline uint32_t journal__chunk_used(const struct journal *j, const struct journal__chunk *c)
 {
     return c == j->chunk ? (uint32_t)(j->next - c->data) : c->used;
@@ -173,9 +161,6 @@ void journal__prepare(struct journal *j);       /* goes on if something is to be
 void journal__prepare_again(struct journal *j); /* a stalled step */
 /* The next one becomes current. NULL: none is ready. */
 MUST_CHECK struct journal__segment *journal__segment_take(struct journal *j);
-
-/* cursor.c */
-void journal__cursors_abandon(struct journal *j);
 
 /* One for that log of g, as recovery left it; its first segment is still to be prepared. */
 struct journal *journal__new(struct journal_set *set, const struct journal__generation *g,

@@ -9,7 +9,8 @@
 #include "node/replication/group/flow.h"
 #include "node/replication/group/link.h"
 #include "node/replication/group/plan.h"
-#include "shard/shard.h"
+#include "shard/exec/replay.h"
+#include "shard/snapshot/effects.h"
 
 #define FLOW_TICK_MS 100u
 

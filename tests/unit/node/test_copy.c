@@ -1,8 +1,6 @@
 /* A node that copies another while it works: two shards take random commands, a reader of each of their logs hands the
- * units to three shards of another node (shard/shard.h). Both end equal, and so does the copy when it starts again from
+ * units to three shards of another node. Both end equal, and so does the copy when it starts again from
  * its own log, with yet another number of shards. All on a simulated machine. */
-#include "shard/shard.h"
-
 #include <inttypes.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,7 +10,9 @@
 
 #include "shard/base/slot.h"
 #include "shard/cmd/cmd.h"
+#include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
+#include "shard/journal/follow.h"
 #include "tests/lib/draws.h"
 #include "tests/sim/io_sim.h"
 
@@ -320,7 +320,8 @@ static void load(struct node *n, struct rng *rng)
 
 struct link { /* from one log to all shards of the copy */
     struct log_listener listener;
-    struct log_cursor *cursor;
+    struct log_follower *files;
+    struct shard *shard;
     struct log_decoder *decoder;
     bool told;
 };
@@ -332,19 +333,21 @@ static void on_moved(void *ctx)
 
 static void link_open(struct link *l, struct node *from, uint32_t log)
 {
-    struct log_pos begin;
+    struct log_generation g;
     struct shard *s = &from->shard[log];
-    *l = (struct link){.listener = {.moved = on_moved, .ctx = l}, .told = true};
-    assert_int_equal(shard_log_begin(s, 0, log, &begin), RC_OK);
-    assert_int_equal(log_cursor_open(s, &begin, &l->cursor), RC_OK);
-    assert_int_equal(log_decoder_open(&begin, log_cursor_end(l->cursor), &l->decoder), RC_OK);
+    journal_generation_from(from->set, 0, &g);
+    const struct log_pos begin = {g.number, g.log[log].start, g.log[log].chain, (uint16_t)log,
+                                  g.logs};
+    *l = (struct link){.listener = {.moved = on_moved, .ctx = l}, .shard = s, .told = true};
+    l->files = log_follower_open(from->set, from->io, &begin);
+    assert_int_equal(log_decoder_open(&begin, UINT64_MAX, &l->decoder), RC_OK);
     shard_on_log(s, &l->listener);
 }
 
 static void link_close(struct link *l, struct node *from, uint32_t log)
 {
     shard_off_log(&from->shard[log], &l->listener);
-    log_cursor_close(l->cursor);
+    log_follower_close(l->files);
     log_decoder_close(l->decoder);
 }
 
@@ -369,13 +372,13 @@ static void apply(struct node *to, const struct journal_unit *u)
 }
 
 /* Once more frames. True: there were some. */
-static bool copy_some(struct link *l, struct node *from, struct node *to)
+static bool copy_some(struct link *l, struct node *to)
 {
     struct bytes frames;
     struct journal_unit u;
     if (!l->told) return false;
     l->told = false;
-    enum rc rc = log_cursor_read(l->cursor, &frames, &from->why);
+    enum rc rc = log_follower_next(l->files, journal_safe_lsn(l->shard->journal), &frames);
     if (rc == RC_AGAIN) return false;
     assert_int_equal(rc, RC_OK);
     l->told = true;
@@ -393,7 +396,7 @@ static void copy_all(struct link *l, struct node *from, struct node *to)
 {
     for (uint32_t idle = 0; idle < 50; idle++) {
         for (uint32_t i = 0; i < from->count; i++)
-            while (copy_some(&l[i], from, to))
+            while (copy_some(&l[i], to))
                 idle = 0;
         turn(from);
         turn(to);
@@ -426,7 +429,7 @@ static void copy_with_seed(uint64_t seed, uint64_t *keys)
     for (uint32_t i = 0; i < draws_usual_or_full(50, 120); i++) {
         load(a, &rng);
         uint32_t log = (uint32_t)rng_below(&rng, a->count);
-        if (rng_below(&rng, 3) == 0) (void)copy_some(&l[log], a, b);
+        if (rng_below(&rng, 3) == 0) (void)copy_some(&l[log], b);
         turn(b);
     }
     copy_all(l, a, b);

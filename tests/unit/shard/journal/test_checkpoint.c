@@ -15,7 +15,7 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/base/slot.h"
-#include "shard/journal/cursor.h"
+#include "shard/journal/follow.h"
 #include "tests/lib/draws.h"
 #include "tests/unit/shard/journal/jlib.h"
 
@@ -318,17 +318,16 @@ static void append_some(struct jworld *w, uint32_t units)
         jworld_turn(w, 1000);
 }
 
-/* To the end of what c can see, or of its generation. */
-static uint64_t read_all(struct jworld *w, struct log_cursor *c, uint64_t until)
+/* The bytes of a log that its files still have, from its start on. */
+static uint64_t readable(struct jworld *w, const struct log_generation *g, uint64_t until)
 {
-    struct bytes frames;
+    struct bytes frame;
     uint64_t bytes = 0;
-    while (log_cursor_pos(c).lsn < until) {
-        enum rc rc = log_cursor_read(c, &frames, &w->why);
-        if (rc == RC_OK) bytes += frames.len;
-        if (rc == RC_AGAIN) jworld_turn(w, 1000);
-        assert_true(rc == RC_OK || rc == RC_AGAIN);
-    }
+    struct log_follower *f = log_follower_open(
+        w->set, w->io, &(struct log_pos){.generation = g->number, .lsn = g->log[0].start});
+    while (log_follower_next(f, until, &frame) == RC_OK)
+        bytes += frame.len;
+    log_follower_close(f);
     return bytes;
 }
 
@@ -336,9 +335,7 @@ static void test_readers_keep_their_files(void **state)
 {
     (void)state;
     struct jworld w;
-    struct log_pos from, end, next;
-    struct log_cursor *old, *now;
-    const struct log_reader reader = {.ctx = NULL};
+    struct log_generation old, now;
     jworld_init(&w, io_sim_new(5, NULL));
     w.segment_bytes = 4 * BLOCK_BYTES;
     w.fsync = JOURNAL_EVERYSEC;
@@ -349,23 +346,17 @@ static void test_readers_keep_their_files(void **state)
     assert_int_equal(jworld_recover(&w, 1), RC_OK);
     assert_int_equal(jworld_start(&w), RC_OK);
     append_some(&w, 40);
-    struct journal *j = w.log[0].j;
-    assert_int_equal(journal_begin_after(j, 0, 0, &from), RC_OK);
-    assert_int_equal(journal_cursor_open(j, &from, &reader, &old), RC_OK);
-    assert_int_equal(journal_begin_after(j, from.generation, 0, &next), RC_OK);
-    assert_int_equal(journal_cursor_open(j, &next, &reader, &now), RC_OK);
+    journal_generation_from(w.set, 0, &old);
+    journal_generation_from(w.set, old.number + 1, &now);
+    journal_hold(w.set, &(struct log_hold){.generation = old.number}, 1);
     uint32_t before = count_files(&w);
     checkpoint_of_nothing(&w);
     assert_true(count_files(&w) >= before);
-    end = journal_end(j);
-    assert_true(read_all(&w, old, log_cursor_end(old)) >= 40 * 3000);
-    assert_true(read_all(&w, now, end.lsn) >= 40 * 3000);
-    log_cursor_close(old);
-    log_cursor_close(now);
-    /* Whoever was away meanwhile is told. */
-    assert_int_equal(journal_begin_after(j, from.generation, 0, &next), RC_INVALID);
-    assert_int_not_equal(journal_cursor_open(j, &from, &reader, &old), RC_OK);
+    assert_true(readable(&w, &old, old.log[0].end) >= 40 * 3000);
+    assert_true(readable(&w, &now, journal_safe_lsn(w.log[0].j)) >= 40 * 3000);
+    journal_hold(w.set, NULL, 0);
     checkpoint_of_nothing(&w);
+    assert_int_equal(readable(&w, &old, old.log[0].end), 0);
     assert_true(count_files(&w) <= 4); /* the one in use, and those ahead */
     jworld_close(&w, true);
     jworld_free(&w);
