@@ -7,8 +7,7 @@
  * A frame that runs full is closed and the next begun in a new chunk; only when that happens inside a
  * group, or inside a unit larger than a frame, are the two chained. Checksums, hlc and positions
  * are filled in once per frame when the pass ends. When all is written the newest chunk begins again
- * at its start, so that a busy log cycles through memory that is in the cache; unless somebody reads along
- * (cursor.c): then it is filled, and some written ones are kept. */
+ * at its start, so that a busy log cycles through memory that is in the cache. */
 #include "shard/base/assert.h"
 #include "shard/journal/bound.h"
 #include "shard/journal/writer_priv.h"

@@ -3,7 +3,7 @@
 #ifndef MOON_SNAPSHOT_DUMP_H
 #define MOON_SNAPSHOT_DUMP_H
 
-#include "shard/snapshot/walk.h"
+#include "shard/snapshot/format.h"
 
 struct snap_dump {
     struct snap_out out; /* first */

@@ -3,24 +3,21 @@
 #ifndef MOON_SNAPSHOT_EFFECTS_H
 #define MOON_SNAPSHOT_EFFECTS_H
 
-#include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
+#include "shard/snapshot/walk.h"
 
-struct snap_held;
 struct snap_effects {
     struct shard *shard;
     struct shard_tap out;  /* told in steps, and inside a command that is about to change a key */
     const uint64_t *slots; /* bits of those that are wanted; NULL: all */
     bool with_engines;     /* engines_save() is told too */
 
-    struct snap_held *held;
-    uint32_t held_count;
+    struct snap_walk walk;
     uint64_t keys, keys_total; /* saved, and there at the begin; others read them with stat_get() */
 };
-/* While no shard works. shard, out and slots are set. */
+/* Starts while no shard works; the fields above `walk` are set. */
 void snap_effects_begin(struct snap_effects *c);
-MUST_CHECK bool snap_effects_step(struct snap_effects *c, uint32_t budget_us); /* true: more */
-/* Nothing more is told. The steps must still be taken to their end. */
-void snap_effects_give_up(struct snap_effects *c);
+#define snap_effects_step(c, budget_us) snap_walk_step(&(c)->walk, budget_us)
+#define snap_effects_give_up(c) snap_walk_give_up(&(c)->walk)
 
 #endif

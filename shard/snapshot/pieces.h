@@ -3,7 +3,6 @@
 #ifndef MOON_SNAPSHOT_PIECES_H
 #define MOON_SNAPSHOT_PIECES_H
 
-#include "shard/exec/shard.h"
 #include "shard/snapshot/walk.h"
 
 struct snap_piece {
@@ -12,7 +11,6 @@ struct snap_piece {
         key; /* NULL, or of one large value, whose pieces have the same: they follow each other in the file */
     bool more; /* of that value */
 };
-struct snap_held;
 struct snap_pieces { /* the caller's memory, for as long as the shard lives */
     struct shard *shard;
     /* Takes the bytes, which it frees: any time, also in the midst of a command. */
@@ -25,7 +23,7 @@ struct snap_pieces { /* the caller's memory, for as long as the shard lives */
     struct snap_out *out; /* NULL: none is under way */
     struct buf bytes;     /* gathered */
     int32_t db;
-    struct snap_held *held; /* large values under way */
+    struct snap_walk walk;
     _Atomic uint64_t
         held_waiting; /* bytes of them that are not written yet; kept by whoever takes the pieces */
     int64_t now_ms;   /* what expired by then is left out */

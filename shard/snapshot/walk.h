@@ -1,48 +1,62 @@
-/* shard/snapshot/walk.h: a shard's keys as they were at one moment, while it goes on serving. Nothing is forked: each
- * pass saves some buckets, and a bucket that is about to change is saved before. Memory and threads: one walk at a time,
- * on the thread that works on the shard.
+/* shard/snapshot/walk.h: the walk over a shard's keys that effects.c and pieces.c share. It runs on the thread that works on the shard.
  *
- *     struct snap_out  who takes the keys: a format appends their bytes; who brings them: pieces.h
- *
- * A format is a function, what it must remember between two keys, and where it is in a large value:
- *
- *     struct rdb_out { struct snap_out out; … };
- *     static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k)
- *     {
- *         if (!k->at.rdb.begun) … the database, if it is not *db, expiry, key …
- *         return rdb_save_piece(out, k->record, &k->at.rdb, PIECE_BYTES);
- *     } */
+ * A value that is too large for one step is held (db_walk_hold) and continued in later steps. When a command is about to change a
+ * held value, a list is copied and the rest of a string or a stream is written at once. A set, a hash, a sorted set or an engine's
+ * value is walked (types/value_walk.h), so only the part that changes is written early. */
 #ifndef MOON_SNAPSHOT_WALK_H
 #define MOON_SNAPSHOT_WALK_H
 
-#include "shard/base/buf.h"
-#include "shard/db/db.h"
-#include "shard/rdb/rdb.h"
-#include "shard/types/value_walk.h"
+#include "shard/exec/log_value.h"
+#include "shard/exec/shard.h"
+#include "shard/snapshot/format.h"
 
-struct engine_unit;
+struct snap_held {
+    struct db_held held; /* It comes first. */
+    struct snap_held *next, **link;
+    struct snap_walk *owner;
+    /* `walk` is in use, and the record is not needed. */
+    bool walks;
+    /* A command has taken the record. A list goes on in `copy`. */
+    bool detached;
+    struct record *copy;
+    struct list_iter *list_at;
 
-struct snap_key {
-    const struct record *record; /* does not change before all of it is taken */
-    uint8_t db;
+    /* The rest belongs to the writer. `bytes` is freed with the struct. */
     uint16_t slot;
+    uint8_t db;
+    int64_t expire_ms;
+    struct buf bytes;
     union {
-        struct rdb_pieces rdb; /* not begun at first */
-    } at;
+        struct value_pieces pieces;
+        struct snap_key key;
+        struct value_walk walk;
+    };
 };
-struct snap_out {
-    bool (*wants)(uint8_t db, const struct record *r); /* NULL: every key */
-    /* Appends the key, its expiry and its value, or as much of them as may be done at once. True: there is more. Called in
-     * slices, and in the midst of a command that is about to change the key: so it never waits, changes nothing and cannot
-     * fail. Keys come in no order, each once; those past their time at the cut are left out. Pieces of other keys may come
-     * between those of one, into other bytes. *db: the format's: the database named last in these bytes; -1 at their begin. */
-    bool (*piece)(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k);
-    /* The same for a value that may change before all of it is taken: what stands before its elements, then some of them. */
-    void (*begin)(struct snap_out *to, struct buf *out, const struct record *r, uint8_t db);
-    void (*elements)(struct buf *out, const struct value_walk *w, void *const *nodes,
-                     uint32_t count);
-    /* Appends to the struct buf what engines keep beside the keys. NULL: that is left out. */
-    void (*engine_unit)(void *out, uint8_t engine, const struct engine_unit *u);
+
+struct snap_walk {
+    struct shard *shard;
+    /* Writes the next piece of a held value. Returns whether there is more. */
+    bool (*piece)(struct snap_held *h);
+    /* Receives what engines keep beside the keys. NULL leaves that out. */
+    void (*engine_unit)(void *to, uint8_t engine, const struct engine_unit *u);
+    void *engine_to;
+
+    /* The held values, oldest first. */
+    struct snap_held *held, **held_end;
+    uint32_t held_count;
 };
+/* Starts while no shard works; the fields above `held` are set. Returns the number of keys. */
+uint64_t snap_walk_begin(struct snap_walk *w,
+                         void (*key)(void *ctx, uint8_t db, uint16_t slot, const struct record *r),
+                         void *ctx);
+/* Returns whether there is more. */
+MUST_CHECK bool snap_walk_step(struct snap_walk *w, uint32_t budget_us);
+/* Nothing more is written, but the steps must still be taken to their end. */
+void snap_walk_give_up(struct snap_walk *w);
+/* The caller then sets list_at, or calls snap_hold_elements(). */
+struct snap_held *snap_hold(struct snap_walk *w, const struct record *r);
+/* For a value of which value_walk_fits() is true. */
+void snap_hold_elements(struct snap_held *h,
+                        void (*see)(struct value_walk *w, void *const *nodes, uint32_t count));
 
 #endif

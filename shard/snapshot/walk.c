@@ -1,0 +1,134 @@
+#include "shard/snapshot/walk.h"
+
+#include "shard/exec/engines.h"
+#include "shard/types/value.h"
+
+#define STEP_BUCKETS 8u /* between two looks at the clock */
+#define LEFT_MIN 1000u  /* elements; fewer are saved faster than all are copied */
+
+/* Moves `at` to a copy of the list. NULL: it is no list, or writing the rest is cheaper. */
+static struct record *copy_list(struct keyspace *ks, const struct record *r, struct list_iter *at)
+{
+    if (record_type(r) != VALUE_LIST || !record_is_full(r)) return NULL;
+    uint64_t len = list_len(r), index = at->index;
+    if (len - index < LEFT_MIN || len / 16 > len - index) return NULL;
+    int64_t before = mem_thread_data_bytes();
+    struct record *copy = value_try_copy(r, record_key(r));
+    db_grew_beside(ks, mem_thread_data_bytes() - before);
+    if (copy == NULL) return NULL;
+    bool there = list_iter_start(copy, (int64_t)index, 1, at);
+    assert(there);
+    return copy;
+}
+
+static void free_copy(struct keyspace *ks, struct record *copy)
+{
+    if (copy == NULL) return;
+    int64_t before = mem_thread_data_bytes();
+    while (!value_free_slice(copy, UINT32_MAX))
+        continue;
+    db_grew_beside(ks, mem_thread_data_bytes() - before);
+}
+
+static void drop(struct snap_held *h)
+{
+    struct snap_walk *w = h->owner;
+    *h->link = h->next;
+    *(h->next != NULL ? &h->next->link : &w->held_end) = h->link;
+    w->held_count--;
+    buf_free(&h->bytes);
+    free_copy(w->shard->ks, h->copy);
+    mem_free(MEM_JOURNAL, h, sizeof *h);
+}
+
+static void on_changes(struct db_held *held)
+{
+    struct snap_held *h = (struct snap_held *)held;
+    h->detached = true;
+    if (h->walks) return;
+    h->copy = copy_list(h->owner->shard->ks, held->record, h->list_at);
+    if (h->copy != NULL) {
+        held->record = h->copy;
+        return;
+    }
+    while (h->owner->piece(h))
+        continue;
+    drop(h);
+}
+
+struct snap_held *snap_hold(struct snap_walk *w, const struct record *r)
+{
+    struct snap_held *h =
+        mem_alloc(MEM_JOURNAL, sizeof *h); /* Its iterators are too large to zero. */
+    h->held = (struct db_held){.record = r, .changes = on_changes};
+    h->next = NULL;
+    h->link = w->held_end;
+    h->owner = w;
+    h->walks = h->detached = false;
+    h->copy = NULL;
+    buf_init(&h->bytes, MEM_JOURNAL);
+    *w->held_end = h;
+    w->held_end = &h->next;
+    w->held_count++;
+    db_walk_hold(w->shard->ks, &h->held);
+    return h;
+}
+
+void snap_hold_elements(struct snap_held *h,
+                        void (*see)(struct value_walk *w, void *const *nodes, uint32_t count))
+{
+    h->walks = true;
+    h->walk.see = see;
+    value_walk_begin(&h->walk, h->held.record);
+}
+
+/* Held values come first: they keep memory, and a file waits for the oldest. Returns whether there is more. */
+static bool step(struct snap_walk *w)
+{
+    struct snap_held *h = w->held;
+    if (h == NULL && w->engine_unit != NULL && engines_save(w->shard, w->engine_unit, w->engine_to))
+        return true;
+    if (h == NULL) return db_walk_step(w->shard->ks, STEP_BUCKETS) || w->held != NULL;
+    if (w->piece(h)) return true;
+    if (!h->detached) db_walk_let_go(w->shard->ks, &h->held);
+    drop(h);
+    return true;
+}
+
+bool snap_walk_step(struct snap_walk *w, uint32_t budget_us)
+{
+    const struct clock *clock = w->shard->reactor.clock;
+    uint64_t until_ns = clock_mono_ns(clock) + (uint64_t)budget_us * 1000;
+    while (step(w))
+        if (clock_mono_ns(clock) >= until_ns) return true;
+    return false;
+}
+
+void snap_walk_give_up(struct snap_walk *w)
+{
+    if (w->engine_unit != NULL) engines_freeze(w->shard, false);
+    db_walk_give_up(w->shard->ks);
+    for (struct snap_held *h = w->held, *next; h != NULL; h = next) {
+        next = h->next;
+        h->detached = true;
+        if (h->walks)
+            h->walk.quiet = true; /* Its marks must be set to the end. */
+        else
+            drop(h);
+    }
+}
+
+uint64_t snap_walk_begin(struct snap_walk *w,
+                         void (*key)(void *ctx, uint8_t db, uint16_t slot, const struct record *r),
+                         void *ctx)
+{
+    struct shard *s = w->shard;
+    uint64_t keys = 0;
+    for (uint32_t db = 0; db < s->databases; db++)
+        keys += db_count(s->ks, (uint8_t)db);
+    assert(w->held == NULL);
+    w->held_end = &w->held;
+    if (w->engine_unit != NULL) engines_freeze(s, true);
+    db_walk_begin(s->ks, key, ctx);
+    return keys;
+}
