@@ -15,8 +15,8 @@ from moonlib.together import client_of, together, until
 from moonlib.workspaces import Workspace
 from test_cdc import checkpoint, end, read_all
 from test_disk_faults import fixture_small_disk, free_bytes  # noqa: F401 (fixture)
-from test_queue import Queue
 from test_migration import TAGS, begin, outcome, sides
+from test_queue import Queue
 
 MB = 1 << 20
 

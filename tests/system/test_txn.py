@@ -73,7 +73,7 @@ def shown(reply):
 
 
 def test_the_example_of_the_manual(a, b):
-    steps = re.findall(r"^([AB])> (.*)\n(.*)", Path(ROOT, "docs", "transactions.md").read_text(), re.M)
+    steps = re.findall(r"^([AB])> (.*)\n(.*)", Path(ROOT, "docs/guides/txn.md").read_text(), re.M)
     assert len(steps) > 10
     for who, line, wanted in steps:
         assert shown({"A": a, "B": b}[who].pipeline([shlex.split(line)])[0]) == wanted, line
