@@ -110,7 +110,7 @@ LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS)
 LIBS_shard/base := $(if $(filter release debug,$(MODE)),-l:libjemalloc_pic.a) -lpthread -lm
 LIBS_shard/rt := -l:liburing.a -l:libssl.a -l:libcrypto.a
 LIBS_shard/offload := -l:liblz4.a
-LIBS_shard/script := -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
+LIBS_shard/script := -L$(OUT)/lua -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := -l:libstemmer.a -l:libutf8proc.a
 LIBS_engines := -l:libpcre2-8.a
 LIBS_cluster := -l:libprotobuf-c.a
@@ -212,6 +212,12 @@ $(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
 	$(Q)sh $< node/console/dist $(OUT)/console $(if $(filter release,$(MODE)),11,4) $(CONSOLE_FILES) >$(@:.o=.s)
 	$(Q)$(CC) -c -o $@ $(@:.o=.s)
 $(call lib_of,node): $(OUT)/console_files.o
+
+# Lua's % must follow the rule of Lua 5.1, and fmod() that of C in the rest of the program.
+$(OUT)/lua/liblua5.4.a: $(wildcard $(shell gcc -print-file-name=liblua5.4.a))
+	@mkdir -p $(@D)
+	$(Q)objcopy --redefine-sym fmod=script__modulo $< $@
+$(call lib_of,shard/script): $(OUT)/lua/liblua5.4.a
 
 define archive_rule
 $(call lib_of,$1): $(call objs_of,$(call room_srcs,$1)) $(call protos_of,$1) $(OUT)/.sources

@@ -158,8 +158,8 @@ static double combine(enum op op, const struct json_value *a, const struct json_
     case SUB: return to_number(a) - to_number(b);
     case MUL: return to_number(a) * to_number(b);
     case DIV: return to_number(a) / to_number(b);
-    case MOD: /* not fmod(): the linker gives that the sign rule of Lua (shard/script/lua51.wrap) */
-        return (double)fmodl((long double)to_number(a), (long double)to_number(b));
+    case MOD:
+        return fmod(to_number(a), to_number(b));
     default: return pow(to_number(a), to_number(b));
     }
     // clang-format on

@@ -26,7 +26,7 @@ ONE(math_atan, atan)
     }
 TWO(math_pow, pow)
 TWO(math_atan2, atan2)
-TWO(math_fmod, script__fmod)
+TWO(math_fmod, fmod)
 
 /* sign: 1 for the greatest, -1 for the least. */
 static int extreme(lua_State *l, double sign)

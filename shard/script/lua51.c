@@ -5,7 +5,7 @@
  *                                     no arithmetic that wraps. Integers are left in #t only
  *     luaO_tostring                   a number becomes text as %.14g, without ".0"
  *     luaL_checkinteger, -opt-        a float argument is cut, not refused
- *     fmod                            a % b is a - floor(a/b)*b: 1 % 0.1 is 0
+ *     fmod                            a % b is a - floor(a/b)*b: 1 % 0.1 is 0. The Makefile renames it in a copy of the archive
  *     luaS_hash                       the seed of a state is 0: pairs() walks a table in the same order on every shard
  *                                     and after every start, as scripts that use cjson.encode() for keys count on
  *     luaK_indexed                    t[1] keeps its fast form
@@ -49,7 +49,6 @@ void __real_lua_pushinteger(lua_State *l, lua_Integer n);
 const char *__real_luaO_pushvfstring(lua_State *l, const char *format, va_list args);
 const char *__real_luaO_pushfstring(lua_State *l, const char *format, ...);
 void __real_luaK_indexed(void *function, struct expression *table, struct expression *key);
-double __real_fmod(double a, double b);
 int __real_lua_resume(lua_State *l, lua_State *from, int given, int *results);
 
 size_t __wrap_luaO_str2num(const char *text, struct tvalue *out);
@@ -57,7 +56,7 @@ void __wrap_lua_pushinteger(lua_State *l, lua_Integer n);
 void __wrap_luaO_tostring(lua_State *l, struct tvalue *o);
 lua_Integer __wrap_luaL_checkinteger(lua_State *l, int at);
 lua_Integer __wrap_luaL_optinteger(lua_State *l, int at, lua_Integer otherwise);
-double __wrap_fmod(double a, double b);
+double script__modulo(double a, double b);
 int __wrap_lua_resume(lua_State *l, lua_State *from, int given, int *results);
 unsigned __wrap_luaS_hash(const char *text, size_t len, unsigned seed);
 void __wrap_luaK_indexed(void *function, struct expression *table, struct expression *key);
@@ -140,14 +139,9 @@ lua_Integer __wrap_luaL_optinteger(lua_State *l, int at, lua_Integer otherwise)
     return lua_isnoneornil(l, at) ? otherwise : __wrap_luaL_checkinteger(l, at);
 }
 
-double __wrap_fmod(double a, double b)
+double script__modulo(double a, double b)
 {
     return a - floor(a / b) * b;
-}
-
-double script__fmod(double a, double b)
-{
-    return __real_fmod(a, b);
 }
 
 /* Called from outside of the library's strings for the seed only. */

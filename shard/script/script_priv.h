@@ -227,7 +227,6 @@ void script__count_large(struct script *s, size_t bytes);
 size_t script__number_text(char out[static SCRIPT_NUMBER_TEXT], double n); /* %.14g; no NUL */
 int64_t script__to_i64(double n); /* cut; what is out of range becomes the least one */
 uint64_t script__to_u64(double n);
-double script__fmod(double a, double b);
 /* lua_next() knows a whole number as an integer only: makes it one. */
 void script__normalize_key(lua_State *l, int at);
 void script__free_goto(lua_State *l); /* 5.1 has no goto: it is a name */

@@ -30,8 +30,7 @@ static double float_arithmetic(enum gv_operator op, double a, double b)
     if (op == GV_MULTIPLY) return a * b;
     if (op == GV_DIVIDE) return a / b;
     if (op == GV_POWER) return pow(a, b);
-    return (double)fmodl((long double)a,
-                         (long double)b); /* fmod() is replaced for Lua in this program */
+    return fmod(a, b);
 }
 
 /* Of two strings or two lists. */

@@ -288,8 +288,8 @@ static double calculate(enum operation op, double a, double b)
         return a * b;
     case OP_OVER:
         return b == 0 ? (double)NAN : a / b;
-    case OP_MODULO: /* fmod() itself is Lua's in this program (lua51.wrap) */
-        return b == 0 ? (double)NAN : (double)fmodl((long double)trunc(a), (long double)trunc(b));
+    case OP_MODULO:
+        return b == 0 ? (double)NAN : fmod(trunc(a), trunc(b));
     default:
         return pow(a, b);
     }
