@@ -169,8 +169,8 @@ help:
 
 # Link-time optimisation pays on the path of a request. Elsewhere it only makes every link longer, which no cache saves.
 # The three warnings appear only without it, and are guesses about paths that cannot be taken.
-NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% \
-    $(patsubst %,node/%/%,admin cluster config http persistence/import) node/migration/migrate_% node/migration/link.c
+NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% shard/link/% \
+    $(patsubst %,node/%/%,admin cluster config http persistence/import) node/migration/migrate_%
 NO_LTO_release := -fno-lto -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
 flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)))
 

@@ -3,7 +3,7 @@
 #ifndef MOON_CLI_CLI_H
 #define MOON_CLI_CLI_H
 
-#include <signal.h>
+#include <stdatomic.h>
 
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
@@ -76,6 +76,6 @@ bool cli_can_confirm(void);
 bool cli_confirm(const char *question);
 /* From now on Ctrl-C sets the flag and ends a wait, not the process. */
 void cli_catch_interrupt(void);
-extern volatile sig_atomic_t cli_interrupted;
+extern atomic_bool cli_interrupted;
 
 #endif

@@ -27,7 +27,7 @@ static uint32_t count_slots(struct bytes ranges)
 /* id ip:port@bus-port flags primary ping pong epoch link slots… */
 static struct member read_line(struct peer *node, struct bytes line)
 {
-    struct member m = {.own = {.verb = node->verb, .target = node->target, .fd = -1}};
+    struct member m = {.own = {.verb = node->verb, .target = node->target, .link.fd = -1}};
     struct bytes word[8];
     for (size_t i = 0; i < COUNT_OF(word); i++)
         word[i] = fields_cut(&line, ' ');
@@ -86,7 +86,7 @@ struct members members_read(struct peer *node, bool alone)
         members_add(&list, &m);
     }
     if (list.count == 0) {
-        struct member m = {.peer = node, .own.fd = -1, .slots = SLOT_COUNT};
+        struct member m = {.peer = node, .own.link.fd = -1, .slots = SLOT_COUNT};
         memcpy(m.address, node->address, sizeof m.address);
         members_add(&list, &m);
     }

@@ -16,7 +16,7 @@ static void identify(const struct members *list, const char *address, struct mem
                      bool *fresh_out)
 {
     const struct peer *asked = list->self->peer;
-    *m = (struct member){.own = {.verb = asked->verb, .target = asked->target, .fd = -1}};
+    *m = (struct member){.own = {.verb = asked->verb, .target = asked->target, .link.fd = -1}};
     *fresh_out = false;
     if (!target_set_address(&m->own.target, bytes_of(address)) || !peer_connect(&m->own)) return;
     struct members view = members_read(&m->own, false);
@@ -40,7 +40,7 @@ enum cli_exit membership_plan_join(struct members *list, const char *name)
             CLI_REFUSED,
             "Give HOST:PORT of a node with cluster-enabled yes that is alone and has no slots.",
             "%s is not a new cluster node", name);
-    m.own = (struct peer){.verb = m.own.verb, .target = m.own.target, .fd = -1};
+    m.own = (struct peer){.verb = m.own.verb, .target = m.own.target, .link.fd = -1};
     m.joins = true;
     members_add(list, &m);
     return CLI_OK;
@@ -81,7 +81,7 @@ static const char *ip_of(const struct member *seed)
     char connected[64];
     if (strchr(t.host, ':') != NULL || inet_pton(AF_INET, t.host, &(struct in_addr){0}) == 1)
         return t.host;
-    sock_peer_name(seed->peer->fd, connected, sizeof connected);
+    sock_peer_name(seed->peer->link.fd, connected, sizeof connected);
     (void)target_set_address(&t, bytes_of(connected));
     return t.host;
 }

@@ -1,17 +1,13 @@
 #include "cli/peer.h"
 
 #include <errno.h>
-#include <poll.h>
+#include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <sys/socket.h>
-#include <unistd.h>
 
 #include "cli/connect.h"
 #include "shard/resp/reply.h"
 #include "shard/rt/tls.h"
-
-#define PARSED_BYTES_PER_MS (64u << 10)
 
 static const struct resp_value no_reply = {
     .type = RESP_NULL, .null = true, .text.data = (const uint8_t *)""};
@@ -36,112 +32,43 @@ enum cli_exit peer_check(const struct peer *p)
                                 : cli_fail(p->failure, p->next_step, "%s: %s", p->verb, p->why);
 }
 
-/* ---- bytes */
-
-static bool wait_for(struct peer *p, short events)
+/* Turns the failure of the link into that of the peer. Always false. */
+static bool fail_link(struct peer *p)
 {
-    struct pollfd wanted = {.fd = p->fd, .events = events};
-    int ready = -1;
-    bool limited =
-        p->target.timeout_s > 0; /* else it looks each second: Ctrl-C may come just before poll() */
-    while (ready < 0 && !cli_interrupted) {
-        ready = poll(&wanted, 1, limited ? (int)(p->target.timeout_s * 1000) : 1000);
-        if (ready == 0 && !limited) ready = -1;
+    switch (p->link.failure) {
+    case LINK_INTERRUPTED:
+        return fail(p, CLI_FAILED, NULL, "interrupted");
+    case LINK_TIMEOUT:
+        return fail(p, CLI_TIMEOUT, "--timeout gives it more time.",
+                    "%s did not answer within %g seconds", p->address, p->target.timeout_s);
+    case LINK_TLS:
+        return fail(p, CLI_FAILED, "See --cacert, --sni, --cert and --key.", "TLS with %s: %s",
+                    p->address, p->link.error);
+    case LINK_NOT_RESP:
+        return fail(p, CLI_FAILED, "Is it the port for clients? One with TLS needs --tls.",
+                    "%s is no Redis server, or its reply is nested over 64 deep", p->address);
+    case LINK_CLOSED:
+        break;
     }
-    if (ready < 0) return fail(p, CLI_FAILED, NULL, "interrupted");
-    return ready > 0 ||
-           fail(p, CLI_TIMEOUT, "--timeout gives it more time.",
-                "%s did not answer within %g seconds", p->address, p->target.timeout_s);
-}
-
-static bool fail_closed(struct peer *p)
-{
     return fail(p, CLI_FAILED,
-                p->tls == NULL ? "If that port speaks TLS, add --tls."
-                               : "If it wants a client certificate, add --cert and --key.",
+                p->link.tls == NULL ? "If that port speaks TLS, add --tls."
+                                    : "If it wants a client certificate, add --cert and --key.",
                 "%s closed the connection", p->address);
-}
-
-static bool fail_tls(struct peer *p, const char *why)
-{
-    return fail(p, CLI_FAILED, "See --cacert, --sni, --cert and --key.", "TLS with %s: %s",
-                p->address, why);
-}
-
-static bool flush(struct peer *p)
-{
-    const char *why = "";
-    struct buf wire = p->out;
-    buf_init(&p->out, MEM_CONN);
-    if (p->tls != NULL) {
-        struct buf plain = wire;
-        buf_init(&wire, MEM_CONN);
-        if (tls_send(p->tls, buf_bytes(&plain), &wire, &why) != RC_OK) fail_tls(p, why);
-        buf_free(&plain);
-    }
-    for (size_t sent = 0; sent < wire.len && p->failure == CLI_OK && wait_for(p, POLLOUT);) {
-        ssize_t n = send(p->fd, wire.data + sent, wire.len - sent, MSG_NOSIGNAL);
-        if (n > 0) sent += (size_t)n;
-        if (n < 0 && errno != EAGAIN) fail_closed(p);
-    }
-    buf_free(&wire);
-    return p->failure == CLI_OK;
-}
-
-static bool keep(void *in, struct bytes text)
-{
-    buf_add_bytes(in, text);
-    return true;
-}
-
-static bool receive(struct peer *p)
-{
-    static uint8_t wire[64u << 10];
-    const char *why = "";
-    if (!wait_for(p, POLLIN)) return false;
-    ssize_t n = read(p->fd, wire, sizeof wire);
-    if (n <= 0) return (n < 0 && errno == EAGAIN) || fail_closed(p);
-    if (p->tls == NULL) return keep(&p->in, bytes_view(wire, (size_t)n));
-    enum rc rc = tls_receive(p->tls, bytes_view(wire, (size_t)n), keep, &p->in, &why);
-    return rc == RC_OK || rc == RC_CLOSED || fail_tls(p, why);
-}
-
-/* A partial reply is parsed from its start each time: reading until it has doubled, or pauses, keeps that linear. */
-static void receive_more(struct peer *p)
-{
-    struct pollfd more = {.fd = p->fd, .events = POLLIN | POLLRDHUP};
-    buf_consume(&p->in, p->used);
-    p->used = 0;
-    for (size_t before = p->in.len; receive(p) && p->in.len < 2 * before;)
-        if (poll(&more, 1, (int)(before / PARSED_BYTES_PER_MS)) <= 0 || more.revents != POLLIN)
-            return;
 }
 
 /* ---- commands */
 
-void peer_send(struct peer *p, const struct bytes *argv, size_t argc)
-{
-    struct reply writer = {.out = &p->out, .proto = 2};
-    reply_array(&writer, (int64_t)argc);
-    for (size_t i = 0; i < argc; i++)
-        reply_bulk(&writer, argv[i]);
-}
-
 const struct resp_value *peer_read(struct peer *p)
 {
-    while (p->failure == CLI_OK && flush(p)) {
-        int64_t len =
-            p->used < p->in.len ? resp_value_skip(p->in.data + p->used, p->in.len - p->used) : 0;
-        if (len < 0)
-            fail(p, CLI_FAILED, "Is it the port for clients? One with TLS needs --tls.",
-                 "%s is no Redis server, or its reply is nested over 64 deep", p->address);
-        if (len == 0) receive_more(p);
-        if (len <= 0) continue;
-        size_t size = (size_t)len;
-        struct resp_value *reply = arena_alloc(&p->arena, sizeof *reply + size);
-        (void)resp_value_parse(&p->arena, memcpy(reply + 1, p->in.data + p->used, size), size,
-                               reply, &size);
-        p->used += size;
+    p->link.idle_ms_max = (int64_t)ceil(p->target.timeout_s * 1000); /* Verbs change it. */
+    for (struct bytes raw; p->failure == CLI_OK;) {
+        if (!link_send(&p->link) || !link_read_bytes(&p->link, &raw)) {
+            fail_link(p);
+            break;
+        }
+        struct resp_value *reply = arena_alloc(&p->arena, sizeof *reply + raw.len);
+        (void)resp_value_parse(&p->arena, memcpy(reply + 1, raw.data, raw.len), raw.len, reply,
+                               &raw.len);
         if (reply->type != RESP_ATTRIBUTE) return reply;
     }
     return &no_reply;
@@ -167,7 +94,7 @@ const struct resp_value *peer_expect(struct peer *p, const struct resp_value *re
 
 const struct resp_value *peer_try(struct peer *p, const char *const *words)
 {
-    struct reply writer = {.out = &p->out, .proto = 2};
+    struct reply writer = {.out = &p->link.out, .proto = 2};
     struct reply_later array = reply_later(&writer, '*');
     int64_t count = 0;
     for (; words[count] != NULL; count++)
@@ -206,15 +133,13 @@ static bool shake_hands(struct peer *p)
                                     .ca_file = t->ca_file,
                                     .ca_dir = t->ca_file == NULL ? "/etc/ssl/certs" : NULL};
     struct tls_context *context = NULL;
-    if (tls_dialer_new(&files, &context, why, sizeof why) == RC_OK)
-        p->tls = tls_new(context, false);
+    p->link.failure = LINK_TLS;
+    p->link.error = why;
+    bool secured =
+        tls_dialer_new(&files, &context, why, sizeof why) == RC_OK &&
+        link_secure(&p->link, context, t->server_name != NULL ? t->server_name : t->host);
     tls_context_free(context);
-    if (p->tls == NULL ||
-        !tls_expect_name(p->tls, t->server_name != NULL ? t->server_name : t->host))
-        return fail_tls(p, why);
-    while (flush(p) && !tls_ready(p->tls))
-        if (!receive(p)) return false;
-    return p->failure == CLI_OK;
+    return secured || fail_link(p);
 }
 
 static void log_in(struct peer *p)
@@ -246,8 +171,10 @@ bool peer_connect(struct peer *p)
     else
         snprintf(p->address, sizeof p->address, strchr(t->host, ':') != NULL ? "[%s]:%u" : "%s:%u",
                  t->host, t->port);
-    p->fd = connect_open(t->host, (uint16_t)t->port, t->socket, t->timeout_s, &why);
-    if (p->fd < 0)
+    link_init(&p->link, (int64_t)ceil(t->timeout_s * 1000));
+    p->link.interrupted = &cli_interrupted;
+    p->link.fd = connect_open(t->host, (uint16_t)t->port, t->socket, t->timeout_s, &why);
+    if (p->link.fd < 0)
         return fail(p, errno == ETIMEDOUT ? CLI_TIMEOUT : CLI_FAILED,
                     "Is the node running? -h, -p and -s say where.", "cannot connect to %s: %s",
                     p->address, why);
@@ -269,12 +196,6 @@ void peer_forget(struct peer *p)
 
 void peer_close(struct peer *p)
 {
-    if (p->fd >= 0) (void)close(p->fd);
-    tls_free(p->tls);
-    buf_free(&p->in);
-    buf_free(&p->out);
+    link_close(&p->link);
     peer_forget(p);
-    p->fd = -1;
-    p->tls = NULL;
-    p->used = 0;
 }

@@ -4,22 +4,20 @@
 #define MOON_CLI_PEER_H
 
 #include "cli/target.h"
+#include "shard/link/link.h"
 #include "shard/resp/fields.h"
 
 struct peer {
     const char *verb; /* for what is told */
     struct target target;
     char address[300]; /* for people */
-    int fd;            /* -1: not connected */
-    struct tls *tls;
-    struct buf in, out;
-    size_t used;        /* of `in` */
+    struct link link;
     struct arena arena; /* replies lie there until peer_forget() or peer_close() */
     enum cli_exit failure;
     char why[512];
     const char *next_step;
 };
-#define PEER(name) ((struct peer){.verb = (name), .target = TARGET_PRESET, .fd = -1})
+#define PEER(name) ((struct peer){.verb = (name), .target = TARGET_PRESET, .link.fd = -1})
 #define PEER_OPTIONS(p) TARGET_OPTIONS(&(p)->target)
 
 /* Resolves the target, connects and logs in. Says what is wrong. */
@@ -32,10 +30,7 @@ enum cli_exit peer_check(const struct peer *p); /* says the failure, if there is
 enum cli_exit peer_exit_of(struct bytes error); /* of an error reply */
 
 /* Queues a command; the next read sends the queue. */
-void peer_send(struct peer *p, const struct bytes *argv, size_t argc);
-#define PEER_SEND(p, ...)                                                                          \
-    peer_send(p, (const struct bytes[]){__VA_ARGS__},                                              \
-              sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+#define PEER_SEND(p, ...) LINK_ADD(&(p)->link, __VA_ARGS__)
 const struct resp_value *peer_read(struct peer *p);
 /* Makes an error reply a failure; returns other replies as they are. */
 const struct resp_value *peer_expect(struct peer *p, const struct resp_value *reply);

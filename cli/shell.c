@@ -95,7 +95,7 @@ static const struct resp_value *read_within(struct peer *node, double timeout_s)
 /* Pushes that come before the reply are printed. Of (UN)SUBSCRIBE the first confirmation counts as the reply. */
 static const struct resp_value *ask(struct shell *sh, const struct resp_request *command)
 {
-    peer_send(&sh->node, command->argv, command->argc);
+    link_add(&sh->node.link, command->argv, (uint32_t)command->argc);
     for (;;) {
         const struct resp_value *reply = read_within(&sh->node, sh->reply_timeout_s);
         if (reply->type != RESP_PUSH || reply->count == 0 ||

@@ -1,13 +1,14 @@
 /* Progress, questions and Ctrl-C. */
 #include "cli/cli.h"
 
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "shard/resp/fields.h"
 
-volatile sig_atomic_t cli_interrupted;
+atomic_bool cli_interrupted;
 static bool progress_shown;
 
 void cli_progress(const char *fmt, ...)

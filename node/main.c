@@ -34,6 +34,7 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/exec/engines.h"
+#include "shard/link/link.h"
 #include "shard/rt/cipher.h"
 #include "shard/rt/notify.h"
 #include "shard/script/script.h"
@@ -331,6 +332,7 @@ static bool load_keys(struct buf *why)
 int main(int argc, char **argv)
 {
     main_thread = pthread_self();
+    link_stopping = &node.stopping;
     sigset_t signals = block_signals();
     struct buf why;
     buf_init(&why, MEM_NODE);

@@ -7,10 +7,10 @@
 
 #include "node/config/tls.h"
 #include "node/migration/export.h"
-#include "node/migration/link.h"
 #include "node/replication/options.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
+#include "shard/link/link.h"
 #include "shard/resp/fields.h"
 #include "shard/rt/tls.h"
 
@@ -173,7 +173,7 @@ static bool dial(struct driver *d)
     config_unlock();
     if (rc != RC_OK) return false;
     bool ok = link_connect(&d->link, host, secure ? to->tls_port : to->port) &&
-              (!secure || link_secure(&d->link, tls));
+              (!secure || link_secure(&d->link, tls, NULL));
     tls_context_free(tls);
     return ok ? log_in(d) : fail_link(d);
 }

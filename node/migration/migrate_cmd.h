@@ -2,7 +2,7 @@
 #ifndef MOON_NODE_MIGRATION_MIGRATE_CMD_H
 #define MOON_NODE_MIGRATION_MIGRATE_CMD_H
 
-#include "node/migration/link.h"
+#include "shard/link/link.h"
 
 enum migrate_key { KEY_OUT, KEY_IN, KEY_SENT }; /* OUT: not there, or refused by the other node */
 

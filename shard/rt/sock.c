@@ -278,10 +278,9 @@ void sock_take(int fd, void *into, size_t len)
     assert(n == (ssize_t)len); /* nobody else reads it */
 }
 
-void sock_try_send(int fd, const void *data, size_t len)
+int64_t sock_try_send(int fd, const void *data, size_t len)
 {
-    ssize_t ignored = len > 0 ? send(fd, data, len, MSG_DONTWAIT | MSG_NOSIGNAL) : 0;
-    (void)ignored;
+    return len > 0 ? send(fd, data, len, MSG_DONTWAIT | MSG_NOSIGNAL) : 0;
 }
 
 bool sock_peer_is_loopback(int fd)

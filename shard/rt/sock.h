@@ -37,8 +37,8 @@ int sock_take_connection(int listening_fd); /* non-blocking; -1: nobody waits */
 /* Without waiting. What is there, which stays there; or -errno. Takes so many bytes that were seen. Sends what fits. */
 int64_t sock_peek(int fd, void *into, size_t len);
 void sock_take(int fd, void *into, size_t len);
-void sock_try_send(int fd, const void *data, size_t len);
-bool sock_peer_is_loopback(int fd); /* Unix sockets count as loopback */
+int64_t sock_try_send(int fd, const void *data, size_t len); /* returns what send() does */
+bool sock_peer_is_loopback(int fd);                          /* Unix sockets count as loopback */
 uint16_t sock_local_port(int fd);
 
 /* How far an address reaches. */

@@ -99,7 +99,7 @@ static bool open_link(struct upstream *u)
     u->link.interrupted = &u->interrupted;
     if (rc != RC_OK) return upstream_fail(u, "tls-replication: %s", why);
     bool ok = link_connect(&u->link, u->host, (uint16_t)u->port) &&
-              (tls == NULL || link_secure(&u->link, tls));
+              (tls == NULL || link_secure(&u->link, tls, NULL));
     tls_context_free(tls);
     atomic_store(&u->heard_ms, replication_now_ms());
     return ok || upstream_fail(u, "%s", u->link.error);

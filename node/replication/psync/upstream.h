@@ -3,10 +3,10 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 #define MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 
-#include "node/migration/link.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/follow.h"
+#include "shard/link/link.h"
 
 struct upstream;
 typedef enum job_result upstream_job(struct worker *w, struct upstream *u, void *arg);

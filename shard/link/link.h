@@ -1,6 +1,6 @@
-/* node/migration/link.h: a connection to a node as a thread of its own uses it, which may wait. */
-#ifndef MOON_NODE_MIGRATION_LINK_H
-#define MOON_NODE_MIGRATION_LINK_H
+/* shard/link/link.h: a connection to a node, for a thread that may wait. */
+#ifndef MOON_LINK_LINK_H
+#define MOON_LINK_LINK_H
 
 #include <stdatomic.h>
 
@@ -9,12 +9,18 @@
 
 struct tls_context;
 
+enum link_failure { LINK_CLOSED, LINK_TIMEOUT, LINK_INTERRUPTED, LINK_TLS, LINK_NOT_RESP };
+
+/* NULL, or a flag that ends the waiting of all links when it is set: the process stops. */
+extern const atomic_bool *link_stopping;
+
 struct link {
-    int fd; /* non-blocking; -1: there is none */
-    int64_t idle_ms_max;
+    int fd;                         /* non-blocking; -1: there is none */
+    int64_t idle_ms_max;            /* 0: no limit */
     const atomic_bool *interrupted; /* NULL, or set by another thread to end all waiting */
     const char *error;              /* why a call has failed */
-    struct tls *tls;                /* NULL: plain */
+    enum link_failure failure;
+    struct tls *tls; /* NULL: plain */
     struct buf in, out, sealed;
     size_t used; /* of `in`: replies that were read */
     struct arena values;
@@ -24,7 +30,8 @@ void link_init(struct link *l, int64_t idle_ms_max);
 void link_close(struct link *l);
 /* False: nobody answers there in time. */
 MUST_CHECK bool link_connect(struct link *l, const char *host, uint16_t port);
-MUST_CHECK bool link_secure(struct link *l, struct tls_context *context); /* the handshake */
+/* Makes the handshake. With a name, the certificate of the server must have it. */
+MUST_CHECK bool link_secure(struct link *l, struct tls_context *context, const char *name);
 /* A command for the next link_send(). */
 void link_add(struct link *l, const struct bytes *argv, uint32_t argc);
 #define LINK_ADD(l, ...)                                                                           \
@@ -33,6 +40,8 @@ void link_add(struct link *l, const struct bytes *argv, uint32_t argc);
 MUST_CHECK bool link_send(struct link *l);
 /* Appends to `in` what comes within wait_ms, which may be nothing. False: the link is over. */
 MUST_CHECK bool link_receive(struct link *l, int wait_ms);
+/* The bytes of the next reply, until the next call. */
+MUST_CHECK bool link_read_bytes(struct link *l, struct bytes *out);
 /* The next reply; it stays until the next call. False: none came in time. */
 MUST_CHECK bool link_read(struct link *l, struct resp_value *out);
 

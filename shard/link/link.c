@@ -1,0 +1,177 @@
+#include "shard/link/link.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <unistd.h>
+
+#include "shard/base/clock.h"
+#include "shard/rt/sock.h"
+#include "shard/rt/tls.h"
+
+#define LOOK_MS 100 /* between two looks at the flags that end the waiting */
+#define READ_BYTES (256u << 10)
+#define PARSED_BYTES_PER_MS (64u << 10)
+
+const atomic_bool *link_stopping;
+
+void link_init(struct link *l, int64_t idle_ms_max)
+{
+    *l = (struct link){.fd = -1, .idle_ms_max = idle_ms_max};
+    buf_init(&l->in, MEM_NODE);
+    buf_init(&l->out, MEM_NODE);
+    buf_init(&l->sealed, MEM_NODE);
+    arena_init(&l->values);
+    l->empty = arena_mark(&l->values);
+}
+
+void link_close(struct link *l)
+{
+    if (l->fd >= 0) (void)close(l->fd);
+    l->fd = -1;
+    l->used = 0;
+    buf_free(&l->in);
+    buf_free(&l->out);
+    buf_free(&l->sealed);
+    tls_free(l->tls);
+    l->tls = NULL;
+    arena_free(&l->values);
+}
+
+static bool fail(struct link *l, enum link_failure failure, const char *why)
+{
+    l->failure = failure;
+    l->error = why;
+    return false;
+}
+
+static bool goes_on(struct link *l)
+{
+    if (link_stopping != NULL && atomic_load(link_stopping))
+        return fail(l, LINK_INTERRUPTED, "this node stops");
+    return l->interrupted == NULL || !atomic_load(l->interrupted) ||
+           fail(l, LINK_INTERRUPTED, "closed on request");
+}
+
+/* An error of the link counts: the next call will tell of it. */
+static bool wait_for(struct link *l, short events)
+{
+    struct pollfd p = {.fd = l->fd, .events = events};
+    uint64_t end_ns = clock_mono_ns(&clock_real) + (uint64_t)l->idle_ms_max * 1000000;
+    bool limited = l->idle_ms_max > 0;
+    while (goes_on(l)) {
+        int n = poll(&p, 1, limited && l->idle_ms_max < LOOK_MS ? (int)l->idle_ms_max : LOOK_MS);
+        if (n > 0) return true;
+        if (n < 0 && errno != EINTR) return fail(l, LINK_CLOSED, strerror(errno));
+        if (limited && clock_mono_ns(&clock_real) >= end_ns)
+            return fail(l, LINK_TIMEOUT, "no answer in time");
+    }
+    return false;
+}
+
+bool link_connect(struct link *l, const char *host, uint16_t port)
+{
+    l->fd = sock_connect_tcp(host, port);
+    if (l->fd < 0) return fail(l, LINK_CLOSED, strerror(-l->fd));
+    sock_set_nodelay(l->fd);
+    return wait_for(l, POLLOUT);
+}
+
+void link_add(struct link *l, const struct bytes *argv, uint32_t argc)
+{
+    buf_addf(&l->out, "*%u\r\n", argc);
+    for (uint32_t i = 0; i < argc; i++) {
+        buf_addf(&l->out, "$%zu\r\n", argv[i].len);
+        buf_add_bytes(&l->out, argv[i]);
+        buf_add(&l->out, "\r\n", 2);
+    }
+}
+
+bool link_send(struct link *l)
+{
+    const struct buf *wire = l->tls != NULL ? &l->sealed : &l->out;
+    l->sealed.len = 0;
+    if (l->tls != NULL && tls_send(l->tls, buf_bytes(&l->out), &l->sealed, &l->error) != RC_OK)
+        return fail(l, LINK_TLS, l->error);
+    for (size_t sent = 0; sent < wire->len;) {
+        ssize_t n = sock_try_send(l->fd, wire->data + sent, wire->len - sent);
+        if (n > 0)
+            sent += (size_t)n;
+        else if (n < 0 && errno != EAGAIN && errno != EINTR)
+            return fail(l, LINK_CLOSED, strerror(errno));
+        else if (!wait_for(l, POLLOUT))
+            return false;
+    }
+    l->out.len = 0;
+    return true;
+}
+
+static bool take_plain(void *in, struct bytes text)
+{
+    buf_add_bytes(in, text);
+    return true;
+}
+
+bool link_receive(struct link *l, int wait_ms)
+{
+    struct buf *wire = l->tls != NULL ? &l->sealed : &l->in;
+    if (!goes_on(l)) return false;
+    if (poll(&(struct pollfd){.fd = l->fd, .events = POLLIN}, 1, wait_ms) <= 0) return true;
+    l->sealed.len = 0;
+    if (!buf_try_room(wire, READ_BYTES)) return fail(l, LINK_CLOSED, "out of memory");
+    ssize_t n = read(l->fd, wire->data + wire->len, READ_BYTES);
+    if (n < 0) return errno == EAGAIN || errno == EINTR || fail(l, LINK_CLOSED, strerror(errno));
+    wire->len += (size_t)n;
+    const char *why = "it has closed the connection";
+    if (n == 0 || l->tls == NULL) return n > 0 || fail(l, LINK_CLOSED, why);
+    size_t before = l->in.len;
+    enum rc rc = tls_receive(l->tls, buf_bytes(wire), take_plain, &l->in, &why);
+    if (rc == RC_CLOSED) return l->in.len > before || fail(l, LINK_CLOSED, why);
+    return rc == RC_OK || fail(l, LINK_TLS, why);
+}
+
+bool link_secure(struct link *l, struct tls_context *context, const char *name)
+{
+    l->tls = tls_new(context, false);
+    if (l->tls == NULL || (name != NULL && !tls_expect_name(l->tls, name)))
+        return fail(l, LINK_TLS, "out of memory");
+    while (link_send(l)) {
+        if (tls_ready(l->tls)) return true;
+        if (!wait_for(l, POLLIN) || !link_receive(l, 0)) break;
+    }
+    return false;
+}
+
+/* A partial reply is scanned from its start each time: reading until it has doubled, or pauses, keeps that linear. */
+static bool receive_more(struct link *l)
+{
+    struct pollfd more = {.fd = l->fd, .events = POLLIN | POLLRDHUP};
+    buf_consume(&l->in, l->used);
+    l->used = 0;
+    size_t before = l->in.len;
+    do {
+        if (!wait_for(l, POLLIN) || !link_receive(l, 0)) return false;
+    } while (l->in.len < 2 * before && poll(&more, 1, (int)(before / PARSED_BYTES_PER_MS)) > 0 &&
+             more.revents == POLLIN);
+    return true;
+}
+
+bool link_read_bytes(struct link *l, struct bytes *out)
+{
+    int64_t len;
+    while ((len = l->used < l->in.len ? resp_value_skip(l->in.data + l->used, l->in.len - l->used)
+                                      : 0) == 0)
+        if (!receive_more(l)) return false;
+    if (len < 0) return fail(l, LINK_NOT_RESP, "its reply is not RESP");
+    *out = bytes_view(l->in.data + l->used, (size_t)len);
+    l->used += out->len;
+    return true;
+}
+
+bool link_read(struct link *l, struct resp_value *out)
+{
+    struct bytes reply;
+    arena_rewind(&l->values, l->empty);
+    if (!link_read_bytes(l, &reply)) return false;
+    return resp_value_parse(&l->values, reply.data, reply.len, out, &reply.len) > 0 ||
+           fail(l, LINK_NOT_RESP, "its reply is not RESP");
+}
