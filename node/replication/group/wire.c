@@ -45,7 +45,7 @@ static bool is_plan(const struct flow_plan *p)
 {
     bool good = p->kind < FLOW_KINDS && p->start.stream != 0 && is_position(&p->start);
     for (uint32_t i = 0; good && i < p->start.flows; i++)
-        good = p->start.offset[i] <= p->cut[i];
+        good = p->start.offset[i] <= p->cut[i] && p->cut[i] <= INT64_MAX; /* offsets never wrap */
     return good;
 }
 

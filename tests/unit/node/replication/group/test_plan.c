@@ -124,6 +124,21 @@ static void test_messages_of_version_1(void **state)
     assert_false(flow_group_scan(m[FLOW_UNITS].body, &other, &g));
 }
 
+static void test_a_plan_whose_offsets_could_wrap_is_refused(void **state)
+{
+    static struct flow_plan plan = {.start = {.stream = 1, .flows = 1}};
+    static struct flow_message m;
+    struct buf wire = {.tag = MEM_TEST};
+    const char *why;
+    (void)state;
+    for (plan.cut[0] = INT64_MAX; plan.cut[0] <= (uint64_t)INT64_MAX + 1; plan.cut[0]++)
+        flow_message_put(&wire, FLOW_PLAN, false, bytes_view(&plan, sizeof plan));
+    struct bytes in = buf_bytes(&wire);
+    assert_int_equal(flow_message_take(&in, &m, &why), RC_OK);
+    assert_int_equal(flow_message_take(&in, &m, &why), RC_CORRUPT);
+    buf_free(&wire);
+}
+
 static void test_a_backlog_keeps_groups_in_one_piece(void **state)
 {
     static const uint8_t value[100000];
@@ -145,6 +160,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_slots_that_are_not_copied_end_equal),
         cmocka_unit_test(test_messages_of_version_1),
+        cmocka_unit_test(test_a_plan_whose_offsets_could_wrap_is_refused),
         cmocka_unit_test(test_a_backlog_keeps_groups_in_one_piece),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
