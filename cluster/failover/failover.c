@@ -33,12 +33,18 @@ void group_free(struct group *g)
 
 /* ---- members */
 
+static const struct topo_group_member *find_member(const struct topo_group *topo,
+                                                   struct topo_id node)
+{
+    for (uint32_t i = 0; i < topo->members_count; i++)
+        if (topo_id_equal(topo->members[i].node, node)) return &topo->members[i];
+    return NULL;
+}
+
 const struct topo_group_member *group__member(const struct group *g, struct topo_id node)
 {
-    const struct topo_group_member *m = g->topo->members;
-    while (!topo_id_equal(m->node, node))
-        m++;
-    return m;
+    assert(find_member(g->topo, node) != NULL);
+    return find_member(g->topo, node);
 }
 
 struct peer *group__peer(struct group *g, struct topo_id node)
@@ -50,11 +56,13 @@ struct peer *group__peer(struct group *g, struct topo_id node)
 
 uint64_t group__since(const struct group *g, uint64_t then_ms)
 {
+    assert(then_ms <= g->in.now_ms);
     return g->in.now_ms - later(then_ms, later(g->awake_ms, g->tenure.began_ms));
 }
 
 bool group__hears(const struct group *g, const struct peer *p)
 {
+    assert(p->heard_ms <= g->in.now_ms);
     return p->heard_ms != 0 && g->in.now_ms - p->heard_ms <= tenths(g, SUSPECT_TENTHS);
 }
 
@@ -64,20 +72,13 @@ static struct topo_member present_life(const struct group *g, struct topo_id nod
     return (struct topo_member){node, n != NULL ? n->info.incarnation : 0};
 }
 
-static bool is_member(const struct topo_group *topo, struct topo_id node)
-{
-    for (uint32_t i = 0; i < topo->members_count; i++)
-        if (topo_id_equal(topo->members[i].node, node)) return true;
-    return false;
-}
-
 /* What was heard from a node counts no more when it has restarted. */
 static void update_peers(struct group *g)
 {
     struct tenure *t = &g->tenure;
     for (uint32_t i = t->peers_count; i-- > 0;) {
         struct topo_member who = t->peers[i].who;
-        if (!is_member(g->topo, who.node) || !same_life(who, present_life(g, who.node)))
+        if (find_member(g->topo, who.node) == NULL || !same_life(who, present_life(g, who.node)))
             t->peers[i] = t->peers[--t->peers_count];
     }
     for (uint32_t i = 0; i < g->topo->members_count; i++) {
@@ -89,6 +90,7 @@ static void update_peers(struct group *g)
         else if (p->beat_is_new)
             p->heard_ms = g->in.now_ms;
     }
+    assert(t->peers_count + 1 == g->topo->members_count);
 }
 
 /* ---- beats */
@@ -112,6 +114,7 @@ void group_receive(struct group *g, struct topo_id from, const struct group_beat
 
 static void send_beats(struct group *g)
 {
+    assert(g->beat.history == g->orders.history && g->beat.epoch == g->orders.epoch);
     const struct group_beat *b = &g->beat, *sent = &g->sent;
     bool news = b->history != sent->history || b->epoch != sent->epoch || b->flags != sent->flags ||
                 b->claim != sent->claim || !topo_id_equal(b->successor, sent->successor);
@@ -144,6 +147,7 @@ bool group__propose(struct group *g, uint32_t type, const void *body)
 
 void group_proposed(struct group *g, bool decided)
 {
+    assert(g->log.busy);
     g->log.busy = false;
     g->log.answered = decided;
     if (decided) g->log.confirmed_ms = g->log.asked_ms;
@@ -167,6 +171,7 @@ bool group__log_answers(struct group *g)
 
 bool group__obeyed(const struct group *g)
 {
+    assert(g->in.report->serial <= g->orders.serial);
     return g->in.report->serial == g->orders.serial;
 }
 
@@ -203,6 +208,9 @@ static void limit_hold(struct group *g)
 
 static void give_orders(struct group *g)
 {
+    assert(g->next.role == GROUP_PRIMARY || (g->next_lease_ms == 0 && g->next.replicas_count == 0));
+    assert(g->next.role != GROUP_PRIMARY || !g->tenure.bound || !guard(FENCE));
+    assert(g->next.role != GROUP_REPLICA || !topo_id_equal(g->next.primary.node, g->in.me.node));
     limit_hold(g);
     if (g->next_lease_ms != g->lease_until_ms) g->out.set_lease(g->out.ctx, g->next_lease_ms);
     g->lease_until_ms = g->next_lease_ms;
@@ -216,6 +224,7 @@ static void give_orders(struct group *g)
 
 void group_request(struct group *g, enum group_request request)
 {
+    assert(request != GROUP_NO_REQUEST);
     g->request.kind = request;
     g->request.since_ms = 0;
     g->request.error = NULL;
@@ -224,6 +233,7 @@ void group_request(struct group *g, enum group_request request)
 static void watch_request(struct group *g, bool active)
 {
     if (g->request.kind == GROUP_NO_REQUEST) return;
+    assert(g->request.error == NULL);
     if (g->request.since_ms == 0) g->request.since_ms = g->in.now_ms;
     if (g->next.role != GROUP_PRIMARY) {
         if (g->in.now_ms - g->request.since_ms < tenths(g, REQUEST_TENTHS)) return;
@@ -293,12 +303,14 @@ static void take_part(struct group *g)
 static const struct topo_group *find_group(const struct group *g)
 {
     const struct topo_group *last = topology_group_find(g->in.topology, g->orders.group);
-    if (last != NULL && is_member(last, g->in.me.node)) return last;
+    if (last != NULL && find_member(last, g->in.me.node) != NULL) return last;
     return topology_group_of(g->in.topology, g->in.me.node); /* walks all groups */
 }
 
 bool group_step(struct group *g, const struct group_inputs *in)
 {
+    assert(in->now_ms > 0 && in->now_ms >= g->in.now_ms);
+    assert(in->report->replicas_count <= TOPOLOGY_MEMBERS_MAX);
     if (g->started_ms == 0) g->started_ms = in->now_ms;
     if (in->now_ms - g->in.now_ms > tenths(g, PAUSE_TENTHS)) g->awake_ms = in->now_ms;
     if (g->log.answered) g->log.answered_ms = in->now_ms;

@@ -47,6 +47,7 @@ static bool is_in_sync(const struct group *g, const struct peer *p)
 static bool is_near(const struct group *g, const struct peer *p)
 {
     uint64_t now_ms = g->in.now_ms;
+    assert(p->synced_ms <= now_ms && p->granted_ms <= now_ms);
     return p->synced_ms != 0 && now_ms - p->synced_ms <= tenths(g, NEAR_TENTHS) &&
            p->granted_ms != 0 && now_ms - p->granted_ms <= tenths(g, NEAR_TENTHS) &&
            (p->beat.flags & BEAT_DISK_FAILED) == 0;
@@ -57,6 +58,7 @@ static bool is_near(const struct group *g, const struct peer *p)
 /* NULL: it may stay. */
 static const char *reason_to_expel(const struct group *g, const struct peer *p)
 {
+    assert(is_in_sync(g, p));
     uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
     if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
     if ((p->beat.flags & BEAT_DISK_FAILED) != 0) return "cannot write to its disk";
@@ -81,11 +83,13 @@ static bool others_may_take_over(const struct group *g)
         silent +=
             is_in_sync(g, p) && ms > tenths(g, NEAR_TENTHS) && ms < tenths(g, TAKE_OVER_TENTHS);
     }
+    assert(silent <= topo_group_isr(g->topo));
     return silent >= g->topo->min_isr && topo_group_isr(g->topo) - silent < g->topo->min_isr;
 }
 
 static void shrink(struct group *g)
 {
+    assert(g->in.now_ms >= g->tenure.opens_ms);
     struct topo_member out[TOPOLOGY_MEMBERS_MAX];
     const char *why[TOPOLOGY_MEMBERS_MAX];
     uint32_t count = 0;
@@ -113,6 +117,7 @@ static void shrink(struct group *g)
 /* Not without a majority of the control log: an attempt that is bound could never be ended. */
 static void attempt_begin(struct group *g, struct attempt *a, const struct peer *p)
 {
+    assert(g->tenure.join.stage == ATTEMPT_NONE && g->tenure.handover.stage == ATTEMPT_NONE);
     if (!group__log_answers(g)) return;
     *a = (struct attempt){.stage = ATTEMPT_ORDERED, .with = p->who, .began_ms = g->in.now_ms};
     g->hurry = true;
@@ -120,12 +125,14 @@ static void attempt_begin(struct group *g, struct attempt *a, const struct peer 
 
 static bool attempt_is_late(const struct group *g, const struct attempt *a)
 {
+    assert(a->stage != ATTEMPT_NONE && a->began_ms <= g->in.now_ms);
     return g->in.now_ms - a->began_ms > tenths(g, ATTEMPT_TENTHS);
 }
 
 /* Only a new epoch makes sure that an entry of the old one is never applied. */
 static void attempt_settle(struct group *g, struct attempt *a)
 {
+    assert(a->stage == ATTEMPT_BOUND);
     struct topo_group_epoch next = {.group = g->topo->id, .epoch = a->epoch + 1};
     if (g->topo->epoch != a->epoch)
         a->stage = ATTEMPT_NONE;
@@ -155,9 +162,18 @@ static bool attempt_advance(struct group *g, struct attempt *a)
 
 static void attempt_bind(const struct group *g, struct attempt *a)
 {
+    assert(a->stage == ATTEMPT_CATCH_UP && a->obeyed_ms != 0);
+    assert(g->orders.role == GROUP_PRIMARY && g->orders.history == g->topo->history);
     a->stage = ATTEMPT_BOUND;
     a->epoch = g->topo->epoch;
     a->began_ms = g->in.now_ms;
+}
+
+static bool is_awaited(const struct group_orders *o, struct topo_id node)
+{
+    for (uint32_t i = 0; i < o->replicas_count; i++)
+        if (topo_id_equal(o->replicas[i].who.node, node)) return o->replicas[i].awaited;
+    return false;
 }
 
 static void grow(struct group *g)
@@ -169,6 +185,7 @@ static void grow(struct group *g)
                                   .in_count = 1,
                                   .by = g->in.me};
     if (attempt_advance(g, a) && group__propose(g, TOPO_ISR_GROW, &entry)) {
+        assert(is_awaited(&g->orders, a->with.node));
         attempt_bind(g, a);
         log_notice("group", "replica %s has caught up: proposing it for the in-sync set",
                    topo_id_hex(a->with.node).text);
@@ -183,6 +200,7 @@ static void grow(struct group *g)
 /* No client is left waiting for a reply that this node could no longer give. */
 static bool all_is_committed(const struct group *g, uint64_t written_ms)
 {
+    assert(written_ms != 0 && written_ms <= g->in.now_ms);
     for (uint32_t i = 0; i < g->tenure.peers_count && g->topo->mode != TOPO_ASYNC; i++) {
         const struct peer *p = &g->tenure.peers[i];
         if (is_in_sync(g, p) && p->synced_ms <= written_ms) return false;
@@ -208,6 +226,7 @@ static void hand_over(struct group *g)
     struct attempt *a = &g->tenure.handover;
     g->tenure.successor = best_successor(g);
     if (attempt_advance(g, a) && all_is_committed(g, a->obeyed_ms)) {
+        assert(g->orders.service != GROUP_SERVE);
         attempt_bind(g, a);
         log_notice("group", "handing over to %s, which has all writes",
                    topo_id_hex(a->with.node).text);
@@ -246,6 +265,7 @@ static void shorten_lease(struct group *g, uint64_t until_ms)
 
 static void list_replicas(struct group *g)
 {
+    assert(g->next.replicas_count == 0 && g->tenure.peers_count < TOPOLOGY_MEMBERS_MAX);
     bool any_eligible = false;
     g->next_lease_ms = GROUP_LEASE_FOREVER;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
@@ -265,6 +285,7 @@ static void list_replicas(struct group *g)
 
 static void choose_service(struct group *g)
 {
+    assert(g->next.service == GROUP_HOLD);
     const struct tenure *t = &g->tenure;
     if (!t->opened) {
         g->state = g->in.now_ms < t->opens_ms ? "awaiting-old-lease" : "too-few-in-sync";
@@ -274,6 +295,7 @@ static void choose_service(struct group *g)
     } else if (g->in.now_ms >= g->next_lease_ms) {
         g->state = "no-lease";
     } else {
+        assert(g->in.now_ms >= t->opens_ms);
         g->state = g->next.too_few ? "too-few-in-sync" : "serving";
         g->next.service = GROUP_SERVE;
     }
@@ -281,6 +303,7 @@ static void choose_service(struct group *g)
 
 void group__lead(struct group *g)
 {
+    assert(same_life(g->next.primary, g->in.me));
     struct tenure *t = &g->tenure;
     g->next.role = GROUP_PRIMARY;
     g->next.too_few = topo_group_isr(g->topo) < g->topo->min_isr && guard(TOO_FEW);
@@ -294,8 +317,10 @@ void group__lead(struct group *g)
         grow(g);
         hand_over(g);
     }
+    assert(t->join.stage == ATTEMPT_NONE || t->handover.stage == ATTEMPT_NONE);
     list_replicas(g);
     choose_service(g);
+    assert(g->next.service != GROUP_SERVE || g->in.now_ms < g->next_lease_ms);
     g->beat.stamp_ms = g->in.now_ms;
     g->beat.lease_ms = g->in.settings.lease_ms;
     bool stuck = t->opened && t->unserved_ms != 0 &&

@@ -59,6 +59,7 @@ static bool is_better(const struct group *g, const struct peer *p)
 
 static uint32_t better_candidates(const struct group *g)
 {
+    assert(g->beat.claim != CLAIM_NONE);
     /* Even one that does not stand is waited for, if it may be the only one with the data. */
     bool all_count = g->beat.claim == CLAIM_EMPTY ||
                      (g->topo->mode == TOPO_SYNC && g->beat.claim != CLAIM_IN_MEMORY);
@@ -86,6 +87,7 @@ static bool rivals_are_back(const struct group *g)
 /* For a member that does not have all acknowledged writes in memory; the table in docs/operating/failover.md. */
 static bool may_recover(struct group *g)
 {
+    assert(g->tenure.gone_ms != 0 && g->beat.claim != CLAIM_IN_MEMORY);
     if (g->tenure.peers_count == 0) return true;
     if (g->beat.claim == CLAIM_NONE) return false;
     if (g->beat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return true;
@@ -145,6 +147,7 @@ static enum topo_cause cause_to_stand(struct group *g)
 
 const char *group__request_obstacle(struct group *g)
 {
+    assert(g->next.role != GROUP_PRIMARY && !g->tenure.bound);
     bool gone = g->tenure.gone_ms != 0;
     if (g->beat.claim == CLAIM_IN_MEMORY)
         return gone ? "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE"
@@ -170,6 +173,8 @@ static bool leases_have_ended(struct group *g, enum topo_cause cause)
 /* All others leave the in-sync set: they may have writes that this member lacks, and come back once repaired. */
 static bool propose_promotion(struct group *g, enum topo_cause cause)
 {
+    assert(g->orders.role == GROUP_FENCED && g->next.role == GROUP_FENCED);
+    assert(cause != NO_CAUSE && g->beat.stamp_ms == 0);
     struct topo_member drop[TOPOLOGY_MEMBERS_MAX];
     struct topo_promote entry = {.group = g->topo->id,
                                  .epoch = g->topo->epoch,
@@ -193,6 +198,8 @@ static bool propose_promotion(struct group *g, enum topo_cause cause)
 
 static void stand(struct group *g, enum topo_cause cause)
 {
+    assert(cause == TOPO_RECOVER || cause == TOPO_RESTART || g->beat.claim == CLAIM_IN_MEMORY);
+    assert(cause != TOPO_RESTART || g->tenure.peers_count == 0);
     struct tenure *t = &g->tenure;
     g->state = "standing";
     if (!leases_have_ended(g, cause)) return;
@@ -217,6 +224,8 @@ static void stand(struct group *g, enum topo_cause cause)
 
 static void grant(struct group *g, const struct peer *primary)
 {
+    assert(same_life(primary->who, g->next.primary));
+    assert(!g->tenure.bound || !guard(FENCE));
     const struct group_beat *from = primary->beat_is_new ? &primary->beat : &g->sent;
     g->beat.stamp_ms = from->stamp_ms;
     g->beat.lease_ms = from->lease_ms;
@@ -227,6 +236,7 @@ static void grant(struct group *g, const struct peer *primary)
 
 void group__follow(struct group *g)
 {
+    assert(!same_life(g->next.primary, g->in.me) && g->next.role == GROUP_FENCED);
     struct tenure *t = &g->tenure;
     const struct peer *primary = primary_of(g);
     g->beat.claim = own_claim(g);
