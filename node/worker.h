@@ -93,6 +93,7 @@ struct worker {
     uint64_t borrowed_ticks; /* clock_ticks() when we took the first of them */
     uint64_t borrows;        /* tokens taken; others read it with stat_get() */
     uint64_t refused;        /* rounds of transactions that came to nothing; likewise */
+    bool holds_barrier;      /* it has the tokens that node.barrier names (barrier.h) */
     bool owes_publish;       /* answers were sent, or pushes made, that nobody has published */
     bool pushes_behind; /* over PUSH_AHEAD_BYTES (push.h): writes wait. Asked for each request */
     uint32_t returned;  /* over all connections: requests that were given back (answer.c) */
@@ -157,6 +158,27 @@ static inline void worker_due_by(struct worker *w, uint64_t ticks)
 
 /* The worker this thread runs; NULL on other threads. */
 struct worker *worker_self(void);
+
+/* Ownership, for assertions. This thread is w's own; with NULL, it is no worker's. */
+static inline bool worker_is_self(const struct worker *w)
+{
+    return worker_self() == w;
+}
+/* This thread holds w's run token: as its own thread, by borrowing, or behind a barrier. */
+static inline bool worker_is_held(const struct worker *w)
+{
+    const struct worker *self = worker_self();
+    if (self == w || self == NULL) return self == w;
+    uint64_t paused = self->holds_barrier ? node.barrier.asleep | node.barrier.paused : 0;
+    return (self->borrowed | paused) >> w->index & 1;
+}
+/* This thread is between barrier_begin() and barrier_end(), so no other worker runs. */
+static inline bool workers_are_paused(void)
+{
+    return worker_self() != NULL && worker_self()->holds_barrier &&
+           __builtin_popcountll(node.barrier.asleep | node.barrier.paused) == (int)node.shards - 1;
+}
+
 /* Names a transaction that w coordinates (shard_tx_begin): unique among those in the logs and those of this
  * start. Positions are told by generation, so the generation is not in it. */
 uint64_t node_txid(struct worker *w);

@@ -61,6 +61,7 @@ bool barrier_begin(struct worker *w)
     borrow__give_back(w); /* who pauses for another holds no third's */
     for (;;) {
         lock(w);
+        w->holds_barrier = true;
         node.barrier.asleep = node.barrier.paused = 0;
         atomic_fetch_add_explicit(&node.barrier.turn, 1, memory_order_seq_cst);
         enum gathered g = gather(w);
@@ -76,6 +77,7 @@ void barrier_begin_inside(struct worker *w)
     atomic_store_explicit(&node.barrier.inside, true, memory_order_seq_cst);
     while (atomic_exchange_explicit(&node.barrier.locked, true, memory_order_acquire))
         reactor_pause(&spins);
+    w->holds_barrier = true;
     node.barrier.asleep = node.barrier.held = w->borrowed;
     node.barrier.paused = 0;
     w->borrowed = 0;
@@ -98,6 +100,7 @@ void barrier_end(void)
     }
     for (uint64_t left = paused; left != 0; left &= left - 1)
         reactor_give(&node.workers[__builtin_ctzll(left)]->shard.reactor, TOKEN_PAUSED);
+    worker_self()->holds_barrier = false;
     atomic_fetch_add_explicit(&node.barrier.turn, 1, memory_order_release);
     atomic_store_explicit(&node.barrier.locked, false, memory_order_release);
 }

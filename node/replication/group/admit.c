@@ -66,6 +66,7 @@ const char *flow__write_refusal(enum topo_mode level)
 
 static bool primary_admits(struct conn *c, const struct request *rq, const struct access *a)
 {
+    assert_slow(!flows.leads || !flow_alone[c->worker->index]);
     const struct group_orders *o = &flows.orders;
     bool alone = flow_alone[c->worker->index];
     const char *error = o->service == GROUP_REFUSE ? NOT_SERVING : NULL;
@@ -83,6 +84,7 @@ static bool primary_admits(struct conn *c, const struct request *rq, const struc
 
 bool flow__redirect_blocked(struct conn *c)
 {
+    assert(worker_is_self(c->worker));
     struct worker *w = c->worker;
     if (!block_waits(c)) return false;
     uint16_t slot = slot_of(w, block_request(c));
@@ -171,6 +173,7 @@ static bool loading_admits(struct conn *c, const struct request *rq, const struc
 
 bool flow_admits_in_group(struct conn *c, const struct request *rq)
 {
+    assert_slow(worker_is_self(c->worker) && c->worker->map != NULL);
     const struct worker *w = c->worker;
     struct access a = {.slot = JOURNAL_SLOT_ALL};
     uint16_t group = w->map->nodes[w->map_me].group;

@@ -40,11 +40,13 @@ void flow__ask_pause(void)
 
 void flow__retry(struct flow_worker *fw)
 {
+    assert(worker_is_held(fw->worker));
     if (!timer_armed(&fw->retry)) reactor_arm(&fw->worker->shard.reactor, &fw->retry, 1);
 }
 
 void flow__want_output(struct flow_worker *fw)
 {
+    assert_slow(worker_is_held(fw->worker));
     if (!fw->output.queued) task_wake(&fw->worker->shard.reactor.tasks, &fw->output);
 }
 
@@ -66,7 +68,9 @@ void flow__diverge(bool is_damaged)
 
 void flow_obey(const struct group_orders *orders)
 {
+    assert(worker_is_self(NULL));
     (void)pthread_mutex_lock(&flows.lock);
+    assert(orders->serial > next_orders.serial);
     next_orders = *orders;
     (void)pthread_mutex_unlock(&flows.lock);
     flow__ask_pause();
@@ -93,6 +97,8 @@ static void run_dial(struct loop_post *post, struct loop *l)
 
 void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt)
 {
+    assert(worker_is_self(node.workers[0]) && flows.orders.role == GROUP_REPLICA);
+    assert(first_flow <= end_flow && end_flow <= SHARDS_MAX);
     struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
     *d = (struct dial){.post.run = run_dial,
                        .primary = flows.orders.primary.node,
@@ -129,6 +135,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
                     const struct bytes *args, uint32_t argc)
 {
     struct flow_worker *fw = container_of(t, struct flow_worker, tap);
+    assert_slow(worker_is_held(fw->worker) && flows.stream != 0);
     if (unlikely(head->txid != 0)) stat_bump(&fw->tx_units, 1);
     if (!flows.leads) {
         if (likely(fw->applying)) return;
@@ -140,6 +147,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
     }
     uint32_t flow = fw->worker->shard.index;
     struct flow_backlog *backlog = &flow_primary.sources[flow].backlog;
+    assert_slow(fw->applied[flow] == backlog->end);
     flow_backlog_add(backlog, head, joined, args, argc);
     flow__note(fw, flow, head, backlog->end);
     stat_set(&fw->applied[flow], backlog->end);
@@ -154,6 +162,7 @@ static void on_log_moved(void *fw)
 
 void flow__tap_shards(void)
 {
+    assert(workers_are_paused());
     for (uint32_t i = 0; i < node.shards; i++) {
         struct flow_worker *fw = flow__worker(i);
         if (fw->tapped == (flows.stream != 0)) continue;
@@ -186,11 +195,14 @@ static void drop_copy_after_reset(struct worker *w, const struct group_orders *o
 
 static void take_orders(struct worker *w)
 {
+    assert(next_orders.serial > flows.orders.serial);
+    assert(same_term(&flows.orders, &next_orders) || flow_replica.stage == REPLICA_IDLE);
     drop_copy_after_reset(w, &next_orders);
     const struct group_orders before = flows.orders, *o = &flows.orders;
     bool led = flows.leads;
     flows.orders = next_orders;
     flow__primary_obey(&before);
+    assert(!flows.leads || o->role != GROUP_REPLICA);
     bool primary = o->role == GROUP_PRIMARY;
     role_set_replica(!primary && !topo_id_is_none(o->primary.node) &&
                      !topo_id_equal(o->primary.node, o->me.node));
@@ -200,6 +212,7 @@ static void take_orders(struct worker *w)
 
 static void while_paused(struct worker *w)
 {
+    assert(w->index == 0 && workers_are_paused());
     worker_runs_for_nobody(w);
     flow__apply_paused(w);
     (void)pthread_mutex_lock(&flows.lock);
@@ -213,6 +226,7 @@ static void while_paused(struct worker *w)
     if ((idle || !leave) && next_orders.serial != flows.orders.serial) take_orders(w);
     flow__primary_paused();
     flow__tap_shards();
+    assert(!flows.leads || (flows.stream != 0 && !flows.loading && flows.count == node.shards));
     (void)pthread_mutex_unlock(&flows.lock);
     role_set_limit(ROLE_LINK_DOWN, role_is_replica() && flow_replica.stage != REPLICA_STREAMS);
     memset(flow_alone, 0, sizeof flow_alone);
@@ -220,6 +234,7 @@ static void while_paused(struct worker *w)
 
 static void when_alone(struct worker *w, bool alone)
 {
+    assert(pause_asked);
     pause_asked = false;
     if (!alone || node.stopping || !barrier_begin(w)) return;
     pause_wanted = false;
@@ -233,6 +248,7 @@ static void when_alone(struct worker *w, bool alone)
 
 static void take_arrivals(struct flow_worker *fw)
 {
+    assert(worker_is_self(fw->worker) && !fw->stopped);
     for (struct inbox_link *at = inbox_take(&fw->arrivals), *next; at != NULL; at = next) {
         struct arrival *a = container_of(at, struct arrival, link);
         struct flow_link *link = flow_link_open(&fw->worker->shard.reactor, &a->bulk);
@@ -259,6 +275,7 @@ static bool is_alone(const struct worker *w)
 
 bool flow_may_write(const struct worker *w)
 {
+    assert(worker_is_held(w));
     const struct group_orders *o = &flows.orders;
     return flows.started &&
            (is_alone(w) || (o->role == GROUP_PRIMARY && o->service == GROUP_SERVE));
@@ -274,6 +291,7 @@ static void pass_begin(struct worker *w)
 static void pass_end(struct worker *w)
 {
     struct flow_worker *fw = part_state(w, flow);
+    assert_slow(worker_is_self(w) && !fw->applying);
     bool woken = fw->woken && atomic_exchange(&fw->woken, false);
     if (fw->stopped || (flow_alone[w->index] && !woken && flows.started)) return;
     if (w->index == 0 && pause_wanted && !pause_asked && !node_loading() && !node.stopping) {
@@ -298,6 +316,7 @@ static void pass_end(struct worker *w)
 static bool output(struct task *t, uint32_t budget_us)
 {
     struct flow_worker *fw = container_of(t, struct flow_worker, output);
+    assert_slow(worker_is_self(fw->worker));
     if (fw->stopped) return false;
     bool durable_rose = flow__fsync_step(fw);
     if (durable_rose) flow__commit(fw);
@@ -325,6 +344,7 @@ static bool open_part(struct worker *w)
 {
     struct flow_worker *fw = part_state(w, flow);
     if (!config.cluster_enabled) return true;
+    assert(!(open_workers >> w->index & 1));
     fw->worker = w;
     fw->tap.unit = on_unit;
     fw->listener = (struct log_listener){.moved = on_log_moved, .ctx = fw};
@@ -347,6 +367,7 @@ static bool owes(const struct worker *w)
 
 static void stop(struct worker *w)
 {
+    assert(worker_is_self(w));
     struct flow_worker *fw = part_state(w, flow);
     if (fw->worker == NULL) return;
     fw->stopped = true;

@@ -92,6 +92,7 @@ void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt); /* wo
 static inline void flow__note(struct flow_worker *fw, uint32_t flow, const struct journal_head *h,
                               uint64_t offset)
 {
+    assert_slow(flow < flows.count && flow__reads(fw, flow) && offset != FLOW_UNKNOWN);
     if (unlikely(h->txid != 0 || flow__is_wide(h->engine, h->opcode, h->slot)))
         stat_set(&fw->wide[flow], offset);
     else

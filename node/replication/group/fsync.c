@@ -23,14 +23,18 @@ static bool transactions_are_synced(const struct shard *s)
 
 static bool complete(struct flow_worker *fw)
 {
+    assert(fw->tx_synced <= fw->fsync.tx_units && fw->fsync.tx_units <= fw->tx_units);
+    assert(!flows.loading);
     fw->fsync.lsn = 0;
     stat_set(&fw->tx_synced, fw->fsync.tx_units);
     if (!transactions_are_synced(&fw->worker->shard)) {
         flow__retry(fw);
         return false;
     }
-    for (uint32_t i = 0; i < flows.count; i++)
+    for (uint32_t i = 0; i < flows.count; i++) {
+        assert(fw->durable[i] <= fw->fsync.applied[i] && fw->fsync.applied[i] <= fw->applied[i]);
         stat_set(&fw->durable[i], fw->fsync.applied[i]);
+    }
     return true;
 }
 

@@ -27,6 +27,7 @@ bool flow__has_lease(void)
 
 void flow_set_lease(uint64_t until_ms)
 {
+    assert(worker_is_self(NULL));
     lease_until_ms = until_ms;
     flow__wake_clients();
 }
@@ -40,6 +41,7 @@ static size_t client_bytes(void)
 
 struct flow_client *flow__client(struct conn *c)
 {
+    assert_slow(worker_is_held(c->worker));
     struct flow_client *fc = c->part[CONN_PART(flow)];
     if (likely(fc != NULL)) return fc;
     fc = mem_zalloc(MEM_CONN, client_bytes());
@@ -50,6 +52,7 @@ struct flow_client *flow__client(struct conn *c)
 
 static void begin_wait(struct flow_client *fc)
 {
+    assert(worker_is_held(fc->conn->worker));
     uint32_t worker = fc->conn->worker->index;
     struct gate_worker *g = &gates[worker];
     if (fc->link != NULL) return;
@@ -63,6 +66,7 @@ static void begin_wait(struct flow_client *fc)
 static void end_wait(struct flow_client *fc)
 {
     if (fc->link == NULL) return;
+    assert(*fc->link == fc);
     *fc->link = fc->next;
     if (fc->next != NULL) fc->next->link = fc->link;
     fc->link = NULL;
@@ -72,6 +76,7 @@ void flow__client_closed(struct conn *c)
 {
     struct flow_client *fc = c->part[CONN_PART(flow)];
     if (fc == NULL) return;
+    assert(worker_is_held(c->worker) && fc->conn == c);
     end_wait(fc);
     mem_free(MEM_CONN, fc->after, sizeof *fc->after);
     mem_free(MEM_CONN, fc, client_bytes());
@@ -80,6 +85,7 @@ void flow__client_closed(struct conn *c)
 
 void flow__hold_request(struct conn *c)
 {
+    assert(worker_is_self(c->worker));
     struct flow_client *fc = flow__client(c);
     c->flags |= CONN_WAIT_PAUSE;
     c->skip_batch = c->worker->batch_id;
@@ -91,6 +97,7 @@ void flow__hold_request(struct conn *c)
 
 void flow__gate_reply(struct conn *c, uint16_t slot)
 {
+    assert_slow(flows.leads && (slot < SLOT_COUNT || slot == JOURNAL_SLOT_ALL));
     struct flow_client *fc = flow__client(c);
     if (!(c->flags & CONN_COMMITS)) {
         c->flags |= CONN_COMMITS;
@@ -111,6 +118,7 @@ void flow_gate_output(struct conn *c)
 
 static void read_needs(struct flow_client *fc)
 {
+    assert_slow(fc->wait_level >= flows.orders.mode);
     bool all = fc->slots_count > CLIENT_SLOTS_MAX;
     for (uint32_t i = 0; i < node.shards; i++)
         fc->needs[i] = all ? stat_get(&flow__worker(i)->applied[i]) : 0;
@@ -127,6 +135,7 @@ static void read_needs(struct flow_client *fc)
 /* The output up to `end` has reached the gate. */
 static void take_replies(struct flow_client *fc, uint64_t end)
 {
+    assert_slow(fc->wait_end == fc->open_end && end > fc->open_end);
     struct conn *c = fc->conn;
     fc->wait_end = end;
     fc->wait_ms = reactor_mono_ms(&c->worker->shard.reactor);
@@ -139,6 +148,7 @@ static void take_replies(struct flow_client *fc, uint64_t end)
 
 static bool may_leave(const struct flow_client *fc)
 {
+    assert_slow(fc->open_end < fc->wait_end && fc->term <= term);
     if (fc->term != term) return false;
     for (uint32_t i = 0; fc->wait_level != TOPO_ASYNC && flows.leads && i < node.shards; i++) {
         const struct flow_source *s = &flow_primary.sources[i];
@@ -150,8 +160,10 @@ static bool may_leave(const struct flow_client *fc)
 
 size_t flow_gate(struct conn *c, size_t ready)
 {
+    assert_slow((c->flags & CONN_COMMITS) && ready <= c->out.len);
     struct flow_client *fc = c->part[CONN_PART(flow)];
     uint64_t end = c->out_begin + ready;
+    assert_slow(fc->open_end >= c->out_begin);
     while (fc->open_end < end) {
         if (fc->wait_end == fc->open_end) take_replies(fc, end);
         if (!may_leave(fc)) {
@@ -189,6 +201,7 @@ static void gate_if_under_way(struct conn *c, void *unused)
 
 void flow__clients_paused(bool began, bool ended)
 {
+    assert(workers_are_paused() && (!began || flows.leads));
     if (ended) term++;
     for (uint32_t i = 0; i < node.shards; i++) {
         if (began && !ended) worker_each_conn(node.workers[i], gate_if_under_way, NULL);
@@ -219,12 +232,14 @@ static void end_term(struct conn *c, void *unused)
 void flow__clients_begin_pass(struct worker *w)
 {
     if (likely(gates[w->index].term == term)) return;
+    assert(worker_is_self(w) && gates[w->index].term < term);
     gates[w->index].term = term;
     worker_each_conn(w, end_term, NULL);
 }
 
 static void look_at(struct flow_client *fc, uint64_t now_ms)
 {
+    assert(fc->link != NULL && *fc->link == fc);
     struct conn *c = fc->conn;
     bool held = fc->held;
     fc->held = false;
@@ -243,6 +258,7 @@ void flow__clients_pass(struct worker *w)
 {
     struct gate_worker *g = &gates[w->index];
     if (!g->news) return;
+    assert(worker_is_self(w));
     g->news = false;
     if (g->waiting == NULL) waiting_workers &= ~(UINT64_C(1) << w->index);
     for (struct flow_client *fc = g->waiting, *next; fc != NULL; fc = next) {
@@ -258,6 +274,7 @@ bool flow__clients_wait(const struct worker *w)
 
 void flow__clients_stop(struct worker *w)
 {
+    assert(worker_is_self(w));
     while (gates[w->index].waiting != NULL)
         give_up(gates[w->index].waiting->conn);
 }

@@ -48,6 +48,7 @@ static void on_close(struct io_stream *s, int32_t err)
 static void on_sent(struct io_stream *s, int32_t err)
 {
     struct flow_link *l = link_of(s);
+    assert(flow_link_busy(l));
     l->wire.len = 0;
     if (err != 0) on_close(s, err);
     if (l->out.len > 0) notify(l);
@@ -89,6 +90,7 @@ void flow_link_close(struct flow_link *l)
 
 void flow_link_refuse(struct flow_link *l, const char *why)
 {
+    assert(!l->closing);
     if (!flow_link_busy(l)) {
         flow_link_put(l, FLOW_REFUSE, why, strlen(why));
         flow_link_flush(l);
@@ -99,6 +101,7 @@ void flow_link_refuse(struct flow_link *l, const char *why)
 
 bool flow_link_next(struct flow_link *l, struct flow_message *out)
 {
+    assert(!l->closing && l->taken <= l->in.len);
     uint64_t now_ms = reactor_mono_ms(l->reactor);
     if (l->heard_ms == 0 || l->paused) l->heard_ms = now_ms;
     if (now_ms > l->heard_ms + FLOW_SILENCE_MS) l->broken = "the other end is silent";
@@ -125,6 +128,7 @@ void flow_link_pause(struct flow_link *l, bool paused)
 
 void flow_link_flush(struct flow_link *l)
 {
+    assert(!l->closing);
     const char *why;
     if (flow_link_busy(l) || l->out.len == 0) return;
     if (l->tls == NULL) {

@@ -12,6 +12,7 @@ static bool same_stream(const struct flow_position *a, const struct flow_positio
 static bool add_changed(const struct flow_changes *c, const struct flow_position *base,
                         struct flow_slots *slots)
 {
+    assert(base->flows > 0 && base->flows <= SHARDS_MAX);
     for (uint32_t i = 0; i < base->flows; i++)
         if (c->wide[i] > base->offset[i] || c->at.offset[i] < base->offset[i]) return false;
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
@@ -55,6 +56,7 @@ static bool find_start(const struct flow_changes *now, const struct flow_changes
 void flow_plan_make(const struct flow_changes *now, const struct flow_changes *fork,
                     const uint64_t *oldest, const struct flow_have *have, struct flow_plan *out)
 {
+    assert(now->at.stream != 0 && now->at.flows > 0);
     *out = (struct flow_plan){.start = now->at, .slots = have->differ};
     memcpy(out->cut, now->at.offset, sizeof out->cut);
     bool usable = find_start(now, fork, oldest, have, out);

@@ -12,6 +12,7 @@ struct marker {
 
 uint64_t flow__applied(uint32_t flow)
 {
+    assert(flow < flows.count && flows.readers[flow] != 0);
     uint64_t least = UINT64_MAX;
     for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1) {
         uint64_t applied = stat_get(&flow__worker((uint32_t)__builtin_ctzll(left))->applied[flow]);
@@ -45,6 +46,7 @@ void flow__changes(struct flow_changes *out)
 
 static void set_stream(uint64_t stream, uint64_t history, uint32_t count)
 {
+    assert((stream == 0) == (count == 0) && count <= SHARDS_MAX);
     flows.stream = stream;
     flows.history = history;
     flows.count = count;
@@ -54,6 +56,7 @@ static void set_stream(uint64_t stream, uint64_t history, uint32_t count)
 
 void flow__place(const struct flow_position *at, bool loading)
 {
+    assert(workers_are_paused() && flows.started && !flows.leads);
     static const struct flow_position nowhere;
     if (at == NULL && flows.stream == 0 && flows.loading == loading) return;
     if (at == NULL) at = &nowhere;
@@ -92,12 +95,14 @@ static void append_marker(const struct flow_worker *fw, struct journal *log)
 
 void flow__log_position(struct flow_worker *fw)
 {
+    assert_slow(worker_is_held(fw->worker));
     fw->moved = false;
     if (fw->worker->shard.journal != NULL) append_marker(fw, fw->worker->shard.journal);
 }
 
 void flow__log_positions(void)
 {
+    assert(workers_are_paused());
     for (uint32_t shard = 0; shard < node.shards; shard++)
         flow__log_position(flow__worker(shard));
 }
@@ -105,6 +110,7 @@ void flow__log_positions(void)
 /* The first marker says whether the checkpoint is a whole copy; the second gives its keys their place. */
 void flow_restate(struct worker *w, struct journal *checkpoint)
 {
+    assert(workers_are_paused());
     if (flows.stream == 0 && !flows.loading) return;
     append_marker(flow__worker(w->index), checkpoint);
     flow__log_position(flow__worker(w->index));
@@ -123,6 +129,7 @@ static struct replay { /* of one shard */
 
 static void enter_stream(struct replay *r, struct flow_worker *fw, const struct marker *m)
 {
+    assert(m->flows > 0 && m->flows <= SHARDS_MAX);
     uint32_t shard = fw->worker->index;
     r->reads = 0;
     for (uint32_t i = 0; i < m->flows; i++)
@@ -165,6 +172,7 @@ static void read_marker(struct replay *r, struct flow_worker *fw, const struct j
 
 void flow__on_replay(struct shard *s, const struct journal_unit *u)
 {
+    assert(!flows.started);
     struct replay *r = &replays[s->index];
     if (u->engine == 0 && u->opcode == OP_TX && u->argc == 1) {
         read_marker(r, flow__worker(s->index), u);
@@ -178,6 +186,7 @@ void flow__on_replay(struct shard *s, const struct journal_unit *u)
 
 void flow__recover(void)
 {
+    assert(workers_are_paused() && !flows.started && flows.stream == 0);
     const struct marker *first = &replays[0].last;
     bool agree = first->stream != 0, unplaced = false;
     for (uint32_t shard = 0; shard < node.shards; shard++) {

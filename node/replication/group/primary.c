@@ -19,6 +19,7 @@ static struct flow_changes fork_point;
 /* The lanes' workers close links of other sessions. */
 static void new_session(struct flow_feed *feed)
 {
+    assert(workers_are_paused());
     static uint64_t sessions;
     feed->session = ++sessions;
     feed->needs_snapshot = false;
@@ -48,6 +49,7 @@ static struct flow_feed *unused_feed(void)
 {
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
         if (!flow_primary.feeds[i]->member) return flow_primary.feeds[i];
+    assert(flow_primary.feeds_count < COUNT_OF(flow_primary.feeds));
     struct flow_feed *feed = mem_zalloc(MEM_CLUSTER, sizeof *feed);
     feed->lanes = mem_alloc_aligned(MEM_CLUSTER, 64, node.shards * sizeof *feed->lanes);
     memset(feed->lanes, 0, node.shards * sizeof *feed->lanes);
@@ -56,6 +58,7 @@ static struct flow_feed *unused_feed(void)
 
 static void add_member(const struct group_replica *r, bool may_continue)
 {
+    assert(flows.leads && !topo_id_equal(r->who.node, flows.orders.me.node));
     struct flow_feed *feed = find_feed(r->who.node);
     if (feed == NULL) {
         feed = unused_feed();
@@ -84,6 +87,7 @@ static void remove_members(uint32_t kept)
 
 static void reset_sources(void)
 {
+    assert(!flows.leads);
     for (uint32_t i = 0; i < node.shards; i++) {
         struct flow_source *source = &flow_primary.sources[i];
         flow_backlog_reset(&source->backlog, FLOW_BEGIN);
@@ -94,6 +98,7 @@ static void reset_sources(void)
 
 static void begin_stream(void)
 {
+    assert(flows.orders.role == GROUP_PRIMARY);
     struct flow_position begin = {.flows = node.shards};
     flow__changes(&fork_point);
     memcpy(fork_slots, flows.slot_offset, sizeof fork_slots);
@@ -110,6 +115,7 @@ static void begin_stream(void)
 /* A fenced primary keeps its stream: it may be told to go on, and commands that were under way still end. */
 void flow__primary_obey(const struct group_orders *before)
 {
+    assert(workers_are_paused() && before->serial < flows.orders.serial);
     const struct group_orders *o = &flows.orders;
     bool primary = o->role == GROUP_PRIMARY;
     bool needed = o->replicas_count > 0 || o->mode == TOPO_SYNC_FSYNC;
@@ -136,6 +142,7 @@ static bool asks(const struct flow_feed *feed)
 
 static void make_plan(const struct flow_feed *feed, struct flow_plan *out)
 {
+    assert(flows.leads && feed->member);
     struct flow_changes now;
     uint64_t oldest[SHARDS_MAX] = {0};
     flow__changes(&now);
@@ -146,6 +153,7 @@ static void make_plan(const struct flow_feed *feed, struct flow_plan *out)
 
 static void join(const struct flow_feed *feed, struct flow_lane *lane)
 {
+    assert(lane->planned && lane->link != NULL);
     lane->stage = LANE_STREAMS;
     lane->session = feed->session;
     lane->planned = false;
@@ -153,11 +161,14 @@ static void join(const struct flow_feed *feed, struct flow_lane *lane)
 
 static void begin_plan(struct flow_feed *feed, struct flow_plan *plan)
 {
+    assert(asks(feed) && plan->start.stream == flows.stream);
     static const char *const kinds[] = {"partial resync", "repair", "full sync"};
     new_session(feed);
     plan->session = feed->session;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct flow_lane *lane = &feed->lanes[i];
+        assert(plan->start.offset[i] >= flow_primary.sources[i].backlog.begin);
+        assert(plan->cut[i] == flow_primary.sources[i].backlog.end);
         lane->sent = lane->keep = plan->start.offset[i];
         lane->cut = plan->cut[i];
         lane->planned = true;
@@ -172,6 +183,7 @@ static void begin_plan(struct flow_feed *feed, struct flow_plan *plan)
 
 void flow__primary_paused(void)
 {
+    assert(workers_are_paused());
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         struct flow_feed *feed = flow_primary.feeds[i];
         struct flow_plan plan;
@@ -185,6 +197,7 @@ void flow__primary_paused(void)
 /* In turn, so that a replica whose snapshots keep failing does not shut out the others. */
 static enum rc begin_snapshot(struct worker *w)
 {
+    assert(workers_are_paused());
     static uint32_t turn;
     (void)w;
     for (uint32_t i = 0; i < flow_primary.feeds_count && !atomic_load(&node.stopping); i++) {
@@ -213,6 +226,7 @@ static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_sna
 /* `why` NULL: silently. */
 void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char *why)
 {
+    assert(worker_is_self(fw->worker));
     uint32_t flow = fw->worker->index;
     struct flow_lane *lane = &feed->lanes[flow];
     if (lane->link == NULL) return;
@@ -242,6 +256,7 @@ static void log_refusal(struct flow_worker *fw, struct topo_id from, const char 
 
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from)
 {
+    assert(worker_is_self(fw->worker));
     static const char stranger[] = "it is no replica of this node";
     struct flow_feed *feed = find_feed(from);
     if (feed == NULL) {
@@ -275,6 +290,7 @@ static const char *on_msync(struct flow_feed *feed, const struct flow_msync *m)
 
 static const char *on_ack(struct flow_lane *lane, const struct flow_ack *ack)
 {
+    assert(lane->stage == LANE_STREAMS && lane->applied <= lane->sent);
     if (lane->snapshot_due || ack->applied > lane->sent || ack->applied < lane->applied)
         return "it acknowledges what it was not sent";
     lane->keep = ack->applied;
@@ -292,6 +308,7 @@ static const char *on_ack(struct flow_lane *lane, const struct flow_ack *ack)
 static const char *on_message(struct flow_worker *fw, struct flow_feed *feed,
                               const struct flow_message *m)
 {
+    assert(feed->member && flows.leads);
     bool first = fw->worker->index == 0;
     struct flow_lane *lane = &feed->lanes[fw->worker->index];
     if (m->type == FLOW_ACK && lane->stage == LANE_STREAMS) return on_ack(lane, &m->ack);
@@ -336,6 +353,7 @@ static void read_lane(struct flow_worker *fw, struct flow_feed *feed)
 
 void flow__primary_pass(struct flow_worker *fw)
 {
+    assert_slow(worker_is_self(fw->worker));
     struct worker *w = fw->worker;
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         struct flow_feed *feed = flow_primary.feeds[i];

@@ -24,8 +24,17 @@ static struct {
     char why[160], logged[160]; /* by the worker that set `failed` */
 } session = {.retry_ms = RETRY_MS_MIN};
 
+/* Stages follow in order. A dial may be repeated, and a session that has streamed ends by draining. */
+static bool may_enter(enum replica_stage from, enum replica_stage to)
+{
+    if (to == REPLICA_IDLE) return from != REPLICA_IDLE && from != REPLICA_STREAMS;
+    return to == from + 1 || (to == REPLICA_DIALS && from == REPLICA_DIALS);
+}
+
 static void enter(enum replica_stage stage)
 {
+    assert(worker_is_self(node.workers[0]) && may_enter(flow_replica.stage, stage));
+    assert((stage >= REPLICA_DIALS && stage <= REPLICA_PLANNED) || workers_are_paused());
     session.since_ms = flow__now_ms(flow__worker(0));
     flow_replica.stage = stage;
 }
@@ -44,6 +53,7 @@ void flow__replica_fail(const char *why)
 /* A copy begins by dropping keys, which a read that is on its way to its shard would find missing. No new ones are admitted. */
 static bool wait_for_reads(void)
 {
+    assert(flow_replica.stage == REPLICA_PLANNED);
     bool under_way = false;
     for (uint32_t i = 0; i < node.shards; i++)
         under_way |= node.workers[i]->outstanding > 0 || node.workers[i]->txn.waits > 0;
@@ -54,6 +64,7 @@ static bool wait_for_reads(void)
 
 static void begin_streaming(void)
 {
+    assert(flows.orders.role == GROUP_REPLICA && !flows.leads);
     const struct flow_plan *plan = &flow_replica.plan;
     uint32_t slots = flow_slots_count(&plan->slots);
     for (uint32_t i = 0; i < plan->start.flows; i++) {
@@ -77,6 +88,7 @@ static void begin_streaming(void)
 
 static void end_loading(uint64_t now_ms)
 {
+    assert(flows.loading && flows.stream == flow_replica.plan.start.stream);
     flows.loading = false;
     flow__log_positions();
     log_notice("flow", "the copy is complete after %.1f s",
@@ -100,6 +112,7 @@ static void close_session(uint64_t now_ms)
 
 bool flow__replica_paused(bool leave)
 {
+    assert(workers_are_paused() && flows.started);
     uint64_t now_ms = flow__now_ms(flow__worker(0));
     bool open = flow_replica.stage != REPLICA_IDLE && flow_replica.stage != REPLICA_DRAINS;
     if (open && (leave || session.failed)) close_session(now_ms);
@@ -132,6 +145,7 @@ static void close_inlet(struct flow_inlet *in)
 void flow__replica_accept(struct flow_worker *fw, struct flow_link *link, uint32_t flow,
                           uint64_t attempt)
 {
+    assert(flow < SHARDS_MAX && flow % node.shards == fw->worker->index);
     const struct group_orders *o = &flows.orders;
     struct flow_inlet *in = &flow_replica.inlets[flow];
     if (attempt != flow_replica.attempt ||
@@ -160,6 +174,7 @@ void flow__replica_accept(struct flow_worker *fw, struct flow_link *link, uint32
 
 static void on_offer(struct flow_inlet *in, const struct flow_offer *offer)
 {
+    assert(in == &flow_replica.inlets[0]);
     struct flow_changes mine;
     struct flow_have have;
     flow__changes(&mine);
@@ -171,6 +186,7 @@ static void on_offer(struct flow_inlet *in, const struct flow_offer *offer)
 /* These return NULL, or why the session is to end. */
 static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 {
+    assert(in == &flow_replica.inlets[in->layout.flow] && in->layout.flow < flows.count);
     bool in_snapshot = in->snapshot_due && in->received == flow_replica.plan.cut[in->layout.flow];
     if (in_snapshot == (m->type == FLOW_UNITS)) return "a message out of order";
     if (!buf_try_room(&in->partial, m->body.len)) return "out of memory";
@@ -211,6 +227,7 @@ static const char *on_message(struct flow_inlet *in, const struct flow_message *
 
 static void read_inlet(struct flow_worker *fw, struct flow_inlet *in)
 {
+    assert(in->attempt == flow_replica.attempt && flows.orders.role == GROUP_REPLICA);
     struct flow_message m;
     const char *why = NULL;
     while (why == NULL && flow_replica.stage != REPLICA_PLANNED && flow_link_next(in->link, &m)) {
@@ -226,6 +243,7 @@ static void read_inlet(struct flow_worker *fw, struct flow_inlet *in)
 /* Worker 0. A replica whose disk is full would only make its primary take snapshots in vain. */
 static void dial_if_due(struct flow_worker *fw)
 {
+    assert(fw->worker->index == 0);
     uint64_t now_ms = flow__now_ms(fw);
     if (flows.orders.role != GROUP_REPLICA || flow_replica.stage > REPLICA_DIALS ||
         now_ms < session.dial_ms || atomic_load(&node.shared.refusing) != 0)
@@ -245,6 +263,7 @@ static bool ack_is_due(const struct flow_inlet *in, struct flow_ack *ack_out)
 
 void flow__replica_pass(struct flow_worker *fw)
 {
+    assert_slow(worker_is_self(fw->worker));
     bool streams = flow_replica.stage == REPLICA_STREAMS;
     struct flow_ack ack;
     if (fw->worker->index == 0) dial_if_due(fw);
@@ -271,6 +290,7 @@ static void write_inlet(struct flow_inlet *in, uint64_t now_ms)
     struct flow_ack ack;
     if (flow_link_busy(in->link)) return;
     if (ack_is_due(in, &ack)) {
+        assert(ack.applied >= in->told.applied && ack.applied <= in->received);
         in->told = ack;
         flow_link_put(in->link, FLOW_ACK, &ack, sizeof ack);
     }
@@ -288,6 +308,7 @@ static void write_inlet(struct flow_inlet *in, uint64_t now_ms)
 
 void flow__replica_output(struct flow_worker *fw, bool durable_rose)
 {
+    assert(worker_is_self(fw->worker) && !flows.leads);
     uint32_t me = fw->worker->index;
     if (flow_replica.stage == REPLICA_STREAMS && (flow__apply_publish(fw) || durable_rose)) {
         uint64_t receivers = 0;

@@ -42,6 +42,7 @@ static uint32_t lag_ms(struct flow_feed *feed)
         feed->lag.ends_ms = now_ms;
         memcpy(feed->lag.ends, ends, sizeof ends);
     }
+    assert(feed->lag.caught_ms <= now_ms);
     uint64_t lag = has_all ? 0 : now_ms - feed->lag.caught_ms + 1;
     return feed->lag.caught_ms != 0 && lag < GROUP_NO_STREAM ? (uint32_t)lag : GROUP_NO_STREAM;
 }
@@ -58,6 +59,7 @@ static void report_started(struct group_report *out)
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         struct flow_feed *feed = flow_primary.feeds[i];
         if (!feed->member) continue;
+        assert(flows.leads);
         out->replicas[out->replicas_count++] =
             (struct group_progress){.who = feed->who, .lag_ms = lag_ms(feed)};
     }
@@ -65,6 +67,7 @@ static void report_started(struct group_report *out)
 
 void flow_report(struct group_report *out)
 {
+    assert(worker_is_self(NULL));
     *out = (struct group_report){.intact = false};
     (void)pthread_mutex_lock(&flows.lock);
     if (flows.started) report_started(out);
@@ -158,6 +161,7 @@ static uint64_t uncommitted_bytes(void)
     uint64_t bytes = 0;
     for (uint32_t i = 0; flows.leads && i < node.shards; i++) {
         uint64_t committed = flow_primary.sources[i].committed;
+        assert(committed <= stat_get(&flow__worker(i)->applied[i]));
         bytes += stat_get(&flow__worker(i)->applied[i]) - committed;
     }
     return bytes;

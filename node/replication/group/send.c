@@ -64,6 +64,7 @@ static void save_library(void *snapshot, struct bytes text)
 
 void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
 {
+    assert(workers_are_paused() && walks_left == 0 && plan->kind != FLOW_CONTINUE);
     walked_slots = plan->slots;
     walks_left = node.shards;
     if (plan->kind == FLOW_FULL) script_each_library(save_library, &feed->lanes[0].snapshot);
@@ -71,6 +72,7 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         struct shard *s = &node.workers[i]->shard;
         struct flow_source *source = &flow_primary.sources[i];
         struct flow_lane *lane = &feed->lanes[i];
+        assert(!source->walks && !lane->snapshot_due);
         if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_unit, &lane->snapshot);
         lane->snapshot_due = true;
         /* Giving up on a backlog that is smaller than the data would only start a longer copy. */
@@ -87,6 +89,7 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
 
 void flow__snapshot_cancel(uint32_t flow, struct flow_lane *lane)
 {
+    assert(worker_is_held(node.workers[flow]));
     if (flow_primary.sources[flow].walk_for == lane) flow_primary.sources[flow].walk_for = NULL;
     if (lane->snapshot_due) lane->keep = UINT64_MAX;
     flow_backlog_reset(&lane->snapshot, 0);
@@ -109,6 +112,7 @@ static bool may_walk(const struct flow_source *source)
 {
     const struct flow_lane *lane = source->walk_for;
     if (!source->walks || lane == NULL) return source->walks;
+    assert(lane->snapshot_due && lane->snapshot_sent <= lane->snapshot.end);
     return lane->snapshot.end - lane->snapshot_sent <
            (yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_AHEAD_BYTES);
 }
@@ -131,6 +135,7 @@ static uint32_t slice_us(struct flow_source *source, uint32_t budget_us)
 
 static void walk(struct flow_source *source, uint32_t budget_us)
 {
+    assert(source->walks && walks_left > 0);
     if (budget_us == 0) return;
     source->walked_ns = source->walk.shard->reactor.mono_ns;
     if (source->walk_for == NULL) snap_effects_give_up(&source->walk);
@@ -147,6 +152,7 @@ static void walk(struct flow_source *source, uint32_t budget_us)
 static void put_range(struct flow_link *link, enum flow_type type, struct flow_backlog *from,
                       uint64_t *sent, uint64_t end)
 {
+    assert(*sent <= end && end <= from->end);
     while (*sent < end && link->out.len < SEND_BYTES) {
         bool more;
         size_t max = end - *sent < FLOW_BODY_MAX ? (size_t)(end - *sent) : FLOW_BODY_MAX;
@@ -158,6 +164,7 @@ static void put_range(struct flow_link *link, enum flow_type type, struct flow_b
 
 static void put_snapshot(const struct flow_source *source, struct flow_lane *lane)
 {
+    assert(lane->snapshot_due && lane->sent == lane->cut);
     bool walked = source->walk_for != lane;
     uint64_t least = yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_SEND_BYTES;
     if (!walked && lane->snapshot.end - lane->snapshot_sent < least) return;
@@ -171,6 +178,7 @@ static void put_snapshot(const struct flow_source *source, struct flow_lane *lan
 static void put_stream(uint32_t flow, struct flow_lane *lane)
 {
     struct flow_source *source = &flow_primary.sources[flow];
+    assert(lane->applied <= lane->sent && lane->sent >= source->backlog.begin);
     uint64_t fsync = atomic_load(&flows.fsync_wanted[flow]);
     if (fsync > lane->fsync_told) flow_link_put(lane->link, FLOW_FSYNC, &fsync, sizeof fsync);
     lane->fsync_told = fsync;
@@ -216,6 +224,7 @@ bool flow__primary_has_output(const struct flow_worker *fw)
 /* The limit is the node's: a flow may use more than its share while the others do not. */
 static void trim_backlog(struct flow_worker *fw)
 {
+    assert(flows.leads && worker_is_self(fw->worker));
     struct flow_source *source = source_of(fw);
     struct flow_backlog *b = &source->backlog;
     uint64_t share = backlog_limit() / node.shards, kept = KEPT_BYTES;
@@ -253,7 +262,9 @@ void flow__commit(struct flow_worker *fw)
     struct flow_source *source = source_of(fw);
     uint32_t flow = fw->worker->index;
     if (!flows.leads || flows.orders.role != GROUP_PRIMARY || flows.orders.too_few) return;
+    assert(worker_is_self(fw->worker) && source->backlog.end == fw->applied[flow]);
     uint64_t applied = source->backlog.end, durable = fw->durable[flow];
+    assert(source->committed <= applied && durable <= applied);
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         const struct flow_lane *lane = &flow_primary.feeds[i]->lanes[flow];
         if (!flow_primary.feeds[i]->awaited) continue;

@@ -111,6 +111,7 @@ enum rc flow_message_take(struct bytes *in, struct flow_message *out, const char
 /* Block b of slots is in flow b % flows and on shard b % shards, so the two agree modulo the greatest common divisor. */
 struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards)
 {
+    assert(flow < flows && flows <= SHARDS_MAX && shards > 0 && shards <= SHARDS_MAX);
     struct flow_layout layout = {.flow = flow, .flows = flows, .shards = shards};
     uint32_t divisor = shards;
     while (flows % divisor != 0 || shards % divisor != 0)

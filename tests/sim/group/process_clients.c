@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "cluster/topology/slotmap.h"
+#include "node/dispatch/barrier.h"
 #include "node/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
 #include "shard/types/str.h"
 #include "tests/sim/group/process_priv.h"
@@ -69,6 +70,7 @@ static void append_to_pair(struct bytes value)
     uint32_t count = both[0] == both[1] ? 1 : 2;
     uint64_t txid = count > 1 ? node_txid(worker_self()) : 0;
     uint64_t mask = count > 1 ? 1u << both[0]->index | 1u << both[1]->index : 0;
+    if (!barrier_begin(worker_self())) return;
     for (uint32_t i = 0; i < count; i++)
         shard_tx_begin(both[i], txid, mask);
     run_write(OP_APPEND, &keys[PAIRED_KEY], value);
@@ -77,6 +79,7 @@ static void append_to_pair(struct bytes value)
         shard_tx_end(both[i]);
         workers_write_log(both[i]);
     }
+    barrier_end();
 }
 
 /* Larger than a message and than the backlog. */

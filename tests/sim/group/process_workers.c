@@ -2,6 +2,7 @@
  * and reactor. They take whole turns, in an order drawn by the seed, and only when something would wake a real one. */
 #include "cluster/topology/slotmap.h"
 #include "node/cluster/cluster.h"
+#include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
@@ -63,6 +64,18 @@ void rng_secret(void *out, size_t bytes)
 struct worker *worker_self(void)
 {
     return self;
+}
+
+/* Only one worker runs at a time, so the others are paused already. */
+bool barrier_begin(struct worker *w)
+{
+    node.barrier.paused = (UINT64_MAX >> (64 - node.shards)) & ~(UINT64_C(1) << w->index);
+    return w->holds_barrier = true;
+}
+
+void barrier_end(void)
+{
+    self->holds_barrier = false;
 }
 
 void multishard_when_alone(struct worker *w, multishard_alone *work)
@@ -182,7 +195,9 @@ static void run_barriers(struct worker *w)
     saving_due = NULL;
     if (work != NULL) work(w, true);
     promoted_while_loading = flows.leads && (promoted_while_loading || was_loading);
-    enum rc rc = saving != NULL ? saving->begin(w) : RC_OK;
+    if (saving == NULL || !barrier_begin(w)) return;
+    enum rc rc = saving->begin(w);
+    barrier_end();
     if (rc != RC_OK) saving->failed(rc);
 }
 
@@ -211,6 +226,7 @@ static bool run_worker(uint32_t index)
     t->woken = false;
     (void)enter(index);
     reactor_turn(r, false);
+    self = NULL;
     uint64_t wait_ms = timer_wait_ms(r->timers, step_ms);
     t->timer_ms = wait_ms == UINT64_MAX ? wait_ms : step_ms + wait_ms;
     return true;
@@ -221,11 +237,12 @@ static void run_disk(struct world *w)
     bool full = w->now_ms < this_node->disk_full_ms;
     if (node.shared.refusing != full) node.shared.refusing = full;
     for (uint32_t i = 0; i < node.shards && !full; i++) {
-        struct shard *s = &node.workers[i]->shard;
+        struct shard *s = &enter(i)->shard;
         if (w->now_ms % 1000 == 0) journal_sync_now(s->journal);
         if (w->now_ms < this_node->disk_slow_ms && world_draw(w, 20) != 0) continue;
         if (disk_complete_sync(s->journal)) log_moved(s);
     }
+    self = NULL;
 }
 
 /* Mostly until all sleep; else work is left for the next step, and for a fault to meet. */
@@ -294,14 +311,22 @@ static void start(struct world_node *n)
         open_worker(i);
     for (uint32_t i = 0; i < node.shards && n->world->persistent; i++)
         open_log(&enter(i)->shard);
+    self = NULL;
     node.load.phase = NODE_SERVES;
     flow_loop_part.tick(NULL);
     clients_open();
 }
 
+static void while_paused(void (*work)(void))
+{
+    if (barrier_begin(enter(0))) work();
+    barrier_end();
+    self = NULL;
+}
+
 static struct group_position position(void)
 {
-    if (!flows.started) flow__recover();
+    if (!flows.started) while_paused(flow__recover);
     return (struct group_position){flows.loading ? 0 : flows.history, flow__offset()};
 }
 
@@ -335,7 +360,7 @@ static void free_process(void)
     for (uint32_t kind = 0; kind < FLOW_KINDS; kind++)
         this_node->world->counts->resyncs[kind] += flows.resyncs[kind];
     node.stopping = true;
-    clients_close();
+    while_paused(clients_close);
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = enter(i);
         w->stage = WORKER_STOPS;
@@ -343,8 +368,9 @@ static void free_process(void)
         flow_part.close_files(w);
         (void)io_turn(w->shard.io, 0);
     }
+    self = NULL;
     run_ctl(0);
-    free_flows();
+    while_paused(free_flows);
     for (uint32_t i = 0; i < node.shards; i++)
         free_worker(enter(i));
     if (node.track != NULL) journal_track_free(node.track);

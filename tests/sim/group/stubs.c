@@ -4,7 +4,6 @@
 #include "node/cluster/group.h"
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
-#include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/dump.h"
@@ -44,10 +43,6 @@ const struct cmd_spec *const *command_rows(void)
 
 // clang-format off
 uint64_t node_txid(struct worker *w) { return ++w->txids * SHARDS_MAX + w->index; }
-
-/* Only one worker runs at a time. */
-bool barrier_begin(struct worker *w) { return true; }
-void barrier_end(void) {}
 
 /* Errors and redirections say nothing about data, so they are dropped. */
 void dispatch_refuse(struct conn *c, const struct request *rq, const char *error) {}
