@@ -239,20 +239,25 @@ void worker_answer_gated(struct worker *w, struct everywhere *e, uint64_t lsn)
         worker_answer(w, e);
 }
 
+/* The list must be whole before the answer leaves: a search that is repeated then may add another one. */
+static struct held_answer take_held(struct worker *w, struct held_answer **link)
+{
+    struct held_answer h = **link;
+    mem_free(MEM_REPLY, *link, sizeof h);
+    *link = h.next;
+    if (h.next == NULL) w->held_tail = link;
+    return h;
+}
+
 void dispatch_durable(struct worker *w, uint64_t lsn)
 {
-    struct held_answer **link = &w->held_head;
-    w->held_tail = link;
-    while (*link != NULL) {
-        struct held_answer *h = *link;
-        if (h->lsn <= lsn) {
-            let_go(w, h);
-            *link = h->next;
-            mem_free(MEM_REPLY, h, sizeof *h);
-        } else {
-            link = &h->next;
-            w->held_tail = link;
+    for (struct held_answer **link = &w->held_head; *link != NULL;) {
+        if ((*link)->lsn > lsn) {
+            link = &(*link)->next;
+            continue;
         }
+        struct held_answer h = take_held(w, link);
+        let_go(w, &h);
     }
 }
 
@@ -289,12 +294,9 @@ void dispatch_fail_gated(struct worker *w)
 {
     static const char text[] = OUTCOME_UNKNOWN;
     while (w->held_head != NULL) {
-        struct held_answer *h = w->held_head;
-        w->held_head = h->next;
-        fail_answer(w, h, bytes_view(text, sizeof text - 1));
-        mem_free(MEM_REPLY, h, sizeof *h);
+        struct held_answer h = take_held(w, &w->held_head);
+        fail_answer(w, &h, bytes_view(text, sizeof text - 1));
     }
-    w->held_tail = &w->held_head;
 }
 
 /* ---- on the worker that asked */

@@ -414,6 +414,31 @@ def test_a_search_matches_all_documents_of_a_commit_or_none(shards):
         together(*(client_of(own, work, timeout=120) for work in (write, search) * 2))
 
 
+def test_a_repeated_search_is_answered_while_its_shard_waits_for_the_disk():
+    """The repeat begins while held answers are released, and its own answer is held behind newer writes."""
+    ended = []
+
+    def commit(c):
+        try:
+            keys = [f"doc:{c.call('CLIENT', 'ID')}:{i}" for i in range(2)]
+            for _ in range(200):
+                run(c, BEGIN, *(("HSET", key, "t", "word") for key in keys), COMMIT)
+        finally:
+            ended.append(True)
+
+    def write(c):
+        while len(ended) < 2:
+            c.call("MSET", KEYS[0], 1, KEYS[1], 1, KEYS[2], 1)
+
+    def search(c):
+        while len(ended) < 2:
+            assert c.call("FT.SEARCH", "docs", "word", "NOCONTENT", "TIMEOUT", 0)[0] in (0, 2, 4)
+
+    with start_moon(shards=3, args=["--appendonly", "yes", "--appendfsync", "always"]) as own:
+        run(own.client(), "FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT")
+        together(*(client_of(own, work) for work in (commit, write, search, search) * 2))
+
+
 def test_beside_other_writers_and_clients_that_vanish():
     def transfer(c):
         while c.call("INCR", "rounds") < 300:
