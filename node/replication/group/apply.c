@@ -38,6 +38,7 @@ static atomic_bool damaged;
 
 static void add_block(struct flow_inlet *in, enum flow_type type, struct buf bytes)
 {
+    assert(in->layout.readers != 0 && (in->newest == NULL || in->newest->next == NULL));
     struct flow_block *b = mem_alloc(MEM_JOURNAL, sizeof *b);
     *b = (struct flow_block){.readers = (uint32_t)__builtin_popcountll(in->layout.readers),
                              .type = type,
@@ -51,6 +52,8 @@ static void add_block(struct flow_inlet *in, enum flow_type type, struct buf byt
 
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
 {
+    assert(flow_replica.stage == REPLICA_STREAMS);
+    assert(worker_is_self(node.workers[in->layout.flow % node.shards]));
     bool large = in->partial.len > FLOW_BODY_MAX;
     add_block(in, type, in->partial);
     buf_init(&in->partial, MEM_JOURNAL);
@@ -61,9 +64,11 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
 static void leave_block(struct reader *r, uint32_t flow)
 {
     struct flow_block *b = r->block;
+    assert(b->readers > 0);
     r->block = b->next;
     r->at = 0;
     if (atomic_fetch_sub(&b->readers, 1) > 1) return;
+    assert(flow_replica.inlets[flow].queued_bytes >= sizeof *b + b->bytes.len);
     if (atomic_fetch_sub(&flow_replica.inlets[flow].queued_bytes, sizeof *b + b->bytes.len) >
         FLOW_QUEUE_BYTES)
         flow__wake(UINT64_C(1) << flow % node.shards);
@@ -74,6 +79,7 @@ static void leave_block(struct reader *r, uint32_t flow)
 /* Moves on to the next block that holds something. False: none does. */
 static bool has_units(struct reader *r, uint32_t flow)
 {
+    assert(r->at <= r->block->bytes.len);
     while (r->at == r->block->bytes.len) {
         if (r->block->next == NULL) return false;
         leave_block(r, flow);
@@ -102,6 +108,7 @@ static COLD void damage(const char *what, const struct buf *detail)
 
 static void run_unit(struct shard *s, const struct journal_unit *u)
 {
+    assert_slow(flow__worker(s->index)->applying && worker_is_held(node.workers[s->index]));
     struct buf why = {.tag = MEM_CLUSTER};
     enum rc rc = shard_apply(s, u, &why);
     if (likely(rc == RC_OK)) return;
@@ -153,6 +160,7 @@ static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow
     bool live = r->block->type == FLOW_UNITS;
     uint64_t end = r->block->offset + r->at + g->bytes;
     struct journal_unit_raw u = g->first;
+    assert_slow(r->at + g->bytes <= r->block->bytes.len);
     for (size_t at = 0; at < g->bytes; at += u.bytes) {
         if (at > 0 && journal_unit_decode(data + at, g->bytes - at, &u) != RC_OK) return;
         if (u.slot != JOURNAL_SLOT_ALL && slot_shard(u.slot, s->count) != s->index) continue;
@@ -170,6 +178,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
     r->at += g->bytes;
     r->stands = false;
     if (r->block->type != FLOW_UNITS || unlikely(damaged)) return;
+    assert(fw->applied[flow] + g->bytes == r->block->offset + r->at);
     stat_set(&fw->applied[flow], r->block->offset + r->at);
     fw->moved = true;
 }
@@ -209,6 +218,7 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
 
 static bool load_strings(struct shard *s, struct reader *r)
 {
+    assert(r->block->type == FLOW_SNAPSHOT && flows.loading);
     const struct buf *b = &r->block->bytes;
     shard_tx_begin(s, 0, 0);
     size_t done = shard_load_strings(s, bytes_view(b->data + r->at, b->len - r->at), BATCH_STRINGS);
@@ -224,6 +234,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     struct reader *r = &appliers[s->index].readers[flow];
     struct flow_group groups[BATCH_GROUPS];
     uint32_t count = 0;
+    assert(appliers[s->index].drop_slot == SLOT_COUNT);
     if (!flow__reads(fw, flow) || r->stands || !has_units(r, flow)) return false;
     if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
     for (size_t at = r->at; count < BATCH_GROUPS && at < r->block->bytes.len; count++) {
@@ -265,6 +276,7 @@ static bool drop_keys(struct shard *s)
                                          db_slot_count(s->ks, 0, (uint16_t)a->drop_slot) == 0))
         a->drop_slot++;
     if (a->drop_slot == SLOT_COUNT) return false;
+    assert(flows.loading && flow_replica.plan.kind == FLOW_REPAIR);
     uint16_t slot = (uint16_t)a->drop_slot;
     struct buf names = {.tag = MEM_CLUSTER};
     if (db_scan_slot(a->drop_cursor) != slot) a->drop_cursor = db_scan_from_slot(slot);
@@ -303,6 +315,7 @@ static bool may_apply(struct flow_worker *fw)
 
 void flow__apply_pass(struct flow_worker *fw)
 {
+    assert(worker_is_self(fw->worker) && flow_replica.stage >= REPLICA_STREAMS && !flows.leads);
     struct shard *s = &fw->worker->shard;
     if (!may_apply(fw)) return;
     uint64_t until_ns = clock_mono_ns(s->reactor.clock) + SLICE_NS;
@@ -322,6 +335,7 @@ bool flow__apply_publish(struct flow_worker *fw)
     bool moved = false;
     for (uint32_t i = 0; i < flows.count; i++) {
         struct reader *r = &appliers[fw->worker->index].readers[i];
+        assert(r->written <= fw->applied[i]);
         moved |= r->written != fw->applied[i];
         stat_set(&r->written, fw->applied[i]);
     }
@@ -330,6 +344,7 @@ bool flow__apply_publish(struct flow_worker *fw)
 
 struct flow_ack flow__apply_ack(uint32_t flow)
 {
+    assert(!flows.loading && flow < flows.count);
     struct flow_ack ack = {UINT64_MAX, UINT64_MAX, worker_self()->shard.journal != NULL};
     for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1) {
         uint32_t shard = (uint32_t)__builtin_ctzll(left);
@@ -348,6 +363,7 @@ struct flow_ack flow__apply_ack(uint32_t flow)
 static void on_all_shards(struct worker *w, void (*work)(struct flow_worker *fw, uint64_t arg),
                           uint64_t arg)
 {
+    assert(workers_are_paused());
     uint64_t txid = node.shards > 1 ? node_txid(w) : 0;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct flow_worker *fw = flow__worker(i);
@@ -368,6 +384,7 @@ static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
         const struct reader *r = &appliers[fw->worker->index].readers[i];
         struct flow_group g;
         if (!(of_flows >> i & 1) || !flow__reads(fw, i) || !scan(r, r->at, i, &g)) continue;
+        assert(r->stands);
         apply_group(fw, i, &g);
         pass_group(fw, i, &g);
     }
@@ -384,6 +401,7 @@ static bool stands_at(uint32_t flow, struct flow_group *out)
 
 void flow__apply_paused(struct worker *w)
 {
+    assert(workers_are_paused());
     struct flow_group groups[SHARDS_MAX];
     uint64_t standing = 0, awaited = 0;
     if (flow_replica.stage < REPLICA_STREAMS || damaged) return;
@@ -424,6 +442,7 @@ void flow__apply_clear(struct worker *w)
 
 void flow__apply_begin(struct worker *w)
 {
+    assert(flow_replica.stage == REPLICA_PLANNED && appliers[0].readers[0].block == NULL);
     const struct flow_plan *plan = &flow_replica.plan;
     flow__place(&plan->start, plan->kind != FLOW_CONTINUE);
     flow__tap_shards();
@@ -450,11 +469,13 @@ void flow__apply_begin(struct worker *w)
 
 bool flow__apply_loaded(void)
 {
+    assert(flow_replica.stage >= REPLICA_STREAMS);
     return snapshots_left == 0 && !damaged;
 }
 
 bool flow__apply_drained(void)
 {
+    assert(workers_are_paused() && flow_replica.stage == REPLICA_DRAINS);
     if (damaged || atomic_load(&node.shared.refusing) != 0) return true;
     for (uint32_t shard = 0; shard < node.shards; shard++)
         for (uint32_t i = 0; i < flows.count; i++) {
@@ -468,6 +489,7 @@ bool flow__apply_drained(void)
 
 void flow__apply_end(void)
 {
+    assert(workers_are_paused());
     for (uint32_t shard = 0; shard < node.shards; shard++) {
         for (uint32_t i = 0; i < flows.count; i++)
             while (appliers[shard].readers[i].block != NULL)

@@ -240,7 +240,7 @@ static void read_inlet(struct flow_worker *fw, struct flow_inlet *in)
     close_inlet(in);
 }
 
-/* Worker 0. A replica whose disk is full would only make its primary take snapshots in vain. */
+/* A replica whose disk is full would only make its primary take snapshots in vain. */
 static void dial_if_due(struct flow_worker *fw)
 {
     assert(fw->worker->index == 0);
