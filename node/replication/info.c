@@ -77,6 +77,7 @@ void replication_info(struct info_writer *w, const struct info_sums *t)
     uint64_t offset = role_offset();
     info_str(w, "master_failover_state", failover_state());
     backlog_lock();
+    assert(backlog.ring.first <= backlog.ring.end);
     info_str(w, "master_replid", backlog.id);
     info_str(w, "master_replid2", backlog.previous_id);
     info_u64(w, "master_repl_offset", offset);

@@ -39,6 +39,7 @@ static void release_writer(struct conn *c, void *ctx)
 
 static void on_demoted(struct worker *w)
 {
+    assert(worker_is_self(w));
     worker_each_conn(w, release_writer, NULL);
     if (w->index != 0 || !config.cluster_enabled) return;
     backlog_lock(); /* what the cluster replicates to this node is not in its stream */
@@ -54,6 +55,7 @@ static bool pending(const struct worker *w)
 /* Out of line: a pass without news pays for one test. */
 __attribute__((noinline)) static void see_to_due(struct worker *w)
 {
+    assert(worker_is_self(w));
     feed_flush(); /* first, so that replicas of this worker get it in this pass */
     uint32_t due = atomic_exchange(due_of(w), 0);
     if (due & WAKE_DEMOTED) on_demoted(w);

@@ -14,6 +14,7 @@ static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* then NULL 
 
 void role_set_limit(enum role_limit limit, bool on)
 {
+    assert(limit != ROLE_REPLICA);
     if (((atomic_load(&role_limits) & limit) != 0) == on) return;
     if (on)
         atomic_fetch_or(&role_limits, limit);
@@ -23,9 +24,11 @@ void role_set_limit(enum role_limit limit, bool on)
 
 void role_set_replica(bool replica)
 {
+    assert(workers_are_paused() || node_loading());
     uint32_t before = replica ? atomic_fetch_or(&role_limits, ROLE_REPLICA)
                               : atomic_fetch_and(&role_limits, ~(uint32_t)ROLE_REPLICA);
     if (((before & ROLE_REPLICA) != 0) == replica) return;
+    assert(replica || atomic_load(&node.shared.key_holds) > 0);
     atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
     temporal_set_replica(replica);
     log_set_role(replica ? 'S' : 'M');
@@ -56,6 +59,7 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
 
 static const char *refusal(struct needs n)
 {
+    assert_slow(!worker_is_self(NULL));
     if (!node_loading()) role_set_limit(ROLE_STARTING, false);
     uint32_t limits = atomic_load(&role_limits);
     if (limits & ROLE_REPLICA) {

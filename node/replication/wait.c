@@ -54,10 +54,12 @@ static void forget(struct conn *c)
     struct wait *x = c->part[CONN_PART(wait)];
     struct worker *w = c->worker;
     if (x == NULL) return;
+    assert(worker_is_held(w) && x->conn == c && *x->link == x);
     *x->link = x->next;
     if (x->next != NULL) x->next->link = x->link;
     if (*waits_of(w) == NULL) atomic_fetch_and(&waiting_workers, ~(UINT64_C(1) << w->index));
     timer_cancel(w->shard.reactor.timers, &x->timer);
+    assert(atomic_load_explicit(&node.blocked, memory_order_relaxed) > 0);
     atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
     c->part[CONN_PART(wait)] = NULL;
     mem_free(MEM_EXEC, x, sizeof *x);
@@ -80,6 +82,7 @@ bool wait_release(struct conn *c, struct bytes error)
 
 static void check(struct wait *x)
 {
+    assert(x->conn->part[CONN_PART(wait)] == x);
     struct reactor *r = &x->conn->worker->shard.reactor;
     uint64_t now_ms = reactor_mono_ms(r), next_ms = now_ms + (x->logs > 0 ? DISK_POLL_MS : POLL_MS);
     feed_settle(&x->mark);
@@ -94,6 +97,7 @@ static void check(struct wait *x)
 
 void wait_check(struct worker *w)
 {
+    assert(worker_is_self(w));
     for (struct wait *x = *waits_of(w), *next; x != NULL; x = next) {
         next = x->next;
         check(x);
@@ -117,6 +121,7 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
         return;
     }
     struct worker *w = c->worker;
+    assert(worker_is_self(w) && c->part[CONN_PART(wait)] == NULL && timeout_ms >= 0);
     struct wait *x = mem_alloc(MEM_EXEC, sizeof *x);
     *x = *wanted;
     x->conn = c;

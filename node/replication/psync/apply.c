@@ -58,6 +58,7 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
 
 bool apply_has_room(void)
 {
+    assert(workers_are_paused());
     if (atomic_load(&node.shared.refusing) != 0) return false;
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct shard *s = &node.workers[i]->shard;
@@ -99,6 +100,7 @@ static void set_time(struct cross *all, int64_t now_ms)
 static void run_on_all(struct worker *w, const struct request *rq, int64_t now_ms,
                        struct reply *reply)
 {
+    assert(__builtin_popcountll(w->cross.mask) == (int)node.shards);
     struct cross *all = &w->cross;
     int64_t own_ms = all->home_ms;
     bool alone = !all->in_tx;
@@ -125,6 +127,7 @@ static bool changes_data(const struct cmd_spec *spec)
 
 enum rc apply_request(struct worker *w, const struct request *rq, int64_t now_ms)
 {
+    assert_slow(w->index == 0 && workers_are_paused());
     static struct buf said = {.tag = MEM_NODE};
     struct reply reply = {.out = &said, .proto = 2};
     said.len = 0;
@@ -153,6 +156,7 @@ enum rc apply_words(struct worker *w, uint8_t db, const struct bytes *argv, uint
 
 enum rc apply_unit(struct worker *w, struct journal_unit u)
 {
+    assert(w->index == 0 && workers_are_paused());
     struct buf why;
     enum rc rc = RC_OK;
     bool alone = !w->cross.in_tx;

@@ -8,15 +8,25 @@ struct backlog backlog;
 static pthread_mutex_t lock =
     PTHREAD_ADAPTIVE_MUTEX_INITIALIZER_NP; /* held for a copy: spin first */
 static uint64_t to_wake;                   /* bits of workers */
+static _Thread_local bool locked;
+
+bool backlog_is_locked(void)
+{
+    return locked;
+}
 
 void backlog_lock(void)
 {
+    assert(!locked);
     (void)pthread_mutex_lock(&lock);
+    locked = true;
 }
 
 void backlog_unlock(void)
 {
+    assert(locked);
     uint64_t workers = to_wake;
+    locked = false;
     to_wake = 0;
     (void)pthread_mutex_unlock(&lock);
     if (workers != 0) replication_wake(workers, WAKE_REPLICAS);
@@ -24,33 +34,45 @@ void backlog_unlock(void)
 
 void backlog_wake(const struct replica *r)
 {
+    assert(backlog_is_locked());
     to_wake |= UINT64_C(1) << r->worker;
 }
 
 /* Replicas have no buffers of their own: the ring keeps what the slowest still needs. */
 void backlog_add(struct bytes b)
 {
+    assert(backlog_is_locked());
     ring_add(&backlog.ring, b);
     uint64_t end = backlog.ring.end, size = replication_opts.backlog_bytes;
     uint64_t keep = end > size ? end - size : 0;
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next) {
         if (r->state == REPLICA_WAITS || r->state == REPLICA_DROPPED || r->rdb_only) continue;
+        assert(r->sent >= backlog.ring.first && r->sent <= end);
         if (r->sent < keep) keep = r->sent;
         if (r->state == REPLICA_ONLINE) backlog_wake(r);
     }
     ring_drop_before(&backlog.ring, keep);
 }
 
+void backlog_set_state(struct replica *r, enum replica_state state)
+{
+    assert(locked && r->listed && state > r->state);
+    assert(state != REPLICA_LOADS || r->state == REPLICA_COPIES);
+    r->state = state;
+}
+
 void backlog_drop(struct replica *r, const char *why)
 {
+    assert(backlog_is_locked());
     if (r->state == REPLICA_DROPPED) return;
     log_notice("replication", "disconnecting replica %s:%u: %s", r->host, r->port, why);
-    r->state = REPLICA_DROPPED;
+    backlog_set_state(r, REPLICA_DROPPED);
     backlog_wake(r);
 }
 
 void backlog_rename(const char *id)
 {
+    assert(backlog_is_locked());
     memcpy(backlog.previous_id, backlog.id, REPL_ID_LEN);
     backlog.previous_end = (int64_t)backlog.ring.end;
     backlog.used_ms = replication_now_ms();

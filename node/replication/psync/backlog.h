@@ -48,7 +48,9 @@ struct backlog {
 extern struct backlog backlog;
 
 void backlog_lock(void);
-void backlog_unlock(void); /* wakes the workers whose replicas have something new */
+void backlog_unlock(void);    /* wakes the workers whose replicas have something new */
+bool backlog_is_locked(void); /* by this thread */
+void backlog_set_state(struct replica *r, enum replica_state state);
 void backlog_add(struct bytes b);
 void backlog_wake(const struct replica *r);
 void backlog_drop(struct replica *r, const char *why);

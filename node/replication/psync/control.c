@@ -27,6 +27,7 @@ static void on_timer(struct timer *t)
 
 static void step_later(struct worker *w)
 {
+    assert(worker_is_self(w) && w->index == 0);
     static struct timer timer = {.fire = on_timer};
     if (!timer_armed(&timer)) reactor_arm(&w->shard.reactor, &timer, AGAIN_MS);
 }
@@ -44,6 +45,7 @@ static bool is_backlog_unused(void)
 
 static void free_backlog(void)
 {
+    assert(!role_is_replica() && saving_now() == NULL);
     feed_switch(false);
     backlog_lock();
     backlog_restart(NULL, backlog.ring.end);
@@ -71,6 +73,7 @@ static enum job_result run_job(struct worker *w)
     lift_bounds(&w->cross, true);
     if (staging_needs_sweep()) staging_sweep(w);
     enum job_result result = follow_run_job(w);
+    assert(!w->cross.in_tx);
     lift_bounds(&w->cross, false);
     feed_mute(false);
     for (uint32_t i = 0; i < count; i++)
@@ -83,6 +86,7 @@ static enum job_result run_job(struct worker *w)
 /* Gives the shards back. */
 static void work_on_all(struct worker *w)
 {
+    assert(w->index == 0 && workers_are_paused());
     if (is_backlog_unused()) free_backlog();
     failover_step();
     enum job_result result = run_job(w);
@@ -95,6 +99,7 @@ static void work_on_all(struct worker *w)
 
 static void when_alone(struct worker *w, bool alone)
 {
+    assert(waits_for_transactions);
     waits_for_transactions = false;
     if (alone && !atomic_load(&node.stopping) && cross_take_all(w))
         work_on_all(w);
@@ -104,6 +109,7 @@ static void when_alone(struct worker *w, bool alone)
 
 void control_step(struct worker *w)
 {
+    assert(worker_is_self(w) && w->index == 0);
     if (node_loading() || atomic_load(&node.stopping)) return;
     if (!snapshot_begin(w)) step_later(w);
     bool wanted =
@@ -121,6 +127,7 @@ void control_step(struct worker *w)
 
 void control_cron(void)
 {
+    assert(worker_is_self(node.workers[0]));
     static uint32_t seconds;
     role_count_replicas();
     if (++seconds % replication_opts.ping_s == 0 && !failover_runs()) feed_ping();
@@ -134,7 +141,9 @@ bool control_open(void)
                                               .offset = replicas_offset,
                                               .mark = feed_mark,
                                               .count = replicas_count};
+    backlog_lock();
     backlog_restart(NULL, 0);
+    backlog_unlock();
     role_add_source(&source);
     if (replication_opts.host[0] == 0) return true;
     if (config.cluster_enabled) {

@@ -16,7 +16,7 @@
 #define DRAIN_MS 1000 /* reads may keep the shards' mailboxes busy for ever */
 
 enum phase { NONE, WAITS, SWITCHES, REFUSED };
-static _Atomic uint32_t phase; /* changed under the barrier, as is the plan */
+static _Atomic uint32_t phase;
 static struct plan {
     char host[ROLE_HOST_BYTES]; /* empty: any replica */
     uint32_t port;
@@ -35,10 +35,17 @@ const char *failover_state(void)
     return atomic_load(&phase) == WAITS ? "waiting-for-sync" : "failover-in-progress";
 }
 
+/* Phases follow in order, and any of them may end the failover. The plan is changed under the barrier too. */
+static void set_phase(enum phase next)
+{
+    assert(workers_are_paused() && (next == NONE ? phase != NONE : next == phase + 1));
+    atomic_store(&phase, next);
+}
+
 static void set_running(bool on)
 {
-    if (failover_runs() != on) pause_writes(on);
-    atomic_store(&phase, on ? WAITS : NONE);
+    pause_writes(on);
+    set_phase(on ? WAITS : NONE);
     replication_wake(UINT64_MAX, WAKE_PAUSE);
     replication_wake(1, WAKE_CONTROL);
 }
@@ -72,6 +79,7 @@ static void consider(void *ctx, const struct role_replica *r)
 /* Writes that were admitted before the pause may be on their way to another shard. */
 static bool are_shards_idle(void)
 {
+    assert(workers_are_paused());
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct worker *w = node.workers[i];
         if (w->outstanding > 0 || w->returned > 0 || w->txn.open > 0) return false;
@@ -81,9 +89,11 @@ static bool are_shards_idle(void)
 
 void failover_step(void)
 {
+    assert(workers_are_paused());
     struct role_mark mark;
     if (atomic_load(&phase) == REFUSED) give_up("the target cannot be reached, or refuses");
     if (atomic_load(&phase) != WAITS) return;
+    assert(!role_is_replica());
     int64_t waited_ms = replication_now_ms() - plan.begin_ms;
     bool late = plan.timeout_ms > 0 && waited_ms >= plan.timeout_ms;
     feed_mark(&mark);
@@ -92,7 +102,7 @@ void failover_step(void)
     if (mark.ticket > s.offset) s.offset = mark.ticket;
     if (are_shards_idle() || waited_ms >= DRAIN_MS) role_each_replica(consider, &s);
     if (s.found || (late && plan.force)) {
-        atomic_store(&phase, SWITCHES);
+        set_phase(SWITCHES);
         follow_start(s.found ? s.target.host : plan.host, s.found ? s.target.port : plan.port,
                      true);
     } else if (late) {
@@ -102,10 +112,11 @@ void failover_step(void)
 
 void failover_answered(bool accepted)
 {
+    assert(atomic_load(&phase) == SWITCHES && role_is_replica());
     if (accepted)
         set_running(false);
     else
-        atomic_store(&phase, REFUSED);
+        set_phase(REFUSED);
 }
 
 const char *failover_accept(struct bytes id)
@@ -145,6 +156,7 @@ static const char *read_plan(const struct call *c, struct plan *p)
 
 static const char *begin(const struct call *c)
 {
+    assert(workers_are_paused());
     struct plan p = {.begin_ms = replication_now_ms()};
     struct search s = {.plan = &p};
     const char *error = read_plan(c, &p);

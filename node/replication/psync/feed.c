@@ -44,6 +44,7 @@ static struct { /* under the backlog's lock */
 
 static void add_writes(struct bytes b)
 {
+    assert(backlog_is_locked());
     if (backlog.relays || b.len == 0) return;
     backlog_add(b);
     order.written = backlog.ring.end;
@@ -58,6 +59,7 @@ static void select_db(uint8_t db)
 
 void feed__flush(void)
 {
+    assert(mine.depth == 0 || mine.group_at <= mine.out.len);
     if (mine.depth == 0) select_db(0);
     struct bytes whole = bytes_view(mine.out.data, mine.depth == 0 ? mine.out.len : mine.group_at);
     if (whole.len == 0) return;
@@ -74,6 +76,7 @@ void feed__flush(void)
 
 static struct held *place_of(const struct tx *tx)
 {
+    assert(backlog_is_locked());
     struct held **link = &order.first;
     while (*link != NULL && ((*link)->tx != tx || (*link)->parts_left == 0))
         link = &(*link)->next;
@@ -98,6 +101,7 @@ static void release_whole(void)
         }
         add_writes(buf_bytes(&h->behind));
         order.first = h->next;
+        assert(order.released < order.begun);
         order.released++;
         buf_free(&h->parts);
         buf_free(&h->behind);
@@ -108,6 +112,7 @@ static void release_whole(void)
 void feed_part_begin(struct shard *s)
 {
     assert(mine.depth == 0);
+    assert(feed_on && worker_is_held(node.workers[s->index]));
     feed__flush();
     mine.depth++;
     mine.group_at = 0;
@@ -118,12 +123,14 @@ void feed_part_begin(struct shard *s)
 
 void feed_part_end(struct shard *s, const struct tx *tx)
 {
+    assert(mine.depth == 1 && mine.group_at == 0);
     s->pressure = mine.pressure;
     mine.depth--;
     select_db(0);
     backlog_lock();
     struct held *h = place_of(tx);
     buf_add_bytes(&h->parts, buf_bytes(&mine.out));
+    assert(h->parts_left > 0 && h->parts_left <= tx->count);
     h->parts_left--;
     release_whole();
     backlog_unlock();
@@ -156,6 +163,7 @@ COLD static void give_up_replicas(void)
 static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
                     const struct bytes *args, uint32_t argc)
 {
+    assert_slow(feed_on && worker_is_held(node.workers[t - taps]));
     (void)joined;
     if (is_muted() || (mine.in_stream && head->engine == 0)) return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc};
@@ -165,6 +173,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
 /* Groups of several shards that one thread works on nest, and are one transaction. */
 static void on_group(bool begins)
 {
+    assert(begins || mine.depth > 0);
     if (begins && mine.depth++ == 0) {
         mine.group_at = collect(0)->len;
         buf_add_bytes(&mine.out, MULTI);
@@ -180,6 +189,7 @@ static void on_group(bool begins)
 static void on_value(const struct db_key *key, const struct record *r, bool begins)
 {
     if (record_type(r) != VALUE_STREAM) return;
+    assert_slow(mine.in_stream != begins);
     if (begins && !is_muted() && !translate_value(collect(key->db), key->name, r))
         give_up_replicas();
     mine.in_stream = begins;
@@ -199,6 +209,7 @@ static void on_trimmed(const struct db_key *key, const struct record *r, struct 
 void feed_switch(bool on)
 {
     if (feed_on == on) return;
+    assert(workers_are_paused() && mine.depth == 0 && order.first == NULL);
     feed_flush();
     feed_on = on;
     for (uint32_t i = 0; i < node.shards; i++) {
@@ -218,11 +229,13 @@ void feed_switch(bool on)
 
 void feed_mute(bool on)
 {
+    assert(on || mine.muted > 0);
     mine.muted += on ? 1 : UINT32_MAX;
 }
 
 void feed_close(void)
 {
+    assert(mine.depth == 0 && mine.muted == 0);
     buf_free(&mine.out);
 }
 
@@ -236,6 +249,7 @@ void feed_publish(bool sharded, struct bytes channel, struct bytes message)
 
 void feed_field_times(uint8_t db, const struct record *hash)
 {
+    assert(feed_on);
     translate_field_times(collect(db), hash);
 }
 
@@ -248,6 +262,7 @@ void feed_ping(void)
 
 void feed_take_over(void)
 {
+    assert(workers_are_paused() && !role_is_replica());
     feed_flush();
     backlog_lock();
     backlog_rename(NULL);
@@ -263,6 +278,7 @@ void feed_settle(struct role_mark *mark)
 {
     if (mark->ticket < UNSETTLED) return;
     backlog_lock();
+    assert(mark->ticket - UNSETTLED <= order.begun);
     if (order.released >= mark->ticket - UNSETTLED) {
         mark->ticket = order.written;
         if (order.asked < order.written && backlog.replicas != NULL && !role_is_replica()) {

@@ -24,7 +24,9 @@ static _Atomic uint32_t threads;
 
 bool upstream_call(struct upstream *u, upstream_job *job, void *arg)
 {
+    assert(worker_is_self(NULL));
     (void)pthread_mutex_lock(&lock);
+    assert(u->job == NULL);
     u->job = job;
     u->job_arg = arg;
     (void)pthread_mutex_unlock(&lock);
@@ -48,9 +50,11 @@ bool follow_has_job(void)
 
 enum job_result follow_run_job(struct worker *w)
 {
+    assert(w->index == 0 && workers_are_paused());
     enum job_result result = JOB_DONE;
     (void)pthread_mutex_lock(&lock);
     if (current != NULL && current->job != NULL) {
+        assert(!atomic_load(&current->cancelled));
         result = current->job(w, current, current->job_arg);
         if (result == JOB_DONE) current->job = NULL;
     }
@@ -71,6 +75,7 @@ static void *run_thread(void *arg)
     log_set_thread("replica");
     cpu_unpin_thread();
     upstream_run(u);
+    assert(!upstream_goes_on(u) && atomic_load(&threads) > 0);
     (void)pthread_mutex_lock(&lock);
     if (current == u) current = NULL;
     (void)pthread_mutex_unlock(&lock);
@@ -86,6 +91,7 @@ bool follow_has_threads(void)
 
 static void replace_upstream(struct upstream *u)
 {
+    assert(workers_are_paused() || node_loading());
     (void)pthread_mutex_lock(&lock);
     if (current != NULL) {
         atomic_store(&current->cancelled, true);
@@ -106,6 +112,7 @@ static void replace_upstream(struct upstream *u)
 
 void follow_start(const char *host, uint32_t port, bool failover)
 {
+    assert(!config.cluster_enabled && failover == failover_runs());
     pthread_t thread;
     struct upstream *u = mem_zalloc(MEM_NODE, sizeof *u);
     (void)snprintf(u->host, sizeof u->host, "%s", host);
@@ -126,6 +133,7 @@ void follow_start(const char *host, uint32_t port, bool failover)
 
 void follow_stop(void)
 {
+    assert(workers_are_paused());
     if (!role_is_replica()) return;
     replace_upstream(NULL);
     feed_take_over();
@@ -162,6 +170,7 @@ bool follow_reconnect(void)
 
 static void change_primary(struct call *c)
 {
+    assert(workers_are_paused());
     char host[ROLE_HOST_BYTES];
     uint32_t port;
     if (failover_runs()) {

@@ -33,6 +33,7 @@ struct receiver {
 /* An empty line each second tells the primary that this node is still at it. */
 static bool keep_alive(struct upstream *u)
 {
+    assert(worker_is_self(NULL));
     int64_t now_ms = replication_now_ms();
     if (now_ms - u->spoke_ms < 1000) return true;
     u->spoke_ms = now_ms;
@@ -95,6 +96,7 @@ static bool close_payload(struct receiver *r)
 
 static bool wait_for_shards(struct receiver *r, uint32_t batches_max)
 {
+    assert(worker_is_self(NULL));
     bool ok = true;
     while (atomic_load(&r->load.batches) > batches_max) {
         ok = ok && keep_alive(r->u);
@@ -202,7 +204,9 @@ static bool load_each(struct worker *w, const struct buf *texts,
 static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
 {
     const struct receiver *r = arg;
+    assert(atomic_load(&r->load.batches) == 0 && atomic_load(&r->load.rc) == RC_OK);
     if (!apply_has_room()) return JOB_LATER;
+    assert(staging_loads() && backlog.relays);
     feed_switch(true);
     cross_tx_begin(&w->cross, node_txid(w));
     bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->units, load_unit) &&
@@ -239,6 +243,7 @@ bool upstream_load(struct upstream *u)
         log_notice("replication", "%llu keys loaded in %lld ms", (unsigned long long)r.keys,
                    (long long)(replication_now_ms() - begin_ms));
     atomic_store(&u->heard_ms, replication_now_ms());
+    assert(atomic_load(&r.load.batches) == 0);
     rdb_in_free(&r.in);
     buf_free(&r.libraries);
     buf_free(&r.units);

@@ -20,6 +20,7 @@ static struct replica *replica_of(const struct conn *c)
 
 static struct replica *make_replica(struct conn *c)
 {
+    assert(worker_is_self(c->worker));
     if (replica_of(c) != NULL) return replica_of(c);
     struct replica *r = mem_alloc(MEM_CONN, sizeof *r);
     *r = (struct replica){.conn = c, .worker = c->worker->index, .synced = -1};
@@ -39,6 +40,7 @@ void replicas_forget(struct conn *c)
 {
     struct replica *r = replica_of(c), **link = &backlog.replicas;
     if (r == NULL) return;
+    assert(worker_is_held(c->worker) && r->conn == c);
     if (r->listed) {
         backlog_lock();
         while (*link != r)
@@ -59,13 +61,14 @@ void replicas_forget(struct conn *c)
 /* ACK offset [FACK offset] */
 static void take_ack(const struct call *c, struct replica *r)
 {
+    assert(r->listed);
     uint64_t offset;
     int64_t synced = -1;
     if (!num_parse_u64(c->argv[2], &offset)) return;
     if (c->argc > 4 && bytes_is(c->argv[3], "fack") && !num_parse_i64(c->argv[4], &synced)) return;
     backlog_lock();
     if (r->state == REPLICA_LOADS) {
-        r->state = REPLICA_ONLINE;
+        backlog_set_state(r, REPLICA_ONLINE);
         backlog_wake(r);
     }
     if (r->state == REPLICA_ONLINE && offset <= r->sent) { /* it cannot have more */
@@ -81,6 +84,7 @@ static void take_ack(const struct call *c, struct replica *r)
 /* False: replied. */
 static bool take_option(struct call *c, struct replica *r, struct bytes name, struct bytes value)
 {
+    assert(!r->listed);
     const char *error = NULL;
     if (bytes_is(name, "listening-port")) {
         if (!replication_read_port(value, &r->port)) error = ERR_NOT_INT;
@@ -127,6 +131,7 @@ void replicas_run_replconf(struct call *c)
 /* `next`: the first byte that the replica lacks, counted from 1. */
 static bool can_continue(struct bytes id, int64_t next)
 {
+    assert(backlog_is_locked());
     if (!feed_on || next < 1) return false;
     bool known = bytes_is(id, backlog.id) ||
                  (bytes_is(id, backlog.previous_id) && next - 1 <= backlog.previous_end);
@@ -149,6 +154,7 @@ static const char *refusal(struct call *c, int64_t *next_out)
 
 static bool enlist(struct replica *r)
 {
+    assert(backlog_is_locked() && !r->listed && r->state == REPLICA_WAITS);
     struct replica **link = &backlog.replicas;
     for (uint32_t n = 1; *link != NULL; link = &(*link)->next)
         if (++n > REPLICAS_MAX) return false;
@@ -178,7 +184,7 @@ void replicas_run_sync(struct call *c)
     }
     bool partial = !r->old_sync && !r->rdb_only && can_continue(c->argv[1], next);
     if (partial) {
-        r->state = REPLICA_ONLINE;
+        backlog_set_state(r, REPLICA_ONLINE);
         r->sent = r->acked = (uint64_t)next - 1;
         backlog.partial_syncs++;
         backlog_wake(r);
@@ -200,12 +206,13 @@ void replicas_run_sync(struct call *c)
 
 static void send_some(struct replica *r)
 {
+    assert(backlog_is_locked() && worker_is_self(r->conn->worker));
     struct conn *c = r->conn;
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_FIN)) return;
     if (r->state == REPLICA_COPIES) {
         r->heard_ms = replication_now_ms();
         if (snapshot_read(r, SEND_BYTES, &c->out)) {
-            r->state = r->takes_eof || r->rdb_only ? REPLICA_LOADS : REPLICA_ONLINE;
+            backlog_set_state(r, r->takes_eof || r->rdb_only ? REPLICA_LOADS : REPLICA_ONLINE);
             if (r->rdb_only) conn_close_after_reply(c);
         }
         snapshot_trim();
@@ -221,6 +228,7 @@ static void send_some(struct replica *r)
 
 void replicas_send(struct worker *w)
 {
+    assert(worker_is_self(w));
     struct conn *dropped[REPLICAS_MAX];
     uint32_t count = 0;
     backlog_lock();
@@ -257,6 +265,7 @@ bool replicas_owed(const struct worker *w)
  * lasts: dropping the replica for it would only begin another one. */
 static bool is_over_limit(struct replica *r, int64_t now_ms)
 {
+    assert(r->state == REPLICA_DROPPED || r->sent <= backlog.ring.end);
     uint64_t behind = backlog.ring.end - r->sent;
     uint64_t hard = config.output_limit[CLIENT_REPLICA].hard;
     uint64_t soft = config.output_limit[CLIENT_REPLICA].soft;
@@ -272,6 +281,7 @@ static bool is_over_limit(struct replica *r, int64_t now_ms)
 
 static void watch(struct replica *r, int64_t now_ms)
 {
+    assert(backlog_is_locked() && worker_is_self(r->conn->worker));
     struct conn *c = r->conn;
     bool waits = r->state == REPLICA_WAITS || (r->state == REPLICA_COPIES && !r->told_length);
     if (waits) { /* an empty line says that the snapshot will come */
@@ -328,6 +338,7 @@ uint32_t replicas_count(const struct role_mark *mark, bool durable)
     uint32_t count = 0;
     backlog_lock();
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next) {
+        assert(r->acked <= r->sent && r->synced <= (int64_t)r->acked);
         if (r->state != REPLICA_ONLINE || r->old_sync || (durable && r->synced < 0)) continue;
         count += (durable ? (uint64_t)r->synced : r->acked) >= mark->ticket;
     }

@@ -36,6 +36,7 @@ static enum form form_of(const struct replica *r)
 
 static struct replica *first_in(enum replica_state state)
 {
+    assert(backlog_is_locked());
     struct replica *r = backlog.replicas;
     while (r != NULL && r->state != state)
         r = r->next;
@@ -90,10 +91,12 @@ static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct
 
 static void on_begin(struct buf *about, struct snap_dump *formats)
 {
+    assert(workers_are_paused());
     char db[NUM_I64_TEXT_MAX];
     bool followed = false;
     feed_flush();
     backlog_lock();
+    assert(snapshot.runs && snapshot.ring.end == 0 && first_in(REPLICA_COPIES) == NULL);
     const struct replica *first = first_in(REPLICA_WAITS);
     snapshot.form = first != NULL ? form_of(first) : FORM_NO_KEYS;
     snapshot.streams = first != NULL && first->takes_eof;
@@ -102,7 +105,7 @@ static void on_begin(struct buf *about, struct snap_dump *formats)
         if (r->state != REPLICA_WAITS || form_of(r) != snapshot.form ||
             r->takes_eof != snapshot.streams)
             continue;
-        r->state = REPLICA_COPIES;
+        backlog_set_state(r, REPLICA_COPIES);
         r->sent = backlog.ring.end;
         r->heard_ms = replication_now_ms();
         followed |= !r->rdb_only;
@@ -119,6 +122,7 @@ static void on_begin(struct buf *about, struct snap_dump *formats)
 
 static void tell_readers(const char *failure)
 {
+    assert(backlog_is_locked());
     for (struct replica *r = backlog.replicas; r != NULL; r = r->next) {
         if (r->state != REPLICA_COPIES) continue;
         if (failure != NULL) backlog_drop(r, failure);
@@ -133,8 +137,10 @@ static bool node_ends(void)
 
 static bool on_write(struct bytes b)
 {
+    assert(worker_is_self(NULL));
     bool fits = snapshot.streams || replication_memory_fits(b.len);
     backlog_lock();
+    assert(snapshot.runs && !snapshot.whole);
     while (snapshot.streams && snapshot.ring.end - snapshot.ring.first > AHEAD_BYTES &&
            first_in(REPLICA_COPIES) != NULL && !node_ends()) {
         backlog_unlock();
@@ -156,6 +162,7 @@ static void on_end(bool whole)
                     "%llu keys of types that only Moon has were not sent: the replica is not Moon",
                     (unsigned long long)left_out);
     backlog_lock();
+    assert(snapshot.runs && !snapshot.whole);
     snapshot.runs = false;
     snapshot.whole = whole;
     tell_readers(whole ? NULL : "the snapshot was given up");
@@ -165,6 +172,7 @@ static void on_end(bool whole)
 
 bool snapshot_begin(struct worker *w)
 {
+    assert(worker_is_self(w) && w->index == 0);
     static const struct dump_sink sink = {.begin = on_begin, .write = on_write, .end = on_end};
     backlog_lock();
     bool wanted = first_in(REPLICA_WAITS) != NULL && !atomic_load(&node.stopping);
@@ -183,6 +191,7 @@ bool snapshot_begin(struct worker *w)
 
 void snapshot_trim(void)
 {
+    assert(backlog_is_locked());
     uint64_t slowest = UINT64_MAX;
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next)
         if (r->state == REPLICA_COPIES && r->copied < slowest) slowest = r->copied;
@@ -194,6 +203,7 @@ void snapshot_trim(void)
 
 bool snapshot_read(struct replica *r, size_t max, struct buf *out)
 {
+    assert(backlog_is_locked() && r->state == REPLICA_COPIES && r->copied <= snapshot.ring.end);
     if (!r->told_offset && !r->old_sync)
         buf_addf(out, "+FULLRESYNC %s %llu\r\n", backlog.id, (unsigned long long)r->sent);
     r->told_offset = true;

@@ -35,6 +35,7 @@ static bool is_in_place(void)
 
 uint8_t staging_db(uint8_t db)
 {
+    assert(db < config.databases);
     return is_in_place() ? db : (uint8_t)(db + FIRST_DB);
 }
 
@@ -50,6 +51,7 @@ bool staging_loads(void)
 
 bool staging_claim(void)
 {
+    assert(worker_is_self(NULL));
     if (is_in_place()) return true;
     atomic_store(&claimed, true);
     int fd = open(CLAIM_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
@@ -71,6 +73,7 @@ struct staged_batch *staging_batch_new(struct staging_load *load)
 
 void staging_send(uint32_t shard, struct staged_batch *b)
 {
+    assert(worker_is_self(NULL) && shard < node.shards);
     atomic_fetch_add(&b->load->batches, 1);
     inbox_add(&builders[shard].inbox, &b->link);
     replication_wake(UINT64_C(1) << shard, WAKE_STAGING);
@@ -78,6 +81,8 @@ void staging_send(uint32_t shard, struct staged_batch *b)
 
 static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *in)
 {
+    assert(slot_shard(k->key.slot, s->count) == s->index);
+    assert(is_in_place() || staging_owns(k->key.db));
     struct record *r = NULL;
     int64_t now_ms = reactor_now_ms(&s->reactor);
     k->key.name.data = in->at;
@@ -100,6 +105,8 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
 /* RC_NOTFOUND: the batch is done. RC_AGAIN: the log is behind. */
 static enum rc build_some(struct shard *s, struct staged_batch *b)
 {
+    assert(b->keys_done * sizeof(struct staged_key) <= b->keys.len &&
+           b->bytes_done <= b->bytes.len);
     struct staged_key *keys = (struct staged_key *)(void *)b->keys.data + b->keys_done;
     struct db_key ahead[EXEC_KEYS_AHEAD];
     size_t left = b->keys.len / sizeof *keys - b->keys_done;
@@ -131,6 +138,7 @@ static bool build(struct task *t, uint32_t budget_us)
         if (x->taken == NULL) x->taken = inbox_take(&x->inbox);
         struct staged_batch *b = (struct staged_batch *)x->taken;
         if (b == NULL) return false;
+        assert(atomic_load(&b->load->batches) > 0);
         feed_mute(true);
         enum rc rc = build_some(x->shard, b);
         feed_mute(false);
@@ -151,6 +159,7 @@ static bool build(struct task *t, uint32_t budget_us)
 
 void staging_wake(struct worker *w)
 {
+    assert(worker_is_self(w));
     task_wake(&w->shard.reactor.tasks, &builders[w->index].task);
 }
 
@@ -175,6 +184,7 @@ void staging_open(struct worker *w)
 
 static bool has_keys(uint32_t db)
 {
+    assert(workers_are_paused() && db < DATABASES_MAX);
     for (uint32_t i = 0; i < node.shards; i++)
         if (db_count(node.workers[i]->shard.ks, (uint8_t)db) > 0) return true;
     return false;
@@ -190,6 +200,7 @@ static enum rc flush(struct worker *w, uint32_t from, uint32_t to)
 
 enum rc staging_drop_old(struct worker *w)
 {
+    assert(staging_loads() && w->cross.in_tx);
     const struct bytes functions[] = {BYTES_LIT("FUNCTION"), BYTES_LIT("FLUSH")};
     for (uint32_t i = 0; i < node.shards; i++) {
         struct slab *own = slab_use(w->cross.shard[i]->slab);
@@ -214,6 +225,7 @@ static bool keeps_old_data(void)
 
 enum rc staging_begin(struct worker *w)
 {
+    assert(workers_are_paused() && role_is_replica() && !staging_loads());
     atomic_store(&loads, true);
     atomic_store(&needs_sweep, false);
     if (keeps_old_data()) return flush(w, FIRST_DB, DATABASES_MAX);
@@ -232,6 +244,7 @@ static void set_databases(struct worker *w, uint32_t count)
 
 enum rc staging_swap_in(struct worker *w)
 {
+    assert(staging_loads() && w->cross.in_tx);
     enum rc rc = RC_OK;
     set_databases(w, DATABASES_MAX);
     for (uint32_t db = 0; db < config.databases && !is_in_place() && rc == RC_OK; db++) {
@@ -249,6 +262,7 @@ enum rc staging_swap_in(struct worker *w)
 
 void staging_abandon(void)
 {
+    assert(workers_are_paused() || node_loading());
     if (!atomic_exchange(&loads, false)) return;
     atomic_store(&needs_sweep, true);
     replication_wake(1, WAKE_CONTROL);
@@ -261,6 +275,7 @@ bool staging_needs_sweep(void)
 
 void staging_sweep(struct worker *w)
 {
+    assert(workers_are_paused() && !staging_loads());
     if (!apply_has_room() || flush(w, staging_db(0), DATABASES_MAX) != RC_OK) return;
     atomic_store(&needs_sweep, false);
     role_set_limit(ROLE_LOADING, false);

@@ -60,6 +60,7 @@ static void prefetch(const struct step *steps, size_t count)
 
 static enum rc run_step(struct worker *w, const struct step *s)
 {
+    assert(s->kind != (w->cross.in_tx ? STEP_MULTI : STEP_EXEC));
     const size_t prefix = sizeof UNIT_PREFIX - 1;
     if (s->kind == STEP_REQUEST) return apply_request(w, &s->rq, s->now_ms);
     if (s->kind == STEP_UNIT)
@@ -79,6 +80,7 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     bool lost = false;
     if (pause_on() || !apply_has_room()) return JOB_LATER;
     do {
+        assert(r->done < count);
         if (r->done % EXEC_KEYS_AHEAD == 0) prefetch(steps + r->done, count - r->done);
         enum rc rc = run_step(w, &steps[r->done++]);
         lost |= rc != RC_OK && rc != RC_INVALID;
@@ -86,6 +88,7 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
              (r->done < count && clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
     const struct step *last = &steps[r->done - 1];
     backlog_lock();
+    assert(backlog.relays && u->offset == backlog.ring.end);
     backlog_add(bytes_view(upstream_unread(u).data + from, last->end - from));
     backlog.db = last->rq.key.db;
     u->offset = backlog.ring.end;
@@ -99,6 +102,7 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
 
 static bool scan(struct stream_reader *r)
 {
+    assert(r->whole <= r->scanned && r->scanned <= upstream_unread(r->u).len);
     struct bytes in = upstream_unread(r->u);
     struct resp_request c;
     while (r->scanned < in.len) {
@@ -171,6 +175,7 @@ static bool apply_whole(struct stream_reader *r)
         buf_add(&r->steps, &s, sizeof s);
     }
     if (!upstream_call(r->u, run_steps, r)) return false;
+    assert(r->done * sizeof(struct step) == r->steps.len);
     r->u->link.used += r->whole;
     r->scanned -= r->whole;
     r->whole = 0;
@@ -190,6 +195,7 @@ static bool has_new_log(const struct stream_reader *r)
 /* True: more is on the disk than was known. */
 static bool see_disk(struct stream_reader *r)
 {
+    assert(r->synced <= r->marked && r->marked <= (int64_t)r->u->offset);
     if ((r->marked == r->synced || has_new_log(r)) && r->synced < (int64_t)r->u->offset) {
         r->marked = (int64_t)r->u->offset;
         role_mark_logs(&r->mark);
@@ -218,6 +224,7 @@ static bool acknowledge(struct stream_reader *r)
 
 void upstream_stream(struct upstream *u)
 {
+    assert(worker_is_self(NULL) && atomic_load(&u->state) == ROLE_CONNECTED);
     struct stream_reader r = {
         .u = u, .asked = true, .begin_ms = replication_now_ms(), .marked = -1, .synced = -1};
     arena_init(&r.args);

@@ -44,6 +44,7 @@ static struct bytes id_in(char *text, struct stream_id id)
 
 static bool add_as_it_is(struct buf *out, const struct effect *e)
 {
+    assert(e->head->engine == 0 && e->head->opcode < e->shard->opcodes);
     COMMAND_WITH(out, e->args, e->argc, bytes_of(e->shard->by_opcode[e->head->opcode]->name));
     return true;
 }
@@ -100,18 +101,21 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 
 void translate_hdel(struct buf *out, struct bytes key, const struct bytes *fields, uint32_t count)
 {
+    assert(count > 0);
     COMMAND_WITH(out, fields, count, WORD("HDEL"), key);
 }
 
 static void add_times(struct buf *out, struct bytes key, struct bytes time,
                       const struct bytes *fields, uint32_t count)
 {
+    assert(count > 0 && count <= TRY_FIELDS_MAX);
     COMMAND_WITH(out, fields, count, TRY, WORD("HPEXPIREAT"), key, time, WORD("FIELDS"),
                  NUMBER(count));
 }
 
 void translate_field_times(struct buf *out, const struct record *hash)
 {
+    assert(record_type(hash) == VALUE_HASH);
     struct hash_times_iter it;
     struct bytes field;
     int64_t time_ms;
@@ -151,6 +155,7 @@ static bool add_hsetex(struct buf *out, const struct effect *e)
 
 void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
 {
+    assert(ids.len % sizeof(struct stream_id) == 0);
     const struct stream *s = stream_of(r);
     struct stream_id id;
     for (size_t at = 0; at < ids.len; at += sizeof id) {
