@@ -61,6 +61,7 @@ static void add_keys(struct conn *c, const struct request *rq, void *ctx)
 
 static struct keys keys_of(struct conn *c, const struct request *rq, struct buf *names)
 {
+    assert(worker_is_self(c->worker));
     struct keys k = {.worker = c->worker, .names = names};
     add_keys(c, rq, &k);
     multi_each_of_exec(c, rq, add_keys, &k);
@@ -70,6 +71,7 @@ static struct keys keys_of(struct conn *c, const struct request *rq, struct buf 
 /* Counts the missing keys, in c's turn. False: c waits. */
 static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
 {
+    assert(k->count > 0 && !k->cross_slot);
     struct worker *w = c->worker;
     uint32_t shard = slot_shard(k->slot, node.shards);
     struct buf names = {.tag = MEM_CONN};
@@ -81,6 +83,7 @@ static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
         k->missing = migration__count_missing(&node.workers[shard]->shard, buf_bytes(&names));
     else
         known = migration__ask_missing(c, buf_bytes(&names), &k->missing);
+    assert(!known || k->missing <= k->count);
     buf_free(&names);
     return known;
 }
@@ -89,6 +92,7 @@ static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
 static enum migration_verdict reject(struct conn *c, const struct request *rq, const char *error,
                                      enum route route, uint16_t slot)
 {
+    assert(error != NULL || route == ROUTE_MOVED || route == ROUTE_ASK);
     struct shard *shard = &c->worker->shard;
     size_t start;
     if ((c->flags & CONN_MULTI) && is_named(rq, "EXEC")) multi_reset(c);
@@ -118,6 +122,7 @@ static enum migration_verdict hold(struct conn *c, const struct request *rq)
 static enum migration_verdict admit_migrating(struct conn *c, const struct request *rq,
                                               struct keys *k)
 {
+    assert(migration__of(c->worker)->map->group_of[k->slot] == migration__of(c->worker)->group);
     if (!migration__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
     if (c->session.user == ACL_NODE) return MIGRATION_ROUTE; /* MIGRATE's thread, in its turn */
     if (!migration__drained(c->worker->map->version)) return hold(c, rq);
@@ -131,6 +136,7 @@ static enum migration_verdict admit_migrating(struct conn *c, const struct reque
 static enum migration_verdict admit_importing(struct conn *c, const struct request *rq,
                                               struct keys *k)
 {
+    assert(migration__of(c->worker)->primary);
     const struct slotmap *map = c->worker->map;
     if (map->unconfirmed || slotmap_owner(map, k->slot) == NULL) return MIGRATION_ROUTE;
     if (c->session.user == ACL_NODE || is_named(rq, "MIGRATE")) return MIGRATION_ASKED;
@@ -185,6 +191,7 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
 
 const char *migration_refuses_script(struct worker *w, const struct request *rq)
 {
+    assert(worker_is_self(w));
     const struct migration_worker *s = migration__of(w);
     struct keys k = {.worker = w};
     add_keys(NULL, rq, &k);
@@ -264,6 +271,7 @@ static void unsubscribe(struct conn *c, struct departure *d)
 
 void migration__redirect(struct conn *c, const struct migration_worker *before)
 {
+    assert(worker_is_self(c->worker) && before->map != c->worker->map);
     struct departure d = {.before = before, .worker = c->worker, .channels.tag = MEM_REPLY};
     if (channel_count(c, CHANNEL_SHARD) > 0) unsubscribe(c, &d);
     if (!block_waits(c)) return;

@@ -26,6 +26,7 @@ static pthread_mutex_t queue_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static struct migration_client *enlist(struct conn *c)
 {
+    assert(worker_is_self(c->worker));
     struct migration_client *sc = c->part[CONN_PART(migration)];
     if (sc == NULL) sc = c->part[CONN_PART(migration)] = mem_zalloc(MEM_CONN, sizeof *sc);
     if (sc->listed) return sc;
@@ -58,6 +59,7 @@ bool migration__hold(struct conn *c)
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
     if (sc->held_for != c->commands) sc->held_ms = now_ms;
     sc->held_for = c->commands;
+    assert(sc->held_ms <= now_ms);
     sc->held = now_ms - sc->held_ms < HOLD_MS_MAX;
     if (sc->held) stall(c, CONN_WAIT_PAUSE);
     return sc->held;
@@ -68,6 +70,7 @@ bool migration__hold(struct conn *c)
 /* It is the first of its slot, and waits for no look-up. Joins the queue if it is not in it. */
 static bool may_go(struct migration_client *sc)
 {
+    assert(sc->listed);
     bool first = true;
     struct migration_client **at = &queue;
     (void)pthread_mutex_lock(&queue_lock);
@@ -108,6 +111,7 @@ static void end_turn(struct migration_client *sc)
 
 bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
 {
+    assert(migration_is_migrating(c->worker, slot) || migration_is_importing(c->worker, slot));
     if (c->pends_count > 0) {
         stall(c, CONN_WAIT_ORDER);
         return false;
@@ -128,6 +132,7 @@ bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
 
 uint32_t migration__count_missing(struct shard *s, struct bytes names)
 {
+    assert(worker_is_held(node.workers[s->index]));
     uint32_t missing = 0;
     for (struct bytes name; journal_unit_arg(&names, &name);) {
         struct db_key key = db_key(0, name);
@@ -140,9 +145,11 @@ uint32_t migration__count_missing(struct shard *s, struct bytes names)
 bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out)
 {
     struct migration_client *sc = enlist(c);
+    assert(sc->turn == TURN_USED && names.len > 0);
     *missing_out = sc->missing;
     if (sc->missing_for == c->commands) return true;
     (void)pthread_mutex_lock(&queue_lock);
+    assert(sc->names.len == 0);
     sc->names.tag = MEM_CONN;
     buf_add_bytes(&sc->names, names);
     (void)pthread_mutex_unlock(&queue_lock);
@@ -155,6 +162,7 @@ bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missin
 
 void migration__answer_missing(struct worker *w)
 {
+    assert(worker_is_self(w));
     bool any = false;
     (void)pthread_mutex_lock(&queue_lock);
     for (struct migration_client *sc = queue; sc != NULL; sc = sc->behind) {
@@ -193,6 +201,7 @@ void migration__begin_drain(struct conn *c)
 /* True: its request is to be parsed again. */
 static bool visit(struct migration_client *sc, bool news)
 {
+    assert(sc->listed && sc->conn->part[CONN_PART(migration)] == sc);
     struct conn *c = sc->conn;
     if (sc->drains) sc->drains = conn_pend_at(c, sc->drain_pend) != NULL && has_work_under_way(c);
     if (sc->turn == TURN_USED) {
@@ -211,6 +220,7 @@ static bool visit(struct migration_client *sc, bool news)
 
 bool migration__visit_clients(struct worker *w, bool news)
 {
+    assert(worker_is_self(w));
     bool drained = true;
     for (struct migration_client **at = &migration__of(w)->clients; *at != NULL;) {
         struct migration_client *sc = *at;
@@ -231,6 +241,8 @@ void migration__client_closed(struct conn *c)
     struct migration_client *sc = c->part[CONN_PART(migration)],
                             **at = &migration__of(c->worker)->clients;
     if (sc == NULL) return;
+    assert(worker_is_held(c->worker));
+    assert(sc->listed || (sc->turn == TURN_NONE && !sc->held && !sc->drains));
     end_turn(sc);
     if (sc->drains) migration_wake();
     while (sc->listed && *at != sc)

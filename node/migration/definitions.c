@@ -21,6 +21,7 @@ static void add_command(struct export_definitions *d, const char *name, const st
 
 static void add_workspace(struct export_definitions *d, const struct engine_unit *u)
 {
+    assert(u->argc <= WORKSPACE_UNIT_ARGS_MAX);
     struct bytes args[1 + WORKSPACE_UNIT_ARGS_MAX] = {BYTES_LIT("CREATE")};
     memcpy(args + 1, u->args, u->argc * sizeof *args);
     add_command(d, "WS", args, u->argc + 1);
@@ -52,7 +53,9 @@ void export_list_definitions(const struct shard *s, struct export_definitions *d
 
 void export__collect_definitions(const struct shard *s)
 {
+    assert(workers_are_paused() && slot_export.definitions.count == 0);
     const struct slotmap *map = slot_export.map;
+    assert(slotmap_group_find(map, slot_export.migration->target) != SLOTMAP_NONE);
     if (map->groups[slotmap_group_find(map, slot_export.migration->target)].slots_count > 0) return;
     export_list_definitions(s, &slot_export.definitions);
 }

@@ -31,6 +31,7 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
         .opcode = head->opcode, .slot = head->slot, .engine = head->engine};
     if (slot_export.interrupted) return;
     (void)pthread_mutex_lock(&lane->lock);
+    assert(q->sent + q->unsent == q->units.end);
     flow_backlog_add(&q->units, &plain, false, args, argc);
     q->unsent = q->units.end - q->sent;
     (void)pthread_mutex_unlock(&lane->lock);
@@ -49,6 +50,7 @@ static void on_saved(struct shard_tap *t, const struct journal_head *head, bool 
                      const struct bytes *args, uint32_t argc)
 {
     struct export_lane *lane = container_of(t, struct export_lane, walk.out);
+    assert_slow(!lane->tapped || lane->walks);
     (void)joined;
     if (is_exported(head)) enqueue(lane, &lane->snapshot, head, args, argc);
 }
@@ -63,6 +65,7 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
                       const struct bytes *args, uint32_t argc)
 {
     struct export_lane *lane = container_of(t, struct export_lane, tap);
+    assert_slow(lane->tapped && worker_is_held(node.workers[lane->walk.shard->index]));
     (void)joined;
     if (planted(SNAPSHOT_ONLY)) return;
     if (head->engine == 0 && head->opcode != OP_TX && head->slot == JOURNAL_SLOT_ALL)
@@ -75,6 +78,7 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
 
 static enum rc begin_snapshot(struct worker *w)
 {
+    assert(workers_are_paused() && walks_left == 0);
     uint32_t wanted = EXPORT_WANTS_SNAPSHOT;
     if (slot_export.stage != wanted) return RC_CLOSED;
     export__collect_definitions(&w->shard);
@@ -82,6 +86,7 @@ static enum rc begin_snapshot(struct worker *w)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct export_lane *lane = export__lane(i);
         struct shard *s = &node.workers[i]->shard;
+        assert(!lane->tapped && lane->snapshot.units.end == 0 && lane->changes.units.end == 0);
         lane->walk = (struct snap_effects){
             .shard = s, .out.unit = on_saved, .slots = slot_export.slots, .with_engines = true};
         lane->tap.unit = on_effect;
@@ -113,6 +118,7 @@ static bool lane_has_work(const struct worker *w)
 
 static void clear(struct export_queue *q)
 {
+    assert(slot_export.stage == EXPORT_OVER);
     flow_backlog_reset(&q->units, 0);
     q->unsent = q->sent = 0;
 }
@@ -120,6 +126,7 @@ static void clear(struct export_queue *q)
 static void step_lane(struct worker *w)
 {
     struct export_lane *lane = part_state(w, migration_export);
+    assert(worker_is_self(w) && lane->tapped && (!lane->walks || walks_left > 0));
     if (lane->walks) {
         if (slot_export.stage == EXPORT_OVER) snap_effects_give_up(&lane->walk);
         if (snap_effects_step(&lane->walk, WALK_US)) return;
@@ -138,6 +145,7 @@ static void step_lane(struct worker *w)
 
 static void start(const struct migration_worker *s)
 {
+    assert(slot_export.stage == EXPORT_IDLE && s->primary && !s->map->unconfirmed);
     struct slot_export *e = &slot_export;
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
     const char *fault = migration__obstacle(s->map, m);
@@ -162,8 +170,10 @@ static void start(const struct migration_worker *s)
 
 static void finish(void)
 {
+    assert(worker_is_self(node.workers[0]) && slot_export.stage == EXPORT_OVER);
     for (uint32_t i = 0; i < node.shards; i++)
         if (export__lane(i)->tapped) return;
+    assert(walks_left == 0);
     (void)pthread_join(slot_export.thread, NULL);
     buf_free(&slot_export.definitions.commands);
     slotmap_release(slot_export.map);
@@ -173,6 +183,7 @@ static void finish(void)
 
 static void supervise(struct worker *w)
 {
+    assert(w->index == 0 && slot_export.stage != EXPORT_IDLE);
     const struct migration_worker *s = migration__of(w);
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
     bool same = m != NULL && topo_id_equal(m->id, slot_export.migration->id);

@@ -12,6 +12,7 @@ static bool is_foreign(const struct migration_worker *s, uint32_t slot)
 
 static void set_hiding(struct worker *w)
 {
+    assert(worker_is_self(w));
     struct migration_worker *s = migration__of(w);
     s->hides = s->imports || db_count_in(w->shard.ks, 0, s->hidden) > 0;
     db_hide_slots(w->shard.ks, s->hides ? s->hidden : NULL);
@@ -19,6 +20,7 @@ static void set_hiding(struct worker *w)
 
 void migration__hide_staged(struct worker *w)
 {
+    assert(migration__of(w)->map == w->map);
     struct migration_worker *s = migration__of(w);
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         s->hidden[slot] = s->state[slot] == SLOT_STAGED || (s->hidden[slot] && is_foreign(s, slot));

@@ -35,6 +35,7 @@ static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
 static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const struct buf *args,
                      struct buf *why)
 {
+    assert(slot < SLOT_COUNT && slot_shard(slot, s->count) == s->index);
     const struct journal_unit u = {.args = (const void *)args->data,
                                    .argc = (uint32_t)(args->len / sizeof(struct bytes)),
                                    .opcode = opcode,
@@ -63,6 +64,7 @@ static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
 static enum rc apply_history(struct shard *s, const struct journal_unit_raw *raw,
                              const struct buf *args)
 {
+    assert(raw->engine == ENGINE_ID(temporal));
     const struct engine_unit u = {.kind = raw->opcode,
                                   .slot = raw->slot,
                                   .args = (const void *)args->data,
@@ -120,6 +122,7 @@ enum rc migration__apply_units(struct shard *s, const uint8_t *states, struct by
 
 static void deliver(struct worker *w, void *arg, struct buf *error)
 {
+    assert(worker_is_self(w));
     const struct delivery *d = arg;
     const struct migration_worker *s = migration__of(w);
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
@@ -138,6 +141,7 @@ static void deliver(struct worker *w, void *arg, struct buf *error)
 
 static void delivered(struct call *c, void *arg, const struct bytes *errors, uint32_t count)
 {
+    assert(count == node.shards);
     struct delivery *d = arg;
     uint32_t i = 0;
     while (i < count && errors[i].len == 0)
@@ -170,6 +174,7 @@ void migration__run_import(struct call *c)
 
 static void publish(struct migration_worker *s)
 {
+    assert(s->purge_slot <= SLOT_COUNT);
     while (s->purge_slot < SLOT_COUNT && !s->stale[s->purge_slot])
         s->purge_slot++;
     if (s->purged == s->map->version || s->map->unconfirmed) return;
@@ -182,6 +187,7 @@ static void publish(struct migration_worker *s)
 /* A node that restarts or is promoted judges all migrations that the topology remembers. */
 void migration__find_stale(struct worker *w)
 {
+    assert(worker_is_self(w) && migration__of(w)->map == w->map);
     struct migration_worker *s = migration__of(w);
     bool may = s->primary && !s->map->unconfirmed;
     EACH_MIGRATION (m, s->map) {
@@ -226,6 +232,8 @@ void migration__purge(struct worker *w)
     struct buf names = {.tag = MEM_CLUSTER}, why = {.tag = MEM_CLUSTER};
     struct arena_mark mark = arena_mark(&w->args);
     uint64_t until_ns = clock_mono_ns(s->reactor.clock) + PURGE_SLICE_NS;
+    assert(worker_is_self(w) && sw->primary && !sw->map->unconfirmed);
+    assert(sched_is_empty(&s->sched));
     worker_runs_for_nobody(w);
     shard_tx_begin(s, 0, 0);
     bool history_left = temporal_purge_step(s, sw->stale);
@@ -237,6 +245,7 @@ void migration__purge(struct worker *w)
             sw->stale[sw->purge_slot++] = false;
             continue;
         }
+        assert(sw->map->group_of[slot] != sw->group && sw->map->group_of[slot] != SLOTMAP_NONE);
         names.len = 0;
         checkpoint_imported_bytes = 0; /* these may be among them */
         if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);

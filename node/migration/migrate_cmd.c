@@ -34,6 +34,7 @@ struct migrate_work { /* of a worker */
 
 static void *run(void *arg)
 {
+    assert(worker_is_self(NULL));
     struct job *j = arg;
     struct migration *m = &j->migration;
     migrate_keys(m);
@@ -49,6 +50,7 @@ static void take_done(struct worker *w)
     struct migrate_work *work = part_state(w, migrate);
     for (struct inbox_link *link = inbox_take(&work->done); link != NULL;) {
         struct job *j = container_of(link, struct job, done);
+        assert(j->worker == w && work->count > 0);
         link = link->next; /* j may be gone afterwards */
         (void)pthread_join(j->thread, NULL);
         work->count--;
@@ -68,6 +70,7 @@ const struct worker_part migrate_part = {
 
 static bool connect_here(struct worker *w, struct job *j)
 {
+    assert(worker_is_self(w) && j->migration.here.fd < 0);
     int ends[2];
     if (sock_pair(ends) < 0) return false;
     atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
@@ -84,6 +87,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct job *j = arg;
     struct migrate_work *work = part_state(w, migrate);
+    assert(work->count <= AT_ONCE_MAX && j->ask == NULL);
     j->worker = w;
     j->ask = ask;
     if (work->count == AT_ONCE_MAX)
@@ -102,6 +106,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *arg)
 static void finish(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct job *j = arg;
+    assert((j->error != NULL) != (j->migration.said.len > 0));
     (void)parts;
     (void)count;
     if (j->error != NULL)
@@ -193,6 +198,7 @@ static struct job *job_new(const struct call *c, struct bytes **argv_out)
         if (c->argv[i].len > 0) memcpy(to, c->argv[i].data, c->argv[i].len);
         to += c->argv[i].len;
     }
+    assert(to == (uint8_t *)j + bytes);
     *argv_out = argv;
     return j;
 }
@@ -208,6 +214,7 @@ static void run_migrate(struct call *c)
     }
     j->db = call_conn(c)->session.db;
     m->cluster = config.cluster_enabled;
+    assert(m->count < c->argc);
     memset(m->state, KEY_IN, m->count);
     buf_init(&m->said, MEM_NODE);
     link_init(&m->here, m->timeout_ms);

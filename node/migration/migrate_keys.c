@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "node/migration/migrate_cmd.h"
+#include "shard/base/assert.h"
 #include "shard/resp/reply.h"
 
 #define ROUNDS_MAX 100u
@@ -70,6 +71,7 @@ static bool ask_here(struct migration *m)
 /* The commands for the other node. A key that was sent and is gone since goes there, too. */
 static bool gather(struct migration *m)
 {
+    assert(m->said.len == 0);
     struct resp_value v;
     if (!ask_here(m)) return false;
     for (uint32_t i = 0; i < m->count; i++) {
@@ -104,6 +106,7 @@ static bool has_any(const struct migration *m)
 
 static bool greet(struct migration *m)
 {
+    assert(m->there.fd < 0);
     struct resp_value v;
     char host[256];
     (void)snprintf(host, sizeof host, "%.*s", (int)m->host.len, (const char *)m->host.data);
@@ -132,6 +135,7 @@ static bool send_all(struct migration *m)
         return fail(m, "IOERR error or timeout writing to target instance", bytes_view("", 0));
     for (uint32_t i = 0; i < m->count; i++) {
         if (m->state[i] == KEY_OUT) continue;
+        assert(m->state[i] == KEY_SENT);
         if (!read_there(m, &v)) {
             for (; i < m->count; i++) /* who knows: they stay */
                 m->state[i] = KEY_OUT;
@@ -145,6 +149,7 @@ static bool send_all(struct migration *m)
 /* ---- the end: those that were taken go. False: one was changed since it was read, or failed. */
 static bool delete_sent(struct migration *m)
 {
+    assert(!m->copy && has_any(m));
     struct resp_value v;
     uint32_t replies = 2;
     LINK_ADD(&m->here, BYTES_LIT("MULTI"));
@@ -170,6 +175,7 @@ static void reply_with(struct migration *m, const char *status)
 
 void migrate_keys(struct migration *m)
 {
+    assert(m->here.fd >= 0);
     for (uint32_t round = 0; round < ROUNDS_MAX; round++) {
         if (!gather(m)) return;
         if (!has_any(m)) {

@@ -32,16 +32,19 @@ bool migration__ready(uint64_t version)
 
 bool migration_is_importing(const struct worker *w, uint16_t slot)
 {
+    assert(slot < SLOT_COUNT);
     return migration__of(w)->state[slot] == SLOT_IMPORTING;
 }
 
 bool migration_is_migrating(const struct worker *w, uint16_t slot)
 {
+    assert(slot < SLOT_COUNT);
     return migration__of(w)->state[slot] == SLOT_MIGRATING;
 }
 
 bool migration_is_stable(const struct worker *w, uint16_t slot)
 {
+    assert(slot < SLOT_COUNT);
     const struct migration_worker *s = migration__of(w);
     return s->map != NULL && s->map->group_of[slot] == s->group && s->state[slot] == SLOT_STABLE;
 }
@@ -54,6 +57,7 @@ bool migration__is_ours(const struct migration_worker *s, struct topo_id group)
 const struct topo_migration *migration__migration_of(const struct slotmap *map, uint16_t group)
 {
     if (group == SLOTMAP_NONE) return NULL;
+    assert(group < map->groups_count);
     struct topo_id id = map->groups[group].id;
     EACH_MIGRATION (m, map) {
         if (migration_is_open(m) && (topo_id_equal(m->source, id) || topo_id_equal(m->target, id)))
@@ -64,6 +68,7 @@ const struct topo_migration *migration__migration_of(const struct slotmap *map, 
 
 const char *migration__obstacle(const struct slotmap *map, const struct topo_migration *m)
 {
+    assert(migration_is_open(m));
     uint16_t from = slotmap_group_find(map, m->source), to = slotmap_group_find(map, m->target);
     if (from == SLOTMAP_NONE || map->nodes[map->groups[from].primary].down)
         return "the source has failed";
@@ -92,6 +97,7 @@ static bool read_marks(struct migration_worker *s)
 static void read_migrations(struct migration_worker *s)
 {
     bool imported = s->imports;
+    assert(!imported || atomic_load(&node.shared.key_holds) > 0);
     s->exports = s->imports = s->freezes = false;
     EACH_MIGRATION (m, s->map) {
         bool source = migration__is_ours(s, m->source), frozen = m->state == TOPO_MIG_SWITCH;
@@ -132,6 +138,7 @@ static void pass_begin(struct worker *w)
 {
     struct migration_worker *s = migration__of(w);
     if (likely(s->map == w->map) || w->map == NULL) return;
+    assert(worker_is_self(w) && w->map_me < w->map->nodes_count);
     if (s->map != NULL) worker_each_conn(w, leave_old_map, s);
     if (s->map != NULL &&
         memcmp(&s->map->cluster_id, &w->map->cluster_id, sizeof w->map->cluster_id) != 0) {
@@ -156,6 +163,7 @@ static void pass_begin(struct worker *w)
 
 static void go_on(struct worker *w)
 {
+    assert_slow(worker_is_self(w));
     struct migration_worker *s = migration__of(w);
     bool news = s->woken && atomic_exchange(&s->woken, false);
     if (s->map == NULL) return;
@@ -191,6 +199,7 @@ static void cron(struct worker *w, int64_t now_ms)
 
 static bool open_part(struct worker *w)
 {
+    assert(!(open_workers >> w->index & 1));
     migration__of(w)->purge_slot = SLOT_COUNT;
     if (config.cluster_enabled) open_workers |= UINT64_C(1) << w->index;
     return true;

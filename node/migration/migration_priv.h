@@ -69,7 +69,7 @@ MUST_CHECK bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migr
  * False: c waits for that, and asks again. */
 MUST_CHECK bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out);
 void migration__answer_missing(struct worker *w);
-uint32_t migration__count_missing(struct shard *s, struct bytes names); /* with its token */
+uint32_t migration__count_missing(struct shard *s, struct bytes names);
 bool migration__is_in_turn(uint16_t slot); /* somebody is; any thread */
 void migration__begin_drain(struct conn *c);
 /* Ends turns; `news`: and lets those who wait try again. True: the drain is over. */
