@@ -298,6 +298,7 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
 
 bool admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
+    assert_slow(worker_is_self(w) && c->worker == w && rq->argc > 0);
     if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL &&
                !(c->flags & (CONN_HEEDED | CONN_OFFLOADS))))
         return true;

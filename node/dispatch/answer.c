@@ -31,6 +31,8 @@ struct flow { /* of one connection of a peer */
 
 void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, struct bytes wire)
 {
+    assert_slow(worker_is_held(w) && to != w->index);
+    assert_slow(a->block != NULL || a->len == wire.len);
     struct mailbox *box = w->peers[to].answers_out;
     size_t bytes = sizeof *a + (a->block == NULL ? wire.len : 0);
     struct msg_answer *m = mailbox_reserve(box, bytes);
@@ -53,6 +55,7 @@ static struct flow *flow_of(struct peer *p, const struct queued *q)
     }
     struct flow *f = &p->flows[q->conn_index];
     if (f->conn_id == q->conn_id) return f;
+    assert(p->over >= f->over);
     p->over -= f->over; /* that connection is gone */
     *f = (struct flow){.conn_id = q->conn_id};
     return f;
@@ -70,12 +73,14 @@ static void count_answer(struct peer *p, const struct queued *q, size_t len)
 void answer__took_block(struct worker *w, const struct queued *q)
 {
     struct peer *theirs = &node.workers[q->from]->peers[w->index];
+    assert(atomic_load(&theirs->block_bytes) >= q->block_bytes);
     atomic_fetch_sub_explicit(&theirs->block_bytes, q->block_bytes, memory_order_seq_cst);
     w->peers[q->from].owes_wake = true;
 }
 
 static void give_back(struct worker *w, const struct queued *q)
 {
+    assert(q->conn == NULL && q->known.hashes == NULL && q->rq.argc > 0);
     if (q->block != NULL) answer__took_block(w, q);
     size_t bytes = q->block != NULL ? 0 : message__args_bytes(q->rq.argv, q->rq.argc);
     struct returned *r = mem_alloc(MEM_REPLY, sizeof *r + bytes);
@@ -114,6 +119,7 @@ bool answer__gave_back(struct worker *w, const struct queued *q)
     if (q->conn_index >= p->flows_cap) return false;
     struct flow *f = &p->flows[q->conn_index];
     if (f->conn_id != q->conn_id || !f->over) return false;
+    assert(p->over > 0);
     if (f->gives_back ? f->round == q->round : f->sent - q->taken > AHEAD_BYTES) {
         f->gives_back = true;
         f->round = q->round;
@@ -136,6 +142,7 @@ bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_ind
 
 static void gate_answer(struct worker *w, uint32_t to, const struct msg_answer *a, uint64_t lsn)
 {
+    assert_slow(w->shard.waits && lsn > shard_released(&w->shard) && *w->held_tail == NULL);
     struct held_answer *h = mem_alloc(MEM_REPLY, sizeof *h);
     *h = (struct held_answer){.lsn = lsn, .to = to, .answer = *a};
     *w->held_tail = h;
@@ -150,6 +157,7 @@ static bool must_hold(const struct worker *w)
 
 bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
 {
+    assert(worker_is_held(w));
     if (!must_hold(w)) return false;
     struct msg_answer a = {.kind = ANSWER_SERVED, .served = b};
     gate_answer(w, to, &a, w->shard.gate_lsn);
@@ -159,6 +167,7 @@ bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
 /* Made in this pass: what made them is not past its end. */
 bool dispatch_hold_pushes(struct worker *w, struct push *list)
 {
+    assert_slow(worker_is_held(w));
     uint64_t lsn = shard_gate(&w->shard);
     if (likely(!w->shard.waits) || lsn <= shard_released(&w->shard)) return false;
     struct msg_answer a = {.kind = ANSWER_PUSHES, .pushes = list};
@@ -168,6 +177,7 @@ bool dispatch_hold_pushes(struct worker *w, struct push *list)
 
 static void let_go(struct worker *w, const struct held_answer *h)
 {
+    assert_slow(h->answer.kind != ANSWER_RETURNED && h->answer.kind != ANSWER_RAN);
     if (unlikely(h->answer.kind == ANSWER_SERVED))
         block__answer(w, h->answer.served);
     else if (unlikely(h->answer.kind == ANSWER_PUSHES))
@@ -197,6 +207,7 @@ static void tell_ran(struct worker *w, const struct queued *q)
 
 void answer__send(struct worker *w, const struct queued *q, struct buf *out)
 {
+    assert_slow(q->conn == NULL && q->from != w->index);
     struct msg_answer a = {.conn_id = q->conn_id,
                            .conn_index = q->conn_index,
                            .pend = q->pend,
@@ -223,6 +234,7 @@ void answer__send(struct worker *w, const struct queued *q, struct buf *out)
 
 void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t lsn)
 {
+    assert_slow(to != w->index && to < node.shards);
     struct msg_answer a = {.kind = ANSWER_TXN, .part = w->index, .txn = t};
     if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
         gate_answer(w, to, &a, lsn);
@@ -232,6 +244,7 @@ void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t 
 
 void worker_answer_gated(struct worker *w, struct everywhere *e, uint64_t lsn)
 {
+    assert(worker_is_held(w));
     struct msg_answer a = {.kind = ANSWER_EVERYWHERE, .everywhere = e};
     if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
         gate_answer(w, e->asker, &a, lsn);
@@ -251,6 +264,7 @@ static struct held_answer take_held(struct worker *w, struct held_answer **link)
 
 void dispatch_durable(struct worker *w, uint64_t lsn)
 {
+    assert_slow(worker_is_held(w));
     for (struct held_answer **link = &w->held_head; *link != NULL;) {
         if ((*link)->lsn > lsn) {
             link = &(*link)->next;
@@ -292,6 +306,7 @@ static void fail_answer(struct worker *w, const struct held_answer *h, struct by
 
 void dispatch_fail_gated(struct worker *w)
 {
+    assert(worker_is_held(w));
     static const char text[] = OUTCOME_UNKNOWN;
     while (w->held_head != NULL) {
         struct held_answer h = take_held(w, &w->held_head);
@@ -313,6 +328,7 @@ void dispatch_drop_returned(struct returned *list)
 
 static void send_returned(struct worker *w, struct conn *c, struct returned *r)
 {
+    assert(c->returned_count > 0 && w->returned >= c->returned_count);
     struct peer *p = &w->peers[r->shard];
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m + r->inline_bytes);
     assert(m != NULL); /* the caller looked */
@@ -334,6 +350,7 @@ static void send_returned(struct worker *w, struct conn *c, struct returned *r)
  * each round that has none so large. */
 static void send_round(struct worker *w, struct conn *c)
 {
+    assert(worker_is_held(w) && c->due == 0 && c->returned_count > 0);
     size_t may = AHEAD_BYTES / (c->far_last > COUNTED_BYTES_MIN ? c->far_last : COUNTED_BYTES_MIN);
     c->far_last /= 2;
     c->round++;
@@ -371,6 +388,7 @@ static void count_taken(struct conn *c, uint32_t from, uint64_t bytes)
 
 static void keep_returned(struct conn *c, struct pend *p, struct returned *r)
 {
+    assert(r->m.conn_id == c->id && p == conn_pend_at(c, r->m.pend));
     r->next = p->returned;
     p->returned = r;
     c->returned_count++;
@@ -382,11 +400,12 @@ static void keep_returned(struct conn *c, struct pend *p, struct returned *r)
 static bool answer_conn(struct worker *w, uint32_t from, const struct msg_answer *a,
                         struct bytes wire)
 {
-    struct conn *c = a->conn_index < w->conns_cap ? w->conns[a->conn_index] : NULL;
-    if (c == NULL || c->id != a->conn_id) return false;
+    struct conn *c = dispatch__conn(w, a->conn_index, a->conn_id);
+    if (c == NULL) return false;
     struct pend *p = conn_pend_at(c, a->pend);
     assert(p != NULL); /* places of a live connection wait for their answers */
     bool kept = a->kind == ANSWER_RETURNED;
+    assert_slow(c->due > 0);
     c->due--;
     if (unlikely(a->counted > 0)) count_taken(c, from, a->counted);
     if (unlikely(a->kind == ANSWER_RETURNED))
@@ -406,8 +425,8 @@ static bool answer_conn(struct worker *w, uint32_t from, const struct msg_answer
 
 static void take_ran(struct worker *w, const struct msg_answer *a)
 {
-    struct conn *c = a->conn_index < w->conns_cap ? w->conns[a->conn_index] : NULL;
-    if (c != NULL && c->id == a->conn_id) conn_ran(c, a->pend);
+    struct conn *c = dispatch__conn(w, a->conn_index, a->conn_id);
+    if (c != NULL) conn_ran(c, a->pend);
 }
 
 static void take_answer(struct worker *w, uint32_t from, const struct msg_answer *a)
@@ -430,6 +449,7 @@ static void take_answer(struct worker *w, uint32_t from, const struct msg_answer
 
 void dispatch_take_answers(struct worker *w)
 {
+    assert_slow(worker_is_self(w));
     for (uint32_t s = 0; s < w->shard.count; s++) {
         if (s == w->index) continue;
         struct peer *p = &w->peers[s];
@@ -443,6 +463,7 @@ void dispatch_take_answers(struct worker *w)
                 take_ran(w, a);
                 continue;
             }
+            assert_slow(p->outstanding > 0 && w->outstanding >= p->outstanding);
             p->outstanding--;
             w->outstanding--;
             take_answer(w, s, a);

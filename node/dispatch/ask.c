@@ -75,6 +75,7 @@ const struct worker_part questions_part = {.state_bytes = sizeof(struct question
 
 static void answered(struct shard *s, void *ctx)
 {
+    assert(worker_is_held(node.workers[s->index]));
     const struct asked_part *p = ctx;
     if (p->question->commits != commits) p->question->overtaken = true;
     worker_answer_gated(container_of(s, struct worker, shard), p->ask, shard_gate(s));
@@ -82,6 +83,7 @@ static void answered(struct shard *s, void *ctx)
 
 static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
+    assert(worker_is_held(w));
     struct question *q = arg;
     bool hides = q->foreign != NULL && proxy_foreign_keys(w, q->foreign) > 0;
     q->part[w->index] = (struct asked_part){.question = q, .ask = ask};
@@ -98,6 +100,8 @@ static bool must_repeat(const struct question *q, const struct call *c)
 static void join_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct question *q = arg;
+    assert(count == node.shards);
+    assert(*q->link == q && (!q->repeated || repeating > 0));
     if (must_repeat(q, c)) {
         if (!q->repeated) repeating++;
         q->repeated = true;
@@ -118,6 +122,7 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
                           engine_join *join, void *arg)
 {
+    assert(worker_is_held(call_conn(c)->worker));
     if (proxy_scatter(c, engine, question, join, arg)) return;
     struct question *q = mem_alloc(MEM_REPLY, question_bytes());
     const struct conn *conn = call_conn(c);

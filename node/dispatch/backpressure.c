@@ -22,6 +22,7 @@ static bool peer_takes(const struct peer *p, uint32_t outstanding_max)
 
 bool backpressure__has(const struct worker *w, uint32_t to)
 {
+    assert_slow(to != w->index && to < w->shard.count);
     return peer_takes(&w->peers[to], CREDIT_MAX);
 }
 
@@ -53,6 +54,8 @@ bool backpressure__takes_parts(const struct worker *w)
 
 void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted)
 {
+    assert(worker_is_held(w) && c->worker == w && *w->room_tail == NULL);
+    assert(wanted == ROOM_LOG || (wanted & ~ROOM_TXN) < w->shard.count);
     if (c->flags & CONN_WAIT_ROOM) return;
     c->flags |= CONN_WAIT_ROOM;
     c->room_for = (uint8_t)wanted;
@@ -103,6 +106,7 @@ bool backpressure__must_wait_for_parts(struct worker *w, struct conn *c, const u
 
 void dispatch_leave_room(struct worker *w, struct conn *c)
 {
+    assert((c->flags & CONN_WAIT_ROOM) && c->worker == w);
     struct conn **link = &w->room;
     while (*link != c)
         link = &(*link)->room_next;
@@ -116,6 +120,7 @@ void dispatch_leave_room(struct worker *w, struct conn *c)
 /* Of the shards in the mask. */
 static uint64_t have_room(const struct worker *w, uint64_t mask, size_t outstanding_max)
 {
+    assert(!(mask >> w->index & 1));
     uint64_t have = 0;
     for (uint64_t left = mask; left != 0; left &= left - 1) {
         uint32_t s = (uint32_t)__builtin_ctzll(left);
@@ -167,6 +172,7 @@ static bool takes_room(const struct worker *w, struct room *r, const struct conn
 void dispatch_retry_room(struct worker *w)
 {
     if (likely(w->room == NULL)) return;
+    assert(worker_is_self(w) && *w->room_tail == NULL);
     struct room came = room_that_came(w);
     if (!is_any(&came)) return;
     struct room asked = {.shards = w->room_shards, .txns = w->room_txns, .log = w->room_log};
@@ -178,6 +184,7 @@ void dispatch_retry_room(struct worker *w)
     w->room_log = false;
     while (list != NULL && is_any(&came)) {
         struct conn *c = list;
+        assert(c->flags & CONN_WAIT_ROOM);
         list = c->room_next;
         c->flags &= ~(uint32_t)CONN_WAIT_ROOM;
         if (!takes_room(w, &came, c, promised)) {

@@ -10,6 +10,7 @@
 
 void barrier_idle(struct worker *w, uint32_t *spins)
 {
+    assert(worker_is_self(w) && !w->holds_barrier);
     const struct conn *running = w->running;
     struct for_conn running_for = w->running_for;
     worker_runs_for_nobody(w); /* what others run here meanwhile is not of that connection */
@@ -28,10 +29,12 @@ static void lock(struct worker *w)
     while (atomic_load_explicit(&node.barrier.inside, memory_order_seq_cst) ||
            atomic_exchange_explicit(&node.barrier.locked, true, memory_order_acquire))
         barrier_idle(w, &spins);
+    assert(!barrier_wanted());
 }
 
 static bool take(struct worker *peer)
 {
+    assert(worker_self()->holds_barrier && !worker_is_held(peer));
     uint64_t bit = UINT64_C(1) << peer->index;
     if (reactor_try_take(&peer->shard.reactor, TOKEN_FREE)) {
         node.barrier.asleep |= bit;
@@ -53,11 +56,13 @@ static enum gathered gather(struct worker *w)
             if (atomic_load_explicit(&node.barrier.inside, memory_order_seq_cst)) return GIVE_WAY;
             reactor_pause(&spins);
         }
+    assert(workers_are_paused());
     return ALL_STAND;
 }
 
 bool barrier_begin(struct worker *w)
 {
+    assert(worker_is_self(w) && !w->holds_barrier);
     borrow__give_back(w); /* who pauses for another holds no third's */
     for (;;) {
         lock(w);
@@ -73,6 +78,7 @@ bool barrier_begin(struct worker *w)
 
 void barrier_begin_inside(struct worker *w)
 {
+    assert(worker_is_self(w) && !w->holds_barrier);
     uint32_t spins = 0;
     atomic_store_explicit(&node.barrier.inside, true, memory_order_seq_cst);
     while (atomic_exchange_explicit(&node.barrier.locked, true, memory_order_acquire))
@@ -86,11 +92,13 @@ void barrier_begin_inside(struct worker *w)
         while (i != w->index && !(node.barrier.asleep >> i & 1) && !take(node.workers[i]))
             reactor_pause(&spins);
     atomic_store_explicit(&node.barrier.inside, false, memory_order_seq_cst);
+    assert(workers_are_paused());
 }
 
 void barrier_end(void)
 {
     uint64_t asleep = node.barrier.asleep, paused = node.barrier.paused;
+    assert(worker_self()->holds_barrier && barrier_wanted() && (asleep & paused) == 0);
     feed_flush();
     for (uint64_t left = asleep; left != 0; left &= left - 1) {
         struct worker *peer = node.workers[__builtin_ctzll(left)];
@@ -107,6 +115,7 @@ void barrier_end(void)
 
 void barrier_pause_inside(struct worker *w, uint32_t turn)
 {
+    assert(workers_are_paused() && (node.barrier.held & ~node.barrier.asleep) == 0);
     uint32_t spins = 0;
     multishard__publish(w);
     w->borrowed = node.barrier.held;
@@ -122,6 +131,7 @@ void barrier_pause(void)
     uint32_t spins = 0;
     uint64_t turn = atomic_load_explicit(&node.barrier.turn, memory_order_acquire);
     if (!(turn & 1)) return;
+    assert(!worker_self()->holds_barrier && worker_self()->borrowed == 0);
     feed_flush();
     reactor_give(r, TOKEN_PAUSED);
     while (atomic_load_explicit(&node.barrier.turn, memory_order_acquire) == turn ||

@@ -104,6 +104,7 @@ static void add_part(struct blocked *b, uint32_t shard)
 static struct blocked *blocked_try_new(struct conn *c, const struct request *rq, uint32_t first,
                                        uint32_t end)
 {
+    assert(first <= end && end <= rq->argc);
     uint32_t keys = end - first, most = keys < node.shards ? keys : node.shards;
     size_t bytes =
         sizeof(struct blocked) + most * sizeof(struct block_part) + rq->argc * sizeof(struct bytes);
@@ -130,11 +131,13 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
 
 static void keep(struct blocked *b)
 {
+    assert(atomic_load_explicit(&b->holders, memory_order_relaxed) > 0);
     atomic_fetch_add_explicit(&b->holders, 1, memory_order_relaxed);
 }
 
 static void release(struct blocked *b)
 {
+    assert(atomic_load_explicit(&b->holders, memory_order_relaxed) > 0);
     if (atomic_fetch_sub_explicit(&b->holders, 1, memory_order_acq_rel) > 1) return;
     buf_free(&b->reply);
     block_kept_free(&b->waiter.kept);
@@ -177,6 +180,7 @@ static struct block_part *part_of(struct blocked *b, uint32_t shard)
     struct block_part *p = b->part;
     while (p->shard != shard)
         p++;
+    assert(p < b->part + b->parts);
     return p;
 }
 
@@ -194,6 +198,7 @@ static void post(uint32_t to, struct block_note *n)
 /* Forgets it on this shard, or tells the other to. */
 static void forget(struct worker *w, struct block_part *p)
 {
+    assert(worker_is_held(w));
     if (p->shard != w->index) {
         post(p->shard, &p->note);
         return;
@@ -204,9 +209,9 @@ static void forget(struct worker *w, struct block_part *p)
     release(p->note.of);
 }
 
-/* By who took it. */
 static void forget_all(struct worker *w, struct blocked *b)
 {
+    assert(waiter_is_taken(&b->waiter));
     count_off(b);
     for (uint32_t i = 0; i < b->parts; i++)
         forget(w, &b->part[i]);
@@ -238,6 +243,7 @@ static void detach(struct conn *c)
 {
     struct worker *w = c->worker;
     struct blocked *b = blocked_of(c);
+    assert(worker_is_held(w) && b->conn == c && block_work(w)->count > 0);
     if (timer_armed(&b->timer)) timer_cancel(w->shard.reactor.timers, &b->timer);
     b->conn = NULL;
     c->part[CONN_PART(block)] = NULL;
@@ -246,6 +252,7 @@ static void detach(struct conn *c)
 
 static void finish(struct conn *c, struct bytes wire)
 {
+    assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
     uint32_t pend = blocked_of(c)->pend;
     detach(c);
     conn_answer(c, pend, wire);
@@ -278,6 +285,7 @@ static void on_timeout(struct timer *t)
 {
     struct blocked *b = container_of(t, struct blocked, timer);
     struct conn *c = b->conn;
+    assert(worker_is_self(c->worker) && blocked_of(c) == b);
     atomic_store_explicit(&b->overdue, true, memory_order_seq_cst);
     if (atomic_load_explicit(&b->counted, memory_order_seq_cst) == COUNT_NOT_YET) return;
     struct buf text;
@@ -306,6 +314,7 @@ bool block_outlasts_eof(struct conn *c)
 /* As finish(); what the connection sent behind it is not parsed before it is answered. */
 static void finish_later(struct conn *c, const struct gate *gate, struct bytes wire)
 {
+    assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
     uint32_t pend = blocked_of(c)->pend;
     detach(c);
     c->flags = (c->flags & ~(uint32_t)CONN_WAIT_KEYS) | CONN_WAIT_ORDER;
@@ -315,6 +324,7 @@ static void finish_later(struct conn *c, const struct gate *gate, struct bytes w
 /* The answer is here. */
 static void arrive(struct blocked *b)
 {
+    assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
     if (b->conn != NULL && b->gate != NULL)
         finish_later(b->conn, b->gate, buf_bytes(&b->reply));
     else if (b->conn != NULL)
@@ -324,6 +334,7 @@ static void arrive(struct blocked *b)
 
 static void start(struct conn *c, struct blocked *b)
 {
+    assert(blocked_of(c) == NULL && c->pends_count == 0 && b->home == c->worker->index);
     struct worker *w = c->worker;
     const struct request *rq = &b->waiter.rq;
     int64_t ms;
@@ -343,6 +354,7 @@ static void start(struct conn *c, struct blocked *b)
 /* This shard took it; what it replied is in `reply`, and waits for shard.gate_lsn. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply)
 {
+    assert(b->reply.len == 0);
     b->reply = *reply;
     buf_init(reply, MEM_REPLY);
     forget_all(w, b);
@@ -357,6 +369,7 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply)
 
 void block__answer(struct worker *w, struct blocked *b)
 {
+    assert(worker_is_held(w) && *block_work(w)->served_tail == NULL);
     struct block_work *work = block_work(w);
     *work->served_tail = &b->home_note;
     b->home_note.next = NULL;
@@ -365,12 +378,14 @@ void block__answer(struct worker *w, struct blocked *b)
 
 void block__fail(struct blocked *b, struct bytes error)
 {
+    assert(waiter_is_taken(&b->waiter));
     b->reply.len = 0;
     buf_add_bytes(&b->reply, error);
 }
 
 void block__publish(struct worker *w)
 {
+    assert(worker_is_held(w));
     struct block_work *work = block_work(w);
     struct block_note *n = work->served_head;
     work->served_head = NULL;
@@ -387,6 +402,7 @@ void block_on_served(struct shard *shard, struct waiter_part *wp, struct buf *re
     struct worker *w = container_of(shard, struct worker, shard);
     struct block_part *p = container_of(wp, struct block_part, wp);
     struct blocked *b = p->note.of;
+    assert(worker_is_held(w) && p->shard == shard->index);
     p->registered = false;
     if (reply != NULL) {
         tell_slowlog(w, b, reply->len);
@@ -400,6 +416,7 @@ void block_on_served(struct shard *shard, struct waiter_part *wp, struct buf *re
 static void run_apart(struct worker *w, uint64_t shards, const struct request *rq,
                       struct block_run *run, struct reply *reply)
 {
+    assert(workers_are_paused() && !w->cross.in_tx);
     struct cross *s = &w->cross;
     uint64_t mask = s->mask;
     enum shard_pressure pressure = w->shard.pressure;
@@ -415,6 +432,7 @@ static void run_apart(struct worker *w, uint64_t shards, const struct request *r
 
 static void gate_on(struct worker *w, struct blocked *b, uint64_t shards)
 {
+    assert(b->gate == NULL);
     struct gate gate;
     cross__hold(w, shards, &gate);
     if (gate.shards == 0) return;
@@ -422,12 +440,12 @@ static void gate_on(struct worker *w, struct blocked *b, uint64_t shards)
     *b->gate = gate;
 }
 
-/* By whose worker all others are paused for. */
 void block_on_apart(struct shard *shard, struct waiter_part *wp)
 {
     struct worker *w = worker_self(), *owner = container_of(shard, struct worker, shard);
     struct block_part *p = container_of(wp, struct block_part, wp);
     struct blocked *b = p->note.of;
+    assert(workers_are_paused() && p->shard == shard->index);
     struct request rq = b->waiter.rq;
     struct block_run run = {.waiter = &b->waiter};
     struct arena_mark mark = arena_mark(&w->args);
@@ -478,6 +496,7 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
 /* Tries the keys from b->from on that lie together on this shard. True: there was nothing, and it is registered. */
 static bool try_here(struct worker *w, struct blocked *b, uint32_t until)
 {
+    assert(b->from < until && until <= b->end);
     struct block_part *p = part_of(b, w->index);
     struct request rq = b->waiter.rq;
     struct block_run run = {.waiter = &b->waiter, .from = b->from, .until = until};
@@ -534,6 +553,7 @@ static COLD bool waits_for_transaction(struct worker *w, struct blocked *b)
 /* granted: the keys that come next here are its own now. */
 static void walk(struct worker *w, struct blocked *b, bool granted)
 {
+    assert(worker_is_held(w) && b->from <= b->end);
     while (b->from < b->end) {
         uint32_t shard = shard_of_arg(&b->waiter.rq, b->from), until = b->from + 1;
         if (shard != w->index) {
@@ -553,6 +573,7 @@ static void walk(struct worker *w, struct blocked *b, bool granted)
 
 static void look(struct worker *w, struct block_part *p)
 {
+    assert(p->shard == w->index);
     struct blocked *b = p->note.of;
     if (waiter_is_taken(&b->waiter))
         forget(w, p);
@@ -562,10 +583,12 @@ static void look(struct worker *w, struct block_part *p)
 
 void block_take(struct worker *w)
 {
+    assert(worker_is_self(w));
     struct inbox_link *link = inbox_take(&block_work(w)->notes);
     while (link != NULL) {
         struct block_note *n = container_of(link, struct block_note, link);
         struct blocked *b = n->of;
+        assert(atomic_load_explicit(&n->posted, memory_order_relaxed));
         link = link->next; /* before n is posted again, or gone */
         (void)atomic_exchange_explicit(&n->posted, false, memory_order_acq_rel);
         if (n == &b->home_note)
@@ -651,6 +674,7 @@ static void wait_apart(struct worker *w, struct conn *c, const struct request *r
 static struct blocked *wait_there(struct conn *c, const struct request *rq,
                                   const struct block_run *run)
 {
+    assert(workers_are_paused() && run->waits);
     struct blocked *b = blocked_try_new(c, rq, 1, 2);
     if (b == NULL) return NULL;
     struct block_part *p = &b->part[0];
@@ -668,6 +692,7 @@ static struct blocked *wait_there(struct conn *c, const struct request *rq,
 static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
                                        struct block_run *run)
 {
+    assert(workers_are_paused() && run->waits);
     struct blocked *b = blocked_try_new(c, rq, run->first, run->first + run->count);
     take_kept(b, run);
     if (b == NULL) return NULL;
@@ -697,6 +722,7 @@ out:
 /* Both ways in which a command runs while the others are paused, and may wait then. */
 static void run_paused(struct worker *w, struct conn *c, struct request *rq, bool moves)
 {
+    assert(c->pends_count == 0);
     uint64_t shards = dispatch__shards_of(w, rq);
     const char *why;
     switch (cross__begin(w, c, shards, true, &why)) {
@@ -727,6 +753,7 @@ static void run_paused(struct worker *w, struct conn *c, struct request *rq, boo
 
 void block__place(struct worker *w, struct conn *c, struct request *rq)
 {
+    assert(worker_is_self(w) && blocked_of(c) == NULL);
     if (c->pends_count > 0) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return;
@@ -740,10 +767,10 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     if (n > 0) assert(at[n - 1] - at[0] == n - 1);
     bool moves = rq->spec->spread == SPREAD_WAIT_MOVE;
     uint64_t shards = rq->spec->spread == SPREAD_WAIT_READ ? dispatch__shards_of(w, rq) : 0;
-    if (here == n && sched_is_empty(&w->shard.sched)) /* or n is 0, and the command replies why */
-        run_or_wait(w, c, rq, n > 0 ? at[0] : 0, n > 0 ? at[0] + (moves ? 1 : n) : 0);
-    else if (n == 0)
+    if (n == 0) /* the command replies why */
         run_or_wait(w, c, rq, 0, 0);
+    else if (here == n && sched_is_empty(&w->shard.sched))
+        run_or_wait(w, c, rq, at[0], at[0] + (moves ? 1 : n));
     else if ((moves && shard_of_arg(rq, at[0]) != shard_of_arg(rq, at[1])) ||
              (shards & (shards - 1)) != 0)
         run_paused(w, c, rq, moves);

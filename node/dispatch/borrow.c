@@ -51,6 +51,7 @@ static void bring_time(const struct shard *from, struct shard *to)
 
 bool borrow__take_token(struct worker *w, uint32_t shard)
 {
+    assert_slow(worker_is_self(w) && shard != w->index && !(w->borrowed >> shard & 1));
     struct peer *p = &w->peers[shard];
     struct shard *owner = &p->worker->shard;
     if (!config.lending || node_loading() || barrier_wanted()) return false;
@@ -73,6 +74,7 @@ bool borrow__take_token(struct worker *w, uint32_t shard)
 /* Its shard is worked on by our thread, for the client of the request that runs. */
 static struct slab *enter(const struct worker *w, struct worker *owner)
 {
+    assert_slow(worker_is_held(owner));
     owner->running = w->running; /* the slow log names the client */
     owner->shard.ticks = w->shard.ticks;
     return slab_use(owner->shard.slab);
@@ -87,6 +89,7 @@ static void leave(struct worker *w, struct worker *owner, struct slab *own)
 
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply)
 {
+    assert_slow(w->peers[shard].outstanding == 0);
     struct worker *owner = w->peers[shard].worker;
     struct slab *own = enter(w, owner);
     shard_run(&owner->shard, rq, reply);
@@ -133,6 +136,8 @@ static bool take_all(struct worker *w, uint64_t mask)
 /* Only what the group of a transaction in the logs needs. */
 static void set_cross(struct worker *w, uint64_t mask)
 {
+    assert(!w->holds_barrier && !w->cross.in_tx);
+    assert((mask & ~w->borrowed & ~(UINT64_C(1) << w->index)) == 0);
     struct cross *s = &w->cross;
     s->count = w->shard.count;
     s->mask = mask;
@@ -143,6 +148,7 @@ static void set_cross(struct worker *w, uint64_t mask)
 static struct request part_of(const struct conn *c, const struct multishard_plan *plan,
                               uint32_t shard)
 {
+    assert(plan->keys[shard] > 0 && plan->argc[shard] > (uint32_t)plan->rq->spec->keys.first);
     uint32_t first = (uint32_t)plan->rq->spec->keys.first;
     return (struct request){.spec = plan->rq->spec,
                             .argv = plan->argv[shard],
@@ -213,6 +219,7 @@ static void run_part(struct worker *w, const struct conn *c, const struct multis
  * and with the last of them the cut has passed them all: nobody had to wait, nobody is woken. */
 static void write_logs(struct worker *w)
 {
+    assert(!w->cross.in_tx);
     uint64_t own = w->cross.mask & UINT64_C(1) << w->index;
     if (!w->cross.shard[__builtin_ctzll(w->cross.mask)]->waits) return; /* nothing was logged */
     for (uint64_t left = w->cross.mask & ~own; left != 0; left &= left - 1)
@@ -291,6 +298,7 @@ void borrow__run_all(struct worker *w, struct conn *c, const struct multishard_p
 
 bool borrow__settle(struct worker *owner)
 {
+    assert_slow(worker_is_held(owner) && !worker_is_self(owner));
     feed_flush();
     shard_pass_end(&owner->shard);
     if (unlikely(owner->owes_publish || block_served(owner))) dispatch__publish_for(owner);
@@ -302,6 +310,7 @@ bool borrow__settle(struct worker *owner)
 
 void borrow__give_back_all(struct worker *w)
 {
+    assert_slow(worker_is_self(w) && !(w->borrowed >> w->index & 1));
     while (w->borrowed != 0) {
         struct worker *owner = w->peers[__builtin_ctzll(w->borrowed)].worker;
         bool wake = borrow__settle(owner);
@@ -313,6 +322,7 @@ void borrow__give_back_all(struct worker *w)
 
 void borrow_give_back_in_time(struct worker *w)
 {
+    assert(w->borrowed != 0);
     if (clock_ticks_to_ns(w->shard.ticks - w->borrowed_ticks) > HOLD_NS_MAX)
         borrow__give_back_all(w);
     else

@@ -15,9 +15,9 @@ MUST_CHECK static inline bool borrow__take(struct worker *w, uint32_t shard)
     if ((w->borrowed >> shard & 1) != 0) return sched_is_empty(&p->worker->shard.sched);
     return borrow__take_token(w, shard);
 }
-/* With the token only. */
 static inline struct shard *borrow__core(const struct worker *w, uint32_t shard)
 {
+    assert_slow(worker_is_held(w->peers[shard].worker));
     return &w->peers[shard].worker->shard;
 }
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply);

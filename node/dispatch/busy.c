@@ -59,6 +59,7 @@ static bool is_heard(const struct request *rq)
 
 static void run(struct conn *c, const struct request *rq, struct reply *reply)
 {
+    assert(rq->spec->flags & CMD_ALLOW_BUSY);
     if (rq->spec->run_conn != NULL) {
         struct call call = {
             .spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .reply = reply, .conn = c};
@@ -99,6 +100,7 @@ static void answer(struct conn *c, const struct resp_request *in, struct reply *
 
 static void hear(struct conn *c, void *unused)
 {
+    assert(worker_is_self(c->worker));
     uint8_t text[REQUEST_BYTES_MAX];
     (void)unused;
     if (!is_quiet(c) || proxy_is_peer(c)) return;

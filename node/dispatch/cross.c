@@ -10,6 +10,7 @@
 /* Its log is behind: an empty request is taken when it has caught up, and its answer lets the connection go on. */
 static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 {
+    assert(!w->holds_barrier && shard != w->index);
     if (backpressure__must_wait(w, c)) return; /* for room */
     enum reply_mode mode = c->session.reply_mode;
     struct msg_request r = {.kind = MSG_PROBE};
@@ -20,6 +21,7 @@ static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 
 static bool logs_ready(struct worker *w, struct conn *c, uint64_t mask)
 {
+    assert(workers_are_paused());
     for (uint64_t left = mask & ~(UINT64_C(1) << w->index); left != 0; left &= left - 1) {
         uint32_t s = (uint32_t)__builtin_ctzll(left);
         if (!backpressure__behind(node.workers[s])) continue;
@@ -32,6 +34,8 @@ static bool logs_ready(struct worker *w, struct conn *c, uint64_t mask)
 
 static void begin_on(struct worker *w, struct shard *home, uint64_t mask, bool alone)
 {
+    assert(workers_are_paused() && !w->cross.in_tx && home->run.cross == NULL);
+    assert(mask >> (w->shard.count - 1) <= 1);
     struct cross *s = &w->cross;
     s->home = home;
     s->count = w->shard.count;
@@ -57,6 +61,7 @@ static enum cross_ready refuse(const char *why, const char **why_out)
 enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, bool writes,
                               const char **why_out)
 {
+    assert(c->worker == w && c->pends_count == 0);
     if (!barrier_begin(w)) return refuse(STOPS_ERROR, why_out);
     if (!multishard__is_alone(w, c)) {
         barrier_end();
@@ -79,6 +84,7 @@ static void write_log(const struct worker *w, struct shard *s)
 
 void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out)
 {
+    assert(workers_are_paused());
     gate_out->shards = 0;
     for (uint64_t left = shards; left != 0; left &= left - 1) {
         struct shard *s = w->cross.shard[__builtin_ctzll(left)];
@@ -89,6 +95,7 @@ void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out)
 
 void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out)
 {
+    assert(worker_is_self(w) && !w->cross.in_tx && !w->widened);
     cross_serve(&w->cross);
     cross__hold(w, shards, gate_out);
     cross_end(&w->cross);
@@ -114,6 +121,7 @@ bool cross_take_all(struct worker *w)
 
 void cross_leave_all(struct worker *w)
 {
+    assert(workers_are_paused());
     cross_end(&w->cross);
     barrier_end();
 }
@@ -122,6 +130,7 @@ void cross_leave_all(struct worker *w)
 
 static void run_one(struct worker *w, const struct request *rq, struct reply *reply)
 {
+    assert(w->cross.alone && !w->cross.in_tx);
     bool writes = rq->spec->flags & MAY_WRITE;
     if (writes) cross_tx_begin(&w->cross, node_txid(w));
     cross_run(&w->cross, rq, reply);

@@ -16,12 +16,14 @@
 
 void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag)
 {
+    assert(c->worker == w && flag != 0 && (flag & ~(uint32_t)CONN_WAITS) == 0);
     c->flags |= flag;
     c->skip_batch = w->batch_id;
 }
 
 void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls)
 {
+    assert_slow(calls > 0 && q[calls - 1].conn == c && q[calls - 1].end >= q->end);
     size_t end = q[calls - 1].end;
     q->end = end;
     c->commands += calls - 1;
@@ -33,6 +35,7 @@ void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls)
 
 void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start)
 {
+    assert_slow(start <= reply->out->len);
     shard_count_error(&c->worker->shard, reply->out->data + start, reply->out->len - start);
     conn_reply_end(c, reply, start);
 }
@@ -47,6 +50,7 @@ void dispatch__reply_error(struct conn *c, const char *error)
 
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start)
 {
+    assert_slow(start <= reply->out->len);
     if (unlikely(reply->errored))
         shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
     if (unlikely(w->shard.gate_lsn > c->gate_lsn)) c->gate_lsn = w->shard.gate_lsn;
@@ -55,6 +59,7 @@ void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *r
 
 static void run_here(struct worker *w, struct conn *c, struct request *rq)
 {
+    assert_slow(worker_is_self(w) && !w->holds_barrier);
     size_t start;
     rq->key.db = c->session.db;
     rq->access = c->session.access;
@@ -67,6 +72,7 @@ static void run_here(struct worker *w, struct conn *c, struct request *rq)
 
 static void run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
+    assert_slow(shard != w->index);
     if (!backpressure__has(w, shard)) {
         backpressure__stall(w, c, shard);
         return;
@@ -95,6 +101,9 @@ static void run_borrowed(struct worker *w, struct conn *c, struct request *rq, u
 
 static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
+    assert_slow(rq->spec->spread != SPREAD_KEY || rq->spec->keys.first <= 0 ||
+                (rq->spec->flags & CMD_MOVABLE_KEYS) ||
+                shard == slot_shard(slot_of_key(rq->argv[rq->spec->keys.first]), node.shards));
     if (shard == w->index)
         run_here(w, c, rq);
     else if (borrow__take(w, shard))
@@ -185,6 +194,7 @@ uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db)
 
 void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, struct reply *reply)
 {
+    assert(worker_is_held(w) && c->worker == w);
     struct call call = {.spec = rq->spec,
                         .argv = rq->argv,
                         .argc = rq->argc,
@@ -207,6 +217,7 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
 /* False: it waits, or was refused. True, and there are keys on several shards: the others are paused. */
 static bool ready_for_exec(struct worker *w, struct conn *c)
 {
+    assert(w->borrowed == 0 && c->pends_count == 0);
     uint64_t shards;
     if (!multi__crosses(c, &shards)) return true;
     const char *why;
@@ -230,6 +241,7 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     dispatch__call(w, c, rq, &reply);
+    assert(!w->holds_barrier);
     if (reply.errored)
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
     if (w->shard.waits && c->gate_lsn < shard_gate(&w->shard)) c->gate_lsn = shard_gate(&w->shard);
@@ -248,6 +260,7 @@ static bool held_back(struct worker *w, struct conn *c, const struct request *rq
 /* On the shard that holds the keys it declares: this one, or one that sleeps (script.c). */
 static void run_script_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
+    assert(node.shards == 1 || atomic_load_explicit(&node.script, memory_order_relaxed));
     struct shard *owner = shard == w->index ? &w->shard : borrow__core(w, shard);
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
@@ -256,6 +269,7 @@ static void run_script_on(struct worker *w, struct conn *c, struct request *rq, 
     else
         borrow__run(w, shard, rq, &reply);
     bool widened = script__end(w);
+    assert(!w->holds_barrier);
     if (widened) owner = &w->shard; /* the other may be gone */
     if (unlikely(reply.errored))
         shard_count_error(owner, reply.out->data + start, reply.out->len - start);
@@ -340,6 +354,7 @@ static uint8_t kind_of(struct worker *w, struct request *rq)
 
 static uint8_t kind_of_pends(const struct conn *c)
 {
+    assert_slow(c->unran <= c->pends_count && c->gathers_count <= c->pends_count);
     return c->pends_count == c->gathers_count ? PENDS_GATHERS : c->pends_shard;
 }
 
@@ -397,6 +412,7 @@ static void run_everywhere(struct worker *w, struct conn *c, struct request *rq)
 
 static void place(struct worker *w, struct conn *c, struct request *rq)
 {
+    assert_slow(!(c->flags & CONN_WAIT_KEYS));
     uint32_t shard;
     if (unlikely(c->unran > 0) && waits_for_order(w, c, rq)) return;
     switch (rq->spec->spread) {
@@ -461,6 +477,7 @@ static void run_in_multi(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
     const struct cmd_spec *spec = q->rq.spec;
+    assert_slow(!(c->flags & CONN_MULTI) != !(c->flags & CONN_TXN));
     if (backpressure__behind(w) && spec != NULL && spec->run_conn == multi__exec &&
         (c->flags & CONN_MULTI) && multi__writes(c)) {
         backpressure__stall(w, c, ROOM_LOG);
@@ -538,6 +555,7 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
             return;
         }
     }
+    assert_slow(c->consumed <= q->end);
     c->consumed = q->end;
 }
 
@@ -545,6 +563,7 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
 
 void dispatch__run_peer(struct worker *w, struct queued *q)
 {
+    assert_slow(worker_is_held(w) && q->conn == NULL && w->part_reply.len == 0);
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
     bool is_script = q->rq.spec->spread == SPREAD_SCRIPT;
     if (unlikely(is_script)) script__begin(w);
@@ -564,6 +583,7 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
 
 static void run_queued_peer(struct worker *w, struct queued *q)
 {
+    assert_slow(q->from != w->index);
     if (q->rq.argc == 0) {
         multishard__arrive(w, q);
         return;
@@ -579,6 +599,7 @@ static void run_queued_peer(struct worker *w, struct queued *q)
 
 void dispatch_run(struct worker *w)
 {
+    assert_slow(worker_is_self(w) && w->batch_count <= BATCH_MAX);
     for (uint32_t at = 0; at < w->batch_count; at += PREFETCH_GROUP) {
         uint32_t n = w->batch_count - at < PREFETCH_GROUP ? w->batch_count - at : PREFETCH_GROUP;
         struct queued *q = w->batch + at;
@@ -594,4 +615,5 @@ void dispatch_run(struct worker *w)
     /* It may be gone by the next pass. What runs outside of a batch says whose it is. */
     w->running = NULL;
     borrow__give_back(w);
+    assert_slow(!w->holds_barrier && !w->widened);
 }

@@ -107,6 +107,13 @@ struct merge {
 
 struct multishard;
 
+/* NULL: that connection of w has closed. */
+static inline struct conn *dispatch__conn(const struct worker *w, uint32_t index, uint64_t id)
+{
+    struct conn *c = index < w->conns_cap ? w->conns[index] : NULL;
+    return c != NULL && c->id == id ? c : NULL;
+}
+
 /* ---- merge.c */
 void merge__reply(const struct merge *m, struct reply *reply);
 /* Its elements are whole replies. */

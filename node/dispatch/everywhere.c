@@ -16,6 +16,7 @@ struct again {
 static struct everywhere *everywhere_new(const struct call *call, everywhere_join *join, void *arg,
                                          uint32_t answers)
 {
+    assert(worker_is_held(call_conn(call)->worker) && answers > 0);
     struct conn *c = call_conn(call);
     struct everywhere *e = mem_zalloc(MEM_REPLY, sizeof *e);
     e->join = join;
@@ -42,6 +43,7 @@ static struct everywhere *everywhere_new(const struct call *call, everywhere_joi
 
 static void send_everywhere(struct worker *w, uint32_t to, struct everywhere *e)
 {
+    assert(to != w->index && e->asker == w->index);
     struct peer *p = &w->peers[to];
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
     assert(m != NULL); /* run_conn() looked */
@@ -74,6 +76,7 @@ void worker_everywhere(struct call *call, everywhere_part *part, everywhere_join
 
 void worker_ask(struct call *call, uint32_t to, ask_begin *begin, everywhere_join *join, void *arg)
 {
+    assert(to < node.shards);
     struct conn *c = call_conn(call);
     struct worker *w = c->worker;
     struct everywhere *e = everywhere_new(call, join, arg, 1);
@@ -89,6 +92,7 @@ void worker_ask(struct call *call, uint32_t to, ask_begin *begin, everywhere_joi
 
 static void begin_everywhere(struct worker *w, struct everywhere *e)
 {
+    assert(e->left == w->shard.count && e->count == e->left);
     for (uint32_t s = 0; s < w->shard.count; s++)
         if (s != w->index) send_everywhere(w, s, e);
     e->begin(w, e, e->arg);
@@ -135,11 +139,13 @@ const struct worker_part again_part = {
 
 struct buf *worker_answer_out(struct worker *w, struct everywhere *e)
 {
+    assert(worker_is_held(w));
     return &e->out[w->index];
 }
 
 void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e)
 {
+    assert(worker_is_self(w) && from == e->asker);
     if (e->begin != NULL) {
         e->begin(w, e, e->arg);
         return;
@@ -156,7 +162,9 @@ void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e)
 
 void worker_answer(struct worker *w, struct everywhere *e)
 {
+    assert(worker_is_held(w));
     if (e->asker == w->index) {
+        assert(w->outstanding > 0);
         w->outstanding--;
         everywhere__part_done(w, e);
         return;
@@ -173,9 +181,9 @@ void worker_answer(struct worker *w, struct everywhere *e)
 
 void everywhere__part_done(struct worker *w, struct everywhere *e)
 {
+    assert(worker_is_held(w) && e->asker == w->index && e->left > 0);
     if (--e->left > 0) return;
-    struct conn *c = e->conn_index < w->conns_cap ? w->conns[e->conn_index] : NULL;
-    if (c != NULL && c->id != e->conn_id) c = NULL;
+    struct conn *c = dispatch__conn(w, e->conn_index, e->conn_id);
     struct buf joined;
     buf_init(&joined, MEM_REPLY);
     struct reply reply = {

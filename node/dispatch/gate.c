@@ -61,6 +61,7 @@ static enum verdict watch(struct worker *w, const struct gate *h)
 /* An EXEC with commands about the connection among others goes on with these. */
 static void answer(struct conn *c, uint32_t place, struct bytes wire)
 {
+    assert(conn_pend_at(c, place) != NULL && conn_pend_at(c, place)->parts_left > 0);
     if (unlikely(conn_pend_at(c, place)->join != NULL))
         multi__join(c, place, wire);
     else
@@ -76,6 +77,7 @@ static void answer_unknown(struct conn *c, uint32_t place)
 
 void gate_answer(struct conn *c, uint32_t place, const struct gate *h, struct bytes wire)
 {
+    assert(worker_is_held(c->worker) && h->shards >> (node.shards - 1) <= 1);
     struct worker *w = c->worker;
     enum verdict v = likely(h->shards == 0) ? HOLD_INSIDE : watch(w, h);
     if (v == HOLD_INSIDE) {
@@ -100,6 +102,7 @@ void gate_answer(struct conn *c, uint32_t place, const struct gate *h, struct by
 
 void gate_reply(struct conn *c, const struct gate *h, struct reply *reply, size_t start)
 {
+    assert(start <= reply->out->len);
     if (likely(h->shards == 0)) {
         conn_reply_end(c, reply, start);
         return;
@@ -114,8 +117,8 @@ void gate_reply(struct conn *c, const struct gate *h, struct reply *reply, size_
 
 static void let_go(struct worker *w, struct gated_reply *r, bool inside)
 {
-    struct conn *c = r->conn_index < w->conns_cap ? w->conns[r->conn_index] : NULL;
-    if (c != NULL && c->id == r->conn_id) {
+    struct conn *c = dispatch__conn(w, r->conn_index, r->conn_id);
+    if (c != NULL) {
         if (inside)
             answer(c, r->place, bytes_view(r->wire, r->len));
         else
@@ -129,6 +132,7 @@ void gate_look(struct worker *w)
     struct gates *gates = gates_of(w);
     struct gated_reply *list = gates->replies;
     if (likely(list == NULL)) return;
+    assert(worker_is_self(w));
     gates->replies = NULL;
     while (list != NULL) {
         struct gated_reply *r = list;
@@ -152,6 +156,7 @@ bool gate_pending(const struct worker *w)
 
 void gate_fail_all(struct worker *w)
 {
+    assert(worker_is_self(w));
     struct gates *gates = gates_of(w);
     while (gates->replies != NULL) {
         struct gated_reply *r = gates->replies;

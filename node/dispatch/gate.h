@@ -20,6 +20,7 @@ struct gate {
 /* What is seen of c's shard now must lie inside the cut. Costs a branch where nothing has to. */
 static inline void gate_add(struct gate *h, const struct shard *s)
 {
+    assert_slow(worker_is_held(node.workers[s->index]));
     if (likely(!s->waits)) return;
     uint64_t lsn = shard_gate(s);
     if (lsn <= shard_released(s)) return;

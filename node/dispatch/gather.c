@@ -94,6 +94,7 @@ static size_t padded(size_t bytes)
 /* It, and those right behind it in the batch that go with it. */
 static uint32_t count_together(const struct worker *w, const struct conn *c, const struct queued *q)
 {
+    assert_slow(q >= w->batch && q < w->batch + w->batch_count && q->conn == c);
     const struct queued *end = w->batch + w->batch_count;
     size_t argc = q->rq.argc, wire_bytes = q->rq.wire_bytes;
     uint32_t most = multishard__room(c), calls = 1;
@@ -123,6 +124,7 @@ static struct request joined(struct worker *w, const struct queued *q, uint32_t 
         memcpy(to, q[i].rq.argv + 1, (q[i].rq.argc - 1) * sizeof *to);
         to += q[i].rq.argc - 1;
     }
+    assert_slow(to == argv + all.argc);
     all.argv = argv;
     return all;
 }
@@ -159,6 +161,7 @@ static void keep_args(struct bytes *argv, uint8_t *to, const struct request *rq,
 static struct gather *gather_new(const struct conn *c, const struct request *rq,
                                  const struct deal *d, uint32_t calls)
 {
+    assert_slow(d->elements == rq->argc - 1 && calls <= d->elements);
     const struct worker *w = c->worker;
     size_t piece = piece_bytes(c, rq), data = piece, parts = d->used * sizeof(struct gather_part);
     for (uint32_t i = 0; i < rq->argc && piece == 0; i++)
@@ -192,11 +195,13 @@ static struct gather *gather_new(const struct conn *c, const struct request *rq,
         first += d->keys[s];
         if (s == w->index) k->own = p;
     }
+    assert_slow(first == k->elements && k->parts == d->used);
     return k;
 }
 
 static struct bytes key_of(const struct gather *k, uint32_t at)
 {
+    assert_slow(at < k->elements && k->element[at] < k->elements);
     return k->argv[1 + k->element[at]];
 }
 
@@ -206,6 +211,7 @@ static struct gather_part *part_of(struct gather *k, uint32_t shard)
     struct gather_part *p = k->part;
     while (p->shard != shard)
         p++;
+    assert_slow(p < k->part + k->parts);
     return p;
 }
 
@@ -225,6 +231,7 @@ static void fill_keys(struct gather *k, const struct deal *d)
 
 static void send(struct conn *c, const struct gather *k, const struct gather_part *p)
 {
+    assert_slow(p->count > 0 && backpressure__has(c->worker, p->shard));
     struct worker *w = c->worker;
     struct peer *peer = &w->peers[p->shard];
     size_t hashes = p->count * sizeof *k->hashes, slots = p->count * sizeof *k->slots;
@@ -274,6 +281,7 @@ static void open_places(struct conn *c, struct gather *k, const struct queued *q
 static void start(struct worker *w, struct conn *c, struct queued *q, uint32_t calls,
                   const struct request *all, const struct deal *d)
 {
+    assert_slow(*c->gathers_tail == NULL && (c->gathers == NULL) == (c->gathers_count == 0));
     struct gather *k = gather_new(c, all, d, calls);
     k->db = c->session.db;
     k->proto = c->session.proto;
@@ -292,11 +300,13 @@ static void start(struct worker *w, struct conn *c, struct queued *q, uint32_t c
         k->left++;
         send(c, k, &k->part[i]);
     }
+    assert_slow(k->left > 0 || c->gathers != k);
 }
 
 void gather__start(struct worker *w, struct conn *c, struct request *rq, const struct deal *d,
                    bool together)
 {
+    assert_slow(gather__may(rq));
     struct queued *q = container_of(rq, struct queued, rq);
     uint32_t calls = together ? count_together(w, c, q) : 1;
     if (calls == 1) {
@@ -330,6 +340,7 @@ static void deal_glances(struct worker *w, const struct queued *q, uint32_t call
 
 bool gather__glance(struct worker *w, struct conn *c, struct request *rq)
 {
+    assert_slow(gather__may(rq));
     struct queued *q = container_of(rq, struct queued, rq);
     struct deal d UNINITIALIZED;
     uint32_t calls = count_together(w, c, q);
@@ -361,9 +372,11 @@ bool gather__has_key(const struct conn *c, uint64_t hash)
 
 void gather__take(struct worker *w, uint32_t from, const struct msg_request *m)
 {
+    assert_slow(w->batch_count < BATCH_MAX && m->argc > 0);
     struct queued *q = &w->batch[w->batch_count++];
     const uint64_t *hashes = (const uint64_t *)(const void *)(m + 1);
     const uint16_t *slots = (const uint16_t *)(const void *)(hashes + m->argc);
+    assert_slow(slot_shard(slots[0], node.shards) == w->index);
     *q = (struct queued){
         .conn_id = m->conn_id,
         .conn_index = m->conn_index,
@@ -388,6 +401,7 @@ void gather__take(struct worker *w, uint32_t from, const struct msg_request *m)
 static uint32_t add_keys(struct db_key *keys, uint32_t n, const struct exec_known *known,
                          uint32_t count, uint8_t db)
 {
+    assert_slow(n + count <= EXEC_KEYS_AHEAD);
     for (uint32_t i = 0; i < count; i++)
         keys[n++] = (struct db_key){.hash = known->hashes[i], .slot = known->slots[i], .db = db};
     return n;
@@ -410,6 +424,7 @@ static void load_batch(struct worker *w, struct queued *q)
 static bool must_wait(const struct worker *w, const struct queued *q, uint32_t first,
                       uint32_t count)
 {
+    assert_slow(first + count < q->rq.argc);
     struct wait wait = {.mode = SCHED_READ,
                         .hashes = q->known.hashes + first,
                         .count = count,
@@ -458,6 +473,7 @@ static int64_t alive_till(const struct keyspace *ks, const struct queued *q, int
 static void load_some(struct keyspace *ks, const struct exec_known *known, uint32_t from,
                       uint32_t count, uint8_t db)
 {
+    assert_slow(from < count);
     struct db_key keys[EXEC_KEYS_AHEAD];
     struct exec_known next = {.hashes = known->hashes + from, .slots = known->slots + from};
     uint32_t left = count - from;
@@ -514,6 +530,7 @@ static uint64_t serve_keys(struct shard *shard, const struct queued *q, uint64_t
 
 void gather__serve(struct worker *w, struct queued *q)
 {
+    assert_slow(worker_is_self(w) && w->part_reply.len == 0);
     struct shard *shard = &w->shard;
     struct buf *out = &w->part_reply;
     struct gather_answer answer = {.refused = must_refuse(w, q)};
@@ -548,6 +565,7 @@ struct bytes gather__failed(struct bytes error)
 
 static void drop(struct worker *w, struct gather *k)
 {
+    assert_slow(w->txn.bytes >= k->bytes);
     w->txn.bytes -= k->bytes;
     for (uint32_t i = 0; i < k->parts; i++)
         mem_free(MEM_REPLY, k->part[i].block, k->part[i].block_bytes);
@@ -564,6 +582,7 @@ static struct gather *pop(struct conn *c)
 
 static void count_ended(struct conn *c, uint32_t calls)
 {
+    assert_slow(calls <= c->gathers_count && c->gathers_count <= c->txns);
     c->gathers_count -= calls;
     c->txns -= calls;
 }
@@ -575,16 +594,19 @@ void gather__drop_all(struct conn *c)
         count_ended(c, k->calls - k->calls_done);
         drop(c->worker, k);
     }
+    assert(c->gathers_count == 0);
 }
 
 static struct stamps *stamps_of(const struct worker *w, const struct gather_part *p)
 {
+    assert_slow(p->shard != w->index);
     return w->peers[p->shard].worker->shard.stamps;
 }
 
 /* Of the calls looked at. */
 static struct exec_known known_of(const struct gather *k, const struct gather_part *p)
 {
+    assert_slow(p->done <= p->count);
     uint32_t at = p->first + p->done;
     return (struct exec_known){
         .hashes = k->hashes + at, .slots = k->slots + at, .loaded = k->loaded};
@@ -592,6 +614,7 @@ static struct exec_known known_of(const struct gather *k, const struct gather_pa
 
 static uint32_t elements_of(const struct gather *k, uint32_t calls)
 {
+    assert_slow(k->calls_done + calls <= k->calls);
     uint32_t elements = 0;
     for (uint32_t i = 0; i < calls; i++)
         elements += k->call[k->calls_done + i].elements;
@@ -601,6 +624,7 @@ static uint32_t elements_of(const struct gather *k, uint32_t calls)
 /* The next so many calls are looked at. */
 static void look_at(struct gather *k, uint32_t calls)
 {
+    assert_slow(calls > 0 && k->left == 0);
     if (calls == k->calls - k->calls_done) {
         for (uint32_t i = 0; i < k->parts; i++)
             k->part[i].now = k->part[i].count - k->part[i].done;
@@ -615,10 +639,12 @@ static void look_at(struct gather *k, uint32_t calls)
 
 static void leave_behind(struct conn *c, struct gather *k, uint32_t calls)
 {
+    assert_slow(c->gathers == k);
     k->elements_done += elements_of(k, calls);
     k->calls_done += calls;
     for (uint32_t i = 0; i < k->parts; i++)
         k->part[i].done += k->part[i].now;
+    assert_slow((k->calls_done == k->calls) == (k->elements_done == k->elements));
     count_ended(c, calls);
     if (k->calls_done == k->calls) (void)pop(c);
 }
@@ -648,6 +674,7 @@ static bool is_refused(const struct gather_part *p)
 static bool still_holds(struct worker *w, const struct conn *c, struct gather *k,
                         int64_t *now_ms_out)
 {
+    assert_slow(!c->redoing && k->left == 0);
     int64_t now_ms = w->shard.run.now_ms;
     if (unlikely(!is_free_here(w, c, k))) return false;
     for (uint32_t i = 0; i < k->parts; i++)
@@ -692,6 +719,7 @@ static void load_ready(struct worker *w, struct gather *k)
 static void count_calls(struct shard *shard, const struct cmd_spec *spec, uint32_t calls,
                         uint64_t ticks)
 {
+    assert_slow(calls > 0);
     uint64_t ns = clock_ticks_to_ns(ticks) / calls;
     stat_bump(&shard->stats.commands, calls);
     for (uint32_t i = 0; i < calls; i++)
@@ -702,6 +730,7 @@ static void count_calls(struct shard *shard, const struct cmd_spec *spec, uint32
 static struct bytes run_own(struct worker *w, struct conn *c, const struct gather *k,
                             int64_t now_ms)
 {
+    assert_slow(k->own->done + k->own->now <= k->own->count && w->part_reply.len == 0);
     struct shard *shard = &w->shard;
     struct arena_mark mark = arena_mark(&w->args);
     struct bytes *argv = arena_alloc(&w->args, (k->own->now + 1) * sizeof *argv);
@@ -731,6 +760,7 @@ static struct bytes run_own(struct worker *w, struct conn *c, const struct gathe
 static void end_reply(struct worker *w, struct conn *c, uint32_t pend, struct buf *out,
                       size_t start)
 {
+    assert_slow(start < out->len && (out != &c->out || pend == c->pends_head));
     if (unlikely(out->data[start] == '-'))
         shard_count_error(&w->shard, out->data + start, out->len - start);
     multishard__adapt_window(c, out->len - start);
@@ -789,6 +819,7 @@ static void join(struct worker *w, struct conn *c, struct gather *k, uint32_t ca
 static void reply_to(struct worker *w, struct conn *c, struct gather *k, uint32_t calls,
                      int64_t now_ms)
 {
+    assert_slow(k->spec->spread != SPREAD_KEY);
     struct bytes own = bytes_view(NULL, 0);
     uint64_t before = w->shard.ticks;
     if (likely(k->own != NULL && k->own->now > 0)) own = run_own(w, c, k, now_ms);
@@ -802,6 +833,7 @@ static void reply_to(struct worker *w, struct conn *c, struct gather *k, uint32_
 static void glance_here(struct worker *w, struct conn *c, const struct gather *k, uint32_t i,
                         int64_t now_ms, struct reply *reply)
 {
+    assert_slow(i < k->own->now);
     struct shard *shard = &w->shard;
     struct exec_known known = known_of(k, k->own);
     if (i % EXEC_KEYS_AHEAD == 0 && !known.loaded)
@@ -820,6 +852,7 @@ static void glance_here(struct worker *w, struct conn *c, const struct gather *k
 static uint32_t reply_to_glances(struct worker *w, struct conn *c, struct gather *k, uint32_t calls,
                                  int64_t now_ms)
 {
+    assert_slow(k->elements == k->calls);
     uint64_t before = w->shard.ticks;
     size_t bytes = 0;
     uint32_t own = 0, i = 0;
@@ -846,6 +879,7 @@ static uint32_t reply_to_glances(struct worker *w, struct conn *c, struct gather
 
 static void skip_elements(struct gather *k, uint32_t elements)
 {
+    assert(k->elements_done + elements <= k->elements);
     for (uint32_t e = k->elements_done; e < k->elements_done + elements; e++) {
         struct gather_part *p = part_of(k, k->shard_of[e]);
         if (p == k->own || p->wire.len == 0) continue; /* it did not run */
@@ -872,6 +906,7 @@ static uint64_t ran_on(const struct gather *k)
 /* One comes again. When it is on its way k may be gone. */
 static void redo(struct worker *w, struct conn *c, struct gather *k)
 {
+    assert(!c->redoing && k->calls_done < k->calls);
     struct arena_mark mark = arena_mark(&w->args);
     struct gather_call call = k->call[k->calls_done];
     struct bytes *argv = arena_alloc(&w->args, (call.elements + 1) * sizeof *argv);
@@ -927,6 +962,7 @@ static bool may_settle(const struct conn *c)
  * the rest is for the next pass. */
 static void settle(struct worker *w, struct conn *c)
 {
+    assert_slow(worker_is_held(w) && c->worker == w);
     size_t most = conn_output_bytes(c) + OUT_PAUSE_BYTES;
     while (may_settle(c) && conn_output_bytes(c) < most) {
         if (!c->gathers->loaded) load_ready(w, c->gathers);
@@ -937,6 +973,7 @@ static void settle(struct worker *w, struct conn *c)
 /* Of those behind it parts have run before it did; but what it found expired is not to be there again. */
 void gather__go_on(struct worker *w, struct conn *c, int64_t now_ms)
 {
+    assert(c->redoing);
     c->redoing = false;
     if (now_ms > w->shard.run.now_ms) w->shard.run.now_ms = now_ms;
     settle(w, c);
@@ -964,6 +1001,7 @@ void gather__settle(struct worker *w)
     struct conn *again = NULL;
     while (w->txn.gathered != NULL) {
         struct conn *c = w->txn.gathered;
+        assert_slow(c->is_gathered);
         w->txn.gathered = c->gathered_next;
         c->is_gathered = false;
         settle(w, c);
@@ -979,6 +1017,7 @@ void gather__settle(struct worker *w)
 bool gather__part(struct worker *w, struct conn *c, struct gather *k, uint32_t from,
                   const struct msg_answer *a)
 {
+    assert_slow(k->left > 0 && from != w->index && a->len >= sizeof(struct gather_answer));
     struct gather_part *p = part_of(k, from);
     const uint8_t *wire = a->block != NULL ? a->block : (const uint8_t *)(a + 1);
     memcpy(&p->answer, wire, sizeof p->answer);

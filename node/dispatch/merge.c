@@ -9,6 +9,7 @@ static size_t merge_bytes(uint32_t shards)
 
 struct merge *merge__new(enum cmd_spread spread, uint32_t shards, uint32_t elements, uint8_t proto)
 {
+    assert(shards <= SHARDS_MAX);
     struct merge *m = mem_alloc(MEM_REPLY, merge_bytes(shards));
     *m = (struct merge){.spread = spread, .shards = shards, .elements = elements, .proto = proto};
     for (uint32_t i = 0; i < shards; i++)
@@ -17,18 +18,13 @@ struct merge *merge__new(enum cmd_spread spread, uint32_t shards, uint32_t eleme
     return m;
 }
 
-static void merge_free(struct merge *m)
+void dispatch_merge_drop(struct merge *m)
 {
     for (uint32_t i = 0; i < m->shards; i++)
         buf_free(&m->part[i]);
     if (m->shard_of != NULL) mem_free(MEM_REPLY, m->shard_of, m->elements);
     if (m->scan != NULL) scan__free(m->scan);
     mem_free(MEM_REPLY, m, merge_bytes(m->shards));
-}
-
-void dispatch_merge_drop(struct merge *m)
-{
-    merge_free(m); /* answers find the connection gone, never the merge */
 }
 
 static int64_t wire_integer(const struct bytes *wire)
@@ -98,6 +94,7 @@ static size_t first_element(const struct bytes *part, size_t at)
 
 struct bytes merge__next_reply(const struct bytes *part, size_t *at)
 {
+    assert_slow(part->len > 0 && *at <= part->len);
     if (*at == part->len) *at = 0;
     struct bytes reply =
         bytes_view(part->data + *at, wire_bytes_of(part->data + *at, part->len - *at));
@@ -107,6 +104,7 @@ struct bytes merge__next_reply(const struct bytes *part, size_t *at)
 
 size_t merge__skip_element(const struct bytes *part, size_t at)
 {
+    assert(at < part->len);
     if (part->data[0] == '-') return 0;
     at = first_element(part, at);
     return at + wire_bytes_of(part->data + at, part->len - at);
@@ -119,6 +117,7 @@ static void merge_gather(const struct merge_parts *m, struct reply *reply)
     reply_array(reply, m->elements);
     for (uint32_t e = 0; e < m->elements;) {
         uint8_t s = m->shard_of[e];
+        assert_slow(s < m->shards);
         const struct bytes *part = &m->part[s];
         size_t from = m->at[s], to = from;
         for (; e < m->elements && m->shard_of[e] == s; e++) {
@@ -228,6 +227,7 @@ void merge__reply(const struct merge *m, struct reply *reply)
 
 void merge__replies(const struct merge *m, struct reply *reply)
 {
+    assert_slow(m->spread == SPREAD_GATHER);
     size_t at[SHARDS_MAX] = {0};
     for (uint32_t e = 0; e < m->elements; e++) {
         struct bytes part = buf_bytes(&m->part[m->shard_of[e]]);
@@ -237,8 +237,9 @@ void merge__replies(const struct merge *m, struct reply *reply)
 
 void merge__finish(struct merge *m, struct reply *reply)
 {
+    assert(m->left == 0);
     merge__reply(m, reply);
-    merge_free(m);
+    dispatch_merge_drop(m);
 }
 
 void merge__part(struct conn *c, uint32_t number, struct merge *m, uint32_t part, struct bytes wire)
@@ -247,6 +248,7 @@ void merge__part(struct conn *c, uint32_t number, struct merge *m, uint32_t part
         scan__part(c, number, m, wire);
         return;
     }
+    assert(part < m->shards && m->part[part].len == 0);
     buf_add_bytes(&m->part[part], wire);
     assert(m->left > 0);
     if (--m->left > 0) return;

@@ -43,6 +43,7 @@ void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc)
 
 void message__send_part(struct conn *c, uint32_t to, struct msg_request *m)
 {
+    assert(worker_is_held(c->worker) && to != c->worker->index);
     struct worker *w = c->worker;
     struct peer *p = &w->peers[to];
     m->conn_index = c->index;
@@ -68,6 +69,7 @@ void message__send(struct conn *c, uint32_t to, struct msg_request *m)
 void message__send_request(struct worker *w, uint32_t to, const struct request *rq, struct conn *c,
                            uint32_t pend, uint32_t part)
 {
+    assert_slow(c->worker == w && backpressure__has(w, to));
     struct peer *p = &w->peers[to];
     size_t bytes = message__args_bytes(rq->argv, rq->argc);
     bool inline_args = bytes <= REQUEST_INLINE_MAX;
@@ -106,6 +108,7 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
 
 bool dispatch_hand_over(struct worker *w, struct worker *to, int fd, uint32_t kind)
 {
+    assert(worker_is_self(w) && to != w);
     struct peer *p = &w->peers[to->index];
     if (mailbox_room(p->requests_out) < sizeof(struct msg_request) + REQUEST_INLINE_MAX)
         return false;
@@ -120,6 +123,8 @@ bool dispatch_hand_over(struct worker *w, struct worker *to, int fd, uint32_t ki
 
 static void take_request(struct worker *w, uint32_t from, const struct msg_request *m)
 {
+    assert_slow(w->batch_count < BATCH_MAX && m->argc > 0);
+    assert_slow((m->kind == MSG_BLOCK) == (m->block != NULL));
     struct queued *q = &w->batch[w->batch_count++];
     *q = (struct queued){
         .conn_id = m->conn_id,
@@ -149,6 +154,7 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
 /* Runs in the order of the batch: its connection's commands from before come first. */
 static void take_txn(struct worker *w, uint32_t from, struct tx_part *p)
 {
+    assert_slow(w->batch_count < BATCH_MAX && p->shard == w->index);
     struct queued *q = &w->batch[w->batch_count++];
     *q = (struct queued){.from = from, .part_here = p};
     __builtin_prefetch(p, 1);
@@ -163,6 +169,7 @@ static void answer_probe(struct worker *w, uint32_t from, const struct msg_reque
 
 void dispatch_take_requests(struct worker *w)
 {
+    assert_slow(worker_is_self(w));
     /* Peers may ask without end: half of a batch is for the connections that live here, and each batch
      * begins with another peer. */
     uint32_t most = w->ready_head != NULL ? BATCH_MAX / 2 : BATCH_MAX;
@@ -236,11 +243,13 @@ HOT_INLINE void publish(struct worker *w)
 
 void dispatch_publish(struct worker *w)
 {
+    assert_slow(worker_is_self(w) && w->borrowed == 0 && !w->holds_barrier);
     publish(w);
 }
 
 void dispatch__publish_for(struct worker *owner)
 {
+    assert_slow(worker_is_held(owner));
     publish(owner);
 }
 

@@ -102,6 +102,7 @@ static struct multi *get(struct conn *c)
 /* It hears of it when there is room for the message: numbers are not used twice, so late is not wrong. */
 static void unwatch_there(struct worker *w, uint32_t shard, uint64_t watcher)
 {
+    assert(shard != w->index && watcher % SHARDS_MAX == w->index);
     struct multi_work *work = work_of(w);
     buf_add(&work->unwatch[shard], &watcher, sizeof watcher);
     work->unwatch_on |= UINT64_C(1) << shard;
@@ -112,6 +113,7 @@ static void unwatch(struct conn *c)
     struct multi *m = multi_of(c);
     struct worker *w = c->worker;
     if (m == NULL) return;
+    assert(worker_is_held(w));
     for (uint64_t left = m->watched; left != 0; left &= left - 1) {
         uint32_t s = (uint32_t)__builtin_ctzll(left);
         if (s == w->index)
@@ -126,6 +128,7 @@ static void send_unwatch(struct worker *w, uint32_t to)
 {
     struct multi_work *work = work_of(w);
     struct buf *numbers = &work->unwatch[to];
+    assert(numbers->len > 0 && numbers->len % sizeof(uint64_t) == 0);
     struct peer *p = &w->peers[to];
     size_t sent = 0;
     for (; sent < numbers->len && backpressure__has(w, to); sent += sizeof(uint64_t)) {
@@ -168,6 +171,7 @@ void multi_reset(struct conn *c)
 
 static void leave_resting(struct conn *c)
 {
+    assert(multi_of(c)->rests);
     struct conn **link = &work_of(c->worker)->resting;
     while (*link != c)
         link = &(*link)->room_next;
@@ -244,6 +248,7 @@ static void meet_keys(struct worker *w, struct multi *m, const struct request *r
 
 static void append(struct multi *m, const struct request *rq)
 {
+    assert(m->queue.len >= sizeof(struct body) && !m->aborted);
     size_t args = message__args_bytes(rq->argv, rq->argc);
     size_t bytes = sizeof(struct entry) + ((args + 7) & ~(size_t)7);
     struct entry *e = buf_room(&m->queue, bytes);
@@ -295,6 +300,7 @@ static bool may_queue(struct worker *w, const struct request *rq, struct reply *
 
 void multi__queue(struct conn *c, const struct request *rq)
 {
+    assert(worker_is_self(c->worker) && (c->flags & CONN_MULTI));
     struct worker *w = c->worker;
     struct multi *m = multi_of(c);
     if (is_over_limit(c, rq)) {
@@ -328,6 +334,7 @@ bool multi__is_aborted(const struct conn *c)
 
 bool multi__writes(const struct conn *c)
 {
+    assert(c->flags & CONN_MULTI);
     return body_of(&multi_of(c)->queue)->flags & MAY_WRITE;
 }
 
@@ -352,15 +359,19 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 /* `why` is an error reply. */
 static void reply_aborted(struct reply *reply, const struct buf *why)
 {
+    assert(why->len >= 3 && why->data[0] == '-');
     reply_errorf(reply, ABORTED ": %.*s", (int)why->len - 3, (const char *)why->data + 1);
 }
 
-static bool admit_all(struct shard *shard, const struct body *b, struct reply *reply)
+/* On the shards of `cross`, or if that is NULL on `shard`. */
+static bool admit_all(struct shard *shard, struct cross *cross, const struct body *b,
+                      struct reply *reply)
 {
     struct buf why;
     buf_init(&why, MEM_REPLY);
     struct reply refusal = {.out = &why, .proto = 2};
-    bool ok = shard_admit(shard, b->flags, b->log_bytes, &refusal);
+    bool ok = cross != NULL ? cross_admit(cross, b->flags, b->log_bytes, &refusal)
+                            : shard_admit(shard, b->flags, b->log_bytes, &refusal);
     if (!ok) reply_aborted(reply, &why);
     buf_free(&why);
     return ok;
@@ -385,6 +396,7 @@ static struct request request_of(struct worker *w, const struct entry *e)
 
 static void run_data(struct worker *w, const struct entry *e, struct buf *out)
 {
+    assert(e->spec->spread != SPREAD_CONN);
     struct arena_mark mark = arena_mark(&w->args);
     struct request rq = request_of(w, e);
     size_t start = out->len;
@@ -402,6 +414,7 @@ static void run_data(struct worker *w, const struct entry *e, struct buf *out)
 /* shard.gate_lsn is then what the reply waits for. */
 static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
 {
+    assert(worker_is_held(w) && !w->widened);
     struct shard *shard = &w->shard;
     const struct body *b = body_of(queue);
     uint64_t gate = 0;
@@ -410,7 +423,7 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
         !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
         gate = shard_gate(shard);
-    } else if (admit_all(shard, b, reply)) {
+    } else if (admit_all(shard, NULL, b, reply)) {
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) shard_tx_begin(shard, 0, 0);
         for (size_t at = sizeof *b; at < queue->len; at += entry_at(queue, at)->bytes) {
@@ -422,6 +435,7 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
     }
     if (b->scripts && script__end(w)) gate = shard_gate(shard);
     shard->gate_lsn = shard->waits ? gate : 0;
+    assert(!w->widened);
 }
 
 /* ---- the same while the other shards are paused */
@@ -440,6 +454,7 @@ static void run_everywhere(struct cross *s, const struct request *rq, struct rep
 
 void multi_run_spread(struct cross *s, const struct request *rq, struct reply *reply)
 {
+    assert_slow(workers_are_paused());
     struct worker *w = container_of(s, struct worker, cross);
     switch (rq->spec->spread) {
     case SPREAD_EVERY_SUM:
@@ -474,6 +489,7 @@ void multi_run_spread(struct cross *s, const struct request *rq, struct reply *r
 
 static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
 {
+    assert(workers_are_paused());
     bool changed = false;
     for (uint64_t left = watched; left != 0; left &= left - 1)
         changed |=
@@ -481,19 +497,9 @@ static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
     return changed;
 }
 
-static bool admit_cross(struct cross *s, const struct body *b, struct reply *reply)
-{
-    struct buf why;
-    buf_init(&why, MEM_REPLY);
-    struct reply refusal = {.out = &why, .proto = 2};
-    bool ok = cross_admit(s, b->flags, b->log_bytes, &refusal);
-    if (!ok) reply_aborted(reply, &why);
-    buf_free(&why);
-    return ok;
-}
-
 static void run_queue_cross(struct worker *w, struct buf *queue, struct buf *out)
 {
+    assert(w->cross.in_tx == ((body_of(queue)->flags & MAY_WRITE) != 0));
     for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
         const struct entry *e = entry_at(queue, at);
         if (e->spec->spread == SPREAD_CONN) continue;
@@ -514,20 +520,19 @@ static void run_queue_cross(struct worker *w, struct buf *queue, struct buf *out
 
 static void run_body_cross(struct worker *w, struct multi *m, struct reply *reply)
 {
+    assert(((m->keys | m->watched) & ~w->cross.mask) == 0);
     struct cross *s = &w->cross;
     const struct body *b = body_of(&m->queue);
     s->mask = m->keys;
     if (watched_changed(s, m->watched, m->watcher) && !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
-    } else if (admit_cross(s, b, reply)) {
+    } else if (admit_all(s->home, s, b, reply)) {
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) cross_tx_begin(s, node_txid(w));
         run_queue_cross(w, &m->queue, reply->out);
         if (b->flags & MAY_WRITE) cross_tx_end(s);
     }
 }
-
-/* ---- on the shard of the keys, for another */
 
 /* ---- when their keys are spoken for by transactions over several shards: they wait like other commands */
 
@@ -546,6 +551,7 @@ static void forget_job(struct worker *w, struct exec_job *j)
 
 static void run_job(struct worker *w, struct exec_job *j, bool refused)
 {
+    assert(w->part_reply.len == 0);
     struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
     w->shard.gate_lsn = 0;
     if (refused) {
@@ -562,6 +568,7 @@ static void run_job(struct worker *w, struct exec_job *j, bool refused)
 static void exec_of_peer(struct worker *w, void *job, bool refused)
 {
     struct exec_job *j = job;
+    assert(j->q.from != w->index);
     run_job(w, j, refused);
     answer__send(w, &j->q, &w->part_reply);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
@@ -571,8 +578,9 @@ static void exec_of_peer(struct worker *w, void *job, bool refused)
 static void exec_of_ours(struct worker *w, void *job, bool refused)
 {
     struct exec_job *j = job;
-    struct conn *c = j->q.conn_index < w->conns_cap ? w->conns[j->q.conn_index] : NULL;
-    if (c != NULL && c->id == j->q.conn_id) {
+    assert(j->q.from == w->index && w->txn.waits > 0);
+    struct conn *c = dispatch__conn(w, j->q.conn_index, j->q.conn_id);
+    if (c != NULL) {
         run_job(w, j, refused);
         if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
         struct buf out = w->part_reply; /* commands about the connection may need it */
@@ -615,6 +623,7 @@ static void hear_of_transactions(struct worker *w)
 
 void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request *r)
 {
+    assert(worker_is_self(w) && r->hash >= sizeof(struct body) && r->hash <= r->block_bytes);
     struct queued q = {.conn_id = r->conn_id,
                        .conn_index = r->conn_index,
                        .pend = r->pend,
@@ -646,6 +655,7 @@ static struct bytes watch_here(struct worker *w, uint64_t watcher, uint8_t db,
 
 void multi__take_watch(struct worker *w, uint32_t from, const struct msg_request *r)
 {
+    assert(worker_is_self(w) && r->argc > 0 && r->hash % SHARDS_MAX == from);
     struct arena_mark mark = arena_mark(&w->args);
     struct bytes *keys = arena_alloc(&w->args, r->argc * sizeof *keys);
     hear_of_transactions(w);
@@ -665,6 +675,7 @@ void multi__take_watch(struct worker *w, uint32_t from, const struct msg_request
 
 static void join_free(struct join *j)
 {
+    assert(!j->busy);
     for (uint32_t i = 0; i < j->count; i++)
         buf_free(&j->element[i]);
     buf_free(&j->body);
@@ -712,12 +723,14 @@ static void step(struct conn *c, uint32_t number, struct join *j)
 void multi__element(struct conn *c, uint32_t number, uint32_t element, struct bytes wire)
 {
     struct join *j = conn_pend_at(c, number)->join;
+    assert(element < j->count);
     buf_add_bytes(&j->element[element], wire);
     step(c, number, j);
 }
 
 void multi__element_due(struct conn *c)
 {
+    assert(c->in_exec);
     conn_pend_at(c, c->exec_pend)->join->left++;
 }
 
@@ -736,6 +749,7 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
 
 static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct entry *e)
 {
+    assert(!c->in_exec && e->spec->spread == SPREAD_CONN && !c->worker->holds_barrier);
     struct worker *w = c->worker;
     struct join *j = conn_pend_at(c, number)->join;
     struct reply reply = {.out = &j->element[i], .proto = c->session.proto};
@@ -758,6 +772,7 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
 
 static void rest(struct conn *c, uint32_t number)
 {
+    assert(!multi_of(c)->rests);
     struct conn **link = &work_of(c->worker)->resting;
     assert(!(c->flags & CONN_WAIT_ROOM)); /* room_next is free */
     while (*link != NULL)
@@ -772,6 +787,7 @@ static void rest(struct conn *c, uint32_t number)
  * what there was: it goes on when there is some again. */
 static void run_conns(struct conn *c, uint32_t number, struct join *j)
 {
+    assert(!j->busy && j->left > 0 && j->next <= j->count);
     j->busy = true;
     for (; j->next < j->count && !j->dropped; j->next++) {
         const struct entry *e = entry_at(&j->body, j->from);
@@ -810,6 +826,7 @@ static void go_on(struct worker *w)
 void multi__join(struct conn *c, uint32_t number, struct bytes wire)
 {
     struct join *j = conn_pend_at(c, number)->join;
+    assert(j->next == 0 && j->left == 0 && wire.len > 2);
     const uint8_t *line_end = memchr(wire.data, '\n', wire.len);
     if (wire.data[0] != '*' || wire.data[1] == '-') { /* an error, or a watched key changed */
         conn_pend_at(c, number)->join = NULL;
@@ -827,6 +844,7 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
         buf_add(&j->element[i], wire.data + at, (size_t)len);
         at += (size_t)len;
     }
+    assert_slow(at == wire.len);
     j->left = 1;
     run_conns(c, number, j);
 }
@@ -872,6 +890,7 @@ static void check_again(struct conn *c, struct entry *e, const struct session *s
 
 static void fill_in(struct conn *c, struct multi *m)
 {
+    assert(c->flags & CONN_MULTI);
     struct session s = c->session;
     struct body *b = body_of(&m->queue);
     b->proto = s.proto;
@@ -920,6 +939,8 @@ static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
 
 static void exec_here(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
 {
+    assert(!c->worker->holds_barrier &&
+           ((m->keys | m->watched) & ~(UINT64_C(1) << c->worker->index)) == 0);
     struct worker *w = c->worker;
     if (exec_waits(c, m, j)) return;
     struct buf out;
@@ -939,6 +960,7 @@ static void exec_here(struct conn *c, struct multi *m, struct join *j, struct re
 
 static void exec_there(struct conn *c, struct multi *m, struct join *j, uint32_t shard)
 {
+    assert((m->keys | m->watched) == UINT64_C(1) << shard);
     struct msg_request r = {.kind = MSG_EXEC,
                             .proto = c->session.proto,
                             .hash = m->queue.len,
@@ -1017,6 +1039,7 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
 static void exec_where_keys_are(struct conn *c, struct multi *m, struct reply *reply)
 {
     const struct body *b = body_of(&m->queue);
+    assert(!m->aborted && b->data_count <= b->count);
     struct join *j = b->count > b->data_count ? join_new(&m->queue) : NULL;
     uint64_t shards = m->keys | m->watched;
     if (multi__crosses(c, &shards))
@@ -1034,6 +1057,7 @@ void multi__exec(struct call *call)
     if (!may_exec(c, m, call->reply)) return;
     fill_in(c, m);
     exec_where_keys_are(c, m, call->reply);
+    assert(!(c->flags & CONN_MULTI));
     if (!(c->flags & CONN_CLOSING) && m->rests) wait_behind(c);
 }
 
@@ -1087,6 +1111,7 @@ static void run_discard(struct call *call)
 static void watch_there(struct conn *c, uint32_t shard, uint32_t pend, const struct bytes *keys,
                         uint32_t count)
 {
+    assert(count > 0 && (multi_of(c)->watched >> shard & 1));
     size_t bytes = message__args_bytes(keys, count);
     struct msg_request r = {.kind = MSG_WATCH,
                             .db = c->session.db,

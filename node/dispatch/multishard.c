@@ -72,8 +72,7 @@ static struct multishard *multishard_of(const struct tx_part *p)
 
 static struct conn *conn_of(const struct worker *w, const struct multishard *t)
 {
-    struct conn *c = t->conn_index < w->conns_cap ? w->conns[t->conn_index] : NULL;
-    return c != NULL && c->id == t->conn_id ? c : NULL;
+    return dispatch__conn(w, t->conn_index, t->conn_id);
 }
 
 /* ---- what a shard does */
@@ -91,6 +90,7 @@ static size_t log_bytes(const struct multishard *t, const struct part *p)
 
 static enum rc admit(void *ctx, struct tx_part *p)
 {
+    assert_slow(worker_is_held(worker_of(ctx)) && p->shard == worker_of(ctx)->index);
     const struct multishard *t = multishard_of(p);
     if (t->spec == NULL) return RC_OK;
     /* Of commands that go together each asks for memory itself. */
@@ -110,6 +110,7 @@ static bool check(void *ctx, struct tx_part *tp)
     struct worker *w = worker_of(ctx);
     const struct multishard *t = multishard_of(tp);
     struct part *p = part_of(tp);
+    assert(t->tx.kind == TX_CHECKED && tp->shard == w->index);
     uint32_t first = (uint32_t)t->spec->keys.first;
     bool any = shard_has_any(&w->shard, time_of(t), t->db, p->argv + first, p->argc - first,
                              (uint32_t)t->spec->keys.step);
@@ -129,6 +130,7 @@ static struct for_conn asker_of_txn(const struct multishard *t)
 static COLD void run_again(struct shard *s, struct request *rq, int64_t now_ms, struct reply *reply,
                            bool part)
 {
+    assert(!(rq->spec->flags & CMD_WRITE));
     uint64_t hits = s->stats.hits, misses = s->stats.misses;
     rq->access |= ACCESS_NO_TOUCH;
     shard_run_admitted(s, rq, now_ms, reply, part);
@@ -174,6 +176,7 @@ static void run_calls(struct worker *w, const struct multishard *t, struct part 
         if (unlikely(s->gate_lsn > p->gate_lsn)) p->gate_lsn = s->gate_lsn;
         argv += call->argc;
     }
+    assert_slow(argv == p->argv + p->argc);
     s->run.now_ms = now_ms > own_ms ? now_ms : own_ms;
 }
 
@@ -189,6 +192,7 @@ static void run_together(struct worker *w, struct multishard *t, struct part *p)
 
 static void run_request(struct worker *w, struct multishard *t, struct part *p)
 {
+    assert(p->part.shard == w->index && (t->mask >> w->index & 1));
     struct request rq = {.spec = t->spec,
                          .argv = p->argv,
                          .argc = p->argc,
@@ -224,6 +228,7 @@ static void run_request(struct worker *w, struct multishard *t, struct part *p)
 /* The connection goes on, and finds itself alone. */
 static void hold_for_conn(struct worker *w, struct multishard *t)
 {
+    assert(t->tx.kind == TX_BARRIER && t->tx.coordinator == w->index);
     struct conn *c = conn_of(w, t);
     if (c == NULL && t->work == NULL) return;
     assert(w->txn.alone == NULL);
@@ -235,6 +240,7 @@ static void hold_for_conn(struct worker *w, struct multishard *t)
 
 static void run(void *ctx, struct tx_part *p)
 {
+    assert_slow(worker_is_held(worker_of(ctx)) && p->shard == worker_of(ctx)->index);
     struct multishard *t = multishard_of(p);
     if (t->spec == NULL)
         hold_for_conn(worker_of(ctx), t);
@@ -247,18 +253,17 @@ static void run(void *ctx, struct tx_part *p)
 static void post(void *ctx, struct tx_part *p)
 {
     struct worker *w = worker_of(ctx);
+    assert_slow(worker_is_held(w));
     inbox_add(&node.workers[p->shard]->txn.posts, &p->post_link);
     w->txn.posted |= UINT64_C(1) << p->shard;
 }
-
-static void came_back(struct worker *w, struct multishard *t);
 
 static void answer(void *ctx, struct tx_part *p)
 {
     struct worker *w = worker_of(ctx);
     struct multishard *t = multishard_of(p);
     if (t->tx.coordinator == w->index)
-        came_back(w, t);
+        multishard__answered(w, t);
     else
         answer__part(w, t->tx.coordinator, t, part_of(p)->gate_lsn);
 }
@@ -308,6 +313,7 @@ void multishard__prefetch(const struct tx_part *p)
 void multishard__arrive(struct worker *w, const struct queued *q)
 {
     const struct multishard *t = multishard_of(q->part_here);
+    assert_slow(q->part_here->shard == w->index && t->tx.coordinator == q->from);
     if (unlikely(w->peers[q->from].over > 0) &&
         answer__gives_back(w, q->from, t->conn_index, t->conn_id, t->round))
         tx_turn_away(&w->txn.shard, q->part_here);
@@ -318,6 +324,7 @@ void multishard__arrive(struct worker *w, const struct queued *q)
 void multishard__outcome_unknown(struct multishard *t, uint32_t shard)
 {
     if (t->merge == NULL) return;
+    assert(t->mask >> shard & 1);
     struct buf *out = &t->merge->part[shard];
     out->len = 0;
     buf_add(out, OUTCOME_UNKNOWN, sizeof OUTCOME_UNKNOWN - 1);
@@ -325,11 +332,13 @@ void multishard__outcome_unknown(struct multishard *t, uint32_t shard)
 
 void multishard_take_posts(struct worker *w)
 {
+    assert_slow(worker_is_self(w));
     shard_let_go(&w->shard);
     if (tx_is_owed(&w->txn.shard)) tx_settle(&w->txn.shard);
     struct inbox_link *link = inbox_take(&w->txn.posts);
     while (link != NULL) {
         struct tx_part *p = container_of(link, struct tx_part, post_link);
+        assert_slow(p->shard == w->index);
         link = link->next; /* p may be gone afterwards */
         tx_posted(&w->txn.shard, p);
     }
@@ -337,6 +346,7 @@ void multishard_take_posts(struct worker *w)
 
 void multishard__publish(struct worker *w)
 {
+    assert_slow(worker_is_held(w));
     for (uint64_t left = w->txn.posted; left != 0; left &= left - 1)
         reactor_wake(&node.workers[__builtin_ctzll(left)]->shard.reactor);
     w->txn.posted = 0;
@@ -405,6 +415,7 @@ static void close_keys(struct worker *w, struct multishard *t)
 
 static void free_txn(struct worker *w, struct multishard *t)
 {
+    assert(w->txn.open > 0 && w->txn.bytes >= t->bytes && w->txn.alone != t);
     close_keys(w, t);
     w->txn.open--;
     w->txn.bytes -= t->bytes;
@@ -419,6 +430,7 @@ void multishard__adapt_window(struct conn *c, size_t reply_bytes)
     size_t fit = OPEN_REPLY_BYTES / (reply_bytes + 1);
     window = window >= OPEN_MAX / 2 ? OPEN_MAX : window * 2;
     if (window > fit) window = fit == 0 ? 1 : (uint32_t)fit;
+    assert_slow(window > 0 && window <= OPEN_MAX);
     c->multishard_window = window;
 }
 
@@ -432,6 +444,7 @@ static void count_forbidden(struct worker *w, const struct multishard *t)
 /* The connection's request comes again and is told so (cross__begin). */
 static void refuse_alone(struct worker *w, const struct multishard *t)
 {
+    assert(t->tx.kind == TX_BARRIER);
     struct conn *c = conn_of(w, t);
     if (c == NULL) return;
     c->alone_refused = c->commands + 1;
@@ -449,6 +462,7 @@ static void refuse_call(struct worker *w, const struct multishard *t, const stru
 
 static void write_reply(struct worker *w, const struct multishard *t, bool ran, struct reply *reply)
 {
+    assert_slow(reply->out->len == 0);
     if (!ran) {
         if (t->call == NULL) refuse_call(w, t, t->spec, reply);
         for (uint32_t i = 0; i < t->calls; i++)
@@ -469,6 +483,7 @@ static void finish(struct worker *w, struct multishard *t, bool ran)
     struct conn *c = t->spec != NULL ? conn_of(w, t) : NULL;
     if (ran && t->spec != NULL) count_forbidden(w, t);
     if (c != NULL) {
+        assert(c->txns > 0 && c->txns_global >= t->global && c->due >= (t->call != NULL));
         struct buf *joined = &w->txn.joined;
         struct reply reply = {.out = joined, .proto = t->proto};
         write_reply(w, t, ran, &reply);
@@ -497,6 +512,7 @@ static void finish(struct worker *w, struct multishard *t, bool ran)
 
 static void try_later(struct worker *w, struct multishard *t)
 {
+    assert(*w->txn.retry_tail == NULL && t->tx.coordinator == w->index);
     t->retry_next = NULL;
     *w->txn.retry_tail = t;
     w->txn.retry_tail = &t->retry_next;
@@ -508,8 +524,9 @@ static void refused(struct worker *w, struct multishard *t)
     try_later(w, t);
 }
 
-static void came_back(struct worker *w, struct multishard *t)
+void multishard__answered(struct worker *w, struct multishard *t)
 {
+    assert_slow(worker_is_held(w) && t->tx.coordinator == w->index);
     switch (tx_answered(&t->tx)) {
     case TX_OPEN:
         return;
@@ -525,11 +542,6 @@ static void came_back(struct worker *w, struct multishard *t)
     }
 }
 
-void multishard__answered(struct worker *w, struct multishard *t)
-{
-    came_back(w, t);
-}
-
 static bool has_room(const struct worker *w, const struct multishard *t)
 {
     for (uint32_t i = 0; i < t->tx.count; i++) {
@@ -539,22 +551,17 @@ static bool has_room(const struct worker *w, const struct multishard *t)
     return true;
 }
 
-/* Its connection's requests from before must be on their way first. */
-static bool must_wait_for_conn(const struct conn *c)
-{
-    return c != NULL && c->returned_count > 0;
-}
-
 static bool may_begin(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
     if (t->spec != NULL && c == NULL) return true; /* to its end */
-    if (must_wait_for_conn(c)) return false;
-    return has_room(w, t);
+    /* The connection's earlier requests must be on their way first. */
+    return (c == NULL || c->returned_count == 0) && has_room(w, t);
 }
 
 static void send_sched(struct worker *w, struct tx_part *part)
 {
+    assert_slow(part->shard != w->index && backpressure__has(w, part->shard));
     uint32_t to = part->shard;
     struct peer *p = &w->peers[to];
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
@@ -567,6 +574,7 @@ static void send_sched(struct worker *w, struct tx_part *part)
 
 static void begin(struct worker *w, struct multishard *t)
 {
+    assert_slow(t->tx.coordinator == w->index && w->txn.alone != t);
     const struct conn *c = conn_of(w, t);
     uint32_t count = t->tx.count;
     bool all_here = count == 1 && t->tx.parts[0]->shard == w->index;
@@ -589,6 +597,7 @@ static void retry(struct worker *w)
 {
     struct multishard *list = w->txn.retry;
     if (likely(list == NULL)) return;
+    assert(worker_is_self(w));
     w->txn.retry = NULL;
     w->txn.retry_tail = &w->txn.retry;
     while (list != NULL) {
@@ -643,6 +652,7 @@ static struct layout measure(const struct worker *w, const struct multishard_pla
 
 static struct multishard *multishard_new(struct worker *w, const struct layout *l)
 {
+    assert(l->parts > 0 && l->parts <= w->shard.count);
     size_t head = aligned(sizeof(struct multishard)),
            parts = aligned(l->parts * sizeof(struct part)),
            list = l->parts * sizeof(struct tx_part *),
@@ -744,6 +754,8 @@ static void fill_parts(const struct worker *w, struct multishard *t,
         p->call = call;
         if (call != NULL) call += p->part.count;
     }
+    assert_slow(n == t->tx.count && f.key == t->keys + t->keys_count);
+    assert_slow(f.data <= (uint8_t *)t + t->bytes);
 }
 
 static enum sched_mode mode_of(const struct cmd_spec *spec, bool global)
@@ -754,6 +766,7 @@ static enum sched_mode mode_of(const struct cmd_spec *spec, bool global)
 
 void multishard__start(struct worker *w, struct conn *c, const struct multishard_plan *plan)
 {
+    assert_slow(worker_is_held(w) && c->worker == w);
     const struct cmd_spec *spec = plan->rq->spec;
     struct layout l = measure(w, plan);
     struct multishard *t = multishard_new(w, &l);
@@ -803,6 +816,7 @@ static struct multishard *barrier_new(struct worker *w)
 
 bool multishard__is_alone(const struct worker *w, const struct conn *c)
 {
+    assert(workers_are_paused());
     if (w->txn.alone != NULL && w->txn.alone->conn_id == c->id) return true;
     for (uint32_t s = 0; s < w->shard.count; s++)
         if (!sched_is_empty(&node.workers[s]->shard.sched)) return false;
@@ -811,6 +825,7 @@ bool multishard__is_alone(const struct worker *w, const struct conn *c)
 
 void multishard__make_alone(struct worker *w, struct conn *c)
 {
+    assert(worker_is_self(w) && !w->holds_barrier);
     struct multishard *t = barrier_new(w);
     write_batch__rest(w);
     enum reply_mode mode = c->session.reply_mode;
@@ -824,6 +839,7 @@ void multishard__make_alone(struct worker *w, struct conn *c)
 
 void multishard_when_alone(struct worker *w, multishard_alone *work)
 {
+    assert(worker_is_held(w));
     struct multishard *t = barrier_new(w);
     t->work = work;
     try_later(w, t);
@@ -842,10 +858,12 @@ static void end_pass(struct worker *w)
 {
     struct multishard *t = w->txn.alone;
     if (likely(t == NULL)) return;
+    assert(worker_is_self(w) && t->tx.held && t->spec == NULL);
     if (t->work != NULL)
         t->work(w, true);
     else if (++w->txn.alone_passes < 2 || has_its_turn_yet(w, t))
         return;
+    assert(!w->holds_barrier);
     w->txn.alone = NULL;
     tx_end_barrier(&w->txn.shard, t->tx.parts[w->index]);
 }

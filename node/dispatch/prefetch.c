@@ -44,6 +44,7 @@ static void prefetch_elements(struct keyspace *const *ks, const struct queued *q
  * keys that lie in an overflow bucket that bucket's record. */
 void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
 {
+    assert_slow(n <= PREFETCH_GROUP);
     struct keyspace *ks[PREFETCH_GROUP];
     uint32_t here[PREFETCH_GROUP], overflow[PREFETCH_GROUP], keys = 0, more = 0;
     for (uint32_t i = 0; i < n; i++) {

@@ -83,6 +83,7 @@ static void take_keys(struct scan *s, struct bytes wire)
     assert(ok);
     at += (size_t)digits + 2;
     at += merge__head(bytes_view(wire.data + at, wire.len - at), &count);
+    assert(at <= wire.len && count >= 0);
     buf_add(&s->keys, wire.data + at, wire.len - at);
     s->found += count;
     s->left -= count;
@@ -91,6 +92,7 @@ static void take_keys(struct scan *s, struct bytes wire)
 /* The reply of the shard that was asked. True: the next one is to be asked. */
 static bool takes_more(struct scan *s, struct bytes wire, uint32_t shards)
 {
+    assert(wire.len > 0 && !s->failed && s->asked < shards);
     if (wire.data[0] == '-') {
         if (s->found > 0) return false; /* the cursor leads to where it failed */
         s->failed = true;
@@ -137,6 +139,7 @@ static void end(struct conn *c, uint32_t number, struct merge *m)
 /* On its own shard, or in place on one that sleeps. */
 static void run(struct worker *w, struct conn *c, const struct scan *s, struct reply *reply)
 {
+    assert(s->asked == w->index || (w->borrowed >> s->asked & 1));
     struct request rq = request_of(s);
     w->running = c;
     if (s->asked == w->index)
@@ -149,6 +152,7 @@ static void run(struct worker *w, struct conn *c, const struct scan *s, struct r
 
 static bool run_here(struct worker *w, struct conn *c, struct merge *m)
 {
+    assert(w->part_reply.len == 0);
     struct reply reply = {.out = &w->part_reply, .proto = m->proto};
     run(w, c, m->scan, &reply);
     if (reply.errored) shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
@@ -168,6 +172,7 @@ static bool may_run_here(struct worker *w, const struct conn *c, uint32_t shard)
 /* The shard whose turn it is, and those behind it. */
 static void go_on(struct worker *w, struct conn *c, uint32_t number, struct merge *m)
 {
+    assert(worker_is_self(w) && c->worker == w);
     bool more = true;
     while (more && may_run_here(w, c, m->scan->asked))
         more = run_here(w, c, m);
@@ -197,6 +202,7 @@ void scan__start(struct worker *w, struct conn *c, struct request *rq)
 
 void scan__part(struct conn *c, uint32_t number, struct merge *m, struct bytes wire)
 {
+    assert(m->spread == SPREAD_CURSOR && m->scan->asked != c->worker->index);
     struct worker *w = c->worker;
     if (takes_more(m->scan, wire, w->shard.count))
         go_on(w, c, number, m);
@@ -209,6 +215,7 @@ void scan__part(struct conn *c, uint32_t number, struct merge *m, struct bytes w
 void scan__run_all(struct cross *cross, const struct request *rq, uint32_t shard,
                    struct reply *reply)
 {
+    assert(workers_are_paused());
     struct scan *s = scan_new(rq, shard);
     struct buf part;
     buf_init(&part, MEM_REPLY);

@@ -23,6 +23,7 @@ bool script__try_begin(void)
 
 void script__begin(struct worker *w)
 {
+    assert(worker_is_held(w) && !w->widened);
     uint32_t spins = 0;
     if (likely(script__try_begin())) return;
     borrow__give_back(w);
@@ -33,6 +34,7 @@ void script__begin(struct worker *w)
 
 bool script__begin_soon(struct worker *w)
 {
+    assert(worker_is_held(w) && !w->widened);
     uint32_t spins = 0;
     if (likely(script__try_begin())) return true;
     borrow__give_back(w);
@@ -45,9 +47,11 @@ bool script__begin_soon(struct worker *w)
 
 bool script__end(struct worker *w)
 {
+    assert(node.shards == 1 || atomic_load_explicit(&node.script, memory_order_relaxed));
     bool widened = w->widened;
     if (unlikely(widened)) {
         struct gate all; /* but its reply waits for one of them */
+        assert(workers_are_paused() && w->cross.in_tx);
         w->widened = false;
         cross_tx_end(&w->cross);
         cross__end(w, w->cross.mask, &all);
@@ -59,6 +63,7 @@ bool script__end(struct worker *w)
 
 static bool one_has_begun(void)
 {
+    assert(workers_are_paused());
     for (uint32_t i = 0; i < node.shards; i++)
         if (tx_has_begun(&node.workers[i]->shard.sched)) return true;
     return false;
@@ -66,12 +71,15 @@ static bool one_has_begun(void)
 
 void script_widen(struct shard *s)
 {
+    assert(worker_is_held(node.workers[s->index]));
     struct worker *w = worker_self();
     uint64_t txid = node_txid(w);
     if (s->run.cross != NULL) { /* they are paused already */
+        assert(workers_are_paused());
         cross_widen(&w->cross, txid);
         return;
     }
+    assert(!w->widened);
     write_batch__rest(w);
     barrier_begin_inside(w);
     for (uint32_t turn = 0; one_has_begun(); turn++) {

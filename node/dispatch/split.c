@@ -7,6 +7,7 @@
 void split__count(struct worker *w, const struct request *rq, struct deal *d)
 {
     uint32_t first = (uint32_t)rq->spec->keys.first, step = (uint32_t)rq->spec->keys.step;
+    assert_slow(step > 0 && rq->argc > first && (rq->argc - first) % step == 0);
     d->elements = (rq->argc - first) / step;
     d->shard_of = arena_alloc(&w->args, d->elements);
     d->slot_of = arena_alloc(&w->args, d->elements * sizeof *d->slot_of);
@@ -26,6 +27,7 @@ void split__count(struct worker *w, const struct request *rq, struct deal *d)
 
 static void deal_elements(struct worker *w, const struct request *rq, struct deal *d)
 {
+    assert_slow(d->used > 0 && d->used <= w->shard.count);
     uint32_t first = (uint32_t)rq->spec->keys.first, step = (uint32_t)rq->spec->keys.step;
     for (uint32_t s = 0; s < w->shard.count; s++) {
         if (d->keys[s] == 0) continue;
@@ -70,6 +72,7 @@ static struct multishard_plan plan_of(const struct worker *w, const struct conn 
 
 bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t *shard_out)
 {
+    assert_slow(c->gathers_count <= c->txns);
     const struct cmd_spec *spec = rq->spec;
     uint32_t first = (uint32_t)spec->keys.first, step = (uint32_t)spec->keys.step;
     struct deal d UNINITIALIZED;
@@ -109,6 +112,7 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
 void split__again(struct worker *w, struct conn *c, const struct request *rq, uint32_t pend,
                   uint64_t counted)
 {
+    assert(c->redoing && c->redo_pend == pend);
     struct deal d UNINITIALIZED;
     split__count(w, rq, &d);
     deal_elements(w, rq, &d);

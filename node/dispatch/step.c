@@ -22,6 +22,7 @@ static void finish(struct step *s, struct reply *reply)
 
 static void run_in_place(struct conn *c, struct step *s, struct worker *owner)
 {
+    assert(worker_is_held(owner) && sched_is_empty(&owner->shard.sched));
     struct worker *w = c->worker;
     struct slab *own = slab_use(owner->shard.slab);
     struct gate hold;
@@ -68,6 +69,7 @@ static bool run_paused(struct conn *c, struct step *s)
 static void run_granted(struct worker *w, void *arg, bool refused)
 {
     struct step *s = arg;
+    assert(worker_is_held(w) && s->shards == UINT64_C(1) << w->index);
     worker_runs_for(w, s->asker);
     if (refused)
         reply_error(&s->reply, ERR_WAIT_NOMEM);
@@ -101,6 +103,7 @@ static void join(struct call *call, void *arg, const struct bytes *parts, uint32
 
 static bool send(struct conn *c, const struct cmd_spec *spec, struct step *s, uint32_t shard)
 {
+    assert(!s->pauses && s->shards == UINT64_C(1) << shard);
     struct worker *w = c->worker;
     borrow__give_back(w);
     if (backpressure__must_wait(w, c)) return false;
@@ -113,6 +116,7 @@ static bool send(struct conn *c, const struct cmd_spec *spec, struct step *s, ui
 
 bool step_start(struct conn *c, const struct cmd_spec *spec, struct step *s)
 {
+    assert(worker_is_self(c->worker) && s->shards != 0 && c->pends_count == 0);
     struct worker *w = c->worker;
     uint32_t shard = (uint32_t)__builtin_ctzll(s->shards);
     buf_init(&s->out, MEM_REPLY);

@@ -54,6 +54,7 @@ bool wait__must(const struct worker *w, const struct wait *wait)
 
 void wait__queue(struct worker *w, const struct wait *wait, wait_run *run, void *job)
 {
+    assert(worker_is_held(w) && !sched_is_empty(&w->shard.sched));
     struct parked *waiter = mem_alloc(MEM_REPLY, sizeof *waiter);
     *waiter = (struct parked){.run = run, .job = job};
     enum sched_verdict v = sched_wait(w->txn.shard.sched, &waiter->entry, wait->mode, wait->hashes,
@@ -65,6 +66,7 @@ void wait__queue(struct worker *w, const struct wait *wait, wait_run *run, void 
 
 void wait__granted(struct worker *w, struct sched_entry *e)
 {
+    assert(worker_is_held(w));
     struct parked *waiter = (struct parked *)(void *)e;
     waiter->run(w, waiter->job, false);
     tx_lone_done(&w->txn.shard, e);
@@ -107,9 +109,10 @@ static struct job *job_new(const struct request *rq, bool copy)
 
 static void run_here(struct worker *w, void *arg, bool refused)
 {
+    assert(w->txn.waits > 0 && w->part_reply.len == 0);
     struct job *j = arg;
-    struct conn *c = j->conn_index < w->conns_cap ? w->conns[j->conn_index] : NULL;
-    if (c != NULL && c->id == j->conn_id) { /* else nobody asks any more, and nothing was begun */
+    struct conn *c = dispatch__conn(w, j->conn_index, j->conn_id);
+    if (c != NULL) { /* else nobody asks any more, and nothing was begun */
         struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
         w->running = c;
         if (refused)
@@ -118,6 +121,7 @@ static void run_here(struct worker *w, void *arg, bool refused)
             shard_run(&w->shard, &j->q.rq, &reply);
         if (reply.errored) shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
         if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
+        assert(c->waits > 0);
         c->waits--;
         conn_answer(c, j->pend, buf_bytes(&w->part_reply));
         w->part_reply.len = 0;
@@ -130,6 +134,7 @@ static void run_here(struct worker *w, void *arg, bool refused)
 
 bool wait__here(struct worker *w, struct conn *c, const struct request *rq)
 {
+    assert(c->worker == w && c->waits <= WAITS_MAX);
     struct wait wait = {.conn_id = c->id};
     wait__add_keys(w, &wait, rq);
     if (!wait__must(w, &wait)) return false;
@@ -168,6 +173,7 @@ static void run_peer(struct worker *w, void *arg, bool refused)
 
 bool wait__peer(struct worker *w, const struct queued *q)
 {
+    assert(q->conn == NULL && q->from != w->index);
     struct wait wait = {.conn_id = q->conn_id};
     if (q->rq.spec->spread == SPREAD_SCRIPT) {
         wait.mode = SCHED_ALL_WRITE; /* it may use more keys than it says */

@@ -29,6 +29,7 @@ void write_batch__rest(const struct worker *w)
 void write_batch__ended(const struct worker *w, bool waited)
 {
     static _Thread_local uint32_t in_way;
+    assert_slow(in_way < IN_WAY_MAX);
     if (!waited) {
         in_way -= in_way < 4 ? in_way : 4;
     } else if (++in_way == IN_WAY_MAX) {
@@ -75,6 +76,7 @@ static uint32_t shard_of(const struct worker *w, const struct queued *q)
 static uint32_t count_calls(const struct worker *w, const struct conn *c, const struct queued *q)
 {
     const struct queued *end = w->batch + w->batch_count;
+    assert_slow(q >= w->batch && q < end && q->conn == c);
     size_t bytes = q->rq.wire_bytes;
     uint32_t calls = 1, turns = 0;
     for (const struct queued *n = q + 1; n < end && n->conn == c && calls < WRITE_BATCH_CALLS_MAX;
@@ -104,6 +106,7 @@ static void count_by_shard(const struct worker *w, const struct queued *q, uint3
 static void deal_calls(struct worker *w, const struct queued *q, uint32_t calls, struct deal *d,
                        struct multishard_call *call, struct merge *m)
 {
+    assert_slow(calls > 1 && calls <= WRITE_BATCH_CALLS_MAX && calls == m->elements);
     struct multishard_call *next[SHARDS_MAX] UNINITIALIZED;
     for (uint32_t s = 0; s < w->shard.count; s++) {
         if (d->keys[s] == 0) continue;
