@@ -5,6 +5,7 @@
 void proxy__wake(void *client)
 {
     struct proxy_client *p = client;
+    assert(worker_is_held(p->worker));
     struct proxy_worker *pw = part_state(p->worker, proxy);
     if (p->ready) return;
     p->ready = true;
@@ -48,6 +49,7 @@ static void go_on(struct worker *w)
         jobs__advance(p);
         upstreams__flush(p);
         if (p->conn != NULL || p->ready) continue;
+        assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);
         timer_cancel(w->shard.reactor.timers, &p->retry);
         mem_free(MEM_CONN, p, sizeof *p);
     }

@@ -43,10 +43,12 @@ static struct {
 
 void proxy_take_bulk(const struct bus_bulk *bulk)
 {
+    assert(worker_is_self(NULL));
     static uint32_t accepted;
     for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)
         if (turns[i].tag == bulk->tag) turns[i].until_ms = 0;
     uint32_t to = bulk->tag != 0 ? (uint32_t)bulk->tag % SHARDS_MAX : accepted++ % node.shards;
+    assert(to < node.shards);
     (void)pthread_mutex_lock(&listens_lock);
     if (listens[to]) {
         struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
@@ -85,6 +87,7 @@ const struct loop_part proxy_loop_part = {.on_turn = dial_some};
 
 static void queue_dial(struct loop_post *post, struct loop *l)
 {
+    assert(worker_is_self(NULL));
     struct dial *d = container_of(post, struct dial, post);
     (void)l;
     for (const struct dial *other = waiting; d->repeated && other != NULL; other = other->next)
@@ -116,6 +119,7 @@ static void dial_self(struct upstream *u)
 
 void dial__start(struct upstream *u)
 {
+    assert(u->link == NULL);
     struct worker *w = u->client->worker;
     struct proxy_worker *pw = part_state(w, proxy);
     bool repeated = u->tag != 0;
@@ -166,6 +170,7 @@ bool dial__pending(const struct worker *w)
 
 void dial__take(struct worker *w)
 {
+    assert_slow(worker_is_self(w));
     for (struct inbox_link *link = inbox_take(&arrivals[w->index]); link != NULL;) {
         struct arrival *a = container_of(link, struct arrival, link);
         link = link->next;

@@ -20,6 +20,7 @@ struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
 static void drop_fragments(struct proxy_job *j)
 {
     for (uint32_t i = 0; i < j->count; i++) {
+        assert(j->fragments[i].state != FRAGMENT_SENT);
         j->client->unsent -= j->fragments[i].state == FRAGMENT_UNSENT;
         buf_free(&j->fragments[i].request);
         buf_free(&j->fragments[i].reply);
@@ -39,6 +40,7 @@ void job__free(struct proxy_job *j)
 
 struct fragment *job__add(struct proxy_job *j, uint16_t slot)
 {
+    assert(j->done == 0);
     if (j->count == j->capacity) {
         j->capacity = 2 * j->count + 1;
         j->fragments = mem_resize(MEM_REPLY, j->fragments, j->count * sizeof *j->fragments,
@@ -114,6 +116,7 @@ static void take_newest_map(struct proxy_job *j)
 
 static void finish(struct fragment *f)
 {
+    assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
     f->state = FRAGMENT_DONE;
     f->job->done++;
 }
@@ -127,6 +130,7 @@ static void set_error(struct fragment *f, const char *code, const char *what)
 /* If the client has waited long enough, the error in f->reply stands. */
 static void retry(struct fragment *f)
 {
+    assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
     if (p->waited_ms >= RETRY_MS_MAX || node.stopping) {
         finish(f);
@@ -149,6 +153,7 @@ void fragment__not_delivered(struct fragment *f)
 
 void fragment__outcome_unknown(struct fragment *f)
 {
+    assert(f->state == FRAGMENT_SENT);
     if ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) { /* it only reads */
         fragment__not_delivered(f);
         return;
@@ -175,6 +180,7 @@ static bool has_not_run(const struct fragment *f)
 
 void fragment__answered(struct fragment *f)
 {
+    assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (!has_not_run(f)) {
         f->job->client->waited_ms = 0;
         finish(f);
@@ -212,6 +218,7 @@ static bool use_watch(const struct fragment *f)
 
 static void send_fragment(struct fragment *f)
 {
+    assert(f->state == FRAGMENT_UNSENT && f->job->client->unsent > 0 && f->commands > 0);
     const struct slotmap *m = f->job->map;
     struct reply r = {.out = &f->reply, .proto = f->job->client->conn->session.proto};
     uint16_t group = f->slot != NO_SLOT ? group_for(f) : SLOTMAP_NONE;
@@ -241,6 +248,8 @@ static void send_job(struct proxy_job *j)
 
 void job__submit(struct proxy_job *j)
 {
+    assert(j->client->unsent >= j->count &&
+           (j->client->jobs == NULL) == (j->client->jobs_count == 0));
     struct proxy_client *p = j->client;
     if (j->ask == NULL) j->pend = conn_pend(p->conn, 1, NULL);
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
@@ -276,6 +285,7 @@ struct bytes job__error(const struct proxy_job *j)
 
 static void answer(struct conn *c, struct proxy_job *j)
 {
+    assert(j->ask == NULL && j->done == j->count);
     struct buf merged = {.tag = MEM_REPLY};
     struct bytes error = job__error(j);
     if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
@@ -285,9 +295,11 @@ static void answer(struct conn *c, struct proxy_job *j)
 
 void jobs__advance(struct proxy_client *p)
 {
+    assert(worker_is_self(p->worker));
     while (p->jobs != NULL &&
            (p->jobs->done == p->jobs->count || (p->conn == NULL && p->in_flight == 0))) {
         struct proxy_job *j = p->jobs;
+        assert(p->jobs_count > 0);
         p->jobs = j->next;
         if (--p->jobs_count == 0) p->waited_ms = 0;
         if (j->ask != NULL)

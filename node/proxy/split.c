@@ -18,6 +18,7 @@ bool split__is_possible(const struct request *rq)
 
 struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot)
 {
+    assert(k < j->keys && slot < SLOT_COUNT);
     struct proxy_worker *pw = part_state(j->client->worker, proxy);
     if (pw->fragment_of_slot == NULL)
         pw->fragment_of_slot = mem_zalloc(MEM_CLUSTER, SLOT_COUNT * sizeof *pw->fragment_of_slot);

@@ -17,6 +17,7 @@ struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
 
 static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
 {
+    assert(upstream__find(p, id) == NULL);
     struct upstream *u = mem_alloc(MEM_CONN, sizeof *u);
     *u = (struct upstream){.next = p->upstreams,
                            .client = p,
@@ -31,6 +32,7 @@ static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
 
 void upstream__connected(struct upstream *u, const struct bus_bulk *bulk)
 {
+    assert(u->link == NULL && worker_is_held(u->client->worker));
     proxy__wake(u->client);
     u->link = bulk->fd < 0 ? NULL : flow_link_open(&u->client->worker->shard.reactor, bulk);
     u->lost = u->link == NULL;
@@ -44,6 +46,7 @@ void upstream__connected(struct upstream *u, const struct bus_bulk *bulk)
 static struct fragment *take_oldest(struct upstream *u)
 {
     struct fragment *f = u->sent;
+    assert(f->state == FRAGMENT_SENT && u->client->in_flight > 0);
     u->sent = f->next_sent;
     if (u->sent == NULL) u->sent_tail = &u->sent;
     u->client->in_flight--;
@@ -78,6 +81,7 @@ static void update_session(struct upstream *u, const struct proxy_job *j, struct
 
 void upstream__send(struct fragment *f)
 {
+    assert(f->state == FRAGMENT_UNSENT);
     struct proxy_client *p = f->job->client;
     struct upstream *u = upstream__find(p, f->node);
     if (u == NULL) u = upstream_open(p, f->node);
@@ -125,6 +129,7 @@ static int64_t token_length(struct bytes in, int64_t *count_out)
 /* As resp_value_skip(), but goes on where the last call ended: a long reply arrives in many pieces. */
 static int64_t reply_length(struct upstream *u, struct bytes in)
 {
+    assert(u->scanned <= in.len);
     if (u->scanned == 0) u->values_due = 1;
     while (u->values_due > 0) {
         struct bytes rest = bytes_view(in.data + u->scanned, in.len - u->scanned);
@@ -143,6 +148,7 @@ static int64_t reply_length(struct upstream *u, struct bytes in)
 
 static void take_reply(struct upstream *u, struct bytes wire)
 {
+    assert(u->sent->replies_due > 0 && wire.len > 0);
     struct fragment *f = u->sent;
     bool error = wire.data[0] == '-', last = --f->replies_due == 0;
     u->fenced |= error;
