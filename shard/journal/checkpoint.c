@@ -235,6 +235,8 @@ static void take_over(struct journal_checkpoint *cp)
         open.log[l].start = cp->open->log[l].start;
         open.log[l].start_crc = cp->open->log[l].start_crc;
     }
+    while (m->count > 1)
+        journal__manifest_drop(m, 0);
     m->generations[0] = *cp->keys;
     m->generations[1] = open;
     m->count = 2;
