@@ -235,8 +235,7 @@ static void test_a_read_that_fails_is_tried_again(void **state)
     uint32_t failures = 0;
     for (uint32_t nth = 3; nth < 8; nth++) {
         io_sim_fault(t.w.sim, IO_SIM_READ | IO_SIM_OPEN, nth, -EIO, false);
-        failures +=
-            read_all(&t, 0) == RC_IO; /* A failure to read past the page cache is not final. */
+        failures += read_all(&t, 0) == RC_IO;
         (void)io_sim_heal(t.w.sim);
     }
     assert_true(failures > 0);
