@@ -394,7 +394,8 @@ static struct request request_of(struct worker *w, const struct entry *e)
     return rq;
 }
 
-static void run_data(struct worker *w, const struct entry *e, struct buf *out)
+/* On the shards of `cross`, or if that is NULL on w's. */
+static void run_data(struct worker *w, struct cross *cross, const struct entry *e, struct buf *out)
 {
     assert(e->spec->spread != SPREAD_CONN);
     struct arena_mark mark = arena_mark(&w->args);
@@ -403,7 +404,10 @@ static void run_data(struct worker *w, const struct entry *e, struct buf *out)
     struct reply reply = {.out = out, .proto = e->proto};
     if (likely(e->denied == ACL_OK)) {
         tracking_call(w, &rq);
-        shard_run(&w->shard, &rq, &reply);
+        if (cross != NULL)
+            multi_run_spread(cross, &rq, &reply);
+        else
+            shard_run(&w->shard, &rq, &reply);
     } else {
         reply_error(&reply, acl_why_not_any_more(e->denied));
     }
@@ -428,7 +432,7 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
         if (b->flags & MAY_WRITE) shard_tx_begin(shard, 0, 0);
         for (size_t at = sizeof *b; at < queue->len; at += entry_at(queue, at)->bytes) {
             if (entry_at(queue, at)->spec->spread == SPREAD_CONN) continue;
-            run_data(w, entry_at(queue, at), reply->out);
+            run_data(w, NULL, entry_at(queue, at), reply->out);
             if (shard->gate_lsn > gate) gate = shard->gate_lsn;
         }
         if ((b->flags & MAY_WRITE) && !w->widened) shard_tx_end(shard);
@@ -497,27 +501,6 @@ static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
     return changed;
 }
 
-static void run_queue_cross(struct worker *w, struct buf *queue, struct buf *out)
-{
-    assert(w->cross.in_tx == ((body_of(queue)->flags & MAY_WRITE) != 0));
-    for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
-        const struct entry *e = entry_at(queue, at);
-        if (e->spec->spread == SPREAD_CONN) continue;
-        struct arena_mark mark = arena_mark(&w->args);
-        struct request rq = request_of(w, e);
-        size_t start = out->len;
-        struct reply reply = {.out = out, .proto = e->proto};
-        if (likely(e->denied == ACL_OK)) {
-            tracking_call(w, &rq);
-            multi_run_spread(&w->cross, &rq, &reply);
-        } else {
-            reply_error(&reply, acl_why_not_any_more(e->denied));
-        }
-        if (reply.errored) shard_count_error(&w->shard, out->data + start, out->len - start);
-        arena_rewind(&w->args, mark);
-    }
-}
-
 static void run_body_cross(struct worker *w, struct multi *m, struct reply *reply)
 {
     assert(((m->keys | m->watched) & ~w->cross.mask) == 0);
@@ -529,7 +512,9 @@ static void run_body_cross(struct worker *w, struct multi *m, struct reply *repl
     } else if (admit_all(s->home, s, b, reply)) {
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) cross_tx_begin(s, node_txid(w));
-        run_queue_cross(w, &m->queue, reply->out);
+        for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
+            if (entry_at(&m->queue, at)->spec->spread != SPREAD_CONN)
+                run_data(w, s, entry_at(&m->queue, at), reply->out);
         if (b->flags & MAY_WRITE) cross_tx_end(s);
     }
 }
@@ -817,6 +802,7 @@ static void go_on(struct worker *w)
 {
     while (may_go_on(w)) {
         struct conn *c = work_of(w)->resting;
+        assert(multi_of(c)->rests && conn_pend_at(c, multi_of(c)->place) != NULL);
         uint32_t number = multi_of(c)->place;
         leave_resting(c);
         run_conns(c, number, conn_pend_at(c, number)->join);
@@ -977,6 +963,7 @@ static void exec_there(struct conn *c, struct multi *m, struct join *j, uint32_t
 /* The others are paused, and go on in here. */
 static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
 {
+    assert(workers_are_paused() && c->worker->cross.alone);
     struct worker *w = c->worker;
     struct buf out;
     buf_init(&out, MEM_REPLY);
@@ -1140,6 +1127,7 @@ static void run_watch(struct call *call)
 {
     struct conn *c = call_conn(call);
     struct worker *w = c->worker;
+    assert(c->pends_count == 0 && !c->in_exec);
     if (c->flags & CONN_MULTI) {
         reply_error(call->reply, "ERR WATCH inside MULTI is not allowed");
         return;
