@@ -50,6 +50,7 @@ static size_t question_bytes(void)
 
 static void cancel_closed(struct conn *c)
 {
+    assert(worker_is_held(c->worker));
     const struct questions *all = part_state(c->worker, questions);
     for (struct question *q = all->first; q != NULL; q = q->next) {
         if (q->conn != c) continue;

@@ -228,6 +228,7 @@ static struct for_conn asker(const struct blocked *b)
 /* Its wait is over, by somebody else's command or by its time. How long it waited does not make it slow. */
 static void tell_slowlog(struct worker *w, const struct blocked *b, size_t reply_bytes)
 {
+    assert(worker_is_held(w));
     const struct conn *running = w->running;
     struct for_conn running_for = w->running_for;
     worker_runs_for(w, asker(b));
@@ -472,6 +473,7 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
 /* Keys that were kept for those who wait may go on now. */
 static COLD void serve_kept(struct worker *w)
 {
+    assert(worker_is_self(w) && !w->holds_barrier);
     if (shard_serves_apart(&w->shard) && cross__serve_kept(w)) return;
     shard_serve_kept(&w->shard);
 }
@@ -479,6 +481,7 @@ static COLD void serve_kept(struct worker *w)
 /* NULL: a null array, its time is over. */
 static void answer_nothing(struct worker *w, struct blocked *b, const char *error)
 {
+    assert(worker_is_held(w));
     struct buf text;
     if (!waiter_take(&b->waiter)) return;
     buf_init(&text, MEM_REPLY);
@@ -616,6 +619,7 @@ static void take_kept(struct blocked *b, struct block_run *run)
 static void run_or_wait(struct worker *w, struct conn *c, const struct request *rq, uint32_t first,
                         uint32_t end)
 {
+    assert(c->pends_count == 0);
     size_t begin;
     struct reply reply = conn__reply_begin(c, &begin);
     struct block_run run = {.waiter = NULL};
@@ -640,6 +644,7 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
 /* Most jobs end in their first run, so a shard that sleeps is not woken for it. False: it is to begin on that shard's thread. */
 static bool ran_borrowed(struct worker *w, struct conn *c, const struct request *rq)
 {
+    assert(rq->spec->spread == SPREAD_JOB);
     uint32_t shard = slot_shard(rq->key.slot, node.shards);
     if (shard == w->index || !borrow__take(w, shard)) return false;
     size_t begin;
@@ -659,6 +664,7 @@ static bool ran_borrowed(struct worker *w, struct conn *c, const struct request 
 static void wait_apart(struct worker *w, struct conn *c, const struct request *rq, uint32_t first,
                        uint32_t end)
 {
+    assert(first < end);
     struct blocked *b = blocked_try_new(c, rq, first, end);
     if (b == NULL) {
         dispatch__reply_error(c, ERR_WAIT_NOMEM);

@@ -102,6 +102,7 @@ void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, str
 void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *rq,
                         struct block_run *run, struct reply *reply)
 {
+    assert(w->peers[shard].outstanding == 0);
     struct worker *owner = w->peers[shard].worker;
     struct slab *own = enter(w, owner);
     shard_run_waiter(&owner->shard, rq, run, reply);
@@ -243,6 +244,7 @@ static void serve(struct worker *w)
 static void run_parts(struct worker *w, const struct conn *c, const struct multishard_plan *plan,
                       int64_t now_ms)
 {
+    assert(!w->cross.in_tx && w->cross.mask != 0);
     bool writes = plan->rq->spec->flags & CMD_WRITE;
     if (writes) cross_tx_begin(&w->cross, node_txid(w));
     for (uint64_t left = w->cross.mask; left != 0; left &= left - 1)

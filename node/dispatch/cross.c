@@ -48,6 +48,7 @@ static void begin_on(struct worker *w, struct shard *home, uint64_t mask, bool a
 
 void cross__begin_on(struct worker *w, struct shard *home)
 {
+    assert(!w->cross.inside);
     w->cross.inside = true;
     begin_on(w, home, 0, false);
 }
@@ -139,6 +140,7 @@ static void run_one(struct worker *w, const struct request *rq, struct reply *re
 
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start)
 {
+    assert(start <= reply->out->len);
     struct gate hold;
     if (unlikely(reply->errored))
         shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);

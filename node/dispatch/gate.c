@@ -117,6 +117,7 @@ void gate_reply(struct conn *c, const struct gate *h, struct reply *reply, size_
 
 static void let_go(struct worker *w, struct gated_reply *r, bool inside)
 {
+    assert(worker_is_self(w));
     struct conn *c = dispatch__conn(w, r->conn_index, r->conn_id);
     if (c != NULL) {
         if (inside)

@@ -8,6 +8,7 @@
 
 static void run(struct step *s, struct worker *w)
 {
+    assert(worker_is_held(w) && s->out.len == 0);
     s->run(s, w, &s->reply);
     if (s->reply.errored) shard_count_error(&w->shard, s->out.data, s->out.len);
     w->shard.ticks = clock_ticks();

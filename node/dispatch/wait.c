@@ -156,6 +156,7 @@ bool wait__here(struct worker *w, struct conn *c, const struct request *rq)
 static void run_peer(struct worker *w, void *arg, bool refused)
 {
     struct job *j = arg;
+    assert(j->q.conn == NULL && w->part_reply.len == 0);
     if (refused) {
         struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
         w->shard.gate_lsn = 0;

@@ -192,6 +192,7 @@ static bool has_work_under_way(const struct conn *c)
 
 void migration__begin_drain(struct conn *c)
 {
+    assert(worker_is_self(c->worker));
     if (c->pends_count == 0 || (c->flags & CONN_CLOSING) || !has_work_under_way(c)) return;
     struct migration_client *sc = enlist(c);
     sc->drains = true;

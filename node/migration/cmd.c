@@ -31,6 +31,7 @@ struct selection {
 /* Pairs of slots in argv[3 … end). False: replied. */
 static bool select_slots(struct call *c, uint32_t end, struct selection *s)
 {
+    assert(end <= c->argc);
     const struct slotmap *map = state_of(c)->map;
     if (end < 5 || end % 2 == 0) return refuse(c, ERR_SYNTAX);
     for (uint32_t i = 3; i < end; i += 2) {
@@ -51,6 +52,7 @@ static bool select_slots(struct call *c, uint32_t end, struct selection *s)
 
 static void propose_plan(struct call *c, const struct selection *s, uint16_t target, bool tells_id)
 {
+    assert(s->owner != SLOTMAP_NONE && target != SLOTMAP_NONE && s->owner != target);
     const struct slotmap *map = state_of(c)->map;
     struct topo_range *ranges = mem_alloc(MEM_CLUSTER, TOPOLOGY_RANGES_MAX * sizeof *ranges);
     struct topo_mig_plan p = {.ranges = ranges,
@@ -62,6 +64,7 @@ static void propose_plan(struct call *c, const struct selection *s, uint16_t tar
         if (s->has[slot] && (slot == 0 || !s->has[slot - 1])) ranges[p.ranges_count++].first = slot;
         if (s->has[slot]) ranges[p.ranges_count - 1].last = slot;
     }
+    assert(p.ranges_count > 0 && p.ranges_count <= TOPOLOGY_RANGES_MAX);
     rng_secret(&p.id, sizeof p.id);
     struct topo_hex id = topo_id_hex(p.id);
     cluster_change(c, &(struct cluster_change){.type = TOPO_MIG_PLAN,
@@ -83,6 +86,7 @@ static bool may_plan(struct call *c, uint16_t source, uint16_t target, bool impo
 
 static void plan(struct call *c, uint32_t end, uint16_t target, bool imports)
 {
+    assert(state_of(c)->primary);
     struct selection *s = mem_zalloc(MEM_CLUSTER, sizeof *s);
     if (select_slots(c, end, s) && may_plan(c, s->owner, target, imports))
         propose_plan(c, s, target, imports);
@@ -115,6 +119,7 @@ static void run_migrateslots(struct call *c)
 
 static void cancel(struct call *c, const struct topo_migration *m, bool counts)
 {
+    assert(migration_is_open(m));
     cluster_change(c, &(struct cluster_change){.type = TOPO_MIG_ABORT,
                                                .abort = {m->id, BYTES_LIT("cancelled")},
                                                .as_count = counts});
@@ -174,6 +179,7 @@ static void put_state(struct reply *r, const struct topo_migration *m, const cha
 {
     const char *const names[] = {"",          "connecting", "snapshotting", "replicating",
                                  "switching", done,         "failed"};
+    assert(m->state < COUNT_OF(names));
     put_text(r, "state", bytes_of(bytes_is(m->reason, "cancelled") ? cancelled : names[m->state]));
 }
 

@@ -65,6 +65,7 @@ static bool goes_on(struct driver *d)
 
 static bool nap(struct driver *d)
 {
+    assert(worker_is_self(NULL));
     (void)nanosleep(&(struct timespec){.tv_nsec = d->frozen ? FROZEN_NAP_NS : NAP_NS}, NULL);
     return goes_on(d);
 }
@@ -73,6 +74,7 @@ static bool nap(struct driver *d)
 
 static void on_result(struct ctl_call *call, const struct ctl_result *result)
 {
+    assert(worker_is_self(NULL));
     struct driver *d = container_of(call, struct driver, call);
     d->applied = result->outcome == CTL_APPLIED || fail(d, "", bytes_of(result->text));
     if (!node.stopping) {
@@ -86,6 +88,7 @@ static void on_result(struct ctl_call *call, const struct ctl_result *result)
 
 static void on_post(struct loop_post *post, struct loop *l)
 {
+    assert(worker_is_self(NULL));
     struct driver *d = container_of(post, struct driver, post);
     struct ctl_result result = {.outcome = CTL_UNKNOWN};
     d->ctl = loop_ctl(l);
@@ -95,6 +98,7 @@ static void on_post(struct loop_post *post, struct loop *l)
 
 static bool propose(struct driver *d, uint32_t type, const void *body)
 {
+    assert(worker_is_self(NULL));
     d->post = (struct loop_post){.run = on_post};
     d->call = (struct ctl_call){.done = on_result};
     d->type = type;
@@ -107,6 +111,8 @@ static bool propose(struct driver *d, uint32_t type, const void *body)
 
 static bool step_to(struct driver *d, uint8_t state)
 {
+    assert(state >= TOPO_MIG_COPY && state <= TOPO_MIG_SWITCH);
+    assert(d->unanswered == 0 && !d->frozen);
     const struct topo_mig_step step = {d->migration->id, (uint8_t)(state - 1), state};
     return propose(d, TOPO_MIG_STEP, &step) && goes_on(d);
 }
@@ -138,6 +144,7 @@ static bool error_begins(const struct resp_value *reply, const char *prefix)
 
 static bool await_replies(struct driver *d, uint32_t left)
 {
+    assert(d->unanswered <= WINDOW + 1);
     for (struct resp_value reply; d->unanswered > left; d->unanswered--)
         if (!exchange(d, &reply) || !accepted(d, &reply)) return false;
     return link_send(&d->link) || fail_link(d);
@@ -145,6 +152,7 @@ static bool await_replies(struct driver *d, uint32_t left)
 
 static bool log_in(struct driver *d)
 {
+    assert(d->unanswered == 0);
     const struct replication_opts *o = &replication_opts;
     config_lock();
     struct bytes password = bytes_of(o->password[0] != '\0' ? o->password : config.requirepass);
@@ -160,6 +168,7 @@ static bool log_in(struct driver *d)
 
 static bool dial(struct driver *d)
 {
+    assert(slotmap_group_find(slot_export.map, d->migration->target) != SLOTMAP_NONE);
     const struct slotmap *map = slot_export.map;
     const struct topo_node_info *to =
         &map->nodes[map->groups[slotmap_group_find(map, d->migration->target)].primary].info;
@@ -187,6 +196,7 @@ static void add_import(struct driver *d, const char *verb, struct bytes argument
 /* Until the target acts by the last step, and has all that was sent on its disk and its in-sync replicas. */
 static bool sync_target(struct driver *d)
 {
+    assert(d->unanswered == 0);
     char version[NUM_I64_TEXT_MAX];
     struct resp_value reply;
     uint64_t until_ms = now_ms() + (uint64_t)d->link.idle_ms_max;
@@ -207,6 +217,7 @@ static bool sync_target(struct driver *d)
 /* The target keeps an index or a library that it has already. */
 static bool send_definitions(struct driver *d)
 {
+    assert(slot_export.stage == EXPORT_STREAMS && d->unanswered == 0);
     buf_add_bytes(&d->link.out, buf_bytes(&slot_export.definitions.commands));
     for (uint32_t i = 0; i < slot_export.definitions.count; i++) {
         struct resp_value reply;
@@ -221,9 +232,11 @@ static bool send_definitions(struct driver *d)
 /* What is in the queue now, in chunks of whole units. */
 static bool send_queue(struct driver *d, struct export_lane *lane, struct export_queue *q)
 {
+    assert(q == &lane->snapshot || (!lane->walks && lane->snapshot.unsent == 0));
     for (uint64_t end = q->sent + q->unsent; q->sent < end;) {
         bool more;
         (void)pthread_mutex_lock(&lane->lock);
+        assert(q->sent + q->unsent == q->units.end && q->sent == q->units.begin);
         struct bytes chunk = flow_backlog_read(&q->units, q->sent, SIZE_MAX, &more);
         add_import(d, "EFFECTS", chunk);
         q->sent += chunk.len;
@@ -241,9 +254,11 @@ static bool send_queue(struct driver *d, struct export_lane *lane, struct export
 /* A shard's changes follow its whole snapshot. */
 static bool send_lanes(struct driver *d, bool *copied_out)
 {
+    assert(slot_export.stage == EXPORT_STREAMS);
     *copied_out = true;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct export_lane *lane = export__lane(i);
+        assert(lane->tapped);
         bool walked = !lane->walks;
         if (!send_queue(d, lane, &lane->snapshot)) return false;
         if (walked && !send_queue(d, lane, &lane->changes)) return false;
@@ -254,6 +269,7 @@ static bool send_lanes(struct driver *d, bool *copied_out)
 
 static bool copy(struct driver *d)
 {
+    assert(slot_export.stage == EXPORT_CONNECTS);
     slot_export.stage = EXPORT_WANTS_SNAPSHOT;
     while (slot_export.stage != EXPORT_STREAMS) {
         migration_wake();
@@ -271,6 +287,7 @@ static bool catch_up(struct driver *d)
         uint64_t before = slot_export.sent_bytes;
         bool copied;
         if (!send_lanes(d, &copied)) return false;
+        assert(copied);
         if (slot_export.sent_bytes - before < LAG_BYTES) break;
         if (round < CATCH_UP_SYNCS && !sync_target(d)) return false;
     }
@@ -280,6 +297,7 @@ static bool catch_up(struct driver *d)
 /* Workers hold requests for the slots from the moment at which their map says SWITCH. */
 static bool hand_over(struct driver *d)
 {
+    assert(!d->frozen && d->unanswered == 0);
     const struct topo_migration *m = d->migration;
     const struct topo_mig_commit commit = {
         .id = m->id, .source_epoch = m->source_epoch, .target_epoch = m->target_epoch};
@@ -307,6 +325,7 @@ static void abort_migration(struct driver *d)
 
 void *export__drive(void *unused)
 {
+    assert(slot_export.stage == EXPORT_CONNECTS);
     const struct topo_migration *m = slot_export.migration;
     struct driver d = {.migration = m, .id = topo_id_hex(m->id), .version = m->changed};
     cpu_unpin_thread();

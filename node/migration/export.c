@@ -40,6 +40,7 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
 /* Of engines only history moves with its slot; its rules go along to be compared. */
 static bool is_exported(const struct journal_head *head)
 {
+    assert_slow(head->slot < SLOT_COUNT || head->slot == JOURNAL_SLOT_ALL);
     if (head->engine == 0 ? !effect_is_of_key(head->opcode) : head->engine != ENGINE_ID(temporal))
         return false;
     return head->slot == JOURNAL_SLOT_ALL ||

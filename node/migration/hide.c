@@ -30,6 +30,7 @@ void migration__hide_staged(struct worker *w)
 
 void migration__hide_departed(struct worker *w)
 {
+    assert(worker_is_self(w) && migration__of(w)->map != NULL);
     struct migration_worker *s = migration__of(w);
     if (node_loading() || !migration__drained(s->map->version)) return;
     EACH_MIGRATION (m, s->map) {

@@ -84,6 +84,7 @@ static bool read_marks(struct migration_worker *s)
     bool any = false;
     for (uint32_t i = 0; i < s->map->marks_count; i++) {
         const struct topo_slot_marks *m = &s->map->marks[i];
+        assert(m->slot < SLOT_COUNT);
         if (s->map->group_of[m->slot] == s->group &&
             slotmap_group_find(s->map, m->migrating_to) != SLOTMAP_NONE)
             s->state[m->slot] = SLOT_MIGRATING;
@@ -192,6 +193,7 @@ static bool pending(const struct worker *w)
 
 static void cron(struct worker *w, int64_t now_ms)
 {
+    assert(worker_is_self(w));
     (void)now_ms;
     if (migration__of(w)->clients != NULL) migration_wake(); /* some may have waited too long */
     if (migration__of(w)->hides) migration__hide_departed(w);

@@ -97,6 +97,7 @@ const char *role_script_refusal(bool writes, bool fresh_data)
 
 void role_add_source(const struct role_source *source)
 {
+    assert(node_loading());
     for (uint32_t i = 0; i < SOURCES_MAX; i++) {
         const struct role_source *found = NULL;
         if (atomic_compare_exchange_strong(&sources[i], &found, source) || found == source) return;
@@ -159,6 +160,7 @@ void role_mark_logs(struct role_mark *out)
 
 void role_mark_replicas(struct role_mark *mark)
 {
+    assert(!worker_is_self(NULL));
     for (uint32_t i = 0; sources[i] != NULL; i++)
         if (sources[i]->mark != NULL) sources[i]->mark(mark);
 }
@@ -174,6 +176,7 @@ bool role_is_durable(const struct role_mark *mark)
 
 uint32_t role_count(const struct role_mark *mark, bool durable)
 {
+    assert(!worker_is_self(NULL));
     uint32_t count = 0;
     for (uint32_t i = 0; sources[i] != NULL; i++)
         count += sources[i]->count(mark, durable);

@@ -107,6 +107,7 @@ void wait_check(struct worker *w)
 static void on_timer(struct timer *t)
 {
     const struct wait *x = container_of(t, struct wait, timer);
+    assert(worker_is_self(x->conn->worker));
     replication_wake(UINT64_C(1) << x->conn->worker->index, WAKE_WAITERS);
 }
 

@@ -118,6 +118,7 @@ static void run_unit(struct shard *s, const struct journal_unit *u)
 
 static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit_raw *raw)
 {
+    assert_slow(flow < flows.count);
     struct buf *args = &appliers[s->index].args;
     struct bytes rest = raw->args;
     args->len = 0;
@@ -302,6 +303,7 @@ static bool apply_some(struct flow_worker *fw)
 
 static bool may_apply(struct flow_worker *fw)
 {
+    assert(!fw->applying);
     struct shard *s = &fw->worker->shard;
     if (damaged) return false;
     if (atomic_load(&node.shared.refusing) != 0) {
@@ -394,6 +396,7 @@ static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
 static bool stands_at(uint32_t flow, struct flow_group *out)
 {
     const struct reader *r = &appliers[flow % node.shards].readers[flow];
+    assert(r->block != NULL);
     for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1)
         if (!appliers[__builtin_ctzll(left)].readers[flow].stands) return false;
     return scan(r, r->at, flow, out);

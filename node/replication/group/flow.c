@@ -52,6 +52,7 @@ void flow__want_output(struct flow_worker *fw)
 
 void flow__hold_keys(bool hold)
 {
+    assert(hold || workers_are_paused());
     static atomic_bool held;
     if (atomic_exchange(&held, hold) != hold)
         atomic_fetch_add(&node.shared.key_holds, hold ? 1 : UINT32_MAX);
@@ -89,6 +90,7 @@ struct arrival {
 
 static void run_dial(struct loop_post *post, struct loop *l)
 {
+    assert(worker_is_self(NULL));
     struct dial *d = container_of(post, struct dial, post);
     for (uint32_t i = d->first_flow; i < d->end_flow && !node.stopping && loop_bus(l) != NULL; i++)
         bus_dial_bulk(loop_bus(l), d->primary, BUS_KIND_FLOW + i, d->attempt);
@@ -110,6 +112,7 @@ void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt)
 
 static void on_bulk(const struct bus_bulk *bulk)
 {
+    assert(worker_is_self(NULL));
     if (bulk->kind == BUS_KIND_PROXY) {
         proxy_take_bulk(bulk);
         return;

@@ -40,6 +40,7 @@ static bool complete(struct flow_worker *fw)
 
 bool flow__fsync_step(struct flow_worker *fw)
 {
+    assert_slow(worker_is_self(fw->worker));
     struct flow_fsync *f = &fw->fsync;
     struct journal *log = fw->worker->shard.journal;
     if (log == NULL || flows.loading) {

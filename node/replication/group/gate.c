@@ -188,6 +188,7 @@ void flow__wake_clients(void)
 
 void flow__clients_tick(struct worker *w)
 {
+    assert(worker_is_self(w));
     gates[w->index].news = true;
     flow__wake(UINT64_C(1) << w->index);
 }
@@ -222,6 +223,7 @@ static void end_term(struct conn *c, void *unused)
     const struct flow_client *fc = c->part[CONN_PART(flow)];
     (void)unused;
     if (!(c->flags & CONN_COMMITS) || fc->term == term) return;
+    assert_slow(fc->open_end <= c->out_begin + c->out.len);
     bool answered = fc->open_end == c->out_begin + c->out.len;
     if (answered && (c->pends_count == 0 || (c->pends_count == 1 && flow__redirect_blocked(c))))
         c->flags &= ~(uint32_t)CONN_COMMITS;

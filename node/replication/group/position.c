@@ -31,6 +31,7 @@ uint64_t flow__offset(void)
 
 void flow__changes(struct flow_changes *out)
 {
+    assert(flows.started);
     *out = (struct flow_changes){.slot = flows.slot_offset};
     if (flows.loading) return;
     out->at.stream = flows.stream;
@@ -81,6 +82,7 @@ void flow__place(const struct flow_position *at, bool loading)
 
 static void append_marker(const struct flow_worker *fw, struct journal *log)
 {
+    assert_slow(!flows.unplaced || !flows.leads);
     struct marker m; /* not zeroed as a whole: most of it is never written */
     uint32_t count = 0;
     m.stream = flows.unplaced ? 0 : flows.stream;

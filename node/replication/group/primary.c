@@ -276,6 +276,7 @@ void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct
 /* These return NULL, or why the link is to be closed. */
 static const char *on_msync(struct flow_feed *feed, const struct flow_msync *m)
 {
+    assert(flows.stream != 0 && flows.orders.role == GROUP_PRIMARY);
     const struct group_orders *o = &flows.orders;
     if (m->version != FLOW_VERSION) return "another version of the replication protocol";
     if (!topo_id_equal(m->group, o->group) || m->history != o->history ||
@@ -333,6 +334,7 @@ static const char *on_message(struct flow_worker *fw, struct flow_feed *feed,
 static void read_lane(struct flow_worker *fw, struct flow_feed *feed)
 {
     struct flow_lane *lane = &feed->lanes[fw->worker->index];
+    assert(lane->linked == (lane->link != NULL) && (lane->linked || !lane->online));
     struct flow_message m;
     const char *why = NULL;
     if (lane->stage == LANE_STREAMS && lane->session != feed->session)
@@ -377,6 +379,7 @@ bool flow__primary_owes(const struct flow_worker *fw)
 
 void flow__primary_stop(struct flow_worker *fw)
 {
+    assert(fw->stopped);
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
         flow__lane_drop(fw, flow_primary.feeds[i], NULL);
 }

@@ -326,6 +326,7 @@ void flow__replica_output(struct flow_worker *fw, bool durable_rose)
 
 void flow__replica_stop(struct flow_worker *fw)
 {
+    assert(fw->stopped);
     for (uint32_t i = fw->worker->index; i < SHARDS_MAX; i += node.shards)
         close_inlet(&flow_replica.inlets[i]);
 }

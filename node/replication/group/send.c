@@ -46,6 +46,7 @@ static void save_unit(struct shard_tap *t, const struct journal_head *head, bool
                       const struct bytes *args, uint32_t argc)
 {
     struct flow_lane *lane = container_of(t, struct flow_source, walk.out)->walk_for;
+    assert_slow(lane == NULL || lane->snapshot_due);
     (void)joined;
     if (lane != NULL) flow_backlog_add(&lane->snapshot, head, false, args, argc);
 }
@@ -191,6 +192,7 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
 {
     struct flow_lane *lane = &feed->lanes[fw->worker->index];
     const struct flow_backlog *backlog = &source_of(fw)->backlog;
+    assert_slow(!flow__lane_streams(feed, lane) || (flows.leads && lane->sent <= backlog->end));
     if (flow__lane_streams(feed, lane) && lane->sent < backlog->begin)
         flow__lane_drop(fw, feed,
                         "the replica is further behind than client-output-buffer-limit allows");
@@ -247,6 +249,7 @@ static void trim_backlog(struct flow_worker *fw)
 
 bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
 {
+    assert_slow(worker_is_self(fw->worker));
     struct flow_source *source = source_of(fw);
     if (may_walk(source)) walk(source, slice_us(source, budget_us));
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)

@@ -21,6 +21,7 @@ uint64_t apply_refusals(void)
 
 static enum rc refuse(const struct worker *w, enum rc rc, struct bytes name, struct bytes why)
 {
+    assert(w->index == 0 && rc != RC_OK);
     static uint64_t quiet_until_ms;
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
     atomic_fetch_add(&refusals, 1);
@@ -193,6 +194,7 @@ static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
 
 enum rc apply_encoded_unit(struct worker *w, struct bytes encoded)
 {
+    assert(workers_are_paused());
     struct journal_unit_raw raw = {.bytes = 0};
     struct bytes arg;
     struct buf args;

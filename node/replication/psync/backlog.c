@@ -86,6 +86,7 @@ void backlog_rename(const char *id)
 
 void backlog_restart(const char *id, uint64_t offset)
 {
+    assert(offset <= INT64_MAX);
     backlog_rename(id);
     memset(backlog.previous_id, '0', REPL_ID_LEN);
     backlog.previous_end = -1;

@@ -54,6 +54,7 @@ static void free_backlog(void)
 
 static void lift_bounds(const struct cross *all, bool lifted)
 {
+    assert(workers_are_paused());
     for (uint32_t i = 0; i < all->count; i++)
         if (all->shard[i]->journal != NULL) journal_lift_bound(all->shard[i]->journal, lifted);
 }
@@ -136,6 +137,7 @@ void control_cron(void)
 
 bool control_open(void)
 {
+    assert(worker_is_self(node.workers[0]) && node_loading());
     static const struct role_source source = {.primary = follow_primary,
                                               .each_replica = replicas_each,
                                               .offset = replicas_offset,

@@ -147,6 +147,7 @@ static bool is_muted(void)
 
 static struct buf *collect(uint8_t db)
 {
+    assert_slow(feed_on);
     if (mine.out.len == 0) replication_wake(UINT64_C(1) << worker_self()->index, WAKE_FEED);
     select_db(db);
     return &mine.out;
@@ -255,6 +256,7 @@ void feed_field_times(uint8_t db, const struct record *hash)
 
 void feed_ping(void)
 {
+    assert(worker_is_self(node.workers[0]));
     backlog_lock();
     if (feed_on && !role_is_replica() && backlog.replicas != NULL) backlog_add(PING);
     backlog_unlock();

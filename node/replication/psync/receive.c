@@ -226,6 +226,7 @@ bool upstream_load(struct upstream *u)
 {
     struct receiver r = {.u = u, .load = {.cancelled = &u->cancelled}};
     int64_t begin_ms = u->spoke_ms = replication_now_ms();
+    assert(worker_is_self(NULL));
     if (!staging_claim())
         return upstream_fail(u, "the data directory cannot be written: %s", strerror(errno));
     buf_init(&r.libraries, MEM_NODE);

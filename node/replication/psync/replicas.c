@@ -175,6 +175,7 @@ void replicas_run_sync(struct call *c)
         return;
     }
     struct replica *r = make_replica(conn);
+    assert(r->sent == 0 && r->acked == 0 && r->copied == 0);
     r->old_sync = c->argc == 1;
     backlog_lock();
     if (!enlist(r)) {
@@ -251,6 +252,7 @@ void replicas_sent(const struct conn *c)
 
 bool replicas_owed(const struct worker *w)
 {
+    assert(worker_is_self(w));
     bool owed = false;
     backlog_lock();
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next)
@@ -301,6 +303,7 @@ static void watch(struct replica *r, int64_t now_ms)
 
 void replicas_cron(struct worker *w)
 {
+    assert(worker_is_self(w));
     backlog_lock();
     for (struct replica *r = backlog.replicas; r != NULL; r = r->next)
         if (r->worker == w->index) watch(r, replication_now_ms());

@@ -192,6 +192,7 @@ static bool has_keys(uint32_t db)
 
 static enum rc flush(struct worker *w, uint32_t from, uint32_t to)
 {
+    assert(from <= to && to <= DATABASES_MAX);
     enum rc rc = RC_OK;
     for (uint32_t db = from; db < to && rc == RC_OK; db++)
         if (has_keys(db)) rc = apply_words(w, (uint8_t)db, &BYTES_LIT("FLUSHDB"), 1);
@@ -238,6 +239,7 @@ enum rc staging_begin(struct worker *w)
 
 static void set_databases(struct worker *w, uint32_t count)
 {
+    assert(workers_are_paused());
     for (uint32_t i = 0; i < node.shards; i++)
         w->cross.shard[i]->run.databases = (uint16_t)count;
 }

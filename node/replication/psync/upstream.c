@@ -40,6 +40,7 @@ bool upstream_fail(struct upstream *u, const char *fmt, ...)
 
 bool upstream_receive(struct upstream *u)
 {
+    assert(worker_is_self(NULL) && u->link.used <= u->link.in.len);
     struct link *l = &u->link;
     if (l->used > 0) buf_consume(&l->in, l->used);
     l->used = 0;
@@ -143,6 +144,7 @@ static bool introduce(struct upstream *u)
 /* Writes that a former primary had under way are in its stream by now. */
 static enum job_result take_position(struct worker *w, struct upstream *u, void *arg)
 {
+    assert(role_is_replica() && !staging_loads());
     (void)w;
     (void)arg;
     feed_flush();
@@ -167,6 +169,7 @@ static bool ask_psync(struct upstream *u, bool *full_out)
 {
     char reply[256], next[NUM_I64_TEXT_MAX];
     if (!upstream_call(u, take_position, NULL)) return false;
+    assert(u->offset < INT64_MAX);
     bool known = u->id[0] != 0;
     const struct bytes argv[] = {
         BYTES_LIT("PSYNC"), bytes_of(known ? u->id : "?"),
@@ -188,6 +191,7 @@ static bool ask_psync(struct upstream *u, bool *full_out)
 
 static enum job_result end_failover(struct worker *w, struct upstream *u, void *accepted)
 {
+    assert(u->failover);
     (void)w;
     u->failover = false;
     failover_answered(*(const bool *)accepted);
@@ -199,6 +203,7 @@ static enum job_result link_up(struct worker *w, struct upstream *u, void *arg)
     (void)w;
     (void)arg;
     backlog_lock();
+    assert(backlog.relays && feed_on && !staging_loads() && u->offset == backlog.ring.end);
     if (strcmp(backlog.id, u->id) != 0) backlog_rename(u->id);
     backlog_unlock();
     role_set_limit(ROLE_LINK_DOWN, false);
@@ -208,6 +213,7 @@ static enum job_result link_up(struct worker *w, struct upstream *u, void *arg)
 
 static enum job_result link_down(struct worker *w, struct upstream *u, void *arg)
 {
+    assert(role_is_replica());
     (void)w;
     (void)arg;
     role_set_limit(ROLE_LINK_DOWN, true);
@@ -220,6 +226,7 @@ static enum job_result link_down(struct worker *w, struct upstream *u, void *arg
 /* True: the link was up. */
 static bool run_connection(struct upstream *u)
 {
+    assert(u->error[0] == 0 && atomic_load(&u->state) == ROLE_CONNECT);
     bool full = false;
     atomic_store(&u->state, ROLE_CONNECTING);
     bool ok = open_link(u) && authenticate(u) && introduce(u) && ask_psync(u, &full);
