@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "cluster/topology/slotmap.h"
+#include "node/commands.h"
 #include "node/dispatch/barrier.h"
 #include "node/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
 #include "shard/types/str.h"
@@ -156,11 +157,18 @@ static void call(struct client *c, cmd_run_conn *run, const char *option, const 
     c->failed = reply.errored;
 }
 
+static cmd_run_conn *command(const struct cmd_spec *rows, const char *name)
+{
+    while (strcmp(rows->name, name) != 0)
+        rows++;
+    return rows->run_conn;
+}
+
 static void take_token(struct client *c)
 {
     struct history *h = &this_node->world->history;
     bool failed = c->failed;
-    call(c, flow_run_token, "", "");
+    call(c, command(flow_cmds.rows[0].subs, "TOKEN"), "", "");
     c->failed = failed;
     buf_add_byte(&reply_text, 0);
     (void)sscanf((const char *)reply_text.data, "%*s %127s", h->token.text);
@@ -172,7 +180,7 @@ static uint16_t bound_read(struct client *c)
 {
     static const char *const options[] = {"", "MAXLAG", "AFTER"};
     const struct world *w = this_node->world;
-    call(c, flow_run_readonly, options[c->bound],
+    call(c, command(flow_cmds.rows, "READONLY"), options[c->bound],
          c->bound == BOUND_LAG ? MAX_LAG_TEXT : w->history.token.text);
     if (c->failed || c->bound == BOUND_NONE) return 0;
     return c->bound == BOUND_LAG ? history_seen_ago(w, c->op.key, MAX_LAG_MS + WORLD_STEP_MS)
