@@ -471,7 +471,7 @@ static const struct cmd_spec subs[] = {
     {.name = "GETUSER", .run_conn = run_getuser, .arity = 3, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of rules of the user", .preset = PRESET_ADMIN, .secrets = {.from = 2},
      .summary = "Returns the rules of a user.", .syntax = "username",
      .history = "6.2.0:Added Pub/Sub channel patterns.\n7.0.0:Added selectors and changed the format of key and channel patterns from a list to their rule representation."},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .since = "6.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .since = "6.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "LIST", .run_conn = run_list, .arity = 2, ADMIN, .since = "6.0.0", .complexity = "O(N), N the number of users", .preset = PRESET_ADMIN,
      .summary = "Returns all users, as files have them.", .syntax = ""},

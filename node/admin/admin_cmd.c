@@ -28,7 +28,7 @@ static void run_lolwut(struct call *c)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "LOLWUT", .run_conn = run_lolwut, .arity = -1, .flags = CMD_READONLY | CMD_FAST | CMD_IN_SCRIPTS, .group = "server", .since = "5.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
+    {.name = "LOLWUT", .run_conn = run_lolwut, .arity = -1, .flags = CMD_READONLY | CMD_FAST, .group = "server", .since = "5.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
      .summary = "Shows a moon and the version.", .syntax = "[VERSION version]"},
     {.name = "TIME", .run_conn = run_time, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .group = "server", .since = "2.6.0", .complexity = "O(1)", .preset = PRESET_SESSION, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_TIME,
      .summary = "Returns the server's time in seconds and microseconds.", .syntax = "", .tips = "nondeterministic_output"},

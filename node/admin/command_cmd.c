@@ -380,8 +380,7 @@ static void run_help(struct call *c)
     reply_text_lines(c->reply, lines, COUNT_OF(lines));
 }
 
-#define SUB                                                                                        \
-    .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .acl = ACL_CONNECTION, .group = "server"
+#define SUB .flags = CMD_LOADING | CMD_STALE, .acl = ACL_CONNECTION, .group = "server"
 
 // clang-format off
 static const struct cmd_spec subs[] = {

@@ -432,7 +432,7 @@ static void run_help(struct call *c)
 static const struct cmd_spec subs[] = {
     {.name = "GET", .run_conn = run_get, .arity = -3, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of directives", .summary = "Returns the values of directives by name or pattern.", .syntax = "parameter [parameter ...]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .since = "5.0.0", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .since = "5.0.0", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "RESETSTAT", .run_conn = run_resetstat, .arity = 2, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Sets the statistics that INFO reports to zero.", .syntax = "", .tips = "request_policy:all_nodes response_policy:all_succeeded"},

@@ -206,7 +206,7 @@ static void run_set_disable_deny_scripts(struct call *c)
 }
 
 #define DEBUG_ROW                                                                                  \
-    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED | CMD_IN_SCRIPTS,  \
+    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED,                   \
     .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0"
 #define DEBUG_ASKS                                                                                 \
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED,                   \

@@ -101,7 +101,7 @@ static void run_info(struct call *c)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "INFO", .run_conn = run_info, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .acl = ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_SESSION, .workspace = IN_WS_INFO, .script = IN_SCRIPT_RUNS,
+    {.name = "INFO", .run_conn = run_info, .arity = -1, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_SESSION, .workspace = IN_WS_INFO, .script = IN_SCRIPT_RUNS,
      .summary = "Returns facts and statistics about the server.", .syntax = "[section [section ...]]", .tips = "nondeterministic_output request_policy:all_shards response_policy:special"},
 };
 // clang-format on

@@ -294,7 +294,7 @@ static void run_help(struct call *c)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "DOCTOR", .run_conn = run_doctor, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "O(1)", .summary = "Tells what memory is used for, with advice.", .syntax = "", .tips = ALL_SHARDS},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "MALLOC-STATS", .run_conn = run_malloc_stats, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "Depends on how much memory is allocated.", .summary = "Returns the statistics of the allocator.", .syntax = "", .tips = ALL_SHARDS},
     {.name = "PURGE", .run_conn = run_purge, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "Depends on how much memory is allocated.", .summary = "Gives unused memory back to the operating system.", .syntax = "", .tips = "request_policy:all_shards response_policy:all_succeeded"},
     {.name = "STATS", .run_conn = run_stats, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns what memory is used for.", .syntax = "", .tips = ALL_SHARDS},

@@ -222,7 +222,7 @@ static void run_help_kinds(struct call *c)
 static const struct cmd_spec subs[] = {
     {.name = "GET", .run_conn = run_get, .arity = -2, SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries returned", .summary = "Returns the newest slow commands.", .syntax = "[count]",
      .tips = "request_policy:all_nodes nondeterministic_output", .history = "4.0.0:Added client IP address, port and name to the reply."},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "6.2.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "6.2.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "LEN", .run_conn = run_len, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Returns the number of entries in the slow log.", .syntax = "",
      .tips = "request_policy:all_nodes response_policy:agg_sum nondeterministic_output"},
     {.name = "RESET", .run_conn = run_reset, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries", .summary = "Removes all entries from the slow log.", .syntax = "",
@@ -231,7 +231,7 @@ static const struct cmd_spec subs[] = {
 static const struct cmd_spec kind_subs[] = {
     {.name = "GET", .run_conn = run_get_kind, .arity = 4, KIND_SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries returned", .summary = "Returns the newest slow commands, or those with large requests or replies.",
      .syntax = "count <slow | large-request | large-reply>", .tips = "request_policy:all_nodes nondeterministic_output"},
-    {.name = "HELP", .run_conn = run_help_kinds, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.1.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = run_help_kinds, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.1.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "LEN", .run_conn = run_len_kind, .arity = 3, KIND_SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Returns the number of entries of a type.", .syntax = "<slow | large-request | large-reply>",
      .tips = "request_policy:all_nodes response_policy:agg_sum nondeterministic_output"},
     {.name = "RESET", .run_conn = run_reset_kind, .arity = 3, KIND_SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries", .summary = "Removes all entries of a type.", .syntax = "<slow | large-request | large-reply>",

@@ -1167,11 +1167,11 @@ static void run_unwatch(struct call *call)
 #define FLAGS (CMD_NOSCRIPT | CMD_LOADING | CMD_STALE)
 #define QUICK (FLAGS | CMD_FAST | CMD_ALLOW_BUSY)
 static const struct cmd_spec rows[] = {
-    {.name = "DISCARD", .run_conn = run_discard, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .since = "2.0.0", .complexity = "O(N), N the number of queued commands", .summary = "Forgets a transaction and what is watched.", .syntax = ""},
-    {.name = "EXEC", .run_conn = multi__exec, .arity = 1, .flags = FLAGS | CMD_SKIP_SLOWLOG | CMD_AT_ONCE, ROW, .since = "1.2.0", .complexity = "Depends on the commands in the transaction", .summary = "Runs the queued commands, unless a watched key changed.", .syntax = ""},
-    {.name = "MULTI", .run_conn = run_multi, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .since = "1.2.0", .complexity = "O(1)", .summary = "Begins a transaction: commands are queued until EXEC.", .syntax = ""},
-    {.name = "UNWATCH", .run_conn = run_unwatch, .arity = 1, .flags = QUICK, ROW, .since = "2.2.0", .complexity = "O(1)", .summary = "Forgets what is watched.", .syntax = ""},
-    {.name = "WATCH", .run_conn = run_watch, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Lets the next EXEC run nothing if one of the keys changes before.", .syntax = "key [key ...]"},
+    {.name = "DISCARD", .run_conn = run_discard, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_DISCARD, .traits = TRAIT_ENDS_MULTI, .since = "2.0.0", .complexity = "O(N), N the number of queued commands", .summary = "Forgets a transaction and what is watched.", .syntax = ""},
+    {.name = "EXEC", .run_conn = multi__exec, .arity = 1, .flags = FLAGS | CMD_SKIP_SLOWLOG | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_EXEC, .traits = TRAIT_RUNS_MULTI | TRAIT_ENDS_MULTI, .since = "1.2.0", .complexity = "Depends on the commands in the transaction", .summary = "Runs the queued commands, unless a watched key changed.", .syntax = ""},
+    {.name = "MULTI", .run_conn = run_multi, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .txn = IN_TXN_NESTED, .traits = TRAIT_BEGINS_MULTI | TRAIT_KEEPS_CACHING, .since = "1.2.0", .complexity = "O(1)", .summary = "Begins a transaction: commands are queued until EXEC.", .syntax = ""},
+    {.name = "UNWATCH", .run_conn = run_unwatch, .arity = 1, .flags = QUICK, ROW, .preset = PRESET_SESSION, .proxy = VIA_UNWATCH, .since = "2.2.0", .complexity = "O(1)", .summary = "Forgets what is watched.", .syntax = ""},
+    {.name = "WATCH", .run_conn = run_watch, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .workspace = IN_WS_KEYS, .proxy = VIA_WATCH, .traits = TRAIT_ASKS_SHARDS, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Lets the next EXEC run nothing if one of the keys changes before.", .syntax = "key [key ...]"},
 };
 // clang-format on
 

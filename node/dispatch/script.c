@@ -102,7 +102,7 @@ const char *script_refuses(const struct request *rq, uint16_t *slot)
 /* Commands of the node's that look at no connection. */
 bool script_run_here(struct shard *s, const struct request *rq, struct reply *reply)
 {
-    if (!(rq->spec->flags & CMD_IN_SCRIPTS)) return channel_run_in_script(s, rq, reply);
+    if (rq->spec->script != IN_SCRIPT_RUNS) return channel_run_in_script(s, rq, reply);
     struct call call = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .reply = reply};
     rq->spec->run_conn(&call);
     return true;

@@ -120,6 +120,12 @@ static void finish(struct call *c, void *arg, const struct bytes *parts, uint32_
 
 /* ---- the command: host port key|"" db timeout [COPY] [REPLACE] [AUTH …] [KEYS key …] */
 
+static bool follows_auth(const struct bytes *argv, uint32_t i)
+{
+    return i > 6 && (bytes_is(argv[i - 1], "auth") || bytes_is(argv[i - 1], "auth2") ||
+                     (i > 7 && bytes_is(argv[i - 2], "auth2")));
+}
+
 static uint32_t find_keys(const struct bytes *argv, uint32_t argc, uint32_t *out)
 {
     uint32_t n = 0;
@@ -234,7 +240,7 @@ static const struct cmd_key_spec key_specs[] = {
 // clang-format off
 static const struct cmd_spec rows[] = {
     {.name = "MIGRATE", .run_conn = run_migrate, .arity = -6, .flags = CMD_WRITE | CMD_MOVABLE_KEYS | CMD_NO_MULTI | CMD_NOSCRIPT, .acl = ACL_KEYSPACE | ACL_DANGEROUS,
-     .keys = {3, 3, 1}, .key_specs = key_specs, .key_specs_count = COUNT_OF(key_specs), .find_keys = find_keys,
+     .keys = {3, 3, 1}, .key_specs = key_specs, .key_specs_count = COUNT_OF(key_specs), .find_keys = find_keys, .preset = PRESET_ADMIN, .temporal = HISTORY_RECORDED, .traits = TRAIT_SENDS_KEYS, .secrets = {.from = 2, .holds = follows_auth},
      .group = "generic", .since = "2.6.0", .complexity = "O(N), N the bytes of the values, on both nodes", .tips = "nondeterministic_output",
      .summary = "Moves keys to another node.",
      .syntax = "host port <key | \"\"> destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2 username password] [KEYS key [key ...]]",

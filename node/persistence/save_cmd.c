@@ -228,7 +228,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Writes all keys anew in the background, so that the log before them can go.", .syntax = ""},
     {.name = "BGSAVE", .run_conn = run_bgsave, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Saves all keys to an RDB file in the background.", .syntax = "[SCHEDULE | CANCEL]"},
-    {.name = "LASTSAVE", .run_conn = run_lastsave, .arity = 1, .flags = CMD_IN_SCRIPTS | CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
+    {.name = "LASTSAVE", .run_conn = run_lastsave, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .summary = "Returns the time of the last RDB file; without one, of the start.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "SAVE", .run_conn = run_save, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING | CMD_NO_MULTI, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N the number of keys", .preset = PRESET_ADMIN,
      .summary = "Saves all keys to an RDB file, and replies when it is there.", .syntax = ""},

@@ -65,9 +65,7 @@ static void run_import_source(struct call *c)
 #define SYNCS                                                                                      \
     .run_conn = replicas_run_sync,                                                                 \
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING | CMD_NO_MULTI, REPLICATION
-#define WAITS                                                                                      \
-    .flags = CMD_BLOCKING | CMD_IN_SCRIPTS, .acl = ACL_CONNECTION, .group = "generic",             \
-    .complexity = "O(1)"
+#define WAITS .flags = CMD_BLOCKING, .acl = ACL_CONNECTION, .group = "generic", .complexity = "O(1)"
 
 // clang-format off
 static const struct cmd_spec subs[] = {

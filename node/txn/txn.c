@@ -498,7 +498,7 @@ static const struct cmd_spec subs[] = {
     {.name = "ABORT", .arity = 2, .preset = PRESET_SESSION, ABORT},
     {.name = "BEGIN", .arity = -2, .preset = PRESET_SESSION, BEGIN},
     {.name = "COMMIT", .arity = 2, .preset = PRESET_SESSION, COMMIT},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, OF_TXN, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, OF_TXN, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "TXN", .arity = -2, OF_TXN, .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .complexity = "Depends on subcommand.", .summary = "A container for commands about interactive transactions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},

@@ -233,7 +233,7 @@ static const struct cmd_spec subs[] = {
      .syntax = "name [TAGGED | SPREAD] [TOKEN token] [KEYS count] [BYTES size] [OPS rate] [ID id]"},
     {.name = "DROP", .run = run_drop, .arity = 3, CHANGES(CMD_SHRINKS), .preset = PRESET_ADMIN, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED,
      .complexity = "O(N), N its keys, in the background", .summary = "Deletes a workspace with its keys and indexes.", .syntax = "id"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_IN_SCRIPTS, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
+    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "INFO", .run_conn = run_info, .arity = 3, .flags = CMD_NOSCRIPT | CMD_STALE, .acl = ACL_CONNECTION, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_CATALOG_SUM,
      .complexity = "O(log N), N the workspaces", .summary = "Returns the definition and the usage of a workspace.", .syntax = "id"},

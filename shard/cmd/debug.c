@@ -322,7 +322,7 @@ static void run_help(struct call *c)
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED,                   \
     .acl = ACL_ADMIN | ACL_DANGEROUS
 #define DEBUG_IN_SCRIPTS                                                                           \
-    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED | CMD_IN_SCRIPTS,  \
+    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED,                   \
     .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0"
 #define DEBUG_ROW DEBUG_FLAGS, .group = "server", .since = "1.0.0"
 

@@ -51,7 +51,6 @@ enum cmd_flag {
     CMD_AT_ONCE = 1u << 25,          /* inside MULTI it runs instead of being queued */
     CMD_ONE_IN_MULTI = 1u << 26,     /* replies once for each argument: in MULTI it takes one */
     CMD_WHILE_SUBSCRIBED = 1u << 27, /* a subscribed RESP2 connection may send it */
-    CMD_IN_SCRIPTS = 1u << 28,       /* run_conn looks at no connection: scripts may call it */
 };
 enum cmd_acl { /* categories beyond those that follow from flags (@read @write @fast @slow @admin …) */
                ACL_KEYSPACE = 1u << 0,
