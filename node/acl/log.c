@@ -172,6 +172,7 @@ void acl_note(const struct conn *c, const struct for_conn *of, struct acl_verdic
         buf_addf(&client, "id=%llu", (unsigned long long)of->id);
     struct bytes object =
         v.denied == ACL_DENIED_COMMAND ? bytes_of(commands_full_name(rq->spec)) : rq->argv[v.at];
+    if (commands_is_secret(rq, v.at)) object = BYTES_LIT("(redacted)");
     uint16_t user = c != NULL ? c->session.user : of->user;
     uint64_t entry = add(v, context, bytes_of(acl_user_name(user)), object, buf_bytes(&client));
     if (c == NULL) note_far(of, entry);

@@ -102,14 +102,27 @@ static const struct syntax_arg *parse_args(struct writer *w, const struct cmd_sp
     return args != NULL && args->children_count > 0 ? args : NULL;
 }
 
-static void reply_docs(struct writer *w, const struct cmd_spec *s)
+/* These two fields are Moon's. They come last, for clients that read the others by position. */
+static void reply_secrets(struct reply *r, const struct cmd_secrets *secrets)
+{
+    reply_bulk_text(r, "secrets_from");
+    reply_i64(r, secrets->from == SECRETS_NONE ? 0 : secrets->from);
+    if (secrets->plain_names == NULL) return;
+    reply_bulk_text(r, "plain_names");
+    struct reply_later names = reply_later(r, '*');
+    reply_later_done(r, names, secrets->plain_names(r));
+}
+
+/* `taken`: rename-command has given its name to another command, so any argument may be a secret. */
+static void reply_docs(struct writer *w, const struct cmd_spec *s, bool taken)
 {
     struct reply *r = w->reply;
     struct arena_mark mark = arena_mark(w->scratch);
     const struct syntax_arg *args = parse_args(w, s);
     reply_bulk_text(r, commands_full_name(s));
     bool history = s->history != NULL, subs = s->subs_count > 0;
-    reply_map(r, 4 + history + (args != NULL) + subs);
+    const struct cmd_secrets *secrets = taken ? &(struct cmd_secrets){.from = 1} : &s->secrets;
+    reply_map(r, 5 + history + (args != NULL) + subs + (secrets->plain_names != NULL));
     field(r, "summary", s->summary);
     field(r, "since", s->since);
     field(r, "group", s->group);
@@ -117,11 +130,11 @@ static void reply_docs(struct writer *w, const struct cmd_spec *s)
     if (history) reply_history(r, s->history);
     if (args != NULL) reply_args(w, args);
     arena_rewind(w->scratch, mark);
-    if (!subs) return;
-    reply_bulk_text(r, "subcommands");
-    reply_map(r, s->subs_count);
+    if (subs) reply_bulk_text(r, "subcommands");
+    if (subs) reply_map(r, s->subs_count);
     for (uint32_t i = 0; i < s->subs_count; i++)
-        reply_docs(w, &s->subs[i]); /* one level: subcommands have none */
+        reply_docs(w, &s->subs[i], taken); /* one level: subcommands have none */
+    reply_secrets(r, secrets);
 }
 
 void command_docs(struct call *c)
@@ -129,8 +142,10 @@ void command_docs(struct call *c)
     struct writer w = {.reply = c->reply, .scratch = &worker_self()->shard.scratch};
     if (c->argc == 2) {
         reply_map(c->reply, commands_named_count());
-        for (uint32_t i = 0; i < commands_top_count(); i++)
-            if (commands_has_name(commands_by_id(i))) reply_docs(&w, commands_by_id(i));
+        for (uint32_t i = 0; i < commands_top_count(); i++) {
+            const struct cmd_spec *s = commands_by_id(i), *named = commands_find(bytes_of(s->name));
+            if (commands_has_name(s)) reply_docs(&w, s, named != NULL && named != s);
+        }
         return;
     }
     int64_t known = 0;
@@ -139,6 +154,6 @@ void command_docs(struct call *c)
     reply_map(c->reply, known);
     for (uint32_t i = 2; i < c->argc; i++) {
         const struct cmd_spec *s = commands_find_full(c->argv[i]);
-        if (s != NULL) reply_docs(&w, s);
+        if (s != NULL) reply_docs(&w, s, false);
     }
 }

@@ -11,7 +11,6 @@
 #include "node/admin/hotkeys.h"
 #include "node/admin/latency.h"
 #include "node/commands.h"
-#include "node/config/config.h"
 #include "node/text.h"
 
 #define ARGS_MAX 32u /* Redis's: what is more is counted in the last one */
@@ -58,23 +57,6 @@ static void trim(struct entries *log, uint32_t count_max)
         drop_oldest(log);
 }
 
-/* Passwords: what AUTH and HELLO … AUTH say, and the values of sensitive settings. */
-bool slowlog_hides(const struct request *rq, uint32_t i)
-{
-    const char *name = commands_full_name(rq->spec);
-    if (strcmp(name, "auth") == 0) return i > 0;
-    if (strncmp(name, "acl|", 4) == 0 && strstr(name, "user") != NULL) return i > 1;
-    if (strcmp(name, "ws|auth") == 0 || strcmp(name, "ws|create") == 0) return i > 2;
-    if (strcmp(name, "migrate") == 0 && i > 6)
-        return bytes_is(rq->argv[i - 1], "auth") || bytes_is(rq->argv[i - 1], "auth2") ||
-               (i > 7 && bytes_is(rq->argv[i - 2], "auth2"));
-    if (strcmp(name, "hello") == 0)
-        return (i >= 1 && bytes_is(rq->argv[i - 1], "auth")) ||
-               (i >= 2 && bytes_is(rq->argv[i - 2], "auth"));
-    if (strcmp(name, "config|set") != 0 || i < 3 || i % 2 == 0) return false;
-    return config_is_sensitive(rq->argv[i - 1]);
-}
-
 static void add_arg(struct reply *r, struct bytes arg)
 {
     if (arg.len <= ARG_BYTES_MAX) {
@@ -94,7 +76,7 @@ static void add_args(struct reply *r, const struct request *rq)
     uint32_t shown = all ? rq->argc : ARGS_MAX - 1;
     reply_array(r, all ? shown : ARGS_MAX);
     for (uint32_t i = 0; i < shown; i++)
-        add_arg(r, slowlog_hides(rq, i) ? BYTES_LIT("(redacted)") : rq->argv[i]);
+        add_arg(r, commands_is_secret(rq, i) ? BYTES_LIT("(redacted)") : rq->argv[i]);
     if (all) return;
     char more[48];
     int len = snprintf(more, sizeof more, "... (%u more arguments)", rq->argc - shown);

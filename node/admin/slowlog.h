@@ -17,9 +17,6 @@ void slowlog_apply(void); /* after a change of from, or of the latency monitor's
 void slowlog_judge(struct worker *w, const struct request *rq, uint64_t duration_ns,
                    uint64_t reply_bytes);
 
-/* Argument i of it is a secret. */
-bool slowlog_hides(const struct request *rq, uint32_t i);
-
 /* ---- slowlog_cmd.c */
 
 struct slowlog_head { /* before each entry's wire */

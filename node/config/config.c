@@ -74,12 +74,6 @@ const struct directive *config__find(struct bytes name)
     return NULL;
 }
 
-bool config_is_sensitive(struct bytes name)
-{
-    const struct directive *d = config__find(name);
-    return d != NULL && d->sensitive;
-}
-
 /* ---- text to value. One static buffer for composed errors: only the thread that sets uses it. */
 
 static char error_text[512];

@@ -79,7 +79,4 @@ void config_text(const char *directive, char out[static 256]);
 /* The file, which is there, is at any moment the old one or the new one, whole. The path is absolute. False: errno. */
 bool config_replace_file(const char *path, struct bytes text);
 
-/* Of a directive whose values may be in no log and no reply but CONFIG GET's: passwords. */
-bool config_is_sensitive(struct bytes name);
-
 #endif

@@ -2,7 +2,6 @@
 #include "node/pubsub/monitor.h"
 
 #include "node/acl/acl.h"
-#include "node/admin/slowlog.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/book.h"
@@ -59,7 +58,7 @@ static void add_line(struct worker *w, const char *from, uint8_t db, const struc
              (long long)(now_us % 1000000), db, from);
     for (uint32_t i = 0; i < rq->argc; i++) {
         buf_add_byte(out, ' ');
-        add_quoted(out, slowlog_hides(rq, i) ? BYTES_LIT("(redacted)") : rq->argv[i]);
+        add_quoted(out, commands_is_secret(rq, i) ? BYTES_LIT("(redacted)") : rq->argv[i]);
     }
     buf_add_bytes(out, BYTES_LIT("\r\n"));
 }

@@ -378,3 +378,20 @@ def test_a_wait_whose_time_is_over_before_its_shard_has_looked_is_logged():
         time.sleep(0.05)
         assert waiter.call("BLPOP", pair.b, "0.01") is None
         assert [words[0] for words in arguments(waiter.call("SLOWLOG", "GET", "-1"))].count(b"BLPOP") == 1
+
+
+def test_a_command_inside_another_keeps_its_secrets(client):
+    for shown in ("ACL DRYRUN default AUTH ?", "ACL DRYRUN default CONFIG SET hz 10 requirepass ?", "ACL DRYRUN default AUHT ?",
+                  "ACL DRYRUN default ACL ? ? ? ?", "ACL DRYRUN default GET k", "COMMAND GETKEYS MIGRATE h 1 k 0 1 AUTH2 ? ?",
+                  "MQ TRIGGER q CMD 2 AUTH ?"):
+        client.call_raw(*shown.replace("ACL ? ? ?", "ACL DRYRUN default AUTH").replace("?", "hush").split())
+        assert b" ".join(client.call("SLOWLOG", "GET", 1)[0][3]).decode() == shown.replace("?", "(redacted)")
+
+
+def test_the_acl_log_keeps_secrets(moon, client):
+    client.call("ACL", "SETUSER", "mover", "on", "nopass", "+migrate", "~k", "~AUTH")
+    with moon.client() as c:
+        c.call("AUTH", "mover", "any")
+        assert c.call_raw("MIGRATE", "127.0.0.1", 0, "", 0, 1, "KEYS", "k", "AUTH", "hush").startswith(b"-NOPERM")
+    assert b"(redacted)" in client.call("ACL", "LOG", 1)[0]
+    client.call("ACL", "DELUSER", "mover")
