@@ -32,6 +32,9 @@ static const struct resp_value *docs_of(struct shell *sh)
 {
     if (sh->docs != NULL) return sh->docs;
     sh->docs = PEER_TRY(&sh->node, "COMMAND", "DOCS");
+    if (sh->interactive && sh->docs->count == 0)
+        puts("No hints, and no new history, until you log in as a user who may run COMMAND DOCS.");
+    arena_free(&sh->docs_arena);
     sh->docs_arena = sh->node.arena; /* taken over, to outlast the connection */
     arena_init(&sh->node.arena);
     return sh->docs;
@@ -135,6 +138,8 @@ static void note_state(struct shell *sh, const struct resp_request *command, boo
     if (is_one_of(name, "SELECT RESET"))
         sh->node.target.db = (uint32_t)strtoul(cli_keep(last), NULL, 10);
     if (is_one_of(name, "REPLICAOF SLAVEOF CLUSTER")) learn_role(sh);
+    if (is_one_of(name, "AUTH HELLO") && !sh->in_txn)
+        sh->docs = NULL; /* this user may be told more */
     if (!bytes_is(name, "AUTH")) return;
     sh->node.target.user = command->argc == 3 ? cli_keep(command->argv[1]) : NULL;
     sh->node.target.password = cli_keep(last);
@@ -208,7 +213,8 @@ static enum cli_exit run_line(struct shell *sh, struct bytes line)
                         : text.len >= INLINE_BYTES_MAX ? "the line is longer than 64 KiB"
                                                        : "quotes do not match");
     } else if (command.argc > 0) {
-        if (sh->interactive && !shell_has_secret(&command)) editor_remember(cli_keep(text));
+        if (sh->interactive && shell_may_remember(docs_of(sh), &command))
+            editor_remember(cli_keep(text));
         code = run_command(sh, &command);
     }
     arena_free(&arena);
@@ -219,7 +225,7 @@ static enum cli_exit run_line(struct shell *sh, struct bytes line)
 
 static enum cli_exit run_terminal(struct shell *sh)
 {
-    editor_open(docs_of(sh));
+    editor_open();
     cli_catch_interrupt();
     puts("Type a command, or `help`.");
     while (!sh->done) {
@@ -230,7 +236,7 @@ static enum cli_exit run_terminal(struct shell *sh)
                  sh->in_multi ? " (MULTI)"
                  : sh->in_txn ? " (TXN)"
                               : "");
-        const char *line = editor_read(prompt);
+        const char *line = editor_read(docs_of(sh), prompt);
         if (line == NULL) break;
         (void)run_line(sh, bytes_of(line));
     }

@@ -11,7 +11,6 @@
 bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out);
 /* A reply for people, with a line end. */
 void shell_format(struct buf *out, const struct resp_value *reply);
-bool shell_has_secret(const struct resp_request *command);
 
 /* ---- shell_docs.c */
 /* Appends what may follow the words so far. */
@@ -19,12 +18,15 @@ void shell_hint(const struct resp_value *docs, const struct resp_request *typed,
 /* Appends, a line each, the commands, subcommands or options that begin with `start`. */
 void shell_candidates(const struct resp_value *docs, const struct resp_request *before,
                       struct bytes start, struct buf *out);
+/* False unless the node has said that no argument of this line is a secret. */
+bool shell_may_remember(const struct resp_value *docs, const struct resp_request *command);
 /* Prints `help COMMAND`, `help @GROUP` or `help @all`. */
 enum cli_exit shell_help(const struct resp_value *docs, const struct resp_request *topic);
 
 /* ---- shell_editor.c: the terminal */
-void editor_open(const struct resp_value *docs);
-const char *editor_read(const char *prompt); /* until the next call; NULL: the end */
+void editor_open(void);
+/* The line lasts until the next call. NULL: the end. */
+const char *editor_read(const struct resp_value *docs, const char *prompt);
 void editor_remember(const char *line);
 void editor_close(void);
 

@@ -1,4 +1,4 @@
-/* Hints, completion and help, all from the node's COMMAND DOCS. */
+/* Hints, completion, help and what the history may keep, all from the node's COMMAND DOCS. */
 #include "cli/shell.h"
 
 #include <ctype.h>
@@ -6,12 +6,16 @@
 
 #include "cli/output.h"
 
+static bool lists(const struct resp_value *list, struct bytes word)
+{
+    for (uint32_t i = 0; i < list->count; i++)
+        if (bytes_equal_nocase(list->items[i].text, word)) return true;
+    return false;
+}
+
 static bool has_flag(const struct resp_value *argument, const char *flag)
 {
-    const struct resp_value *flags = fields_get(argument, "flags");
-    for (uint32_t i = 0; i < flags->count; i++)
-        if (bytes_is(flags->items[i].text, flag)) return true;
-    return false;
+    return lists(fields_get(argument, "flags"), bytes_of(flag));
 }
 
 static void add_arguments(struct buf *out, const struct resp_value *list, uint32_t from,
@@ -63,6 +67,21 @@ static const struct resp_value *find(const struct resp_value *docs,
     if (*used_out == 1) return doc;
     snprintf(name, sizeof name, "%.*s|%.*s", BYTES_ARG(words->argv[0]), BYTES_ARG(words->argv[1]));
     return fields_get(subcommands, name);
+}
+
+bool shell_may_remember(const struct resp_value *docs, const struct resp_request *command)
+{
+    uint32_t used;
+    const struct resp_value *doc = find(docs, command, &used), *list = fields_get(doc, "arguments");
+    const struct resp_value *from = fields_get(doc, "secrets_from");
+    if (doc->null) return false;
+    /* Redis and older nodes do not say. None of their commands that start with a key takes a password. */
+    if (from->null)
+        return command->argc == used ||
+               (list->count > 0 && bytes_is(fields_get(list->items, "type")->text, "key"));
+    for (int64_t i = from->integer; i > 0 && i < command->argc; i += 2)
+        if (!lists(fields_get(doc, "plain_names"), command->argv[i])) return false;
+    return true;
 }
 
 /* Plain arguments that were typed are left out; from the first optional or repeated one on, all is shown. */

@@ -111,13 +111,12 @@ static unsigned char complete(EditLine *line, int key)
     return CC_REDISPLAY;
 }
 
-void editor_open(const struct resp_value *docs)
+void editor_open(void)
 {
     HistEvent event;
     const char *home = getenv("HOME");
     if (home != NULL)
         snprintf(editor.history_path, sizeof editor.history_path, "%s/.moonctl_history", home);
-    editor.docs = docs;
     editor.history = history_init();
     history(editor.history, &event, H_SETSIZE, HISTORY_LINES);
     history(editor.history, &event, H_SETUNIQUE, 1);
@@ -134,9 +133,10 @@ void editor_open(const struct resp_value *docs)
     el_set(editor.line, EL_BIND, "\033[3~", "ed-delete-next-char", NULL);
 }
 
-const char *editor_read(const char *prompt)
+const char *editor_read(const struct resp_value *docs, const char *prompt)
 {
     int count;
+    editor.docs = docs;
     snprintf(editor.prompt, sizeof editor.prompt, "%s", prompt);
     cli_interrupted = false;
     el_resize(editor.line);

@@ -18,17 +18,6 @@ bool shell_split(struct arena *arena, struct bytes line, struct resp_request *ou
     return resp_parse(&parser, &limits, arena, text, line.len + 2, out) == RESP_DONE;
 }
 
-bool shell_has_secret(const struct resp_request *command)
-{
-    static const char *const signs[] = {
-        "AUTH",       "AUTH2",       "SETUSER",           "requirepass",
-        "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass"};
-    for (uint32_t i = 0; i + 1 < command->argc; i++)
-        for (size_t k = 0; k < COUNT_OF(signs); k++)
-            if (bytes_is(command->argv[i], signs[k])) return true;
-    return false;
-}
-
 static void add_value(struct buf *out, const struct resp_value *v, int indent);
 
 static void add_aggregate(struct buf *out, const struct resp_value *v, int indent)

@@ -14,7 +14,7 @@ import pytest
 
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
-from moonlib.server import ROOT, free_port, start_moon
+from moonlib.server import ROOT, free_port, start_moon, start_oracle
 from moonlib.together import until
 
 MOONCTL = os.environ.get("MOONCTL_BIN") or f"{ROOT}/build/release/moonctl"
@@ -257,6 +257,46 @@ def test_shell_at_a_terminal(node, tmp_path):
         assert shell.process.wait() == 0
     history = tmp_path / ".moonctl_history"
     assert b"news" in history.read_bytes() and b"secret" not in history.read_bytes() and history.stat().st_mode & 0o77 == 0
+
+
+def remembered(server, home, lines):
+    """Types the lines, and returns the history."""
+    with Terminal("shell", "-p", server.port, HOME=str(home)) as shell:
+        shell.type("", "primary> ")
+        for line in lines:
+            shell.edit(line + "\r", "\n", "primary> ")
+        shell.edit("\x04")
+        assert shell.process.wait() == 0
+    return (home / ".moonctl_history").read_text().replace("\\040", " ").splitlines()[1:]
+
+
+SECRET_LINES = ["AUTH hush", "auth u hush", "HELLO 3 AUTH u hush", "HELLO 3 AUHT u hush", "AUHT hush", "hush", "ACL SETUSER u >hush",
+                "ACL SETUSR u >hush", "ACL DRYRUN default AUTH hush", "WS CREATE x TOKEN hush", "WS CREATE y TOKN hush", "WS AUTH x hush",
+                "MIGRATE 127.0.0.1 0 none 0 1 AUTH hush", "COMMAND GETKEYS MIGRATE h 0 k 0 1 AUTH2 u hush", "CONFIG SET requirepas hush",
+                "CONFIG SET hz 10 masterauth hush", "CONFIG SET hz masterauth hush"]
+
+
+def test_the_shell_keeps_no_secret_and_all_else(node, tmp_path):
+    plain = ["SET auth token", "config set hz 11 MAXMEMORY 0", "CONFIG GET requirepass", "HELLO 3", "SCAN 0", "WS CREATE z", "GET"]
+    assert remembered(node, tmp_path, SECRET_LINES + plain) == plain
+
+
+def test_the_shell_keeps_no_secret_of_a_server_that_names_none(tmp_path):
+    with start_oracle() as redis:
+        assert remembered(redis, tmp_path, [*SECRET_LINES, "SET k v", "DBSIZE"]) == ["SET k v", "DBSIZE"]
+
+
+def test_the_shell_keeps_no_secret_of_a_renamed_command(tmp_path):
+    (tmp_path / "moon.conf").write_text("rename-command ECHO SAY\nrename-command AUTH ECHO\nrename-command WS TENANT\n")
+    with start_moon(args=["--include", str(tmp_path / "moon.conf")]) as node:
+        assert node.client().call("SAY", "so") == b"so"
+        assert remembered(node, tmp_path, ["ECHO hush", "TENANT CREATE x TOKEN hush", "GET k"]) == ["GET k"]
+
+
+def test_the_shell_keeps_nothing_until_it_is_told(node, tmp_path):
+    node.call("ACL", "SETUSER", "admin", "on", ">hush", "~*", "+@all")
+    node.call("ACL", "SETUSER", "default", "-command")
+    assert remembered(node, tmp_path, [*SECRET_LINES, "GET before", "AUTH admin hush", "GET after"]) == ["GET after"]
 
 
 # ---- a cluster
