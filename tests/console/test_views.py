@@ -45,6 +45,17 @@ def test_browser(ui):
     ui.audit("dialog")
 
 
+def test_the_console_keeps_no_secret(ui):
+    ui.open("console")
+    secret = ["WS CREATE x TOKEN hush ID none", "WS CREATE x TOKN hush", "ACL DRYRUN default AUTH hush", "AUHT hush", "CONFIG SET requirepas hush"]
+    plain = ["CONFIG SET hz 10", "ECHO token"]
+    ui.run("\n".join(secret + plain))
+    until(lambda: "ECHO token" in ui.page.evaluate("JSON.stringify(localStorage)"))
+    stored = ui.page.evaluate("JSON.stringify(localStorage)")
+    assert "hush" not in stored and all(line in stored for line in plain)
+    ui.sees("WS CREATE x ••••••")
+
+
 def test_console(ui, db):
     ui.open("console")
     ui.run('# a comment\r\n1798188825.000001 [0 127.0.0.1:5] "SET" "a b" "\\xff\\n\\"é"\r\n  INCRBY \'it\\\'s\' 9223372036854775807')

@@ -1,4 +1,4 @@
-// What the node says about its commands: for completion, the palette and the help.
+// What the node says about its commands: for completion, the palette, the help, and what is secret.
 import { call } from "./api";
 import { list, pairs, record, type Reply, text } from "./reply";
 
@@ -7,6 +7,9 @@ export interface CommandDoc {
   summary: string;
   group: string;
   syntax: string;
+  /** The first word that may be a secret (0: none), and the names from there on whose values are not. */
+  secretsFrom: number;
+  plainNames: string[];
 }
 
 function syntaxOf(argument: Reply): string {
@@ -21,13 +24,15 @@ function syntaxOf(argument: Reply): string {
 
 function flatten(docs: Reply): CommandDoc[] {
   return pairs(docs).flatMap(([name, doc]) => {
-    const { summary, group, subcommands, arguments: args } = record(doc);
+    const { summary, group, subcommands, arguments: args, secrets_from, plain_names } = record(doc);
     if (subcommands) return flatten(subcommands);
     return {
       name: text(name).toUpperCase().replace("|", " "),
       summary: text(summary),
       group: text(group),
       syntax: list(args).map(syntaxOf).join(" "),
+      secretsFrom: Number(secrets_from ?? 1),
+      plainNames: list(plain_names).map(text),
     };
   });
 }
@@ -41,4 +46,12 @@ export async function commandDocs(): Promise<CommandDoc[]> {
 export function docOfLine(docs: CommandDoc[], line: string): CommandDoc | undefined {
   const start = line.trim().split(/\s+/, 2).join(" ").toUpperCase() + " ";
   return docs.find(({ name }) => start.startsWith(name + " "));
+}
+
+/** How many of the leading words are known to hold no secret. Of an unknown command, only its name may be shown. */
+export function plainWords(doc: CommandDoc | undefined, words: string[]): number {
+  if (!doc) return 1;
+  let at = doc.secretsFrom || words.length;
+  while (doc.plainNames.includes(words[at]?.toLowerCase() ?? "")) at += 2;
+  return at;
 }

@@ -1,5 +1,6 @@
 import { useState } from "react";
 import { call } from "../../lib/api";
+import { commandDocs, docOfLine } from "../../lib/commandDocs";
 import { useQuery } from "../../lib/hooks";
 import { parseInfo } from "../../lib/live";
 import { pairs, text } from "../../lib/reply";
@@ -11,7 +12,6 @@ import { Users } from "./Users";
 
 type Pair = [name: string, value: string];
 
-const SECRET = /(pass|password|secret|masterauth|primaryauth)$/;
 const matching = (rows: Pair[], filter: string) => rows.filter(([name]) => name.toLowerCase().includes(filter.trim().toLowerCase()));
 
 export default function Settings() {
@@ -29,8 +29,7 @@ export default function Settings() {
   );
 }
 
-function editSetting([name, value]: Pair, onDone: () => void) {
-  const secret = SECRET.test(name);
+function editSetting([name, value]: Pair, secret: boolean, onDone: () => void) {
   async function save(typed: string) {
     await call("CONFIG", "SET", name, secret ? typed : typed.trim());
     toast(`${name} is set`);
@@ -52,6 +51,8 @@ function Config({ initialFilter }: { initialFilter: string }) {
       .map(([name, value]): Pair => [text(name), text(value)])
       .sort(),
   );
+  const plainNames = docOfLine(useQuery(commandDocs).data ?? [], "CONFIG SET")?.plainNames;
+  const isSecret = (name: string) => !plainNames?.includes(name);
   const rewrite = () =>
     confirmCommand(
       "Rewrite the configuration file",
@@ -77,11 +78,11 @@ function Config({ initialFilter }: { initialFilter: string }) {
             empty="No setting matches"
             columns={[
               ["Name", ([name]) => name, "mono dim"],
-              ["Value", ([name, value]) => (value && SECRET.test(name) ? "••••••" : value), "mono wide"],
+              ["Value", ([name, value]) => (value && isSecret(name) ? "••••••" : value), "mono wide"],
               [
                 "",
                 (row) => (
-                  <LinkButton aria-label={`Edit ${row[0]}`} onClick={() => editSetting(row, query.reload)}>
+                  <LinkButton aria-label={`Edit ${row[0]}`} onClick={() => editSetting(row, isSecret(row[0]), query.reload)}>
                     Edit
                   </LinkButton>
                 ),

@@ -1,6 +1,7 @@
 // A tab of the console: one WebSocket and the transcript of what went over it. It outlives the view.
 import { API } from "../../lib/api";
-import type { Bytes } from "../../lib/bytes";
+import { type Bytes, toRaw } from "../../lib/bytes";
+import { commandDocs, docOfLine, plainWords } from "../../lib/commandDocs";
 import { formatCommand } from "../../lib/commandLine";
 import { has, list, type Reply, text } from "../../lib/reply";
 import { persisted, Store } from "../../lib/store";
@@ -16,8 +17,6 @@ const ENTRIES_MAX = 100;
 const PUSHES_MAX = 300;
 const HISTORY_MAX = 200;
 const HISTORY_LINE_MAX = 10_000;
-const MAY_HOLD_SECRET =
-  /^(auth|acl setuser|ws auth|ws create(?= .*token)|(hello|migrate)(?= .*auth)|config set(?= .*(pass|auth|secret)))\b/i;
 
 export const history = persisted<string[]>("history", []);
 
@@ -44,14 +43,23 @@ export class Connection {
 
   run(command: Bytes[]) {
     const line = formatCommand(command);
-    const secret = MAY_HOLD_SECRET.exec(line);
-    const entry = { id: this.nextId++, line: secret ? `${secret[0]} ••••••` : line };
+    const id = this.nextId++;
     const started = performance.now();
-    if (!secret) remember(line);
-    this.entries.set([...this.entries.get().slice(1 - ENTRIES_MAX), entry]);
+    const update = (change: Partial<Entry>) => this.entries.set(this.entries.get().map((e) => (e.id === id ? { ...e, ...change } : e)));
+    const start = (words: number) => formatCommand(command.slice(0, words)) + (words < command.length ? " ••••••" : "");
+    // Arguments stay hidden, and out of the history, unless the node says that they are no secrets.
+    this.entries.set([...this.entries.get().slice(1 - ENTRIES_MAX), { id, line: start(1) }]);
+    void commandDocs()
+      .catch(() => [])
+      .then((docs) => {
+        const doc = docOfLine(docs, line);
+        const words = plainWords(doc, command.map(toRaw));
+        update({ line: start(words) });
+        if (doc && words >= command.length) remember(line);
+      });
     this.send(command, (reply) => {
       if (/^select /i.test(line) && !has(reply, "error")) this.db.set(Number(command[1]));
-      this.entries.set(this.entries.get().map((other) => (other === entry ? { ...entry, reply, ms: performance.now() - started } : other)));
+      update({ reply, ms: performance.now() - started });
     });
   }
 
