@@ -6,9 +6,7 @@
  *   graph                               a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
- * A command is listed here only if its reply and its effects are the same on such a copy as on the value. */
-#include <stdlib.h>
-
+ * A row sets `copy` only if its reply and its effects are the same on such a copy as on the value. */
 #include "engines/graph/graph.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/vset/vset.h"
@@ -21,35 +19,6 @@
 
 #define LIST_END_ELEMENTS 64
 #define FILLER BYTES_LIT("\xff txn filler") /* a command that names it gets a whole copy */
-
-enum need { WHOLE, NOTHING, LENGTH, ELEMENTS, POPS, SET_OPTIONS, XADD_OPTIONS };
-// clang-format off
-static const struct rule {
-    const char *command;
-    enum need need;
-} rules[] = { /* sorted */
-    {"DEL", NOTHING}, {"EXISTS", NOTHING}, {"EXPIRE", NOTHING}, {"EXPIREAT", NOTHING}, {"EXPIRETIME", NOTHING},
-    {"GEOADD", ELEMENTS}, {"GEODIST", ELEMENTS}, {"GEOPOS", ELEMENTS},
-    {"GRAPH.DELETE", NOTHING}, {"GRAPH.DROP", NOTHING}, {"GRAPH.INFO", NOTHING},
-    {"HDEL", ELEMENTS}, {"HEXISTS", ELEMENTS}, {"HGET", ELEMENTS}, {"HINCRBY", ELEMENTS}, {"HINCRBYFLOAT", ELEMENTS},
-    {"HLEN", LENGTH}, {"HMGET", ELEMENTS}, {"HMSET", ELEMENTS}, {"HSET", ELEMENTS}, {"HSETNX", ELEMENTS}, {"HSTRLEN", ELEMENTS},
-    {"LLEN", LENGTH}, {"LMOVE", POPS}, {"LPOP", POPS}, {"LPUSH", LENGTH}, {"LPUSHX", LENGTH}, {"MSET", NOTHING},
-    {"PERSIST", NOTHING}, {"PEXPIRE", NOTHING}, {"PEXPIREAT", NOTHING}, {"PEXPIRETIME", NOTHING}, {"PSETEX", NOTHING}, {"PTTL", NOTHING},
-    {"RPOP", POPS}, {"RPOPLPUSH", POPS}, {"RPUSH", LENGTH}, {"RPUSHX", LENGTH},
-    {"SADD", ELEMENTS}, {"SCARD", LENGTH}, {"SET", SET_OPTIONS}, {"SETEX", NOTHING}, {"SETNX", NOTHING},
-    {"SISMEMBER", ELEMENTS}, {"SMISMEMBER", ELEMENTS}, {"SMOVE", ELEMENTS}, {"SREM", ELEMENTS},
-    {"TTL", NOTHING}, {"TYPE", NOTHING}, {"UNLINK", NOTHING},
-    {"VADD", ELEMENTS}, {"VCARD", LENGTH}, {"VDIM", NOTHING}, {"VEMB", ELEMENTS}, {"VGETATTR", ELEMENTS},
-    {"VISMEMBER", ELEMENTS}, {"VREM", ELEMENTS}, {"VSETATTR", ELEMENTS},
-    {"XADD", XADD_OPTIONS}, {"XLEN", LENGTH},
-    {"ZADD", ELEMENTS}, {"ZCARD", LENGTH}, {"ZINCRBY", ELEMENTS}, {"ZMSCORE", ELEMENTS}, {"ZREM", ELEMENTS}, {"ZSCORE", ELEMENTS},
-};
-// clang-format on
-
-static int compare_rule(const void *name, const void *rule)
-{
-    return strcmp(name, ((const struct rule *)rule)->command);
-}
 
 /* GET and the IF… options read the old value. */
 static bool is_blind_set(const struct request *rq)
@@ -67,15 +36,12 @@ static bool is_stream_id(struct bytes word)
     return word.len > 0 && (word.data[0] == '*' || (word.data[0] >= '0' && word.data[0] <= '9'));
 }
 
-static enum need need_of(const struct request *rq)
+static enum cmd_copy need_of(const struct request *rq)
 {
-    const struct cmd_spec *spec = rq->spec;
-    if (spec->spread == SPREAD_JOB && strcmp(spec->group, "graph") == 0) return NOTHING;
-    const struct rule *r = bsearch(spec->name, rules, COUNT_OF(rules), sizeof *r, compare_rule);
-    if (r == NULL) return WHOLE;
-    if (r->need == SET_OPTIONS) return is_blind_set(rq) ? NOTHING : WHOLE;
-    if (r->need == XADD_OPTIONS) return is_stream_id(rq->argv[2]) ? NOTHING : WHOLE;
-    return r->need;
+    enum cmd_copy need = rq->spec->copy;
+    if (need == COPIES_IF_READ) return is_blind_set(rq) ? COPIES_NOTHING : COPIES_VALUE;
+    if (need == COPIES_IF_OPTIONS) return is_stream_id(rq->argv[2]) ? COPIES_NOTHING : COPIES_VALUE;
+    return need;
 }
 
 /* ---- a new copy. False: there is none to be had; the caller frees what *copy is. */
@@ -175,8 +141,8 @@ static bool may_pop(struct partial *p, const struct request *rq)
 
 bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq)
 {
-    enum need need = need_of(rq);
-    if (need == WHOLE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
+    enum cmd_copy need = need_of(rq);
+    if (need == COPIES_VALUE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
     if (k->kind == COPY_NONE) {
         if (!begin_copy(&k->copy, stored)) return false;
         k->kind = COPY_PARTIAL;
@@ -184,14 +150,15 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
         k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
     }
     /* Any argument may be the name of an element: one that is copied in vain does no harm. */
-    for (uint32_t i = 2; need == ELEMENTS && i < rq->argc; i++)
+    for (uint32_t i = 2; need == COPIES_ELEMENTS && i < rq->argc; i++)
         if (!fetch(k, stored, rq->argv[i])) return false;
-    return need != POPS || may_pop(&k->partial, rq);
+    return need != COPIES_ENDS || may_pop(&k->partial, rq);
 }
 
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply)
 {
-    if (need_of(rq) != LENGTH || record_expired(k->copy, k->overlay->shard->run.now_ms)) return;
+    if (need_of(rq) != COPIES_LENGTH || record_expired(k->copy, k->overlay->shard->run.now_ms))
+        return;
     reply->out->len = reply->start;
     reply_i64(reply, (int64_t)value_len(k->copy) + k->partial.omitted);
 }

@@ -18,11 +18,6 @@ struct watched_predicate {
     uint8_t text[];
 };
 
-static bool is_named(const struct request *rq, const char *name)
-{
-    return strcmp(rq->spec->name, name) == 0;
-}
-
 static struct bytes scan_option(const struct request *rq, const char *name, struct bytes preset)
 {
     for (uint32_t i = 2; i + 1 < rq->argc; i += 2)
@@ -34,17 +29,16 @@ static bool reads_index_only(const struct request *rq)
 {
     for (uint32_t i = 3; i < rq->argc; i++)
         if (bytes_is(rq->argv[i], "GRAPH")) return false;
-    return is_named(rq, "FT.SEARCH") || is_named(rq, "FT.AGGREGATE") || is_named(rq, "FT.HYBRID") ||
-           is_named(rq, "FT.TAGVALS") || is_named(rq, "FT.INFO");
+    return rq->spec->txn == IN_TXN_INDEX;
 }
 
 struct predicate predicate_of(const struct draft *d, const struct request *rq)
 {
     struct predicate p = {.kind = PREDICATE_NAMES, .db = rq->key.db, .text = BYTES_LIT("*")};
-    if (strcmp(rq->spec->group, "search") == 0)
+    if (rq->spec->txn == IN_TXN_INDEX || rq->spec->txn == IN_TXN_DATABASE)
         p.kind = reads_index_only(rq) ? PREDICATE_INDEX : PREDICATE_DATABASE;
-    if (p.kind == PREDICATE_INDEX || is_named(rq, "KEYS")) p.text = rq->argv[1];
-    if (is_named(rq, "SCAN")) p.text = scan_option(rq, "MATCH", p.text);
+    if (p.kind == PREDICATE_INDEX || rq->spec->spread == SPREAD_EVERY_CONCAT) p.text = rq->argv[1];
+    if (rq->spec->spread == SPREAD_CURSOR) p.text = scan_option(rq, "MATCH", p.text);
     if (p.kind == PREDICATE_NAMES) p.text = scope_remove(scope_bytes(&d->scope), p.text);
     return p;
 }
@@ -193,11 +187,11 @@ void draft_list_keys(const struct draft *d, const struct request *rq, struct byt
 {
     int64_t number = take_number(&committed);
     bool is_last = true;
-    if (is_named(rq, "DBSIZE")) {
+    if (rq->spec->spread == SPREAD_EVERY_SUM) {
         reply_i64(reply, number + count_added(d, rq->key.db));
         return;
     }
-    if (is_named(rq, "SCAN")) {
+    if (rq->spec->spread == SPREAD_CURSOR) {
         struct bytes cursor = take_bulk(&committed);
         is_last = bytes_is(cursor, "0");
         number = take_number(&committed);

@@ -3,6 +3,7 @@
 #include "node/txn/txn.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "engines/queue/edit.h"
 #include "engines/txn/draft.h"
@@ -17,8 +18,8 @@
 #include "node/migration/migration.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
-#include "node/txn/rules.h"
 #include "node/workspace/workspace.h"
+#include "shard/exec/block.h"
 
 #define NOT_OPEN                                                                                   \
     "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
@@ -362,18 +363,34 @@ static bool watch(struct transaction *t, const struct request *rq)
     return true;
 }
 
-static bool run_admitted(struct transaction *t, struct request *rq, enum txn_rule rule)
+/* It would block, or use keys that its arguments do not name. */
+static bool has_refused_option(const struct request *rq)
+{
+    if (rq->spec->spread == SPREAD_WAIT_READ) return block_read_place(rq) != 0;
+    if (rq->spec->any_key != NULL) return rq->spec->any_key(rq->argv, rq->argc);
+    return rq->argc > 4 && (rq->spec->traits & TRAIT_DB_OPTION);
+}
+
+/* A request that is unknown or has too few arguments counts as plain: admission refuses it. */
+static enum cmd_txn rule_of(const struct request *rq)
+{
+    if (rq->spec == NULL || rq->argc < (uint32_t)abs(rq->spec->arity)) return IN_TXN_PLAIN;
+    enum cmd_txn rule = rq->spec->txn;
+    return rule == 0 || (rule == IN_TXN_KEYS && has_refused_option(rq)) ? IN_TXN_REFUSED : rule;
+}
+
+static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn rule)
 {
     struct step step = {.run = message_step};
     rq->key.db = t->conn->session.db;
     rq->access = t->conn->session.access;
-    if (rule == RULE_KEYS || rule == RULE_PUSH) {
-        step = (struct step){.run = rule == RULE_KEYS ? command_step : push_step,
+    if (rule == IN_TXN_KEYS || rule == IN_TXN_PUSH) {
+        step = (struct step){.run = rule == IN_TXN_KEYS ? command_step : push_step,
                              .shards = dispatch__shards_of(t->worker, rq)};
         step.pauses = rq->spec->spread == SPREAD_SCRIPT; /* one script at a time in a node */
-    } else if (rule != RULE_MESSAGE) {
+    } else if (rule != IN_TXN_MESSAGE) {
         if (!watch(t, rq)) return false;
-        if (rule == RULE_PREDICATE || t->draft.written == 0) return true;
+        if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
         step = (struct step){
             .run = listing_step, .shards = UINT64_MAX >> (64 - node.shards), .pauses = true};
     }
@@ -389,25 +406,25 @@ bool txn_request(struct conn *c, struct request *rq)
         dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
         return false;
     }
-    enum txn_rule rule = txn_rule_of(rq);
+    enum cmd_txn rule = rule_of(rq);
     note_use(t);
-    if (t->outcome == TIMED_OUT && (rule != RULE_PLAIN || is_commit(rq->spec))) {
+    if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || is_commit(rq->spec))) {
         refuse(c, rq,
                "EXECABORT the transaction was rolled back: it was idle for longer than "
                "txn-idle-timeout. End it, and retry from TXN BEGIN");
     } else if (is_commit(rq->spec)) {
         commit(t, rq);
-    } else if (rule == RULE_MULTI) {
+    } else if (rule == IN_TXN_NESTED) {
         (void)snprintf(error, sizeof error, "ERR cannot use %s while in TXN block", rq->spec->name);
         dispatch__reply_error(c, error);
-    } else if (rule == RULE_REFUSED) {
+    } else if (rule == IN_TXN_REFUSED) {
         (void)snprintf(error, sizeof error,
                        "ERR this use of '%s' is not allowed inside TXN, and the transaction "
                        "cannot commit now. Send TXN ABORT, and run the command outside",
                        commands_full_name(rq->spec));
         refuse(c, rq, error);
     } else if (admit(c, rq)) {
-        return rule == RULE_PLAIN || run_admitted(t, rq, rule);
+        return rule == IN_TXN_PLAIN || run_admitted(t, rq, rule);
     }
     return false;
 }
@@ -415,9 +432,9 @@ bool txn_request(struct conn *c, struct request *rq)
 const char *txn_refuses_call(const struct conn *c, const struct request *rq)
 {
     struct arena *arena = &c->worker->args;
-    enum txn_rule rule = txn_rule_of(rq);
-    if (rule == RULE_PLAIN) return NULL;
-    if (rule != RULE_KEYS) return "ERR inside TXN a script may not call this command";
+    enum cmd_txn rule = rule_of(rq);
+    if (rule == IN_TXN_PLAIN) return NULL;
+    if (rule != IN_TXN_KEYS) return "ERR inside TXN a script may not call this command";
     struct arena_mark mark = arena_mark(arena);
     uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
     bool declared = true;
