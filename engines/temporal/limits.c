@@ -30,18 +30,6 @@ bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *
     return false;
 }
 
-bool temporal_grows_by(const struct cmd_spec *spec)
-{
-    static const char *const names[] = {"RENAME",     "RENAMENX", "MOVE",       "SMOVE",  "EXPIRE",
-                                        "EXPIREAT",   "PEXPIRE",  "PEXPIREAT",  "GETEX",  "HEXPIRE",
-                                        "HEXPIREAT",  "HPEXPIRE", "HPEXPIREAT", "HGETEX", "XCLAIM",
-                                        "XAUTOCLAIM", "XNACK",    "XCFGSET",    "SETID"};
-    if ((spec->flags & (CMD_WRITE | CMD_DENYOOM)) != CMD_WRITE) return false;
-    for (size_t i = 0; i < COUNT_OF(names); i++)
-        if (strcmp(spec->name, names[i]) == 0) return true;
-    return false;
-}
-
 static bool names_database(struct bytes text, uint8_t db)
 {
     int64_t n;
@@ -53,7 +41,7 @@ static bool writes_retained_key(const struct history *h, const struct request *r
     const struct cmd_spec *spec = rq->spec;
     for (const struct rule *r = h->rules; r != NULL; r = r->next) {
         if (r->db != rq->key.db &&
-            !(strcmp(spec->name, "MOVE") == 0 && names_database(rq->argv[2], r->db)))
+            !((spec->traits & TRAIT_DB_ARGUMENT) && names_database(rq->argv[2], r->db)))
             continue;
         if (scope_holds(r->prefix, rq->argv[spec->keys.first]) ||
             scope_holds(r->prefix, rq->argv[spec->keys.last]))
@@ -87,7 +75,7 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
         return "ERR with disk offload, this would load all retained values into memory as history: "
                "first remove what TEMPORAL.RULES lists, with TEMPORAL.RETAIN prefix 0 or "
                "FT.DROPINDEX";
-    if (h->shard->pressure != PRESSURE_NONE && temporal_grows_by(rq->spec) &&
+    if (h->shard->pressure != PRESSURE_NONE && rq->spec->temporal == HISTORY_GROWS &&
         writes_retained_key(h, rq) && !shard_make_room(h->shard))
         return ERR_OOM
             " It would add to the history of a key: raise maxmemory or shorten TEMPORAL.RETAIN";

@@ -23,8 +23,6 @@ extern const struct engine temporal_engine;
 
 bool temporal_is_on(const struct shard *s); /* there are rules, or history is left */
 bool temporal_records(const struct shard *s, const struct db_key *key);
-/* A write without CMD_DENYOOM that deletes nothing, so that repeating it makes a history grow without end. */
-bool temporal_grows_by(const struct cmd_spec *spec);
 /* The data is loaded: changes are recorded from now on. */
 void temporal_start(struct shard *s);
 /* Before the log is replayed once more; temporal_start() follows. */

@@ -43,7 +43,8 @@ static void undo_score(const struct undo *u, struct bytes member)
 static void undo_end(const struct undo *u, struct bytes unused)
 {
     char tmp[NUM_I64_TEXT_MAX], text[NUM_I64_TEXT_MAX];
-    bool left = u->x->spec->name[0] == 'L';
+    uint8_t how = u->x->spec->temporal;
+    bool left = how == HISTORY_PUSH_HEAD || how == HISTORY_POP_HEAD;
     int64_t others = (int64_t)value_len(u->value) - 1;
     struct bytes end, bound = bytes_view(text, num_format_i64(text, left ? -others : others - 1));
     struct list_iter it;
@@ -58,36 +59,22 @@ static void undo_end(const struct undo *u, struct bytes unused)
 
 #define ONCE INT32_MAX
 static const struct inverse {
-    const char *commands[4];
     void (*undo)(const struct undo *u, struct bytes argument);
     enum value_type type;
     uint32_t from_end, step; /* the arguments that it is given, counted from the last one */
     uint32_t argc;           /* 0: any */
-} inverses[] = {
-    {{"HSET", "HMSET", "HSETNX"}, undo_field, VALUE_HASH, 1, 2, 0},
-    {{"HINCRBY", "HINCRBYFLOAT"}, undo_field, VALUE_HASH, 1, 2, 0},
-    {{"HDEL"}, undo_field, VALUE_HASH, 0, 1, 0},
-    {{"SADD", "SREM"}, undo_member, VALUE_SET, 0, 1, 0},
-    {{"ZADD", "ZINCRBY"},
-     undo_score,
-     VALUE_ZSET,
-     0,
-     2,
-     0}, /* an option taken for a member does no harm */
-    {{"ZREM"}, undo_score, VALUE_ZSET, 0, 1, 0},
-    {{"LPUSH", "RPUSH", "LPUSHX", "RPUSHX"}, undo_end, VALUE_LIST, 0, ONCE, 0},
-    {{"LPOP", "RPOP"}, undo_end, VALUE_LIST, 0, ONCE, 2},
+} inverses[HISTORY_KINDS] = {
+    [HISTORY_FIELDS] = {undo_field, VALUE_HASH, 0, 1, 0},
+    [HISTORY_FIELD_PAIRS] = {undo_field, VALUE_HASH, 1, 2, 0},
+    [HISTORY_MEMBERS] = {undo_member, VALUE_SET, 0, 1, 0},
+    [HISTORY_SCORES] = {undo_score, VALUE_ZSET, 0, 1, 0},
+    /* An option of ZADD that is taken for a member does no harm. */
+    [HISTORY_SCORE_PAIRS] = {undo_score, VALUE_ZSET, 0, 2, 0},
+    [HISTORY_PUSH_HEAD] = {undo_end, VALUE_LIST, 0, ONCE, 0},
+    [HISTORY_PUSH_TAIL] = {undo_end, VALUE_LIST, 0, ONCE, 0},
+    [HISTORY_POP_HEAD] = {undo_end, VALUE_LIST, 0, ONCE, 2},
+    [HISTORY_POP_TAIL] = {undo_end, VALUE_LIST, 0, ONCE, 2},
 };
-
-static const struct inverse *inverse_of(const struct exec *x, enum value_type type)
-{
-    for (const struct inverse *i = inverses; i < inverses + COUNT_OF(inverses); i++) {
-        if (i->type != type || (i->argc != 0 && i->argc != x->argc)) continue;
-        for (uint32_t n = 0; n < COUNT_OF(i->commands) && i->commands[n] != NULL; n++)
-            if (strcmp(i->commands[n], x->spec->name) == 0) return i;
-    }
-    return NULL;
-}
 
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
 {
@@ -95,8 +82,9 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
     if (value_bytes(value) < VALUE_BYTES_MIN || value_len(value) <= x->argc ||
         (value->flags & RECORD_TIMED) || record_is_due(value, x->now_ms))
         return false;
-    const struct inverse *inverse = inverse_of(x, record_type(value));
-    if (inverse == NULL) return false;
+    const struct inverse *inverse = &inverses[x->spec->temporal];
+    if (inverse->undo == NULL || inverse->type != record_type(value)) return false;
+    if (inverse->argc != 0 && inverse->argc != x->argc) return false;
     int64_t at = x->argc - 1 - inverse->from_end;
     do
         inverse->undo(&(struct undo){x, value, to}, x->argv[at]);

@@ -128,7 +128,7 @@ static void delete_doomed(const struct walk *w)
 /* The databases of this FLUSHDB or FLUSHALL. False: the error was replied. */
 static bool parse_flush(struct exec *x, uint32_t *from_out, uint32_t *until_out)
 {
-    bool all = strcmp(x->spec->name, "FLUSHALL") == 0;
+    bool all = x->spec->opcode == OP_FLUSHALL;
     *from_out = all ? 0 : x->key.db;
     *until_out = all ? x->databases : x->key.db + 1u;
     if (x->argc == 2 ||

@@ -27,7 +27,7 @@ bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
 static uint8_t target_db(const struct exec *x)
 {
     uint64_t db = x->key.db, named;
-    for (uint32_t i = 3; strcmp(x->spec->name, "COPY") == 0 && i + 1 < x->argc; i++)
+    for (uint32_t i = 3; (x->spec->traits & TRAIT_DB_OPTION) && i + 1 < x->argc; i++)
         if (bytes_is(x->argv[i], "DB") && num_parse_u64(x->argv[i + 1], &named) &&
             named < x->databases)
             db = named;
@@ -72,7 +72,7 @@ static int64_t padding_of(struct exec *x)
 {
     int64_t offset;
     if (x->argc != 4) return 0;
-    bool bits = strcmp(x->spec->name, "SETBIT") == 0;
+    bool bits = x->spec->traits & TRAIT_BIT_OFFSET;
     if ((!bits && x->spec->opcode != OP_SETRANGE) || !num_parse_i64(x->argv[2], &offset) ||
         offset < 0 || offset > INT64_MAX / 2)
         return 0;

@@ -1,5 +1,4 @@
-/* How each command is kept inside a workspace. A command without a rule is refused. */
-#include "engines/temporal/temporal.h"
+/* How each command is kept inside a workspace. Its row names the rule. */
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/workspace/workspace_priv.h"
@@ -111,63 +110,28 @@ static void info(struct rewrite *r)
     append(r, BYTES_LIT("cluster"));
 }
 
-/* ---- which command takes which */
-
-/* Commands of these groups that have keys touch no others. */
-static const char data_groups[] = "string bitmap list set sorted-set hash hyperloglog geo stream "
-                                  "generic vector_set graph search temporal queue";
-static const char refused_data_commands[] = "migrate clusterscan pfdebug";
-
-static const struct rule {
-    const char *commands;
+static const struct {
     void (*rewrite)(struct rewrite *r); /* NULL: it runs as it was sent */
     cmd_run *run;                       /* instead of its own function */
-} rules[] = {
-    {"watch memory|usage", .rewrite = keys},
-    {"sort sort_ro", .rewrite = sort},
-    {"eval eval_ro evalsha evalsha_ro fcall fcall_ro", .rewrite = script},
-    {"scan", .rewrite = scan},
-    {"keys", first, workspace_run_keys},
-    {"dbsize", scoped, workspace_run_dbsize},
-    {"randomkey", scoped, workspace_run_randomkey},
-    {"flushdb flushall", scoped, workspace_run_flush},
-    {"ft._list graph.list", .rewrite = scoped},
-    {"temporal.rules", .rewrite = scoped},
-    {"temporal.retain", .rewrite = first},
-    {.commands = "temporal.snapshot_at"},
-    {"publish spublish", .rewrite = first},
-    {"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe", .rewrite = all},
-    {"pubsub|numsub pubsub|shardnumsub", .rewrite = from_second},
-    /* The name of an index puts it into the workspace; the search engine does the rest. */
-    {"ft.aggregate ft.alter ft.cachesearch ft.create ft.dictadd ft.dictdel ft.dictdump "
-     "ft.dropindex ft.expand ft.explain "
-     "ft.explaincli ft.hybrid ft.info ft.navigate ft.profile ft.recommend ft.search ft.spellcheck "
-     "ft.syndump ft.synupdate ft.tagvals",
-     .rewrite = first},
-    {"ft.aliasadd ft.aliasdel ft.aliasupdate", .rewrite = all},
-    {"ft.cursor cluster|keyslot", .rewrite = second},
-    {"info", .rewrite = info},
-    /* These look at the connection's workspace themselves. */
-    {.commands = "ws ws|auth ws|info ws|list pubsub|channels pubsub|shardchannels pubsub|numpat "
-                 "client|tracking client|trackinginfo"},
-    {.commands = "txn|begin txn|commit txn|abort txn|help txn.begin txn.commit txn.abort"},
-    /* These touch no data. */
-    {.commands = "auth hello ping echo quit reset select time lolwut wait waitaof asking readonly "
-                 "readwrite multi exec discard unwatch "
-                 "client|caching client|capa client|durability client|getname client|getredir "
-                 "client|id client|info client|no-touch client|reply "
-                 "client|setinfo client|setname client|token acl|whoami script|load script|exists "
-                 "module|list mq mq|help command command|count command|docs "
-                 "command|getkeys command|getkeysandflags command|info command|list cluster|info "
-                 "cluster|myid cluster|nodes cluster|shards cluster|slots "
-                 "client|help command|help object|help pubsub|help ws|help xgroup|help xinfo|help"},
+} rules[IN_WS_KINDS] = {
+    [IN_WS_KEYS] = {keys, NULL},
+    [IN_WS_FIRST] = {first, NULL},
+    [IN_WS_SECOND] = {second, NULL},
+    [IN_WS_FROM_SECOND] = {from_second, NULL},
+    [IN_WS_ALL] = {all, NULL},
+    [IN_WS_SCOPED] = {scoped, NULL},
+    [IN_WS_SCRIPT] = {script, NULL},
+    [IN_WS_SORT] = {sort, NULL},
+    [IN_WS_SCAN] = {scan, NULL},
+    [IN_WS_INFO] = {info, NULL},
+    [IN_WS_LIST] = {first, workspace_run_keys},
+    [IN_WS_COUNT] = {scoped, workspace_run_dbsize},
+    [IN_WS_PICK] = {scoped, workspace_run_randomkey},
+    [IN_WS_FLUSH] = {scoped, workspace_run_flush},
 };
 
-static struct plan {
-    const struct rule *rule; /* NULL: refused */
-    struct cmd_spec spec;    /* with the rule's function, or behind the quota check */
-} * plans;                   /* by the id of a command */
-
+/* By the id of a command: its row with the rule's function, or behind the quota check. */
+static struct cmd_spec *confined;
 static struct cmd_spec slices[2]; /* of FLUSHDB and FLUSHALL */
 
 struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush)
@@ -175,67 +139,48 @@ struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush)
     return &slices[flush->opcode == OP_FLUSHALL];
 }
 
-static bool is_listed(const char *list, const char *word)
-{
-    size_t len = strlen(word);
-    for (const char *at = list; (at = strstr(at, word)) != NULL; at++)
-        if ((at == list || at[-1] == ' ') && (at[len] == ' ' || at[len] == '\0')) return true;
-    return false;
-}
-
-static const struct rule *rule_of(const struct cmd_spec *spec)
-{
-    static const struct rule by_keys = {.rewrite = keys};
-    const char *name = commands_full_name(spec);
-    for (size_t i = 0; i < COUNT_OF(rules); i++)
-        if (is_listed(rules[i].commands, name)) return &rules[i];
-    bool confined = spec_key_specs(spec) > 0 && spec->any_key == NULL &&
-                    is_listed(data_groups, spec->group) && !is_listed(refused_data_commands, name);
-    return confined ? &by_keys : NULL;
-}
-
 static bool may_grow(const struct cmd_spec *spec)
 {
     return spec->run != NULL && spec->spread != SPREAD_SCRIPT && spec_key_specs(spec) > 0 &&
-           ((spec->flags & CMD_DENYOOM) || strcmp(spec->name, "SMOVE") == 0);
+           ((spec->flags & CMD_DENYOOM) || (spec->traits & TRAIT_ADDS_KEY));
 }
 
 void workspace__init_rules(void)
 {
-    plans = mem_alloc(MEM_NODE, commands_count() * sizeof *plans);
+    confined = mem_alloc(MEM_NODE, commands_count() * sizeof *confined);
     for (uint32_t id = 0; id < commands_count(); id++) {
         const struct cmd_spec *spec = commands_by_id(id);
-        struct plan *p = &plans[id];
-        *p = (struct plan){.rule = rule_of(spec), .spec = *spec};
-        if (temporal_grows_by(spec)) p->spec.run = workspace__run_if_history_fits;
-        if (may_grow(spec)) p->spec.run = workspace__run_within_quota;
-        if (p->rule != NULL && p->rule->run != NULL) p->spec.run = p->rule->run;
-        if (p->spec.run == workspace_run_flush) {
+        struct cmd_spec *p = &confined[id];
+        *p = *spec;
+        if (spec->temporal == HISTORY_GROWS) p->run = workspace__run_if_history_fits;
+        if (may_grow(spec)) p->run = workspace__run_within_quota;
+        if (rules[spec->workspace].run != NULL) p->run = rules[spec->workspace].run;
+        if (p->run == workspace_run_flush) {
             *workspace__slice_spec(spec) = *spec;
             workspace__slice_spec(spec)->run = workspace_run_flush_slice;
         }
         /* No shard knows beforehand which others have keys of a workspace. */
-        if (spec->spread == SPREAD_ANY) p->spec.spread = SPREAD_EVERY_OK;
+        if (spec->spread == SPREAD_ANY) p->spread = SPREAD_EVERY_OK;
         /* A quota refuses all of an MSET or nothing, so it does not run in parts. In a cluster its keys share a shard. */
         if ((spec->spread == SPREAD_ALL_OK || spec->spread == SPREAD_ALL_NEW) &&
             !config.cluster_enabled)
-            p->spec.spread = SPREAD_KEY;
+            p->spread = SPREAD_KEY;
     }
 }
 
 bool workspace_allows(const struct cmd_spec *spec)
 {
-    return plans[spec->id].rule != NULL;
+    return spec->workspace > IN_WS_REFUSED;
 }
 
 bool workspace__is_operation(const struct cmd_spec *spec)
 {
-    return spec->run != NULL || plans[spec->id].rule->rewrite != NULL;
+    return spec->run != NULL || rules[spec->workspace].rewrite != NULL;
 }
 
 const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct cmd_spec *spec)
 {
-    const struct cmd_spec *other = &plans[spec->id].spec;
+    const struct cmd_spec *other = &confined[spec->id];
     bool has_quota = ws->def.quota[QUOTA_KEYS] > 0 || ws->def.quota[QUOTA_BYTES] > 0;
     return other->run == spec->run || (other->run == workspace__run_within_quota && !has_quota)
                ? spec
@@ -244,13 +189,12 @@ const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct 
 
 bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena)
 {
-    const struct rule *rule = plans[rq->spec->id].rule;
-    if (rule->rewrite == NULL) return true;
+    if (rules[rq->spec->workspace].rewrite == NULL) return true;
     struct rewrite r = {
         .sent = rq, .scope = scope, .arena = arena, .argc = rq->argc, .wire_bytes = rq->wire_bytes};
     r.argv = arena_alloc(arena, (rq->argc + ADDED_ARGS_MAX) * sizeof *r.argv);
     memcpy(r.argv, rq->argv, rq->argc * sizeof *r.argv);
-    rule->rewrite(&r);
+    rules[rq->spec->workspace].rewrite(&r);
     rq->argv = r.argv;
     rq->argc = r.argc;
     rq->wire_bytes = r.wire_bytes > UINT32_MAX ? UINT32_MAX : (uint32_t)r.wire_bytes;
