@@ -75,7 +75,6 @@ static void cron(struct worker *w, int64_t now_ms)
 
 static void init_tables(void)
 {
-    route__init();
     peer__init();
 }
 

@@ -169,6 +169,7 @@ static struct cmd_spec derive(const char *like, const char *name, int16_t arity,
     spec.arity = arity;
     spec.spread = SPREAD_CONN;
     spec.run_conn = run;
+    spec.traits = spec.rights = 0;
     spec.flags |= CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG;
     return spec;
 }
@@ -182,7 +183,7 @@ void peer__init(void)
     commands[4] = derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize);
     commands[5] = derive("asking", "@ASKING", 1, commands_by_own_name("asking")->run_conn);
     commands[5].flags |= CMD_NO_AUTH;
-    commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer);
+    commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock);
     commands[7] = derive("dbsize", "@DEFINITIONS", 1, definitions__run_list);
 }
 

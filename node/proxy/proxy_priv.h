@@ -159,7 +159,6 @@ bool peer__admits(struct conn *c, const struct request *rq);
 uint64_t peer__layout(const struct slotmap *m); /* a checksum of which node has which slots */
 
 /* ---- route.c */
-void route__init(void);
 uint16_t route__slot(struct worker *w, const struct request *rq); /* or NO_SLOT, MANY_SLOTS */
 bool route__is_migrating(const struct slotmap *m, uint16_t slot); /* key by key */
 bool route__is_local(const struct worker *w, uint16_t slot);
@@ -196,6 +195,6 @@ job_merge replies__first, replies__workspace, replies__sum, replies__by_key, rep
     replies__all_true, replies__keys, replies__scan;
 
 /* ---- scatter.c */
-void scatter__answer(struct call *c);
+cmd_run_conn scatter__answer, scatter__answer_clock;
 
 #endif

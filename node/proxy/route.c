@@ -1,7 +1,6 @@
 /* Which requests leave this node, for which nodes, and when. */
 #include "node/acl/acl.h"
 #include "node/cluster/cluster.h"
-#include "node/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
@@ -131,9 +130,9 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 
 static enum proxy_verdict end_watch(struct conn *c, const struct request *rq)
 {
-    const char *without_effect = c->flags & CONN_MULTI ? "UNWATCH" : "DISCARD";
+    enum cmd_proxy without_effect = c->flags & CONN_MULTI ? VIA_UNWATCH : VIA_DISCARD;
     if (after_jobs(c, rq) == PROXY_TAKEN) return PROXY_TAKEN;
-    if (strcmp(rq->spec->name, without_effect) != 0) transaction__unwatch(c);
+    if (rq->spec->proxy != without_effect) transaction__unwatch(c);
     return PROXY_LOCAL;
 }
 
@@ -169,65 +168,33 @@ static enum proxy_verdict set_slot(struct conn *c, const struct request *rq)
                                                                     : after_jobs(c, rq);
 }
 
-#define CATALOG (JOB_SLOTLESS | JOB_CATALOG)
 static const struct rule {
-    const char *command;
     enum proxy_verdict (*route)(struct conn *c, const struct request *rq);
     job_merge *merge; /* instead: it goes to all primaries */
     uint32_t flags;
-} rules[] = {
-    {"", .route = by_keys},
-    {"scan", .route = cluster_scan__route},
-    {"watch", .route = transaction__watch},
-    {"exec", .route = transaction__exec},
-    {"unwatch", .route = end_watch},
-    {"discard", .route = end_watch},
-    {"reset", .route = end_watch},
-    {"wait", .route = wait_for_copies},
-    {"waitaof", .route = wait_for_copies},
-    {"client|tracking", .route = tracking},
-    {"cluster|setslot", .route = set_slot, .flags = JOB_CATALOG},
-    {"ssubscribe", .route = after_jobs},
-    {"sunsubscribe", .route = after_jobs},
-    {"migrate", .route = after_jobs},
-    {"restore-asking", .route = after_jobs},
-    {"dbsize", NULL, replies__sum, JOB_SAME_LAYOUT},
-    {"keys", NULL, replies__keys, JOB_SAME_LAYOUT},
-    {"graph.list", NULL, replies__keys, JOB_SAME_LAYOUT},
-    {"randomkey", NULL, replies__any, JOB_SAME_LAYOUT},
-    {"flushall", NULL, replies__first, 0},
-    {"flushdb", NULL, replies__first, 0},
-    {"script|exists", NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
-    {"script|load", NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
-    {"script|flush", NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
-    {"function|load", NULL, replies__first, JOB_SLOTLESS},
-    {"function|delete", NULL, replies__first, JOB_SLOTLESS},
-    {"function|flush", NULL, replies__first, JOB_SLOTLESS},
-    {"function|restore", NULL, replies__first, JOB_SLOTLESS},
-    {"ws|create", NULL, replies__first, CATALOG},
-    {"ws|quota", NULL, replies__first, CATALOG},
-    {"ws|drop", NULL, replies__first, CATALOG},
-    {"ws|info", NULL, replies__workspace, CATALOG},
-    {"temporal.retain", NULL, replies__first, CATALOG},
-    {"ft.create", NULL, replies__first, CATALOG},
-    {"ft.alter", NULL, replies__first, CATALOG},
-    {"ft.dropindex", NULL, replies__first, CATALOG},
-    {"ft.aliasadd", NULL, replies__first, CATALOG},
-    {"ft.aliasupdate", NULL, replies__first, CATALOG},
-    {"ft.aliasdel", NULL, replies__first, CATALOG},
-    {"ft.synupdate", NULL, replies__first, CATALOG},
-    {"ft.dictadd", NULL, replies__first, CATALOG},
-    {"ft.dictdel", NULL, replies__first, CATALOG},
+} rules[VIA_KINDS] = {
+    [VIA_SLOT] = {.route = by_keys},
+    [VIA_LOCAL] = {.route = after_jobs},
+    [VIA_ANY_NODE] = {.route = by_keys},
+    [VIA_ALL] = {NULL, replies__first, 0},
+    [VIA_ALL_SUM] = {NULL, replies__sum, JOB_SAME_LAYOUT},
+    [VIA_ALL_JOIN] = {NULL, replies__keys, JOB_SAME_LAYOUT},
+    [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
+    [VIA_FUNCTIONS] = {NULL, replies__first, JOB_SLOTLESS},
+    [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
+    [VIA_SCRIPTS_EXIST] = {NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
+    [VIA_CATALOG] = {NULL, replies__first, JOB_SLOTLESS | JOB_CATALOG},
+    [VIA_CATALOG_SUM] = {NULL, replies__workspace, JOB_SLOTLESS | JOB_CATALOG},
+    [VIA_SCAN] = {.route = cluster_scan__route},
+    [VIA_WATCH] = {.route = transaction__watch},
+    [VIA_UNWATCH] = {.route = end_watch},
+    [VIA_EXEC] = {.route = transaction__exec},
+    [VIA_DISCARD] = {.route = end_watch},
+    [VIA_RESET] = {.route = end_watch},
+    [VIA_WAIT] = {.route = wait_for_copies},
+    [VIA_TRACKING] = {.route = tracking},
+    [VIA_SETSLOT] = {.route = set_slot, .flags = JOB_CATALOG},
 };
-static uint8_t rule_of[UINT16_MAX + 1]; /* by the id of a command */
-
-void route__init(void)
-{
-    for (uint32_t id = 0; id < commands_count(); id++)
-        for (uint32_t i = 1; i < COUNT_OF(rules); i++)
-            if (strcmp(commands_full_name(commands_by_id(id)), rules[i].command) == 0)
-                rule_of[id] = (uint8_t)i;
-}
 
 static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                                        const struct rule *rule)
@@ -274,7 +241,8 @@ void proxy_keep_local(struct conn *c)
 
 enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
 {
-    const struct rule *rule = &rules[rule_of[rq->spec->id]];
+    const struct rule *rule = &rules[rq->spec->proxy];
+    assert(rq->spec->proxy != 0);
     if (proxy_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
     if (proxy__of(c) != NULL && proxy__of(c)->stays_local) return after_jobs(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);

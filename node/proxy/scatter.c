@@ -32,8 +32,12 @@ static void reply_parts(struct call *c, void *arg, const struct bytes *parts, ui
 
 void scatter__answer(struct call *c)
 {
-    bool clock = bytes_is(c->argv[0], "@CLOCK");
-    dispatch_ask_engines(c, clock ? &temporal_engine : search(), c->argv[1], reply_parts, NULL);
+    dispatch_ask_engines(c, search(), c->argv[1], reply_parts, NULL);
+}
+
+void scatter__answer_clock(struct call *c)
+{
+    dispatch_ask_engines(c, &temporal_engine, c->argv[1], reply_parts, NULL);
 }
 
 /* ---- on the client's node */

@@ -53,11 +53,7 @@ struct survey { /* of the queued commands */
 
 static bool runs_anywhere(const struct cmd_spec *spec)
 {
-    static const char *const names[] = {"PING",    "ECHO",    "TIME",    "SELECT",
-                                        "UNWATCH", "PUBLISH", "SPUBLISH"};
-    for (uint32_t i = 0; i < COUNT_OF(names); i++)
-        if (strcmp(spec->name, names[i]) == 0) return true;
-    return spec->spread != SPREAD_CONN;
+    return spec->spread != SPREAD_CONN || spec->proxy == VIA_ANY_NODE || spec->proxy == VIA_UNWATCH;
 }
 
 static void survey_one(struct conn *c, const struct request *rq, void *ctx)
