@@ -22,7 +22,5 @@ struct session {
 };
 
 struct call;
-/* What that HELLO would make of s, which need not be its connection's. False: it fails, and replies why. acl/login_cmd.c */
-bool session_follow_hello(struct call *c, struct session *s);
 
 #endif

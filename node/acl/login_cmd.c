@@ -110,18 +110,23 @@ static void run_hello(struct call *c)
     reply_hello(c);
 }
 
-bool session_follow_hello(struct call *c, struct session *s)
+static void follow_hello(struct call *c, struct session *s)
 {
     struct hello h;
-    if (!read_hello(c, &h) || (h.auth && !acl_try(s, h.user, h.password))) return false;
+    if (!read_hello(c, &h) || (h.auth && !acl_try(s, h.user, h.password))) return;
     if (c->argc > 1) s->proto = (uint8_t)h.proto;
-    return true;
+}
+
+static void follow_auth(struct call *c, struct session *s)
+{
+    struct bytes user = c->argc == 3 ? c->argv[1] : BYTES_LIT("default");
+    if (c->argc <= 3) (void)acl_try(s, user, c->argv[c->argc - 1]);
 }
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "AUTH", .run_conn = run_auth, .arity = -2, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_SETS_USER, .secrets = {.from = 1}, .since = "1.0.0", .summary = "Authenticates the connection.", .syntax = "[username] password"},
-    {.name = "HELLO", .run_conn = run_hello, .arity = -1, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_HANDSHAKE, .secrets = {.from = 2, .holds = follows_auth}, .since = "6.0.0", .summary = "Greets the server: protocol version, authentication, name.", .syntax = "[protover [AUTH username password] [SETNAME clientname]]"},
+    {.name = "AUTH", .run_conn = run_auth, .follow = follow_auth, .arity = -2, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_SETS_USER, .secrets = {.from = 1}, .since = "1.0.0", .summary = "Authenticates the connection.", .syntax = "[username] password"},
+    {.name = "HELLO", .run_conn = run_hello, .follow = follow_hello, .arity = -1, .flags = CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_HANDSHAKE, .secrets = {.from = 2, .holds = follows_auth}, .since = "6.0.0", .summary = "Greets the server: protocol version, authentication, name.", .syntax = "[protover [AUTH username password] [SETNAME clientname]]"},
 };
 // clang-format on
 

@@ -44,6 +44,12 @@ static void run_quit(struct call *c)
     conn_close_after_reply(call_conn(c));
 }
 
+static void follow_select(struct call *c, struct session *s)
+{
+    int64_t db, databases = config.cluster_enabled ? 1 : (int64_t)config.databases;
+    if (num_parse_i64(c->argv[1], &db) && db >= 0 && db < databases) s->db = (uint8_t)db;
+}
+
 static void run_select(struct call *c)
 {
     int64_t db;
@@ -182,6 +188,12 @@ void client_set_access(struct call *c, enum exec_access bit)
     reply_ok(c->reply);
 }
 
+static void follow_no_touch(struct call *c, struct session *s)
+{
+    if (bytes_is(c->argv[2], "on")) s->access |= ACCESS_NO_TOUCH;
+    if (bytes_is(c->argv[2], "off")) s->access &= (uint8_t)~ACCESS_NO_TOUCH;
+}
+
 static void run_no_touch(struct call *c)
 {
     client_set_access(c, ACCESS_NO_TOUCH);
@@ -299,7 +311,7 @@ static const struct cmd_spec client_subs[] = {
     {.name = "LIST", .run_conn = client_run_list, .arity = -2, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .traits = TRAIT_KEEPS_CACHING, .complexity = "O(N), N the number of connections", .since = "2.4.0", .summary = "Lists the connections.",
      .syntax = "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [IDLE idle] " MORE_FILTERS, .tips = "nondeterministic_output"},
     {.name = "NO-EVICT", .run_conn = run_no_evict, .arity = 3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .traits = TRAIT_KEEPS_CACHING, .complexity = "O(1)", .since = "7.0.0", .summary = "Protects the connection from being closed for its memory.", .syntax = "<ON | OFF>"},
-    {.name = "NO-TOUCH", .run_conn = run_no_touch, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "7.2.0", .summary = "Keeps the connection's reads from touching the age of keys.", .syntax = "<ON | OFF>"},
+    {.name = "NO-TOUCH", .run_conn = run_no_touch, .follow = follow_no_touch, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "7.2.0", .summary = "Keeps the connection's reads from touching the age of keys.", .syntax = "<ON | OFF>"},
     {.name = "PAUSE", .run_conn = pause_run, .arity = -3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .traits = TRAIT_KEEPS_CACHING, .complexity = "O(1)", .since = "2.9.50", .summary = "Lets commands of all connections wait.", .syntax = "timeout [WRITE | ALL]"},
     {.name = "REPLY", .run_conn = run_reply, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING | TRAIT_BREAKS_REPLIES, .since = "3.2.0", .summary = "Tells the server whether to reply.", .syntax = "<ON | OFF | SKIP>"},
     {.name = "SETINFO", .run_conn = run_setinfo, .arity = 4, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "7.2.0", .summary = "Says which client library is at work.", .syntax = "<LIB-NAME libname | LIB-VER libver>"},
@@ -313,7 +325,7 @@ static const struct cmd_spec rows[] = {
     {.name = "PING", .run_conn = run_ping, .arity = -1, .flags = CMD_WHILE_SUBSCRIBED | CMD_FAST, CONN_ROW, .preset = PRESET_SESSION, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_PING, .since = "1.0.0", .summary = "Returns PONG, or its argument.", .syntax = "[message]", .tips = "request_policy:all_shards response_policy:all_succeeded"},
     {.name = "QUIT", .run_conn = run_quit, .arity = -1, .flags = CMD_WHILE_SUBSCRIBED | CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY | CMD_AT_ONCE, CONN_ROW, .preset = PRESET_SESSION, .since = "1.0.0", .summary = "Closes the connection.", .syntax = ""},
     {.name = "RESET", .run_conn = run_reset, .arity = 1, .flags = CMD_WHILE_SUBSCRIBED | CONN_FLAGS | CMD_FAST | CMD_NO_AUTH | CMD_ALLOW_BUSY | CMD_AT_ONCE, CONN_ROW, .preset = PRESET_SESSION, .proxy = VIA_RESET, .traits = TRAIT_SETS_USER, .since = "6.2.0", .summary = "Puts the connection back into its first state.", .syntax = ""},
-    {.name = "SELECT", .run_conn = run_select, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, CONN_ROW, .preset = PRESET_SESSION, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_SELECT, .traits = TRAIT_SELECTS_DB, .since = "1.0.0", .summary = "Changes the database of the connection.", .syntax = "index"},
+    {.name = "SELECT", .run_conn = run_select, .follow = follow_select, .arity = 2, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, CONN_ROW, .preset = PRESET_SESSION, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_SELECT, .traits = TRAIT_SELECTS_DB, .since = "1.0.0", .summary = "Changes the database of the connection.", .syntax = "index"},
 };
 // clang-format on
 

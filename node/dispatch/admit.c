@@ -48,13 +48,9 @@ static void reply_unknown_sub(struct conn *c, const struct request *rq)
 {
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    char upper[64];
-    size_t n = strlen(rq->spec->name) < 63 ? strlen(rq->spec->name) : 63;
-    memcpy(upper, rq->spec->name, n);
-    upper[n] = 0;
     size_t len = rq->argv[1].len < 128 ? rq->argv[1].len : 128;
     reply_errorf(&reply, "ERR unknown subcommand '%.*s'. Try %s HELP.", (int)len,
-                 (const char *)rq->argv[1].data, upper);
+                 (const char *)rq->argv[1].data, rq->spec->name);
     dispatch__refusal_end(c, &reply, start);
 }
 
@@ -110,12 +106,6 @@ static void refuse_unknown(struct conn *c, const struct request *rq)
         refuse_browser(c);
     else
         reply_unknown(c, rq);
-}
-
-static inline bool fits_arity(const struct request *rq)
-{
-    int32_t arity = rq->spec->arity;
-    return arity >= 0 ? rq->argc == (uint32_t)arity : rq->argc >= (uint32_t)-arity;
 }
 
 /* ---- rights */
@@ -221,7 +211,7 @@ static bool fits_role(struct conn *c, const struct request *rq)
 /* Well formed, from a user who may do everything, on a primary outside a cluster. */
 HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
 {
-    return rq->spec != NULL && w->map == NULL && fits_arity(rq) &&
+    return rq->spec != NULL && w->map == NULL && spec_fits_arity(rq->spec, rq->argc) &&
            !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && acl_may_all(c->session.user) &&
            !role_is_limited();
 }
@@ -284,7 +274,7 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
             return false;
         }
     }
-    if (unlikely(!fits_arity(rq)) && !was_rewritten(c, rq)) {
+    if (unlikely(!spec_fits_arity(rq->spec, rq->argc)) && !was_rewritten(c, rq)) {
         reply_arity(c, spec);
         return false;
     }

@@ -27,14 +27,6 @@ static bool is_quiet(const struct conn *c)
            c->pends_count == 0 && conn_output_bytes(c) == 0 && c->session.reply_mode == REPLY_ON;
 }
 
-static const struct cmd_spec *find(const struct resp_request *rq)
-{
-    const struct cmd_spec *spec = commands_find(rq->argv[0]);
-    return spec != NULL && spec->subs_count > 0 && rq->argc > 1
-               ? commands_find_sub(spec, rq->argv[1])
-               : spec;
-}
-
 static bool may(const struct conn *c, const struct request *rq)
 {
     if (workspace_is_bound(c) && !workspace_allows(rq->spec)) return false;
@@ -44,17 +36,15 @@ static bool may(const struct conn *c, const struct request *rq)
 
 static bool is_shutdown(const struct request *rq)
 {
-    return strcmp(rq->spec->name, "SHUTDOWN") == 0 && rq->argc == 2 &&
+    return (rq->spec->traits & TRAIT_STOPS_NODE) && rq->argc == 2 &&
            bytes_is(rq->argv[1], "nosave");
 }
 
 /* WATCH may have to ask other shards, which wait for this one. */
 static bool is_heard(const struct request *rq)
 {
-    bool fits = rq->spec->arity < 0 ? (int32_t)rq->argc >= -rq->spec->arity
-                                    : (int32_t)rq->argc == rq->spec->arity;
-    return fits && (rq->spec->flags & CMD_ALLOW_BUSY) && strcmp(rq->spec->name, "WATCH") != 0 &&
-           strcmp(rq->spec->name, "SHUTDOWN") != 0;
+    return spec_fits_arity(rq->spec, rq->argc) && (rq->spec->flags & CMD_ALLOW_BUSY) &&
+           !(rq->spec->traits & (TRAIT_ASKS_SHARDS | TRAIT_STOPS_NODE));
 }
 
 static void run(struct conn *c, const struct request *rq, struct reply *reply)
@@ -73,7 +63,7 @@ static void run(struct conn *c, const struct request *rq, struct reply *reply)
 /* In a transaction nothing is queued now, so that it cannot run; EXEC ends it. */
 static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *reply)
 {
-    bool ends = (c->flags & CONN_MULTI) && spec != NULL && strcmp(spec->name, "EXEC") == 0;
+    bool ends = (c->flags & CONN_MULTI) && spec != NULL && (spec->traits & TRAIT_RUNS_MULTI);
     multi__abort(c);
     txn_refused(c, spec);
     if (ends) {
@@ -86,7 +76,8 @@ static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *re
 
 static void answer(struct conn *c, const struct resp_request *in, struct reply *reply)
 {
-    struct request rq = {.spec = find(in), .argv = in->argv, .argc = in->argc};
+    struct request rq = {
+        .spec = commands_find_call(in->argv, in->argc), .argv = in->argv, .argc = in->argc};
     bool known = c->session.authenticated || (rq.spec != NULL && (rq.spec->flags & CMD_NO_AUTH));
     if (!known)
         reply_error(reply, "NOAUTH Authentication required.");

@@ -840,27 +840,14 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
 /* What commands about the connection mean for the data commands behind them, as far as they succeed. */
 static void follow_session(struct conn *c, struct entry *e, struct session *s)
 {
-    struct worker *w = c->worker;
-    struct arena_mark mark = arena_mark(&w->args);
-    struct request rq = request_of(w, e);
-    const char *name = commands_full_name(e->spec);
-    int64_t v;
-    if (strcmp(name, "select") == 0) {
-        int64_t databases = config.cluster_enabled ? 1 : (int64_t)config.databases;
-        if (num_parse_i64(rq.argv[1], &v) && v >= 0 && v < databases) s->db = (uint8_t)v;
-    } else if (strcmp(name, "hello") == 0) {
-        struct reply nobody = {.muted = true};
-        struct call call = {
-            .spec = rq.spec, .argv = rq.argv, .argc = rq.argc, .reply = &nobody, .conn = c};
-        (void)session_follow_hello(&call, s);
-    } else if (strcmp(name, "auth") == 0 && rq.argc <= 3) {
-        struct bytes user = rq.argc == 3 ? rq.argv[1] : BYTES_LIT("default");
-        (void)acl_try(s, user, rq.argv[rq.argc - 1]);
-    } else if (strcmp(name, "client|no-touch") == 0) {
-        if (bytes_is(rq.argv[2], "on")) s->access |= ACCESS_NO_TOUCH;
-        if (bytes_is(rq.argv[2], "off")) s->access &= (uint8_t)~ACCESS_NO_TOUCH;
-    }
-    arena_rewind(&w->args, mark);
+    if (e->spec->follow == NULL) return;
+    struct arena_mark mark = arena_mark(&c->worker->args);
+    struct request rq = request_of(c->worker, e);
+    struct reply muted = {.muted = true};
+    struct call call = {
+        .spec = rq.spec, .argv = rq.argv, .argc = rq.argc, .reply = &muted, .conn = c};
+    e->spec->follow(&call, s);
+    arena_rewind(&c->worker->args, mark);
 }
 
 /* Rights may have changed since it was queued. */

@@ -20,11 +20,6 @@ struct keys { /* of a request; of an EXEC, of all that it runs */
     bool flushes, undeclared; /* the latter: it may touch keys that it does not name */
 };
 
-static bool is_named(const struct request *rq, const char *name)
-{
-    return strcmp(rq->spec->name, name) == 0;
-}
-
 static void add_key(struct keys *k, struct bytes name)
 {
     uint16_t slot = slot_of_key(name);
@@ -48,7 +43,7 @@ static void add_keys(struct conn *c, const struct request *rq, void *ctx)
     if ((spec->flags & CMD_PUBSUB) || (spec->key_flags & KEY_NOT_KEY)) return;
     k->undeclared |= spec->spread == SPREAD_SCRIPT;
     if (spec->keys.first == 0 && spec->key_specs_count == 0) {
-        k->flushes |= is_named(rq, "FLUSHALL") || is_named(rq, "FLUSHDB");
+        k->flushes |= spec->opcode == OP_FLUSHALL || spec->opcode == OP_FLUSHDB;
         k->undeclared |= (spec->flags & CMD_WRITE) != 0;
         return;
     }
@@ -95,7 +90,7 @@ static enum migration_verdict reject(struct conn *c, const struct request *rq, c
     assert(error != NULL || route == ROUTE_MOVED || route == ROUTE_ASK);
     struct shard *shard = &c->worker->shard;
     size_t start;
-    if ((c->flags & CONN_MULTI) && is_named(rq, "EXEC")) multi_reset(c);
+    if ((c->flags & CONN_MULTI) && (rq->spec->traits & TRAIT_RUNS_MULTI)) multi_reset(c);
     struct reply reply = conn__reply_begin(c, &start);
     if (error != NULL)
         reply_error(&reply, error);
@@ -126,7 +121,7 @@ static enum migration_verdict admit_migrating(struct conn *c, const struct reque
     if (!migration__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
     if (c->session.user == ACL_NODE) return MIGRATION_ROUTE; /* MIGRATE's thread, in its turn */
     if (!migration__drained(c->worker->map->version)) return hold(c, rq);
-    if (is_named(rq, "MIGRATE"))
+    if (rq->spec->traits & TRAIT_SENDS_KEYS)
         return migration__take_turn(c, k->slot, true) ? MIGRATION_ROUTE : MIGRATION_STOPPED;
     if (!look_up(c, rq, k)) return MIGRATION_STOPPED;
     if (k->missing == 0) return MIGRATION_ROUTE;
@@ -139,7 +134,8 @@ static enum migration_verdict admit_importing(struct conn *c, const struct reque
     assert(migration__of(c->worker)->primary);
     const struct slotmap *map = c->worker->map;
     if (map->unconfirmed || slotmap_owner(map, k->slot) == NULL) return MIGRATION_ROUTE;
-    if (c->session.user == ACL_NODE || is_named(rq, "MIGRATE")) return MIGRATION_ASKED;
+    if (c->session.user == ACL_NODE || (rq->spec->traits & TRAIT_SENDS_KEYS))
+        return MIGRATION_ASKED;
     if (!migration__is_asking(c) && !(rq->spec->flags & CMD_ASKING))
         return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
     const char *error = cluster_refuses(rq);
@@ -152,14 +148,14 @@ static enum migration_verdict admit_importing(struct conn *c, const struct reque
 /* A tool takes their answers to mean that a slot is empty for good. */
 static bool counts_keys(const struct request *rq)
 {
-    return is_named(rq, "GETKEYSINSLOT") || is_named(rq, "COUNTKEYSINSLOT") ||
-           is_named(rq, "SETSLOT");
+    return rq->spec->traits & TRAIT_COUNTS_SLOT;
 }
 
 /* Admitted just before the change of owner, it could reach the slot's shard after the purge has begun. */
 static bool scans_frozen_slot(const struct migration_worker *s, const struct request *rq)
 {
-    return is_named(rq, "CLUSTERSCAN") && s->state[slot_of_key(rq->argv[1])] == SLOT_FROZEN;
+    return (rq->spec->traits & TRAIT_SCANS_SLOT) &&
+           s->state[slot_of_key(rq->argv[1])] == SLOT_FROZEN;
 }
 
 enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
@@ -167,7 +163,8 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
     const struct migration_worker *s = migration__of(c->worker);
     if (node_loading()) return MIGRATION_ROUTE;
     if (migration__is_asking(c) &&
-        (c->flags & CONN_MULTI ? !(rq->spec->flags & CMD_AT_ONCE) : is_named(rq, "MULTI")))
+        (c->flags & CONN_MULTI ? !(rq->spec->flags & CMD_AT_ONCE)
+                               : (rq->spec->traits & TRAIT_BEGINS_MULTI)))
         migration_asking(c); /* it covers the whole transaction */
     struct keys k = keys_of(c, rq, NULL);
     if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);

@@ -6,7 +6,6 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "node/pubsub/heed.h"
@@ -404,10 +403,8 @@ static bool caching_counts(const struct conn *c, struct tracking *t, const struc
         t->how &= ~any;
         return false;
     }
-    const char *name = commands_full_name(rq->spec);
-    bool ends = strcmp(name, "exec") == 0 || strcmp(name, "discard") == 0;
-    if (((c->flags & CONN_MULTI) && !ends) || strcmp(name, "multi") == 0 ||
-        strncmp(name, "client|", 7) == 0)
+    uint32_t traits = rq->spec->traits;
+    if (((c->flags & CONN_MULTI) && !(traits & TRAIT_ENDS_MULTI)) || (traits & TRAIT_KEEPS_CACHING))
         t->caching_at = c->commands;
     return true;
 }

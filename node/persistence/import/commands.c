@@ -69,18 +69,11 @@ static bool refuse(struct rdb_in *in, uint64_t at, const struct resp_request *r,
                        why);
 }
 
-static bool is_one_of(struct bytes name, const char *const *names)
-{
-    while (*names != NULL && !bytes_is(name, *names))
-        names++;
-    return *names != NULL;
-}
-
 /* They say nothing about data. MULTI and EXEC: the check has seen to their pairs. SCRIPT LOAD: of versions before 7. */
 static bool is_passed(struct bytes name)
 {
-    static const char *const names[] = {"multi", "exec", "ping", "script", NULL};
-    return is_one_of(name, names);
+    return bytes_is(name, "multi") || bytes_is(name, "exec") || bytes_is(name, "ping") ||
+           bytes_is(name, "script");
 }
 
 bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *r,
@@ -88,15 +81,10 @@ bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *
 {
     *out = NULL;
     if (is_passed(r->argv[0]) || bytes_is(r->argv[0], "select")) return true;
-    const struct cmd_spec *spec = commands_find(r->argv[0]);
-    if (spec != NULL && spec->subs != NULL && r->argc > 1)
-        spec = commands_find_sub(spec, r->argv[1]);
+    const struct cmd_spec *spec = commands_find_call(r->argv, r->argc);
     if (spec == NULL) return refuse(in, at, r, "a command that is not there yet");
-    if (spec->subs_count > 0 && r->argc > 1) spec = commands_find_sub(spec, r->argv[1]);
-    if (spec == NULL || spec->run == NULL) return refuse(in, at, r, "no command that changes data");
-    int32_t arity = spec->arity;
-    if (arity > 0 ? r->argc != (uint32_t)arity : r->argc < (uint32_t)-arity)
-        return refuse(in, at, r, "wrong number of arguments");
+    if (spec->run == NULL) return refuse(in, at, r, "no command that changes data");
+    if (!spec_fits_arity(spec, r->argc)) return refuse(in, at, r, "wrong number of arguments");
     *out = spec;
     return true;
 }
@@ -123,21 +111,17 @@ static bool select_db(struct replay *p, const struct resp_request *r)
 }
 
 /* From now on: the few commands that say so count from the time at which they are read, as in Redis. */
-int64_t import_time_of(const struct resp_request *r)
+int64_t import_time_of(const struct request *rq)
 {
-    static const char *const relative[] = {"expire", "pexpire", "setex", "psetex",
-                                           "eval",   "evalsha", NULL};
-    static const char *const may_be[] = {"set", "getex", "restore", NULL};
-    bool is = is_one_of(r->argv[0], relative);
+    uint32_t traits = rq->spec != NULL ? rq->spec->traits : 0;
+    bool is = traits & TRAIT_FROM_NOW;
     int64_t then_ms;
-    for (uint32_t i = 5; i + 1 < r->argc && bytes_is(r->argv[0], "xclaim"); i++)
-        if (bytes_is(r->argv[i], "time") && num_parse_i64(r->argv[i + 1], &then_ms)) return then_ms;
-    if (is_one_of(r->argv[0], may_be)) {
-        is = bytes_is(r->argv[0], "restore");
-        for (uint32_t i = 2; i < r->argc; i++) {
-            if (bytes_is(r->argv[i], "absttl")) is = false;
-            if (i > 2 && (bytes_is(r->argv[i], "ex") || bytes_is(r->argv[i], "px"))) is = true;
-        }
+    for (uint32_t i = 5; i + 1 < rq->argc && (traits & TRAIT_TIME_OPTION); i++)
+        if (bytes_is(rq->argv[i], "time") && num_parse_i64(rq->argv[i + 1], &then_ms))
+            return then_ms;
+    for (uint32_t i = 2; i < rq->argc && (traits & TRAIT_TTL_OPTIONS); i++) {
+        if (bytes_is(rq->argv[i], "absttl")) is = false;
+        if (i > 2 && (bytes_is(rq->argv[i], "ex") || bytes_is(rq->argv[i], "px"))) is = true;
     }
     return is ? clock_wall_us(&clock_real) / 1000 : 0;
 }
@@ -159,7 +143,7 @@ static bool run(struct replay *p, const struct resp_request *r)
         rq.key = db_key(p->db, r->argv[spec->keys.first]);
     struct reply reply = {.out = &p->said, .proto = 2};
     p->said.len = 0;
-    cross->home_ms = cross->others_ms = cross->home->run.now_ms = import_time_of(r);
+    cross->home_ms = cross->others_ms = cross->home->run.now_ms = import_time_of(&rq);
     multi_run_spread(cross, &rq, &reply);
     if (!reply.errored) return true;
     return rdb_fail_at(&p->file->in, p->at, RC_CORRUPT, "%.*s is refused: %.*s",

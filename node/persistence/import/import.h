@@ -17,7 +17,7 @@ MUST_CHECK bool import_run(struct io *io, const sigset_t *signals);
 MUST_CHECK bool import_follow(struct worker *w);
 
 /* The time at which a command that Redis has logged or replicated is to run; mostly 0, so that no key counts as expired. */
-int64_t import_time_of(const struct resp_request *r);
+int64_t import_time_of(const struct request *rq);
 
 /* ---- for INFO: files that were read, and that are there but were not; empty: none */
 const char *import_read_files(void);

@@ -114,7 +114,7 @@ static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
         dispatch_refuse(c, rq, "TRYAGAIN This replica is further behind than READONLY allows");
         return false;
     }
-    if ((c->flags & CONN_MULTI) && strcmp(rq->spec->name, "EXEC") == 0) multi_reset(c);
+    if ((c->flags & CONN_MULTI) && (rq->spec->traits & TRAIT_RUNS_MULTI)) multi_reset(c);
     struct reply reply = conn__reply_begin(c, &start);
     route_reply(ROUTE_MOVED, c->worker->map, slot, cluster_client_of(c), &reply);
     shard_count_error(&c->worker->shard, reply.out->data + start, reply.out->len - start);
@@ -147,7 +147,7 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
-    if (loading && !writes && strcmp(rq->spec->name, "DBSIZE") != 0) { /* that shows progress */
+    if (loading && !writes && !(rq->spec->traits & TRAIT_SHOWS_PROGRESS)) {
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
         return false;
     }

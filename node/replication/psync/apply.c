@@ -45,9 +45,7 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
     }
     if (spec != NULL && spec->subs != NULL)
         spec = argc > 1 ? commands_find_sub(spec, argv[1]) : NULL;
-    if (spec == NULL ||
-        (spec->arity > 0 ? argc != (uint32_t)spec->arity : argc < (uint32_t)-spec->arity))
-        return rq;
+    if (spec == NULL || !spec_fits_arity(spec, argc)) return rq;
     for (uint32_t i = 0; i < argc; i++)
         bytes += argv[i].len + 16;
     rq.wire_bytes = (uint32_t)(bytes < UINT32_MAX ? bytes : UINT32_MAX);

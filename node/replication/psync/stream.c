@@ -153,7 +153,7 @@ static bool plan_step(struct stream_reader *r, struct resp_request c, struct ste
             s->kind = STEP_UNIT;
     } else if (!bytes_is(name, "script")) { /* before Redis 7; the effects of scripts follow */
         s->kind = STEP_REQUEST;
-        s->now_ms = import_time_of(&c);
+        s->now_ms = import_time_of(&s->rq);
     }
     return true;
 }
