@@ -112,6 +112,7 @@ static void chunk_next(struct journal *j)
 
 void journal__chunks_written(struct journal *j)
 {
+    assert(j->written <= j->sealed && j->sealed <= journal__lsn(j));
     while (j->oldest != j->chunk && j->oldest->lsn + j->oldest->used <= j->written) {
         struct journal__chunk *c = j->oldest;
         if (j->seal_chunk == c) {
@@ -137,6 +138,7 @@ static ptrdiff_t head_bytes(const struct journal *j)
 static void frame_open(struct journal *j)
 {
     assert(j->limit - j->next >= head_bytes(j));
+    assert_slow(j->frame == NULL);
     j->frame = j->next;
     j->next += head_bytes(j);
     j->frame_units = 0;
@@ -151,6 +153,7 @@ static void frame_close(struct journal *j, uint8_t flags)
         flags |= FRAME_ENCRYPTED;
         j->next += CIPHER_TAG_BYTES; /* which the limit left room for */
     }
+    assert(j->frame >= j->chunk->data && j->next <= j->chunk->data + sizeof j->chunk->data);
     struct journal_frame_head h = {
         .flags = flags,
         .log = j->log,
@@ -190,6 +193,7 @@ static COLD void encrypt_frame(struct journal *j, uint8_t *frame)
 
 void journal__seal(struct journal *j, int64_t wall_us)
 {
+    assert(j->sealed <= journal__lsn(j));
     if (j->frame != NULL) frame_close(j, FRAME_LAST);
     assert(!j->chained);
     if (wall_us > j->hlc_us) j->hlc_us = wall_us;
@@ -222,6 +226,7 @@ void journal__append_closed(struct journal *j)
 /* A unit with a txid begins at lsn, in the open frame. */
 static void note_tx(struct journal *j, uint64_t lsn)
 {
+    assert(j->frame != NULL && lsn >= j->tx_last);
     if (j->tx_first == UINT64_MAX)
         j->tx_first = j->chunk->lsn + (uint64_t)(j->frame - j->chunk->data);
     j->tx_last = lsn;
@@ -287,6 +292,7 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
 void journal_append(struct journal *j, const struct journal_head *head, const struct bytes *args,
                     uint32_t argc)
 {
+    assert_slow(!j->closing && (j->in_group || !j->group_has_units));
     size_t size = journal_unit_size(head, args, argc);
     size_t most = size + 10 + FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES;
     if (unlikely((size_t)(j->limit - j->next) < most)) {
@@ -303,6 +309,7 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
         p += args[i].len;
     }
     j->next = p;
+    assert_slow(j->next <= j->limit);
     j->frame_units++;
     j->group_has_units = j->in_group;
     if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - varint_len(size) - size);
@@ -326,6 +333,7 @@ void journal_group_end(struct journal *j)
 
 static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
 {
+    assert(j->written <= journal__lsn(j));
     if (j->refusing) return j->refuse_rc;
     if (journal__lsn(j) - j->written > JOURNAL_GATHER_BYTES_MAX && !j->bound_lifted)
         return RC_AGAIN;

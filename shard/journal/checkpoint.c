@@ -60,6 +60,7 @@ enum rc journal_checkpoint_begin(struct journal_set *set, struct journal_checkpo
 struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const struct journal *j,
                                        struct io *io, struct timer_wheel *timers)
 {
+    assert(!j->in_group && j->generation == cp->open->number);
     const struct journal_events none = {.ctx = NULL};
     assert(j->sealed == journal__lsn(j));
     cp->open->log[j->log].start = planted(CUT_FORGOTTEN) ? 0 : j->sealed;
@@ -80,6 +81,7 @@ void journal_beside(struct journal *j, const struct journal *k)
 
 uint64_t journal_checkpoint_write(struct journal *k, int64_t wall_us)
 {
+    assert(k->background && !k->closing);
     journal_pass(k, wall_us);
     return journal__lsn(k) - k->written;
 }
@@ -173,6 +175,7 @@ enum rc journal_set_drop(struct journal_set *set, struct io *io, struct buf *why
 
 enum rc journal_checkpoint_close(struct journal_checkpoint *cp, struct journal *k, bool give_up)
 {
+    assert(k->background && k->generation == cp->keys->number);
     if (!k->closing) (void)journal_checkpoint_write(k, k->hlc_us);
     k->closing = true;
     if (wind_up(k, give_up) == RC_AGAIN) return RC_AGAIN;
@@ -230,6 +233,7 @@ static void take_over(struct journal_checkpoint *cp)
     struct journal_set *set = cp->set;
     struct journal__manifest *m = &set->manifest;
     journal__lock(set);
+    assert(m->generations[m->count - 1].number == cp->open->number);
     struct journal__generation open = m->generations[m->count - 1];
     for (uint32_t l = 0; l < open.logs; l++) {
         open.log[l].start = cp->open->log[l].start;

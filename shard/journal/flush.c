@@ -36,6 +36,7 @@ enum outcome {
 
 void journal__refuse(struct journal *j, enum rc rc)
 {
+    assert(rc == RC_IO || rc == RC_NOSPACE);
     bool worse = rc == RC_IO && !j->failed;
     if (j->refusing && !worse) return;
     j->refusing = true;
@@ -71,6 +72,7 @@ static void on_closed(struct io_op *op, int32_t result)
 
 void journal__segment_close(struct journal *j, struct journal__segment *s)
 {
+    assert(s->fd >= 0);
     s->j = j;
     s->close_op.done = on_closed;
     s->next = j->leaving;
@@ -80,6 +82,7 @@ void journal__segment_close(struct journal *j, struct journal__segment *s)
 
 static void retire(struct journal *j)
 {
+    assert(j->written == j->current->end && *j->retired_tail == NULL);
     struct journal__segment *s = j->current;
     j->current = NULL;
     s->next = NULL;
@@ -106,6 +109,7 @@ static void close_synced(struct journal *j)
 static void set_synced(struct journal *j, uint64_t lsn, uint64_t frames)
 {
     assert(lsn >= j->synced_bytes);
+    assert(frames <= lsn && lsn <= j->written && !j->failed);
     j->synced_bytes = lsn;
     if (frames <= j->synced) return;
     j->synced = frames;
@@ -132,6 +136,7 @@ void journal__sync(struct journal *j, uint64_t goal)
 static void on_synced(struct io_op *op, int32_t result)
 {
     struct journal *j = container_of(op, struct journal, sync_op);
+    assert(j->syncing);
     j->syncing = false;
     if (j->failed) return;
     if (result < 0) {
@@ -267,11 +272,13 @@ static void keep_last_block(struct journal *j, uint64_t from, uint64_t to)
 
 static void write_done(struct journal *j)
 {
+    assert(j->written < j->write_to && j->write_to <= j->sealed && j->write_to <= j->current->end);
     uint64_t from = j->written;
     if (j->current->direct) keep_last_block(j, from, j->write_to);
     j->written = j->write_to;
     bool whole = j->frame_end == j->written && j->frame_is_last;
     j->written_frames = whole ? j->frame_end : j->frame_chain_lsn;
+    assert(j->synced <= j->written_frames && j->written_frames <= j->written);
     journal__chunks_written(j);
     if (j->write_dsync && j->synced_bytes >= from) {
         set_synced(j, j->written, j->written_frames);
@@ -327,6 +334,7 @@ static enum outcome write_now(struct journal *j)
 /* The write that is built, or what is left of it. True: it is done already. */
 static bool submit(struct journal *j)
 {
+    assert(!j->writing && !j->write_stalled && j->iov_first < j->iov_count);
     if (!j->write_dsync && !j->background) return write_now(j) == WRITE_DONE;
     j->writing = true;
     j->write_op.done = on_written;
@@ -345,6 +353,7 @@ void journal__flush(struct journal *j)
 static void on_written(struct io_op *op, int32_t result)
 {
     struct journal *j = container_of(op, struct journal, write_op);
+    assert(j->writing);
     enum outcome o = after_write(j, result);
     if (o == WRITE_DONE || (o == WRITE_MORE && submit(j))) journal__flush(j);
 }

@@ -67,6 +67,7 @@ struct journal *journal__new(struct journal_set *set, const struct journal__gene
                              uint32_t log, struct io *io, struct timer_wheel *timers,
                              const struct journal_events *events)
 {
+    assert(log < g->logs);
     struct journal *j = mem_zalloc(MEM_JOURNAL, sizeof *j);
     j->set = set;
     j->io = io;
@@ -155,6 +156,7 @@ uint64_t journal_durable_lsn(const struct journal *j)
 
 uint64_t journal_safe_lsn(const struct journal *j)
 {
+    assert_slow(j->synced <= j->synced_bytes && j->synced_bytes <= j->written);
     return j->fsync == JOURNAL_ALWAYS ? j->synced : j->written_frames;
 }
 
@@ -238,6 +240,7 @@ static void unlink_segment(struct journal *j, const struct journal__segment *s)
 /* The segment in use shrinks to what is in it, those ahead go. */
 static void tidy(struct journal *j)
 {
+    assert(j->synced == journal__lsn(j) && !journal__is_busy(j));
     if (j->current != NULL) {
         uint64_t used = journal_file_offset(j->written - j->current->lsn);
         uint64_t want = (used + BLOCK_BYTES - 1) / BLOCK_BYTES * BLOCK_BYTES;

@@ -78,6 +78,7 @@ static void start_zero(struct journal *j)
 /* Starts the operation of j->step. */
 static void start_step(struct journal *j)
 {
+    assert(!j->step_busy && j->making != NULL);
     j->step_busy = true;
     j->step_op.done = on_step;
     switch (j->step) {
@@ -146,6 +147,7 @@ void journal__prepare(struct journal *j)
 
 static void made(struct journal *j)
 {
+    assert(j->making->fd >= 0 && j->making->lsn == next_lsn(j));
     struct journal__segment *s = j->making;
     j->making = NULL;
     j->step = STEP_NONE;
@@ -243,6 +245,7 @@ static void step_failed(struct journal *j, int32_t result)
 static void on_step(struct io_op *op, int32_t result)
 {
     struct journal *j = container_of(op, struct journal, step_op);
+    assert(j->step_busy);
     j->step_busy = false;
     bool is_write = j->step == STEP_HEAD || j->step == STEP_ZERO;
     if (is_write && result == 0) result = -ENOSPC;
@@ -266,6 +269,8 @@ void journal__prepare_again(struct journal *j)
 
 struct journal__segment *journal__segment_take(struct journal *j)
 {
+    assert(j->current == NULL && (j->ready == NULL || j->ready->lsn == j->written));
+    assert((j->ready == NULL) == (j->ready_count == 0));
     struct journal__segment *s = j->ready;
     if (s != NULL) {
         j->ready = s->next;

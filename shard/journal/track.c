@@ -142,6 +142,7 @@ static void tx_grow(struct journal_track *t)
 /* Those behind it that its place kept from theirs move up. */
 static void tx_remove(struct journal_track *t, struct tx *x)
 {
+    assert(t->tx_count > 0 && x->present == 0);
     uint32_t mask = t->tx_cap - 1, hole = (uint32_t)(x - t->tx), i = hole;
     t->tx_count--;
     while (t->tx[i = (i + 1) & mask].txid != 0) {
@@ -166,7 +167,9 @@ static void parts_room(struct journal_part **part, uint32_t *cap, uint32_t count
 /* True: its transaction lacks nothing now. */
 static bool add_part(struct journal_track *t, const struct journal_part *p)
 {
+    assert(p->txid != 0 && p->log < t->logs);
     struct parts *to = &t->parts[p->log];
+    assert(to->count == 0 || to->part[to->count - 1].lsn <= p->lsn);
     parts_room(&to->part, &to->cap, to->count + 1);
     to->part[to->count++] = *p;
     if ((t->tx_count + 1) * 2 > t->tx_cap) tx_grow(t);
@@ -188,6 +191,7 @@ static bool add_part(struct journal_track *t, const struct journal_part *p)
 
 static void forget_all(struct journal_track *t)
 {
+    assert(t->incomplete == 0);
     for (uint32_t l = 0; l < t->logs; l++)
         t->parts[l].count = 0;
     memset(t->tx, 0, t->tx_cap * sizeof *t->tx);
@@ -306,6 +310,7 @@ void journal_tail_part(struct journal_tail *t, uint64_t txid, uint64_t shards_ma
     assert(shards_mask >> t->log & 1);
     if (t->track == NULL || (shards_mask & (shards_mask - 1)) == 0) return; /* whole by itself */
     assert((shards_mask >> (t->track->logs - 1)) >> 1 == 0);
+    assert(t->newest <= end && begin <= end);
     parts_room(&t->parts, &t->cap, t->count + 1);
     t->parts[t->count++] = (struct journal_part){
         .txid = txid, .lsn = begin, .shards_mask = shards_mask, .log = (uint16_t)t->log};
@@ -316,6 +321,7 @@ void journal_tail_part(struct journal_tail *t, uint64_t txid, uint64_t shards_ma
 bool journal_tail_look(struct journal_tail *t)
 {
     uint64_t cut = journal_track_cut(t->shared, t->log);
+    assert_slow(cut >= t->seen);
     bool rose = cut != t->seen;
     t->seen = cut;
     if (t->count == 0 && cut >= t->newest) t->unfinished = false;
