@@ -160,6 +160,7 @@ static bool scans_frozen_slot(const struct migration_worker *s, const struct req
 
 enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
 {
+    assert(worker_is_self(c->worker) && migration_moving[c->worker->index]);
     const struct migration_worker *s = migration__of(c->worker);
     if (node_loading()) return MIGRATION_ROUTE;
     if (migration__is_asking(c) &&

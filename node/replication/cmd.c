@@ -33,6 +33,7 @@ static void run_role(struct call *c)
     if (role_is_replica()) {
         struct role_primary p;
         (void)role_primary(&p);
+        assert((size_t)p.link < COUNT_OF(links));
         reply_array(c->reply, 5);
         reply_bulk_text(c->reply, "slave");
         reply_bulk_text(c->reply, p.host);
