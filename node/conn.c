@@ -6,19 +6,11 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
-#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
-#include "node/proxy/proxy.h"
-#include "node/pubsub/heed.h"
-#include "node/pubsub/monitor.h"
-#include "node/pubsub/subscribers.h"
 #include "node/push.h"
-#include "node/replication/group/flow.h"
-#include "node/replication/psync/replicas.h"
 #include "node/secure.h"
 #include "shard/base/log.h"
 #include "shard/offload/stats.h"
@@ -32,6 +24,9 @@
 #define PIECE_BYTES_MIN (256u << 10)
 #define WRITE_BATCH_BYTES_MAX (16u << 10) /* a client has enough to do with more */
 #define WRITE_BATCH_NS_MAX 200000u        /* some passes of a busy shard */
+
+bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
+const struct authority *authority;
 
 /* ---- life */
 
@@ -70,6 +65,35 @@ bool conn_is_local(const struct conn *c)
            strncmp(c->peer, "[::1]", 5) == 0;
 }
 
+struct conn_traits conn_traits(const struct conn *c)
+{
+    struct conn_traits t = {.user = ""};
+    FOR_PARTS(p, conn_describe)
+    p->conn_describe(c, &t);
+    return t;
+}
+
+void conn_review(struct conn *c)
+{
+    if (c->flags & CONN_CLOSING) return;
+    struct conn_traits t = conn_traits(c);
+    bool on = t.all_inspected || t.subscriber || t.tracks || (c->session.access & ACCESS_SCOPED);
+    c->flags = on ? c->flags | CONN_INSPECTED : c->flags & ~(uint32_t)CONN_INSPECTED;
+    c->inspected_for_now = t.all_inspected;
+}
+
+static void inspect_for_now(struct conn *c, void *unused)
+{
+    (void)unused;
+    c->flags |= CONN_INSPECTED;
+    c->inspected_for_now = true;
+}
+
+void conn_inspect_all(struct worker *w)
+{
+    worker_each_conn(w, inspect_for_now, NULL);
+}
+
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
 {
     struct conn *c = mem_zalloc(MEM_CONN, sizeof *c);
@@ -81,7 +105,6 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     c->flags = kind;
     c->id = atomic_fetch_add_explicit(&node.next_client_id, 1, memory_order_relaxed);
     c->session = (struct session){.proto = 2};
-    acl_begin_session(&c->session);
     buf_init(&c->in, MEM_CONN);
     buf_init(&c->out, MEM_CONN);
     buf_init(&c->sending, MEM_CONN);
@@ -108,7 +131,9 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     stat_bump32(&w->conns_count, 1);
     stat_bump(&w->shard.stats.connections_received, 1);
     if (kind == CONN_TLS) secure_open(c);
-    heed_conn(c);
+    FOR_PARTS(p, conn_opened)
+    p->conn_opened(c);
+    conn_review(c);
     if (tier_settings.enabled) c->flags |= CONN_OFFLOADS;
     return c;
 }
@@ -183,7 +208,8 @@ void conn_close_now(struct conn *c)
         p->join = NULL;
         dispatch_drop_returned(p->returned);
     }
-    parts_conn_closed(c);
+    for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
+        (*closed)(c);
     w->returned -= c->returned_count;
     c->pends_count = c->returned_count = c->unran = 0;
     w->conns[c->index] = NULL;
@@ -201,8 +227,11 @@ void conn_close_after_reply(struct conn *c)
 
 size_t conn_memory_bytes(const struct conn *c)
 {
+    size_t of_parts = 0;
+    FOR_PARTS(p, conn_bytes)
+    of_parts += p->conn_bytes(c);
     return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
-           c->marks_cap * sizeof *c->marks + c->pends_cap * sizeof *c->pends + parts_conn_bytes(c);
+           c->marks_cap * sizeof *c->marks + c->pends_cap * sizeof *c->pends + of_parts;
 }
 
 /* ---- input */
@@ -316,7 +345,7 @@ void conn__hear(struct conn *c, struct bytes text)
 void conn__close_if_drained(struct conn *c)
 {
     if (block_outlasts_eof(c)) return;
-    if ((c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE)) || proxy_blocks(c))
+    if ((c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE)) || conn_traits(c).blocks_elsewhere)
         conn_close_now(c); /* nobody is there to be given what comes */
     else if (!(c->flags & (CONN_READY | CONN_WAITS)))
         conn_close_after_reply(c);
@@ -711,7 +740,8 @@ static bool over_output_limit(struct conn *c)
     if (c->pushed > bytes) c->pushed = bytes; /* the others have left */
     if (unlikely(c->pushed > 0) && is_over(c, CLIENT_PUBSUB, c->pushed, &c->pushed_since_ms))
         return true;
-    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) && !replicas_has(c);
+    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) &&
+           !conn_traits(c).replica;
 }
 
 static void send(struct conn *c)
@@ -748,7 +778,7 @@ static void send_prefix(struct conn *c, size_t len)
 static void set_aside(struct conn *c)
 {
     if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0) return;
-    if ((c->flags & CONN_COMMITS) && flow_gate(c, c->out.len) < c->out.len) return;
+    if ((c->flags & CONN_COMMITS) && c->may_send(c, c->out.len) < c->out.len) return;
     struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
     size_t cap = mem_good_size(c->out.len);
     *p = (struct out_piece){.bytes = c->out};
@@ -806,7 +836,7 @@ void conn_flush(struct conn *c)
     }
     if (is_answered_soon(c)) return;
     size_t may = c->marks_count > 0 ? (size_t)(c->open_end - c->out_begin) : c->out.len;
-    if (unlikely(c->flags & CONN_COMMITS)) may = flow_gate(c, may);
+    if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
         take_piece(c);
         send(c);
@@ -828,7 +858,7 @@ static void on_sent(struct io_stream *s, int32_t err)
         return;
     }
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
-    if (unlikely(c->part[CONN_PART(replication)] != NULL)) replicas_sent(c);
+    if (unlikely(c->on_sent != NULL)) c->on_sent(c);
     if (c->sending.cap > OUT_RESUME_BYTES) buf_shrink(&c->sending, 0);
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (unlikely(c->returned_count > 0))
@@ -963,15 +993,15 @@ static void try_again(struct conn *c)
 /* It is silent because it waits for the node, so `timeout` does not apply. */
 static bool waits_for_node(const struct conn *c)
 {
-    return c->pends_count > 0 || (c->flags & (CONN_WAIT_PAUSE | CONN_WAIT_DISK)) ||
-           channel_any(c) || monitor_is(c) || replicas_has(c) || cdc_is_subscribed(c);
+    struct conn_traits t = conn_traits(c);
+    return c->pends_count > 0 || (c->flags & (CONN_WAIT_PAUSE | CONN_WAIT_DISK | CONN_PEER)) ||
+           t.subscriber || t.monitor || t.replica || t.change_feed;
 }
 
 void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
-    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c) &&
-        !proxy_is_peer(c)) {
+    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c)) {
         log_verbose("net", "closing idle client id=%llu", (unsigned long long)c->id);
         conn_close_now(c);
         return;

@@ -61,13 +61,15 @@ enum conn_flag {
     CONN_RAN = 1 << 15,        /* of a batch that stops here the last request did run */
     CONN_TXN = 1 << 27,        /* between TXN BEGIN and its end (transaction/) */
     CONN_WAIT_KEYS = 1 << 16,  /* in a blocking command (block.c): not parsed */
-    CONN_HEEDED = 1 << 17,     /* its requests are looked at once more: pubsub/heed.h */
+    CONN_INSPECTED = 1 << 17,  /* its requests pass the last steps of admission: conn_review() */
     CONN_WAIT_PAUSE = 1 << 18, /* CLIENT PAUSE (admin/pause.h): not parsed */
     CONN_TLS = 1 << 19,        /* secure.h */
-    CONN_COMMITS =
-        1 << 24, /* its replies may have to wait for replicas or the lease: flow/flow.h */
-    CONN_OFFLOADS = 1 << 28,  /* its requests may meet cold values: offload/offload.h */
-    CONN_WAIT_DISK = 1 << 29, /* for such values, or for memory: not parsed */
+    CONN_PEER = 1 << 20,       /* another node speaks for a client on it (proxy/) */
+    CONN_LOCAL = 1 << 21,      /* none of its requests is forwarded to another node */
+    CONN_LOADED = 1 << 22,     /* CONN_OFFLOADS, and the values of its whole batch were seen to */
+    CONN_COMMITS = 1 << 24,    /* its replies may wait for replicas or the lease: conn.may_send */
+    CONN_OFFLOADS = 1 << 28,   /* its requests may meet cold values: offload/offload.h */
+    CONN_WAIT_DISK = 1 << 29,  /* for such values, or for memory: not parsed */
 };
 /* What is under way for a connection: requests of one shard (its number), or … */
 enum pends_kind {
@@ -149,6 +151,10 @@ struct conn {
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
     void *part[CONN_PARTS_COUNT]; /* part.h */
+    /* With CONN_COMMITS: returns how many of the first `ready` bytes of `out` may be sent now. */
+    size_t (*may_send)(struct conn *c, size_t ready);
+    void (*on_sent)(const struct conn *c); /* may be NULL */
+    bool inspected_for_now; /* CONN_INSPECTED has a reason that ends without notice */
     bool in_exec; /* a command of the EXEC at exec_pend runs, the one at exec_element (multi.c) */
     uint32_t exec_pend, exec_element;
     uint64_t commands, in_bytes, out_bytes;
@@ -161,6 +167,26 @@ static inline struct conn *call_conn(const struct call *c)
     return c->conn;
 }
 
+/* What the features have made of a connection. Each part fills in its own fields. */
+struct conn_traits {
+    const char *user;
+    bool monitor, replica, change_feed, blocks_elsewhere;
+    bool tracks, tracks_prefixes, tracking_broken;
+    uint64_t tracking_target;
+    bool subscriber;
+    uint32_t channels, patterns, shard_channels;
+    bool all_inspected; /* every connection is, for now: by MONITOR or a pause */
+};
+struct conn_traits conn_traits(const struct conn *c); /* too slow for the path of a plain request */
+/* Sets or clears CONN_INSPECTED. Call it when c begins or ends subscriptions or tracking, or enters a workspace. */
+void conn_review(struct conn *c);
+/* Call it when a part begins to report all_inspected. The end is noticed at each connection's next request. */
+void conn_inspect_all(struct worker *w);
+
+static inline bool conn_is_peer(const struct conn *c)
+{
+    return c->flags & CONN_PEER;
+}
 /* The client is on this machine. Its socket does not tell: the admin port passes on those of others. */
 bool conn_is_local(const struct conn *c);
 /* Closes as soon as what was written so far has been sent. */

@@ -5,7 +5,6 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
 #include "node/worker_priv.h"
@@ -47,7 +46,8 @@ static bool admits(const struct door *d, int fd)
     struct worker *w = worker_self();
     bool full =
         atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed) >= config.maxclients;
-    bool is_protected = d->kind != CONN_UNIX && config.protected_mode && acl_default_is_open();
+    bool is_protected =
+        d->kind != CONN_UNIX && config.protected_mode && authority->default_is_open();
     if (!full && !(is_protected && !sock_peer_is_loopback(fd))) return true;
     atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
     stat_bump(&w->shard.stats.connections_rejected, 1);

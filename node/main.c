@@ -8,32 +8,14 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
-#include "node/admin/memory.h"
 #include "node/background.h"
-#include "node/cluster/cluster.h"
-#include "node/cluster/handover.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/dispatch/admit.h"
 #include "node/dispatch/dispatch.h"
-#include "node/http/http.h"
-#include "node/persistence/checkpoint.h"
-#include "node/persistence/dump.h"
-#include "node/persistence/dump_file.h"
-#include "node/persistence/load.h"
-#include "node/persistence/log_check.h"
-#include "node/persistence/log_copy.h"
-#include "node/pubsub/channels.h"
-#include "node/replication/role.h"
-#include "node/secure.h"
-#include "node/text.h"
 #include "node/worker_priv.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
-#include "shard/exec/engines.h"
 #include "shard/link/link.h"
 #include "shard/rt/cipher.h"
 #include "shard/rt/notify.h"
@@ -98,17 +80,6 @@ static bool enter_dir(void)
         return false;
     }
     return true;
-}
-
-struct journal_opts node_journal_opts(bool repair)
-{
-    return (struct journal_opts){.dir = node.dir,
-                                 .logs = node.shards,
-                                 .fsync = config.appendfsync,
-                                 .segment_bytes = SEGMENT_BYTES,
-                                 .repair = repair,
-                                 .keep_s = checkpoint_opts.retention_s,
-                                 .clock = &clock_real};
 }
 
 static void raise_file_limit(void)
@@ -207,15 +178,11 @@ static void reload(void)
     notify_service("READY=1");
 }
 
-/* Another SIGTERM or SIGINT ends the wait. */
-static void hand_over(const sigset_t *signals)
+static bool stop_is_put_off(const sigset_t *signals, const char *name)
 {
-    const struct timespec moment = {.tv_nsec = HANDOVER_POLL_MS * 1000000L};
-    handover_begin();
-    while (!handover_is_over()) {
-        int signal_number = sigtimedwait(signals, NULL, &moment);
-        if (signal_number == SIGINT || signal_number == SIGTERM) return;
-    }
+    FOR_PARTS(p, before_stop)
+    if (!atomic_load(&node.stopping) && p->before_stop(signals, name)) return true;
+    return false;
 }
 
 static void wait_for_stop(const sigset_t *signals)
@@ -232,10 +199,7 @@ static void wait_for_stop(const sigset_t *signals)
             continue;
         }
         const char *name = signal_number == SIGINT ? "SIGINT" : "SIGTERM";
-        if (!saves && !atomic_load(&node.stopping)) hand_over(signals);
-        if (!saves && !atomic_load(&node.stopping) && dump_is_due_at_stop()) {
-            log_notice("stop", "%s received: saving all keys first", name);
-            dump_and_stop();
+        if (!saves && stop_is_put_off(signals, name)) {
             saves = true;
             continue;
         }
@@ -285,21 +249,8 @@ static void init_node(cpu_set_t *usable)
     uint32_t cpus = cpu_usable(usable);
     node.shards = config.shards == 0 ? cpus : config.shards;
     if (node.shards > SHARDS_MAX) node.shards = SHARDS_MAX;
-    static const struct script_host host = {.find = commands_find,
-                                            .find_sub = commands_find_sub,
-                                            .refuse = admit_call,
-                                            .confine = workspace_admit_call,
-                                            .refuse_script = role_script_refusal,
-                                            .allows = admit_allows,
-                                            .run_spread = multi_run_spread,
-                                            .widen = script_widen,
-                                            .run_here = script_run_here,
-                                            .refuse_keys = script_refuses,
-                                            .listen = busy_listen,
-                                            .stops = busy_stops,
-                                            .version = REDIS_VERSION_SPOKEN};
-    script_set_host(&host);
-    engine_set_ask(dispatch_ask_engines);
+    node.role_limits = ROLE_STARTING;
+    script_set_host(&script_host);
     commands_init();
 }
 
@@ -329,6 +280,35 @@ static bool load_keys(struct buf *why)
     return config.encrypts == ENCRYPT_OFF;
 }
 
+static bool bind_ports(void)
+{
+    if (!listen__bind()) return false;
+    FOR_PARTS(p, bind)
+    if (!p->bind()) return false;
+    return true;
+}
+
+/* Runs from the start of the workers to their end. False: the data could not be loaded. */
+static bool serve(struct io *io, const sigset_t *signals)
+{
+    bool loaded = true, failed = false;
+    background_started();
+    node.start_bytes = mem_live_bytes_all();
+    FOR_PARTS(p, start)
+    p->start();
+    FOR_PARTS(p, load)
+    loaded = loaded && p->load(io, signals, &failed);
+    if (loaded) {
+        log_ready();
+        wait_for_stop(signals);
+    }
+    notify_service("STOPPING=1\nSTATUS=Writing the log to its end");
+    FOR_PARTS(p, stop)
+    p->stop();
+    stop_shards();
+    return !failed;
+}
+
 int main(int argc, char **argv)
 {
     main_thread = pthread_self();
@@ -356,25 +336,15 @@ int main(int argc, char **argv)
         log_warning("start", "cannot start the thread that reads files: %s", rc_text(rc));
         return 1;
     }
-    if (config.copy_log[0] != NULL) return log_copy_run(io);
-    if (config.decrypt_dump[0] != NULL)
-        return dump_file_decrypt(io, config.decrypt_dump[0], config.decrypt_dump[1]);
-    if (config.check_log) return log_check_run(io);
-    raise_file_limit();
-    if (!acl_start() || !secure_load() || !cluster_settings_fit()) return 1;
-    if (!listen__bind() || !http_bind() || !start_shards(&usable)) return 1;
-    write_pid_file();
-    background_started();
-    memory_started();
-    http_start();
-    bool failed;
-    if (load_node(io, &signals, &failed)) {
-        log_ready();
-        wait_for_stop(&signals);
+    FOR_PARTS(p, run_tool)
+    {
+        int status = p->run_tool(io);
+        if (status >= 0) return status;
     }
-    notify_service("STOPPING=1\nSTATUS=Writing the log to its end");
-    http_stop();
-    stop_shards();
+    raise_file_limit();
+    if (!parts_init() || !bind_ports() || !start_shards(&usable)) return 1;
+    write_pid_file();
+    bool failed = !serve(io, &signals);
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);
     if (failed) return 1;
     log_notice("stop", "Moon is now ready to exit, bye bye...");

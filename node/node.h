@@ -4,6 +4,7 @@
 #define MOON_NODE_NODE_H
 
 #include <pthread.h>
+#include <signal.h>
 #include <stdatomic.h>
 
 #include "shard/base/limits.h"
@@ -20,6 +21,17 @@ enum node_phase {
     NODE_FOLLOWS,
     NODE_SERVES
 };
+/* Reasons to refuse requests (replication/role.h). They are one word, so a primary without any pays for one test. */
+enum role_limit {
+    ROLE_STARTING = 1 << 0,     /* node_loading() may be true */
+    ROLE_REPLICA = 1 << 1,      /* by role_set_replica() */
+    ROLE_LOADING = 1 << 2,      /* a full sync replaces the data: LOADING */
+    ROLE_LINK_DOWN = 1 << 3,    /* MASTERDOWN, under `replica-serve-stale-data no` */
+    ROLE_FEW_REPLICAS = 1 << 4, /* NOREPLICAS, by role_count_replicas() */
+};
+/* Signals of main's waits: the two that stop, and this one, by which workers ring. */
+#define LOAD_BELL SIGUSR1
+#define STAGING_FIRST_DB (DATABASES_MAX / 2)
 struct node_load {
     _Atomic uint32_t phase;        /* enum node_phase */
     _Atomic uint32_t workers_done; /* with the phase */
@@ -29,6 +41,8 @@ struct node_load {
     _Atomic uint64_t replay_bytes;              /* what each worker reads of them */
     _Atomic uint64_t units;                     /* that the logs held */
     const char *source;                         /* main: what is read now */
+    /* A full sync is being loaded; it uses the databases from STAGING_FIRST_DB on (replication/psync/staging.h). */
+    atomic_bool syncs, stages;
 };
 
 struct node_park {      /* barrier.h */
@@ -46,6 +60,7 @@ struct node {
     struct journal_set *journal_set; /* NULL: appendonly no */
     struct journal_track *track;     /* the cut over all logs; NULL: one shard, or no log */
     int64_t start_wall_us;
+    uint64_t start_bytes; /* memory in use before any data */
     char run_id[41];
     char executable[256], config_file[256]; /* config_file empty: none */
     char dir[256];                          /* data directory, absolute */
@@ -59,6 +74,7 @@ struct node {
         atomic_bool script; /* one runs that may want all shards to pause: node/dispatch/script.c */
     _Alignas(64) _Atomic uint64_t
         tickets; /* every transaction over several shards takes one: multishard.c */
+    _Alignas(64) _Atomic uint32_t role_limits; /* enum role_limit */
     _Alignas(64) atomic_bool stopping;
     _Atomic uint32_t stop_quiet, stop_logs; /* workers that have taken that step: stop.c */
     const char *io_name;                    /* of the shards: "io_uring", "epoll" or both */
@@ -76,6 +92,14 @@ void node_ring(int signal_number);
 static inline bool node_loading(void)
 {
     return atomic_load_explicit(&node.load.phase, memory_order_relaxed) != NODE_SERVES;
+}
+static inline bool role_is_limited(void)
+{
+    return unlikely(atomic_load_explicit(&node.role_limits, memory_order_relaxed) != 0);
+}
+static inline bool role_is_replica(void)
+{
+    return atomic_load(&node.role_limits) & ROLE_REPLICA;
 }
 
 #endif

@@ -9,7 +9,7 @@
 #include "node/parts.def"
 #undef PART
 
-static const struct worker_part *parts[PARTS_COUNT + PARTS_BESIDE_MAX] = {
+const struct worker_part *all_parts[PART_STEPS_MAX] = {
 #define PART(name) &name##_part,
 #include "node/parts.def"
 #undef PART
@@ -20,8 +20,8 @@ struct part_steps part_steps;
 
 void part_join(const struct worker_part *part)
 {
-    assert(parts_count < COUNT_OF(parts));
-    parts[parts_count++] = part;
+    assert(parts_count + 1 < PART_STEPS_MAX);
+    all_parts[parts_count++] = part;
 }
 
 /* Appends what p has of a step. */
@@ -30,6 +30,13 @@ void part_join(const struct worker_part *part)
         if (p->step != NULL) part_steps.step[n.step++] = p->step;                                  \
     } while (0)
 
+/* Takes the admission steps that p has. */
+#define TAKE(steps)                                                                                \
+    for (size_t stage = 0; stage < COUNT_OF(p->steps); stage++) {                                  \
+        assert(p->steps[stage] == NULL || part_steps.steps[stage] == NULL);                        \
+        if (p->steps[stage] != NULL) part_steps.steps[stage] = p->steps[stage];                    \
+    }
+
 static void list_steps(void)
 {
     struct {
@@ -37,7 +44,9 @@ static void list_steps(void)
     } n = {0};
     part_steps = (struct part_steps){.pending = {NULL}};
     for (uint32_t i = 0; i < parts_count; i++) {
-        const struct worker_part *p = parts[i];
+        const struct worker_part *p = all_parts[i];
+        TAKE(admit)
+        TAKE(admit_call)
         if (p->cluster_only && !config.cluster_enabled) continue;
         if (p->only_if != NULL && !*p->only_if) continue;
         LIST(pass_begin);
@@ -52,55 +61,42 @@ void parts_make(struct worker *w)
 {
     if (w->index == 0) list_steps();
     for (uint32_t i = 0; i < PARTS_COUNT; i++) {
-        size_t bytes = (parts[i]->state_bytes + 63) & ~(size_t)63;
+        size_t bytes = (all_parts[i]->state_bytes + 63) & ~(size_t)63;
         if (bytes == 0) continue;
         w->part[i] = mem_alloc_aligned(MEM_CONN, 64, bytes);
         memset(w->part[i], 0, bytes);
     }
 }
 
-bool parts_open(struct worker *w)
+bool parts_init(void)
 {
-    for (uint32_t i = 0; i < parts_count; i++)
-        if (parts[i]->open != NULL && !parts[i]->open(w)) return false;
+    FOR_PARTS(p, init)
+    if (!p->init()) return false;
     return true;
 }
 
-void parts_cron(struct worker *w, int64_t now_ms)
+bool parts_open(struct worker *w)
 {
-    for (uint32_t i = 0; i < parts_count; i++)
-        if (parts[i]->cron != NULL) parts[i]->cron(w, now_ms);
-}
-
-void parts_conn_closed(struct conn *c)
-{
-    for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
-        (*closed)(c);
-}
-
-size_t parts_conn_bytes(const struct conn *c)
-{
-    size_t bytes = 0;
-    for (uint32_t i = 0; i < parts_count; i++)
-        if (parts[i]->conn_bytes != NULL) bytes += parts[i]->conn_bytes(c);
-    return bytes;
+    FOR_PARTS(p, open)
+    if (!p->open(w)) return false;
+    return true;
 }
 
 bool parts_owe(const struct worker *w)
 {
-    for (uint32_t i = 0; i < parts_count; i++)
-        if (parts[i]->owes != NULL && parts[i]->owes(w)) return true;
+    FOR_PARTS(p, owes)
+    if (p->owes(w)) return true;
     return false;
 }
 
 void parts_close_files(struct worker *w)
 {
     for (uint32_t i = parts_count; i-- > 0;)
-        if (parts[i]->close_files != NULL) parts[i]->close_files(w);
+        if (all_parts[i]->close_files != NULL) all_parts[i]->close_files(w);
 }
 
 void parts_close(struct worker *w)
 {
     for (uint32_t i = parts_count; i-- > 0;)
-        if (parts[i]->close != NULL) parts[i]->close(w);
+        if (all_parts[i]->close != NULL) all_parts[i]->close(w);
 }

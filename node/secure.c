@@ -5,7 +5,6 @@
  *   c->sending → secure_send → sealed piece by piece into `wire` → network → secure_go_on → the next piece … */
 #include "node/secure.h"
 
-#include "node/acl/acl.h"
 #include "node/config/config.h"
 #include "node/config/tls.h"
 #include "node/worker.h"
@@ -75,7 +74,7 @@ bool secure_load(void)
         log_warning("tls", "%s", why);
         return false;
     }
-    secure_unload();
+    tls_context_free(context);
     context = made;
     return true;
 }
@@ -85,12 +84,6 @@ bool secure_seconds_left(int64_t *out)
     if ((config.tls_port == 0 && config.proxy_tls_port == 0) || context == NULL) return false;
     *out = tls_seconds_left(context);
     return true;
-}
-
-void secure_unload(void)
-{
-    tls_context_free(context);
-    context = NULL;
 }
 
 /* ---- who is not ready yet */
@@ -252,7 +245,7 @@ static bool on_plain(void *ctx, struct bytes text)
 static bool take_user(void *ctx, struct bytes name)
 {
     struct conn *c = ctx;
-    return !acl_become(&c->session, name);
+    return !authority->become(&c->session, name);
 }
 
 static void find_user(struct conn *c, const struct tls *tls)
@@ -316,14 +309,14 @@ static void refuse_plain(struct conn *c, struct secure *s)
     conn_close_after_reply(c);
 }
 
-static void pause(struct conn *c)
+static void pause_input(struct conn *c)
 {
     if (c->flags & CONN_RECV_PAUSED) return;
     c->flags |= CONN_RECV_PAUSED;
     c->worker->shard.io->ops->stream_pause(c->worker->shard.io, &c->stream);
 }
 
-static void resume(struct conn *c)
+static void resume_input(struct conn *c)
 {
     if (!(c->flags & CONN_RECV_PAUSED)) return;
     c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
@@ -350,7 +343,7 @@ void secure_hear(struct conn *c, struct bytes sealed)
     }
     buf_add_bytes(&s->early, sealed);
     s->heard += (uint32_t)sealed.len;
-    if (s->early.len > HANDSHAKE_BYTES_MAX) pause(c); /* requests that came with its end */
+    if (s->early.len > HANDSHAKE_BYTES_MAX) pause_input(c); /* requests that came with its end */
 }
 
 bool secure_hear_end(struct conn *c)
@@ -365,7 +358,7 @@ static void step(struct secure *s)
     struct conn *c = s->conn;
     struct buf early = s->early;
     buf_init(&s->early, MEM_CONN);
-    resume(c);
+    resume_input(c);
     receive(c, s, buf_bytes(&early));
     buf_free(&early);
     if (!s->ready && !s->over && !(c->flags & CONN_CLOSING) && s->heard > HANDSHAKE_BYTES_MAX)
@@ -424,4 +417,5 @@ const struct worker_part secure_part = {.state_bytes = sizeof(struct secures),
                                         .pending = has_steps,
                                         .cron = close_late,
                                         .conn_closed = on_closed,
-                                        .conn_bytes = conn_bytes};
+                                        .conn_bytes = conn_bytes,
+                                        .init = secure_load};

@@ -14,7 +14,6 @@
  * False: why was logged, and the old ones stay. */
 bool secure_load(void);
 bool secure_seconds_left(int64_t *out); /* until the certificate expires; false: there is none */
-void secure_unload(void);               /* the end */
 
 /* ---- conn.c, for connections with CONN_TLS */
 

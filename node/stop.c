@@ -12,7 +12,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "node/cdc/cdc.h"
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
@@ -139,7 +138,8 @@ static void close_log(struct worker *w)
     bool last =
         atomic_fetch_add_explicit(&node.stop_logs, 1, memory_order_acq_rel) + 1 == node.shards;
     if (last && node.journal_set != NULL) {
-        cdc_release_log();
+        FOR_PARTS(p, release_log)
+        p->release_log();
         journal_set_close(node.journal_set);
         node.journal_set = NULL;
     }

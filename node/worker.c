@@ -12,8 +12,6 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
-#include "node/persistence/load.h"
-#include "node/proxy/proxy.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
@@ -36,8 +34,7 @@ uint64_t node_txid(struct worker *w)
 void worker_adopt(struct worker *w, int fd, uint32_t kind)
 {
     if (likely(w->stage == WORKER_RUNS)) {
-        struct conn *c = conn__open(w, fd, kind);
-        if (c != NULL) proxy_accepted(c, fd);
+        (void)conn__open(w, fd, kind);
         return;
     }
     (void)close(fd); /* it was on its way here when the stop began */
@@ -356,7 +353,8 @@ static void cron(struct timer *t)
     worker_each_conn(w, cron_conn, &now_ms);
     buf_shrink(&w->part_reply, JOINED_KEEP_BYTES);
     flush_dirty(w);
-    parts_cron(w, now_ms);
+    FOR_PARTS(p, cron)
+    p->cron(w, now_ms);
 }
 
 /* ---- life */
@@ -477,7 +475,8 @@ void *worker_main(void *arg)
     (void)pthread_barrier_wait(s->checked);
     if (!*s->go) return NULL;
     reactor_arm(&w->shard.reactor, &w->cron, 1000);
-    load__run(w);
+    FOR_PARTS(p, load_shard)
+    p->load_shard(w);
     reactor_run(&w->shard.reactor);
     worker__stop(w);
     parts_close(w);

@@ -148,6 +148,14 @@ static inline void worker_runs_for_nobody(struct worker *w)
     worker_runs_for(w, (struct for_conn){.id = 0});
 }
 
+/* Reports a command that did not run on a shard to the slow log, if it is notable. */
+static inline void worker_note_call(struct worker *w, const struct request *rq, uint64_t ns,
+                                    uint64_t reply_bytes)
+{
+    if (shard_is_notable(&node.shared, rq, ns, reply_bytes) && w->shard.on_notable != NULL)
+        w->shard.on_notable(&w->shard, rq, ns, reply_bytes);
+}
+
 /* A pass has one time, but where it takes long: what runs from here on in it does so at a later one. */
 void worker_read_clocks(struct worker *w);
 void worker_see_to_due(struct worker *w); /* shard.ticks > due_ticks */
@@ -192,6 +200,7 @@ void worker_adopt(struct worker *w, int fd, uint32_t kind);
  * called with c->conn NULL and a muted reply, so that it can free arg. */
 typedef void everywhere_part(struct worker *w, void *arg, struct buf *out);
 typedef void everywhere_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count);
+everywhere_join everywhere_reply_ok;
 void worker_everywhere(struct call *c, everywhere_part *part, everywhere_join *join, void *arg);
 
 /* Work on one worker that may take its time: `begin` runs on that worker's thread, which calls

@@ -3,6 +3,7 @@
 #ifndef MOON_NODE_ACL_ACL_H
 #define MOON_NODE_ACL_ACL_H
 
+#include "node/session.h"
 #include "shard/base/buf.h"
 #include "shard/exec/spec.h"
 
@@ -10,22 +11,7 @@ struct call;
 struct conn;
 struct for_conn;
 struct request;
-struct session;
 struct worker;
-
-/* Users go by number: session.user. A number is given anew only when all others were. */
-#define ACL_USERS_MAX 65536u
-#define ACL_NOBODY 0u /* has not said who he is */
-#define ACL_DEFAULT 1u
-#define ACL_NODE 2u /* this node, on a connection to itself: what was asked of it was allowed */
-#define ACL_PEER 3u /* another node, for a client whose rights it has checked */
-
-/* Nothing is to be asked about what he wants: all that most connections pay. */
-extern bool acl_free[ACL_USERS_MAX];
-static inline bool acl_may_all(uint16_t user)
-{
-    return acl_free[user];
-}
 
 /* ---- who somebody is */
 

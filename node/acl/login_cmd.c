@@ -3,7 +3,7 @@
 #include "node/admin/client.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/replication/role.h"
+#include "node/node.h"
 #include "node/text.h"
 
 static void run_auth(struct call *c)

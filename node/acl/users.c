@@ -7,7 +7,6 @@
 
 #define USERS_COUNT_MAX (ACL_USERS_MAX - 2) /* nobody and the node are none */
 
-bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 static struct acl_user *by_id[ACL_USERS_MAX];
 struct acl_users acl__users;
 

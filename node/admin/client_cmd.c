@@ -1,19 +1,12 @@
 /* Commands about the connection itself: PING, SELECT …, and CLIENT, whose words about others are in clients.c. */
 #include <limits.h>
 
-#include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/admin/pause.h"
-#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
-#include "node/pubsub/monitor.h"
-#include "node/pubsub/subscribers.h"
-#include "node/pubsub/tracking.h"
-#include "node/replication/group/flow.h"
 #include "node/text.h"
-#include "node/txn/txn.h"
 #include "version.h"
 
 /* ---- PING, ECHO, QUIT, SELECT, RESET */
@@ -22,7 +15,8 @@ static void run_ping(struct call *c)
 {
     if (c->argc > 2) {
         reply_error(c->reply, "ERR wrong number of arguments for 'ping' command");
-    } else if (c->reply->proto == 2 && channel_any(call_conn(c))) { /* in the form of a message */
+    } else if (c->reply->proto == 2 && (call_conn(c)->flags & CONN_INSPECTED) &&
+               conn_traits(call_conn(c)).subscriber) { /* in the form of a message */
         reply_array(c->reply, 2);
         reply_bulk_text(c->reply, "pong");
         reply_bulk(c->reply, c->argc == 2 ? c->argv[1] : BYTES_LIT(""));
@@ -84,16 +78,11 @@ static void run_reset(struct call *c)
 {
     struct session *s = &call_conn(c)->session;
     multi_reset(call_conn(c));
-    txn_reset(call_conn(c));
-    flow_reset_client(call_conn(c));
-    tracking_leave(call_conn(c));
-    channel_leave_all(call_conn(c));
-    monitor_leave(call_conn(c));
-    cdc_unsubscribe(call_conn(c));
+    FOR_PARTS(p, conn_reset)
+    p->conn_reset(call_conn(c));
     set_text(&s->name, bytes_view("", 0));
     s->db = 0;
     s->proto = 2;
-    acl_begin_session(s);
     s->access &= ACCESS_SCOPED; /* it stays in its workspace */
     s->no_evict = s->readonly = false;
     s->reply_mode = REPLY_ON;

@@ -4,12 +4,10 @@
 
 #include <stdlib.h>
 
-#include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/pubsub/subscribers.h"
-#include "node/replication/psync/replicas.h"
+#include "node/worker.h"
 
 enum { IS, IS_NOT, SIDES };
 enum text {
@@ -126,8 +124,8 @@ static int64_t number_of(const struct conn *c, enum number n)
     const struct session *s = &c->session;
     switch (n) {
     case NUMBER_CLASS:
-        if (replicas_has(c)) return CLIENT_REPLICA;
-        return channel_any(c) ? CLIENT_PUBSUB : CLIENT_NORMAL;
+        if (conn_traits(c).replica) return CLIENT_REPLICA;
+        return conn_traits(c).subscriber ? CLIENT_PUBSUB : CLIENT_NORMAL;
     case NUMBER_USER:
         return s->authenticated ? s->user : ACL_DEFAULT;
     case NUMBER_DB:
@@ -204,7 +202,7 @@ static bool read_class(struct call *c, struct bytes type, int64_t *out)
 static bool read_user(struct call *c, struct bytes name, int64_t *out)
 {
     uint16_t user;
-    if (acl_find_user(name, &user)) {
+    if (authority->find_user(name, &user)) {
         *out = user;
         return true;
     }

@@ -1,35 +1,27 @@
 /* CLIENT LIST, KILL and UNBLOCK: about the connections of all workers. */
-#include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/admin/client_filter.h"
-#include "node/cdc/cdc.h"
 #include "node/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
-#include "node/pubsub/monitor.h"
-#include "node/pubsub/subscribers.h"
-#include "node/pubsub/tracking.h"
-#include "node/replication/psync/follow.h"
-#include "node/replication/psync/replicas.h"
-#include "node/replication/wait.h"
 
 /* ---- a line of LIST */
 
 void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
 {
-    const struct tracking *t = tracking_of(c);
+    struct conn_traits t = conn_traits(c);
     const struct {
         bool on;
         char flag;
-    } shown[] = {{monitor_is(c), 'O'},
-                 {replicas_has(c), 'S'},
-                 {channel_any(c), 'P'},
+    } shown[] = {{t.monitor, 'O'},
+                 {t.replica, 'S'},
+                 {t.subscriber, 'P'},
                  {c->flags & CONN_MULTI, 'x'},
                  {c->flags & CONN_TXN, 'X'},
                  {block_shown(c) || (c->flags & CONN_WAIT_PAUSE), 'b'},
-                 {t != NULL, 't'},
-                 {t != NULL && (t->how & TRACKING_BROKEN), 'R'},
-                 {t != NULL && (t->how & TRACKING_BCAST), 'B'},
+                 {t.tracks, 't'},
+                 {t.tracking_broken, 'R'},
+                 {t.tracks_prefixes, 'B'},
                  {c->flags & CONN_CLOSE_AFTER_REPLY, 'c'},
                  {c->flags & CONN_UNIX, 'U'},
                  {c->session.readonly, 'r'},
@@ -50,25 +42,25 @@ void client_print(const struct conn *c, struct buf *out)
     char flags[CLIENT_FLAGS_MAX];
     client_flags(c, flags);
     const struct session *s = &c->session;
-    const struct tracking *t = tracking_of(c);
-    buf_addf(
-        out,
-        "id=%llu addr=%s laddr=%s fd=%d name=%s age=%lld idle=%lld flags=%s db=%u sub=%u "
-        "psub=%u ssub=%u multi=%lld watch=%u "
-        "qbuf=%zu qbuf-free=%zu argv-mem=0 multi-mem=%zu rbs=%zu rbp=0 obl=%zu oll=0 omem=%zu "
-        "tot-mem=%zu events=r "
-        "cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s "
-        "tot-net-in=%llu tot-net-out=%llu tot-cmds=%llu",
-        (unsigned long long)c->id, c->peer, c->local, c->stream.fd, s->name != NULL ? s->name : "",
-        (long long)((now_ms - c->created_ms) / 1000), (long long)((now_ms - c->active_ms) / 1000),
-        flags, s->db, channel_count(c, CHANNEL_PLAIN), channel_count(c, CHANNEL_PATTERN),
-        channel_count(c, CHANNEL_SHARD), (long long)multi_queued(c), multi_watched(c),
-        c->chunk != NULL ? c->chunk_len : c->in.len, c->in.cap - c->in.len, multi_bytes(c),
-        c->out.cap, c->out.len, conn_output_bytes(c), conn_memory_bytes(c),
-        c->last_spec != NULL ? commands_full_name(c->last_spec) : "NULL", acl_user_name(s->user),
-        t == NULL ? -1LL : (long long)t->to.id, s->proto, s->lib_name != NULL ? s->lib_name : "",
-        s->lib_ver != NULL ? s->lib_ver : "", (unsigned long long)c->in_bytes,
-        (unsigned long long)c->out_bytes, (unsigned long long)c->commands);
+    struct conn_traits t = conn_traits(c);
+    buf_addf(out,
+             "id=%llu addr=%s laddr=%s fd=%d name=%s age=%lld idle=%lld flags=%s db=%u sub=%u "
+             "psub=%u ssub=%u multi=%lld watch=%u "
+             "qbuf=%zu qbuf-free=%zu argv-mem=0 multi-mem=%zu rbs=%zu rbp=0 obl=%zu oll=0 omem=%zu "
+             "tot-mem=%zu events=r "
+             "cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s "
+             "tot-net-in=%llu tot-net-out=%llu tot-cmds=%llu",
+             (unsigned long long)c->id, c->peer, c->local, c->stream.fd,
+             s->name != NULL ? s->name : "", (long long)((now_ms - c->created_ms) / 1000),
+             (long long)((now_ms - c->active_ms) / 1000), flags, s->db, t.channels, t.patterns,
+             t.shard_channels, (long long)multi_queued(c), multi_watched(c),
+             c->chunk != NULL ? c->chunk_len : c->in.len, c->in.cap - c->in.len, multi_bytes(c),
+             c->out.cap, c->out.len, conn_output_bytes(c), conn_memory_bytes(c),
+             c->last_spec != NULL ? commands_full_name(c->last_spec) : "NULL", t.user,
+             t.tracks ? (long long)t.tracking_target : -1LL, s->proto,
+             s->lib_name != NULL ? s->lib_name : "", s->lib_ver != NULL ? s->lib_ver : "",
+             (unsigned long long)c->in_bytes, (unsigned long long)c->out_bytes,
+             (unsigned long long)c->commands);
 }
 
 /* ---- LIST and KILL: over all workers */
@@ -159,7 +151,10 @@ void client_run_kill(struct call *c)
     bool one = c->argc == 3;
     if (c->argc == 4 && bytes_is(c->argv[2], "type") &&
         (bytes_is(c->argv[3], "master") || bytes_is(c->argv[3], "primary"))) {
-        reply_i64(c->reply, follow_reconnect()); /* the link to the primary is no connection here */
+        int64_t killed = 0; /* the link to the primary is no connection here */
+        FOR_PARTS(p, kill_primary_link)
+        killed += p->kill_primary_link();
+        reply_i64(c->reply, killed);
         return;
     }
     struct client_filter *f =
@@ -193,9 +188,9 @@ static void unblock_one(struct conn *c, void *ctx)
         buf_add(&text, error, sizeof error - 1);
     else
         reply_null_array(&reply);
-    u->done = block_let_go(c, buf_bytes(&text)) ||
-              cdc_unblock(c, bytes_view(text.data, u->by_error ? text.len : 0)) ||
-              wait_release(c, bytes_view(text.data, u->by_error ? text.len : 0));
+    u->done = block_let_go(c, buf_bytes(&text));
+    FOR_PARTS(p, conn_unblock)
+    u->done = u->done || p->conn_unblock(c, bytes_view(text.data, u->by_error ? text.len : 0));
     if (u->done && u->by_error) shard_count_error(&c->worker->shard, text.data, text.len);
     buf_free(&text);
 }

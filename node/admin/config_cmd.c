@@ -1,7 +1,6 @@
 /* CONFIG GET, SET, REWRITE, RESETSTAT, HELP. */
 #include <stdio.h>
 
-#include "node/acl/acl.h"
 #include "node/commands.h"
 #include "node/config/config_priv.h"
 #include "node/config/tls.h"
@@ -175,14 +174,6 @@ static void set_fsync_part(struct worker *w, void *arg, struct buf *out)
     if (w->shard.journal != NULL) worker_policy_changed(w);
 }
 
-static void set_fsync_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    (void)arg;
-    (void)parts;
-    (void)count;
-    reply_ok(c->reply);
-}
-
 /* ---- SET port, bind, tls-…: worker 0 has the listeners, and reads certificates. It tries; what else was set follows if
  * it could. */
 
@@ -352,7 +343,7 @@ static void run_set(struct call *c)
     if (listens)
         relisten(c);
     else if (fsync)
-        worker_everywhere(c, set_fsync_part, set_fsync_join, NULL);
+        worker_everywhere(c, set_fsync_part, everywhere_reply_ok, NULL);
     else
         reply_ok(c->reply);
 }
@@ -394,18 +385,10 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     stat_set(&o->out_per_s, 0);
 }
 
-static void reset_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    (void)arg;
-    (void)parts;
-    (void)count;
-    reply_ok(c->reply);
-}
-
 static void run_resetstat(struct call *c)
 {
-    acl_reset_denials();
-    worker_everywhere(c, reset_part, reset_join, NULL);
+    authority->reset_denials();
+    worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
 }
 
 static void run_help(struct call *c)

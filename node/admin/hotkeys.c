@@ -284,14 +284,6 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     forget(w);
 }
 
-static void reset_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    (void)arg;
-    (void)parts;
-    (void)count;
-    reply_ok(c->reply);
-}
-
 static void run_reset(struct call *c)
 {
     if (!is_over()) {
@@ -300,7 +292,7 @@ static void run_reset(struct call *c)
     }
     end_session();
     atomic_store(&kept, false);
-    worker_everywhere(c, reset_part, reset_join, NULL);
+    worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
 }
 
 /* ---- GET: a part is the totals, then for each metric {weight, len, name} of its heaviest keys */

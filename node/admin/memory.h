@@ -5,7 +5,6 @@
 #include <stdint.h>
 
 /* All shards are there, and no data yet. */
-void memory_started(void);
 uint64_t memory_at_start(void);
 /* The most that was used whenever somebody asked, `used` included. */
 uint64_t memory_peak(uint64_t used);

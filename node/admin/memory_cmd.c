@@ -12,17 +12,11 @@
 /* What a key takes of its table, on the average: 7 in a bucket of 64 bytes, at the usual load. */
 #define TABLE_BYTES_PER_KEY 16u
 
-static uint64_t at_start;
 static _Atomic uint64_t peak;
-
-void memory_started(void)
-{
-    at_start = mem_live_bytes_all();
-}
 
 uint64_t memory_at_start(void)
 {
-    return at_start;
+    return node.start_bytes;
 }
 
 uint64_t memory_peak(uint64_t used)
@@ -157,11 +151,11 @@ static void run_stats(struct call *c)
     struct reply *r = c->reply;
     struct usage u;
     read_usage(&u);
-    uint64_t since_start = u.used > at_start ? u.used - at_start : 0;
+    uint64_t since_start = u.used > node.start_bytes ? u.used - node.start_bytes : 0;
     struct reply_later map = reply_later(r, '%');
     number(r, "peak.allocated", u.most);
     number(r, "total.allocated", u.used);
-    number(r, "startup.allocated", at_start);
+    number(r, "startup.allocated", node.start_bytes);
     number(r, "replication.backlog", 0); /* there is no replication */
     number(r, "clients.slaves", 0);
     number(r, "clients.normal", u.clients);

@@ -1,10 +1,8 @@
-/* The pause is one for the node; each worker knows which of its connections wait, and has a timer for its end. */
+/* The pause is one for the node; each worker has a timer for its end. A connection that waits has a non-NULL part pointer. */
 #include "node/admin/pause.h"
 
 #include "node/dispatch/dispatch.h"
-#include "node/pubsub/book.h"
-#include "node/pubsub/heed.h"
-#include "node/replication/psync/replicas.h"
+#include "node/push.h"
 #include "shard/script/script.h"
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* who changes the three below */
@@ -12,8 +10,7 @@ static _Atomic uint64_t until_ms;                        /* monotonic; 0: there 
 static atomic_bool all;                                  /* reads wait, too */
 static _Atomic uint32_t writes_held;                     /* calls of pause_writes() */
 
-struct pausing {          /* of a worker */
-    struct idset waiting; /* connection's id → its index */
+struct pausing { /* of a worker */
     struct timer timer;
     struct worker *worker;
 };
@@ -47,32 +44,32 @@ static bool may_write(struct conn *c, const struct request *rq)
     return writes;
 }
 
-bool pause_holds(struct worker *w, struct conn *c, const struct request *rq)
+bool pause_admits(struct conn *c, struct request *rq)
 {
-    if (!pause_on() || replicas_has(c)) return false;
-    if (!atomic_load_explicit(&all, memory_order_relaxed) && !may_write(c, rq)) return false;
+    if (!pause_on()) return true;
+    if (!atomic_load_explicit(&all, memory_order_relaxed) && !may_write(c, rq)) return true;
+    if (conn_traits(c).replica) return true;
     c->flags |= CONN_WAIT_PAUSE;
-    c->skip_batch = w->batch_id;
-    if (idset_add(&pausing_of(w)->waiting, c->id, c->index))
+    c->skip_batch = c->worker->batch_id;
+    if (c->part[CONN_PART(pause)] == NULL)
         atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
-    return true;
+    c->part[CONN_PART(pause)] = c;
+    return false;
 }
 
 static void forget(struct conn *c)
 {
-    if (idset_drop(&pausing_of(c->worker)->waiting, c->id))
+    if (c->part[CONN_PART(pause)] != NULL)
         atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
+    c->part[CONN_PART(pause)] = NULL;
 }
 
-static void let_all_go(struct worker *w)
+static void let_go(struct conn *c, void *unused)
 {
-    struct idset *waiting = &pausing_of(w)->waiting;
-    while (waiting->count > 0) {
-        uint32_t i = 0;
-        struct conn *c = w->conns[idset_next(waiting, &i)->with];
-        forget(c);
-        conn_unblock(c, CONN_WAIT_PAUSE);
-    }
+    (void)unused;
+    if (c->part[CONN_PART(pause)] == NULL) return;
+    forget(c);
+    conn_unblock(c, CONN_WAIT_PAUSE);
 }
 
 /* ---- begin and end */
@@ -96,20 +93,32 @@ void pause_writes(bool on)
     atomic_fetch_add(&writes_held, on ? 1 : UINT32_MAX);
     atomic_fetch_add(&node.shared.key_holds, on ? 1 : UINT32_MAX);
     for (uint32_t i = 0; on && i < node.shards; i++)
-        heed_everyone(node.workers[i]);
+        conn_inspect_all(node.workers[i]);
 }
 
-void pause_look(struct worker *w)
+static void pause_look(struct worker *w)
 {
     uint64_t now_ms = clock_mono_ns(w->shard.reactor.clock) / 1000000;
     end_if_due(now_ms);
     uint64_t end_ms = atomic_load_explicit(&until_ms, memory_order_relaxed);
     if (end_ms > now_ms) {
-        heed_everyone(w);
+        conn_inspect_all(w);
         reactor_arm(&w->shard.reactor, &pausing_of(w)->timer, end_ms - now_ms);
     } else {
-        let_all_go(w);
+        worker_each_conn(w, let_go, NULL);
     }
+}
+
+static void hear_change(struct worker *w, struct bytes unused)
+{
+    (void)unused;
+    pause_look(w);
+}
+
+void pause_look_everywhere(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        worker_post(i, hear_change, BYTES_LIT(""));
 }
 
 static void fire(struct timer *t)
@@ -122,14 +131,6 @@ static void look_part(struct worker *w, void *arg, struct buf *out)
     (void)arg;
     (void)out;
     pause_look(w);
-}
-
-static void done(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    (void)arg;
-    (void)parts;
-    (void)count;
-    reply_ok(c->reply);
 }
 
 /* Of two pauses the longer and the stricter counts. */
@@ -163,7 +164,7 @@ void pause_run(struct call *c)
     } else {
         uint64_t now_ms = clock_mono_ns(w->shard.reactor.clock) / 1000000;
         begin(now_ms + 1 + (uint64_t)ms, !writes); /* not a moment less */
-        worker_everywhere(c, look_part, done, NULL);
+        worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
     }
 }
 
@@ -172,7 +173,7 @@ void pause_end(struct call *c)
     (void)pthread_mutex_lock(&lock);
     change(0, false);
     (void)pthread_mutex_unlock(&lock);
-    worker_everywhere(c, look_part, done, NULL);
+    worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
 }
 
 /* ---- the part */
@@ -184,12 +185,14 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-static void close_part(struct worker *w)
+static void describe(const struct conn *c, struct conn_traits *t)
 {
-    idset_free(&pausing_of(w)->waiting);
+    (void)c;
+    t->all_inspected |= pause_on();
 }
 
 const struct worker_part pause_part = {.state_bytes = sizeof(struct pausing),
                                        .open = open_part,
                                        .conn_closed = forget,
-                                       .close = close_part};
+                                       .admit[ADMIT_PAUSE] = pause_admits,
+                                       .conn_describe = describe};

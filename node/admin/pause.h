@@ -5,14 +5,13 @@
 
 #include "node/worker.h"
 
-bool pause_on(void); /* any thread */
-/* True: c waits, and its request comes again. */
-bool pause_holds(struct worker *w, struct conn *c, const struct request *rq);
+bool pause_on(void);            /* any thread */
+admit_step pause_admits;        /* false: the connection waits, and its request comes again */
 void pause_run(struct call *c); /* CLIENT PAUSE */
 void pause_end(struct call *c); /* CLIENT UNPAUSE */
 /* A pause of writes that CLIENT UNPAUSE does not end, for a failover or the last dump. Calls pair up. It begins under the
  * barrier; at its end each worker has to look. */
 void pause_writes(bool on);
-void pause_look(struct worker *w); /* a pause began, ended, or may be over */
+void pause_look_everywhere(void); /* any thread */
 
 #endif

@@ -179,9 +179,10 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
         inbox_add(&log_of(node.workers[n->of.home])->notes, &n->link); /* its answer wakes it */
 }
 
-static void judge(struct worker *w, const struct request *rq, uint64_t duration_ns,
-                  uint64_t reply_bytes)
+static void on_notable(struct shard *shard, const struct request *rq, uint64_t duration_ns,
+                       uint64_t reply_bytes)
 {
+    struct worker *w = container_of(shard, struct worker, shard);
     if (w->shard.run.wait != NULL && w->shard.run.wait->waits) return; /* it will run again */
     const uint64_t amounts[SLOWLOG_KINDS] = {duration_ns / 1000, rq->wire_bytes, reply_bytes};
     latency_judge(w, rq->spec, duration_ns / 1000000);
@@ -196,19 +197,6 @@ static void judge(struct worker *w, const struct request *rq, uint64_t duration_
 static uint64_t slowlog_from(enum slowlog_kind kind)
 {
     return slowlog_opts.from[kind] < 0 ? UINT64_MAX : (uint64_t)slowlog_opts.from[kind];
-}
-
-static void on_notable(struct shard *shard, const struct request *rq, uint64_t duration_ns,
-                       uint64_t reply_bytes)
-{
-    judge(container_of(shard, struct worker, shard), rq, duration_ns, reply_bytes);
-}
-
-void slowlog_judge(struct worker *w, const struct request *rq, uint64_t duration_ns,
-                   uint64_t reply_bytes)
-{
-    if (shard_is_notable(&node.shared, rq, duration_ns, reply_bytes))
-        judge(w, rq, duration_ns, reply_bytes);
 }
 
 /* The lowest threshold of all who want to hear of slow commands. */

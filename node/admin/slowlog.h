@@ -13,10 +13,6 @@ extern struct slowlog_opts {
 } slowlog_opts;
 void slowlog_apply(void); /* after a change of from, or of the latency monitor's threshold */
 
-/* A command about the connection took this long and was answered by so much: kept if that is notable. */
-void slowlog_judge(struct worker *w, const struct request *rq, uint64_t duration_ns,
-                   uint64_t reply_bytes);
-
 /* ---- slowlog_cmd.c */
 
 struct slowlog_head { /* before each entry's wire */

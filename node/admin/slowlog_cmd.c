@@ -109,17 +109,9 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     slowlog_clear(w, *(const enum slowlog_kind *)arg);
 }
 
-static void reset_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    (void)arg;
-    (void)parts;
-    (void)count;
-    reply_ok(c->reply);
-}
-
 static void reset(struct call *c, enum slowlog_kind kind)
 {
-    worker_everywhere(c, reset_part, reset_join, (void *)(uintptr_t)&kinds[kind]);
+    worker_everywhere(c, reset_part, everywhere_reply_ok, (void *)(uintptr_t)&kinds[kind]);
 }
 
 /* ---- SLOWLOG */

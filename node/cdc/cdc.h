@@ -15,8 +15,6 @@ void cdc_settings_changed(void); /* all shards are paused, or there are none yet
 
 bool cdc_is_subscribed(const struct conn *c);
 void cdc_unsubscribe(struct conn *c);
-/* CLIENT UNBLOCK; an empty error: as after a timeout. False: it is not in CDC.READ BLOCK. */
-bool cdc_unblock(struct conn *c, struct bytes error);
 /* Before the logs' directory is closed. Waits for the reader. */
 void cdc_release_log(void);
 

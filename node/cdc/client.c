@@ -260,7 +260,8 @@ static void on_done(struct worker *w, struct cdc_job *job)
     mem_free(MEM_REPLY, job, sizeof *job);
 }
 
-bool cdc_unblock(struct conn *c, struct bytes error)
+/* CLIENT UNBLOCK; an empty error: as after a timeout. False: it is not in CDC.READ BLOCK. */
+static bool cdc_unblock(struct conn *c, struct bytes error)
 {
     struct client *k = client_of(c);
     if (k == NULL || k->asked == NULL || k->asked->rq.block_ms < 0) return false;
@@ -311,8 +312,17 @@ static bool owes(const struct worker *w)
     return *jobs_of(w) > 0;
 }
 
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    t->change_feed = cdc_is_subscribed(c);
+}
+
 const struct worker_part cdc_part = {.state_bytes = sizeof(uint32_t),
                                      .open = open_part,
                                      .cron = cron,
                                      .conn_closed = conn_closed,
-                                     .owes = owes};
+                                     .owes = owes,
+                                     .conn_reset = cdc_unsubscribe,
+                                     .conn_describe = describe,
+                                     .conn_unblock = cdc_unblock,
+                                     .release_log = cdc_release_log};

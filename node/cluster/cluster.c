@@ -239,8 +239,10 @@ bool cluster_admits(struct conn *c, const struct request *rq, struct reply *repl
     return false;
 }
 
-const char *cluster_refuses_script(struct worker *w, const struct request *rq, uint16_t *slot)
+const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
 {
+    struct worker *w = worker_self();
+    if (likely(w->map == NULL)) return NULL;
     uint16_t own = SLOTMAP_NONE;
     const char *why = migration_moving[w->index] ? migration_refuses_script(w, rq) : NULL;
     if (why != NULL) return why;
@@ -264,6 +266,7 @@ const char *cluster_refuses_script(struct worker *w, const struct request *rq, u
                         : "Script attempted to access keys that do not hash to the same slot";
 }
 
+static_assert(SLOTMAP_NONE == UINT16_MAX, "EXEC begins with this slot");
 bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_t *slot,
                          struct reply *reply)
 {

@@ -63,7 +63,7 @@ const char *cluster_refuses(const struct request *rq);
 bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_t *slot,
                          struct reply *reply);
 /* The same of a command that a script calls: why not, in Redis's words, or NULL. *slot as above; slot NULL: any. */
-const char *cluster_refuses_script(struct worker *w, const struct request *rq, uint16_t *slot);
+const char *cluster_refuses_script(const struct request *rq, uint16_t *slot);
 bool cluster_is_on(struct call *c); /* false: replied */
 /* Keys of database 0 on all shards. */
 uint64_t cluster_keys(void);
@@ -74,9 +74,6 @@ struct route_rules cluster_rules(void);
 struct cluster_view cluster_view_open(const struct worker *w, bool tls);
 void cluster_view_close(const struct cluster_view *v);
 struct cluster_client cluster_client_of(const struct conn *c); /* for route_reply() */
-/* In cluster mode: a published message goes on to all other nodes; a sharded one to those of this group. */
-void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
-                     struct bytes message);
 /* Any thread: the replication offset that other nodes show of this one. 0: a replica without data. */
 void cluster_set_offset(uint64_t offset);
 

@@ -12,7 +12,9 @@
 #include "cluster/membership/membership.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/handover.h"
 #include "node/config/config.h"
+#include "node/dispatch/dispatch.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 
@@ -311,5 +313,36 @@ bool cluster_claim_slots(struct worker *w)
 }
 
 /* Its map is w->map: asked for each request. */
-const struct worker_part cluster_part = {
-    .open = open_part, .pass_begin = cluster__begin_pass, .cron = cron, .close_files = close_files};
+static bool init(void)
+{
+    script_host.refuse_keys = cluster_refuses_script;
+    return cluster_settings_fit();
+}
+
+static const char *admit_call(struct worker *w, const struct request *rq, bool wrote)
+{
+    (void)w, (void)wrote;
+    return cluster_refuses(rq);
+}
+
+/* Another SIGTERM or SIGINT ends the wait. */
+static bool hand_over(const sigset_t *signals, const char *signal_name)
+{
+    const struct timespec moment = {.tv_nsec = HANDOVER_POLL_MS * 1000000L};
+    (void)signal_name;
+    handover_begin();
+    while (!handover_is_over()) {
+        int signal_number = sigtimedwait(signals, NULL, &moment);
+        if (signal_number == SIGINT || signal_number == SIGTERM) break;
+    }
+    return false;
+}
+
+const struct worker_part cluster_part = {.open = open_part,
+                                         .pass_begin = cluster__begin_pass,
+                                         .cron = cron,
+                                         .close_files = close_files,
+                                         .init = init,
+                                         .before_stop = hand_over,
+                                         .admit_call[CALL_DATABASE] = admit_call,
+                                         .admit_exec = cluster_admits_next};

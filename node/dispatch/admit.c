@@ -1,21 +1,9 @@
-/* What a request must pass before anything of it runs: known, well formed, allowed, served here. */
+/* What a request must pass before anything of it runs: known, well formed, then the steps of the parts (enum admit_stage). */
 #include "node/dispatch/admit.h"
 
-#include "node/acl/acl.h"
-#include "node/admin/pause.h"
-#include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/migration/migration.h"
-#include "node/offload/offload.h"
-#include "node/proxy/proxy.h"
-#include "node/pubsub/heed.h"
-#include "node/replication/group/flow.h"
-#include "node/replication/psync/failover_cmd.h"
-#include "node/replication/role.h"
-#include "node/txn/txn.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 
 #define NO_DEBUG                                                                                   \
@@ -85,57 +73,12 @@ static void refuse_browser(struct conn *c)
     conn_close_now(c);
 }
 
-/* In cluster mode. False: replied, or it waits. */
-static bool is_served_here(struct conn *c, const struct request *rq)
-{
-    if (unlikely(migration_moving[c->worker->index])) {
-        enum migration_verdict verdict = migration_admit(c, rq);
-        if (verdict != MIGRATION_ROUTE)
-            return verdict == MIGRATION_ASKED && flow_admits(c->worker, c, rq);
-    }
-    size_t start;
-    struct reply reply = conn__reply_begin(c, &start);
-    if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);
-    if (c->skip_batch != c->worker->batch_id) dispatch__refusal_end(c, &reply, start);
-    return false;
-}
-
 static void refuse_unknown(struct conn *c, const struct request *rq)
 {
     if (bytes_is(rq->argv[0], "post") || bytes_is(rq->argv[0], "host:"))
         refuse_browser(c);
     else
         reply_unknown(c, rq);
-}
-
-/* ---- rights */
-
-/* Who wants a command run. */
-struct asker {
-    const struct conn *conn; /* NULL: it lives on another worker, which let its request pass */
-    const struct for_conn *far;
-    uint16_t user; /* session.user of it */
-};
-
-/* The one place that asks who may do what, before anything runs: of a command that was sent, that MULTI queues, that a
- * script calls. NULL: it may run; else the error, good until the next call. */
-static const char *forbids(const struct asker *by, const struct request *rq,
-                           enum acl_context context)
-{
-    if (acl_may_all(by->user)) return NULL;
-    struct acl_verdict v = acl_check(by->user, rq);
-    if (likely(v.denied == ACL_OK)) return acl_refuse_patterns(by->user, rq);
-    acl_note(by->conn, by->far, v, rq, context);
-    return acl_why(by->user, v, rq, context);
-}
-
-static const char *forbids_sent(struct conn *c, const struct request *rq)
-{
-    if (!c->session.authenticated)
-        return rq->spec->flags & CMD_NO_AUTH ? NULL : "NOAUTH Authentication required.";
-    c->last_spec = rq->spec; /* ACL LOG shows it */
-    struct asker by = {.conn = c, .user = c->session.user};
-    return forbids(&by, rq, c->flags & CONN_MULTI ? ACL_MULTI : ACL_TOPLEVEL);
 }
 
 void dispatch_refuse(struct conn *c, const struct request *rq, const char *error)
@@ -146,66 +89,29 @@ void dispatch_refuse(struct conn *c, const struct request *rq, const char *error
         dispatch__reply_error(c, error);
 }
 
-/* A user with the rule workspace=id is bound by the first request, which then comes again. False: not now. */
-static bool is_in_own_workspace(struct conn *c, const struct request *rq)
-{
-    struct bytes scope = acl_workspace(c->session.user);
-    if (scope_holds(scope, workspace_scope(c)) || (rq->spec->flags & CMD_NO_AUTH)) return true;
-    const char *error = workspace_bind(c, scope);
-    if (error != NULL)
-        dispatch_refuse(c, rq, error);
-    else
-        c->skip_batch = c->worker->batch_id;
-    return false;
-}
-
-static COLD bool is_allowed(struct conn *c, const struct request *rq)
-{
-    /* The default user may have lost his password since. */
-    if (!c->session.authenticated) acl_begin_session(&c->session);
-    if (!is_in_own_workspace(c, rq)) return false;
-    const char *error = forbids_sent(c, rq);
-    if (error == NULL) return true;
-    dispatch_refuse(c, rq, error);
-    return false;
-}
-
-static struct asker asker_of_script(void)
-{
-    const struct worker *w = worker_self();
-    return (struct asker){.conn = w->running,
-                          .far = &w->running_for,
-                          .user =
-                              w->running != NULL ? w->running->session.user : w->running_for.user};
-}
-
-bool admit_allows(const struct request *rq)
-{
-    uint16_t user = asker_of_script().user;
-    return acl_may_all(user) || acl_check(user, rq).denied == ACL_OK;
-}
+/* ---- the steps of the parts */
 
 const char *admit_call(const struct request *rq, bool wrote)
 {
-    struct asker by = asker_of_script();
-    const char *error = forbids(&by, rq, ACL_SCRIPT);
-    if (error == NULL) error = cluster_refuses(rq);
-    if (error == NULL && by.conn != NULL && (by.conn->flags & CONN_TXN))
-        error = txn_refuses_call(by.conn, rq);
-    /* A replica may go at any moment, which must not cut a script in half. */
-    if (error == NULL && role_is_limited() && !wrote) error = role_refusal(NULL, rq);
-    if (error == NULL) heed_call(rq);
+    const char *error = NULL;
+    for (enum call_stage stage = 0; stage < CALL_STAGES && error == NULL; stage++)
+        error = part_steps.admit_call[stage](worker_self(), rq, wrote);
     return error;
 }
 
-/* ---- */
-
-static bool fits_role(struct conn *c, const struct request *rq)
+bool admit_inspect(struct conn *c, struct request *rq)
 {
-    if (failover_runs() && pause_holds(c->worker, c, rq)) return false; /* it may be given up */
-    const char *error = role_refusal(c, rq);
-    if (error != NULL) dispatch_refuse(c, rq, error);
-    return error == NULL;
+    for (enum admit_stage stage = ADMIT_SUBSCRIBED; stage <= ADMIT_MONITOR; stage++)
+        if (!admit_passes(stage, c, rq)) return false;
+    if (c->inspected_for_now) conn_review(c);
+    return true;
+}
+
+bool admit_locally(struct conn *c, struct request *rq)
+{
+    if (role_is_limited() && !admit_passes(ADMIT_ROLE, c, rq)) return false;
+    if (unlikely(c->flags & CONN_OFFLOADS) && !admit_passes(ADMIT_OFFLOAD, c, rq)) return false;
+    return likely(!(c->flags & CONN_INSPECTED)) || admit_inspect(c, rq);
 }
 
 /* Well formed, from a user who may do everything, on a primary outside a cluster. */
@@ -218,57 +124,29 @@ HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const str
 
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
 {
-    return is_plain(w, c, rq) && (!(c->flags & CONN_OFFLOADS) || offload_covers_batch(c));
-}
-
-HOT_INLINE bool may_run(struct worker *w, struct conn *c, const struct request *rq, bool heeded)
-{
-    if (unlikely(!acl_may_all(c->session.user)) && !is_allowed(c, rq)) return false;
-    if (unlikely(w->map != NULL)) {
-        enum proxy_verdict verdict = proxy_route(c, rq);
-        if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
-        if (!is_served_here(c, rq)) {
-            if (c->skip_batch != w->batch_id) proxy_fence(c); /* else it only waits */
-            return false;
-        }
-    }
-    if (role_is_limited() && !fits_role(c, rq)) return false;
-    if (!heeded) return true;
-    if ((c->flags & CONN_OFFLOADS) && !offload_admits(w, c, rq)) return false;
-    return !(c->flags & CONN_HEEDED) || heed_request(w, c, rq);
-}
-
-/* Rights and routes are decided by the names that a workspace gives. */
-__attribute__((noinline)) static bool admit_heeded(struct worker *w, struct conn *c,
-                                                   struct request *rq)
-{
-    const char *error = workspace_is_bound(c) ? workspace_admit(c, rq) : NULL;
-    if (error != NULL) dispatch_refuse(c, rq, error);
-    return error == NULL && c->skip_batch != w->batch_id && may_run(w, c, rq, true);
+    return is_plain(w, c, rq) && (c->flags & (CONN_OFFLOADS | CONN_LOADED)) != CONN_OFFLOADS;
 }
 
 /* Another node has checked the arity, and may then have appended the prefix of a workspace. */
 static bool was_rewritten(const struct conn *c, const struct request *rq)
 {
-    return workspace_is_bound(c) && proxy_is_peer(c) && (int64_t)rq->argc == rq->spec->arity + 1;
+    return (c->session.access & ACCESS_SCOPED) && (c->flags & CONN_PEER) &&
+           (int64_t)rq->argc == rq->spec->arity + 1;
 }
 
 __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c,
                                                 struct request *rq)
 {
-    const struct cmd_spec *spec = rq->spec;
-    if (unlikely(spec == NULL)) {
-        spec = rq->spec = proxy_peer_command(c, rq);
-        if (spec == NULL) {
-            refuse_unknown(c, rq);
-            return false;
-        }
+    if (unlikely(rq->spec == NULL) && !admit_passes(ADMIT_UNKNOWN, c, rq)) {
+        refuse_unknown(c, rq);
+        return false;
     }
+    const struct cmd_spec *spec = rq->spec;
     /* Before the subcommand's arity, as in Redis, where DEBUG alone is looked at; bare "DEBUG" is wrong
      * for everyone. */
     if (unlikely(spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && rq->argc > 1) {
         if (spec->flags & CMD_NEEDS_ID) {
-            workspace_add_id(w, rq);
+            if (!admit_passes(ADMIT_ADD_ID, c, rq)) return false;
         } else if (!may_debug(c)) {
             dispatch__reply_error(c, NO_DEBUG);
             return false;
@@ -282,15 +160,17 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
         reply_unknown_sub(c, rq);
         return false;
     }
-    if (unlikely(c->flags & (CONN_HEEDED | CONN_OFFLOADS))) return admit_heeded(w, c, rq);
-    return may_run(w, c, rq, false);
+    if (unlikely(c->session.access & ACCESS_SCOPED) && !admit_passes(ADMIT_WORKSPACE, c, rq))
+        return false;
+    if (unlikely(!acl_may_all(c->session.user)) && !admit_passes(ADMIT_RIGHTS, c, rq)) return false;
+    return w->map != NULL ? admit_passes(ADMIT_ROUTE, c, rq) : admit_locally(c, rq);
 }
 
 bool admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(worker_is_self(w) && c->worker == w && rq->argc > 0);
     if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL &&
-               !(c->flags & (CONN_HEEDED | CONN_OFFLOADS))))
+               !(c->flags & (CONN_INSPECTED | CONN_OFFLOADS))))
         return true;
     return check_all(w, c, rq);
 }

@@ -2,13 +2,13 @@
 #include "node/dispatch/ask.h"
 
 #include "node/dispatch/dispatch.h"
-#include "node/proxy/proxy.h"
+#include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 
 struct question {
     const struct engine *engine;
     struct buf text;
-    bool *foreign; /* if another node asks: proxy_foreign_slots() */
+    bool *foreign; /* NULL, or the slots to leave out */
     engine_join *join;
     void *arg;
     struct question *next, **link; /* of the worker that asked */
@@ -86,7 +86,7 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
     assert(worker_is_held(w));
     struct question *q = arg;
-    bool hides = q->foreign != NULL && proxy_foreign_keys(w, q->foreign) > 0;
+    bool hides = q->foreign != NULL && db_count_in(w->shard.ks, 0, q->foreign) > 0;
     q->part[w->index] = (struct asked_part){.question = q, .ask = ask};
     engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), hides ? q->foreign : NULL,
                         &q->cancelled, worker_answer_out(w, ask), answered, &q->part[w->index]);
@@ -121,15 +121,15 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
 }
 
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
-                          engine_join *join, void *arg)
+                          engine_join *join, void *arg, bool *foreign)
 {
     assert(worker_is_held(call_conn(c)->worker));
-    if (proxy_scatter(c, engine, question, join, arg)) return;
     struct question *q = mem_alloc(MEM_REPLY, question_bytes());
     const struct conn *conn = call_conn(c);
     struct questions *all = part_state(conn->worker, questions);
     bool closed = (conn->flags & CONN_CLOSING) != 0;
     *q = (struct question){.engine = engine,
+                           .foreign = foreign,
                            .join = join,
                            .arg = arg,
                            .next = all->first,
@@ -139,7 +139,6 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .cancelled = closed};
     if (q->next != NULL) q->next->link = &q->next;
     all->first = q;
-    if (proxy_is_peer(conn)) q->foreign = proxy_foreign_slots(conn->worker);
     buf_init(&q->text, MEM_REPLY);
     buf_add_bytes(&q->text, question);
     worker_ask_all(c, begin_part, join_parts, q);

@@ -6,7 +6,6 @@
 
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
-#include "node/replication/psync/feed.h"
 
 void barrier_idle(struct worker *w, uint32_t *spins)
 {
@@ -99,7 +98,7 @@ void barrier_end(void)
 {
     uint64_t asleep = node.barrier.asleep, paused = node.barrier.paused;
     assert(worker_self()->holds_barrier && barrier_wanted() && (asleep & paused) == 0);
-    feed_flush();
+    dispatch_flush_feed();
     for (uint64_t left = asleep; left != 0; left &= left - 1) {
         struct worker *peer = node.workers[__builtin_ctzll(left)];
         bool wake = borrow__settle(peer);
@@ -132,7 +131,7 @@ void barrier_pause(void)
     uint64_t turn = atomic_load_explicit(&node.barrier.turn, memory_order_acquire);
     if (!(turn & 1)) return;
     assert(!worker_self()->holds_barrier && worker_self()->borrowed == 0);
-    feed_flush();
+    dispatch_flush_feed();
     reactor_give(r, TOKEN_PAUSED);
     while (atomic_load_explicit(&node.barrier.turn, memory_order_acquire) == turn ||
            !reactor_try_take(r, TOKEN_PAUSED))

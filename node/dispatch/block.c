@@ -23,7 +23,6 @@
  * A connection that waits is not parsed. Its earlier replies were all given before its command ran. */
 #include "node/dispatch/block.h"
 
-#include "node/admin/slowlog.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
@@ -232,7 +231,7 @@ static void tell_slowlog(struct worker *w, const struct blocked *b, size_t reply
     const struct conn *running = w->running;
     struct for_conn running_for = w->running_for;
     worker_runs_for(w, asker(b));
-    slowlog_judge(w, &b->waiter.rq, 0, reply_bytes);
+    worker_note_call(w, &b->waiter.rq, 0, reply_bytes);
     w->running = running;
     w->running_for = running_for;
 }

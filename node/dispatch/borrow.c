@@ -26,7 +26,6 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
-#include "node/replication/psync/feed.h"
 
 #define HOLD_NS_MAX 50000u /* what a wake takes; in ticks, too, or less */
 /* Of one command over several shards: more is done sooner side by side. */
@@ -301,7 +300,7 @@ void borrow__run_all(struct worker *w, struct conn *c, const struct multishard_p
 bool borrow__settle(struct worker *owner)
 {
     assert_slow(worker_is_held(owner) && !worker_is_self(owner));
-    feed_flush();
+    dispatch_flush_feed();
     shard_pass_end(&owner->shard);
     if (unlikely(owner->owes_publish || block_served(owner))) dispatch__publish_for(owner);
     return reactor_owed(&owner->shard.reactor) || owner->dirty != NULL ||

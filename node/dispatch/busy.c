@@ -5,13 +5,9 @@
  * have no reply, and BUSY to one of them would be taken for the reply to the next. */
 #include <unistd.h>
 
-#include "node/acl/acl.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/proxy/proxy.h"
-#include "node/txn/txn.h"
 #include "node/worker.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/limits.h"
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
@@ -25,13 +21,6 @@ static bool is_quiet(const struct conn *c)
                     CONN_CLOSE_AFTER_REPLY | CONN_EOF | CONN_RECV_PAUSED;
     return c != c->worker->running && !(c->flags & busy) && conn_input(c).len == 0 &&
            c->pends_count == 0 && conn_output_bytes(c) == 0 && c->session.reply_mode == REPLY_ON;
-}
-
-static bool may(const struct conn *c, const struct request *rq)
-{
-    if (workspace_is_bound(c) && !workspace_allows(rq->spec)) return false;
-    if (rq->spec->flags & CMD_NO_AUTH) return true;
-    return acl_may_all(c->session.user) || acl_check(c->session.user, rq).denied == ACL_OK;
 }
 
 static bool is_shutdown(const struct request *rq)
@@ -65,7 +54,8 @@ static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *re
 {
     bool ends = (c->flags & CONN_MULTI) && spec != NULL && (spec->traits & TRAIT_RUNS_MULTI);
     multi__abort(c);
-    txn_refused(c, spec);
+    FOR_PARTS(p, conn_refused)
+    p->conn_refused(c, spec);
     if (ends) {
         reply_errorf(reply, "EXECABORT Transaction discarded because of: %s", script_busy());
         multi_reset(c);
@@ -81,9 +71,9 @@ static void answer(struct conn *c, const struct resp_request *in, struct reply *
     bool known = c->session.authenticated || (rq.spec != NULL && (rq.spec->flags & CMD_NO_AUTH));
     if (!known)
         reply_error(reply, "NOAUTH Authentication required.");
-    else if (rq.spec != NULL && is_shutdown(&rq) && may(c, &rq))
+    else if (rq.spec != NULL && is_shutdown(&rq) && authority->allows(c, &rq))
         node_stop();
-    else if (rq.spec != NULL && is_heard(&rq) && may(c, &rq))
+    else if (rq.spec != NULL && is_heard(&rq) && authority->allows(c, &rq))
         run(c, &rq, reply);
     else
         refuse(c, rq.spec, reply);
@@ -94,7 +84,7 @@ static void hear(struct conn *c, void *unused)
     assert(worker_is_self(c->worker));
     uint8_t text[REQUEST_BYTES_MAX];
     (void)unused;
-    if (!is_quiet(c) || proxy_is_peer(c)) return;
+    if (!is_quiet(c) || (c->flags & CONN_PEER)) return;
     int64_t n = sock_peek(c->stream.fd, text, sizeof text);
     if (n <= 0) return;
     struct worker *w = c->worker;

@@ -3,14 +3,13 @@
 
 #include <stdio.h>
 
-#include "node/admin/slowlog.h"
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
-#include "node/txn/txn.h"
-#include "node/workspace/workspace.h"
+
+const struct effect_feed *dispatch_feed;
 
 /* ---- running a request of a connection */
 
@@ -209,7 +208,7 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
     uint64_t spent = clock_ticks() - ticks;
     uint64_t spent_ns = clock_ticks_to_ns(spent);
     shard_count_call(s, spent, spent_ns);
-    slowlog_judge(w, rq, spent_ns, reply->out->len - start);
+    worker_note_call(w, rq, spent_ns, reply->out->len - start);
     w->shard.ticks = clock_ticks();
     if (reply->errored) stat_bump(&s->failed, 1);
 }
@@ -405,7 +404,7 @@ static bool glances(struct worker *w, struct conn *c, struct request *rq, uint32
     return gather__glance(w, c, rq);
 }
 
-static void run_everywhere(struct worker *w, struct conn *c, struct request *rq)
+void dispatch_everywhere(struct worker *w, struct conn *c, struct request *rq)
 {
     if (!split__everywhere(w, c, rq)) run_here(w, c, rq);
 }
@@ -451,7 +450,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     case SPREAD_EVERY_SUM:
     case SPREAD_EVERY_CONCAT:
     case SPREAD_EVERY_OK:
-        if (!workspace_flush_in_slices(c, rq, run_everywhere)) run_everywhere(w, c, rq);
+        if (admit_passes(ADMIT_SLICES, c, rq)) dispatch_everywhere(w, c, rq);
         return;
     case SPREAD_CURSOR:
         if (held_back(w, c, rq)) return;
@@ -487,7 +486,7 @@ static void run_in_multi(struct worker *w, struct queued *q)
     w->running = c;
     if (spec != NULL) c->last_spec = spec;
     if (c->flags & CONN_TXN) {
-        if (txn_request(c, &q->rq)) place(w, c, &q->rq);
+        if (admit_passes(ADMIT_TXN, c, &q->rq)) place(w, c, &q->rq);
     } else if (!admit__request(w, c, &q->rq)) {
         if (c->skip_batch != w->batch_id) multi__abort(c); /* else it comes again */
     } else if (spec->flags & CMD_AT_ONCE)

@@ -5,6 +5,7 @@
 
 #include "node/worker.h"
 #include "shard/engine.h"
+#include "shard/script/script.h"
 
 struct push;
 
@@ -34,6 +35,7 @@ MUST_CHECK bool dispatch_hold_pushes(struct worker *w, struct push *list);
 void dispatch_fail_gated(struct worker *w);
 /* Hands a socket to another worker; false: its ring is full, keep it. */
 bool dispatch_hand_over(struct worker *w, struct worker *to, int fd, uint32_t kind);
+void dispatch_everywhere(struct worker *w, struct conn *c, struct request *rq); /* on every shard */
 void dispatch_merge_drop(struct merge *m); /* the connection is gone */
 
 /* ---- backpressure.c: true: c waits, because what w has to tell is far ahead of its delivery (push.h) */
@@ -52,23 +54,35 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
 /* ---- what scripts of any shard ask of the node */
+extern struct script_host script_host; /* parts set their own fields in `init` */
 /* Any data command, by its spread, while the other shards are paused; also for those of scripts. */
 /* All shards are w's until the second call: commands run by cross_run() on w->cross, which may name any key, each in the log
  * for itself. False: the node stops. */
 MUST_CHECK bool cross_take_all(struct worker *w);
 void cross_leave_all(struct worker *w);
 void multi_run_spread(struct cross *s, const struct request *rq, struct reply *reply);
-void script_widen(struct shard *s);
 bool script_run_here(struct shard *s, const struct request *rq, struct reply *reply);
 /* busy.c, for struct script_host */
 void busy_listen(void);
 bool busy_stops(bool wrote);
 bool busy_holds(const struct worker *w); /* a script that takes long; any thread */
-const char *script_refuses(const struct request *rq, uint16_t *slot);
 
-/* ---- ask.c: engine_ask() */
+/* ---- ask.c: engine_ask() on the shards of this node. foreign is NULL or says by slot what to leave out; it is freed. */
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
-                          engine_join *join, void *arg);
+                          engine_join *join, void *arg, bool *foreign);
+
+/* The stream that orders the effects of all shards for replicas (replication/psync/feed.h). It is NULL while there is none, and
+ * changes only while all shards are paused. */
+extern const struct effect_feed {
+    void (*flush)(void);
+    void (*part_begin)(struct shard *s);
+    void (*part_end)(struct shard *s, const struct tx *tx);
+    void (*publish)(bool sharded, struct bytes channel, struct bytes message);
+} * dispatch_feed;
+static inline void dispatch_flush_feed(void)
+{
+    if (unlikely(dispatch_feed != NULL)) dispatch_feed->flush();
+}
 
 /* ---- multishard.c: with each batch, after the messages that came before them */
 void multishard_take_posts(struct worker *w);

@@ -179,8 +179,6 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq,
                     struct reply *reply);
 /* A reply that shard_run() made for c. */
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start);
-/* The end of an error reply that was begun. */
-void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start);
 #define ERR_WAIT_NOMEM "OOM no memory for waiting"
 
 /* ---- merge.c */

@@ -62,6 +62,12 @@ static struct everywhere *everywhere_parts(struct call *call, everywhere_join *j
     return e;
 }
 
+void everywhere_reply_ok(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    (void)arg, (void)parts, (void)count;
+    reply_ok(c->reply);
+}
+
 void worker_everywhere(struct call *call, everywhere_part *part, everywhere_join *join, void *arg)
 {
     struct worker *w = call_conn(call)->worker;

@@ -10,6 +10,8 @@
 size_t merge__head(struct bytes wire, int64_t *count_out);
 /* The rest of what c has in this batch is not run, nor what runs now: again, when the flag is gone. */
 void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag);
+/* The end of an error reply that was begun. */
+void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start);
 void dispatch__reply_error(struct conn *c, const char *error);
 uint64_t dispatch__shards_of(struct worker *w, const struct request *rq); /* of its keys, as bits */
 bool multi__is_aborted(const struct conn *c);

@@ -99,7 +99,7 @@ static uint32_t count_together(const struct worker *w, const struct conn *c, con
     size_t argc = q->rq.argc, wire_bytes = q->rq.wire_bytes;
     uint32_t most = multishard__room(c), calls = 1;
     if (q->rq.spec->spread == SPREAD_SUM || !backpressure__takes_parts(w) ||
-        (c->flags & CONN_HEEDED))
+        (c->flags & CONN_INSPECTED))
         return 1;
     for (const struct queued *n = q + 1; n < end && n->conn == c && calls < most; n++) {
         if (n->rq.spec != q->rq.spec || !admit__is_free(w, c, &n->rq)) break;

@@ -6,13 +6,10 @@
  * group of the log. If there are several such shards it runs here while the others are paused (cross.c).
  * Commands about the connection run on its own shard when that is done, and take their places in the reply;
  * what they mean for the data commands behind them (SELECT, HELLO, CLIENT NO-TOUCH) is worked out before. */
-#include "node/acl/acl.h"
-#include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
-#include "node/pubsub/tracking.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/value.h"
@@ -32,13 +29,13 @@ struct body {
 };
 struct entry {
     const struct cmd_spec *spec;
+    const char *denied; /* the error, if the right to run it was lost after it was queued */
     uint64_t hash;
     uint32_t argc, wire_bytes;
     size_t bytes; /* to the next one: then lengths and data, as message__write_args */
     uint16_t slot;
     uint8_t db, proto;
     uint8_t access; /* enum exec_access */
-    uint8_t denied; /* enum acl_denied: since it was queued */
 };
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
               "what lies behind is aligned");
@@ -402,14 +399,14 @@ static void run_data(struct worker *w, struct cross *cross, const struct entry *
     struct request rq = request_of(w, e);
     size_t start = out->len;
     struct reply reply = {.out = out, .proto = e->proto};
-    if (likely(e->denied == ACL_OK)) {
-        tracking_call(w, &rq);
+    if (likely(e->denied == NULL)) {
+        (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
         if (cross != NULL)
             multi_run_spread(cross, &rq, &reply);
         else
             shard_run(&w->shard, &rq, &reply);
     } else {
-        reply_error(&reply, acl_why_not_any_more(e->denied));
+        reply_error(&reply, e->denied);
     }
     if (unlikely(reply.errored)) shard_count_error(&w->shard, out->data + start, out->len - start);
     arena_rewind(&w->args, mark);
@@ -744,10 +741,10 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
     c->exec_element = i;
     c->in_exec = true;
     w->running = c;
-    if (likely(e->denied == ACL_OK))
+    if (likely(e->denied == NULL))
         dispatch__call(w, c, &rq, &reply);
     else
-        reply_error(&reply, acl_why_not_any_more(e->denied));
+        reply_error(&reply, e->denied);
     w->running = NULL;
     c->in_exec = false;
     if (reply.errored && !j->dropped)
@@ -855,9 +852,7 @@ static void check_again(struct conn *c, struct entry *e, const struct session *s
 {
     struct arena_mark mark = arena_mark(&c->worker->args);
     struct request rq = request_of(c->worker, e);
-    struct acl_verdict v = acl_check(s->user, &rq);
-    if (v.denied != ACL_OK) acl_note(c, NULL, v, &rq, ACL_MULTI);
-    e->denied = (uint8_t)v.denied;
+    e->denied = authority->recheck(c, s->user, &rq);
     arena_rewind(&c->worker->args, mark);
 }
 
@@ -875,7 +870,7 @@ static void fill_in(struct conn *c, struct multi *m)
         e->proto = s.proto;
         e->access = s.access;
         if (unlikely(!acl_may_all(s.user))) check_again(c, e, &s);
-        if (e->spec->spread == SPREAD_CONN && e->denied == ACL_OK) follow_session(c, e, &s);
+        if (e->spec->spread == SPREAD_CONN && e->denied == NULL) follow_session(c, e, &s);
     }
 }
 
@@ -972,16 +967,17 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
 }
 
 /* In cluster mode: all keys are of one slot, and it is served here still. False: replied. */
-static bool is_served_here(struct conn *c, struct multi *m, struct reply *reply)
+static bool is_served_here(const struct worker_part *by, struct conn *c, struct multi *m,
+                           struct reply *reply)
 {
     struct worker *w = c->worker;
-    uint16_t slot = SLOTMAP_NONE;
+    uint16_t slot = UINT16_MAX /* none so far */;
     bool served = true;
     for (size_t at = sizeof(struct body); served && at < m->queue.len;) {
         struct entry *e = entry_at(&m->queue, at);
         struct arena_mark mark = arena_mark(&w->args);
         struct request rq = request_of(w, e);
-        served = cluster_admits_next(c, &rq, &slot, reply);
+        served = by->admit_exec(c, &rq, &slot, reply);
         arena_rewind(&w->args, mark);
         at += e->bytes;
     }
@@ -996,7 +992,12 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
         reply_error(reply, "ERR EXEC without MULTI");
         return false;
     }
-    if (unlikely(c->worker->map != NULL) && !is_served_here(c, m, reply)) {
+    bool served = true;
+    if (unlikely(c->worker->map != NULL)) {
+        FOR_PARTS(p, admit_exec)
+        served = served && is_served_here(p, c, m, reply);
+    }
+    if (!served) {
         struct gate nothing;
         if (multi__crosses(c, &shards)) cross__end(c->worker, 0, &nothing); /* the others go on */
         multi_reset(c);

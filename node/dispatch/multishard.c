@@ -15,7 +15,6 @@
  * connection takes no answers now, or has sent something else there before. */
 #include "node/dispatch/multishard_priv.h"
 
-#include "node/replication/psync/feed.h"
 #include "shard/base/log.h"
 
 #define OPEN_MAX                                                                                   \
@@ -96,7 +95,7 @@ static enum rc admit(void *ctx, struct tx_part *p)
     /* Of commands that go together each asks for memory itself. */
     uint32_t flags = t->call != NULL ? CMD_WRITE : t->spec->flags;
     enum rc rc = shard_may_run(&worker_of(ctx)->shard, flags, log_bytes(t, part_of(p)));
-    feed_flush(); /* what happened to its keys so far precedes it for replicas, too */
+    dispatch_flush_feed(); /* what happened to its keys so far precedes it for replicas, too */
     return rc;
 }
 
@@ -183,9 +182,9 @@ static void run_calls(struct worker *w, const struct multishard *t, struct part 
 static void run_together(struct worker *w, struct multishard *t, struct part *p)
 {
     worker_runs_for(w, asker_of_txn(t));
-    if (unlikely(feed_on)) feed_part_begin(&w->shard);
+    if (unlikely(dispatch_feed != NULL)) dispatch_feed->part_begin(&w->shard);
     run_calls(w, t, p);
-    if (unlikely(feed_on)) feed_part_end(&w->shard, &t->tx);
+    if (unlikely(dispatch_feed != NULL)) dispatch_feed->part_end(&w->shard, &t->tx);
     worker_runs_for_nobody(w);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
@@ -211,7 +210,7 @@ static void run_request(struct worker *w, struct multishard *t, struct part *p)
     if (t->spec->spread == SPREAD_GATHER) (void)buf_room(out, p->argc * (size_t)GATHER_GUESS_BYTES);
     bool writes = t->spec->flags & CMD_WRITE;
     worker_runs_for(w, asker_of_txn(t));
-    if (writes && unlikely(feed_on)) feed_part_begin(&w->shard);
+    if (writes && unlikely(dispatch_feed != NULL)) dispatch_feed->part_begin(&w->shard);
     if (writes) shard_tx_begin(&w->shard, t->txid, t->mask);
     if (unlikely(t->counted >> p->part.shard & 1))
         run_again(&w->shard, &rq, time_of(t), &reply, p != t->part);
@@ -220,7 +219,7 @@ static void run_request(struct worker *w, struct multishard *t, struct part *p)
     worker_runs_for_nobody(w);
     w->shard.run.known = NULL;
     if (writes) shard_tx_end(&w->shard);
-    if (writes && unlikely(feed_on)) feed_part_end(&w->shard, &t->tx);
+    if (writes && unlikely(dispatch_feed != NULL)) dispatch_feed->part_end(&w->shard, &t->tx);
     if (w->shard.gate_lsn > p->gate_lsn) p->gate_lsn = w->shard.gate_lsn;
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }

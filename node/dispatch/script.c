@@ -9,12 +9,13 @@
  *
  * Two scripts that want each other's shards would wait for each other: so one script at a time runs in this way in a node
  * (as in Redis any). Who waits for it pauses for others, and one that pauses others gives way to it (barrier.h). */
-#include "node/cluster/cluster.h"
+#include "node/commands.h"
+#include "node/dispatch/admit.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
-#include "node/pubsub/channels.h"
+#include "node/text.h"
 
 bool script__try_begin(void)
 {
@@ -69,7 +70,7 @@ static bool one_has_begun(void)
     return false;
 }
 
-void script_widen(struct shard *s)
+static void script_widen(struct shard *s)
 {
     assert(worker_is_held(node.workers[s->index]));
     struct worker *w = worker_self();
@@ -93,17 +94,22 @@ void script_widen(struct shard *s)
     w->widened = true;
 }
 
-const char *script_refuses(const struct request *rq, uint16_t *slot)
-{
-    struct worker *w = worker_self();
-    return likely(w->map == NULL) ? NULL : cluster_refuses_script(w, rq, slot);
-}
-
 /* Commands of the node's that look at no connection. */
 bool script_run_here(struct shard *s, const struct request *rq, struct reply *reply)
 {
-    if (rq->spec->script != IN_SCRIPT_RUNS) return channel_run_in_script(s, rq, reply);
+    (void)s;
+    if (rq->spec->script != IN_SCRIPT_RUNS) return false;
     struct call call = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .reply = reply};
     rq->spec->run_conn(&call);
     return true;
 }
+
+struct script_host script_host = {.find = commands_find,
+                                  .find_sub = commands_find_sub,
+                                  .refuse = admit_call,
+                                  .run_spread = multi_run_spread,
+                                  .widen = script_widen,
+                                  .run_here = script_run_here,
+                                  .listen = busy_listen,
+                                  .stops = busy_stops,
+                                  .version = REDIS_VERSION_SPOKEN};

@@ -63,7 +63,7 @@ bool write_batch__may(const struct worker *w, const struct request *rq)
 static bool may_begin(const struct worker *w, const struct conn *c)
 {
     if (!config.strict_order || c->unran > 0 || c->txns > 0 || c->returned_count > 0) return false;
-    if (c->session.reply_mode != REPLY_ON || (c->flags & CONN_HEEDED)) return false;
+    if (c->session.reply_mode != REPLY_ON || (c->flags & CONN_INSPECTED)) return false;
     return !w->shard.gated; /* they would wait for the disk: answer.c, tell_ran() */
 }
 

@@ -77,7 +77,10 @@ static bool has_handovers(const struct worker *w)
 const struct worker_part http_part = {.state_bytes = sizeof(struct inbox),
                                       .go_on = take_handovers,
                                       .pending = has_handovers,
-                                      .cron = http__take_sample};
+                                      .cron = http__take_sample,
+                                      .bind = http_bind,
+                                      .start = http_start,
+                                      .stop = http_stop};
 
 /* ---- on the thread of the HTTP connection */
 

@@ -2,7 +2,6 @@
  * the map says. */
 #include "node/cluster/change.h"
 #include "node/migration/export.h"
-#include "node/proxy/proxy.h"
 
 static const struct migration_worker *state_of(const struct call *c)
 {
@@ -276,7 +275,7 @@ static void run_migration(struct call *c)
 static void run_importslots(struct call *c)
 {
     if (!is_primary(c)) return;
-    proxy_keep_local(call_conn(c)); /* the definitions that follow are for this node alone */
+    call_conn(c)->flags |= CONN_LOCAL; /* the definitions that follow are for this node alone */
     migration__run_import(c);
 }
 

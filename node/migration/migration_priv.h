@@ -22,7 +22,8 @@ struct migration_worker {
     struct migration_client *clients; /* that wait, have a turn, or are drained */
 
     bool hidden[SLOT_COUNT];
-    bool hides, hide_due; /* the keyspace heeds `hidden`; slots that have left are not in it yet */
+    bool hides,
+        hide_due; /* the keyspace applies `hidden`; slots that have left are not in it yet */
 
     bool stale[SLOT_COUNT]; /* the keys of the slot are to be purged */
     uint32_t purge_slot;    /* none below it is stale */

@@ -34,6 +34,7 @@ static struct client *client_of(struct conn *c)
     struct client *client = c->part[CONN_PART(offload)];
     if (client != NULL) return client;
     client = c->part[CONN_PART(offload)] = mem_zalloc(MEM_CONN, sizeof *client);
+    c->flags |= CONN_LOADED;
     client->conn = c;
     return client;
 }
@@ -169,8 +170,9 @@ static bool went_cold(struct worker *w, const struct client *client, const struc
            tier_find_cold(offload_of(w)->tier, &key) != NULL;
 }
 
-bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
+static bool admit(struct conn *c, struct request *rq)
 {
+    struct worker *w = c->worker;
     struct offload *o = offload_of(w);
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;
     struct client *client = client_of(c);
@@ -184,6 +186,7 @@ bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
     }
     if ((client->put_off != 0 && c->commands >= client->put_off) || went_cold(w, client, rq)) {
         client->seen_until = client->put_off = 0;
+        c->flags |= CONN_LOADED;
         client->rechecked = c->commands;
     }
     if (client->batch == w->batch_id && c->commands <= client->seen_until) return true;
@@ -194,17 +197,12 @@ bool offload_admits(struct worker *w, struct conn *c, const struct request *rq)
     return false;
 }
 
-bool offload_covers_batch(const struct conn *c)
-{
-    const struct client *client = c->part[CONN_PART(offload)];
-    return client != NULL && client->put_off == 0 && !workspace_is_bound(c);
-}
-
 void offload__granted(struct claim *claim)
 {
     struct client *client = claim->client;
     if (claim->put_off != 0) {
         claim->last = claim->put_off - 1;
+        if (client->conn != NULL) client->conn->flags &= ~(uint32_t)CONN_LOADED;
         if (client->put_off == 0 || claim->put_off < client->put_off)
             client->put_off = claim->put_off;
     }
@@ -309,4 +307,5 @@ const struct worker_part offload_part = {.state_bytes = sizeof(struct offload),
                                          .go_on = go_on,
                                          .pass_end = pass_end,
                                          .pending = pending,
-                                         .conn_closed = conn_closed};
+                                         .conn_closed = conn_closed,
+                                         .admit[ADMIT_OFFLOAD] = admit};

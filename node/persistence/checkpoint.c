@@ -12,7 +12,6 @@
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
 #include "node/persistence/saving.h"
-#include "node/replication/group/flow.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
@@ -163,7 +162,8 @@ static enum rc cut_logs(struct worker *leader)
         struct worker *w = node.workers[i];
         shard_pass_end(&w->shard);
         snap_checkpoint_begin(part_of(w), run.cp);
-        flow_restate(w, part_of(w)->log);
+        FOR_PARTS(p, checkpoint)
+        p->checkpoint(w, part_of(w)->log);
         engines_restate(&w->shard, save_unit, part_of(w)->log);
     }
     script_each_library(save_library, part_of(node.workers[0])->log);

@@ -22,9 +22,6 @@
 #include "node/persistence/dump_file.h"
 #include "node/persistence/dump_unit.h"
 #include "node/persistence/saving.h"
-#include "node/replication/part.h"
-#include "node/replication/psync/staging.h"
-#include "node/replication/role.h"
 #include "node/text.h"
 #include "shard/base/cpu.h"
 #include "shard/base/crc.h"
@@ -282,7 +279,7 @@ static void *write_to_sink(void *arg)
 static bool is_data(uint8_t db, const struct record *r)
 {
     (void)r;
-    return !staging_owns(db);
+    return db < STAGING_FIRST_DB || !node.load.stages;
 }
 
 static enum rc begin_walks(struct worker *leader)
@@ -398,7 +395,7 @@ static void give_up_stop(void)
                 "NOSAVE stops it without that");
     handover_cancel();
     if (run.last_tries > 0) pause_writes(false);
-    replication_wake(UINT64_MAX, WAKE_PAUSE);
+    pause_look_everywhere();
     run.last_tries = 0;
     atomic_store(&run.whole, false);
     atomic_store(&run.last, false);
@@ -457,12 +454,16 @@ bool dump_is_due_at_stop(void)
     char points[256];
     config_text("save", points);
     return !config.appendonly && points[0] != 0 && !node_loading() &&
-           !(atomic_load(&role_limits) & ROLE_LOADING);
+           !(atomic_load(&node.role_limits) & ROLE_LOADING);
 }
 
-void dump_and_stop(void)
+static bool save_before_stop(const sigset_t *signals, const char *signal_name)
 {
+    (void)signals;
+    if (!dump_is_due_at_stop()) return false;
+    log_notice("stop", "%s received: saving all keys first", signal_name);
     atomic_store(&run.stop_asked, true);
+    return true;
 }
 
 bool dump_is_last(void)
@@ -494,7 +495,8 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
     if (atomic_exchange(&run.stop_asked, false)) dump_last(w);
     if (saving_now() != NULL || dump_is_last()) return;
-    if (atomic_load(&role_limits) & ROLE_LOADING) return; /* a full sync has dropped the keys */
+    if (atomic_load(&node.role_limits) & ROLE_LOADING)
+        return; /* a full sync has dropped the keys */
     if (is_due(w)) (void)dump_begin(w);
 }
 
@@ -520,8 +522,11 @@ static bool owes(const struct worker *w)
     return part_of(w)->out != NULL || (w->index == 0 && (runs || run.waiters != NULL));
 }
 
-const struct worker_part dump_part = {
-    .state_bytes = sizeof(struct snap_pieces), .open = open_part, .cron = cron, .owes = owes};
+const struct worker_part dump_part = {.state_bytes = sizeof(struct snap_pieces),
+                                      .open = open_part,
+                                      .cron = cron,
+                                      .owes = owes,
+                                      .before_stop = save_before_stop};
 
 /* ---- for INFO */
 

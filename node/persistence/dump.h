@@ -34,9 +34,7 @@ MUST_CHECK bool dump_send(struct worker *w, const struct dump_sink *sink); /* fa
 
 /* Without a log, and with save points, all keys are saved before the node stops, as redis-server does. Any thread. */
 bool dump_is_due_at_stop(void);
-/* Saves them, then the node stops; it goes on if that fails. Any thread. */
-void dump_and_stop(void);
-/* The same on worker 0, where dump_wait() may follow. Writes are held meanwhile. */
+/* Saves them, then the node stops; it goes on if that fails. On worker 0, where dump_wait() may follow. Writes are held meanwhile. */
 void dump_last(struct worker *w);
 /* That is under way: snapshots for replicas have to give way. Any thread. */
 bool dump_is_last(void);

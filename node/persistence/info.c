@@ -6,15 +6,13 @@
 #include "node/persistence/import/import.h"
 #include "node/persistence/load.h"
 #include "node/persistence/saving.h"
-#include "node/replication/psync/staging.h"
-#include "node/replication/role.h"
 
 void loading_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    bool syncs = atomic_load(&role_limits) & ROLE_LOADING;
+    bool syncs = atomic_load(&node.role_limits) & ROLE_LOADING;
     info_i64(w, "loading", node_loading() || syncs);
-    info_i64(w, "async_loading", staging_loads() && !syncs);
+    info_i64(w, "async_loading", node.load.syncs && !syncs);
     struct checkpoint_facts c;
     struct dump_facts d;
     checkpoint_facts(&c);

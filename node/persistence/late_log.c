@@ -2,7 +2,6 @@
 
 #include <unistd.h>
 
-#include "node/cdc/cdc.h"
 #include "node/config/config.h"
 #include "node/dispatch/gate.h"
 #include "node/persistence/checkpoint.h"
@@ -178,7 +177,8 @@ static void *close_set(void *io)
     struct buf why;
     buf_init(&why, MEM_NODE);
     log_set_thread("late-log");
-    cdc_release_log();
+    FOR_PARTS(p, release_log)
+    p->release_log();
     enum rc rc = RC_OK;
     if (late.saved) {
         (void)unlink("log/IMPORT");

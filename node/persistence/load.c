@@ -19,8 +19,10 @@
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
 #include "node/persistence/checkpoint.h"
+#include "node/persistence/dump_file.h"
 #include "node/persistence/import/import.h"
 #include "node/persistence/log_check.h"
+#include "node/persistence/log_copy.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"
@@ -207,7 +209,7 @@ bool load_step(enum node_phase phase, const sigset_t *signals, const char *doing
     return wait_workers(signals, doing);
 }
 
-bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
+static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
 {
     *failed_out = false;
     node.load.start_wall_us = clock_wall_us(&clock_real);
@@ -357,10 +359,21 @@ static void follow(struct worker *w, struct loading *l)
     report(!l->failed);
 }
 
-void load__run(struct worker *w)
+static void load_shard(struct worker *w)
 {
     struct loading l = {.worker = w, .quiet = {.fire = on_quiet_over}};
     reactor_arm(&w->shard.reactor, &l.quiet, QUIET_MS);
     follow(w, &l);
     if (timer_armed(&l.quiet)) timer_cancel(w->shard.reactor.timers, &l.quiet);
 }
+
+static int run_tool(struct io *io)
+{
+    if (config.copy_log[0] != NULL) return log_copy_run(io);
+    if (config.decrypt_dump[0] != NULL)
+        return dump_file_decrypt(io, config.decrypt_dump[0], config.decrypt_dump[1]);
+    return config.check_log ? log_check_run(io) : -1;
+}
+
+const struct worker_part load_part = {
+    .run_tool = run_tool, .load = load_node, .load_shard = load_shard};

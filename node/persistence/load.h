@@ -7,15 +7,6 @@
 
 #include "node/worker.h"
 
-/* Signals of main's waits: the two that stop, and the one by which workers ring. */
-#define LOAD_BELL SIGUSR1
-
-/* Main thread, the workers run: until they serve. False: a stop was asked for (node.stopping is set), or
- * *failed_out and why was logged. */
-MUST_CHECK bool load_node(struct io *io, const sigset_t *signals, bool *failed_out);
-/* A worker's part of it, on its thread. Returns when it serves, or the node stops. */
-void load__run(struct worker *w);
-
 /* ---- steps of others, between OPENS and SERVES (import/start.c) */
 
 /* Main: all workers take it. False: a stop, or one failed. */

@@ -9,6 +9,7 @@
 
 #include "node/config/config.h"
 #include "node/node.h"
+#include "node/persistence/checkpoint.h"
 #include "shard/base/log.h"
 
 /* Unlike a start it creates nothing: a wrong path must not become a directory. */
@@ -75,4 +76,15 @@ int log_check_run(struct io *io)
     buf_free(&why);
     if (fflush(stdout) != 0 && code == LOG_CHECK_OK) code = LOG_CHECK_FAILED;
     return (int)code;
+}
+
+struct journal_opts node_journal_opts(bool repair)
+{
+    return (struct journal_opts){.dir = node.dir,
+                                 .logs = node.shards,
+                                 .fsync = config.appendfsync,
+                                 .segment_bytes = SEGMENT_BYTES,
+                                 .repair = repair,
+                                 .keep_s = checkpoint_opts.retention_s,
+                                 .clock = &clock_real};
 }

@@ -18,7 +18,7 @@ enum log_check_exit {
  * fails. Changes files only with config.log_repair and only if the log is damaged. */
 int log_check_run(struct io *io);
 
-/* How the node opens its logs: the settings of this start. Borrows node.dir. In main.c. */
+/* How the node opens its logs: the settings of this start. Borrows node.dir. */
 struct journal_opts node_journal_opts(bool repair);
 
 #endif

@@ -1,6 +1,7 @@
 /* The proxy's state of a connection, and the worker part that drives it. Callbacks of sockets and timers only put a client
  * on the ready list; jobs end in one place, at the start of a pass. */
 #include "node/proxy/proxy_priv.h"
+#include "shard/exec/engines.h"
 
 void proxy__wake(void *client)
 {
@@ -73,15 +74,15 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->map != NULL) worker_each_conn(w, cron_of_conn, NULL);
 }
 
-static void init_tables(void)
+static bool init(void)
 {
     peer__init();
+    engine_set_ask(proxy_ask);
+    return true;
 }
 
 static bool open_part(struct worker *w)
 {
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    (void)pthread_once(&once, init_tables);
     dial__listen(w, true);
     return true;
 }
@@ -95,6 +96,11 @@ static void close_part(struct worker *w)
         mem_free(MEM_CLUSTER, pw->fragment_of_slot, SLOT_COUNT * sizeof *pw->fragment_of_slot);
 }
 
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    t->blocks_elsewhere = proxy_blocks(c);
+}
+
 const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker),
                                        .cluster_only = true,
                                        .open = open_part,
@@ -102,4 +108,9 @@ const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker
                                        .pending = pending,
                                        .cron = cron,
                                        .conn_closed = conn_closed,
-                                       .close = close_part};
+                                       .close = close_part,
+                                       .init = init,
+                                       .admit[ADMIT_UNKNOWN] = proxy_peer_command,
+                                       .admit[ADMIT_ROUTE] = proxy_admit,
+                                       .conn_opened = proxy_accepted,
+                                       .conn_describe = describe};

@@ -4,6 +4,7 @@
 
 #include "node/cluster/cluster.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/replication/group/flow.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
@@ -41,10 +42,14 @@ static struct {
     uint64_t tag, until_ms;
 } turns[DIALS_AT_ONCE];
 
-void proxy_take_bulk(const struct bus_bulk *bulk)
+static void on_bulk(const struct bus_bulk *bulk)
 {
     assert(worker_is_self(NULL));
     static uint32_t accepted;
+    if (bulk->kind != BUS_KIND_PROXY) {
+        flow_take_bulk(bulk);
+        return;
+    }
     for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)
         if (turns[i].tag == bulk->tag) turns[i].until_ms = 0;
     uint32_t to = bulk->tag != 0 ? (uint32_t)bulk->tag % SHARDS_MAX : accepted++ % node.shards;
@@ -69,7 +74,8 @@ static void dial_oldest(struct loop *l)
     if (loop_bus(l) != NULL && bus_find(loop_bus(l), d->node) != NULL)
         bus_dial_bulk(loop_bus(l), d->node, BUS_KIND_PROXY, d->tag);
     else
-        proxy_take_bulk(&(struct bus_bulk){.node.id = d->node, .tag = d->tag, .fd = -1});
+        on_bulk(&(struct bus_bulk){
+            .kind = BUS_KIND_PROXY, .node.id = d->node, .tag = d->tag, .fd = -1});
     mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
@@ -83,7 +89,13 @@ static void dial_some(struct loop *l)
         }
 }
 
-const struct loop_part proxy_loop_part = {.on_turn = dial_some};
+/* At every tick, for the bus is opened anew when the node joins another cluster. */
+static void take_bulk(struct loop *l)
+{
+    if (loop_bus(l) != NULL) bus_take_bulk(loop_bus(l), on_bulk);
+}
+
+const struct loop_part proxy_loop_part = {.tick = take_bulk, .on_turn = dial_some};
 
 static void queue_dial(struct loop_post *post, struct loop *l)
 {

@@ -16,14 +16,9 @@ bool *proxy_foreign_slots(const struct worker *w)
     return foreign;
 }
 
-uint64_t proxy_foreign_keys(const struct worker *w, const bool *foreign)
-{
-    return db_count_in(w->shard.ks, 0, foreign);
-}
-
 static void count_own(struct worker *w, void *foreign, struct buf *out)
 {
-    uint64_t keys = db_count(w->shard.ks, 0) - proxy_foreign_keys(w, foreign);
+    uint64_t keys = db_count(w->shard.ks, 0) - db_count_in(w->shard.ks, 0, foreign);
     buf_add(out, &keys, sizeof keys);
 }
 

@@ -27,15 +27,11 @@ bool peer__open(struct worker *w, const struct bus_bulk *bulk)
     if (bulk->tls != NULL) conn__adopt_tls(c, bulk->tls);
     c->session.user = ACL_PEER;
     c->session.authenticated = true;
-    proxy__client(c)->peer.is = true;
+    (void)proxy__client(c);
+    c->flags |= CONN_PEER;
     buf_add_bytes(&c->out, buf_bytes(&bulk->unsent));
     conn__dirty(c);
     return true;
-}
-
-bool proxy_is_peer(const struct conn *c)
-{
-    return proxy__of(c) != NULL && proxy__of(c)->peer.is;
 }
 
 uint64_t peer__layout(const struct slotmap *m)
@@ -52,7 +48,7 @@ uint64_t peer__layout(const struct slotmap *m)
 bool peer__layout_held(struct call *c)
 {
     const struct conn *conn = call_conn(c);
-    bool held = conn != NULL && proxy_is_peer(conn) &&
+    bool held = conn != NULL && conn_is_peer(conn) &&
                 proxy__of(conn)->peer.layout == peer__layout(conn->worker->map);
     if (!held) reply_error(c->reply, RESEND_ERROR);
     return held;
@@ -121,11 +117,6 @@ static void run_session(struct call *call)
 
 /* ---- the fence */
 
-void proxy_fence(struct conn *c)
-{
-    if (proxy_is_peer(c)) proxy__of(c)->peer.fenced = true;
-}
-
 static void run_resume(struct call *call)
 {
     proxy__of(call_conn(call))->peer.fenced = false;
@@ -146,7 +137,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
             "has other rules. Define the user alike on all nodes");
     else
         return true;
-    proxy_fence(c); /* if that was MULTI, its commands must not run one by one */
+    proxy__of(c)->peer.fenced = true; /* if that was MULTI, its commands must not run one by one */
     return false;
 }
 
@@ -187,11 +178,11 @@ void peer__init(void)
     commands[7] = derive("dbsize", "@DEFINITIONS", 1, definitions__run_list);
 }
 
-const struct cmd_spec *proxy_peer_command(const struct conn *c, const struct request *rq)
+bool proxy_peer_command(struct conn *c, struct request *rq)
 {
-    if (!proxy_is_peer(c) || (c->flags & CONN_MULTI)) return NULL;
+    if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) return false;
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
-            return &commands[i];
-    return NULL;
+            rq->spec = &commands[i];
+    return rq->spec != NULL;
 }

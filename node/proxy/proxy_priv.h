@@ -3,8 +3,16 @@
 #define MOON_NODE_PROXY_PROXY_PRIV_H
 
 #include "cluster/topology/slotmap.h"
+#include "node/cluster/cluster.h"
 #include "node/proxy/proxy.h"
 #include "node/replication/group/link.h"
+#include "shard/engine.h"
+
+enum proxy_verdict {
+    PROXY_LOCAL, /* this node runs or refuses it as usual */
+    PROXY_QUEUE, /* MULTI queues it, wherever its keys are */
+    PROXY_TAKEN, /* it was forwarded or refused, or it waits for its turn */
+};
 
 #define NO_SLOT 0xffffu
 #define MANY_SLOTS 0xfffeu
@@ -69,7 +77,7 @@ struct upstream {
     uint64_t tag;           /* names it in a dial */
     struct flow_link *link; /* NULL: being dialled */
     bool lost;              /* the node cannot be reached, or has failed */
-    bool fenced;            /* the peer may be refusing requests: proxy_fence() */
+    bool fenced;            /* the peer may be refusing requests, after one that it refused */
     uint32_t silent_s;
     struct buf early;   /* requests, until there is a link */
     struct buf session; /* as the peer knows it */
@@ -82,7 +90,7 @@ struct proxy_client {
     struct worker *worker;
     struct conn *conn; /* NULL: closed; freed in the next pass */
     struct proxy_client *next_ready;
-    bool ready, wrote, saw_eof, stays_local;
+    bool ready, wrote, saw_eof;
     bool on_proxy_port;
     struct proxy_job *jobs, *last_job;
     uint32_t jobs_count;
@@ -96,7 +104,7 @@ struct proxy_client {
         bool asking;   /* on the node that imports the slot */
     } watch;
     struct { /* the connection is the far end of an upstream */
-        bool is, fenced, denied;
+        bool fenced, denied;
         uint64_t layout; /* 0: any */
     } peer;
 };
@@ -196,5 +204,17 @@ job_merge replies__first, replies__workspace, replies__sum, replies__by_key, rep
 
 /* ---- scatter.c */
 cmd_run_conn scatter__answer, scatter__answer_clock;
+
+/* ---- what the part calls (client.c) */
+bool proxy_admit(struct conn *c, struct request *rq); /* ADMIT_ROUTE */
+bool proxy_peer_command(struct conn *c,
+                        struct request *rq); /* ADMIT_UNKNOWN: the commands that only peers have */
+bool proxy_blocks(const struct conn *c);     /* c waits in a blocking command that was forwarded */
+void proxy_accepted(struct conn *c);
+/* engine_ask() over all primaries, or over the shards of this node if they are all there is to ask. */
+void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
+               engine_join *join, void *arg);
+/* By slot: does another group answer for it? The caller frees SLOT_COUNT bytes of MEM_REPLY. */
+bool *proxy_foreign_slots(const struct worker *w);
 
 #endif

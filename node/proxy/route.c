@@ -1,10 +1,12 @@
 /* Which requests leave this node, for which nodes, and when. */
 #include "node/acl/acl.h"
 #include "node/cluster/cluster.h"
+#include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/forward.h"
+#include "node/migration/migration.h"
 #include "node/proxy/proxy_priv.h"
-#include "node/pubsub/heed.h"
+#include "node/replication/group/flow.h"
 #include "node/workspace/workspace.h"
 #include "shard/rt/sock.h"
 
@@ -74,7 +76,8 @@ bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
         dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
         return false;
     }
-    if ((c->flags & CONN_HEEDED) && !heed_request(c->worker, c, rq)) return false;
+    struct request inspected = *rq; /* these steps do not rewrite it */
+    if ((c->flags & CONN_INSPECTED) && !admit_inspect(c, &inspected)) return false;
     proxy__client(c)->wrote |= (rq->spec->flags & MAY_WRITE) != 0;
     return true;
 }
@@ -220,32 +223,51 @@ static bool is_proxied(const struct conn *c)
            !c->session.readonly && c->session.user != ACL_NODE && multi_watched(c) == 0;
 }
 
-void proxy_attach(struct conn *c)
-{
-    (void)proxy__client(c);
-}
-
-void proxy_accepted(struct conn *c, int fd)
+void proxy_accepted(struct conn *c)
 {
     if (!config.cluster_enabled || (config.proxy_port | config.proxy_tls_port) == 0 ||
         (c->flags & (CONN_UNIX | CONN_CLOSING)))
         return;
-    if (sock_local_port(fd) == (c->flags & CONN_TLS ? config.proxy_tls_port : config.proxy_port))
+    if (sock_local_port(c->stream.fd) ==
+        (c->flags & CONN_TLS ? config.proxy_tls_port : config.proxy_port))
         proxy__client(c)->on_proxy_port = true;
 }
 
-void proxy_keep_local(struct conn *c)
-{
-    proxy__client(c)->stays_local = true;
-}
-
-enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
+static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
 {
     const struct rule *rule = &rules[rq->spec->proxy];
     assert(rq->spec->proxy != 0);
-    if (proxy_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
-    if (proxy__of(c) != NULL && proxy__of(c)->stays_local) return after_jobs(c, rq);
+    if (conn_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
+    if (c->flags & CONN_LOCAL) return after_jobs(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);
     if (!in_any_mode && !is_proxied(c)) return after_jobs(c, rq);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
+}
+
+/* False: replied, or it waits. */
+static bool is_served_here(struct conn *c, const struct request *rq)
+{
+    if (unlikely(migration_moving[c->worker->index])) {
+        enum migration_verdict verdict = migration_admit(c, rq);
+        if (verdict != MIGRATION_ROUTE)
+            return verdict == MIGRATION_ASKED && flow_admits(c->worker, c, rq);
+    }
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);
+    if (c->skip_batch != c->worker->batch_id) dispatch__refusal_end(c, &reply, start);
+    return false;
+}
+
+bool proxy_admit(struct conn *c, struct request *rq)
+{
+    bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
+                  !workspace_is_bound(c);
+    enum proxy_verdict verdict =
+        direct && rq->spec->keys.first > 0 ? PROXY_LOCAL : proxy__route(c, rq);
+    if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
+    if (is_served_here(c, rq)) return admit_locally(c, rq);
+    /* What a peer has sent behind a refused request is refused too. */
+    if (conn_is_peer(c) && c->skip_batch != c->worker->batch_id) proxy__of(c)->peer.fenced = true;
+    return false;
 }

@@ -2,6 +2,7 @@
  * one node, so scores, orders and groups are those of one index over all keys. TEMPORAL.SNAPSHOT_AT asks likewise. */
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
+#include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 
@@ -30,14 +31,21 @@ static void reply_parts(struct call *c, void *arg, const struct bytes *parts, ui
         reply_bulk(c->reply, parts[i]);
 }
 
+/* Another node is told only about the slots that this group answers for. */
+static bool *foreign_for(const struct conn *c)
+{
+    return conn_is_peer(c) ? proxy_foreign_slots(c->worker) : NULL;
+}
+
 void scatter__answer(struct call *c)
 {
-    dispatch_ask_engines(c, search(), c->argv[1], reply_parts, NULL);
+    dispatch_ask_engines(c, search(), c->argv[1], reply_parts, NULL, foreign_for(call_conn(c)));
 }
 
 void scatter__answer_clock(struct call *c)
 {
-    dispatch_ask_engines(c, &temporal_engine, c->argv[1], reply_parts, NULL);
+    dispatch_ask_engines(c, &temporal_engine, c->argv[1], reply_parts, NULL,
+                         foreign_for(call_conn(c)));
 }
 
 /* ---- on the client's node */
@@ -84,19 +92,20 @@ bool proxy_searches_other_nodes(const struct worker *w)
     return w->map != NULL && route__has_other_groups(w);
 }
 
-bool proxy_scatter(struct call *c, const struct engine *engine, struct bytes question,
-                   engine_join *join, void *arg)
+void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
+               engine_join *join, void *arg)
 {
     struct conn *conn = call_conn(c);
     struct worker *w = conn->worker;
     bool clock = engine == &temporal_engine;
     if (w->map == NULL || (engine != search() && !clock) || (conn->flags & CONN_CLOSING) ||
-        proxy_is_peer(conn) || !route__has_other_groups(w))
-        return false;
+        conn_is_peer(conn) || !route__has_other_groups(w)) {
+        dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
+        return;
+    }
     const struct bytes argv[] = {bytes_of(clock ? "@CLOCK" : "@ASK"), question};
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
     *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};
     job__add_primaries(s->job, argv, COUNT_OF(argv));
     worker_ask(c, w->index, submit, join_nodes, s);
-    return true;
 }

@@ -154,8 +154,3 @@ void book_close(struct book *b, struct page *p)
     mem_free(MEM_CONN, b->chain, b->cap * sizeof *b->chain);
     *b = (struct book){.pages = 0};
 }
-
-size_t page_bytes(const struct page *p)
-{
-    return sizeof *p + p->len + p->who.cap * sizeof *p->who.at;
-}

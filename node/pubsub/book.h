@@ -53,7 +53,6 @@ struct page *book_find(const struct book *b, uint64_t hash, struct bytes name); 
 /* The same; makes it. NULL: no memory. Who enters nobody then closes it again. */
 MUST_CHECK struct page *book_open(struct book *b, uint64_t hash, struct bytes name);
 void book_close(struct book *b, struct page *p); /* with all who are entered; p is gone */
-size_t page_bytes(const struct page *p);
 /* All pages: for (uint32_t i = 0; i < b->chains; i++) for (p = b->chain[i]; p != NULL; p = p->next). */
 
 #endif

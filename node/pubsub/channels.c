@@ -2,11 +2,10 @@
  * first. */
 #include "node/pubsub/channels.h"
 
-#include "node/cluster/cluster.h"
 #include "node/commands.h"
+#include "node/dispatch/dispatch.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
-#include "node/replication/psync/feed.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 
@@ -115,7 +114,7 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
                                     struct bytes message)
 {
-    feed_publish(kind == CHANNEL_SHARD, channel, message);
+    if (dispatch_feed != NULL) dispatch_feed->publish(kind == CHANNEL_SHARD, channel, message);
     if (w->map != NULL) cluster_publish(w, kind == CHANNEL_SHARD, channel, message);
     return channel_publish(w, kind, channel, message);
 }
@@ -144,5 +143,29 @@ static void close_part(struct worker *w)
     buf_free(&pubsub_of(w)->heard);
 }
 
-const struct worker_part pubsub_part = {
-    .state_bytes = sizeof(struct pubsub), .open = open_part, .close = close_part};
+static bool run_here(struct shard *s, const struct request *rq, struct reply *reply)
+{
+    return script_run_here(s, rq, reply) || channel_run_in_script(s, rq, reply);
+}
+
+static bool init(void)
+{
+    script_host.run_here = run_here;
+    return true;
+}
+
+/* What c or a neighbour published before c unsubscribes is still for c, and arrives in the next pass. */
+static bool admit_after_pushes(struct conn *c, struct request *rq)
+{
+    if (!(rq->spec->flags & CMD_WHILE_SUBSCRIBED) || !push_waits(c->worker) ||
+        !channel_waits_once(c))
+        return true;
+    c->skip_batch = c->worker->batch_id;
+    return false;
+}
+
+const struct worker_part pubsub_part = {.state_bytes = sizeof(struct pubsub),
+                                        .open = open_part,
+                                        .close = close_part,
+                                        .init = init,
+                                        .admit[ADMIT_PUSHES] = admit_after_pushes};

@@ -1,11 +1,8 @@
-/* Lines are written by the worker that runs the command, and told once per pass. */
-#include "node/pubsub/monitor.h"
-
-#include "node/acl/acl.h"
+/* MONITOR: connections that are told of every command that runs, on any shard. While there is none it costs nothing.
+ * Lines are written by the worker that runs the command, and told once per pass. */
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/book.h"
-#include "node/pubsub/heed.h"
 #include "node/push.h"
 
 #define KEEP_BYTES (64u << 10)
@@ -21,7 +18,7 @@ static struct monitors *monitors_of(const struct worker *w)
     return part_state(w, monitor);
 }
 
-bool monitor_on(void)
+static bool monitor_on(void)
 {
     return unlikely(atomic_load_explicit(&listening, memory_order_relaxed) != 0);
 }
@@ -69,7 +66,7 @@ static void add_queued(struct conn *c, const struct request *rq, void *ctx)
     add_line(c->worker, c->peer, c->session.db, rq);
 }
 
-void monitor_request(struct worker *w, struct conn *c, const struct request *rq)
+static void monitor_request(struct worker *w, struct conn *c, const struct request *rq)
 {
     if (c->monitored == c->commands || c->session.user == ACL_NODE) return;
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return; /* it is queued */
@@ -78,7 +75,7 @@ void monitor_request(struct worker *w, struct conn *c, const struct request *rq)
     add_line(w, c->peer, c->session.db, rq);
 }
 
-void monitor_call(struct worker *w, const struct request *rq)
+static void monitor_call(struct worker *w, const struct request *rq)
 {
     add_line(w, "lua", rq->key.db, rq);
 }
@@ -105,12 +102,12 @@ static void end_pass(struct worker *w)
 
 /* ---- who listens */
 
-bool monitor_is(const struct conn *c)
+static bool monitor_is(const struct conn *c)
 {
     return idset_find(&monitors_of(c->worker)->who, c->id) != NULL;
 }
 
-void monitor_leave(struct conn *c)
+static void monitor_leave(struct conn *c)
 {
     struct idset *who = &monitors_of(c->worker)->who;
     if (!idset_drop(who, c->id) || who->count > 0) return;
@@ -121,18 +118,10 @@ static void begin_part(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
-    heed_everyone(w);
+    conn_inspect_all(w);
 }
 
 /* Who has gone meanwhile has left already. */
-static void begun(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    (void)arg;
-    (void)parts;
-    (void)count;
-    reply_ok(c->reply);
-}
-
 static void run_monitor(struct call *c)
 {
     struct conn *conn = call_conn(c);
@@ -145,7 +134,7 @@ static void run_monitor(struct call *c)
     }
     (void)idset_add(&monitors_of(conn->worker)->who, conn->id, conn->index);
     atomic_fetch_or_explicit(&listening, UINT64_C(1) << conn->worker->index, memory_order_relaxed);
-    worker_everywhere(c, begin_part, begun, NULL);
+    worker_everywhere(c, begin_part, everywhere_reply_ok, NULL);
 }
 
 // clang-format off
@@ -170,8 +159,33 @@ static void close_part(struct worker *w)
     idset_free(&monitors_of(w)->who);
 }
 
+static bool admit(struct conn *c, struct request *rq)
+{
+    if (!monitor_on()) return true;
+    if (dispatch_waits_for_pushes(c->worker, c)) return false; /* reads are told, too */
+    monitor_request(c->worker, c, rq);
+    return true;
+}
+
+static const char *admit_call(struct worker *w, const struct request *rq, bool wrote)
+{
+    (void)wrote;
+    if (monitor_on()) monitor_call(w, rq);
+    return NULL;
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    t->monitor = monitor_is(c);
+    t->all_inspected |= monitor_on();
+}
+
 const struct worker_part monitor_part = {.state_bytes = sizeof(struct monitors),
                                          .open = open_part,
                                          .pass_end = end_pass,
                                          .conn_closed = monitor_leave,
-                                         .close = close_part};
+                                         .close = close_part,
+                                         .admit[ADMIT_MONITOR] = admit,
+                                         .admit_call[CALL_MONITOR] = admit_call,
+                                         .conn_reset = monitor_leave,
+                                         .conn_describe = describe};

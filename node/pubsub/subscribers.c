@@ -6,7 +6,10 @@
 
 #include <pthread.h>
 
-#include "node/pubsub/heed.h"
+#include <stdio.h>
+
+#include "node/commands.h"
+#include "node/dispatch/dispatch.h"
 #include "shard/base/glob.h"
 #include "shard/base/hash.h"
 
@@ -176,7 +179,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
         c->part[CONN_PART(subscribers)] = mem_zalloc(MEM_CONN, sizeof(struct subscriptions));
     (void)idset_add(&p->who, c->id, c->index);
     (void)idset_add(&subscriptions_of(c)->of[kind], (uintptr_t)p, 0);
-    heed_conn(c);
+    conn_review(c);
     return CHANNEL_NEW;
 }
 
@@ -195,7 +198,7 @@ static void forget_if_none(struct conn *c)
         if (s->of[kind].count > 0) return;
     mem_free(MEM_CONN, s, sizeof *s);
     c->part[CONN_PART(subscribers)] = NULL;
-    heed_conn(c);
+    conn_review(c);
 }
 
 bool channel_unsubscribe(struct conn *c, enum channel_kind kind, struct bytes name)
@@ -237,7 +240,7 @@ void channel_leave_kind(struct conn *c, enum channel_kind kind)
     forget_if_none(c);
 }
 
-void channel_leave_all(struct conn *c)
+static void channel_leave_all(struct conn *c)
 {
     for (uint32_t kind = 0; kind < CHANNEL_KINDS; kind++)
         channel_leave_kind(c, kind);
@@ -255,6 +258,31 @@ static size_t conn_bytes(const struct conn *c)
     return bytes;
 }
 
+/* In RESP2 a message looks like a reply: clients that get some may send only what is answered in the same form. */
+static bool admit(struct conn *c, struct request *rq)
+{
+    if (c->session.proto != 2 || (rq->spec->flags & CMD_WHILE_SUBSCRIBED) || !channel_any(c))
+        return true;
+    char text[256];
+    (void)snprintf(text, sizeof text,
+                   "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / "
+                   "RESET are allowed in this context",
+                   commands_full_name(rq->spec));
+    dispatch_refuse(c, rq, text);
+    return false;
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    t->subscriber = channel_any(c);
+    t->channels = channel_count(c, CHANNEL_PLAIN);
+    t->patterns = channel_count(c, CHANNEL_PATTERN);
+    t->shard_channels = channel_count(c, CHANNEL_SHARD);
+}
+
 const struct worker_part subscribers_part = {.state_bytes = sizeof(struct subscribers),
                                              .conn_closed = channel_leave_all,
-                                             .conn_bytes = conn_bytes};
+                                             .conn_bytes = conn_bytes,
+                                             .admit[ADMIT_SUBSCRIBED] = admit,
+                                             .conn_reset = channel_leave_all,
+                                             .conn_describe = describe};

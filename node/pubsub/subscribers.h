@@ -17,7 +17,6 @@ struct bytes channel_some(struct conn *c, enum channel_kind kind);    /* one of 
 void channel_each_of(const struct conn *c, enum channel_kind kind,
                      void (*each)(void *ctx, struct bytes name), void *ctx);
 void channel_leave_kind(struct conn *c, enum channel_kind kind);
-void channel_leave_all(struct conn *c); /* RESET */
 bool channel_any(const struct conn *c); /* it gets messages: prefixes do not count */
 bool channel_waits_once(
     struct conn *c); /* true once for each request of c, if it has subscriptions */

@@ -8,7 +8,6 @@
 
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
-#include "node/pubsub/heed.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracked.h"
 #include "node/push.h"
@@ -384,16 +383,6 @@ static void set_reader(struct conn *c, bool reads)
     (void)pthread_mutex_unlock(&readers_lock);
 }
 
-void tracking_call(struct worker *w, const struct request *rq)
-{
-    if (atomic_load_explicit(&readers_count, memory_order_relaxed) == 0) return;
-    struct for_conn who = who_runs(w);
-    (void)pthread_mutex_lock(&readers_lock);
-    bool reads = idset_find(&readers, who.id) != NULL;
-    (void)pthread_mutex_unlock(&readers_lock);
-    if (reads) read_keys(w, &who, rq);
-}
-
 /* CLIENT CACHING counts for the next request that is not CLIENT …, or for all of a transaction. */
 static bool caching_counts(const struct conn *c, struct tracking *t, const struct request *rq)
 {
@@ -416,8 +405,10 @@ static bool may_keep(const struct conn *c, struct tracking *t, const struct requ
     return !said || !(t->how & TRACKING_CACHING_NO);
 }
 
-bool tracking_request(struct worker *w, struct conn *c, const struct request *rq)
+/* False: the request waits for earlier ones, and comes again. */
+static bool admit(struct conn *c, struct request *rq)
 {
+    struct worker *w = c->worker;
     struct tracking *t = tracking_of(c);
     if (t == NULL || (t->how & TRACKING_BCAST)) return true;
     bool keeps = may_keep(c, t, rq);
@@ -447,7 +438,7 @@ void tracking_leave(struct conn *c)
     c->part[CONN_PART(tracking)] = NULL;
     if (atomic_fetch_sub_explicit(&tracking_clients, 1, memory_order_relaxed) == 1)
         forget_keys(c->worker); /* nobody keeps any */
-    heed_conn(c);
+    conn_review(c);
 }
 
 /* ---- the part */
@@ -490,10 +481,36 @@ static void close_part(struct worker *w)
     }
 }
 
+static const char *admit_call(struct worker *w, const struct request *rq, bool wrote)
+{
+    (void)wrote;
+    if (atomic_load_explicit(&readers_count, memory_order_relaxed) == 0) return NULL;
+    struct for_conn who = who_runs(w);
+    (void)pthread_mutex_lock(&readers_lock);
+    bool reads = idset_find(&readers, who.id) != NULL;
+    (void)pthread_mutex_unlock(&readers_lock);
+    if (reads) read_keys(w, &who, rq);
+    return NULL;
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    const struct tracking *own = tracking_of(c);
+    if (own == NULL) return;
+    t->tracks = true;
+    t->tracks_prefixes = own->how & TRACKING_BCAST;
+    t->tracking_broken = own->how & TRACKING_BROKEN;
+    t->tracking_target = own->to.id;
+}
+
 const struct worker_part tracking_part = {.state_bytes = sizeof(struct trackings),
                                           .open = open_part,
                                           .go_on = go_on,
                                           .cron = cron,
                                           .conn_closed = tracking_leave,
                                           .conn_bytes = conn_bytes,
-                                          .close = close_part};
+                                          .close = close_part,
+                                          .admit[ADMIT_TRACKING] = admit,
+                                          .admit_call[CALL_TRACKING] = admit_call,
+                                          .conn_reset = tracking_leave,
+                                          .conn_describe = describe};

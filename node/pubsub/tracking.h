@@ -24,10 +24,6 @@ static inline struct tracking *tracking_of(const struct conn *c)
     return c->part[CONN_PART(tracking)];
 }
 
-/* Requests of c, before they run. False: this one waits for earlier ones, and comes again. */
-bool tracking_request(struct worker *w, struct conn *c, const struct request *rq);
-/* The next command of a script or an EXEC that runs on w's thread. */
-void tracking_call(struct worker *w, const struct request *rq);
 void tracking_leave(struct conn *c); /* CLIENT TRACKING OFF, RESET */
 
 /* ---- tracked.c: a key has changed. Then `readers` struct entry, and the key. */

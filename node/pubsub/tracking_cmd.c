@@ -3,7 +3,6 @@
 
 #include "node/admin/client.h"
 #include "node/commands.h"
-#include "node/pubsub/heed.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/workspace/workspace.h"
@@ -208,7 +207,7 @@ static bool turn_on(struct call *c, const struct asked *a, const struct for_conn
     t->how = a->how;
     t->to = *to;
     if (a->how & TRACKING_BCAST) subscribe(conn, a);
-    heed_conn(conn);
+    conn_review(conn);
     reply_ok(c->reply);
     return true;
 }

@@ -82,9 +82,10 @@ void replication_info(struct info_writer *w, const struct info_sums *t)
     info_str(w, "master_replid2", backlog.previous_id);
     info_u64(w, "master_repl_offset", offset);
     info_i64(w, "second_repl_offset", backlog.previous_end < 0 ? -1 : backlog.previous_end + 1);
-    info_i64(w, "repl_backlog_active", feed_on);
+    info_i64(w, "repl_backlog_active", dispatch_feed != NULL);
     info_u64(w, "repl_backlog_size", replication_opts.backlog_bytes);
-    info_u64(w, "repl_backlog_first_byte_offset", feed_on ? backlog.ring.first + 1 : 0);
+    info_u64(w, "repl_backlog_first_byte_offset",
+             dispatch_feed != NULL ? backlog.ring.first + 1 : 0);
     info_u64(w, "repl_backlog_histlen", backlog.ring.end - backlog.ring.first);
     backlog_unlock();
 }

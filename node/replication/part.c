@@ -8,6 +8,7 @@
 #include "node/dispatch/block.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/control.h"
+#include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/follow.h"
 #include "node/replication/psync/replicas.h"
@@ -56,11 +57,10 @@ static bool pending(const struct worker *w)
 __attribute__((noinline)) static void see_to_due(struct worker *w)
 {
     assert(worker_is_self(w));
-    feed_flush(); /* first, so that replicas of this worker get it in this pass */
+    dispatch_flush_feed(); /* first, so that replicas of this worker get it in this pass */
     uint32_t due = atomic_exchange(due_of(w), 0);
     if (due & WAKE_DEMOTED) on_demoted(w);
     if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
-    if (due & WAKE_PAUSE) pause_look(w);
     if (due & WAKE_STAGING) staging_wake(w);
     if (due & WAKE_CONTROL) control_step(w);
     if (due & WAKE_REPLICAS) replicas_send(w);
@@ -96,6 +96,23 @@ static void close_part(struct worker *w)
     feed_close();
 }
 
+static bool init(void)
+{
+    script_host.refuse_script = role_script_refusal;
+    return true;
+}
+
+/* During FAILOVER a write waits before it could be refused, for the failover may be given up. */
+static bool admit(struct conn *c, struct request *rq)
+{
+    return (!failover_runs() || pause_admits(c, rq)) && role_admits(c, rq);
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    t->replica = replicas_has(c);
+}
+
 const struct worker_part replication_part = {.state_bytes = sizeof(uint32_t),
                                              .open = open_part,
                                              .pass_end = end_pass,
@@ -103,7 +120,12 @@ const struct worker_part replication_part = {.state_bytes = sizeof(uint32_t),
                                              .cron = cron,
                                              .conn_closed = replicas_forget,
                                              .owes = owes,
-                                             .close = close_part};
+                                             .close = close_part,
+                                             .init = init,
+                                             .admit[ADMIT_ROLE] = admit,
+                                             .admit_call[CALL_ROLE] = role_refuses_call,
+                                             .conn_describe = describe,
+                                             .kill_primary_link = follow_reconnect};
 
 /* ---- shared */
 

@@ -11,8 +11,7 @@ enum replication_wake {
     WAKE_FEED = 1 << 2,     /* its thread has collected effects */
     WAKE_REPLICAS = 1 << 3, /* its replicas can be sent more, or are to be closed */
     WAKE_STAGING = 1 << 4,  /* keys of a full sync have come */
-    WAKE_PAUSE = 1 << 5,    /* FAILOVER has begun or ended */
-    WAKE_CONTROL = 1 << 6,  /* worker 0: control.h */
+    WAKE_CONTROL = 1 << 5,  /* worker 0: control.h */
 };
 /* Any thread. Each of the workers (bits) sees to it at the end of its next pass. */
 void replication_wake(uint64_t workers, enum replication_wake why);

@@ -9,35 +9,29 @@
 
 #define SOURCES_MAX 2u /* PSYNC and the cluster */
 
-_Atomic uint32_t role_limits = ROLE_STARTING;
 static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* then NULL */
 
 void role_set_limit(enum role_limit limit, bool on)
 {
     assert(limit != ROLE_REPLICA);
-    if (((atomic_load(&role_limits) & limit) != 0) == on) return;
+    if (((atomic_load(&node.role_limits) & limit) != 0) == on) return;
     if (on)
-        atomic_fetch_or(&role_limits, limit);
+        atomic_fetch_or(&node.role_limits, limit);
     else
-        atomic_fetch_and(&role_limits, ~(uint32_t)limit);
+        atomic_fetch_and(&node.role_limits, ~(uint32_t)limit);
 }
 
 void role_set_replica(bool replica)
 {
     assert(workers_are_paused() || node_loading());
-    uint32_t before = replica ? atomic_fetch_or(&role_limits, ROLE_REPLICA)
-                              : atomic_fetch_and(&role_limits, ~(uint32_t)ROLE_REPLICA);
+    uint32_t before = replica ? atomic_fetch_or(&node.role_limits, ROLE_REPLICA)
+                              : atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_REPLICA);
     if (((before & ROLE_REPLICA) != 0) == replica) return;
     assert(replica || atomic_load(&node.shared.key_holds) > 0);
     atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
     temporal_set_replica(replica);
     log_set_role(replica ? 'S' : 'M');
     if (replica && !node_loading()) replication_wake(UINT64_MAX, WAKE_DEMOTED);
-}
-
-bool role_is_replica(void)
-{
-    return atomic_load(&role_limits) & ROLE_REPLICA;
 }
 
 /* ---- refusals */
@@ -61,7 +55,7 @@ static const char *refusal(struct needs n)
 {
     assert_slow(!worker_is_self(NULL));
     if (!node_loading()) role_set_limit(ROLE_STARTING, false);
-    uint32_t limits = atomic_load(&role_limits);
+    uint32_t limits = atomic_load(&node.role_limits);
     if (limits & ROLE_REPLICA) {
         if (n.writes && (replication_opts.read_only || worker_self()->map != NULL))
             return "READONLY You can't write against a read only replica.";
@@ -76,15 +70,22 @@ static const char *refusal(struct needs n)
     return NULL;
 }
 
-const char *role_refusal(struct conn *c, const struct request *rq)
+bool role_admits(struct conn *c, struct request *rq)
 {
     struct needs n = {.writes = false};
     add_needs(c, rq, &n);
-    if (c != NULL)
-        multi_each_of_exec(c, rq, add_needs, &n);
-    else
-        n.loaded_data = false;
-    return refusal(n);
+    multi_each_of_exec(c, rq, add_needs, &n);
+    const char *error = refusal(n);
+    if (error != NULL) dispatch_refuse(c, rq, error);
+    return error == NULL;
+}
+
+/* A replica may go at any moment, which must not cut a script in half. */
+const char *role_refuses_call(struct worker *w, const struct request *rq, bool wrote)
+{
+    (void)w;
+    return wrote ? NULL
+                 : role_script_refusal(rq->spec->flags & CMD_WRITE, !(rq->spec->flags & CMD_STALE));
 }
 
 const char *role_script_refusal(bool writes, bool fresh_data)

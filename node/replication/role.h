@@ -10,25 +10,12 @@
  * time reads as absent until the primary deletes it. shard_apply() is not affected. Writes that were admitted before the call
  * still run. */
 void role_set_replica(bool replica);
-bool role_is_replica(void);
 
-/* ---- reasons to refuse requests: one word, so that a primary without any pays for one test */
+/* ---- refusals, by node.role_limits */
 
-enum role_limit {
-    ROLE_STARTING = 1 << 0,     /* node_loading() may be true */
-    ROLE_REPLICA = 1 << 1,      /* by role_set_replica() */
-    ROLE_LOADING = 1 << 2,      /* a full sync replaces the data: LOADING */
-    ROLE_LINK_DOWN = 1 << 3,    /* MASTERDOWN, under `replica-serve-stale-data no` */
-    ROLE_FEW_REPLICAS = 1 << 4, /* NOREPLICAS, by role_count_replicas() */
-};
-extern _Atomic uint32_t role_limits;
 void role_set_limit(enum role_limit limit, bool on);
-static inline bool role_is_limited(void)
-{
-    return unlikely(atomic_load_explicit(&role_limits, memory_order_relaxed) != 0);
-}
-/* The error for a request of c (NULL: of a script), or NULL. On a worker. */
-COLD const char *role_refusal(struct conn *c, const struct request *rq);
+admit_step role_admits;
+call_step role_refuses_call;
 const char *role_script_refusal(bool writes, bool fresh_data); /* before a script with flags */
 
 /* ---- what a kind of replication reports */

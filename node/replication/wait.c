@@ -188,5 +188,7 @@ static bool owes(const struct worker *w)
     return *waits_of(w) != NULL;
 }
 
-const struct worker_part wait_part = {
-    .state_bytes = sizeof(struct wait *), .conn_closed = forget, .owes = owes};
+const struct worker_part wait_part = {.state_bytes = sizeof(struct wait *),
+                                      .conn_closed = forget,
+                                      .owes = owes,
+                                      .conn_unblock = wait_release};

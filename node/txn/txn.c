@@ -1,7 +1,5 @@
 /* TXN BEGIN, COMMIT and ABORT, and the requests between them. A connection has one request of its transaction under way at a
  * time, so whichever thread runs that step owns the draft. */
-#include "node/txn/txn.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -92,7 +90,7 @@ static void end(struct transaction *t)
     mem_free(MEM_CONN, t, sizeof *t);
 }
 
-void txn_reset(struct conn *c)
+static void txn_reset(struct conn *c)
 {
     if (txn_of(c) != NULL) end(txn_of(c));
 }
@@ -108,7 +106,7 @@ static bool is_commit(const struct cmd_spec *spec)
     return spec != NULL && spec->run_conn == run_commit;
 }
 
-void txn_refused(struct conn *c, const struct cmd_spec *spec)
+static void txn_refused(struct conn *c, const struct cmd_spec *spec)
 {
     struct transaction *t = txn_of(c);
     if (t == NULL) return;
@@ -398,7 +396,7 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
     return false;
 }
 
-bool txn_request(struct conn *c, struct request *rq)
+static bool txn_request(struct conn *c, struct request *rq)
 {
     struct transaction *t = txn_of(c);
     char error[256];
@@ -429,8 +427,11 @@ bool txn_request(struct conn *c, struct request *rq)
     return false;
 }
 
-const char *txn_refuses_call(const struct conn *c, const struct request *rq)
+static const char *txn_refuses_call(struct worker *w, const struct request *rq, bool wrote)
 {
+    const struct conn *c = w->running;
+    (void)wrote;
+    if (c == NULL || !(c->flags & CONN_TXN)) return NULL;
     struct arena *arena = &c->worker->args;
     enum cmd_txn rule = rule_of(rq);
     if (rule == IN_TXN_PLAIN) return NULL;
@@ -595,4 +596,8 @@ const struct worker_part txn_part = {.state_bytes = sizeof(struct transactions),
                                      .cron = cron,
                                      .conn_closed = txn_reset,
                                      .conn_bytes = conn_bytes,
-                                     .close = close_part};
+                                     .close = close_part,
+                                     .admit[ADMIT_TXN] = txn_request,
+                                     .admit_call[CALL_TXN] = txn_refuses_call,
+                                     .conn_reset = txn_reset,
+                                     .conn_refused = txn_refused};

@@ -1,14 +1,8 @@
 /* A bound connection keeps only the prefix. Each request looks the workspace up in the catalog of the connection's own shard. */
-#include <pthread.h>
 #include <stdio.h>
 
-#include "node/cdc/cdc.h"
 #include "node/commands.h"
-#include "node/proxy/proxy.h"
-#include "node/pubsub/heed.h"
-#include "node/pubsub/monitor.h"
-#include "node/pubsub/subscribers.h"
-#include "node/pubsub/tracking.h"
+#include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
 #define PURGE_BUCKETS 64u /* in one slice: about 300 keys */
@@ -25,15 +19,15 @@ struct bytes workspace_scope(const struct conn *c)
 const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
-    if ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 || channel_any(c) ||
-        tracking_of(c) != NULL || monitor_is(c) || cdc_is_subscribed(c))
+    struct conn_traits t = conn_traits(c);
+    if ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 || t.subscriber || t.tracks ||
+        t.monitor || t.change_feed)
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
     struct binding *b = c->part[CONN_PART(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
     b->scope = scope_copy(scope);
     c->session.access |= ACCESS_SCOPED;
-    heed_conn(c);
-    if (c->worker->map != NULL) proxy_attach(c);
+    conn_review(c);
     return NULL;
 }
 
@@ -70,7 +64,8 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
-const char *workspace_admit(struct conn *c, struct request *rq)
+/* Rewrites a request of a bound connection, with memory of the batch, or makes c wait. Returns NULL or the error. */
+static const char *rewrite(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct bytes scope = workspace_scope(c);
@@ -84,7 +79,7 @@ const char *workspace_admit(struct conn *c, struct request *rq)
         return NULL;
     }
     workspace__binding(c)->waits = false;
-    if (!proxy_is_peer(c)) { /* else the client's own node has done this */
+    if (!conn_is_peer(c)) { /* else the client's own node has done this */
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
@@ -93,7 +88,15 @@ const char *workspace_admit(struct conn *c, struct request *rq)
     return NULL;
 }
 
-const char *workspace_admit_call(struct shard *s, struct bytes scope, struct request *rq)
+static bool admit(struct conn *c, struct request *rq)
+{
+    const char *error = rewrite(c, rq);
+    if (error != NULL) dispatch_refuse(c, rq, error);
+    return error == NULL && c->skip_batch != c->worker->batch_id;
+}
+
+/* The same for a command that a script calls, with the shard's scratch. */
+static const char *confine_call(struct shard *s, struct bytes scope, struct request *rq)
 {
     const struct workspace *ws = workspace_active(s, scope);
     const char *error = ws == NULL ? GONE : confine(rq, scope, &s->scratch);
@@ -127,7 +130,8 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
 static void close_if_orphaned(struct conn *c, void *shard)
 {
     if (workspace_is_bound(c) &&
-        ((c->flags & CONN_WAIT_KEYS) || proxy_blocks(c) || channel_any(c)) &&
+        ((c->flags & CONN_WAIT_KEYS) || conn_traits(c).blocks_elsewhere ||
+         conn_traits(c).subscriber) &&
         workspace_active(shard, workspace_scope(c)) == NULL)
         conn_close_now(c);
 }
@@ -144,14 +148,19 @@ static void cron(struct worker *w, int64_t now_ms)
 
 /* ---- the part */
 
+static bool init(void)
+{
+    workspace__init_rules();
+    script_host.confine = confine_call;
+    return true;
+}
+
 static bool open_part(struct worker *w)
 {
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
     struct workspace_worker *p = part_state(w, workspace);
     *p = (struct workspace_worker){.purge = {.run = purge_slice, .name = "dropped workspaces"},
                                    .shard = &w->shard,
                                    .poll.fire = workspace__poll};
-    (void)pthread_once(&once, workspace__init_rules);
     return true;
 }
 
@@ -166,4 +175,8 @@ static void conn_closed(struct conn *c)
 const struct worker_part workspace_part = {.state_bytes = sizeof(struct workspace_worker),
                                            .open = open_part,
                                            .cron = cron,
-                                           .conn_closed = conn_closed};
+                                           .conn_closed = conn_closed,
+                                           .init = init,
+                                           .admit[ADMIT_ADD_ID] = workspace__add_id,
+                                           .admit[ADMIT_WORKSPACE] = admit,
+                                           .admit[ADMIT_SLICES] = workspace__flush_in_slices};

@@ -34,16 +34,18 @@ static void reply_id(struct reply *reply, const struct workspace_definition *def
 
 /* ---- changes */
 
-void workspace_add_id(struct worker *w, struct request *rq)
+bool workspace__add_id(struct conn *c, struct request *rq)
 {
+    struct worker *w = c->worker;
     struct workspace_definition def;
-    if (workspace_parse(rq->argv + 2, rq->argc - 2, &def) != NULL || def.scope.len > 0) return;
+    if (workspace_parse(rq->argv + 2, rq->argc - 2, &def) != NULL || def.scope.len > 0) return true;
     struct scope scope = scope_new(!def.spread, reactor_now_ms(&w->shard.reactor));
     struct bytes *argv = arena_alloc(&w->args, (rq->argc + 2) * sizeof *argv);
     rq->argv = memcpy(argv, rq->argv, rq->argc * sizeof *argv);
     argv[rq->argc++] = BYTES_LIT("ID");
     argv[rq->argc++] = scope_id(scope_bytes(&scope), arena_alloc(&w->args, SCOPE_ID_TEXT));
     rq->wire_bytes += 2 * SCOPE_ID_TEXT;
+    return true;
 }
 
 /* A dropped workspace that is created again must not get some of its keys back. */

@@ -1,6 +1,7 @@
 /* A large FLUSHDB or FLUSHALL in a workspace. The request is admitted again and again, and each time a short slice runs in its
  * place, so rights, pauses, roles and transactions are minded as for any write. At last it runs itself and deletes what is left.
  * Until it has answered, all other requests of the workspace wait: they see all of its keys or none. */
+#include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
 #define ONE_STEP_KEYS 4096 /* a shard looks at so many without slices */
@@ -79,30 +80,30 @@ static bool begin_flush(struct conn *c, struct workspace_totals *totals)
     return true;
 }
 
-bool workspace_flush_in_slices(struct conn *c, const struct request *rq, workspace_place *place)
+bool workspace__flush_in_slices(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
-    if (rq->spec->run != workspace_run_flush) return false;
+    if (rq->spec->run != workspace_run_flush) return true;
     if (c->pends_count > 0) { /* writes before it, or the previous slice */
         come_again(c);
-        return true;
+        return false;
     }
     const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));
     if (workspace__binding(c)->flush == 0) {
-        if (!is_large(&w->shard, ws)) return false;
+        if (!is_large(&w->shard, ws)) return true;
         if (!begin_flush(c, ws->totals)) {
             workspace__wait_for_flush(c);
-            return true;
+            return false;
         }
     }
-    if (!atomic_exchange(&ws->totals->flush_has_more, false)) return false;
+    if (!atomic_exchange(&ws->totals->flush_has_more, false)) return true;
     struct request slice = *rq;
     uint8_t reply_mode = c->session.reply_mode;
     slice.spec = workspace__slice_spec(rq->spec);
     c->session.reply_mode = REPLY_OFF;
-    place(w, c, &slice);
+    dispatch_everywhere(w, c, &slice);
     c->session.reply_mode = reply_mode;
     if (c->skip_batch == w->batch_id) ws->totals->flush_has_more = true; /* it had to wait */
     c->skip_batch = w->batch_id;
-    return true;
+    return false;
 }

@@ -45,4 +45,8 @@ bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
 cmd_run workspace__run_within_quota;
 cmd_run workspace__run_if_history_fits; /* likewise, for one that adds only to history */
 
+admit_step workspace__add_id;
+/* False: rq is a flush that comes again. A slice of it may have been run. */
+admit_step workspace__flush_in_slices;
+
 #endif

@@ -3,7 +3,6 @@
 #define MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 
 #include "node/node.h"
-#include "node/persistence/log_check.h"
 
 struct node node;
 
@@ -15,12 +14,6 @@ void node_stop(void)
 void node_ring(int signal_number)
 {
     assert(signal_number < 0);
-}
-
-struct journal_opts node_journal_opts(bool repair)
-{
-    assert(repair && !repair);
-    return (struct journal_opts){0};
 }
 
 #endif

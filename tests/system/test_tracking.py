@@ -46,7 +46,7 @@ class Copies:
         assert self.client.call("CLIENT", "TRACKING", "ON", *how) == b"OK"
 
     def read(self):
-        """The next reply; what is told before it is heeded."""
+        """The next reply; what is told before it is applied."""
         while True:
             reply = parse(self.client.read_raw())
             if reply.kind != ">":

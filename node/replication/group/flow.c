@@ -6,7 +6,6 @@
 #include "node/cluster/handover.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
-#include "node/proxy/proxy.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
 #include "node/replication/role.h"
@@ -110,27 +109,15 @@ void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt)
     if (!cluster_post(&d->post)) mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
-static void on_bulk(const struct bus_bulk *bulk)
+void flow_take_bulk(const struct bus_bulk *bulk)
 {
     assert(worker_is_self(NULL));
-    if (bulk->kind == BUS_KIND_PROXY) {
-        proxy_take_bulk(bulk);
-        return;
-    }
     uint32_t worker = (bulk->kind - BUS_KIND_FLOW) % node.shards;
     struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
     a->bulk = *bulk;
     inbox_add(&flow__worker(worker)->arrivals, &a->link);
     flow__wake(UINT64_C(1) << worker);
 }
-
-/* At every tick, for the bus is opened anew when the node joins another cluster. */
-static void take_bulk(struct loop *l)
-{
-    if (loop_bus(l) != NULL) bus_take_bulk(loop_bus(l), on_bulk);
-}
-
-const struct loop_part flow_loop_part = {.tick = take_bulk};
 
 /* ---- the tap */
 
@@ -388,4 +375,6 @@ const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
                                       .pending = pending,
                                       .conn_closed = flow__client_closed,
                                       .owes = owes,
-                                      .close_files = stop};
+                                      .close_files = stop,
+                                      .conn_reset = flow_reset_client,
+                                      .checkpoint = flow_restate};

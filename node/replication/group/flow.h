@@ -9,6 +9,8 @@
 void flow_obey(const struct group_orders *orders);
 void flow_set_lease(uint64_t until_ms);
 void flow_report(struct group_report *out);
+struct bus_bulk;
+void flow_take_bulk(const struct bus_bulk *bulk); /* a link between the members of the group */
 
 /* ---- a worker in cluster mode */
 

@@ -101,6 +101,7 @@ void flow__gate_reply(struct conn *c, uint16_t slot)
     struct flow_client *fc = flow__client(c);
     if (!(c->flags & CONN_COMMITS)) {
         c->flags |= CONN_COMMITS;
+        c->may_send = flow_gate;
         fc->open_end = fc->wait_end = c->out_begin;
         fc->term = term;
     }

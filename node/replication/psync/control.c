@@ -35,7 +35,8 @@ static void step_later(struct worker *w)
 static bool is_backlog_unused(void)
 {
     int64_t ttl_s = replication_opts.backlog_ttl_s;
-    if (!feed_on || role_is_replica() || ttl_s == 0 || saving_now() != NULL) return false;
+    if (dispatch_feed == NULL || role_is_replica() || ttl_s == 0 || saving_now() != NULL)
+        return false;
     backlog_lock();
     bool unused =
         backlog.replicas == NULL && (replication_now_ms() - backlog.used_ms) / 1000 >= ttl_s;

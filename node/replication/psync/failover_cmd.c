@@ -46,7 +46,7 @@ static void set_running(bool on)
 {
     pause_writes(on);
     set_phase(on ? WAITS : NONE);
-    replication_wake(UINT64_MAX, WAKE_PAUSE);
+    pause_look_everywhere();
     replication_wake(1, WAKE_CONTROL);
 }
 

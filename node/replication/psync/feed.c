@@ -14,7 +14,6 @@
 #define KEEP_BYTES (1u << 20)
 #define UNSETTLED (UINT64_C(1) << 63)
 
-bool feed_on;
 static struct shard_tap taps[SHARDS_MAX];
 
 /* What a thread has collected. It begins and ends in database 0, so that pieces can be joined in any order. */
@@ -57,7 +56,7 @@ static void select_db(uint8_t db)
     mine.db = db;
 }
 
-void feed__flush(void)
+static void feed__flush(void)
 {
     assert(mine.depth == 0 || mine.group_at <= mine.out.len);
     if (mine.depth == 0) select_db(0);
@@ -109,10 +108,12 @@ static void release_whole(void)
     }
 }
 
-void feed_part_begin(struct shard *s)
+/* Around each part of a transaction that several threads run. Every shard has flushed when it granted its
+ * keys, so the whole takes its place in the stream when the first part ends. */
+static void feed_part_begin(struct shard *s)
 {
     assert(mine.depth == 0);
-    assert(feed_on && worker_is_held(node.workers[s->index]));
+    assert(dispatch_feed != NULL && worker_is_held(node.workers[s->index]));
     feed__flush();
     mine.depth++;
     mine.group_at = 0;
@@ -121,7 +122,7 @@ void feed_part_begin(struct shard *s)
     if (s->pressure == PRESSURE_EVICTS) s->pressure = PRESSURE_NONE;
 }
 
-void feed_part_end(struct shard *s, const struct tx *tx)
+static void feed_part_end(struct shard *s, const struct tx *tx)
 {
     assert(mine.depth == 1 && mine.group_at == 0);
     s->pressure = mine.pressure;
@@ -147,7 +148,7 @@ static bool is_muted(void)
 
 static struct buf *collect(uint8_t db)
 {
-    assert_slow(feed_on);
+    assert_slow(dispatch_feed != NULL);
     if (mine.out.len == 0) replication_wake(UINT64_C(1) << worker_self()->index, WAKE_FEED);
     select_db(db);
     return &mine.out;
@@ -164,7 +165,7 @@ COLD static void give_up_replicas(void)
 static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
                     const struct bytes *args, uint32_t argc)
 {
-    assert_slow(feed_on && worker_is_held(node.workers[t - taps]));
+    assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
     if (is_muted() || (mine.in_stream && head->engine == 0)) return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc};
@@ -207,27 +208,6 @@ static void on_trimmed(const struct db_key *key, const struct record *r, struct 
     if (!is_muted()) translate_trimmed(collect(key->db), r, ids, delref);
 }
 
-void feed_switch(bool on)
-{
-    if (feed_on == on) return;
-    assert(workers_are_paused() && mine.depth == 0 && order.first == NULL);
-    feed_flush();
-    feed_on = on;
-    for (uint32_t i = 0; i < node.shards; i++) {
-        struct shard *s = &node.workers[i]->shard;
-        if (!on) {
-            shard_tap_remove(s, &taps[i]);
-            continue;
-        }
-        taps[i] = (struct shard_tap){.unit = on_unit,
-                                     .group = on_group,
-                                     .value = on_value,
-                                     .fields_expire = on_fields_expire,
-                                     .trimmed = on_trimmed};
-        shard_tap_add(s, &taps[i]);
-    }
-}
-
 void feed_mute(bool on)
 {
     assert(on || mine.muted > 0);
@@ -242,15 +222,14 @@ void feed_close(void)
 
 /* ---- from the node */
 
-void feed_publish(bool sharded, struct bytes channel, struct bytes message)
+static void feed_publish(bool sharded, struct bytes channel, struct bytes message)
 {
-    if (feed_on && !role_is_replica())
-        translate_publish(collect(mine.db), sharded, channel, message);
+    if (!role_is_replica()) translate_publish(collect(mine.db), sharded, channel, message);
 }
 
 void feed_field_times(uint8_t db, const struct record *hash)
 {
-    assert(feed_on);
+    assert(dispatch_feed != NULL);
     translate_field_times(collect(db), hash);
 }
 
@@ -258,14 +237,14 @@ void feed_ping(void)
 {
     assert(worker_is_self(node.workers[0]));
     backlog_lock();
-    if (feed_on && !role_is_replica() && backlog.replicas != NULL) backlog_add(PING);
+    if (dispatch_feed != NULL && !role_is_replica() && backlog.replicas != NULL) backlog_add(PING);
     backlog_unlock();
 }
 
 void feed_take_over(void)
 {
     assert(workers_are_paused() && !role_is_replica());
-    feed_flush();
+    dispatch_flush_feed();
     backlog_lock();
     backlog_rename(NULL);
     backlog.relays = false;
@@ -294,10 +273,35 @@ void feed_settle(struct role_mark *mark)
 void feed_mark(struct role_mark *mark)
 {
     mark->ticket = 0;
-    if (!feed_on) return;
+    if (dispatch_feed == NULL) return;
     feed__flush();
     backlog_lock();
     mark->ticket = UNSETTLED + order.begun;
     backlog_unlock();
     feed_settle(mark);
+}
+
+void feed_switch(bool on)
+{
+    static const struct effect_feed feed = {.flush = feed__flush,
+                                            .part_begin = feed_part_begin,
+                                            .part_end = feed_part_end,
+                                            .publish = feed_publish};
+    if ((dispatch_feed != NULL) == on) return;
+    assert(workers_are_paused() && mine.depth == 0 && order.first == NULL);
+    dispatch_flush_feed();
+    dispatch_feed = on ? &feed : NULL;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct shard *s = &node.workers[i]->shard;
+        if (!on) {
+            shard_tap_remove(s, &taps[i]);
+            continue;
+        }
+        taps[i] = (struct shard_tap){.unit = on_unit,
+                                     .group = on_group,
+                                     .value = on_value,
+                                     .fields_expire = on_fields_expire,
+                                     .trimmed = on_trimmed};
+        shard_tap_add(s, &taps[i]);
+    }
 }

@@ -6,26 +6,15 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_FEED_H
 #define MOON_NODE_REPLICATION_PSYNC_FEED_H
 
+#include "node/dispatch/dispatch.h"
 #include "node/replication/role.h"
 
-/* Changed while all shards are paused and no transaction is under way. */
-extern bool feed_on;
+/* Sets dispatch_feed, while all shards are paused and no transaction is under way. */
 void feed_switch(bool on);
 
-void feed__flush(void);
-static inline void feed_flush(void)
-{
-    if (unlikely(feed_on)) feed__flush();
-}
 void feed_mute(bool on); /* what this thread does meanwhile is left out */
 void feed_close(void);   /* this thread ends */
 
-/* Around each part of a transaction that several threads run, while feed_on. Every shard has flushed when it granted its
- * keys, so the whole takes its place in the stream when the first part ends. */
-void feed_part_begin(struct shard *s);
-void feed_part_end(struct shard *s, const struct tx *tx);
-
-void feed_publish(bool sharded, struct bytes channel, struct bytes message);
 void feed_field_times(uint8_t db, const struct record *hash); /* says them again */
 void feed_ping(void);
 /* The node was a replica, and writes the stream itself from here on. Under the barrier. */

@@ -206,7 +206,7 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     const struct receiver *r = arg;
     assert(atomic_load(&r->load.batches) == 0 && atomic_load(&r->load.rc) == RC_OK);
     if (!apply_has_room()) return JOB_LATER;
-    assert(staging_loads() && backlog.relays);
+    assert(node.load.syncs && backlog.relays);
     feed_switch(true);
     cross_tx_begin(&w->cross, node_txid(w));
     bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->units, load_unit) &&

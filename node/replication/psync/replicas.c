@@ -18,6 +18,12 @@ static struct replica *replica_of(const struct conn *c)
     return c->part[CONN_PART(replication)];
 }
 
+/* Its output has left, so there is room for more. */
+static void replicas_sent(const struct conn *c)
+{
+    replication_wake(UINT64_C(1) << c->worker->index, WAKE_REPLICAS);
+}
+
 static struct replica *make_replica(struct conn *c)
 {
     assert(worker_is_self(c->worker));
@@ -28,6 +34,7 @@ static struct replica *make_replica(struct conn *c)
     int bracket = c->peer[0] == '[', len = colon != NULL ? (int)(colon - c->peer) - 2 * bracket : 0;
     (void)snprintf(r->host, sizeof r->host, "%.*s", len, c->peer + bracket);
     c->part[CONN_PART(replication)] = r;
+    c->on_sent = replicas_sent;
     return r;
 }
 
@@ -53,6 +60,7 @@ void replicas_forget(struct conn *c)
         role_count_replicas();
     }
     c->part[CONN_PART(replication)] = NULL;
+    c->on_sent = NULL;
     mem_free(MEM_CONN, r, sizeof *r);
 }
 
@@ -132,7 +140,7 @@ void replicas_run_replconf(struct call *c)
 static bool can_continue(struct bytes id, int64_t next)
 {
     assert(backlog_is_locked());
-    if (!feed_on || next < 1) return false;
+    if (dispatch_feed == NULL || next < 1) return false;
     bool known = bytes_is(id, backlog.id) ||
                  (bytes_is(id, backlog.previous_id) && next - 1 <= backlog.previous_end);
     return known && (uint64_t)next > backlog.ring.first && (uint64_t)next <= backlog.ring.end + 1;
@@ -245,11 +253,6 @@ void replicas_send(struct worker *w)
         conn_close_now(dropped[--count]);
 }
 
-void replicas_sent(const struct conn *c)
-{
-    replication_wake(UINT64_C(1) << c->worker->index, WAKE_REPLICAS);
-}
-
 bool replicas_owed(const struct worker *w)
 {
     assert(worker_is_self(w));
@@ -329,7 +332,7 @@ void replicas_each(role_visit *visit, void *ctx)
 
 uint64_t replicas_offset(void)
 {
-    feed_flush();
+    dispatch_flush_feed();
     backlog_lock();
     uint64_t offset = backlog.ring.end;
     backlog_unlock();

@@ -7,7 +7,6 @@
 void replicas_run_replconf(struct call *c);
 void replicas_run_sync(struct call *c); /* and PSYNC */
 bool replicas_has(const struct conn *c);
-void replicas_sent(const struct conn *c); /* its output has left: there is room for more */
 
 /* ---- steps of the worker's part */
 void replicas_send(struct worker *w);

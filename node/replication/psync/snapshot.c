@@ -94,7 +94,7 @@ static void on_begin(struct buf *about, struct snap_dump *formats)
     assert(workers_are_paused());
     char db[NUM_I64_TEXT_MAX];
     bool followed = false;
-    feed_flush();
+    dispatch_flush_feed();
     backlog_lock();
     assert(snapshot.runs && snapshot.ring.end == 0 && first_in(REPLICA_COPIES) == NULL);
     const struct replica *first = first_in(REPLICA_WAITS);

@@ -14,8 +14,7 @@
 #include "shard/exec/replay.h"
 #include "shard/rdb/rdb.h"
 
-#define FIRST_DB (DATABASES_MAX / 2)
-/* Tells a start that keys from FIRST_DB on are left from a load, not from a start with more databases. */
+/* Tells a start that keys from STAGING_FIRST_DB on are left from a load, not from a start with more databases. */
 #define CLAIM_FILE "REPLICA"
 #define LOG_WAIT_MS 2u
 
@@ -26,34 +25,29 @@ static struct builder {
     struct task task;
     struct timer timer;
 } builders[SHARDS_MAX];
-static atomic_bool claimed, loads, needs_sweep;
+static atomic_bool needs_sweep;
 
 static bool is_in_place(void)
 {
-    return config.databases > FIRST_DB;
+    return config.databases > STAGING_FIRST_DB;
 }
 
 uint8_t staging_db(uint8_t db)
 {
     assert(db < config.databases);
-    return is_in_place() ? db : (uint8_t)(db + FIRST_DB);
+    return is_in_place() ? db : (uint8_t)(db + STAGING_FIRST_DB);
 }
 
 bool staging_owns(uint8_t db)
 {
-    return db >= FIRST_DB && atomic_load(&claimed);
-}
-
-bool staging_loads(void)
-{
-    return atomic_load(&loads);
+    return db >= STAGING_FIRST_DB && atomic_load(&node.load.stages);
 }
 
 bool staging_claim(void)
 {
     assert(worker_is_self(NULL));
     if (is_in_place()) return true;
-    atomic_store(&claimed, true);
+    atomic_store(&node.load.stages, true);
     int fd = open(CLAIM_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
     bool ok = fd >= 0 && fsync(fd) == 0;
     if (fd >= 0) (void)close(fd);
@@ -176,7 +170,7 @@ void staging_open(struct worker *w)
     x->timer = (struct timer){.fire = on_timer};
     if (w->index != 0 || access(CLAIM_FILE, F_OK) != 0) return;
     if (is_in_place()) (void)unlink(CLAIM_FILE); /* clients may use those databases from now on */
-    atomic_store(&claimed, !is_in_place());
+    atomic_store(&node.load.stages, !is_in_place());
     atomic_store(&needs_sweep, !is_in_place());
 }
 
@@ -201,7 +195,7 @@ static enum rc flush(struct worker *w, uint32_t from, uint32_t to)
 
 enum rc staging_drop_old(struct worker *w)
 {
-    assert(staging_loads() && w->cross.in_tx);
+    assert(node.load.syncs && w->cross.in_tx);
     const struct bytes functions[] = {BYTES_LIT("FUNCTION"), BYTES_LIT("FLUSH")};
     for (uint32_t i = 0; i < node.shards; i++) {
         struct slab *own = slab_use(w->cross.shard[i]->slab);
@@ -209,7 +203,7 @@ enum rc staging_drop_old(struct worker *w)
         (void)slab_use(own);
     }
     enum rc rc = apply_words(w, 0, functions, COUNT_OF(functions));
-    return rc != RC_OK || is_in_place() ? rc : flush(w, 0, FIRST_DB);
+    return rc != RC_OK || is_in_place() ? rc : flush(w, 0, STAGING_FIRST_DB);
 }
 
 /* The new data is taken to be as large as the old. */
@@ -226,10 +220,10 @@ static bool keeps_old_data(void)
 
 enum rc staging_begin(struct worker *w)
 {
-    assert(workers_are_paused() && role_is_replica() && !staging_loads());
-    atomic_store(&loads, true);
+    assert(workers_are_paused() && role_is_replica() && !node.load.syncs);
+    atomic_store(&node.load.syncs, true);
     atomic_store(&needs_sweep, false);
-    if (keeps_old_data()) return flush(w, FIRST_DB, DATABASES_MAX);
+    if (keeps_old_data()) return flush(w, STAGING_FIRST_DB, DATABASES_MAX);
     role_set_limit(ROLE_LOADING, true);
     backlog_lock();
     backlog_restart(NULL, 0);
@@ -246,18 +240,18 @@ static void set_databases(struct worker *w, uint32_t count)
 
 enum rc staging_swap_in(struct worker *w)
 {
-    assert(staging_loads() && w->cross.in_tx);
+    assert(node.load.syncs && w->cross.in_tx);
     enum rc rc = RC_OK;
     set_databases(w, DATABASES_MAX);
     for (uint32_t db = 0; db < config.databases && !is_in_place() && rc == RC_OK; db++) {
         char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
         const struct bytes argv[] = {BYTES_LIT("SWAPDB"), bytes_view(a, num_format_u64(a, db)),
-                                     bytes_view(b, num_format_u64(b, db + FIRST_DB))};
-        if (has_keys(db + FIRST_DB)) rc = apply_words(w, 0, argv, COUNT_OF(argv));
+                                     bytes_view(b, num_format_u64(b, db + STAGING_FIRST_DB))};
+        if (has_keys(db + STAGING_FIRST_DB)) rc = apply_words(w, 0, argv, COUNT_OF(argv));
     }
     set_databases(w, config.databases);
     if (rc != RC_OK) return rc;
-    atomic_store(&loads, false);
+    atomic_store(&node.load.syncs, false);
     role_set_limit(ROLE_LOADING, false);
     return RC_OK;
 }
@@ -265,7 +259,7 @@ enum rc staging_swap_in(struct worker *w)
 void staging_abandon(void)
 {
     assert(workers_are_paused() || node_loading());
-    if (!atomic_exchange(&loads, false)) return;
+    if (!atomic_exchange(&node.load.syncs, false)) return;
     atomic_store(&needs_sweep, true);
     replication_wake(1, WAKE_CONTROL);
 }
@@ -277,7 +271,7 @@ bool staging_needs_sweep(void)
 
 void staging_sweep(struct worker *w)
 {
-    assert(workers_are_paused() && !staging_loads());
+    assert(workers_are_paused() && !node.load.syncs);
     if (!apply_has_room() || flush(w, staging_db(0), DATABASES_MAX) != RC_OK) return;
     atomic_store(&needs_sweep, false);
     role_set_limit(ROLE_LOADING, false);

@@ -45,6 +45,5 @@ void staging_sweep(struct worker *w);
 void staging_open(struct worker *w);
 void staging_wake(struct worker *w); /* batches have come */
 bool staging_owns(uint8_t db);       /* its keys are no part of the data */
-bool staging_loads(void);
 
 #endif

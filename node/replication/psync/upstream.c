@@ -144,13 +144,13 @@ static bool introduce(struct upstream *u)
 /* Writes that a former primary had under way are in its stream by now. */
 static enum job_result take_position(struct worker *w, struct upstream *u, void *arg)
 {
-    assert(role_is_replica() && !staging_loads());
+    assert(role_is_replica() && !node.load.syncs);
     (void)w;
     (void)arg;
-    feed_flush();
+    dispatch_flush_feed();
     backlog_lock();
     backlog.relays = true;
-    (void)snprintf(u->id, sizeof u->id, "%s", feed_on ? backlog.id : "");
+    (void)snprintf(u->id, sizeof u->id, "%s", dispatch_feed != NULL ? backlog.id : "");
     u->offset = backlog.ring.end;
     u->db = backlog.db;
     backlog_unlock();
@@ -203,7 +203,8 @@ static enum job_result link_up(struct worker *w, struct upstream *u, void *arg)
     (void)w;
     (void)arg;
     backlog_lock();
-    assert(backlog.relays && feed_on && !staging_loads() && u->offset == backlog.ring.end);
+    assert(backlog.relays && dispatch_feed != NULL && !node.load.syncs &&
+           u->offset == backlog.ring.end);
     if (strcmp(backlog.id, u->id) != 0) backlog_rename(u->id);
     backlog_unlock();
     role_set_limit(ROLE_LINK_DOWN, false);

@@ -100,12 +100,7 @@ void saving_over(void)
 
 void role_set_replica(bool replica)
 {
-    is_replica = replica;
-}
-
-bool role_is_replica(void)
-{
-    return is_replica;
+    node.role_limits = replica ? ROLE_REPLICA : 0;
 }
 
 /* ---- the ctl thread */

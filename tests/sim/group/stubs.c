@@ -7,7 +7,6 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/dump.h"
-#include "node/proxy/proxy.h"
 #include "node/replication/role.h"
 #include "shard/script/script.h"
 #include "tests/sim/group/process_priv.h"
@@ -70,5 +69,4 @@ bool block_let_go(struct conn *c, struct bytes wire) { abort(); }
 const struct request *block_request(const struct conn *c) { abort(); }
 void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *each, void *ctx) { abort(); }
 void multi_reset(struct conn *c) { abort(); }
-void proxy_take_bulk(const struct bus_bulk *bulk) { abort(); }
 // clang-format on

@@ -15,11 +15,8 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/persistence/load.h"
-#include "node/persistence/log_check.h"
 #include "node/push.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
@@ -39,16 +36,6 @@ void node_stop(void)
 void node_ring(int signal_number)
 {
     (void)pthread_kill(main_thread, signal_number);
-}
-
-struct journal_opts node_journal_opts(bool repair)
-{
-    return (struct journal_opts){.dir = node.dir,
-                                 .logs = node.shards,
-                                 .fsync = config.appendfsync,
-                                 .segment_bytes = SEGMENT_BYTES,
-                                 .repair = repair,
-                                 .clock = &clock_real};
 }
 
 /* ---- the part */
@@ -151,7 +138,7 @@ static int start_node(void **state)
     atomic_store(&node.shared.string_bytes_max, config.proto_max_bulk_len);
     node.shared.notable = NOTABLE_NOTHING;
     commands_init();
-    assert_true(acl_start());
+    assert_true(parts_init());
     part_join(&test_part);
     assert_true(listen__bind());
     start_workers();
@@ -160,7 +147,8 @@ static int start_node(void **state)
     struct io_opts opts = {.kind = IO_EPOLL, .entries = 8, .buffers = 8, .buffer_bytes = 4096};
     assert_int_equal(io_open(&opts, &io, &unused), RC_OK);
     bool failed;
-    assert_true(load_node(io, &signals, &failed));
+    FOR_PARTS(p, load)
+    assert_true(p->load(io, &signals, &failed));
     return 0;
 }
 

@@ -8,7 +8,6 @@
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
 #include "node/node.h"
-#include "node/persistence/log_check.h"
 #include "shard/base/arena.h"
 #include "shard/base/assert.h"
 #include "shard/exec/shard.h"
@@ -26,11 +25,6 @@ void node_ring(int signal_number)
 {
     (void)signal_number;
     assert(false);
-}
-
-struct journal_opts node_journal_opts(bool repair)
-{
-    return (struct journal_opts){.repair = repair};
 }
 
 /* ---- */

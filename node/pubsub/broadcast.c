@@ -2,8 +2,9 @@
  * outbox; the ctl thread takes all that has gathered as one batch for cluster/control/broadcast.h; on the other node worker 0
  * publishes the messages of a batch. As in Redis a node without a link misses them. */
 #include "cluster/control/broadcast.h"
-#include "node/cluster/cluster_priv.h"
+#include "node/cluster/cluster.h"
 #include "node/pubsub/channels.h"
+#include "node/pubsub/pubsub_priv.h"
 
 struct record_head { /* channel and message follow */
     uint32_t sharded, channel_bytes, message_bytes;

@@ -1,0 +1,109 @@
+/* The part of acl/: the rights of a request that a client sends, that MULTI has queued, or that a script calls. */
+#include "node/acl/acl_priv.h"
+#include "node/dispatch/dispatch.h"
+#include "node/workspace/workspace.h"
+
+/* Returns NULL or the error, which is good until the next call. c is NULL for a script whose client is on another worker. */
+static const char *forbids(const struct conn *c, uint16_t user, const struct request *rq,
+                           enum acl_context context)
+{
+    if (acl_may_all(user)) return NULL;
+    struct acl_verdict v = acl_check(user, rq);
+    if (likely(v.denied == ACL_OK)) return acl_refuse_patterns(user, rq);
+    acl_note(c, &worker_self()->running_for, v, rq, context);
+    return acl_why(user, v, rq, context);
+}
+
+static const char *forbids_sent(struct conn *c, const struct request *rq)
+{
+    if (!c->session.authenticated)
+        return rq->spec->flags & CMD_NO_AUTH ? NULL : "NOAUTH Authentication required.";
+    c->last_spec = rq->spec; /* ACL LOG shows it */
+    return forbids(c, c->session.user, rq, c->flags & CONN_MULTI ? ACL_MULTI : ACL_TOPLEVEL);
+}
+
+/* A user with the rule workspace=id is bound by the first request, which then comes again. False: not now. */
+static bool is_in_own_workspace(struct conn *c, const struct request *rq)
+{
+    struct bytes scope = acl_workspace(c->session.user);
+    if (scope_holds(scope, workspace_scope(c)) || (rq->spec->flags & CMD_NO_AUTH)) return true;
+    const char *error = workspace_bind(c, scope);
+    if (error != NULL)
+        dispatch_refuse(c, rq, error);
+    else
+        c->skip_batch = c->worker->batch_id;
+    return false;
+}
+
+static bool is_allowed(struct conn *c, struct request *rq)
+{
+    /* The default user may have lost its password since. */
+    if (!c->session.authenticated) acl_begin_session(&c->session);
+    if (!is_in_own_workspace(c, rq)) return false;
+    const char *error = forbids_sent(c, rq);
+    if (error == NULL) return true;
+    dispatch_refuse(c, rq, error);
+    return false;
+}
+
+static uint16_t user_of_script(const struct worker *w)
+{
+    return w->running != NULL ? w->running->session.user : w->running_for.user;
+}
+
+static bool allows_call(const struct request *rq)
+{
+    uint16_t user = user_of_script(worker_self());
+    return acl_may_all(user) || acl_check(user, rq).denied == ACL_OK;
+}
+
+static const char *forbids_call(struct worker *w, const struct request *rq, bool wrote)
+{
+    (void)wrote;
+    return forbids(w->running, user_of_script(w), rq, ACL_SCRIPT);
+}
+
+static bool allows(const struct conn *c, const struct request *rq)
+{
+    if (workspace_is_bound(c) && !workspace_allows(rq->spec)) return false;
+    if (rq->spec->flags & CMD_NO_AUTH) return true;
+    return acl_may_all(c->session.user) || acl_check(c->session.user, rq).denied == ACL_OK;
+}
+
+static const char *recheck(const struct conn *c, uint16_t user, const struct request *rq)
+{
+    struct acl_verdict v = acl_check(user, rq);
+    if (v.denied == ACL_OK) return NULL;
+    acl_note(c, NULL, v, rq, ACL_MULTI);
+    return acl_why_not_any_more(v.denied);
+}
+
+static bool init(void)
+{
+    static const struct authority users = {.default_is_open = acl_default_is_open,
+                                           .find_user = acl_find_user,
+                                           .become = acl_become,
+                                           .allows = allows,
+                                           .recheck = recheck,
+                                           .reset_denials = acl_reset_denials};
+    authority = &users;
+    script_host.allows = allows_call;
+    return acl_start();
+}
+
+static void begin_session(struct conn *c)
+{
+    acl_begin_session(&c->session);
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    t->user = acl_user_name(c->session.user);
+}
+
+const struct worker_part acl_part = {.init = init,
+                                     .admit[ADMIT_RIGHTS] = is_allowed,
+                                     .admit_call[CALL_RIGHTS] = forbids_call,
+                                     .conn_opened = begin_session,
+                                     .conn_reset = begin_session,
+                                     .conn_describe = describe};
