@@ -260,6 +260,7 @@ static bool send_lanes(struct driver *d, bool *copied_out)
         struct export_lane *lane = export__lane(i);
         assert(lane->tapped);
         bool walked = !lane->walks;
+        assert(walked || !d->frozen);
         if (!send_queue(d, lane, &lane->snapshot)) return false;
         if (walked && !send_queue(d, lane, &lane->changes)) return false;
         *copied_out &= walked;
