@@ -7,7 +7,6 @@
 
 #include "node/commands.h"
 #include "node/node.h"
-#include "node/persistence/log_check.h"
 #include "shard/base/assert.h"
 
 /* ---- what main.c has; nothing here asks for it */
@@ -23,11 +22,6 @@ void node_ring(int signal_number)
 {
     (void)signal_number;
     assert(false);
-}
-
-struct journal_opts node_journal_opts(bool repair)
-{
-    return (struct journal_opts){.repair = repair};
 }
 
 /* ---- */
