@@ -94,8 +94,10 @@ static const char *set_category(struct acl_rights *r, struct bytes name, bool al
 /* By the names that they have in Redis, whatever rename-command made of them. */
 static const struct cmd_spec *find_command(struct bytes name)
 {
-    for (uint32_t i = 0; i < commands_count(); i++)
-        if (bytes_is(name, commands_full_name(commands_by_id(i)))) return commands_by_id(i);
+    for (uint32_t i = 0; i < commands_count(); i++) {
+        const char *own = commands_full_name(commands_by_id(i));
+        if (bytes_is(name, own)) return commands_by_id(i); /* lint: allow command-names, a lookup */
+    }
     return NULL;
 }
 
