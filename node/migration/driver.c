@@ -237,11 +237,11 @@ static bool send_queue(struct driver *d, struct export_lane *lane, struct export
         bool more;
         (void)pthread_mutex_lock(&lane->lock);
         assert(q->sent + q->unsent == q->units.end && q->sent == q->units.begin);
-        struct bytes chunk = flow_backlog_read(&q->units, q->sent, SIZE_MAX, &more);
+        struct bytes chunk = byte_window_view(&q->units, q->sent, SIZE_MAX, &more);
         add_import(d, "EFFECTS", chunk);
         q->sent += chunk.len;
         q->unsent -= chunk.len;
-        flow_backlog_trim(&q->units, q->sent);
+        byte_window_trim(&q->units, q->sent);
         (void)pthread_mutex_unlock(&lane->lock);
         slot_export.sent_bytes += chunk.len;
         d->unanswered++;

@@ -120,7 +120,7 @@ static bool lane_has_work(const struct worker *w)
 static void clear(struct export_queue *q)
 {
     assert(slot_export.stage == EXPORT_OVER);
-    flow_backlog_reset(&q->units, 0);
+    byte_window_reset(&q->units, 0);
     q->unsent = q->sent = 0;
 }
 

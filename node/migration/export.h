@@ -4,11 +4,11 @@
 #define MOON_NODE_MIGRATION_EXPORT_H
 
 #include "node/migration/migration_priv.h"
-#include "node/replication/group/backlog.h"
+#include "node/replication/group/wire.h"
 #include "shard/snapshot/effects.h"
 
 struct export_queue {
-    struct flow_backlog units;
+    struct byte_window units;
     uint64_t sent;
     _Atomic uint64_t unsent; /* may be read without the lock */
 };

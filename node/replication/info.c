@@ -77,7 +77,7 @@ void replication_info(struct info_writer *w, const struct info_sums *t)
     uint64_t offset = role_offset();
     info_str(w, "master_failover_state", failover_state());
     backlog_lock();
-    assert(backlog.ring.first <= backlog.ring.end);
+    assert(backlog.ring.begin <= backlog.ring.end);
     info_str(w, "master_replid", backlog.id);
     info_str(w, "master_replid2", backlog.previous_id);
     info_u64(w, "master_repl_offset", offset);
@@ -85,7 +85,7 @@ void replication_info(struct info_writer *w, const struct info_sums *t)
     info_i64(w, "repl_backlog_active", dispatch_feed != NULL);
     info_u64(w, "repl_backlog_size", replication_opts.backlog_bytes);
     info_u64(w, "repl_backlog_first_byte_offset",
-             dispatch_feed != NULL ? backlog.ring.first + 1 : 0);
-    info_u64(w, "repl_backlog_histlen", backlog.ring.end - backlog.ring.first);
+             dispatch_feed != NULL ? backlog.ring.begin + 1 : 0);
+    info_u64(w, "repl_backlog_histlen", backlog.ring.end - backlog.ring.begin);
     backlog_unlock();
 }

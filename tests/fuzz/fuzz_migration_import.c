@@ -55,11 +55,11 @@ static bool import(struct bytes units)
 static bool import_unit(uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
     const struct journal_head head = {.opcode = opcode, .slot = slot_of_key(args[0])};
-    struct flow_backlog unit = {0};
+    struct byte_window unit = {0};
     bool more;
     flow_backlog_add(&unit, &head, false, args, argc);
-    bool applied = import(flow_backlog_read(&unit, 0, SIZE_MAX, &more));
-    flow_backlog_reset(&unit, 0);
+    bool applied = import(byte_window_view(&unit, 0, SIZE_MAX, &more));
+    byte_window_reset(&unit, 0);
     return applied;
 }
 

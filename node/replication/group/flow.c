@@ -136,7 +136,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
         return;
     }
     uint32_t flow = fw->worker->shard.index;
-    struct flow_backlog *backlog = &flow_primary.sources[flow].backlog;
+    struct byte_window *backlog = &flow_primary.sources[flow].backlog;
     assert_slow(fw->applied[flow] == backlog->end);
     flow_backlog_add(backlog, head, joined, args, argc);
     flow__note(fw, flow, head, backlog->end);

@@ -90,7 +90,7 @@ static void reset_sources(void)
     assert(!flows.leads);
     for (uint32_t i = 0; i < node.shards; i++) {
         struct flow_source *source = &flow_primary.sources[i];
-        flow_backlog_reset(&source->backlog, FLOW_BEGIN);
+        byte_window_reset(&source->backlog, FLOW_BEGIN);
         source->backlog_bytes = 0;
         source->committed = source->committed_durable = FLOW_BEGIN;
     }

@@ -3,8 +3,8 @@
 #ifndef MOON_NODE_REPLICATION_GROUP_PRIMARY_H
 #define MOON_NODE_REPLICATION_GROUP_PRIMARY_H
 
-#include "node/replication/group/backlog.h"
 #include "node/replication/group/flow_priv.h"
+#include "node/replication/group/wire.h"
 
 enum lane_stage { LANE_NEW, LANE_OFFERED, LANE_ASKED, LANE_STREAMS };
 struct flow_lane {
@@ -17,7 +17,7 @@ struct flow_lane {
     uint64_t since_ms;   /* without a link that streams */
     uint64_t ping, fsync_told;
     bool planned, snapshot_due; /* a link may join; SNAPSHOT_END is still to be sent */
-    struct flow_backlog snapshot;
+    struct byte_window snapshot;
     uint64_t snapshot_sent;
     /* Others read these. */
     _Atomic uint64_t applied, durable, heard_ms;
@@ -37,7 +37,7 @@ struct flow_feed {
     } lag;
 };
 struct flow_source { /* one flow */
-    _Alignas(64) struct flow_backlog backlog;
+    _Alignas(64) struct byte_window backlog;
     struct snap_effects walk;
     struct flow_lane *walk_for; /* NULL while it walks: given up */
     bool walks;

@@ -93,7 +93,7 @@ void flow__snapshot_cancel(uint32_t flow, struct flow_lane *lane)
     assert(worker_is_held(node.workers[flow]));
     if (flow_primary.sources[flow].walk_for == lane) flow_primary.sources[flow].walk_for = NULL;
     if (lane->snapshot_due) lane->keep = UINT64_MAX;
-    flow_backlog_reset(&lane->snapshot, 0);
+    byte_window_reset(&lane->snapshot, 0);
     lane->snapshot_sent = 0;
     lane->snapshot_due = false;
 }
@@ -150,14 +150,14 @@ static void walk(struct flow_source *source, uint32_t budget_us)
 
 /* ---- sending */
 
-static void put_range(struct flow_link *link, enum flow_type type, struct flow_backlog *from,
+static void put_range(struct flow_link *link, enum flow_type type, struct byte_window *from,
                       uint64_t *sent, uint64_t end)
 {
     assert(*sent <= end && end <= from->end);
     while (*sent < end && link->out.len < SEND_BYTES) {
         bool more;
         size_t max = end - *sent < FLOW_BODY_MAX ? (size_t)(end - *sent) : FLOW_BODY_MAX;
-        struct bytes piece = flow_backlog_read(from, *sent, max, &more);
+        struct bytes piece = byte_window_view(from, *sent, max, &more);
         *sent += piece.len;
         flow_message_put(&link->out, type, more && *sent < end, piece);
     }
@@ -170,7 +170,7 @@ static void put_snapshot(const struct flow_source *source, struct flow_lane *lan
     uint64_t least = yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_SEND_BYTES;
     if (!walked && lane->snapshot.end - lane->snapshot_sent < least) return;
     put_range(lane->link, FLOW_SNAPSHOT, &lane->snapshot, &lane->snapshot_sent, lane->snapshot.end);
-    flow_backlog_trim(&lane->snapshot, lane->snapshot_sent);
+    byte_window_trim(&lane->snapshot, lane->snapshot_sent);
     if (!walked || lane->snapshot_sent < lane->snapshot.end) return;
     flow_link_put(lane->link, FLOW_SNAPSHOT_END, "", 0);
     lane->snapshot_due = false;
@@ -191,7 +191,7 @@ static void put_stream(uint32_t flow, struct flow_lane *lane)
 static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
 {
     struct flow_lane *lane = &feed->lanes[fw->worker->index];
-    const struct flow_backlog *backlog = &source_of(fw)->backlog;
+    const struct byte_window *backlog = &source_of(fw)->backlog;
     assert_slow(!flow__lane_streams(feed, lane) || (flows.leads && lane->sent <= backlog->end));
     if (flow__lane_streams(feed, lane) && lane->sent < backlog->begin)
         flow__lane_drop(fw, feed,
@@ -228,7 +228,7 @@ static void trim_backlog(struct flow_worker *fw)
 {
     assert(flows.leads && worker_is_self(fw->worker));
     struct flow_source *source = source_of(fw);
-    struct flow_backlog *b = &source->backlog;
+    struct byte_window *b = &source->backlog;
     uint64_t share = backlog_limit() / node.shards, kept = KEPT_BYTES;
     bool full = source->backlog_bytes > share && flow__backlog_bytes() > backlog_limit();
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
@@ -243,7 +243,7 @@ static void trim_backlog(struct flow_worker *fw)
         if (full && wanted > share + lane->keep_bytes) wanted = share + lane->keep_bytes;
         if (wanted > kept) kept = wanted;
     }
-    if (b->end > kept) flow_backlog_trim(b, b->end - kept);
+    if (b->end > kept) byte_window_trim(b, b->end - kept);
     stat_set(&source->backlog_bytes, b->end - b->begin);
 }
 

@@ -152,3 +152,16 @@ bool flow_group_scan(struct bytes units, const struct flow_layout *layout, struc
     } while (is_joined(units.data + out->bytes, units.data + units.len));
     return (out->flows >> layout->flow & 1) && out->flows >> (layout->flows - 1) <= 1;
 }
+
+void flow_backlog_add(struct byte_window *b, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
+{
+    size_t size = journal_unit_size(head, args, argc);
+    uint8_t *p = byte_window_extend(b, size + varint_len(size), joined);
+    p += journal_unit_encode_head(p, head, joined, size);
+    for (uint32_t i = 0; i < argc; i++) {
+        p = varint_put(p, args[i].len);
+        if (likely(args[i].len > 0)) memcpy(p, args[i].data, args[i].len);
+        p += args[i].len;
+    }
+}

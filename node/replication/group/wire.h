@@ -5,6 +5,7 @@
 
 #include "cluster/topology/entry.h"
 #include "shard/base/slot.h"
+#include "shard/ds/byte_window.h"
 #include "shard/journal/record.h"
 
 #define FLOW_VERSION 1u
@@ -112,5 +113,9 @@ struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards
 /* The group with which `units` begin. False: they are no units of that flow. */
 MUST_CHECK bool flow_group_scan(struct bytes units, const struct flow_layout *layout,
                                 struct flow_group *out);
+
+/* Appends an encoded record. A group of joined records stays in one chunk. */
+void flow_backlog_add(struct byte_window *b, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc);
 
 #endif

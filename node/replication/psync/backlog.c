@@ -42,16 +42,16 @@ void backlog_wake(const struct replica *r)
 void backlog_add(struct bytes b)
 {
     assert(backlog_is_locked());
-    ring_add(&backlog.ring, b);
+    byte_window_add(&backlog.ring, b);
     uint64_t end = backlog.ring.end, size = replication_opts.backlog_bytes;
     uint64_t keep = end > size ? end - size : 0;
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next) {
         if (r->state == REPLICA_WAITS || r->state == REPLICA_DROPPED || r->rdb_only) continue;
-        assert(r->sent >= backlog.ring.first && r->sent <= end);
+        assert(r->sent >= backlog.ring.begin && r->sent <= end);
         if (r->sent < keep) keep = r->sent;
         if (r->state == REPLICA_ONLINE) backlog_wake(r);
     }
-    ring_drop_before(&backlog.ring, keep);
+    byte_window_drop_before(&backlog.ring, keep);
 }
 
 void backlog_set_state(struct replica *r, enum replica_state state)
@@ -91,5 +91,5 @@ void backlog_restart(const char *id, uint64_t offset)
     memset(backlog.previous_id, '0', REPL_ID_LEN);
     backlog.previous_end = -1;
     backlog.db = 0;
-    ring_reset(&backlog.ring, offset);
+    byte_window_reset(&backlog.ring, offset);
 }

@@ -3,8 +3,8 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_BACKLOG_H
 #define MOON_NODE_REPLICATION_PSYNC_BACKLOG_H
 
-#include "node/replication/psync/ring.h"
 #include "node/replication/role.h"
+#include "shard/ds/byte_window.h"
 
 #define REPL_ID_LEN 40u /* also of the mark that ends a snapshot */
 
@@ -38,7 +38,7 @@ struct backlog {
     /* The data is what the stream `id` has built up to ring.end. Up to previous_end it was called previous_id. */
     char id[REPL_ID_LEN + 1], previous_id[REPL_ID_LEN + 1];
     int64_t previous_end; /* -1: none */
-    struct ring ring;
+    struct byte_window ring;
     bool relays; /* the stream is a primary's: this node adds nothing of its own */
     uint8_t db;  /* selected at its end */
     struct replica *replicas;

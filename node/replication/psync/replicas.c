@@ -143,7 +143,7 @@ static bool can_continue(struct bytes id, int64_t next)
     if (dispatch_feed == NULL || next < 1) return false;
     bool known = bytes_is(id, backlog.id) ||
                  (bytes_is(id, backlog.previous_id) && next - 1 <= backlog.previous_end);
-    return known && (uint64_t)next > backlog.ring.first && (uint64_t)next <= backlog.ring.end + 1;
+    return known && (uint64_t)next > backlog.ring.begin && (uint64_t)next <= backlog.ring.end + 1;
 }
 
 static const char *refusal(struct call *c, int64_t *next_out)
@@ -230,7 +230,7 @@ static void send_some(struct replica *r)
             buf_addf(&c->out, "+CONTINUE%s%s\r\n", r->takes_psync2 ? " " : "",
                      r->takes_psync2 ? backlog.id : "");
         r->told_offset = true;
-        ring_read(&backlog.ring, &r->sent, SEND_BYTES, &c->out);
+        byte_window_read(&backlog.ring, &r->sent, SEND_BYTES, &c->out);
     }
     if (c->out.len > 0) conn__dirty(c);
 }

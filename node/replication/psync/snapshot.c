@@ -19,7 +19,7 @@ enum form {
     FORM_NO_KEYS,
 };
 static struct { /* under the backlog's lock; shards read what is set when it begins */
-    struct ring ring;
+    struct byte_window ring;
     bool runs, whole;
     bool streams; /* it ends with `mark`; else its length comes first, so it is kept until whole */
     enum form form;
@@ -141,13 +141,13 @@ static bool on_write(struct bytes b)
     bool fits = snapshot.streams || replication_memory_fits(b.len);
     backlog_lock();
     assert(snapshot.runs && !snapshot.whole);
-    while (snapshot.streams && snapshot.ring.end - snapshot.ring.first > AHEAD_BYTES &&
+    while (snapshot.streams && snapshot.ring.end - snapshot.ring.begin > AHEAD_BYTES &&
            first_in(REPLICA_COPIES) != NULL && !node_ends()) {
         backlog_unlock();
         (void)usleep(1000);
         backlog_lock();
     }
-    ring_add(&snapshot.ring, b);
+    byte_window_add(&snapshot.ring, b);
     tell_readers(fits ? NULL : "it lacks `REPLCONF capa eof`, and memory cannot hold the snapshot");
     bool wanted = first_in(REPLICA_COPIES) != NULL && !node_ends();
     backlog_unlock();
@@ -181,7 +181,7 @@ bool snapshot_begin(struct worker *w)
     if (begins) {
         snapshot.runs = true;
         snapshot.whole = false;
-        ring_reset(&snapshot.ring, 0);
+        byte_window_reset(&snapshot.ring, 0);
     }
     backlog_unlock();
     return !wanted;
@@ -196,9 +196,9 @@ void snapshot_trim(void)
     for (const struct replica *r = backlog.replicas; r != NULL; r = r->next)
         if (r->state == REPLICA_COPIES && r->copied < slowest) slowest = r->copied;
     if (slowest == UINT64_MAX)
-        ring_reset(&snapshot.ring, 0);
+        byte_window_reset(&snapshot.ring, 0);
     else
-        ring_drop_before(&snapshot.ring, slowest);
+        byte_window_drop_before(&snapshot.ring, slowest);
 }
 
 bool snapshot_read(struct replica *r, size_t max, struct buf *out)
@@ -213,7 +213,7 @@ bool snapshot_read(struct replica *r, size_t max, struct buf *out)
     else if (!r->told_length)
         buf_addf(out, "$%llu\r\n", (unsigned long long)snapshot.ring.end);
     r->told_length = true;
-    ring_read(&snapshot.ring, &r->copied, max, out);
+    byte_window_read(&snapshot.ring, &r->copied, max, out);
     if (!snapshot.whole || r->copied < snapshot.ring.end) return false;
     if (snapshot.streams) buf_add(out, snapshot.mark, REPL_ID_LEN);
     return true;

@@ -331,7 +331,7 @@ static void free_flows(void)
     if (!flows.started) flow__recover();
     flow__apply_end();
     for (uint32_t i = 0; i < node.shards; i++)
-        flow_backlog_reset(&flow_primary.sources[i].backlog, 0);
+        byte_window_reset(&flow_primary.sources[i].backlog, 0);
     for (uint32_t k = 0; k < flow_primary.feeds_count; k++) {
         struct flow_feed *feed = flow_primary.feeds[k];
         for (uint32_t i = 0; i < node.shards; i++)

@@ -7,7 +7,7 @@
 
 #include <cmocka.h>
 
-#include "node/replication/group/backlog.h"
+#include "node/replication/group/wire.h"
 #include "shard/base/rng.h"
 
 enum { FLOWS_MAX = 3, CHANGES = 6, BLOCKS = 12, WIDE = BLOCKS };
@@ -142,17 +142,17 @@ static void test_a_plan_whose_offsets_could_wrap_is_refused(void **state)
 static void test_a_backlog_keeps_groups_in_one_piece(void **state)
 {
     static const uint8_t value[100000];
-    struct flow_backlog b = {.oldest = NULL};
+    struct byte_window b = {.begin = 0};
     bool more;
     (void)state;
     for (uint32_t i = 0; i < 6; i++)
         flow_backlog_add(&b, &(struct journal_head){.opcode = 1}, i % 3 != 0,
                          &(struct bytes){value, sizeof value}, 1);
-    assert_true(flow_backlog_read(&b, 0, 1000, &more).len == 1000 && more);
-    assert_true(flow_backlog_read(&b, 0, SIZE_MAX, &more).len == b.end / 2 && !more);
-    flow_backlog_trim(&b, b.end - 1);
+    assert_true(byte_window_view(&b, 0, 1000, &more).len == 1000 && more);
+    assert_true(byte_window_view(&b, 0, SIZE_MAX, &more).len == b.end / 2 && !more);
+    byte_window_trim(&b, b.end - 1);
     assert_int_equal(b.begin, b.end / 2);
-    flow_backlog_reset(&b, 0);
+    byte_window_reset(&b, 0);
 }
 
 int main(void)
