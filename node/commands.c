@@ -350,6 +350,7 @@ static void name_rows(void)
         put_lower(full_names[i], rows[i].name);
         for (uint32_t k = 0; k < rows[i].subs_count; k++) {
             char *to = full_names[rows[i].subs[k].id];
+            rows[rows[i].subs[k].id].container = &rows[i];
             put_lower(to, rows[i].name);
             put_lower(to, "|");
             put_lower(to, rows[i].subs[k].name);

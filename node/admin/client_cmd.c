@@ -6,7 +6,6 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
-#include "node/text.h"
 #include "version.h"
 
 /* ---- PING, ECHO, QUIT, SELECT, RESET */
@@ -221,66 +220,6 @@ static void run_info(struct call *c)
     buf_free(&line);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "CACHING (YES|NO)",
-        "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
-        "GETREDIR",
-        "    Return the client ID we are redirecting to when tracking is enabled.",
-        "GETNAME",
-        "    Return the name of the current connection.",
-        "ID",
-        "    Return the ID of the current connection.",
-        "INFO",
-        "    Return information about the current client connection.",
-        "KILL <ip:port>",
-        "    Kill connection made from <ip:port>.",
-        "KILL <option> <value> [<option> <value> [...]]",
-        "    Kill connections. Options are:",
-        "    * ADDR (<ip:port>|<unixsocket>:0), LADDR (<ip:port>|<unixsocket>:0)",
-        ("    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB), USER <username>, SKIPME (YES|NO), ID "
-         "<client-id>, MAXAGE <seconds>"),
-        "LIST [options ...]",
-        "    Return information about client connections. Options:",
-        "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB), ID <client-id> [<client-id> ...]",
-        "    Both also take IP, NAME, IDLE, FLAGS, LIB-NAME, LIB-VER, DB and CAPA, and what must "
-        "not",
-        "    be with NOT- in front, as NOT-ID.",
-        "UNPAUSE",
-        "    Stop the current client pause, resuming traffic.",
-        "PAUSE <timeout> [WRITE|ALL]",
-        "    Suspend all, or just write, clients for <timeout> milliseconds.",
-        "REPLY (ON|OFF|SKIP)",
-        "    Control the replies sent to the current connection.",
-        "SETNAME <name>",
-        "    Assign the name <name> to the current connection.",
-        "SETINFO <option> <value>",
-        "    Set client meta attr. Options are: LIB-NAME, LIB-VER.",
-        "UNBLOCK <clientid> [TIMEOUT|ERROR]",
-        "    Unblock the specified blocked client.",
-        "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]]",
-        "         [OPTIN] [OPTOUT] [NOLOOP]",
-        "    Control server assisted client side caching.",
-        "TRACKINGINFO",
-        "    Report tracking status for the current connection.",
-        "NO-EVICT (ON|OFF)",
-        "    Protect current client connection from eviction.",
-        "DURABILITY [ASYNC|SYNC|SYNC-FSYNC]",
-        "    Make replies wait for the in-sync replicas of a cluster group.",
-        "TOKEN",
-        "    Return the replication position, for READONLY AFTER on a replica.",
-        "IMPORT-SOURCE (ON|OFF)",
-        "    In import-mode: this connection sees keys that have expired.",
-        "NO-TOUCH (ON|OFF)",
-        "    Will not touch LRU/LFU stats when this mode is on.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 /* Valkey's. */
 #define MORE_FILTERS                                                                               \
     "[IP ip] [NAME name] [FLAGS flags] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capa] "     \
@@ -292,7 +231,7 @@ static void run_help(struct call *c)
 static const struct cmd_spec client_subs[] = {
     {.name = "CAPA", .run_conn = run_capa, .arity = -3, .flags = CONN_FLAGS | CMD_ALLOW_BUSY, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "8.0.0", .summary = "Says what the client is capable of.", .syntax = "capability [capability ...]"},
     {.name = "GETNAME", .run_conn = run_getname, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "2.6.9", .summary = "Returns the name of the connection.", .syntax = ""},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, CONN_ROW, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .traits = TRAIT_KEEPS_CACHING, .since = "5.0.0", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, CONN_ROW, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .traits = TRAIT_KEEPS_CACHING, .since = "5.0.0", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "ID", .run_conn = run_id, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "5.0.0", .summary = "Returns the number of the connection, unique in the process.", .syntax = ""},
     {.name = "INFO", .run_conn = run_info, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "6.2.0", .summary = "Returns facts about the connection.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "KILL", .run_conn = client_run_kill, .arity = -3, .flags = CMD_ADMIN | CONN_FLAGS, .acl = ACL_CONNECTION | ACL_ADMIN | ACL_DANGEROUS, .group = "connection", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .traits = TRAIT_KEEPS_CACHING, .complexity = "O(N), N the number of connections", .since = "2.4.0", .summary = "Closes connections.",

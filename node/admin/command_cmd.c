@@ -5,7 +5,6 @@
 #include "node/admin/command_docs.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
-#include "node/text.h"
 #include "shard/base/glob.h"
 
 struct bit_name {
@@ -356,30 +355,6 @@ static void run_getkeysandflags(struct call *c)
     reply_keys(c, true);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "(no subcommand)",
-        "    Return facts about every command.",
-        "COUNT",
-        "    Return the number of commands.",
-        "LIST [FILTERBY (MODULE <name>|ACLCAT <category>|PATTERN <pattern>)]",
-        "    Return the names of commands, subcommands included.",
-        "INFO [<command-name> ...]",
-        "    Return facts about the named commands, or about all.",
-        "DOCS [<command-name> ...]",
-        "    Return documentation of the named commands, or of all.",
-        "GETKEYS <full-command>",
-        "    Return the keys of a full command.",
-        "GETKEYSANDFLAGS <full-command>",
-        "    Return the keys of a full command, and what it does to them.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 #define SUB .flags = CMD_LOADING | CMD_STALE, .acl = ACL_CONNECTION, .group = "server"
 
 // clang-format off
@@ -390,7 +365,7 @@ static const struct cmd_spec subs[] = {
     {.name = "GETKEYS", .run_conn = run_getkeys, .arity = -3, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .secrets = {.from = 2, .command = true}, .since = "2.8.13", .complexity = "O(N), N the number of arguments", .summary = "Finds the keys in a full command.", .syntax = "command [arg [arg ...]]"},
     {.name = "GETKEYSANDFLAGS", .run_conn = run_getkeysandflags, .arity = -3, SUB, .since = "7.0.0", .complexity = "O(N), N the number of arguments", .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .secrets = {.from = 2, .command = true},
      .summary = "Finds the keys in a full command, and what it does to them.", .syntax = "command [arg [arg ...]]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "INFO", .run_conn = run_info, .arity = -2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(N), N the number of commands asked for", .summary = "Returns facts about commands.",
      .syntax = "[command-name [command-name ...]]", .tips = "nondeterministic_output_order", .history = "7.0.0:Allowed to be called with no argument to get info on all commands."},
     {.name = "LIST", .run_conn = run_list, .arity = -2, SUB, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .since = "7.0.0", .complexity = "O(N), N the number of commands", .summary = "Returns the names of commands.",

@@ -7,7 +7,6 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/secure.h"
-#include "node/text.h"
 #include "node/worker.h"
 #include "shard/base/glob.h"
 #include "shard/base/log.h"
@@ -391,31 +390,13 @@ static void run_resetstat(struct call *c)
     worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "GET <pattern>",
-        "    Return parameters matching the glob-like <pattern> and their values.",
-        "SET <directive> <value>",
-        "    Set the configuration <directive> to <value>.",
-        "RESETSTAT",
-        "    Reset statistics reported by the INFO command.",
-        "REWRITE",
-        "    Rewrite the configuration file.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 #define ADMIN (CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "GET", .run_conn = run_get, .arity = -3, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of directives", .summary = "Returns the values of directives by name or pattern.", .syntax = "parameter [parameter ...]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .since = "5.0.0", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .since = "5.0.0", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "RESETSTAT", .run_conn = run_resetstat, .arity = 2, .flags = ADMIN, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "2.0.0", .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Sets the statistics that INFO reports to zero.", .syntax = "", .tips = "request_policy:all_nodes response_policy:all_succeeded"},

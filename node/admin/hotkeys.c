@@ -11,7 +11,6 @@
 #include "node/admin/slowlog.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/text.h"
 
 #define KEYS_MAX 64
 #define KEYS_DEFAULT 10
@@ -479,31 +478,12 @@ static void run_get(struct call *c)
     worker_everywhere(c, get_part, get_join, o);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "HOTKEYS <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "START METRICS <count> [CPU] [NET] [COUNT <k>] [DURATION <seconds>] [SAMPLE <ratio>]",
-        "      [SLOTS <count> <slot> [<slot> ...]]",
-        "    Find the keys that take the most processor time or traffic from now on.",
-        "STOP",
-        "    Stop looking. What was found is kept.",
-        "GET",
-        "    Return what was found.",
-        "RESET",
-        "    Forget what was found.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 #define SUB .flags = CMD_ADMIN | CMD_NOSCRIPT, .group = "server", .since = "8.6.0"
 
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "GET", .run_conn = run_get, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(K), K the number of keys returned", .summary = "Returns the keys that took the most.", .syntax = "", .tips = "nondeterministic_output request_policy:special response_policy:special"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.6.1", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.6.1", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "RESET", .run_conn = run_reset, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Forgets what was found.", .syntax = "", .tips = "request_policy:special"},
     {.name = "START", .run_conn = run_start, .arity = -2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Begins to look for the keys that take the most.",
      .syntax = "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]", .tips = "request_policy:special"},

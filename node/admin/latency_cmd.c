@@ -5,7 +5,6 @@
 
 #include "node/admin/info.h"
 #include "node/commands.h"
-#include "node/text.h"
 #include "node/worker.h"
 
 struct latency_opts latency_opts;
@@ -126,30 +125,6 @@ static void run_histogram(struct call *c)
     worker_everywhere(c, histogram_part, histogram_join, wanted);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "HISTOGRAM [COMMAND ...]",
-        ("    Return how many calls of each command took up to so many microseconds, by powers of "
-         "two."),
-        "    Without names, of all commands that ran.",
-        "DOCTOR",
-        "    Say what the latency monitor has seen, in words.",
-        "GRAPH <event>",
-        "    Draw the samples of an event: command, fast-command.",
-        "HISTORY <event>",
-        "    Return the samples: unix time, milliseconds.",
-        "LATEST",
-        "    Return for each event its name, the last sample and the greatest of all times.",
-        "RESET [<event> ...]",
-        "    Forget the samples of these events, or of all.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 /* ---- INFO */
 
 void latencystats_info(struct info_writer *w, const struct info_sums *t)
@@ -185,7 +160,7 @@ void latencystats_info(struct info_writer *w, const struct info_sums *t)
 static const struct cmd_spec subs[] = {
     {.name = "DOCTOR", .run_conn = latency_run_doctor, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Tells what the latency monitor has seen.", .syntax = ""},
     {.name = "GRAPH", .run_conn = latency_run_graph, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Draws the samples of a latency event.", .syntax = "event"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "HISTOGRAM", .run_conn = run_histogram, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .since = "7.0.0", READS, .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of commands asked for", .summary = "Returns the cumulative distribution of the latencies of commands.", .syntax = "[command [command ...]]"},
     {.name = "HISTORY", .run_conn = latency_run_history, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the samples of a latency event.", .syntax = "event"},

@@ -4,7 +4,6 @@
 #include "node/admin/memory.h"
 #include "node/commands.h"
 #include "node/config/config.h"
-#include "node/text.h"
 #include "node/worker.h"
 #include "shard/types/engine_value.h"
 
@@ -263,32 +262,12 @@ static void run_purge(struct call *c)
     reply_ok(c->reply);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "DOCTOR",
-        "    What memory is used for, and advice where something looks wrong.",
-        "MALLOC-STATS",
-        "    Statistics of the allocator, in its own words.",
-        "PURGE",
-        "    Ask the allocator to give unused memory back.",
-        "STATS",
-        "    What memory is used for, as numbers.",
-        "USAGE <key> [SAMPLES <count>]",
-        "    Bytes that <key> and its value take. All of it is counted, whatever <count> is.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 #define ALL_SHARDS "nondeterministic_output request_policy:all_shards response_policy:special"
 
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "DOCTOR", .run_conn = run_doctor, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "O(1)", .summary = "Tells what memory is used for, with advice.", .syntax = "", .tips = ALL_SHARDS},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "MALLOC-STATS", .run_conn = run_malloc_stats, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "Depends on how much memory is allocated.", .summary = "Returns the statistics of the allocator.", .syntax = "", .tips = ALL_SHARDS},
     {.name = "PURGE", .run_conn = run_purge, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "Depends on how much memory is allocated.", .summary = "Gives unused memory back to the operating system.", .syntax = "", .tips = "request_policy:all_shards response_policy:all_succeeded"},
     {.name = "STATS", .run_conn = run_stats, .arity = 2, .group = "server", .preset = PRESET_ADMIN, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns what memory is used for.", .syntax = "", .tips = ALL_SHARDS},

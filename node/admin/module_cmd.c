@@ -1,6 +1,5 @@
 /* MODULE, as a node answers that loads none. */
 #include "node/commands.h"
-#include "node/text.h"
 #include "node/worker.h"
 
 /* None can be loaded. What is built in and clients look for here, since Redis has it as a module, is named with the version
@@ -29,27 +28,13 @@ static void run_module_unload(struct call *c)
     reply_error(c->reply, "ERR Error unloading module: no such module with that name");
 }
 
-static void run_module_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "LIST",
-        "    Return what is built in and clients look for as a module.",
-        "LOAD, LOADEX, UNLOAD",
-        "    Refused.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 #define MODULES                                                                                    \
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING, .group = "server",                   \
     .complexity = "O(1)"
 
 // clang-format off
 static const struct cmd_spec module_subs[] = {
-    {.name = "HELP", .run_conn = run_module_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "LIST", .run_conn = run_module_list, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT, .group = "server", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns the loaded modules: none.", .syntax = "", .tips = "nondeterministic_output_order"},
     {.name = "LOAD", .run_conn = run_module_refused, .arity = -3, MODULES, .preset = PRESET_ADMIN, .since = "4.0.0", .summary = "Refused.", .syntax = "path [arg [arg ...]]"},
     {.name = "LOADEX", .run_conn = run_module_refused, .arity = -3, MODULES, .preset = PRESET_ADMIN, .since = "7.0.0", .summary = "Refused.", .syntax = "path [CONFIG name value [CONFIG name value ...]] [ARGS args [args ...]]"},

@@ -1,7 +1,6 @@
 /* SLOWLOG, and COMMANDLOG, which tells of all three kinds: the workers' entries as one list. */
 #include "node/admin/slowlog.h"
 #include "node/commands.h"
-#include "node/text.h"
 
 #define GET_DEFAULT 10
 
@@ -138,24 +137,6 @@ static void run_reset(struct call *c)
     reset(c, SLOWLOG_SLOW);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "GET [<count>]",
-        "    Return the newest <count> entries (default: 10, -1 means all).",
-        "    An entry is an array of: id, unix time, microseconds, arguments,",
-        "    client address and port, client name.",
-        "LEN",
-        "    Return the number of entries.",
-        "RESET",
-        "    Remove all entries.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 /* ---- COMMANDLOG */
 
 static bool read_kind(struct call *c, uint32_t arg, enum slowlog_kind *out)
@@ -187,24 +168,6 @@ static void run_reset_kind(struct call *c)
     if (read_kind(c, 2, &kind)) reset(c, kind);
 }
 
-static void run_help_kinds(struct call *c)
-{
-    static const char *const lines[] = {
-        "COMMANDLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "GET <count> <type>",
-        "    Return the newest <count> entries (-1 means all) of a type: slow, large-request,",
-        "    large-reply. An entry is an array of: id, unix time, microseconds or bytes,",
-        "    arguments, client address and port, client name.",
-        "LEN <type>",
-        "    Return the number of entries.",
-        "RESET <type>",
-        "    Remove all entries.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 #define SUB_SINCE(version)                                                                         \
     .flags = CMD_ADMIN | CMD_LOADING | CMD_STALE, .group = "server", .since = version
 #define SUB SUB_SINCE("2.2.12")
@@ -214,7 +177,7 @@ static void run_help_kinds(struct call *c)
 static const struct cmd_spec subs[] = {
     {.name = "GET", .run_conn = run_get, .arity = -2, SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries returned", .summary = "Returns the newest slow commands.", .syntax = "[count]",
      .tips = "request_policy:all_nodes nondeterministic_output", .history = "4.0.0:Added client IP address, port and name to the reply."},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "6.2.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "6.2.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "LEN", .run_conn = run_len, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Returns the number of entries in the slow log.", .syntax = "",
      .tips = "request_policy:all_nodes response_policy:agg_sum nondeterministic_output"},
     {.name = "RESET", .run_conn = run_reset, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries", .summary = "Removes all entries from the slow log.", .syntax = "",
@@ -223,7 +186,7 @@ static const struct cmd_spec subs[] = {
 static const struct cmd_spec kind_subs[] = {
     {.name = "GET", .run_conn = run_get_kind, .arity = 4, KIND_SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries returned", .summary = "Returns the newest slow commands, or those with large requests or replies.",
      .syntax = "count <slow | large-request | large-reply>", .tips = "request_policy:all_nodes nondeterministic_output"},
-    {.name = "HELP", .run_conn = run_help_kinds, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.1.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.1.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "LEN", .run_conn = run_len_kind, .arity = 3, KIND_SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Returns the number of entries of a type.", .syntax = "<slow | large-request | large-reply>",
      .tips = "request_policy:all_nodes response_policy:agg_sum nondeterministic_output"},
     {.name = "RESET", .run_conn = run_reset_kind, .arity = 3, KIND_SUB, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of entries", .summary = "Removes all entries of a type.", .syntax = "<slow | large-request | large-reply>",

@@ -2,7 +2,6 @@
 
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
-#include "node/help.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/replay.h"
 #include "shard/resp/fields.h"
@@ -252,7 +251,7 @@ static const struct cmd_spec slot_subs[] = {
     {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0.", .syntax = "name [cursor]"},
     {.name = "DROP", .run_conn = run_drop, .arity = 3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Deletes a slot.", .syntax = "name"},
     {.name = "LIST", .run_conn = run_list, .arity = 2, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the slots", .summary = "Returns the slots with their state and lag.", .syntax = ""},
-    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC, .preset = PRESET_ADMIN,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC, .preset = PRESET_ADMIN,
      .complexity = "O(1)", .summary = "Tells what the subcommands of CDC.SLOT do.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {

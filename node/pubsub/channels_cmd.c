@@ -2,7 +2,6 @@
 #include "node/commands.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
-#include "node/text.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/glob.h"
 
@@ -191,27 +190,6 @@ static void run_numpat(struct call *c)
     reply_i64(c->reply, l.scope.len > 0 ? l.count : (int64_t)channels_total(CHANNEL_PATTERN));
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "CHANNELS [<pattern>]",
-        "    Return the currently active channels matching a <pattern> (default: '*').",
-        "NUMPAT",
-        "    Return number of subscriptions to patterns.",
-        "NUMSUB [<channel> ...]",
-        "    Return the number of subscribers for the specified channels, excluding",
-        "    pattern subscriptions(default: no channels).",
-        "SHARDCHANNELS [<pattern>]",
-        "    Return the currently active shard level channels matching a <pattern> (default: '*').",
-        "SHARDNUMSUB [<shardchannel> ...]",
-        "    Return the number of subscribers for the specified shard level channel(s)",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 // clang-format off
 #define ROW .acl = ACL_PUBSUB, .group = "pubsub"
 #define ONE_PUSH_EACH .flags = CMD_PUBSUB | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ONE_IN_MULTI | CMD_WHILE_SUBSCRIBED, ROW
@@ -220,7 +198,7 @@ static void run_help(struct call *c)
 #define SHARD_CHANNELS .keys = {1, -1, 1}, .key_flags = KEY_NOT_KEY
 static const struct cmd_spec pubsub_subs[] = {
     {.name = "CHANNELS", .run_conn = run_channels, .arity = -2, LOOK, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "2.8.0", .complexity = "O(N), N the number of channels", .summary = "Lists the channels that have subscribers.", .syntax = "[pattern]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "pubsub", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS, .since = "6.2.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "pubsub", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS, .since = "6.2.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "NUMPAT", .run_conn = run_numpat, .arity = 2, LOOK, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "2.8.0", .complexity = "O(1)", .summary = "Returns the number of patterns that have subscribers.", .syntax = ""},
     {.name = "NUMSUB", .run_conn = run_numsub, .arity = -2, LOOK, .preset = PRESET_ADMIN, .workspace = IN_WS_FROM_SECOND, .since = "2.8.0", .complexity = "O(N), N the number of channels asked for", .summary = "Returns how many have subscribed to channels, without those by pattern.", .syntax = "[channel [channel ...]]"},
     {.name = "SHARDCHANNELS", .run_conn = run_shardchannels, .arity = -2, LOOK, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "7.0.0", .complexity = "O(N), N the number of shard channels", .summary = "Lists the shard channels that have subscribers.", .syntax = "[pattern]"},

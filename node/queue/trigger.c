@@ -6,7 +6,6 @@
 
 #include "node/acl/acl.h"
 #include "node/commands.h"
-#include "node/help.h"
 #include "node/pubsub/channels.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
@@ -291,7 +290,7 @@ static const struct cmd_spec subs[] = {
      .keys = {2, 2, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, .group = "queue", .since = "1.0.0", .preset = PRESET_DATA, .txn = IN_TXN_REFUSED, .secrets = {.from = 5, .command = true},
      .complexity = "O(1)", .summary = "Has a message published, or a command run, after pushes.",
      .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
-    {.name = "HELP", .run_conn = commands_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
 };
 // clang-format on

@@ -489,23 +489,6 @@ static void run_abort(struct call *call)
     reply_ok(call->reply);
 }
 
-static void run_help(struct call *call)
-{
-    static const char *const lines[] = {
-        "TXN <subcommand> [<arg>]. Subcommands are:",
-        "BEGIN [READCOMMITTED]",
-        "    Begin a transaction. With READCOMMITTED, searches and scans cause no conflicts.",
-        "COMMIT",
-        "    Apply all its writes at once, or answer TXNCONFLICT and apply none.",
-        "ABORT",
-        "    Drop its writes.",
-        "HELP",
-        "    Print this help."};
-    reply_array(call->reply, COUNT_OF(lines));
-    for (uint32_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(call->reply, lines[i]);
-}
-
 // clang-format off
 #define OF_TXN .group = "transactions", .since = "1.0.0"
 #define ROW(more) .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_AT_ONCE | (more), .acl = ACL_TRANSACTION, OF_TXN
@@ -516,7 +499,7 @@ static const struct cmd_spec subs[] = {
     {.name = "ABORT", .arity = 2, .preset = PRESET_SESSION, ABORT},
     {.name = "BEGIN", .arity = -2, .preset = PRESET_SESSION, BEGIN},
     {.name = "COMMIT", .arity = 2, .preset = PRESET_SESSION, COMMIT},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, OF_TXN, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, OF_TXN, .preset = PRESET_SESSION, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "TXN", .arity = -2, OF_TXN, .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .complexity = "Depends on subcommand.", .summary = "A container for commands about interactive transactions.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},

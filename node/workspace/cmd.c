@@ -2,7 +2,6 @@
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
-#include "node/text.h"
 #include "node/workspace/workspace_priv.h"
 
 #define NOT_FOUND "ERR workspace not found: WS LIST shows those that exist"
@@ -197,28 +196,6 @@ static void run_list(struct call *c)
     reply_later_done(c->reply, later, count);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "WS <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "CREATE <name> [TAGGED|SPREAD] [TOKEN <token>] [KEYS <n>] [BYTES <n>] [OPS <n>] [ID <id>]",
-        "    Create a workspace and return its id. With ID, define that workspace anew.",
-        "AUTH <id> [<token>]",
-        "    Bind this connection to a workspace until it closes.",
-        "QUOTA <id> KEYS|BYTES|OPS <n> [...]",
-        "    Limit keys, bytes or operations a second. 0 lifts the limit.",
-        "INFO <id>",
-        "    Return the definition and the usage of a workspace.",
-        "LIST",
-        "    Return id, name and creation time of each workspace.",
-        "DROP <id>",
-        "    Delete a workspace with its keys and indexes.",
-        "HELP",
-        "    Print this help.",
-    };
-    reply_text_lines(c->reply, lines, COUNT_OF(lines));
-}
-
 static void run_unknown(struct call *c)
 {
     reply_error(c->reply, "ERR unknown WS subcommand. Try WS HELP.");
@@ -235,7 +212,7 @@ static const struct cmd_spec subs[] = {
      .syntax = "name [TAGGED | SPREAD] [TOKEN token] [KEYS count] [BYTES size] [OPS rate] [ID id]"},
     {.name = "DROP", .run = run_drop, .arity = 3, CHANGES(CMD_SHRINKS), .preset = PRESET_ADMIN, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED,
      .complexity = "O(N), N its keys, in the background", .summary = "Deletes a workspace with its keys and indexes.", .syntax = "id"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .script = IN_SCRIPT_RUNS,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "INFO", .run_conn = run_info, .arity = 3, .flags = CMD_NOSCRIPT | CMD_STALE, .acl = ACL_CONNECTION, ROW, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_CATALOG_SUM,
      .complexity = "O(log N), N the workspaces", .summary = "Returns the definition and the usage of a workspace.", .syntax = "id"},

@@ -281,41 +281,6 @@ static void run_reload(struct exec *x)
         reply_error(x->reply, ERR_RELOAD);
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "CHANGE-REPL-ID",
-        "    Accepted; there is no replication id to change.",
-        "CONFIG-REWRITE-FORCE-ALL",
-        "    As CONFIG REWRITE, with all directives.",
-        "DIGEST-VALUE <key> [<key> ...]",
-        "    A signature of the value of each key.",
-        "JMAP",
-        "    Accepted without effect.",
-        "OBJECT <key>",
-        "    How the value of <key> is kept.",
-        "POPULATE <count> [<prefix> [<size>]]",
-        "    Makes <count> strings named <prefix>:<number> ('key' without <prefix>), but where",
-        "    there is such a key.",
-        "QUICKLIST-PACKED-THRESHOLD <size>",
-        "    Accepted without effect: large list elements always have a node of their own.",
-        "RELOAD [MERGE] [NOFLUSH]",
-        "    Saves every value as Redis does and loads it again.",
-        "SET-ACTIVE-EXPIRE <0|1>",
-        "    0: keys expire only when they are looked at. 1: in the background too.",
-        "SLEEP <seconds>",
-        "    Stops the shard of this connection. Decimals allowed.",
-        "STRINGMATCH-LEN <length> <pattern>",
-        "    Whether a text of <length> times 'a' matches <pattern>, to see how long that takes.",
-        "HELP",
-        "    Prints this help.",
-    };
-    reply_array(c->reply, COUNT_OF(lines));
-    for (size_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(c->reply, lines[i]);
-}
-
 /* ---- the rows */
 
 #define DEBUG_FLAGS                                                                                \
@@ -333,7 +298,7 @@ static const struct cmd_spec subs[] = {
     {.name = "DIGEST-VALUE", .run = run_digest_value, .arity = -3, DEBUG_ROW, .keys = {2, -1, 1}, .spread = SPREAD_GATHER,
      .key_flags = KEY_RO | KEY_ACCESS, .complexity = "O(N), N the number of elements of the values", .preset = PRESET_ADMIN, .proxy = VIA_SLOT,
      .summary = "Returns a signature of the value of each key.", .syntax = "key [key ...]"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Tells what the subcommands of DEBUG do.", .syntax = ""},
     {.name = "JMAP", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Accepted without effect.", .syntax = ""},

@@ -555,29 +555,6 @@ static void run_object_tier(struct exec *x)
     if (r != NULL) reply_bulk_text(x->reply, record_is_cold(r) ? "disk" : "memory");
 }
 
-static void run_object_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "ENCODING <key>",
-        "    How the value of <key> is represented in memory.",
-        "FREQ <key>",
-        "    How often <key> was used lately, on a logarithmic scale of 0 to 255. Only under",
-        "    an LFU maxmemory policy.",
-        "IDLETIME <key>",
-        "    Seconds since <key> was last used. Only under an LRU maxmemory policy.",
-        "REFCOUNT <key>",
-        "    References to the value of <key>.",
-        "TIER <key>",
-        "    Where the value of <key> is now: memory or disk.",
-        "HELP",
-        "    Prints this help.",
-    };
-    reply_array(c->reply, COUNT_OF(lines));
-    for (size_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(c->reply, lines[i]);
-}
-
 /* ---- the rows */
 
 #define ONE_KEY .keys = {1, 1, 1}, .spread = SPREAD_KEY
@@ -610,7 +587,7 @@ static const struct cmd_spec object_rows[] = {
     {.name = "FREQ", .run = run_object_freq, .arity = 3, .flags = CMD_NO_VALUE | CMD_READONLY, .acl = ACL_KEYSPACE, OBJECT_KEY,
      .group = "generic", .since = "4.0.0", .complexity = "O(1)", .tips = "nondeterministic_output", .preset = PRESET_DATA,
      .summary = "Returns how often a key was used lately, on a logarithmic scale.", .syntax = "key"},
-    {.name = "HELP", .run_conn = run_object_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_KEYSPACE, .spread = SPREAD_CONN,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_KEYSPACE, .spread = SPREAD_CONN,
      .group = "generic", .since = "6.2.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .summary = "Tells what the subcommands of OBJECT do.", .syntax = ""},
     {.name = "IDLETIME", .run = run_object_idletime, .arity = 3, .flags = CMD_NO_VALUE | CMD_READONLY, .acl = ACL_KEYSPACE, OBJECT_KEY,

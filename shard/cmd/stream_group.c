@@ -264,30 +264,6 @@ static void replay_xgroup(struct exec *x)
     }
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <n>]",
-        "    A group that reads what comes after <id>; $: after the newest entry.",
-        "    MKSTREAM: makes an empty stream if there is none.",
-        "    ENTRIESREAD: how many entries count as read, for the lag.",
-        "CREATECONSUMER <key> <group> <consumer>",
-        "    A consumer; reading makes one, too.",
-        "DELCONSUMER <key> <group> <consumer>",
-        "    Removes a consumer, and forgets what was pending for it.",
-        "DESTROY <key> <group>",
-        "    Removes a group.",
-        "SETID <key> <group> <id|$> [ENTRIESREAD <n>]",
-        "    Lets a group go on after <id>.",
-        "HELP",
-        "    Prints this help.",
-    };
-    reply_array(c->reply, COUNT_OF(lines));
-    for (size_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(c->reply, lines[i]);
-}
-
 /* ---- the rows */
 
 #define OF_GROUP .acl = ACL_STREAM, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .group = "stream"
@@ -304,7 +280,7 @@ static const struct cmd_spec subs[] = {
      .summary = "Removes a consumer from a group; returns how much was pending for it.", .syntax = "key group consumer"},
     {.name = "DESTROY", .run = run_destroy, .arity = 4, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .since = "5.0.0", .complexity = "O(1); what was pending is freed in slices", .summary = "Removes a group.", .syntax = "key group"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .group = "stream", .since = "5.0.0", .complexity = "O(1)", .summary = "Tells what the subcommands of XGROUP do.", .syntax = ""},
     {.name = "SETID", .run = run_setid, .arity = -5, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .since = "5.0.0", .complexity = "O(1)", .summary = "Sets after which entry a group goes on reading.",

@@ -239,24 +239,6 @@ static void run_consumers(struct exec *x)
     }
 }
 
-static void run_help(struct call *c)
-{
-    static const char *const lines[] = {
-        "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "CONSUMERS <key> <group>",
-        "    The consumers of a group.",
-        "GROUPS <key>",
-        "    The groups of a stream.",
-        "STREAM <key> [FULL [COUNT <count>]]",
-        "    A stream. FULL: with its entries, and what is pending; up to <count> of each.",
-        "HELP",
-        "    Prints this help.",
-    };
-    reply_array(c->reply, COUNT_OF(lines));
-    for (size_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(c->reply, lines[i]);
-}
-
 /* ---- the rows */
 
 #define OF_KEY                                                                                     \
@@ -269,7 +251,7 @@ static const struct cmd_spec subs[] = {
      .summary = "Returns the consumers of a group.", .syntax = "key group", .history = "7.2.0:Added the `inactive` field."},
     {.name = "GROUPS", .run = run_groups, .arity = 3, OF_KEY, .complexity = "O(N), N the number of groups", .preset = PRESET_DATA,
      .summary = "Returns the groups of a stream.", .syntax = "key", .history = "7.0.0:Added the `entries-read` and `lag` fields"},
-    {.name = "HELP", .run_conn = run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .group = "stream", .since = "5.0.0", .complexity = "O(1)", .summary = "Tells what the subcommands of XINFO do.", .syntax = ""},
     {.name = "STREAM", .run = run_stream, .arity = -3, OF_KEY, .complexity = "O(1); with FULL O(N), N the number of entries, consumers and pending entries returned", .preset = PRESET_DATA,
      .summary = "Returns what a stream is like.", .syntax = "key [FULL [COUNT count]]",

@@ -1,6 +1,7 @@
 #include "shard/exec/spec.h"
 
 #include "shard/base/num.h"
+#include "shard/resp/reply.h"
 
 void spec_apply_preset(struct cmd_spec *spec)
 {
@@ -111,4 +112,18 @@ bool spec_reads_values(const struct cmd_spec *spec, const struct bytes *argv, ui
     if (!(spec->flags & CMD_NO_VALUE)) return true;
     uint32_t flags = spec_key_spec_at(spec, 0).flags;
     return (flags & KEY_VARIABLE) && (spec_call_key_flags(spec, flags, argv, argc) & KEY_ACCESS);
+}
+
+void spec_run_help(struct call *c)
+{
+    const struct cmd_spec *container = c->spec->container;
+    struct buf *out = c->reply->out;
+    if (c->reply->muted || out == NULL) return;
+    reply_array(c->reply, 1 + 2 * container->subs_count);
+    buf_addf(out, "+%s <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n",
+             container->name);
+    for (const struct cmd_spec *sub = container->subs;
+         sub < container->subs + container->subs_count; sub++)
+        buf_addf(out, "+%s%s%s\r\n+    %s\r\n", sub->name, sub->syntax[0] != 0 ? " " : "",
+                 sub->syntax, sub->summary);
 }

@@ -248,7 +248,8 @@ struct cmd_spec {
     uint32_t (*find_keys)(const struct bytes *argv, uint32_t argc, uint32_t *positions_out);
     /* Does this call read keys that its arguments do not name? All shards are there then. NULL: never. */
     bool (*any_key)(const struct bytes *argv, uint32_t argc);
-    const struct cmd_spec *subs; /* container: CONFIG, CLIENT, … */
+    const struct cmd_spec *subs;      /* container: CONFIG, CLIENT, … */
+    const struct cmd_spec *container; /* of a subcommand; the registry sets it */
     uint16_t subs_count;
     /* The enums cmd_preset … cmd_rights, each by its name. */
     uint8_t preset, txn, workspace, proxy, script, temporal, copy, rights;
@@ -292,6 +293,9 @@ uint32_t spec_call_key_flags(const struct cmd_spec *spec, uint32_t flags, const 
 
 /* Does this call look at the values of its keys? */
 bool spec_reads_values(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc);
+
+/* HELP of a container, made of the rows of its subcommands. */
+cmd_run_conn spec_run_help;
 
 struct cmd_table {
     const struct cmd_spec *rows;

@@ -459,21 +459,7 @@ static void cmd_debug(struct exec *x)
 
 static void cmd_help(struct exec *x)
 {
-    static const char *const lines[] = {
-        "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "EXISTS <sha1> [<sha1> ...]",
-        "    Return information about the existence of the scripts in the script cache.",
-        "FLUSH [ASYNC|SYNC]",
-        "    Forgets all scripts, of all shards.",
-        "KILL",
-        "    Ends the script that takes longer than busy-reply-threshold, if it has not written.",
-        "LOAD <script>",
-        "    Load a script into the scripts cache without executing it.",
-        "HELP",
-        "    Prints this help."};
-    reply_array(x->reply, COUNT_OF(lines));
-    for (size_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(x->reply, lines[i]);
+    spec_run_help(&(struct call){.spec = x->spec, .reply = x->reply});
 }
 
 /* ---- the table */

@@ -343,29 +343,7 @@ static void cmd_restore(struct exec *x)
 
 static void cmd_help(struct exec *x)
 {
-    static const char *const lines[] = {
-        "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "DELETE <library-name>",
-        "    Forgets a library and its functions.",
-        "DUMP",
-        "    Returns all libraries as one payload for RESTORE.",
-        "FLUSH [ASYNC|SYNC]",
-        "    Forgets all libraries.",
-        "KILL",
-        "    Ends the function that takes longer than busy-reply-threshold, if it has not written.",
-        "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
-        "    Returns libraries, their functions and, if asked for, their text.",
-        "LOAD [REPLACE] <library-code>",
-        "    Makes a library known to the node.",
-        "RESTORE <payload> [FLUSH|APPEND|REPLACE]",
-        "    Takes the libraries of a payload.",
-        "STATS",
-        "    Returns the function that takes long, and how many libraries and functions there are.",
-        "HELP",
-        "    Prints this help."};
-    reply_array(x->reply, COUNT_OF(lines));
-    for (size_t i = 0; i < COUNT_OF(lines); i++)
-        reply_status(x->reply, lines[i]);
+    spec_run_help(&(struct call){.spec = x->spec, .reply = x->reply});
 }
 
 void script_count(struct script_counts *out)

@@ -99,7 +99,8 @@ static void copy_rows(struct fixture *f, const struct cmd_table *const *tables)
             if (row->subs_count == 0) continue;
             memcpy(&f->specs[sub], row->subs, row->subs_count * sizeof *row);
             row->subs = &f->specs[sub];
-            sub += row->subs_count;
+            for (uint32_t k = 0; k < row->subs_count; k++)
+                f->specs[sub++].container = row;
         }
     }
     for (uint32_t i = 0; i < total; i++)

@@ -365,7 +365,7 @@ static void test_object(void **state)
     expect(f, ARITY("object"), "OBJECT");
     expect(f, ARITY("object|freq"), "OBJECT", "FREQ");
     expect(f, ARITY("object|encoding"), "OBJECT", "ENCODING", "a", "b");
-    assert_memory_equal(run(f, "OBJECT", "HELP").data, "*14\r\n+OBJECT <subcommand>", 23);
+    assert_memory_equal(run(f, "OBJECT", "HELP").data, "*13\r\n+OBJECT <subcommand>", 23);
     fixture_free(f);
 }
 
@@ -442,7 +442,7 @@ static void test_debug(void **state)
     expect(f, ":1\r\n", "DEBUG", "STRINGMATCH-LEN", "50000", "a*a");
     expect(f, ":0\r\n", "DEBUG", "STRINGMATCH-LEN", "40", "a*a*a*a*a*a*a*b");
     expect(f, NOT_INT, "DEBUG", "STRINGMATCH-LEN", "-1", "a");
-    assert_memory_equal(run(f, "DEBUG", "HELP").data, "*26\r\n+DEBUG <subcommand>", 22);
+    assert_memory_equal(run(f, "DEBUG", "HELP").data, "*23\r\n+DEBUG <subcommand>", 22);
     fixture_free(f);
 }
 
