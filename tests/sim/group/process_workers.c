@@ -12,7 +12,6 @@
 
 #define CLOCK_READ_NS 20000u /* time passes within a step too, so that slices of work end */
 
-extern const struct loop_part flow_loop_part;
 extern uint64_t process_globals[], process_globals_end[]; /* process.ld */
 
 struct node node;
@@ -28,9 +27,8 @@ static struct worker *self;
 static uint64_t step_ms, within_step_ns;
 static multishard_alone *pause_work;
 static const struct saving *saving_due;
-static bool saves, is_replica;
+static bool saves;
 static struct inbox posts;
-static bus_bulk_taker *bulk_taker;
 static struct slotmap_node map_nodes[WORLD_NODES_MAX];
 static struct slotmap_group map_group;
 static struct slotmap map = {.nodes = map_nodes, .groups = &map_group};
@@ -117,24 +115,13 @@ struct bus *loop_bus(struct loop *l)
     return (struct bus *)this_node; /* only compared with NULL */
 }
 
-void bus_take_bulk(struct bus *b, bus_bulk_taker *taker)
-{
-    (void)b;
-    bulk_taker = taker;
-}
-
-static void accept_bulk(const struct bus_bulk *bulk)
-{
-    bulk_taker(bulk);
-}
-
 void bus_dial_bulk(struct bus *b, struct topo_id peer, uint32_t kind, uint64_t tag)
 {
     struct world_node *to = world_node_of(this_node->world, peer);
     int fd = sockets_connect(this_node, to);
     (void)b;
     if (fd < 0) return;
-    accept_bulk(&(struct bus_bulk){
+    flow_take_bulk(&(struct bus_bulk){
         .node = {.id = peer, .dialled = true}, .kind = kind, .tag = tag, .fd = fd});
     to->process->accept(
         &(struct bus_bulk){.node.id = this_node->me.node, .kind = kind, .fd = fd + 1});
@@ -308,7 +295,6 @@ static void start(struct world_node *n)
         open_log(&enter(i)->shard);
     self = NULL;
     node.load.phase = NODE_SERVES;
-    flow_loop_part.tick(NULL);
     clients_open();
 }
 
@@ -381,7 +367,7 @@ __attribute__((constructor)) static void announce(void)
                                            .version = clients_version,
                                            .position = position,
                                            .run_ctl = run_ctl,
-                                           .accept = accept_bulk,
+                                           .accept = flow_take_bulk,
                                            .obey = flow_obey,
                                            .set_lease = flow_set_lease,
                                            .report = flow_report};
