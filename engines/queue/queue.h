@@ -4,7 +4,7 @@
 #define MOON_QUEUE_QUEUE_H
 
 #include "shard/ds/idtree.h"
-#include "shard/types/engine_value.h"
+#include "shard/engine.h"
 
 #define QUEUE_SEQ_BITS 20 /* an id is milliseconds, then so many bits of a sequence number */
 #define QUEUE_NEVER INT64_MAX
@@ -70,6 +70,7 @@ struct queue {
     uint32_t trigger_depth; /* how many triggers in a row led to the pending one */
 };
 extern const struct engine_type queue_type;
+extern const struct engine queue_engine;
 
 /* Timers and triggers need a thread and connections, so the node supplies them (node/queue). */
 struct queue_edit;

@@ -4,10 +4,11 @@
 
 #include "engines/cdc/images.h"
 #include "engines/engines.h"
+#include "engines/queue/queue.h"
 #include "engines/txn/draft.h"
 #include "engines/workspace/workspace.h"
 #include "tests/lib/probe_engine.h"
 
-/* Every worker needs the other three. */
-const struct engine *const engines[] = {&probe_engine, &workspace_engine, &txn_engine, &cdc_engine,
-                                        NULL};
+/* The node needs the other four. */
+const struct engine *const engines[] = {&probe_engine, &workspace_engine, &txn_engine,
+                                        &cdc_engine,   &queue_engine,     NULL};
