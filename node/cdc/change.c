@@ -6,6 +6,7 @@
 #include "node/commands.h"
 #include "shard/base/crc.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/log_stream.h"
 
 #define WORD BYTES_LIT
 
@@ -98,38 +99,20 @@ static void add_xadd(struct adding *a, const struct bytes *args, uint32_t argc)
     add(a, 1, words, 1 + n, args + id_at, argc - id_at);
 }
 
-static void add_entry(struct adding *a, struct stream_iter *it)
+static void add_entry(void *a, const struct bytes *words, uint32_t count)
 {
-    char id[STREAM_ID_TEXT_MAX];
-    uint32_t count = 2 * it->pairs;
-    size_t bytes = count * (sizeof(struct bytes) + NUM_I64_TEXT_MAX);
-    struct bytes *pairs = mem_alloc(MEM_JOURNAL, bytes);
-    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
-    for (uint32_t i = 0; i < count; i += 2)
-        stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);
-    ADD(a, 1, pairs, count, WORD("XADD"), a->u.args[0], bytes_view(id, stream_id_text(id, it->id)));
-    mem_free(MEM_JOURNAL, pairs, bytes);
+    ADD(a, 1, words, count, WORD("XADD"));
 }
 
-/* key NODE first-id live deleted elements */
-static void add_packed_entries(struct adding *a, const struct bytes *args)
+/* The IDs that producers gave are not captured. */
+static void add_xcfgset(struct adding *a, const struct bytes *args)
 {
-    struct stream_id first;
-    uint64_t live, dead;
-    a->rc = RC_CORRUPT;
-    if (!stream_parse_id(args[2], 0, &first) || !num_parse_u64(args[3], &live) ||
-        !num_parse_u64(args[4], &dead))
-        return;
-    struct record *r = stream_try_new(WORD("entries"), -1);
-    a->rc = RC_NOMEM;
-    if (r == NULL) return;
-    a->rc = stream_try_add_node(
-        stream_of(r), &(struct stream_node){first, (uint32_t)live, (uint32_t)dead, args[5]});
-    struct stream_iter it;
-    stream_iter_start(stream_of(r), STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
-    while (stream_iter_next(&it))
-        add_entry(a, &it);
-    record_free(r);
+    if (bytes_is(args[1], "NODE")) {
+        enum rc rc = log_unpack_block(args, add_entry, a);
+        if (rc != RC_OK) a->rc = rc;
+    } else if (!bytes_is(args[1], "RECORD")) {
+        add_plain(a);
+    }
 }
 
 /* In a whole stream without entries it stands first, and only MKSTREAM lets a client make such a stream. */
@@ -149,8 +132,28 @@ static void add_xgroup(struct adding *a, const struct bytes *args)
     if (creates || bytes_is(args[1], "SETID"))
         ADD(a, 2, &WORD("MKSTREAM"), creates, WORD("XGROUP"), args[1], args[0], args[2], args[3],
             WORD("ENTRIESREAD"), args[4]);
+    else if (a->u.argc > 4 && args[3].len == 0 &&
+             bytes_is(args[4], "-1")) /* Only XNACK makes the holder of released entries. */
+        ADD(a, 1, NULL, 0, WORD("XNACK"), args[0], args[2], WORD("FAIL"), WORD("IDS"), WORD("1"),
+            WORD("0-0"));
     else
         ADD(a, 2, args + 3, a->u.argc > 3, WORD("XGROUP"), args[1], args[0], args[2]);
+}
+
+/* XCLAIM would acknowledge an entry whose message is deleted. */
+static void add_xclaim(struct adding *a, const struct bytes *args, uint32_t argc)
+{
+    for (uint32_t i = 4; i + 2 < argc; i += 3) {
+        if (log_claims_are_gone(args))
+            ADD(a, 1, args + i, 3, WORD("CDC.APPLY"), args[0], WORD("XPENDING"), args[1], args[2]);
+        else if (log_claim_is_release(args, i))
+            ADD(a, 1, NULL, 0, WORD("XNACK"), args[0], args[1], WORD("FAIL"), WORD("IDS"),
+                WORD("1"), args[i], WORD("RETRYCOUNT"), args[i + 2], WORD("FORCE"));
+        else
+            ADD(a, 1, NULL, 0, WORD("XCLAIM"), args[0], args[1], args[2], WORD("0"), args[i],
+                WORD("TIME"), args[i + 1], WORD("RETRYCOUNT"), args[i + 2], WORD("FORCE"),
+                WORD("JUSTID"));
+    }
 }
 
 static void add_xreadgroup(struct adding *a, const struct bytes *args, uint32_t argc)
@@ -171,37 +174,56 @@ uint32_t cdc_checksum(uint8_t type, struct bytes effect)
     return crc32c(type, effect.data, effect.len);
 }
 
+static void add_engine_change(struct adding *a, const struct bytes *args)
+{
+    char crc[NUM_I64_TEXT_MAX];
+    ADD(a, 1, NULL, 0, WORD("CDC.APPLY"), args[0], bytes_of(value_type_name(args[1].data[0])),
+        args[2], bytes_view(crc, num_format_u64(crc, cdc_checksum(args[1].data[0], args[2]))));
+}
+
+static void add_deletions(struct adding *a, const struct bytes *keys, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        ADD(a, 1, NULL, 0, WORD("DEL"), keys[i]);
+}
+
+static void add_hpexpireat(struct adding *a, const struct bytes *args, uint32_t argc)
+{
+    if (argc == 3)
+        ADD(a, 1, args + 1, 2, WORD("CDC.APPLY"), args[0], WORD("HEXPIRED"));
+    else
+        add_plain(a);
+}
+
+/* The switch has no default, so a new opcode does not compile until it has a translation. */
+#pragma GCC diagnostic error "-Wswitch"
+// clang-format off
 static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc)
 {
-    uint32_t op = a->u.opcode;
-    if (op == OP_DEL) {
-        for (uint32_t i = 0; i < argc; i++)
-            ADD(a, 1, NULL, 0, WORD("DEL"), args[i]);
-    } else if (op == OP_EFFECT) {
-        char crc[NUM_I64_TEXT_MAX];
-        ADD(a, 1, NULL, 0, WORD("CDC.APPLY"), args[0], bytes_of(value_type_name(args[1].data[0])),
-            args[2], bytes_view(crc, num_format_u64(crc, cdc_checksum(args[1].data[0], args[2]))));
-    } else if (op == OP_HPEXPIREAT && argc == 3) {
-        ADD(a, 1, args + 1, 2, WORD("CDC.APPLY"), args[0], WORD("HEXPIRED"));
-    } else if (op == OP_XADD) {
-        add_xadd(a, args, argc);
-    } else if (op == OP_XSETID) {
-        add_xsetid(a, args);
-    } else if (op == OP_XGROUP) {
-        add_xgroup(a, args);
-    } else if (op == OP_XREADGROUP) {
-        add_xreadgroup(a, args, argc);
-    } else if (op == OP_XCLAIM) {
-        for (uint32_t i = 4; i + 2 < argc; i += 3)
-            ADD(a, 1, NULL, 0, WORD("XCLAIM"), args[0], args[1], args[2], WORD("0"), args[i],
-                WORD("TIME"), args[i + 1], WORD("RETRYCOUNT"), args[i + 2], WORD("FORCE"),
-                WORD("JUSTID"));
-    } else if (op == OP_XCFGSET && bytes_is(args[1], "NODE")) {
-        add_packed_entries(a, args);
-    } else if (op != OP_XCFGSET || !bytes_is(args[1], "RECORD")) {
-        add_plain(a);
+    switch ((enum opcode)a->u.opcode) {
+    case OP_SET: case OP_PEXPIREAT: case OP_PERSIST: case OP_MOVE:
+    case OP_APPEND: case OP_SETRANGE: case OP_INCRBY: case OP_BITFIELD: case OP_PFADD:
+    case OP_LPUSH: case OP_RPUSH: case OP_LPOP: case OP_RPOP: case OP_LSET: case OP_LINSERT: case OP_LREM: case OP_LTRIM:
+    case OP_SADD: case OP_SREM: case OP_ZADD: case OP_ZREM: case OP_ZREMRANGEBYRANK:
+    case OP_HSET: case OP_HDEL: case OP_HINCRBY: case OP_HPERSIST: case OP_HSETEX:
+    case OP_XTRIM: case OP_XDEL: case OP_XACK: case OP_XDELEX: case OP_XACKDEL:
+        add_plain(a); return;
+    case OP_DEL: add_deletions(a, args, argc); return;
+    case OP_EFFECT: add_engine_change(a, args); return;
+    case OP_HPEXPIREAT: add_hpexpireat(a, args, argc); return;
+    case OP_XADD: add_xadd(a, args, argc); return;
+    case OP_XSETID: add_xsetid(a, args); return;
+    case OP_XGROUP: add_xgroup(a, args); return;
+    case OP_XREADGROUP: add_xreadgroup(a, args, argc); return;
+    case OP_XCLAIM: add_xclaim(a, args, argc); return;
+    case OP_XCFGSET: add_xcfgset(a, args); return;
+    case OP_NONE: case OP_TX: case OP_SOME: case OP_FLUSHDB: case OP_FLUSHALL: case OP_SWAPDB:
+    case OP_FUNCTION_LOAD: case OP_FUNCTION_DELETE: case OP_FUNCTION_FLUSH:
+        break; /* These have no key. */
     }
+    a->rc = RC_UNSUPPORTED;
 }
+// clang-format on
 
 void cdc_blocks_narrow(struct cdc_blocks *b, uint32_t shard, uint32_t shards)
 {

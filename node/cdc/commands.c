@@ -2,7 +2,9 @@
 
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
+#include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
+#include "shard/exec/log_stream.h"
 #include "shard/exec/replay.h"
 #include "shard/resp/fields.h"
 
@@ -169,6 +171,16 @@ static void run_list(struct call *c)
 
 /* ---- CDC.APPLY: effects that no other command can repeat */
 
+static void repeat_effect(struct exec *x, enum opcode op, const struct bytes *args, uint32_t argc)
+{
+    struct journal_unit unit = {
+        .opcode = op, .args = args, .argc = argc, .slot = slot_of_key(args[0]), .db = x->key.db};
+    if (shard_apply_admitted(x->shard, unit))
+        reply_ok(x->reply);
+    else
+        exec_reply_nomem(x);
+}
+
 static void expire_fields(struct exec *x)
 {
     struct record *hash;
@@ -178,15 +190,35 @@ static void expire_fields(struct exec *x)
         !exec_read_as(x, x->argv[1], VALUE_HASH, &hash))
         return;
     const struct bytes args[] = {x->argv[1], x->argv[3], x->argv[4]};
-    struct journal_unit unit = {.opcode = OP_HPEXPIREAT,
-                                .args = args,
-                                .argc = COUNT_OF(args),
-                                .slot = slot_of_key(args[0]),
-                                .db = x->key.db};
-    if (hash == NULL || !(hash->flags & RECORD_TIMED) || shard_apply_admitted(x->shard, unit))
+    if (hash == NULL || !(hash->flags & RECORD_TIMED))
         reply_ok(x->reply);
     else
-        exec_reply_nomem(x);
+        repeat_effect(x, OP_HPEXPIREAT, args, COUNT_OF(args));
+}
+
+/* CDC.APPLY key XPENDING group consumer id delivered deliveries */
+static void make_pending(struct exec *x)
+{
+    struct record *r;
+    struct stream_id id;
+    int64_t number;
+    if (!stream_arg_id(x, 5, 0, &id) || !exec_arg_range(x, 6, 0, INT64_MAX, NULL, &number) ||
+        !exec_arg_range(x, 7, 0, INT64_MAX, NULL, &number) ||
+        !exec_read_as(x, x->argv[1], VALUE_STREAM, &r))
+        return;
+    const struct stream *s = r != NULL ? stream_of(r) : NULL;
+    const struct stream_group *g = s != NULL ? stream_group_find(s, x->argv[3]) : NULL;
+    if (g == NULL || stream_consumer_find(g, x->argv[4]) == NULL || stream_id_is_zero(id)) {
+        reply_error(x->reply, "ERR the stream lacks that group or consumer, or the ID is 0-0: "
+                              "apply all events, in their order");
+        return;
+    }
+    bool is_fresh =
+        s->count == 0 && stream_id_is_zero(s->last) && stream_id_is_zero(s->max_deleted);
+    const struct bytes args[] = {
+        x->argv[1],    x->argv[3], x->argv[4], log_number(x, is_fresh ? LOG_SEEN_GONE : -1),
+        log_id(x, id), x->argv[6], x->argv[7]};
+    repeat_effect(x, OP_XCLAIM, args, COUNT_OF(args));
 }
 
 /* A change that was made for another value may fail halfway. The log and the replicas then get what it has left. */
@@ -227,6 +259,15 @@ static void apply_effect(struct exec *x, const struct engine_type *type)
 
 static void run_apply(struct exec *x)
 {
+    bool pends = bytes_is(x->argv[2], "XPENDING");
+    if (x->argc != (pends ? 8 : 5)) {
+        exec_reply_arity(x);
+        return;
+    }
+    if (pends) {
+        make_pending(x);
+        return;
+    }
     if (bytes_is(x->argv[2], "HEXPIRED")) {
         expire_fields(x);
         return;
@@ -264,9 +305,9 @@ static const struct cmd_spec rows[] = {
     {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
     {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .summary = "Container of commands about cursors that keep the log.", .syntax = ""},
-    {.name = "CDC.APPLY", .run = run_apply, .arity = 5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
+    {.name = "CDC.APPLY", .run = run_apply, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
      .key_flags = KEY_RW | KEY_UPDATE, OF_CDC, .complexity = "O(N), N the size of the change", .preset = PRESET_ADMIN, .proxy = VIA_SLOT, .rights = NEEDS_CAPTURE,
-     .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change detail"},
+     .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change detail [detail ...]"},
 };
 // clang-format on
 

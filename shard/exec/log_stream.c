@@ -1,9 +1,13 @@
-/* A whole stream as effects: its entries block by block, then its counters, its groups with what is pending in the order of
- * its times, and what producers sent. An empty one is made by its counters. */
+/* A whole stream as effects: its groups and consumers, its entries block by block, its counters, what is pending in the order
+ * of its times, and what producers sent. An empty one is made by its groups or its counters.
+ *
+ * Pending entries whose messages were deleted come before the blocks. Commands of Redis can make them only while the stream
+ * is empty, and a replica may be a redis-server. */
 #include "shard/exec/log_stream.h"
 
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
+#include "shard/resp/fields.h"
 
 #define ID_TEXT_MAX (2 * NUM_I64_TEXT_MAX)
 #define UNIT_BYTES 128u /* its head, words, numbers, an ID */
@@ -15,12 +19,16 @@ struct bytes log_number(struct exec *x, int64_t v)
     return bytes_view(text, num_format_i64(text, v));
 }
 
-struct bytes log_id(struct exec *x, struct stream_id id)
+static struct bytes id_in(char *text, struct stream_id id)
 {
-    char *text = arena_alloc(x->scratch, ID_TEXT_MAX);
     size_t n = num_format_u64(text, id.ms);
     text[n++] = '-';
     return bytes_view(text, n + num_format_u64(text + n, id.seq));
+}
+
+struct bytes log_id(struct exec *x, struct stream_id id)
+{
+    return id_in(arena_alloc(x->scratch, ID_TEXT_MAX), id);
 }
 
 /* ---- what is pending */
@@ -119,7 +127,8 @@ static uint32_t log_counters(const struct dump *d)
                            BYTES_LIT("MAXDELETEDID"),
                            log_id(d->x, d->s->max_deleted)};
     exec_log(d->x, d->c, OP_XSETID, args, COUNT_OF(args));
-    go_to(d, STREAM_PART_GROUP);
+    go_to(d, STREAM_PART_PLACE);
+    d->p->group = 0;
     return UNIT_BYTES;
 }
 
@@ -128,18 +137,36 @@ static const struct stream_group *group_of(const struct dump *d)
     return stream_names_at(&d->s->groups, d->p->group);
 }
 
+static void log_place(const struct dump *d, const char *word, const struct stream_group *g)
+{
+    struct bytes args[] = {d->c->key.name, bytes_of(word), stream_group_name(g),
+                           log_id(d->x, g->last), log_number(d->x, g->read)};
+    exec_log(d->x, d->c, OP_XGROUP, args, COUNT_OF(args));
+}
+
 static uint32_t log_group(const struct dump *d)
 {
-    struct exec *x = d->x;
+    if (d->p->group == d->s->groups.count) {
+        go_to(d, STREAM_PART_BLOCKS);
+        d->p->at = idtree_from(&d->s->blocks, STREAM_ID_MIN);
+        return 0;
+    }
+    log_place(d, "CREATE", group_of(d));
+    go_to(d, STREAM_PART_CONSUMERS);
+    return UNIT_BYTES;
+}
+
+/* Servers lower the number of entries that a group has read to the number that its stream has seen so far. */
+static uint32_t log_place_again(const struct dump *d)
+{
     if (d->p->group == d->s->groups.count) {
         go_to(d, STREAM_PART_PRODUCERS);
         return 0;
     }
     const struct stream_group *g = group_of(d);
-    struct bytes args[] = {d->c->key.name, BYTES_LIT("CREATE"), stream_group_name(g),
-                           log_id(x, g->last), log_number(x, g->read)};
-    exec_log(x, d->c, OP_XGROUP, args, COUNT_OF(args));
-    go_to(d, STREAM_PART_CONSUMERS);
+    if (g->read > 0) log_place(d, "SETID", g);
+    go_to(d, STREAM_PART_PENDING);
+    d->p->at = idtree_from(&g->times, STREAM_ID_MIN);
     return UNIT_BYTES;
 }
 
@@ -148,8 +175,8 @@ static uint32_t log_consumer(const struct dump *d)
     struct exec *x = d->x;
     const struct stream_group *g = group_of(d);
     if (d->p->index == g->consumers.count) {
-        go_to(d, STREAM_PART_PENDING);
-        d->p->at = idtree_from(&g->times, STREAM_ID_MIN);
+        go_to(d, STREAM_PART_GONE);
+        d->p->at = idtree_from(&g->pending, STREAM_ID_MIN);
         return 0;
     }
     const struct stream_consumer *c = stream_names_at(&g->consumers, d->p->index++);
@@ -160,24 +187,29 @@ static uint32_t log_consumer(const struct dump *d)
     return UNIT_BYTES;
 }
 
-/* Of the group's times; then of its tree those that have none: their entries are gone, and were looked for. */
-static uint32_t log_pending(const struct dump *d, bool timed)
+/* An entry loses its place among the group's times when a claim finds its message deleted. */
+static bool is_gone(const struct dump *d, const struct stream_group *g, const struct stream_nack *n)
+{
+    return !stream_has(d->s, n->id) ||
+           (g->times.count < g->pending.count && !stream_nack_is_timed(g, n));
+}
+
+/* Goes on through a tree of pending entries, and logs either those that are gone or the others. */
+static uint32_t log_claims_of(const struct dump *d, bool gone)
 {
     struct log_claims k;
     const struct stream_group *g = group_of(d);
     uint32_t n = 0;
-    log_claims_begin(&k, d->x, d->c, g, -1);
+    log_claims_begin(&k, d->x, d->c, g, gone ? LOG_SEEN_GONE : -1);
     for (; d->p->at.leaf != NULL && n < 4 * LOG_PENDING_MAX; idtree_step(&d->p->at, false), n++) {
         const struct stream_nack *nack = idtree_at(d->p->at)->item;
-        if (timed || !stream_nack_is_timed(g, nack)) log_claims_add(&k, nack);
+        if (((gone || d->p->any_gone) && is_gone(d, g, nack)) != gone) continue;
+        d->p->any_gone |= gone;
+        log_claims_add(&k, nack);
     }
     log_claims_end(&k);
-    if (d->p->at.leaf != NULL) return n * UNIT_BYTES;
-    if (timed && g->times.count < g->pending.count) {
-        go_to(d, STREAM_PART_GONE);
-        d->p->at = idtree_from(&g->pending, STREAM_ID_MIN);
-    } else {
-        go_to(d, STREAM_PART_GROUP);
+    if (d->p->at.leaf == NULL) {
+        go_to(d, gone ? STREAM_PART_GROUP : STREAM_PART_PLACE);
         d->p->group++;
     }
     return n * UNIT_BYTES;
@@ -223,9 +255,12 @@ static uint32_t log_some(const struct dump *d)
         return log_group(d);
     case STREAM_PART_CONSUMERS:
         return log_consumer(d);
-    case STREAM_PART_PENDING:
     case STREAM_PART_GONE:
-        return log_pending(d, d->p->part == STREAM_PART_PENDING);
+        return log_claims_of(d, true);
+    case STREAM_PART_PLACE:
+        return log_place_again(d);
+    case STREAM_PART_PENDING:
+        return log_claims_of(d, false);
     case STREAM_PART_PRODUCERS:
         return log_producer(d);
     case STREAM_PART_END:
@@ -237,7 +272,7 @@ static uint32_t log_some(const struct dump *d)
 bool exec__log_stream(struct exec *x, const struct change *c, struct stream_pieces *p, bool begun)
 {
     struct dump d = {.x = x, .c = c, .s = stream_of(c->e.record), .p = p};
-    if (!begun) *p = (struct stream_pieces){.at = idtree_from(&d.s->blocks, STREAM_ID_MIN)};
+    if (!begun) *p = (struct stream_pieces){.part = STREAM_PART_GROUP};
     for (uint32_t bytes = 0; p->part != STREAM_PART_END && bytes < PIECE_BYTES;) {
         struct arena_mark mark = arena_mark(x->scratch);
         bytes += log_some(&d);
@@ -254,7 +289,7 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
     size_t unit = key.len + UNIT_BYTES, bytes = 4 * unit + s->bytes + s->blocks.count * unit;
     for (uint64_t i = 0; i < s->groups.count; i++) {
         const struct stream_group *g = stream_names_at(&s->groups, i);
-        bytes += unit + g->name_len;
+        bytes += 2 * (unit + g->name_len);
         for (uint64_t k = 0; k < g->consumers.count; k++) {
             const struct stream_consumer *c = stream_names_at(&g->consumers, k);
             /* Each claim may stand in a unit of its own. */
@@ -267,4 +302,43 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
             bytes += unit + p->name_len + i->name_len;
     }
     return bytes + EXEC_RESERVE_SLACK;
+}
+
+/* ---- a block as single entries, for readers that speak in commands */
+
+static void visit_entry(struct bytes key, struct stream_iter *it, log_entry_visitor *each,
+                        void *ctx)
+{
+    char id[ID_TEXT_MAX];
+    uint32_t count = 2 + 2 * it->pairs;
+    size_t bytes = count * (sizeof(struct bytes) + NUM_I64_TEXT_MAX);
+    struct bytes *words = mem_alloc(MEM_JOURNAL, bytes);
+    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(words + count);
+    words[0] = key;
+    words[1] = id_in(id, it->id);
+    for (uint32_t i = 2; i < count; i += 2)
+        stream_iter_pair(it, numbers[i], numbers[i + 1], &words[i], &words[i + 1]);
+    each(ctx, words, count);
+    mem_free(MEM_JOURNAL, words, bytes);
+}
+
+/* key NODE first-id live deleted elements */
+enum rc log_unpack_block(const struct bytes *args, log_entry_visitor *each, void *ctx)
+{
+    struct bytes seq = args[2], ms = fields_cut(&seq, '-');
+    struct stream_id first;
+    uint64_t live, dead;
+    if (!num_parse_u64(ms, &first.ms) || !num_parse_u64(seq, &first.seq) ||
+        !num_parse_u64(args[3], &live) || !num_parse_u64(args[4], &dead))
+        return RC_CORRUPT;
+    struct record *r = stream_try_new(BYTES_LIT("entries"), -1);
+    if (r == NULL) return RC_NOMEM;
+    enum rc rc = stream_try_add_node(
+        stream_of(r), &(struct stream_node){first, (uint32_t)live, (uint32_t)dead, args[5]});
+    struct stream_iter it;
+    stream_iter_start(stream_of(r), STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
+    while (stream_iter_next(&it))
+        visit_entry(args[0], &it, each, ctx);
+    record_free(r);
+    return rc;
 }

@@ -162,12 +162,19 @@ COLD static void give_up_replicas(void)
     backlog_unlock();
 }
 
+/* The RESTORE of a whole stream has said all of it but what it knows of producers. */
+static bool is_restored(const struct journal_head *head, const struct bytes *args)
+{
+    return mine.in_stream && head->engine == 0 &&
+           (head->opcode != OP_XCFGSET || bytes_is(args[1], "NODE"));
+}
+
 static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
                     const struct bytes *args, uint32_t argc)
 {
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
-    if (is_muted() || (mine.in_stream && head->engine == 0)) return;
+    if (is_muted() || is_restored(head, args)) return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }
@@ -187,7 +194,7 @@ static void on_group(bool begins)
     }
 }
 
-/* No commands of Redis build a stream with all its state. */
+/* One RESTORE costs a tenth of an XADD for each entry. A TXN and a slot that arrives log a stream without this call. */
 static void on_value(const struct db_key *key, const struct record *r, bool begins)
 {
     if (record_type(r) != VALUE_STREAM) return;

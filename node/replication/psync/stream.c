@@ -135,7 +135,9 @@ static bool select_db(struct upstream *u, const struct resp_request *c)
 
 static bool plan_step(struct stream_reader *r, struct resp_request c, struct step *s)
 {
-    if (c.argc > 3 && bytes_is(c.argv[0], "eval") && bytes_is(c.argv[1], TRY_SCRIPT)) {
+    bool is_script = c.argc > 3 && bytes_is(c.argv[0], "eval");
+    if (is_script && bytes_is(c.argv[1], NOT_MOON_SCRIPT)) return true;
+    if (is_script && bytes_is(c.argv[1], TRY_SCRIPT)) {
         c.argv += 3;
         c.argc -= 3;
     } else if (c.argc == 1 && (bytes_is(c.argv[0], "multi") || bytes_is(c.argv[0], "exec"))) {

@@ -1,6 +1,7 @@
 #include "node/replication/psync/translate.h"
 
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/log_stream.h"
 #include "shard/journal/record.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/stream.h"
@@ -220,10 +221,28 @@ static void add_place(struct buf *out, struct bytes key, const struct stream_gro
             WORD("ENTRIESREAD"), NUMBER(g->read));
 }
 
-/* It may lower what groups have read, which it does not in Redis 7. */
+static void add_entry(void *out, const struct bytes *words, uint32_t count)
+{
+    COMMAND_WITH(out, words, count, WORD("XADD"));
+}
+
+/* key NODE …, or the settings and IDs of producers, which Redis 7 does not have. */
+static bool add_xcfgset(struct buf *out, const struct effect *e)
+{
+    if (!bytes_is(e->args[1], "NODE")) return add_for_moon(out, e);
+    return log_unpack_block(e->args, add_entry, out) == RC_OK;
+}
+
+/* The effect makes the stream if there is none, which the command does not. It may also lower what groups have read, which
+ * Redis 7 does not. */
 static bool add_xsetid(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
+    if (s->count == 0 && s->groups.count == 0) {
+        COMMAND(out, WORD("XGROUP"), WORD("CREATE"), e->args[0], WORD("moon-mkstream"), WORD("0"),
+                WORD("MKSTREAM"));
+        COMMAND(out, WORD("XGROUP"), WORD("DESTROY"), e->args[0], WORD("moon-mkstream"));
+    }
     (void)add_as_it_is(out, e);
     for (uint64_t i = 0; i < s->groups.count; i++)
         add_place(out, e->args[0], stream_names_at(&s->groups, i));
@@ -238,17 +257,34 @@ static void add_claim(struct buf *out, const struct effect *e, struct bytes id, 
             time, WORD("RETRYCOUNT"), deliveries, WORD("FORCE"), WORD("JUSTID"));
 }
 
-/* key group consumer time { id delivered deliveries } … */
+/* Redis 7 has no XNACK. It gets a consumer without a name, which Moon must not take for a real one. */
+static void add_release(struct buf *out, const struct effect *e, const struct bytes *claim)
+{
+    COMMAND(out, WORD("EVAL"), WORD(NOT_MOON_SCRIPT), WORD("0"), WORD("XCLAIM"), e->args[0],
+            e->args[1], e->args[2], WORD("0"), claim[0], WORD("TIME"), claim[1], WORD("RETRYCOUNT"),
+            claim[2], WORD("FORCE"), WORD("JUSTID"));
+}
+
+/* key group consumer time { id delivered deliveries } …
+ *
+ * XCLAIM acknowledges an entry whose message is deleted. While a whole stream is still empty, a placeholder stands in for the
+ * message. Later only XNACK logs such a claim, and Redis leaves that entry with its consumer. */
 static bool add_xclaim(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
+    bool gone = log_claims_are_gone(e->args), all = true;
     struct stream_id id;
-    bool all = true;
     for (uint32_t i = 4; i + 2 < e->argc; i += 3) {
-        if (stream_parse_id(e->args[i], 0, &id) && stream_has(s, id))
-            add_claim(out, e, e->args[i], e->args[i + 1], e->args[i + 2]);
-        else
-            all = false; /* XNACK of a deleted entry, which XCLAIM would acknowledge */
+        bool releases = log_claim_is_release(e->args, i);
+        bool has_message = gone || (stream_parse_id(e->args[i], 0, &id) && stream_has(s, id));
+        if (gone) COMMAND(out, WORD("XADD"), e->args[0], e->args[i], WORD(""), WORD(""));
+        if (has_message && releases) add_release(out, e, e->args + i);
+        if (has_message && !releases) add_claim(out, e, e->args[i], e->args[i + 1], e->args[i + 2]);
+        all &= has_message && !releases;
+    }
+    if (gone) {
+        COMMAND(out, WORD("XTRIM"), e->args[0], WORD("MAXLEN"), WORD("0"));
+        COMMAND(out, WORD("XSETID"), e->args[0], WORD("0-0"));
     }
     return all || add_for_moon(out, e);
 }
@@ -305,31 +341,41 @@ static bool add_function(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* An opcode that is not here is for Moon alone. */
+/* The switch has no default, so a new opcode does not compile until it has a translation. */
+#pragma GCC diagnostic error "-Wswitch"
 // clang-format off
-#define PLAIN(name) [OP_##name] = add_as_it_is
-static bool (*const translators[])(struct buf *out, const struct effect *e) = {
-    PLAIN(SET), PLAIN(DEL), PLAIN(PEXPIREAT), PLAIN(PERSIST), PLAIN(MOVE), PLAIN(FLUSHDB), PLAIN(FLUSHALL), PLAIN(SWAPDB),
-    PLAIN(APPEND), PLAIN(SETRANGE), PLAIN(INCRBY), PLAIN(BITFIELD), PLAIN(PFADD),
-    PLAIN(LPUSH), PLAIN(RPUSH), PLAIN(LPOP), PLAIN(RPOP), PLAIN(LSET), PLAIN(LINSERT), PLAIN(LREM), PLAIN(LTRIM),
-    PLAIN(SADD), PLAIN(SREM), PLAIN(ZADD), PLAIN(ZREM), PLAIN(ZREMRANGEBYRANK),
-    PLAIN(HSET), PLAIN(HDEL), PLAIN(HINCRBY),
-    [OP_HPEXPIREAT] = add_changed_times, [OP_HPERSIST] = add_changed_times, [OP_HSETEX] = add_hsetex,
-    PLAIN(XDEL), [OP_XSETID] = add_xsetid, PLAIN(XACK),
-    [OP_XADD] = add_xadd, [OP_XTRIM] = add_xadd, [OP_XGROUP] = add_xgroup, [OP_XCLAIM] = add_xclaim,
-    [OP_XREADGROUP] = add_xreadgroup, [OP_XDELEX] = add_deletions, [OP_XACKDEL] = add_deletions,
-    [OP_FUNCTION_LOAD] = add_function, [OP_FUNCTION_DELETE] = add_function, [OP_FUNCTION_FLUSH] = add_function,
-};
+static bool add_effect(struct buf *out, const struct effect *e, enum opcode op)
+{
+    switch (op) {
+    case OP_SET: case OP_DEL: case OP_PEXPIREAT: case OP_PERSIST: case OP_MOVE: case OP_FLUSHDB: case OP_FLUSHALL: case OP_SWAPDB:
+    case OP_APPEND: case OP_SETRANGE: case OP_INCRBY: case OP_BITFIELD: case OP_PFADD:
+    case OP_LPUSH: case OP_RPUSH: case OP_LPOP: case OP_RPOP: case OP_LSET: case OP_LINSERT: case OP_LREM: case OP_LTRIM:
+    case OP_SADD: case OP_SREM: case OP_ZADD: case OP_ZREM: case OP_ZREMRANGEBYRANK:
+    case OP_HSET: case OP_HDEL: case OP_HINCRBY: case OP_XDEL: case OP_XACK:
+        return add_as_it_is(out, e);
+    case OP_HPEXPIREAT: case OP_HPERSIST: return add_changed_times(out, e);
+    case OP_HSETEX: return add_hsetex(out, e);
+    case OP_XADD: case OP_XTRIM: return add_xadd(out, e);
+    case OP_XSETID: return add_xsetid(out, e);
+    case OP_XGROUP: return add_xgroup(out, e);
+    case OP_XCLAIM: return add_xclaim(out, e);
+    case OP_XREADGROUP: return add_xreadgroup(out, e);
+    case OP_XDELEX: case OP_XACKDEL: return add_deletions(out, e);
+    case OP_XCFGSET: return add_xcfgset(out, e);
+    case OP_FUNCTION_LOAD: case OP_FUNCTION_DELETE: case OP_FUNCTION_FLUSH: return add_function(out, e);
+    case OP_NONE: case OP_EFFECT: return add_for_moon(out, e); /* Only Moon has engines. */
+    case OP_TX: return true;
+    case OP_SOME: break;
+    }
+    return false;
+}
 // clang-format on
 
 bool translate_effect(struct buf *out, const struct effect *e)
 {
-    uint32_t op = e->head->engine == 0 ? e->head->opcode : OP_NONE;
-    if (unlikely(e->head->slot == JOURNAL_SLOT_ALL)) {
-        if (op == OP_SOME) return false;
-        /* Every shard has the same effect, in one transaction: the first speaks for all. */
-        if (op == OP_TX || e->shard->index != 0) return true;
-    }
-    if (op < COUNT_OF(translators) && translators[op] != NULL) return translators[op](out, e);
-    return add_for_moon(out, e);
+    enum opcode op = e->head->engine == 0 ? (enum opcode)e->head->opcode : OP_NONE;
+    /* Every shard has the same effect on all slots, in one transaction: the first speaks for all. */
+    if (unlikely(e->head->slot == JOURNAL_SLOT_ALL) && op != OP_SOME && e->shard->index != 0)
+        return true;
+    return add_effect(out, e, op);
 }

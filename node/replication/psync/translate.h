@@ -9,6 +9,8 @@
 
 /* EVAL this 0 command …: run where the command exists (times of hash fields). */
 #define TRY_SCRIPT "redis.pcall(unpack(ARGV))"
+/* EVAL this 0 command …: a Moon replica skips it, because a unit follows that says the same more exactly. */
+#define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
 /* PING with this, followed by a unit as the log encodes it: only Moon applies it (engines). */
 #define UNIT_PREFIX "moon-unit:"
 
