@@ -186,3 +186,10 @@ def test_after_a_restart(tmp_path):
         assert len(ft.dict_dump("names")) == 199
         assert ft.syndump() == {"one": ["group"], "two": ["group"]}
         assert [g.string for g in ft.sugget("s", "hel")] == ["hello", "help"]
+
+
+def test_replacing_the_only_suggestion_keeps_the_ttl(tmp_path):
+    with start_moon(appendonly="yes", folder=str(tmp_path)) as node:
+        node.client().pipeline([("FT.SUGADD", "s", "hello", 1), ("PEXPIREAT", "s", 4102444800000), ("FT.SUGADD", "s", "hello", 2)])
+    with start_moon(appendonly="yes", folder=str(tmp_path)) as node:
+        assert node.client().pipeline([("PEXPIRETIME", "s"), ("FT.SUGLEN", "s")]) == [4102444800000, 1]

@@ -148,8 +148,9 @@ static bool put(struct exec *x, struct change *c, struct bytes was, struct bytes
     *len_out = (int64_t)zset_len(c->e.record);
     if (!exec_commit(x, c, NOTIFY_ZSET, NULL)) return false;
     exec_log_group_begin(x);
+    log_member(x, c, OP_ZADD,
+               member); /* It comes first: an empty key would lose its TTL in replay. */
     if (replaces) log_member(x, c, OP_ZREM, was);
-    log_member(x, c, OP_ZADD, member);
     exec_log_group_end(x);
     return true;
 }
