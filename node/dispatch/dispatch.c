@@ -167,14 +167,6 @@ uint64_t dispatch__shards_of(struct worker *w, const struct request *rq)
     return mask;
 }
 
-uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq)
-{
-    uint64_t cursor;
-    if (rq->argc < 2 || !num_parse_u64(rq->argv[1], &cursor))
-        return w->index; /* the command replies the error */
-    return slot_shard(db_scan_slot(cursor), w->shard.count);
-}
-
 /* RANDOMKEY: a shard drawn by its number of keys, which may change meanwhile. */
 uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db)
 {

@@ -4,6 +4,7 @@
  * fewer keys and a cursor are always right. */
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
+#include "shard/db/cursor.h"
 
 #define COUNT_PRESET 10 /* shard/cmd/scan_args.c */
 #define TEXT_MAX NUM_I64_TEXT_MAX
@@ -22,6 +23,19 @@ struct scan {
     size_t bytes;    /* then argv, and what its views show */
     char cursor_text[TEXT_MAX], left_text[TEXT_MAX];
 };
+
+static uint32_t shard_of(uint64_t cursor, uint32_t shards)
+{
+    return slot_shard(db_scan_slot(cursor_place(cursor)), shards);
+}
+
+uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq)
+{
+    uint64_t cursor;
+    if (rq->argc < 2 || !num_parse_u64(rq->argv[1], &cursor))
+        return w->index; /* the command replies the error */
+    return shard_of(cursor, w->shard.count);
+}
 
 /* The last one counts. What is no number is for the shard to refuse. */
 static int64_t count_of(const struct request *rq)
@@ -100,7 +114,7 @@ static bool takes_more(struct scan *s, struct bytes wire, uint32_t shards)
         return false;
     }
     take_keys(s, wire);
-    uint32_t next = slot_shard(db_scan_slot(s->cursor), shards);
+    uint32_t next = shard_of(s->cursor, shards);
     if (s->cursor == 0 || next == s->asked || s->left <= 0) return false;
     if (s->argv[s->argc - 1].data != (uint8_t *)s->left_text) {
         s->argv[s->argc++] = BYTES_LIT("COUNT");

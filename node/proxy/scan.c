@@ -3,12 +3,13 @@
  * but must miss none. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/base/crc.h"
+#include "shard/db/cursor.h"
 
 #define TAGS 16381u
 
 struct place {
     uint32_t group;
-    uint64_t cursor; /* slot << 32 | position (shard/db/scan.c) */
+    uint64_t at; /* slot << 32 | position (shard/db/cursor.h) */
 };
 
 static uint64_t tag_of(const struct slotmap *m) /* never 0 */
@@ -21,19 +22,16 @@ static uint64_t tag_of(const struct slotmap *m) /* never 0 */
     return sum % (TAGS - 1) + 1;
 }
 
-/* A position uses its upper bits only. Mirrored it is small, and so the cursor suits clients that keep it in a double. */
-static uint64_t mirror(uint64_t position)
+/* Older nodes take places only. Newer ones take them too, except in slot 0, where a cursor goes back as it came. */
+static uint64_t for_node(struct place p)
 {
-    uint64_t mirrored = 0;
-    for (uint32_t bit = 0; bit < 32; bit++)
-        mirrored = mirrored << 1 | (position >> bit & 1);
-    return mirrored;
+    return db_scan_slot(p.at) > 0 ? p.at : cursor_of_place(p.at);
 }
 
 static uint64_t encode(const struct slotmap *m, struct place p)
 {
-    uint64_t upper = mirror(p.cursor) * m->groups_count + p.group;
-    return (upper * SLOT_COUNT + db_scan_slot(p.cursor)) * TAGS + tag_of(m);
+    uint64_t upper = cursor_mirror(p.at) * m->groups_count + p.group;
+    return (upper * SLOT_COUNT + db_scan_slot(p.at)) * TAGS + tag_of(m);
 }
 
 static struct place decode(const struct slotmap *m, uint64_t cursor)
@@ -41,8 +39,8 @@ static struct place decode(const struct slotmap *m, uint64_t cursor)
     if (cursor % TAGS != tag_of(m)) return (struct place){.group = 0};
     uint64_t upper = cursor / TAGS / SLOT_COUNT;
     return (struct place){.group = (uint32_t)(upper % m->groups_count),
-                          .cursor = db_scan_from_slot((uint16_t)(cursor / TAGS % SLOT_COUNT)) |
-                                    mirror(upper / m->groups_count)};
+                          .at = db_scan_from_slot((uint16_t)(cursor / TAGS % SLOT_COUNT)) |
+                                cursor_mirror(upper / m->groups_count)};
 }
 
 static uint32_t group_with_slots(const struct slotmap *m, uint32_t from)
@@ -55,9 +53,9 @@ static uint32_t group_with_slots(const struct slotmap *m, uint32_t from)
 uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor)
 {
     const struct slotmap *m = j->map;
-    struct place p = {.group = m->group_of[j->fragments[0].slot], .cursor = node_cursor};
+    struct place p = {.group = m->group_of[j->fragments[0].slot], .at = cursor_place(node_cursor)};
     if (j->cursor_tag != tag_of(m)) return j->cursor_tag;
-    if (p.cursor == 0) p.group = group_with_slots(m, p.group + 1);
+    if (p.at == 0) p.group = group_with_slots(m, p.group + 1);
     return p.group == m->groups_count ? 0 : encode(m, p);
 }
 
@@ -75,7 +73,7 @@ enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct bytes *argv = arena_alloc(&c->worker->args, rq->argc * sizeof *argv);
     memcpy(argv, rq->argv, rq->argc * sizeof *argv);
-    argv[1] = bytes_view(text, num_format_u64(text, p.cursor));
+    argv[1] = bytes_view(text, num_format_u64(text, for_node(p)));
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
     j->cursor_tag = tag_of(m);
     fragment__add_command(job__add(j, m->ranges[m->groups[p.group].first_range].first), argv,

@@ -98,34 +98,35 @@ static void delete_expired(struct walk *w)
 
 /* The end of this shard's slots is the start of the next shard's: only the last one ends the scan. The
  * node finds the shard of a cursor by its slot. */
-static uint64_t cursor_after_shard(const struct exec *x)
+static uint64_t place_after_shard(const struct exec *x)
 {
     if (x->shard_index + 1 >= x->shards) return 0;
     return db_scan_from_slot((uint16_t)((x->shard_index + 1) * SLOT_BLOCK));
 }
 
 /* 0: it has reached the slot `until`, or the end. */
-static uint64_t scan_until(struct walk *w, uint64_t cursor, uint32_t until)
+static uint64_t scan_until(struct walk *w, uint64_t place, uint32_t until)
 {
-    uint64_t steps = scan_steps_max(&w->filter.args);
-    do {
-        cursor = db_scan_visible(w->x->ks, w->x->key.db, cursor, scan_record, w);
-        if (db_scan_slot(cursor) >= until) return 0;
-    } while (cursor != 0 && --steps > 0 && w->seen < w->filter.args.count);
-    return cursor;
+    uint64_t steps_max = scan_steps_max(&w->filter.args);
+    for (uint64_t steps = 1;; steps++) {
+        place = db_scan_visible(w->x->ks, w->x->key.db, place, scan_record, w);
+        if (place == 0 || db_scan_slot(place) >= until) return 0;
+        bool enough = steps >= steps_max || w->seen >= w->filter.args.count;
+        if (enough && cursor_is_small_at(place)) return place;
+    }
 }
 
-static uint64_t scan_shard(struct walk *w, uint64_t cursor)
+static uint64_t scan_shard(struct walk *w, uint64_t place)
 {
-    cursor = scan_until(w, cursor, SLOT_COUNT);
-    return cursor != 0 ? cursor : cursor_after_shard(w->x);
+    place = scan_until(w, place, SLOT_COUNT);
+    return place != 0 ? place : place_after_shard(w->x);
 }
 
 /* All keys of a TAGGED workspace. */
-static uint64_t scan_slot(struct walk *w, uint64_t cursor, uint16_t slot)
+static uint64_t scan_slot(struct walk *w, uint64_t place, uint16_t slot)
 {
-    if (db_scan_slot(cursor) != slot) cursor = db_scan_from_slot(slot);
-    return exec_owns_slot(w->x, slot) ? scan_until(w, cursor, slot + 1u) : cursor;
+    if (db_scan_slot(place) != slot) place = db_scan_from_slot(slot);
+    return exec_owns_slot(w->x, slot) ? scan_until(w, place, slot + 1u) : place;
 }
 
 static void run_scan(struct exec *x)
@@ -136,10 +137,9 @@ static void run_scan(struct exec *x)
     if (!scan_parse_cursor(x, 1, &cursor) || !scan_parse_options(x, 2, SCAN_TYPE, args)) return;
     w.filter.type = value_type_by_name(args->type);
     bool one_slot = (x->access & ACCESS_SCOPED) && scope_is_tagged(scope_of(args->pattern));
-    cursor = one_slot ? scan_slot(&w, cursor, slot_of_key(args->pattern)) : scan_shard(&w, cursor);
-    char text[NUM_I64_TEXT_MAX];
-    reply_array(x->reply, 2);
-    reply_bulk(x->reply, bytes_view(text, num_format_u64(text, cursor)));
+    uint64_t place = cursor_place(cursor);
+    place = one_slot ? scan_slot(&w, place, slot_of_key(args->pattern)) : scan_shard(&w, place);
+    scan_reply_cursor(x, cursor_of_place(place));
     reply_kept(&w);
     delete_expired(&w);
 }

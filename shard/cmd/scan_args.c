@@ -45,9 +45,15 @@ bool scan_parse_options(struct exec *x, uint32_t from, uint32_t allowed, struct 
     return true;
 }
 
+void scan_reply_cursor(struct exec *x, uint64_t cursor)
+{
+    char text[NUM_I64_TEXT_MAX];
+    reply_array(x->reply, 2);
+    reply_bulk(x->reply, bytes_view(text, num_format_u64(text, cursor)));
+}
+
 void scan_reply_empty(struct exec *x)
 {
-    reply_array(x->reply, 2);
-    reply_bulk(x->reply, BYTES_LIT("0"));
+    scan_reply_cursor(x, 0);
     reply_array(x->reply, 0);
 }

@@ -4,6 +4,7 @@
 #define MOON_CMD_SCAN_ARGS_H
 
 #include "shard/base/glob.h"
+#include "shard/db/cursor.h"
 #include "shard/exec/exec.h"
 
 struct scan_args {
@@ -32,6 +33,8 @@ static inline uint64_t scan_steps_max(const struct scan_args *a)
 {
     return a->count > INT64_MAX / 10 ? INT64_MAX : (uint64_t)a->count * 10;
 }
+/* Begins a reply: an array of two, and the cursor. The elements follow. */
+void scan_reply_cursor(struct exec *x, uint64_t cursor);
 /* ["0", []] */
 void scan_reply_empty(struct exec *x);
 

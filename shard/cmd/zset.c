@@ -620,13 +620,12 @@ static void run_zscan(struct exec *x)
     struct zscan s = {.x = x, .args = &args, .packed = record_encoding(r) == ENC_LISTPACK};
     x->reply = &inner;
     uint64_t steps = scan_steps_max(&args);
+    uint64_t position = cursor_mirror(cursor);
     do {
-        cursor = zset_scan(r, cursor, zscan_each, &s);
-    } while (cursor != 0 && --steps > 0 && s.seen < (uint64_t)args.count);
+        position = zset_scan(r, position, zscan_each, &s);
+    } while (position != 0 && --steps > 0 && s.seen < (uint64_t)args.count);
     x->reply = outer;
-    char text[NUM_I64_TEXT_MAX];
-    reply_array(outer, 2);
-    reply_bulk(outer, bytes_view(text, num_format_u64(text, cursor)));
+    scan_reply_cursor(x, cursor_mirror(position));
     reply_array(outer, args.no_values ? s.found : 2 * s.found);
     reply_raw(outer, buf_bytes(&members));
     buf_free(&members);

@@ -1,7 +1,6 @@
 /* shard/db/scan.c: walks over slots: SCAN, one slot whole, a random key.
  *
- * A cursor is slot << 32 | position in the slot's table, so it is below 2^46: clients that keep
- * cursors in signed 64-bit numbers or in doubles get through. */
+ * A cursor is slot << 32 | position in the slot's table. Clients see it in a shorter form (cursor.h). */
 #include "shard/db/db_priv.h"
 
 #define POSITION_BITS 32u

@@ -64,3 +64,37 @@ def test_what_is_no_number_is_refused(c):
     for words in (["x"], ["0", "COUNT"], ["0", "COUNT", "x"], ["0", "COUNT", "0"], ["0", "COUNT", ALL, "NOSUCH"], ["0", "COUNT", ALL, "COUNT", "-1"]):
         [reply] = c.pipeline([["SCAN", *words]])
         assert str(reply).startswith("ERR "), words
+
+
+def walk(c, *command, count):
+    """All that a scan returns to a client which keeps the cursor in a 32-bit int, as redis-cli does."""
+    seen, cursor = [], None
+    while cursor != b"0":
+        cursor, found = c.call(*command, cursor or 0, "COUNT", count)
+        assert int(cursor) < 2**31
+        seen += found
+    return seen
+
+
+def test_cursors_fit_an_int(c):
+    names = fill(c, 700) | {b"{one}:%d" % i for i in range(700)}
+    c.pipeline([["SET", name, "v"] for name in names])
+    assert sorted(walk(c, "SCAN", count=20)) == sorted(names)
+    c.pipeline([words for name in names for words in (["SADD", "s", name], ["HSET", "h", name, 1], ["ZADD", "z", 1, name])])
+    assert sorted(walk(c, "SSCAN", "s", count=20)) == sorted(names)
+    assert sorted(walk(c, "HSCAN", "h", count=20)[::2]) == sorted(walk(c, "ZSCAN", "z", count=20)[::2]) == sorted(names)
+
+
+def test_cursors_fit_an_int_with_a_million_keys_in_one_slot(nodes):
+    with nodes.get(*alternating(1)[0]).client() as c:
+        c.call("FLUSHALL")
+        c.call("DEBUG", "POPULATE", 1_000_000, "{one}")
+        script = """local cursor, keys, largest = '0', 0, 0
+            repeat
+                local reply = redis.call('scan', cursor, 'count', 200)
+                cursor, keys, largest = reply[1], keys + #reply[2], math.max(largest, tonumber(reply[1]))
+            until cursor == '0'
+            return {keys, largest}"""
+        keys, largest = c.call("EVAL", script, 0)
+        c.call("FLUSHALL")
+    assert keys == 1_000_000 and 2**30 < largest < 2**31

@@ -1,6 +1,7 @@
 /* Databases as a whole: SCAN finds every key and only keys, on one shard and on several; KEYS, RANDOMKEY,
  * DBSIZE; flushing and swapping, and their replay under other numbers of shards. */
 #include "shard/cmd/cmd.h"
+#include "shard/db/cursor.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -157,8 +158,8 @@ static void scan_all(const struct node *n, struct scan *s, const char *const *op
         const char *args[12] = {"SCAN", text};
         for (uint32_t i = 0; options[i] != NULL; i++)
             args[2 + i] = options[i];
-        cursor =
-            scan_take(s, fixture_run(n->shard[slot_shard(db_scan_slot(cursor), n->count)], args));
+        uint32_t shard = slot_shard(db_scan_slot(cursor_place(cursor)), n->count);
+        cursor = scan_take(s, fixture_run(n->shard[shard], args));
         if (between != NULL) between(n, s->calls);
         assert_true(s->calls < 100000);
     } while (cursor != 0);

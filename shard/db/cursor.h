@@ -1,0 +1,39 @@
+/* shard/db/cursor.h: the cursors that clients of SCAN, HSCAN, SSCAN and ZSCAN see. They are below 2^31, because clients keep
+ * them in doubles and redis-cli in an int.
+ *
+ * A position in a table (table_scan) uses its highest bits first. Mirrored, it is a number below that of the table's buckets.
+ * A place in a database (db_scan) is slot << 32 | position, and its cursor is the mirrored position << 14 | slot. */
+#ifndef MOON_DB_CURSOR_H
+#define MOON_DB_CURSOR_H
+
+#include "shard/base/slot.h"
+
+/* Turns a position in a table into its cursor, and a cursor into its position. */
+static inline uint64_t cursor_mirror(uint64_t number)
+{
+    uint32_t v = (uint32_t)number;
+    v = (v >> 1 & 0x55555555u) | (v & 0x55555555u) << 1;
+    v = (v >> 2 & 0x33333333u) | (v & 0x33333333u) << 2;
+    v = (v >> 4 & 0x0f0f0f0fu) | (v & 0x0f0f0f0fu) << 4;
+    return __builtin_bswap32(v);
+}
+
+static inline uint64_t cursor_of_place(uint64_t place)
+{
+    return cursor_mirror(place) * SLOT_COUNT + (place >> 32);
+}
+
+/* Only a slot of more than 780,000 keys has places without a small cursor. SCAN does not stop at those. */
+static inline bool cursor_is_small_at(uint64_t place)
+{
+    return cursor_of_place(place) <= INT32_MAX;
+}
+
+/* A number from 2^32 on is a place already: older versions gave those out, and a cluster may still have such nodes. */
+static inline uint64_t cursor_place(uint64_t cursor)
+{
+    if (cursor > UINT32_MAX) return cursor;
+    return cursor % SLOT_COUNT << 32 | cursor_mirror(cursor / SLOT_COUNT);
+}
+
+#endif
