@@ -235,6 +235,24 @@ def test_a_log_is_taken_over_once(log, tmp_path, shards, io):
         assert c.call("SELECT", 4) == b"OK" and c.call("GET", "counter") == b"5"
 
 
+@pytest.mark.parametrize("single", (False, True))
+def test_a_log_of_valkey_is_taken_over(tmp_path, single):
+    """Valkey 9 begins its dumps with another word. In this one a hash has a field with a time, in Valkey's own form."""
+    base = b"VALKEY080\xfe\x00\x16\x01h\x01\x01f\x01v" + LATE_MS.to_bytes(8, "little") + b"\xff" + bytes(8)
+    commands = encode(["SELECT", 0]) + encode(["HSET", "h", "g", "w"])
+    if single:
+        (tmp_path / "appendonly.aof").write_bytes(base + commands)
+    else:
+        folder = tmp_path / "appendonlydir"
+        folder.mkdir()
+        (folder / "base").write_bytes(base)
+        (folder / "incr").write_bytes(commands)
+        (folder / "appendonly.aof.manifest").write_text("file base seq 1 type b\nfile incr seq 1 type i\n")
+    with start_moon(folder=str(tmp_path), appendonly="yes", shards=2) as node, node.client() as c:
+        assert c.call("HMGET", "h", "f", "g") == [b"v", b"w"]
+        assert c.call("HPEXPIRETIME", "h", "FIELDS", 2, "f", "g") == [LATE_MS, -1]
+
+
 def last_part(folder):
     return max((folder / "appendonlydir").glob("*.incr.aof"))
 

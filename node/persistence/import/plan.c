@@ -119,7 +119,8 @@ static enum rc begins_as_rdb(struct io *io, const char *path, bool *out, struct 
     struct import_file f;
     enum rc rc = import__open(&f, io, path, why);
     if (rc != RC_OK) return rc;
-    *out = f.in.size >= 5 && rdb_need(&f.in, 5) && memcmp(f.in.at, "REDIS", 5) == 0;
+    *out = f.in.size >= 6 && rdb_need(&f.in, 6) &&
+           (memcmp(f.in.at, "REDIS", 5) == 0 || memcmp(f.in.at, "VALKEY", 6) == 0);
     import__close(&f);
     return RC_OK;
 }
