@@ -7,6 +7,7 @@
 
 #include "shard/base/arena.h"
 #include "shard/base/clock.h"
+#include "shard/base/text_file.h"
 #include "shard/resp/fields.h"
 
 #define WORD_BYTES_MAX 32u
@@ -78,14 +79,11 @@ char *cli_keep(struct bytes text)
 
 char *cli_read_file(const char *path)
 {
-    static char content[1u << 20];
-    FILE *file = fopen(path, "r");
-    if (file == NULL) return NULL;
-    struct bytes text = bytes_view(content, fread(content, 1, sizeof content, file));
-    bool failed = ferror(file);
-    fclose(file);
-    (void)fields_skip(&text, "\xef\xbb\xbf");
-    return failed ? NULL : cli_keep(text);
+    struct buf text = {.tag = MEM_BASE};
+    if (!text_file_read(path, 1u << 20, &text)) return NULL;
+    char *kept = cli_keep(buf_bytes(&text));
+    text_file_free(&text);
+    return kept;
 }
 
 double cli_now_s(void)

@@ -1,11 +1,13 @@
 #include "cli/peer.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
 
 #include "cli/connect.h"
+#include "shard/base/text_file.h"
 #include "shard/resp/reply.h"
 #include "shard/rt/tls.h"
 
@@ -82,12 +84,26 @@ enum cli_exit peer_exit_of(struct bytes error)
     return bytes_is(code, "NOQUORUM") ? CLI_NO_QUORUM : CLI_REFUSED;
 }
 
+/* A blank may belong to a password, so it is sent. But cmd.exe's echo and copying from a page add ones that do not. */
+static const char *login_advice(const struct target *t)
+{
+    struct bytes password = bytes_of(t->password != NULL ? t->password : "");
+    if (t->password_file == NULL || password.len == 0)
+        return "Set MOONCTL_AUTH to [user:]password, or use --askpass.";
+    if (isblank(password.data[0]) || isblank(password.data[password.len - 1]))
+        return "The password in the file begins or ends with a blank: remove it unless it belongs "
+               "to the password.";
+    if (text_file_lookalike(password)[0] != 0)
+        return "The password in the file holds a curly quote, a long dash or an invisible "
+               "character: type it again.";
+    return "Check the first line of the password file, and --user.";
+}
+
 const struct resp_value *peer_expect(struct peer *p, const struct resp_value *reply)
 {
     if (reply->type != RESP_ERROR) return reply;
     enum cli_exit code = peer_exit_of(reply->text);
-    fail(p, code,
-         code == CLI_AUTH ? "Set MOONCTL_AUTH to [user:]password, or use --askpass." : NULL, "%.*s",
+    fail(p, code, code == CLI_AUTH ? login_advice(&p->target) : NULL, "%.*s",
          BYTES_ARG(reply->text));
     return &no_reply;
 }

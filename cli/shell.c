@@ -8,6 +8,7 @@
 #include "cli/output.h"
 #include "cli/peer.h"
 #include "shard/base/limits.h"
+#include "shard/base/text_file.h"
 #include "shard/resp/to_json.h"
 
 #define REDIRECTS_MAX 5
@@ -244,14 +245,35 @@ static enum cli_exit run_terminal(struct shell *sh)
     return CLI_OK;
 }
 
+/* UTF-16 cannot be read line by line: the rest is added to its start, and the lines come from the decoded whole. */
+static FILE *decoded_input(struct buf *text)
+{
+    for (size_t n; (n = fread(buf_room(text, BUFSIZ), 1, BUFSIZ, stdin)) > 0;)
+        text->len += n;
+    text_file_decode(text);
+    buf_add_byte(text, '\n');
+    return fmemopen(text->data, text->len, "r");
+}
+
 static enum cli_exit run_pipe(struct shell *sh)
 {
     static char *line; /* getline's, until the process ends */
     static size_t room;
-    ssize_t len;
-    for (size_t number = 1; !sh->done && (len = getline(&line, &room, stdin)) >= 0; number++) {
-        enum cli_exit code = run_line(sh, bytes_view(line, (size_t)len));
+    static struct buf whole = {.tag = MEM_BASE};
+    static FILE *input;
+    ssize_t len = getline(&line, &room, input = stdin);
+    if (len > 0 && text_file_is_utf16(bytes_view(line, (size_t)len))) {
+        buf_add(&whole, line, (size_t)len);
+        if ((input = decoded_input(&whole)) == NULL)
+            return cli_fail(CLI_FAILED, NULL, "shell: no memory for the input");
+        len = getline(&line, &room, input);
+    }
+    for (size_t number = 1; len >= 0; number++) {
+        struct bytes text = bytes_view(line, (size_t)len);
+        (void)fields_skip(&text, "\xef\xbb\xbf");
+        enum cli_exit code = run_line(sh, text);
         if (code != CLI_OK) return cli_fail(code, NULL, "shell: stopped at line %zu", number);
+        len = sh->done ? -1 : getline(&line, &room, input);
     }
     return CLI_OK;
 }

@@ -91,8 +91,12 @@ static enum cli_exit read_context(struct target *t)
     char *rest = cli_read_file(path);
     for (char *line; (line = strsep(&rest, "\n")) != NULL;) {
         line += strspn(line, " \t");
-        if (strcmp(strsep(&line, " \t"), t->context) == 0 && line != NULL)
-            return read_url(t, bytes_of(line));
+        if (strcmp(strsep(&line, " \t"), t->context) != 0 || line == NULL) continue;
+        line += strspn(line, " \t");
+        size_t len = strlen(line);
+        while (len > 0 && isblank((uint8_t)line[len - 1]))
+            len--;
+        return read_url(t, bytes_view(line, len));
     }
     return cli_fail(CLI_NOT_FOUND,
                     "Each line there is a name and a URL: prod rediss://ops@moon.example:6379",
@@ -107,7 +111,8 @@ static enum cli_exit read_password(struct target *t)
         if (text == NULL)
             return cli_fail(CLI_NOT_FOUND, NULL, "cannot read %s: %s", t->password_file,
                             strerror(errno));
-        t->password = strsep(&text, "\r\n");
+        text += strspn(text, "\n");
+        t->password = strsep(&text, "\n");
     } else if (t->ask_password) {
         t->password = getpass("Password: ");
     } else if (t->password == NULL && auth != NULL && auth[0] != 0) {

@@ -9,6 +9,7 @@
 #include "node/config/rows.h"
 #include "node/node.h"
 #include "shard/base/log.h"
+#include "shard/base/text_file.h"
 
 #define FILE_BYTES_MAX (64u << 20)
 #define WORDS_MAX                                                                                  \
@@ -141,7 +142,7 @@ void acl_judge_lines(struct buf *reasons)
 
 static bool is_space(uint8_t c)
 {
-    return c == ' ' || c == '\t' || c == '\r';
+    return c == ' ' || c == '\t';
 }
 
 static uint32_t split(struct bytes line, struct bytes *words)
@@ -169,37 +170,22 @@ static void take_file_line(struct acl_users *to, struct bytes line, uint32_t num
     if (n == WORDS_MAX) {
         buf_addf(why, " has too many words. ");
     } else if (n < 2 || !bytes_is(words[0], "user")) {
-        buf_addf(why, " should start with user keyword followed by the username. ");
+        buf_addf(why, " should start with user keyword followed by the username%s. ",
+                 text_file_lookalike(line));
     } else {
         buf_addf(why, ": ");
         if (take_user(to, words + 1, n - 1, "applying operation", why))
             why->len = before;
         else
-            buf_addf(why, ". ");
+            buf_addf(why, "%s. ", text_file_lookalike(line));
     }
-}
-
-static bool read_all(struct buf *out)
-{
-    FILE *f = fopen(acl_opts.file, "r");
-    if (f == NULL) return false;
-    size_t n;
-    do {
-        n = fread(buf_room(out, 65536), 1, 65536, f);
-        out->len += n;
-    } while (n > 0 && out->len <= FILE_BYTES_MAX);
-    bool ok = !ferror(f) && out->len <= FILE_BYTES_MAX;
-    int error = out->len > FILE_BYTES_MAX ? EFBIG : errno;
-    (void)fclose(f);
-    errno = error;
-    return ok;
 }
 
 bool acl__read_file(struct acl_users *out, struct buf *why)
 {
     struct buf text;
     buf_init(&text, MEM_NODE);
-    if (!read_all(&text)) {
+    if (!text_file_read(acl_opts.file, FILE_BYTES_MAX, &text)) {
         buf_addf(why, "Error loading ACLs, opening file '%s': %s", acl_opts.file, strerror(errno));
         buf_free(&text);
         return false;
@@ -213,7 +199,7 @@ bool acl__read_file(struct acl_users *out, struct buf *why)
         at += len + 1;
     }
     mem_free(MEM_NODE, words, WORDS_MAX * sizeof *words);
-    buf_free(&text);
+    text_file_free(&text);
     if (why->len == 0) return true;
     buf_addf(why, "WARNING: ACL errors detected, no change to the previously active ACL rules was "
                   "performed");

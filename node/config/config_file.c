@@ -224,7 +224,6 @@ bool config__rewrite(bool all, struct buf *why)
     bool ok = config__read_file(node.config_file, &old);
     int error = errno;
     if (ok) {
-        config__clean(&old);
         buf_init(&out, MEM_NODE);
         config__render(buf_bytes(&old), all, &out);
         ok = config_replace_file(node.config_file, buf_bytes(&out));

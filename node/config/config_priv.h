@@ -43,14 +43,10 @@ void config__read_words(struct bytes line, struct config_words *out);
 void config__free_words(struct config_words *w);
 /* Words as the text of a value: one space between. */
 void config__join_words(const struct bytes *words, int n, struct buf *out);
-/* " (it holds …)" if text has characters that only look like a space, a quote or a dash, as copied text does; else "". */
-const char *config__lookalike(struct bytes text);
-/* What a file holds, whatever editor and system wrote it: UTF-8 without a mark, lines that end in \n. */
-void config__clean(struct buf *text);
 
 /* ---- sources.c: who gives settings */
 
-/* "-": standard input. False: errno, and *out is empty. */
+/* Reads a file by text_file_read(); "-" is standard input. */
 bool config__read_file(const char *path, struct buf *out);
 /* Takes the lines of a text; path for messages. */
 void config__take_text(struct bytes text, const char *path);

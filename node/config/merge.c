@@ -5,6 +5,7 @@
 
 #include "node/config/config_priv.h"
 #include "shard/base/log.h"
+#include "shard/base/text_file.h"
 
 /* ---- what is told */
 
@@ -251,7 +252,7 @@ static void take_unknown(struct bytes name, const char *where)
     const char *meant = config__nearest(name);
     config__take_fault(where, "unknown directive '%.*s'%s; %s%s%smoon --help lists all",
                        (int)(name.len < 200 ? name.len : 200), (const char *)name.data,
-                       config__lookalike(name), meant != NULL ? "did you mean '" : "",
+                       text_file_lookalike(name), meant != NULL ? "did you mean '" : "",
                        meant != NULL ? meant : "", meant != NULL ? "'? " : "");
 }
 
@@ -270,7 +271,7 @@ static void refuse(const struct given *g, const char *error, struct buf *why)
 {
     struct bytes said = buf_bytes(&g->said);
     config__add_reason(why, g->where, "'%.*s': %s%s", (int)said.len, (const char *)said.data, error,
-                       config__lookalike(buf_bytes(&g->text)));
+                       text_file_lookalike(buf_bytes(&g->text)));
 }
 
 static bool takes_words(const struct given *g, struct buf *why)
@@ -309,7 +310,7 @@ static void add_earlier(const struct given *g, struct buf *out)
 
 static void tell_lookalike(const struct given *g)
 {
-    const char *what = config__lookalike(buf_bytes(&g->text));
+    const char *what = text_file_lookalike(buf_bytes(&g->text));
     if (what[0] != 0)
         config__warn("%s: '%.*s' is taken as it stands%s", g->where, (int)g->said.len,
                      (const char *)g->said.data, what);

@@ -8,6 +8,7 @@
 
 #include "node/config/config_priv.h"
 #include "node/node.h"
+#include "shard/base/text_file.h"
 #include "version.h"
 
 #define INCLUDE_DEPTH_MAX 16
@@ -15,28 +16,11 @@
 
 /* ---- files */
 
-static bool read_all(FILE *f, struct buf *out)
-{
-    size_t n;
-    do {
-        n = fread(buf_room(out, 4096), 1, 4096, f);
-        out->len += n;
-    } while (n > 0 && out->len <= FILE_BYTES_MAX);
-    return !ferror(f) && out->len <= FILE_BYTES_MAX;
-}
-
 bool config__read_file(const char *path, struct buf *out)
 {
-    bool piped = strcmp(path, "-") == 0;
-    FILE *f = piped ? stdin : fopen(path, "r");
     buf_init(out, MEM_NODE);
-    if (f == NULL) return false;
-    bool ok = read_all(f, out);
-    int error = out->len > FILE_BYTES_MAX ? EFBIG : errno;
-    if (!piped) (void)fclose(f);
-    if (!ok) buf_free(out);
-    errno = error;
-    return ok;
+    return strcmp(path, "-") == 0 ? text_file_read_fd(STDIN_FILENO, FILE_BYTES_MAX, out)
+                                  : text_file_read(path, FILE_BYTES_MAX, out);
 }
 
 /* Where a line stands that includes, and how deep. */
@@ -51,13 +35,12 @@ static void take_file(const char *path, const struct place *from)
 {
     struct buf text;
     if (config__read_file(path, &text)) {
-        config__clean(&text);
         take_text(buf_bytes(&text), path, from);
     } else if (from->depth > 0 && errno == ENOENT) {
         config__take_fault(from->where, "include '%s': no such file", path);
     } else {
         config__take_fault(from->where, "cannot read the configuration file %s: %s%s", path,
-                           strerror(errno), config__lookalike(bytes_of(path)));
+                           strerror(errno), text_file_lookalike(bytes_of(path)));
     }
     buf_free(&text);
 }

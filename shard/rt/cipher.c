@@ -1,8 +1,7 @@
 #include "shard/rt/cipher.h"
 
+#include <ctype.h>
 #include <errno.h>
-#include <fcntl.h>
-#include <unistd.h>
 
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
@@ -10,6 +9,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 #include "shard/base/rng.h"
+#include "shard/base/text_file.h"
 
 #define KEY_BYTES 32u
 #define KEYS_MAX 16u
@@ -66,21 +66,20 @@ static bool parse_key(struct bytes line, struct key *out)
 
 static enum rc parse(struct bytes text, const char *path, struct buf *why)
 {
-    static const uint8_t mark[] = {0xef, 0xbb, 0xbf}; /* some editors begin a file with it */
-    if (text.len >= sizeof mark && memcmp(text.data, mark, sizeof mark) == 0)
-        text = bytes_view(text.data + sizeof mark, text.len - sizeof mark);
     for (uint32_t number = 1; text.len > 0; number++) {
         const uint8_t *end = memchr(text.data, '\n', text.len);
         size_t n = end == NULL ? text.len : (size_t)(end - text.data);
         struct bytes line = bytes_view(text.data, n);
         text = bytes_view(text.data + n, text.len - n);
         if (text.len > 0) text = bytes_view(text.data + 1, text.len - 1);
-        while (line.len > 0 && (line.data[line.len - 1] == '\r' || line.data[line.len - 1] == ' '))
+        while (line.len > 0 && isblank(line.data[line.len - 1]))
             line.len--;
+        while (line.len > 0 && isblank(line.data[0]))
+            line = bytes_view(line.data + 1, line.len - 1);
         if (line.len == 0 || line.data[0] == '#') continue;
         if (keys_count == KEYS_MAX || !parse_key(line, &keys[keys_count])) {
-            buf_addf(why, "%s, line %u: a key has 64 hex digits, and there are at most %u", path,
-                     number, KEYS_MAX);
+            buf_addf(why, "%s, line %u: a key has 64 hex digits, and there are at most %u%s", path,
+                     number, KEYS_MAX, text_file_lookalike(line));
             return RC_INVALID;
         }
         keys_count++;
@@ -92,23 +91,18 @@ static enum rc parse(struct bytes text, const char *path, struct buf *why)
 
 enum rc cipher_load(const char *path, bool writes, struct buf *why)
 {
-    uint8_t text[FILE_BYTES_MAX];
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    ssize_t n = fd < 0 ? -1 : read(fd, text, sizeof text);
-    int err = errno;
-    if (fd >= 0) (void)close(fd);
+    struct buf text = {.tag = MEM_JOURNAL};
     keys_count = 0;
-    if (n < 0) {
-        buf_addf(why, "cannot read %s: %s", path, strerror(err));
+    if (!text_file_read(path, FILE_BYTES_MAX - 1, &text)) {
+        if (errno == EFBIG) {
+            buf_addf(why, "%s is no file of keys: it has %u bytes or more", path, FILE_BYTES_MAX);
+            return RC_INVALID;
+        }
+        buf_addf(why, "cannot read %s: %s", path, strerror(errno));
         return RC_NOTFOUND;
     }
-    if ((size_t)n == sizeof text) {
-        OPENSSL_cleanse(text, sizeof text);
-        buf_addf(why, "%s is no file of keys: it has %u bytes or more", path, FILE_BYTES_MAX);
-        return RC_INVALID;
-    }
-    enum rc rc = parse(bytes_view(text, (size_t)n), path, why);
-    OPENSSL_cleanse(text, sizeof text);
+    enum rc rc = parse(buf_bytes(&text), path, why);
+    text_file_free(&text);
     writes_encrypted = rc == RC_OK && writes;
     return rc;
 }

@@ -17,10 +17,12 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/text_file.h"
 
 #define PIECE_BYTES 16384                 /* what a record of TLS holds at most */
 #define CERTIFICATES_BYTES_MAX (32 << 10) /* of the other side's chain */
 #define VERIFY_DEPTH_MAX 4
+#define PEM_BYTES_MAX (64u << 20)
 
 struct tls_context {
     SSL_CTX *server, *client; /* client NULL: it only serves */
@@ -62,21 +64,77 @@ static int give_pass(char *into, int size, int writing, void *pass)
     return (int)len;
 }
 
-static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const char *pass,
-                         char *why_out, size_t why_bytes)
+/* Takes what a PEM file holds. False: OpenSSL has the error. */
+typedef bool pem_user(SSL_CTX *ctx, BIO *pem, const char *pass);
+
+/* OpenSSL's own readers of files know no UTF-16, which PowerShell's > writes. */
+static enum rc load_pem(SSL_CTX *ctx, pem_user *use, const char *what, const char *path,
+                        const char *pass, char *why_out, size_t why_bytes)
+{
+    struct buf text = {.tag = MEM_BASE};
+    if (!text_file_read(path != NULL ? path : "", PEM_BYTES_MAX, &text)) {
+        (void)snprintf(why_out, why_bytes, "%s %s: %s", what, path != NULL ? path : "",
+                       strerror(errno));
+        return RC_INVALID;
+    }
+    ERR_clear_error();
+    BIO *pem = BIO_new_mem_buf(text.data, (int)text.len);
+    bool ok = pem != NULL && use(ctx, pem, pass);
+    BIO_free(pem);
+    text_file_free(&text);
+    return ok ? RC_OK : fail_file(what, path, why_out, why_bytes);
+}
+
+static bool use_chain(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    (void)pass;
+    X509 *cert = PEM_read_bio_X509_AUX(pem, NULL, give_pass, NULL);
+    bool ok = cert != NULL && SSL_CTX_use_certificate(ctx, cert) == 1;
+    X509_free(cert);
+    while (ok && (cert = PEM_read_bio_X509(pem, NULL, give_pass, NULL)) != NULL) {
+        ok = SSL_CTX_add1_chain_cert(ctx, cert) == 1;
+        X509_free(cert);
+    }
+    if (!ok || ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return false;
+    ERR_clear_error(); /* that was the end of the file */
+    return true;
+}
+
+static bool use_key(SSL_CTX *ctx, BIO *pem, const char *pass)
 {
     void *pass_copy = NULL;
     memcpy(&pass_copy, &pass, sizeof pass); /* it is only read */
-    SSL_CTX_set_default_passwd_cb(ctx, give_pass);
-    SSL_CTX_set_default_passwd_cb_userdata(ctx, pass_copy);
-    enum rc rc = RC_OK;
-    if (SSL_CTX_use_certificate_chain_file(ctx, cert) != 1)
-        rc = fail_file("certificate", cert, why_out, why_bytes);
-    else if (SSL_CTX_use_PrivateKey_file(ctx, key, SSL_FILETYPE_PEM) != 1)
-        rc = fail_file("key", key, why_out, why_bytes);
-    else if (SSL_CTX_check_private_key(ctx) != 1)
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(pem, NULL, give_pass, pass_copy);
+    bool ok = key != NULL && SSL_CTX_use_PrivateKey(ctx, key) == 1;
+    EVP_PKEY_free(key);
+    return ok;
+}
+
+static bool use_authorities(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    (void)pass;
+    X509_STORE *store = SSL_CTX_get_cert_store(ctx);
+    STACK_OF(X509_INFO) *all = PEM_X509_INFO_read_bio(pem, NULL, give_pass, NULL);
+    if (all == NULL) return false;
+    bool ok = true, any = false;
+    for (int i = 0; ok && i < sk_X509_INFO_num(all); i++) {
+        const X509_INFO *one = sk_X509_INFO_value(all, i);
+        any |= one->x509 != NULL || one->crl != NULL;
+        ok = (one->x509 == NULL || X509_STORE_add_cert(store, one->x509) == 1) &&
+             (one->crl == NULL || X509_STORE_add_crl(store, one->crl) == 1);
+    }
+    sk_X509_INFO_pop_free(all, X509_INFO_free);
+    if (!any) ERR_raise(ERR_LIB_X509, X509_R_NO_CERTIFICATE_OR_CRL_FOUND);
+    return ok && any;
+}
+
+static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const char *pass,
+                         char *why_out, size_t why_bytes)
+{
+    enum rc rc = load_pem(ctx, use_chain, "certificate", cert, NULL, why_out, why_bytes);
+    if (rc == RC_OK) rc = load_pem(ctx, use_key, "key", key, pass, why_out, why_bytes);
+    if (rc == RC_OK && SSL_CTX_check_private_key(ctx) != 1)
         rc = fail_file("certificate does not fit key", key, why_out, why_bytes);
-    SSL_CTX_set_default_passwd_cb_userdata(ctx, NULL);
     return rc;
 }
 
@@ -97,9 +155,14 @@ static enum rc load_authorities(SSL_CTX *ctx, const struct tls_files *f, char *w
 {
     const char *file = is_set(f->ca_file) ? f->ca_file : NULL;
     const char *dir = is_set(f->ca_dir) ? f->ca_dir : NULL;
-    if (SSL_CTX_load_verify_locations(ctx, file, dir) != 1)
-        return fail_file("CA certificates", file != NULL ? file : dir, why_out, why_bytes);
-    return dir != NULL ? check_dir(dir, why_out, why_bytes) : RC_OK;
+    if (file != NULL || dir == NULL) {
+        enum rc rc =
+            load_pem(ctx, use_authorities, "CA certificates", file, NULL, why_out, why_bytes);
+        if (rc != RC_OK || dir == NULL) return rc;
+    }
+    if (SSL_CTX_load_verify_dir(ctx, dir) != 1)
+        return fail_file("CA certificates", dir, why_out, why_bytes);
+    return check_dir(dir, why_out, why_bytes);
 }
 
 /* What holds for whoever is on the other side. */
@@ -204,14 +267,18 @@ static enum rc set_protocols(SSL_CTX *ctx, const char *text, char *why_out, size
     return RC_OK;
 }
 
+static bool use_dh_params(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    (void)pass;
+    EVP_PKEY *params = PEM_read_bio_Parameters(pem, NULL);
+    if (params != NULL && SSL_CTX_set0_tmp_dh_pkey(ctx, params) == 1) return true;
+    EVP_PKEY_free(params);
+    return false;
+}
+
 static enum rc load_dh_params(SSL_CTX *ctx, const char *path, char *why_out, size_t why_bytes)
 {
-    BIO *file = BIO_new_file(path, "r");
-    EVP_PKEY *params = file != NULL ? PEM_read_bio_Parameters(file, NULL) : NULL;
-    BIO_free(file);
-    if (params != NULL && SSL_CTX_set0_tmp_dh_pkey(ctx, params) == 1) return RC_OK;
-    EVP_PKEY_free(params);
-    return fail_file("tls-dh-params-file", path, why_out, why_bytes);
+    return load_pem(ctx, use_dh_params, "tls-dh-params-file", path, NULL, why_out, why_bytes);
 }
 
 static void set_sessions(SSL_CTX *ctx, const struct tls_clients *rules)

@@ -2,6 +2,7 @@
  * accepted is read the same again after CONFIG REWRITE has written it. */
 #include "node/config/config_priv.h" /* lint: allow private-headers, readers are not public */
 #include "node/persistence/log_check.h"
+#include "shard/base/text_file.h"
 #include "tests/fuzz/without_main.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -50,7 +51,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     buf_init(&text, MEM_TEST);
     buf_add(&text, data, size);
-    config__clean(&text);
+    text_file_decode(&text);
     assert(text.len == 0 || memchr(text.data, '\r', text.len) == NULL);
     if (!includes(buf_bytes(&text)) && load(buf_bytes(&text))) check_rewritten(buf_bytes(&text));
     buf_free(&text);
