@@ -1,7 +1,5 @@
 #include "engines/search/question.h"
 
-#include <stdio.h>
-
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
                     uint32_t argc)
 {
@@ -40,15 +38,45 @@ struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *a
     return copy;
 }
 
-void reply_warnings(struct reply *r, double unread)
+bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
+                    struct build_wait *w, uint64_t until, struct buf *why)
 {
-    char text[96];
-    reply_array(r, unread > 0);
-    if (unread <= 0) return;
-    (void)snprintf(text, sizeof text,
-                   "The index is being built, results may be missing: percent_indexed %.4f",
-                   1 - unread);
-    reply_status(r, text);
+    if (search_build(e, ix, until)) return true;
+    if (w->begin_ns == 0) w->begin_ns = slice_until(0);
+    if (a->cancelled)
+        buf_addf(why, ERR_CANCELLED);
+    else if (w->timeout_ms > 0 && slice_over(w->begin_ns + w->timeout_ms * UINT64_C(1000000)))
+        buf_addf(why,
+                 ERR_LATE ": the index is being built. Retry when percent_indexed of FT.INFO is 1");
+    return false;
+}
+
+void write_total(struct buf *out, uint64_t total)
+{
+    write_u64(out, total);
+    write_double(out, 0);
+}
+
+uint64_t read_total(struct reader *r)
+{
+    uint64_t total = read_u64(r);
+    (void)read_double(r);
+    return total;
+}
+
+bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
+                   uint32_t count)
+{
+    if (answers_failed(c, parts_out, parts, count)) return true;
+    for (uint32_t i = 0; i < count; i++) {
+        struct reader r = {parts_out[i].data, parts_out[i].data + parts_out[i].len};
+        (void)read_u64(&r);
+        if (read_double(&r) <= 0) continue;
+        reply_error(c->reply, "TRYAGAIN the index is being built on a node of an older version. "
+                              "Retry when percent_indexed of FT.INFO is 1");
+        return true;
+    }
+    return false;
 }
 
 void answer_error(struct buf *out, const char *text)
@@ -91,7 +119,7 @@ bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t bu
     case ASK_ROWS:
         return answer_rows(e, a, budget_us);
     case ASK_TAGS:
-        return answer_tags(e, a);
+        return answer_tags(e, a, budget_us);
     case ASK_SPELL:
         return answer_spell(e, a, budget_us);
     }

@@ -43,8 +43,25 @@ void answer_error(struct buf *out, const char *text);
 bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                     uint32_t count);
 
-/* The warnings of a reply, as an array. unread: the share of the keys that the index has still to read. */
-void reply_warnings(struct reply *r, double unread);
+#define ERR_CANCELLED "Query was cancelled: the client has closed its connection"
+#define ERR_LATE "Timeout limit was reached"
+
+/* A question waits until its index has read the keys that were there before it, and spends its own slices on that. */
+struct build_wait {
+    uint32_t timeout_ms; /* 0: no limit */
+    uint64_t begin_ns;   /* 0 at first */
+};
+/* False: call again in the next slice, unless `why` has an error now. */
+bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
+                    struct build_wait *w, uint64_t until, struct buf *why);
+
+/* Parts of ASK_FIND and ASK_ROWS begin with their total and the share of the keys that their index has not read. Only a node of
+ * an older version answers before that is 0. */
+void write_total(struct buf *out, uint64_t total);
+uint64_t read_total(struct reader *r);
+/* As answers_failed(), for such parts. */
+bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
+                   uint32_t count);
 
 /* ---- FT.PROFILE (profile.c): how long the questions took */
 #define PROFILE_NOTES_MAX 8u
@@ -71,7 +88,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
 bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_info(struct engine_state *e, struct engine_answer *a);
 bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
-bool answer_tags(struct engine_state *e, struct engine_answer *a);
+bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
 #endif

@@ -10,7 +10,6 @@
 #include "shard/base/stat.h"
 
 #define SCAN_BUCKETS 8u /* between two looks at the clock */
-#define MEASURE_MS 100
 
 /* ---- what documents had: kept from the moment a key is opened, since the change may be anything */
 
@@ -62,8 +61,9 @@ static size_t load_values(const struct saved *s, size_t at, struct values *v, ui
 static void save(struct engine_state *e, const struct db_key *key, const struct record *r)
 {
     struct saved *s = NULL;
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
-        if (ix->def->db != key->db || docs_find(&ix->docs, key) == NULL) continue;
+    for (const struct covered *c = coverage_find(&e->coverage, key); c != NULL; c = c->next) {
+        struct index *ix = c->index;
+        if (docs_find(&ix->docs, key) == NULL) continue;
         if (s == NULL) s = begin_saved(e, key);
         values_read(&e->was, ix->def, r);
         save_values(s, &e->was, ix->def->fields_count);
@@ -79,8 +79,8 @@ static bool is_hash(const struct record *r)
 
 static bool needs_value(const struct engine_state *e, const struct db_key *key)
 {
-    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        if (definition_covers(ix->def, key->db, key->name)) return true;
+    for (const struct covered *c = coverage_find(&e->coverage, key); c != NULL; c = c->next)
+        if (definition_covers(c->index->def, key->db, key->name)) return true;
     return false;
 }
 
@@ -89,15 +89,19 @@ static void before(struct engine_state *e, const struct db_key *key, const struc
     if (is_hash(was)) save(e, key, was);
 }
 
-static void count_docs(struct engine_state *e)
+static void count_docs(struct engine_state *e, struct index *ix)
 {
-    uint64_t docs = 0, indexes = 0;
-    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
-        docs += ix->docs.count;
-        indexes++;
-    }
-    stat_set(&e->docs_count, docs);
-    stat_set(&e->indexes_count, indexes);
+    stat_set(&e->docs_count, stat_get(&e->docs_count) + ix->docs.count - ix->counted_docs);
+    ix->counted_docs = ix->docs.count;
+}
+
+static void give_work(struct engine_state *e, struct index *ix)
+{
+    if (ix->is_busy) return;
+    ix->is_busy = true;
+    ix->next_busy = e->busy;
+    e->busy = ix;
+    engine_wake(e->host);
 }
 
 static void on_change(struct engine_state *e, const struct engine_change *c)
@@ -105,9 +109,12 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     const struct saved *s = NULL;
     size_t at = 0;
     bool changed = false;
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
+    if (!is_hash(c->record) && c->type_before != VALUE_HASH) return;
+    for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
+         by = by->next) {
+        struct index *ix = by->index;
         bool covered = is_hash(c->record) && index_wants(ix, c->key->db, c->record);
-        bool had = ix->def->db == c->key->db && docs_find(&ix->docs, c->key) != NULL;
+        bool had = docs_find(&ix->docs, c->key) != NULL;
         if (!had && !covered) continue;
         if (planted(INDEX_SKIPS) && !had && c->key->hash % 8 == 0) continue;
         if (had) {
@@ -119,13 +126,12 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
         ix->changes++;
+        count_docs(e, ix);
+        give_work(e, ix);
         changed = true;
     }
-    if (!changed) return;
     /* It may be changed again while it is open. */
-    if (is_hash(c->record)) save(e, c->key, c->record);
-    count_docs(e);
-    engine_wake(e->host);
+    if (changed && is_hash(c->record)) save(e, c->key, c->record);
 }
 
 uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)
@@ -137,16 +143,21 @@ uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)
 
 bool search_covers(struct shard *s, const struct db_key *key)
 {
-    const struct engine_state *e = engine_state_of(&(struct exec){.shard = s}, &search_engine);
-    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        if (definition_covers(ix->def, key->db, key->name)) return true;
-    return false;
+    return needs_value(engine_state_of(&(struct exec){.shard = s}, &search_engine), key);
 }
 
-void search_scan(struct engine_state *e, struct index *ix)
+void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
-    ix->scans = true;
-    ix->cursor = 0;
+    ix->scans = scans;
+    stat_set(&e->indexes_count, stat_get(&e->indexes_count) + 1);
+    give_work(e, ix);
+}
+
+void search_left(struct engine_state *e, const struct index *ix)
+{
+    stat_set(&e->indexes_count, stat_get(&e->indexes_count) - 1);
+    stat_set(&e->docs_count, stat_get(&e->docs_count) - ix->counted_docs);
+    e->index_bytes -= ix->counted_bytes;
     engine_wake(e->host);
 }
 
@@ -161,7 +172,6 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
     (void)slots;
     for (struct index **link = &e->indexes; *link != NULL; link = &(*link)->next)
         if ((*link)->def->db == db || (*link)->def->db == with) catalog_restart(e, link);
-    count_docs(e);
 }
 
 /* ---- keys that were there before */
@@ -189,15 +199,21 @@ static void scan_key(void *ctx, struct record *r)
         engine_with_value(s->e->host, r, index_scanned, ctx);
 }
 
-static void scan_some(struct engine_state *e, struct index *ix, uint64_t until)
+bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
 {
     struct scan s = {.e = e, .ix = ix};
+    if (!ix->scans) return true;
+    assert(ix->is_busy && !ix->dropped);
+    engine_listen(e->host,
+                  true); /* After a start, a query may come before the first slice of work. */
     do {
         for (uint32_t i = 0; i < SCAN_BUCKETS && ix->scans; i++) {
             ix->cursor = engine_scan(e->host, ix->def->db, ix->cursor, scan_key, &s);
             ix->scans = ix->cursor != 0;
         }
     } while (ix->scans && !slice_over(until));
+    count_docs(e, ix);
+    return !ix->scans;
 }
 
 /* True: more to do. */
@@ -216,30 +232,34 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
     return false;
 }
 
-static void measure(struct engine_state *e)
+/* True: more to do. */
+static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, uint32_t budget_us)
 {
-    uint64_t bytes = past_bytes(e);
-    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        bytes += index_bytes(ix);
-    stat_set(&e->bytes, bytes);
-    e->measured_ms = engine_now_ms(e->host);
+    bool more = !search_build(e, ix, until);
+    more |= index_work(ix, budget_us);
+    e->index_bytes -= ix->counted_bytes;
+    e->index_bytes += ix->counted_bytes = index_bytes(ix);
+    return more;
 }
 
 static bool work(struct engine_state *e, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
-    bool more = false;
+    bool has_time = true;
     engine_listen(e->host, e->indexes != NULL); /* after a start: nothing was told before */
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
-        if (ix->scans && !slice_over(until)) scan_some(e, ix, until);
-        more |= ix->scans;
+    for (struct index **link = &e->busy; *link != NULL;) {
+        struct index *ix = *link;
+        ix->is_busy = !ix->dropped && (!has_time || work_on(e, ix, until, budget_us));
+        if (ix->is_busy)
+            link = &ix->next_busy;
+        else
+            *link = ix->next_busy;
+        has_time = has_time && (*link == NULL || !slice_over(until));
     }
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        if (!more || !slice_over(until)) more |= index_work(ix, budget_us);
+    bool more = e->busy != NULL;
     if (e->views != NULL) more |= past_work(e, budget_us);
     more |= free_dropped(e, until);
-    count_docs(e);
-    if (!more || engine_now_ms(e->host) > e->measured_ms + MEASURE_MS) measure(e);
+    stat_set(&e->bytes, e->index_bytes + past_bytes(e));
     return more;
 }
 

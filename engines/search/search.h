@@ -2,7 +2,7 @@
 #ifndef MOON_SEARCH_SEARCH_H
 #define MOON_SEARCH_SEARCH_H
 
-#include "engines/search/index/index.h"
+#include "engines/search/index/coverage.h"
 #include "engines/search/text/lexicon.h"
 #include "shard/base/clock.h"
 #include "shard/engine.h"
@@ -33,7 +33,10 @@ struct engine_state {
     struct engine_host *host;
     struct index *indexes; /* in the order of their making */
     struct index *dropped; /* to be freed in slices */
-    struct view *views;    /* past.h */
+    /* Those that have changed or scan. A dropped one stays until the next slice of work. */
+    struct index *busy;
+    struct coverage coverage;
+    struct view *views; /* past.h */
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* of the catalog: how often it changed */
@@ -41,7 +44,7 @@ struct engine_state {
     struct saved saved[SAVED_KEYS];
     uint32_t next_saved;
     struct values was, now;
-    int64_t measured_ms;
+    uint64_t index_bytes;                      /* the sum of counted_bytes */
     uint64_t bytes, indexes_count, docs_count; /* for INFO: other threads read them */
 };
 
@@ -76,8 +79,11 @@ const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, st
 bool dict_has(const struct dictionary *d, struct bytes word);
 
 /* ---- search.c */
-/* All keys are read into it, in `work`. */
-void search_scan(struct engine_state *e, struct index *ix);
+/* An index has entered the catalog, or has left it. `scans`: all keys are to be read into it, in `work`. */
+void search_entered(struct engine_state *e, struct index *ix, bool scans);
+void search_left(struct engine_state *e, const struct index *ix);
+/* Reads keys into the index until that time. True: it has all its documents. */
+bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
 /* The share of the keys that it has still to read. */
 double search_unread(const struct index *ix);
 

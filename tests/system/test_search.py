@@ -414,15 +414,6 @@ def test_expired_documents_are_not_counted_before_they_are_removed(db):
         assert ids(db.ft("films").search(Query(f"({only})=>[KNN 2 @v $b]").no_content(), {"b": vector(3.1, 0)})) == want
 
 
-def test_an_answer_of_an_index_under_construction_says_so(node, db):
-    with node.client(resp=3) as c:
-        c.pipeline([("HSET", i, "n", i) for i in range(3000)])
-        for reply in c.pipeline([("FT.CREATE", "i", "SCHEMA", "n", "TEXT"), ("FT.SEARCH", "i", "*"), ("FT.AGGREGATE", "i", "*", "LIMIT", 0, 1)])[1:]:
-            assert reply[b"total_results"] == 3000 or b"percent_indexed" in reply[b"warning"][0]
-        until(lambda: db.ft("i").info()["indexing"] == 0)
-        assert c.call("FT.SEARCH", "i", "*")[b"warning"] == []
-
-
 def test_a_remainder_has_the_sign_of_the_dividend(db):
     make_fruit(db)
     assert db.execute_command("FT.AGGREGATE", "fruit", "kiwi", "APPLY", "(0 - 25) % 7", "AS", "r")[1] == ["r", "-4"]

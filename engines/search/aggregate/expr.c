@@ -255,12 +255,25 @@ struct expr *expr_read(struct bytes text, expr_name *name, void *ctx, struct are
 
 /* ---- evaluating */
 
-static bool compare(enum operation op, const struct value *a, const struct value *b)
+static bool is_null_literal(const struct expr *e)
 {
+    return e->kind == EXPR_VALUE && value_is_null(&e->value);
+}
+
+/* A missing value has no order, and neither has NaN or a word beside a number. Such values only differ, and a missing one does
+ * not even differ from a number. `== NULL` and `!= NULL` ask whether a value is missing. */
+static bool compare(const struct expr *e, const struct value *a, const struct value *b)
+{
+    enum operation op = e->op;
+    bool has_number = a->kind == VALUE_NUMBER || b->kind == VALUE_NUMBER;
     double x, y;
-    int order = value_is_null(a) || value_is_null(b)               ? value_compare(a, b)
-                : value_as_number(a, &x) && value_as_number(b, &y) ? (x > y) - (x < y)
-                                                                   : value_compare(a, b);
+    if (is_null_literal(e->kids[0]) || is_null_literal(e->kids[1]))
+        return op == (value_is_null(a) && value_is_null(b) ? OP_EQUAL : OP_DIFFERS);
+    if (value_is_null(a) || value_is_null(b))
+        return op == OP_DIFFERS && !has_number && a->kind != b->kind;
+    bool are_numbers = value_as_number(a, &x) && value_as_number(b, &y);
+    if (are_numbers ? isnan(x) || isnan(y) : has_number) return op == OP_DIFFERS;
+    int order = are_numbers ? (x > y) - (x < y) : value_compare(a, b);
     switch ((int)op) {
     case OP_EQUAL:
         return order == 0;
@@ -320,7 +333,7 @@ static bool eval_binary(const struct expr *e, const struct value *row, struct ar
     }
     if (!expr_eval(e->kids[1], row, arena, &b, why)) return false;
     if (e->op <= OP_AT_LEAST) {
-        *out = value_number(compare(e->op, &a, &b));
+        *out = value_number(compare(e, &a, &b));
         return true;
     }
     *out = (struct value){0};

@@ -1,5 +1,6 @@
 /* engines/search/aggregate/reduce.c: what REDUCE makes of the rows of a group. */
 #include <math.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "engines/search/aggregate/rows.h"
@@ -145,22 +146,32 @@ static void merge_numbers(MERGE)
     join_numbers(a, b);
 }
 
+/* The last bits of a sum depend on the order of its terms, and so on the number of shards. A fraction is rounded above that
+ * noise: to 12 digits, as RediSearch gives it, or to 15 from a million on. An integer stays as it is. */
+static struct value without_noise(double v)
+{
+    char text[VALUE_TEXT_MAX];
+    if (!(fabs(v) < 1e14) || v == trunc(v)) return value_number(v);
+    (void)snprintf(text, sizeof text, "%.*g", fabs(v) < 1e6 ? 12 : 15, v);
+    return value_number(strtod(text, NULL));
+}
+
 static struct value finish_sum(FINISH)
 {
     UNUSED;
-    return value_number(a->sum);
+    return without_noise(a->sum);
 }
 
 static struct value finish_average(FINISH)
 {
     UNUSED;
-    return value_number(a->count == 0 ? 0 : a->sum / a->count);
+    return without_noise(a->count == 0 ? 0 : a->sum / a->count);
 }
 
 static struct value finish_deviation(FINISH)
 {
     UNUSED;
-    return value_number(a->count < 2 ? 0 : sqrt(a->spread / (a->count - 1)));
+    return without_noise(a->count < 2 ? 0 : sqrt(a->spread / (a->count - 1)));
 }
 
 /* ---- the least, the greatest, the first */

@@ -15,7 +15,7 @@ struct making {
     struct rows rows;
     struct groups *groups;
     uint64_t total;
-    double unread;
+    struct build_wait wait;
     bool needs_hash;
     struct buf why;
 };
@@ -140,9 +140,11 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
 
 /* ---- all of them */
 
-static bool begin(struct making *m, const struct engine_answer *answer)
+/* False without an error: the index is being built. Its definition may change meanwhile, so the next call reads all again. */
+static bool begin(struct making *m, const struct engine_answer *answer, uint64_t until)
 {
     struct aggregate *a = &m->a;
+    arena_rewind(&m->arena, (struct arena_mark){0});
     question_read(&m->asked, answer->question, &m->arena);
     m->ix = catalog_look(m->e, m->asked.db, m->asked.argv[1]);
     if (m->ix == NULL) {
@@ -152,10 +154,11 @@ static bool begin(struct making *m, const struct engine_answer *answer)
     }
     if (!aggregate_read(a, m->asked.argv, m->asked.argc, m->ix->def, &m->arena, &m->why))
         return false;
+    m->wait.timeout_ms = a->find.timeout_ms;
+    if (!wait_for_index(m->e, m->ix, answer, &m->wait, until, &m->why)) return false;
     if (a->query.knn.k == 0 && a->shared != NULL && a->shared->kind == STEP_GROUP)
         m->groups = groups_new(a->shared, &m->arena);
     m->needs_hash = needs_hash(m->ix, a->first);
-    m->unread = search_unread(m->ix);
     m->ix->uses++;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, read_bytes(&m->asked.rest), &m->match, &m->why))
@@ -185,8 +188,7 @@ static void end(struct making *m, struct buf *out)
         answer_error(out, (const char *)m->why.data);
     } else {
         buf_add_byte(out, '+');
-        write_u64(out, m->total);
-        write_double(out, m->unread);
+        write_total(out, m->total);
         if (m->groups != NULL)
             groups_write(m->groups, out);
         else
@@ -210,10 +212,11 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         arena_init(&m->arena);
         arena_init(&m->row_arena);
         buf_init(&m->why, MEM_ENGINE);
-        if (!begin(m, a)) {
-            end(m, a->out);
-            return false;
-        }
+    }
+    if (m->match == NULL && !begin(m, a, until)) {
+        if (m->why.len == 0) return true;
+        end(m, a->out);
+        return false;
     }
     bool more = match_step(m->match, until, on_match, m) && m->why.len == 0;
     if (more && !a->cancelled && !match_is_late(m->match)) return true;

@@ -17,8 +17,7 @@ struct result {
     struct buf parts; /* where texts of rows lie */
     struct rows rows;
     uint64_t total;
-    double unread; /* search_unread() of all shards */
-    uint32_t at;   /* rows that were replied */
+    uint32_t at; /* rows that were replied */
     struct profile profile;
 };
 
@@ -145,7 +144,7 @@ static void reply_rows(struct reply *r, const struct result *s, uint32_t count)
     }
     if (r->proto != 3) return;
     reply_status(r, "warning");
-    reply_warnings(r, s->unread);
+    reply_array(r, 0);
 }
 
 /* s is taken. */
@@ -210,8 +209,7 @@ static bool run(struct result *s, const struct bytes *parts, uint32_t count, str
                                 : NULL;
     for (uint32_t i = 0; i < count; i++) {
         struct reader r = {parts[i].data, parts[i].data + parts[i].len};
-        s->total += read_u64(&r);
-        s->unread += read_double(&r) / count;
+        s->total += read_total(&r);
         if (groups != NULL)
             groups_merge(groups, &r);
         else
@@ -244,7 +242,7 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     struct buf why;
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (c->conn == NULL || totals_failed(c, part, parts, count)) {
         result_free(s);
         return;
     }

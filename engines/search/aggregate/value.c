@@ -1,7 +1,6 @@
 #include "engines/search/aggregate/value.h"
 
 #include <math.h>
-#include <stdio.h>
 
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
@@ -10,7 +9,7 @@ struct bytes value_as_text(const struct value *v, char tmp[VALUE_TEXT_MAX])
 {
     switch (v->kind) {
     case VALUE_NUMBER:
-        return bytes_view(tmp, (size_t)snprintf(tmp, VALUE_TEXT_MAX, "%.12g", v->number));
+        return bytes_view(tmp, num_format_double(tmp, v->number));
     case VALUE_TEXT:
         return v->text;
     case VALUE_ITEMS:

@@ -67,7 +67,7 @@ static void drop(struct engine_state *e, struct index *ix)
     ix->dropped = true;
     ix->next = e->dropped;
     e->dropped = ix;
-    engine_wake(e->host);
+    search_left(e, ix);
 }
 
 static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
@@ -84,6 +84,7 @@ static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
     while (*link != ix)
         link = &(*link)->next;
     *link = ix->next;
+    coverage_remove(&e->coverage, ix);
     drop(e, ix);
 }
 
@@ -96,6 +97,14 @@ static void drop_scope(struct engine_state *e, struct bytes scope)
     dicts_drop_scope(e, scope);
 }
 
+static bool has_same_prefixes(const struct definition *a, const struct definition *b)
+{
+    if (a->prefixes.count != b->prefixes.count) return false;
+    for (uint32_t i = 0; i < a->prefixes.count; i++)
+        if (!bytes_equal(a->prefixes.v[i], b->prefixes.v[i])) return false;
+    return true;
+}
+
 /* In the place of *link, or at the end. */
 static void enter(struct engine_state *e, struct index **link, struct definition *def)
 {
@@ -106,8 +115,15 @@ static void enter(struct engine_state *e, struct index **link, struct definition
         old->synonyms = (struct synonyms){0};
     }
     *link = ix;
+    if (old != NULL && has_same_prefixes(old->def, def)) {
+        coverage_replace(&e->coverage, old, ix);
+    } else {
+        if (old != NULL) coverage_remove(&e->coverage, old);
+        coverage_add(&e->coverage, ix);
+    }
     if (old != NULL) drop(e, old);
-    if (!def->skips_scan) search_scan(e, ix);
+    /* SKIPINITIALSCAN is about the first one. Only a scan brings back the documents that the old index had. */
+    search_entered(e, ix, old != NULL || !def->skips_scan);
 }
 
 static void define(struct engine_state *e, struct definition *def)
@@ -121,9 +137,7 @@ static void define(struct engine_state *e, struct definition *def)
 
 void catalog_restart(struct engine_state *e, struct index **link)
 {
-    struct definition *same = definition_copy((*link)->def);
-    same->skips_scan = false;
-    enter(e, link, same);
+    enter(e, link, definition_copy((*link)->def));
 }
 
 void catalog_free(struct engine_state *e)
@@ -131,6 +145,7 @@ void catalog_free(struct engine_state *e)
     while (e->aliases != NULL)
         drop_alias(&e->aliases);
     dicts_free(e);
+    coverage_free(&e->coverage);
     while (e->indexes != NULL) {
         struct index *ix = e->indexes;
         e->indexes = ix->next;
@@ -408,6 +423,7 @@ void search__run_drop(struct exec *x)
         reply_error(x->reply, "Unknown argument");
         return;
     }
+    if (deletes) (void)search_build(e, ix, UINT64_MAX);
     exec_log_group_begin(x);
     if (!deletes || delete_keys(x, ix)) {
         log_change(e, UNIT_DROP, ix->def->db, &ix->def->name, 1);

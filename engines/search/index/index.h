@@ -45,6 +45,11 @@ struct index {
     struct arena scratch;     /* of its filter */
     struct reading *readings; /* under way: it stays for them when it is dropped */
     const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */
+    /* It is in the engine's list of indexes that may have work to do. */
+    bool is_busy;
+    struct index *next_busy;
+    /* Its share of the engine's figures for INFO. */
+    uint64_t counted_docs, counted_bytes;
     bool dropped;
     uint32_t freed; /* stores */
 };

@@ -98,7 +98,7 @@ static void add_up(struct told *t, const struct bytes *parts, uint32_t count)
             else if (v > t->counts[n])
                 t->counts[n] = v;
         }
-        t->indexed += read_double(&r) / count;
+        t->indexed += read_double(&r);
         struct bytes error = read_bytes(&r), key = read_bytes(&r);
         if (error.len > 0) {
             t->error = error;
@@ -106,6 +106,7 @@ static void add_up(struct told *t, const struct bytes *parts, uint32_t count)
         }
         if (i == 0) t->def = read_definition(&r);
     }
+    t->indexed /= count;
 }
 
 /* ---- the reply */
@@ -297,13 +298,13 @@ static bool write_tag(void *ctx, struct bytes tag, uint64_t docs)
     return true;
 }
 
-bool answer_tags(struct engine_state *e, struct engine_answer *a)
+bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     struct arena arena;
     struct asked q;
     arena_init(&arena);
     question_read(&q, a->question, &arena);
-    const struct index *ix = catalog_look(e, q.db, q.argv[1]);
+    struct index *ix = catalog_look(e, q.db, q.argv[1]);
     const struct field *f = ix == NULL ? NULL : definition_field(ix->def, q.argv[2]);
     arena_free(&arena);
     if (f == NULL || f->kind != FIELD_TAG) {
@@ -311,6 +312,10 @@ bool answer_tags(struct engine_state *e, struct engine_answer *a)
                              : f == NULL ? "No such field"
                                          : "Not a tag field");
         return false;
+    }
+    if (!search_build(e, ix, slice_until(budget_us))) {
+        if (a->cancelled) answer_error(a->out, ERR_CANCELLED);
+        return !a->cancelled;
     }
     buf_add_byte(a->out, '+');
     tags_each(ix->stores[f - ix->def->fields].tags, write_tag, a->out);

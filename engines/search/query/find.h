@@ -66,8 +66,6 @@ void match_close(struct match *m);
 /* From now on; a query that takes longer is an error, never a part of its answer. 0: any time. */
 void match_set_timeout(struct match *m, uint32_t timeout_ms);
 bool match_is_late(const struct match *m);
-#define ERR_CANCELLED "Query was cancelled: the client has closed its connection"
-#define ERR_LATE "Timeout limit was reached"
 /* `each` is told of every document that matches, in ascending order or the nearest first. True: call again. */
 typedef void match_each(void *ctx, const struct doc *doc, double score, double distance);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
@@ -124,7 +122,6 @@ struct asking {
     struct bytes yields[YIELDS_MAX];
     uint32_t yields_count;
     uint64_t total;
-    double unread;             /* search_unread() of all shards */
     enum vector_metric metric; /* of the distances */
     struct order order;
     struct hits hits; /* those of the reply */

@@ -16,6 +16,7 @@ struct work { /* of a shard for one question */
     struct find find;
     struct query query;
     struct view *view; /* of AS_OF */
+    struct build_wait wait;
     struct buf why;
 };
 
@@ -37,12 +38,15 @@ static struct index *index_of(struct engine_state *e, struct work *w)
     return ix;
 }
 
-/* The index to search. NULL without an error: its view is not ready, call again. */
-static struct index *index_to_search(struct engine_state *e, struct work *w, uint64_t until)
+/* The index to search. NULL without an error: it, or its view, is not ready: call again. */
+static struct index *index_to_search(struct engine_state *e, struct work *w,
+                                     const struct engine_answer *a, uint64_t until)
 {
     struct index *ix = index_of(e, w);
-    if (ix == NULL || !w->find.has_as_of) return ix;
-    return past_prepare(e, ix, w->find.as_of_ms, &w->view, until, &w->why);
+    if (ix == NULL) return NULL;
+    if (w->find.has_as_of) return past_prepare(e, ix, w->find.as_of_ms, &w->view, until, &w->why);
+    w->wait.timeout_ms = w->find.timeout_ms;
+    return wait_for_index(e, ix, a, &w->wait, until, &w->why) ? ix : NULL;
 }
 
 static void end(struct work *w, struct buf *out)
@@ -79,7 +83,7 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
         buf_addf(&c->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
         ok = false;
     }
-    const struct index *ix = ok ? index_to_search(e, &c->w, until) : NULL;
+    const struct index *ix = ok ? index_to_search(e, &c->w, a, until) : NULL;
     if (ix == NULL && c->w.why.len == 0) { /* TIMEOUT counts from when the view is ready */
         c->end_ns = 0;
         return true;
@@ -128,7 +132,6 @@ struct finding {
     struct hits hits;
     uint64_t total;
     uint32_t yields;
-    double unread;
     struct buf text;
 };
 
@@ -198,7 +201,6 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
     w->query.hidden_slots = a->hidden_slots;
-    f->unread = search_unread(f->ix);
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     match_set_timeout(f->match, w->find.timeout_ms);
     /* Of the nearest all are needed: those of other shards may be nearer. */
@@ -219,8 +221,7 @@ static void end_finding(struct finding *f, struct engine_answer *a)
     if (f->match != NULL) {
         hits_sort(&f->hits);
         buf_add_byte(a->out, '+');
-        write_u64(a->out, f->total + match_skipped(f->match));
-        write_double(a->out, f->unread);
+        write_total(a->out, f->total + match_skipped(f->match));
         write_u32(a->out, match_metric(f->match));
         buf_add_byte(a->out, (uint8_t)f->sorting.order.by);
         hits_write(&f->hits, a->out);
@@ -244,7 +245,7 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     }
     if (f->ix == NULL) {
         if (a->cancelled && f->w.why.len == 0) buf_addf(&f->w.why, ERR_CANCELLED);
-        if (f->w.why.len == 0) f->ix = index_to_search(e, &f->w, until);
+        if (f->w.why.len == 0) f->ix = index_to_search(e, &f->w, a, until);
         if (f->ix == NULL && f->w.why.len == 0) return true;
         if (f->ix == NULL || !begin_finding(f, e, a)) {
             end_finding(f, a);

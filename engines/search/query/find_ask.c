@@ -59,8 +59,11 @@ static void add_pair(struct reply *r, struct bytes name, struct bytes value, int
 static void add_yield(struct reply *r, struct bytes name, double distance, int64_t *pairs)
 {
     char number[48];
-    int len = snprintf(number, sizeof number, "%.12g", distance);
-    if (!isnan(distance)) add_pair(r, name, bytes_view(number, (size_t)len), pairs);
+    /* Twelve digits, as RediSearch gives them, hold all of a float. */
+    bool is_float = fabs(distance) < 1e12 && (double)(float)distance == distance;
+    size_t len = is_float ? (size_t)snprintf(number, sizeof number, "%.12g", distance)
+                          : num_format_double(number, distance);
+    if (!isnan(distance)) add_pair(r, name, bytes_view(number, len), pairs);
 }
 
 /* fields: as a shard wrote them; data NULL: the key has gone meanwhile. */
@@ -151,7 +154,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
         reply_array(r, 0);
     }
     reply_status(r, "warning");
-    reply_warnings(r, a->unread);
+    reply_array(r, 0);
 }
 
 static void reply_found(struct call *c, const struct asking *a, const struct bytes *fields)
@@ -242,8 +245,7 @@ static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
     struct reader r[ANSWER_PARTS_MAX];
     for (uint32_t i = 0; i < count; i++) {
         r[i] = (struct reader){parts[i].data, parts[i].data + parts[i].len};
-        a->total += read_u64(&r[i]);
-        a->unread += read_double(&r[i]) / count;
+        a->total += read_total(&r[i]);
         a->metric = (enum vector_metric)read_u32(&r[i]);
         a->order.by = (enum order_by) * r[i].at++;
     }
@@ -265,7 +267,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Matching time");
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+    if (c->conn == NULL || totals_failed(c, part, parts, count)) {
         give_up(c, a);
         return;
     }

@@ -87,7 +87,7 @@ static void reply_hybrid(struct call *c, const struct asking *a, const struct by
         asking_reply_fields(r, a, &a->hits.v[i], fields == NULL ? none : fields[i]);
     }
     reply_status(r, "warnings");
-    reply_warnings(r, a->unread);
+    reply_array(r, 0);
     reply_status(r, "execution_time");
     const struct facts *facts = a->arg;
     double ms = (double)(clock_mono_ns(&clock_real) - facts->begin_ns) / 1e6;
@@ -139,7 +139,6 @@ static void show(struct call *c, struct hybrid *h)
     a->reply = h->spelling == AS_HYBRID ? reply_hybrid : reply_search;
     a->names_keys = h->spelling == AS_HYBRID;
     a->shows_scores = true;
-    a->unread = h->unread;
     if (h->spelling != AS_HYBRID) a->find.no_content = false;
     a->find.offset = h->offset;
     a->find.count = h->count;
@@ -168,7 +167,6 @@ static void end_leg(struct call *c, void *arg, const struct asking *found)
             one.number = found->metric == VECTOR_L2 ? 1 / (1 + distance) : 1 - distance / 2;
         hits_add(hits, &one);
     }
-    h->unread = fmax(h->unread, found->unread);
     h->at++;
     hybrid_run(c, h);
 }

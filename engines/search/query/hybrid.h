@@ -26,7 +26,7 @@ struct hybrid {
     bool linear, loads_all;
     uint32_t k, window, offset, count, ef;
     double radius; /* of the dense leg; below 0: it is KNN */
-    double constant, unread;
+    double constant;
     struct leg legs[LEGS];
     uint32_t at; /* the leg that runs */
     uint64_t begin_ns;

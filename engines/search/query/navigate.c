@@ -188,7 +188,6 @@ static void start_from(struct call *c, void *arg, const struct asking *found)
         reach(n, frontier, one.key);
     }
     n->reply->total = found->total;
-    n->reply->unread = found->unread;
     n->reply->order = found->order;
     if (n->field.len > 0)
         lookup_ask(c, n->reply, FIELD_TAG, n->field, n->frontier, join_hop, n);

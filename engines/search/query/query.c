@@ -8,6 +8,7 @@
  *           | "ismissing(@"field")" | "@"field{"|"field} (":" value | comparison number)
  *   value   = "{"tag {"|" tag}"}" | "["from to"]" | "["longitude latitude radius unit"]" | "[VECTOR_RANGE" radius "$"blob"]" | part
  *
+ * A "$"name may stand for a word or a tag in all their forms, and for a whole pattern. Its value is never read as syntax.
  * Punctuation without a meaning separates words, as it does in texts; a backslash makes any character part of one. */
 #include "engines/search/query/query.h"
 
@@ -198,13 +199,48 @@ static bool read_quoted(struct parser *p, uint8_t quote, struct bytes *out)
     return true;
 }
 
+/* The word of a pattern, with backslashes as it would be typed: as it stands, or the value of a parameter. */
+static bool read_pattern_word(struct parser *p, struct bytes *out)
+{
+    struct bytes value;
+    if (peek(p) != '$') {
+        *out = read_raw(p);
+        return out->len > 0 || syntax(p) != NULL;
+    }
+    p->at++;
+    if (!read_param(p, &value)) return false;
+    *out = value;
+    if (value.len == 0 || memchr(value.data, '\\', value.len) == NULL) return true;
+    uint8_t *to = arena_alloc(p->arena, 2 * value.len);
+    *out = bytes_view(to, 0);
+    for (size_t i = 0; i < value.len; i++) {
+        if (value.data[i] == '\\') to[out->len++] = '\\';
+        to[out->len++] = value.data[i];
+    }
+    return true;
+}
+
+/* From `w'` on. */
+static bool read_wildcard(struct parser *p, struct bytes *out)
+{
+    p->at += 2;
+    if (peek(p) != '$') return read_quoted(p, '\'', out);
+    size_t from = p->at++;
+    if (read_raw(p).len == 0 || peek(p) != '\'') {
+        p->at = from;
+        return read_quoted(p, '\'', out);
+    }
+    p->at = from + 1;
+    return read_param(p, out) && take(p, '\'');
+}
+
 static struct node *read_fuzzy(struct parser *p, struct args fields)
 {
     uint8_t distance = 0;
     for (; peek(p) == '%'; p->at++)
         distance++;
-    struct bytes word = read_raw(p);
-    if (word.len == 0 || distance > 3) return syntax(p);
+    struct bytes word;
+    if (!read_pattern_word(p, &word) || distance > 3) return syntax(p);
     for (uint8_t i = 0; i < distance; i++, p->at++)
         if (peek(p) != '%') return syntax(p);
     struct node *n = make_word(p, fields, TEXT_FUZZY, word);
@@ -216,8 +252,9 @@ static struct node *read_fuzzy(struct parser *p, struct args fields)
 static struct node *read_star(struct parser *p, struct args fields)
 {
     p->at++;
-    if (!starts_word(p)) return make(p, NODE_ALL, fields);
-    struct bytes word = read_raw(p);
+    if (!starts_word(p) && peek(p) != '$') return make(p, NODE_ALL, fields);
+    struct bytes word;
+    if (!read_pattern_word(p, &word)) return NULL;
     bool open = peek(p) == '*';
     p->at += open;
     return make_word(p, fields, open ? TEXT_INFIX : TEXT_SUFFIX, word);
@@ -226,13 +263,11 @@ static struct node *read_star(struct parser *p, struct args fields)
 static struct node *read_plain(struct parser *p, struct args fields)
 {
     struct bytes word;
-    if (peek(p) == '$') {
-        p->at++;
-        if (!read_param(p, &word)) return NULL;
-    } else {
-        word = read_raw(p);
-    }
+    size_t from = p->at;
+    if (!read_pattern_word(p, &word)) return NULL;
     bool open = peek(p) == '*';
+    if (!open && p->data[from] == '$')
+        word = unescape(p, word); /* It is cut into words as a document with that value is. */
     p->at += open;
     return make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
 }
@@ -296,6 +331,18 @@ static bool read_bare_tag(struct parser *p, struct node *n)
     return true;
 }
 
+/* $name, with a star before it, behind it, or both. */
+static bool read_param_tag(struct parser *p, struct node *n)
+{
+    bool open = peek(p) == '*';
+    p->at += 1u + open;
+    if (!read_param(p, &n->text)) return false;
+    bool closes = peek(p) == '*';
+    p->at += closes;
+    n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
+    return true;
+}
+
 static struct node *read_tag(struct parser *p, struct args fields)
 {
     struct node *n = make(p, NODE_TAG, fields);
@@ -307,17 +354,11 @@ static struct node *read_tag(struct parser *p, struct args fields)
         p->at++;
         ok = read_quoted(p, '"', &quoted);
         if (ok) n->text = unescape(p, quoted);
-    } else if (peek(p) == '$') {
-        p->at++;
-        ok = read_param(p, &n->text);
-        if (ok && peek(p) == '*') {
-            p->at++;
-            n->how = TAGS_PREFIX;
-        }
+    } else if (peek(p) == '$' || next_is(p, "*$")) {
+        ok = read_param_tag(p, n);
     } else if (next_is(p, "w'")) {
-        p->at += 2;
         n->how = TAGS_WILDCARD;
-        ok = read_quoted(p, '\'', &n->text);
+        ok = read_wildcard(p, &n->text);
     } else {
         ok = read_bare_tag(p, n);
     }
@@ -541,10 +582,8 @@ static struct node *read_one(struct parser *p, struct args fields)
     default:
         break;
     }
-    if (next_is(p, "w'")) {
-        p->at += 2;
-        return read_quoted(p, '\'', &text) ? make_word(p, fields, TEXT_WILDCARD, text) : NULL;
-    }
+    if (next_is(p, "w'"))
+        return read_wildcard(p, &text) ? make_word(p, fields, TEXT_WILDCARD, text) : NULL;
     if (next_is(p, "ismissing(")) return read_missing(p, fields);
     return starts_word(p) || peek(p) == '$' ? read_plain(p, fields) : syntax(p);
 }

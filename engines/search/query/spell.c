@@ -148,7 +148,8 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
 struct spell_job {
     struct spelling s;
     struct asked q;
-    uint32_t at;     /* the word that is looked at */
+    uint32_t at; /* the word that is looked at */
+    bool has_begun;
     bool is_half;    /* only those like it are to come */
     struct buf like; /* so far */
     struct text_steps steps;
@@ -202,10 +203,11 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
 {
     uint64_t until = slice_until(budget_us);
     struct spell_job *j = a->job;
-    bool is_new = j == NULL;
-    if (is_new) a->job = j = begin(a->question);
-    const struct index *ix = catalog_look(e, j->q.db, j->q.argv[1]);
-    if (ix != NULL && is_new) {
+    if (j == NULL) a->job = j = begin(a->question);
+    struct index *ix = a->cancelled ? NULL : catalog_look(e, j->q.db, j->q.argv[1]);
+    if (ix != NULL && !search_build(e, ix, until)) return true;
+    if (ix != NULL && !j->has_begun) {
+        j->has_begun = true;
         buf_add_byte(a->out, '+');
         write_u64(a->out, ix->docs.count);
     }
@@ -213,7 +215,7 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
         if (!look_at_word(j, e, ix->text, a->out)) j->at++;
         if (j->at < j->s.count && slice_over(until)) return true;
     }
-    if (ix == NULL) answer_error(a->out, "Unknown Index name");
+    if (ix == NULL) answer_error(a->out, a->cancelled ? ERR_CANCELLED : "Unknown Index name");
     buf_free(&j->like);
     arena_free(&j->s.arena);
     mem_free(MEM_ENGINE, j, sizeof *j);
