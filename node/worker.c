@@ -264,6 +264,13 @@ static void on_written(void *ctx)
     worker__log_moved(w);
 }
 
+/* Comes in the middle of a command: its reply, and all later ones, wait until the kernel has their effects. */
+static void on_overflow(void *ctx)
+{
+    struct worker *w = ctx;
+    if (journal_makes_wait(w->shard.journal)) shard_set_gated(&w->shard, true);
+}
+
 void worker__fail_gated(struct worker *w)
 {
     dispatch_fail_gated(w);
@@ -425,8 +432,11 @@ static bool start(struct worker *w)
 
 static struct journal_events events_for(struct worker *w)
 {
-    return (struct journal_events){
-        .ctx = w, .on_durable = on_durable, .on_written = on_written, .on_refuse = on_refuse};
+    return (struct journal_events){.ctx = w,
+                                   .on_durable = on_durable,
+                                   .on_written = on_written,
+                                   .on_overflow = on_overflow,
+                                   .on_refuse = on_refuse};
 }
 
 static void take_log(struct worker *w, struct journal *j)
@@ -435,6 +445,7 @@ static void take_log(struct worker *w, struct journal *j)
     journal_set_fsync(j,
                       config.appendfsync); /* it may have been set since the directory was opened */
     if (txids > w->txids) w->txids = txids;
+    w->behind_lsn = 0;
     shard_set_journal(&w->shard, j, config.appendfsync == JOURNAL_ALWAYS);
     shard_set_track(&w->shard, node.track);
 }

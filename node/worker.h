@@ -96,9 +96,12 @@ struct worker {
     bool holds_barrier;      /* it has the tokens that node.barrier names (barrier.h) */
     bool owes_publish;       /* answers were sent, or pushes made, that nobody has published */
     bool pushes_behind; /* over PUSH_AHEAD_BYTES (push.h): writes wait. Asked for each request */
-    uint32_t returned;  /* over all connections: requests that were given back (answer.c) */
-    void *part[PARTS_COUNT];                /* part.h: what is not named here is a part's */
-    struct conn **conns;                    /* by index, NULL: free */
+    /* Writes wait until replies up to this position of the own log may leave, because a transaction that ends there left the
+     * log of another shard behind. 0: none did. */
+    uint64_t behind_lsn;
+    uint32_t returned;       /* over all connections: requests that were given back (answer.c) */
+    void *part[PARTS_COUNT]; /* part.h: what is not named here is a part's */
+    struct conn **conns;     /* by index, NULL: free */
     uint32_t conns_cap, conns_count;        /* the latter: others read it with stat_get32() */
     uint32_t *conns_free, conns_free_count; /* indexes */
     struct conn *ready_head, **ready_tail;

@@ -131,6 +131,16 @@ bool answer__gave_back(struct worker *w, const struct queued *q)
     return false;
 }
 
+void answer__give_back_round(struct worker *w, const struct queued *q)
+{
+    struct peer *p = &w->peers[q->from];
+    struct flow *f = flow_of(p, q);
+    p->over += !f->over;
+    f->over = f->gives_back = true;
+    f->round = q->round;
+    give_back(w, q);
+}
+
 bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_index,
                         uint64_t conn_id, uint32_t round)
 {

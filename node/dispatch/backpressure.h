@@ -28,7 +28,8 @@ bool backpressure__came(const struct worker *w); /* some that somebody waits for
 /* Writers wait for the disk, and for those whom they push to, instead of being refused. */
 static inline bool backpressure__behind(const struct worker *w)
 {
-    return w->pushes_behind || (w->shard.journal != NULL && journal_behind(w->shard.journal));
+    return w->pushes_behind || (w->shard.journal != NULL && journal_behind(w->shard.journal)) ||
+           (unlikely(w->shard.waits) && w->behind_lsn > shard_released(&w->shard));
 }
 
 #endif

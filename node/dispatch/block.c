@@ -656,7 +656,7 @@ static bool ran_borrowed(struct worker *w, struct conn *c, const struct request 
     }
     if (reply.errored)
         shard_count_error(borrow__core(w, shard), reply.out->data + begin, reply.out->len - begin);
-    conn_reply_end(c, &reply, begin);
+    borrow__reply_end(w, c, borrow__core(w, shard), &reply, begin);
     return true;
 }
 

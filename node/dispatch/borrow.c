@@ -109,6 +109,15 @@ void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *
     leave(w, owner, own);
 }
 
+void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *owner,
+                         struct reply *reply, size_t start)
+{
+    struct gate hold = {.shards = 0};
+    gate_add(&hold, owner);
+    gate_reply(c, &hold, reply, start);
+    borrow__give_back_all(w);
+}
+
 /* ---- a command in parts, on several shards */
 
 static bool looks_free(const struct worker *w, uint32_t shard)

@@ -21,6 +21,18 @@ static inline struct shard *borrow__core(const struct worker *w, uint32_t shard)
     return &w->peers[shard].worker->shard;
 }
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply);
+/* Ends the reply of a command that ran on a borrowed shard. One that logged more than the shard's prepared segments hold waits
+ * until the kernel has all of it, and the tokens are given back. */
+COLD void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *owner,
+                              struct reply *reply, size_t start);
+static inline void borrow__reply_end(struct worker *w, struct conn *c, const struct shard *owner,
+                                     struct reply *reply, size_t start)
+{
+    if (unlikely(owner->waits))
+        borrow__reply_gated(w, c, owner, reply, start);
+    else
+        conn_reply_end(c, reply, start);
+}
 struct block_run;
 void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *rq,
                         struct block_run *run, struct reply *reply);

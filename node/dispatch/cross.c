@@ -94,11 +94,21 @@ void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out)
     }
 }
 
+/* A script writes to shards that it has not declared without asking their logs first, so the next one must wait instead. */
+static void wait_for_logs_behind(struct worker *w, uint64_t shards)
+{
+    for (uint64_t left = shards; left != 0; left &= left - 1) {
+        const struct journal *j = w->cross.shard[__builtin_ctzll(left)]->journal;
+        if (j != NULL && unlikely(journal_behind(j))) w->behind_lsn = shard_gate(&w->shard);
+    }
+}
+
 void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out)
 {
     assert(worker_is_self(w) && !w->cross.in_tx && !w->widened);
     cross_serve(&w->cross);
     cross__hold(w, shards, gate_out);
+    wait_for_logs_behind(w, gate_out->shards);
     cross_end(&w->cross);
     barrier_end();
 }

@@ -95,7 +95,7 @@ static void run_borrowed(struct worker *w, struct conn *c, struct request *rq, u
     borrow__run(w, shard, rq, &reply);
     if (unlikely(reply.errored))
         shard_count_error(owner, reply.out->data + start, reply.out->len - start);
-    conn_reply_end(c, &reply, start);
+    borrow__reply_end(w, c, owner, &reply, start);
 }
 
 static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
@@ -266,7 +266,10 @@ static void run_script_on(struct worker *w, struct conn *c, struct request *rq, 
         shard_count_error(owner, reply.out->data + start, reply.out->len - start);
     uint64_t gate = widened ? shard_gate(owner) : owner == &w->shard ? owner->gate_lsn : 0;
     if (unlikely(gate > c->gate_lsn)) c->gate_lsn = gate;
-    conn_reply_end(c, &reply, start);
+    if (owner == &w->shard)
+        conn_reply_end(c, &reply, start);
+    else
+        borrow__reply_end(w, c, owner, &reply, start);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
@@ -531,8 +534,8 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
         }
     }
     if (unlikely(may_not_run(w, q))) return;
-    if (unlikely(backpressure__behind(w)) && q->rq.argc > 0 && q->rq.spec != NULL &&
-        (q->rq.spec->flags & MAY_WRITE)) {
+    if (q->rq.argc > 0 && q->rq.spec != NULL && (q->rq.spec->flags & MAY_WRITE) &&
+        unlikely(backpressure__behind(w))) {
         backpressure__stall(w, c, ROOM_LOG);
         return;
     }
@@ -572,6 +575,14 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
     }
 }
 
+/* Short requests may log much (COPY, scripts), so the log can fall behind within one batch. The first request of each
+ * connection runs all the same, so that a pipeline of such writes cannot starve other clients. */
+static bool outruns_log(const struct worker *w, const struct queued *q)
+{
+    if (likely(!w->shard.gated) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch) return false;
+    return q[-1].conn == NULL && q[-1].conn_id == q->conn_id && journal_behind(w->shard.journal);
+}
+
 static void run_queued_peer(struct worker *w, struct queued *q)
 {
     assert_slow(q->from != w->index);
@@ -584,6 +595,10 @@ static void run_queued_peer(struct worker *w, struct queued *q)
         return;
     }
     if (unlikely(w->peers[q->from].over > 0) && answer__gave_back(w, q)) return;
+    if (unlikely(outruns_log(w, q))) {
+        answer__give_back_round(w, q);
+        return;
+    }
     if (unlikely(!sched_is_empty(&w->shard.sched)) && wait__peer(w, q)) return;
     dispatch__run_peer(w, q);
 }

@@ -236,6 +236,8 @@ void multi__element(struct conn *c, uint32_t number, uint32_t element, struct by
 void answer__took_block(struct worker *w, const struct queued *q);
 /* True: too much is on its way to the connection that asks; the request went back to it. */
 bool answer__gave_back(struct worker *w, const struct queued *q);
+/* Gives the request back to its connection, and all later ones of its round: they are sent again. */
+void answer__give_back_round(struct worker *w, const struct queued *q);
 /* Are requests of that round given back? */
 bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_index,
                         uint64_t conn_id, uint32_t round);

@@ -205,6 +205,7 @@ void dispatch_take_requests(struct worker *w)
             case MSG_EXEC:
                 block_bytes += m->block_bytes;
                 multi__take_exec(w, s, m);
+                if (unlikely(backpressure__behind(w))) return;
                 break;
             case MSG_WATCH:
                 block_bytes += m->block_bytes;

@@ -360,17 +360,29 @@ static void reply_aborted(struct reply *reply, const struct buf *why)
     reply_errorf(reply, ABORTED ": %.*s", (int)why->len - 3, (const char *)why->data + 1);
 }
 
-/* On the shards of `cross`, or if that is NULL on `shard`. */
+/* The rows of scripts do not say whether they write. If a write would be refused now, each script decides at its first one. */
+static bool admits_writes(struct shard *shard, const struct body *b)
+{
+    return (b->flags & CMD_WRITE) ||
+           (b->scripts && shard_may_run(shard, CMD_WRITE | CMD_DENYOOM, 0) == RC_OK);
+}
+
+/* Admits the transaction as a whole, on the shards of `cross`, or if that is NULL on `shard`. The caller clears
+ * shard->runs_to_end after the last command. */
 static bool admit_all(struct shard *shard, struct cross *cross, const struct body *b,
                       struct reply *reply)
 {
+    assert(!shard->runs_to_end);
     struct buf why;
     buf_init(&why, MEM_REPLY);
     struct reply refusal = {.out = &why, .proto = 2};
-    bool ok = cross != NULL ? cross_admit(cross, b->flags, b->log_bytes, &refusal)
+    /* Each log reserves an equal share; a command that needs more asks when it runs. */
+    size_t logs = cross == NULL || cross->mask == 0 ? 1 : (size_t)__builtin_popcountll(cross->mask);
+    bool ok = cross != NULL ? cross_admit(cross, b->flags, b->log_bytes / logs, &refusal)
                             : shard_admit(shard, b->flags, b->log_bytes, &refusal);
     if (!ok) reply_aborted(reply, &why);
     buf_free(&why);
+    shard->runs_to_end = ok && admits_writes(shard, b);
     return ok;
 }
 
@@ -432,6 +444,7 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
             run_data(w, NULL, entry_at(queue, at), reply->out);
             if (shard->gate_lsn > gate) gate = shard->gate_lsn;
         }
+        shard->runs_to_end = false;
         if ((b->flags & MAY_WRITE) && !w->widened) shard_tx_end(shard);
     }
     if (b->scripts && script__end(w)) gate = shard_gate(shard);
@@ -512,6 +525,7 @@ static void run_body_cross(struct worker *w, struct multi *m, struct reply *repl
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
             if (entry_at(&m->queue, at)->spec->spread != SPREAD_CONN)
                 run_data(w, s, entry_at(&m->queue, at), reply->out);
+        s->home->runs_to_end = false;
         if (b->flags & MAY_WRITE) cross_tx_end(s);
     }
 }

@@ -60,8 +60,8 @@
 #define JOURNAL_FIRST_BYTES                                                                        \
     (1u                                                                                            \
      << 20) /* the first segment of a start, if zeros are written: nobody is answered before it is ready */
-#define JOURNAL_GATHER_BYTES_MAX                                                                   \
-    (32u << 20) /* unwritten log in memory above which a log asks writers to wait */
+/* While more than this is not written yet, new writes wait. Those that have begun go on. */
+#define JOURNAL_BEHIND_BYTES (16u << 20)
 #define JOURNAL_RESERVE_FAST_MAX (64u << 10) /* a reservation up to this is one comparison */
 
 /* Mailboxes. */

@@ -34,7 +34,7 @@ enum rc exec__reserve_cross(struct exec *x, size_t bytes)
 {
     for (uint64_t left = x->cross->mask; left != 0; left &= left - 1) {
         struct shard *s = x->cross->shard[__builtin_ctzll(left)];
-        enum rc rc = s->journal == NULL ? RC_OK : journal_reserve(s->journal, bytes);
+        enum rc rc = shard__reserve(x->cross->home, s, bytes);
         if (rc != RC_OK) return rc;
     }
     return RC_OK;
@@ -155,13 +155,16 @@ void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, str
 {
     struct shard *sh = s->shard[shard];
     struct exec *x = &s->home->run;
-    x->cross = NULL; /* c may be home */
+    bool own = sh->runs_to_end;
+    x->cross = NULL; /* sh may be home */
     sh->run.now_ms = time_on(s, sh);
+    sh->runs_to_end = s->home->runs_to_end; /* the home shard has decided for all */
     (void)slab_use(sh->slab);
     if (part)
         shard_run_part(sh, rq, reply);
     else
         shard_run(sh, rq, reply);
+    sh->runs_to_end = own;
     (void)slab_use(s->home->slab);
     x->cross = s;
 }

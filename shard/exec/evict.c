@@ -308,6 +308,7 @@ void shard__weigh(struct shard *s)
 
 bool shard_make_room(struct shard *s)
 {
+    if (s->runs_to_end) return true;
     if (s->pressure == PRESSURE_FULL) return false;
     /* What runs as a part of something greater finds the keys that were there when it began. */
     if (!s->tx.open && s->run.cross == NULL && s->run.wait == NULL && may_evict(s)) {

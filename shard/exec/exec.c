@@ -132,7 +132,7 @@ bool exec_same_shard(const struct exec *x, const struct db_key *a, const struct 
 
 bool exec_try_reserve(struct exec *x, size_t bytes)
 {
-    return x->shard->journal == NULL || journal_reserve(x->shard->journal, bytes) == RC_OK;
+    return shard__reserve(x->shard, x->shard, bytes) == RC_OK;
 }
 
 /* Keys that a transaction over several shards has spoken for stay until it is over: its parts run at one time,
@@ -673,8 +673,7 @@ bool exec_owns_slot(const struct exec *x, uint16_t slot)
 static enum rc reserve(struct exec *x, size_t bytes)
 {
     if (unlikely(x->cross != NULL)) return exec__reserve_cross(x, bytes);
-    if (x->shard->journal == NULL || (x->replay & REPLAY_UNLOGGED)) return RC_OK;
-    return journal_reserve(x->shard->journal, bytes);
+    return x->replay & REPLAY_UNLOGGED ? RC_OK : shard__reserve(x->shard, x->shard, bytes);
 }
 
 /* A command that fails late may have begun to reply (SET … GET): the error takes the place of that. */
@@ -695,8 +694,9 @@ bool exec_reserve(struct exec *x, size_t bytes)
 
 void exec__reply_refused(struct reply *reply, enum rc rc)
 {
-    if (rc == RC_AGAIN)
-        reply_error(reply, "MISCONF The log cannot keep up with writing; try again");
+    if (rc == RC_NOMEM)
+        reply_error(reply,
+                    "OOM out of memory: the allocator refused to buffer this write for the log");
     else
         reply_errorf(
             reply,

@@ -5,7 +5,7 @@
 #include "shard/base/rc.h"
 #include "shard/engine.h"
 #include "shard/exec/exec.h"
-#include "shard/journal/journal.h"
+#include "shard/exec/shard.h"
 
 /* Added to every reservation: unit heads, decimal forms of times, the DEL of an expired key found on
  * the way (its name is among the request's bytes, so twice the request is asked for). */
@@ -29,6 +29,13 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key);
 COLD void exec__tell_events(struct exec *x);
 /* exec_peek() where no command runs: it may find that the key has expired. The record may be cold. */
 struct record *exec__peek_outside(struct exec *x, const struct db_key *key);
+/* Reserves memory in the log of s for a command that runs on `home`. Once its transaction has begun, a disk that refuses is no
+ * error: the effects wait in memory, like all that was appended. */
+static inline enum rc shard__reserve(const struct shard *home, struct shard *s, size_t bytes)
+{
+    enum rc rc = s->journal == NULL ? RC_OK : journal_reserve(s->journal, bytes);
+    return unlikely(rc != RC_OK) && rc != RC_NOMEM && home->runs_to_end ? RC_OK : rc;
+}
 /* Adds a unit to the log of s. */
 void shard__log(struct shard *s, struct journal_head head, const struct bytes *args, uint32_t argc);
 /* engine.c: those that listen. `was`: deleted, still whole. */

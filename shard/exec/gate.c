@@ -36,13 +36,13 @@ void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
     s->tx.admitted = true;
     if (!shard_has_effects(s)) return;
     reserve_mark(s);
+    shard__group_begin(s); /* first: it may move the position */
     s->tx = (struct shard_tx){.txid = txid,
                               .shards_mask = shards_mask,
                               .begin_lsn = position(s),
                               .since_lsn = position(s),
                               .open = true,
                               .admitted = true};
-    shard__group_begin(s);
 }
 
 /* The other shards' parts name this one: without a part here recovery would drop theirs. */

@@ -19,7 +19,7 @@ struct shard;
  * between one shard_tx_begin() and shard_tx_end(): ask shard_may_run() for all of them first, in there none is told
  * to wait.
  *
- * RC_AGAIN: its key is spoken for, or the log is behind: later again. RC_NOSPACE, RC_IO: the log takes nothing. RC_NOMEM.
+ * RC_AGAIN: its key is locked: later again. RC_NOSPACE, RC_IO: the log takes nothing. RC_NOMEM.
  * RC_INVALID: another shard's slot. RC_UNSUPPORTED: a newer version wrote it. RC_CORRUPT: its command refuses it: this is
  * no copy of where it was logged. The last two say why; nothing was changed. */
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_unit *u, struct buf *why);
@@ -34,7 +34,7 @@ MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_unit u);
  * are plain SETs of new keys; those of other shards are passed over. Returns the bytes that are done. Inside shard_tx_begin(). */
 size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max);
 
-/* A value that was built elsewhere, by this thread: it becomes the key's, as if a command had written it. RC_AGAIN, RC_NOSPACE,
+/* A value that was built elsewhere, by this thread: it becomes the key's, as if a command had written it. RC_NOSPACE,
  * RC_IO: as above, and r is still the caller's; else it is taken. */
 MUST_CHECK enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r);
 

@@ -41,31 +41,24 @@ size_t shard_log_bytes(const struct request *rq)
     return log_bytes(rq);
 }
 
-/* What one pass logs finds room in the segments made ready, but for a value as large as one: until all of it is with
- * the kernel nobody may be told of it. */
-static enum rc reserve(struct shard *s, size_t bytes)
-{
-    enum rc rc = journal_reserve(s->journal, bytes);
-    if (unlikely(bytes > SEGMENT_BYTES / 2) && rc == RC_OK && !s->gated) shard_set_gated(s, true);
-    return rc;
-}
-
 HOT_INLINE bool lacks_memory(struct shard *s, uint32_t flags)
 {
     return unlikely(s->pressure != PRESSURE_NONE) && (flags & CMD_DENYOOM) && !shard_make_room(s);
 }
 
+HOT_INLINE enum rc admit_to_log(struct shard *s, size_t bytes)
+{
+    if (unlikely(atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 ||
+                 s->lifted) &&
+        !s->runs_to_end)
+        return (enum rc)atomic_load_explicit(&s->shared->refuse_rc, memory_order_relaxed);
+    return shard__reserve(s, s, bytes);
+}
+
 /* What may refuse a write before it runs. False: the error was replied. */
 static bool admit_bytes(struct shard *s, size_t bytes, struct reply *reply)
 {
-    if (unlikely(atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 ||
-                 s->lifted)) {
-        exec__reply_refused(
-            reply, (enum rc)atomic_load_explicit(&s->shared->refuse_rc, memory_order_relaxed));
-        return false;
-    }
-    if (s->journal == NULL) return true;
-    enum rc rc = reserve(s, bytes);
+    enum rc rc = admit_to_log(s, bytes);
     if (likely(rc == RC_OK)) return true;
     exec__reply_refused(reply, rc);
     return false;
@@ -75,7 +68,7 @@ static bool admit_bytes(struct shard *s, size_t bytes, struct reply *reply)
 COLD static bool ask_engines(struct shard *s, uint32_t flags, const struct db_key *key,
                              size_t bytes)
 {
-    return !(flags & CMD_DENYOOM) ||
+    return !(flags & CMD_DENYOOM) || s->runs_to_end ||
            engine__admits(s, &(struct engine_write){.key = key, .bytes = bytes});
 }
 
@@ -212,11 +205,7 @@ enum rc shard_may_run(struct shard *s, uint32_t flags, size_t log_bytes_wanted)
 {
     if (lacks_memory(s, flags)) return RC_NOMEM;
     if (!engines_admit(s, flags, log_bytes_wanted)) return RC_NOMEM;
-    if (!(flags & CMD_WRITE)) return RC_OK;
-    if (unlikely(atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 ||
-                 s->lifted))
-        return (enum rc)atomic_load_explicit(&s->shared->refuse_rc, memory_order_relaxed);
-    return s->journal == NULL ? RC_OK : reserve(s, log_bytes_wanted);
+    return flags & CMD_WRITE ? admit_to_log(s, log_bytes_wanted) : RC_OK;
 }
 
 void shard_reply_refused(struct reply *reply, enum rc rc)
@@ -245,14 +234,14 @@ void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_m
     if (unlikely(s->engines_listen != 0) && rq->spec->spread == SPREAD_EVERY_OK &&
         engines_refuse(s, rq, reply))
         return;
-    if ((rq->spec->flags & CMD_WRITE) && s->journal != NULL) {
-        /* Asked when it was granted; if the log has begun to refuse since, this part waits in memory like all
-         * that was appended. */
-        enum rc rc = reserve(s, log_bytes(rq));
-        (void)rc;
+    bool outer = s->runs_to_end;
+    if (rq->spec->flags & CMD_WRITE) {
+        s->runs_to_end = true;
+        (void)shard__reserve(s, s, log_bytes(rq)); /* the pass of its grant may be over */
     }
     s->run.now_ms = now_ms;
     run_request(s, rq, reply, part);
+    s->runs_to_end = outer;
     s->run.now_ms = now_ms > own_ms ? now_ms : own_ms;
 }
 

@@ -142,6 +142,9 @@ struct shard {
     bool waits;  /* gated, or tail.unfinished: replies may have to wait for the log */
     bool gated;  /* appendfsync always: until it is durable; and for a moment after it: gate.c */
     bool lifted; /* of this pass: some log cannot be written, so parts may never be whole */
+    /* The running transaction or script was admitted as a whole: until it ends, none of its commands is refused because of
+     * maxmemory or the disk, and none evicts. Of several shards, the home shard has the flag (cross.h). */
+    bool runs_to_end;
     uint64_t gate_lsn;        /* of the running command: newest position it looked at or made */
     uint64_t *slot_lsn;       /* newest position per slot, kept while gated */
     struct journal_tail tail; /* parts of transactions in this log, and the cut */
@@ -258,6 +261,11 @@ bool shard_tx_has_logged(const struct shard *s);
  * (flags: those of its rows). False: the error was replied. */
 MUST_CHECK bool shard_admit(struct shard *s, uint32_t flags, size_t log_bytes, struct reply *reply);
 size_t shard_log_bytes(const struct request *rq);
+/* True if a command that needs memory is refused now, because nothing can be evicted. */
+static inline bool shard_is_full(const struct shard *s)
+{
+    return s->pressure == PRESSURE_FULL && !s->runs_to_end;
+}
 /* Before something that needs memory, if there is pressure: evicts a little. False: nothing can be, it is to be refused. */
 COLD bool shard_make_room(struct shard *s);
 /* The same for a part of a transaction over several shards: RC_OK, or why (RC_NOMEM: maxmemory), told by the

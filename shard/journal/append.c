@@ -9,7 +9,6 @@
  * are filled in once per frame when the pass ends. When all is written the newest chunk begins again
  * at its start, so that a busy log cycles through memory that is in the cache. */
 #include "shard/base/assert.h"
-#include "shard/journal/bound.h"
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u
@@ -91,6 +90,11 @@ static void chunk_give(struct journal *j, struct journal__chunk *c)
     j->spare_count++;
 }
 
+bool journal__overflows(const struct journal *j)
+{
+    return j->chunk != j->oldest && j->chunk->lsn + FRAME_BYTES_MAX > journal__prepared_end(j);
+}
+
 /* The newest chunk has no room left; no frame is open. */
 static void chunk_next(struct journal *j)
 {
@@ -107,7 +111,9 @@ static void chunk_next(struct journal *j)
     full->used = (uint32_t)(j->next - full->data);
     full->next = c;
     chunk_use(j, c, lsn);
-    j->grant = 0; /* the next reservation looks at memory and at the bound again */
+    j->grant = 0; /* the next reservation looks at memory again */
+    if (journal__overflows(j) && j->events.on_overflow != NULL)
+        j->events.on_overflow(j->events.ctx);
 }
 
 void journal__chunks_written(struct journal *j)
@@ -152,6 +158,7 @@ static void frame_close(struct journal *j, uint8_t flags)
     } else if (unlikely(j->cipher != NULL)) {
         flags |= FRAME_ENCRYPTED;
         j->next += CIPHER_TAG_BYTES; /* which the limit left room for */
+        if (j->next > j->limit) j->limit = j->next;
     }
     assert(j->frame >= j->chunk->data && j->next <= j->chunk->data + sizeof j->chunk->data);
     struct journal_frame_head h = {
@@ -273,9 +280,9 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
     size_t room = (size_t)(j->limit - j->next);
     if (!j->group_has_units) {
         /* Nothing ties it to what stands before: alone in the next frame if it fits there at all. */
-        bool here =
-            whole + FRAME_HEAD_BYTES + CIPHER_BYTES > FRAME_BYTES_MAX && room > GROUP_ROOM_MIN;
-        if (!here) {
+        bool fits_alone = whole + FRAME_HEAD_BYTES + CIPHER_BYTES <= FRAME_BYTES_MAX;
+        bool pinned = j->in_group && j->cipher != NULL; /* see journal_group_begin() */
+        if (room <= GROUP_ROOM_MIN || (fits_alone && !pinned)) {
             if (j->frame != NULL) frame_close(j, FRAME_LAST);
             chunk_next(j);
         }
@@ -315,9 +322,13 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - varint_len(size) - size);
 }
 
+/* No chain may end between the position that the caller reads now and the group's last unit, or the group would count as
+ * written too early. Closing an encrypted frame moves the position by its tag, so that happens here or not at all. */
 void journal_group_begin(struct journal *j)
 {
     assert(!j->in_group);
+    if (unlikely(j->cipher != NULL) && j->frame != NULL && j->limit - j->next <= GROUP_ROOM_MIN)
+        frame_close(j, FRAME_LAST);
     j->in_group = true;
 }
 
@@ -335,8 +346,6 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
 {
     assert(j->written <= journal__lsn(j));
     if (j->refusing) return j->refuse_rc;
-    if (journal__lsn(j) - j->written > JOURNAL_GATHER_BYTES_MAX && !j->bound_lifted)
-        return RC_AGAIN;
     /* A unit that does not fit behind another takes a chunk of its own, so half of each may be lost. */
     size_t chunks = body_bytes / (FRAME_BODY_MAX / 2) + 1;
     while (j->spare_count < chunks) {
@@ -348,14 +357,9 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
     return RC_OK;
 }
 
-void journal_lift_bound(struct journal *j, bool lifted)
-{
-    j->bound_lifted = lifted;
-}
-
 static bool is_behind(const struct journal *j)
 {
-    return !j->refusing && journal__lsn(j) - j->written > JOURNAL_GATHER_BYTES_MAX / 2;
+    return !j->refusing && journal__lsn(j) - j->written > JOURNAL_BEHIND_BYTES;
 }
 
 bool journal_behind(const struct journal *j)

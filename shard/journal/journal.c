@@ -143,10 +143,11 @@ struct journal *journal_open_beside(struct journal_set *set, uint32_t log, struc
 void journal_pass(struct journal *j, int64_t wall_us)
 {
     assert(!j->in_group);
-    if (journal__lsn(j) == j->sealed) return;
-    journal__seal(j, wall_us);
+    if (journal__lsn(j) != j->sealed) {
+        journal__seal(j, wall_us);
+        journal__flush(j);
+    }
     journal__chunks_trim(j);
-    journal__flush(j);
 }
 
 uint64_t journal_durable_lsn(const struct journal *j)
@@ -180,8 +181,8 @@ void journal_set_fsync(struct journal *j, enum journal_fsync fsync)
 
 bool journal_makes_wait(const struct journal *j)
 {
-    return !j->failed &&
-           (j->fsync == JOURNAL_ALWAYS || j->written != j->sealed || j->ready == NULL);
+    return !j->failed && (j->fsync == JOURNAL_ALWAYS || j->written != j->sealed ||
+                          j->ready == NULL || journal__overflows(j));
 }
 
 void journal_stats_read(const struct journal *j, struct journal_stats *out)

@@ -101,6 +101,9 @@ struct journal_events {
     /* NULL, or: journal_safe_lsn() may have risen without that. Inside journal_pass(), journal_close() and
      * from the io. */
     void (*on_written)(void *ctx);
+    /* NULL, or: what is being appended may not fit the prepared segments, so the end of the pass will not hand all of it to
+     * the kernel. journal_makes_wait() is true from here on. Comes inside journal_append(). */
+    void (*on_overflow)(void *ctx);
     /* This log cannot be written: refuse writes on all shards (MISCONF). rc RC_NOSPACE or RC_IO. `on`
      * false: writable again (space came back; never after RC_IO). May come inside journal_pass(),
      * journal_open() and journal_close() as well as from the io and the timers. */
@@ -113,13 +116,12 @@ MUST_CHECK enum rc journal_open(struct journal_set *set, uint32_t log, struct io
 void journal_close(struct journal *j, bool clean);
 
 /* Asked before a change: room for units of body_bytes in all (arguments and heads). RC_NOSPACE, RC_IO:
- * the log refuses writes; RC_TOOBIG never (large units are chained). RC_AGAIN: more than
- * JOURNAL_GATHER_BYTES_MAX wait for the disk: let the writer wait and ask again in a later turn.
- * RC_NOMEM. After RC_OK the appends of this command cannot fail. Hot: a few ns. */
+ * the log refuses writes. RC_NOMEM. Neither size nor a slow disk is a reason to refuse: large units are
+ * chained, and writers ask journal_behind() before they begin. After RC_OK the appends of this command cannot fail. Hot: a few ns. */
 MUST_CHECK enum rc journal_reserve(struct journal *j, size_t body_bytes);
 
-/* So much waits for the disk (half of what RC_AGAIN allows) that writers which can wait should: the rest
- * is for those that are under way already. Never while writes are refused. Hot. */
+/* More than JOURNAL_BEHIND_BYTES wait for the disk: writes that have not begun must wait, since nothing else
+ * bounds the log's memory. Never while writes are refused. Hot. */
 bool journal_behind(const struct journal *j);
 
 struct journal_head {

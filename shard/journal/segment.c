@@ -30,7 +30,7 @@ static uint32_t wanted(const struct journal *j)
     return ahead + (uint32_t)gathered + (j->current == NULL ? 1 : 0);
 }
 
-static uint64_t next_lsn(const struct journal *j)
+uint64_t journal__prepared_end(const struct journal *j)
 {
     if (j->ready != NULL) return container_of(j->ready_tail, struct journal__segment, next)->end;
     return j->current != NULL ? j->current->end : j->written;
@@ -127,7 +127,7 @@ void journal__prepare(struct journal *j)
     }
     if (j->ready_count >= wanted(j)) return;
     struct journal__segment *s = mem_alloc(MEM_JOURNAL, sizeof *s);
-    uint64_t lsn = next_lsn(j);
+    uint64_t lsn = journal__prepared_end(j);
     bool direct = j->fsync == JOURNAL_ALWAYS && !j->direct_refused;
     uint32_t bytes = file_bytes(j, lsn, direct);
     *s = (struct journal__segment){
@@ -147,7 +147,7 @@ void journal__prepare(struct journal *j)
 
 static void made(struct journal *j)
 {
-    assert(j->making->fd >= 0 && j->making->lsn == next_lsn(j));
+    assert(j->making->fd >= 0 && j->making->lsn == journal__prepared_end(j));
     struct journal__segment *s = j->making;
     j->making = NULL;
     j->step = STEP_NONE;

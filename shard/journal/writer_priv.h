@@ -82,7 +82,6 @@ struct journal {
     bool background; /* a checkpoint's: nobody waits for its writes, so the ring does them */
     const struct journal *beside; /* the checkpoint's log of this shard, while there is one */
     bool refusing, failed;        /* failed: for good */
-    bool bound_lifted;            /* bound.h */
     enum rc refuse_rc;
 
     /* Writing (flush.c). */
@@ -142,6 +141,8 @@ static inline uint32_t journal__chunk_used(const struct journal *j, const struct
 {
     return c == j->chunk ? (uint32_t)(j->next - c->data) : c->used;
 }
+/* True if the log has grown into a chunk that the prepared segments may not hold. */
+bool journal__overflows(const struct journal *j);
 /* Seals what is there, with hlc. */
 void journal__seal(struct journal *j, int64_t wall_us);
 void journal__append_closed(struct journal *j);
@@ -159,6 +160,8 @@ void journal__resume(struct journal *j);      /* refuses no more, if nothing is 
 /* segment.c */
 void journal__prepare(struct journal *j);       /* goes on if something is to be prepared */
 void journal__prepare_again(struct journal *j); /* a stalled step */
+/* The position up to which segments are ready to be written. */
+uint64_t journal__prepared_end(const struct journal *j);
 /* The next one becomes current. NULL: none is ready. */
 MUST_CHECK struct journal__segment *journal__segment_take(struct journal *j);
 

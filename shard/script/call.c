@@ -173,15 +173,22 @@ static const char *measure(struct request *rq)
     return NULL;
 }
 
-/* From the first write on a script is not stopped half way, and its effects are one group of the log. */
-static void begin_writing(struct script *s)
+/* The first write is admitted for all that follow: from here on the script is not stopped half way, and its effects are one
+ * group of the log. False: the refusal was replied. */
+static bool begin_writing(struct script *s, const struct request *rq, struct reply *reply)
 {
     struct run *r = s->run;
+    struct shard *sh = s->shard;
+    if (!shard_admit(sh, CMD_WRITE, 0, reply)) {
+        stat_bump(&sh->cmd_stats[rq->spec->id].rejected, 1);
+        return false;
+    }
     r->wrote = true;
-    s->shard->pressure = PRESSURE_NONE;
-    if (!shard_has_effects(s->shard) || s->shard->tx.open || s->shard->run.cross != NULL) return;
-    shard_tx_begin(s->shard, 0, 0);
+    sh->runs_to_end = true;
+    if (!shard_has_effects(sh) || sh->tx.open || sh->run.cross != NULL) return true;
+    shard_tx_begin(sh, 0, 0);
     r->own_group = true;
+    return true;
 }
 
 static const char *reject(struct shard *s, const struct request *rq, const char *why)
@@ -218,10 +225,10 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     place(s, &rq, &sh->scratch);
     why = script__host()->refuse_keys(&rq, r->one_slot ? &r->slot : NULL);
     if (why != NULL) return why;
-    if (rq.spec->flags & CMD_WRITE) {
-        if (sh->pressure == PRESSURE_FULL && (rq.spec->flags & CMD_DENYOOM))
+    if ((rq.spec->flags & CMD_WRITE) && !r->wrote) {
+        if (shard_is_full(sh) && (rq.spec->flags & CMD_DENYOOM))
             return reject(sh, &rq, "-" ERR_OOM);
-        if (!r->wrote) begin_writing(s);
+        if (!begin_writing(s, &rq, &reply)) return NULL;
     }
     struct cross *cross = sh->run.cross;
     sh->run.in_script = true;

@@ -232,6 +232,7 @@ static void run(struct script *s, struct run *r)
     struct shard *sh = s->shard;
     size_t start = r->reply->out->len;
     enum shard_pressure pressure = sh->pressure;
+    bool outer_runs_to_end = sh->runs_to_end; /* of the EXEC that it is a part of */
     if (unlikely(pressure != PRESSURE_NONE) && !r->read_only)
         (void)shard_make_room(sh); /* now: once it runs, it finds the keys that are there */
     if (r->allow_oom) sh->pressure = PRESSURE_NONE;
@@ -256,6 +257,7 @@ static void run(struct script *s, struct run *r)
     }
     end(s, r);
     sh->pressure = pressure;
+    sh->runs_to_end = outer_runs_to_end;
 }
 
 /* What the flags in a script's first line do not allow. */
@@ -274,7 +276,7 @@ static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct repl
         reply_error(reply, error);
         return false;
     }
-    if (s->pressure == PRESSURE_FULL && !(flags & (SCRIPT_ALLOW_OOM | SCRIPT_NO_WRITES))) {
+    if (shard_is_full(s) && !(flags & (SCRIPT_ALLOW_OOM | SCRIPT_NO_WRITES))) {
         reply_error(reply, "OOM allow-oom flag is not set on the script, can not run it when used "
                            "memory > 'maxmemory'");
         return false;

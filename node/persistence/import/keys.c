@@ -31,6 +31,15 @@ static enum rc turn(struct build *b)
     return atomic_load(&node.stopping) ? RC_CLOSED : RC_OK;
 }
 
+static enum rc wait_for_log(struct build *b)
+{
+    const struct journal *j = b->worker->shard.journal;
+    enum rc rc = RC_OK;
+    while (rc == RC_OK && j != NULL && journal_behind(j))
+        rc = turn(b);
+    return rc;
+}
+
 static enum rc put(struct build *b, const struct db_key *key, struct record *r)
 {
     struct shard *s = &b->worker->shard;
@@ -39,11 +48,8 @@ static enum rc put(struct build *b, const struct db_key *key, struct record *r)
     db_touch(r, now_ms, &s->rng);
     if (f->idle_s >= 0) db_set_idle(r, (uint64_t)f->idle_s * 1000, now_ms);
     if (f->frequency >= 0) db_set_frequency(r, (uint8_t)f->frequency, now_ms);
-    enum rc rc = shard_put(s, key, r);
-    while (rc == RC_AGAIN) {
-        rc = turn(b);
-        if (rc == RC_OK) rc = shard_put(s, key, r);
-    }
+    enum rc rc = wait_for_log(b);
+    if (rc == RC_OK) rc = shard_put(s, key, r);
     b->built++;
     if (rc == RC_OK) return RC_OK;
     if (rc != RC_NOMEM) record_free(r);
@@ -79,10 +85,8 @@ static enum rc take_library(struct build *b)
     struct buf said;
     struct reply reply = {.out = &said, .proto = 2};
     if (b->worker->index != 0) return RC_OK;
-    while (s->journal != NULL && journal_behind(s->journal)) {
-        enum rc rc = turn(b);
-        if (rc != RC_OK) return rc;
-    }
+    enum rc rc = wait_for_log(b);
+    if (rc != RC_OK) return rc;
     buf_init(&said, MEM_NODE);
     shard_run(s, &rq, &reply);
     if (reply.errored)
@@ -109,9 +113,8 @@ static enum rc take_unit(struct build *b)
     u.logs = (uint16_t)s->count;
     buf_init(&why, MEM_NODE);
     bool mine = u.slot == JOURNAL_SLOT_ALL || slot_shard(u.slot, s->count) == s->index;
-    enum rc rc = mine ? shard_apply(s, &u, &why) : RC_OK;
-    while (rc == RC_AGAIN && (rc = turn(b)) == RC_OK)
-        rc = shard_apply(s, &u, &why);
+    enum rc rc = wait_for_log(b);
+    if (rc == RC_OK && mine) rc = shard_apply(s, &u, &why);
     if (rc != RC_OK && rc != RC_CLOSED)
         (void)rdb_fail(&b->file.in, rc, "%.*s", (int)why.len, (const char *)why.data);
     buf_free(&why);

@@ -13,7 +13,6 @@
 #include "node/replication/psync/snapshot.h"
 #include "node/replication/psync/staging.h"
 #include "shard/base/log.h"
-#include "shard/journal/bound.h"
 
 #define AGAIN_MS 5u
 
@@ -53,13 +52,6 @@ static void free_backlog(void)
     backlog_unlock();
 }
 
-static void lift_bounds(const struct cross *all, bool lifted)
-{
-    assert(workers_are_paused());
-    for (uint32_t i = 0; i < all->count; i++)
-        if (all->shard[i]->journal != NULL) journal_lift_bound(all->shard[i]->journal, lifted);
-}
-
 /* A replica holds what its primary holds, whatever its own limits are. */
 static enum job_result run_job(struct worker *w)
 {
@@ -72,11 +64,9 @@ static enum job_result run_job(struct worker *w)
         w->cross.shard[i]->pressure = PRESSURE_NONE;
     }
     feed_mute(true);
-    lift_bounds(&w->cross, true);
     if (staging_needs_sweep()) staging_sweep(w);
     enum job_result result = follow_run_job(w);
     assert(!w->cross.in_tx);
-    lift_bounds(&w->cross, false);
     feed_mute(false);
     for (uint32_t i = 0; i < count; i++)
         w->cross.shard[i]->pressure = pressure[i];

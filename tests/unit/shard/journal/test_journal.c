@@ -637,21 +637,77 @@ static void test_backlog_is_bounded(void **state)
     struct jmodel m = {0};
     jmodel_add_run(&m, 1);
     uint32_t count = 0;
-    enum rc rc = RC_OK;
-    while (count < 1000 && (rc = journal_reserve(w.log[0].j, 100000)) == RC_OK) {
+    while (count < 1000 && !journal_behind(w.log[0].j)) {
+        assert_int_equal(journal_reserve(w.log[0].j, 100000), RC_OK);
         jmodel_append(&m, &w, 0, 99000, 0, 0, false);
         if (++count % 10 == 0) jworld_turn(&w, 0);
     }
-    assert_int_equal(rc, RC_AGAIN);
-    assert_in_range((uint64_t)count * 99000, JOURNAL_GATHER_BYTES_MAX,
-                    JOURNAL_GATHER_BYTES_MAX + (4u << 20));
+    assert_in_range((uint64_t)count * 99000, JOURNAL_BEHIND_BYTES - (1u << 20),
+                    JOURNAL_BEHIND_BYTES + (4u << 20));
+    for (uint32_t i = 0; i < 200; i++) { /* a transaction that has begun */
+        assert_int_equal(journal_reserve(w.log[0].j, 100000), RC_OK);
+        jmodel_append(&m, &w, 0, 99000, 0, 0, false);
+    }
     jworld_turn(&w, 0);
     assert_false(w.log[0].refusing); /* waiting is no refusal */
     assert_true(jworld_settle(&w, UINT64_MAX / 4000));
-    assert_int_equal(journal_reserve(w.log[0].j, 100000), RC_OK);
+    assert_false(journal_behind(w.log[0].j));
     jworld_close(&w, true);
     reopen(&w, 1);
     check_counts(&w, &m);
+    jworld_free(&w);
+    jmodel_free(&m);
+}
+
+/* A unit ends `left` bytes before the end of its chunk, give or take its head, and a group follows in the same pass. */
+static void group_near_the_end_of_a_chunk(uint32_t left)
+{
+    struct jworld w;
+    struct jmodel m = {0};
+    jworld_init(&w, io_sim_new(9, &(struct io_sim_opts){.check_direct = true}));
+    w.fsync = JOURNAL_ALWAYS;
+    assert_int_equal(jworld_recover(&w, 1), RC_OK);
+    assert_int_equal(jworld_start(&w), RC_OK);
+    jmodel_add_run(&m, 1);
+    struct journal *j = w.log[0].j;
+    journal_group_begin(j);
+    jmodel_append(&m, &w, 0, FRAME_BYTES_MAX, 0, 0, false);
+    jmodel_append(&m, &w, 0, (uint32_t)(j->limit - j->next) - left, 0, 0, true);
+    journal_group_end(j);
+    journal_group_begin(j);
+    uint64_t begin = journal_lsn(j);
+    jmodel_append(&m, &w, 0, 900000, 0, 0, false);
+    journal_group_end(j);
+    assert_true(jworld_settle(&w, 60000000));
+    assert_true(begin < w.log[0].durable);
+    jworld_close(&w, true);
+    reopen(&w, 1);
+    check_counts(&w, &m);
+    jworld_free(&w);
+    jmodel_free(&m);
+}
+
+/* The first unit of a group does not fit behind the unit before it. No chain ends inside the group all the same. */
+static void group_behind_an_open_frame(uint32_t left)
+{
+    struct jworld w;
+    struct jmodel m = {0};
+    open_world(&w, 8, 1, JOURNAL_ALWAYS);
+    jmodel_add_run(&m, 1);
+    struct journal *j = w.log[0].j;
+    jmodel_append(&m, &w, 0, 500, 0, 0, false);
+    jmodel_append(&m, &w, 0, (uint32_t)(j->limit - j->next) - left, 0, 0, false);
+    journal_group_begin(j);
+    uint64_t begin = journal_lsn(j);
+    jmodel_append(&m, &w, 0, 900000, 0, 0, false);
+    journal_group_end(j);
+    uint64_t end = journal_lsn(j);
+    for (uint32_t i = 0; i < 20000 && w.log[0].durable < end; i++) {
+        jworld_turn(&w, 500);
+        assert_true(w.log[0].durable <= begin || w.log[0].durable >= end);
+    }
+    assert_true(w.log[0].durable >= end);
+    jworld_close(&w, true);
     jworld_free(&w);
     jmodel_free(&m);
 }
@@ -668,6 +724,10 @@ static void test_encrypted(void **state)
     assert_int_equal(cipher_load(path, true, &why), RC_OK);
     large_units_and_groups(draws_usual_or_full(2, 3));
     test_group_is_durable_as_one(state);
+    for (uint32_t left = 16; left <= 40; left += 12)
+        group_near_the_end_of_a_chunk(left);
+    group_behind_an_open_frame(130);
+    group_behind_an_open_frame(500000);
     test_leftovers_go(state);
     test_replay_routes_by_slot(state);
     test_policies(state);
