@@ -7,7 +7,7 @@
  *
  * So a reply was sent for all that ran, all that was acknowledged is on disk, and whoever sees the end of its
  * connection may start the next node on the same directory. Step 4 is bounded: a peer that does not read
- * cannot hold the node. Without FIN and the wait, close() would answer unread input by a reset, and replies
+ * cannot hold the node, and the server log says how many replies it did not get. Without FIN and the wait, close() would answer unread input by a reset, and replies
  * that are still on their way would be lost with it. */
 #include <time.h>
 #include <unistd.h>
@@ -18,6 +18,7 @@
 #include "node/dispatch/gate.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
+#include "shard/resp/value.h"
 #include "shard/rt/sock.h"
 
 #define TICK_MS 5
@@ -32,6 +33,97 @@ static void on_tick(struct timer *t)
 {
     struct ending *e = container_of(t, struct ending, tick);
     reactor_arm(&e->worker->shard.reactor, t, TICK_MS);
+}
+
+/* ---- clients that are slow to read */
+
+struct patience {
+    uint64_t since_ms;
+    /* The output that clients had not received at that time. */
+    size_t owed_bytes;
+};
+
+/* The part of c->sending that the kernel has taken. With TLS it is not known. */
+static size_t sent_bytes(const struct conn *c)
+{
+    bool known = (c->flags & (CONN_SENDING | CONN_TLS)) == CONN_SENDING;
+    return known ? c->sending.len - c->stream.send_left : 0;
+}
+
+static void add_owed(struct conn *c, void *ctx)
+{
+    size_t *bytes = ctx;
+    size_t unsent = conn_output_bytes(c) - sent_bytes(c);
+    if (unsent > 0 || (c->flags & CONN_FIN)) *bytes += unsent + sock_unreceived_bytes(c->stream.fd);
+}
+
+/* True once no client of this worker has taken anything for STOP_SEND_MS. */
+static bool has_run_out(struct worker *w, struct patience *p)
+{
+    uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
+    size_t owed_bytes = 0;
+    worker_each_conn(w, add_owed, &owed_bytes);
+    if (owed_bytes != p->owed_bytes) *p = (struct patience){now_ms, owed_bytes};
+    return now_ms - p->since_ms >= STOP_SEND_MS;
+}
+
+struct unanswered {
+    uint32_t clients;
+    uint64_t replies, kernel_bytes;
+};
+
+/* Counts the replies that end behind the first `sent` bytes. */
+static uint64_t count_replies(const uint8_t *data, size_t len, size_t sent)
+{
+    uint64_t count = 0;
+    for (size_t at = 0; at < len;) {
+        int64_t one = resp_value_skip(data + at, len - at);
+        if (one <= 0) return count + 1; /* nested too deeply to be skipped */
+        count += data[at] != '>' && at + (size_t)one > sent;
+        at += (size_t)one;
+    }
+    return count;
+}
+
+/* Requests that were given back have not run, so they do not count. */
+static uint64_t unsent_replies(struct conn *c)
+{
+    uint64_t count = count_replies(c->sending.data, c->sending.len, sent_bytes(c)) +
+                     count_replies(c->out.data, c->out.len, 0);
+    for (const struct out_piece *p = c->pieces; p != NULL; p = p->next)
+        count += count_replies(p->bytes.data, p->bytes.len, 0);
+    for (uint32_t i = 0; i < c->pends_count; i++) {
+        const struct pend *p = conn_pend_at(c, c->pends_head + i);
+        if (p->parts_left > 0)
+            count += p->returned == NULL;
+        else if (p->len > 0)
+            count += count_replies(c->held.data + p->off, p->len, 0);
+    }
+    return count;
+}
+
+static void give_up_on(struct conn *c, void *ctx)
+{
+    struct unanswered *u = ctx;
+    struct conn_traits traits = conn_traits(c);
+    if (!traits.replica && !traits.monitor) {
+        uint64_t replies = unsent_replies(c), bytes = sock_unreceived_bytes(c->stream.fd);
+        u->clients += replies > 0 || bytes > 0;
+        u->replies += replies;
+        u->kernel_bytes += bytes;
+    }
+    conn_close_now(c);
+}
+
+static void report(const struct worker *w, const struct unanswered *u)
+{
+    if (u->clients == 0) return;
+    log_warning("stop",
+                "shard %u: %u clients did not read their replies: closed with %llu replies unsent, "
+                "and %llu bytes of earlier ones sent but not received. The writes among them have "
+                "run and are not undone",
+                w->index, u->clients, (unsigned long long)u->replies,
+                (unsigned long long)u->kernel_bytes);
 }
 
 /* ---- 1 */
@@ -69,19 +161,14 @@ static void refuse_writes(void)
 /* Requests that were given back were read but not run, and run only if their client takes answers. */
 static void drop_if_returned(struct conn *c, void *ctx)
 {
-    uint32_t *dropped = ctx;
-    if (c->returned_count == 0) return;
-    ++*dropped;
-    conn_close_now(c);
+    if (c->returned_count > 0 && (c->flags & CONN_SENDING)) give_up_on(c, ctx);
 }
 
 static void drop_returned(struct worker *w)
 {
-    uint32_t dropped = 0;
-    worker_each_conn(w, drop_if_returned, &dropped);
-    if (dropped > 0)
-        log_warning("stop", "shard %u: %u clients did not read their replies: closed without them",
-                    w->index, dropped);
+    struct unanswered u = {0};
+    worker_each_conn(w, drop_if_returned, &u);
+    report(w, &u);
 }
 
 static void finish_answers(struct worker *w)
@@ -89,11 +176,12 @@ static void finish_answers(struct worker *w)
     struct reactor *r = &w->shard.reactor;
     uint64_t begin_ms = reactor_mono_ms(r);
     uint64_t until_ms = begin_ms + (uint64_t)config.shutdown_timeout_s * 1000;
+    struct patience patience = {.since_ms = begin_ms};
     bool done = false;
     while (!all_have(&node.stop_quiet)) {
         if (log_refuses(w)) worker__fail_gated(w); /* it may take long to come back */
         /* Not parsed, a connection asks for nothing more: once 0, always 0. */
-        if (w->returned > 0 && reactor_mono_ms(r) - begin_ms >= STOP_SEND_MS) drop_returned(w);
+        if (w->returned > 0 && has_run_out(w, &patience)) drop_returned(w);
         bool alone = w->outstanding == 0 && !parts_owe(w);
         if (!done && alone && w->returned == 0) {
             done = true;
@@ -167,37 +255,34 @@ static void leave(struct conn *c, void *ctx)
     conn__dirty(c);
 }
 
+/* While the peer may still send, closing would answer it by a reset, which discards what it has not received. */
 static void close_if_over(struct conn *c, void *ctx)
 {
     const bool *lingers = ctx;
     if (!(c->flags & CONN_FIN)) return;
-    bool heard_out = !(c->flags & CONN_UNHEARD) && sock_all_received(c->stream.fd);
-    if ((c->flags & CONN_EOF) || heard_out || !*lingers) conn_close_now(c);
-}
-
-static void close_any(struct conn *c, void *ctx)
-{
-    uint32_t *left = ctx;
-    *left += !(c->flags & CONN_FIN);
-    conn_close_now(c);
+    bool heard_out = !(c->flags & CONN_UNHEARD) || !*lingers;
+    if ((c->flags & CONN_EOF) || (heard_out && sock_unreceived_bytes(c->stream.fd) == 0))
+        conn_close_now(c);
 }
 
 static void say_farewell(struct worker *w)
 {
     struct reactor *r = &w->shard.reactor;
-    uint64_t begin_ms = reactor_mono_ms(r);
+    reactor_read_clocks(r);
+    uint64_t begin_ms = reactor_mono_ms(r), most_ms = (uint64_t)config.shutdown_timeout_s * 1000;
+    struct patience patience = {.since_ms = begin_ms};
+    if (most_ms < STOP_SEND_MS) most_ms = STOP_SEND_MS;
     w->stage = WORKER_LEAVES;
     worker_each_conn(w, leave, NULL);
-    while (w->conns_count > 0 && reactor_mono_ms(r) - begin_ms < STOP_SEND_MS) {
+    while (w->conns_count > 0 && reactor_mono_ms(r) - begin_ms < most_ms &&
+           !has_run_out(w, &patience)) {
         bool lingers = reactor_mono_ms(r) - begin_ms < STOP_LINGER_MS;
         reactor_turn(r, true);
         worker_each_conn(w, close_if_over, &lingers);
     }
-    uint32_t left = 0;
-    worker_each_conn(w, close_any, &left);
-    if (left > 0)
-        log_warning("stop", "shard %u: %u clients did not read their replies: closed without them",
-                    w->index, left);
+    struct unanswered u = {0};
+    worker_each_conn(w, give_up_on, &u);
+    report(w, &u);
     for (uint32_t i = 0; i < LAST_TURNS; i++)
         (void)io_turn(w->shard.io, 0);
 }

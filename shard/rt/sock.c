@@ -206,10 +206,10 @@ void sock_end_output(int fd)
     (void)shutdown(fd, SHUT_WR);
 }
 
-bool sock_all_received(int fd)
+size_t sock_unreceived_bytes(int fd)
 {
     int bytes = 0; /* the end itself counts as one, and its receipt comes late */
-    return ioctl(fd, SIOCOUTQ, &bytes) != 0 || bytes <= 1;
+    return ioctl(fd, SIOCOUTQ, &bytes) != 0 || bytes <= 1 ? 0 : (size_t)bytes;
 }
 
 /* ---- names */

@@ -31,8 +31,8 @@ void sock_local_name(int fd, char *out, size_t cap);
 void sock_end_output(int fd);
 /* Whoever waits to read or write it, on any thread, finds it ended. */
 void sock_end_both(int fd);
-/* After sock_end_output(): the peer's machine has all that was written. True also if nobody knows. */
-bool sock_all_received(int fd);
+/* Bytes that were written and that the peer's machine does not have yet. 0 also if that is not known. */
+size_t sock_unreceived_bytes(int fd);
 int sock_take_connection(int listening_fd); /* non-blocking; -1: nobody waits */
 /* Without waiting. What is there, which stays there; or -errno. Takes so many bytes that were seen. Sends what fits. */
 int64_t sock_peek(int fd, void *into, size_t len);

@@ -1,4 +1,5 @@
 """How a node stops: what it executed is answered and kept, its log ends cleanly, its directory is free again."""
+import re
 import select
 import signal
 import socket
@@ -207,6 +208,36 @@ def test_a_client_that_does_not_read_does_not_hold_the_stop(io):
             node.signal(signal.SIGTERM)
             assert watch.seconds_to_end(node.process) < SEND_SECONDS + 2
             assert node.process.returncode == 0
+
+
+def owed_at_a_stop(node, count):
+    """A connection that has read nothing of the replies to `count` writes, all of which have run."""
+    c, watcher = node.client(), node.client()
+    watcher.call("SET", "k", b"v" * 100_000)
+    c.send(encode(["EVAL", "redis.call('INCR', 'n') return redis.call('GET', 'k')", 0]) * count)
+    until(lambda: watcher.call("GET", "n") == b"%d" % count)
+    node.signal(signal.SIGTERM)
+    return c
+
+
+@pytest.mark.parametrize("io", IOS if FULL else IOS[1:])
+def test_a_slow_reader_gets_every_reply(io):
+    with start_moon(io=io, args=["--shutdown-timeout", 60]) as node:
+        c = owed_at_a_stop(node, 400)
+        for _ in range(400):
+            assert len(c.read_raw()) > 100_000
+            time.sleep(1.5 * SEND_SECONDS / 400)
+        assert node.process.wait(60) == 0 and "did not read" not in node.log_tail()
+
+
+@pytest.mark.parametrize("io", IOS)
+def test_the_server_log_counts_the_replies_that_were_not_delivered(io):
+    with start_moon(io=io) as node:
+        c = owed_at_a_stop(node, 400)
+        assert node.process.wait(60) == 0
+        received = c.read_all().count(b"v\r\n")
+        unsent = int(re.search(r"1 clients did not read their replies: closed with (\d+) replies unsent", node.log_tail()).group(1))
+        assert received < 400 <= received + unsent <= 400 + 11  # io_uring reports a send of a megabyte only as a whole
 
 
 def read_to_the_end(s):

@@ -157,10 +157,10 @@ static void test_end_of_output(void **state)
     int server = accept_one(listener);
     char got[8];
     static uint8_t flood[4 << 20];
-    assert_true(sock_all_received(server));
+    assert_int_equal(sock_unreceived_bytes(server), 0);
     ssize_t sent = send(server, flood, sizeof flood, MSG_DONTWAIT); /* more than it takes unread */
     assert_true(sent > 0);
-    assert_false(sock_all_received(server));
+    assert_true(sock_unreceived_bytes(server) > 0);
     for (ssize_t at = 0; at < sent;) {
         ssize_t n = recv(client, flood, sizeof flood, 0);
         if (n > 0)
@@ -174,13 +174,13 @@ static void test_end_of_output(void **state)
     assert_int_equal(read(client, got, sizeof got), 3);
     wait_ready(client, POLLIN);
     assert_int_equal(read(client, got, sizeof got), 0); /* the end */
-    for (uint32_t i = 0; i < 6000 && !sock_all_received(server); i++)
+    for (uint32_t i = 0; i < 6000 && sock_unreceived_bytes(server) > 0; i++)
         usleep(10000); /* the receipt may come late */
-    assert_true(sock_all_received(server));
+    assert_int_equal(sock_unreceived_bytes(server), 0);
     assert_int_equal(write(client, "late", 4), 4); /* the other way is still open */
     wait_ready(server, POLLIN);
     assert_int_equal(read(server, got, sizeof got), 4);
-    assert_true(sock_all_received(-1));
+    assert_int_equal(sock_unreceived_bytes(-1), 0);
     close(server);
     close(client);
     close(listener);
