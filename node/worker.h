@@ -217,6 +217,8 @@ void worker_answer(struct worker *w, struct everywhere *ask);
  * answer that shows what is not durable yet waits for that, if it must: lsn, a position of the worker's log, or 0. */
 void worker_ask_all(struct call *c, ask_begin *begin, everywhere_join *join, void *arg);
 struct buf *worker_answer_out(struct worker *w, struct everywhere *ask);
+/* Before the answer: this worker has spent so long on it. It counts as time of the command that asked. */
+void worker_answer_took(struct everywhere *ask, uint64_t ticks);
 void worker_answer_gated(struct worker *w, struct everywhere *ask, uint64_t lsn);
 
 /* Every live connection of a worker, on its thread; fn may close but not free. */

@@ -1,5 +1,6 @@
-/* The latency monitor: commands that took at least latency-monitor-threshold, by seconds. Each worker keeps the newest of what
- * ran on it; LATENCY joins them. Expiry, eviction and freeing work in slices far below a millisecond, so they have no events. */
+/* The latency monitor: what took at least latency-monitor-threshold, by seconds. Each worker keeps the newest of what ran on it;
+ * LATENCY joins them. The event `event-loop` is the CPU time of one iteration apart from its slow commands: background work, or
+ * many short commands. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -8,8 +9,8 @@
 #include "node/text.h"
 #include "node/worker.h"
 
-enum event { EVENT_COMMAND, EVENT_FAST_COMMAND, EVENTS };
-static const char *const names[EVENTS] = {"command", "fast-command"};
+enum event { EVENT_COMMAND, EVENT_FAST_COMMAND, EVENT_LOOP, EVENTS };
+static const char *const names[EVENTS] = {"command", "fast-command", "event-loop"};
 
 #define SAMPLES 160u
 struct sample {
@@ -31,10 +32,18 @@ static struct series *series_of(const struct worker *w, enum event e)
     return &events->of[e];
 }
 
-void latency_judge(struct worker *w, const struct cmd_spec *spec, uint64_t ms)
+/* Commands on borrowed or paused shards take the time of the thread that runs them, so this is the thread's. */
+static _Thread_local struct {
+    uint64_t turn, ms;
+} slow_commands;
+
+static bool is_slow(uint64_t ms)
 {
-    if (latency_opts.threshold_ms == 0 || ms < latency_opts.threshold_ms) return;
-    struct series *s = series_of(w, spec->flags & CMD_FAST ? EVENT_FAST_COMMAND : EVENT_COMMAND);
+    return latency_opts.threshold_ms != 0 && ms >= latency_opts.threshold_ms;
+}
+
+static void add_sample(struct series *s, uint64_t ms)
+{
     int64_t now_s = clock_wall_us(&clock_real) / 1000000;
     struct sample *last = &s->at[(s->next + SAMPLES - 1) % SAMPLES];
     if (ms > s->ms_max) s->ms_max = ms;
@@ -45,7 +54,33 @@ void latency_judge(struct worker *w, const struct cmd_spec *spec, uint64_t ms)
     s->at[s->next++ % SAMPLES] = (struct sample){.at_s = now_s, .ms = ms};
 }
 
-const struct worker_part latency_part = {.state_bytes = sizeof(struct latency_events)};
+void latency_judge(struct worker *w, const struct cmd_spec *spec, uint64_t ms)
+{
+    if (!is_slow(ms)) return;
+    add_sample(series_of(w, spec->flags & CMD_FAST ? EVENT_FAST_COMMAND : EVENT_COMMAND), ms);
+    uint64_t turn = worker_self()->shard.reactor.turns;
+    if (slow_commands.turn != turn) slow_commands.ms = 0;
+    slow_commands.turn = turn;
+    slow_commands.ms += ms;
+}
+
+static void on_long_turn(struct reactor *r, uint64_t cpu_ns)
+{
+    struct worker *w = container_of(r, struct worker, shard.reactor);
+    uint64_t ms = cpu_ns / 1000000,
+             known_ms = slow_commands.turn == r->turns ? slow_commands.ms : 0;
+    if (ms > known_ms && is_slow(ms - known_ms))
+        add_sample(series_of(w, EVENT_LOOP), ms - known_ms);
+}
+
+static bool open_part(struct worker *w)
+{
+    w->shard.reactor.on_long_turn = on_long_turn;
+    return true;
+}
+
+const struct worker_part latency_part = {.state_bytes = sizeof(struct latency_events),
+                                         .open = open_part};
 
 /* ---- joining: a part is the series of all events of a worker */
 
@@ -140,7 +175,7 @@ static enum event find_event(struct bytes name)
 }
 
 /* Which event the join is about travels as a pointer to it. */
-static const enum event ids[EVENTS] = {EVENT_COMMAND, EVENT_FAST_COMMAND};
+static const enum event ids[EVENTS] = {EVENT_COMMAND, EVENT_FAST_COMMAND, EVENT_LOOP};
 
 static void history_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {

@@ -19,6 +19,8 @@ struct question {
     struct asked_part {
         struct question *question;
         struct everywhere *ask;
+        /* The next slice runs inside the command's own call, which is timed already. */
+        bool in_call;
     } part[]; /* by shard */
 };
 
@@ -74,10 +76,13 @@ const struct worker_part questions_part = {.state_bytes = sizeof(struct question
                                            .cron = cancel_after_eof,
                                            .conn_closed = cancel_closed};
 
-static void answered(struct shard *s, void *ctx)
+static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
 {
     assert(worker_is_held(node.workers[s->index]));
-    const struct asked_part *p = ctx;
+    struct asked_part *p = ctx;
+    if (!p->in_call) worker_answer_took(p->ask, ticks);
+    p->in_call = false;
+    if (!last) return;
     if (p->question->commits != commits) p->question->overtaken = true;
     worker_answer_gated(container_of(s, struct worker, shard), p->ask, shard_gate(s));
 }
@@ -87,9 +92,10 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
     assert(worker_is_held(w));
     struct question *q = arg;
     bool hides = q->foreign != NULL && db_count_in(w->shard.ks, 0, q->foreign) > 0;
-    q->part[w->index] = (struct asked_part){.question = q, .ask = ask};
+    q->part[w->index] =
+        (struct asked_part){.question = q, .ask = ask, .in_call = w->running != NULL};
     engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), hides ? q->foreign : NULL,
-                        &q->cancelled, worker_answer_out(w, ask), answered, &q->part[w->index]);
+                        &q->cancelled, worker_answer_out(w, ask), slice_done, &q->part[w->index]);
 }
 
 static bool must_repeat(const struct question *q, const struct call *c)

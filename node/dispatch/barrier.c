@@ -120,7 +120,7 @@ void barrier_pause_inside(struct worker *w, uint32_t turn)
     w->borrowed = node.barrier.held;
     node.barrier.asleep &= ~node.barrier.held;
     barrier_end();
-    for (uint32_t i = 0; i < 64u << (turn < 8 ? turn : 8); i++)
+    for (uint32_t i = 0; i < (turn < 6 ? 64u << turn : REACTOR_PAUSES_AWAKE + 10); i++)
         reactor_pause(&spins);
 }
 

@@ -183,6 +183,15 @@ uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db)
     return w->index;
 }
 
+void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
+                          uint64_t reply_bytes)
+{
+    assert_slow(worker_is_held(w));
+    uint64_t ns = clock_ticks_to_ns(ticks);
+    shard_count_call(&w->shard.cmd_stats[rq->spec->id], ticks, ns);
+    worker_note_call(w, rq, ns, reply_bytes);
+}
+
 void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, struct reply *reply)
 {
     assert(worker_is_held(w) && c->worker == w);
@@ -195,14 +204,13 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
     stat_bump(&w->shard.stats.commands, 1);
     size_t start = reply->out->len;
     uint64_t ticks = clock_ticks();
+    everywhere__call_begins(w);
     rq->spec->run_conn(&call);
-    struct shard_cmd_stats *s = &w->shard.cmd_stats[rq->spec->id];
     uint64_t spent = clock_ticks() - ticks;
-    uint64_t spent_ns = clock_ticks_to_ns(spent);
-    shard_count_call(s, spent, spent_ns);
-    worker_note_call(w, rq, spent_ns, reply->out->len - start);
+    if (!everywhere__call_goes_on(w, rq, spent))
+        dispatch__count_call(w, rq, spent, reply->out->len - start);
     w->shard.ticks = clock_ticks();
-    if (reply->errored) stat_bump(&s->failed, 1);
+    if (reply->errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
 }
 
 /* False: it waits, or was refused. True, and there are keys on several shards: the others are paused. */

@@ -93,6 +93,9 @@ struct everywhere {
     bool in_exec; /* the joined reply is an element of the EXEC at pend */
     uint32_t element;
     atomic_bool unknown; /* a log failed for which an answer waited */
+    /* Time that workers have spent on it after its command returned; and that command, if it is counted at the end. */
+    _Atomic uint64_t ticks;
+    struct open_call *call;
     struct buf out[SHARDS_MAX];
 };
 /* How the answers of several shards become one. */
@@ -160,6 +163,11 @@ void everywhere__here(struct worker *w, uint32_t from,
                       struct everywhere *e);                        /* this worker is asked */
 void everywhere__part_done(struct worker *w, struct everywhere *e); /* one more part is done */
 
+/* Around the run of a command about the connection. True: it has asked workers that have not answered yet, and is counted when
+ * they have, with their time and that of its join. */
+void everywhere__call_begins(struct worker *w);
+bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks);
+
 /* ---- prefetch.c */
 /* Requests whose lines are brought near together. A shard keeps some twenty misses in flight, and a prefetch
  * that has to wait for its page walk or for a free place holds up all behind it: groups of 16 cost 10 to 15 %
@@ -177,6 +185,9 @@ void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls);
 /* A command about the connection: runs and counts it. */
 void dispatch__call(struct worker *w, struct conn *c, const struct request *rq,
                     struct reply *reply);
+/* Adds such a command to the statistics, the slow log and the latency monitor. */
+void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
+                          uint64_t reply_bytes);
 /* A reply that shard_run() made for c. */
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start);
 #define ERR_WAIT_NOMEM "OOM no memory for waiting"

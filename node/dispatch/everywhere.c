@@ -9,7 +9,71 @@ struct again {
     const struct everywhere *joins; /* whose join runs; NULL: none */
     bool asked;
     struct everywhere *waits, **tail; /* tail NULL: nothing ever waited */
+    /* The questions that the running command and the running join have left open; NULL: none. */
+    struct everywhere *open, *follows;
 };
+
+/* A copy of a command whose question is open, for the slow log. The views of its arguments follow, then their bytes. */
+struct open_call {
+    struct request rq;
+    size_t bytes;
+    uint64_t ticks;
+    struct bytes argv[];
+};
+
+/* ---- the time of a command includes what is done for it after it has returned */
+
+void everywhere__call_begins(struct worker *w)
+{
+    struct again *a = part_state(w, again);
+    a->open = NULL;
+}
+
+bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks)
+{
+    struct again *a = part_state(w, again);
+    struct everywhere *e = a->open;
+    a->open = NULL;
+    if (e == NULL || e->begin == NULL || (rq->spec->flags & CMD_SKIP_SLOWLOG)) return false;
+    assert(e->call == NULL && e->asker == w->index);
+    size_t bytes = sizeof(struct open_call) + rq->argc * sizeof(struct bytes) +
+                   message__args_bytes(rq->argv, rq->argc);
+    struct open_call *call = e->call = mem_alloc(MEM_REPLY, bytes);
+    uint8_t *args = (uint8_t *)(call->argv + rq->argc);
+    *call = (struct open_call){.rq = *rq, .bytes = bytes, .ticks = ticks};
+    message__write_args(args, rq->argv, rq->argc);
+    message__read_args(args, call->argv, rq->argc);
+    call->rq.argv = call->argv;
+    call->rq.key.name = bytes_view(NULL, 0);
+    return true;
+}
+
+void worker_answer_took(struct everywhere *e, uint64_t ticks)
+{
+    atomic_fetch_add_explicit(&e->ticks, ticks, memory_order_relaxed);
+}
+
+/* The join of e has run. If it has asked again, `follows` carries the call on. */
+static void count_join(struct worker *w, const struct everywhere *e, struct everywhere *follows,
+                       uint64_t ticks, size_t reply_bytes)
+{
+    struct open_call *call = e->call;
+    if (call == NULL) return;
+    assert(worker_is_held(w));
+    call->ticks += ticks + atomic_load_explicit(&e->ticks, memory_order_relaxed);
+    if (follows != NULL) {
+        follows->call = call;
+        return;
+    }
+    const struct conn *running = w->running;
+    struct for_conn running_for = w->running_for;
+    worker_runs_for(
+        w, (struct for_conn){.id = e->conn_id, .index = e->conn_index, .home = (uint16_t)w->index});
+    dispatch__count_call(w, &call->rq, call->ticks, reply_bytes);
+    w->running = running;
+    w->running_for = running_for;
+    mem_free(MEM_REPLY, call, call->bytes);
+}
 
 /* ---- where the connection is */
 
@@ -28,12 +92,15 @@ static struct everywhere *everywhere_new(const struct call *call, everywhere_joi
     e->left = answers;
     struct again *a = part_state(c->worker, again);
     if (a->joins != NULL) {
+        a->follows = e;
+        if (a->open == a->joins) a->open = e;
         a->asked = true;
         e->in_exec = a->joins->in_exec;
         e->element = a->joins->element;
         e->pend = a->joins->pend;
         return e;
     }
+    a->open = e;
     e->in_exec = c->in_exec;
     e->element = c->exec_element;
     e->pend = c->in_exec ? c->exec_pend : conn_pend(c, 1, NULL);
@@ -185,6 +252,26 @@ void worker_answer(struct worker *w, struct everywhere *e)
 
 /* ---- the answer */
 
+/* True: the join has asked again. */
+static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
+{
+    struct again *a = part_state(w, again);
+    struct bytes parts[SHARDS_MAX];
+    for (uint32_t i = 0; i < e->count; i++)
+        parts[i] = buf_bytes(&e->out[i]);
+    a->joins = e;
+    a->asked = false;
+    a->follows = NULL;
+    uint64_t begin_ticks = clock_ticks();
+    e->join(call, e->arg, parts, e->count);
+    uint64_t ticks = clock_ticks() - begin_ticks;
+    a->joins = NULL;
+    if (a->open == e) a->open = NULL;
+    w->shard.ticks = clock_ticks(); /* the next command of this pass is not blamed for it */
+    count_join(w, e, a->follows, ticks, call->reply->out->len);
+    return a->asked;
+}
+
 void everywhere__part_done(struct worker *w, struct everywhere *e)
 {
     assert(worker_is_held(w) && e->asker == w->index && e->left > 0);
@@ -196,17 +283,9 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
         .out = &joined, .proto = c != NULL ? c->session.proto : 2, .muted = c == NULL};
     struct call call = {
         .spec = e->spec, .reply = &reply, .conn = c, .db = c != NULL ? c->session.db : 0};
-    struct bytes parts[SHARDS_MAX];
-    for (uint32_t i = 0; i < e->count; i++)
-        parts[i] = buf_bytes(&e->out[i]);
     bool unknown = atomic_load_explicit(&e->unknown, memory_order_relaxed);
     reply.muted |= unknown;
-    struct again *a = part_state(w, again);
-    a->joins = e;
-    a->asked = false;
-    e->join(&call, e->arg, parts, e->count);
-    bool asked = a->asked;
-    a->joins = NULL;
+    bool asked = run_join(w, e, &call);
     if (unlikely(unknown)) buf_add(&joined, OUTCOME_UNKNOWN, sizeof OUTCOME_UNKNOWN - 1);
     if (c != NULL && !asked && !(c->flags & CONN_CLOSING)) {
         if (e->in_exec)

@@ -71,12 +71,14 @@ static void run_granted(struct worker *w, void *arg, bool refused)
 {
     struct step *s = arg;
     assert(worker_is_held(w) && s->shards == UINT64_C(1) << w->index);
+    uint64_t ticks = clock_ticks();
     worker_runs_for(w, s->asker);
     if (refused)
         reply_error(&s->reply, ERR_WAIT_NOMEM);
     else
         run(s, w);
     worker_runs_for_nobody(w);
+    worker_answer_took(s->ask, clock_ticks() - ticks);
     worker_answer_gated(w, s->ask, shard_gate(&w->shard));
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }

@@ -433,9 +433,11 @@ struct answering {
 static bool answer_slice(struct answering *a, uint32_t budget_us)
 {
     a->answer.cancelled = atomic_load_explicit(a->cancelled, memory_order_relaxed);
-    if (a->host->engine->answer(a->host->state, &a->answer, budget_us)) return true;
-    a->done(a->shard, a->ctx);
-    return false;
+    uint64_t begin_ticks = clock_ticks();
+    bool more = a->host->engine->answer(a->host->state, &a->answer, budget_us);
+    a->shard->ticks = clock_ticks(); /* the next command of this pass is not blamed for it */
+    a->done(a->shard, a->ctx, a->shard->ticks - begin_ticks, !more);
+    return more;
 }
 
 static void push_answering(struct engines *all, struct answering *a)

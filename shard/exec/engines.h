@@ -36,9 +36,9 @@ bool engines_save(struct shard *s, engines_told *told, void *to);
 /* Drops all of that, logged. On all shards in one transaction. */
 void engines_clear(struct shard *s);
 
-/* This shard's part of an answer: `done` is called when all of it is in `out`, there and then or from a later turn of
- * the reactor. Question, out and `cancelled`, which any thread may set, stay until then. */
-typedef void engine_answered(struct shard *s, void *ctx);
+/* This shard's part of an answer: `done` is called after each slice with its duration, there and then or from a later turn of
+ * the reactor; `last`: all of it is in `out`. Question, out and `cancelled`, which any thread may set, stay until then. */
+typedef void engine_answered(struct shard *s, void *ctx, uint64_t ticks, bool last);
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
                          const bool *hidden_slots, const _Atomic bool *cancelled, struct buf *out,
                          engine_answered *done, void *ctx);

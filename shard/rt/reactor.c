@@ -16,11 +16,15 @@
 #include "shard/rt/reactor.h"
 
 #include <sched.h>
+#include <time.h>
 
 #include "shard/base/assert.h"
 #include "shard/base/limits.h"
 
 #define PASS_CPU_EVERY 64
+#define LONG_TURN_NS 1000000u
+/* The CPU clock is read after this long. A tick is a nanosecond or less. */
+#define CPU_READ_TICKS LONG_TURN_NS
 /* Tasks get at most this share of a turn; with requests waiting the next pass comes soon enough. */
 #define TASKS_TOTAL_US (4 * TASK_SLICE_US)
 /* No sleep is longer: a clock or a wake that fails shows as a late timer, not as a dead core. */
@@ -39,9 +43,18 @@ static inline void cpu_relax(void)
 
 #define PAUSES 2000u /* some 50 µs; then the CPU may be needed by the one that is waited for */
 
+/* The other thread is in a long command or waits for its disk. Each nap is longer, so waking late adds little to the wait. */
+static void nap(uint32_t naps)
+{
+    struct timespec time = {.tv_nsec = naps < 100 ? (long)naps * 10000 : 1000000};
+    (void)nanosleep(&time, NULL);
+}
+
 void reactor_pause(uint32_t *spins)
 {
-    if (++*spins > PAUSES)
+    if (++*spins > REACTOR_PAUSES_AWAKE)
+        nap(*spins - REACTOR_PAUSES_AWAKE);
+    else if (*spins > PAUSES)
         (void)sched_yield();
     else
         cpu_relax();
@@ -152,11 +165,36 @@ static uint32_t sleep_turn(struct reactor *r)
     return count;
 }
 
-static void measured_pass(struct reactor *r)
+static void work(struct reactor *r)
+{
+    r->handler.pass(r->handler.ctx);
+    timer_advance(r->timers, reactor_mono_ms(r));
+    r->tasks_ran = r->tasks.count > 0;
+    (void)task_run(&r->tasks, TASKS_TOTAL_US);
+}
+
+static void measured_work(struct reactor *r)
 {
     uint64_t before = clock_thread_cpu_ns();
-    r->handler.pass(r->handler.ctx);
+    work(r);
     stat_add(&r->pass_cpu, clock_thread_cpu_ns() - before);
+}
+
+/* Sampling would miss a rare stall, and reading the CPU clock in every turn is too expensive. So it is read once in a while, and
+ * always after a turn that took long. The turns between the last reading and this one are taken to have used the CPU all the
+ * time, which is less than a millisecond. Completions of the io are covered too. */
+static void look_for_stall(struct reactor *r, uint64_t now_ticks)
+{
+    uint64_t now_ns = clock_thread_cpu_ns();
+    uint64_t spent_ns = now_ns - r->cpu_read_ns;
+    uint64_t earlier_ns = clock_ticks_to_ns(r->turn_end_ticks - r->cpu_read_ticks);
+    bool is_first = r->cpu_read_ns == 0;
+    r->cpu_read_ns = now_ns;
+    r->cpu_read_ticks = now_ticks;
+    if (is_first || spent_ns < earlier_ns + LONG_TURN_NS) return;
+    uint64_t turn_ns = spent_ns - earlier_ns;
+    if (turn_ns > r->pass_cpu.max_ns) stat_set(&r->pass_cpu.max_ns, turn_ns);
+    if (r->on_long_turn != NULL) r->on_long_turn(r, turn_ns);
 }
 
 void reactor_turn(struct reactor *r, bool may_sleep)
@@ -166,12 +204,12 @@ void reactor_turn(struct reactor *r, bool may_sleep)
     reactor_read_clocks(r);
     stat_bump(&r->turns, 1);
     if (count > 0 && r->pass_cpu_every != 0 && r->turns % r->pass_cpu_every == 0)
-        measured_pass(r);
+        measured_work(r);
     else
-        r->handler.pass(r->handler.ctx);
-    timer_advance(r->timers, reactor_mono_ms(r));
-    r->tasks_ran = r->tasks.count > 0;
-    (void)task_run(&r->tasks, TASKS_TOTAL_US);
+        work(r);
+    uint64_t now_ticks = clock_ticks();
+    if (now_ticks - r->cpu_read_ticks >= CPU_READ_TICKS) look_for_stall(r, now_ticks);
+    r->turn_end_ticks = now_ticks;
 }
 
 void reactor_run(struct reactor *r)

@@ -45,7 +45,12 @@ struct reactor {
     uint64_t spin_ns; /* spent spinning for answers, the turn that ended it not counted */
     uint32_t
         pass_cpu_every; /* measure every n-th pass with work: reading the CPU clock is a system call */
-    struct stat_histogram pass_cpu; /* own thread CPU time of the measured passes */
+    /* The thread's CPU time in the measured turns. Its maximum covers every turn of a millisecond or more. */
+    struct stat_histogram pass_cpu;
+    /* clock_ticks() at the end of the last turn; and when the CPU clock was read last, with what it showed. */
+    uint64_t turn_end_ticks, cpu_read_ticks, cpu_read_ns;
+    /* NULL, or called at the end of a turn that took the thread a millisecond or more. */
+    void (*on_long_turn)(struct reactor *r, uint64_t cpu_ns);
 };
 
 void reactor_init(struct reactor *r, uint32_t core, struct io *io, const struct clock *clock,
@@ -77,7 +82,9 @@ static inline bool reactor_owed(const struct reactor *r)
 {
     return r->tasks.count > 0 || r->io->asked;
 }
-/* Waits a little, more than a little when it has waited long. *spins begins at 0. */
+/* One step of waiting for another thread: spins at first, then yields, and after REACTOR_PAUSES_AWAKE steps sleeps, for up to a
+ * millisecond. *spins begins at 0. */
+#define REACTOR_PAUSES_AWAKE 4096u
 void reactor_pause(uint32_t *spins);
 /* Wall clock: expiry, LRU, what clients see. It may jump, so timers do not run on it. */
 static inline int64_t reactor_now_ms(const struct reactor *r)

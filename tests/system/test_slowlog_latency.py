@@ -1,14 +1,18 @@
 """SLOWLOG and LATENCY, on one shard and on several."""
+import pathlib
+import re
 import socket
 import struct
 import time
 
 import pytest
 
+from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import DEBUG, Pair
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.slots import key_on, shards_of
+from moonlib.together import until, until_at_rest
 
 SHARDS = [1, 2, 4]
 LONG_EDGES_US = [(((1 << 26) + (1 << 19) << k) - 1) // 1000 for k in range(10)]  # 67633, 135266, …
@@ -395,3 +399,72 @@ def test_the_acl_log_keeps_secrets(moon, client):
         assert c.call_raw("MIGRATE", "127.0.0.1", 0, "", 0, 1, "KEYS", "k", "AUTH", "hush").startswith(b"-NOPERM")
     assert b"(redacted)" in client.call("ACL", "LOG", 1)[0]
     client.call("ACL", "DELUSER", "mover")
+
+
+# ---- stalls
+
+def busy_seconds(node, waiting_too=False):
+    """CPU time of all shards' threads. One that spins on a busy machine mostly waits for a CPU."""
+    tasks = [task for task in pathlib.Path(f"/proc/{node.pid}/task").iterdir() if (task / "comm").read_text().startswith("shard-")]
+    return sum(int(word) for task in tasks for word in (task / "schedstat").read_text().split()[:1 + waiting_too]) / 1e9
+
+
+def longest_pass_seconds(c):
+    return max(map(float, re.findall(rb"pass_max_usec=([0-9.]+)", c.call("INFO", "shards")))) / 1e6
+
+
+def test_a_search_is_logged_once_with_all_the_time_it_took(moon, client):
+    query = [b"FT.AGGREGATE", b"stalls", b"*", b"GROUPBY", b"1", b"@n", b"REDUCE", b"COUNT", b"0", b"SORTBY", b"1", b"@n", b"LIMIT", b"0", b"1"]
+    nothing(client)
+    client.call("FT.CREATE", "stalls", "SCHEMA", "n", "NUMERIC", "SORTABLE")
+    client.call("EVAL", "for i = 1, 60000 do redis.call('HSET', 'd' .. i, 'n', i * 7919 % 60013) end", 0)
+    until(lambda: client.pipeline([("FT.SEARCH", "stalls", "*", "LIMIT", 0, 0)]) == [[60000]])
+    until_at_rest(moon.pid)
+    everything(client)
+    before = busy_seconds(moon)
+    client.call(*query)
+    spent = busy_seconds(moon) - before
+    ((_, _, micros, words, peer, _),) = [entry for entry in client.call("SLOWLOG", "GET") if entry[3][0] == query[0]]
+    client.call("FT.DROPINDEX", "stalls")
+    assert (words, peer) == (query, address(client)) and micros / 1e6 > spent / 2
+
+
+def test_every_long_iteration_shows_in_the_maximum(moon, client):
+    for _ in range(3):
+        client.call("CONFIG", "RESETSTAT")
+        before = busy_seconds(moon)
+        client.call("EVAL", "for i = 1, 5e6 do end", 0)
+        longest = longest_pass_seconds(client)
+        assert longest > (busy_seconds(moon) - before) / 3
+
+
+def test_many_short_commands_in_one_iteration_are_a_latency_event(moon):
+    with moon.client() as c:
+        def stalls():
+            c.pipeline([("EVAL", "for i = 1, 2e5 do end", 0)] * 120)
+            return c.call("LATENCY", "HISTORY", "event-loop")
+
+        c.call("CONFIG", "SET", "latency-monitor-threshold", "20")
+        samples = until(stalls)
+        c.call("CONFIG", "SET", "latency-monitor-threshold", "0")
+        assert samples[0][1] >= 20 and c.call("LATENCY", "RESET", "event-loop") == 1
+
+
+def test_a_shard_that_waits_for_the_disk_of_another_sleeps(faulty):
+    f = faulty(2, "everysec", DEBUG)
+    pair = Pair(f.node)
+    writer, mover = pair.on(0), pair.on(1)
+    f.tell("stall", log=0)
+    writer.send(encode(["SET", pair.a, 1]))
+    until_at_rest(f.node.pid)
+    mover.send(encode(["RENAME", pair.a, pair.b]))  # pauses all shards
+    until_at_rest(f.node.pid)
+
+    def rests():
+        before = busy_seconds(f.node, waiting_too=True)
+        time.sleep(0.2)
+        return busy_seconds(f.node, waiting_too=True) - before < 0.1
+
+    until(rests)
+    f.heal()
+    assert writer.read_raw() == mover.read_raw() == b"+OK\r\n"
