@@ -1,4 +1,4 @@
-"""MGET, EXISTS and TOUCH over several shards speak for no key while nothing interferes (node/collect.c): they must
+"""MGET, EXISTS and TOUCH over several shards speak for no key while nothing interferes (node/dispatch/gather.c): they must
 answer as one shard does, see one moment, and keep the order of their connection."""
 import random
 import re
