@@ -8,6 +8,11 @@ READS = {
 }
 
 
+def read_of(kind, key):
+    """A value of an engine is known by its digest."""
+    return (READS[kind][0], key, *READS[kind][1:]) if kind in READS else ("DEBUG", "DIGEST-VALUE", key)
+
+
 def text(v):
     return v.decode("latin-1")
 
@@ -15,7 +20,7 @@ def text(v):
 def shaped(kind, held):
     if kind == "string":
         return text(held)
-    if kind == "stream":
+    if kind == "stream" or kind not in READS:
         return held
     items = [text(v) for v in held]
     if kind == "set":
@@ -58,7 +63,7 @@ def contents(client, databases=16):
         keys = client.call("KEYS", "*")
         kinds = [kind.decode() for kind in client.pipeline([("TYPE", key) for key in keys])]
         times = client.pipeline([("PEXPIRETIME", key) for key in keys])
-        held = client.pipeline([(READS[kind][0], key, *READS[kind][1:]) for key, kind in zip(keys, kinds)])
+        held = client.pipeline([read_of(kind, key) for key, kind in zip(keys, kinds)])
         for key, kind, time, value in zip(keys, kinds, times, held):
             entry = found[f"{db}/{text(key)}"] = {"type": kind, "expires": time, "value": shaped(kind, value)}
             if kind == "stream":

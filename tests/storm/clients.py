@@ -1,0 +1,114 @@
+"""Clients that send drawn commands: plain, in MULTI, in a script, in a TXN, and bound to a workspace."""
+import random
+import threading
+import time
+
+from grammar import TAGS, Draw
+from moonlib.resp import HANG_SECONDS, Disconnected, ReplyError
+from moonlib.together import until
+from recipes import HEARD
+
+LEDGER_DB = 2  # Drawn commands stay in databases 0 and 1.
+RUN_EACH = """local at = 1
+while at <= #ARGV do redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end"""
+
+
+def note_reply(draw, request, reply):
+    for name in HEARD:
+        if reply and reply != b"QUEUED" and not isinstance(reply, ReplyError) and request[:name.count(" ") + 1] == name.split():
+            draw.heard[name] = request, reply
+
+
+def errors_in(reply):
+    if isinstance(reply, list):
+        return [error for item in reply for error in errors_in(item)]
+    return [reply] if isinstance(reply, ReplyError) else []
+
+
+class StormClient(threading.Thread):
+    """Each of its MULTIs begins and ends with an INCR of a key of its own: the ledger, which shows one that was lost or cut."""
+
+    def __init__(self, world, number, seed, workspace=None):
+        super().__init__(name=f"client {number}", daemon=True)
+        self.world, self.workspace = world, workspace
+        self.draw, self.rng = Draw(world.table, seed), random.Random(seed)
+        self.ledger = [f"ledger:{number}:{end}" + (TAGS[number % len(TAGS)] if world.is_cluster else "") for end in ("first", "last")]
+        self.confirmed = self.unknown = 0
+        self.count = 0
+        self.done, self.error, self.connection, self.last = False, None, None, None
+        self.db = 0
+
+    def run(self):
+        try:
+            while not self.done:
+                self.serve_one_connection()
+        except BaseException as error:
+            self.error = error
+
+    def serve_one_connection(self):
+        kills, began = self.world.kills, time.monotonic()
+        try:
+            with self.world.connect(self.rng) as self.connection:
+                self.db = 0
+                if self.workspace is not None:
+                    until(lambda: self.send([("WS", "AUTH", self.workspace)]) == [b"OK"])
+                while not self.done:
+                    began = time.monotonic()
+                    self.draw.tag = self.rng.choice(TAGS) if self.world.is_cluster else None
+                    self.rng.choice([self.plain, self.plain, self.multi, self.script, self.txn])()
+        except (Disconnected, OSError) as error:
+            assert time.monotonic() - began < HANG_SECONDS, f"no answer to {self.last!r:.3000}: {error}"
+            assert kills % 2 or kills != self.world.kills, f"the node closed the connection after {self.last!r:.3000}: {error}"
+            time.sleep(0.01)
+
+    def send(self, requests):
+        self.last = requests
+        replies = self.connection.pipeline(requests)
+        for request, reply in zip(requests, replies):
+            note_reply(self.draw, request, reply)
+            for error in errors_in(reply):
+                assert not error.text.startswith(self.world.forbidden_errors), f"{request!r:.300} was answered {error}"
+        return replies
+
+    def some(self):
+        commands = [self.draw.command() for _ in range(self.rng.randint(1, 8))]
+        self.count += len(commands)
+        return commands
+
+    def plain(self):
+        if not self.world.is_cluster and self.rng.random() < 0.05:
+            db = self.rng.randint(0, 1)
+            self.db = db if self.send([("SELECT", db)]) == [b"OK"] else self.db
+        self.send(self.some())
+
+    def entry(self, key):
+        return [("INCR", key)] if self.world.is_cluster else [("SELECT", LEDGER_DB), ("INCR", key), ("SELECT", self.db)]
+
+    def multi(self):
+        if self.workspace is not None:
+            self.send([("MULTI",), *self.some(), ("EXEC",)])
+            return
+        self.draw.tag = self.draw.tag and self.ledger[0][-3:]
+        first, last = map(self.entry, self.ledger)
+        self.unknown += 1
+        if self.send([("MULTI",)]) != [b"OK"]:
+            return
+        reply = self.send([*first, *self.some(), *last, ("EXEC",)])[-1]
+        if isinstance(reply, list):
+            self.unknown -= 1
+            self.confirmed += not errors_in(reply[:len(first)])
+
+    def script(self):
+        words = [word for command in self.some() for word in (len(command), *command)]
+        self.send([("EVAL", RUN_EACH, 1, self.draw.key("s"), *words)])
+
+    def txn(self):
+        if self.send([("TXN", "BEGIN")]) == [b"OK"]:
+            publish = [("MQ", "PUBLISH", self.draw.key("q"), "f", 1)] if self.rng.random() < 0.1 else []
+            self.send([*self.some(), *publish])
+            self.send([("TXN", "COMMIT" if self.rng.random() < 0.9 else "ABORT")])
+
+    def check_ledger(self, first, last):
+        assert first == last, f"{self.name}: {first} transactions began, {last} ended"
+        assert self.confirmed <= first <= self.confirmed + self.unknown, \
+            f"{self.name}: {first} transactions were applied, {self.confirmed} confirmed, {self.unknown} uncertain"

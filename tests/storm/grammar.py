@@ -1,0 +1,160 @@
+"""Draws valid commands from the syntax that the node itself reports in COMMAND DOCS, so a new command joins by itself.
+
+An argument is drawn by its name from WORDS. A command whose arguments depend on each other has a line in recipes.py."""
+import random
+import struct
+
+from recipes import LEFT_OUT, RECIPES, WEIGHTS
+
+GROUPS_LEFT_OUT = {"server", "connection", "cluster", "transactions", "cdc"}  # The clients and the events use these.
+ALSO_DRAWN = {"flushdb", "swapdb", "dbsize", "memory|usage"}
+DEFINITIONS = {"search", "temporal", "workspace", "scripting", "server"}  # Their writes without a key change all shards.
+KINDS = {"string": "s", "bitmap": "s", "hyperloglog": "p", "hash": "h", "list": "l", "set": "t", "sorted-set": "z", "geo": "g",
+         "stream": "x", "vector_set": "v", "graph": "n", "queue": "q", "search": "u"}
+TAGS = ("{a}", "{b}", "{c}", "{d}")
+LONG_SECONDS, YEAR_2100 = 100_000, 4102444800
+MEMBERS = ("a", "b", "c", "1", "2", "-7", "m" * 70, b"\x00\xff")
+TEXTS = ("red fox", "green frog", "red", "7", "1.5", "", "v" * 300, "w" * 5000)
+COUNTERS = {"numkeys", "numfields", "numids", "num-vertices"}
+
+
+def one_of(*choices):
+    return lambda d: d.rng.choice(choices)
+
+
+def between(low, high):
+    return lambda d: d.rng.randint(low, high)
+
+
+def stream_id(d):
+    return f"{d.rng.randint(1, 12)}-0"
+
+
+def word(d):
+    return d.rng.choice(("red", "fox", "frog"))
+
+
+# By the name of an argument, or by "group name" where a name means something else. A time is either over before the copies are
+# compared, or not for days.
+WORDS = {
+    "seconds": one_of(0, *range(LONG_SECONDS, LONG_SECONDS + 9)),
+    "milliseconds": one_of(1, 20, *range(LONG_SECONDS * 1000, LONG_SECONDS * 1000 + 4)),
+    "unix-time-seconds": one_of(1, *range(YEAR_2100, YEAR_2100 + 9)),
+    "unix-time-milliseconds": one_of(1, *range(YEAR_2100 * 1000, YEAR_2100 * 1000 + 9)),
+    "timeout": one_of(0.002), "cursor": one_of(0), "db": between(0, 1), "destination-db": between(0, 1),
+    "index1": between(0, 1), "index2": between(0, 1), "start": between(-3, 3), "stop": between(-3, 3), "end": between(-3, 3),
+    "index": between(-3, 3), "offset": between(0, 40), "bit": between(0, 1), "bitmap value": between(0, 1),
+    "encoding": one_of("u8", "i5"), "min": one_of("-inf", 0, "(1"), "max": one_of("+inf", 5, "(3"),
+    "score": one_of(0, 1, 2.5, -1, "inf", 1766714400987), "longitude": one_of(13.3, 13.4, 15.1), "latitude": one_of(38.1, 37.5),
+    "radius": one_of(1, 500), "float": one_of(0.1, -2), "lowerbound": one_of(-50), "upperbound": one_of(50),
+    "value": one_of(*TEXTS), "member": one_of(*MEMBERS), "element": one_of(*MEMBERS), "pivot": one_of(*MEMBERS),
+    "member1": one_of(*MEMBERS), "member2": one_of(*MEMBERS), "field": one_of("text", "tag", "f", "other"),
+    "pattern": one_of("*", "*1*", "h:*"), "type": one_of("hash", "KNOWS"), "group": one_of("g", "g", "g2"), "consumer": one_of("ann", "bob"),
+    "id": stream_id, "stream-id": stream_id, "last-id": one_of("13-0", "14-0"), "lastid": stream_id, "max-deleted-id": one_of("1-0"),
+    "stream start": one_of("-", "3-0"), "stream end": one_of("+", "9-0"), "threshold": between(0, 6), "min-idle-time": one_of(0),
+    "entries-added": one_of(50), "idmp-duration": one_of(86400), "ifdeq-digest": one_of("0" * 16), "ifdne-digest": one_of("0" * 16),
+    "channel": word, "shardchannel": lambda d: d.key("c"), "word": word, "text": word, "search start": one_of("r", "f"),
+    "search index": one_of("hashes", "second", "alias"), "alias": one_of("alias"), "dictionary": one_of("words"),
+    "search field": one_of("tag"), "search query": one_of("*", "red", "@tag:{red}", "@number:[1 5]", "fo*", "-frog"), "dialect": one_of(2),
+    "search group": word, "attributes": one_of('{"year": 7}', ""), "vector_set start": one_of("-"),
+    "vector_set end": one_of("+"), "graph id": between(0, 5), "graph source": between(0, 5), "graph target": between(0, 5),
+    "graph start": between(0, 5), "graph field": one_of("embedding"), "label": one_of("Person", "City"), "property": one_of("name", "age"),
+    "vector": lambda d: d.vector(), "blob": lambda d: d.vector(), "similarity": one_of(0.1), "alpha": one_of(0.5),
+    "library-name": one_of("storm", "second"), "library-name-pattern": one_of("*"), "sha1": one_of("0" * 40),
+}
+
+
+def text_of(docs, field):
+    return docs.get(field, b"").decode()
+
+
+class Table:
+    """The commands that are drawn, by their full names."""
+
+    def __init__(self, client, definitions=True):
+        """`client` speaks RESP3. Without `definitions` nothing is drawn that changes all shards."""
+        self.docs = {}
+        for name, docs in client.call("COMMAND", "DOCS").items():
+            self.docs.update((full.decode(), own) for full, own in docs.get(b"subcommands", {name: docs}).items())
+        assert not (unknown := {*LEFT_OUT, *RECIPES, *WEIGHTS} - self.docs.keys()), f"recipes.py names no commands: {unknown}"
+        self.names = [name for name in sorted(self.docs) if self.is_drawn(name) and (definitions or not self.defines(client, name))]
+        self.weights = [WEIGHTS.get(name, 1) for name in self.names]
+
+    def is_drawn(self, name):
+        if name in LEFT_OUT or name.endswith("|help"):
+            return False
+        return name in ALSO_DRAWN or text_of(self.docs[name], b"group") not in GROUPS_LEFT_OUT
+
+    def defines(self, client, name):
+        ((_, _, flags, _, _, _, _, _, key_specs, _),) = client.call("COMMAND", "INFO", name)
+        return text_of(self.docs[name], b"group") in DEFINITIONS and b"write" in flags and not key_specs
+
+
+class Draw:
+    """One client's source of commands."""
+
+    def __init__(self, table, seed):
+        self.table, self.rng = table, random.Random(seed)
+        self.group = None
+        self.tag = None  # Set: all keys are of one slot, as a cluster demands.
+        self.heard = {}  # The last replies that later commands use, by command: recipes.HEARD
+
+    def chance(self, probability):
+        return self.rng.random() < probability
+
+    def one(self, *choices):
+        return self.rng.choice(choices)
+
+    def key(self, kind=None):
+        """Mostly of the kind that the command wants."""
+        kind = kind or KINDS.get(self.group) or self.one(*KINDS.values())
+        if self.chance(0.01):
+            kind = self.one(*KINDS.values())
+        return f"{kind}:{self.rng.randint(1, 2)}{self.tag or self.one(*TAGS[:2])}"
+
+    def vector(self):
+        return struct.pack("<4f", *(self.rng.randint(1, 9) for _ in range(4)))
+
+    def word(self, name):
+        return WORDS[name](self)
+
+    def command(self, name=None):
+        name = name or self.rng.choices(self.table.names, self.table.weights)[0]
+        docs = self.table.docs[name]
+        self.group = text_of(docs, b"group")
+        arguments = RECIPES[name](self) if name in RECIPES else self.sequence(docs.get(b"arguments", []))
+        return [*name.upper().split("|"), *arguments]
+
+    def sequence(self, arguments):
+        """A number that counts the items after it is set when they are drawn."""
+        words, counter = [], None
+        for argument in arguments:
+            items = self.items(argument)
+            if counter is not None and b"multiple" in argument.get(b"flags", ()) and b"token" not in argument:
+                words[-1] = len(items) if counter in COUNTERS else sum(map(len, items))
+            name = text_of(argument, b"name")
+            counter = name if items and (name in COUNTERS or name == "count") else None
+            words += [word for item in items for word in item]
+        return words
+
+    def items(self, argument):
+        flags, token = argument.get(b"flags", ()), [text_of(argument, b"token")] if b"token" in argument else []
+        if token == ["SKIPINITIALSCAN"] or (b"optional" in flags and not self.chance(0.25)):
+            return []  # SKIPINITIALSCAN leaves out what a restart indexes.
+        count = self.rng.randint(1, 3) if b"multiple" in flags else 1
+        if token in (["BLOCK"], ["TIMEOUT"]):
+            return [[*token, 2 if token == ["BLOCK"] else 30_000]]
+        return [(token if i == 0 or b"multiple_token" in flags else []) + self.value(argument) for i in range(count)]
+
+    def value(self, argument):
+        kind, name = text_of(argument, b"type"), text_of(argument, b"name")
+        if kind == "pure-token":
+            return []
+        if kind == "block":
+            return self.sequence(argument[b"arguments"])
+        if kind == "oneof":
+            return [word for item in self.items(self.one(*argument[b"arguments"])) for word in item]
+        draw = WORDS.get(f"{self.group} {name}", None if kind == "key" else WORDS.get(name))
+        if draw is None:
+            return [self.key() if kind == "key" else self.rng.randint(1, 4)]
+        return [draw(self)]
