@@ -28,6 +28,7 @@ struct message {
 };
 
 struct delivery {
+    struct worker *worker;
     enum channel_kind kind;
     struct bytes channel, payload; /* the latter as a bulk string */
 };
@@ -48,8 +49,10 @@ static void write_message(struct buf *wire, const struct page *p, const struct d
 }
 
 /* The protocols differ by the first byte. */
-static void tell_page(struct worker *w, const struct page *p, const struct delivery *d)
+static void tell_page(void *delivery, const struct page *p)
 {
+    const struct delivery *d = delivery;
+    struct worker *w = d->worker;
     struct buf *wire = &pubsub_of(w)->heard;
     const struct entry *e;
     bool bound = false;
@@ -66,26 +69,19 @@ static void tell_page(struct worker *w, const struct page *p, const struct deliv
     if (wire->cap > KEEP_BYTES) buf_free(wire);
 }
 
-static void tell_patterns(struct worker *w, struct delivery d)
-{
-    const struct book *book = subscribers_book(w, CHANNEL_PATTERN);
-    d.kind = CHANNEL_PATTERN;
-    for (uint32_t i = 0; i < book->chains; i++)
-        for (const struct page *p = book->chain[i]; p != NULL; p = p->next)
-            if (channel_matches(CHANNEL_PATTERN, page_name(p), d.channel)) tell_page(w, p, &d);
-}
-
 static void hear(struct worker *w, struct bytes body)
 {
     struct message m;
     memcpy(&m, body.data, sizeof m);
     size_t channel_at = sizeof m + m.channel_at, payload_at = channel_at + m.channel_len + 2;
-    struct delivery d = {.kind = m.kind,
+    struct delivery d = {.worker = w,
+                         .kind = m.kind,
                          .channel = bytes_view(body.data + channel_at, m.channel_len),
                          .payload = bytes_view(body.data + payload_at, body.len - payload_at)};
-    const struct page *p = book_find(subscribers_book(w, m.kind), m.hash, d.channel);
-    if (p != NULL) tell_page(w, p, &d);
-    if (m.kind == CHANNEL_PLAIN) tell_patterns(w, d);
+    const struct page *p = subscribers_find(w, m.kind, m.hash, d.channel);
+    if (p != NULL) tell_page(&d, p);
+    d.kind = CHANNEL_PATTERN;
+    if (m.kind == CHANNEL_PLAIN) subscribers_matching(w, d.kind, d.channel, tell_page, &d);
 }
 
 uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,

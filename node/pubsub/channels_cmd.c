@@ -44,20 +44,21 @@ static void subscribe(struct call *c, enum channel_kind kind)
     }
 }
 
+struct leaving {
+    struct call *call;
+    enum channel_kind kind;
+};
+
+static void confirm_left(void *ctx, struct bytes name)
+{
+    const struct leaving *l = ctx;
+    confirm(l->call, l->kind, "unsubscribe", &name);
+}
+
 static void unsubscribe_all(struct call *c, enum channel_kind kind)
 {
-    struct conn *conn = call_conn(c);
-    if (channel_count(conn, kind) == 0) confirm(c, kind, "unsubscribe", NULL);
-    struct buf name;
-    buf_init(&name, MEM_REPLY);
-    while (channel_count(conn, kind) > 0) {
-        name.len = 0;
-        buf_add_bytes(&name, channel_some(conn, kind));
-        struct bytes view = buf_bytes(&name);
-        (void)channel_unsubscribe(conn, kind, view);
-        confirm(c, kind, "unsubscribe", &view);
-    }
-    buf_free(&name);
+    if (channel_count(call_conn(c), kind) == 0) confirm(c, kind, "unsubscribe", NULL);
+    channel_leave_kind(call_conn(c), kind, confirm_left, &(struct leaving){c, kind});
 }
 
 static void unsubscribe(struct call *c, enum channel_kind kind)
@@ -206,7 +207,7 @@ static const struct cmd_spec pubsub_subs[] = {
 };
 static const struct cmd_spec rows[] = {
     {.name = "PSUBSCRIBE", .run_conn = run_psubscribe, .arity = -2, ONE_PUSH_EACH, .preset = PRESET_ADMIN, .workspace = IN_WS_ALL, .rights = NEEDS_PATTERNS, .since = "2.0.0", .complexity = "O(N), N the number of patterns", .summary = "Listens to all channels that match one of the patterns.", .syntax = "pattern [pattern ...]"},
-    {.name = "PUBLISH", .run_conn = channel__publish, .arity = 3, SEND, .preset = PRESET_ADMIN, .txn = IN_TXN_MESSAGE, .workspace = IN_WS_FIRST, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_PUBLISH, .rights = NEEDS_CHANNEL, .since = "2.0.0", .complexity = "O(N+M), N the number of subscribers and M that of all patterns", .summary = "Sends a message to all who listen to a channel; returns how many.", .syntax = "channel message"},
+    {.name = "PUBLISH", .run_conn = channel__publish, .arity = 3, SEND, .preset = PRESET_ADMIN, .txn = IN_TXN_MESSAGE, .workspace = IN_WS_FIRST, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_PUBLISH, .rights = NEEDS_CHANNEL, .since = "2.0.0", .complexity = "O(N+M), N the number of subscribers and M that of the patterns whose literal beginning and end fit", .summary = "Sends a message to all who listen to a channel; returns how many.", .syntax = "channel message"},
     {.name = "PUBSUB", .arity = -2, .group = "pubsub", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .since = "2.8.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about channels.", .syntax = "", .subs = pubsub_subs, .subs_count = COUNT_OF(pubsub_subs)},
     {.name = "PUNSUBSCRIBE", .run_conn = run_punsubscribe, .arity = -1, ONE_PUSH_EACH, .preset = PRESET_ADMIN, .workspace = IN_WS_ALL, .since = "2.0.0", .complexity = "O(N), N the number of patterns", .summary = "Ends listening by patterns, or by all.", .syntax = "[pattern [pattern ...]]"},
     {.name = "SPUBLISH", .run_conn = channel__spublish, .arity = 3, SEND, .keys = {1, 1, 1}, .key_flags = KEY_NOT_KEY, .preset = PRESET_ADMIN, .txn = IN_TXN_MESSAGE, .workspace = IN_WS_FIRST, .proxy = VIA_ANY_NODE, .script = IN_SCRIPT_PUBLISH, .rights = NEEDS_CHANNEL, .since = "7.0.0", .complexity = "O(N), N the number of subscribers", .summary = "Sends a message to all who listen to a shard channel; returns how many.", .syntax = "shardchannel message"},

@@ -10,15 +10,44 @@
 
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
-#include "shard/base/glob.h"
+#include "node/pubsub/matcher.h"
 #include "shard/base/hash.h"
+
+/* ---- names of one kind */
+
+struct names {
+    struct book book;
+    struct matcher matcher; /* of patterns and prefixes */
+};
+
+static bool is_matched(enum channel_kind kind)
+{
+    return kind == CHANNEL_PATTERN || kind == CHANNEL_KEYS;
+}
+
+/* NULL: no memory. A page without subscribers is new. */
+static struct page *open_name(struct names *n, enum channel_kind kind, uint64_t hash,
+                              struct bytes name)
+{
+    struct page *p = book_open(&n->book, hash, name);
+    if (p == NULL || p->who.count > 0 || !is_matched(kind)) return p;
+    if (matcher_add(&n->matcher, kind == CHANNEL_PATTERN, p)) return p;
+    book_close(&n->book, p);
+    return NULL;
+}
+
+static void close_name(struct names *n, enum channel_kind kind, struct page *p)
+{
+    if (is_matched(kind)) matcher_drop(&n->matcher, kind == CHANNEL_PATTERN, p);
+    book_close(&n->book, p);
+}
 
 /* ---- the register: worker + 1 → subscribers there */
 
 #define SHELVES 16u /* publishers seldom meet at one lock */
 struct shelf {
     _Alignas(64) pthread_rwlock_t lock;
-    struct book book;
+    struct names names;
 };
 #define SHELF                                                                                      \
     {                                                                                              \
@@ -28,11 +57,10 @@ static struct shelf shelves[CHANNEL_KINDS][SHELVES] = {
     [0 ... CHANNEL_KINDS - 1] = {[0 ... SHELVES - 1] = SHELF}};
 static _Atomic uint64_t totals[CHANNEL_KINDS]; /* names in it */
 
-/* All patterns and prefixes are on one: each is looked at for each name. */
+/* All patterns, and all prefixes, are on one shelf, so that one matcher has them. */
 static struct shelf *shelf_of(enum channel_kind kind, uint64_t hash)
 {
-    bool matches = kind == CHANNEL_PATTERN || kind == CHANNEL_KEYS;
-    return &shelves[kind][matches ? 0 : hash >> 60];
+    return &shelves[kind][is_matched(kind) ? 0 : hash >> 60];
 }
 static_assert(SHELVES == 1u << (64 - 60), "the hash has a shelf");
 
@@ -40,7 +68,7 @@ static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint
 {
     struct shelf *s = shelf_of(kind, hash);
     (void)pthread_rwlock_wrlock(&s->lock);
-    struct page *p = book_open(&s->book, hash, name);
+    struct page *p = open_name(&s->names, kind, hash, name);
     if (p != NULL) {
         if (p->who.count == 0) atomic_fetch_add_explicit(&totals[kind], 1, memory_order_seq_cst);
         if (!idset_add(&p->who, worker + 1, 1)) idset_find(&p->who, worker + 1)->with++;
@@ -53,17 +81,18 @@ static void strike(enum channel_kind kind, const struct page *mine, uint32_t wor
 {
     struct shelf *s = shelf_of(kind, mine->hash);
     (void)pthread_rwlock_wrlock(&s->lock);
-    struct page *p = book_find(&s->book, mine->hash, page_name(mine));
+    struct page *p = book_find(&s->names.book, mine->hash, page_name(mine));
     if (--idset_find(&p->who, worker + 1)->with == 0) (void)idset_drop(&p->who, worker + 1);
     if (p->who.count == 0) {
-        book_close(&s->book, p);
+        close_name(&s->names, kind, p);
         atomic_fetch_sub_explicit(&totals[kind], 1, memory_order_relaxed);
     }
     (void)pthread_rwlock_unlock(&s->lock);
 }
 
-static void add_page(struct audience *a, const struct page *p)
+static void add_page(void *audience, const struct page *p)
 {
+    struct audience *a = audience;
     const struct entry *e;
     for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
         a->subscribers += e->with;
@@ -76,15 +105,9 @@ void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, str
     if (channels_total(kind) == 0) return;
     struct shelf *s = shelf_of(kind, hash);
     (void)pthread_rwlock_rdlock(&s->lock);
-    const struct page *p = book_find(&s->book, hash, name);
+    const struct page *p = book_find(&s->names.book, hash, name);
     if (p != NULL) add_page(a, p);
     (void)pthread_rwlock_unlock(&s->lock);
-}
-
-bool channel_matches(enum channel_kind kind, struct bytes name, struct bytes text)
-{
-    if (kind == CHANNEL_PATTERN) return glob_match(name, text, false);
-    return name.len <= text.len && bytes_equal(name, bytes_view(text.data, name.len));
 }
 
 void audience_add_matching(struct audience *a, enum channel_kind kind, struct bytes text)
@@ -92,9 +115,7 @@ void audience_add_matching(struct audience *a, enum channel_kind kind, struct by
     if (channels_total(kind) == 0) return;
     struct shelf *s = shelf_of(kind, 0);
     (void)pthread_rwlock_rdlock(&s->lock);
-    for (uint32_t i = 0; i < s->book.chains; i++)
-        for (const struct page *p = s->book.chain[i]; p != NULL; p = p->next)
-            if (channel_matches(kind, page_name(p), text)) add_page(a, p);
+    matcher_each(&s->names.matcher, kind == CHANNEL_PATTERN, text, add_page, a);
     (void)pthread_rwlock_unlock(&s->lock);
 }
 
@@ -115,8 +136,8 @@ void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes 
     for (uint32_t k = 0; k < SHELVES; k++) {
         struct shelf *s = &shelves[kind][k];
         (void)pthread_rwlock_rdlock(&s->lock);
-        for (uint32_t i = 0; i < s->book.chains; i++)
-            for (const struct page *p = s->book.chain[i]; p != NULL; p = p->next)
+        for (uint32_t i = 0; i < s->names.book.chains; i++)
+            for (const struct page *p = s->names.book.chain[i]; p != NULL; p = p->next)
                 each(ctx, page_name(p));
         (void)pthread_rwlock_unlock(&s->lock);
     }
@@ -124,18 +145,30 @@ void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes 
 
 /* ---- subscriptions */
 
-struct subscribers {                 /* of a worker */
-    struct book book[CHANNEL_KINDS]; /* connection's id → its index */
+struct subscribers {                   /* of a worker */
+    struct names names[CHANNEL_KINDS]; /* connection's id → its index */
 };
 struct subscriptions { /* of a connection: addresses of pages of its worker's books */
     struct idset of[CHANNEL_KINDS];
     uint64_t waited; /* which of its requests has */
 };
 
-struct book *subscribers_book(const struct worker *w, enum channel_kind kind)
+static struct names *names_of(const struct worker *w, enum channel_kind kind)
 {
     struct subscribers *s = part_state(w, subscribers);
-    return &s->book[kind];
+    return &s->names[kind];
+}
+
+const struct page *subscribers_find(const struct worker *w, enum channel_kind kind, uint64_t hash,
+                                    struct bytes name)
+{
+    return book_find(&names_of(w, kind)->book, hash, name);
+}
+
+void subscribers_matching(const struct worker *w, enum channel_kind kind, struct bytes text,
+                          void (*each)(void *ctx, const struct page *p), void *ctx)
+{
+    matcher_each(&names_of(w, kind)->matcher, kind == CHANNEL_PATTERN, text, each, ctx);
 }
 
 static struct subscriptions *subscriptions_of(const struct conn *c) /* NULL: none so far */
@@ -166,13 +199,13 @@ bool channel_waits_once(struct conn *c)
 
 enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, struct bytes name)
 {
-    struct book *book = subscribers_book(c->worker, kind);
+    struct names *names = names_of(c->worker, kind);
     uint64_t hash = hash_bytes(name);
-    struct page *p = book_open(book, hash, name);
+    struct page *p = open_name(names, kind, hash, name);
     if (p == NULL) return CHANNEL_NOMEM;
     if (idset_find(&p->who, c->id) != NULL) return CHANNEL_HAD;
     if (!enter(kind, hash, name, c->worker->index)) {
-        if (p->who.count == 0) book_close(book, p);
+        if (p->who.count == 0) close_name(names, kind, p);
         return CHANNEL_NOMEM;
     }
     if (subscriptions_of(c) == NULL)
@@ -183,12 +216,12 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
     return CHANNEL_NEW;
 }
 
+/* The connection's own set no longer has p. */
 static void leave(struct conn *c, enum channel_kind kind, struct page *p)
 {
-    (void)idset_drop(&subscriptions_of(c)->of[kind], (uintptr_t)p);
     (void)idset_drop(&p->who, c->id);
     strike(kind, p, c->worker->index);
-    if (p->who.count == 0) book_close(subscribers_book(c->worker, kind), p);
+    if (p->who.count == 0) close_name(names_of(c->worker, kind), kind, p);
 }
 
 static void forget_if_none(struct conn *c)
@@ -204,23 +237,12 @@ static void forget_if_none(struct conn *c)
 bool channel_unsubscribe(struct conn *c, enum channel_kind kind, struct bytes name)
 {
     if (subscriptions_of(c) == NULL) return false;
-    struct page *p = book_find(subscribers_book(c->worker, kind), hash_bytes(name), name);
+    struct page *p = book_find(&names_of(c->worker, kind)->book, hash_bytes(name), name);
     if (p == NULL || idset_find(&p->who, c->id) == NULL) return false;
+    (void)idset_drop(&subscriptions_of(c)->of[kind], (uintptr_t)p);
     leave(c, kind, p);
     forget_if_none(c);
     return true;
-}
-
-static struct page *some_page(struct conn *c, enum channel_kind kind)
-{
-    uint32_t i = 0;
-    const struct entry *e = idset_next(&subscriptions_of(c)->of[kind], &i);
-    return (struct page *)(uintptr_t)e->id;
-}
-
-struct bytes channel_some(struct conn *c, enum channel_kind kind)
-{
-    return page_name(some_page(c, kind));
 }
 
 void channel_each_of(const struct conn *c, enum channel_kind kind,
@@ -232,18 +254,27 @@ void channel_each_of(const struct conn *c, enum channel_kind kind,
         each(ctx, page_name((const struct page *)(uintptr_t)e->id));
 }
 
-void channel_leave_kind(struct conn *c, enum channel_kind kind)
+void channel_leave_kind(struct conn *c, enum channel_kind kind,
+                        void (*left)(void *ctx, struct bytes name), void *ctx)
 {
     if (subscriptions_of(c) == NULL) return;
-    while (subscriptions_of(c)->of[kind].count > 0)
-        leave(c, kind, some_page(c, kind));
+    struct idset *own = &subscriptions_of(c)->of[kind];
+    const struct idset all = *own; /* only the count changes until the end */
+    const struct entry *e;
+    for (uint32_t i = 0; (e = idset_next(&all, &i)) != NULL;) {
+        struct page *p = (struct page *)(uintptr_t)e->id;
+        own->count--;
+        if (left != NULL) left(ctx, page_name(p));
+        leave(c, kind, p);
+    }
+    idset_free(own);
     forget_if_none(c);
 }
 
 static void channel_leave_all(struct conn *c)
 {
     for (uint32_t kind = 0; kind < CHANNEL_KINDS; kind++)
-        channel_leave_kind(c, kind);
+        channel_leave_kind(c, kind, NULL, NULL);
 }
 
 /* ---- the part */

@@ -13,10 +13,11 @@ enum channel_outcome { CHANNEL_NEW, CHANNEL_HAD, CHANNEL_NOMEM };
 enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, struct bytes name);
 bool channel_unsubscribe(struct conn *c, enum channel_kind kind, struct bytes name);
 uint32_t channel_count(const struct conn *c, enum channel_kind kind); /* its subscriptions */
-struct bytes channel_some(struct conn *c, enum channel_kind kind);    /* one of its; there is one */
 void channel_each_of(const struct conn *c, enum channel_kind kind,
                      void (*each)(void *ctx, struct bytes name), void *ctx);
-void channel_leave_kind(struct conn *c, enum channel_kind kind);
+/* `left`, unless it is NULL, is called for each name once channel_count() no longer counts it. */
+void channel_leave_kind(struct conn *c, enum channel_kind kind,
+                        void (*left)(void *ctx, struct bytes name), void *ctx);
 bool channel_any(const struct conn *c); /* it gets messages: prefixes do not count */
 bool channel_waits_once(
     struct conn *c); /* true once for each request of c, if it has subscriptions */
@@ -33,8 +34,10 @@ struct audience {
 void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, struct bytes name);
 /* Patterns, or prefixes, that match the text. */
 void audience_add_matching(struct audience *a, enum channel_kind kind, struct bytes text);
-bool channel_matches(enum channel_kind kind, struct bytes name, struct bytes text);
-/* On w's thread: who has subscribed, connection's id → its index. */
-struct book *subscribers_book(const struct worker *w, enum channel_kind kind);
+/* On w's thread: the pages of these names, which hold connection's id → its index. NULL: it has no subscriber here. */
+const struct page *subscribers_find(const struct worker *w, enum channel_kind kind, uint64_t hash,
+                                    struct bytes name);
+void subscribers_matching(const struct worker *w, enum channel_kind kind, struct bytes text,
+                          void (*each)(void *ctx, const struct page *p), void *ctx);
 
 #endif

@@ -235,6 +235,7 @@ void tracking_hear_key(struct worker *w, struct bytes body)
 struct change_seen {
     struct bytes key;
     uint64_t by;
+    const struct page *prefix;
 };
 
 static int by_key(const void *a, const void *b)
@@ -270,16 +271,14 @@ static struct change_seen *changes_of(struct worker *w, uint32_t *count_out)
     return list;
 }
 
-/* An array of those that begin so and were not changed by `except`. False: there are none. */
-static bool write_keys(struct buf *out, const struct change_seen *list, uint32_t n,
-                       struct bytes prefix, uint64_t except)
+/* An array of those that were not changed by `except`. False: there are none. */
+static bool write_keys(struct buf *out, const struct change_seen *list, uint32_t n, uint64_t except)
 {
     struct reply reply = {.out = out, .proto = 3};
     int64_t count = 0;
     out->len = 0;
     struct reply_later later = reply_later(&reply, '*');
     for (uint32_t i = 0; i < n; i++) {
-        if (!channel_matches(CHANNEL_KEYS, prefix, list[i].key)) continue;
         if (except != 0 && list[i].by == except) continue;
         reply_bulk(&reply, list[i].key);
         count++;
@@ -295,38 +294,57 @@ static void tell_page(struct worker *w, const struct page *p, const struct chang
     const struct entry *e;
     buf_init(&all, MEM_REPLY);
     buf_init(&others, MEM_REPLY);
-    bool any = write_keys(&all, list, n, page_name(p), 0);
+    bool any = write_keys(&all, list, n, 0);
     for (uint32_t i = 0; any && (e = idset_next(&p->who, &i)) != NULL;) {
         struct conn *c = w->conns[e->with];
         if (!(tracking_of(c)->how & TRACKING_NOLOOP))
             tell(c, buf_bytes(&all));
-        else if (write_keys(&others, list, n, page_name(p), c->id))
+        else if (write_keys(&others, list, n, c->id))
             tell(c, buf_bytes(&others));
     }
     buf_free(&all);
     buf_free(&others);
 }
 
-static int by_name(const void *a, const void *b)
+static int by_prefix(const void *a, const void *b)
 {
-    const struct page *const *x = a;
-    const struct page *const *y = b;
-    return bytes_compare(page_name(*x), page_name(*y));
+    const struct change_seen *x = a;
+    const struct change_seen *y = b;
+    if (x->prefix == y->prefix) return by_key(x, y);
+    return bytes_compare(page_name(x->prefix), page_name(y->prefix));
+}
+
+struct matches {
+    struct change_seen change;
+    struct buf all; /* struct change_seen: a change for each of its prefixes */
+};
+
+static void add_match(void *ctx, const struct page *prefix)
+{
+    struct matches *m = ctx;
+    m->change.prefix = prefix;
+    buf_add(&m->all, &m->change, sizeof m->change);
 }
 
 static void tell_changes(struct worker *w)
 {
     struct arena_mark mark = arena_mark(&w->args);
-    const struct book *book = subscribers_book(w, CHANNEL_KEYS);
-    const struct page **pages = arena_alloc(&w->args, book->pages * sizeof *pages);
-    uint32_t n, count = 0;
-    const struct change_seen *list = changes_of(w, &n);
-    for (uint32_t i = 0; i < book->chains; i++)
-        for (const struct page *p = book->chain[i]; p != NULL; p = p->next)
-            pages[count++] = p;
-    if (count > 1) qsort(pages, count, sizeof *pages, by_name);
-    for (uint32_t i = 0; i < count; i++)
-        tell_page(w, pages[i], list, n);
+    struct matches m = {.all.tag = MEM_REPLY};
+    uint32_t n;
+    struct change_seen *list = changes_of(w, &n);
+    for (uint32_t i = 0; i < n; i++) {
+        m.change = list[i];
+        subscribers_matching(w, CHANNEL_KEYS, m.change.key, add_match, &m);
+    }
+    list = (void *)m.all.data;
+    n = (uint32_t)(m.all.len / sizeof *list);
+    if (n > 1) qsort(list, n, sizeof *list, by_prefix);
+    for (uint32_t from = 0, to = 0; from < n; from = to) {
+        while (to < n && list[to].prefix == list[from].prefix)
+            to++;
+        tell_page(w, list[from].prefix, list + from, to - from);
+    }
+    buf_free(&m.all);
     arena_rewind(&w->args, mark);
 }
 
@@ -433,7 +451,7 @@ void tracking_leave(struct conn *c)
     struct tracking *t = tracking_of(c);
     if (t == NULL) return;
     set_reader(c, false);
-    channel_leave_kind(c, CHANNEL_KEYS);
+    channel_leave_kind(c, CHANNEL_KEYS, NULL, NULL);
     mem_free(MEM_CONN, t, sizeof *t);
     c->part[CONN_PART(tracking)] = NULL;
     if (atomic_fetch_sub_explicit(&tracking_clients, 1, memory_order_relaxed) == 1)

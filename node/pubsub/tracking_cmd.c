@@ -112,7 +112,8 @@ static const char *check_modes(const struct tracking *now, const struct asked *a
 
 static bool overlap(struct bytes a, struct bytes b)
 {
-    return channel_matches(CHANNEL_KEYS, a, b) || channel_matches(CHANNEL_KEYS, b, a);
+    a.len = b.len = a.len < b.len ? a.len : b.len;
+    return bytes_equal(a, b);
 }
 
 struct clash {
