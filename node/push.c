@@ -75,20 +75,26 @@ void push_let_go(struct worker *w, struct push *list)
     w->owes_publish = true;
 }
 
+/* A worker gets its pushes all at once: it joins those of one command into one message (CLIENT TRACKING BCAST). */
 static void send_ready(struct push_work *work)
 {
-    struct push *p = work->ready;
+    struct inbox_link *first[SHARDS_MAX], *last[SHARDS_MAX];
     uint64_t to = 0;
+    for (struct push *p = work->ready; p != NULL; p = p->next) {
+        if (to >> p->to & 1)
+            p->link.next = last[p->to];
+        else
+            first[p->to] = &p->link;
+        last[p->to] = &p->link;
+        to |= UINT64_C(1) << p->to;
+    }
     work->ready = NULL;
     work->ready_tail = &work->ready;
-    while (p != NULL) {
-        struct push *next = p->next; /* p may be gone as soon as it is in the list */
-        to |= UINT64_C(1) << p->to;
-        inbox_add(&push_work(node.workers[p->to])->in, &p->link);
-        p = next;
+    for (; to != 0; to &= to - 1) {
+        struct worker *w = node.workers[__builtin_ctzll(to)];
+        inbox_add_all(&push_work(w)->in, first[w->index], last[w->index]);
+        reactor_wake(&w->shard.reactor);
     }
-    for (; to != 0; to &= to - 1)
-        reactor_wake(&node.workers[__builtin_ctzll(to)]->shard.reactor);
 }
 
 void push_publish(struct worker *w)

@@ -15,14 +15,21 @@ struct inbox {
     _Atomic(struct inbox_link *) newest;
 };
 
-/* Ordered before the wake that follows (seq_cst, as mailbox_publish). */
-static inline void inbox_add(struct inbox *in, struct inbox_link *link)
+/* Adds several, which are taken together. Each is linked to the one before it, from `last` back to `first`. */
+static inline void inbox_add_all(struct inbox *in, struct inbox_link *first,
+                                 struct inbox_link *last)
 {
     struct inbox_link *newest = atomic_load_explicit(&in->newest, memory_order_relaxed);
     do
-        link->next = newest;
-    while (!atomic_compare_exchange_weak_explicit(&in->newest, &newest, link, memory_order_seq_cst,
+        first->next = newest;
+    while (!atomic_compare_exchange_weak_explicit(&in->newest, &newest, last, memory_order_seq_cst,
                                                   memory_order_relaxed));
+}
+
+/* Ordered before the wake that follows (seq_cst, as mailbox_publish). */
+static inline void inbox_add(struct inbox *in, struct inbox_link *link)
+{
+    inbox_add_all(in, link, link);
 }
 
 /* Safe before sleeping. */
