@@ -75,7 +75,7 @@ void queue_run_pop(struct exec *x)
     if (b.count == 0) {
         if (block_ms < 0)
             reply_array(x->reply, 0);
-        else if (!exec_wait_any(x, (enum value_type)queue_type.id, 2, 1))
+        else if (!exec_wait_in_line(x, (enum value_type)queue_type.id, 2))
             reply_null_array(x->reply);
     } else if (exec_reserve(x, x->argv[2].len + (size_t)b.count * QUEUE_EFFECT_BYTES) &&
                exec_claim(x)) {

@@ -22,6 +22,7 @@ struct wait_key {
     struct wait_key *ready_next;
     bool ready;     /* in the list of ready keys */
     bool taken;     /* by waiters_take_ready() */
+    bool mixed;     /* not all in the queue wait for the same type */
     uint32_t round; /* counts how often it was taken; never 0 then */
     uint32_t anys;  /* who are told when it is gone */
     uint64_t hash;
@@ -99,12 +100,15 @@ static void free_if_unused(struct waiters *ws, struct wait_key *k)
 
 /* ---- who waits */
 
+/* Both lists have it, so the search ends with the shorter one. */
 static struct wait_entry *entry_of(const struct waiting *who, const struct wait_key *k)
 {
-    struct wait_entry *e = who->entries;
-    while (e != NULL && e->key != k)
-        e = e->of_waiting;
-    return e;
+    struct wait_entry *own = who->entries, *queued = k->head;
+    for (; own != NULL && queued != NULL; own = own->of_waiting, queued = queued->next) {
+        if (own->key == k) return own;
+        if (queued->who == who) return queued;
+    }
+    return NULL;
 }
 
 bool waiters_try_add(struct waiters *ws, struct waiting *who, const struct db_key *key,
@@ -120,6 +124,7 @@ bool waiters_try_add(struct waiters *ws, struct waiting *who, const struct db_ke
     }
     *e = (struct wait_entry){
         .link = k->tail, .of_waiting = who->entries, .key = k, .who = who, .place = place};
+    k->mixed = k->head != NULL && (k->mixed || k->head->who->type != who->type);
     *k->tail = e;
     k->tail = &e->next;
     who->entries = e;
@@ -254,6 +259,11 @@ void waiters_pass(struct wait_key *k, const struct waiting *who)
     e->link = k->tail;
     *k->tail = e;
     k->tail = &e->next;
+}
+
+bool waiters_are_alike(const struct wait_key *k)
+{
+    return !k->mixed;
 }
 
 void waiters_release(struct waiters *ws, struct wait_key *k)

@@ -49,6 +49,8 @@ struct db_key waiters_address(const struct wait_key *k); /* borrows the name of 
 struct waiting *waiters_first(const struct wait_key *k, enum value_type type, uint32_t *place_out);
 /* There was nothing for the first one, who goes on waiting: those behind are looked at. Once all were, the order is as before. */
 void waiters_pass(struct wait_key *k, const struct waiting *who);
+/* All in the key's queue wait for the same type. */
+bool waiters_are_alike(const struct wait_key *k);
 void waiters_release(struct waiters *ws, struct wait_key *k);
 void waiters_put_back(struct waiters *ws, struct wait_key *k);
 

@@ -27,6 +27,13 @@ bool exec_wait_any(struct exec *x, enum value_type type, uint32_t first, uint32_
     return true;
 }
 
+bool exec_wait_in_line(struct exec *x, enum value_type type, uint32_t place)
+{
+    if (!exec_wait_any(x, type, place, 1)) return false;
+    x->wait->drained = true;
+    return true;
+}
+
 bool exec_keep(struct exec *x, struct bytes data)
 {
     if (x->wait == NULL || exec_kept(x).len > 0) return true;

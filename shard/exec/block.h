@@ -43,6 +43,7 @@ struct block_run {
     bool lost;             /* somebody else does: what was replied is void */
     bool waits;            /* nothing was there: for these keys, of this type */
     bool waits_any;        /* or for them to go */
+    bool drained;          /* nothing is there for others who wait for this type, either */
     enum value_type type;
     uint32_t first, count;
     struct bytes kept;    /* if there is no waiter yet: to be its */

@@ -243,6 +243,8 @@ MUST_CHECK bool exec_wait(struct exec *x, enum value_type type, uint32_t first, 
 void exec_wait_keys(const struct exec *x, uint32_t *first, uint32_t *count);
 /* The same for one who is also to run again when a key is gone, or holds another type. */
 MUST_CHECK bool exec_wait_any(struct exec *x, enum value_type type, uint32_t first, uint32_t count);
+/* The same for a key whose waiters all compete for the same things: if there is nothing for this one, the rest are not run. */
+MUST_CHECK bool exec_wait_in_line(struct exec *x, enum value_type type, uint32_t place);
 /* What a command that waits wants to find when it runs again: a copy is kept. Before exec_wait(); false: no memory, replied.
  * exec_kept() is empty in the first run. */
 MUST_CHECK bool exec_keep(struct exec *x, struct bytes data);

@@ -184,8 +184,11 @@ static bool may_write(struct shard *s, const struct request *rq)
     return journal_reserve(s->journal, shard_log_bytes(rq)) == RC_OK;
 }
 
-/* The command of p again, with the key at `place` alone. Others may have taken it meanwhile. False: it goes on waiting. */
-static bool serve(struct shard *s, struct waiter_part *p, uint32_t place, const struct db_key *key)
+enum outcome { ANSWERED, WAITS, ALL_WAIT };
+
+/* The command of p again, with the key at `place` alone. Others may have taken it meanwhile. */
+static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place,
+                          const struct db_key *key)
 {
     const struct request *rq = &p->waiter->rq;
     struct block_run run = {.waiter = p->waiter, .from = place, .until = place + 1};
@@ -210,7 +213,7 @@ static bool serve(struct shard *s, struct waiter_part *p, uint32_t place, const 
     if (run.waits) {
         /* For others the key's value is enough. */
         assert(rq->spec->spread == SPREAD_WAIT_READ || rq->spec->spread == SPREAD_JOB);
-        return false;
+        return run.drained ? ALL_WAIT : WAITS;
     }
     shard_unwait(s, p);
     if (unlikely(reply.errored) && run.claimed) {
@@ -218,10 +221,10 @@ static bool serve(struct shard *s, struct waiter_part *p, uint32_t place, const 
         shard_count_error(s, s->served.data, s->served.len);
     }
     s->on_served(s, p, run.claimed ? &s->served : NULL);
-    return true;
+    return ANSWERED;
 }
 
-enum served { SERVED, KEPT, NOT_NOW };
+enum served { SERVED, DRAINED, KEPT, NOT_NOW };
 
 static enum served move(struct shard *s, struct wait_key *k, const struct db_key *key,
                         struct waiter_part *p)
@@ -258,7 +261,9 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     if (rq->spec->spread != SPREAD_JOB && !may_write(s, rq)) return NOT_NOW;
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (unlikely(!sched_is_empty(&s->sched)) && !has_source(s, k, key->hash)) return KEPT;
-    if (!serve(s, p, place, key)) waiters_pass(k, &p->in);
+    enum outcome outcome = serve(s, p, place, key);
+    if (outcome == ALL_WAIT && waiters_are_alike(k)) return DRAINED;
+    if (outcome != ANSWERED) waiters_pass(k, &p->in);
     return SERVED;
 }
 
@@ -275,7 +280,7 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
         if (who == NULL) return SERVED;
         struct waiter_part *p = container_of(who, struct waiter_part, in);
         enum served s = serve_next(sh, k, &key, p, place);
-        if (s != SERVED) return s;
+        if (s != SERVED) return s == DRAINED ? SERVED : s;
     }
 }
 
