@@ -196,34 +196,108 @@ static void pop_all(struct exec *x, struct change *c)
     changes_were(x, popped);
 }
 
+/* Open addressing over the addresses of members, which stay where they are in a table while it is read. */
+static bool is_drawn_first(const uint8_t **seen, uint64_t mask, struct bytes member)
+{
+    for (uint64_t i = (uintptr_t)member.data * UINT64_C(0x9e3779b97f4a7c15) >> 32;; i++) {
+        if (seen[i & mask] == member.data) return false;
+        if (seen[i & mask] != NULL) continue;
+        seen[i & mask] = member.data;
+        return true;
+    }
+}
+
+typedef void member_drawn(struct exec *x, struct bytes member, void *ctx);
+
+/* False: no memory to remember what was drawn; nothing was. */
+static bool draw_few(struct exec *x, const struct record *r, uint64_t count, member_drawn *drawn,
+                     void *ctx)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    uint64_t places = 4;
+    while (places < 2 * count)
+        places *= 2;
+    const uint8_t **seen = mem_try_zalloc(MEM_EXEC, places * sizeof *seen);
+    if (seen == NULL) return false;
+    while (count > 0) {
+        struct bytes member = set_random(r, x->rng, tmp);
+        if (!is_drawn_first(seen, places - 1, member)) continue;
+        drawn(x, member, ctx);
+        count--;
+    }
+    mem_free(MEM_EXEC, seen, places * sizeof *seen);
+    return true;
+}
+
+/* `count` different members: by drawing again when few of a table are wanted, else by walking once and taking each
+ * with the chance that is left (selection sampling, Knuth 3.4.2 S). */
+static void draw_distinct(struct exec *x, const struct record *r, uint64_t count,
+                          member_drawn *drawn, void *ctx)
+{
+    struct set_iter it;
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes member;
+    uint64_t left = set_len(r);
+    bool few = record_encoding(r) == ENC_HASHTABLE && count <= left / 8;
+    if (few && draw_few(x, r, count, drawn, ctx)) return;
+    set_iter_start(r, &it);
+    while (count > 0 && set_iter_next(&it, tmp, &member)) {
+        if (rng_below(x->rng, left--) >= count) continue;
+        drawn(x, member, ctx);
+        count--;
+    }
+}
+
 #define POP_CHUNK 256u
 
-/* Some of them, in units of at most POP_CHUNK members. */
-static void pop_some(struct exec *x, struct change *c, uint64_t count)
+struct popped {
+    struct buf members; /* each after its length, a size_t */
+    bool nomem;
+};
+
+static void keep_popped(struct exec *x, struct bytes member, void *ctx)
 {
-    struct bytes args[POP_CHUNK + 1];
-    char tmp[NUM_I64_TEXT_MAX];
-    uint64_t popped = count;
-    reply_set(x->reply, (int64_t)count);
+    struct popped *p = ctx;
+    (void)x;
+    p->nomem = p->nomem || !buf_try_room(&p->members, sizeof member.len + member.len);
+    if (p->nomem) return;
+    buf_add(&p->members, &member.len, sizeof member.len);
+    buf_add_bytes(&p->members, member);
+}
+
+/* In units of at most POP_CHUNK members. */
+static void remove_popped(struct exec *x, struct change *c, struct bytes members)
+{
+    struct bytes args[POP_CHUNK + 1] = {c->key.name};
     exec_log_group_begin(x);
-    while (count > 0) {
+    for (size_t at = 0; at < members.len;) {
         uint32_t n = 1;
-        args[0] = c->key.name;
-        struct arena_mark mark = arena_mark(x->scratch);
-        for (; n <= POP_CHUNK && count > 0; n++, count--) {
-            struct bytes member = set_random(c->e.record, x->rng, tmp);
-            uint8_t *own = arena_alloc(x->scratch, member.len + 1);
-            memcpy(own, member.data, member.len);
-            args[n] = bytes_view(own, member.len);
-            reply_bulk(x->reply, member);
+        for (; n <= POP_CHUNK && at < members.len; n++) {
+            memcpy(&args[n].len, members.data + at, sizeof args[n].len);
+            args[n].data = members.data + at + sizeof args[n].len;
+            at += sizeof args[n].len + args[n].len;
+            reply_bulk(x->reply, args[n]);
             (void)set_remove(&c->e.record, args[n]);
         }
         log_popped(x, c, args, n);
-        arena_rewind(x->scratch, mark);
     }
     exec_log_group_end(x);
-    (void)exec_commit(x, c, NOTIFY_SET, "spop");
-    changes_were(x, popped);
+}
+
+/* The members are drawn first, so that the log is asked for no more room than they take. */
+static void pop_some(struct exec *x, struct change *c, uint64_t count)
+{
+    struct popped p = {.members.tag = MEM_EXEC};
+    draw_distinct(x, c->e.record, count, keep_popped, &p);
+    if (p.nomem) {
+        exec_reply_nomem(x);
+    } else if (exec_reserve(x, p.members.len + (count / POP_CHUNK + 1) * (c->key.name.len + 64))) {
+        reply_set(x->reply, (int64_t)count);
+        remove_popped(x, c, buf_bytes(&p.members));
+        (void)exec_commit(x, c, NOTIFY_SET, "spop");
+        changes_were(x, count);
+    }
+    buf_free(&p.members);
 }
 
 static void run_spop(struct exec *x)
@@ -252,26 +326,21 @@ static void run_spop(struct exec *x)
         reply_set(x->reply, 0);
     else if ((uint64_t)count >= len)
         pop_all(x, &c);
-    else if (exec_reserve(x, value_bytes(c.e.record) + len * NUM_I64_TEXT_MAX))
+    else
         pop_some(x, &c, (uint64_t)count);
 }
 
-/* `count` different members: by drawing again when few are wanted, else by walking once and taking each
- * with the chance that is left (selection sampling, Knuth 3.4.2 S). */
+static void reply_drawn(struct exec *x, struct bytes member, void *ctx)
+{
+    (void)ctx;
+    reply_bulk(x->reply, member);
+}
+
 static void reply_distinct(struct exec *x, const struct record *r, uint64_t count)
 {
-    struct set_iter it;
-    char tmp[NUM_I64_TEXT_MAX];
-    struct bytes member;
-    uint64_t left = set_len(r);
-    if (count > left) count = left;
+    if (count > set_len(r)) count = set_len(r);
     reply_array(x->reply, (int64_t)count);
-    set_iter_start(r, &it);
-    while (count > 0 && set_iter_next(&it, tmp, &member)) {
-        if (rng_below(x->rng, left--) >= count) continue;
-        reply_bulk(x->reply, member);
-        count--;
-    }
+    draw_distinct(x, r, count, reply_drawn, NULL);
 }
 
 static bool random_count(struct exec *x, int64_t *count_out)
