@@ -11,4 +11,10 @@ static inline void changes_were(struct exec *x, uint64_t elements)
     if (unlikely(elements != 1)) stat_bump(&x->shard->stats.dirty, elements - 1);
 }
 
+/* Redis tells watchers and tracking clients of some writes that leave the value as it was. Nothing is logged. */
+static inline void changes_none_but_told(struct exec *x, const struct db_key *key)
+{
+    if (x->shard->watches.count != 0) watch_touch(&x->shard->watches, key, true);
+}
+
 #endif

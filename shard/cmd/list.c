@@ -278,7 +278,8 @@ static void run_ltrim(struct exec *x)
     uint64_t len = list_len(c.e.record);
     struct range keep = clamp_range(start, stop, len);
     if (keep.count == len) {
-        exec_notify(x, &c.key, NOTIFY_LIST, "ltrim"); /* as Redis, which tells it in any case */
+        changes_none_but_told(x, &c.key);
+        exec_notify(x, &c.key, NOTIFY_LIST, "ltrim");
     } else {
         list_drop(&c.e.record, LIST_TAIL, len - keep.first - keep.count);
         list_drop(&c.e.record, LIST_HEAD, keep.first);
@@ -526,6 +527,8 @@ static void move_round(struct exec *x, enum list_end from, enum list_end to)
         }
         exec_commit(x, &c, NOTIFY_LIST, NULL); /* no insert: cannot fail */
         log_move(x, &c, from, &c, to, element);
+    } else {
+        changes_none_but_told(x, &c.key);
     }
     exec_notify(x, &c.key, NOTIFY_LIST, push_event(to));
     exec_notify(x, &c.key, NOTIFY_LIST, pop_event(from));
