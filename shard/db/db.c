@@ -212,12 +212,18 @@ static void count_expiry(struct database *db, int64_t before_ms, int64_t after_m
     if (after_ms != -1) add_expiries(db, 1, (uint64_t)after_ms);
 }
 
+static void note_used(struct database *db, uint16_t slot)
+{
+    db->used[slot / GROUP_SLOTS / 64] |= UINT64_C(1) << slot / GROUP_SLOTS % 64;
+}
+
 static bool commit_insert(const struct keyspace *ks, struct database *db, const struct db_key *key,
                           struct db_entry *entry)
 {
     if (unlikely(db->slots == NULL) && !database_fill(db)) return false;
     struct table *t = &db->slots[key->slot];
     uint32_t buckets = t->buckets;
+    if (unlikely(buckets == 0)) note_used(db, key->slot);
     bool inserted = table_insert(t, key->hash, entry->record, db__hash_of, &entry->pos);
     if (unlikely(db->deadlines != NULL)) db__deadlines_follow(db, key->slot, buckets);
     if (!inserted) return false;
@@ -374,6 +380,7 @@ static void database_move(struct database *to, const struct database *from)
     to->counters = from->counters;
     to->groups = from->groups;
     to->deadlines = from->deadlines;
+    memcpy(to->used, from->used, sizeof to->used);
     to->bytes = from->bytes;
     to->walk = from->walk;
     stat_set(&to->keys, from->keys);
@@ -441,8 +448,11 @@ bool db_garbage_free_slice(struct db_garbage *g, uint32_t max_items)
     struct database *db = &g->db;
     if (unlikely(db->walk.open) && db__walk_step(g->ks, db, &max_items)) return false;
     if (unlikely(g->ks->walk.held != NULL)) return false; /* it may be one of these */
-    for (; g->slot < SLOT_COUNT; g->slot++) {
-        if (!garbage_slot(g, &max_items)) return false;
+    while (g->slot < SLOT_COUNT) {
+        uint32_t group = g->slot / GROUP_SLOTS;
+        bool used = db->used[group / 64] >> group % 64 & 1;
+        if (used && !garbage_slot(g, &max_items)) return false;
+        g->slot += used ? 1 : GROUP_SLOTS;
     }
     if (db->deadlines != NULL) db__deadlines_free(db->deadlines);
     mem_free(MEM_TABLE, db->slots, SLOT_COUNT * sizeof *db->slots);
@@ -502,6 +512,8 @@ static void swap_slot(struct database *a, struct database *b, uint16_t slot)
 {
     struct table table = a->slots[slot];
     if (table.root == 0 && b->slots[slot].root == 0) return;
+    note_used(a, slot);
+    note_used(b, slot);
     struct slot_totals of_a = totals_of(a, slot), of_b = totals_of(b, slot);
     add_totals(a, slot, &of_a, -1);
     add_totals(b, slot, &of_b, -1);

@@ -35,8 +35,10 @@ struct database {
     struct slot_counters *counters;
     uint64_t *groups;
     struct deadlines *deadlines; /* NULL: no expiry since then */
-    int64_t bytes;               /* sum over counters */
-    uint64_t keys;               /* this and what follows: stat_get() of other threads */
+    /* A bit for each group whose slots ever had a table. A flush reads no others: their pages were never touched. */
+    uint64_t used[GROUPS / 64];
+    int64_t bytes; /* sum over counters */
+    uint64_t keys; /* this and what follows: stat_get() of other threads */
     uint64_t expires;
     uint64_t timed;          /* hashes with times of fields */
     uint64_t expire_base_ms; /* the first expiry of those that are there */
