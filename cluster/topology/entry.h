@@ -63,6 +63,7 @@ struct topo_node_info {
     uint32_t flags;                    /* TOPO_NODE_… */
 };
 #define TOPO_NODE_NOFAILOVER 1u
+#define TOPO_NODE_READS_RENAME 2u /* its program knows that record of the WAL */
 
 enum topo_mode { TOPO_ASYNC = 1, TOPO_SYNC = 2, TOPO_SYNC_FSYNC = 3 };
 enum topo_cause { TOPO_FAILOVER = 1, TOPO_PLANNED = 2, TOPO_RESTART = 3, TOPO_RECOVER = 4 };

@@ -187,6 +187,17 @@ static void add_deletions(struct adding *a, const struct bytes *keys, uint32_t c
         ADD(a, 1, NULL, 0, WORD("DEL"), keys[i]);
 }
 
+/* The RENAME is about the new key. The DEL changes nothing after it, but tells a reader that sees only the old key. */
+static void add_rename(struct adding *a, const struct bytes *names)
+{
+    uint16_t old_slot = a->u.slot;
+    a->u.slot = slot_of_key(names[1]);
+    ADD(a, 2, names, 2, WORD("RENAME"));
+    a->u.slot = old_slot;
+    a->u.opcode = OP_DEL;
+    add_deletions(a, names, 1);
+}
+
 static void add_hpexpireat(struct adding *a, const struct bytes *args, uint32_t argc)
 {
     if (argc == 3)
@@ -209,6 +220,8 @@ static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc
     case OP_XTRIM: case OP_XDEL: case OP_XACK: case OP_XDELEX: case OP_XACKDEL:
         add_plain(a); return;
     case OP_DEL: add_deletions(a, args, argc); return;
+    case OP_RENAME: add_rename(a, args); return;
+    case OP_RENAMED: return;
     case OP_EFFECT: add_engine_change(a, args); return;
     case OP_HPEXPIREAT: add_hpexpireat(a, args, argc); return;
     case OP_XADD: add_xadd(a, args, argc); return;

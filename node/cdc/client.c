@@ -4,6 +4,7 @@
 #include "engines/cdc/images.h"
 #include "node/acl/acl.h"
 #include "node/cdc/cdc.h"
+#include "node/persistence/renames.h"
 #include "node/push.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/xxh3.h"
@@ -294,6 +295,7 @@ static bool open_part(struct worker *w)
 
 void cdc_settings_changed(void)
 {
+    if (cdc_opts.before_images) renames_keep_values();
     for (uint32_t i = 0; worker_self() != NULL && i < node.shards; i++)
         (void)open_part(node.workers[i]);
 }

@@ -157,6 +157,18 @@ static void reply_resp(struct reply *r, const struct event *e)
     }
 }
 
+bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes)
+{
+    for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size) {
+        const struct cdc_change *c = cdc_change_at(changes, i);
+        /* The next change is the DEL of the old key. */
+        if (c->opcode == OP_RENAME && c->scope == CHANGE_KEY && passes(view, c) &&
+            !passes(view, cdc_change_at(changes, i + c->size)))
+            return true;
+    }
+    return false;
+}
+
 uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
                         struct buf *changes)
 {

@@ -15,6 +15,8 @@ struct cdc_view {
     uint8_t prefix[CDC_PREFIX_MAX];
 };
 
+/* True if a key that the view leaves out was renamed to one that it shows, and the WAL has only the names. */
+bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes);
 /* Appends a reply for each change of this transaction that the view lets pass, and returns their number. */
 uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
                         struct buf *changes);

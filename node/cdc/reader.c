@@ -8,6 +8,7 @@
 
 #include "node/cdc/cdc.h"
 #include "node/persistence/late_log.h"
+#include "node/persistence/renames.h"
 #include "node/push.h"
 #include "shard/base/log.h"
 #include "shard/exec/replay.h"
@@ -89,6 +90,11 @@ static enum progress fail(struct cdc_job *job, enum rc rc)
 {
     close_feed(&job->feed);
     if (rc == RC_NOTFOUND) return end_with(job, ERR_CURSOR_TOO_OLD);
+    if (rc == RC_EXISTS)
+        return end_with(
+            job,
+            "CURSORTOOOLD before change capture was used, a key outside your filter was renamed "
+            "into it: run BGREWRITEAOF, empty your copy and read again from cursor 0");
     log_warning("cdc", "the log cannot be read: %s", rc_text(rc));
     if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the log: try again");
     return end_with(job, "IOERR the log cannot be read at that cursor: try again; if it stays so, "
@@ -105,6 +111,7 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         job->moved = true;
         reader.active_ms = reader.now_ms;
         if (!keeps) continue;
+        if (cdc_view_lacks_value(&job->rq.view, changes)) return RC_EXISTS;
         job->events +=
             cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes);
         if (job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES) break;
@@ -260,6 +267,7 @@ const char *cdc_reader_start(struct worker *w)
 {
     if (w->shard.journal == NULL || late_log_is_partial()) return ERR_NO_LOG;
     if (shared.set != NULL) return NULL;
+    renames_keep_values();
     if (node.shards == 1) {
         if (shared.listener.ctx == NULL) shard_on_log(&w->shard, &shared.listener);
         shared.listener.moved = note_safe_lsn;

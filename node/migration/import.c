@@ -26,7 +26,8 @@ static bool has_arguments(const struct shard *s, const struct journal_unit *u)
 static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
 {
     if (u->argc == 0 || !has_arguments(s, u)) return false;
-    for (uint32_t i = 0, keys = u->opcode == OP_DEL ? u->argc : 1; i < keys; i++)
+    bool all_are_keys = u->opcode == OP_DEL || u->opcode == OP_RENAME;
+    for (uint32_t i = 0, keys = all_are_keys ? u->argc : 1; i < keys; i++)
         if (slot_of_key(u->args[i]) != u->slot) return false;
     return true;
 }

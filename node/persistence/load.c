@@ -23,6 +23,7 @@
 #include "node/persistence/import/import.h"
 #include "node/persistence/log_check.h"
 #include "node/persistence/log_copy.h"
+#include "node/persistence/renames.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"
@@ -296,6 +297,15 @@ void load_pause(struct worker *w, uint64_t units)
     timer_cancel(p.reactor->timers, &p.tick);
 }
 
+static bool wait_for_other_shards(struct shard *s)
+{
+    struct pause p = {.tick = {.fire = on_pause_tick}, .reactor = &s->reactor};
+    reactor_arm(p.reactor, &p.tick, 1);
+    reactor_turn(p.reactor, true);
+    timer_cancel(p.reactor->timers, &p.tick);
+    return !atomic_load(&node.stopping) && !atomic_load(&node.load.failed);
+}
+
 static enum rc replay_all(struct worker *w, struct shard_replay *p, struct buf *why)
 {
     enum rc rc = RC_OK;
@@ -322,7 +332,7 @@ static bool replay(struct worker *w)
         atomic_fetch_add(&node.load.units, shard_replay_units(p));
         shard_replay_end(p);
     }
-    if (rc != RC_OK) {
+    if (rc != RC_OK && !atomic_load(&node.stopping)) {
         char what[32];
         (void)snprintf(what, sizeof what, "shard %u", w->index);
         log_failure(what, rc, &why);
@@ -375,5 +385,12 @@ static int run_tool(struct io *io)
     return config.check_log ? log_check_run(io) : -1;
 }
 
+static bool init(void)
+{
+    rename_host =
+        (struct rename_host){.may_log_names = renames_may_log_names, .wait = wait_for_other_shards};
+    return true;
+}
+
 const struct worker_part load_part = {
-    .run_tool = run_tool, .load = load_node, .load_shard = load_shard};
+    .init = init, .run_tool = run_tool, .load = load_node, .load_shard = load_shard};

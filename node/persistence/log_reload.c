@@ -5,10 +5,12 @@
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/checkpoint.h"
 #include "node/persistence/log_check.h"
 #include "node/worker.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
+#include "shard/exec/rename.h"
 #include "shard/exec/replay.h"
 #include "shard/script/script.h"
 
@@ -122,6 +124,14 @@ static void log_reload(struct call *c)
 {
     if (!config.appendonly || node.journal_set == NULL) {
         reply_error(c->reply, "ERR there is no log: appendonly is no");
+        return;
+    }
+    struct checkpoint_facts checkpoints;
+    checkpoint_facts(&checkpoints);
+    if (rename_was_handed_over() && checkpoints.count == 0) { /* one thread cannot replay that */
+        reply_error(
+            c->reply,
+            "ERR the log has renames from another number of shards: run BGREWRITEAOF first");
         return;
     }
     struct buf *why = mem_alloc(MEM_EXEC, sizeof *why);

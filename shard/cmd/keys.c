@@ -3,6 +3,7 @@
 
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/rename.h"
 #include "shard/exec/shard.h"
 #include "shard/types/str.h"
 
@@ -338,10 +339,12 @@ static bool move_here(struct exec *x, struct change *from, struct change *to, bo
 /* False: replied, nothing has changed. */
 static bool rename_to(struct exec *x, const struct record *source, const struct record *target)
 {
-    if (!exec_reserve(x, renamed_log_bytes(x, source))) return false;
     enum value_type was = target == NULL ? VALUE_NONE : record_type(target);
     enum value_type now = record_type(source);
     struct change from = {.key = exec_key(x, x->argv[1])}, to = {.key = exec_key(x, x->argv[2])};
+    bool by_names = rename_logs_names(x, source, &from.key, &to.key);
+    size_t names_bytes = 2 * (from.key.name.len + to.key.name.len + 64);
+    if (!exec_reserve(x, by_names ? names_bytes : renamed_log_bytes(x, source))) return false;
     struct exec_move move = {.from = &from.key, .to = &to.key};
     bool replaces;
     x->move = &move;
@@ -350,7 +353,10 @@ static bool rename_to(struct exec *x, const struct record *source, const struct 
                      : move_copy(x, source, &from, &to, &replaces);
     x->move = NULL;
     if (!moved) return false;
-    log_renamed(x, &from, &to, replaces);
+    if (by_names)
+        rename_log_names(x, &from, &to);
+    else
+        log_renamed(x, &from, &to, replaces);
     exec_notify(x, &to.key, NOTIFY_NEW, "new");
     exec_notify(x, &from.key, NOTIFY_GENERIC, "rename_from");
     exec_notify(x, &to.key, NOTIFY_GENERIC, "rename_to");
@@ -642,10 +648,10 @@ static const struct cmd_spec rows[] = {
      .key_flags = KEY_RO | KEY_ACCESS, .group = "generic", .since = "2.6.0", .complexity = "O(1)", .tips = "nondeterministic_output",
      .summary = "Returns the milliseconds until a key expires.", .syntax = "key", .history = "2.8.0:Added the -2 reply."},
     {.name = "RENAME", .run = run_rename, .arity = 3, .flags = CMD_WRITE, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = rename_keys,
-     .group = "generic", .since = "1.0.0", .complexity = "O(1); the log takes O(N), N the size of the value", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
+     .group = "generic", .since = "1.0.0", .complexity = "O(1); O(N) between shards, with history or with change capture, N the size of the value", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .summary = "Renames a key, replacing what was under the new name.", .syntax = "key newkey"},
     {.name = "RENAMENX", .run = run_renamenx, .arity = 3, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = renamenx_keys,
-     .group = "generic", .since = "1.0.0", .complexity = "O(1); the log takes O(N), N the size of the value", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
+     .group = "generic", .since = "1.0.0", .complexity = "O(1); O(N) between shards, with history or with change capture, N the size of the value", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .summary = "Renames a key unless the new name exists.", .syntax = "key newkey",
      .history = "3.2.0:The command no longer returns an error when source and destination names are the same."},
     {.name = "TOUCH", .run = run_touch, .arity = -2, .flags = CMD_NO_VALUE | CMD_READONLY | CMD_FAST, .acl = ACL_KEYSPACE, ALL_KEYS,

@@ -10,6 +10,7 @@
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/rename.h"
 #include "shard/exec/shard.h"
 #include "shard/journal/record.h"
 #include "shard/types/str.h"
@@ -364,6 +365,9 @@ static bool replay_unit(void *ctx, const struct journal_unit *unit)
     if (s->on_replay != NULL) s->on_replay(s, unit);
     if (unlikely(unit->engine != 0)) return engine_apply(s, unit, &p->bad);
     if (unlikely(unit->opcode == OP_TX)) return true;
+    if (unlikely(unit->opcode == OP_RENAME || unit->opcode == OP_RENAMED) &&
+        rename__replay(s, unit, &p->bad))
+        return p->bad == NULL;
     struct journal_unit u = *unit;
     if (u.argc + 1 > p->argv_cap) {
         size_t old = p->argv_cap;

@@ -4,6 +4,7 @@
 #include "shard/exec/log_stream.h"
 #include "shard/journal/record.h"
 #include "shard/rdb/rdb.h"
+#include "shard/types/engine_value.h"
 #include "shard/types/stream.h"
 
 #define TRY_FIELDS_MAX 1024u /* Lua unpacks a few thousand values at most */
@@ -96,6 +97,16 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
                 buf_bytes(&payload), WORD("REPLACE"), WORD("ABSTTL"));
     buf_free(&payload);
     return ok;
+}
+
+/* Redis does not have the values of engines: there the command would fail, and leave what the new name held. */
+static bool add_rename(struct buf *out, const struct effect *e)
+{
+    struct db_key to = db_key(e->head->db, e->args[1]);
+    if (!record_is_engine(db_peek(e->shard->ks, &to))) return add_as_it_is(out, e);
+    COMMAND(out, WORD("DEL"), e->args[1]);
+    COMMAND(out, TRY, WORD("RENAME"), e->args[0], e->args[1]);
+    return true;
 }
 
 /* ---- times of hash fields */
@@ -364,7 +375,8 @@ static bool add_effect(struct buf *out, const struct effect *e, enum opcode op)
     case OP_XCFGSET: return add_xcfgset(out, e);
     case OP_FUNCTION_LOAD: case OP_FUNCTION_DELETE: case OP_FUNCTION_FLUSH: return add_function(out, e);
     case OP_NONE: case OP_EFFECT: return add_for_moon(out, e); /* Only Moon has engines. */
-    case OP_TX: return true;
+    case OP_RENAME: return add_rename(out, e);
+    case OP_TX: case OP_RENAMED: return true;
     case OP_SOME: break;
     }
     return false;

@@ -1,0 +1,154 @@
+#include "shard/exec/rename.h"
+
+#include <pthread.h>
+
+#include "shard/exec/log_value.h"
+#include "shard/exec/replay.h"
+#include "shard/exec/shard.h"
+#include "shard/exec/tap.h"
+#include "shard/journal/record.h"
+
+/* A smaller value costs about as much as the command itself, and every reader of the log can follow it. */
+#define BY_NAMES_BYTES_MIN 4096u
+
+struct rename_host rename_host;
+
+/* ---- logging */
+
+bool rename_logs_names(const struct exec *x, const struct record *r, const struct db_key *from,
+                       const struct db_key *to)
+{
+    return rename_host.may_log_names != NULL && value_bytes(r) >= BY_NAMES_BYTES_MIN &&
+           exec_same_shard(x, from, to) && rename_host.may_log_names(x->shard, from, to);
+}
+
+void rename_log_names(struct exec *x, const struct change *from, const struct change *to)
+{
+    const struct bytes names[] = {from->key.name, to->key.name, from->key.name};
+    exec_log_group_begin(x);
+    exec_log(x, from, OP_RENAME, names, 2);
+    if (to->key.slot != from->key.slot) exec_log(x, to, OP_RENAMED, names + 1, 2);
+    exec_log_group_end(x);
+}
+
+/* ---- replay on two shards */
+
+/* A value as the units that build it: each is its opcode and number of arguments (u32), then the arguments after the key, each
+ * after its length (size_t). */
+struct parcel {
+    struct parcel *next;
+    struct shard_tap tap;
+    struct buf units;
+    uint32_t from, to;
+};
+/* Oldest first: two shards meet their renames in the same order. */
+static struct parcel *parcels;
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static atomic_bool handed_over;
+
+static void pack_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
+{
+    struct buf *units = &container_of(t, struct parcel, tap)->units;
+    const uint32_t counts[] = {head->opcode, argc};
+    (void)joined;
+    assert(head->engine == 0 && argc > 0);
+    buf_add(units, counts, sizeof counts);
+    for (uint32_t i = 1; i < argc; i++) {
+        buf_add(units, &args[i].len, sizeof args[i].len);
+        buf_add_bytes(units, args[i]);
+    }
+}
+
+static bool delete_key(struct shard *s, struct journal_unit u)
+{
+    u.opcode = OP_DEL;
+    u.argc = 1;
+    return shard_run_unit(s, u);
+}
+
+static const char *give(struct shard *s, const struct journal_unit *u, uint32_t to)
+{
+    struct db_key key = db_key(u->db, u->args[0]);
+    const struct record *r = db_find(s->ks, &key);
+    if (r == NULL) return "a RENAME of a key that is not there";
+    struct parcel *p = mem_alloc(MEM_EXEC, sizeof *p), **link = &parcels;
+    *p = (struct parcel){.tap.unit = pack_unit, .units.tag = MEM_EXEC, .from = s->index, .to = to};
+    struct arena_mark mark = arena_mark(&s->scratch);
+    struct value_pieces pieces = {.begun = false};
+    while (shard_save_piece(s, &p->tap, key.db, key.slot, r, &pieces))
+        continue;
+    arena_rewind(&s->scratch, mark);
+    bool deleted = delete_key(s, *u);
+    (void)pthread_mutex_lock(&lock);
+    while (*link != NULL)
+        link = &(*link)->next;
+    *link = p;
+    (void)pthread_mutex_unlock(&lock);
+    handed_over = true;
+    return deleted ? NULL : "a renamed key that cannot be deleted";
+}
+
+static struct parcel *take_parcel(uint32_t from, uint32_t to)
+{
+    (void)pthread_mutex_lock(&lock);
+    struct parcel **link = &parcels;
+    while (*link != NULL && ((*link)->from != from || (*link)->to != to))
+        link = &(*link)->next;
+    struct parcel *p = *link;
+    if (p != NULL) *link = p->next;
+    (void)pthread_mutex_unlock(&lock);
+    return p;
+}
+
+/* Runs the unit at *at for the key of `u`, and moves on. */
+static bool unpack_unit(struct shard *s, struct journal_unit u, const uint8_t **at)
+{
+    uint32_t counts[2];
+    memcpy(counts, *at, sizeof counts);
+    *at += sizeof counts;
+    struct arena_mark mark = arena_mark(&s->scratch);
+    struct bytes *args = arena_alloc(&s->scratch, counts[1] * sizeof *args);
+    args[0] = u.args[0];
+    for (uint32_t i = 1; i < counts[1]; i++) {
+        memcpy(&args[i].len, *at, sizeof args[i].len);
+        args[i].data = *at + sizeof args[i].len;
+        *at = args[i].data + args[i].len;
+    }
+    u.opcode = counts[0];
+    u.args = args;
+    u.argc = counts[1];
+    bool ok = shard_run_unit(s, u);
+    arena_rewind(&s->scratch, mark);
+    return ok;
+}
+
+static const char *receive(struct shard *s, const struct journal_unit *u, uint32_t from)
+{
+    struct parcel *p;
+    while ((p = take_parcel(from, s->index)) == NULL)
+        if (rename_host.wait == NULL || !rename_host.wait(s))
+            return "the shard that has the value of a renamed key has stopped";
+    bool ok = delete_key(s, *u);
+    for (const uint8_t *at = p->units.data; ok && at < p->units.data + p->units.len;)
+        ok = unpack_unit(s, *u, &at);
+    buf_free(&p->units);
+    mem_free(MEM_EXEC, p, sizeof *p);
+    return ok ? NULL : "the value of a renamed key cannot be built";
+}
+
+bool rename__replay(struct shard *s, const struct journal_unit *u, const char **bad_out)
+{
+    assert(u->opcode == OP_RENAME || u->opcode == OP_RENAMED);
+    *bad_out = u->argc == 2 ? NULL : "a RENAME without two names";
+    if (*bad_out != NULL) return true;
+    uint32_t other = slot_shard(slot_of_key(u->args[1]), s->count);
+    if (other == s->index) return u->opcode == OP_RENAMED;
+    *bad_out = u->opcode == OP_RENAME ? give(s, u, other) : receive(s, u, other);
+    return true;
+}
+
+bool rename_was_handed_over(void)
+{
+    return handed_over;
+}
