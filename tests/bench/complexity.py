@@ -82,8 +82,8 @@ def read_recipes():
     return sections, tuple(elsewhere)
 
 
-def name_of(recipe, names):
-    words = recipe.lstrip("+").split()
+def name_of(command, names):
+    words = command.lstrip("+=").split()
     return " ".join(words[:2]) if " ".join(words[:2]) in names else words[0]
 
 
@@ -118,7 +118,7 @@ def measure(server, connection, recipe, size):
     dump = connection.run([["DUMP", "k"]])[0] if "{dump}" in recipe else None
 
     def commands(i):
-        text = recipe.lstrip("+").replace("{i}", str(i)).replace("{m}", str(size // 2)).replace("{n}", str(size))
+        text = recipe.lstrip("+=").replace("{i}", str(i)).replace("{m}", str(size // 2)).replace("{n}", str(size))
         return [[dump if word == "{dump}" else word for word in shlex.split(part, comments=True)] for part in text.split(" ; ")]
 
     def batch(first, repeats):
@@ -162,10 +162,11 @@ def verdict(recipe, ours, theirs):
     """What is wrong; empty if nothing is."""
     if isinstance(ours, str):
         return ours
+    checked = MEASURES[:1] if recipe[0] == "=" else MEASURES
     if isinstance(theirs, str):
-        faster = [what for what in MEASURES if recipe[0] != "+" and growth(ours, what) > ALONE_GROWTH_MAX]
+        faster = [what for what in checked if recipe[0] not in "+=" and growth(ours, what) > ALONE_GROWTH_MAX]
     else:
-        faster = [what for what in MEASURES if growth(ours, what) > FASTER * max(growth(theirs, what), 1) and ours[1][what] > FASTER * theirs[1][what]]
+        faster = [what for what in checked if growth(ours, what) > FASTER * max(growth(theirs, what), 1) and ours[1][what] > FASTER * theirs[1][what]]
     return "grows faster: " + " ".join(faster) if faster else ""
 
 
@@ -181,7 +182,7 @@ def main():
     options = parser.parse_args()
     every, elsewhere = read_recipes()
     sections = [(filler, chosen) for filler, recipes in every
-                if (chosen := [r for r in recipes if not options.only or set(options.only) & set(r.lstrip("+").split())])]
+                if (chosen := [r for r in recipes if not options.only or set(options.only) & set(r.lstrip("+=").split())])]
     reference, found, names = find_reference(os.path.dirname(os.path.dirname(HERE))), {}, set()
     with tempfile.TemporaryDirectory(prefix="moon-complexity-") as folder:
         for side, binary, more in (("moon", binaries()[0], ["--shards", "1", "--admin-port", "0"]), ("reference", reference, [])):
@@ -195,7 +196,7 @@ def main():
     print(f"{version_of(reference)}\nat {options.sizes[0]}/{options.sizes[1]} elements: {', '.join(MEASURES)}; Moon | reference")
     for recipe, wrong in verdicts.items():
         print(f"{recipe.split()[-1]:8} {recipe.split(' #')[0][:40]:40} {cells(found['moon'][recipe])} | {cells(found['reference'][recipe])} {wrong}")
-    covered = {name_of(recipe, names) for _, recipes in every for recipe in recipes}
+    covered = {name_of(command, names) for _, recipes in every for recipe in recipes for command in recipe.split(" ; ")}
     missing = sorted(name for name in names - covered if not name.startswith(elsewhere))
     print(f"{len(verdicts)} recipes, {sum(map(bool, verdicts.values()))} wrong; without a recipe: {', '.join(missing) or 'none'}")
     if options.json:
