@@ -315,6 +315,7 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (in->now_ms - g->in.now_ms > tenths(g, PAUSE_TENTHS)) g->awake_ms = in->now_ms;
     if (g->log.answered) g->log.answered_ms = in->now_ms;
     g->log.answered = g->hurry = false;
+    g->step_ms = in->now_ms - g->in.now_ms;
     g->in = *in;
     g->topo = find_group(g);
     g->next = (struct group_orders){

@@ -37,6 +37,8 @@ struct peer {
     /* At the primary: */
     uint64_t granted_ms, lease_until_ms; /* begin and end of its newest lease */
     uint64_t synced_ms;                  /* it has all that was written before */
+    /* The part of the time since synced_ms in which the primary itself was stalled. */
+    uint64_t excused_ms;
 };
 
 /* A change that the primary prepares with one replica: its entry into the in-sync set, or a handover. */
@@ -74,6 +76,7 @@ struct group {
     struct group_outputs out;
     /* Of the step under way: */
     struct group_inputs in;
+    uint64_t step_ms; /* since the step before */
     const struct topo_group *topo;
     struct group_orders next;
     struct group_beat beat;

@@ -69,6 +69,8 @@ struct group_report {
     bool intact;
     bool persistent;  /* what it has comes back after a restart: appendonly yes */
     bool disk_failed; /* its log takes no writes */
+    /* A shard has not returned to its event loop for a while, so it neither sends writes nor reads acknowledgements. */
+    bool stalled;
     struct group_position position;
     /* Of a primary, in any order; a member that is not listed has no stream. */
     uint32_t replicas_count;

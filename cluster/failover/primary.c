@@ -39,6 +39,17 @@ static void take_progress(struct group *g)
     }
 }
 
+/* A replica cannot keep up with a primary that hangs. To expel it for that would leave no member to promote. */
+static void excuse_own_stall(struct group *g)
+{
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        struct peer *p = &g->tenure.peers[i];
+        uint64_t lag_ms = group__since(g, p->synced_ms);
+        if (g->in.report->stalled) p->excused_ms += g->step_ms;
+        if (p->excused_ms > lag_ms) p->excused_ms = lag_ms;
+    }
+}
+
 static bool is_in_sync(const struct group *g, const struct peer *p)
 {
     return group__member(g, p->who.node)->standing == TOPO_IN_SYNC;
@@ -67,7 +78,8 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     uint32_t extra = stands ? TAKE_OVER_TENTHS : 0;
     if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
         return "does not answer";
-    if (group__since(g, p->synced_ms) > tenths(g, lag_max + extra) && !g->in.report->disk_failed)
+    if (group__since(g, p->synced_ms) > p->excused_ms + tenths(g, lag_max + extra) &&
+        !g->in.report->disk_failed)
         return "lags too far behind";
     return NULL;
 }
@@ -309,6 +321,7 @@ void group__lead(struct group *g)
     g->next.too_few = topo_group_isr(g->topo) < g->topo->min_isr && guard(TOO_FEW);
     take_grants(g);
     take_progress(g);
+    excuse_own_stall(g);
     if (g->in.now_ms >= t->opens_ms) {
         /* With too few, another member could be promoted without the newest writes that this one
          * got as a replica: nobody may read them yet. */

@@ -3,16 +3,19 @@
 #include <stdio.h>
 
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/durability.h"
+#include "shard/base/log.h"
 
 struct running {
     struct cluster_change change;
     struct buf ranges;
     struct everywhere *ask;
     struct loop_post post;
-    struct ctl_call entry_call;
+    struct ctl_call entry_call, mode_call;
+    struct topo_group_mode raised;
     struct membership_call membership_call;
     struct cluster_answer answer;
-    bool failed;
+    bool has_log, failed;
     char text[600]; /* of the reply */
 };
 
@@ -57,6 +60,44 @@ static void entry_done(struct ctl_call *call, const struct ctl_result *result)
         finish(r, result->outcome == CTL_APPLIED ? NULL : result->text);
 }
 
+static void propose_entry(struct running *r, struct ctl *ctl)
+{
+    const char *why;
+    if (!ctl_propose(ctl, &r->entry_call, r->change.type, &r->change.assign, &why)) finish(r, why);
+}
+
+static void mode_done(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct running *r = container_of(call, struct running, mode_call);
+    if (result->outcome != CTL_APPLIED) {
+        finish(r, result->text);
+        return;
+    }
+    log_notice("cluster", "group %s takes on mode %s with the first slots that it gets",
+               topo_id_hex(r->raised.group).text, durability_mode_name(r->raised.mode));
+    propose_entry(r, call->ctl);
+}
+
+static void begin_entry(struct running *r, struct ctl *ctl)
+{
+    struct buf refusal = {.tag = MEM_CLUSTER};
+    const char *why;
+    switch (durability_check(ctl_topology(ctl), &r->change, ctl_me(ctl), r->has_log, &r->raised,
+                             &refusal)) {
+    case DURABILITY_KEPT:
+        propose_entry(r, ctl);
+        break;
+    case DURABILITY_RAISE:
+        if (!ctl_propose(ctl, &r->mode_call, TOPO_GROUP_MODE, &r->raised, &why)) finish(r, why);
+        break;
+    case DURABILITY_REFUSED:
+        buf_add_byte(&refusal, 0);
+        finish(r, (const char *)refusal.data);
+        break;
+    }
+    buf_free(&refusal);
+}
+
 static void membership_done(struct membership_call *call, const char *error)
 {
     finish(container_of(call, struct running, membership_call), error);
@@ -66,11 +107,9 @@ static void arrives(struct loop_post *post, struct loop *l)
 {
     struct running *r = container_of(post, struct running, post);
     const struct cluster_change *change = &r->change;
-    const char *why;
     switch (change->kind) {
     case CHANGE_ENTRY:
-        if (!ctl_propose(loop_ctl(l), &r->entry_call, change->type, &change->assign, &why))
-            finish(r, why);
+        begin_entry(r, loop_ctl(l));
         break;
     case CHANGE_MEET:
         membership_meet(l, &r->membership_call, change->meet.text);
@@ -125,6 +164,8 @@ void cluster_change(struct call *c, const struct cluster_change *change)
     *r = (struct running){.change = *change,
                           .post.run = arrives,
                           .entry_call.done = entry_done,
+                          .mode_call.done = mode_done,
+                          .has_log = call_conn(c)->worker->shard.journal != NULL,
                           .membership_call.done = membership_done,
                           .answer.run = answered};
     (void)snprintf(r->text, sizeof r->text, "%s", change->status != NULL ? change->status : "OK");

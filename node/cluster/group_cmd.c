@@ -3,11 +3,10 @@
 #include <inttypes.h>
 
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/durability.h"
 #include "node/cluster/group.h"
 #include "node/commands.h"
 
-static const char *const mode_names[] = {
-    [TOPO_ASYNC] = "async", [TOPO_SYNC] = "sync", [TOPO_SYNC_FSYNC] = "sync-fsync"};
 static const char *const standing_names[] = {
     [TOPO_OUTSIDE] = "behind", [TOPO_IN_SYNC] = "in-sync", [TOPO_ELIGIBLE] = "eligible"};
 
@@ -157,8 +156,8 @@ static void mode_arrives(struct loop_post *post, struct loop *l)
 static const char *parse_mode(const struct call *c, struct topo_group_mode *out)
 {
     int64_t least = 1;
-    for (uint32_t mode = TOPO_ASYNC; mode <= TOPO_SYNC_FSYNC; mode++)
-        if (bytes_is(c->argv[3], mode_names[mode])) out->mode = (uint8_t)mode;
+    for (uint8_t mode = TOPO_ASYNC; mode <= TOPO_SYNC_FSYNC; mode++)
+        if (bytes_is(c->argv[3], durability_mode_name(mode))) out->mode = mode;
     if (out->mode == 0) return "ERR The mode of a group is async, sync or sync-fsync";
     if (c->argc != 4 && (c->argc != 6 || !bytes_is(c->argv[4], "min-in-sync"))) return ERR_SYNTAX;
     if (c->argc == 6 &&
@@ -203,7 +202,7 @@ static bool info_is_over(struct group_wait *wait, const struct group_inputs *in)
     int64_t lease_ms = s.lease_until_ms > in->now_ms ? (int64_t)(s.lease_until_ms - in->now_ms) : 0;
     buf_addf(&g->text,
              "group:%s\r\nstate:%s\r\nmode:%s\r\nmin_in_sync:%u\r\nin_sync:%u\r\nprimary:%s\r\n",
-             topo_id_hex(topo->id).text, s.state, mode_names[topo->mode], topo->min_isr,
+             topo_id_hex(topo->id).text, s.state, durability_mode_name(topo->mode), topo->min_isr,
              topo_group_isr(topo), topo_id_hex(topo->primary).text);
     buf_addf(&g->text,
              "epoch:%" PRIu64 "\r\npromotions:%" PRIu64 "\r\nlease_ms:%" PRId64

@@ -3,6 +3,7 @@
 #include "engines/engines.h"
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
+#include "node/cluster/durability.h"
 #include "node/migration/export.h"
 #include "node/persistence/checkpoint.h"
 #include "node/replication/group/flow.h"
@@ -130,6 +131,8 @@ static void deliver(struct worker *w, void *arg, struct buf *error)
     if (m == NULL || !topo_id_equal(m->id, d->id) || !s->primary ||
         !migration__is_ours(s, m->target)) {
         buf_addf(error, "This node is not the target of that migration");
+    } else if (s->map->groups[s->group].mode == TOPO_SYNC_FSYNC && w->shard.journal == NULL) {
+        buf_addf(error, DURABILITY_NEEDS_LOG);
     } else if (!d->sync) {
         enum rc rc = migration__apply_units(&w->shard, s->state, buf_bytes(&d->units), error);
         if (rc == RC_OK && w->index == 0) checkpoint_imported_bytes += d->units.len;

@@ -299,8 +299,9 @@ static void pass_end(struct worker *w)
         w->outstanding > handover_shutdowns[w->index] || w->txn.open > 0 || w->txn.waits > 0;
     if (fw->obeyed != flows.orders.serial && !(busy && flows.orders.service == GROUP_HOLD))
         fw->obeyed = flows.orders.serial;
-    if (!flow_alone[w->index] && !timer_armed(&fw->tick))
-        reactor_arm(&w->shard.reactor, &fw->tick, FLOW_TICK_MS);
+    if (flow_alone[w->index] || timer_armed(&fw->tick)) return;
+    stat_set(&fw->ticked_ms, group_clock_ms());
+    reactor_arm(&w->shard.reactor, &fw->tick, FLOW_TICK_MS);
 }
 
 static bool output(struct task *t, uint32_t budget_us)

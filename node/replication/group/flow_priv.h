@@ -38,6 +38,8 @@ struct flow_worker {
     bool tapped, applying, stopped;
     struct task output; /* after the pass and its write to the log */
     struct timer tick, retry;
+    /* When `tick` was last armed, by group_clock_ms(). The ctl thread reads it. */
+    uint64_t ticked_ms;
     uint64_t stop_ms;        /* the node stops, and waits for replicas until then */
     _Atomic uint64_t obeyed; /* serial of the orders */
     /* By flow, of those that this shard reads. On a primary that is its own. */

@@ -47,6 +47,14 @@ static uint32_t lag_ms(struct flow_feed *feed)
     return feed->lag.caught_ms != 0 && lag < GROUP_NO_STREAM ? (uint32_t)lag : GROUP_NO_STREAM;
 }
 
+static bool is_stalled(void)
+{
+    uint64_t now_ms = group_clock_ms();
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (now_ms > stat_get(&flow__worker(i)->ticked_ms) + FLOW_TICK_MS * 3 / 2) return true;
+    return false;
+}
+
 static void report_started(struct group_report *out)
 {
     out->serial = flows.orders.serial;
@@ -55,6 +63,7 @@ static void report_started(struct group_report *out)
     out->intact = !flows.loading;
     out->persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
     out->disk_failed = atomic_load(&node.shared.refusing) != 0;
+    out->stalled = is_stalled();
     if (out->intact) out->position = (struct group_position){flows.history, flow__offset()};
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         struct flow_feed *feed = flow_primary.feeds[i];
