@@ -32,7 +32,7 @@ static void run_drop(struct exec *x)
     int64_t force = 0;
     struct queue_edit e;
     if (!queue_options(x, 3, &(struct queue_option){"FORCE", &force, 0, 0}, 1) ||
-        !queue_open_existing(&e, x, x->argv[2]))
+        (force && !queue_dead_are_here(x, x->argv[2])) || !queue_open_existing(&e, x, x->argv[2]))
         return;
     if (!force && queue_len(e.q) > 0) {
         reply_errorf(x->reply,
@@ -155,7 +155,7 @@ static void run_len(struct exec *x)
 static void run_dlqlen(struct exec *x)
 {
     struct engine_value *v;
-    if (engine_key_read(x, x->argv[2], &queue_type, &v))
+    if (engine_key_read(x, x->argv[2], &queue_type, &v) && queue_dead_are_here(x, x->argv[2]))
         reply_i64(x->reply, (int64_t)queue_dead_count(x, x->argv[2]));
 }
 
@@ -202,7 +202,7 @@ static void run_info(struct exec *x)
     if (!engine_key_read(x, x->argv[2], &queue_type, &v)) return;
     if (v == NULL)
         reply_error(x->reply, ERR_NOQUEUE);
-    else
+    else if (queue_dead_are_here(x, x->argv[2]))
         reply_info(x, queue_of(v));
 }
 

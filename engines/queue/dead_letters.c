@@ -51,6 +51,22 @@ static const struct stream *find_stream(struct exec *x, struct bytes key, struct
     return r != NULL && record_type(r) == VALUE_STREAM ? stream_of(r) : NULL;
 }
 
+static bool may_be_elsewhere(struct exec *x, struct bytes key)
+{
+    struct db_key dead;
+    return queue_hooks != NULL && queue_hooks->is_split(slot_of_key(key)) &&
+           queue_dead_key(x, key, &dead) && exec_peek_type(x, &dead) == VALUE_NONE;
+}
+
+bool queue_dead_are_here(struct exec *x, struct bytes key)
+{
+    if (!may_be_elsewhere(x, key)) return true;
+    reply_error(
+        x->reply,
+        "TRYAGAIN The slot of this queue is moving, and its dead letters may be on the other node");
+    return false;
+}
+
 uint64_t queue_dead_count(struct exec *x, struct bytes key)
 {
     struct db_key dead;
@@ -118,6 +134,8 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
 {
     struct reply *reply = x->reply, muted = {.muted = true};
     uint32_t moved = 0;
+    /* A second stream of that name would stop the move. The queue's timer does this afterwards. */
+    if (may_be_elsewhere(x, key)) return false;
     x->reply = &muted;
     while (moved < max && move_first(x, key, q))
         moved++;
@@ -184,6 +202,7 @@ void queue_run_dlq(struct exec *x)
 {
     int64_t count = QUEUE_BATCH_MAX;
     if (!queue_options(x, 4, &(struct queue_option){"COUNT", &count, 1, INT64_MAX}, 1)) return;
+    if (!queue_dead_are_here(x, x->argv[3])) return;
     if (count > QUEUE_BATCH_MAX) count = QUEUE_BATCH_MAX;
     if (bytes_is(x->argv[2], "REPLAY")) {
         replay(x, x->argv[3], count);

@@ -8,6 +8,8 @@
 MUST_CHECK bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out);
 /* NULL, or why a queue of this name could not move its dead letters. */
 const char *queue_dead_refusal(struct exec *x, struct bytes key);
+/* False, with TRYAGAIN replied: the slot is moving key by key, and the stream may be on the other node. */
+MUST_CHECK bool queue_dead_are_here(struct exec *x, struct bytes key);
 uint64_t queue_dead_count(struct exec *x, struct bytes key);
 /* Moves up to `max` and replies nothing; no key is open. What cannot move now stays in the queue. True: some moved. */
 bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, uint32_t max);

@@ -79,6 +79,8 @@ struct queue_hooks {
     /* A message that is ready at ready_ms was pushed to a queue with a trigger. */
     void (*pushed)(struct queue_edit *e, int64_t ready_ms);
     void (*freeing)(struct queue *q);
+    /* True while the keys of this slot move to or from another node one by one. */
+    bool (*is_split)(uint16_t slot);
 };
 /* Set before data is loaded. It stays NULL in programs that only read queues. */
 extern const struct queue_hooks *queue_hooks;

@@ -60,7 +60,8 @@ bool peer__layout_held(struct call *c)
 uint32_t peer__user_flags(const struct cmd_spec *spec)
 {
     if (spec->spread == SPREAD_SCRIPT) return JOB_SCRIPT;
-    return spec->run == queue_run_trigger ? JOB_AS_USER : 0;
+    /* The spec may be the copy that a workspace with a quota uses, which has another function. */
+    return commands_by_id(spec->id)->run == queue_run_trigger ? JOB_AS_USER : 0;
 }
 
 void peer__write_session(const struct proxy_job *j, struct buf *out)

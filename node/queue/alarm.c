@@ -186,10 +186,18 @@ static void on_free(struct queue *q)
     if (!a->fired) mem_free(MEM_ENGINE, a, sizeof *a);
 }
 
+static bool is_split(uint16_t slot)
+{
+    const struct worker *w = worker_self();
+    return w->map != NULL && (migration_is_importing(w, slot) || migration_is_migrating(w, slot));
+}
+
 static bool set_hooks(struct worker *w)
 {
-    static const struct queue_hooks hooks = {
-        .committed = on_commit, .pushed = queue_trigger_schedule, .freeing = on_free};
+    static const struct queue_hooks hooks = {.committed = on_commit,
+                                             .pushed = queue_trigger_schedule,
+                                             .freeing = on_free,
+                                             .is_split = is_split};
     if (w->index == 0) queue_hooks = &hooks; /* No worker loads data before all are open. */
     return true;
 }
