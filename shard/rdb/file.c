@@ -138,7 +138,7 @@ static bool take_small(struct rdb_file *f, uint8_t opcode, bool *ok)
         *ok = take_frequency(f);
         return true;
     case RDB_OP_MODULE_AUX: /* what a module keeps beside its values, which would be refused */
-        *ok = rdb_skip_module(f->in, true);
+        *ok = rdb_skip_module_aux(f->in);
         return true;
     default:
         return false;

@@ -18,8 +18,10 @@ struct rdb_in {
     /* Lets at least `need` bytes lie from `at` on, which may move; the size was looked at. NULL: all are there. False: it
      * set `rc` and `bad`. */
     bool (*more)(struct rdb_in *in, size_t need);
-    bool may_seek;         /* what is skipped need not be read: `more` goes on at end_offset */
-    bool sums;             /* `crc` is wanted: crc64 of all that was taken */
+    bool may_seek; /* what is skipped need not be read: `more` goes on at end_offset */
+    bool sums;     /* `crc` is wanted: crc64 of all that was taken */
+    /* The server log is told what is left out. A file that is read several times sets this once. */
+    bool reports;
     const uint8_t *summed; /* up to here */
     uint64_t crc;
     enum rc rc;

@@ -15,6 +15,8 @@ void rdb_save_module(struct buf *out, struct engine_value *v);
 MUST_CHECK bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t expire_ms,
                                 struct record **out);
 /* From its number on; `aux`: data that is no key's. */
-MUST_CHECK bool rdb_skip_module(struct rdb_in *in, bool aux);
+MUST_CHECK bool rdb_skip_module(struct rdb_in *in);
+/* Skips what a module keeps beside its values, and says in the server log what is lost: search indexes by their names. */
+MUST_CHECK bool rdb_skip_module_aux(struct rdb_in *in);
 
 #endif

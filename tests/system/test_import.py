@@ -4,6 +4,7 @@ import json
 import os
 import random
 import shutil
+import string
 import time
 
 import pytest
@@ -306,6 +307,25 @@ def test_a_foreign_file_is_refused_in_a_line(tmp_path, content, told):
     os.remove(tmp_path / "dump.rdb")
     with start_moon(folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
         assert c.call("DBSIZE") == 0
+
+
+def module_aux(name, *parts):
+    """What a module saves beside the keys. Its texts end with a zero byte, as those of RediSearch do."""
+    letters = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
+    number = sum(letters.index(letter) << 6 * place for place, letter in enumerate(reversed(name))) << 10
+    saved = (b"\x05%c%s\0" % (len(part) + 1, part.encode()) if isinstance(part, str) else b"\x02\x80" + part.to_bytes(4, "big") for part in (1, *parts))
+    return b"\xf7\x81" + number.to_bytes(8, "big") + b"".join(saved) + b"\0"
+
+
+def test_search_indexes_of_redis_are_named_in_the_log(tmp_path):
+    def index(name):
+        return name, 179, 2, "title", 0, 1, 0, 0, "price", 1, "cost", 2, 1, 1, "HASH", 1, "doc:", 0, 1, "language", 0, 0, 0, 1, "alias"
+
+    aux = module_aux("ft_index0", 2, *index("films"), *index("books")) + module_aux("othertype", 7)
+    (tmp_path / "dump.rdb").write_bytes(b"REDIS0010" + aux + b"\x00\x01k\x01v\xff" + bytes(8))
+    with start_moon(folder=str(tmp_path), shards=2) as node, node.client() as c:
+        assert c.call("GET", "k") == b"v"
+        assert node.log_tail().count("It has 2: films, books") == 1 and "othertype" in node.log_tail()
 
 
 def test_a_damaged_byte_is_never_served(dump, tmp_path):

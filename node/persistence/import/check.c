@@ -62,7 +62,7 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
     bool in_key = false;
     enum rc rc = import__open(&file, c->io, path, why);
     if (rc != RC_OK) return rc;
-    file.in.sums = true;
+    file.in.sums = file.in.reports = true;
     if (rdb_open(&f, &file.in)) what = rdb_next(&f);
     while (what != RDB_BAD && what != RDB_END) {
         in_key = what == RDB_KEY;

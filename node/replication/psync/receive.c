@@ -78,7 +78,7 @@ static bool open_payload(struct receiver *r)
     rdb_in_init(&r->in, bytes_view(upstream_unread(r->u).data, 0));
     r->in.size = size;
     r->in.more = read_more;
-    r->in.sums = true;
+    r->in.sums = r->in.reports = true;
     return rdb_open(&r->file, &r->in);
 }
 
