@@ -1,10 +1,8 @@
 /* A primary that is about to get its first slot key by key lacks the cluster's indexes and functions. So its CLUSTER SETSLOT
  * IMPORTING is two jobs: one fetches the commands that define them from the slot's owner, the other runs those on this
  * node, and then the SETSLOT. No request for the slot can come here before that. */
-#include "node/dispatch/forward.h"
 #include "node/migration/export.h"
 #include "node/proxy/proxy_priv.h"
-#include "shard/resp/value.h"
 
 void definitions__run_list(struct call *c)
 {
@@ -28,16 +26,27 @@ static void reply_last(struct proxy_job *j, struct reply *r)
     reply_raw(r, buf_bytes(&j->fragments[j->count - 1].reply));
 }
 
+/* Leaves the fragment's reply unread. */
+static bool is_list_of_commands(struct fragment *f)
+{
+    for (int64_t commands = fragment__next_count(f); commands > 0 && !f->job->malformed;
+         commands--) {
+        int64_t words = fragment__next_count(f);
+        f->job->malformed |= words == 0;
+        for (; words > 0; words--)
+            (void)fragment__next_string(f);
+    }
+    f->merged = 0;
+    return !f->job->malformed;
+}
+
 static void define_here(struct proxy_job *fetch, struct reply *r)
 {
-    struct proxy_job *j = job__new(fetch->client->conn, JOB_DEFINES, reply_last);
-    struct bytes list = buf_bytes(&fetch->fragments[0].reply);
-    int64_t count;
     (void)r; /* the second job answers */
-    for (size_t at = merge__head(list, &count), len; count > 0; count--, at += len) {
-        len = (size_t)resp_value_skip(list.data + at, list.len - at);
-        add_for_this_node(j, bytes_view(list.data + at, len));
-    }
+    if (!is_list_of_commands(fetch->fragments)) return;
+    struct proxy_job *j = job__new(fetch->client->conn, JOB_DEFINES, reply_last);
+    for (int64_t count = fragment__next_count(fetch->fragments); count > 0; count--)
+        add_for_this_node(j, fragment__next_value(fetch->fragments));
     add_for_this_node(j, buf_bytes(&fetch->deferred));
     job__submit(j);
 }

@@ -289,6 +289,7 @@ static void answer(struct conn *c, struct proxy_job *j)
     struct buf merged = {.tag = MEM_REPLY};
     struct bytes error = job__error(j);
     if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
+    if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
     conn_answer(c, j->pend, error.len > 0 ? error : buf_bytes(&merged));
     buf_free(&merged);
 }

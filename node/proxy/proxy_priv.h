@@ -65,6 +65,8 @@ struct proxy_job {
     uint64_t cursor_tag;         /* SCAN: of the layout when it was made */
     struct buf deferred;         /* the client's request, if this job only prepares for it */
     job_merge *merge;
+    /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR instead of the merge. */
+    bool malformed;
     uint32_t pend;          /* its place in the order of replies */
     struct everywhere *ask; /* instead of these two: the question that waits for it */
 };
@@ -199,6 +201,13 @@ bool split__is_possible(const struct request *rq);
 void split__by_slot(struct conn *c, const struct request *rq);
 
 /* ---- replies.c */
+#define MALFORMED_ERROR                                                                            \
+    "-ERR Another node sent a reply of an unexpected form, so the outcome of this command is "     \
+    "unknown. Check that the versions of the nodes work together"
+/* Each reads on in the fragment's reply. If something else is there, it sets `malformed` of the job and returns 0 or "". */
+int64_t fragment__next_count(struct fragment *f); /* the head of an array, a set or a map */
+struct bytes fragment__next_string(struct fragment *f);
+struct bytes fragment__next_value(struct fragment *f); /* of any type, as on the wire */
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
     replies__all_true, replies__keys, replies__scan;
 

@@ -1,5 +1,4 @@
 /* How the replies of several nodes become one. */
-#include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/resp/value.h"
@@ -9,21 +8,65 @@ static struct bytes unmerged(const struct fragment *f)
     return bytes_view(f->reply.data + f->merged, f->reply.len - f->merged);
 }
 
-/* An integer, or the count in the head of an array or a string. */
-static int64_t next_number(struct fragment *f)
+/* ---- reading. Another node may run another version, so a reply of another shape sets `malformed` of its job. */
+
+static void note_malformed(struct fragment *f)
 {
+    f->job->malformed = true;
+    f->merged = f->reply.len;
+}
+
+/* The number in the head of the next value, which is of one of these types. 0 if it is not. */
+static int64_t next_head(struct fragment *f, const char *types)
+{
+    struct bytes rest = unmerged(f);
+    const uint8_t *end = rest.len > 0 ? memchr(rest.data, '\n', rest.len) : NULL;
+    size_t len = end != NULL ? (size_t)(end - rest.data) + 1 : 0;
     int64_t number;
-    f->merged += merge__head(unmerged(f), &number);
+    if (len < 4 || rest.data[0] == 0 || strchr(types, rest.data[0]) == NULL ||
+        !num_parse_i64(bytes_view(rest.data + 1, len - 3), &number) ||
+        (rest.data[0] != ':' && (uint64_t)number > rest.len - len)) {
+        note_malformed(f);
+        return 0;
+    }
+    f->merged += len;
     return number;
 }
 
-static struct bytes next_string(struct fragment *f)
+static int64_t next_number(struct fragment *f)
 {
-    size_t len = (size_t)next_number(f);
-    struct bytes text = bytes_view(unmerged(f).data, len);
-    f->merged += len + 2;
-    return text;
+    return next_head(f, ":");
 }
+
+int64_t fragment__next_count(struct fragment *f)
+{
+    return next_head(f, "*~%");
+}
+
+static struct bytes next_bytes(struct fragment *f, size_t len, size_t ending)
+{
+    struct bytes rest = unmerged(f);
+    if (f->job->malformed || len + ending > rest.len) {
+        note_malformed(f);
+        return BYTES_LIT("");
+    }
+    f->merged += len + ending;
+    return bytes_view(rest.data, len);
+}
+
+struct bytes fragment__next_string(struct fragment *f)
+{
+    return next_bytes(f, (size_t)next_head(f, "$"), 2);
+}
+
+struct bytes fragment__next_value(struct fragment *f)
+{
+    int64_t len = resp_value_skip(unmerged(f).data, unmerged(f).len);
+    if (len <= 0) note_malformed(f);
+    return next_bytes(f, len > 0 ? (size_t)len : 0, 0);
+}
+
+/* ---- merging */
 
 void replies__first(struct proxy_job *j, struct reply *r)
 {
@@ -37,7 +80,7 @@ void replies__sum(struct proxy_job *j, struct reply *r)
 {
     int64_t sum = 0;
     for (uint32_t i = 0; i < j->count; i++)
-        sum += next_number(&j->fragments[i]);
+        j->malformed |= __builtin_add_overflow(sum, next_number(&j->fragments[i]), &sum);
     reply_i64(r, sum);
 }
 
@@ -49,13 +92,13 @@ void replies__workspace(struct proxy_job *j, struct reply *r)
     for (uint32_t n = j->count; n-- > 0;) {
         struct fragment *f = &j->fragments[n];
         if (f->reply.data[0] == '-') continue;
-        int64_t pairs = next_number(f) / (f->reply.data[0] == RESP_MAP ? 1 : 2);
+        int64_t pairs = fragment__next_count(f) / (f->reply.data[0] == RESP_MAP ? 1 : 2);
         for (int64_t i = 0; i < 2 * (pairs - WORKSPACE_INFO_SUMS); i++)
-            f->merged += (size_t)resp_value_skip(unmerged(f).data, unmerged(f).len);
+            (void)fragment__next_value(f);
         definition = bytes_view(f->reply.data, f->merged);
         for (uint32_t i = 0; i < WORKSPACE_INFO_SUMS; i++) {
-            names[i] = next_string(f);
-            sums[i] += next_number(f);
+            names[i] = fragment__next_string(f);
+            j->malformed |= __builtin_add_overflow(sums[i], next_number(f), &sums[i]);
         }
     }
     reply_raw(r, definition);
@@ -70,8 +113,9 @@ void replies__by_key(struct proxy_job *j, struct reply *r)
     reply_array(r, j->keys);
     for (uint32_t i = 0; i < j->keys; i++) {
         struct fragment *f = &j->fragments[j->fragment_of[i]];
-        if (f->merged == 0) (void)next_number(f);
+        if (f->merged == 0) (void)fragment__next_count(f);
         struct bytes element = unmerged(f);
+        if (element.len == 0) note_malformed(f);
         int64_t len = resp_value_skip(element.data, element.len);
         if (len <= 0) { /* a script in a transaction can answer anything */
             reply_error(r, "ERR The command has run, but a reply in its transaction is too deep or "
@@ -98,9 +142,9 @@ void replies__any(struct proxy_job *j, struct reply *r)
 
 void replies__all_true(struct proxy_job *j, struct reply *r)
 {
-    int64_t elements = 0;
-    for (uint32_t i = 0; i < j->count; i++)
-        elements = next_number(&j->fragments[i]);
+    int64_t elements = fragment__next_count(j->fragments);
+    for (uint32_t i = 1; i < j->count; i++)
+        j->malformed |= fragment__next_count(&j->fragments[i]) != elements;
     for (reply_array(r, elements); elements > 0; elements--) {
         bool all = true;
         for (uint32_t i = 0; i < j->count; i++)
@@ -132,8 +176,8 @@ void replies__keys(struct proxy_job *j, struct reply *r)
     int64_t kept = 0;
     struct reply_later later = reply_later(r, '*');
     for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++)
-        for (int64_t left = next_number(f); left > 0; left--) {
-            struct bytes key = next_string(f);
+        for (int64_t left = fragment__next_count(f); left > 0; left--) {
+            struct bytes key = fragment__next_string(f);
             uint16_t slot = slot_of_shown(j->client, key);
             if (!counts_on(j->map, f->node, slot)) continue;
             reply_bulk(r, key);
@@ -145,8 +189,12 @@ void replies__keys(struct proxy_job *j, struct reply *r)
 void replies__scan(struct proxy_job *j, struct reply *r)
 {
     uint64_t cursor;
-    reply_array(r, next_number(j->fragments));
-    if (!num_parse_u64(next_string(j->fragments), &cursor)) cursor = 0;
+    if (fragment__next_count(j->fragments) != 2 ||
+        !num_parse_u64(fragment__next_string(j->fragments), &cursor)) {
+        j->malformed = true;
+        return;
+    }
+    reply_array(r, 2);
     reply_bulk_i64(r, (int64_t)cluster_scan__next(j, cursor));
     replies__keys(j, r);
 }

@@ -3,7 +3,6 @@
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
-#include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 
 struct scatter {
@@ -50,14 +49,15 @@ void scatter__answer_clock(struct call *c)
 
 /* ---- on the client's node */
 
-static void add_parts(struct buf *parts, struct bytes reply)
+/* A node has at least one shard, and the answer of each begins with a byte that says whether it failed. */
+static void add_parts(struct buf *parts, struct fragment *f)
 {
-    int64_t count, len;
-    for (size_t at = merge__head(reply, &count); count > 0; count--) {
-        at += merge__head(bytes_view(reply.data + at, reply.len - at), &len);
-        struct bytes part = bytes_view(reply.data + at, (size_t)len);
+    int64_t count = fragment__next_count(f);
+    f->job->malformed |= count == 0;
+    for (; count > 0 && !f->job->malformed; count--) {
+        struct bytes part = fragment__next_string(f);
+        f->job->malformed |= part.len == 0;
         buf_add(parts, &part, sizeof part);
-        at += part.len + 2;
     }
 }
 
@@ -68,12 +68,14 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
     struct bytes error = job__error(s->job);
     (void)none;
     (void)zero;
+    for (uint32_t i = 0; error.len == 0 && i < s->job->count; i++)
+        add_parts(&parts, &s->job->fragments[i]);
+    if (s->job->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
     if (error.len > 0) {
         error.len -= 2; /* without CRLF it reads as the answer of a shard that failed */
+        parts.len = 0;
         buf_add(&parts, &error, sizeof error);
     }
-    for (uint32_t i = 0; error.len == 0 && i < s->job->count; i++)
-        add_parts(&parts, buf_bytes(&s->job->fragments[i].reply));
     s->join(c, s->arg, (const void *)parts.data, (uint32_t)(parts.len / sizeof(struct bytes)));
     buf_free(&parts);
     mem_free(MEM_REPLY, s, sizeof *s);
