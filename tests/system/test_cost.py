@@ -117,7 +117,7 @@ def test_a_write_does_not_try_every_prefix(node):
         assert write() < 4 * alone + SLACK_SECONDS
 
 
-def test_the_keys_of_one_mset_come_in_one_invalidation():
+def test_the_keys_of_an_mset_on_one_shard_come_in_one_invalidation():
     """The reader's thread is kept awake, so that it would find the first keys before the last are there."""
     keys = [f"{{t}}{i}" for i in range(500)]
     with start_moon(shards=2, args=["--shard-lending", "no"]) as node, node.client() as c:
