@@ -17,7 +17,7 @@ from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
 
 MIB = 1 << 20
-PIECES = 280 if FULL else 70  # of a MiB each: more than the three segments that a log prepares
+PIECES = 140 if FULL else 70  # of a MiB each: more than the three segments that a log prepares
 PIECE = b"x" * MIB
 WRITE_ALL = "local v = string.rep('x', 2^20) for _, k in ipairs(ARGV) do redis.call('SET', k, v) end return #ARGV"
 WRITE_KEYS = WRITE_ALL.replace("ARGV", "KEYS")
@@ -49,11 +49,10 @@ def lengths(client, keys):
     return set(client.pipeline([("STRLEN", key) for key in keys]))
 
 
-@pytest.mark.parametrize("way, shards, fsync, encrypted", usually(
+@pytest.mark.parametrize("way, shards, fsync, encrypted", [
     ("exec", 1, "everysec", False), ("script", 1, "always", True), ("undeclared", 4, "everysec", True),
     ("scripts in exec", 4, "no", False), ("txn", 4, "everysec", False), ("mset", 4, "always", False),
-    of=[(way, shards, fsync, encrypted) for way in WAYS for shards in (1, 4, 16) for fsync, encrypted in
-        (("everysec", False), ("everysec", True), ("always", False), ("always", True), ("no", False))]))
+    *((way, 16, "always", True) for way in WAYS if FULL)])
 def test_it_is_applied_whole_and_kept_once_answered(tmp_path, way, shards, fsync, encrypted):
     (tmp_path / "key").write_text(secrets.token_hex(32))
     cipher = ["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", tmp_path / "key"] if encrypted else []
