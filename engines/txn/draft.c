@@ -3,6 +3,7 @@
 #include "engines/txn/draft_priv.h"
 
 #include "engines/engines.h"
+#include "shard/db/cold.h"
 
 struct txn_settings txn_settings;
 
@@ -100,6 +101,13 @@ void draft__drop_copy(struct txn_key *k)
     k->kind = COPY_NONE;
 }
 
+void draft__set_copy_bytes(struct txn_key *k, int64_t bytes)
+{
+    const struct db_tier *tier = db_tier(k->overlay->shard->ks);
+    if (tier != NULL) tier->add_copies(bytes - k->bytes);
+    k->bytes = bytes;
+}
+
 static void free_key(struct engine_state *e, struct txn_key *k)
 {
     struct table_pos pos;
@@ -112,6 +120,7 @@ static void free_key(struct engine_state *e, struct txn_key *k)
     else
         table_replace(&e->keys, &pos, first);
     draft__drop_copy(k);
+    draft__set_copy_bytes(k, 0);
     mem_free(MEM_EXEC, k, sizeof *k + k->key.name.len);
 }
 

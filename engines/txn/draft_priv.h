@@ -83,6 +83,8 @@ struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct rep
 /* The committed value; NULL if it is absent or expired. */
 struct record *draft__stored(const struct txn_key *k);
 void draft__drop_copy(struct txn_key *k);
+/* Sets k->bytes. With disk offload, copies must not cause the eviction of keys whose values could go to disk. */
+void draft__set_copy_bytes(struct txn_key *k, int64_t bytes);
 struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
                                uint32_t argc);
 /* Is there room for so many more bytes? False: the error was replied. */

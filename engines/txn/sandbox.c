@@ -171,7 +171,7 @@ static void recount(struct draft *d, struct txn_key *k)
 {
     int64_t bytes = k->copy != NULL ? (int64_t)value_bytes(k->copy) : 0;
     d->bytes += bytes - k->bytes;
-    k->bytes = bytes;
+    draft__set_copy_bytes(k, bytes);
 }
 
 static bool copy_whole(const struct command *c, struct txn_key *k, const struct record *stored)

@@ -277,7 +277,8 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
                                .save_later = saving__add,
                                .save_step = saving__step,
                                .excess = excess,
-                               .keep_up = keep_up};
+                               .keep_up = keep_up,
+                               .add_copies = tier__add_transient};
     t->shard = s;
     t->task = (struct task){.run = run, .name = "offload"};
     t->tick = (struct timer){.fire = on_tick};

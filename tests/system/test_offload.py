@@ -328,6 +328,20 @@ def test_more_than_maxmemory_in_flight_evicts_nothing():
         assert number(c, "evicted_keys") == 0
 
 
+@pytest.mark.parametrize("write", [False, True])
+def test_the_copies_of_a_txn_evict_nothing(write):
+    with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
+        c, txn = node.client(), node.client()
+        limit = limit_memory(c, 2 * MB)
+        fill(c, range(1500), 5000)
+        txn.call("TXN", "BEGIN")
+        lengths = txn.pipeline([("APPEND", key, "x") if write else ("STRLEN", key) for key in keys(1500)])
+        assert set(lengths) == {5000 + write}
+        assert c.call("SET", "other", 1) == txn.call("TXN", "COMMIT") == b"OK"
+        until_within(c, limit)
+        assert number(c, "evicted_keys") == 0
+
+
 def test_the_policy_applies_when_nothing_can_go_and_not_before():
     with start_moon(2, args=[*ON, "--maxmemory-policy", "allkeys-lru"]) as node:
         c = node.client()
