@@ -455,15 +455,50 @@ static bool is_done(const struct stream *s, const struct stream_trim *how, uint6
     return !within_limit(how, gone, 1);
 }
 
+/* Where the search for acknowledged entries ends. */
+struct acked_search {
+    /* No later entry was read by all groups. */
+    struct stream_id read;
+    /* The first ID of the block that it is in, and whether that is the last one to search. */
+    struct stream_id block;
+    bool in_last_block;
+};
+
+static struct acked_search acked_search_of(const struct stream *s)
+{
+    struct acked_search a = {.read = STREAM_ID_MAX, .block = STREAM_ID_MIN};
+    for (uint64_t i = 0; i < s->groups.count; i++) {
+        const struct stream_group *g = stream_names_at(&s->groups, i);
+        if (stream_id_compare(g->last, a.read) < 0) a.read = g->last;
+    }
+    return a;
+}
+
+/* As in Redis, MAXLEN ~ looks no further than the first block that holds more entries than are to go. */
+static bool acked_search_ends(struct acked_search *a, const struct stream *s,
+                              const struct stream_trim *how, const struct stream_iter *it)
+{
+    const struct stream_block *b = block_at(it->at);
+    if (stream_id_compare(it->id, a->read) > 0) return true;
+    if (stream_id_compare(b->first, a->block) == 0) return false;
+    if (a->in_last_block) return true;
+    a->block = b->first;
+    a->in_last_block =
+        how->blocks && how->max_len != UINT64_MAX && s->count - b->live < how->max_len;
+    return false;
+}
+
 /* One by one: within a block, or because groups have a say. */
 static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_t *gone)
 {
     struct stream_iter it;
     struct stream_id from = STREAM_ID_MIN;
+    struct acked_search search = acked_search_of(s);
     for (bool again = true; again;) {
         again = false;
         stream_iter_start(s, from, STREAM_ID_MAX, false, &it);
         while (!again && stream_iter_next(&it) && !is_done(s, how, *gone, it.id)) {
+            if (how->refs == STREAM_ACKED && acked_search_ends(&search, s, how, &it)) return;
             if (how->refs == STREAM_ACKED && stream_is_wanted(s, it.id)) continue;
             forget_entry(s, how, it.id);
             again = block_at(it.at)->live == 1; /* the iterator goes with the block */

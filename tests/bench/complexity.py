@@ -158,15 +158,19 @@ def growth(figures, what):
     return max(figures[1][what], FLOORS[what]) / max(figures[0][what], FLOORS[what])
 
 
-def verdict(recipe, ours, theirs):
+def grows_faster(what, ours, theirs):
+    if isinstance(theirs, str):
+        return growth(ours, what) > ALONE_GROWTH_MAX
+    return growth(ours, what) > FASTER * max(growth(theirs, what), 1) and ours[1][what] > FASTER * theirs[1][what]
+
+
+def verdict(recipe, ours, theirs, sizes):
     """What is wrong; empty if nothing is."""
     if isinstance(ours, str):
         return ours
-    checked = MEASURES[:1] if recipe[0] == "=" else MEASURES
-    if isinstance(theirs, str):
-        faster = [what for what in checked if recipe[0] not in "+=" and growth(ours, what) > ALONE_GROWTH_MAX]
-    else:
-        faster = [what for what in checked if growth(ours, what) > FASTER * max(growth(theirs, what), 1) and ours[1][what] > FASTER * theirs[1][what]]
+    faster = [what for what in (MEASURES[:1] if recipe[0] == "=" else MEASURES) if grows_faster(what, ours, theirs)]
+    if recipe[0] in "+=" and growth(ours, "cpu_us") <= FASTER * sizes[1] / sizes[0]:
+        faster = [what for what in faster if what != "cpu_us"]
     return "grows faster: " + " ".join(faster) if faster else ""
 
 
@@ -192,7 +196,7 @@ def main():
                 found[side] = measure_all(server, sections, options.sizes)
             finally:
                 server.stop()
-    verdicts = {recipe: verdict(recipe, ours, found["reference"][recipe]) for recipe, ours in found["moon"].items()}
+    verdicts = {recipe: verdict(recipe, ours, found["reference"][recipe], options.sizes) for recipe, ours in found["moon"].items()}
     print(f"{version_of(reference)}\nat {options.sizes[0]}/{options.sizes[1]} elements: {', '.join(MEASURES)}; Moon | reference")
     for recipe, wrong in verdicts.items():
         print(f"{recipe.split()[-1]:8} {recipe.split(' #')[0][:40]:40} {cells(found['moon'][recipe])} | {cells(found['reference'][recipe])} {wrong}")

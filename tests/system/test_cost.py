@@ -166,3 +166,14 @@ def test_a_write_that_changes_nothing_is_told_as_in_redis(node, write):
 
     with start_oracle() as redis:
         assert told(node) == told(redis) == (b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nl\r\n", b"_\r\n")
+
+
+@pytest.mark.parametrize("pending, trim", [(True, "MAXLEN ~ 49990"), (False, "MAXLEN 10")])
+def test_trimming_acknowledged_entries_does_not_walk_the_stream(node, pending, trim):
+    with node.client() as c:
+        grow(c, "'xadd', 's', i, 'f', i", 50_000)
+        c.call("XGROUP", "CREATE", "s", "g", 0)
+        c.call("EVAL", "redis.call('xreadgroup', 'group', 'g', 'c', 'count', ARGV[1], 'streams', 's', '>')", 0, 50_000 if pending else 5)
+        c.call("XACK", "s", "g", 2, 4)
+        assert c.call("XTRIM", "s", *trim.split(), "ACKED") == 2
+        assert cost(c, lambda: c.pipeline([["XTRIM", "s", *trim.split(), "ACKED"]] * 200)) < SLACK_SECONDS
