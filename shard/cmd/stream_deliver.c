@@ -1,6 +1,7 @@
 #include "shard/cmd/stream_deliver.h"
 
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/log_stream.h"
 
 /* ---- the effect: how many, not which: a replay finds the same ones */
 
@@ -67,11 +68,14 @@ static void reply_claimed(const struct stream_delivery *d, const struct stream_n
     reply_i64(r, (int64_t)n->deliveries);
 }
 
-/* Those of others, or its own, that have been pending for long. */
+/* Those of others, or its own, that have been pending for long. The log names them, because a copy made by CDC has other
+ * times of delivery and would choose other ones. Older logs only count them. */
 static uint64_t give_idle(struct stream_delivery *d, uint64_t max, int64_t until_ms)
 {
     struct stream *s = stream_in(d);
     uint64_t count = 0, first_new = d->group->orders;
+    struct log_claims log;
+    log_claims_begin(&log, d->x, &d->c, d->group, d->when_ms);
     while (max == 0 || count < max) {
         struct stream_nack *n = stream_oldest_pending(s, d->group, until_ms);
         if (n == NULL || n->order >= first_new) break;
@@ -79,8 +83,11 @@ static uint64_t give_idle(struct stream_delivery *d, uint64_t max, int64_t until
         if (stream_try_pend(s, d->group, d->consumer, n->id, d->when_ms) == NULL) break;
         stream_nack_again(n);
         count++;
-        if (!d->x->replay) reply_claimed(d, &was);
+        if (d->x->replay) continue;
+        reply_claimed(d, &was);
+        log_claims_add(&log, n);
     }
+    log_claims_end(&log);
     if (count > 0) d->consumer->active_ms = d->when_ms;
     return count;
 }
@@ -94,7 +101,7 @@ void stream_deliver_new(struct stream_delivery *d, int64_t idle_ms)
         fresh = give_new(d, d->max == 0 ? 0 : d->max - idle, idle_ms >= 0);
     reply_later_done(d->x->reply, list, (int64_t)(idle + fresh));
     exec_commit_aside(d->x, &d->c);
-    if (idle > 0) log_delivery(d, idle, "CLAIM", NULL);
+    if (idle > 0 && d->x->replay) log_delivery(d, idle, "CLAIM", NULL);
     if (fresh > 0) log_delivery(d, fresh, d->noack ? "NOACK" : NULL, NULL);
 }
 

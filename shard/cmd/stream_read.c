@@ -6,6 +6,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
+#include "shard/exec/log_stream.h"
 
 struct reading {
     uint32_t first, keys; /* argv of the first key; as many IDs stand behind them */
@@ -241,12 +242,32 @@ static bool find_group_sources(struct exec *x, const struct reading *a, struct s
     return true;
 }
 
+/* The most entries that CLAIM takes of stream i. With CLAIM 0, a stream that is named again gives back what it just delivered. */
+static uint64_t count_idle(const struct exec *x, const struct reading *a, const struct source *s,
+                           uint32_t i)
+{
+    const struct stream_group *g = s[i].group;
+    uint64_t count = 0;
+    for (uint32_t k = a->from; a->idle == 0 && k < i; k++)
+        if (s[k].group == g)
+            return a->max != 0 && a->max < s[i].stream->count ? a->max : s[i].stream->count;
+    struct idtree_cursor at = idtree_from(&g->times, STREAM_ID_MIN);
+    for (; at.leaf != NULL && (a->max == 0 || count < a->max); idtree_step(&at, false), count++) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        if (n->delivered_ms > x->now_ms - a->idle) break;
+    }
+    return count;
+}
+
 /* Room in the log for units of each stream: what the request asked for is enough for one. */
-static bool reserve(struct exec *x, const struct reading *a)
+static bool reserve(struct exec *x, const struct reading *a, const struct source *s)
 {
     size_t bytes = 0;
-    for (uint32_t i = a->from; i < a->until; i++)
-        bytes += 3 * (x->argv[a->first + i].len + a->group.len + a->consumer.len + 128);
+    for (uint32_t i = a->from; i < a->until; i++) {
+        size_t names = x->argv[a->first + i].len + a->group.len + a->consumer.len;
+        bytes += 3 * (names + 128);
+        if (a->idle >= 0) bytes += log_pending_bytes(count_idle(x, a, s, i), names);
+    }
     return exec_reserve(x, bytes);
 }
 
@@ -324,7 +345,7 @@ static void run_xreadgroup(struct exec *x)
     struct source *s = arena_alloc(x->scratch, a.keys * sizeof *s);
     if (!find_group_sources(x, &a, s, &serving)) return;
     bool several = a.until - a.from > 1 || a.idle >= 0 || s[a.from].consumer == NULL;
-    if (several && !reserve(x, &a)) return;
+    if (several && !reserve(x, &a, s)) return;
     if (serving > 0 && !exec_claim(x)) return;
     if (several) exec_log_group_begin(x);
     serve_groups(x, &a, s, serving);

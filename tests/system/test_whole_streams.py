@@ -116,6 +116,14 @@ def test_change_capture_and_a_restart_rebuild_all_of_a_stream(tmp_path):
         assert_same(before, contents(source), "after the restart")
 
 
+def test_change_capture_claims_the_entries_that_the_source_claimed():
+    """On the copy, XREADGROUP runs later than the time that the XCLAIM after it gives."""
+    with start_moon(appendonly="yes", args=["--appendfsync", "always"]) as node, node.client() as source:
+        build(source, "s", [*ENTRIES[:3], "XGROUP CREATE @ g 0", "XREADGROUP GROUP g ann STREAMS @ >", "XCLAIM @ g bob 0 2-1",
+                            "XREADGROUP GROUP g eve COUNT 1 CLAIM 0 STREAMS @ >"])
+        assert_captured(source)
+
+
 def test_a_pending_entry_is_applied_only_to_its_consumer():
     with start_moon() as node, node.client() as c:
         build(c, "s", SHAPES["only a group"])
