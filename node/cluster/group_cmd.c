@@ -156,7 +156,7 @@ static void mode_arrives(struct loop_post *post, struct loop *l)
 static const char *parse_mode(const struct call *c, struct topo_group_mode *out)
 {
     int64_t least = 1;
-    for (uint8_t mode = TOPO_ASYNC; mode <= TOPO_SYNC_FSYNC; mode++)
+    for (uint8_t mode = TOPO_ASYNC; mode <= (uint8_t)TOPO_SYNC_FSYNC; mode++)
         if (bytes_is(c->argv[3], durability_mode_name(mode))) out->mode = mode;
     if (out->mode == 0) return "ERR The mode of a group is async, sync or sync-fsync";
     if (c->argc != 4 && (c->argc != 6 || !bytes_is(c->argv[4], "min-in-sync"))) return ERR_SYNTAX;
