@@ -9,7 +9,9 @@
  * connection keeps them at their places in the order of replies, parses nothing more, and when it has no
  * request under way and memory takes their answers it opens a new round and sends, from the first on, as many
  * as should fit. So requests of one connection stay in order on each shard, what is under way between shards is
- * bounded whether its client reads or not, and a connection with small answers pays two numbers per message. */
+ * bounded whether its client reads or not, and a connection with small answers pays two numbers per message.
+ *
+ * A shard whose log falls behind within a batch gives writes back in the same way. */
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/multishard_priv.h"

@@ -15,6 +15,7 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL, usually
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
+from test_disk_faults import UNKNOWN, fill, fixture_small_disk, until_prepared  # noqa: F401 (fixture)
 
 MIB = 1 << 20
 PIECES = 140 if FULL else 70  # of a MiB each: more than the three segments that a log prepares
@@ -159,6 +160,26 @@ def test_a_disk_that_fails_meanwhile_does_not_cut_it_short(faulty, way):
     assert writer.call_raw("INCR", pair.a).startswith(b"-MISCONF")
 
 
+@pytest.mark.parametrize("shards", [1, 2])
+def test_one_that_is_larger_than_the_free_space_is_written_when_there_is_room(small_disk, shards):
+    """On one shard its reply waits. Across shards it says that the outcome is unknown, since other shards must go on."""
+    disk = small_disk((PIECES + 200) * MIB)
+    options, keys = {"folder": str(disk), "appendonly": "yes", "args": LARGE}, keys_mostly_on("t")
+    with start_moon(shards=shards, **options) as node:
+        writer = node.client()
+        until_prepared(node, shards)
+        fill(disk, MIB)
+        writer.send(encode(WAYS["script"](keys)[0]))
+        until(lambda: "refuses writes" in node.log_tail())
+        assert writer.read_raw() == UNKNOWN if shards > 1 else not has_reply(writer, 0.1)
+        (disk / "ballast").unlink()
+        assert shards > 1 or value_of(writer.read_raw()) == len(keys)
+        until(lambda: writer.call_raw("SET", keys[0] + "after", 1) == b"+OK\r\n", pause=0.05)
+        node.kill()
+    with start_moon(**options) as node:
+        assert lengths(node.client(), keys) == {MIB}
+
+
 DEFINITIONS = {
     "index": (lambda name: ("FT.CREATE", name, "PREFIX", 1, "none:", "SCHEMA", "n", "NUMERIC"), ("FT._LIST",)),
     "words": (lambda name: ("FT.DICTADD", "words", name), ("FT.DICTDUMP", "words")),
@@ -174,19 +195,19 @@ def test_a_definition_is_made_on_all_shards_or_none_when_memory_fills_up(tmp_pat
         c = node.client()
         c.call("CONFIG", "SET", "maxmemory", int(psync.info(c, "memory")["used_memory"]) + 20 * MIB)
         for shard in range(3):
-            fill = ("SETRANGE", key_on(shard, 3), 30 * MIB, "x")
+            grow = ("SETRANGE", key_on(shard, 3), 30 * MIB, "x")
             for kind, (define, _) in DEFINITIONS.items():
                 for way in ("plain", "exec") if kind in ("workspace", "history") else ("plain", "exec", "script"):
                     name = f"{kind}-{way}-{shard}-"
                     script = "redis.call('SETRANGE', KEYS[1], 30 * 2^20, 'x') return redis.call(unpack(ARGV))"
-                    replies = c.pipeline({"plain": [fill, define(name)], "exec": [fill, ("MULTI",), define(name), ("EXEC",)],
-                                          "script": [("EVAL", script, 1, fill[1], *define(name))]}[way])
+                    replies = c.pipeline({"plain": [grow, define(name)], "exec": [grow, ("MULTI",), define(name), ("EXEC",)],
+                                          "script": [("EVAL", script, 1, grow[1], *define(name))]}[way])
                     errors = errors_in(replies)
                     assert not errors or (way != "script" and "OOM" in str(errors[0])), (name, errors)
                     assert not isinstance(replies[-1], list) or not errors, (name, replies)
                     tried[name] = kind
                     accepted |= set() if errors else {name}
-                    c.call("DEL", fill[1])
+                    c.call("DEL", grow[1])
                     until(lambda: c.call_raw("SET", "probe", 1) == b"+OK\r\n")
     with start_moon(shards=2, **options) as node:
         c = node.client()
