@@ -353,13 +353,6 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 
 /* ---- running the data commands, on their shard */
 
-/* `why` is an error reply. */
-static void reply_aborted(struct reply *reply, const struct buf *why)
-{
-    assert(why->len >= 3 && why->data[0] == '-');
-    reply_errorf(reply, ABORTED ": %.*s", (int)why->len - 3, (const char *)why->data + 1);
-}
-
 /* The rows of scripts do not say whether they write. If a write would be refused now, each script decides at its first one. */
 static bool admits_writes(struct shard *shard, const struct body *b)
 {
@@ -380,7 +373,8 @@ static bool admit_all(struct shard *shard, struct cross *cross, const struct bod
     size_t logs = cross == NULL || cross->mask == 0 ? 1 : (size_t)__builtin_popcountll(cross->mask);
     bool ok = cross != NULL ? cross_admit(cross, b->flags, b->log_bytes / logs, &refusal)
                             : shard_admit(shard, b->flags, b->log_bytes, &refusal);
-    if (!ok) reply_aborted(reply, &why);
+    assert(ok || (why.len >= 3 && why.data[0] == '-'));
+    if (!ok) reply_errorf(reply, ABORTED ": %.*s", (int)why.len - 3, (const char *)why.data + 1);
     buf_free(&why);
     shard->runs_to_end = ok && admits_writes(shard, b);
     return ok;
