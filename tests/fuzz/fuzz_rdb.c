@@ -5,7 +5,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-struct window {
+struct sliding_input {
     struct rdb_in in;
     const uint8_t *data;
     uint8_t *copy; /* just what is there: a step beyond is found */
@@ -14,7 +14,7 @@ struct window {
 
 static bool more(struct rdb_in *in, size_t need)
 {
-    struct window *w = container_of(in, struct window, in);
+    struct sliding_input *w = container_of(in, struct sliding_input, in);
     rdb_sum(in);
     uint64_t from = rdb_offset(in);
     uint8_t *fresh = mem_alloc(MEM_TEST, need);
@@ -46,7 +46,7 @@ static bool step(struct rdb_file *f, bool builds)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct rdb_in whole;
-    struct window few = {.data = data};
+    struct sliding_input few = {.data = data};
     struct rdb_file a, b;
     rdb_in_init(&whole, bytes_view(data, size));
     rdb_in_init(&few.in, bytes_view(NULL, 0));
