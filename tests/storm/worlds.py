@@ -87,7 +87,8 @@ class NodeWorld(World):
             follow(replica.client(), self.node.port)
         self.table = Table(self.node.client(resp=3))
         self.workspace = self.define(self.node.client())
-        self.node.client().call("CDC.SLOT", "CREATE", "storm")
+        if self.rng.random() < 0.3:  # Once change capture is in use, RENAME is logged in another way.
+            self.node.client().call("CDC.SLOT", "CREATE", "storm")
 
     def start_node(self, shards, name, port=None):
         return start_moon(shards=shards, io=self.settings["io"], appendonly="yes", folder=str(self.folder / name), port=port, args=self.args)
