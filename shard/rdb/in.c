@@ -9,6 +9,7 @@
 
 void rdb_in_init(struct rdb_in *in, struct bytes all)
 {
+    if (all.data == NULL) all = BYTES_LIT(""); /* C allows no arithmetic on NULL, not even by 0. */
     *in = (struct rdb_in){
         .at = all.data, .end = all.data + all.len, .end_offset = all.len, .size = all.len};
     in->summed = in->at;
