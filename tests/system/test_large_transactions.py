@@ -148,6 +148,7 @@ def test_a_disk_that_fails_meanwhile_does_not_cut_it_short(faulty, way):
     f = faulty(2, "everysec", DEBUG)
     pair = Pair(f.node)
     writer, other = pair.on(0), pair.on(1)
+    other.call("PING")  # Shard 0 hands new connections over, so it must do that before it is busy.
     wait = "while not string.find(redis.call('INFO', 'persistence'), 'journal_refusing_shards:1') do end"
     both = f"redis.call('INCR', KEYS[1]) {wait} return {{1, false, redis.call('INCR', KEYS[1])}}"
     requests = [("MULTI",), ("INCR", pair.a), ("EVAL", wait, 1, pair.a), ("INCR", pair.a), ("EXEC",)]

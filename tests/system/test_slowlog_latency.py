@@ -454,6 +454,7 @@ def test_a_shard_that_waits_for_the_disk_of_another_sleeps(faulty):
     f = faulty(2, "everysec", DEBUG)
     pair = Pair(f.node)
     writer, mover = pair.on(0), pair.on(1)
+    mover.call("PING")  # Shard 0 hands new connections over, so it must do that before it stalls.
     f.tell("stall", log=0)
     writer.send(encode(["SET", pair.a, 1]))
     until_at_rest(f.node.pid)
