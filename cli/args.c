@@ -64,8 +64,9 @@ static size_t find_actions(const struct args *a, const char *actions[ACTIONS_MAX
     char *rest = cli_keep(bytes_of(a->usage)), *word;
     size_t count = 0;
     bool optional = false;
+    size_t first = strncmp(rest, "moonctl cluster ", 16) == 0 ? 3 : 2; /* a verb of two words */
     for (size_t i = 0; count < ACTIONS_MAX && (word = strsep(&rest, " |")) != NULL; i++) {
-        if (i >= 2 && !optional && islower((uint8_t)word[0])) actions[count++] = word;
+        if (i >= first && !optional && islower((uint8_t)word[0])) actions[count++] = word;
         optional = (optional || word[0] == '[') && strchr(word, ']') == NULL;
     }
     return count;

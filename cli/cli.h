@@ -30,6 +30,7 @@ struct cli_verb {
 
 enum cli_exit cli_backup(int argc, char **argv);
 enum cli_exit cli_bench(int argc, char **argv);
+enum cli_exit cli_cluster(int argc, char **argv);
 enum cli_exit cli_completion(int argc, char **argv);
 enum cli_exit cli_config(int argc, char **argv);
 enum cli_exit cli_data(int argc, char **argv);
@@ -46,6 +47,8 @@ enum cli_exit cli_shell(int argc, char **argv);
 enum cli_exit cli_slots(int argc, char **argv);
 enum cli_exit cli_status(int argc, char **argv);
 enum cli_exit cli_top(int argc, char **argv);
+/* The actions of `moonctl cluster` (cluster.c); argv[0] is the action. */
+enum cli_exit cli_cluster_upgrade(int argc, char **argv);
 
 /* Prints to stderr "moonctl: what: why" and, if not NULL, the next step on a line of its own;
  * returns code so that a verb can end with it. */

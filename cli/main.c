@@ -13,6 +13,7 @@ static enum cli_exit verb_help(int argc, char **argv);
 static const struct cli_verb verbs[] = {
     {"backup", "Make, list, check and restore backups of a node", cli_backup},
     {"bench", "Measure a server: throughput, latency, CPU per command", cli_bench},
+    {"cluster", "Act on the cluster as a whole", cli_cluster},
     {"completion", "Print the completion script for bash, zsh or fish", cli_completion},
     {"config", "Show, change, compare and check settings", cli_config},
     {"data", "Check or repair the files of a stopped node", cli_data},

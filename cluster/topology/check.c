@@ -183,7 +183,9 @@ static bool check_items(const struct topology *t, struct buf *why)
             text = "no such section";
         else if (item->version == 0 || item->version > t->section_version[item->section])
             text = "its version is not its section's";
-        if (catalog != (item->kind != 0) || item->kind > TOPO_CATALOG_CDC) text = "no such kind";
+        if (catalog != (item->kind != 0) || item->kind >= TOPO_CATALOG_KINDS ||
+            topo_catalog_level(item->kind) > t->level)
+            text = "no such kind";
         if (topology__item_place(t, item, &found) != i || !found) text = "items do not rise";
         if (text != NULL) buf_addf(why, "definition %u: %s", i, text);
     }

@@ -81,8 +81,16 @@ enum topo_catalog {
     TOPO_CATALOG_FT = 1,
     TOPO_CATALOG_WS = 2,
     TOPO_CATALOG_TEMPORAL = 3,
-    TOPO_CATALOG_CDC = 4
+    TOPO_CATALOG_CDC = 4,
+    /* From feature level 2 on: */
+    TOPO_CATALOG_AGENT = 5,
+    TOPO_CATALOG_KINDS
 };
+/* The feature level that a kind of catalog entry came with. */
+static inline uint32_t topo_catalog_level(uint32_t kind)
+{
+    return kind > TOPO_CATALOG_CDC && kind < TOPO_CATALOG_KINDS ? 2 : 1;
+}
 
 /* X(number, name, struct of the body, feature level it came with) */
 #define TOPOLOGY_ENTRIES(X)                                                                        \
@@ -267,7 +275,7 @@ struct topo_request {
 };
 
 struct topology_entry {
-    uint32_t level; /* 0 when encoding: the level of its type */
+    uint32_t level; /* 0 when encoding: the level that its type and body need */
     uint32_t type;  /* enum topology_entry_type, or one that is not known here */
     uint64_t hlc;   /* the proposer's clock: apply knows no other time */
     struct topo_request request;

@@ -64,10 +64,11 @@ static struct shown show(struct bytes name)
     return s;
 }
 
-static const char *key_fault(const struct topo_item *key)
+static const char *key_fault(const struct change *c, const struct topo_item *key)
 {
     bool catalog = key->section == TOPO_CATALOG;
-    if (catalog && (key->kind < TOPO_CATALOG_FT || key->kind > TOPO_CATALOG_CDC))
+    if (catalog && (key->kind < TOPO_CATALOG_FT || key->kind >= TOPO_CATALOG_KINDS ||
+                    topo_catalog_level(key->kind) > c->entry->level))
         return "no such kind of a catalog entry";
     if (!catalog && key->kind != 0) return "only catalog entries have a kind";
     if (key->name.len == 0 || key->name.len > TOPOLOGY_NAME_BYTES_MAX)
@@ -112,7 +113,7 @@ static enum rc put(struct change *c, uint8_t section, const struct topo_item_put
                              .value = b->value,
                              .version = c->index,
                              .hlc = c->entry->hlc};
-    const char *fault = key_fault(&like);
+    const char *fault = key_fault(c, &like);
     if (b->value.len > TOPOLOGY_VALUE_BYTES_MAX) fault = "a definition over 512 KiB";
     if (fault != NULL) return topology__unreadable(c, "%s", fault);
     bool found = false;
@@ -140,7 +141,7 @@ static enum rc drop(struct change *c, uint8_t section, const struct topo_item_dr
 {
     struct topology *t = c->t;
     struct topo_item key = {.section = section, .kind = b->kind, .name = b->name};
-    const char *fault = key_fault(&key);
+    const char *fault = key_fault(c, &key);
     if (b->expect && b->expect_version == 0) fault = "what is not there cannot be dropped";
     if (fault != NULL) return topology__unreadable(c, "%s", fault);
     bool found = false;

@@ -185,6 +185,7 @@ enum rc slotmap_build(const struct topology *t, struct slotmap **out)
     f.m->version = topology_version(t);
     f.m->map_version = topology_map_version(t);
     f.m->cluster_id = topology_cluster_id(t);
+    f.m->level = topology_level(t);
     f.m->nodes_count = (uint32_t)s.nodes;
     f.m->groups_count = (uint32_t)s.groups;
     f.m->ranges_count = (uint32_t)s.ranges;

@@ -31,6 +31,7 @@ struct slotmap {
     size_t bytes;
     uint64_t version, map_version;
     struct topo_cluster_id cluster_id;
+    uint32_t level;                /* the cluster's feature level */
     uint16_t group_of[SLOT_COUNT]; /* SLOTMAP_NONE: unowned */
     uint32_t nodes_count, groups_count, ranges_count, marks_count, migrations_count;
     uint32_t slots_count; /* owned ones */

@@ -157,6 +157,19 @@ const char *topology_entry_name(uint32_t type)
     return h == NULL ? "?" : h->name;
 }
 
+/* The feature level of an entry is that of its type, or of the newest thing that its body uses. */
+static uint32_t level_needed(const struct topology_handler *h, uint32_t type, const void *body)
+{
+    switch (type) {
+    case TOPO_CATALOG_PUT:
+        return topo_catalog_level(((const struct topo_item_put *)body)->kind);
+    case TOPO_CATALOG_DROP:
+        return topo_catalog_level(((const struct topo_item_drop *)body)->kind);
+    default:
+        return h->level;
+    }
+}
+
 enum rc topology_entry_encode(const struct topology_entry *entry, const void *body, struct buf *out)
 {
     const struct topology_handler *h = topology__handler(entry->type);
@@ -167,7 +180,7 @@ enum rc topology_entry_encode(const struct topology_entry *entry, const void *bo
     buf_init(&packed, MEM_CLUSTER);
     enum rc rc = wire_encode(h->body, body, &packed);
     if (rc != RC_OK) goto out_free;
-    if (e.level == 0) e.level = h->level;
+    if (e.level == 0) e.level = level_needed(h, entry->type, body);
     e.body = buf_bytes(&packed);
     rc = wire_encode(&topology_entry_wire, &e, out);
     if (rc == RC_OK && out->len - before > WIRE_MESSAGE_BYTES_MAX) {

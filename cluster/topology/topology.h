@@ -9,8 +9,10 @@
 
 #include "cluster/topology/entry.h"
 
-/* The newest feature level of this program: it can apply what was written at it or below. */
-#define TOPOLOGY_LEVEL 1u
+/* The newest feature level of this program: it can apply what was written at it or below. A cluster is founded at
+ * its founder's level and rises by CLUSTER UPGRADE FINISH. What a level brings is neither used nor sent while the
+ * cluster is below it, so that every node can go back to the older program until then. */
+#define TOPOLOGY_LEVEL 2u
 
 struct topology; /* opaque */
 

@@ -17,6 +17,7 @@ struct cluster_change {
         struct topo_mig_abort abort; /* with a static reason */
         struct topo_group_epoch epoch;
         struct topo_replica_add replica;
+        struct topo_feature_level level;
         struct bus_address meet;
         struct topo_id forget;
         bool reset_id;

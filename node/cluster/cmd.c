@@ -718,6 +718,8 @@ static void run_help(struct call *c)
         "    start, end, master and replicas IP addresses, ports and ids",
         "SHARDS",
         "    Return information about slot range mappings and the nodes associated with them.",
+        "UPGRADE (STATUS|FINISH)",
+        "    Show the feature levels of the cluster and its nodes, or raise that of the cluster.",
         "LINKS",
         "    Return information about all network links between this node and its peers.",
         "    Output format is an array where each array element is a map containing attributes of "

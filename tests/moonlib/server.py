@@ -38,6 +38,10 @@ def moon_binary():
     return os.environ.get("MOON_BIN") or os.path.join(ROOT, "build", "release", "moon")
 
 
+def moonctl_binary():
+    return os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
+
+
 def reference_binary():
     """redis-server. Debian's redis-tools holds it under the name redis-check-rdb; by the name it is
     called with the program knows what it is."""
@@ -196,14 +200,14 @@ def start(argv_of, folder, port, host="127.0.0.1"):
     raise AssertionError("not reached")
 
 
-def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=()):
+def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None):
     """Moon on 127.0.0.1, or on a host of network.py with its prefix; `io`: epoll, uring or None for what it chooses (or MOON_TEST_IO says).
     MOON_TEST_ARGS: settings for every node."""
     io = io or os.environ.get("MOON_TEST_IO")
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))  # no dump at its end
 
     def argv(chosen, where):
-        return [*prefix, moon_binary(), "--port", str(chosen), "--bind", host, "--dir", where,
+        return [*prefix, binary or moon_binary(), "--port", str(chosen), "--bind", host, "--dir", where,
                 "--shards", str(shards), "--appendonly", appendonly,
                 *(["--io", io] if io else []), *(["--save", ""] if thrown_away else []),
                 *os.environ.get("MOON_TEST_ARGS", "").split(), *map(str, args)]

@@ -64,10 +64,15 @@ void tworld_init_empty(struct tworld *w)
     assert_int_equal(topology_new(&w->t), RC_OK);
 }
 
-void tworld_init(struct tworld *w)
+void tworld_init_at(struct tworld *w, uint32_t level)
 {
     tworld_init_empty(w);
-    ok(w, CLUSTER_INIT, .cluster_id = {{1, 2, 3}}, .level = TOPOLOGY_LEVEL);
+    ok(w, CLUSTER_INIT, .cluster_id = {{1, 2, 3}}, .level = level);
+}
+
+void tworld_init(struct tworld *w)
+{
+    tworld_init_at(w, TOPOLOGY_LEVEL);
 }
 
 void tworld_free(struct tworld *w)

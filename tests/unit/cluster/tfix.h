@@ -32,7 +32,8 @@ struct tworld {
 };
 
 void tworld_init(struct tworld *w);
-void tworld_init_empty(struct tworld *w); /* without a cluster id */
+void tworld_init_at(struct tworld *w, uint32_t level); /* a cluster of that feature level */
+void tworld_init_empty(struct tworld *w);              /* without a cluster id */
 void tworld_free(struct tworld *w);
 
 struct topo_id nid(uint8_t n); /* of nodes, groups, migrations: told apart at a glance */

@@ -47,7 +47,7 @@ static struct topo_node_info node(const char *hex, uint16_t port)
                                    .ip = bytes_of("127.0.0.1"),
                                    .port = port,
                                    .bus_port = (uint16_t)(port + 10000),
-                                   .level = 1};
+                                   .level = TOPOLOGY_LEVEL};
 }
 
 static void view(struct shown *s, uint16_t me)
@@ -185,7 +185,8 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
                  "cluster_raft_commit_index:0\r\ncluster_raft_applied_index:0\r\n"
                  "cluster_raft_snapshot_index:0\r\ncluster_raft_members:0\r\n"
                  "cluster_raft_failure:\r\ncluster_groups_sync:0\r\ncluster_groups_async:1\r\n"
-                 "cluster_groups_down:0\r\ncluster_migrations_active:0\r\n\r\n",
+                 "cluster_groups_down:0\r\ncluster_migrations_active:0\r\n"
+                 "cluster_feature_level:2\r\n\r\n",
                  (unsigned long long)s->v.control.version);
     assert_int_equal(got.len, from + lines + (size_t)n);
     assert_memory_equal(got.data + from + lines, control, (size_t)n);

@@ -58,7 +58,7 @@ static void test_envelope(void **state)
 {
     (void)state;
     struct tworld w;
-    tworld_init(&w);
+    tworld_init_at(&w, 1);
     tworld_apply_bytes(&w, bytes_of(""));
     expect(&w, TOPOLOGY_UNREADABLE, "an entry without a feature level");
     tworld_apply_bytes(&w, bytes_of("not an entry"));

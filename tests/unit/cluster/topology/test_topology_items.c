@@ -88,7 +88,7 @@ static void test_bounds(void **state)
     tworld_init(&w);
     memset(big, 'x', sizeof big);
     unreadable(&w, "no such kind of a catalog entry", CATALOG_PUT, .name = bytes_of("n"));
-    unreadable(&w, "no such kind of a catalog entry", CATALOG_PUT, .kind = 5,
+    unreadable(&w, "no such kind of a catalog entry", CATALOG_PUT, .kind = TOPO_CATALOG_KINDS,
                .name = bytes_of("n"));
     unreadable(&w, "no such kind of a catalog entry", CATALOG_DROP, .name = bytes_of("n"));
     unreadable(&w, "only catalog entries have a kind", ACL_SET, .kind = 1, .name = bytes_of("n"));

@@ -177,7 +177,7 @@ static void draw_node_entry(struct run *u)
         DO(FEATURE_LEVEL, .level = (uint32_t)below(u, 3));
         break;
     case 9:
-        DO(CLUSTER_INIT, .cluster_id = {{1, 2, 3}}, .level = 1);
+        DO(CLUSTER_INIT, .cluster_id = {{1, 2, 3}}, .level = TOPOLOGY_LEVEL);
         break;
     default:
         DO(ABSORB, .node = i, .group = draw_gid(u), .mode = (uint8_t)(1 + below(u, 3)),

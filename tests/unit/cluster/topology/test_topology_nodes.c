@@ -63,7 +63,7 @@ static void test_what_a_node_says_of_itself(void **state)
     unreadable(&w, "a node needs an incarnation", NODE_JOIN, .node = n);
     n = info(1, 1);
     n.level = 0;
-    refuse(&w, "node " N1 " knows feature level 0, the cluster is at 1", NODE_JOIN, .node = n);
+    refuse(&w, "node " N1 " knows feature level 0, the cluster is at 2", NODE_JOIN, .node = n);
     static const char *const odd[] = {"a b", "a,b", "a\nb", "\x7f", "\xc3\xa9"};
     char longer[TOPOLOGY_ADDRESS_BYTES_MAX + 2];
     memset(longer, 'a', sizeof longer);
@@ -265,22 +265,31 @@ static void test_feature_level(void **state)
 {
     (void)state;
     struct tworld w;
-    tworld_init(&w);
+    struct topo_node_info n = info(1, 1), other = info(2, 1);
+    n.level = other.level = 1;
+    tworld_init_at(&w, 1);
     refuse(&w, "no node has joined yet", FEATURE_LEVEL, .level = 2);
-    ok(&w, NODE_JOIN, .node = info(1, 1));
+    ok(&w, NODE_JOIN, .node = n);
     refuse(&w, "the cluster is at feature level 1 already", FEATURE_LEVEL, .level = 1);
     refuse(&w, "the cluster is at feature level 1 already", FEATURE_LEVEL, .level = 0);
     refuse(&w, "node " N1 " knows feature level 1 only", FEATURE_LEVEL, .level = 2);
-    struct topo_node_info n = info(1, 1);
     n.level = 3;
     ok(&w, NODE_UPDATE, .node = n);
+    n.level = 1; /* until the level rises a node may go back */
+    ok(&w, NODE_UPDATE, .node = n);
+    n.level = 3;
+    ok(&w, NODE_UPDATE, .node = n);
+    struct topo_item_put item = {.kind = TOPO_CATALOG_AGENT, .name = bytes_of("shape")};
+    tworld_apply(&w, &(struct topology_entry){.type = TOPO_CATALOG_PUT}, &item);
+    assert_int_equal(w.r.verdict, TOPOLOGY_TOO_NEW);
     ok(&w, FEATURE_LEVEL, .level = 2);
+    ok(&w, CATALOG_PUT, .kind = item.kind, .name = item.name);
     assert_int_equal(topology_level(w.t), 2);
-    refuse(&w, "node " N2 " knows feature level 1, the cluster is at 2", NODE_JOIN,
-           .node = info(2, 1));
+    refuse(&w, "node " N2 " knows feature level 1, the cluster is at 2", NODE_JOIN, .node = other);
     n.level = 1;
     refuse(&w, "node " N1 " knows feature level 1, the cluster is at 2", NODE_UPDATE, .node = n);
-    tworld_free(&w); /* above what this program restores: no tworld_check */
+    tworld_check(&w);
+    tworld_free(&w);
 }
 
 static void test_limit_of_nodes(void **state)

@@ -24,15 +24,23 @@ static void add(struct script *s, uint32_t type, const void *body)
 
 #define ADD(type, ...) add(s, TOPO_##type, &(const body_##type){__VA_ARGS__})
 
+/* The fixture was written by a program of feature level 1. */
+static struct topo_node_info first_info(uint8_t n, uint64_t incarnation)
+{
+    struct topo_node_info node = info(n, incarnation);
+    node.level = 1;
+    return node;
+}
+
 static void nodes_and_groups(struct script *s)
 {
-    ADD(NODE_JOIN, .node = info(1, 1));
+    ADD(NODE_JOIN, .node = first_info(1, 1));
     ADD(CLUSTER_INIT, .cluster_id = {{0x11, 0x22, 0x33}}, .level = 1);
     ADD(CLUSTER_INIT, .cluster_id = {{0x11, 0x22, 0x33}}, .level = 1);
     for (uint8_t n = 1; n <= 9; n++)
-        ADD(NODE_JOIN, .node = info(n, 1));
-    ADD(NODE_JOIN, .node = info(3, 1));
-    ADD(NODE_UPDATE, .node = info(9, 2));
+        ADD(NODE_JOIN, .node = first_info(n, 1));
+    ADD(NODE_JOIN, .node = first_info(3, 1));
+    ADD(NODE_UPDATE, .node = first_info(9, 2));
     ADD(NODE_HEALTH, .node = nid(8), .incarnation = 1, .down = true);
     for (uint8_t n = 1; n <= 3; n++)
         ADD(GROUP_CREATE, .group = gid(n), .mode = TOPO_ASYNC, .min_isr = 1, .primary = life(n, 1));
@@ -45,8 +53,8 @@ static void nodes_and_groups(struct script *s)
     ADD(REPLICA_REMOVE, .group = gid(1), .node = nid(7));
     ADD(NODE_FORGET, .node = nid(7));
     ADD(NODE_FORGET, .node = nid(7));
-    ADD(ABSORB, .node = info(10, 1), .group = gid(10), .mode = TOPO_ASYNC, .min_isr = 1, .epoch = 2,
-        .history = 1, .ranges = R({16000, 16099}, {16200, 16383}), .ranges_count = 2,
+    ADD(ABSORB, .node = first_info(10, 1), .group = gid(10), .mode = TOPO_ASYNC, .min_isr = 1,
+        .epoch = 2, .history = 1, .ranges = R({16000, 16099}, {16200, 16383}), .ranges_count = 2,
         .from_cluster = {{0x44}});
     ADD(FEATURE_LEVEL, .level = 2);
 }
@@ -108,7 +116,7 @@ static void items_and_numbers(struct script *s)
     ADD(CATALOG_DROP, .kind = TOPO_CATALOG_WS, .name = bytes_of("idx"));
     ADD(RESERVE, .kind = TOPO_COORDINATORS, .count = 1000);
     ADD(RESERVE, .kind = TOPO_NODE_NUMBERS, .count = 3);
-    ADD(NODE_JOIN, .node = info(11, 1));
+    ADD(NODE_JOIN, .node = first_info(11, 1));
 }
 
 void tscript(void (*each)(void *ctx, struct bytes entry), void *ctx)

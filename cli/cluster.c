@@ -1,0 +1,36 @@
+/* moonctl cluster: what concerns the cluster as a whole. Each action has options of its own and a row below. */
+#include <stdio.h>
+
+#include "cli/cli.h"
+
+static const struct cli_verb actions[] = {
+    {"upgrade", "Show how far an upgrade is, or finish it", cli_cluster_upgrade},
+};
+
+static void print_usage(FILE *to)
+{
+    fputs("usage: moonctl cluster ACTION [OPTION…]\n\nactions:\n", to);
+    for (size_t i = 0; i < COUNT_OF(actions); i++)
+        fprintf(to, "  %-10s %s\n", actions[i].name, actions[i].summary);
+    fputs("\nexamples:\n"
+          "  moonctl cluster upgrade status\n"
+          "  moonctl cluster upgrade finish --yes\n"
+          "  moonctl cluster upgrade --help\n",
+          to);
+}
+
+enum cli_exit cli_cluster(int argc, char **argv)
+{
+    const char *next = "`moonctl cluster --help` lists the actions. They come before the options.";
+    if (argc < 2) return cli_fail(CLI_USAGE, next, "cluster: an action is missing");
+    if (strcmp(argv[1], "--help") == 0) {
+        print_usage(stdout);
+        return CLI_OK;
+    }
+    bool lists = strcmp(argv[1], "--words") == 0; /* for completion.c */
+    for (size_t i = 0; i < COUNT_OF(actions); i++) {
+        if (lists) puts(actions[i].name);
+        if (strcmp(argv[1], actions[i].name) == 0) return actions[i].run(argc - 1, argv + 1);
+    }
+    return lists ? CLI_OK : cli_fail(CLI_USAGE, next, "cluster: unknown action \"%.64s\"", argv[1]);
+}
