@@ -117,11 +117,22 @@ float embedding_dot(const struct vset_shape *shape, const void *a, const void *b
     return shape->quant == QUANT_INT8 ? dot_int8(a, b, shape->dim) : dot_bin(a, b, shape->dim);
 }
 
+/* Of two unit vectors. Near 1, a cosine in floats has lost what tells near copies apart. */
+static float half_square_apart(const float *a, const float *b, uint32_t dim)
+{
+    float sum = 0;
+    for (uint32_t i = 0; i < dim; i++)
+        sum += (a[i] - b[i]) * (a[i] - b[i]);
+    return sum / 2;
+}
+
 float embedding_distance(const struct vset_shape *shape, const struct embedding *a,
                          const struct embedding *b)
 {
     double lengths = sqrt((double)a->square * (double)b->square);
     if (!(lengths > 0)) return 1;
     float cosine = (float)((double)embedding_dot(shape, a->data, b->data) / lengths);
+    if (shape->quant == QUANT_F32 && cosine > 0.999f)
+        return half_square_apart(a->data, b->data, shape->dim);
     return cosine > 1 ? 0 : cosine < -1 ? 2 : 1 - cosine;
 }

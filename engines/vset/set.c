@@ -49,8 +49,16 @@ static bool index_put(struct vset *s, uint32_t number, const struct embedding *v
     return rc == RC_OK;
 }
 
-static struct vectors *index_new(const struct vset_shape *shape)
+struct bytes vset_index_source(void *set, uint32_t number)
 {
+    struct vset *s = set;
+    const struct vset_element *e = number < s->slots_count ? vset_at(s, number) : NULL;
+    return e != NULL ? vset_index_blob(s, &e->vector, &s->signs) : bytes_view(NULL, 0);
+}
+
+static struct vectors *index_new(struct vset *s)
+{
+    const struct vset_shape *shape = &s->shape;
     const struct vector_opts opts = {
         .dim = shape->dim,
         .metric = VECTOR_COSINE,
@@ -59,6 +67,8 @@ static struct vectors *index_new(const struct vset_shape *shape)
         .m = (uint16_t)(shape->m < INDEX_M_MAX ? shape->m : INDEX_M_MAX),
         .ef_construction = (uint16_t)(shape->ef < INDEX_EF_MAX ? shape->ef : INDEX_EF_MAX),
         .seed = 1,
+        .blob_of = vset_index_source,
+        .ctx = s,
     };
     return vectors_new(&opts);
 }
@@ -66,7 +76,7 @@ static struct vectors *index_new(const struct vset_shape *shape)
 bool vset_index_next(struct vset *s)
 {
     if (s->indexed == s->slots_count || s->slots_count <= UNINDEXED_MAX) return false;
-    if (s->index == NULL) s->index = index_new(&s->shape);
+    if (s->index == NULL) s->index = index_new(s);
     const struct vset_element *e = vset_at(s, s->indexed);
     if (e != NULL && !index_put(s, e->number, &e->vector)) return false;
     s->indexed++;
@@ -215,6 +225,7 @@ struct engine_value *vset_create(void)
 {
     struct vset *s = mem_zalloc(MEM_ENGINE, sizeof *s);
     bptree_init(&s->names);
+    buf_init(&s->signs, MEM_ENGINE);
     return &s->value;
 }
 
@@ -230,6 +241,7 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
         if (e != NULL) element_free(s, e);
     }
     mem_free(MEM_ENGINE, s->slots, s->slots_cap * sizeof *s->slots);
+    buf_free(&s->signs);
     mem_free(MEM_ENGINE, s, sizeof *s);
     return true;
 }

@@ -26,6 +26,7 @@ struct vset {
     uint32_t slots_count, slots_cap;
     uint32_t first_free;   /* its number + 1; 0: none */
     struct vectors *index; /* NULL: the set has always been small */
+    struct buf signs;      /* room for vset_index_source() */
     uint32_t indexed, index_freed;
     uint32_t epoch; /* how often it was frozen */
     bool frozen;
@@ -67,6 +68,9 @@ bool vset_index_next(struct vset *s);
 /* The vector as the index takes it; it may lie in `room`. */
 struct bytes vset_index_blob(const struct vset *s, const struct embedding *vector,
                              struct buf *room);
+
+/* A vector_source. That of a binary set is valid until the next call. */
+struct bytes vset_index_source(void *set, uint32_t number);
 
 /* Hooks of the key type. */
 struct engine_value *vset_create(void);

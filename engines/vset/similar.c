@@ -29,14 +29,17 @@ static bool consider(const struct vset *s, const struct vset_query *q, uint32_t 
     return true;
 }
 
-/* Considers so many candidates, or as many as it takes for `enough` to pass. Returns how many did. */
+/* Considers the k nearest of so many candidates, or as many as it takes for `enough` to pass. Returns how many did. */
 static uint64_t ask_index(struct vset *s, const struct vset_query *q, uint32_t candidates,
-                          uint64_t enough, struct nearest *best)
+                          uint32_t k, uint64_t enough, struct nearest *best)
 {
     struct buf room;
     buf_init(&room, MEM_ENGINE);
-    const struct vector_query query = {
-        .blob = vset_index_blob(s, &q->vector, &room), .k = candidates, .ef = candidates};
+    const struct vector_query query = {.blob = vset_index_blob(s, &q->vector, &room),
+                                       .k = k,
+                                       .ef = candidates,
+                                       .blob_of = k < candidates ? vset_index_source : NULL,
+                                       .ctx = s};
     struct vector_search *search;
     uint32_t count, passed = 0;
     enum rc rc = vector_search_new(s->index, &query, &search);
@@ -69,8 +72,11 @@ static bool search_index(struct vset *s, const struct vset_query *q, struct near
     uint64_t needed = count + count / 4 + 2;
     uint64_t first = larger(2 * needed, q->ef > 0 ? (uint64_t)q->ef : CANDIDATES_MIN);
     for (uint64_t candidates = first; candidates * SCAN_SHARE < vectors_count(s->index);) {
-        uint64_t passed =
-            ask_index(s, q, (uint32_t)candidates, larger(2 * needed, first / 2), best);
+        /* Without a filter the index rescores by itself. Binary vectors are cheaper to compare here. */
+        if (q->filter == NULL && s->shape.quant != QUANT_BIN)
+            return ask_index(s, q, (uint32_t)candidates, (uint32_t)count, count, best) > 0;
+        uint64_t passed = ask_index(s, q, (uint32_t)candidates, (uint32_t)candidates,
+                                    larger(2 * needed, first / 2), best);
         if (passed >= needed || candidates >= effort) return true;
         best->count = 0;
         candidates = smaller(effort, 2 * candidates * needed / (passed + 1));

@@ -121,7 +121,9 @@ int main(int argc, char **argv)
                                .bits = (uint8_t)(argc > 2 ? atoi(argv[2]) : 4),
                                .m = 16,
                                .ef_construction = 200,
-                               .seed = 1};
+                               .seed = 1,
+                               .blob_of = row,
+                               .ctx = &vectors};
     struct vectors *v = vectors_new(&opts);
     uint64_t before = clock_thread_cpu_ns();
     for (uint32_t i = 0; i < count; i++) {

@@ -108,7 +108,7 @@ static bool has_same_prefixes(const struct definition *a, const struct definitio
 /* In the place of *link, or at the end. */
 static void enter(struct engine_state *e, struct index **link, struct definition *def)
 {
-    struct index *ix = index_new(def), *old = *link;
+    struct index *ix = index_new(e->host, def), *old = *link;
     ix->next = old == NULL ? NULL : old->next;
     if (old != NULL) {
         ix->synonyms = old->synonyms;

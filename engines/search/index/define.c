@@ -91,7 +91,7 @@ static bool read_vector_option(struct args *a, struct field *f, struct vector_se
         ok = args_u32(a, EF_MAX, &n) && n > 0;
         v->ef_construction = (uint16_t)n;
     } else if (args_word(a, "EF_RUNTIME")) {
-        ok = args_u32(a, EF_MAX, &f->ef_runtime);
+        ok = args_u32(a, EF_MAX, &v->ef);
     } else if (args_word(a, "EPSILON")) {
         ok = args_double(a, &f->epsilon) && f->epsilon >= 0;
     } else if (args_word(a, "INITIAL_CAP") || args_word(a, "BLOCK_SIZE")) {
@@ -132,8 +132,8 @@ static bool read_vector(struct args *a, struct field *f, struct buf *why)
                  f->vector.flat ? "FLAT" : "HNSW", missing);
         return false;
     }
-    /* Codes of few bits say little of few dimensions. */
-    if (!seen.bits) f->vector.bits = f->vector.dim >= 256 ? 4 : 8;
+    /* Codes of few bits say little of few dimensions, and the shortest code is as long as 16 floats. */
+    if (!seen.bits) f->vector.bits = f->vector.dim >= 256 ? 4 : f->vector.dim > 24 ? 8 : 0;
     return true;
 }
 

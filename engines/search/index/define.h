@@ -24,7 +24,6 @@ struct field {
     char separator;
     double weight;
     struct vector_opts vector; /* SPARSE: its dim alone; 0: any */
-    uint32_t ef_runtime;
     double epsilon;
 };
 

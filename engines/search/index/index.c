@@ -1,6 +1,8 @@
 #include "engines/search/index/index.h"
 
+#include "engines/search/index/past.h"
 #include "shard/ds/geo.h"
+#include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
 #define FREED_DOCS 256u /* at a time */
@@ -51,6 +53,32 @@ bool read_place(struct bytes text, double *longitude, double *latitude)
     return geo_is_valid((struct geo_point){.lon = *longitude, .lat = *latitude});
 }
 
+struct bytes index_vector(void *store, uint32_t first)
+{
+    const union store *s = store;
+    const struct index *ix = s->owner;
+    const struct doc *doc = docs_by_first(&ix->docs, first);
+    const struct record *r = doc == NULL ? NULL : index_hash(ix->host, ix, doc);
+    struct bytes blob = {0};
+    char tmp[NUM_I64_TEXT_MAX];
+    if (r == NULL || record_type(r) != VALUE_HASH ||
+        !hash_get(r, ix->def->fields[s - ix->stores].path, tmp, &blob) ||
+        blob.data == (const uint8_t *)tmp)
+        return bytes_view(NULL, 0);
+    return blob;
+}
+
+/* Linking does not wait for the disk: it asks again when it next meets the vector. */
+static struct bytes resident_vector(void *store, uint32_t first)
+{
+    const struct index *ix = ((const union store *)store)->owner;
+    const struct doc *doc = docs_by_first(&ix->docs, first);
+    if (doc == NULL) return bytes_view(NULL, 0);
+    struct db_key key = db_key(ix->def->db, doc_key(doc));
+    if (ix->view == NULL && !engine_prefetch(ix->host, &key)) return bytes_view(NULL, 0);
+    return index_vector(store, first);
+}
+
 /* ---- life */
 
 static void make_text(struct index *ix)
@@ -92,15 +120,21 @@ static void make_stores(struct index *ix)
         if (f->kind == FIELD_GEO) ix->stores[i].places = places_new();
         if (f->kind == FIELD_SPARSE) ix->stores[i].sparse = sparse_new();
         if (f->kind != FIELD_VECTOR) continue;
-        ix->stores[i].vectors = vectors_new(&f->vector);
+        struct vector_opts opts = f->vector;
+        opts.blob_of = resident_vector;
+        opts.ctx = &ix->stores[i];
+        opts.samples_recall = true;
+        ix->stores[i].owner = ix;
+        ix->stores[i].vectors = vectors_new(&opts);
         ix->docs.keeps_first = true;
     }
     make_text(ix);
 }
 
-struct index *index_new(struct definition *def)
+struct index *index_new(const struct engine_host *host, struct definition *def)
 {
     struct index *ix = mem_zalloc(MEM_ENGINE, sizeof *ix);
+    ix->host = host;
     ix->def = def;
     buf_init(&ix->error, MEM_ENGINE);
     buf_init(&ix->error_key, MEM_ENGINE);

@@ -8,6 +8,8 @@
 #include "engines/search/index/docs.h"
 #include "engines/search/text/synonyms.h"
 
+struct engine_host;
+
 union store { /* of a field that is not TEXT; by its kind */
     struct {
         struct tags *tags;
@@ -15,7 +17,10 @@ union store { /* of a field that is not TEXT; by its kind */
     };
     struct numbers *numbers;
     struct places *places;
-    struct vectors *vectors;
+    struct {
+        struct vectors *vectors;
+        struct index *owner; /* so that the store alone says whose vectors they are */
+    };
     struct sparse *sparse;
 };
 
@@ -31,6 +36,7 @@ struct reading {
 
 struct index {
     struct index *next;
+    const struct engine_host *host;
     struct definition *def;
     struct docs docs;
     union store *stores;      /* by field */
@@ -64,7 +70,8 @@ void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
 void values_read(struct values *v, const struct definition *def, const struct record *r);
 
-struct index *index_new(struct definition *def); /* taken; of all documents none is in it */
+/* Takes the definition. The index has no documents yet. */
+struct index *index_new(const struct engine_host *host, struct definition *def);
 /* argv: the name of a group, then words. */
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc);
 /* Frees a part of one that nobody reads; true: there is more. */
@@ -83,6 +90,8 @@ static inline struct labels *index_labels(const struct index *ix, const struct f
 /* Vectors into their graph, words of the dead out. True: more to do. */
 bool index_work(struct index *ix, uint32_t budget_us);
 uint64_t index_bytes(const struct index *ix);
+/* A vector_source; `store` is that of a VECTOR field. It waits for a document that is offloaded. */
+struct bytes index_vector(void *store, uint32_t first);
 
 /* Of a query's places, too: "longitude,latitude" or with a space. */
 MUST_CHECK bool read_place(struct bytes text, double *longitude, double *latitude);

@@ -528,26 +528,10 @@ uint64_t match_skipped(const struct match *m)
 
 /* ---- vectors */
 
-/* The vector as its hash has it now. */
-static struct bytes blob_of(void *ctx, uint32_t first)
-{
-    const struct match *m = ctx;
-    const struct doc *doc = docs_by_first(&m->ix->docs, first);
-    struct bytes blob = {0};
-    char tmp[NUM_I64_TEXT_MAX];
-    if (doc == NULL) return blob;
-    const struct record *r = index_hash(m->host, m->ix, doc);
-    if (r == NULL || record_type(r) != VALUE_HASH ||
-        !hash_get(r, m->ix->def->fields[m->searched].path, tmp, &blob) ||
-        blob.data == (const uint8_t *)tmp)
-        return bytes_view(NULL, 0);
-    return blob;
-}
-
 static void begin_search(struct match *m, uint32_t field, struct vector_query *q)
 {
-    q->blob_of = blob_of;
-    q->ctx = m;
+    q->blob_of = index_vector;
+    q->ctx = &m->ix->stores[field];
     m->searched = field;
     enum rc rc = vector_search_new(m->ix->stores[field].vectors, q, &m->search);
     if (rc != RC_OK) m->search = NULL; /* a blob of no numbers is near to nothing */
@@ -621,7 +605,7 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
                                  .only = m->only,
                                  .docs_max = m->only_docs,
                                  .only_count = m->only_count};
-        if (q.ef == 0) q.ef = m->ix->def->fields[m->knn_field].ef_runtime;
+        if (q.ef == 0) q.ef = m->ix->def->fields[m->knn_field].vector.ef;
         begin_search(m, m->knn_field, &q);
     }
     if (m->search == NULL) return false;

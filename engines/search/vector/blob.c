@@ -79,11 +79,47 @@ enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes blob, double
     return RC_OK;
 }
 
+double blob_prepare(enum vector_metric metric, uint32_t dim, double *x, double norm)
+{
+    if (metric != VECTOR_COSINE || norm == 0) return norm;
+    double inverse = 1 / norm;
+    for (uint32_t i = 0; i < dim; i++)
+        x[i] *= inverse;
+    return 1;
+}
+
+double blob_subtract(uint32_t dim, double *x, const float *centre)
+{
+    double square = 0;
+    for (uint32_t i = 0; i < dim; i++) {
+        x[i] -= (double)centre[i];
+        square += x[i] * x[i];
+    }
+    return sqrt(square);
+}
+
 static void add(const double *a, const double *b, uint32_t count, bool apart, struct sums *out)
 {
     for (uint32_t i = 0; i < count; i++) {
         out->first += apart ? (a[i] - b[i]) * (a[i] - b[i]) : a[i] * b[i];
         out->square += b[i] * b[i];
+    }
+}
+
+static void add_bytes(const struct kernels *kernels, const double *a, const int8_t *b, uint32_t dim,
+                      bool apart, struct sums *out)
+{
+    for (uint32_t at = 0; at < dim; at += PIECE) {
+        int8_t some[PIECE] = {0}; /* a loop of a fixed length becomes SIMD */
+        float floats[PIECE];
+        struct sums s;
+        uint32_t count = dim - at < PIECE ? dim - at : PIECE;
+        memcpy(some, b + at, count);
+        for (uint32_t i = 0; i < PIECE; i++)
+            floats[i] = some[i];
+        kernels->sums(a + at, floats, count, apart, &s);
+        out->first += s.first;
+        out->square += s.square;
     }
 }
 
@@ -94,6 +130,8 @@ float blob_distance(const struct kernels *kernels, enum vector_metric metric, en
     bool apart = metric == VECTOR_L2;
     if (type == VECTOR_FLOAT32) {
         kernels->sums(query, (const void *)blob, dim, apart, &s);
+    } else if (type == VECTOR_INT8) {
+        add_bytes(kernels, query, (const int8_t *)blob, dim, apart, &s);
     } else {
         for (uint32_t at = 0; at < dim; at += PIECE) {
             double wide[PIECE];

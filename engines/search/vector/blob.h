@@ -12,6 +12,10 @@ uint32_t blob_item_bytes(enum vector_type type);
  * longer than a float can say. */
 MUST_CHECK enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes blob, double *out,
                              double *norm_out);
+/* For cosines, gives `x` the length 1. Returns its length. */
+double blob_prepare(enum vector_metric metric, uint32_t dim, double *x, double norm);
+/* Returns the length of what is left. */
+double blob_subtract(uint32_t dim, double *x, const float *centre);
 /* As vector_hit.distance. `blob` has the right size; `norm` is that of `query`. */
 float blob_distance(const struct kernels *kernels, enum vector_metric metric, enum vector_type type,
                     uint32_t dim, const double *query, double norm, const uint8_t *blob);

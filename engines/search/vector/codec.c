@@ -79,14 +79,14 @@ static void make_signs(struct codec *c, uint64_t seed)
 
 /* ---- codes */
 
-/* The unit vector, turned unless floats are kept, in c->width floats. */
+/* The unit vector, turned, in c->width floats. */
 static void turn(const struct codec *c, const double *x, double norm, float *out)
 {
     double inverse = norm > 0 ? 1 / norm : 0;
     for (uint32_t i = 0; i < c->dim; i++)
         out[i] = (float)(x[i] * inverse);
     memset(out + c->dim, 0, sizeof *out * (c->width - c->dim));
-    if (c->bits != 0) c->kernels->rotate(c, out);
+    c->kernels->rotate(c, out);
 }
 
 /* Index of the level nearest to `x`. */
@@ -117,15 +117,21 @@ static void pack(uint32_t bits, const uint8_t index[CODEC_GROUP], uint8_t *out)
     }
 }
 
-float codec_encode(const struct codec *c, const double *x, double norm, float *scratch,
-                   uint8_t *code_out)
+/* The variance of a cosine that is estimated by levels whose squares add up to `square` and whose product with the unit vector
+ * is `product`. What they have beside the vector points anywhere. */
+static float error_of(const struct codec *c, double product, double square)
 {
+    double beside = product > 0 ? square / (product * product) - 1 : 0;
+    return beside > 0 ? (float)(beside / (c->width - 1)) : 0;
+}
+
+float codec_encode(const struct codec *c, const double *x, double norm, float *scratch,
+                   uint8_t *code_out, float *error_out)
+{
+    assert(c->bits > 0);
     turn(c, x, norm, scratch);
-    if (c->bits == 0) {
-        memcpy(code_out, scratch, c->bytes);
-        return norm > 0 ? 1 : 0;
-    }
     double product = 0;
+    int32_t square = 0;
     for (uint32_t group = 0; group < c->groups; group++) {
         uint8_t index[CODEC_GROUP];
         const float *y = scratch + (size_t)group * CODEC_GROUP;
@@ -133,31 +139,37 @@ float codec_encode(const struct codec *c, const double *x, double norm, float *s
             index[i] = nearest(c, y[i] * c->spread);
             int32_t level = (c->bits == 8 ? index[i] : c->levels[index[i]]) - c->offset;
             product += (double)(y[i] * (float)level);
+            square += level * level;
         }
         pack(c->bits, index, code_out + (size_t)group * 8 * c->bits);
     }
+    *error_out = error_of(c, product, square);
     return norm > 0 && product > 0 ? (float)(1 / product) : 0;
 }
 
 void codec_probe(const struct codec *c, const double *x, double norm, void *data, struct probe *out)
 {
-    float *turned = data;
-    *out = (struct probe){.data = data, .norm = (float)norm, .scale = norm > 0 ? 1 : 0};
+    assert(c->bits > 0);
+    float *turned = data, most = 0;
     turn(c, x, norm, turned);
-    if (c->bits == 0) return;
-    float most = 0;
     for (uint32_t i = 0; i < c->width; i++)
         most = fabsf(turned[i]) > most ? fabsf(turned[i]) : most;
     float steps = most > 0 ? PROBE_MAX / most : 0;
     int8_t *to = data; /* behind what is still to be read */
-    int32_t sum = 0;
+    int32_t sum = 0, square = 0;
+    double product = 0;
     for (uint32_t i = 0; i < c->width; i++) {
         int32_t step = (int32_t)(turned[i] * steps + 64.5f) - 64;
+        product += (double)(turned[i] * (float)step);
         to[i] = (int8_t)step;
         sum += step;
+        square += step * step;
     }
-    out->bias = sum * c->offset;
-    out->scale = most / PROBE_MAX;
+    *out = (struct probe){.data = data,
+                          .bias = sum * c->offset,
+                          .scale = product > 0 ? (float)(1 / product) : 0,
+                          .error = error_of(c, product, square),
+                          .norm = (float)norm};
 }
 
 void codec_init(struct codec *c, uint32_t dim, uint8_t bits, uint64_t seed,

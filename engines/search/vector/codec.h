@@ -21,7 +21,7 @@ struct codec {
     uint32_t width; /* dim in whole groups */
     uint32_t groups;
     uint32_t bytes;     /* of a code */
-    uint8_t bits;       /* 1 … 6 or 8; 0: unit vectors in floats, neither turned nor rounded */
+    uint8_t bits;       /* 1 … 6 or 8; 0: a node holds floats, and nothing is encoded */
     uint8_t offset;     /* what kernels add to a level, to have it unsigned */
     uint8_t levels[64]; /* of each index, offset added; of 8 bits the code is that itself */
     uint8_t nearest
@@ -32,21 +32,27 @@ struct codec {
     float *signs;           /* rounds * width */
 };
 
-/* What codes are compared with: a vector, or another code. */
+/* What nodes are compared with: a query, or another node. */
+struct node;
 struct probe {
-    const void *data; /* width steps (int8), or floats */
+    const void *data; /* width steps (int8) */
     int32_t bias;     /* what the offset adds to products with it */
     float scale;
-    float norm; /* length of the vector */
-    float lift; /* graph.c: its coordinate in the dimension that inner products get */
+    float error;             /* as codec.error, for the rounding of a query to steps */
+    float norm;              /* of the vector that was encoded */
+    float length;            /* as node.length */
+    const struct node *node; /* NULL for a query, which has the next two */
+    const float *floats;     /* as floats_of() */
+    double shift;            /* inner products: its product with the centre */
 };
 
 void codec_init(struct codec *c, uint32_t dim, uint8_t bits, uint64_t seed,
                 const struct kernels *kernels);
 void codec_free(struct codec *c);
-/* `scratch` has c->width floats. `norm` is the vector's; 0 makes a scale of 0, thus cosines of 0. */
+/* Returns the scale. `scratch` has c->width floats. `norm` is the vector's; 0 makes a scale of 0, thus cosines of 0.
+ * *error_out is this code's own codec.error. */
 float codec_encode(const struct codec *c, const double *x, double norm, float *scratch,
-                   uint8_t *code_out);
+                   uint8_t *code_out, float *error_out);
 /* `data` has room for c->width floats; the probe refers to it. */
 void codec_probe(const struct codec *c, const double *x, double norm, void *data,
                  struct probe *out);

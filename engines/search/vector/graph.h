@@ -56,17 +56,38 @@ struct insert {
     enum { INSERT_WALK, INSERT_BACK } stage;
 };
 
+/* The recall of some searches for stored vectors: sample.c. */
+struct sample {
+    struct vector_search *search;
+    uint32_t asked; /* queries so far */
+    uint32_t doc;   /* whose vector is the query */
+    uint32_t found, wanted;
+    float farthest;   /* of the true nearest */
+    bool walks;       /* the exact search is through */
+    uint64_t changes; /* v->changes when the last sample ended */
+    double recall;
+};
+
 struct vectors {
     struct vector_opts opts;
     struct codec codec;
     struct store store;
 
-    uint32_t count;      /* documents */
-    uint32_t linked;     /* of them in the graph */
-    uint32_t dead;       /* removed, still in the graph */
-    uint32_t entry, top; /* where walks begin, and its level; NO_NODE: there is no graph */
-    float longest;       /* vector so far */
-    uint32_t *tail;      /* nodes that wait to be linked */
+    uint32_t count;        /* documents */
+    uint32_t linked;       /* of them in the graph */
+    uint32_t dead;         /* removed, still in the graph */
+    uint32_t entry, top;   /* where walks begin, and its level; NO_NODE: there is no graph */
+    uint32_t floats_width; /* dim, in whole lanes */
+    uint32_t with_floats;  /* nodes */
+    float blur;            /* distance.c */
+    bool is_centred;       /* the centre is chosen */
+    float *centre;         /* NULL: the origin */
+    struct {               /* the vector that is being put: its owner may not show it yet */
+        uint32_t doc;
+        struct bytes blob;
+    } putting;
+    struct sample sample;
+    uint32_t *tail; /* nodes that wait to be linked */
     uint32_t tail_count, tail_cap;
     uint32_t few; /* so many are looked at one by one: no graph below it, and no longer tail */
     uint32_t strays
@@ -89,6 +110,58 @@ struct vectors {
     struct seen spare; /* of the last search, for the next */
 };
 
+/* ---- distance.c */
+
+/* From a query: distances as in vector_hit, estimated. From a node: those by which the graph is linked. */
+void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
+                     uint32_t count, float *out);
+/* What was done since v->compared was `before`. */
+uint64_t graph_us(const struct vectors *v, uint64_t before);
+#define SLACK_LIKELY 3.3f /* standard deviations: exceeded in one case of 2,000 */
+#define SLACK_SURE 6.5f   /* in one of 25 billion */
+/* By how much the distance of a query from a node may differ from what was estimated. */
+float graph_slack(const struct vectors *v, const struct probe *p, const struct node *n,
+                  float distance, float deviations);
+/* Is `excess` more than SLACK_SURE at any distance? It is quicker to say than the slack. */
+HOT_INLINE bool graph_is_beyond(const struct vectors *v, const struct probe *p,
+                                const struct node *n, float excess)
+{
+    /* The slack is at most (r + 2 r²) |p| |n| for r deviations, twice that for L2; 2 r |p| |n| covers it while r < 0.4. */
+    float most = SLACK_SURE * SLACK_SURE * (node_error(n) + p->error);
+    float lengths = p->norm * n->norm * (v->opts.metric == VECTOR_L2 ? 2 : 1);
+    float beyond = excess - 0.001f * (p->length + n->length) * (p->length + n->length);
+    return beyond > 0 && most < 0.16f && beyond * beyond > 4 * most * lengths * lengths;
+}
+/* Are two nodes so near that their codes say little of how near? */
+bool graph_is_blurred(struct vectors *v, const struct probe *p, const struct node *n);
+/* `x` is the query, which is changed; `room` has v->floats_width + v->codec.width floats. */
+void graph_query(const struct vectors *v, double *x, double norm, float *room, struct probe *out);
+
+/* ---- encode.c */
+
+/* `x` is changed; `scratch` has v->codec.width floats. */
+void node_encode(struct vectors *v, struct node *n, double *x, double norm, float *scratch);
+/* Chooses the centre when there are enough vectors. */
+void centre_choose(struct vectors *v);
+void floats_make(const struct vectors *v, const double *x, float *out);
+/* The vector, for cosines of length 1, in v->floats_width floats. NULL: the node has only its code. */
+HOT_INLINE const float *floats_of(const struct vectors *v, const struct node *n)
+{
+    if (v->codec.bits == 0) return (const void *)n->code;
+    return n->has_floats ? store_rest(&v->store, n)->floats : NULL;
+}
+/* Reads them from the node's document. False: it has none, or there is no memory. */
+bool floats_fetch(struct vectors *v, const struct node *n);
+void floats_drop(struct vectors *v, struct node *n);
+/* Frees what the node holds, and lets it be used again. */
+void node_give(struct vectors *v, uint32_t id);
+
+/* ---- sample.c */
+
+bool sample_wanted(const struct vectors *v);
+void sample_step(struct vectors *v); /* some µs of it */
+void sample_stop(struct vectors *v);
+
 /* ---- walking */
 
 void seen_clear(struct seen *s, const struct vectors *v);
@@ -106,13 +179,6 @@ HOT_INLINE bool seen_has(const struct seen *s, uint32_t node)
     return (s->bits[node / 64] >> node % 64 & 1) != 0;
 }
 
-/* Distances as in vector_hit, estimated. With probe.lift >= 0, inner products are made a metric: graph.c. */
-void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
-                     uint32_t count, float *out);
-/* What was done since v->compared was `before`. */
-uint64_t graph_us(const struct vectors *v, uint64_t before);
-/* How much nearer than estimated it may be, but in one case of a thousand. */
-float graph_slack(const struct vectors *v, const struct probe *p, float norm, float distance);
 /* The nearest node of the level above `level`, or of that itself, to begin a walk from. */
 uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t level);
 /* Empties the beam and puts `from` into it. */
@@ -123,8 +189,8 @@ void walk_strays(struct walk *w);
 bool walk_on(struct walk *w, uint32_t level);
 /* May the node's document be found, by w->only? */
 bool walk_passes(const struct walk *w, uint32_t id);
-/* The twins of a node that may be found; key: their distance. */
-void walk_twins(struct walk *w, uint32_t id, uint64_t key, struct nearest *near);
+/* Up to `most` twins of a node that may be found. */
+void walk_twins(struct walk *w, uint32_t id, float distance, uint32_t most, struct nearest *near);
 void walk_neighbours(struct walk *w, uint32_t node, uint32_t level);
 
 /* ---- links */
@@ -169,7 +235,7 @@ void insert_prepare(struct vectors *v);
 void insert_free(struct vectors *v);
 /* Chooses links of the lowest level anew, and sees to it that one of the neighbours links back. */
 void graph_relink(struct vectors *v, uint32_t id);
-/* Takes its links above the lowest level away. */
+/* Takes its links above the lowest level away, and its floats. */
 void graph_strip(struct vectors *v, struct node *n);
 void tail_remove(struct vectors *v, uint32_t id);
 

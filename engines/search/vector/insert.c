@@ -9,6 +9,7 @@
 #include "shard/base/rng.h"
 
 #define STEP_WALKED 4u
+#define CROWD 8u /* so many blurred neighbours are put in order by rescoring; more need floats */
 
 /* ---- links of one level */
 
@@ -71,11 +72,12 @@ void graph_relink(struct vectors *v, uint32_t id)
 
 /* ---- levels */
 
-/* By chance, but the same for the same code: twins meet on the highest level of the first. */
+/* By chance, but the same for the same vector: twins meet on the highest level of the first. */
 static uint8_t level_of(const struct vectors *v, const struct node *n)
 {
     struct rng r;
-    rng_seed(&r, v->opts.seed ^ crc64(0, n->code, v->codec.bytes));
+    const float sizes[] = {n->scale, n->norm};
+    rng_seed(&r, v->opts.seed ^ crc64(crc64(0, sizes, sizeof sizes), n->code, v->codec.bytes));
     double chance = (double)(rng_next(&r) >> 11) * 0x1p-53;
     double level = -log(1 - chance) / log(v->opts.m);
     return level < LEVEL_MAX ? (uint8_t)level : LEVEL_MAX;
@@ -88,7 +90,7 @@ static size_t upper_bytes(const struct vectors *v, uint32_t level)
 
 static void raise(struct vectors *v, struct node *n, uint8_t level)
 {
-    n->level = level;
+    n->level = level & LEVEL_MAX;
     if (level == 0) return;
     n->upper = mem_zalloc(MEM_ENGINE, upper_bytes(v, level));
     v->store.bytes += upper_bytes(v, level);
@@ -96,6 +98,7 @@ static void raise(struct vectors *v, struct node *n, uint8_t level)
 
 void graph_strip(struct vectors *v, struct node *n)
 {
+    floats_drop(v, n);
     if (n->upper == NULL) return;
     mem_free(MEM_ENGINE, n->upper, upper_bytes(v, n->level));
     v->store.bytes -= upper_bytes(v, n->level);
@@ -134,6 +137,13 @@ static void end(struct vectors *v)
     v->top = n->level;
 }
 
+static bool is_crowded(struct vectors *v, const struct node *n)
+{
+    const struct beam *b = &v->build.beam;
+    return !n->has_floats && b->count > CROWD &&
+           graph_is_blurred(v, &v->build.probe, store_node(&v->store, beam_node(b->items[CROWD])));
+}
+
 /* The walk of a level is through. */
 static void choose(struct vectors *v)
 {
@@ -143,6 +153,10 @@ static void choose(struct vectors *v)
         tail_remove(v, i->id);
         graph_strip(v, n);
         i->id = NO_NODE;
+        return;
+    }
+    if (is_crowded(v, n) && floats_fetch(v, n)) {
+        begin_level(v, i->id, beam_node(v->build.beam.items[0]));
         return;
     }
     i->first = false;
@@ -184,6 +198,8 @@ void insert_step(struct vectors *v)
         end(v);
         return;
     }
+    v->build.probe.node =
+        store_node(&v->store, v->insert.id); /* the first chunk moves as it grows */
     seen_grow(&v->build.seen, v);
     if (v->insert.stage == INSERT_BACK) {
         back(v);

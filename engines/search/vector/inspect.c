@@ -28,6 +28,7 @@ uint32_t vectors_links(const struct vectors *v, uint32_t doc, uint32_t level, ui
 
 bool vectors_free_slice(struct vectors *v, uint32_t *cursor, uint32_t max)
 {
+    sample_stop(v);
     for (; (*cursor = store_next(&v->store, *cursor)) != NO_NODE; ++*cursor) {
         if (max-- == 0) return false;
         graph_strip(v, store_node(&v->store, *cursor));

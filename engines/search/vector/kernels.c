@@ -49,11 +49,9 @@ static void cosines_codes(const struct codec *c, const struct probe *p,
     }
 }
 
-void plain_floats(const struct codec *c, const struct probe *p, const struct node *const *nodes,
-                  uint32_t count, float *out)
+float plain_floats(const float *a, const float *b, uint32_t count, bool apart)
 {
-    for (uint32_t i = 0; i < count; i++)
-        out[i] = wide_product(p->data, (const void *)nodes[i]->code, c->width);
+    return apart ? wide_floats(a, b, count, true) : wide_floats(a, b, count, false);
 }
 
 void plain_rotate(const struct codec *c, float *x)
@@ -68,8 +66,9 @@ void plain_sums(const double *a, const float *b, uint32_t count, bool apart, str
 
 const struct kernels kernels_plain = {
     .name = "plain",
-    .cosines = {plain_floats, cosines_codes, cosines_codes, cosines_codes, cosines_codes,
-                cosines_codes, cosines_codes, NULL, cosines_codes},
+    .floats = plain_floats,
+    .cosines = {NULL, cosines_codes, cosines_codes, cosines_codes, cosines_codes, cosines_codes,
+                cosines_codes, NULL, cosines_codes},
     .unpack = unpack,
     .rotate = plain_rotate,
     .sums = plain_sums,

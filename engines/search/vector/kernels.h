@@ -14,9 +14,11 @@ struct sums {
 
 struct kernels {
     const char *name;
-    /* The cosine of the probe with the code of each node. By bits of a code; [0]: floats. */
+    /* The cosine of the probe with the code of each node. By bits of a code. */
     void (*cosines[9])(const struct codec *c, const struct probe *p,
                        const struct node *const *nodes, uint32_t count, float *out);
+    /* The product of two vectors of `count` floats, a multiple of 8, or (apart) the square of their distance. */
+    float (*floats)(const float *a, const float *b, uint32_t count, bool apart);
     /* The steps of a code, c->width of them. Returns their sum. */
     int32_t (*unpack)(const struct codec *c, const uint8_t *code, int8_t *out);
     /* Turns c->width floats; lengths and angles stay. */
@@ -27,8 +29,7 @@ struct kernels {
 
 extern const struct kernels kernels_plain, kernels_neon;
 /* Of kernels_plain, for levels that have nothing better. */
-void plain_floats(const struct codec *c, const struct probe *p, const struct node *const *nodes,
-                  uint32_t count, float *out);
+float plain_floats(const float *a, const float *b, uint32_t count, bool apart);
 void plain_rotate(const struct codec *c, float *x);
 void plain_sums(const double *a, const float *b, uint32_t count, bool apart, struct sums *out);
 

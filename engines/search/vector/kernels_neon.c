@@ -100,8 +100,9 @@ X(1) X(2) X(3) X(4) X(5) X(6) X(8)
 
 const struct kernels kernels_neon = {
     .name = "neon",
-    .cosines = {plain_floats, cosines_1, cosines_2, cosines_3, cosines_4, cosines_5, cosines_6,
-                NULL, cosines_8},
+    .floats = plain_floats,
+    .cosines = {NULL, cosines_1, cosines_2, cosines_3, cosines_4, cosines_5, cosines_6, NULL,
+                cosines_8},
     .unpack = unpack,
     .rotate = plain_rotate,
     .sums = plain_sums,

@@ -55,6 +55,16 @@ AVX2_INLINE __m256i levels_table(const struct codec *c)
     return _mm256_broadcastsi128_si256(_mm_loadu_si128((const void *)c->levels));
 }
 
+/* Products with 32 levels of 8 bits. Steps of another code reach ±127, and two such products with unsigned levels would not fit
+ * 16 bits: so the levels lose their offset and take the signs of the steps. */
+AVX2_INLINE __m256i products_8(const uint8_t *code, const __m256i *probe)
+{
+    __m256i steps = _mm256_loadu_si256(probe), some = _mm256_loadu_si256((const void *)code);
+    some = _mm256_xor_si256(some, _mm256_set1_epi8(INT8_MIN));
+    __m256i pairs = _mm256_maddubs_epi16(_mm256_abs_epi8(steps), _mm256_sign_epi8(some, steps));
+    return _mm256_madd_epi16(pairs, _mm256_set1_epi16(1));
+}
+
 AVX2_INLINE void cosines(const struct codec *c, const struct probe *p,
                          const struct node *const *nodes, uint32_t count, float *out, uint32_t bits)
 {
@@ -67,18 +77,18 @@ AVX2_INLINE void cosines(const struct codec *c, const struct probe *p,
         __m256i sums = _mm256_setzero_si256();
         if (i + PREFETCH_AHEAD < count) prefetch_node(nodes[i + PREFETCH_AHEAD], c->bytes);
         for (uint32_t g = 0; g < c->groups; g++, group += 8 * (size_t)bits, steps += 2) {
+            if (bits == 8) {
+                sums = _mm256_add_epi32(sums, products_8(group, steps));
+                sums = _mm256_add_epi32(sums, products_8(group + 32, steps + 1));
+                continue;
+            }
             __m256i a =
                 _mm256_maddubs_epi16(levels(group, bits, 0, table), _mm256_loadu_si256(steps));
             __m256i b =
                 _mm256_maddubs_epi16(levels(group, bits, 1, table), _mm256_loadu_si256(steps + 1));
-            if (bits == 8) {
-                sums = _mm256_add_epi32(sums, _mm256_madd_epi16(a, ones));
-                sums = _mm256_add_epi32(sums, _mm256_madd_epi16(b, ones));
-            } else {
-                sums = _mm256_add_epi32(sums, _mm256_madd_epi16(_mm256_add_epi16(a, b), ones));
-            }
+            sums = _mm256_add_epi32(sums, _mm256_madd_epi16(_mm256_add_epi16(a, b), ones));
         }
-        out[i] = p->scale * nodes[i]->scale * (float)(total(sums) - p->bias);
+        out[i] = p->scale * nodes[i]->scale * (float)(total(sums) - (bits == 8 ? 0 : p->bias));
     }
 }
 
@@ -97,13 +107,9 @@ X(6)
 X(8)
 #undef X
 
-AVX2 static void cosines_floats(const struct codec *c, const struct probe *p,
-                                const struct node *const *nodes, uint32_t count, float *out)
+AVX2 static float floats(const float *a, const float *b, uint32_t count, bool apart)
 {
-    for (uint32_t i = 0; i < count; i++) {
-        if (i + PREFETCH_AHEAD < count) prefetch_node(nodes[i + PREFETCH_AHEAD], c->bytes);
-        out[i] = wide_product(p->data, (const void *)nodes[i]->code, c->width);
-    }
+    return apart ? wide_floats(a, b, count, true) : wide_floats(a, b, count, false);
 }
 
 AVX2_INLINE int32_t unpack_bits(const struct codec *c, const uint8_t *code, int8_t *out,
@@ -152,8 +158,9 @@ AVX2 static void sums(const double *a, const float *b, uint32_t count, bool apar
 
 const struct kernels kernels_avx2 = {
     .name = "avx2",
-    .cosines = {cosines_floats, cosines_1, cosines_2, cosines_3, cosines_4, cosines_5, cosines_6,
-                NULL, cosines_8},
+    .floats = floats,
+    .cosines = {NULL, cosines_1, cosines_2, cosines_3, cosines_4, cosines_5, cosines_6, NULL,
+                cosines_8},
     .unpack = unpack,
     .rotate = rotate,
     .sums = sums,
@@ -227,8 +234,9 @@ X(1) X(2) X(3) X(4) X(5) X(6) X(8)
 
     const struct kernels kernels_avx512 = {
         .name = "avx512",
-        .cosines = {cosines_floats, cosines512_1, cosines512_2, cosines512_3, cosines512_4,
-                    cosines512_5, cosines512_6, NULL, cosines512_8},
+        .floats = floats,
+        .cosines = {NULL, cosines512_1, cosines512_2, cosines512_3, cosines512_4, cosines512_5,
+                    cosines512_6, NULL, cosines512_8},
         .unpack = unpack,
         .rotate = rotate,
         .sums = sums,

@@ -98,8 +98,7 @@ static void free_node(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
     if (n->state != NODE_LEFT) return;
-    graph_strip(v, n);
-    store_give(&v->store, id);
+    node_give(v, id);
     v->dead--;
 }
 

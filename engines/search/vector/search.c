@@ -4,7 +4,10 @@
  *   few                    all of them, one by one: exact, and no slower
  *   under a sixth of all   the graph, hopping over the others
  *   more                   the graph, walking through the others
- * A filter may have taken all that lies around the query: a walk that has cost as much as looking at all becomes that. */
+ * A filter may have taken all that lies around the query: a walk that has cost as much as looking at all becomes that.
+ *
+ * Each estimate has a slack (distance.c). Every vector whose least possible distance could put it among the nearest is measured,
+ * however many these are, so looking at all is exact. */
 #include <math.h>
 
 #include "engines/search/vector/blob.h"
@@ -15,6 +18,8 @@
 #define EF_MIN 64u
 #define EF_GRAPH_MAX 4096u /* above, a walk costs more than it spares */
 #define BATCH 64u
+#define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
+#define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
 
 enum stage { BEGIN, SCAN, SCAN_ONLY, WALK, SPREAD, MEASURE, DONE };
 
@@ -23,15 +28,18 @@ struct vector_search {
     struct vector_query q;
     double *x; /* the query's vector */
     double norm;
-    void *probe_data;
-    enum stage stage;
+    float *room;             /* of its probe */
+    bool is_centred;         /* as the vectors were when the probe was made */
+    enum stage stage, after; /* after: what follows MEASURE */
     bool ranged, walked;
     uint32_t ef, at;
     uint64_t passing; /* about how many may be found */
     uint64_t spent;   /* codes compared */
     uint64_t changes; /* v->changes at the start */
     struct walk walk;
-    struct nearest near; /* nodes by estimate */
+    struct nearest near; /* nodes to be measured, by their least possible distance */
+    struct nearest sure; /* nodes by their greatest possible distance */
+    float bar;           /* who is surely farther than this is not wanted */
     struct nearest best; /* documents by distance */
     struct vector_hit *hits;
     uint32_t hits_count, measured;
@@ -39,18 +47,20 @@ struct vector_search {
 
 /* ---- start and end */
 
+static size_t room_bytes(const struct vectors *v)
+{
+    return sizeof(float) * (v->floats_width + v->codec.width);
+}
+
 static enum rc read_query(struct vector_search *s)
 {
     const struct vectors *v = s->v;
-    s->x = mem_try_alloc(MEM_ENGINE, sizeof *s->x * v->opts.dim);
+    s->x = mem_try_alloc(MEM_ENGINE, 2 * sizeof *s->x * v->opts.dim);
     if (s->x == NULL) return RC_NOMEM;
     enum rc rc = blob_read(v->opts.type, v->opts.dim, s->q.blob, s->x, &s->norm);
     if (rc != RC_OK) return rc;
-    s->probe_data = mem_try_alloc(MEM_ENGINE, sizeof(float) * v->codec.width);
-    if (s->probe_data == NULL) return RC_NOMEM;
-    codec_probe(&v->codec, s->x, s->norm, s->probe_data, &s->walk.probe);
-    s->walk.probe.lift = -1;
-    return RC_OK;
+    s->room = mem_try_alloc(MEM_ENGINE, room_bytes(v));
+    return s->room == NULL ? RC_NOMEM : RC_OK;
 }
 
 enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
@@ -69,6 +79,9 @@ enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
     s->ranged = q->k == 0 || q->radius > 0;
     s->ef = q->ef != 0 ? q->ef : s->q.k > EF_MIN / 4 ? 4 * s->q.k : EF_MIN;
     if (!s->ranged && s->ef < s->q.k) s->ef = s->q.k;
+    s->near.want = NEAREST_ALL;
+    s->sure.want = s->q.k + SPARE;
+    s->best.want = s->ranged ? NEAREST_ALL : s->q.k;
     s->changes = v->changes;
     s->walk.v = v;
     s->walk.only = q->only;
@@ -90,14 +103,21 @@ void vector_search_free(struct vector_search *s)
     }
     beam_free(&s->walk.beam);
     nearest_free(&s->near);
+    nearest_free(&s->sure);
     nearest_free(&s->best);
     mem_free(MEM_ENGINE, s->hits, sizeof *s->hits * s->hits_count);
-    mem_free(MEM_ENGINE, s->x, sizeof *s->x * v->opts.dim);
-    mem_free(MEM_ENGINE, s->probe_data, sizeof(float) * v->codec.width);
+    mem_free(MEM_ENGINE, s->x, 2 * sizeof *s->x * v->opts.dim);
+    mem_free(MEM_ENGINE, s->room, room_bytes(v));
     mem_free(MEM_ENGINE, s, sizeof *s);
 }
 
 /* ---- all, one by one */
+
+static void lower_bar(struct vector_search *s, const struct nearest *n)
+{
+    if (n->count == n->want && near_distance(n->items[0]) < s->bar)
+        s->bar = near_distance(n->items[0]);
+}
 
 static void look_at(struct vector_search *s, const uint32_t *ids, uint32_t count)
 {
@@ -108,14 +128,35 @@ static void look_at(struct vector_search *s, const uint32_t *ids, uint32_t count
         nodes[i] = store_node(&s->v->store, ids[i]);
     graph_distances(s->v, &s->walk.probe, nodes, count, distances);
     for (uint32_t i = 0; i < count; i++) {
-        uint64_t key = near_key(distances[i], ids[i]);
-        if (s->ranged) {
-            float slack = graph_slack(s->v, &s->walk.probe, nodes[i]->norm, distances[i]);
-            if (distances[i] - slack <= s->q.radius) nearest_push(&s->near, key);
-        } else if (nearest_takes(&s->near, key)) {
-            nearest_push(&s->near, key);
-        }
+        if (graph_is_beyond(s->v, &s->walk.probe, nodes[i], distances[i] - s->bar)) continue;
+        float slack = graph_slack(s->v, &s->walk.probe, nodes[i], distances[i], SLACK_SURE);
+        float least = distances[i] - slack;
+        if (least > s->bar) continue;
+        nearest_push(&s->near, near_key(isnan(least) ? -INFINITY : least, ids[i]));
+        if (s->ranged) continue;
+        nearest_push(&s->sure, near_key(distances[i] + slack, ids[i]));
+        lower_bar(s, &s->sure);
     }
+}
+
+static void begin_measure(struct vector_search *s, enum stage after)
+{
+    struct nearest *near = &s->near;
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < near->count; i++)
+        if (s->ranged || !(near_distance(near->items[i]) > s->bar))
+            near->items[kept++] = near->items[i];
+    near->count = kept;
+    if (!s->ranged) nearest_sort(near);
+    s->measured = 0;
+    s->stage = MEASURE;
+    s->after = after;
+}
+
+/* One step of a scan is through. */
+static void scan_on(struct vector_search *s, bool ends)
+{
+    if (ends || s->near.count >= PENDING_MAX) begin_measure(s, ends ? DONE : s->stage);
 }
 
 static bool is_live(const struct vectors *v, uint32_t id)
@@ -126,18 +167,14 @@ static bool is_live(const struct vectors *v, uint32_t id)
 
 static void scan(struct vector_search *s)
 {
-    uint32_t ids[BATCH], count = 0;
-    while (count < BATCH) {
-        uint32_t id = store_next(&s->v->store, s->at);
-        if (id == NO_NODE) {
-            s->stage = MEASURE;
-            break;
-        }
+    uint32_t ids[BATCH], count = 0, id = 0;
+    while (count < BATCH && (id = store_next(&s->v->store, s->at)) != NO_NODE) {
         s->at = id + 1;
         ids[count] = id;
         count += is_live(s->v, id);
     }
     look_at(s, ids, count);
+    scan_on(s, id == NO_NODE);
 }
 
 /* The documents of the filter: s->at is a word of its bits. */
@@ -154,16 +191,19 @@ static void scan_only(struct vector_search *s)
             count += id != NO_NODE && doc < s->q.docs_max;
         }
     }
-    if (s->at == words) s->stage = MEASURE;
     look_at(s, ids, count);
+    scan_on(s, s->at == words);
+}
+
+static void forget_found(struct vector_search *s)
+{
+    s->at = s->near.count = s->sure.count = s->best.count = 0;
+    s->bar = s->ranged ? s->q.radius : INFINITY;
 }
 
 static void begin_scan(struct vector_search *s)
 {
-    s->at = 0;
-    s->near.count = 0;
-    /* Estimates of those that are equally far say little: more to choose from costs nothing here. */
-    if (!s->ranged && s->near.want < 10 * s->q.k) s->near.want = 10 * s->q.k;
+    forget_found(s);
     s->stage = s->q.only != NULL ? SCAN_ONLY : SCAN;
 }
 
@@ -174,7 +214,8 @@ static bool is_flat(struct vector_search *s)
     const struct vectors *v = s->v;
     uint64_t all = v->count, passing = s->q.only != NULL ? s->q.only_count : all;
     s->passing = passing < all ? passing : all;
-    if (v->entry == NO_NODE || s->ef > EF_GRAPH_MAX || s->passing <= v->few) return true;
+    if (s->q.exact || v->entry == NO_NODE || s->ef > EF_GRAPH_MAX || s->passing <= v->few)
+        return true;
     double share = (double)s->passing / (double)all;
     if (share < 0.05) return true; /* hops would miss one in ten */
     /* What either way costs, in codes compared in order. */
@@ -201,7 +242,10 @@ static void look_at_tail(struct vector_search *s)
 static void begin(struct vector_search *s)
 {
     struct vectors *v = s->v;
-    s->near.want = s->ranged ? NEAREST_ALL : s->ef;
+    double *copy = memcpy(s->x + v->opts.dim, s->x, sizeof *s->x * v->opts.dim);
+    graph_query(v, copy, s->norm, s->room, &s->walk.probe);
+    s->is_centred = v->is_centred;
+    forget_found(s);
     if (is_flat(s)) {
         begin_scan(s);
         return;
@@ -225,13 +269,17 @@ static void end_walk(struct vector_search *s)
 {
     const struct beam *b = &s->walk.beam;
     for (uint32_t i = 0; i < b->count; i++) {
-        uint64_t key = b->items[i] >> 32 << 32;
         uint32_t id = beam_node(b->items[i]);
-        if ((b->items[i] & BEAM_HIDDEN) == 0) nearest_push(&s->near, key | id);
-        walk_twins(&s->walk, id, key, &s->near);
+        float distance = near_distance(b->items[i]);
+        const struct node *n = store_node(&s->v->store, id);
+        distance -= graph_slack(s->v, &s->walk.probe, n, distance, SLACK_LIKELY);
+        if ((b->items[i] & BEAM_HIDDEN) == 0) nearest_push(&s->near, near_key(distance, id));
+        walk_twins(&s->walk, id, distance, s->q.k, &s->near);
     }
-    s->stage = MEASURE;
-    if (s->near.count < s->q.k && s->near.count < s->passing) begin_scan(s);
+    if (s->near.count < s->q.k && s->near.count < s->passing)
+        begin_scan(s);
+    else
+        begin_measure(s, DONE);
 }
 
 static void walk(struct vector_search *s)
@@ -252,7 +300,7 @@ static void spread(struct vector_search *s)
     seen_grow(&s->walk.seen, s->v);
     for (uint32_t i = 0; i < 8; i++) {
         if (s->at >= s->near.count) {
-            s->stage = MEASURE;
+            begin_measure(s, DONE);
             return;
         }
         walk_neighbours(&s->walk, (uint32_t)s->near.items[s->at++], 0);
@@ -263,41 +311,49 @@ static void spread(struct vector_search *s)
 
 /* A document whose vector is on its way from memory. */
 struct candidate {
-    uint32_t doc;
-    float distance; /* estimated */
+    uint32_t doc, node;
     struct bytes blob;
 };
 
-/* The document that has the node now, which may be another than when it was seen. False: it is gone, or cannot be among the
- * nearest. */
-static bool take_candidate(struct vector_search *s, uint64_t key, struct candidate *out)
+/* The document that has the node now, which may be another than when it was seen. False: it is gone. */
+static bool take_candidate(struct vector_search *s, uint32_t id, struct candidate *out)
 {
     struct vectors *v = s->v;
-    uint32_t doc = store_doc(&v->store, (uint32_t)key);
-    uint32_t now = store_find(&v->store, doc);
+    uint32_t doc = store_doc(&v->store, id), now = store_find(&v->store, doc);
     if (now == NO_NODE || (s->q.only != NULL && !walk_passes(&s->walk, now))) return false;
-    const struct node *n = store_node(&v->store, now);
-    *out = (struct candidate){.doc = doc, .distance = near_distance(key)};
-    if (s->changes != v->changes) graph_distances(v, &s->walk.probe, &n, 1, &out->distance);
-    if (s->q.blob_of == NULL) return true;
-    float slack = graph_slack(v, &s->walk.probe, n->norm, out->distance);
-    if (!nearest_takes(&s->best, near_key(out->distance - slack, 0))) return false;
-    out->blob = s->q.blob_of(s->q.ctx, doc);
+    *out = (struct candidate){.doc = doc, .node = now};
+    if (s->q.blob_of != NULL) out->blob = s->q.blob_of(s->q.ctx, doc);
     for (size_t at = 0; at < out->blob.len; at += 64)
         __builtin_prefetch(out->blob.data + at);
     return true;
 }
 
+/* A document that was changed meanwhile may be found twice. */
+static bool is_among_best(const struct vector_search *s, uint32_t doc)
+{
+    if (s->ranged || s->changes == s->v->changes || s->q.k > PENDING_MAX) return false;
+    for (uint32_t i = 0; i < s->best.count; i++)
+        if ((uint32_t)s->best.items[i] == doc) return true;
+    return false;
+}
+
 static void measure_one(struct vector_search *s, const struct candidate *c)
 {
-    const struct vector_opts *o = &s->v->opts;
-    float distance = c->distance;
-    if (c->blob.len == (size_t)o->dim * blob_item_bytes(o->type))
-        distance = blob_distance(s->v->codec.kernels, o->metric, o->type, o->dim, s->x, s->norm,
+    struct vectors *v = s->v;
+    const struct vector_opts *o = &v->opts;
+    const struct node *n = store_node(&v->store, c->node);
+    float distance;
+    v->compared += 6;
+    if (c->blob.len == (size_t)o->dim * blob_item_bytes(o->type)) {
+        distance = blob_distance(v->codec.kernels, o->metric, o->type, o->dim, s->x, s->norm,
                                  c->blob.data);
-    else if (o->metric != VECTOR_IP && distance < 0)
-        distance = 0; /* an estimate may be */
-    if (!s->ranged || distance <= s->q.radius) nearest_push(&s->best, near_key(distance, c->doc));
+    } else {
+        graph_distances(v, &s->walk.probe, &n, 1, &distance);
+        if (o->metric != VECTOR_IP && distance < 0) distance = 0; /* an estimate may be */
+    }
+    if (distance > s->bar && s->ranged) return;
+    if (!is_among_best(s, c->doc)) nearest_push(&s->best, near_key(distance, c->doc));
+    if (!s->ranged) lower_bar(s, &s->best);
 }
 
 static void finish(struct vector_search *s)
@@ -307,7 +363,6 @@ static void finish(struct vector_search *s)
     for (uint32_t i = 0; i < s->best.count; i++)
         if (i == 0 || s->best.items[i] != s->best.items[count - 1])
             s->best.items[count++] = s->best.items[i];
-    if (!s->ranged && count > s->q.k) count = s->q.k;
     s->hits = mem_alloc(MEM_ENGINE, sizeof *s->hits * count);
     s->hits_count = count;
     for (uint32_t i = 0; i < count; i++)
@@ -318,27 +373,31 @@ static void finish(struct vector_search *s)
 
 static void measure(struct vector_search *s)
 {
-    if (s->measured == 0) {
-        nearest_sort(&s->near);
-        /* A document that was changed meanwhile may have been found twice. */
-        s->best.want = s->ranged ? NEAREST_ALL : s->changes == s->v->changes ? s->q.k : 2 * s->q.k;
-    }
     struct candidate last, next;
     bool has_last = false;
     for (uint32_t i = 0; i < 32 && s->measured < s->near.count; i++) {
-        if (!take_candidate(s, s->near.items[s->measured++], &next)) continue;
-        if (has_last) measure_one(s, &last);
-        last = next;
-        has_last = true;
+        uint64_t key = s->near.items[s->measured++];
+        if (!s->ranged && near_distance(key) > s->bar) {
+            s->measured = s->near.count;
+        } else if (take_candidate(s, (uint32_t)key, &next)) {
+            if (has_last) measure_one(s, &last);
+            last = next;
+            has_last = true;
+        }
     }
     if (has_last) measure_one(s, &last);
-    if (s->measured == s->near.count) finish(s);
+    if (s->measured < s->near.count) return;
+    s->near.count = 0;
+    s->stage = s->after;
+    if (s->stage == DONE) finish(s);
 }
 
 bool vector_search_step(struct vector_search *s, uint32_t budget_us)
 {
     struct vectors *v = s->v;
     uint64_t before = v->compared;
+    if (s->stage != DONE && s->is_centred != v->is_centred)
+        s->stage = BEGIN; /* all codes are new */
     while (s->stage != DONE && graph_us(v, before) <= budget_us) {
         uint64_t last = v->compared;
         switch (s->stage) {

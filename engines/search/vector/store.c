@@ -22,7 +22,8 @@ void store_init(struct store *s, uint32_t code_bytes, uint32_t links)
 {
     *s = (struct store){.free = NO_NODE};
     s->links_at = ((uint32_t)offsetof(struct node, code) + code_bytes + 3) & ~3u;
-    s->stride = (s->links_at + 4 * links + LINE - 1) & ~(LINE - 1);
+    s->stride =
+        (s->links_at + 4 * links + (uint32_t)sizeof(struct node_rest) + LINE - 1) & ~(LINE - 1);
     s->per_chunk = s->stride < CHUNK_BYTES / 8 ? CHUNK_BYTES / s->stride : 8;
     while (1u << s->shift < s->per_chunk)
         s->shift++;
@@ -171,7 +172,8 @@ uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out)
     s->chunks[id >> s->shift].docs[id & ((1u << s->shift) - 1)] = doc;
     struct node *n = store_node(s, id);
     memset(n, 0, offsetof(struct node, code));
-    n->next = n->before = NO_NODE;
+    n->next = NO_NODE;
+    *store_rest(s, n) = (struct node_rest){.id = id, .before = NO_NODE};
     return id;
 }
 
@@ -186,7 +188,7 @@ void store_give(struct store *s, uint32_t id)
 {
     struct node *n = store_node(s, id);
     assert(n->state != NODE_FREE);
-    assert(n->upper == NULL);
+    assert(n->upper == NULL && !n->has_floats);
     n->state = NODE_FREE;
     n->links = 0;
     *store_links(s, n) = s->free;

@@ -23,19 +23,35 @@ enum node_state {
 };
 
 struct node {
-    uint32_t *
-        upper; /* links above the lowest level: for each level a count, and places for m; NULL: none */
-    float scale; /* codec.h */
-    float norm;
-    uint32_t next, before; /* twins; NO_NODE: none */
-    uint16_t links;        /* of the lowest level; they are behind the code */
-    uint16_t known;        /* by so many others there, at most UINT16_MAX */
-    uint8_t level;
+    /* Links above the lowest level: for each level a count, and places for m. NULL: none. */
+    uint32_t *upper;
+    float scale;    /* codec.h */
+    float norm;     /* of what was encoded: the vector less the centre */
+    float length;   /* of the vector; for cosines 1, or 0 */
+    uint32_t next;  /* twin; NO_NODE: none */
+    uint16_t links; /* of the lowest level; they are behind the code */
+    uint16_t known; /* by so many others there, at most UINT16_MAX */
+    uint16_t error; /* of codec_encode(): the upper half of the float, rounded up */
+    uint8_t level : 4, has_floats : 1;
     uint8_t state;
-    uint8_t rest[2]; /* codes begin at half a line: no load of 32 bytes lies in two */
-    uint8_t code[];
+    uint8_t code[]; /* begins at half a line: no load of 32 bytes lies in two */
 };
 static_assert(offsetof(struct node, code) == 32, "half a line");
+
+HOT_INLINE float node_error(const struct node *n)
+{
+    uint32_t bits = (uint32_t)n->error << 16;
+    float error;
+    __builtin_memcpy(&error, &bits, sizeof error);
+    return error;
+}
+
+/* What walks seldom read. It lies behind the links. */
+struct node_rest {
+    float *floats; /* if node.has_floats */
+    uint32_t id;
+    uint32_t before; /* twin; NO_NODE: none */
+};
 
 struct chunk {
     uint8_t *nodes;
@@ -82,6 +98,10 @@ HOT_INLINE uint32_t store_doc(const struct store *s, uint32_t id)
 HOT_INLINE uint32_t *store_links(const struct store *s, struct node *n)
 {
     return (uint32_t *)(void *)((uint8_t *)n + s->links_at);
+}
+HOT_INLINE struct node_rest *store_rest(const struct store *s, const struct node *n)
+{
+    return (struct node_rest *)((uintptr_t)n + s->stride) - 1;
 }
 /* Above all numbers of nodes. */
 static inline uint32_t store_end(const struct store *s)

@@ -15,6 +15,10 @@ enum vector_type {
     VECTOR_INT8,
     VECTOR_UINT8,
 };
+/* The blob that is in a document now, borrowed until the next call into this folder returns. Nothing, or another size: it cannot be
+ * read, and the estimate from its code stays. */
+typedef struct bytes vector_source(void *ctx, uint32_t doc);
+
 struct vector_opts {
     uint32_t dim;
     enum vector_metric metric;
@@ -23,6 +27,11 @@ struct vector_opts {
     bool flat;             /* no graph: every search looks at all */
     uint16_t m, ef_construction;
     uint64_t seed; /* of rotation and levels: the same in all shards */
+    /* For linking vectors that their codes cannot tell apart; also called inside vectors_put(), for other documents. May be NULL. */
+    vector_source *blob_of;
+    void *ctx;
+    bool samples_recall; /* vectors_work() measures it from time to time, with this ef */
+    uint32_t ef;
 };
 
 struct vectors;
@@ -36,6 +45,8 @@ void vectors_remove(struct vectors *v, uint32_t doc);
 bool vectors_work(struct vectors *v, uint32_t budget_us);
 uint64_t vectors_count(const struct vectors *v);
 uint64_t vectors_bytes(const struct vectors *v);
+/* The share of the true ten nearest that searches found in the last sample; 1 while all searches are exact. */
+double vectors_recall(const struct vectors *v);
 
 struct vector_hit {
     uint32_t doc;
@@ -50,9 +61,8 @@ struct vector_query {
         only; /* bits of the documents that may come, docs_max of them; NULL: all. Borrowed until the end */
     uint32_t docs_max;
     uint64_t only_count;
-    /* The blob that is in the document now, borrowed until the step ends, for exact distances; nothing, or another size: the
-     * code's estimate stays. */
-    struct bytes (*blob_of)(void *ctx, uint32_t doc);
+    bool exact;             /* looks at all vectors, whether or not there is a graph */
+    vector_source *blob_of; /* for exact distances; may be NULL */
     void *ctx;
 };
 /* One search, in slices: vectors may be put and removed between them, the vectors themselves not freed.

@@ -8,6 +8,11 @@
 
 #define LINKS_MAX 1024u /* m; more finds no more */
 #define FEW 2000u       /* take as long, looked at one by one, as a walk through the graph */
+/* Two vectors are blurred if 1 - cosine is below so many times what a code loses. Who chooses codes of less than 4 bits wants the
+ * memory, and gets floats no sooner. */
+#define BLUR_LOSSES 4.0f
+#define LOSS_MAX 0.01f
+#define QUERY_LOSS 0.0003f
 
 struct vectors *vectors_new(const struct vector_opts *opts)
 {
@@ -20,6 +25,10 @@ struct vectors *vectors_new(const struct vector_opts *opts)
     codec_init(&v->codec, opts->dim, opts->bits, opts->seed, usable[0]);
     store_init(&v->store, v->codec.bytes, links_most(v, 0));
     v->entry = NO_NODE;
+    v->floats_width = (opts->dim + 7) & ~7u;
+    float loss = v->codec.error * (float)v->codec.width + QUERY_LOSS;
+    v->blur = 2 * BLUR_LOSSES * (loss < LOSS_MAX ? loss : LOSS_MAX);
+    v->is_centred = v->codec.bits == 0;
     v->few = FEW;
     v->insert.id = NO_NODE;
     v->build.v = v;
@@ -34,6 +43,7 @@ static size_t build_bytes(const struct vectors *v)
 void vectors_free(struct vectors *v)
 {
     if (v == NULL) return;
+    sample_stop(v);
     assert(v->searches == 0);
     for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++)
         graph_strip(v, store_node(&v->store, id));
@@ -42,6 +52,7 @@ void vectors_free(struct vectors *v)
     seen_free(&v->spare);
     store_free(&v->store);
     codec_free(&v->codec);
+    mem_free(MEM_ENGINE, v->centre, sizeof *v->centre * v->floats_width);
     mem_free(MEM_ENGINE, v->tail, sizeof *v->tail * v->tail_cap);
     mem_free(MEM_ENGINE, v, sizeof *v);
 }
@@ -97,7 +108,7 @@ static void drop(struct vectors *v, uint32_t id)
         v->dead++;
         return;
     }
-    store_give(&v->store, id);
+    node_give(v, id);
 }
 
 void vectors_remove(struct vectors *v, uint32_t doc)
@@ -110,7 +121,7 @@ void vectors_remove(struct vectors *v, uint32_t doc)
 static bool wants_link(const struct vectors *v)
 {
     return v->insert.id != NO_NODE ||
-           (v->tail_count > 0 && (v->entry != NO_NODE || v->count > v->few));
+           (v->tail_count > 0 && v->is_centred && (v->entry != NO_NODE || v->count > v->few));
 }
 
 static void work_once(struct vectors *v)
@@ -119,22 +130,20 @@ static void work_once(struct vectors *v)
     if (v->insert.id == NO_NODE && repair_wanted(v)) repair_step(v);
 }
 
-static enum rc put_numbers(struct vectors *v, uint32_t doc, const double *x, double norm,
-                           float *scratch)
+static enum rc put_numbers(struct vectors *v, uint32_t doc, double *x, double norm, float *scratch)
 {
     uint32_t was, id = store_take(&v->store, doc, &was);
     if (id == NO_NODE) return RC_NOMEM;
     struct node *n = store_node(&v->store, id);
-    n->norm = (float)norm;
-    n->scale = codec_encode(&v->codec, x, norm, scratch, n->code);
+    node_encode(v, n, x, norm, scratch);
     n->state = NODE_TAIL;
     if (was != NO_NODE) drop(v, was);
-    v->longest = n->norm > v->longest ? n->norm : v->longest;
     v->count++;
     v->changes++;
+    centre_choose(v);
     if (!v->opts.flat) tail_add(v, id);
     /* Whoever writes faster than links are made waits for them. */
-    while (v->tail_count > v->few)
+    while (v->tail_count > v->few && v->is_centred)
         work_once(v);
     return RC_OK;
 }
@@ -146,7 +155,10 @@ enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob)
     double *x = mem_try_alloc(MEM_ENGINE, bytes), norm;
     if (x == NULL) return RC_NOMEM;
     enum rc rc = blob_read(v->opts.type, dim, blob, x, &norm);
+    v->putting.doc = doc;
+    v->putting.blob = blob;
     if (rc == RC_OK) rc = put_numbers(v, doc, x, norm, (float *)(x + dim));
+    v->putting.blob = (struct bytes){0};
     mem_free(MEM_ENGINE, x, bytes);
     return rc;
 }
@@ -154,9 +166,12 @@ enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob)
 bool vectors_work(struct vectors *v, uint32_t budget_us)
 {
     uint64_t before = v->compared;
-    while (wants_link(v) || repair_wanted(v)) {
+    while (wants_link(v) || repair_wanted(v) || sample_wanted(v)) {
         if (graph_us(v, before) >= budget_us) return true;
-        work_once(v);
+        if (wants_link(v) || repair_wanted(v))
+            work_once(v);
+        else
+            sample_step(v);
     }
     if (v->count == 0 && v->dead == 0 && v->searches == 0) {
         store_free(&v->store); /* all were removed: so is their memory */
@@ -173,5 +188,6 @@ uint64_t vectors_count(const struct vectors *v)
 uint64_t vectors_bytes(const struct vectors *v)
 {
     return sizeof *v + v->store.bytes + build_bytes(v) + sizeof *v->tail * v->tail_cap +
-           sizeof *v->codec.signs * v->codec.rounds * v->codec.width;
+           sizeof *v->codec.signs * v->codec.rounds * v->codec.width +
+           sizeof(float) * v->floats_width * ((uint64_t)v->with_floats + (v->centre != NULL));
 }

@@ -1,79 +1,14 @@
-/* engines/search/vector/walk.c: distances, and ways through the graph. */
-#include <math.h>
-
+/* engines/search/vector/walk.c: ways through the graph. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
 #define BATCH 64u /* nodes compared in one call */
 
-/* ---- distances */
-
-/* Inner products are no metric: a node of great length would be the neighbour of all. One more dimension, in which each vector
- * gets what it lacks to the longest, makes all equally long; the square of the distance, halved, is then a constant less the
- * product. A query has 0 there, so its order stays. */
-static float lifted(float longest, float norm)
-{
-    float rest = longest * longest - norm * norm;
-    return rest > 0 ? sqrtf(rest) : 0;
-}
-
-void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
-                     uint32_t count, float *out)
-{
-    v->compared += count;
-    v->codec.kernels->cosines[v->codec.bits](&v->codec, p, nodes, count, out);
-    if (v->opts.metric == VECTOR_COSINE) {
-        for (uint32_t i = 0; i < count; i++)
-            out[i] = 1 - out[i];
-    } else if (v->opts.metric == VECTOR_L2) {
-        /* Squares of floats may not fit one. */
-        double norm = (double)p->norm;
-        for (uint32_t i = 0; i < count; i++) {
-            double other = (double)nodes[i]->norm;
-            out[i] = (float)((norm * norm + other * other) - 2 * (norm * other) * (double)out[i]);
-        }
-    } else if (p->lift < 0) {
-        for (uint32_t i = 0; i < count; i++)
-            out[i] = 1 - p->norm * nodes[i]->norm * out[i];
-    } else {
-        for (uint32_t i = 0; i < count; i++) {
-            float lift = p->lift * lifted(v->longest, nodes[i]->norm);
-            out[i] = -(p->norm * nodes[i]->norm * out[i] + lift);
-        }
-    }
-}
-
-/* About 15 ns for each line of a code, from far memory, and 30 for the rest of it. No clock: a slice is the same each time. */
-uint64_t graph_us(const struct vectors *v, uint64_t before)
-{
-    uint32_t ns = 30 + 15 * (v->codec.bytes / 64 + 1);
-    return (v->compared - before) * ns / 1000;
-}
-
-float graph_slack(const struct vectors *v, const struct probe *p, float norm, float distance)
-{
-    if (v->codec.bits == 0) return 0;
-    float product = p->norm * norm, cosine = 0;
-    if (v->opts.metric == VECTOR_COSINE)
-        cosine = 1 - distance;
-    else if (product > 0)
-        cosine = v->opts.metric == VECTOR_IP
-                     ? (1 - distance) / product
-                     : (p->norm * p->norm + norm * norm - distance) / (2 * product);
-    float apart = 1 - cosine * cosine;
-    /* That of the code is less for what is near; that of the rounded probe stays. */
-    float rounding = p->scale * p->scale / 12;
-    float slack = 3 * sqrtf(v->codec.error * (apart > 0 ? apart : 0) + rounding);
-    if (v->opts.metric == VECTOR_COSINE) return slack;
-    return slack * product * (v->opts.metric == VECTOR_L2 ? 2 : 1);
-}
-
 struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room)
 {
     const struct node *n = store_node(&v->store, node);
-    struct probe p = {.data = n->code, .scale = n->scale, .norm = n->norm};
-    p.lift = lifted(v->longest, n->norm);
+    struct probe p = {.scale = n->scale, .norm = n->norm, .length = n->length, .node = n};
     if (v->codec.bits == 0) return p;
     int8_t *steps = (int8_t *)v->probes + (size_t)room * v->codec.width;
     p.bias = v->codec.kernels->unpack(&v->codec, n->code, steps) * v->codec.offset;
@@ -141,14 +76,14 @@ bool walk_passes(const struct walk *w, uint32_t id)
     return doc < w->docs_max && (w->only[doc / 64] >> doc % 64 & 1) != 0;
 }
 
-void walk_twins(struct walk *w, uint32_t id, uint64_t key, struct nearest *near)
+void walk_twins(struct walk *w, uint32_t id, float distance, uint32_t most, struct nearest *near)
 {
     struct vectors *v = w->v;
-    for (id = store_node(&v->store, id)->next; id != NO_NODE;
-         id = store_node(&v->store, id)->next) {
-        if (!nearest_takes(near, key)) return;
+    while (most > 0 && (id = store_node(&v->store, id)->next) != NO_NODE) {
         v->compared++;
-        if (w->only == NULL || walk_passes(w, id)) nearest_push(near, key | id);
+        if (w->only != NULL && !walk_passes(w, id)) continue;
+        nearest_push(near, near_key(distance, id));
+        most--;
     }
 }
 
@@ -165,10 +100,10 @@ static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
             nodes[i]->state != NODE_LINKED || (w->only != NULL && !walk_passes(w, ids[i]));
         beam_push(&w->beam, distances[i], ids[i], hidden);
         if (w->within == NULL) continue;
-        float slack = graph_slack(v, &w->probe, nodes[i]->norm, distances[i]);
+        float slack = graph_slack(v, &w->probe, nodes[i], distances[i], SLACK_LIKELY);
         if (distances[i] - slack > w->radius) continue;
         nearest_push(w->within, near_key(distances[i], ids[i]));
-        walk_twins(w, ids[i], near_key(distances[i], 0), w->within);
+        walk_twins(w, ids[i], distances[i], UINT32_MAX, w->within);
     }
 }
 

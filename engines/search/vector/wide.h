@@ -69,11 +69,13 @@ HOT_INLINE void wide_rotate(const struct codec *c, float *numbers)
 
 /* ---- floats that are kept */
 
-HOT_INLINE float wide_product(const float *a, const float *b, uint32_t count)
+HOT_INLINE float wide_floats(const float *a, const float *b, uint32_t count, bool apart)
 {
     wide lanes = {0};
-    for (uint32_t i = 0; i < count; i += 8)
-        lanes += *(const wide *)(const void *)(a + i) * *(const wide *)(const void *)(b + i);
+    for (uint32_t i = 0; i < count; i += 8) {
+        wide x = *(const wide *)(const void *)(a + i), y = *(const wide *)(const void *)(b + i);
+        lanes += apart ? (x - y) * (x - y) : x * y;
+    }
     float first = (lanes[0] + lanes[4]) + (lanes[2] + lanes[6]);
     return first + ((lanes[1] + lanes[5]) + (lanes[3] + lanes[7]));
 }

@@ -82,7 +82,7 @@ static void test_error(void **state)
         int8_t steps[DIM];
         for (uint32_t i = 0; i < ROUNDS; i++) {
             draw(&r, x, DIM, &norm);
-            (void)codec_encode(&c, x, norm, y, code);
+            (void)codec_encode(&c, x, norm, y, code, &(float){0});
             (void)c.kernels->unpack(&c, code, steps);
             for (uint32_t at = 0; at < DIM; at++) {
                 double d = (double)y[at] - steps[at] / (double)c.spread;
@@ -115,17 +115,17 @@ static void test_estimate(void **state)
         for (uint32_t seed = 0; seed < seeds; seed++) {
             struct codec c;
             struct probe p;
-            float room[128], cosine;
+            float room[128], cosine, own;
             struct node *n = malloc(sizeof *n + 512);
             const struct node *nodes[] = {n};
             codec_init(&c, DIM, bits, seed, usable[0]);
-            n->scale = codec_encode(&c, a, norm_a, room, n->code);
+            n->scale = codec_encode(&c, a, norm_a, room, n->code, &own);
             codec_probe(&c, b, norm_b, room, &p);
             c.kernels->cosines[c.bits](&c, &p, nodes, 1, &cosine);
             double d = (double)cosine - product / (norm_a * norm_b);
             sum += d;
             squares += d * d;
-            error = (double)c.error + (double)(p.scale * p.scale) / 12;
+            error += (double)(own + p.error) / seeds;
             codec_free(&c);
             free(n);
         }
@@ -145,7 +145,7 @@ static void test_kernels(void **state)
     uint32_t levels = kernels_usable(usable);
     struct rng r;
     rng_seed(&r, 1);
-    for (uint8_t bits = 0; bits <= 8; bits++)
+    for (uint8_t bits = 1; bits <= 8; bits++)
         for (uint32_t d = 0; d < COUNT_OF(dims); d++) {
             struct codec c;
             struct probe p;
@@ -156,7 +156,7 @@ static void test_kernels(void **state)
             for (uint32_t i = 0; i < NODES; i++) {
                 nodes[i] = malloc(sizeof *nodes[i] + c.bytes);
                 draw(&r, x, dims[d], &norm);
-                nodes[i]->scale = codec_encode(&c, x, norm, room, nodes[i]->code);
+                nodes[i]->scale = codec_encode(&c, x, norm, room, nodes[i]->code, &(float){0});
                 /* Also codes that no vector has: all levels, the outermost everywhere. */
                 for (uint32_t at = 0; bits > 0 && i < 3 && at < c.bytes; at++)
                     nodes[i]->code[at] = i == 0 ? 0xff : i == 1 ? 1 : (uint8_t)rng_next(&r) | 1;
@@ -183,6 +183,9 @@ static void test_kernels(void **state)
                     usable[level]->sums(x, room, dims[d], apart != 0, &a);
                     kernels_plain.sums(x, room, dims[d], apart != 0, &b);
                     assert_memory_equal(&a, &b, sizeof a);
+                    uint32_t lanes = dims[d] / 16 * 8;
+                    assert_true(usable[level]->floats(room, room + lanes, lanes, apart != 0) ==
+                                plain_floats(room, room + lanes, lanes, apart != 0));
                 }
             }
             for (uint32_t i = 0; i < NODES; i++)

@@ -7,9 +7,14 @@
 
 #include <cmocka.h>
 
+static struct bytes row(void *ctx, uint32_t doc);
+
 void vfix_open(struct vfix *f, const struct vector_opts *opts, uint32_t docs_max)
 {
-    *f = (struct vfix){.v = vectors_new(opts), .opts = *opts, .docs_max = docs_max};
+    *f = (struct vfix){.opts = *opts, .docs_max = docs_max};
+    f->opts.blob_of = row;
+    f->opts.ctx = f;
+    f->v = vectors_new(&f->opts);
     f->rows = calloc((size_t)docs_max * opts->dim, sizeof *f->rows);
     f->has = calloc(docs_max, sizeof *f->has);
 }
@@ -134,7 +139,7 @@ uint32_t vfix_right(const struct vfix *f, const float *query, const uint64_t *on
     float last = expected == 0 ? 0 : exact[expected - 1].distance;
     assert_int_equal(count, expected);
     for (uint32_t i = 0; i < count; i++)
-        right += hits[i].distance - last <= 1e-5f * fabsf(last) + 1e-6f;
+        right += hits[i].distance - last <= 1e-5f * fabsf(last) + 1e-12f;
     free(exact);
     return right;
 }

@@ -1,0 +1,154 @@
+/* engines/search/vector/distance.c: distances estimated from codes, and how wrong they may be. Runs on the thread of the owner.
+ *
+ * Codes give the cosine between two vectors less the centre. With the two lengths that is the square of their distance, from
+ * which every metric follows; only a query for inner products is not centred, so that its length does not matter.
+ *
+ * Between near vectors the error of the codes is as large as what tells them apart: they are *blurred*. A node with many blurred
+ * neighbours gets its floats (insert.c), and so does each node that is found to be blurred with one that has them. Whenever both
+ * sides have floats, those are compared. */
+#include <math.h>
+
+#include "engines/search/vector/blob.h"
+#include "engines/search/vector/graph.h"
+
+#define FLOAT_STEP 1.2e-7f
+#define BATCH_AHEAD 4u
+
+static bool is_product(const struct vectors *v, const struct probe *p)
+{
+    return v->opts.metric == VECTOR_IP && p->node == NULL;
+}
+
+void graph_query(const struct vectors *v, double *x, double norm, float *room, struct probe *out)
+{
+    double length = norm = blob_prepare(v->opts.metric, v->opts.dim, x, norm), shift = 0;
+    floats_make(v, x, room);
+    if (v->centre != NULL && v->opts.metric != VECTOR_IP)
+        norm = blob_subtract(v->opts.dim, x, v->centre);
+    for (uint32_t i = 0; v->centre != NULL && v->opts.metric == VECTOR_IP && i < v->opts.dim; i++)
+        shift += x[i] * (double)v->centre[i];
+    *out = (struct probe){.norm = (float)norm};
+    if (v->codec.bits > 0) codec_probe(&v->codec, x, norm, room + v->floats_width, out);
+    out->length = (float)length;
+    out->floats = room;
+    out->shift = shift;
+}
+
+/* ---- products, or squares of distances */
+
+static void by_codes(const struct vectors *v, const struct probe *p,
+                     const struct node *const *nodes, uint32_t count, float *out)
+{
+    double norm = (double)p->norm; /* squares of floats may not fit one */
+    v->codec.kernels->cosines[v->codec.bits](&v->codec, p, nodes, count, out);
+    for (uint32_t i = 0; i < count; i++) {
+        double other = (double)nodes[i]->norm, product = norm * other * (double)out[i];
+        out[i] = (float)(is_product(v, p) ? product + p->shift
+                                          : (norm * norm + other * other) - 2 * product);
+    }
+}
+
+static bool is_blurred(const struct vectors *v, const struct probe *p, const struct node *n,
+                       float square)
+{
+    return square < v->blur * p->norm * n->norm;
+}
+
+bool graph_is_blurred(struct vectors *v, const struct probe *p, const struct node *n)
+{
+    float square;
+    if (v->codec.bits == 0) return false;
+    by_codes(v, p, &n, 1, &square);
+    return is_blurred(v, p, n, square);
+}
+
+/* Replaces estimates where both sides have floats. */
+static void sharpen(struct vectors *v, const struct probe *p, const struct node *const *nodes,
+                    uint32_t count, float *out)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        const struct node *n = nodes[i];
+        if (p->node != NULL && p->node->has_floats != n->has_floats && is_blurred(v, p, n, out[i]))
+            (void)floats_fetch(v, n->has_floats ? p->node : n);
+        if (!n->has_floats) continue;
+        const float *own = p->node != NULL ? floats_of(v, p->node) : p->floats;
+        if (own == NULL) continue;
+        out[i] = v->codec.kernels->floats(own, floats_of(v, n), v->floats_width, !is_product(v, p));
+        v->compared += 4;
+    }
+}
+
+static void by_floats(const struct vectors *v, const struct probe *p,
+                      const struct node *const *nodes, uint32_t count, float *out)
+{
+    const float *own = p->node != NULL ? floats_of(v, p->node) : p->floats;
+    for (uint32_t i = 0; i < count; i++) {
+        if (i + BATCH_AHEAD < count) prefetch_node(nodes[i + BATCH_AHEAD], v->codec.bytes);
+        out[i] = v->codec.kernels->floats(own, floats_of(v, nodes[i]), v->floats_width,
+                                          !is_product(v, p));
+    }
+}
+
+/* ---- the metrics */
+
+/* Inner products are no metric: long vectors would be everybody's neighbours, and short ones nobody's. The graph is linked by the
+ * distances between the vectors inverted in the unit sphere, x / |x|², where the long ones lie together in the middle. */
+static float inverted(float square, float length, float other)
+{
+    double both = (double)length * (double)other;
+    return both > 0 ? (float)((double)square / (both * both)) : length == other ? 0 : INFINITY;
+}
+
+void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
+                     uint32_t count, float *out)
+{
+    v->compared += count;
+    if (v->codec.bits == 0) {
+        by_floats(v, p, nodes, count, out);
+    } else {
+        by_codes(v, p, nodes, count, out);
+        if (v->with_floats > 0) sharpen(v, p, nodes, count, out);
+    }
+    if (v->opts.metric == VECTOR_COSINE) {
+        for (uint32_t i = 0; i < count; i++) /* a vector of zeros is at right angles to all */
+            out[i] = p->length * nodes[i]->length > 0 ? out[i] / 2 : 1;
+    } else if (v->opts.metric == VECTOR_IP) {
+        for (uint32_t i = 0; i < count; i++)
+            out[i] = p->node == NULL ? 1 - out[i] : inverted(out[i], p->length, nodes[i]->length);
+    }
+}
+
+/* About 15 ns for each line of a code, from far memory, and 30 for the rest of it. No clock: a slice is the same each time. */
+uint64_t graph_us(const struct vectors *v, uint64_t before)
+{
+    uint32_t ns = 30 + 15 * (v->codec.bytes / 64 + 1);
+    return (v->compared - before) * ns / 1000;
+}
+
+/* ---- errors */
+
+/* What floats lose: in their sums, and where the numbers were rounded to become floats. */
+static double rounding_slack(const struct vectors *v, const struct probe *p, const struct node *n,
+                             double distance)
+{
+    double step = (double)FLOAT_STEP, sums = step * (8 + v->floats_width / 16);
+    if (is_product(v, p)) return sums * (double)p->length * (double)n->length + step;
+    bool was_rounded = v->opts.metric == VECTOR_COSINE || v->opts.type == VECTOR_FLOAT64;
+    double moved = was_rounded ? step * ((double)p->length + (double)n->length) : 0;
+    return sums * fabs(distance) + moved * (2 * sqrt(fabs(distance)) + moved);
+}
+
+float graph_slack(const struct vectors *v, const struct probe *p, const struct node *n,
+                  float distance, float deviations)
+{
+    double slack = rounding_slack(v, p, n, (double)distance);
+    if (floats_of(v, n) != NULL) return (float)slack;
+    double a = (double)p->norm, b = (double)n->norm, times = v->opts.metric == VECTOR_L2 ? 2 : 1;
+    double product = is_product(v, p) ? 1 - (double)distance - p->shift
+                                      : (a * a + b * b) / 2 - (double)distance / times;
+    /* The error shrinks with the sine between the two, which is itself only estimated. */
+    double most = (double)(deviations * deviations * (node_error(n) + p->error));
+    double across = fmax(a * a * b * b - product * product, 0);
+    slack += times * (sqrt(most * across) + 2 * most * a * b);
+    return (float)(slack + 4 * (double)FLOAT_STEP * (is_product(v, p) ? a * b : a * a + b * b));
+}

@@ -1,0 +1,139 @@
+/* engines/search/vector/encode.c: what a node keeps of its vector. Runs on the thread of the owner.
+ *
+ * The error of a code grows with the length of what is encoded. So a code is made of the vector less a centre, which is the mean
+ * of the first vectors if they lie to one side of the origin. Where vectors lie too close together even for that, their nodes
+ * also keep the floats, which are read from the documents when linking finds the need (distance.c). */
+#include <math.h>
+
+#include "engines/search/vector/blob.h"
+#include "engines/search/vector/graph.h"
+#include "shard/base/assert.h"
+#include "shard/base/mem.h"
+
+#define CENTRE_VECTORS 32u
+#define CENTRE_SHARE_MIN                                                                           \
+    0.25 /* of the mean squared length: a centre that takes less is not worth having */
+
+/* ---- floats */
+
+static size_t floats_bytes(const struct vectors *v)
+{
+    return sizeof(float) * v->floats_width;
+}
+
+void floats_make(const struct vectors *v, const double *x, float *out)
+{
+    for (uint32_t i = 0; i < v->floats_width; i++)
+        out[i] = i < v->opts.dim ? (float)x[i] : 0;
+}
+
+static void floats_keep(struct vectors *v, const struct node *node, const double *x, float *floats)
+{
+    struct node_rest *rest = store_rest(&v->store, node);
+    floats_make(v, x, rest->floats = floats);
+    store_node(&v->store, rest->id)->has_floats = true;
+    v->with_floats++;
+}
+
+void floats_drop(struct vectors *v, struct node *n)
+{
+    if (!n->has_floats) return;
+    mem_free(MEM_ENGINE, store_rest(&v->store, n)->floats, floats_bytes(v));
+    n->has_floats = false;
+    v->with_floats--;
+}
+
+bool floats_fetch(struct vectors *v, const struct node *n)
+{
+    const struct vector_opts *o = &v->opts;
+    if (floats_of(v, n) != NULL) return true;
+    if (o->blob_of == NULL || (n->state != NODE_TAIL && n->state != NODE_LINKED)) return false;
+    uint32_t doc = store_doc(&v->store, store_rest(&v->store, n)->id);
+    bool is_put = v->putting.blob.len > 0 && v->putting.doc == doc;
+    struct bytes blob = is_put ? v->putting.blob : o->blob_of(o->ctx, doc);
+    double *x = mem_alloc(MEM_ENGINE, sizeof *x * o->dim), norm;
+    float *floats = NULL;
+    if (blob_read(o->type, o->dim, blob, x, &norm) == RC_OK)
+        floats = mem_try_alloc(MEM_ENGINE, floats_bytes(v));
+    if (floats != NULL) {
+        (void)blob_prepare(o->metric, o->dim, x, norm);
+        floats_keep(v, n, x, floats);
+    }
+    mem_free(MEM_ENGINE, x, sizeof *x * o->dim);
+    v->compared += 16;
+    return floats != NULL;
+}
+
+void node_give(struct vectors *v, uint32_t id)
+{
+    graph_strip(v, store_node(&v->store, id));
+    store_give(&v->store, id);
+}
+
+/* ---- codes */
+
+static void make_code(const struct vectors *v, struct node *n, double *x, double norm,
+                      float *scratch)
+{
+    float error;
+    uint32_t bits;
+    if (v->centre != NULL) norm = blob_subtract(v->opts.dim, x, v->centre);
+    n->norm = (float)norm;
+    n->scale = codec_encode(&v->codec, x, norm, scratch, n->code, &error);
+    memcpy(&bits, &error, sizeof bits);
+    n->error = (uint16_t)((bits + 0xffff) >> 16);
+}
+
+void node_encode(struct vectors *v, struct node *n, double *x, double norm, float *scratch)
+{
+    norm = blob_prepare(v->opts.metric, v->opts.dim, x, norm);
+    n->length = n->norm = (float)norm;
+    if (v->codec.bits == 0) {
+        floats_make(v, x, (void *)n->code);
+        return;
+    }
+    /* Until there is a centre: it will be encoded again. */
+    if (!v->is_centred) floats_keep(v, n, x, mem_alloc(MEM_ENGINE, floats_bytes(v)));
+    make_code(v, n, x, norm, scratch);
+}
+
+/* ---- the centre */
+
+/* Into `mean`. False: it lies near the origin. */
+static bool find_mean(const struct vectors *v, double *mean)
+{
+    double lengths = 0, square = 0;
+    memset(mean, 0, sizeof *mean * v->opts.dim);
+    for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++) {
+        const struct node *n = store_node(&v->store, id);
+        const float *floats = floats_of(v, n);
+        if (floats == NULL) continue;
+        for (uint32_t i = 0; i < v->opts.dim; i++)
+            mean[i] += (double)floats[i] / v->count;
+        lengths += (double)n->length * (double)n->length / v->count;
+    }
+    for (uint32_t i = 0; i < v->opts.dim; i++)
+        square += mean[i] * mean[i];
+    return square > CENTRE_SHARE_MIN * lengths;
+}
+
+void centre_choose(struct vectors *v)
+{
+    if (v->is_centred || v->count < CENTRE_VECTORS) return;
+    uint32_t dim = v->opts.dim;
+    size_t bytes = sizeof(double) * dim + sizeof(float) * v->codec.width;
+    double *x = mem_alloc(MEM_ENGINE, bytes);
+    if (find_mean(v, x)) floats_make(v, x, v->centre = mem_alloc(MEM_ENGINE, floats_bytes(v)));
+    for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++) {
+        struct node *n = store_node(&v->store, id);
+        const float *floats = floats_of(v, n);
+        if (floats != NULL && v->centre != NULL) {
+            for (uint32_t i = 0; i < dim; i++)
+                x[i] = (double)floats[i];
+            make_code(v, n, x, 0, (float *)(x + dim));
+        }
+        floats_drop(v, n);
+    }
+    mem_free(MEM_ENGINE, x, bytes);
+    v->is_centred = true;
+}
