@@ -99,10 +99,26 @@ static float inverted(float square, float length, float other)
     return both > 0 ? (float)((double)square / (both * both)) : length == other ? 0 : INFINITY;
 }
 
-void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
-                     uint32_t count, float *out)
+/* The usual case in one pass. False: one of them has floats, or is a vector of zeros. */
+static bool by_cosines(const struct vectors *v, const struct probe *p,
+                       const struct node *const *nodes, uint32_t count, float *out)
 {
-    v->compared += count;
+    bool is_usual = true;
+    float half = p->norm * p->norm / 2;
+    if (p->length == 0 || (p->node != NULL && p->node->has_floats)) return false;
+    v->codec.kernels->cosines[v->codec.bits](&v->codec, p, nodes, count, out);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct node *n = nodes[i];
+        out[i] = half + n->norm * (n->norm / 2 - p->norm * out[i]);
+        is_usual &= !n->has_floats & (n->length > 0);
+    }
+    return is_usual;
+}
+
+static __attribute__((noinline)) void by_any_metric(struct vectors *v, const struct probe *p,
+                                                    const struct node *const *nodes, uint32_t count,
+                                                    float *out)
+{
     if (v->codec.bits == 0) {
         by_floats(v, p, nodes, count, out);
     } else {
@@ -118,6 +134,15 @@ void graph_distances(struct vectors *v, const struct probe *p, const struct node
     }
 }
 
+void graph_distances(struct vectors *v, const struct probe *p, const struct node *const *nodes,
+                     uint32_t count, float *out)
+{
+    v->compared += count;
+    if (v->opts.metric != VECTOR_COSINE || v->codec.bits == 0 ||
+        !by_cosines(v, p, nodes, count, out))
+        by_any_metric(v, p, nodes, count, out);
+}
+
 /* About 15 ns for each line of a code, from far memory, and 30 for the rest of it. No clock: a slice is the same each time. */
 uint64_t graph_us(const struct vectors *v, uint64_t before)
 {
@@ -131,7 +156,7 @@ uint64_t graph_us(const struct vectors *v, uint64_t before)
 static double rounding_slack(const struct vectors *v, const struct probe *p, const struct node *n,
                              double distance)
 {
-    double step = (double)FLOAT_STEP, sums = step * (8 + v->floats_width / 16);
+    double step = (double)FLOAT_STEP, sums = step * (8 + v->floats_width / 16.0);
     if (is_product(v, p)) return sums * (double)p->length * (double)n->length + step;
     bool was_rounded = v->opts.metric == VECTOR_COSINE || v->opts.type == VECTOR_FLOAT64;
     double moved = was_rounded ? step * ((double)p->length + (double)n->length) : 0;
@@ -148,7 +173,7 @@ float graph_slack(const struct vectors *v, const struct probe *p, const struct n
                                       : (a * a + b * b) / 2 - (double)distance / times;
     /* The error shrinks with the sine between the two, which is itself only estimated. */
     double most = (double)(deviations * deviations * (node_error(n) + p->error));
-    double across = fmax(a * a * b * b - product * product, 0);
+    double across = a * b > fabs(product) ? a * a * b * b - product * product : 0;
     slack += times * (sqrt(most * across) + 2 * most * a * b);
     return (float)(slack + 4 * (double)FLOAT_STEP * (is_product(v, p) ? a * b : a * a + b * b));
 }
