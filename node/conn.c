@@ -59,6 +59,22 @@ static uint32_t take_index(struct worker *w)
     return w->conns_free[--w->conns_free_count];
 }
 
+static void enlist(struct conn *c)
+{
+    struct worker *w = c->worker;
+    c->index = take_index(w);
+    w->conns[c->index] = c;
+    stat_bump32(&w->conns_count, 1);
+}
+
+static void delist(const struct conn *c)
+{
+    struct worker *w = c->worker;
+    w->conns[c->index] = NULL;
+    w->conns_free[w->conns_free_count++] = c->index;
+    stat_bump32(&w->conns_count, UINT32_MAX);
+}
+
 bool conn_is_local(const struct conn *c)
 {
     return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 ||
@@ -111,6 +127,8 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     buf_init(&c->held, MEM_CONN);
     c->pieces_tail = &c->pieces;
     c->output_fits = OUT_PAUSE_BYTES;
+    c->far_from = FAR_NONE;
+    c->deal = w->deal - (w->index >= atomic_load_explicit(&node.active, memory_order_relaxed));
     c->created_ms = c->active_ms = reactor_now_ms(&w->shard.reactor);
     sock_peer_name(fd, c->peer, sizeof c->peer);
     sock_local_name(fd, c->local, sizeof c->local);
@@ -126,9 +144,7 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
         atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
         return NULL;
     }
-    c->index = take_index(w);
-    w->conns[c->index] = c;
-    stat_bump32(&w->conns_count, 1);
+    enlist(c);
     stat_bump(&w->shard.stats.connections_received, 1);
     if (kind == CONN_TLS) secure_open(c);
     FOR_PARTS(p, conn_opened)
@@ -136,6 +152,23 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     conn_review(c);
     if (tier_settings.enabled) c->flags |= CONN_OFFLOADS;
     return c;
+}
+
+void conn__move(struct conn *c, struct worker *to)
+{
+    assert(worker_is_self(c->worker) && worker_is_held(to) && c->pends_count == 0);
+    struct worker *from = c->worker;
+    enum rc rc = io_stream_open(to->shard.io, &c->stream, c->stream.fd);
+    if (rc != RC_OK) {
+        rc = io_stream_open(from->shard.io, &c->stream, c->stream.fd);
+        assert(rc == RC_OK); /* it takes the place that it has just left */
+        return;
+    }
+    delist(c);
+    c->worker = to;
+    enlist(c);
+    c->gate_lsn = c->skip_batch = 0;
+    conn_review(c);
 }
 
 void conn__adopt_tls(struct conn *c, struct tls *tls)
@@ -196,6 +229,7 @@ void conn_close_now(struct conn *c)
     struct worker *w = c->worker;
     if (c->flags & CONN_DIRTY) UNLINK(w->dirty, c, dirty_next);
     if (c->flags & CONN_GATED) UNLINK(w->gated, c, gated_next);
+    if (c->leaves) UNLINK(w->leaving, c, leaving_next);
     if (c->is_gathered) UNLINK(w->txn.gathered, c, gathered_next);
     if (c->flags & CONN_WAIT_ROOM) dispatch_leave_room(w, c);
     /* The ready list and the batch may be under way: they skip what is closing; settle unlinks it. */
@@ -212,9 +246,7 @@ void conn_close_now(struct conn *c)
         (*closed)(c);
     w->returned -= c->returned_count;
     c->pends_count = c->returned_count = c->unran = 0;
-    w->conns[c->index] = NULL;
-    w->conns_free[w->conns_free_count++] = c->index;
-    stat_bump32(&w->conns_count, UINT32_MAX);
+    delist(c);
     atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
     if (!(c->flags & CONN_READY)) w->shard.io->ops->stream_close(w->shard.io, &c->stream);
 }
@@ -744,6 +776,17 @@ static bool over_output_limit(struct conn *c)
            !conn_traits(c).replica;
 }
 
+/* A connection is dealt again when it is answered: it is in use then, and about to be at rest. */
+COLD static void offer(struct conn *c)
+{
+    struct worker *w = c->worker;
+    if (c->leaves) return;
+    c->leaves = true;
+    c->leaves_since_ns = 0;
+    c->leaving_next = w->leaving;
+    w->leaving = c;
+}
+
 static void send(struct conn *c)
 {
     assert(!(c->flags & CONN_SENDING));
@@ -751,6 +794,7 @@ static void send(struct conn *c)
     stat_bump(&c->worker->shard.stats.net_out_bytes, c->sending.len);
     c->flags |= CONN_SENDING;
     c->write_batch_ns = 0;
+    if (unlikely(c->deal != c->worker->deal)) offer(c);
     if (unlikely(c->flags & CONN_TLS)) {
         secure_send(c);
         return;
@@ -777,7 +821,8 @@ static void send_prefix(struct conn *c, size_t len)
 /* What waits for the log stays where its marks are. */
 static void set_aside(struct conn *c)
 {
-    if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0) return;
+    if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0 || c->far_from != FAR_NONE)
+        return;
     if ((c->flags & CONN_COMMITS) && c->may_send(c, c->out.len) < c->out.len) return;
     struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
     size_t cap = mem_good_size(c->out.len);
@@ -836,6 +881,7 @@ void conn_flush(struct conn *c)
     }
     if (is_answered_soon(c)) return;
     size_t may = c->marks_count > 0 ? (size_t)(c->open_end - c->out_begin) : c->out.len;
+    if (unlikely(c->far_from - c->out_begin < may)) may = (size_t)(c->far_from - c->out_begin);
     if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
         take_piece(c);
@@ -914,10 +960,14 @@ static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, stru
     }
 }
 
-/* The replies behind open_end: marks lie between whole replies. */
-static void fail_gated(struct conn *c)
+/* Marks lie between whole replies. */
+void conn__fail_output(struct conn *c)
 {
-    size_t at = (size_t)(c->open_end - c->out_begin);
+    uint64_t from = c->marks_count > 0 && c->open_end < c->far_from ? c->open_end : c->far_from;
+    size_t at = (size_t)(from - c->out_begin);
+    assert(at <= c->out.len);
+    if (c->flags & CONN_GATED) UNLINK(c->worker->gated, c, gated_next);
+    c->far_from = FAR_NONE;
     struct buf out;
     buf_init(&out, MEM_CONN);
     buf_add(&out, c->out.data, at);
@@ -955,11 +1005,8 @@ static void fail_pends(struct conn *c, void *unused)
 
 void conn__fail_gated(struct worker *w)
 {
-    while (w->gated != NULL) {
-        struct conn *c = w->gated;
-        w->gated = c->gated_next;
-        fail_gated(c);
-    }
+    while (w->gated != NULL)
+        conn__fail_output(w->gated);
     worker_each_conn(w, fail_pends, NULL);
 }
 

@@ -1,4 +1,4 @@
-/* node/conn.h: a client's connection: input, order of replies, output. On one worker for life. */
+/* node/conn.h: a client's connection: input, order of replies, output. It may move to another worker while it is at rest. */
 #ifndef MOON_NODE_CONN_H
 #define MOON_NODE_CONN_H
 
@@ -15,6 +15,7 @@ struct merge;
 struct join;
 struct returned;
 struct gather;
+struct far_mark;
 struct tls;
 
 /* One place in the order of replies. While an answer of another shard is outstanding, every later reply
@@ -83,6 +84,8 @@ enum pends_kind {
     (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_OUTPUT | CONN_WAIT_KEYS | CONN_WAIT_PAUSE |      \
      CONN_WAIT_DISK)
 
+#define FAR_NONE UINT64_MAX
+
 struct conn {
     struct io_stream stream; /* first: callbacks cast back */
     struct worker *worker;
@@ -107,8 +110,12 @@ struct conn {
     uint64_t out_begin;      /* stream position of out.data[0] */
     struct gate_mark *marks;
     uint32_t marks_head, marks_count, marks_cap;
-    uint64_t gate_lsn;       /* newest position any reply so far depends on */
-    uint64_t open_end;       /* with marks: output up to here may leave */
+    uint64_t gate_lsn; /* newest position any reply so far depends on */
+    uint64_t open_end; /* with marks: output up to here may leave */
+    /* Output from this position on waits for the logs of other shards (dispatch/gate.c); FAR_NONE: none does. */
+    uint64_t far_from;
+    struct far_mark *far_marks, *far_newest;
+    struct conn *far_next;
     int64_t soft_since_ms;   /* output over the soft limit since; 0: it is not */
     size_t output_fits;      /* so much the memory took when it was looked at last */
     size_t pushed;           /* bytes of pushes that have not left, at most (push.h) */
@@ -147,6 +154,13 @@ struct conn {
         skip_batch; /* the rest of its requests in this batch are not run: parsed again later */
     uint32_t pass_bytes, pass_commands; /* taken in this pass (admission) */
     bool drained;                       /* all that can be parsed of the input is in the batch */
+    /* Moving (dispatch/balance.c): worker.deal when it was dealt last; whether it is in worker.leaving, and since when it is on its
+     * way to which worker. Other connections send to a pinned one by its place. */
+    uint32_t deal;
+    bool leaves, pinned;
+    uint8_t leaves_for, leaves_passes;
+    uint64_t leaves_since_ns;
+    struct conn *leaving_next;
     /* Facts for CLIENT LIST and limits. */
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
@@ -221,6 +235,8 @@ size_t conn_memory_bytes(const struct conn *c);
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind); /* 0, CONN_UNIX or CONN_TLS */
 /* Right after conn__open() of a plain socket: c goes on with a TLS session that is ready, and owns it. */
 void conn__adopt_tls(struct conn *c, struct tls *tls);
+/* c is at rest, and its stream is detached. The caller has the tokens of both workers. */
+void conn__move(struct conn *c, struct worker *to);
 /* What secure.c has opened: text, good for the call, and the end of it. */
 void conn__hear(struct conn *c, struct bytes text);
 void conn__hear_end(struct conn *c);
@@ -260,6 +276,8 @@ void conn__durable(struct worker *w, uint64_t lsn);
 #define OUTCOME_UNKNOWN                                                                            \
     "-IOERR the log failed while this was being written: its outcome is unknown\r\n"
 void conn__fail_gated(struct worker *w);
+void conn__fail_output(
+    struct conn *c); /* the same for one connection, whichever log it waits for */
 void conn__cron(struct conn *c, int64_t now_ms); /* timeouts, buffers of idle connections */
 /* Reads again after WAIT_ROOM or WAIT_ORDER. */
 void conn_unblock(struct conn *c, uint32_t flag);

@@ -1,4 +1,4 @@
-/* Listeners: TCP addresses and the Unix socket. Worker 0 accepts and deals the connections out in turn,
+/* Listeners: TCP addresses and the Unix socket. Worker 0 accepts and deals the connections to the active workers in turn,
  * so that a few connections spread evenly (SO_REUSEPORT would deal by hash). */
 #include <grp.h>
 #include <stdlib.h>
@@ -6,7 +6,6 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/dispatch/dispatch.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
@@ -58,14 +57,45 @@ static bool admits(const struct door *d, int fd)
     return false;
 }
 
+struct dealt {
+    struct inbox_link link;
+    int fd;
+    uint32_t kind;
+};
+
+void listen_take_dealt(struct worker *of)
+{
+    for (struct inbox_link *link = inbox_take(&of->sockets); link != NULL;) {
+        struct dealt *d = container_of(link, struct dealt, link);
+        link = link->next;
+        worker_adopt(worker_self(), d->fd, d->kind);
+        mem_free(MEM_CONN, d, sizeof *d);
+    }
+}
+
+/* Clients of a proxy port cannot move later, so they are spread whatever the load is. */
+static struct worker *next_in_turn(void)
+{
+    uint32_t count = atomic_load_explicit(&node.active, memory_order_relaxed);
+    uint32_t usable = node.cpus < node.shards ? node.cpus : node.shards;
+    if ((config.proxy_port | config.proxy_tls_port) != 0 && count < usable) count = usable;
+    return node.workers[next_worker++ % count];
+}
+
 static void on_accept(struct io_listener *l, int fd)
 {
     struct door *d = container_of(l, struct door, listener);
     struct worker *w = worker_self();
     if (!admits(d, fd)) return;
-    struct worker *to = node.workers[next_worker++ % node.shards];
-    if (busy_holds(to)) to = node.workers[next_worker++ % node.shards];
-    if (to == w || !dispatch_hand_over(w, to, fd, d->kind)) worker_adopt(w, fd, d->kind);
+    struct worker *to = next_in_turn();
+    if (to == w || worker_is_held_up(to)) {
+        worker_adopt(w, fd, d->kind);
+        return;
+    }
+    struct dealt *dealt = mem_alloc(MEM_CONN, sizeof *dealt);
+    *dealt = (struct dealt){.fd = fd, .kind = d->kind};
+    inbox_add(&to->sockets, &dealt->link);
+    reactor_wake(&to->shard.reactor);
 }
 
 /* While a script holds this thread those who come stay here: they want to end it, and others may be waiting for this shard. */

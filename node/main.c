@@ -43,12 +43,13 @@ static int fail_config(struct buf *why)
     return 1;
 }
 
-/* Whether the shards keep to CPUs of their own, and to which. A node that does not fill the machine leaves that to
+/* Whether the shards keep to CPUs of their own, and to which. A node that does not fill the machine all the time leaves that to
  * the kernel: the second one on it would else get the same CPUs while others idle. */
 static bool choose_cpus(cpu_set_t *cpus)
 {
     bool asked = config.server_cpulist[0] != 0;
-    if (!asked && (node.shards == 1 || node.shards != (uint32_t)CPU_COUNT(cpus))) return false;
+    bool fills = config.threads == THREADS_ALL && node.shards == (uint32_t)CPU_COUNT(cpus);
+    if (!asked && (node.shards == 1 || !fills)) return false;
     if (asked && !cpu_parse_list(config.server_cpulist, cpus))
         return false; /* never: it was checked */
     if (cpu_may_choose()) return true;
@@ -246,8 +247,8 @@ static void init_node(cpu_set_t *usable)
     node.start_wall_us = clock_wall_us(&clock_real);
     atomic_store(&node.next_client_id, 1);
     atomic_store(&node.shared.active_expire, true);
-    uint32_t cpus = cpu_usable(usable);
-    node.shards = config.shards == 0 ? cpus : config.shards;
+    node.cpus = cpu_usable(usable);
+    node.shards = config.shards == 0 ? node.cpus : config.shards;
     if (node.shards > SHARDS_MAX) node.shards = SHARDS_MAX;
     node.role_limits = ROLE_STARTING;
     script_set_host(&script_host);
@@ -341,6 +342,8 @@ int main(int argc, char **argv)
         int status = p->run_tool(io);
         if (status >= 0) return status;
     }
+    FOR_PARTS(p, choose_shards)
+    p->choose_shards(io);
     raise_file_limit();
     if (!parts_init() || !bind_ports() || !start_shards(&usable)) return 1;
     write_pid_file();

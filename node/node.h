@@ -28,6 +28,7 @@ enum role_limit {
     ROLE_LOADING = 1 << 2,      /* a full sync replaces the data: LOADING */
     ROLE_LINK_DOWN = 1 << 3,    /* MASTERDOWN, under `replica-serve-stale-data no` */
     ROLE_FEW_REPLICAS = 1 << 4, /* NOREPLICAS, by role_count_replicas() */
+    ROLE_BUSY = 1 << 5,         /* a script is over busy-reply-threshold: BUSY */
 };
 /* Signals of main's waits: the two that stop, and this one, by which workers ring. */
 #define LOAD_BELL SIGUSR1
@@ -43,14 +44,6 @@ struct node_load {
     const char *source;                         /* main: what is read now */
     /* A full sync is being loaded; it uses the databases from STAGING_FIRST_DB on (replication/psync/staging.h). */
     atomic_bool syncs, stages;
-};
-
-struct node_park {      /* barrier.h */
-    atomic_bool inside; /* a thread that cannot stand wants all others to */
-    uint64_t held;      /* of it: tokens that it came with */
-    atomic_bool locked;
-    _Atomic uint64_t turn;
-    uint64_t asleep, paused; /* bits: whose tokens the one that began the turn holds */
 };
 
 struct node {
@@ -69,9 +62,12 @@ struct node {
     _Atomic int32_t blocked;  /* of them, in a blocking command */
     atomic_bool cron_paused;  /* DEBUG PAUSE-CRON */
     struct node_load load;
-    struct node_park barrier;
-    _Alignas(64)
-        atomic_bool script; /* one runs that may want all shards to pause: node/dispatch/script.c */
+    /* Clients are dealt to so many workers, from the first on (dispatch/balance.c). */
+    _Atomic uint32_t active;
+    uint32_t cpus; /* that the process may use */
+    /* The questions to all workers that are in flight. No connection moves meanwhile, or it could be missed. */
+    _Alignas(64) _Atomic uint32_t asking;
+    _Alignas(64) _Atomic uint64_t monitors; /* bits: workers with a client in MONITOR */
     _Alignas(64) _Atomic uint64_t
         tickets; /* every transaction over several shards takes one: multishard.c */
     _Alignas(64) _Atomic uint32_t role_limits; /* enum role_limit */
@@ -81,6 +77,16 @@ struct node {
     const char *_Atomic why_epoll;          /* static text; NULL: no shard had to take it */
 };
 extern struct node node;
+
+/* Sets of shards are bit masks. */
+static inline uint64_t shard_bit(uint32_t shard)
+{
+    return UINT64_C(1) << shard;
+}
+static inline uint64_t shards_all(void)
+{
+    return UINT64_MAX >> (64 - node.shards);
+}
 
 /* Asks the process to stop (SHUTDOWN, SIGTERM). Any thread. */
 void node_stop(void);
@@ -96,6 +102,10 @@ static inline bool node_loading(void)
 static inline bool role_is_limited(void)
 {
     return unlikely(atomic_load_explicit(&node.role_limits, memory_order_relaxed) != 0);
+}
+static inline bool node_is_busy(void)
+{
+    return unlikely(atomic_load_explicit(&node.role_limits, memory_order_relaxed) & ROLE_BUSY);
 }
 static inline bool role_is_replica(void)
 {

@@ -15,6 +15,13 @@ const struct worker_part *all_parts[PART_STEPS_MAX] = {
 #undef PART
 #undef PART_OF_CONN
 };
+static const struct worker_part *const conn_parts[CONN_PARTS_COUNT] = {
+#define PART(name)
+#define PART_OF_CONN(name) &name##_part,
+#include "node/parts.def"
+#undef PART
+#undef PART_OF_CONN
+};
 static uint32_t parts_count = PARTS_COUNT;
 struct part_steps part_steps;
 
@@ -66,6 +73,15 @@ void parts_make(struct worker *w)
         w->part[i] = mem_alloc_aligned(MEM_CONN, 64, bytes);
         memset(w->part[i], 0, bytes);
     }
+}
+
+bool parts_let_move(struct conn *c)
+{
+    for (uint32_t i = 0; i < CONN_PARTS_COUNT; i++) {
+        const struct worker_part *p = conn_parts[i];
+        if (c->part[i] != NULL && (p->conn_may_move == NULL || !p->conn_may_move(c))) return false;
+    }
+    return true;
 }
 
 bool parts_init(void)

@@ -72,8 +72,9 @@ struct worker_part {
     /* The process, on the main thread and in this order. False: the reason was logged, and the node does not start. */
     int (*run_tool)(
         struct io *io); /* returns the exit status, or -1 if the command line asks for none */
-    bool (*init)(void), (*bind)(void); /* before and after the clients' ports are bound */
-    void (*start)(void);               /* the workers run */
+    void (*choose_shards)(struct io *io); /* may change node.shards */
+    bool (*init)(void), (*bind)(void);    /* before and after the clients' ports are bound */
+    void (*start)(void);                  /* the workers run */
     /* Brings the data while each worker runs load_shard(). False: a stop was asked for, or *failed_out is set. */
     bool (*load)(struct io *io, const sigset_t *signals, bool *failed_out);
     part_step *load_shard;
@@ -105,6 +106,8 @@ struct worker_part {
     bool (*conn_unblock)(struct conn *c, struct bytes error);
     bool (*kill_primary_link)(void); /* CLIENT KILL TYPE master; false: there is none */
     part_conn *conn_closed;          /* c answers nobody any more, its memory is there still */
+    /* c is at rest, and the part has state in c->part. True: that state is valid on any worker, or was freed. NULL: c stays. */
+    bool (*conn_may_move)(struct conn *c);
     size_t (*conn_bytes)(const struct conn *c); /* beside struct conn, for CLIENT LIST and limits */
 
     /* A checkpoint begins, with all shards paused: the part may write its state into it. */
@@ -169,6 +172,7 @@ static inline bool parts_pending(const struct worker *w)
 bool parts_init(void);             /* false: why was logged */
 void parts_make(struct worker *w); /* their states; by the main thread */
 bool parts_open(struct worker *w); /* false: why was logged */
+bool parts_let_move(struct conn *c);
 bool parts_owe(const struct worker *w);
 void parts_close_files(struct worker *w);
 void parts_close(struct worker *w); /* the last one first */

@@ -411,11 +411,18 @@ static size_t conn_bytes(const struct conn *c)
     return s == NULL ? 0 : sizeof *s + s->wire.cap + s->early.cap + SESSION_BYTES;
 }
 
+static bool conn_may_move(struct conn *c)
+{
+    const struct secure *s = secure_of(c);
+    return s->ready && !s->over && !s->waits && !s->ended && s->early.len == 0;
+}
+
 const struct worker_part secure_part = {.state_bytes = sizeof(struct secures),
                                         .open = open_part,
                                         .pass_begin = take_steps,
                                         .pending = has_steps,
                                         .cron = close_late,
                                         .conn_closed = on_closed,
+                                        .conn_may_move = conn_may_move,
                                         .conn_bytes = conn_bytes,
                                         .init = secure_load};

@@ -41,6 +41,14 @@ void worker_adopt(struct worker *w, int fd, uint32_t kind)
     atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
 }
 
+#define HELD_UP_NS (100 * UINT64_C(1000000))
+
+bool worker_is_held_up(const struct worker *w)
+{
+    uint64_t at_ns = atomic_load(&w->script.held_up_ns);
+    return at_ns != 0 && clock_mono_ns(&clock_real) - at_ns < HELD_UP_NS;
+}
+
 void worker_each_conn(struct worker *w, void (*fn)(struct conn *c, void *ctx), void *ctx)
 {
     for (uint32_t i = 0; i < w->conns_cap; i++)
@@ -139,11 +147,16 @@ static void release(struct worker *w)
     conn__durable(w, lsn);
 }
 
+void worker_look_at_cut(struct worker *w)
+{
+    if (shard_look_at_cut(&w->shard)) release(w);
+}
+
 void worker__log_moved(struct worker *w)
 {
     struct shard *s = &w->shard;
-    /* Those whose tokens we hold are looked at when they are given back (borrow__settle). */
-    wake_shards(shard_log_moved(s) & ~self->borrowed);
+    /* Those whose tokens we hold are looked at when they are given back. */
+    wake_shards(shard_log_moved(s) & ~worker_holds(self));
     if (unlikely(s->gated) && !journal_makes_wait(s->journal)) shard_set_gated(s, false);
     release(w);
 }
@@ -170,7 +183,7 @@ static void look_at_cut(struct worker *w)
     bool lifts = s->lifted && !w->was_lifted;
     w->was_lifted = s->lifted;
     if (unlikely(lifts) && s->tail.unfinished) worker__fail_gated(w);
-    if (shard_look_at_cut(s)) release(w);
+    worker_look_at_cut(w);
 }
 
 /* A key that is set behind a command that took long lives as long as its client wants. A tick is a nanosecond, or less. */
@@ -200,8 +213,8 @@ void worker_see_to_due(struct worker *w)
 
 static void begin_pass(struct worker *w)
 {
-    if (unlikely(barrier_wanted())) {
-        barrier_pause();
+    if (hold_is_wanted(w)) {
+        hold_yield(w);
         reactor_read_clocks(&w->shard.reactor);
     }
     shard_pass_begin(&w->shard);
@@ -220,7 +233,9 @@ static void pass(void *ctx)
     dispatch_take_answers(w);
     dispatch_retry_room(w);
     parts_run(part_steps.go_on, w);
+    if (unlikely(inbox_pending(&w->sockets))) listen_take_dealt(w);
     run_batches(w, &touched);
+    block_end_batches(w);
     parts_run(part_steps.pass_end, w);
     /* What stayed in the ready list was not reached in time: its views end too. */
     for (struct conn *c = w->ready_head; c != NULL; c = c->ready_next)
@@ -230,6 +245,7 @@ static void pass(void *ctx)
     settle(w, unreached.head);
     settle(w, touched.head);
     shard_pass_end(&w->shard);
+    if (unlikely(w->far_gated != NULL)) gate_look_at_output(w);
     dispatch_publish(w);
     flush_dirty(w);
 }
@@ -237,8 +253,8 @@ static void pass(void *ctx)
 static bool pending(void *ctx)
 {
     struct worker *w = ctx;
-    return w->ready_head != NULL || dispatch_pending(w) || barrier_wanted() ||
-           shard_cut_moved(&w->shard) || parts_pending(w);
+    return w->ready_head != NULL || dispatch_pending(w) || hold_is_wanted(w) ||
+           inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) || parts_pending(w);
 }
 
 static bool expecting(void *ctx)
@@ -490,6 +506,7 @@ void *worker_main(void *arg)
     p->load_shard(w);
     reactor_run(&w->shard.reactor);
     worker__stop(w);
+    listen_take_dealt(w);
     parts_close(w);
     script_close(&w->shard);
     return NULL;

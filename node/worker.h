@@ -11,6 +11,11 @@
 #include "shard/exec/multishard.h"
 #include "shard/rt/mailbox.h"
 
+/* Runs the next statement for the index i of each shard in the mask. */
+#define EACH_SHARD(i, mask)                                                                        \
+    for (uint64_t left_ = (mask), once_ = 1; left_ != 0; left_ &= left_ - 1, once_ = 1)            \
+        for (uint32_t i = (uint32_t)__builtin_ctzll(left_); once_; once_ = 0)
+
 #define BATCH_MAX                                                                                  \
     128u /* requests parsed before they are run: keeps views, buckets and records in cache */
 
@@ -82,6 +87,30 @@ struct multishard_work {            /* transactions over several shards: multish
     _Alignas(64) struct inbox posts; /* of struct tx_part, by any worker */
 };
 
+/* The tokens that a worker has taken for one command (dispatch/hold.h). */
+struct hold {
+    bool on;
+    /* Bits: the shards whose threads were in the kernel, and those whose threads wait between two commands. */
+    uint64_t asleep, paused;
+    uint64_t mono_ns;
+    /* Statistics, which other threads read with stat_get(): holds for commands and barriers; the time in those holds, once for
+     * each shard of the command beyond the first; the time spent waiting for tokens. */
+    uint64_t commands, barriers, extra_ticks, waited_ticks;
+    uint64_t since_ticks;
+};
+
+/* The script that a worker runs (dispatch/script.c). */
+struct script_work {
+    bool has_right; /* the node's one right to wait for shards in the middle of a script */
+    bool widened;   /* it began on one shard, and has taken others */
+    bool again;     /* it has ended without effects, and is to run again */
+    /* Statistics, as in struct hold. */
+    uint64_t restarts, right_ticks;
+    uint64_t since_ticks;
+    /* When a script that takes long was last seen to hold this worker. */
+    _Atomic uint64_t held_up_ns;
+};
+
 struct worker {
     struct shard shard;
     struct multishard_work txn;
@@ -93,7 +122,6 @@ struct worker {
     uint64_t borrowed_ticks; /* clock_ticks() when we took the first of them */
     uint64_t borrows;        /* tokens taken; others read it with stat_get() */
     uint64_t refused;        /* rounds of transactions that came to nothing; likewise */
-    bool holds_barrier;      /* it has the tokens that node.barrier names (barrier.h) */
     bool owes_publish;       /* answers were sent, or pushes made, that nobody has published */
     bool pushes_behind; /* over PUSH_AHEAD_BYTES (push.h): writes wait. Asked for each request */
     /* Writes wait until replies up to this position of the own log may leave, because a transaction that ends there left the
@@ -107,6 +135,11 @@ struct worker {
     struct conn *ready_head, **ready_tail;
     struct conn *dirty;
     struct conn *gated;
+    struct conn *far_gated;         /* their output waits for the logs of other shards (gate.c) */
+    struct conn *leaving;           /* they may move to another worker (balance.c) */
+    uint64_t moved;                 /* connections that have; others read it with stat_get() */
+    uint32_t deal;                  /* a connection with another number is dealt again */
+    struct inbox sockets;           /* accepted by worker 0 for this one (listen.c) */
     struct conn *room, **room_tail; /* CONN_WAIT_ROOM, who waits longest first */
     struct conn **room_front;       /* behind those who got nothing in this pass */
     uint64_t room_shards,
@@ -123,8 +156,9 @@ struct worker {
     struct buf part_reply;                      /* an answer to a peer while it is written */
     struct held_answer *held_head, **held_tail; /* answers waiting for the log */
     struct timer cron;
-    bool widened;        /* by the script that runs: script.c */
-    struct cross cross;  /* of a request that runs while the others are paused (cross.c) */
+    struct hold hold;
+    struct script_work script;
+    struct cross cross;  /* of a request that runs on held shards (cross.c) */
     struct slotmap *map; /* in cluster mode: who owns which slot (cluster.h); else NULL */
     uint64_t map_version;
     uint16_t map_me;    /* this node in it */
@@ -175,20 +209,28 @@ static inline bool worker_is_self(const struct worker *w)
 {
     return worker_self() == w;
 }
-/* This thread holds w's run token: as its own thread, by borrowing, or behind a barrier. */
+/* The shards whose run tokens w's thread has: its own, those it has borrowed, and those of a hold. */
+static inline uint64_t worker_holds(const struct worker *w)
+{
+    return shard_bit(w->index) | w->borrowed | w->hold.asleep | w->hold.paused;
+}
+/* This thread has w's run token. */
 static inline bool worker_is_held(const struct worker *w)
 {
     const struct worker *self = worker_self();
     if (self == w || self == NULL) return self == w;
-    uint64_t paused = self->holds_barrier ? node.barrier.asleep | node.barrier.paused : 0;
-    return (self->borrowed | paused) >> w->index & 1;
+    return worker_holds(self) >> w->index & 1;
 }
-/* This thread is between barrier_begin() and barrier_end(), so no other worker runs. */
+/* This thread holds all shards, as between barrier_begin() and barrier_end(), so no other worker runs. */
 static inline bool workers_are_paused(void)
 {
-    return worker_self() != NULL && worker_self()->holds_barrier &&
-           __builtin_popcountll(node.barrier.asleep | node.barrier.paused) == (int)node.shards - 1;
+    const struct worker *self = worker_self();
+    return self != NULL && self->hold.on && worker_holds(self) == shards_all();
 }
+/* A script that takes long has had w's token within the last 100 ms. Any thread. */
+bool worker_is_held_up(const struct worker *w);
+/* Releases what waited for the cut over the logs, if that has moved. The caller has w's token. */
+void worker_look_at_cut(struct worker *w);
 
 /* Names a transaction that w coordinates (shard_tx_begin): unique among those in the logs and those of this
  * start. Positions are told by generation, so the generation is not in it. */
@@ -228,7 +270,9 @@ void worker_each_conn(struct worker *w, void (*fn)(struct conn *c, void *ctx), v
 void worker_policy_changed(struct worker *w);
 /* After another port or other addresses were set (CONFIG SET). False: logged why; some may be open. */
 bool listen_again(struct worker *w);
-/* On worker 0, in the midst of something that takes long. */
+/* This thread adopts the sockets that were accepted for `of`. */
+void listen_take_dealt(struct worker *of);
+/* In the midst of something that takes long, with the token of worker 0: this thread accepts who waits. */
 void listen_take_now(void);
 
 #endif

@@ -20,7 +20,7 @@ tls:
   existingSecret: ""
   clientCertificates: false
 
-shards: 1 # threads; request as many CPUs
+shards: 0 # 0: one for each CPU that the pod may use
 maxmemory: 1500mb # keep it under 80 % of the memory limit
 config: "" # more lines of moon.conf
 resources:

@@ -52,7 +52,7 @@ metadata:
 data:
   moon.conf: |
     dir /data
-    shards 1
+    shards 0
     maxmemory 1500mb
     admin-bind * -::*
     admin-hosts moon *.svc *.svc.cluster.local

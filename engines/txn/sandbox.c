@@ -275,7 +275,7 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
     struct shard *first = d->shard[__builtin_ctzll(shards)];
     bool several = (shards & (shards - 1)) != 0, writes = !(rq->spec->flags & CMD_READONLY);
     struct cross sandboxes = {.count = first->count,
-                              .mask = several ? UINT64_MAX >> (64 - first->count) : shards,
+                              .mask = shards,
                               .home_ms = first->run.now_ms,
                               .others_ms = first->run.now_ms};
     struct slab *own = slab_use(first->slab);

@@ -44,6 +44,7 @@ void server_info(struct info_writer *w, const struct info_sums *t)
     info_str(w, "executable", node.executable);
     info_str(w, "config_file", node.config_file);
     info_u64(w, "shards", node.shards);
+    info_u64(w, "shard_threads_active", atomic_load(&node.active));
 }
 
 void cpu_info(struct info_writer *w, const struct info_sums *t)
@@ -75,6 +76,16 @@ void engines_info(struct info_writer *w, const struct info_sums *t)
     engines_write_info(shards, node.shards, w);
 }
 
+static unsigned long long count_of(const uint64_t *counter)
+{
+    return stat_get(counter);
+}
+
+static unsigned long long usec_of(const uint64_t *ticks)
+{
+    return clock_ticks_to_ns(stat_get(ticks)) / 1000;
+}
+
 void shards_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
@@ -92,7 +103,9 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
             w, name,
             "keys=%llu,clients=%u,commands=%llu,turns=%llu,sleeps=%llu,wakes=%llu,spin_usec=%llu,"
             "lends=%llu,refused=%llu,optimistic_reads=%llu,optimistic_retries=%llu,"
-            "pass_p99_usec=%.1f,pass_max_usec=%.1f,pass_p999_usec=%.1f,passes_measured=%llu",
+            "pass_p99_usec=%.1f,pass_max_usec=%.1f,pass_p999_usec=%.1f,passes_measured=%llu,"
+            "holds=%llu,hold_extra_usec=%llu,hold_wait_usec=%llu,barriers=%llu,roam_usec=%llu,"
+            "script_restarts=%llu,clients_moved=%llu",
             (unsigned long long)keys, stat_get32(&s->conns_count),
             (unsigned long long)stat_get(&s->shard.stats.commands),
             (unsigned long long)stat_get(&r->turns), (unsigned long long)stat_get(&r->sleeps),
@@ -102,7 +115,10 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
             (unsigned long long)stat_get(&s->txn.gathers),
             (unsigned long long)stat_get(&s->txn.redone),
             (double)stat_percentile(&pass_cpu, 99) / 1000, (double)pass_cpu.max_ns / 1000,
-            (double)stat_percentile(&pass_cpu, 99.9) / 1000, (unsigned long long)pass_cpu.count);
+            (double)stat_percentile(&pass_cpu, 99.9) / 1000, (unsigned long long)pass_cpu.count,
+            count_of(&s->hold.commands), usec_of(&s->hold.extra_ticks),
+            usec_of(&s->hold.waited_ticks), count_of(&s->hold.barriers),
+            usec_of(&s->script.right_ticks), count_of(&s->script.restarts), count_of(&s->moved));
     }
 }
 

@@ -13,6 +13,7 @@
 
 #define CONFIG_BIND_MAX 16
 #define CONFIG_FILES_BESIDE_CLIENTS 128 /* descriptors of logs, rings, listeners */
+enum shard_threads { THREADS_LOAD, THREADS_ALL, THREADS_SHUFFLE };
 enum client_class { CLIENT_NORMAL, CLIENT_REPLICA, CLIENT_PUBSUB, CLIENT_CLASSES };
 
 struct config {
@@ -37,6 +38,7 @@ struct config {
     /* general */
     uint32_t shards; /* 0: one per CPU */
     enum io_kind io;
+    enum shard_threads threads;
     uint32_t strict_order; /* pipeline-order: over all shards requests run in their order */
     bool
         lending; /* a shard that sleeps is worked on by who has work for it (node/dispatch/borrow.h) */

@@ -2,11 +2,13 @@
 #include "node/config/rows.h"
 
 NAMES(io_names, {"auto", IO_AUTO}, {"uring", IO_URING}, {"epoll", IO_EPOLL});
+NAMES(threads_names, {"load", THREADS_LOAD}, {"all", THREADS_ALL}, {"shuffle", THREADS_SHUFFLE});
 NAMES(order_names, {"relaxed", false}, {"strict", true});
 
 // clang-format off
 static const struct directive rows[] = {
-    U32("shards", config.shards, "1", 0, SHARDS_MAX, START),
+    U32("shards", config.shards, "0", 0, SHARDS_MAX, START),
+    ENUM("shard-threads", config.threads, threads_names, "load", LIVE),
     BOOL("shard-lending", config.lending, "yes", LIVE),
     ENUM("io", config.io, io_names, "auto", START, ALSO("io-driver")),
     U32("io-busy-poll-us", config.io_busy_poll_us, "0", 0, 1000000, START),

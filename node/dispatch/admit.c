@@ -163,6 +163,7 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
     if (unlikely(c->session.access & ACCESS_SCOPED) && !admit_passes(ADMIT_WORKSPACE, c, rq))
         return false;
     if (unlikely(!acl_may_all(c->session.user)) && !admit_passes(ADMIT_RIGHTS, c, rq)) return false;
+    if (node_is_busy() && !busy_admits(c, rq)) return false;
     return w->map != NULL ? admit_passes(ADMIT_ROUTE, c, rq) : admit_locally(c, rq);
 }
 

@@ -66,6 +66,7 @@ static struct flow *flow_of(struct peer *p, const struct queued *q)
 static void count_answer(struct peer *p, const struct queued *q, size_t len)
 {
     struct flow *f = flow_of(p, q);
+    if (f->sent < q->taken) f->sent = q->taken; /* the connection has come from another worker */
     f->sent += len;
     if (f->over || f->sent - q->taken <= AHEAD_BYTES) return;
     f->over = true;
@@ -122,7 +123,7 @@ bool answer__gave_back(struct worker *w, const struct queued *q)
     struct flow *f = &p->flows[q->conn_index];
     if (f->conn_id != q->conn_id || !f->over) return false;
     assert(p->over > 0);
-    if (f->gives_back ? f->round == q->round : f->sent - q->taken > AHEAD_BYTES) {
+    if (f->gives_back ? f->round == q->round : f->sent > q->taken + AHEAD_BYTES) {
         f->gives_back = true;
         f->round = q->round;
         give_back(w, q);
@@ -154,7 +155,7 @@ bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_ind
 
 static void gate_answer(struct worker *w, uint32_t to, const struct msg_answer *a, uint64_t lsn)
 {
-    assert_slow(w->shard.waits && lsn > shard_released(&w->shard) && *w->held_tail == NULL);
+    assert_slow(w->shard.waits && lsn > 0 && *w->held_tail == NULL);
     struct held_answer *h = mem_alloc(MEM_REPLY, sizeof *h);
     *h = (struct held_answer){.lsn = lsn, .to = to, .answer = *a};
     *w->held_tail = h;

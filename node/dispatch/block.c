@@ -9,15 +9,15 @@
  *   part's note   to a shard: your turn to try (walk), or, if it is taken: forget it
  *   home's note   to the connection's worker: the answer is in the record
  *
- * Each note on its way and each registration holds the record.
+ * A worker that leaves a note for a sleeping shard reads it there itself, on the borrowed shard. Each note on its way and each registration holds the record.
  *
  * The walk. Shards are visited one after the other in the order of the keys: each tries those of its keys that
  * come next, and if there is nothing registers them and passes the record on. So the first key that has something
  * is served, and a push to an earlier key while a later one is tried claims the record first or comes after.
  *
- * A move between two shards (BLMOVE) waits on that of its source, and runs while the others are paused (exec/serve.c).
+ * A move between two shards (BLMOVE) waits on that of its source, and runs while both are held (exec/serve.c).
  *
- * XREAD and XREADGROUP give what all their keys have. If these lie on several shards it runs while the others are paused,
+ * XREAD and XREADGROUP give what all their keys have. If these lie on several shards it runs while those are held,
  * and if there is nothing it is registered on all of them before they go on.
  *
  * A connection that waits is not parsed. Its earlier replies were all given before its command ran. */
@@ -185,13 +185,27 @@ static struct block_part *part_of(struct blocked *b, uint32_t shard)
 
 /* ---- notes */
 
+/* Answers need the connection's thread, and a job runs on the stack of one thread. */
+static bool needs_thread(const struct block_note *n)
+{
+    return n == &n->of->home_note || n->of->waiter.rq.spec->spread == SPREAD_JOB;
+}
+
+static void deliver(struct worker *to, struct block_note *n)
+{
+    bool wakes = needs_thread(n);
+    inbox_add(&block_work(to)->notes, &n->link);
+    if (wakes)
+        reactor_wake(&to->shard.reactor);
+    else if (!worker_is_self(to))
+        block_work(worker_self())->visits |= shard_bit(to->index);
+}
+
 static void post(uint32_t to, struct block_note *n)
 {
     if (atomic_exchange_explicit(&n->posted, true, memory_order_acq_rel)) return;
     keep(n->of);
-    struct worker *w = node.workers[to];
-    inbox_add(&block_work(w)->notes, &n->link);
-    reactor_wake(&w->shard.reactor);
+    deliver(node.workers[to], n);
 }
 
 /* Forgets it on this shard, or tells the other to. */
@@ -416,7 +430,7 @@ void block_on_served(struct shard *shard, struct waiter_part *wp, struct buf *re
 static void run_apart(struct worker *w, uint64_t shards, const struct request *rq,
                       struct block_run *run, struct reply *reply)
 {
-    assert(workers_are_paused() && !w->cross.in_tx);
+    assert((shards & ~w->cross.held) == 0 && !w->cross.in_tx);
     struct cross *s = &w->cross;
     uint64_t mask = s->mask;
     enum shard_pressure pressure = w->shard.pressure;
@@ -445,7 +459,7 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
     struct worker *w = worker_self(), *owner = container_of(shard, struct worker, shard);
     struct block_part *p = container_of(wp, struct block_part, wp);
     struct blocked *b = p->note.of;
-    assert(workers_are_paused() && p->shard == shard->index);
+    assert(w->hold.on && p->shard == shard->index);
     struct request rq = b->waiter.rq;
     struct block_run run = {.waiter = &b->waiter};
     struct arena_mark mark = arena_mark(&w->args);
@@ -472,8 +486,9 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
 /* Keys that were kept for those who wait may go on now. */
 static COLD void serve_kept(struct worker *w)
 {
-    assert(worker_is_self(w) && !w->holds_barrier);
-    if (shard_serves_apart(&w->shard) && cross__serve_kept(w)) return;
+    assert(worker_is_self(w) && !w->hold.on);
+    uint64_t targets = shard_serves_apart(&w->shard);
+    if (targets != 0 && cross__serve_kept(w, targets)) return;
     shard_serve_kept(&w->shard);
 }
 
@@ -585,13 +600,17 @@ static void look(struct worker *w, struct block_part *p)
 
 void block_take(struct worker *w)
 {
-    assert(worker_is_self(w));
+    assert(worker_is_held(w));
     struct inbox_link *link = inbox_take(&block_work(w)->notes);
     while (link != NULL) {
         struct block_note *n = container_of(link, struct block_note, link);
         struct blocked *b = n->of;
         assert(atomic_load_explicit(&n->posted, memory_order_relaxed));
         link = link->next; /* before n is posted again, or gone */
+        if (!worker_is_self(w) && needs_thread(n)) {
+            deliver(w, n);
+            continue;
+        }
         (void)atomic_exchange_explicit(&n->posted, false, memory_order_acq_rel);
         if (n == &b->home_note)
             arrive(b);
@@ -600,6 +619,32 @@ void block_take(struct worker *w)
         if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
         release(b);
     }
+}
+
+/* Reads the notes that this thread has left for other shards, or wakes their threads. */
+static void visit(struct worker *w)
+{
+    assert(worker_is_self(w) && !w->hold.on);
+    uint64_t *visits = &block_work(w)->visits;
+    while (*visits != 0) {
+        struct worker *owner = node.workers[__builtin_ctzll(*visits)];
+        *visits &= *visits - 1;
+        if (!borrow__take(w, owner->index)) {
+            reactor_wake(&owner->shard.reactor);
+            continue;
+        }
+        struct slab *own = borrow__enter(w, owner);
+        block_take(owner);
+        borrow__leave(w, owner, own);
+    }
+}
+
+void block__end_batches(struct worker *w)
+{
+    visit(w);
+    borrow__give_back(w);
+    if (block_noted(w))
+        block_take(w); /* what was served on those shards is answered in this pass */
 }
 
 /* ---- a request */
@@ -672,14 +717,15 @@ static void wait_apart(struct worker *w, struct conn *c, const struct request *r
     start(c, b);
     keep(b);
     walk(w, b, false);
+    visit(w);
     release(b);
 }
 
-/* Registers it on the shard of its source, which stands. NULL: no memory. */
+/* Registers it on the shard of its source, which is held. NULL: no memory. */
 static struct blocked *wait_there(struct conn *c, const struct request *rq,
                                   const struct block_run *run)
 {
-    assert(workers_are_paused() && run->waits);
+    assert(c->worker->hold.on && run->waits);
     struct blocked *b = blocked_try_new(c, rq, 1, 2);
     if (b == NULL) return NULL;
     struct block_part *p = &b->part[0];
@@ -693,11 +739,11 @@ static struct blocked *wait_there(struct conn *c, const struct request *rq,
     return b;
 }
 
-/* Registers it on the shards of all its keys, which stand. NULL: no memory. */
+/* Registers it on the shards of all its keys, which are held. NULL: no memory. */
 static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
                                        struct block_run *run)
 {
-    assert(workers_are_paused() && run->waits);
+    assert(c->worker->hold.on && run->waits);
     struct blocked *b = blocked_try_new(c, rq, run->first, run->first + run->count);
     take_kept(b, run);
     if (b == NULL) return NULL;
@@ -724,8 +770,8 @@ out:
     return NULL;
 }
 
-/* Both ways in which a command runs while the others are paused, and may wait then. */
-static void run_paused(struct worker *w, struct conn *c, struct request *rq, bool moves)
+/* Both ways in which a command runs on held shards, and may wait then. */
+static void run_held(struct worker *w, struct conn *c, struct request *rq, bool moves)
 {
     assert(c->pends_count == 0);
     uint64_t shards = dispatch__shards_of(w, rq);
@@ -778,7 +824,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
         run_or_wait(w, c, rq, at[0], at[0] + (moves ? 1 : n));
     else if ((moves && shard_of_arg(rq, at[0]) != shard_of_arg(rq, at[1])) ||
              (shards & (shards - 1)) != 0)
-        run_paused(w, c, rq, moves);
+        run_held(w, c, rq, moves);
     else if (rq->spec->spread != SPREAD_JOB || !ran_borrowed(w, c, rq))
         wait_apart(w, c, rq, at[0], at[0] + (moves ? 1 : n));
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
@@ -800,6 +846,11 @@ static bool serves_later(const struct worker *w)
     return shard_serves_later(&w->shard);
 }
 
+static bool pending(const struct worker *w)
+{
+    return serves_later(w) || block_work(w)->visits != 0;
+}
+
 static void end_pass(struct worker *w)
 {
     if (serves_later(w)) serve_kept(w);
@@ -813,6 +864,6 @@ static bool owes(const struct worker *w)
 const struct worker_part block_part = {.state_bytes = sizeof(struct block_work),
                                        .open = open_part,
                                        .pass_end = end_pass,
-                                       .pending = serves_later,
+                                       .pending = pending,
                                        .conn_closed = conn_closed,
                                        .owes = owes};

@@ -10,6 +10,7 @@ struct block_note;
 struct block_work {
     struct inbox notes;                            /* by any worker */
     struct block_note *served_head, **served_tail; /* answers, until the pass ends */
+    uint64_t visits;                               /* bits: shards that have notes from this one */
     uint32_t count;                                /* connections that wait */
 };
 static inline struct block_work *block_work(const struct worker *w)
@@ -34,6 +35,12 @@ void block_take(struct worker *w);
 static inline bool block_noted(const struct worker *w)
 {
     return unlikely(inbox_pending(&block_work(w)->notes));
+}
+void block__end_batches(struct worker *w);
+/* After the requests of a pass. */
+static inline void block_end_batches(struct worker *w)
+{
+    if (unlikely(block_work(w)->visits != 0) || block_noted(w)) block__end_batches(w);
 }
 static inline bool block_served(const struct worker *w)
 {

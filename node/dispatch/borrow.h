@@ -1,4 +1,4 @@
-/* node/dispatch/borrow.h: work on a shard that sleeps, in place, instead of waking it (architecture.md §5). */
+/* node/dispatch/borrow.h: work on a shard that sleeps, in place, instead of waking it. */
 #ifndef MOON_NODE_DISPATCH_BORROW_H
 #define MOON_NODE_DISPATCH_BORROW_H
 
@@ -20,11 +20,13 @@ static inline struct shard *borrow__core(const struct worker *w, uint32_t shard)
     assert_slow(worker_is_held(w->peers[shard].worker));
     return &w->peers[shard].worker->shard;
 }
+/* Around any work on a borrowed shard, which is done for the client whose request runs. */
+struct slab *borrow__enter(const struct worker *w, struct worker *owner);
+void borrow__leave(struct worker *w, struct worker *owner, struct slab *own);
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply);
-/* Ends the reply of a command that ran on a borrowed shard. One that logged more than the shard's prepared segments hold waits
- * until the kernel has all of it, and the tokens are given back. */
-COLD void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *owner,
-                              struct reply *reply, size_t start);
+/* Ends the reply of a command that ran on a borrowed shard. */
+void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *owner,
+                         struct reply *reply, size_t start);
 static inline void borrow__reply_end(struct worker *w, struct conn *c, const struct shard *owner,
                                      struct reply *reply, size_t start)
 {
@@ -36,12 +38,10 @@ static inline void borrow__reply_end(struct worker *w, struct conn *c, const str
 struct block_run;
 void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *rq,
                         struct block_run *run, struct reply *reply);
-/* A command over several shards (keys: how many of it each has): true: it may run in place and at one time, for all of them
- * but ours sleep and nothing is under way on any. */
-MUST_CHECK bool borrow__take_all(struct worker *w, const struct request *rq, const uint32_t *keys);
-/* Then, at once: when it was dealt (multishard_priv.h). Takes plan->merge. */
-struct multishard_plan;
-void borrow__run_all(struct worker *w, struct conn *c, const struct multishard_plan *plan);
+/* True: all of these shards are borrowed, or our own, and none of them nor our own has key locks. */
+MUST_CHECK bool borrow__take_all(struct worker *w, uint64_t shards);
+/* After a hold, or a command that may have logged much. False: the borrowed shards must be given back now. */
+MUST_CHECK bool borrow__keep(struct worker *w);
 
 /* What was done there is written, and its thread woken if something is left for it. */
 void borrow__give_back_all(struct worker *w);
@@ -51,9 +51,5 @@ static inline void borrow__give_back(struct worker *w)
 }
 /* Now and then: a shard whose clients are back waits no longer than its own wake takes. */
 void borrow_give_back_in_time(struct worker *w);
-
-/* On a shard that somebody else worked on, its token held: its log is written. True: its thread has more to do,
- * wake it when the token is given. */
-MUST_CHECK bool borrow__settle(struct worker *owner);
 
 #endif

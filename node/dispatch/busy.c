@@ -1,8 +1,8 @@
-/* While a script takes long its thread serves nobody, but it hears who wants to end it. Between two steps of the script this
- * takes new connections, looks into the sockets of those that wait for nothing, whose next request nobody has read yet,
- * and answers it there and then: SCRIPT KILL, AUTH, MULTI and their like (CMD_ALLOW_BUSY), and BUSY to everything else.
- * Connections with requests under way, and those with TLS, wait. So do those of other nodes: some of their commands
- * have no reply, and BUSY to one of them would be taken for the reply to the next. */
+/* While a script is over busy-reply-threshold, every client of the node gets BUSY, except for SCRIPT KILL, AUTH, MULTI and their
+ * like (CMD_ALLOW_BUSY). Workers that run answer so at admission. The script's thread answers for itself and for the workers whose
+ * tokens it has: between two steps of the script it takes new connections, looks into the sockets of those that wait for nothing,
+ * and answers there and then. On those workers, connections with requests in flight and those with TLS wait. So do those of other
+ * nodes: some of their commands have no reply, and BUSY to one of them would be taken for the reply to the next. */
 #include <unistd.h>
 
 #include "node/commands.h"
@@ -12,8 +12,7 @@
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
 
-#define REQUEST_BYTES_MAX 4096u            /* a longer one waits */
-#define HOLDS_NS (100 * UINT64_C(1000000)) /* since somebody was heard: it goes on, probably */
+#define REQUEST_BYTES_MAX 4096u /* a longer one waits */
 
 static bool is_quiet(const struct conn *c)
 {
@@ -64,6 +63,24 @@ static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *re
     }
 }
 
+bool busy_admits(struct conn *c, const struct request *rq)
+{
+    bool allowed =
+        rq->spec->traits & TRAIT_STOPS_NODE ? is_shutdown(rq) : rq->spec->flags & CMD_ALLOW_BUSY;
+    if (allowed || (c->flags & CONN_PEER) || c->session.user == ACL_NODE) return true;
+    stat_bump(&c->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
+    dispatch_refuse(c, rq, script_busy());
+    return false;
+}
+
+void busy_set(bool on)
+{
+    if (on)
+        atomic_fetch_or(&node.role_limits, ROLE_BUSY);
+    else
+        atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_BUSY);
+}
+
 static void answer(struct conn *c, const struct resp_request *in, struct reply *reply)
 {
     struct request rq = {
@@ -81,11 +98,12 @@ static void answer(struct conn *c, const struct resp_request *in, struct reply *
 
 static void hear(struct conn *c, void *unused)
 {
-    assert(worker_is_self(c->worker));
+    assert(worker_is_held(c->worker));
+    struct io *io = c->worker->shard.io;
     uint8_t text[REQUEST_BYTES_MAX];
     (void)unused;
     if (!is_quiet(c) || (c->flags & CONN_PEER)) return;
-    int64_t n = sock_peek(c->stream.fd, text, sizeof text);
+    int64_t n = io->ops->stream_peek(io, &c->stream, text, sizeof text);
     if (n <= 0) return;
     struct worker *w = c->worker;
     struct arena_mark mark = arena_mark(&w->args);
@@ -99,30 +117,32 @@ static void hear(struct conn *c, void *unused)
     struct reply reply = {.out = &out, .proto = c->session.proto};
     if (resp_parse(&parser, &limits, &w->args, text, (size_t)n, &rq) == RESP_DONE) {
         if (rq.argc > 0) answer(c, &rq, &reply);
-        sock_take(c->stream.fd, text, rq.wire_bytes);
+        io->ops->stream_take(io, &c->stream, text, rq.wire_bytes);
         sock_try_send(c->stream.fd, out.data, out.len);
     }
     buf_free(&out);
     arena_rewind(&w->args, mark);
 }
 
-/* When and where somebody was heard last. */
-static _Atomic uint64_t heard_ns;
-static _Atomic uint32_t heard_by;
-
-bool busy_holds(const struct worker *w)
+/* A thread that is in the kernel may be receiving from its sockets. Once woken, it waits for its token. */
+static bool is_out_of_kernel(const struct worker *self, struct worker *w)
 {
-    return atomic_load(&heard_by) == w->index && atomic_load(&heard_ns) != 0 &&
-           clock_mono_ns(&clock_real) - atomic_load(&heard_ns) < HOLDS_NS;
+    if (w == self || (self->hold.paused >> w->index & 1)) return true;
+    if (atomic_load_explicit(&w->shard.reactor.reclaims, memory_order_acquire)) return true;
+    reactor_wake(&w->shard.reactor);
+    return false;
 }
 
 void busy_listen(void)
 {
-    struct worker *w = worker_self();
-    atomic_store(&heard_by, w->index);
-    atomic_store(&heard_ns, clock_mono_ns(&clock_real));
-    if (w->index == 0) listen_take_now();
-    worker_each_conn(w, hear, NULL);
+    struct worker *self = worker_self();
+    EACH_SHARD (i, worker_holds(self)) {
+        struct worker *w = node.workers[i];
+        atomic_store(&w->script.held_up_ns, clock_mono_ns(&clock_real));
+        listen_take_dealt(w);
+        if (i == 0) listen_take_now();
+        if (is_out_of_kernel(self, w)) worker_each_conn(w, hear, NULL);
+    }
 }
 
 bool busy_stops(bool wrote)

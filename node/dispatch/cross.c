@@ -1,16 +1,17 @@
-/* Requests whose keys lie on several shards and that do not split by key: the worker of the connection stops the
- * others at the begin of a pass (barrier.h), runs the request on their data (shard/exec/cross.h) and lets them go
- * on. It waits for all earlier replies of its connection.
+/* Requests whose keys lie on several shards: the worker of the connection holds those shards (hold.h), runs the request on their
+ * data (shard/exec/cross.h) and lets them go on. It waits for all earlier replies of its connection.
  *
  * Its reply waits until what it did and saw on all these shards lies inside the cut (gate.h). */
 #include "node/dispatch/barrier.h"
+#include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
+#include "node/push.h"
 
 /* Its log is behind: an empty request is taken when it has caught up, and its answer lets the connection go on. */
 static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 {
-    assert(!w->holds_barrier && shard != w->index);
+    assert(!w->hold.on && shard != w->index);
     if (backpressure__must_wait(w, c)) return; /* for room */
     enum reply_mode mode = c->session.reply_mode;
     struct msg_request r = {.kind = MSG_PROBE};
@@ -21,11 +22,9 @@ static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 
 static bool logs_ready(struct worker *w, struct conn *c, uint64_t mask)
 {
-    assert(workers_are_paused());
-    for (uint64_t left = mask & ~(UINT64_C(1) << w->index); left != 0; left &= left - 1) {
-        uint32_t s = (uint32_t)__builtin_ctzll(left);
+    EACH_SHARD (s, mask & ~shard_bit(w->index)) {
         if (!backpressure__behind(node.workers[s])) continue;
-        barrier_end();
+        hold_end(w);
         wait_for_log(w, c, s);
         return false;
     }
@@ -34,23 +33,53 @@ static bool logs_ready(struct worker *w, struct conn *c, uint64_t mask)
 
 static void begin_on(struct worker *w, struct shard *home, uint64_t mask, bool alone)
 {
-    assert(workers_are_paused() && !w->cross.in_tx && home->run.cross == NULL);
-    assert(mask >> (w->shard.count - 1) <= 1);
+    assert(w->hold.on && !w->cross.in_tx && home->run.cross == NULL);
+    assert((mask & ~worker_holds(w)) == 0);
     struct cross *s = &w->cross;
     s->home = home;
-    s->count = w->shard.count;
-    s->mask = mask;
+    s->mask = alone ? shards_all() : mask;
     s->alone = alone;
-    for (uint32_t i = 0; i < s->count; i++)
-        s->shard[i] = &node.workers[i]->shard;
+    for (; s->count < node.shards; s->count++)
+        s->shard[s->count] = &node.workers[s->count]->shard;
     cross_begin(s);
+    s->mask = mask;
 }
 
-void cross__begin_on(struct worker *w, struct shard *home)
+void cross__begin_inside(struct worker *w, struct shard *home)
 {
     assert(!w->cross.inside);
     w->cross.inside = true;
-    begin_on(w, home, 0, false);
+    begin_on(w, home, shard_bit(home->index), false);
+    cross__tx_begin(w, true);
+    w->cross.binds_home = true; /* its reply may leave as an answer of that shard */
+}
+
+void cross__tx_begin(struct worker *w, bool scripts)
+{
+    if (scripts)
+        cross_tx_begin_open(&w->cross, node_txid(w));
+    else
+        cross_tx_begin(&w->cross, node_txid(w));
+}
+
+static bool is_behind(const struct shard *s)
+{
+    return s->journal != NULL && unlikely(journal_behind(s->journal));
+}
+
+/* Messages that a script has published wait for the gate of its home shard. So do later writes if it has left a log behind: it
+ * writes to shards that it has not declared without asking their logs first. */
+void cross__tx_end(struct worker *w)
+{
+    assert(w->hold.on && w->cross.in_tx);
+    struct cross *s = &w->cross;
+    struct worker *home = node.workers[s->home->index];
+    bool behind = false;
+    EACH_SHARD (i, s->mask)
+        behind |= is_behind(s->shard[i]);
+    s->binds_home |= behind || push_waits(home);
+    cross_tx_end(s);
+    if (behind) home->behind_lsn = shard_gate(s->home);
 }
 
 static enum cross_ready refuse(const char *why, const char **why_out)
@@ -59,74 +88,91 @@ static enum cross_ready refuse(const char *why, const char **why_out)
     return CROSS_REFUSED;
 }
 
+static bool have_no_locks(uint64_t shards)
+{
+    EACH_SHARD (i, shards)
+        if (!sched_is_empty(&node.workers[i]->shard.sched)) return false;
+    return true;
+}
+
+/* Transactions with key locks are in its way: it queues behind them for all keys. */
+static enum cross_ready wait_for_locks(struct worker *w, struct conn *c, const char **why_out)
+{
+    if (c->alone_refused == c->commands) return refuse(ERR_WAIT_NOMEM, why_out);
+    multishard__make_alone(w, c);
+    return CROSS_WAITS;
+}
+
 enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, bool writes,
                               const char **why_out)
 {
     assert(c->worker == w && c->pends_count == 0);
-    if (!barrier_begin(w)) return refuse(STOPS_ERROR, why_out);
-    if (!multishard__is_alone(w, c)) {
-        barrier_end();
-        if (c->alone_refused == c->commands) return refuse(ERR_WAIT_NOMEM, why_out);
-        multishard__make_alone(w, c);
-        return CROSS_WAITS;
+    bool alone = multishard__is_alone(w, c);
+    enum hold_result held = hold_begin(w, alone ? shards_all() : mask);
+    if (held == HOLD_TAKEN && (c->flags & CONN_CLOSING)) hold_end(w);
+    if (c->flags & CONN_CLOSING) return CROSS_WAITS;
+    if (held != HOLD_TAKEN) return refuse(held == HOLD_BUSY ? script_busy() : STOPS_ERROR, why_out);
+    if (!alone && !have_no_locks(mask | shard_bit(w->index))) {
+        hold_end(w);
+        return wait_for_locks(w, c, why_out);
     }
     if (writes && !logs_ready(w, c, mask)) return CROSS_WAITS;
-    begin_on(w, &w->shard, mask, true);
+    begin_on(w, &w->shard, mask, alone);
+    if (writes) cross_make_room(&w->cross);
     return CROSS_READY;
 }
 
-/* A reply leaves after the write of what it tells of. A paused shard writes when its pass ends, which may be long
- * after our reply, and may be in the middle of its batch: what concerns several shards waits for the cut, but not what
- * was logged on one, here or by its own thread before. */
+/* A reply leaves after the write of what it tells of. If all held shards sleep, their logs are written when they are given back,
+ * before anything leaves. A paused shard writes when its pass ends, which may be long after our reply: what concerns several shards
+ * waits for the cut, but not what was logged on one, here or by its own thread before. */
 static void write_log(const struct worker *w, struct shard *s)
 {
-    if (s != &w->shard && shard_gate(s) == 0) shard_pass_end(s);
+    if (w->hold.paused != 0 && s != &w->shard && shard_gate(s) == 0) shard_pass_end(s);
 }
 
 void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out)
 {
-    assert(workers_are_paused());
+    assert((shards & ~worker_holds(w)) == 0);
     gate_out->shards = 0;
-    for (uint64_t left = shards; left != 0; left &= left - 1) {
-        struct shard *s = w->cross.shard[__builtin_ctzll(left)];
-        write_log(w, s);
-        gate_add(gate_out, s);
+    EACH_SHARD (i, shards) {
+        write_log(w, w->cross.shard[i]);
+        gate_add(gate_out, w->cross.shard[i]);
     }
 }
 
-/* A script writes to shards that it has not declared without asking their logs first, so the next one must wait instead. */
-static void wait_for_logs_behind(struct worker *w, uint64_t shards)
+static void count_hold(struct hold *h, uint64_t shards)
 {
-    for (uint64_t left = shards; left != 0; left &= left - 1) {
-        const struct journal *j = w->cross.shard[__builtin_ctzll(left)]->journal;
-        if (j != NULL && unlikely(journal_behind(j))) w->behind_lsn = shard_gate(&w->shard);
-    }
+    uint64_t extra = (uint64_t)__builtin_popcountll(shards & (shards - 1));
+    stat_bump(&h->commands, 1);
+    stat_bump(&h->extra_ticks, (clock_ticks() - h->since_ticks) * extra);
 }
 
 void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out)
 {
-    assert(worker_is_self(w) && !w->cross.in_tx && !w->widened);
+    assert(worker_is_self(w) && !w->cross.in_tx && !w->script.widened);
+    script__drop_right(w);
     cross_serve(&w->cross);
     cross__hold(w, shards, gate_out);
-    wait_for_logs_behind(w, gate_out->shards);
     cross_end(&w->cross);
-    barrier_end();
+    count_hold(&w->hold, w->cross.held);
+    hold_end(w);
 }
 
-bool cross__serve_kept(struct worker *w)
+bool cross__serve_kept(struct worker *w, uint64_t shards)
 {
     struct gate none;
-    if (!barrier_begin(w)) return false;
-    begin_on(w, &w->shard, 0, false);
+    if (hold_begin(w, shards) != HOLD_TAKEN) return false;
+    begin_on(w, &w->shard, shards, false);
     cross_serve_kept(&w->cross, &w->shard);
     cross__end(w, 0, &none);
+    borrow__give_back(w);
     return true;
 }
 
 bool cross_take_all(struct worker *w)
 {
     if (!barrier_begin(w)) return false;
-    begin_on(w, &w->shard, UINT64_MAX >> (64 - node.shards), true);
+    begin_on(w, &w->shard, shards_all(), true);
     return true;
 }
 
@@ -141,11 +187,11 @@ void cross_leave_all(struct worker *w)
 
 static void run_one(struct worker *w, const struct request *rq, struct reply *reply)
 {
-    assert(w->cross.alone && !w->cross.in_tx);
+    assert(w->hold.on && !w->cross.in_tx);
     bool writes = rq->spec->flags & MAY_WRITE;
-    if (writes) cross_tx_begin(&w->cross, node_txid(w));
+    if (writes) cross__tx_begin(w, rq->spec->spread == SPREAD_SCRIPT);
     cross_run(&w->cross, rq, reply);
-    if (writes) cross_tx_end(&w->cross);
+    if (writes) cross__tx_end(w);
 }
 
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start)
@@ -155,7 +201,7 @@ void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t 
     if (unlikely(reply->errored))
         shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
     cross__end(w, w->cross.mask, &hold);
-    gate_reply(c, &hold, reply, start);
+    if (likely(!w->script.again)) gate_reply(c, &hold, reply, start);
 }
 
 static void run(struct worker *w, struct conn *c, struct request *rq)

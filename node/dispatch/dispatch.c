@@ -58,7 +58,7 @@ void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *r
 
 static void run_here(struct worker *w, struct conn *c, struct request *rq)
 {
-    assert_slow(worker_is_self(w) && !w->holds_barrier);
+    assert_slow(worker_is_self(w) && !w->hold.on);
     size_t start;
     rq->key.db = c->session.db;
     rq->access = c->session.access;
@@ -69,7 +69,7 @@ static void run_here(struct worker *w, struct conn *c, struct request *rq)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-static void run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     assert_slow(shard != w->index);
     if (!backpressure__has(w, shard)) {
@@ -98,6 +98,19 @@ static void run_borrowed(struct worker *w, struct conn *c, struct request *rq, u
     borrow__reply_end(w, c, owner, &reply, start);
 }
 
+/* A command of this length pays for a wake, and would keep two threads from their clients. */
+#define SLOW_COMMAND_NS 10000u
+
+bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shard)
+{
+    uint32_t active = atomic_load_explicit(&node.active, memory_order_relaxed);
+    if (active > 1 && shard < active && config.threads != THREADS_ALL) {
+        const struct shard_cmd_stats *s = &w->shard.cmd_stats[rq->spec->id];
+        if (clock_ticks_to_ns(s->ticks) > s->calls * SLOW_COMMAND_NS) return false;
+    }
+    return borrow__take(w, shard);
+}
+
 static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     assert_slow(rq->spec->spread != SPREAD_KEY || rq->spec->keys.first <= 0 ||
@@ -105,10 +118,10 @@ static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_
                 shard == slot_shard(slot_of_key(rq->argv[rq->spec->keys.first]), node.shards));
     if (shard == w->index)
         run_here(w, c, rq);
-    else if (borrow__take(w, shard))
+    else if (dispatch__borrows(w, rq, shard))
         run_borrowed(w, c, rq, shard);
     else if (!write_batch__start(w, c, rq))
-        run_there(w, c, rq, shard);
+        dispatch__run_there(w, c, rq, shard);
 }
 
 static bool reads_any_key(const struct request *rq)
@@ -213,34 +226,19 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
     if (reply->errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
 }
 
-/* False: it waits, or was refused. True, and there are keys on several shards: the others are paused. */
-static bool ready_for_exec(struct worker *w, struct conn *c)
-{
-    assert(w->borrowed == 0 && c->pends_count == 0);
-    uint64_t shards;
-    if (!multi__crosses(c, &shards)) return true;
-    const char *why;
-    enum cross_ready ready = cross__begin(w, c, shards, multi__writes(c), &why);
-    if (ready == CROSS_REFUSED) multi__refuse_exec(c, why);
-    return ready == CROSS_READY;
-}
-
 static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 {
     if (c->pends_count > 0) { /* settings, MULTI, SELECT …: after all that came before */
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return;
     }
-    borrow__give_back(w); /* it may take long, or want to pause the others */
-    uint64_t shards;
     bool exec = rq->spec->run_conn == multi__exec;
-    /* An EXEC that runs here while the others are paused needs no room, but for commands about connections, which rest. */
-    if (!(unlikely(exec) && multi__crosses(c, &shards)) && backpressure__must_wait(w, c)) return;
-    if (unlikely(exec) && !ready_for_exec(w, c)) return;
+    if (!exec && !(rq->spec->flags & CMD_FAST)) borrow__give_back(w); /* it may take long */
+    if (unlikely(exec) ? !multi__prepare_exec(w, c) : backpressure__must_wait(w, c)) return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     dispatch__call(w, c, rq, &reply);
-    assert(!w->holds_barrier);
+    assert(!w->hold.on && !w->script.has_right);
     if (reply.errored)
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
     if (w->shard.waits && c->gate_lsn < shard_gate(&w->shard)) c->gate_lsn = shard_gate(&w->shard);
@@ -254,67 +252,6 @@ static bool held_back(struct worker *w, struct conn *c, const struct request *rq
     if (likely(c->txns == 0) || !multishard__holds_back(w, c, rq)) return false;
     dispatch__stall(w, c, CONN_WAIT_ORDER);
     return true;
-}
-
-/* On the shard that holds the keys it declares: this one, or one that sleeps (script.c). */
-static void run_script_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
-{
-    assert(node.shards == 1 || atomic_load_explicit(&node.script, memory_order_relaxed));
-    struct shard *owner = shard == w->index ? &w->shard : borrow__core(w, shard);
-    size_t start;
-    struct reply reply = conn__reply_begin(c, &start);
-    if (shard == w->index)
-        shard_run(owner, rq, &reply);
-    else
-        borrow__run(w, shard, rq, &reply);
-    bool widened = script__end(w);
-    assert(!w->holds_barrier);
-    if (widened) owner = &w->shard; /* the other may be gone */
-    if (unlikely(reply.errored))
-        shard_count_error(owner, reply.out->data + start, reply.out->len - start);
-    uint64_t gate = widened ? shard_gate(owner) : owner == &w->shard ? owner->gate_lsn : 0;
-    if (unlikely(gate > c->gate_lsn)) c->gate_lsn = gate;
-    if (owner == &w->shard)
-        conn_reply_end(c, &reply, start);
-    else
-        borrow__reply_end(w, c, owner, &reply, start);
-    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-}
-
-/* While anything is under way on this shard, of transactions over several, it runs alone. */
-static void run_script(struct worker *w, struct conn *c, struct request *rq)
-{
-    uint32_t shard;
-    if (held_back(w, c, rq)) return;
-    if (unlikely(c->pends_count > 0) && dispatch__shards_of(w, rq) == 0) { /* it may want any key */
-        dispatch__stall(w, c, CONN_WAIT_ORDER);
-        return;
-    }
-    if (!one_shard(w, rq, &shard)) {
-        cross__dispatch(w, c, rq, dispatch__shards_of(w, rq));
-        return;
-    }
-    rq->key.db = c->session.db;
-    rq->access = c->session.access;
-    bool quiet = sched_is_empty(&w->shard.sched);
-    if (shard == w->index && unlikely(!quiet)) {
-        cross__dispatch(w, c, rq, dispatch__shards_of(w, rq) | UINT64_C(1) << w->index);
-        return;
-    }
-    if (shard == w->index) {
-        if (script__begin_soon(w))
-            run_script_on(w, c, rq, shard);
-        else
-            c->skip_batch =
-                w->batch_id; /* others are served meanwhile; it comes again in the next pass */
-    } else if (!quiet || !script__try_begin()) {
-        run_there(w, c, rq, shard);
-    } else if (borrow__take(w, shard)) {
-        run_script_on(w, c, rq, shard);
-    } else {
-        (void)script__end(w);
-        run_there(w, c, rq, shard);
-    }
 }
 
 /* ---- pipeline-order strict: what a connection asks runs as on a single shard, nothing before all that it asked earlier.
@@ -403,7 +340,8 @@ bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq)
 static bool glances(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     if (!config.strict_order || !gather__may(rq)) return false;
-    if (c->gathers_count == 0 && (shard == w->index || borrow__take(w, shard))) return false;
+    if (c->gathers_count == 0 && (shard == w->index || dispatch__borrows(w, rq, shard)))
+        return false;
     return gather__glance(w, c, rq);
 }
 
@@ -437,7 +375,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         if (!held_back(w, c, rq)) cross__dispatch(w, c, rq, dispatch__shards_of(w, rq));
         return;
     case SPREAD_SCRIPT:
-        run_script(w, c, rq);
+        if (!held_back(w, c, rq)) script__place(w, c, rq);
         return;
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
@@ -567,12 +505,12 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
 {
     assert_slow(worker_is_held(w) && q->conn == NULL && w->part_reply.len == 0);
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
-    bool is_script = q->rq.spec->spread == SPREAD_SCRIPT;
-    if (unlikely(is_script)) script__begin(w);
     worker_runs_for(w, asker_of(q));
-    shard_run(&w->shard, &q->rq, &reply);
+    if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT))
+        script__run_peer(w, &q->rq, &reply);
+    else
+        shard_run(&w->shard, &q->rq, &reply);
     worker_runs_for_nobody(w);
-    if (unlikely(is_script) && script__end(w)) w->shard.gate_lsn = shard_gate(&w->shard);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
     answer__send(w, q, &w->part_reply);
@@ -620,6 +558,7 @@ void dispatch_run(struct worker *w)
         prefetch__group(w, q, n);
         for (uint32_t i = 0; i < n; i++) {
             if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
+            if (hold_is_wanted(w)) hold_yield(w);
             if (q[i].conn != NULL)
                 run_queued_conn(w, &q[i]);
             else
@@ -629,5 +568,5 @@ void dispatch_run(struct worker *w)
     /* It may be gone by the next pass. What runs outside of a batch says whose it is. */
     w->running = NULL;
     borrow__give_back(w);
-    assert_slow(!w->holds_barrier && !w->widened);
+    assert_slow(!w->hold.on && !w->script.widened);
 }

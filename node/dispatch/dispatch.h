@@ -28,13 +28,13 @@ bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq);
 /* Sends requests that were given back again, if c takes answers now. */
 void dispatch_resend(struct conn *c);
 void dispatch_drop_returned(struct returned *list);
+/* The end of a pass, after the log: output whose gates have opened may leave. */
+void gate_look_at_output(struct worker *w);
 void dispatch_durable(struct worker *w, uint64_t lsn);
 /* True: pushes that were made in this pass wait for the log, and come back by push_let_go(). */
 MUST_CHECK bool dispatch_hold_pushes(struct worker *w, struct push *list);
 /* The log failed: answers that wait for it leave as errors. */
 void dispatch_fail_gated(struct worker *w);
-/* Hands a socket to another worker; false: its ring is full, keep it. */
-bool dispatch_hand_over(struct worker *w, struct worker *to, int fd, uint32_t kind);
 void dispatch_everywhere(struct worker *w, struct conn *c, struct request *rq); /* on every shard */
 void dispatch_merge_drop(struct merge *m); /* the connection is gone */
 
@@ -55,17 +55,19 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
 /* ---- what scripts of any shard ask of the node */
 extern struct script_host script_host; /* parts set their own fields in `init` */
-/* Any data command, by its spread, while the other shards are paused; also for those of scripts. */
 /* All shards are w's until the second call: commands run by cross_run() on w->cross, which may name any key, each in the log
  * for itself. False: the node stops. */
 MUST_CHECK bool cross_take_all(struct worker *w);
 void cross_leave_all(struct worker *w);
+/* Any data command, by its spread, on held shards; also for those of scripts. */
 void multi_run_spread(struct cross *s, const struct request *rq, struct reply *reply);
 bool script_run_here(struct shard *s, const struct request *rq, struct reply *reply);
 /* busy.c, for struct script_host */
 void busy_listen(void);
 bool busy_stops(bool wrote);
-bool busy_holds(const struct worker *w); /* a script that takes long; any thread */
+void busy_set(bool on);
+/* admit.c asks this while a script takes long. False: the request was answered BUSY. */
+bool busy_admits(struct conn *c, const struct request *rq);
 
 /* ---- ask.c: engine_ask() on the shards of this node. foreign is NULL or says by slot what to leave out; it is freed. */
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,

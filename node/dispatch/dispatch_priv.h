@@ -6,11 +6,11 @@
 #include "node/dispatch/backpressure.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
+#include "node/dispatch/hold.h"
 
 enum msg_kind {
     MSG_REQUEST,
     MSG_BLOCK,
-    MSG_SOCKET,
     MSG_EVERYWHERE,
     MSG_TXN,
     MSG_GATHER, /* a request; but first its keys' hashes and slots (gather.c) */
@@ -35,10 +35,6 @@ struct
     uint32_t round; /* conn.round: the first of a new one ends the giving back */
     union {
         uint64_t taken; /* bytes of this shard's counted answers that the connection has */
-        struct {        /* MSG_SOCKET */
-            int32_t fd;
-            uint32_t socket_kind; /* as conn__open() takes it */
-        };
         struct everywhere *everywhere;
         struct tx_part *tx_part; /* MSG_TXN, which has no more than that */
     };
@@ -142,7 +138,7 @@ void merge__part(struct conn *c, uint32_t number, struct merge *m, uint32_t part
 void scan__start(struct worker *w, struct conn *c, struct request *rq);
 void scan__part(struct conn *c, uint32_t number, struct merge *m, struct bytes wire);
 void scan__free(struct scan *s);
-/* While the others are paused; from that shard on. */
+/* On held shards; from that one on. */
 void scan__run_all(struct cross *cross, const struct request *rq, uint32_t shard,
                    struct reply *reply);
 
@@ -179,6 +175,10 @@ void prefetch__group(struct worker *w, const struct queued *q, uint32_t n);
 uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq);
 uint32_t dispatch__shard_by_keys(struct worker *w,
                                  uint8_t db); /* one that has some, drawn by their number */
+/* Sends a request of c to the shard of its keys. */
+void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard);
+/* Borrows a shard for a request, unless its own thread had better run it. */
+MUST_CHECK bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shard);
 void dispatch__run_peer(struct worker *w, struct queued *q);
 /* So many requests of the batch, q the first, are seen to as one: nothing of the others is left in it. */
 void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls);
@@ -198,40 +198,45 @@ void merge__finish(struct merge *m, struct reply *reply);
 
 /* ---- cross.c */
 void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint64_t shards);
-/* READY: the others are paused, w->span is begun, and cross__end() must come soon. WAITS: c is stalled. REFUSED: *why_out, an
- * error reply. */
+/* READY: the shards are held, w->cross is begun, and cross__end() must come soon. WAITS: c is stalled, or has closed. REFUSED:
+ * *why_out is an error reply. */
 enum cross_ready { CROSS_READY, CROSS_WAITS, CROSS_REFUSED };
 enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, bool writes,
                               const char **why_out);
-/* The others go on. The shards that a reply depends on: their newest position, as far as it has to wait for it. */
+/* Ends the hold. `shards` are those that a reply depends on: *gate_out gets the positions that it has to wait for. */
 struct gate;
 void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out);
-/* The same for a reply that is made while they are paused. What need not wait is written. */
+/* The same for a reply that is made while the hold goes on. */
 void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out);
 /* The same for a reply of c that was begun: answers it, at once or when it may leave. */
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start);
-/* Serves keys of this shard that were kept until the others are paused. False: the node stops. */
-bool cross__serve_kept(struct worker *w);
-
-void cross__begin_on(struct worker *w,
-                     struct shard *home); /* all are paused; home is that of the running command */
+/* Around the commands of one transaction in the logs. */
+void cross__tx_begin(struct worker *w, bool scripts);
+void cross__tx_end(struct worker *w);
+/* Serves keys of this shard that were kept until those shards are held too. False: they cannot be had now. */
+bool cross__serve_kept(struct worker *w, uint64_t shards);
+/* In the middle of a script that has run on home alone so far. */
+void cross__begin_inside(struct worker *w, struct shard *home);
 
 /* ---- script.c */
-/* Around a script that runs on one shard, and may come to want others. The first is not to be called in the middle of a command:
- * others may run meanwhile. */
-void script__begin(struct worker *w);
-MUST_CHECK bool script__try_begin(void);
-MUST_CHECK bool script__begin_soon(struct worker *w); /* false: not within some tens of µs */
-/* True: it came to that, and all shards have a part in its transaction: its reply waits for shard_gate() of any of them. */
-bool script__end(struct worker *w);
+/* Runs a script of c where its declared keys are, or sends it there. */
+void script__place(struct worker *w, struct conn *c, struct request *rq);
+void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply);
+/* The right to roam, for a script that cannot run twice. Both are called between two commands, and others may work on w's shard
+ * meanwhile. False: it was not free within some tens of µs. */
+void script__take_right(struct worker *w);
+MUST_CHECK bool script__take_right_soon(struct worker *w);
+void script__drop_right(struct worker *w); /* if w has it */
+/* After scripts that began on w's own shard. True: they took others, and the reply waits for shard_gate() of w's. */
+bool script__end_here(struct worker *w);
 
 /* ---- multi.c */
 void multi__queue(struct conn *c, const struct request *rq); /* it was admitted */
 void multi__abort(struct conn *c);                           /* it was not */
 bool multi__writes(const struct conn *c);                    /* one of the queued commands does */
 void multi__exec(struct call *call);
-/* EXEC of c is to run while the other shards are paused; and the shards of its keys. */
-bool multi__crosses(const struct conn *c, uint64_t *shards_out);
+/* Before multi__exec(): takes the shards of the transaction if it runs in place. False: c waits, or was refused. */
+bool multi__prepare_exec(struct worker *w, struct conn *c);
 /* An EXEC that cannot even be looked at ends the transaction all the same. */
 void multi__refuse_exec(struct conn *c, const char *why);
 void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request *r);

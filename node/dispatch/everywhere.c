@@ -140,6 +140,7 @@ void worker_everywhere(struct call *call, everywhere_part *part, everywhere_join
     struct worker *w = call_conn(call)->worker;
     struct everywhere *e = everywhere_parts(call, join, arg);
     e->part = part;
+    atomic_fetch_add(&node.asking, 1);
     w->outstanding += w->shard.count - 1;
     for (uint32_t s = 0; s < w->shard.count; s++)
         if (s != w->index) send_everywhere(w, s, e);
@@ -276,6 +277,7 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
 {
     assert(worker_is_held(w) && e->asker == w->index && e->left > 0);
     if (--e->left > 0) return;
+    if (e->part != NULL) atomic_fetch_sub(&node.asking, 1);
     struct conn *c = dispatch__conn(w, e->conn_index, e->conn_id);
     struct buf joined;
     buf_init(&joined, MEM_REPLY);

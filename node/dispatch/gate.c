@@ -16,7 +16,15 @@ struct gated_reply {
     uint8_t wire[];
 };
 
-enum verdict { HOLD_WAITS, HOLD_INSIDE, HOLD_BROKEN };
+/* The output of a connection from stream position `from` on waits for this gate, and for those of the marks before it. */
+struct far_mark {
+    struct far_mark *next;
+    uint64_t from;
+    uint64_t turn; /* of the event loop: the replies of one share a mark */
+    struct gate gate;
+};
+
+enum verdict { GATE_WAITS, GATE_INSIDE, GATE_BROKEN };
 
 static struct gates *gates_of(const struct worker *w)
 {
@@ -25,7 +33,7 @@ static struct gates *gates_of(const struct worker *w)
 
 bool gate_holds(const struct worker *w)
 {
-    return gates_of(w)->replies != NULL;
+    return gates_of(w)->replies != NULL || w->far_gated != NULL;
 }
 
 /* With one shard there is no track: its own log is the cut. */
@@ -39,12 +47,12 @@ static enum verdict judge(const struct worker *w, const struct gate *h)
 {
     uint64_t broken =
         node.track != NULL ? journal_track_broken(journal_track_shared(node.track)) : 0;
-    enum verdict v = HOLD_INSIDE;
+    enum verdict v = GATE_INSIDE;
     for (uint64_t left = h->shards; left != 0; left &= left - 1) {
         uint32_t shard = (uint32_t)__builtin_ctzll(left);
         if (reached(w, h, shard)) continue;
-        if (broken != 0) return HOLD_BROKEN;
-        v = HOLD_WAITS;
+        if (broken != 0) return GATE_BROKEN;
+        v = GATE_WAITS;
     }
     return v;
 }
@@ -53,7 +61,7 @@ static enum verdict judge(const struct worker *w, const struct gate *h)
 static enum verdict watch(struct worker *w, const struct gate *h)
 {
     enum verdict v = judge(w, h);
-    if (v != HOLD_WAITS || node.track == NULL) return v;
+    if (v != GATE_WAITS || node.track == NULL) return v;
     journal_track_watch(node.track, h->shards, w->index);
     return judge(w, h);
 }
@@ -79,12 +87,12 @@ void gate_answer(struct conn *c, uint32_t place, const struct gate *h, struct by
 {
     assert(worker_is_held(c->worker) && h->shards >> (node.shards - 1) <= 1);
     struct worker *w = c->worker;
-    enum verdict v = likely(h->shards == 0) ? HOLD_INSIDE : watch(w, h);
-    if (v == HOLD_INSIDE) {
+    enum verdict v = likely(h->shards == 0) ? GATE_INSIDE : watch(w, h);
+    if (v == GATE_INSIDE) {
         answer(c, place, wire);
         return;
     }
-    if (v == HOLD_BROKEN) {
+    if (v == GATE_BROKEN) {
         answer_unknown(c, place);
         return;
     }
@@ -100,10 +108,95 @@ void gate_answer(struct conn *c, uint32_t place, const struct gate *h, struct by
     gates->replies = r;
 }
 
+static void drop_mark(struct conn *c)
+{
+    assert(c->far_marks != NULL && worker_is_held(c->worker));
+    struct far_mark *m = c->far_marks;
+    c->far_marks = m->next;
+    if (m->next != NULL)
+        c->far_from = m->next->from;
+    else
+        c->far_newest = NULL;
+    mem_free(MEM_CONN, m, sizeof *m);
+}
+
+static void drop_marks(struct conn *c)
+{
+    if (c->far_marks == NULL) return;
+    struct conn **link = &c->worker->far_gated;
+    while (*link != c)
+        link = &(*link)->far_next;
+    *link = c->far_next;
+    while (c->far_marks != NULL)
+        drop_mark(c);
+}
+
+static struct far_mark *mark_from(struct conn *c, size_t start)
+{
+    struct worker *w = c->worker;
+    if (unlikely(c->far_marks != NULL && c->far_from == FAR_NONE)) drop_marks(c); /* void ones */
+    if (c->far_newest != NULL && c->far_newest->turn == w->shard.reactor.turns)
+        return c->far_newest;
+    struct far_mark *m = mem_alloc(MEM_CONN, sizeof *m);
+    m->next = NULL;
+    m->from = c->out_begin + start;
+    m->turn = w->shard.reactor.turns;
+    m->gate.shards = 0;
+    if (c->far_newest != NULL) return c->far_newest = c->far_newest->next = m;
+    c->far_from = m->from;
+    c->far_next = w->far_gated;
+    w->far_gated = c;
+    return c->far_marks = c->far_newest = m;
+}
+
+void gate_output(struct conn *c, const struct gate *h, size_t start)
+{
+    assert_slow(c->pends_count == 0 && start <= c->out.len);
+    if (likely(h->shards == 0) || (c->flags & CONN_CLOSING)) return;
+    struct gate *all = &mark_from(c, start)->gate;
+    all->shards |= h->shards;
+    EACH_SHARD (i, h->shards)
+        all->lsn[i] = h->lsn[i];
+}
+
+/* `fails`: nothing waits any longer. A mark whose replies have failed with the own log is void. */
+static void look_at_marks(struct worker *w, struct conn *c, bool fails)
+{
+    assert(c->worker == w && (c->far_from == FAR_NONE || c->far_from >= c->out_begin));
+    enum verdict v = GATE_INSIDE;
+    while (c->far_marks != NULL && c->far_from != FAR_NONE &&
+           (v = watch(w, &c->far_marks->gate)) == GATE_INSIDE) {
+        drop_mark(c);
+        conn__dirty(c);
+    }
+    if (v == GATE_WAITS && !fails) return;
+    if (v != GATE_INSIDE) conn__fail_output(c);
+    while (c->far_marks != NULL)
+        drop_mark(c);
+    c->far_from = FAR_NONE;
+}
+
+static void look_at_output(struct worker *w, bool fails)
+{
+    for (struct conn **link = &w->far_gated, *c; (c = *link) != NULL;) {
+        look_at_marks(w, c, fails);
+        if (c->far_marks == NULL)
+            *link = c->far_next;
+        else
+            link = &c->far_next;
+    }
+}
+
+void gate_look_at_output(struct worker *w)
+{
+    look_at_output(w, false);
+}
+
 void gate_reply(struct conn *c, const struct gate *h, struct reply *reply, size_t start)
 {
     assert(start <= reply->out->len);
-    if (likely(h->shards == 0)) {
+    if (likely(h->shards == 0) || reply->out == &c->out) {
+        if (h->shards != 0) gate_output(c, h, start);
         conn_reply_end(c, reply, start);
         return;
     }
@@ -132,6 +225,7 @@ void gate_look(struct worker *w)
 {
     struct gates *gates = gates_of(w);
     struct gated_reply *list = gates->replies;
+    if (unlikely(w->far_gated != NULL)) look_at_output(w, false);
     if (likely(list == NULL)) return;
     assert(worker_is_self(w));
     gates->replies = NULL;
@@ -139,8 +233,8 @@ void gate_look(struct worker *w)
         struct gated_reply *r = list;
         list = r->next;
         enum verdict v = watch(w, &r->gate);
-        if (v != HOLD_WAITS) {
-            let_go(w, r, v == HOLD_INSIDE);
+        if (v != GATE_WAITS) {
+            let_go(w, r, v == GATE_INSIDE);
             continue;
         }
         r->next = gates->replies;
@@ -151,7 +245,9 @@ void gate_look(struct worker *w)
 bool gate_pending(const struct worker *w)
 {
     for (const struct gated_reply *r = gates_of(w)->replies; r != NULL; r = r->next)
-        if (judge(w, &r->gate) != HOLD_WAITS) return true;
+        if (judge(w, &r->gate) != GATE_WAITS) return true;
+    for (const struct conn *c = w->far_gated; c != NULL; c = c->far_next)
+        if (judge(w, &c->far_marks->gate) != GATE_WAITS) return true;
     return false;
 }
 
@@ -159,6 +255,7 @@ void gate_fail_all(struct worker *w)
 {
     assert(worker_is_self(w));
     struct gates *gates = gates_of(w);
+    look_at_output(w, true);
     while (gates->replies != NULL) {
         struct gated_reply *r = gates->replies;
         gates->replies = r->next;
@@ -166,5 +263,7 @@ void gate_fail_all(struct worker *w)
     }
 }
 
-const struct worker_part gate_part = {
-    .state_bytes = sizeof(struct gates), .pass_begin = gate_look, .pending = gate_pending};
+const struct worker_part gate_part = {.state_bytes = sizeof(struct gates),
+                                      .pass_begin = gate_look,
+                                      .pending = gate_pending,
+                                      .conn_closed = drop_marks};

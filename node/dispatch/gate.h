@@ -11,7 +11,7 @@
 #ifndef MOON_NODE_DISPATCH_GATE_H
 #define MOON_NODE_DISPATCH_GATE_H
 
-#include "node/worker.h"
+#include "node/dispatch/dispatch.h"
 
 struct gate {
     uint64_t shards; /* bits: those of which lsn is set */
@@ -31,6 +31,9 @@ static inline void gate_add(struct gate *h, const struct shard *s)
 void gate_answer(struct conn *c, uint32_t place, const struct gate *h, struct bytes wire);
 /* The same for a reply that was begun: as conn_reply_end() if nothing of it has to wait. */
 void gate_reply(struct conn *c, const struct gate *h, struct reply *reply, size_t start);
+
+/* The same for a reply that lies in c->out from `start` on, and that the caller ends. Later requests of c need not wait for it. */
+void gate_output(struct conn *c, const struct gate *h, size_t start);
 
 /* Each pass, and stop.c: answers what may leave. */
 bool gate_holds(const struct worker *w); /* any reply */

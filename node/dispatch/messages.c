@@ -106,19 +106,6 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
     c->due++;
 }
 
-bool dispatch_hand_over(struct worker *w, struct worker *to, int fd, uint32_t kind)
-{
-    assert(worker_is_self(w) && to != w);
-    struct peer *p = &w->peers[to->index];
-    if (mailbox_room(p->requests_out) < sizeof(struct msg_request) + REQUEST_INLINE_MAX)
-        return false;
-    struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
-    assert(m != NULL);
-    *m = (struct msg_request){.kind = MSG_SOCKET, .fd = fd, .socket_kind = kind};
-    mailbox_push(p->requests_out, sizeof *m);
-    return true;
-}
-
 /* ---- coming in */
 
 static void take_request(struct worker *w, uint32_t from, const struct msg_request *m)
@@ -196,9 +183,6 @@ void dispatch_take_requests(struct worker *w)
             case MSG_TXN:
                 take_txn(w, s, m->tx_part);
                 break;
-            case MSG_SOCKET:
-                worker_adopt(w, m->fd, m->socket_kind);
-                break;
             case MSG_EVERYWHERE:
                 everywhere__here(w, s, m->everywhere);
                 break;
@@ -244,7 +228,7 @@ HOT_INLINE void publish(struct worker *w)
 
 void dispatch_publish(struct worker *w)
 {
-    assert_slow(worker_is_self(w) && w->borrowed == 0 && !w->holds_barrier);
+    assert_slow(worker_is_self(w) && w->borrowed == 0 && !w->hold.on);
     publish(w);
 }
 

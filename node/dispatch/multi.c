@@ -1,14 +1,16 @@
-/* MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+/* MULTI, EXEC and DISCARD; watch.c has WATCH and UNWATCH.
  *
  * Commands are queued with the connection as one block of bytes: struct body, then for each command a struct
  * entry and its arguments. EXEC runs the block on the shard of its keys, watched ones included, here or by one
  * message that takes the block along: data commands in their order, nothing in between, their effects one
- * group of the log. If there are several such shards it runs here while the others are paused (cross.c).
+ * group of the log. If there are several such shards, or the one sleeps, it runs here while they are held (cross.c).
  * Commands about the connection run on its own shard when that is done, and take their places in the reply;
  * what they mean for the data commands behind them (SELECT, HELLO, CLIENT NO-TOUCH) is worked out before. */
 #include "node/commands.h"
 #include "node/config/config.h"
+#include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
+#include "node/dispatch/multi_priv.h"
 #include "node/dispatch/multishard_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -17,7 +19,6 @@
 #define KEEP_BYTES 4096u /* of the queue's memory, for the next transaction */
 #define ABORTED "EXECABORT Transaction discarded because of"
 #define NO_MEMORY_TO_WAIT "OOM out of memory: the allocator refused to let it wait for its keys"
-#define NO_MEMORY "OOM out of memory: the allocator refused to watch these keys"
 
 struct body {
     size_t log_bytes;
@@ -40,23 +41,6 @@ struct entry {
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
               "what lies behind is aligned");
 
-struct multi {
-    struct buf queue;
-    uint64_t watcher;
-    uint64_t keys, watched; /* shards with keys of the commands; with watched keys */
-    uint32_t watched_keys;  /* while some are */
-    bool aborted;           /* a command was refused while queueing */
-    bool rests;             /* in multi_work.resting: the EXEC at `place` waits for room */
-    uint32_t place;
-};
-
-struct multi_work {                 /* of a worker */
-    struct conn *resting;           /* their EXECs want room with everybody; by room_next */
-    uint64_t watchers;              /* numbers given so far */
-    uint64_t unwatch_on;            /* bits: shards with numbers in: */
-    struct buf unwatch[SHARDS_MAX]; /* watchers that are to be forgotten there */
-};
-
 struct join { /* a reply that is made of answers of the shard and of the connection's shard */
     struct buf body;
     uint32_t count, left;
@@ -76,17 +60,7 @@ static struct entry *entry_at(const struct buf *queue, size_t at)
     return (struct entry *)(void *)(queue->data + at);
 }
 
-static struct multi_work *work_of(const struct worker *w)
-{
-    return part_state(w, multi);
-}
-
-static struct multi *multi_of(const struct conn *c) /* NULL: none so far */
-{
-    return c->part[CONN_PART(multi)];
-}
-
-static struct multi *get(struct conn *c)
+struct multi *multi__state(struct conn *c)
 {
     if (multi_of(c) != NULL) return multi_of(c);
     struct multi *m = mem_zalloc(MEM_CONN, sizeof *m);
@@ -95,62 +69,6 @@ static struct multi *get(struct conn *c)
 }
 
 /* ---- leaving */
-
-/* It hears of it when there is room for the message: numbers are not used twice, so late is not wrong. */
-static void unwatch_there(struct worker *w, uint32_t shard, uint64_t watcher)
-{
-    assert(shard != w->index && watcher % SHARDS_MAX == w->index);
-    struct multi_work *work = work_of(w);
-    buf_add(&work->unwatch[shard], &watcher, sizeof watcher);
-    work->unwatch_on |= UINT64_C(1) << shard;
-}
-
-static void unwatch(struct conn *c)
-{
-    struct multi *m = multi_of(c);
-    struct worker *w = c->worker;
-    if (m == NULL) return;
-    assert(worker_is_held(w));
-    for (uint64_t left = m->watched; left != 0; left &= left - 1) {
-        uint32_t s = (uint32_t)__builtin_ctzll(left);
-        if (s == w->index)
-            shard_unwatch(&w->shard, m->watcher);
-        else
-            unwatch_there(w, s, m->watcher);
-    }
-    m->watched = 0;
-}
-
-static void send_unwatch(struct worker *w, uint32_t to)
-{
-    struct multi_work *work = work_of(w);
-    struct buf *numbers = &work->unwatch[to];
-    assert(numbers->len > 0 && numbers->len % sizeof(uint64_t) == 0);
-    struct peer *p = &w->peers[to];
-    size_t sent = 0;
-    for (; sent < numbers->len && backpressure__has(w, to); sent += sizeof(uint64_t)) {
-        struct msg_request *r = mailbox_reserve(p->requests_out, sizeof *r);
-        assert(r != NULL);
-        *r = (struct msg_request){.kind = MSG_UNWATCH};
-        memcpy(&r->hash, numbers->data + sent, sizeof r->hash);
-        mailbox_push(p->requests_out, sizeof *r);
-    }
-    if (sent > 0) buf_consume(numbers, sent);
-    if (numbers->len == 0) work->unwatch_on &= ~(UINT64_C(1) << to);
-}
-
-static void end_pass(struct worker *w)
-{
-    for (uint64_t left = work_of(w)->unwatch_on; left != 0; left &= left - 1)
-        send_unwatch(w, (uint32_t)__builtin_ctzll(left));
-}
-
-static bool may_unwatch(const struct worker *w)
-{
-    for (uint64_t left = work_of(w)->unwatch_on; left != 0; left &= left - 1)
-        if (backpressure__has(w, (uint32_t)__builtin_ctzll(left))) return true;
-    return false;
-}
 
 static void end_multi(struct conn *c)
 {
@@ -162,7 +80,7 @@ static void end_multi(struct conn *c)
 void multi_reset(struct conn *c)
 {
     if (multi_of(c) == NULL) return;
-    unwatch(c);
+    watch__forget(c);
     end_multi(c);
 }
 
@@ -180,7 +98,7 @@ static void conn_closed(struct conn *c)
 {
     struct multi *m = multi_of(c);
     if (m == NULL) return;
-    unwatch(c);
+    watch__forget(c);
     if (m->rests) leave_resting(c);
     buf_free(&m->queue);
     mem_free(MEM_CONN, m, sizeof *m);
@@ -421,11 +339,11 @@ static void run_data(struct worker *w, struct cross *cross, const struct entry *
 /* shard.gate_lsn is then what the reply waits for. */
 static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
 {
-    assert(worker_is_held(w) && !w->widened);
+    assert(worker_is_held(w) && !w->script.widened);
     struct shard *shard = &w->shard;
     const struct body *b = body_of(queue);
     uint64_t gate = 0;
-    if (b->scripts) script__begin(w); /* others may work here until it returns */
+    if (b->scripts) script__take_right(w); /* others may work here until it returns */
     if (b->watches && shard_unwatch_changed(shard, b->watcher, shard->run.now_ms) &&
         !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
@@ -439,14 +357,14 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
             if (shard->gate_lsn > gate) gate = shard->gate_lsn;
         }
         shard->runs_to_end = false;
-        if ((b->flags & MAY_WRITE) && !w->widened) shard_tx_end(shard);
+        if ((b->flags & MAY_WRITE) && !w->script.widened) shard_tx_end(shard);
     }
-    if (b->scripts && script__end(w)) gate = shard_gate(shard);
+    if (b->scripts && script__end_here(w)) gate = shard_gate(shard);
     shard->gate_lsn = shard->waits ? gate : 0;
-    assert(!w->widened);
+    assert(!w->script.widened);
 }
 
-/* ---- the same while the other shards are paused */
+/* ---- the same on held shards */
 
 /* A command about all keys of all shards (or of one, a number of keys draws which). */
 static void run_everywhere(struct cross *s, const struct request *rq, struct reply *reply)
@@ -462,7 +380,7 @@ static void run_everywhere(struct cross *s, const struct request *rq, struct rep
 
 void multi_run_spread(struct cross *s, const struct request *rq, struct reply *reply)
 {
-    assert_slow(workers_are_paused());
+    assert_slow(worker_self()->hold.on);
     struct worker *w = container_of(s, struct worker, cross);
     switch (rq->spec->spread) {
     case SPREAD_EVERY_SUM:
@@ -497,7 +415,7 @@ void multi_run_spread(struct cross *s, const struct request *rq, struct reply *r
 
 static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
 {
-    assert(workers_are_paused());
+    assert((watched & ~s->held) == 0);
     bool changed = false;
     for (uint64_t left = watched; left != 0; left &= left - 1)
         changed |=
@@ -515,12 +433,12 @@ static void run_body_cross(struct worker *w, struct multi *m, struct reply *repl
         reply_null_array(reply);
     } else if (admit_all(s->home, s, b, reply)) {
         reply_array(reply, b->data_count);
-        if (b->flags & MAY_WRITE) cross_tx_begin(s, node_txid(w));
+        if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
             if (entry_at(&m->queue, at)->spec->spread != SPREAD_CONN)
                 run_data(w, s, entry_at(&m->queue, at), reply->out);
         s->home->runs_to_end = false;
-        if (b->flags & MAY_WRITE) cross_tx_end(s);
+        if (b->flags & MAY_WRITE) cross__tx_end(w);
     }
 }
 
@@ -636,31 +554,6 @@ void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request 
     arena_rewind(&w->args, mark);
 }
 
-static struct bytes watch_here(struct worker *w, uint64_t watcher, uint8_t db,
-                               const struct bytes *keys, uint32_t count)
-{
-    return shard_watch(&w->shard, watcher, db, keys, count) ? BYTES_LIT("+OK\r\n")
-                                                            : BYTES_LIT("-" NO_MEMORY "\r\n");
-}
-
-void multi__take_watch(struct worker *w, uint32_t from, const struct msg_request *r)
-{
-    assert(worker_is_self(w) && r->argc > 0 && r->hash % SHARDS_MAX == from);
-    struct arena_mark mark = arena_mark(&w->args);
-    struct bytes *keys = arena_alloc(&w->args, r->argc * sizeof *keys);
-    hear_of_transactions(w);
-    message__read_args(r->block, keys, r->argc);
-    struct bytes answer = watch_here(w, r->hash, r->db, keys, r->argc);
-    arena_rewind(&w->args, mark);
-    mem_free(MEM_REPLY, r->block, r->block_bytes);
-    struct msg_answer a = {.conn_id = r->conn_id,
-                           .conn_index = r->conn_index,
-                           .pend = r->pend,
-                           .part = r->part,
-                           .len = answer.len};
-    answer__push(w, from, &a, answer);
-}
-
 /* ---- joining what the shard answered with what the connection's shard says */
 
 static void join_free(struct join *j)
@@ -739,7 +632,7 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
 
 static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct entry *e)
 {
-    assert(!c->in_exec && e->spec->spread == SPREAD_CONN && !c->worker->holds_barrier);
+    assert(!c->in_exec && e->spec->spread == SPREAD_CONN && !c->worker->hold.on);
     struct worker *w = c->worker;
     struct join *j = conn_pend_at(c, number)->join;
     struct reply reply = {.out = &j->element[i], .proto = c->session.proto};
@@ -895,6 +788,7 @@ static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
     struct worker *w = c->worker;
     struct wait wait;
     if (!must_wait(w, &m->queue, c->id, &wait)) return false;
+    script__drop_right(w);
     struct exec_job *job = mem_alloc(MEM_REPLY, sizeof *job);
     *job = (struct exec_job){.q = {.conn_id = c->id,
                                    .conn_index = c->index,
@@ -915,7 +809,7 @@ static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
 
 static void exec_here(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
 {
-    assert(!c->worker->holds_barrier &&
+    assert(!c->worker->hold.on &&
            ((m->keys | m->watched) & ~(UINT64_C(1) << c->worker->index)) == 0);
     struct worker *w = c->worker;
     if (exec_waits(c, m, j)) return;
@@ -950,27 +844,31 @@ static void exec_there(struct conn *c, struct multi *m, struct join *j, uint32_t
     if (j != NULL) wait_behind(c);
 }
 
-/* The others are paused, and go on in here. */
+/* The shards are held, and go on in here. */
 static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
 {
-    assert(workers_are_paused() && c->worker->cross.alone);
+    assert(c->worker->hold.on && c->pends_count == 0);
     struct worker *w = c->worker;
     struct buf out;
     buf_init(&out, MEM_REPLY);
-    struct reply all = {.out = &out, .proto = reply->proto};
-    run_body_cross(w, m, &all);
+    struct reply apart = {.out = &out, .proto = reply->proto};
+    size_t start = reply->out->len;
+    run_body_cross(w, m, j == NULL ? reply : &apart);
     struct gate hold;
-    cross__end(w, w->cross.mask | m->watched, &hold);
+    uint64_t shards = w->cross.mask | m->watched;
     m->watched = 0;
     end_multi(c);
-    if (j == NULL && hold.shards == 0) {
-        reply_raw(reply, buf_bytes(&out));
-    } else {
-        uint32_t place = conn_pend(c, 1, NULL);
-        conn_pend_at(c, place)->join = j;
-        if (j != NULL && hold.shards != 0) wait_behind(c);
-        gate_answer(c, place, &hold, buf_bytes(&out));
+    cross__end(w, shards, &hold);
+    if (j == NULL) {
+        gate_output(c, &hold, start);
+        return;
     }
+    /* Commands about the connection come after the logs, as a message would: the cut has mostly passed them then. */
+    borrow__give_back(w);
+    uint32_t place = conn_pend(c, 1, NULL);
+    conn_pend_at(c, place)->join = j;
+    gate_answer(c, place, &hold, buf_bytes(&out));
+    if (!(c->flags & CONN_CLOSING) && c->pends_count > 0) wait_behind(c);
     buf_free(&out);
 }
 
@@ -995,7 +893,6 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
 /* False: replied why not, and the transaction is over. */
 static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
 {
-    uint64_t shards;
     if (!(c->flags & CONN_MULTI)) {
         reply_error(reply, "ERR EXEC without MULTI");
         return false;
@@ -1007,7 +904,8 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
     }
     if (!served) {
         struct gate nothing;
-        if (multi__crosses(c, &shards)) cross__end(c->worker, 0, &nothing); /* the others go on */
+        if (c->worker->hold.on) cross__end(c->worker, 0, &nothing);
+        script__drop_right(c->worker);
         multi_reset(c);
         return false;
     }
@@ -1025,7 +923,7 @@ static void exec_where_keys_are(struct conn *c, struct multi *m, struct reply *r
     assert(!m->aborted && b->data_count <= b->count);
     struct join *j = b->count > b->data_count ? join_new(&m->queue) : NULL;
     uint64_t shards = m->keys | m->watched;
-    if (multi__crosses(c, &shards))
+    if (c->worker->hold.on)
         exec_cross(c, m, j, reply);
     else if (shards == 0 || shards == UINT64_C(1) << c->worker->index)
         exec_here(c, m, j, reply);
@@ -1044,12 +942,33 @@ void multi__exec(struct call *call)
     if (!(c->flags & CONN_CLOSING) && m->rests) wait_behind(c);
 }
 
-bool multi__crosses(const struct conn *c, uint64_t *shards_out)
+static bool prepare(struct worker *w, struct conn *c, uint64_t shards)
 {
-    const struct multi *m = multi_of(c);
-    if (!(c->flags & CONN_MULTI) || m->aborted) return false;
-    *shards_out = m->keys | m->watched;
-    return (*shards_out & (*shards_out - 1)) != 0;
+    const char *why;
+    bool here = (shards & ~shard_bit(w->index)) == 0, several = (shards & (shards - 1)) != 0;
+    if (here) return !backpressure__must_wait(w, c);
+    if (!several && !borrow__take_all(w, shards)) {
+        script__drop_right(w); /* the thread of that shard takes it */
+        return !backpressure__must_wait(w, c);
+    }
+    /* It needs no room in mailboxes, but for commands about connections, which rest. */
+    enum cross_ready ready = cross__begin(w, c, shards, multi__writes(c), &why);
+    if (ready == CROSS_REFUSED) multi__refuse_exec(c, why);
+    return ready == CROSS_READY;
+}
+
+bool multi__prepare_exec(struct worker *w, struct conn *c)
+{
+    assert(c->pends_count == 0);
+    struct multi *m = multi_of(c);
+    if (!(c->flags & CONN_MULTI) || m->aborted) return true;
+    if (body_of(&m->queue)->scripts && !script__take_right_soon(w)) {
+        c->skip_batch = w->batch_id; /* others are served; it comes again in the next pass */
+        return false;
+    }
+    if (!(c->flags & CONN_CLOSING) && prepare(w, c, m->keys | m->watched)) return true;
+    script__drop_right(w);
+    return false;
 }
 
 void multi__refuse_exec(struct conn *c, const char *why)
@@ -1070,7 +989,7 @@ static void run_multi(struct call *call)
         reply_error(call->reply, "ERR MULTI calls can not be nested");
         return;
     }
-    struct multi *m = get(c);
+    struct multi *m = multi__state(c);
     struct body head = {.count = 0};
     m->queue.len = 0;
     buf_add(&m->queue, &head, sizeof head);
@@ -1091,73 +1010,6 @@ static void run_discard(struct call *call)
     reply_ok(call->reply);
 }
 
-static void watch_there(struct conn *c, uint32_t shard, uint32_t pend, const struct bytes *keys,
-                        uint32_t count)
-{
-    assert(count > 0 && (multi_of(c)->watched >> shard & 1));
-    size_t bytes = message__args_bytes(keys, count);
-    struct msg_request r = {.kind = MSG_WATCH,
-                            .db = c->session.db,
-                            .argc = count,
-                            .hash = multi_of(c)->watcher,
-                            .pend = pend,
-                            .part = shard,
-                            .block = mem_alloc(MEM_REPLY, bytes),
-                            .block_bytes = bytes};
-    message__write_args(r.block, keys, count);
-    message__send_part(c, shard, &r);
-}
-
-/* The keys of one shard among those of a WATCH, in w->args. */
-static uint32_t keys_of_shard(struct worker *w, const struct call *call, uint32_t shard,
-                              struct bytes *keys)
-{
-    uint32_t n = 0;
-    for (uint32_t i = 1; i < call->argc; i++)
-        if (slot_shard(slot_of_key(call->argv[i]), w->shard.count) == shard)
-            keys[n++] = call->argv[i];
-    return n;
-}
-
-static void run_watch(struct call *call)
-{
-    struct conn *c = call_conn(call);
-    struct worker *w = c->worker;
-    assert(c->pends_count == 0 && !c->in_exec);
-    if (c->flags & CONN_MULTI) {
-        reply_error(call->reply, "ERR WATCH inside MULTI is not allowed");
-        return;
-    }
-    struct multi *m = get(c);
-    if (m->watched == 0) {
-        m->watcher = ++work_of(w)->watchers * SHARDS_MAX + w->index;
-        m->watched_keys = 0;
-    }
-    m->watched_keys += call->argc - 1;
-    struct bytes *keys = arena_alloc(&w->args, call->argc * sizeof *keys);
-    uint64_t shards = 0;
-    for (uint32_t i = 1; i < call->argc; i++)
-        shards |= UINT64_C(1) << slot_shard(slot_of_key(call->argv[i]), w->shard.count);
-    m->watched |= shards;
-    /* Not at one moment: a change after the first has heard of it and before the last has is one all the same. */
-    struct merge *merge = merge__new(SPREAD_ALL_OK, w->shard.count, 0, c->session.proto);
-    merge->left = (uint32_t)__builtin_popcountll(shards);
-    uint32_t pend = conn_pend(c, merge->left, merge);
-    for (uint64_t left = shards; left != 0; left &= left - 1) {
-        uint32_t s = (uint32_t)__builtin_ctzll(left), n = keys_of_shard(w, call, s, keys);
-        if (s != w->index) watch_there(c, s, pend, keys, n);
-    }
-    if (!(shards >> w->index & 1)) return;
-    uint32_t n = keys_of_shard(w, call, w->index, keys);
-    merge__part(c, pend, merge, w->index, watch_here(w, m->watcher, c->session.db, keys, n));
-}
-
-static void run_unwatch(struct call *call)
-{
-    unwatch(call_conn(call));
-    reply_ok(call->reply);
-}
-
 // clang-format off
 #define ROW .acl = ACL_TRANSACTION, .group = "transactions"
 #define FLAGS (CMD_NOSCRIPT | CMD_LOADING | CMD_STALE)
@@ -1166,8 +1018,8 @@ static const struct cmd_spec rows[] = {
     {.name = "DISCARD", .run_conn = run_discard, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_DISCARD, .traits = TRAIT_ENDS_MULTI, .since = "2.0.0", .complexity = "O(N), N the number of queued commands", .summary = "Forgets a transaction and what is watched.", .syntax = ""},
     {.name = "EXEC", .run_conn = multi__exec, .arity = 1, .flags = FLAGS | CMD_SKIP_SLOWLOG | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_EXEC, .traits = TRAIT_RUNS_MULTI | TRAIT_ENDS_MULTI, .since = "1.2.0", .complexity = "Depends on the commands in the transaction", .summary = "Runs the queued commands, unless a watched key changed.", .syntax = ""},
     {.name = "MULTI", .run_conn = run_multi, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .txn = IN_TXN_NESTED, .traits = TRAIT_BEGINS_MULTI | TRAIT_KEEPS_CACHING, .since = "1.2.0", .complexity = "O(1)", .summary = "Begins a transaction: commands are queued until EXEC.", .syntax = ""},
-    {.name = "UNWATCH", .run_conn = run_unwatch, .arity = 1, .flags = QUICK, ROW, .preset = PRESET_SESSION, .proxy = VIA_UNWATCH, .since = "2.2.0", .complexity = "O(1)", .summary = "Forgets what is watched.", .syntax = ""},
-    {.name = "WATCH", .run_conn = run_watch, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .workspace = IN_WS_KEYS, .proxy = VIA_WATCH, .traits = TRAIT_ASKS_SHARDS, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Lets the next EXEC run nothing if one of the keys changes before.", .syntax = "key [key ...]"},
+    {.name = "UNWATCH", .run_conn = watch__run_unwatch, .arity = 1, .flags = QUICK, ROW, .preset = PRESET_SESSION, .proxy = VIA_UNWATCH, .since = "2.2.0", .complexity = "O(1)", .summary = "Forgets what is watched.", .syntax = ""},
+    {.name = "WATCH", .run_conn = watch__run, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .workspace = IN_WS_KEYS, .proxy = VIA_WATCH, .traits = TRAIT_ASKS_SHARDS, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Lets the next EXEC run nothing if one of the keys changes before.", .syntax = "key [key ...]"},
 };
 // clang-format on
 
@@ -1182,15 +1034,21 @@ static bool open_part(struct worker *w)
     return true;
 }
 
+static bool conn_may_move(struct conn *c)
+{
+    return multi_of(c)->watched == 0 && !multi_of(c)->rests;
+}
+
 static bool pending(const struct worker *w)
 {
-    return may_go_on(w) || may_unwatch(w);
+    return may_go_on(w) || watch__may_send(w);
 }
 
 const struct worker_part multi_part = {.state_bytes = sizeof(struct multi_work),
                                        .open = open_part,
                                        .go_on = go_on,
-                                       .pass_end = end_pass,
+                                       .pass_end = watch__end_pass,
                                        .pending = pending,
                                        .conn_closed = conn_closed,
+                                       .conn_may_move = conn_may_move,
                                        .conn_bytes = multi_bytes};

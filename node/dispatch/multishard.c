@@ -815,16 +815,12 @@ static struct multishard *barrier_new(struct worker *w)
 
 bool multishard__is_alone(const struct worker *w, const struct conn *c)
 {
-    assert(workers_are_paused());
-    if (w->txn.alone != NULL && w->txn.alone->conn_id == c->id) return true;
-    for (uint32_t s = 0; s < w->shard.count; s++)
-        if (!sched_is_empty(&node.workers[s]->shard.sched)) return false;
-    return true;
+    return w->txn.alone != NULL && w->txn.alone->conn_id == c->id;
 }
 
 void multishard__make_alone(struct worker *w, struct conn *c)
 {
-    assert(worker_is_self(w) && !w->holds_barrier);
+    assert(worker_is_self(w) && !w->hold.on);
     struct multishard *t = barrier_new(w);
     write_batch__rest(w);
     enum reply_mode mode = c->session.reply_mode;
@@ -862,7 +858,7 @@ static void end_pass(struct worker *w)
         t->work(w, true);
     else if (++w->txn.alone_passes < 2 || has_its_turn_yet(w, t))
         return;
-    assert(!w->holds_barrier);
+    assert(!w->hold.on);
     w->txn.alone = NULL;
     tx_end_barrier(&w->txn.shard, t->tx.parts[w->index]);
 }

@@ -40,10 +40,9 @@ uint32_t multishard__room(const struct conn *c); /* until they are */
 void multishard__adapt_window(struct conn *c,
                               size_t reply_bytes); /* by the size of the last reply */
 
-/* For requests that run on the data of all shards while their threads are paused (cross.c). Is nothing under way
- * anywhere? The others are paused, so their schedulers can be looked at. */
+/* For requests that run on held shards (cross.c). Does c have the locks of all keys? */
 bool multishard__is_alone(const struct worker *w, const struct conn *c);
-/* Else: c is stalled, and its request comes again with everything to itself, until the end of that pass. */
+/* Asks for them: c is stalled, and its request comes again with everything to itself, until the end of that pass. */
 void multishard__make_alone(struct worker *w, struct conn *c);
 
 /* ---- split.c: where the keys of a command lie */
@@ -62,6 +61,7 @@ struct
     uint8_t *shard_of; /* by element */
     uint16_t *slot_of;
     uint64_t *hash_of;             /* NULL: not known */
+    uint64_t shards;               /* bits: those with any */
     uint32_t elements, used, only; /* used: shards with any; only: one of them */
 };
 void split__count(struct worker *w, const struct request *rq, struct deal *d); /* not dealt */

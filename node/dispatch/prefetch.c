@@ -11,7 +11,7 @@ static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
         return NULL;
     uint32_t shard = slot_shard(rq->key.slot, w->shard.count);
     if (likely(shard == w->index)) return w->shard.ks;
-    return borrow__take(w, shard) ? borrow__core(w, shard)->ks : NULL;
+    return dispatch__borrows(w, rq, shard) ? borrow__core(w, shard)->ks : NULL;
 }
 
 /* HGET, SADD, ZSCORE … on big collections: the bucket and the node of the element, in the same way. */

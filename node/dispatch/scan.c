@@ -179,7 +179,7 @@ static bool run_here(struct worker *w, struct conn *c, struct merge *m)
 static bool may_run_here(struct worker *w, const struct conn *c, uint32_t shard)
 {
     struct wait wait = {.mode = SCHED_READ, .conn_id = c->id};
-    if (shard != w->index) return borrow__take(w, shard);
+    if (shard != w->index) return borrow__take(w, shard) && !borrow__core(w, shard)->waits;
     return sched_is_empty(&w->shard.sched) || !wait__must(w, &wait);
 }
 

@@ -1,97 +1,202 @@
-/* Scripts. One runs on the shard of the keys that it declares, beside whatever other shards do. When it wants a key of another
- * shard, declared or not, and whatever it has done before, all other shards are paused there and then (widen), and it
- * goes on with all of them, as one transaction of all logs:
+/* Scripts run side by side. Each holds the shards of its declared keys, and takes another shard when it turns out to want a key
+ * there: it roams. It runs on the worker of its connection, or on the thread of its one shard if that thread is at work.
  *
- *   its own shard    nobody has seen what it did there, as its thread is in it
- *   other shards     stand at the begin of a pass, so what they did comes before the script. Transactions under way that
- *                    have run nothing come behind it; those that have begun to run are waited for: none of them has a
- *                    part on the script's own shard, where nothing was under way when it began
- *
- * Two scripts that want each other's shards would wait for each other: so one script at a time runs in this way in a node
- * (as in Redis any). Who waits for it pauses for others, and one that pauses others gives way to it (barrier.h). */
+ * Two scripts that have written and want each other's shards could neither go on nor be undone. So a script needs the node's one
+ * right to roam before it writes or waits for a shard, unless it holds all shards or its text shows that it keeps to its declared
+ * keys. Up to then it can be run again, which happens when it is in the way of another thread while it waits for the right. */
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
-#include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
+#include "node/push.h"
 #include "node/text.h"
 
-bool script__try_begin(void)
+#define SOON_SPINS 1000u
+
+static struct {
+    _Alignas(64) atomic_bool taken;
+} right;
+
+/* ---- the right to roam */
+
+static bool try_right(struct worker *w)
 {
-    return node.shards == 1 || !atomic_exchange_explicit(&node.script, true, memory_order_acquire);
+    if (w->script.has_right || node.shards == 1) return true;
+    if (atomic_load_explicit(&right.taken, memory_order_relaxed) ||
+        atomic_exchange_explicit(&right.taken, true, memory_order_acquire))
+        return false;
+    w->script.has_right = true;
+    w->script.since_ticks = clock_ticks();
+    return true;
 }
 
-void script__begin(struct worker *w)
+void script__drop_right(struct worker *w)
 {
-    assert(worker_is_held(w) && !w->widened);
-    uint32_t spins = 0;
-    if (likely(script__try_begin())) return;
-    borrow__give_back(w);
-    do
-        barrier_idle(w, &spins);
-    while (!script__try_begin());
+    if (!w->script.has_right) return;
+    w->script.has_right = false;
+    atomic_store_explicit(&right.taken, false, memory_order_release);
+    stat_bump(&w->script.right_ticks, clock_ticks() - w->script.since_ticks);
 }
 
-bool script__begin_soon(struct worker *w)
+void script__take_right(struct worker *w)
 {
-    assert(worker_is_held(w) && !w->widened);
-    uint32_t spins = 0;
-    if (likely(script__try_begin())) return true;
-    borrow__give_back(w);
-    while (spins < 1000) {
-        barrier_idle(w, &spins);
-        if (script__try_begin()) return true;
+    for (uint32_t spins = 0; !try_right(w);)
+        hold_idle(w, &spins);
+}
+
+bool script__take_right_soon(struct worker *w)
+{
+    for (uint32_t spins = 0; !try_right(w); hold_idle(w, &spins))
+        if (spins == SOON_SPINS) return false;
+    return true;
+}
+
+/* In the middle of a script. False: it is in the way, or has waited long. */
+static bool take_right_inside(struct worker *w, bool may_repeat)
+{
+    assert(!w->script.again);
+    for (uint32_t spins = 0; !try_right(w); reactor_pause(&spins)) {
+        if (spins < REACTOR_PAUSES_AWAKE && !hold_is_contested(w)) continue;
+        w->script.again = may_repeat;
+        stat_bump(&w->script.restarts, may_repeat);
+        return false;
     }
-    return false;
+    return true;
 }
 
-bool script__end(struct worker *w)
+/* ---- what a running script asks for */
+
+/* In a sandbox of TXN a script may use its declared keys only. */
+static bool script_commits(struct shard *s)
 {
-    assert(node.shards == 1 || atomic_load_explicit(&node.script, memory_order_relaxed));
-    bool widened = w->widened;
+    struct worker *w = worker_self();
+    return s->origin != NULL || worker_holds(w) == shards_all() || take_right_inside(w, true);
+}
+
+static bool script_widen(struct shard *s, uint64_t shards, bool may_repeat)
+{
+    struct worker *w = worker_self();
+    assert(s->origin == NULL && worker_is_held(node.workers[s->index]));
+    if (!hold_try_more(w, shards)) {
+        if (!take_right_inside(w, may_repeat)) return false;
+        hold_more(w, shards);
+    }
+    if (s->run.cross == NULL) {
+        cross__begin_inside(w, s);
+        w->script.widened = true;
+    }
+    cross_add(&w->cross, shards);
+    return true;
+}
+
+/* ---- around a script that begins on one shard */
+
+static void end_widened(struct worker *w, struct gate *gate_out)
+{
+    assert(w->hold.on && w->cross.inside && w->cross.in_tx);
+    w->script.widened = false;
+    cross__tx_end(w);
+    cross__end(w, w->cross.mask, gate_out);
+    (void)slab_use(w->shard.slab); /* it may have been another's shard */
+}
+
+bool script__end_here(struct worker *w)
+{
+    struct gate covered_by_home;
+    bool widened = w->script.widened;
     if (unlikely(widened)) {
-        struct gate all; /* but its reply waits for one of them */
-        assert(workers_are_paused() && w->cross.in_tx);
-        w->widened = false;
-        cross_tx_end(&w->cross);
-        cross__end(w, w->cross.mask, &all);
-        (void)slab_use(w->shard.slab); /* it may have been another's shard */
+        end_widened(w, &covered_by_home);
+        borrow__give_back(w);
     }
-    if (node.shards > 1) atomic_store_explicit(&node.script, false, memory_order_release);
+    script__drop_right(w);
     return widened;
 }
 
-static bool one_has_begun(void)
+/* MONITOR would show the commands of a script twice if it ran again. */
+static bool is_monitored(void)
 {
-    assert(workers_are_paused());
-    for (uint32_t i = 0; i < node.shards; i++)
-        if (tx_has_begun(&node.workers[i]->shard.sched)) return true;
-    return false;
+    return atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0;
 }
 
-static void script_widen(struct shard *s)
+static bool runs_again(struct worker *w)
 {
-    assert(worker_is_held(node.workers[s->index]));
-    struct worker *w = worker_self();
-    uint64_t txid = node_txid(w);
-    if (s->run.cross != NULL) { /* they are paused already */
-        assert(workers_are_paused());
-        cross_widen(&w->cross, txid);
+    bool again = w->script.again;
+    w->script.again = false;
+    return again;
+}
+
+void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply)
+{
+    assert(!w->script.again && !w->script.widened);
+    if (unlikely(is_monitored())) script__take_right(w);
+    for (;;) {
+        shard_run(&w->shard, rq, reply);
+        if (script__end_here(w)) w->shard.gate_lsn = shard_gate(&w->shard);
+        if (likely(!runs_again(w))) return;
+        script__take_right(w);
+    }
+}
+
+static void run_in_place(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+{
+    assert(sched_is_empty(&w->shard.sched) && !w->script.again);
+    struct worker *owner = node.workers[shard];
+    struct gate gate;
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    gate.shards = 0;
+    if (owner == w)
+        shard_run(&w->shard, rq, &reply);
+    else
+        borrow__run(w, shard, rq, &reply);
+    bool published = owner != w && push_waits(owner);
+    if (unlikely(w->script.widened))
+        end_widened(w, &gate);
+    else if (owner != w)
+        gate_add(&gate, &owner->shard);
+    else if (unlikely(w->shard.gate_lsn > c->gate_lsn))
+        c->gate_lsn = w->shard.gate_lsn;
+    if (unlikely(reply.errored))
+        shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
+    if (likely(!w->script.again)) gate_reply(c, &gate, &reply, start);
+    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
+    /* Its messages go before those that the connection publishes next. */
+    if (unlikely(published) || (w->borrowed != 0 && !borrow__keep(w))) borrow__give_back(w);
+}
+
+/* A thread in a script cannot run its parts of transactions, which a roaming script may have to wait for. So its own shard must
+ * be free of key locks. */
+static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
+{
+    uint32_t shard = shards == 0 ? w->index : (uint32_t)__builtin_ctzll(shards);
+    bool quiet = sched_is_empty(&w->shard.sched);
+    if ((shards & (shards - 1)) != 0 || (shard == w->index && unlikely(!quiet)))
+        cross__dispatch(w, c, rq, shards | shard_bit(shard));
+    else if (shard == w->index || (quiet && !push_waits(w) && dispatch__borrows(w, rq, shard)))
+        run_in_place(w, c, rq, shard);
+    else
+        dispatch__run_there(w, c, rq, shard);
+}
+
+void script__place(struct worker *w, struct conn *c, struct request *rq)
+{
+    uint64_t shards = node.shards == 1 ? 1 : dispatch__shards_of(w, rq);
+    if (unlikely(c->pends_count > 0) && shards == 0) { /* it may want any key */
+        dispatch__stall(w, c, CONN_WAIT_ORDER);
         return;
     }
-    assert(!w->widened);
-    write_batch__rest(w);
-    barrier_begin_inside(w);
-    for (uint32_t turn = 0; one_has_begun(); turn++) {
-        barrier_pause_inside(w, turn);
-        barrier_begin_inside(w);
+    rq->key.db = c->session.db;
+    rq->access = c->session.access;
+    for (bool first = !is_monitored();; first = false) {
+        if (unlikely(!first) && !script__take_right_soon(w)) {
+            c->skip_batch = w->batch_id; /* others are served; it comes again in the next pass */
+            return;
+        }
+        if (likely(!(c->flags & CONN_CLOSING))) place(w, c, rq, shards);
+        script__drop_right(w);
+        if (likely(!runs_again(w))) return;
     }
-    cross__begin_on(w, s);
-    w->cross.in_tx = true;
-    cross_widen(&w->cross, txid);
-    shard_tx_mark(s); /* its reply waits for what it sees on all shards */
-    w->widened = true;
 }
 
 /* Commands of the node's that look at no connection. */
@@ -109,6 +214,8 @@ struct script_host script_host = {.find = commands_find,
                                   .refuse = admit_call,
                                   .run_spread = multi_run_spread,
                                   .widen = script_widen,
+                                  .commits = script_commits,
+                                  .set_busy = busy_set,
                                   .run_here = script_run_here,
                                   .listen = busy_listen,
                                   .stops = busy_stops,

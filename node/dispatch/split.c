@@ -13,6 +13,7 @@ void split__count(struct worker *w, const struct request *rq, struct deal *d)
     d->slot_of = arena_alloc(&w->args, d->elements * sizeof *d->slot_of);
     d->hash_of = NULL;
     d->used = 0;
+    d->shards = 0;
     memset(d->keys, 0, w->shard.count * sizeof *d->keys);
     memset(d->argc, 0, w->shard.count * sizeof *d->argc);
     for (uint32_t e = 0; e < d->elements; e++) {
@@ -21,6 +22,7 @@ void split__count(struct worker *w, const struct request *rq, struct deal *d)
         d->shard_of[e] = (uint8_t)s;
         d->used += d->keys[s] == 0;
         d->only = s;
+        d->shards |= shard_bit(s);
         d->keys[s]++;
     }
 }
@@ -70,6 +72,14 @@ static struct multishard_plan plan_of(const struct worker *w, const struct conn 
                                     .merge = m};
 }
 
+/* With more arguments the threads of the shards are done sooner side by side. */
+#define IN_PLACE_ARGS_MAX 256u
+
+static bool runs_in_place(struct worker *w, const struct request *rq, const struct deal *d)
+{
+    return rq->argc <= IN_PLACE_ARGS_MAX && borrow__take_all(w, d->shards);
+}
+
 bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t *shard_out)
 {
     assert_slow(c->gathers_count <= c->txns);
@@ -89,22 +99,22 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }
-    bool borrowed = !in_order && borrow__take_all(w, rq, d.keys);
-    if (!borrowed && reads && c->txns == c->gathers_count) {
+    if (c->pends_count == 0 && runs_in_place(w, rq, &d)) {
+        cross__dispatch(w, c, rq, d.shards);
+        return true;
+    }
+    if (reads && c->txns == c->gathers_count) {
         gather__start(w, c, rq, &d, true);
         return true;
     }
     deal_elements(w, rq, &d);
     if (c->txns > 0 && meets_own(w, c, &d)) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
-    } else if (!borrowed && reads) {
+    } else if (reads) {
         gather__start(w, c, rq, &d, false);
     } else {
         struct multishard_plan plan = plan_of(w, c, rq, &d);
-        if (borrowed)
-            borrow__run_all(w, c, &plan);
-        else
-            multishard__start(w, c, &plan);
+        multishard__start(w, c, &plan);
     }
     return true;
 }

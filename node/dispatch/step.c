@@ -1,5 +1,5 @@
 /* A step on one shard runs where a command of that shard would: here, on the borrowed shard, or on that shard's thread. A step on
- * several runs here while the others are paused. */
+ * several runs here while they are held. */
 #include "node/dispatch/step.h"
 
 #include "node/dispatch/borrow.h"
@@ -42,10 +42,10 @@ static void run_in_place(struct conn *c, struct step *s, struct worker *owner)
     struct reply reply = conn__reply_begin(c, &start);
     finish(s, &reply);
     gate_reply(c, &hold, &reply, start);
-    if (hold.shards != 0) borrow__give_back(w);
+    if (w->borrowed != 0 && !borrow__keep(w)) borrow__give_back(w);
 }
 
-static bool run_paused(struct conn *c, struct step *s)
+static bool run_held(struct conn *c, struct step *s)
 {
     struct worker *w = c->worker;
     struct gate hold = {.shards = 0};
@@ -106,7 +106,7 @@ static void join(struct call *call, void *arg, const struct bytes *parts, uint32
 
 static bool send(struct conn *c, const struct cmd_spec *spec, struct step *s, uint32_t shard)
 {
-    assert(!s->pauses && s->shards == UINT64_C(1) << shard);
+    assert(!s->here && s->shards == UINT64_C(1) << shard);
     struct worker *w = c->worker;
     borrow__give_back(w);
     if (backpressure__must_wait(w, c)) return false;
@@ -128,7 +128,7 @@ bool step_start(struct conn *c, const struct cmd_spec *spec, struct step *s)
         backpressure__stall(w, c, ROOM_LOG);
         return false;
     }
-    if (s->pauses || (s->shards & (s->shards - 1)) != 0) return run_paused(c, s);
+    if (s->here || (s->shards & (s->shards - 1)) != 0) return run_held(c, s);
     if (shard == w->index ? !sched_is_empty(&w->shard.sched) : !borrow__take(w, shard))
         return send(c, spec, s, shard);
     run_in_place(c, s, node.workers[shard]);

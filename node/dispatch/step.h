@@ -7,7 +7,7 @@
 struct step {
     uint64_t shards; /* not none */
     bool writes;
-    bool pauses; /* the others are paused even if it has one shard */
+    bool here; /* it runs on the connection's thread even if its one shard is at work */
     /* On any thread, whose worker is w. */
     void (*run)(struct step *s, struct worker *w, struct reply *reply);
     /* Before it waits or travels: it copies what it has borrowed from the request. */

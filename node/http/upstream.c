@@ -87,8 +87,10 @@ const struct worker_part http_part = {.state_bytes = sizeof(struct inbox),
 static struct worker *next_worker(void)
 {
     static _Atomic uint32_t turn;
-    uint32_t index = atomic_fetch_add(&turn, 1) % node.shards;
-    return node.workers[(index + busy_holds(node.workers[index])) % node.shards];
+    uint32_t index = atomic_fetch_add(&turn, 1) % atomic_load(&node.active);
+    for (uint32_t i = 1; i < node.shards && worker_is_held_up(node.workers[index]); i++)
+        index = (index + 1) % node.shards;
+    return node.workers[index];
 }
 
 enum http_admission http__connect(struct exchange *x)

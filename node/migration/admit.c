@@ -203,7 +203,7 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
     struct buf names = {.tag = MEM_CONN};
     k.names = &names;
     add_keys(NULL, rq, &k);
-    bool here = (shard == w->index || (w->borrowed >> shard & 1) || w->widened) &&
+    bool here = worker_is_held(node.workers[shard]) &&
                 migration__count_missing(&node.workers[shard]->shard, buf_bytes(&names)) == 0;
     buf_free(&names);
     return here ? NULL : "Script attempted to access a non local key in a cluster node";

@@ -276,6 +276,15 @@ static void conn_closed(struct conn *c)
     if (!client->is_active) mem_free(MEM_CONN, client, sizeof *client);
 }
 
+static bool conn_may_move(struct conn *c)
+{
+    const struct client *client = c->part[CONN_PART(offload)];
+    if (client->is_active) return false;
+    conn_closed(c);
+    c->flags &= ~(uint32_t)CONN_LOADED;
+    return true;
+}
+
 /* Another shard may have made the room; the next pass looks, and arms the timer again. */
 static void on_recheck(struct timer *t)
 {
@@ -308,4 +317,5 @@ const struct worker_part offload_part = {.state_bytes = sizeof(struct offload),
                                          .pass_end = pass_end,
                                          .pending = pending,
                                          .conn_closed = conn_closed,
+                                         .conn_may_move = conn_may_move,
                                          .admit[ADMIT_OFFLOAD] = admit};

@@ -392,5 +392,21 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part load_part = {
-    .init = init, .run_tool = run_tool, .load = load_node, .load_shard = load_shard};
+/* With other shards a member of a cluster loses its position in its group's stream, which a failover goes by. So that never
+ * happens merely because the machine or the default has changed. */
+static void choose_shards(struct io *io)
+{
+    if (config.shards != 0 || !config.cluster_enabled) return;
+    uint32_t logs = journal_dir_logs(io, node_journal_opts(false).dir);
+    if (logs == 0 || logs == node.shards) return;
+    log_notice("start",
+               "this member keeps the %u shard%s of its data; set `shards %u` to use all CPUs",
+               logs, logs == 1 ? "" : "s", node.shards);
+    node.shards = logs;
+}
+
+const struct worker_part load_part = {.choose_shards = choose_shards,
+                                      .init = init,
+                                      .run_tool = run_tool,
+                                      .load = load_node,
+                                      .load_shard = load_shard};

@@ -11,7 +11,6 @@ struct monitors {     /* of a worker */
     struct idset who; /* connections that listen: id → index */
     struct buf lines; /* of this pass */
 };
-static _Atomic uint64_t listening; /* bits: workers with some */
 
 static struct monitors *monitors_of(const struct worker *w)
 {
@@ -20,7 +19,7 @@ static struct monitors *monitors_of(const struct worker *w)
 
 static bool monitor_on(void)
 {
-    return unlikely(atomic_load_explicit(&listening, memory_order_relaxed) != 0);
+    return unlikely(atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0);
 }
 
 /* ---- a line */
@@ -93,7 +92,7 @@ static void end_pass(struct worker *w)
 {
     struct buf *lines = &monitors_of(w)->lines;
     if (likely(lines->len == 0)) return;
-    uint64_t to = atomic_load_explicit(&listening, memory_order_relaxed);
+    uint64_t to = atomic_load_explicit(&node.monitors, memory_order_relaxed);
     for (; to != 0; to &= to - 1)
         worker_tell(w, (uint32_t)__builtin_ctzll(to), hear, buf_bytes(lines));
     lines->len = 0;
@@ -111,7 +110,8 @@ static void monitor_leave(struct conn *c)
 {
     struct idset *who = &monitors_of(c->worker)->who;
     if (!idset_drop(who, c->id) || who->count > 0) return;
-    atomic_fetch_and_explicit(&listening, ~(UINT64_C(1) << c->worker->index), memory_order_relaxed);
+    atomic_fetch_and_explicit(&node.monitors, ~(UINT64_C(1) << c->worker->index),
+                              memory_order_relaxed);
 }
 
 static void begin_part(struct worker *w, void *arg, struct buf *out)
@@ -133,7 +133,8 @@ static void run_monitor(struct call *c)
         return;
     }
     (void)idset_add(&monitors_of(conn->worker)->who, conn->id, conn->index);
-    atomic_fetch_or_explicit(&listening, UINT64_C(1) << conn->worker->index, memory_order_relaxed);
+    atomic_fetch_or_explicit(&node.monitors, UINT64_C(1) << conn->worker->index,
+                             memory_order_relaxed);
     worker_everywhere(c, begin_part, everywhere_reply_ok, NULL);
 }
 

@@ -163,6 +163,7 @@ static void find_one(struct conn *c, void *ctx)
 {
     struct for_conn *to = ctx;
     if (c->id == to->id) {
+        c->pinned = true;
         to->index = c->index;
         to->home = (uint16_t)c->worker->index;
     }

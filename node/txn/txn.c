@@ -385,12 +385,12 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
     if (rule == IN_TXN_KEYS || rule == IN_TXN_PUSH) {
         step = (struct step){.run = rule == IN_TXN_KEYS ? command_step : push_step,
                              .shards = dispatch__shards_of(t->worker, rq)};
-        step.pauses = rq->spec->spread == SPREAD_SCRIPT; /* one script at a time in a node */
+        step.here = rq->spec->spread == SPREAD_SCRIPT; /* txn_refuses_call() needs the connection */
     } else if (rule != IN_TXN_MESSAGE) {
         if (!watch(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
         step = (struct step){
-            .run = listing_step, .shards = UINT64_MAX >> (64 - node.shards), .pauses = true};
+            .run = listing_step, .shards = UINT64_MAX >> (64 - node.shards), .here = true};
     }
     start(t, rq, step);
     return false;

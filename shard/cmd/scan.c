@@ -231,7 +231,8 @@ static bool flush_options(struct exec *x)
 /* A tap, or a reader of all logs, hears of it from every shard: one shard may speak for the others. */
 static bool is_told(const struct exec *x, uint64_t keys)
 {
-    return keys > 0 || x->shard->taps.first != NULL || x->shard->tx.txid != 0;
+    return keys > 0 || x->shard->taps.first != NULL || x->shard->tx.txid != 0 ||
+           x->shard->tx.shared;
 }
 
 static void run_flushdb(struct exec *x)

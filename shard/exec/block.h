@@ -65,11 +65,11 @@ MUST_CHECK bool shard_wait(struct shard *s, struct waiter_part *p, const struct 
 void shard_unwait(struct shard *s, struct waiter_part *p);
 /* Serves those who wait for keys that became ready: after each command that was run on this shard, or after the
  * last one of EXEC. Each one is told by c->on_served. A key that cannot be served in this step is kept from everybody
- * else (serve.c) and seen to by shard_serve_kept(): when shard_serves_later(), on the thread of the shard; while the others
- * are paused (serves_cross), if shard_serves_apart(). */
+ * else (serve.c) and seen to by shard_serve_kept(): when shard_serves_later(), on the thread of the shard, which also
+ * holds the shards that shard_serves_apart() names (serves_cross). */
 void shard_serve_waiters(struct shard *s);
 void shard_serve_kept(struct shard *s);
-bool shard_serves_apart(const struct shard *s);
+uint64_t shard_serves_apart(const struct shard *s);
 static inline bool shard_serves_later(const struct shard *s)
 {
     return unlikely(s->serving.keys != NULL) &&

@@ -4,15 +4,25 @@
  * (exec_build_for), and a record that would move to another shard (RENAME copies it). Logs are named by the
  * slot of the key told, so units may come in any order.
  *
- * What another thread sees of it is ordered by the barrier: a pause lies between a release of its own and an acquire. */
+ * The run tokens order what other threads see of it. */
 #include "shard/exec/cross.h"
 
 #include "shard/exec/block.h"
 #include "shard/exec/exec_priv.h"
 
+#define EACH_OF(sh, s, mask)                                                                       \
+    for (uint64_t left_ = (mask); left_ != 0; left_ &= left_ - 1)                                  \
+        for (struct shard *sh = (s)->shard[__builtin_ctzll(left_)]; sh != NULL; sh = NULL)
+
+static uint64_t bit_of(const struct shard *sh)
+{
+    return UINT64_C(1) << sh->index;
+}
+
 static int64_t time_on(const struct cross *s, const struct shard *sh)
 {
-    return sh == s->home ? s->home_ms : s->others_ms;
+    if (sh == s->home) return s->home_ms;
+    return s->added >> sh->index & 1 ? sh->run.now_ms : s->others_ms;
 }
 
 struct shard *exec__core_of(const struct exec *x, uint16_t slot)
@@ -24,6 +34,7 @@ void exec__switch_shard(struct exec *x, uint16_t slot)
 {
     struct shard *s = exec__core_of(x, slot);
     if (s == x->shard) return;
+    assert_slow(s->origin != NULL || (x->cross->held & bit_of(s)));
     x->shard = s;
     x->ks = s->ks;
     x->now_ms = time_on(x->cross, s);
@@ -51,19 +62,28 @@ static void raise_time(struct shard *s, int64_t now_ms)
 void cross_begin(struct cross *s)
 {
     struct exec *x = &s->home->run;
-    s->in_tx = false;
+    s->in_tx = s->binds_home = false;
+    s->held = s->mask | bit_of(s->home);
+    s->added = s->open_txid = 0;
     s->home_ms = s->others_ms = x->now_ms;
-    for (uint32_t i = 0; i < s->count; i++) {
-        struct shard *sh = s->shard[i];
-        if (sh == s->home) continue;
+    EACH_OF (sh, s, s->held & ~bit_of(s->home)) {
+        raise_time(sh, sh->run.now_ms);
         shard_pass_begin(sh);
         /* No shard's time goes back by what ran here. */
         if (sh->run.now_ms > s->others_ms) s->others_ms = sh->run.now_ms;
     }
     if (!s->inside) s->home_ms = s->others_ms;
-    for (uint32_t i = 0; i < s->count; i++)
-        if (s->shard[i] != s->home || !s->inside) raise_time(s->shard[i], s->others_ms);
+    EACH_OF (sh, s, s->held)
+        if (sh != s->home || !s->inside) raise_time(sh, s->others_ms);
     x->cross = s;
+}
+
+void cross_make_room(struct cross *s)
+{
+    s->home->run.cross = NULL;
+    EACH_OF (sh, s, s->mask)
+        if (unlikely(sh->pressure == PRESSURE_EVICTS)) (void)shard_make_room(sh);
+    s->home->run.cross = s;
 }
 
 static void go_home(struct cross *s)
@@ -100,42 +120,87 @@ void cross_tx_begin(struct cross *s, uint64_t txid)
     s->in_tx = true;
 }
 
-static bool has_logged(const struct cross *s)
+static void open_groups(struct cross *s, uint64_t shards)
 {
-    bool logged = false;
-    for (uint64_t left = s->mask; left != 0; left &= left - 1)
-        logged |= shard_tx_has_logged(s->shard[__builtin_ctzll(left)]);
+    EACH_OF (sh, s, shards) {
+        if (!sh->tx.open) shard_tx_begin(sh, 0, 0);
+        assert(sh->tx.txid == 0);
+        sh->tx.shared = true;
+    }
+}
+
+void cross_tx_begin_open(struct cross *s, uint64_t txid)
+{
+    assert(!s->in_tx && txid != 0);
+    open_groups(s, s->mask | bit_of(s->home));
+    s->open_txid = txid;
+    s->in_tx = true;
+}
+
+void cross_add(struct cross *s, uint64_t shards)
+{
+    assert(!s->in_tx || s->open_txid != 0);
+    EACH_OF (sh, s, shards & ~s->held) {
+        raise_time(sh, sh->run.now_ms > s->others_ms ? sh->run.now_ms : s->others_ms);
+        shard_pass_begin(sh);
+        s->added |= bit_of(sh);
+    }
+    if (s->in_tx) open_groups(s, shards & ~s->mask);
+    s->held |= shards;
+    s->mask |= shards;
+}
+
+static uint64_t have_logged(const struct cross *s, uint64_t shards)
+{
+    uint64_t logged = 0;
+    EACH_OF (sh, s, shards)
+        if (shard_tx_has_logged(sh)) logged |= bit_of(sh);
     return logged;
 }
 
-void cross_widen(struct cross *s, uint64_t txid)
+/* A crash or a failover could still take away something that can be read on this shard. */
+static bool may_lose(const struct shard *sh)
 {
-    uint64_t all = UINT64_MAX >> (64 - s->count);
-    bool logged = s->in_tx && has_logged(s);
-    for (uint32_t i = 0; i < s->count && s->in_tx; i++) {
-        struct shard *sh = s->shard[i];
-        if (sh->tx.open && logged)
-            shard_tx_mark(sh); /* what others logged names its part of what was begun */
-        if (sh->tx.open)
-            shard_tx_widen(sh, txid, all);
-        else
-            shard_tx_begin(sh, txid, all);
+    if (sh->taps.first != NULL) return true;
+    return sh->journal != NULL &&
+           (sh->tail.unfinished || journal_safe_lsn(sh->journal) < journal_lsn(sh->journal));
+}
+
+/* Each part gets a marker that names the transaction, which binds the whole of its group. */
+static void end_open(struct cross *s)
+{
+    uint64_t open = s->mask | bit_of(s->home), parts = have_logged(s, open);
+    if (parts != 0 || s->binds_home) {
+        EACH_OF (sh, s, s->mask)
+            if (may_lose(sh)) parts |= bit_of(sh);
     }
-    s->mask = all;
+    if (parts != 0 && s->binds_home) parts |= bit_of(s->home);
+    EACH_OF (sh, s, open) {
+        if (!(parts & bit_of(sh))) {
+            shard_tx_cancel(sh);
+            continue;
+        }
+        if (parts != bit_of(sh)) shard_tx_widen(sh, s->open_txid, parts);
+        shard_tx_end(sh);
+    }
+    s->open_txid = 0;
 }
 
 /* If no shard has logged anything there is no transaction: no part of it is marked anywhere. */
 void cross_tx_end(struct cross *s)
 {
-    bool logged = has_logged(s);
-    for (uint64_t left = s->mask; left != 0; left &= left - 1) {
-        struct shard *sh = s->shard[__builtin_ctzll(left)];
+    s->in_tx = false;
+    if (s->open_txid != 0) {
+        end_open(s);
+        return;
+    }
+    bool logged = have_logged(s, s->mask) != 0;
+    EACH_OF (sh, s, s->mask) {
         if (logged)
             shard_tx_end(sh);
         else
             shard_tx_cancel(sh);
     }
-    s->in_tx = false;
 }
 
 void cross_run(struct cross *s, const struct request *rq, struct reply *reply)
@@ -188,10 +253,10 @@ void cross_serve(struct cross *s)
     bool again = true;
     while (again) {
         again = false;
-        for (uint32_t i = 0; i < s->count; i++) {
-            if (!shard_has_ready(s->shard[i])) continue;
-            serve_on(s, s->shard[i], shard_serve_waiters);
-            again |= !shard_has_ready(s->shard[i]); /* else its log takes nothing */
+        EACH_OF (sh, s, s->held) {
+            if (!shard_has_ready(sh)) continue;
+            serve_on(s, sh, shard_serve_waiters);
+            again |= !shard_has_ready(sh); /* else its log takes nothing */
         }
     }
 }

@@ -318,26 +318,28 @@ void exec_keys_begin(struct exec_keys *k, uint32_t first, uint32_t step)
 }
 
 /* Their slots were asked for. */
-static void load_keys(const struct keyspace *ks, const struct db_key *key, uint32_t n, bool writes)
+static void load_keys(const struct keyspace *const *ks, const struct db_key *key, uint32_t n,
+                      bool writes)
 {
     uint32_t late[EXEC_KEYS_AHEAD], more = 0;
     for (uint32_t i = 0; i < n; i++) {
-        db_prefetch_bucket(ks, &key[i]);
-        if (writes) db_prefetch_counters(ks, &key[i]);
+        db_prefetch_bucket(ks[i], &key[i]);
+        if (writes) db_prefetch_counters(ks[i], &key[i]);
     }
     for (uint32_t i = 0; i < n; i++)
-        if (db_prefetch_record(ks, &key[i])) late[more++] = i;
+        if (db_prefetch_record(ks[i], &key[i])) late[more++] = i;
     for (uint32_t i = 0; i < more; i++)
-        db_prefetch_overflow(ks, &key[late[i]]);
+        db_prefetch_overflow(ks[late[i]], &key[late[i]]);
 }
 
 void exec_load(const struct keyspace *ks, const struct db_key *keys, uint32_t count, bool writes)
 {
+    const struct keyspace *of[EXEC_KEYS_AHEAD];
     for (; count > 0;) {
         uint32_t n = count < EXEC_KEYS_AHEAD ? count : EXEC_KEYS_AHEAD;
         for (uint32_t i = 0; i < n; i++)
-            db_prefetch_slot(ks, &keys[i]);
-        load_keys(ks, keys, n, writes);
+            db_prefetch_slot(of[i] = ks, &keys[i]);
+        load_keys(of, keys, n, writes);
         keys += n;
         count -= n;
     }
@@ -357,14 +359,17 @@ static struct db_key key_at(const struct exec *x, uint32_t arg)
 static void keys_ahead(const struct exec *x, struct exec_keys *k)
 {
     bool loaded = x->known != NULL && x->known->loaded;
+    const struct keyspace *of[EXEC_KEYS_AHEAD];
     k->at = k->known = 0;
     for (uint32_t i = k->next; i < x->argc && k->known < EXEC_KEYS_AHEAD; i += k->step) {
-        struct db_key *key = &k->ahead[k->known++];
+        struct db_key *key = &k->ahead[k->known];
         *key = key_at(x, i);
-        if (!loaded) db_prefetch_slot(x->ks, key);
+        of[k->known] = x->cross == NULL ? x->ks : exec__core_of(x, key->slot)->ks;
+        if (!loaded) db_prefetch_slot(of[k->known], key);
+        k->known++;
     }
-    if (k->known > 1 && !loaded && x->cross == NULL) /* a lone key came loaded */
-        load_keys(x->ks, k->ahead, k->known, x->spec->flags & CMD_WRITE);
+    if (k->known > 1 && !loaded) /* a lone key came loaded */
+        load_keys(of, k->ahead, k->known, x->spec->flags & CMD_WRITE);
 }
 
 bool exec_keys_next(struct exec *x, struct exec_keys *k)

@@ -76,14 +76,9 @@ void shard_tx_widen(struct shard *s, uint64_t txid, uint64_t shards_mask)
     s->tx.since_lsn = position(s);
 }
 
-void shard_tx_mark(struct shard *s)
-{
-    if (shard_has_effects(s) && lacks_part(s)) mark_more(s);
-}
-
 void shard_tx_end(struct shard *s)
 {
-    s->tx.admitted = false;
+    s->tx.admitted = s->tx.shared = false;
     if (!s->tx.open) return;
     if (lacks_part(s)) mark_more(s);
     shard__group_end(s);
@@ -101,7 +96,7 @@ bool shard_tx_has_logged(const struct shard *s)
 
 void shard_tx_cancel(struct shard *s)
 {
-    s->tx.admitted = false;
+    s->tx.admitted = s->tx.shared = false;
     if (!s->tx.open) return;
     assert(!shard_tx_has_logged(s));
     shard__group_end(s);

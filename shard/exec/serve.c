@@ -2,7 +2,7 @@
  * comes between. Three things put it off:
  *
  *   a transaction has spoken for a key that would be changed (also: the very command that made it holds it)
- *   the command changes a key of another shard too (BLMOVE): it runs while all shards are paused
+ *   the command changes a key of another shard too (BLMOVE): it runs while both shards are held
  *   the log takes nothing
  *
  * In the first two cases the key is kept from everybody else (sched_serve) until it is done; the target of a move, if it is
@@ -25,16 +25,21 @@ struct serving { /* a ready key that has to wait */
     struct serving *next;
     struct wait_key *key;
     struct kept *source, *target; /* target: of the command whose turn it is */
-    bool apart;                   /* that one wants all shards to pause */
+    uint64_t apart;               /* the bit of another shard that this command must hold */
 };
 
 /* ---- intents */
+
+static bool holds_too(const struct shard *s, uint32_t other)
+{
+    return s->serves_cross != NULL && (s->serves_cross->held >> other & 1);
+}
 
 static void let_go(struct shard *home, struct kept *k)
 {
     if (k == NULL) return;
     struct shard *at = k->at;
-    if (at != home && home->serves_cross == NULL) {
+    if (at != home && !holds_too(home, at->index)) {
         inbox_add(&at->serving.let_go, &k->link); /* it may be gone now */
         reactor_wake(&at->reactor);
         return;
@@ -156,10 +161,10 @@ static struct serving *keep_source(struct shard *sh, struct wait_key *key, uint6
     return s;
 }
 
-/* It is served when all shards are paused. */
-static void keep_apart(struct shard *s, struct wait_key *key, uint64_t hash)
+/* It is served when the shard of its target is held too. */
+static void keep_apart(struct shard *s, struct wait_key *key, uint64_t hash, uint32_t target)
 {
-    keep_source(s, key, hash)->apart = true;
+    keep_source(s, key, hash)->apart = UINT64_C(1) << target;
     shard__serve_again(s);
 }
 
@@ -237,8 +242,8 @@ static enum served move(struct shard *s, struct wait_key *k, const struct db_key
         (void)serve(s, p, 1, key);
         return SERVED;
     }
-    if (s->serves_cross == NULL) {
-        keep_apart(s, k, key->hash);
+    if (!holds_too(s, shard)) {
+        keep_apart(s, k, key->hash, shard);
         return KEPT;
     }
     struct shard *at = s->serves_cross->shard[shard];
@@ -310,18 +315,19 @@ void shard_serve_kept(struct shard *sh)
     struct serving *s = sh->serving.keys;
     while (s != NULL) {
         struct wait_key *k = s->key;
-        s->apart = false;
+        s->apart = 0;
         s = s->next; /* this one may be gone afterwards, others not */
         (void)serve_taken(sh, k);
     }
     shard_serve_waiters(sh); /* a move made a key ready, or a key is so again */
 }
 
-bool shard_serves_apart(const struct shard *sh)
+uint64_t shard_serves_apart(const struct shard *sh)
 {
+    uint64_t shards = 0;
     for (const struct serving *s = sh->serving.keys; s != NULL; s = s->next)
-        if (s->apart) return true;
-    return false;
+        shards |= s->apart;
+    return shards;
 }
 
 void shard__serve_fini(struct shard *sh)

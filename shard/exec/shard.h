@@ -95,6 +95,7 @@ struct shard_tx {
     uint64_t begin_lsn;
     uint64_t since_lsn; /* units from there on name txid */
     bool open;
+    bool shared;   /* other shards may turn out to have parts of it */
     bool admitted; /* begun; unlike `open`, also on a shard whose effects nobody takes */
 };
 
@@ -252,8 +253,6 @@ void shard_tx_end(struct shard *s);
 /* While it is open: what is logged from here on belongs to this transaction of more shards; what was before, too, as one
  * group. */
 void shard_tx_widen(struct shard *s, uint64_t txid, uint64_t shards_mask);
-/* It is one even if nothing is logged: for the sake of the reply. */
-void shard_tx_mark(struct shard *s);
 /* Instead of it if no shard of the transaction has logged anything: it was none. */
 void shard_tx_cancel(struct shard *s);
 bool shard_tx_has_logged(const struct shard *s);

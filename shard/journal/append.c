@@ -141,6 +141,11 @@ static ptrdiff_t head_bytes(const struct journal *j)
     return j->cipher != NULL ? FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES : FRAME_HEAD_BYTES;
 }
 
+static uint64_t frame_lsn(const struct journal *j)
+{
+    return j->chunk->lsn + (uint64_t)(j->frame - j->chunk->data);
+}
+
 static void frame_open(struct journal *j)
 {
     assert(j->limit - j->next >= head_bytes(j));
@@ -152,7 +157,10 @@ static void frame_open(struct journal *j)
 
 static void frame_close(struct journal *j, uint8_t flags)
 {
-    if (!j->chained) flags |= FRAME_FIRST;
+    if (!j->chained) {
+        flags |= FRAME_FIRST;
+        j->chain_lsn = frame_lsn(j);
+    }
     if (unlikely(j->cipher != NULL) && (flags & FRAME_CLOSED) != 0) {
         j->next = j->frame + FRAME_HEAD_BYTES;
     } else if (unlikely(j->cipher != NULL)) {
@@ -167,7 +175,7 @@ static void frame_close(struct journal *j, uint8_t flags)
         .generation = j->generation,
         .count = j->frame_units,
         .length = (uint32_t)(j->next - j->frame - FRAME_HEAD_BYTES),
-        .lsn = j->chunk->lsn + (uint64_t)(j->frame - j->chunk->data),
+        .lsn = frame_lsn(j),
         .epoch = j->epoch,
     };
     journal_frame_encode(j->frame, &h);
@@ -230,12 +238,11 @@ void journal__append_closed(struct journal *j)
 
 /* ---- units */
 
-/* A unit with a txid begins at lsn, in the open frame. */
+/* A unit with a txid begins at lsn, in the open frame. It binds its whole group, which may have begun in an earlier frame. */
 static void note_tx(struct journal *j, uint64_t lsn)
 {
     assert(j->frame != NULL && lsn >= j->tx_last);
-    if (j->tx_first == UINT64_MAX)
-        j->tx_first = j->chunk->lsn + (uint64_t)(j->frame - j->chunk->data);
+    if (j->tx_first == UINT64_MAX) j->tx_first = j->chained ? j->chain_lsn : frame_lsn(j);
     j->tx_last = lsn;
 }
 

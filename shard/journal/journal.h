@@ -43,6 +43,8 @@ struct journal_set;
  * file, offset and the repair command; a torn tail is cut with a WARN saying how many bytes. */
 MUST_CHECK enum rc journal_set_open(const struct journal_opts *opts, struct io *io,
                                     struct journal_set **out, struct buf *why);
+/* The number of logs that were written last in this directory; 0 if it has none, or that cannot be read. */
+uint32_t journal_dir_logs(struct io *io, const char *dir);
 /* Closes files and gives the lock back. After journal_close() of every log. */
 void journal_set_close(struct journal_set *set);
 

@@ -79,6 +79,19 @@ static enum rc agree_on_ids(struct journal_set *set, struct buf *why)
     return RC_INVALID;
 }
 
+uint32_t journal_dir_logs(struct io *io, const char *dir)
+{
+    struct journal__manifest m = {.count = 0};
+    struct buf why = {.tag = MEM_JOURNAL};
+    char logs_dir[JOURNAL_PATH_MAX];
+    journal__path(logs_dir, dir, "log");
+    bool known = journal__manifest_read(io, logs_dir, "MANIFEST", &m, &why) == RC_OK && m.count > 0;
+    uint32_t logs = known ? m.generations[m.count - 1].logs : 0;
+    journal__manifest_free(&m);
+    buf_free(&why);
+    return logs;
+}
+
 static enum rc load_all(struct journal_set *set, struct buf *why)
 {
     enum rc rc = journal__manifest_read(set->io, set->dir, "MANIFEST", &set->manifest, why);

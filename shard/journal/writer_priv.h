@@ -50,6 +50,7 @@ struct journal {
     uint32_t frame_units;
     bool in_group, group_has_units;
     bool chained;          /* the open frame continues a chain */
+    uint64_t chain_lsn;    /* where that chain begins */
     struct cipher *cipher; /* NULL: frames are not encrypted */
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
     struct journal__chunk *chunk; /* the newest */

@@ -71,6 +71,16 @@ struct io_ops {
     /* Aborts a send in flight (its bytes stay borrowed until on_gone). After this call no callback of
      * the stream comes but on_gone, in a later turn. */
     void (*stream_close)(struct io *io, struct io_stream *s);
+    /* The stream is paused, and nothing of it is queued or with the kernel. */
+    bool (*stream_is_still)(struct io *io, const struct io_stream *s);
+    /* Forgets a still stream and leaves its descriptor open, for stream_open() of another io. That call may come from any thread
+     * that has the run token of that io's reactor. */
+    void (*stream_detach)(struct io *io, struct io_stream *s);
+    /* While no turn can be made: copies bytes that have arrived and were not passed to on_data; returns how many, or -errno.
+     * stream_take() removes the first `len` of them, with `into` as scratch space. Any thread may call these that has the run token,
+     * while the io's own thread is not in the kernel. */
+    int64_t (*stream_peek)(struct io *io, struct io_stream *s, void *into, size_t len);
+    void (*stream_take)(struct io *io, struct io_stream *s, void *into, size_t len);
     enum rc (*listen)(struct io *io, struct io_listener *l,
                       int fd); /* takes a bound, listening fd */
     void (*unlisten)(struct io *io,

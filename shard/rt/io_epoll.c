@@ -28,6 +28,7 @@
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
+#include "shard/rt/sock.h"
 
 #define EPOLL_EVENTS_MAX 512
 #define HELPER_STACK_BYTES (128u << 10)
@@ -350,6 +351,30 @@ static void epoll_stream_close(struct io *io, struct io_stream *s)
     stream_queue(epoll_of(io), s);
 }
 
+static bool epoll_stream_is_still(struct io *io, const struct io_stream *s)
+{
+    (void)io;
+    return (s->state & ~(uint32_t)READABLE) == PAUSED;
+}
+
+static void epoll_stream_detach(struct io *io, struct io_stream *s)
+{
+    assert(epoll_stream_is_still(io, s));
+    (void)epoll_ctl(epoll_of(io)->epoll_fd, EPOLL_CTL_DEL, s->fd, NULL);
+}
+
+static int64_t epoll_stream_peek(struct io *io, struct io_stream *s, void *into, size_t len)
+{
+    (void)io;
+    return sock_peek(s->fd, into, len);
+}
+
+static void epoll_stream_take(struct io *io, struct io_stream *s, void *into, size_t len)
+{
+    (void)io;
+    sock_take(s->fd, into, len);
+}
+
 static enum rc epoll_listen(struct io *io, struct io_listener *owner, int fd)
 {
     return io__listen(&epoll_of(io)->listeners, owner, fd);
@@ -459,6 +484,10 @@ static const struct io_ops epoll_ops = {
     .stream_pause = epoll_stream_pause,
     .stream_resume = epoll_stream_resume,
     .stream_close = epoll_stream_close,
+    .stream_is_still = epoll_stream_is_still,
+    .stream_detach = epoll_stream_detach,
+    .stream_peek = epoll_stream_peek,
+    .stream_take = epoll_stream_take,
     .listen = epoll_listen,
     .unlisten = epoll_unlisten,
     IO__FILE_OPS,

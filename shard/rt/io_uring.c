@@ -27,6 +27,7 @@
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
 #include "shard/rt/io_uring_compat.h"
+#include "shard/rt/sock.h"
 
 /* Kernel memory, 8-16 B each; connections beyond use their plain descriptor. */
 #define URING_FIXED_MAX 16384u
@@ -47,6 +48,7 @@ enum stream_state {
     QUEUED = 1 << 6, /* on todo */
     RECV_CANCELLED = 1 << 7,
     SEND_CANCELLED = 1 << 8,
+    NEW = 1 << 9, /* it has not been given a slot yet */
 };
 
 struct uring {
@@ -143,13 +145,29 @@ static bool start_cancel(struct uring *u, struct io_stream *s, enum tag tag, uin
     return true;
 }
 
+/* Only the ring's own thread may register files, so this waits for the stream's first turn. */
+static void slot_take(struct uring *u, struct io_stream *s)
+{
+    s->state &= ~(uint32_t)NEW;
+    if (u->free_count == 0) return;
+    uint32_t slot = u->free_slots[u->free_count - 1];
+    if (io_uring_register_files_update(&u->ring, slot, &s->fd, 1) != 1) return;
+    s->slot = slot;
+    u->free_count--;
+}
+
+static void slot_give(struct uring *u, struct io_stream *s)
+{
+    int none = -1;
+    if (s->slot == SLOT_NONE) return;
+    int rc = io_uring_register_files_update(&u->ring, s->slot, &none, 1);
+    if (rc == 1) u->free_slots[u->free_count++] = s->slot; /* else it is lost, not shared */
+    s->slot = SLOT_NONE;
+}
+
 static void stream_finish(struct uring *u, struct io_stream *s)
 {
-    if (s->slot != SLOT_NONE) {
-        int none = -1;
-        int rc = io_uring_register_files_update(&u->ring, s->slot, &none, 1);
-        if (rc == 1) u->free_slots[u->free_count++] = s->slot; /* else it is lost, not shared */
-    }
+    slot_give(u, s);
     (void)close(s->fd);
     s->fd = -1;
     s->events->on_gone(s);
@@ -158,6 +176,7 @@ static void stream_finish(struct uring *u, struct io_stream *s)
 /* Queues what the stream wants and the kernel does not know yet. False: no room, call again. */
 static bool stream_start(struct uring *u, struct io_stream *s)
 {
+    if (unlikely(s->state & NEW)) slot_take(u, s);
     uint32_t state = s->state;
     bool unwanted = (state & (CLOSING | PAUSED)) != 0;
     if ((state & RECEIVING) && unwanted && !(state & RECV_CANCELLED)) {
@@ -249,17 +268,10 @@ static enum rc uring_stream_open(struct io *io, struct io_stream *s, int fd)
     assert(fd >= 0);
     if (fcntl(fd, F_SETFL, 0) != 0) return rc_from_errno(-errno);
     s->fd = fd;
-    s->state = 0;
+    s->state = NEW;
     s->slot = SLOT_NONE;
     s->send_data = NULL;
     s->send_left = 0;
-    if (u->free_count > 0) {
-        uint32_t slot = u->free_slots[u->free_count - 1];
-        if (io_uring_register_files_update(&u->ring, slot, &fd, 1) == 1) {
-            s->slot = slot;
-            u->free_count--;
-        }
-    }
     stream_queue(u, s);
     return RC_OK;
 }
@@ -276,6 +288,7 @@ static void uring_stream_send(struct io *io, struct io_stream *s, const uint8_t 
 
 static void uring_stream_pause(struct io *io, struct io_stream *s)
 {
+    if (s->state & PAUSED) return;
     s->state |= PAUSED;
     stream_queue(uring_of(io), s);
 }
@@ -291,6 +304,58 @@ static void uring_stream_close(struct io *io, struct io_stream *s)
     assert(!(s->state & CLOSING));
     s->state |= CLOSING;
     stream_queue(uring_of(io), s);
+}
+
+static bool uring_stream_is_still(struct io *io, const struct io_stream *s)
+{
+    (void)io;
+    return (s->state & ~(uint32_t)(RECV_CANCELLED | SEND_CANCELLED)) == PAUSED;
+}
+
+static void uring_stream_detach(struct io *io, struct io_stream *s)
+{
+    assert(uring_stream_is_still(io, s));
+    slot_give(uring_of(io), s);
+}
+
+/* The first completion that has brought bytes of s and was not reaped yet, or NULL. */
+static struct io_uring_cqe *unreaped(struct uring *u, const struct io_stream *s)
+{
+    struct io_uring_cq *cq = &u->ring.cq;
+    for (unsigned i = 0, count = io_uring_cq_ready(&u->ring); i < count; i++) {
+        struct io_uring_cqe *cqe = &cq->cqes[(*cq->khead + i) & *cq->kring_mask];
+        if (cqe->user_data == tagged(s, TAG_RECV) && cqe->res > 0) return cqe;
+    }
+    return NULL;
+}
+
+static uint8_t *buffer_of(const struct uring *u, const struct io_uring_cqe *cqe)
+{
+    return u->buffers + (size_t)(cqe->flags >> IORING_CQE_BUFFER_SHIFT) * u->buffer_bytes;
+}
+
+static int64_t uring_stream_peek(struct io *io, struct io_stream *s, void *into, size_t len)
+{
+    const struct io_uring_cqe *cqe = unreaped(uring_of(io), s);
+    if (cqe == NULL) return sock_peek(s->fd, into, len);
+    if (len > (size_t)cqe->res) len = (size_t)cqe->res;
+    memcpy(into, buffer_of(uring_of(io), cqe), len);
+    return (int64_t)len;
+}
+
+/* A completion of which nothing is left reads like a receive that found nothing. */
+static void uring_stream_take(struct io *io, struct io_stream *s, void *into, size_t len)
+{
+    struct io_uring_cqe *cqe = unreaped(uring_of(io), s);
+    if (cqe == NULL) {
+        sock_take(s->fd, into, len);
+        return;
+    }
+    assert(len <= (size_t)cqe->res);
+    uint8_t *data = buffer_of(uring_of(io), cqe);
+    size_t left = (size_t)cqe->res - len;
+    memmove(data, data + len, left);
+    cqe->res = left > 0 ? (int32_t)left : -EAGAIN;
 }
 
 /* ---- listeners */
@@ -634,6 +699,10 @@ static const struct io_ops uring_ops = {
     .stream_pause = uring_stream_pause,
     .stream_resume = uring_stream_resume,
     .stream_close = uring_stream_close,
+    .stream_is_still = uring_stream_is_still,
+    .stream_detach = uring_stream_detach,
+    .stream_peek = uring_stream_peek,
+    .stream_take = uring_stream_take,
     .listen = uring_listen,
     .unlisten = uring_unlisten,
     IO__FILE_OPS,

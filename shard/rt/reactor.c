@@ -8,7 +8,7 @@
  * consistent, so one of the two sees the other and no message is slept over. The first peer to
  * take the flag back rings; the others, and all peers of a running core, pay one load.
  *
- * The run token is free between the last thing a turn does before it waits and the first it does after: its
+ * The run token is free between the last thing a turn does before its system call and the first it does after: its
  * thread takes it back before it looks at a completion. Whoever has it then gives it back within the 50 µs or
  * so that a wake would have cost it.
  *
@@ -67,12 +67,34 @@ static void leave(struct io_rest *rest)
     reactor_give(container_of(rest, struct reactor, rest), TOKEN_FREE);
 }
 
+void reactor_reclaim(struct reactor *r, enum reactor_token from)
+{
+    uint32_t spins = 0;
+    while (!reactor_try_reclaim(r, from))
+        reactor_pause(&spins);
+}
+
 static void back(struct io_rest *rest)
 {
-    struct reactor *r = container_of(rest, struct reactor, rest);
-    uint32_t spins = 0;
-    while (!reactor_try_take(r, TOKEN_FREE))
+    reactor_reclaim(container_of(rest, struct reactor, rest), TOKEN_FREE);
+}
+
+void reactor_yield(struct reactor *r)
+{
+    uint32_t spins = 0, grants = atomic_load_explicit(&r->grants, memory_order_relaxed);
+    reactor_give(r, TOKEN_PAUSED);
+    while (reactor_is_wanted(r) && atomic_load_explicit(&r->grants, memory_order_relaxed) == grants)
         reactor_pause(&spins);
+    reactor_reclaim(r, TOKEN_PAUSED);
+}
+
+/* A pass must follow, because it finds what a borrower has left for this thread. */
+static uint32_t turn_lending(struct reactor *r, int64_t timeout_us)
+{
+    r->io->rest = r->lendable ? &r->rest : NULL;
+    uint32_t count = io_turn(r->io, timeout_us);
+    r->io->rest = NULL;
+    return count;
 }
 
 /* ---- life */
@@ -149,7 +171,7 @@ static uint32_t spin(struct reactor *r, int64_t bound_us)
 static uint32_t sleep_turn(struct reactor *r)
 {
     int64_t bound_us = sleep_bound_us(r);
-    if (bound_us == 0) return io_turn(r->io, 0);
+    if (bound_us == 0) return turn_lending(r, 0);
     if (r->spin_us > 0 && answers_expected(r)) {
         uint32_t count = spin(r, bound_us);
         if (count > 0 || work_waits(r)) return count;
@@ -157,9 +179,7 @@ static uint32_t sleep_turn(struct reactor *r)
     }
     atomic_store_explicit(&r->sleeping, true, memory_order_seq_cst);
     bool stay = work_waits(r) || atomic_load_explicit(&r->stop, memory_order_seq_cst);
-    r->io->rest = stay || !r->lendable ? NULL : &r->rest;
-    uint32_t count = io_turn(r->io, stay ? 0 : bound_us);
-    r->io->rest = NULL;
+    uint32_t count = turn_lending(r, stay ? 0 : bound_us);
     atomic_store_explicit(&r->sleeping, false, memory_order_relaxed);
     if (!stay) stat_bump(&r->sleeps, 1);
     return count;
@@ -189,7 +209,7 @@ static void look_for_stall(struct reactor *r, uint64_t now_ticks)
     uint64_t spent_ns = now_ns - r->cpu_read_ns;
     uint64_t earlier_ns = clock_ticks_to_ns(r->turn_end_ticks - r->cpu_read_ticks);
     bool is_first = r->cpu_read_ns == 0;
-    r->cpu_read_ns = now_ns;
+    stat_set(&r->cpu_read_ns, now_ns);
     r->cpu_read_ticks = now_ticks;
     if (is_first || spent_ns < earlier_ns + LONG_TURN_NS) return;
     uint64_t turn_ns = spent_ns - earlier_ns;
@@ -203,6 +223,7 @@ void reactor_turn(struct reactor *r, bool may_sleep)
     uint32_t count = may_sleep ? sleep_turn(r) : io_turn(r->io, 0);
     reactor_read_clocks(r);
     stat_bump(&r->turns, 1);
+    uint64_t begin_ticks = r->lendable ? clock_ticks() : 0;
     if (count > 0 && r->pass_cpu_every != 0 && r->turns % r->pass_cpu_every == 0)
         measured_work(r);
     else
@@ -210,6 +231,7 @@ void reactor_turn(struct reactor *r, bool may_sleep)
     uint64_t now_ticks = clock_ticks();
     if (now_ticks - r->cpu_read_ticks >= CPU_READ_TICKS) look_for_stall(r, now_ticks);
     r->turn_end_ticks = now_ticks;
+    if (r->lendable) stat_bump(&r->work_ticks, now_ticks - begin_ticks);
 }
 
 void reactor_run(struct reactor *r)

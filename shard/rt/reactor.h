@@ -21,8 +21,8 @@ struct reactor_handler {
     /* True while answers of peers are outstanding: spin up to spin_us before sleeping. */
     bool (*expecting)(void *ctx);
 };
-/* Who may work on a core. Held: its own thread, or whoever took it. Free: its thread waits in the kernel with
- * nothing to do. Stands: its thread stays out of its core, in the middle of a pass, until it may go on. */
+/* The run token says who may work on a core. Held: its own thread, or the thread that took it. Free: its thread is in the kernel,
+ * between two turns. Paused: its thread has offered it between two commands, and waits to get it back. */
 enum reactor_token { TOKEN_HELD, TOKEN_FREE, TOKEN_PAUSED };
 
 struct reactor {
@@ -37,8 +37,12 @@ struct reactor {
     uint64_t mono_ns;
     atomic_bool sleeping;   /* peers: publish, then reactor_wake() */
     _Atomic uint32_t token; /* enum reactor_token */
+    /* The number of threads that wait for the token, and how often one has taken it while it was offered. */
+    _Atomic uint32_t wanted, grants;
+    /* Its own thread waits for the token, so no other thread may take it. */
+    atomic_bool reclaims;
     struct io_rest rest;
-    bool lendable; /* it leaves its token free in sleep; set before it runs */
+    bool lendable; /* it leaves its token free in the kernel; set before it runs */
     atomic_bool stop;
     bool tasks_ran; /* in the last turn: what they answered leaves with the next pass */
     uint64_t turns, sleeps, wakes_sent; /* others read them with stat_get() */
@@ -49,6 +53,8 @@ struct reactor {
     struct stat_histogram pass_cpu;
     /* clock_ticks() at the end of the last turn; and when the CPU clock was read last, with what it showed. */
     uint64_t turn_end_ticks, cpu_read_ticks, cpu_read_ns;
+    /* The time spent in passes, timers and tasks, waiting for a CPU included. Other threads read it and cpu_read_ns. */
+    uint64_t work_ticks;
     /* NULL, or called at the end of a turn that took the thread a millisecond or more. */
     void (*on_long_turn)(struct reactor *r, uint64_t cpu_ns);
 };
@@ -66,13 +72,35 @@ void reactor_wake(struct reactor *r);
  * thread the rest: reactor_owed() before the token is given, reactor_wake() after. Timers that it arms fire when
  * the core's thread wakes by itself, within a second.
  * Taking acquires, giving releases; no wake depends on it, for who finds it held sends a message as ever. */
-MUST_CHECK static inline bool reactor_try_take(struct reactor *r, enum reactor_token from)
+MUST_CHECK static inline bool reactor__swap_token(struct reactor *r, enum reactor_token from)
 {
     uint32_t expected = from;
     return atomic_load_explicit(&r->token, memory_order_relaxed) == (uint32_t)from &&
            atomic_compare_exchange_strong_explicit(&r->token, &expected, TOKEN_HELD,
                                                    memory_order_acquire, memory_order_relaxed);
 }
+MUST_CHECK static inline bool reactor_try_take(struct reactor *r, enum reactor_token from)
+{
+    if (atomic_load_explicit(&r->reclaims, memory_order_relaxed) || !reactor__swap_token(r, from))
+        return false;
+    if (from == TOKEN_PAUSED) atomic_fetch_add_explicit(&r->grants, 1, memory_order_relaxed);
+    return true;
+}
+/* The core's own thread takes its token back. Until the attempt succeeds, or is called off, it goes before all other threads. */
+MUST_CHECK static inline bool reactor_try_reclaim(struct reactor *r, enum reactor_token from)
+{
+    bool taken = reactor__swap_token(r, from);
+    if (atomic_load_explicit(&r->reclaims, memory_order_relaxed) == taken)
+        atomic_store_explicit(&r->reclaims, !taken, memory_order_release);
+    return taken;
+}
+void reactor_reclaim(struct reactor *r, enum reactor_token from); /* waits for it */
+static inline bool reactor_is_wanted(const struct reactor *r)
+{
+    return atomic_load_explicit(&r->wanted, memory_order_relaxed) != 0;
+}
+/* The core's own thread lets one waiting thread have the token, and returns when it has it back. */
+void reactor_yield(struct reactor *r);
 static inline void reactor_give(struct reactor *r, enum reactor_token to)
 {
     atomic_store_explicit(&r->token, to, memory_order_release);

@@ -131,22 +131,23 @@ static uint64_t shards_of(const struct shard *s)
     return s->run.cross == NULL ? UINT64_C(1) << s->index : s->run.cross->mask;
 }
 
-/* It wants a key of a shard that does not stand. What it did so far stays, and becomes part of a transaction of all. */
-static void widen(struct script *s)
+/* What the script did so far stays, and becomes part of a transaction over all its shards. */
+static bool widen(struct script *s, uint64_t shards)
 {
-    script__host()->widen(s->shard);
+    if (!script__host()->widen(s->shard, shards, !s->run->committed)) return false;
     s->run->own_group = false;
+    return true;
 }
 
-/* Where the keys are; the shards of all of them stand then. */
-static void place(struct script *s, struct request *rq, struct arena *arena)
+/* Finds the keys, and takes their shards. False: the script is to run again. */
+static bool place(struct script *s, struct request *rq, struct arena *arena)
 {
     const struct cmd_spec *spec = rq->spec;
     uint32_t count = s->shard->count;
     if (count == 1 && spec->keys.first > 0) {
         if ((uint32_t)spec->keys.first < rq->argc)
             rq->key = db_key(rq->key.db, rq->argv[spec->keys.first]);
-        return;
+        return true;
     }
     uint64_t mine = shards_of(s->shard), wanted = 0;
     if (spec->spread >= SPREAD_EVERY_SUM) {
@@ -155,12 +156,30 @@ static void place(struct script *s, struct request *rq, struct arena *arena)
         uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
         uint32_t n = spec_key_positions(spec, rq->argv, rq->argc, at);
         if (n > 0) rq->key = db_key(rq->key.db, rq->argv[at[0]]);
-        for (uint32_t i = 0; i < n && count > 1; i++)
+        if (n > 0) wanted = UINT64_C(1) << slot_shard(rq->key.slot, count);
+        for (uint32_t i = 1; i < n && count > 1; i++)
             wanted |= UINT64_C(1) << slot_shard(slot_of_key(rq->argv[at[i]]), count);
         if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc))
             wanted = UINT64_MAX >> (64 - count);
     }
-    if (unlikely(wanted & ~mine)) widen(s);
+    return likely((wanted & ~mine) == 0) || widen(s, wanted & ~mine);
+}
+
+/* False: the script is to run again. */
+static bool may_commit(struct script *s, const struct request *rq)
+{
+    const struct script_host *host = script__host();
+    if (s->run->committed || !(rq->spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE))) return true;
+    s->run->committed = s->run->confined || host->commits == NULL || host->commits(s->shard);
+    return s->run->committed;
+}
+
+static const char *run_again(struct run *r)
+{
+    /* It can only come to this if the proof of confined.c is wrong. */
+    if (r->committed) return "this key is not in KEYS, and another script holds its shard";
+    r->again = true;
+    return NULL;
 }
 
 static const char *measure(struct request *rq)
@@ -202,7 +221,7 @@ static const char *confine(struct script *s, struct request *rq)
     return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
 }
 
-/* NULL: the reply is in s->inner; else why it did not run. */
+/* NULL: the reply is in s->inner, or the script is to run again; else why the command did not run. */
 static const char *run_command(struct script *s, const struct bytes *argv, uint32_t argc)
 {
     struct run *r = s->run;
@@ -221,8 +240,9 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
         reply_error(&reply, error);
         return NULL;
     }
+    if (rq.spec->run != NULL && !place(s, &rq, &sh->scratch)) return run_again(r);
+    if (!may_commit(s, &rq)) return run_again(r);
     if (rq.spec->run == NULL) return run_here(s, &rq, &reply);
-    place(s, &rq, &sh->scratch);
     why = script__host()->refuse_keys(&rq, r->one_slot ? &r->slot : NULL);
     if (why != NULL) return why;
     if ((rq.spec->flags & CMD_WRITE) && !r->wrote) {
@@ -255,7 +275,7 @@ static int call(lua_State *l, bool raise)
     } else if (argc == 0) {
         why = "Please specify at least one argument for this redis lib call";
     }
-    if (why == NULL) {
+    if (why == NULL && likely(!s->run->again)) {
         struct arena *arena = &s->shard->scratch;
         struct arena_mark mark = arena_mark(arena);
         s->inner.len = 0;
@@ -266,6 +286,7 @@ static int call(lua_State *l, bool raise)
     }
     /* From here on errors of Lua may leave this function: it holds nothing. */
     luaL_checkstack(l, 8, "too many arguments");
+    if (why == NULL && unlikely(s->run->again)) return script__end_now(l);
     if (why != NULL) {
         const char *wire = why[0] == '-' ? why : "-ERR";
         if (!raise) shard_count_error(s->shard, (const uint8_t *)wire, strlen(wire));

@@ -62,12 +62,18 @@ void script__look_at_clock(lua_State *l)
         if (lua_gethookcount(l) == 1) lua_sethook(l, on_count, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
         return;
     }
-    /* A script that catches the error meets it again at once, in this coroutine and in the first one. */
-    r->timed_out = true;
+    (void)script__end_now(l);
+}
+
+/* A script that catches the error meets it again at once, in this coroutine and in the first one. */
+int script__end_now(lua_State *l)
+{
+    struct script *s = script__of(l);
+    s->run->timed_out = true;
     lua_sethook(l, on_count, LUA_MASKCOUNT, 1);
     lua_sethook(s->lua, on_count, LUA_MASKCOUNT, 1);
     script__push_error(l, why_ended(s));
-    lua_error(l);
+    return lua_error(l);
 }
 
 void script__start_clock(struct script *s)
@@ -243,7 +249,10 @@ static void run(struct script *s, struct run *r)
     script__start_clock(s);
     lua_pushcfunction(s->lua, run_protected);
     int rc = lua_pcall(s->lua, 0, 0, 0);
-    if (unlikely(rc != LUA_OK || r->failed)) {
+    if (unlikely(r->again)) {
+        r->reply->out->len = start;
+        r->reply->errored = false;
+    } else if (unlikely(rc != LUA_OK || r->failed)) {
         r->reply->out->len = start;
         r->reply->errored = false;
         if (rc == LUA_ERRMEM)
@@ -348,6 +357,7 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     r->access = x->access;
     r->read_only |= (flags & SCRIPT_NO_WRITES) != 0;
     r->allow_oom = (flags & SCRIPT_ALLOW_OOM) != 0;
+    r->confined = (flags & SCRIPT_CONFINED) != 0;
     r->one_slot = (flags & (SCRIPT_HAS_FLAGS | SCRIPT_CROSS_SLOT)) == SCRIPT_HAS_FLAGS;
     r->slot = r->one_slot && r->keys_count > 0 ? slot_of_key(r->keys[0]) : SCRIPT_NO_SLOT;
     uint64_t ticks = sh->ticks;

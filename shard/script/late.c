@@ -1,5 +1,5 @@
-/* A script that takes longer than busy-reply-threshold goes on. From then on others may look at it and end it, unless it has
- * written: half a script would be worse. There is one at most, for one script at a time runs in a node. */
+/* A script that takes longer than busy-reply-threshold goes on. From then on other threads may look at it and end it, unless it
+ * has written: half a script would be worse. Each thread may run one, so they are kept in a list, the oldest first. */
 #include <pthread.h>
 
 #include "shard/base/clock.h"
@@ -8,15 +8,16 @@
 #define LISTEN_NS (10u * UINT64_C(1000000)) /* how often those who wait are heard */
 #define COMMAND_ARGS_MAX 32u
 
-static struct {
-    pthread_mutex_t lock;
-    /* Under the lock. */
-    bool runs, is_function, wrote;
+struct late {
+    struct late *next;
+    bool is_function, wrote, killed;
     uint64_t start_ns;
     struct buf name, args[COMMAND_ARGS_MAX];
     uint32_t args_count;
-} late = {.lock = PTHREAD_MUTEX_INITIALIZER};
-static atomic_bool killed;
+};
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+/* Under the lock, as all that they hold. */
+static struct late *oldest;
 
 static uint64_t now_ns(void)
 {
@@ -31,33 +32,54 @@ static void copy(struct buf *to, struct bytes text)
     buf_add_bytes(to, bytes_view(text.data, text.len < 1024 ? text.len : 1024));
 }
 
+static struct late **link_to(const struct late *l)
+{
+    struct late **link = &oldest;
+    while (*link != l)
+        link = &(*link)->next;
+    return link;
+}
+
+static void set_busy(bool on)
+{
+    if (script__host()->set_busy != NULL) script__host()->set_busy(on);
+}
+
 static void begin(struct run *r)
 {
-    (void)pthread_mutex_lock(&late.lock);
-    late.runs = true;
-    late.is_function = r->is_function;
-    late.start_ns = r->start_ns;
-    copy(&late.name, r->name);
-    late.args_count = r->argc < COMMAND_ARGS_MAX ? r->argc : COMMAND_ARGS_MAX;
-    for (uint32_t i = 0; i < late.args_count; i++)
-        copy(&late.args[i], r->argv[i]);
-    atomic_store(&killed, false);
-    (void)pthread_mutex_unlock(&late.lock);
-    r->late = true;
+    struct late *l = r->late = mem_zalloc(MEM_SCRIPT, sizeof *l);
+    l->is_function = r->is_function;
+    l->wrote = r->wrote;
+    l->start_ns = r->start_ns;
+    copy(&l->name, r->name);
+    l->args_count = r->argc < COMMAND_ARGS_MAX ? r->argc : COMMAND_ARGS_MAX;
+    for (uint32_t i = 0; i < l->args_count; i++)
+        copy(&l->args[i], r->argv[i]);
+    (void)pthread_mutex_lock(&lock);
+    if (oldest == NULL) set_busy(true);
+    *link_to(NULL) = l;
+    (void)pthread_mutex_unlock(&lock);
+}
+
+/* Publishes whether it has written. True: it was killed before that. */
+static bool exchange_news(struct run *r)
+{
+    (void)pthread_mutex_lock(&lock);
+    r->late->wrote = r->wrote;
+    bool killed = r->late->killed && !r->wrote;
+    (void)pthread_mutex_unlock(&lock);
+    return killed;
 }
 
 bool script__is_killed(struct run *r)
 {
     const struct script_host *host = script__host();
     uint64_t now = now_ns();
-    if (!r->late) begin(r);
+    if (r->late == NULL) begin(r);
     if (now - r->listened_ns < LISTEN_NS) return false;
     r->listened_ns = now;
-    (void)pthread_mutex_lock(&late.lock);
-    late.wrote = r->wrote;
-    (void)pthread_mutex_unlock(&late.lock);
-    if (host->listen != NULL) host->listen();
-    return script__is_stopped(r) || (!r->wrote && atomic_load(&killed));
+    if (!exchange_news(r) && host->listen != NULL) host->listen();
+    return script__is_stopped(r) || exchange_news(r);
 }
 
 bool script__is_stopped(const struct run *r)
@@ -68,36 +90,53 @@ bool script__is_stopped(const struct run *r)
 
 void script__late_over(struct run *r)
 {
-    if (likely(!r->late)) return;
-    (void)pthread_mutex_lock(&late.lock);
-    late.runs = false;
-    buf_free(&late.name);
-    for (uint32_t i = 0; i < late.args_count; i++)
-        buf_free(&late.args[i]);
-    (void)pthread_mutex_unlock(&late.lock);
+    struct late *l = r->late;
+    if (likely(l == NULL)) return;
+    (void)pthread_mutex_lock(&lock);
+    *link_to(l) = l->next;
+    if (oldest == NULL) set_busy(false);
+    (void)pthread_mutex_unlock(&lock);
+    buf_free(&l->name);
+    for (uint32_t i = 0; i < l->args_count; i++)
+        buf_free(&l->args[i]);
+    mem_free(MEM_SCRIPT, l, sizeof *l);
 }
 
 /* ---- any thread */
 
-/* Under the lock. NULL: there is none, or one of the kind that was asked for. */
-static const char *other_kind(bool is_function)
+static const char *busy_text(const struct late *l)
 {
-    if (!late.runs || late.is_function == is_function) return NULL;
-    return late.is_function ? SCRIPT_BUSY_FUNCTION : SCRIPT_BUSY_EVAL;
+    return l != NULL && l->is_function ? SCRIPT_BUSY_FUNCTION : SCRIPT_BUSY_EVAL;
+}
+
+/* The oldest one of that kind, or NULL. Under the lock. */
+static struct late *of_kind(bool is_function)
+{
+    struct late *l = oldest;
+    while (l != NULL && l->is_function != is_function)
+        l = l->next;
+    return l;
+}
+
+/* Kills all of that kind that have not written. Returns the error if there is none. Under the lock. */
+static const char *kill_all(bool is_function)
+{
+    bool any = false;
+    if (oldest == NULL) return "NOTBUSY No scripts in execution right now.";
+    if (of_kind(is_function) == NULL) return busy_text(oldest);
+    for (struct late *l = oldest; l != NULL; l = l->next)
+        if (l->is_function == is_function && !l->wrote) any = l->killed = true;
+    if (any) return NULL;
+    return "UNKILLABLE Sorry the script already executed write commands against the dataset. "
+           "You can either wait the script termination or kill the server in a hard way using "
+           "the SHUTDOWN NOSAVE command.";
 }
 
 void script__kill(struct reply *reply, bool is_function)
 {
-    (void)pthread_mutex_lock(&late.lock);
-    const char *error = other_kind(is_function);
-    if (!late.runs)
-        error = "NOTBUSY No scripts in execution right now.";
-    else if (error == NULL && late.wrote)
-        error = "UNKILLABLE Sorry the script already executed write commands against the dataset. "
-                "You can either wait the script termination or kill the server in a hard way using "
-                "the SHUTDOWN NOSAVE command.";
-    if (error == NULL) atomic_store(&killed, true);
-    (void)pthread_mutex_unlock(&late.lock);
+    (void)pthread_mutex_lock(&lock);
+    const char *error = kill_all(is_function);
+    (void)pthread_mutex_unlock(&lock);
     if (error != NULL)
         reply_error(reply, error);
     else
@@ -106,34 +145,40 @@ void script__kill(struct reply *reply, bool is_function)
 
 const char *script_busy(void)
 {
-    (void)pthread_mutex_lock(&late.lock);
-    const char *error = late.is_function ? SCRIPT_BUSY_FUNCTION : SCRIPT_BUSY_EVAL;
-    (void)pthread_mutex_unlock(&late.lock);
+    (void)pthread_mutex_lock(&lock);
+    const char *error = busy_text(oldest);
+    (void)pthread_mutex_unlock(&lock);
     return error;
+}
+
+static void reply_function(struct reply *reply, const struct late *l)
+{
+    reply_map(reply, 2);
+    reply_bulk_text(reply, "running_script");
+    if (l == NULL) {
+        reply_null(reply);
+        return;
+    }
+    reply_map(reply, 3);
+    reply_bulk_text(reply, "name");
+    reply_bulk(reply, buf_bytes(&l->name));
+    reply_bulk_text(reply, "command");
+    reply_array(reply, l->args_count);
+    for (uint32_t i = 0; i < l->args_count; i++)
+        reply_bulk(reply, buf_bytes(&l->args[i]));
+    reply_bulk_text(reply, "duration_ms");
+    reply_i64(reply, (int64_t)((now_ns() - l->start_ns) / 1000000));
 }
 
 bool script__reply_running(struct reply *reply)
 {
-    (void)pthread_mutex_lock(&late.lock);
-    const char *error = other_kind(true);
-    if (error != NULL) {
-        reply_error(reply, error);
-    } else {
-        reply_map(reply, 2);
-        reply_bulk_text(reply, "running_script");
-    }
-    if (error == NULL && !late.runs) reply_null(reply);
-    if (error == NULL && late.runs) {
-        reply_map(reply, 3);
-        reply_bulk_text(reply, "name");
-        reply_bulk(reply, buf_bytes(&late.name));
-        reply_bulk_text(reply, "command");
-        reply_array(reply, late.args_count);
-        for (uint32_t i = 0; i < late.args_count; i++)
-            reply_bulk(reply, buf_bytes(&late.args[i]));
-        reply_bulk_text(reply, "duration_ms");
-        reply_i64(reply, (int64_t)((now_ns() - late.start_ns) / 1000000));
-    }
-    (void)pthread_mutex_unlock(&late.lock);
-    return error == NULL;
+    (void)pthread_mutex_lock(&lock);
+    const struct late *l = of_kind(true);
+    bool ok = l != NULL || oldest == NULL;
+    if (ok)
+        reply_function(reply, l);
+    else
+        reply_error(reply, SCRIPT_BUSY_EVAL);
+    (void)pthread_mutex_unlock(&lock);
+    return ok;
 }

@@ -25,9 +25,11 @@ struct script_host {
         const struct request *rq); /* the same about rights alone, and nothing is noted */
     /* A command about all keys of all shards, or of one that is to be found. */
     void (*run_spread)(struct cross *s, const struct request *rq, struct reply *reply);
-    /* The script that runs on c wants a key of a shard that it may not touch. When it returns all others are paused, until the
-     * script has ended and its caller lets them go on; c->run.span is all of them. */
-    void (*widen)(struct shard *c);
+    /* The script that runs on s wants keys of these shards, which are not among its own. True: they are in s->run.cross until its
+     * caller ends the script. False: they cannot be had; if it `may_repeat` it is to end, and its caller runs it again. */
+    bool (*widen)(struct shard *s, uint64_t shards, bool may_repeat);
+    /* The script is about to do the first thing that cannot be done twice. False: as above. NULL: it always may. */
+    bool (*commits)(struct shard *s);
     /* In cluster mode: why the command must not run here; NULL: it may. *slot: of the keys so far, SCRIPT_NO_SLOT at first;
      * those of the command must be of it, too. NULL: they need not. */
     const char *(*refuse_keys)(const struct request *rq, uint16_t *slot);
@@ -35,6 +37,8 @@ struct script_host {
     bool (*run_here)(struct shard *s, const struct request *rq, struct reply *reply);
     /* A script takes long: hears who waits on this thread. NULL: nobody does. */
     void (*listen)(void);
+    /* The first such script of the node has begun to take long, or the last one has ended. May be NULL. */
+    void (*set_busy)(bool on);
     /* The node stops, and the script is to end. If it has written it cannot, and this may not return. NULL: it never does. */
     bool (*stops)(bool wrote);
     const char *version; /* redis.REDIS_VERSION */

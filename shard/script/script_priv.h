@@ -30,6 +30,7 @@ enum script_flag {
         1u << 2, /* there is such a line: what the flags do not allow is refused beforehand */
     SCRIPT_ALLOW_STALE = 1u << 4,
     SCRIPT_NO_CLUSTER = 1u << 5,
+    SCRIPT_CONFINED = 1u << 6, /* not said but found: script__is_confined() */
 };
 #define SCRIPT_FLAGS_COUNT 5u
 extern const struct script_flag_name { /* as scripts say them */
@@ -90,6 +91,7 @@ struct json_config {
     int keep_buffer;                    /* changes nothing here */
 };
 
+struct late;
 struct run;
 struct script {
     lua_State *lua;
@@ -128,13 +130,15 @@ struct run {
     uint16_t slot;
     uint8_t proto;  /* of replies inside the script: redis.setresp */
     uint8_t access; /* enum exec_access */
-    bool read_only, allow_oom;
+    bool read_only, allow_oom, confined;
     bool wrote;     /* a write command was called */
     bool timed_out; /* sticky: whatever it catches, it ends */
     bool failed;
+    bool committed;              /* it has done something that cannot be done twice */
+    bool again;                  /* it ends without a reply, and its caller runs it again */
     bool own_group;              /* of the log, which this run began */
     uint64_t start_ns, limit_ns; /* 0: none */
-    bool late;                   /* it takes longer than that: late.c */
+    struct late *late;           /* set once it takes longer than that: late.c */
     uint64_t listened_ns;
 };
 
@@ -209,6 +213,8 @@ MUST_CHECK bool script__reply_running(struct reply *reply);
 /* ---- eval.c: the time limit */
 #define SCRIPT_WORK_MAX (1u << 20)
 void script__start_clock(struct script *s); /* s->run has a limit */
+/* Raises an error that ends the script whatever it catches. */
+int script__end_now(lua_State *l);
 /* Reads the clock, and raises an error if the script has no time left. */
 void script__look_at_clock(lua_State *l);
 /* For C functions with long loops: Lua counts its own instructions only. A step is about a nanosecond. */
@@ -233,6 +239,11 @@ void script__free_goto(lua_State *l); /* 5.1 has no goto: it is a name */
 
 /* ---- source51.c: the text that means for 5.4 what `text` means for 5.1; in `room`, if it is another. */
 struct bytes script__translate(struct bytes text, struct buf *room);
+/* The length of the [[…]] or [=[…]=] that the text begins with, or 0. */
+size_t script__long_bracket(struct bytes text);
+
+/* ---- confined.c: true: this code, which compiles, can use no keys but those in KEYS. */
+bool script__is_confined(struct bytes code);
 
 /* ---- sandbox.c: what a script sees. On a fresh state, protected. */
 void script__sandbox(lua_State *l);

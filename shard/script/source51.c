@@ -59,6 +59,14 @@ static size_t long_bracket(const struct translation *t, size_t from)
     return at - from;
 }
 
+size_t script__long_bracket(struct bytes text)
+{
+    struct translation t UNINITIALIZED;
+    t.at = text.data;
+    t.end = text.data + text.len;
+    return text.len > 0 && text.data[0] == '[' ? long_bracket(&t, 0) : 0;
+}
+
 static void comment(struct translation *t)
 {
     size_t len = long_bracket(t, 2);

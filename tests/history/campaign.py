@@ -27,7 +27,7 @@ STARTS_MAX = 25  # on one folder: what there is to recover grows with each
 FAILED_FOLDER = os.path.join(ROOT, "build", "history")
 
 Lap = collections.namedtuple("Lap", "where groups initial histories")
-Settings = collections.namedtuple("Settings", "shards io fsync")
+Settings = collections.namedtuple("Settings", "shards io fsync threads", defaults=["all"])
 
 
 class Violation(AssertionError):
@@ -62,12 +62,13 @@ def report(lap, group, ops, text):
 
 
 def draw_settings(rng):
-    return Settings(rng.choice([1, 2, 4, 8]), rng.choice(["uring", "epoll"]), rng.choice(["always", "everysec"]))
+    return Settings(rng.choice([1, 2, 4, 8]), rng.choice(["uring", "epoll"]), rng.choice(["always", "everysec"]),
+                    rng.choice(["load", "all", "shuffle", "shuffle"]))
 
 
 def start_drawn_moon(settings, folder):
     return start_moon(shards=settings.shards, io=settings.io, appendonly="yes", folder=folder,
-                      args=["--appendfsync", settings.fsync])
+                      args=["--appendfsync", settings.fsync, "--shard-threads", settings.threads])
 
 
 class Campaign:

@@ -105,7 +105,7 @@ def noise(node):
 def test_everything_together(tmp_path, io):
     def start(settings, folder):
         return start_moon(shards=SHARDS, io=io, appendonly="yes", folder=folder,
-                          args=["--appendfsync", settings.fsync, "--shard-lending", "yes"])
+                          args=["--appendfsync", settings.fsync, "--shard-lending", "yes", "--shard-threads", "shuffle"])
 
     laps = Campaign(SEED, tmp_path / "data", dict(workload.PLACES), start, lambda rng: Settings(SHARDS, io, "everysec"), (0.5, 1.5),
                     ("stop at work", "stop at work", "kill", "stay"), noise)

@@ -45,8 +45,9 @@ class World(contextlib.ExitStack):
         draw = self.rng.choice
         self.settings = {"shards": draw(SHARDS), "io": draw(("epoll", None)), "fsync": draw(("always", "everysec", "no")),
                          "policy": draw((None, None, "noeviction", "volatile-lru", "allkeys-lru")), "offload": draw((False, False, True)),
-                         "encrypted": draw((False, True)), **chosen}
-        self.args = [*DEBUG, "--appendfsync", self.settings["fsync"], *(ALL_COLD if self.settings["offload"] else [])]
+                         "encrypted": draw((False, True)), "threads": ("shuffle", "load", "all")[seed % 3], **chosen}
+        self.args = [*DEBUG, "--appendfsync", self.settings["fsync"], "--shard-threads", self.settings["threads"],
+                     *(ALL_COLD if self.settings["offload"] else [])]
         self.key_file = ["--key-file", folder / "key"] if self.settings["encrypted"] else []
         if self.key_file:
             (folder / "key").write_text(secrets.token_hex(32))

@@ -316,7 +316,7 @@ def started(c, *words):
 
 @pytest.mark.parametrize("shards, io", [(1, "epoll"), (1, None), (3, None)])
 def test_endless_scripts_are_killed(shards, io):
-    """By a client of whatever shard; those of the script's own are told that it is busy."""
+    """By a client of whatever shard; all are told that the node is busy."""
     with start_moon(shards=shards, io=io, args=LATE) as node, node.client() as c:
         others = [node.client() for _ in range(2 * shards)]
         for text in ("while true do end", "while true do pcall(function() while true do end end) end", "while true do pcall(redis.call, 'ping') end"):
@@ -326,7 +326,7 @@ def test_endless_scripts_are_killed(shards, io):
                 until_busy(*others)
                 said = {other.call_raw("PING") for other in others}
                 busy = b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n"
-                assert said == ({busy} if shards == 1 else {busy, b"+PONG\r\n"})
+                assert said == {busy}
                 assert killer.call_raw("FUNCTION", "KILL") == busy == killer.call_raw("FUNCTION", "STATS")
                 assert killer.call("SCRIPT", "KILL") == b"OK"
                 with pytest.raises(ReplyError, match="^ERR Script killed by user with SCRIPT KILL... script: "):

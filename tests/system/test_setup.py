@@ -151,7 +151,7 @@ def test_it_waits_until_the_data_is_loaded(start, tmp_path, cli):
         pipe.execute()
     assert run.interrupt() == 0, run.output
     begin = time.monotonic()
-    again = start(run.port, MOON_KEY_LOAD_DELAY="1000", PATH=path)
+    again = start(run.port, MOON_KEY_LOAD_DELAY="1000", MOON_SHARDS="1", PATH=path)
     assert time.monotonic() - begin > 2 and again.client.dbsize() == 2000
 
 

@@ -67,13 +67,13 @@ struct worker *worker_self(void)
 /* Only one worker runs at a time, so the others are paused already. */
 bool barrier_begin(struct worker *w)
 {
-    node.barrier.paused = (UINT64_MAX >> (64 - node.shards)) & ~(UINT64_C(1) << w->index);
-    return w->holds_barrier = true;
+    w->hold.paused = shards_all() & ~shard_bit(w->index);
+    return w->hold.on = true;
 }
 
 void barrier_end(void)
 {
-    self->holds_barrier = false;
+    self->hold = (struct hold){.on = false};
 }
 
 void multishard_when_alone(struct worker *w, multishard_alone *work)

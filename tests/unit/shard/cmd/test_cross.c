@@ -334,27 +334,33 @@ static void test_widened(void **state)
     (void)state;
     static const char *const set[SHARDS][4] = {
         {"SET", "s1", "a"}, {"SET", "s2", "b"}, {"SET", "s3", "c"}};
-    for (uint64_t mask = 0; mask < 1u << SHARDS; mask++)
+    const uint64_t all = (1u << SHARDS) - 1;
+    for (uint64_t mask = 0; mask <= all; mask++)
         for (uint32_t before = 0; before <= SHARDS; before++)
             for (uint32_t after = 0; after <= SHARDS; after++) {
                 struct node n;
+                uint64_t logged = 0;
                 start(&n, SHARDS);
                 n.one_of_many = true;
-                begin(&n, mask, true);
-                uint32_t at = before == SHARDS
-                                  ? 0
-                                  : slot_shard(slot_of_key(bytes_of(set[before][1])), SHARDS);
-                bool first = before < SHARDS && (mask >> at & 1);
-                if (first) run_inside(&n, set[before]);
-                cross_widen(&n.cross, ++n.txid);
-                assert_int_equal(n.cross.mask, (1u << SHARDS) - 1);
-                if (after < SHARDS) run_inside(&n, set[after]);
+                begin(&n, mask, false);
+                cross_tx_begin_open(&n.cross, ++n.txid);
+                if (before < SHARDS && (mask >> before & 1)) {
+                    run_inside(&n, set[before]);
+                    logged |= 1u << before;
+                }
+                cross_add(&n.cross, all);
+                assert_int_equal(n.cross.mask, all);
+                if (after < SHARDS) {
+                    run_inside(&n, set[after]);
+                    logged |= 1u << after;
+                }
                 finish(&n, true);
-                bool logged = first || after < SHARDS;
-                assert_int_equal(units(&n) > 0, logged);
-                for (uint32_t i = 0; i < SHARDS && logged; i++) {
-                    assert_int_equal(newest(&n, i).txid, n.txid);
-                    assert_int_equal(newest(&n, i).shards_mask, (1u << SHARDS) - 1);
+                bool several = (logged & (logged - 1)) != 0;
+                assert_int_equal(units(&n) > 0, logged != 0);
+                for (uint32_t i = 0; i < SHARDS; i++) {
+                    if (!(logged >> i & 1)) continue;
+                    assert_int_equal(newest(&n, i).txid, several ? n.txid : 0);
+                    assert_int_equal(newest(&n, i).shards_mask, several ? logged : 0);
                 }
                 end(&n);
             }

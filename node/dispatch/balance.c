@@ -1,0 +1,292 @@
+/* Threads follow the load. Clients live on the first node.active workers. The other workers sleep, and their shards are borrowed
+ * (borrow.h), so a light load wakes one thread on any number of shards.
+ *
+ * Whichever worker begins a pass when it is time compares the busy time of the active ones with the time that has passed, and doubles
+ * or halves their number. Then the connections are dealt again, each when it is next answered, so idle ones cost nothing. A
+ * connection that is to move stops receiving. When it is at rest, its worker takes the token of the other one and moves it from
+ * table to table: it is in exactly one at any time. */
+#include "node/config/config.h"
+#include "node/dispatch/borrow.h"
+#include "node/dispatch/hold.h"
+
+#define MS UINT64_C(1000000)
+#define LOOK_NS (20 * MS)
+#define SHUFFLE_NS (2 * MS)
+#define GROW_AFTER_NS (40 * MS)
+#define SHRINK_AFTER_NS (300 * MS)
+#define EVEN_OUT_AFTER_NS (500 * MS)
+/* After threads have mostly waited for each other's shards, their number does not grow for so long. */
+#define FUTILE_NS (3000 * MS)
+/* A connection that has not come to rest after this time and as many passes stays. */
+#define LEAVE_NS (5 * MS)
+#define LEAVE_PASSES 8u
+/* In percent of a thread's time. One thread is nearly full first, because a second one makes each request dearer. */
+#define FIRST_GROWS_AT 85u
+#define GROWS_AT 70u
+#define SHRINKS_AT 55u
+
+enum trend { STEADY, GROWS, SHRINKS, FUTILE, UNEVEN };
+
+static struct {
+    _Alignas(64) _Atomic uint64_t due_ns;
+    _Atomic uint32_t deal, turn;
+    /* Held by the worker that looks, which owns the rest. */
+    atomic_bool looks;
+    uint64_t looked_ns, trend_ns, futile_until_ns;
+    enum trend trend;
+    uint64_t cpu_ns[SHARDS_MAX], work_ns[SHARDS_MAX], waited_ns[SHARDS_MAX];
+} load;
+
+/* ---- how many workers */
+
+/* Each in percent of one thread's time. Waiting for other shards is no work. */
+struct usage {
+    uint64_t work, waiting, most, least;
+    uint32_t busiest;
+};
+
+static uint64_t percent_since(uint64_t *last_ns, uint64_t now_ns, uint64_t elapsed_ns)
+{
+    uint64_t percent = (now_ns - *last_ns) * 100 / elapsed_ns;
+    *last_ns = now_ns;
+    return percent;
+}
+
+/* CPU time lacks the waits for a CPU, and the time in passes lacks what the kernel does for sockets: the larger one counts. */
+static struct usage measure(uint32_t active, uint64_t elapsed_ns)
+{
+    assert(elapsed_ns > 0 && atomic_load(&load.looks));
+    struct usage u = {.least = UINT64_MAX};
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct worker *w = node.workers[i];
+        const struct reactor *r = &w->shard.reactor;
+        uint64_t work_ns = clock_ticks_to_ns(stat_get(&r->work_ticks));
+        uint64_t waited_ns = clock_ticks_to_ns(stat_get(&w->hold.waited_ticks));
+        uint64_t cpu = percent_since(&load.cpu_ns[i], stat_get(&r->cpu_read_ns), elapsed_ns);
+        uint64_t work = percent_since(&load.work_ns[i], work_ns, elapsed_ns);
+        uint64_t waiting = percent_since(&load.waited_ns[i], waited_ns, elapsed_ns);
+        uint64_t all = cpu > work ? cpu : work;
+        if (i >= active) continue;
+        if (waiting > all) waiting = all;
+        u.work += all - waiting;
+        u.waiting += waiting;
+        if (all > u.most) u.busiest = i;
+        if (all > u.most) u.most = all;
+        if (all < u.least) u.least = all;
+    }
+    return u;
+}
+
+static uint32_t most_active(void)
+{
+    return node.cpus < node.shards ? node.cpus : node.shards;
+}
+
+static enum trend trend_of(const struct usage *u, uint32_t active)
+{
+    uint32_t half = (active + 1) / 2;
+    if (active > most_active() || (active > 1 && u->work < half * SHRINKS_AT)) return SHRINKS;
+    if (active > 1 && u->work < half * 110 && u->waiting > u->work / 2) return FUTILE;
+    if (active < most_active() && u->work >= active * (active == 1 ? FIRST_GROWS_AT : GROWS_AT))
+        return GROWS;
+    return u->most >= FIRST_GROWS_AT && u->least < u->most / 3 ? UNEVEN : STEADY;
+}
+
+/* The first connection to be dealt goes to the worker `first`: one busy client stays where it is. */
+static void deal_again(uint32_t active, uint32_t first)
+{
+    assert(active > 0 && active <= node.shards);
+    atomic_store_explicit(&node.active, active, memory_order_relaxed);
+    atomic_store_explicit(&load.turn, first, memory_order_relaxed);
+    atomic_fetch_add_explicit(&load.deal, 1, memory_order_release);
+}
+
+static void follow_load(uint32_t active, uint64_t now_ns)
+{
+    static const uint64_t lasts_ns[] = {[STEADY] = UINT64_MAX,
+                                        [GROWS] = GROW_AFTER_NS,
+                                        [SHRINKS] = SHRINK_AFTER_NS,
+                                        [FUTILE] = SHRINK_AFTER_NS,
+                                        [UNEVEN] = EVEN_OUT_AFTER_NS};
+    struct usage u = measure(active, now_ns - load.looked_ns);
+    enum trend trend = trend_of(&u, active);
+    if (trend != load.trend) load.trend_ns = load.looked_ns;
+    load.trend = trend;
+    if (now_ns - load.trend_ns < lasts_ns[trend]) return;
+    if (trend == GROWS && now_ns < load.futile_until_ns) return;
+    if (trend == FUTILE) load.futile_until_ns = now_ns + FUTILE_NS;
+    if (trend == GROWS) active = 2 * active < most_active() ? 2 * active : most_active();
+    if (trend == SHRINKS || trend == FUTILE) active = (active + 1) / 2;
+    while (trend == SHRINKS && trend_of(&u, active) == SHRINKS)
+        active = (active + 1) / 2;
+    load.trend = STEADY;
+    deal_again(active, u.busiest);
+}
+
+COLD static void look(struct worker *w, uint64_t now_ns)
+{
+    if (atomic_exchange_explicit(&load.looks, true, memory_order_acquire)) return;
+    uint32_t active = atomic_load_explicit(&node.active, memory_order_relaxed);
+    if (now_ns >= load.due_ns) {
+        load.due_ns = now_ns + (config.threads == THREADS_SHUFFLE ? SHUFFLE_NS : LOOK_NS);
+        if (config.threads == THREADS_SHUFFLE)
+            deal_again(1 + (uint32_t)rng_below(&w->shard.rng, node.shards), w->index + 1);
+        else if (config.threads == THREADS_LOAD && !node_loading())
+            follow_load(active, now_ns);
+        else if (config.threads == THREADS_ALL && active < node.shards)
+            deal_again(node.shards, 0);
+        load.looked_ns = now_ns;
+    }
+    atomic_store_explicit(&load.looks, false, memory_order_release);
+}
+
+/* ---- moving connections */
+
+/* Nothing but its worker's table refers to it, or will once it is at rest. */
+static bool may_move(struct conn *c)
+{
+    const uint32_t harmless = CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL |
+                              CONN_OFFLOADS | CONN_LOADED;
+    const uint32_t passing = CONN_READY | CONN_DIRTY | CONN_GATED | CONN_SENDING | CONN_COMMITS |
+                             CONN_WAIT_ORDER | CONN_RECV_PAUSED;
+    if (c->pinned || (c->flags & ~(harmless | passing)) || c->worker->stage != WORKER_RUNS)
+        return false;
+    struct conn_traits t = conn_traits(c);
+    if (t.monitor || t.replica || t.change_feed || t.tracks || t.subscriber) return false;
+    return (c->flags & passing) || c->pends_count > 0 || parts_let_move(c);
+}
+
+static bool is_at_rest(const struct conn *c)
+{
+    const uint32_t busy = CONN_READY | CONN_DIRTY | CONN_GATED | CONN_SENDING | CONN_COMMITS |
+                          CONN_WAITS | CONN_RECV_PAUSED;
+    return !(c->flags & busy) && c->pends_count == 0 && c->due == 0 && c->txns == 0 &&
+           c->waits == 0 && !c->is_gathered && conn_output_bytes(c) == 0 && c->far_marks == NULL &&
+           c->gate_lsn <= shard_released(&c->worker->shard);
+}
+
+static void stay(struct conn *c)
+{
+    assert(c->leaves && !(c->flags & CONN_CLOSING));
+    c->leaves = false;
+    if (!(c->flags & CONN_RECV_PAUSED)) io_stream_resume(c->worker->shard.io, &c->stream);
+}
+
+/* False: it stays. */
+static bool set_out(struct worker *w, struct conn *c)
+{
+    assert(c->leaves && c->worker == w);
+    uint32_t active = atomic_load_explicit(&node.active, memory_order_relaxed);
+    c->deal = w->deal;
+    if (!may_move(c)) return false;
+    c->leaves_for = (uint8_t)(atomic_fetch_add(&load.turn, 1) % active);
+    c->leaves_since_ns = w->shard.reactor.mono_ns;
+    c->leaves_passes = 0;
+    return c->leaves_for != w->index;
+}
+
+static bool is_overdue(struct conn *c)
+{
+    if (c->leaves_passes < LEAVE_PASSES) c->leaves_passes++;
+    return c->leaves_passes == LEAVE_PASSES &&
+           c->worker->shard.reactor.mono_ns - c->leaves_since_ns > LEAVE_NS;
+}
+
+/* Returns the workers for which a connection is ready. */
+static uint64_t sort_out(struct worker *w)
+{
+    uint64_t targets = 0;
+    for (struct conn **link = &w->leaving, *c; (c = *link) != NULL;) {
+        bool goes = c->leaves_since_ns == 0 ? set_out(w, c) : may_move(c);
+        if (!goes || is_overdue(c)) {
+            *link = c->leaving_next;
+            stay(c);
+            continue;
+        }
+        if (is_at_rest(c) && w->shard.io->ops->stream_is_still(w->shard.io, &c->stream))
+            targets |= shard_bit(c->leaves_for);
+        else
+            io_stream_pause(w->shard.io, &c->stream);
+        link = &c->leaving_next;
+    }
+    return targets;
+}
+
+/* While this thread waited for the token, others may have closed connections or written to them. */
+static void move_all(struct worker *w, struct worker *to)
+{
+    assert(to != w && worker_is_held(to));
+    struct io *io = w->shard.io;
+    for (struct conn **link = &w->leaving, *c; (c = *link) != NULL;) {
+        if (c->leaves_since_ns == 0 || c->leaves_for != to->index || !is_at_rest(c) ||
+            !may_move(c) || !io->ops->stream_is_still(io, &c->stream)) {
+            link = &c->leaving_next;
+            continue;
+        }
+        *link = c->leaving_next;
+        c->leaves = false;
+        io->ops->stream_detach(io, &c->stream);
+        conn__move(c, to);
+        stat_bump(&w->moved, 1);
+    }
+}
+
+COLD static void send_off(struct worker *w)
+{
+    assert(worker_is_self(w) && w->borrowed == 0);
+    uint64_t targets = sort_out(w);
+    EACH_SHARD (i, atomic_load(&node.asking) == 0 ? targets : 0) {
+        struct worker *to = node.workers[i];
+        if (hold_begin(w, shard_bit(i)) != HOLD_TAKEN) return;
+        if (atomic_load(&node.asking) == 0 && to->stage == WORKER_RUNS) move_all(w, to);
+        to->deal = atomic_load_explicit(&load.deal, memory_order_acquire);
+        hold_end(w);
+        borrow__give_back(w);
+        reactor_wake(&to->shard.reactor);
+    }
+}
+
+/* ---- the part */
+
+static void begin_pass(struct worker *w)
+{
+    uint64_t now_ns = w->shard.reactor.mono_ns;
+    if (unlikely(now_ns >= atomic_load_explicit(&load.due_ns, memory_order_relaxed)))
+        look(w, now_ns);
+    w->deal = atomic_load_explicit(&load.deal, memory_order_acquire);
+    if (unlikely(w->leaving != NULL)) send_off(w);
+}
+
+static bool pending(const struct worker *w)
+{
+    return w->leaving != NULL;
+}
+
+static void try_again(struct conn *c, void *unused)
+{
+    (void)unused;
+    c->deal = c->worker->deal - 1;
+}
+
+/* Connections that could not leave a worker that is to sleep. */
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (w->index >= atomic_load_explicit(&node.active, memory_order_relaxed))
+        worker_each_conn(w, try_again, NULL);
+}
+
+static bool has_several_shards;
+
+static bool init(void)
+{
+    has_several_shards = node.shards > 1;
+    node.active = config.threads == THREADS_LOAD ? 1 : node.shards;
+    return true;
+}
+
+const struct worker_part balance_part = {.only_if = &has_several_shards,
+                                         .init = init,
+                                         .pass_begin = begin_pass,
+                                         .pending = pending,
+                                         .cron = cron};
