@@ -25,6 +25,13 @@ static inline bool args_word(struct args *a, const char *word)
     a->at += is;
     return is;
 }
+static inline bool args_any_word(struct args *a, const char *const *words, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (args_word(a, words[i])) return true;
+    return false;
+}
+
 MUST_CHECK static inline bool args_take(struct args *a, struct bytes *out)
 {
     if (!args_left(a)) return false;

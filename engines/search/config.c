@@ -1,65 +1,95 @@
-/* engines/search/config.c: FT.CONFIG, by the names that RediSearch has for what is the same here. */
-#include "engines/search/question.h"
+/* engines/search/config.c: FT.CONFIG: the settings `search-…` by the names that RediSearch has for them. Runs on the connection's
+ * thread. */
+#include "engines/search/search.h"
 #include "shard/base/glob.h"
+#include "shard/base/num.h"
 
-static _Atomic uint32_t timeout_ms;
+struct search_settings search_settings = {.default_dialect = 2,
+                                          .max_search_results = FIND_RESULTS_MAX,
+                                          .max_aggregate_results = -1,
+                                          .min_prefix = 1,
+                                          .max_expansions = -1};
 
-uint32_t search_timeout_ms(void)
-{
-    return timeout_ms;
-}
-
-static const struct {
-    const char *name, *value; /* NULL: TIMEOUT, the one that can be set */
+static const struct option {
+    const char *name, *help;
+    _Atomic int64_t *value; /* NULL: ON_TIMEOUT, which is always FAIL */
+    int64_t min, max;
 } options[] = {
-    {"DEFAULT_DIALECT", "2"},        {"MAXAGGREGATERESULTS", "unlimited"},
-    {"MAXEXPANSIONS", "unlimited"},  {"MAXPREFIXEXPANSIONS", "unlimited"},
-    {"MAXSEARCHRESULTS", "1000000"}, {"MINPREFIX", "1"},
-    {"ON_TIMEOUT", "fail"},          {"TIMEOUT", NULL},
+    {"DEFAULT_DIALECT", "The dialect of queries that name none", &search_settings.default_dialect,
+     1, 4},
+    {"MAXAGGREGATERESULTS", "The most rows that LIMIT of FT.AGGREGATE may ask for",
+     &search_settings.max_aggregate_results, -1, INT64_MAX},
+    {"MAXEXPANSIONS", "Without effect: a pattern finds all its words",
+     &search_settings.max_expansions, -1, INT64_MAX},
+    {"MAXPREFIXEXPANSIONS", "Without effect: a pattern finds all its words",
+     &search_settings.max_expansions, -1, INT64_MAX},
+    {"MAXSEARCHRESULTS", "The most documents that LIMIT of FT.SEARCH may ask for",
+     &search_settings.max_search_results, -1, INT64_MAX},
+    {"MINPREFIX", "Shorter prefixes, suffixes and infixes find nothing",
+     &search_settings.min_prefix, 1, INT32_MAX},
+    {"ON_TIMEOUT", "A query that takes too long is an error", NULL, 0, 0},
+    {"TIMEOUT", "Query (search) timeout", &search_settings.timeout_ms, 0, INT32_MAX},
 };
 
-static void get(struct call *c)
+static void reply_value(struct reply *r, const struct option *o)
 {
     char number[NUM_I64_TEXT_MAX];
-    int64_t count = 0;
-    struct reply_later later = reply_later(c->reply, c->reply->proto == 3 ? '%' : '*');
-    for (uint32_t i = 0; i < COUNT_OF(options); i++) {
-        if (!glob_match(c->argv[2], bytes_of(options[i].name), true)) continue;
-        if (c->reply->proto != 3) reply_array(c->reply, 2);
-        reply_status(c->reply, options[i].name);
-        if (options[i].value != NULL)
-            reply_bulk_text(c->reply, options[i].value);
-        else
-            reply_bulk(c->reply, bytes_view(number, num_format_u64(number, timeout_ms)));
-        count++;
-    }
-    reply_later_done(c->reply, later, count);
+    if (o->value == NULL || *o->value < 0)
+        reply_bulk_text(r, o->value == NULL ? "fail" : "unlimited");
+    else
+        reply_bulk(r, bytes_view(number, num_format_i64(number, *o->value)));
 }
 
-static void set(struct call *c)
+static void get(struct call *c, bool helps)
 {
-    uint64_t n;
+    struct reply *r = c->reply;
+    int64_t count = 0;
+    struct reply_later later = reply_later(r, r->proto == 3 ? '%' : '*');
     for (uint32_t i = 0; i < COUNT_OF(options); i++) {
-        if (!bytes_is(c->argv[2], options[i].name)) continue;
-        if (options[i].value != NULL) {
-            reply_error(c->reply, "Not modifiable at runtime");
-        } else if (!num_parse_u64(c->argv[3], &n) || n > INT32_MAX) {
-            reply_error(c->reply, "Could not convert argument to expected type");
-        } else {
-            timeout_ms = (uint32_t)n;
-            reply_ok(c->reply);
+        if (!glob_match(c->argv[2], bytes_of(options[i].name), true)) continue;
+        if (r->proto != 3) reply_array(r, helps ? 5 : 2);
+        reply_status(r, options[i].name);
+        if (helps) {
+            if (r->proto == 3) reply_map(r, 2);
+            reply_status(r, "Description");
+            reply_status(r, options[i].help);
+            reply_status(r, "Value");
         }
-        return;
+        reply_value(r, &options[i]);
+        count++;
     }
-    reply_error(c->reply, "Invalid option");
+    reply_later_done(r, later, count);
+}
+
+/* Returns the error, or NULL. */
+static const char *set(const struct option *o, struct bytes value)
+{
+    int64_t n;
+    if (o->value == NULL)
+        return bytes_is(value, "FAIL") ? NULL
+                                       : "Invalid ON_TIMEOUT value: only FAIL, since a part of an "
+                                         "answer looks like a whole one";
+    if (!num_parse_i64(value, &n)) return "Could not convert argument to expected type";
+    if (n < o->min || n > o->max) return "Value is outside acceptable bounds";
+    *o->value = n;
+    return NULL;
 }
 
 void search__run_config(struct call *c)
 {
-    if (bytes_is(c->argv[1], "GET") && c->argc == 3)
-        get(c);
-    else if (bytes_is(c->argv[1], "SET") && c->argc == 4)
-        set(c);
-    else
+    const char *error = "Invalid option";
+    if (c->argc == 3 && (bytes_is(c->argv[1], "GET") || bytes_is(c->argv[1], "HELP"))) {
+        get(c, bytes_is(c->argv[1], "HELP"));
+        return;
+    }
+    if (c->argc != 4 || !bytes_is(c->argv[1], "SET")) {
         reply_error(c->reply, "ERR wrong number of arguments for 'ft.config' command");
+        return;
+    }
+    for (uint32_t i = 0; i < COUNT_OF(options); i++)
+        if (bytes_is(c->argv[2], options[i].name)) error = set(&options[i], c->argv[3]);
+    if (error != NULL)
+        reply_error(c->reply, error);
+    else
+        reply_ok(c->reply);
 }

@@ -79,6 +79,19 @@ bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *
     return false;
 }
 
+struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
+                             struct arena *arena)
+{
+    struct kept_parts kept = {.v = arena_alloc(arena, count * sizeof *kept.v), .count = count};
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < count; i++)
+        bytes += parts[i].len;
+    kept.are_long = bytes > (size_t)LONG_ITEMS * 64;
+    for (uint32_t i = 0; i < count; i++)
+        kept.v[i] = copies || kept.are_long ? copy_bytes(parts[i], arena) : parts[i];
+    return kept;
+}
+
 void answer_error(struct buf *out, const char *text)
 {
     out->len = 0;
@@ -115,7 +128,7 @@ bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t bu
     case ASK_LOOKUP:
         return answer_lookup(e, a, budget_us);
     case ASK_INFO:
-        return answer_info(e, a);
+        return answer_info(e, a, budget_us);
     case ASK_ROWS:
         return answer_rows(e, a, budget_us);
     case ASK_TAGS:

@@ -3,6 +3,7 @@
 #ifndef MOON_SEARCH_QUESTION_H
 #define MOON_SEARCH_QUESTION_H
 
+#include "engines/paced/paced.h"
 #include "engines/search/query/hits.h"
 #include "engines/search/search.h"
 
@@ -42,6 +43,17 @@ void answer_error(struct buf *out, const char *text);
 /* If a part is an error it is replied, and true. Else the parts go on behind their first byte. */
 bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                     uint32_t count);
+
+/* Parts of answers that are kept beyond their join. Those of more than a slice's work are joined by paced_call(). */
+struct kept_parts {
+    struct bytes *v;
+    uint32_t count;
+    bool are_long;
+};
+/* `copies`: also short ones are copied into the arena; else those stay where they are. */
+struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
+                             struct arena *arena);
+#define LONG_ITEMS 1024u /* hits or rows: sorting and writing more takes several slices */
 
 #define ERR_CANCELLED "Query was cancelled: the client has closed its connection"
 #define ERR_LATE "Timeout limit was reached"
@@ -86,7 +98,7 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
-bool answer_info(struct engine_state *e, struct engine_answer *a);
+bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);

@@ -330,30 +330,34 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the indexes", .summary = "Returns the names of all indexes of this database.", .syntax = ""},
     {.name = "FT.AGGREGATE", .run_conn = search__run_aggregate, .arity = -3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents and makes rows of them: groups, sums, expressions.",
-     .syntax = "index query [LOAD count field [field ...]] [GROUPBY count property [property ...]] [REDUCE function count argument [argument ...] [AS name]] "
+     .syntax = "index-name query [LOAD count field [field ...]] [GROUPBY count property [property ...]] [REDUCE function count argument [argument ...] [AS name]] "
                "[SORTBY count property [property ...] [MAX count]] [APPLY expression AS name] [FILTER expression] [LIMIT offset count] "
                "[WITHCURSOR [COUNT count] [MAXIDLE milliseconds]] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
     {.name = "FT.ALIASADD", .run = search__run_alias_add, .arity = 3, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_ALL, .proxy = VIA_CATALOG,
-     .complexity = "O(1)", .summary = "Gives an index another name.", .syntax = "alias index"},
+     .complexity = "O(1)", .summary = "Gives an index another name.", .syntax = "alias index-name"},
     {.name = "FT.ALIASDEL", .run = search__run_alias_del, .arity = 2, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_ALL, .proxy = VIA_CATALOG,
      .complexity = "O(1)", .summary = "Removes another name of an index.", .syntax = "alias"},
+    {.name = "FT.ALIASLIST", .run = search__run_alias_list, .arity = 2, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH,
+     .complexity = "O(N), N the aliases", .summary = "Returns the other names of an index.", .syntax = "index-name"},
     {.name = "FT.ALIASUPDATE", .run = search__run_alias_update, .arity = 3, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_ALL, .proxy = VIA_CATALOG,
-     .complexity = "O(1)", .summary = "Gives an index another name, which may have been that of another one.", .syntax = "alias index"},
+     .complexity = "O(1)", .summary = "Gives an index another name, which may have been that of another one.", .syntax = "alias index-name"},
     {.name = "FT.ALTER", .run = search__run_alter, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Adds fields to an index.",
-     .syntax = "index [SKIPINITIALSCAN] SCHEMA ADD field options [field options ...]"},
+     .syntax = "index-name [SKIPINITIALSCAN] SCHEMA ADD field options [field options ...]"},
     {.name = "FT.CACHESEARCH", .run_conn = search__run_cache, .arity = -6, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(log N), N the documents; O(N) if not all have the prefix", .summary = "Returns the nearest document under a prefix if it is near enough, else the nearest of all.",
-     .syntax = "index prefix query THRESHOLD distance [FALLBACK KNN k] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
+     .syntax = "index-name prefix query THRESHOLD distance [FALLBACK KNN k] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
                "PARAMS count name value [name value ...]"},
+    {.name = "FT.COMPACT", .run_conn = search__run_compact, .arity = 2, ASKS, .preset = PRESET_SEARCH,
+     .complexity = "O(N), N the documents that wait", .summary = "Finishes the background work of an index: reading keys, linking vectors, clearing away what was removed.", .syntax = "index-name"},
     {.name = "FT.CONFIG", .run_conn = search__run_config, .arity = -3, .flags = CMD_ADMIN, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_REFUSED,
-     .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | SET option value>"},
+     .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | HELP option | SET option value>"},
     {.name = "FT.CREATE", .run = search__run_create, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Makes an index over hashes.",
-     .syntax = "index [ON HASH] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
-               "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
+     .syntax = "index-name [ON HASH] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
+               "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | GEOSHAPE | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
     {.name = "FT.CURSOR", .run_conn = search__run_cursor, .arity = -4, ASKS, .preset = PRESET_SEARCH, .workspace = IN_WS_SECOND,
-     .complexity = "O(N), N the rows", .summary = "Returns more rows of FT.AGGREGATE, or gives them up.", .syntax = "<READ | DEL> index cursor [COUNT count]"},
+     .complexity = "O(N), N the rows", .summary = "Returns more rows of FT.AGGREGATE, or gives them up.", .syntax = "<READ | DEL> index-name cursor [COUNT count]"},
     {.name = "FT.DICTADD", .run = search__run_dict_add, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM, .spread = SPREAD_EVERY_SUM, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
      .complexity = "O(N), N the words", .summary = "Adds words to a dictionary of spell checks.", .syntax = "dictionary word [word ...]"},
     {.name = "FT.DICTDEL", .run = search__run_dict_del, .arity = -3, .flags = CMD_WRITE | CMD_SHRINKS, .spread = SPREAD_EVERY_SUM, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG, .temporal = HISTORY_NONE,
@@ -361,40 +365,41 @@ static const struct cmd_spec rows[] = {
     {.name = "FT.DICTDUMP", .run = search__run_dict_dump, .arity = 2, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH,
      .complexity = "O(N), N the words", .summary = "Returns all words of a dictionary.", .syntax = "dictionary"},
     {.name = "FT.DROPINDEX", .run = search__run_drop, .arity = -2, .flags = CMD_WRITE | CMD_SHRINKS, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED, .rights = NEEDS_SEARCH_DD,
-     .complexity = "O(1), with DD O(N), N the documents", .summary = "Removes an index; with DD also the keys that it covers.", .syntax = "index [DD]"},
+     .complexity = "O(1), with DD O(N), N the documents", .summary = "Removes an index; with DD also the keys that it covers.", .syntax = "index-name [DD]"},
     {.name = "FT.EXPAND", .run_conn = search__run_expand, .arity = -5, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(N), N the edges walked", .summary = "Finds the documents that a graph links to some keys.",
-     .syntax = "index key [key ...] DEPTH depth [GRAPH graph] [RETURN count field [field ...]] [LIMIT offset count]"},
+     .syntax = "index-name key [key ...] DEPTH depth [GRAPH graph] [RETURN count field [field ...]] [LIMIT offset count]"},
     {.name = "FT.EXPLAIN", .run_conn = search__run_explain, .arity = -3, ASKS, .preset = PRESET_SEARCH,
-     .complexity = "O(1)", .summary = "Returns how a query is understood.", .syntax = "index query [DIALECT dialect]"},
+     .complexity = "O(1)", .summary = "Returns how a query is understood.", .syntax = "index-name query [DIALECT dialect]"},
     {.name = "FT.EXPLAINCLI", .run_conn = search__run_explain, .arity = -3, ASKS, .preset = PRESET_SEARCH, .traits = TRAIT_REPLIES_LINES,
-     .complexity = "O(1)", .summary = "Returns how a query is understood, line by line.", .syntax = "index query [DIALECT dialect]"},
+     .complexity = "O(1)", .summary = "Returns how a query is understood, line by line.", .syntax = "index-name query [DIALECT dialect]"},
     {.name = "FT.HYBRID", .run_conn = search__run_hybrid, .arity = -7, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents by words and by a vector, in one order.",
-     .syntax = "index SEARCH query VSIM @field vector [KNN count K k [EF_RUNTIME ef]] [RANGE count RADIUS radius] [FILTER query] [SPARSE @field vector] "
+     .syntax = "index-name SEARCH query VSIM @field vector [KNN count K k [EF_RUNTIME ef]] [RANGE count RADIUS radius] [FILTER query] [SPARSE @field vector] "
                "[COMBINE <RRF count [CONSTANT constant] [WINDOW window] | LINEAR count [ALPHA alpha] [BETA beta] [GAMMA gamma] [WINDOW window]>] "
-               "[LOAD <count field [field ...] | *>] [LIMIT offset count] [PARAMS count name value [name value ...]]"},
-    {.name = "FT.INFO", .run_conn = search__run_info, .arity = 2, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
-     .complexity = "O(1)", .summary = "Tells how an index is made and what is in it.", .syntax = "index"},
+               "[LOAD <count field [field ...] | *>] [GROUPBY count property [property ...]] [REDUCE function count argument [argument ...] [AS name]] "
+               "[APPLY expression AS name] [SORTBY count property [property ...]] [LIMIT offset count] [PARAMS count name value [name value ...]]"},
+    {.name = "FT.INFO", .run_conn = search__run_info, .arity = -2, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
+     .complexity = "O(1)", .summary = "Tells how an index is made and what is in it.", .syntax = "index-name [LOCAL]"},
     {.name = "FT.NAVIGATE", .run_conn = search__run_navigate, .arity = -5, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(log N + L), N the documents, L the links followed", .summary = "Finds the nearest documents and those that they link to.",
-     .syntax = "index query [GRAPH key | LINKS field] [HOPS hops] [HOP_PENALTY penalty] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
+     .syntax = "index-name query [GRAPH key | LINKS field] [HOPS hops] [HOP_PENALTY penalty] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
                "PARAMS count name value [name value ...]"},
     {.name = "FT.PROFILE", .run_conn = search__run_profile, .arity = -5, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(N), N the documents that match", .summary = "Runs FT.SEARCH or FT.AGGREGATE and returns also how long its parts took.",
-     .syntax = "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option ...]"},
+     .syntax = "index-name <SEARCH | AGGREGATE> [LIMITED] QUERY query [option ...]"},
     {.name = "FT.RECOMMEND", .run_conn = search__run_recommend, .arity = -4, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(log N + E), N the documents, E the examples", .summary = "Finds documents that are like some and unlike others.",
-     .syntax = "index POSITIVE key [key ...] [NEGATIVE key [key ...]] [K count] [FIELD field] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count]"},
+     .syntax = "index-name POSITIVE key [key ...] [NEGATIVE key [key ...]] [K count] [FIELD field] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count]"},
     {.name = "FT.SEARCH", .run_conn = search__run_find, .arity = -3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents.",
-     .syntax = "index query [AS_OF unix-time-milliseconds] [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
+     .syntax = "index-name query [AS_OF unix-time-milliseconds] [LENIENT] [WITHOUTCOUNT] [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
                "[HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] "
                "[SUMMARIZE [FIELDS count field [field ...]] [FRAGS count] [LEN words] [SEPARATOR separator]] "
                "[EXPAND GRAPH [graph] depth] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
     {.name = "FT.SPELLCHECK", .run_conn = search__run_spell, .arity = -3, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(N), N the words of the index", .summary = "Suggests words for those of a query that no document has.",
-     .syntax = "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary]"},
+     .syntax = "index-name query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary]"},
     {.name = "FT.SUGADD", .run = search__run_sug_add, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM, SUGGESTS, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, .preset = PRESET_DATA,
      .complexity = "O(log N), N the suggestions", .summary = "Adds a suggestion, or gives it another weight.", .syntax = "key text weight [INCR] [PAYLOAD payload]"},
     {.name = "FT.SUGDEL", .run = search__run_sug_del, .arity = 3, .flags = CMD_WRITE | CMD_SHRINKS, SUGGESTS, .key_flags = KEY_RW | KEY_DELETE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
@@ -405,11 +410,11 @@ static const struct cmd_spec rows[] = {
     {.name = "FT.SUGLEN", .run = search__run_sug_len, .arity = 2, .flags = CMD_READONLY, SUGGESTS, .key_flags = KEY_RO, .preset = PRESET_DATA,
      .complexity = "O(1)", .summary = "Returns the number of suggestions.", .syntax = "key"},
     {.name = "FT.SYNDUMP", .run = search__run_syn_dump, .arity = 2, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH,
-     .complexity = "O(N), N the synonyms", .summary = "Returns the words that have synonyms, each with its groups.", .syntax = "index"},
+     .complexity = "O(N), N the synonyms", .summary = "Returns the words that have synonyms, each with its groups.", .syntax = "index-name"},
     {.name = "FT.SYNUPDATE", .run = search__run_syn_update, .arity = -4, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
-     .complexity = "O(N), N the words", .summary = "Adds words to a group whose words stand for each other.", .syntax = "index group [SKIPINITIALSCAN] word [word ...]"},
+     .complexity = "O(N), N the words", .summary = "Adds words to a group whose words stand for each other.", .syntax = "index-name group [SKIPINITIALSCAN] word [word ...]"},
     {.name = "FT.TAGVALS", .run_conn = search__run_tagvals, .arity = 3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
-     .complexity = "O(N), N the tags", .summary = "Returns all tags of a field.", .syntax = "index field"},
+     .complexity = "O(N), N the tags", .summary = "Returns all tags of a field.", .syntax = "index-name field"},
 };
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};

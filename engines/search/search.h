@@ -3,6 +3,7 @@
 #define MOON_SEARCH_SEARCH_H
 
 #include "engines/search/index/coverage.h"
+#include "engines/search/settings.h"
 #include "engines/search/text/lexicon.h"
 #include "shard/base/clock.h"
 #include "shard/engine.h"
@@ -87,6 +88,10 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
 /* The share of the keys that it has still to read. */
 double search_unread(const struct index *ix);
 
+/* ---- rows_ask.c: `cursor_stats` of FT.INFO */
+
+void search_reply_cursor_stats(struct reply *r, uint8_t db, struct bytes index);
+
 /* ---- cache.c */
 void search_cache_info(struct info_writer *w);
 
@@ -99,6 +104,8 @@ void search__run_alias_update(struct exec *x);
 void search__run_alias_del(struct exec *x);
 void search__run_list(struct exec *x);
 void search__run_info(struct call *c);
+void search__run_compact(struct call *c);
+void search__run_alias_list(struct exec *x);
 void search__run_find(struct call *c);
 void search__run_explain(struct call *c);
 void search__run_profile(struct call *c);
@@ -123,9 +130,6 @@ void search__run_sug_del(struct exec *x);
 void search__run_sug_get(struct exec *x);
 void search__run_sug_len(struct exec *x);
 bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
-
-/* ---- config.c */
-uint32_t search_timeout_ms(void); /* of queries that name none; 0: never */
 
 /* ---- time of a slice */
 static inline uint64_t slice_until(uint32_t budget_us)

@@ -1,21 +1,44 @@
 /* MODULE, as a node answers that loads none. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "node/admin/info.h"
 #include "node/commands.h"
 #include "node/worker.h"
 
 /* None can be loaded. What is built in and clients look for here, since Redis has it as a module, is named with the version
  * whose commands it speaks. */
+static const struct {
+    const char *name;
+    int64_t version;
+} modules[] = {{"search", 21005}, {"graph", 41603}, {"vectorset", 1}};
+
 static void run_module_list(struct call *c)
 {
-    reply_array(c->reply, 1);
-    reply_map(c->reply, 4);
-    reply_bulk_text(c->reply, "name");
-    reply_bulk_text(c->reply, "search");
-    reply_bulk_text(c->reply, "ver");
-    reply_i64(c->reply, 21005);
-    reply_bulk_text(c->reply, "path");
-    reply_bulk_text(c->reply, "");
-    reply_bulk_text(c->reply, "args");
-    reply_array(c->reply, 0);
+    reply_array(c->reply, COUNT_OF(modules));
+    for (uint32_t i = 0; i < COUNT_OF(modules); i++) {
+        reply_map(c->reply, 4);
+        reply_bulk_text(c->reply, "name");
+        reply_bulk_text(c->reply, modules[i].name);
+        reply_bulk_text(c->reply, "ver");
+        reply_i64(c->reply, modules[i].version);
+        reply_bulk_text(c->reply, "path");
+        reply_bulk_text(c->reply, "");
+        reply_bulk_text(c->reply, "args");
+        reply_array(c->reply, 0);
+    }
+}
+
+void modules_info(struct info_writer *w, const struct info_sums *t)
+{
+    char line[128];
+    (void)t;
+    for (uint32_t i = 0; i < COUNT_OF(modules); i++) {
+        (void)snprintf(line, sizeof line,
+                       "name=%s,ver=%" PRId64 ",api=1,filters=0,usedby=[],using=[],options=[]",
+                       modules[i].name, modules[i].version);
+        info_str(w, "module", line);
+    }
 }
 
 static void run_module_refused(struct call *c)

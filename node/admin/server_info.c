@@ -60,13 +60,6 @@ void cpu_info(struct info_writer *w, const struct info_sums *t)
     info_str(w, "used_cpu_user_children", "0.000000");
 }
 
-/* None can be loaded. */
-void modules_info(struct info_writer *w, const struct info_sums *t)
-{
-    (void)w;
-    (void)t;
-}
-
 void engines_info(struct info_writer *w, const struct info_sums *t)
 {
     const struct shard *shards[SHARDS_MAX];

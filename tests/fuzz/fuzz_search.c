@@ -65,7 +65,8 @@ static bool read_one(uint8_t kind, struct bytes text, struct arena *arena, struc
     uint32_t argc = split(text, argv);
     switch (kind % 5) {
     case 0:
-        return query_read(&q, text, (struct args){.v = params, .count = 2}, arena, why);
+        return query_read(&q, text, (enum query_syntax)(text.len % 3),
+                          (struct args){.v = params, .count = 2}, arena, why);
     case 1:
         return read_expr(text, arena, why);
     case 2:

@@ -5,8 +5,8 @@
 #include <inttypes.h>
 
 #include "engines/graph/plan/cache.h"
-#include "engines/graph/plan/fiber.h"
 #include "engines/graph/plan/rows.h"
+#include "engines/paced/fiber.h"
 #include "shard/base/clock.h"
 #include "shard/base/mem.h"
 

@@ -159,7 +159,7 @@ static bool find_text(struct fulltext *f, struct bytes text, struct gidset *out)
     struct buf why;
     arena_init(&arena);
     buf_init(&why, MEM_EXEC);
-    if (!query_read(&query, text, (struct args){0}, &arena, &why))
+    if (!query_read(&query, text, QUERY_DIALECT_2, (struct args){0}, &arena, &why))
         gctx_fail(f->c, "ArgumentError: in the full-text query: %.*s", (int)why.len,
                   (const char *)why.data);
     else if (query.root != NULL)

@@ -302,7 +302,7 @@ static double calculate(enum operation op, double a, double b)
     case OP_OVER:
         return b == 0 ? (double)NAN : a / b;
     case OP_MODULO:
-        return b == 0 ? (double)NAN : fmod(trunc(a), trunc(b));
+        return b == 0 ? (double)NAN : fmod(trunc(a), trunc(b)) + 0.0; /* never -0 */
     default:
         return pow(a, b);
     }

@@ -5,6 +5,7 @@
 
 #include "engines/search/aggregate/expr.h"
 #include "engines/search/index/index.h"
+#include "engines/search/text/words.h"
 #include "shard/base/num.h"
 #include "shard/ds/geo.h"
 
@@ -51,23 +52,23 @@ OF_NUMBER(run_to_number, x)
 
 /* ---- texts */
 
-static bool change_case(const struct call_args *a, struct value *out, uint8_t first)
+static bool change_case(const struct call_args *a, struct value *out, bool upper)
 {
-    (void)give_text(a, out, text_of(a, 0).data, text_of(a, 0).len);
-    uint8_t *at = (uint8_t *)(uintptr_t)out->text.data; /* the copy is ours */
-    for (size_t i = 0; i < out->text.len; i++)
-        if (at[i] >= first && at[i] < first + 26) at[i] ^= 0x20;
+    struct buf text = {.tag = MEM_ENGINE};
+    text_change_case(text_of(a, 0), upper, &text);
+    (void)give_text(a, out, text.data, text.len);
+    buf_free(&text);
     return true;
 }
 
 static bool run_lower(const struct call_args *a, struct value *out)
 {
-    return change_case(a, out, 'A');
+    return change_case(a, out, false);
 }
 
 static bool run_upper(const struct call_args *a, struct value *out)
 {
-    return change_case(a, out, 'a');
+    return change_case(a, out, true);
 }
 
 static bool run_to_str(const struct call_args *a, struct value *out)

@@ -1,4 +1,5 @@
 /* engines/search/aggregate/groups.c: GROUPBY: a hash table of groups by the bytes of their keys. */
+#include "engines/paced/paced.h"
 #include "engines/search/aggregate/rows.h"
 
 struct group {
@@ -40,7 +41,7 @@ static void grow(struct groups *g)
     g->cap = cap;
     g->slots = arena_alloc(g->arena, 2 * (size_t)cap * sizeof *g->slots);
     memset(g->slots, 0, 2 * (size_t)cap * sizeof *g->slots);
-    for (uint32_t i = 0; i < g->count; i++)
+    for (uint32_t i = 0; i < g->count; i++, pace())
         enter(g, i);
 }
 
@@ -107,7 +108,7 @@ void groups_add(struct groups *g, struct value *one)
 void groups_write(const struct groups *g, struct buf *out)
 {
     write_u32(out, g->count);
-    for (uint32_t i = 0; i < g->count; i++) {
+    for (uint32_t i = 0; i < g->count; i++, pace()) {
         write_bytes(out, g->all[i]->key.len == 0 ? BYTES_LIT("") : g->all[i]->key);
         for (uint32_t r = 0; r < g->step->reducers_count; r++)
             acc_write(&g->all[i]->accs[r], out);
@@ -116,7 +117,7 @@ void groups_write(const struct groups *g, struct buf *out)
 
 void groups_merge(struct groups *g, struct reader *r)
 {
-    for (uint32_t left = read_u32(r); left > 0; left--) {
+    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
         struct group *one = find(g, read_bytes(r));
         for (uint32_t i = 0; i < g->step->reducers_count; i++) {
             const struct reducer *how = &g->step->reducers[i];
@@ -130,7 +131,7 @@ void groups_merge(struct groups *g, struct reader *r)
 void groups_finish(struct groups *g, struct rows *out)
 {
     const struct step *s = g->step;
-    for (uint32_t i = 0; i < g->count; i++) {
+    for (uint32_t i = 0; i < g->count; i++, pace()) {
         struct group *one = g->all[i];
         struct reader key = {one->key.data, one->key.data + one->key.len};
         struct value *v = arena_alloc(g->arena, s->columns->count * sizeof *v + 1);

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "engines/paced/paced.h"
 #include "engines/search/aggregate/rows.h"
 
 /* ---- bags of values */
@@ -49,7 +50,7 @@ static void bag_add(struct bag *b, const struct value *v, bool distinct, struct 
             b->slots_cap = 2 * cap;
             b->slots = arena_alloc(arena, b->slots_cap * sizeof *b->slots);
             memset(b->slots, 0, b->slots_cap * sizeof *b->slots);
-            for (uint32_t i = 0; i < b->count; i++)
+            for (uint32_t i = 0; i < b->count; i++, pace())
                 bag_enter(b, i);
         }
     }
@@ -59,7 +60,7 @@ static void bag_add(struct bag *b, const struct value *v, bool distinct, struct 
 
 static void merge_bag(struct bag *to, const struct bag *from, bool distinct, struct arena *arena)
 {
-    for (uint32_t i = 0; i < from->count; i++)
+    for (uint32_t i = 0; i < from->count; i++, pace())
         bag_add(to, &from->v[i], distinct, arena);
 }
 
@@ -73,7 +74,7 @@ void acc_write(const struct acc *a, struct buf *out)
     value_write(&a->best, out);
     value_write(&a->by, out);
     write_u32(out, a->bag.count);
-    for (uint32_t i = 0; i < a->bag.count; i++)
+    for (uint32_t i = 0; i < a->bag.count; i++, pace())
         value_write(&a->bag.v[i], out);
 }
 
@@ -87,7 +88,7 @@ void acc_read(struct acc *a, struct reader *r, struct arena *arena)
     a->by = value_read(r, arena);
     a->bag.count = a->bag.cap = read_u32(r);
     a->bag.v = arena_alloc(arena, a->bag.count * sizeof *a->bag.v + 1);
-    for (uint32_t i = 0; i < a->bag.count; i++)
+    for (uint32_t i = 0; i < a->bag.count; i++, pace())
         a->bag.v[i] = value_read(r, arena);
 }
 
@@ -266,6 +267,7 @@ static void merge_bags(MERGE)
 
 static int by_number(const void *a, const void *b)
 {
+    pace();
     return value_compare(a, b);
 }
 

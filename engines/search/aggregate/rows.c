@@ -1,4 +1,5 @@
 #include "engines/search/aggregate/rows.h"
+#include "engines/paced/paced.h"
 
 #include <stdlib.h>
 
@@ -33,7 +34,7 @@ bool steps_take(const struct step *from, const struct step *to, struct value *on
 static bool take_all(const struct step *s, struct rows *rows, struct arena *arena, struct buf *why)
 {
     uint32_t kept = 0;
-    for (uint32_t i = 0; i < rows->count; i++) {
+    for (uint32_t i = 0; i < rows->count; i++, pace()) {
         if (steps_take(s, s->next, rows->v[i], arena, why)) rows->v[kept++] = rows->v[i];
         if (why->len > 0) return false;
     }
@@ -48,30 +49,45 @@ struct placed {
     uint32_t place; /* before: equal ones stay as they were */
 };
 
-static int by_keys(const void *a, const void *b, void *step)
+int rows_compare(const struct value *a, const struct value *b, const struct step *s)
 {
-    const struct placed *x = a, *y = b;
-    const struct step *s = step;
     for (uint32_t i = 0; i < s->keys_count; i++) {
-        const struct value *v = &x->one[s->keys[i].column], *w = &y->one[s->keys[i].column];
+        const struct value *v = &a[s->keys[i].column], *w = &b[s->keys[i].column];
         int order = value_compare(v, w);
         /* What is missing comes last either way. */
         bool turns = s->keys[i].descending && !value_is_null(v) && !value_is_null(w);
         if (order != 0) return turns ? -order : order;
     }
-    return (x->place > y->place) - (x->place < y->place);
+    return 0;
 }
 
+static int by_keys(const void *a, const void *b, void *step)
+{
+    const struct placed *x = a, *y = b;
+    pace();
+    int order = rows_compare(x->one, y->one, step);
+    return order != 0 ? order : (x->place > y->place) - (x->place < y->place);
+}
+
+/* Of many rows few may be wanted: whenever twice as many are gathered the better half stays, and bars the worse ones to come. */
 void rows_sort(struct rows *rows, const struct step *s)
 {
-    struct placed *all = mem_alloc(MEM_ENGINE, rows->count * sizeof *all + 1);
-    for (uint32_t i = 0; i < rows->count; i++)
-        all[i] = (struct placed){.one = rows->v[i], .place = i};
-    qsort_r(all, rows->count, sizeof *all, by_keys, (void *)(uintptr_t)s);
-    for (uint32_t i = 0; i < rows->count; i++)
-        rows->v[i] = all[i].one;
-    mem_free(MEM_ENGINE, all, rows->count * sizeof *all + 1);
-    if (rows->count > s->count) rows->count = s->count;
+    uint64_t room = 2 * (uint64_t)s->count + 64;
+    uint32_t cap = room < rows->count ? (uint32_t)room : rows->count, count = 0;
+    struct placed *best = mem_alloc(MEM_ENGINE, cap * sizeof *best + 1);
+    const struct value *bar = NULL;
+    for (uint32_t i = 0; i < rows->count && s->count > 0; i++, pace()) {
+        if (bar == NULL || rows_compare(rows->v[i], bar, s) < 0)
+            best[count++] = (struct placed){.one = rows->v[i], .place = i};
+        if (count < cap && i + 1 < rows->count) continue;
+        qsort_r(best, count, sizeof *best, by_keys, (void *)(uintptr_t)s);
+        count = count < s->count ? count : s->count;
+        bar = best[count - 1].one;
+    }
+    for (uint32_t i = 0; i < count; i++)
+        rows->v[i] = best[i].one;
+    rows->count = count;
+    mem_free(MEM_ENGINE, best, cap * sizeof *best + 1);
 }
 
 static void limit(struct rows *rows, const struct step *s)
@@ -86,7 +102,7 @@ static void limit(struct rows *rows, const struct step *s)
 static void group(struct rows *rows, const struct step *s, struct arena *arena)
 {
     struct groups *g = groups_new(s, arena);
-    for (uint32_t i = 0; i < rows->count; i++)
+    for (uint32_t i = 0; i < rows->count; i++, pace())
         groups_add(g, rows->v[i]);
     *rows = (struct rows){0};
     groups_finish(g, rows);

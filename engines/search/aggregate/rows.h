@@ -17,6 +17,7 @@ struct column {
     bool lowers;               /* as the index has texts that can be sorted by */
     uint32_t yield;            /* a distance, from 1 on */
     bool is_score, is_key;
+    bool is_used; /* by a step; else it is only shown */
 };
 struct columns {
     struct column *v;
@@ -54,6 +55,7 @@ struct step {
     struct reducer *reducers;
     uint32_t reducers_count;
     uint32_t offset, count; /* LIMIT; SORT: so many are needed */
+    bool has_max;
 };
 
 struct aggregate {
@@ -64,11 +66,40 @@ struct aggregate {
     struct columns *first, *last;
     struct step *steps, *shared; /* shared: the first that is not of one row alone; NULL: none */
     bool with_cursor, add_scores;
+    bool
+        is_raw; /* the shards run no step: which rows there are is known only where all come together */
+    /* Columns that are only shown are read when their rows are replied. A shard then leaves them empty, and puts the key behind
+     * the columns, in the place of the distance. */
+    bool loads_late;
     uint32_t cursor_count, cursor_idle_ms;
 };
 /* def NULL: nothing is known of the index; names are taken as they come, in the same order. */
 MUST_CHECK bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc,
                                const struct definition *def, struct arena *arena, struct buf *why);
+
+static inline bool column_is_of_hash(const struct column *c)
+{
+    return c->loaded && c->yield == 0 && !c->is_score && !c->is_key;
+}
+/* With LOAD *, column 0 alone. */
+static inline bool column_may_be_late(const struct columns *all, uint32_t i)
+{
+    return all->takes_all ? i == 0 : column_is_of_hash(&all->v[i]) && !all->v[i].is_used;
+}
+
+/* ---- FT.HYBRID with steps behind the fusion (rows_ask.c) */
+
+#define FUSED_KEYS                                                                                 \
+    "__fused" /* an option of FT.AGGREGATE: a list of the keys whose rows are wanted */
+#define FUSED_SCORES 4u
+struct fused {
+    struct hits hits;                 /* in order; `yields` are their scores */
+    struct bytes names[FUSED_SCORES]; /* of the scores; empty: not asked for */
+    uint64_t begin_ns;
+};
+/* argv: those of FT.AGGREGATE, which load __key first, and the names. Takes the hits. */
+void search__aggregate_fused(struct call *c, const struct bytes *argv, uint32_t argc,
+                             const struct fused *fused);
 
 /* ---- running them */
 
@@ -79,6 +110,7 @@ bool steps_take(const struct step *from, const struct step *to, struct value *on
 MUST_CHECK bool steps_run(const struct step *from, struct rows *rows, uint64_t *total,
                           struct arena *arena, struct buf *why);
 void rows_sort(struct rows *rows, const struct step *s);
+int rows_compare(const struct value *a, const struct value *b, const struct step *s);
 
 /* ---- groups */
 

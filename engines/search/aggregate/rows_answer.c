@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/text/words.h"
 #include "shard/types/hash.h"
 
 struct making {
@@ -17,6 +18,12 @@ struct making {
     uint64_t total;
     struct build_wait wait;
     bool needs_hash;
+    bool loads_late;         /* some column; only if the asker can */
+    const struct step *sort; /* the shared step, if it is one */
+    const struct value *bar; /* the last row that the sort has kept so far */
+    bool matched;            /* all of them */
+    struct paced paced;
+    struct buf *out, folded;
     struct buf why;
 };
 
@@ -46,11 +53,12 @@ static struct value load(struct making *m, const struct column *c, const struct 
     struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
     if (text.data == NULL && (r == NULL || !hash_get(r, c->path, tmp, &text)))
         return (struct value){0};
-    struct value v = value_text(copy_bytes(text, &m->row_arena));
-    uint8_t *at = (uint8_t *)(uintptr_t)v.text.data; /* the copy is ours */
-    for (size_t i = 0; c->lowers && i < v.text.len; i++)
-        if (at[i] >= 'A' && at[i] <= 'Z') at[i] |= 0x20;
-    return v;
+    if (c->lowers) {
+        m->folded.len = 0;
+        text_fold_case(text, &m->folded);
+        text = buf_bytes(&m->folded);
+    }
+    return value_text(copy_bytes(text, &m->row_arena));
 }
 
 static bool is_number(const struct column *c)
@@ -59,13 +67,25 @@ static bool is_number(const struct column *c)
 }
 
 /* The index has numbers and sortable tags: the hash, which lies elsewhere in memory, is looked up for others only. */
-static bool needs_hash(const struct index *ix, const struct columns *c)
+static bool is_in_hash(const struct making *m, uint32_t i)
 {
-    bool needs = c->takes_all;
-    for (uint32_t i = 1; i < c->count; i++)
-        needs |= c->v[i].loaded && c->v[i].yield == 0 && !c->v[i].is_score && !c->v[i].is_key &&
-                 !is_number(&c->v[i]) && index_labels(ix, c->v[i].field) == NULL;
-    return needs;
+    const struct column *c = &m->a.first->v[i];
+    if (i == 0) return m->a.first->takes_all;
+    return column_is_of_hash(c) && !is_number(c) && index_labels(m->ix, c->field) == NULL;
+}
+
+/* Marks the columns that are left to the asker as not loaded. */
+static void plan_loads(struct making *m, bool may_be_late)
+{
+    struct columns *c = m->a.first;
+    for (uint32_t i = c->count; i-- > 0;) {
+        if (!is_in_hash(m, i)) continue;
+        bool is_late = may_be_late && column_may_be_late(c, i);
+        m->loads_late |= is_late;
+        m->needs_hash |= !is_late;
+        c->v[i].loaded &= !is_late;
+        if (i == 0 && is_late) c->takes_all = false;
+    }
 }
 
 static struct value number_of(const struct index *ix, const struct column *c, const struct doc *doc)
@@ -107,7 +127,9 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     uint32_t count = m->a.first->count;
     struct value *one = arena_alloc(&m->row_arena, (count + 1) * sizeof *one);
     memset(one, 0, count * sizeof *one);
-    one[count] = value_number(distance);
+    struct bytes name = scope_remove(m->ix->def->scope, doc_key(doc));
+    one[count] =
+        m->loads_late ? value_text(copy_bytes(name, &m->row_arena)) : value_number(distance);
     if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
     fill_row(m, one, r, doc, score, yields);
     return one;
@@ -118,18 +140,20 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     struct making *m = ctx;
     const struct step *shared = m->a.shared;
     if (m->why.len > 0) return;
-    bool nearest = m->a.query.knn.k > 0;
+    bool is_raw = m->a.is_raw;
     /* The first rows are enough for a LIMIT. */
-    if (!nearest && shared != NULL && shared->kind == STEP_LIMIT && m->a.steps == shared &&
+    if (!is_raw && shared != NULL && shared->kind == STEP_LIMIT && m->a.steps == shared &&
         m->rows.count >= shared->offset + shared->count) {
         m->total++;
+        match_skip_up_to(m->match, INFINITY);
         return;
     }
     struct arena_mark mark = arena_mark(&m->row_arena);
     struct value *one = make_row(m, doc, score, distance);
     if (one == NULL) return;
-    bool taken = nearest || steps_take(m->a.steps, shared, one, &m->row_arena, &m->why);
+    bool taken = is_raw || steps_take(m->a.steps, shared, one, &m->row_arena, &m->why);
     m->total += taken;
+    taken = taken && (m->bar == NULL || rows_compare(one, m->bar, m->sort) < 0);
     if (taken && m->groups == NULL) {
         rows_add(&m->rows, one, &m->arena);
         return;
@@ -156,29 +180,73 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
         return false;
     m->wait.timeout_ms = a->find.timeout_ms;
     if (!wait_for_index(m->e, m->ix, answer, &m->wait, until, &m->why)) return false;
-    if (a->query.knn.k == 0 && a->shared != NULL && a->shared->kind == STEP_GROUP)
-        m->groups = groups_new(a->shared, &m->arena);
-    m->needs_hash = needs_hash(m->ix, a->first);
+    const struct step *shared = a->is_raw ? NULL : a->shared;
+    if (shared != NULL && shared->kind == STEP_GROUP) m->groups = groups_new(shared, &m->arena);
+    if (shared != NULL && shared->kind == STEP_SORT) m->sort = shared;
+    struct bytes counts = read_bytes(&m->asked.rest);
+    /* Nodes of older versions say nothing behind the counts, and cannot load late. */
+    plan_loads(m, a->loads_late && m->asked.rest.at < m->asked.rest.end);
     m->ix->uses++;
     a->query.hidden_slots = answer->hidden_slots;
-    if (!match_open(m->e->host, m->ix, &a->query, read_bytes(&m->asked.rest), &m->match, &m->why))
-        return false;
+    if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
     match_set_timeout(m->match, a->find.timeout_ms);
+    const struct column *by =
+        m->sort != NULL && a->steps == shared ? &a->first->v[shared->keys[0].column] : NULL;
+    if (by != NULL && column_is_of_hash(by) && is_number(by))
+        match_want_first(m->match, by->field, shared->keys[0].descending, shared->count);
     return true;
 }
 
-static void write_rows(struct making *m, struct buf *out)
+static void prune(void *making)
 {
-    const struct step *shared = m->a.query.knn.k > 0 ? NULL : m->a.shared;
+    struct making *m = making;
+    rows_sort(&m->rows, m->sort);
+    if (m->rows.count == 0) return;
+    m->bar = m->rows.v[m->rows.count - 1];
+    const struct value *first = &m->bar[m->sort->keys[0].column];
+    if (first->kind == VALUE_NUMBER)
+        match_set_bar(m->match, first->number, m->sort->keys_count > 1);
+}
+
+static void write_rows(void *making)
+{
+    struct making *m = making;
+    const struct step *shared = m->a.is_raw ? NULL : m->a.shared;
     uint32_t width = m->a.first->count + 1;
-    if (shared != NULL && shared->kind == STEP_SORT) rows_sort(&m->rows, shared);
+    buf_add_byte(m->out, '+');
+    write_total(m->out, m->total + match_skipped(m->match));
+    if (m->groups != NULL) {
+        groups_write(m->groups, m->out);
+        return;
+    }
+    if (m->sort != NULL) rows_sort(&m->rows, m->sort);
     uint32_t count = m->rows.count;
     if (shared != NULL && shared->kind == STEP_LIMIT && count > shared->offset + shared->count)
         count = shared->offset + shared->count;
-    write_u32(out, count);
-    for (uint32_t i = 0; i < count; i++)
+    write_u32(m->out, count);
+    for (uint32_t i = 0; i < count; i++, pace())
         for (uint32_t c = 0; c < width; c++)
-            value_write(&m->rows.v[i][c], out);
+            value_write(&m->rows.v[i][c], m->out);
+}
+
+/* In slices if it is about many. True: call again. */
+static bool run(struct making *m, paced_work *work, uint64_t items, uint64_t until)
+{
+    if (paced_is_running(&m->paced) || items > LONG_ITEMS)
+        return paced_run(&m->paced, work, m, until);
+    work(m);
+    return false;
+}
+
+/* True: call again. */
+static bool make_some(struct making *m, uint64_t until)
+{
+    bool prunes = !m->matched && m->sort != NULL &&
+                  (paced_is_running(&m->paced) || m->rows.count / 2 > m->sort->count);
+    if (prunes && run(m, prune, m->rows.count, until)) return true;
+    m->matched = m->matched || !match_step(m->match, until, on_match, m);
+    if (m->why.len > 0 || !m->matched) return m->why.len == 0;
+    return run(m, write_rows, m->groups != NULL ? m->total : m->rows.count, until);
 }
 
 static void end(struct making *m, struct buf *out)
@@ -186,17 +254,11 @@ static void end(struct making *m, struct buf *out)
     if (m->why.len > 0) {
         buf_add_byte(&m->why, 0);
         answer_error(out, (const char *)m->why.data);
-    } else {
-        buf_add_byte(out, '+');
-        write_total(out, m->total);
-        if (m->groups != NULL)
-            groups_write(m->groups, out);
-        else
-            write_rows(m, out);
     }
     if (m->match != NULL) match_close(m->match);
     if (m->groups != NULL) groups_free(m->groups);
     buf_free(&m->why);
+    buf_free(&m->folded);
     arena_free(&m->arena);
     arena_free(&m->row_arena);
     mem_free(MEM_ENGINE, m, sizeof *m);
@@ -212,14 +274,17 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         arena_init(&m->arena);
         arena_init(&m->row_arena);
         buf_init(&m->why, MEM_ENGINE);
+        buf_init(&m->folded, MEM_ENGINE);
     }
     if (m->match == NULL && !begin(m, a, until)) {
         if (m->why.len == 0) return true;
         end(m, a->out);
         return false;
     }
-    bool more = match_step(m->match, until, on_match, m) && m->why.len == 0;
-    if (more && !a->cancelled && !match_is_late(m->match)) return true;
+    m->out = a->out;
+    bool more = make_some(m, until);
+    if (more && (paced_is_running(&m->paced) || (!a->cancelled && !match_is_late(m->match))))
+        return true;
     if (more) buf_addf(&m->why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
     end(m, a->out);
     return false;

@@ -1,8 +1,12 @@
-/* engines/search/aggregate/rows_ask.c: FT.AGGREGATE where it was sent, and FT.CURSOR, which hands out rows that are all there. */
+/* engines/search/aggregate/rows_ask.c: FT.AGGREGATE where it was sent, and FT.CURSOR, which hands out its rows page by page.
+ * A cursor holds what the steps have used of each row; the fields that are only shown are read for each page. */
 #include <math.h>
 #include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
 
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
 
 struct result {
@@ -14,7 +18,10 @@ struct result {
     struct bytes *argv; /* copies */
     uint32_t argc;
     struct aggregate a;
-    struct buf parts; /* where texts of rows lie */
+    struct kept_parts parts; /* where texts of rows lie */
+    struct buf why;
+    struct fused *fused; /* NULL: it is FT.AGGREGATE */
+    uint32_t page;       /* rows of the reply that is being made */
     struct rows rows;
     uint64_t total;
     uint32_t at; /* rows that were replied */
@@ -23,14 +30,15 @@ struct result {
 
 static void result_free(struct result *s)
 {
-    buf_free(&s->parts);
+    buf_free(&s->why);
+    if (s->fused != NULL) hits_free(&s->fused->hits);
     arena_free(&s->arena);
     mem_free(MEM_ENGINE, s, sizeof *s);
 }
 
 /* ---- cursors: of the node, since any connection may read on. Few, and soon gone. */
 
-#define CURSORS_MAX 128u
+#define CURSORS_MAX 128u /* of one index */
 static struct {
     pthread_mutex_t lock;
     struct result *all;
@@ -68,13 +76,16 @@ static void drop_old(void)
         result_free(old);
 }
 
-static bool cursors_are_full(void)
+static uint32_t count_cursors(uint8_t db, struct bytes index, uint32_t *all_out)
 {
+    uint32_t own = 0;
     drop_old();
     (void)pthread_mutex_lock(&cursors.lock);
-    bool full = cursors.count >= CURSORS_MAX;
+    for (const struct result *s = cursors.all; s != NULL; s = s->next)
+        own += s->db == db && bytes_equal(s->argv[1], index);
+    *all_out = cursors.count;
     (void)pthread_mutex_unlock(&cursors.lock);
-    return full;
+    return own;
 }
 
 /* Returns its id; from then on another thread may take it. */
@@ -89,6 +100,19 @@ static uint64_t put_cursor(struct result *s)
     cursors.count++;
     (void)pthread_mutex_unlock(&cursors.lock);
     return id;
+}
+
+void search_reply_cursor_stats(struct reply *r, uint8_t db, struct bytes index)
+{
+    static const char *const names[] = {"global_idle", "global_total", "index_capacity",
+                                        "index_total"};
+    uint32_t all, own = count_cursors(db, index, &all);
+    const uint32_t values[] = {all, all, CURSORS_MAX, own};
+    reply_map(r, COUNT_OF(names));
+    for (uint32_t i = 0; i < COUNT_OF(names); i++) {
+        reply_status(r, names[i]);
+        reply_i64(r, values[i]);
+    }
 }
 
 /* ---- the reply */
@@ -107,16 +131,17 @@ static void reply_row(struct reply *r, const struct columns *c, const struct val
     for (uint32_t i = 0; c->first && i + 1 < one[0].count; i += 2)
         reply_field(r, one[0].items[i].text, &one[0].items[i + 1], &pairs);
     for (uint32_t i = c->first; i < c->count; i++) {
-        bool absent =
-            c->v[i].loaded && (value_is_null(&one[i]) ||
-                               (c->takes_all && c->v[i].yield == 0 && !c->v[i].is_score &&
-                                !c->v[i].is_key && bytes_equal(c->v[i].name, c->v[i].path)));
+        bool is_among_all =
+            c->takes_all && column_is_of_hash(&c->v[i]) && bytes_equal(c->v[i].name, c->v[i].path);
+        bool is_nan = c->v[i].yield > 0 && one[i].kind == VALUE_NUMBER && isnan(one[i].number);
+        bool absent = c->v[i].loaded && (value_is_null(&one[i]) || is_among_all || is_nan);
         if (!absent) reply_field(r, c->v[i].name, &one[i], &pairs);
     }
     reply_later_done(r, later, pairs);
 }
 
-static void reply_rows(struct reply *r, const struct result *s, uint32_t count)
+static void reply_rows(struct reply *r, const struct result *s, struct value *const *rows,
+                       uint32_t count)
 {
     if (r->proto == 3) {
         reply_map(r, 5);
@@ -137,7 +162,7 @@ static void reply_rows(struct reply *r, const struct result *s, uint32_t count)
             reply_map(r, 2);
             reply_status(r, "extra_attributes");
         }
-        reply_row(r, s->a.last, s->rows.v[s->at + i]);
+        reply_row(r, s->a.last, rows[i]);
         if (r->proto != 3) continue;
         reply_status(r, "values");
         reply_array(r, 0);
@@ -147,43 +172,149 @@ static void reply_rows(struct reply *r, const struct result *s, uint32_t count)
     reply_array(r, 0);
 }
 
+static void reply_fused(struct reply *r, const struct result *s, struct value *const *rows,
+                        uint32_t count)
+{
+    hybrid_reply_head(r, s->total, count);
+    for (uint32_t i = 0; i < count; i++)
+        reply_row(r, s->a.last, rows[i]);
+    hybrid_reply_tail(r, s->fused->begin_ns);
+}
+
+/* The s->page rows from s->at on, or what is left of them. s is taken. */
+static void reply_page(struct call *c, struct result *s, struct value *const *rows, uint32_t count)
+{
+    if (s->a.with_cursor) reply_array(c->reply, 2);
+    if (!s->a.with_cursor) profile_begin_reply(&s->profile, c->reply);
+    if (s->fused != NULL)
+        reply_fused(c->reply, s, rows, count);
+    else
+        reply_rows(c->reply, s, rows, count);
+    if (!s->a.with_cursor) profile_end_reply(&s->profile, c->reply);
+    s->at += s->page;
+    bool stays = s->a.with_cursor && s->at < s->rows.count;
+    if (s->a.with_cursor) reply_i64(c->reply, stays ? (int64_t)put_cursor(s) : 0);
+    if (!stays) result_free(s);
+}
+
+/* ---- the third question: the fields that are only shown */
+
+/* data NULL: the row is whole. */
+static struct bytes late_key(const struct result *s, const struct value *row)
+{
+    const struct value *key = s->a.loads_late ? &row[s->a.first->count] : NULL;
+    return key != NULL && key->kind == VALUE_TEXT ? key->text : bytes_view(NULL, 0);
+}
+
+/* A copy of the row, with the names and values that a shard has loaded. */
+static struct value *complete_row(const struct columns *c, const struct value *row,
+                                  struct bytes fields, struct arena *arena)
+{
+    struct value *one =
+        memcpy(arena_alloc(arena, c->count * sizeof *one), row, c->count * sizeof *one);
+    struct reader r = {fields.data, fields.data + fields.len};
+    for (uint32_t i = 1; i < c->count; i++) {
+        if (!column_may_be_late(c, i)) continue;
+        (void)read_bytes(&r);
+        struct bytes value = read_bytes(&r);
+        if (value_is_null(&one[i]) && value.data != NULL) one[i] = value_text(value);
+    }
+    if (!c->takes_all) return one;
+    /* Each name and value takes the 8 bytes of its length at least. */
+    one[0] = (struct value){.kind = VALUE_ITEMS,
+                            .items = arena_alloc(arena, fields.len / 8 * sizeof *one + 1)};
+    while (r.at < r.end)
+        one[0].items[one[0].count++] = value_text(read_bytes(&r));
+    return one;
+}
+
+/* A row whose key has gone meanwhile is left out. */
+static void join_late(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct result *s = arg;
+    struct bytes part[ANSWER_PARTS_MAX];
+    struct arena arena;
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        result_free(s);
+        return;
+    }
+    arena_init(&arena);
+    struct bytes *fields =
+        memset(arena_alloc(&arena, s->page * sizeof *fields), 0, s->page * sizeof *fields);
+    for (uint32_t i = 0; i < count; i++)
+        for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
+            uint32_t at = read_u32(&r);
+            fields[at] = read_bytes(&r);
+        }
+    struct value **rows = arena_alloc(&arena, s->page * sizeof *rows);
+    uint32_t kept = 0, asked = 0;
+    for (uint32_t i = 0; i < s->page; i++) {
+        struct value *row = s->rows.v[s->at + i];
+        if (late_key(s, row).data == NULL)
+            rows[kept++] = row;
+        else if (fields[asked++].data != NULL)
+            rows[kept++] = complete_row(s->a.first, row, fields[asked - 1], &arena);
+    }
+    reply_page(c, s, rows, kept);
+    arena_free(&arena);
+}
+
+/* As FT.SEARCH asks for the fields of its hits. */
+static void ask_late(struct call *c, struct result *s, uint32_t keys)
+{
+    const struct columns *all = s->a.first;
+    char number[NUM_I64_TEXT_MAX];
+    struct buf question = {.tag = MEM_ENGINE};
+    struct arena_mark mark = arena_mark(&s->arena);
+    struct bytes *argv = arena_alloc(&s->arena, (5 + 3 * (size_t)all->count) * sizeof *argv);
+    uint32_t argc = 5;
+    for (uint32_t i = 1; i < all->count; i++) {
+        if (!column_may_be_late(all, i)) continue;
+        argv[argc++] = all->v[i].path;
+        argv[argc++] = BYTES_LIT("AS");
+        argv[argc++] = BYTES_LIT("_");
+    }
+    const struct bytes head[] = {BYTES_LIT("FT.SEARCH"), s->argv[1], BYTES_LIT("*"),
+                                 BYTES_LIT("RETURN"),
+                                 bytes_view(number, num_format_u64(number, argc - 5))};
+    memcpy(argv, head, sizeof head);
+    question_write(&question, ASK_LOAD, s->db, argv, all->takes_all ? 3 : argc);
+    arena_rewind(&s->arena, mark);
+    write_u32(&question, keys);
+    for (uint32_t i = 0; i < s->page; i++)
+        if (late_key(s, s->rows.v[s->at + i]).data != NULL)
+            write_bytes(&question, late_key(s, s->rows.v[s->at + i]));
+    engine_ask(c, &search_engine, buf_bytes(&question), join_late, s);
+    buf_free(&question);
+}
+
 /* s is taken. */
 static void reply_some(struct call *c, struct result *s, uint32_t count)
 {
-    uint32_t left = s->rows.count - s->at;
-    if (count > left) count = left;
-    if (!s->a.with_cursor) {
-        profile_begin_reply(&s->profile, c->reply);
-        reply_rows(c->reply, s, left);
-        profile_end_reply(&s->profile, c->reply);
+    uint32_t left = s->rows.count - s->at, keys = 0, all;
+    s->page = s->a.with_cursor && count < left ? count : left;
+    if (s->id == 0 && s->page < left && count_cursors(s->db, s->argv[1], &all) >= CURSORS_MAX) {
+        reply_errorf(c->reply,
+                     "Too many cursors allocated for index: %u are open; read them to their end or "
+                     "use FT.CURSOR DEL",
+                     CURSORS_MAX);
         result_free(s);
         return;
     }
-    if (s->id == 0 && count < left && cursors_are_full()) {
-        reply_errorf(
-            c->reply,
-            "Too many cursors allocated: %u are open; read them to their end or use FT.CURSOR DEL",
-            CURSORS_MAX);
-        result_free(s);
-        return;
-    }
-    reply_array(c->reply, 2);
-    reply_rows(c->reply, s, count);
-    s->at += count;
-    if (s->at < s->rows.count) {
-        reply_i64(c->reply, (int64_t)put_cursor(s));
-        return;
-    }
-    reply_i64(c->reply, 0);
-    result_free(s);
+    for (uint32_t i = 0; s->a.loads_late && i < s->page; i++)
+        keys += late_key(s, s->rows.v[s->at + i]).data != NULL;
+    if (keys > 0)
+        ask_late(c, s, keys);
+    else
+        reply_page(c, s, s->page > 0 ? s->rows.v + s->at : NULL, s->page);
 }
 
-/* ---- the second question: rows */
+/* ---- the second: rows */
 
 static void read_rows(struct result *s, struct reader *r)
 {
     uint32_t width = s->a.first->count + 1;
-    for (uint32_t left = read_u32(r); left > 0; left--) {
+    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
         struct value *one = arena_alloc(&s->arena, width * sizeof *one);
         for (uint32_t c = 0; c < width; c++)
             one[c] = value_read(r, &s->arena);
@@ -191,24 +322,52 @@ static void read_rows(struct result *s, struct reader *r)
     }
 }
 
+static int by_key(const void *a, const void *b)
+{
+    pace();
+    return bytes_compare(((const struct hit *)a)->key, ((const struct hit *)b)->key);
+}
+
+/* Gives each row its scores, and its rank in the place of a distance. */
+static void add_fused(struct result *s)
+{
+    const struct columns *c = s->a.first;
+    struct hits *hits = &s->fused->hits;
+    for (uint32_t i = 0; i < hits->count; i++)
+        hits->v[i].place = i;
+    if (hits->count > 0) qsort(hits->v, hits->count, sizeof *hits->v, by_key);
+    for (uint32_t i = 0; i < s->rows.count; i++, pace()) {
+        struct value *row = s->rows.v[i];
+        const struct hit *one =
+            bsearch(&(struct hit){.key = row[1].text}, hits->v, hits->count, sizeof *one, by_key);
+        assert(one != NULL);
+        row[c->count] = value_number((double)one->place);
+        for (uint32_t at = 1; at < c->count; at++)
+            for (uint32_t n = 0; n < FUSED_SCORES; n++)
+                if (c->v[at].loaded && bytes_equal(c->v[at].path, s->fused->names[n]))
+                    row[at] =
+                        isnan(one->yields[n]) ? (struct value){0} : value_number(one->yields[n]);
+    }
+}
+
 /* The k nearest of all shards. */
-static void keep_nearest(struct result *s)
+static void keep_nearest(struct result *s, uint32_t k)
 {
     struct sort_key by = {.column = s->a.first->count};
-    struct step nearest = {
-        .kind = STEP_SORT, .keys = &by, .keys_count = 1, .count = s->a.query.knn.k};
-    rows_sort(&s->rows, &nearest);
+    rows_sort(&s->rows,
+              &(struct step){.kind = STEP_SORT, .keys = &by, .keys_count = 1, .count = k});
     s->total = s->rows.count;
 }
 
-static bool run(struct result *s, const struct bytes *parts, uint32_t count, struct buf *why)
+static void run(void *result)
 {
-    const struct step *from = s->a.query.knn.k > 0 ? s->a.steps : s->a.shared;
-    struct groups *groups = s->a.query.knn.k == 0 && from != NULL && from->kind == STEP_GROUP
+    struct result *s = result;
+    const struct step *from = s->a.shared;
+    struct groups *groups = !s->a.is_raw && from != NULL && from->kind == STEP_GROUP
                                 ? groups_new(from, &s->arena)
                                 : NULL;
-    for (uint32_t i = 0; i < count; i++) {
-        struct reader r = {parts[i].data, parts[i].data + parts[i].len};
+    for (uint32_t i = 0; i < s->parts.count; i++) {
+        struct reader r = {s->parts.v[i].data, s->parts.v[i].data + s->parts.v[i].len};
         s->total += read_total(&r);
         if (groups != NULL)
             groups_merge(groups, &r);
@@ -221,44 +380,40 @@ static bool run(struct result *s, const struct bytes *parts, uint32_t count, str
         s->total = s->rows.count;
         from = from->next;
     }
-    if (s->a.query.knn.k > 0) keep_nearest(s);
-    return steps_run(from, &s->rows, &s->total, &s->arena, why);
+    if (s->fused != NULL) add_fused(s);
+    if (s->a.is_raw) keep_nearest(s, s->a.query.knn.k > 0 ? s->a.query.knn.k : s->rows.count);
+    if (!steps_run(from, &s->rows, &s->total, &s->arena, &s->why)) assert(s->why.len > 0);
 }
 
-/* Texts of rows stay where they were read: so the parts stay, too. */
-static void keep_parts(struct result *s, struct bytes *parts, uint32_t count)
+static void refuse(struct call *c, struct result *s)
 {
-    size_t at = 0;
-    for (uint32_t i = 0; i < count; i++)
-        buf_add_bytes(&s->parts, parts[i]);
-    for (uint32_t i = 0; i < count; i++) {
-        parts[i].data = s->parts.data + at;
-        at += parts[i].len;
-    }
+    reply_errorf(c->reply, "%.*s", (int)s->why.len, (const char *)s->why.data);
+    result_free(s);
+}
+
+static void ran(struct call *c, void *result)
+{
+    struct result *s = result;
+    profile_note(&s->profile, "Joining time");
+    if (c->conn == NULL)
+        result_free(s);
+    else if (s->why.len > 0)
+        refuse(c, s);
+    else
+        reply_some(c, s, s->a.cursor_count);
 }
 
 static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    struct buf why;
     if (c->conn == NULL || totals_failed(c, part, parts, count)) {
         result_free(s);
         return;
     }
-    buf_init(&why, MEM_ENGINE);
     profile_note(&s->profile, "Matching time");
-    if (s->a.with_cursor) keep_parts(s, part, count);
-    bool ok = run(s, part, count, &why);
-    profile_note(&s->profile, "Joining time");
-    if (ok) {
-        reply_some(c, s, s->a.cursor_count);
-    } else {
-        buf_add_byte(&why, 0);
-        reply_error(c->reply, (const char *)why.data);
-        result_free(s);
-    }
-    buf_free(&why);
+    s->parts = keep_parts(part, count, s->a.with_cursor || s->a.loads_late, &s->arena);
+    paced_call(c, s->parts.are_long, run, ran, s);
 }
 
 static void ask_rows(struct call *c, struct result *s, struct bytes counts)
@@ -267,6 +422,7 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
     buf_init(&question, MEM_ENGINE);
     question_write(&question, ASK_ROWS, s->db, s->argv, s->argc);
     write_bytes(&question, counts);
+    buf_add_byte(&question, 1); /* it can load late */
     engine_ask(c, &search_engine, buf_bytes(&question), join_rows, s);
     buf_free(&question);
 }
@@ -288,19 +444,22 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
     buf_free(&counts);
 }
 
-/* As FT.SEARCH asks, with what makes the query: its text, parameters, VERBATIM. */
+/* As FT.SEARCH asks, with what makes the query: its text, parameters and syntax. */
 static void ask_count(struct call *c, struct result *s)
 {
     struct buf question;
     const struct args *params = &s->a.find.params;
     char number[NUM_I64_TEXT_MAX];
-    uint32_t argc = 5 + params->count + s->a.find.verbatim;
-    struct bytes *argv = arena_alloc(&s->arena, argc * sizeof *argv);
+    uint32_t argc = 5 + params->count;
+    struct bytes *argv = arena_alloc(&s->arena, (argc + 4) * sizeof *argv);
     memcpy(argv, s->argv, 3 * sizeof *argv);
     argv[3] = BYTES_LIT("PARAMS");
     argv[4] = bytes_view(number, num_format_u64(number, params->count));
     if (params->count > 0) memcpy(argv + 5, params->v, params->count * sizeof *argv);
-    if (s->a.find.verbatim) argv[argc - 1] = BYTES_LIT("VERBATIM");
+    if (s->a.find.verbatim) argv[argc++] = BYTES_LIT("VERBATIM");
+    if (s->a.find.lenient) argv[argc++] = BYTES_LIT("LENIENT");
+    argv[argc++] = BYTES_LIT("DIALECT");
+    argv[argc++] = bytes_of(s->a.find.dialect == 1 ? "1" : "2");
     buf_init(&question, MEM_ENGINE);
     question_write(&question, ASK_COUNT, s->db, argv, argc);
     engine_ask(c, &search_engine, buf_bytes(&question), join_count, s);
@@ -309,27 +468,70 @@ static void ask_count(struct call *c, struct result *s)
 
 /* ---- commands */
 
-void search__aggregate(struct call *c, bool profiles)
+/* The distances that a query names are columns without a LOAD. The shards are told so by one, which all versions read alike. */
+static void load_yields(struct result *s)
+{
+    char number[NUM_I64_TEXT_MAX];
+    uint32_t count = s->a.yields_count;
+    struct bytes *argv = arena_alloc(&s->arena, (s->argc + 2 + count) * sizeof *argv);
+    memcpy(argv, s->argv, 3 * sizeof *argv);
+    argv[3] = BYTES_LIT("LOAD");
+    argv[4] = copy_bytes(bytes_view(number, num_format_u64(number, count)), &s->arena);
+    memcpy(argv + 5, s->a.yields, count * sizeof *argv);
+    memcpy(argv + 5 + count, s->argv + 3, (s->argc - 3) * sizeof *argv);
+    s->argv = argv;
+    s->argc += 2 + count;
+}
+
+static bool shows_yields(const struct aggregate *a)
+{
+    uint32_t shown = 0;
+    for (uint32_t i = 1; i < a->first->count; i++)
+        shown |= 1u << a->first->v[i].yield;
+    return (uint32_t)__builtin_popcount(shown >> 1) == a->yields_count;
+}
+
+static struct result *result_new(const struct call *c, const struct bytes *argv, uint32_t argc)
 {
     struct result *s = mem_zalloc(MEM_ENGINE, sizeof *s);
-    profile_start(&s->profile, profiles);
-    struct buf why;
-    buf_init(&why, MEM_ENGINE);
-    buf_init(&s->parts, MEM_ENGINE);
+    buf_init(&s->why, MEM_ENGINE);
     arena_init(&s->arena);
-    s->argv = copy_args(c->argv, c->argc, &s->arena);
-    s->argc = c->argc;
+    s->argc = argc;
+    s->argv = find_copy_args(argv, &s->argc, &s->arena);
     s->db = c->db;
-    if (!aggregate_read(&s->a, s->argv, s->argc, NULL, &s->arena, &why)) {
-        buf_add_byte(&why, 0);
-        reply_error(c->reply, (const char *)why.data);
-        result_free(s);
-    } else if (s->a.query.words > 0 && (s->a.add_scores || match_has_patterns(s->a.query.root))) {
-        ask_count(c, s);
-    } else {
-        ask_rows(c, s, bytes_view(NULL, 0));
+    return s;
+}
+
+static void begin(struct call *c, struct result *s)
+{
+    bool ok = aggregate_read(&s->a, s->argv, s->argc, NULL, &s->arena, &s->why);
+    if (ok && !shows_yields(&s->a)) {
+        load_yields(s);
+        ok = aggregate_read(&s->a, s->argv, s->argc, NULL, &s->arena, &s->why);
     }
-    buf_free(&why);
+    if (!ok)
+        refuse(c, s);
+    else if (s->a.query.words > 0 && (s->a.add_scores || match_has_patterns(s->a.query.root)))
+        ask_count(c, s);
+    else
+        ask_rows(c, s, bytes_view(NULL, 0));
+}
+
+void search__aggregate(struct call *c, bool profiles)
+{
+    struct result *s = result_new(c, c->argv, c->argc);
+    profile_start(&s->profile, profiles);
+    begin(c, s);
+}
+
+void search__aggregate_fused(struct call *c, const struct bytes *argv, uint32_t argc,
+                             const struct fused *fused)
+{
+    struct result *s = result_new(c, argv, argc);
+    s->fused = memcpy(arena_alloc(&s->arena, sizeof *fused), fused, sizeof *fused);
+    for (uint32_t i = 0; i < FUSED_SCORES; i++)
+        s->fused->names[i] = copy_bytes(fused->names[i], &s->arena);
+    begin(c, s);
 }
 
 void search__run_aggregate(struct call *c)
@@ -368,6 +570,11 @@ void search__run_cursor(struct call *c)
 {
     uint64_t id;
     bool reads = bytes_is(c->argv[1], "READ"), deletes = bytes_is(c->argv[1], "DEL");
+    if (bytes_is(c->argv[1], "GC")) {
+        drop_old();
+        reply_i64(c->reply, 0);
+        return;
+    }
     if (!reads && !deletes) {
         reply_error(c->reply, "Unknown subcommand");
         return;

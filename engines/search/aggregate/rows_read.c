@@ -10,6 +10,7 @@ struct parser {
     struct buf *why;
     struct columns *columns; /* as they are at the step that is read */
     struct step **last;
+    struct step *sort; /* the last one, if no LIMIT and no GROUPBY has followed */
 };
 
 static bool refuse(struct parser *p, const char *text)
@@ -71,7 +72,7 @@ static uint32_t load(struct parser *p, struct bytes path, struct bytes name, boo
 }
 
 /* A field of the index need not be loaded first. */
-static uint32_t resolve(struct parser *p, struct bytes name, struct buf *why)
+static uint32_t find_or_load(struct parser *p, struct bytes name, struct buf *why)
 {
     uint32_t at = find_column(p->columns, name);
     if (at != UINT32_MAX) return at;
@@ -84,6 +85,13 @@ static uint32_t resolve(struct parser *p, struct bytes name, struct buf *why)
         buf_addf(why, "Property `%.*s` not loaded nor in pipeline", (int)name.len,
                  (const char *)name.data);
     return UINT32_MAX;
+}
+
+static uint32_t resolve(struct parser *p, struct bytes name, struct buf *why)
+{
+    uint32_t at = find_or_load(p, name, why);
+    if (at != UINT32_MAX) p->columns->v[at].is_used = true;
+    return at;
 }
 
 static uint32_t name_of_expr(void *ctx, struct bytes name, struct buf *why)
@@ -103,6 +111,15 @@ static bool read_column(struct parser *p, struct args *a, uint32_t *out)
         return false;
     }
     *out = resolve(p, bare(name), p->why);
+    return *out != UINT32_MAX;
+}
+
+/* Reducers take it with or without its @. */
+static bool read_argument(struct parser *p, struct args *a, uint32_t *out)
+{
+    struct bytes name;
+    if (!args_field(a, &name)) return refuse(p, "Expected a property");
+    *out = resolve(p, name, p->why);
     return *out != UINT32_MAX;
 }
 
@@ -144,6 +161,7 @@ static bool read_apply(struct parser *p, struct args *a)
     s->expr = e;
     s->column = find_column(p->columns, bare(name));
     if (s->column == UINT32_MAX) s->column = add_column(p, bare(name));
+    p->columns->v[s->column].is_used = true;
     return true;
 }
 
@@ -170,23 +188,34 @@ static bool read_sort(struct parser *p, struct args *a)
         if (!k->descending) (void)args_word(&keys, "ASC");
     }
     s->count = 10;
-    if (args_word(a, "MAX") && !args_u32(a, FIND_RESULTS_MAX, &s->count))
+    s->has_max = args_word(a, "MAX");
+    p->sort = s;
+    if (s->has_max && !args_u32(a, FIND_RESULTS_MAX, &s->count))
         return refuse(p, "Bad arguments for MAX: Could not convert argument to expected type");
     if (s->count == 0) s->count = FIND_RESULTS_MAX;
     return true;
 }
 
-/* Behind a SORTBY it says how many of the order are needed. */
+/* Behind a SORTBY it says how many of the order are needed: all of them, if a FILTER stands between the two. */
 static bool read_limit(struct parser *p, struct args *a)
 {
     uint32_t offset, count;
-    if (!args_u32(a, FIND_RESULTS_MAX, &offset) || !args_u32(a, FIND_RESULTS_MAX, &count))
+    if (!args_u32(a, UINT32_MAX, &offset) || !args_u32(a, UINT32_MAX, &count))
         return refuse(p, "LIMIT needs two numeric arguments");
-    struct step *before = p->last == &p->a->steps ? NULL : container_of(p->last, struct step, next);
+    if (!find_check_limit(offset, 0, FIND_RESULTS_MAX, p->why) ||
+        !find_check_limit(0, count, FIND_RESULTS_MAX, p->why) ||
+        (p->def == NULL &&
+         !find_check_limit(offset, count, search_settings.max_aggregate_results, p->why)))
+        return false;
+    if (p->sort != NULL && (p->sort->next == NULL || !p->sort->has_max)) {
+        p->sort->count = offset + count;
+        for (const struct step *s = p->sort; s != NULL; s = s->next)
+            if (s->kind == STEP_FILTER) p->sort->count = UINT32_MAX;
+    }
+    p->sort = NULL;
     struct step *s = add_step(p, STEP_LIMIT);
     s->offset = offset;
     s->count = count;
-    if (before != NULL && before->kind == STEP_SORT) before->count = offset + count;
     return true;
 }
 
@@ -227,9 +256,9 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
         return false;
     }
     *name = name_reducer(p, r->how, &v);
-    if (args_left(&v) && !read_column(p, &v, &r->column)) return false;
+    if (args_left(&v) && !read_argument(p, &v, &r->column)) return false;
     if (args_word(&v, "BY")) {
-        if (!read_column(p, &v, &r->by)) return false;
+        if (!read_argument(p, &v, &r->by)) return false;
         r->descending = args_word(&v, "DESC");
         if (!r->descending) (void)args_word(&v, "ASC");
     } else if (args_left(&v) && !args_double(&v, &r->number)) {
@@ -246,6 +275,7 @@ static bool read_group(struct parser *p, struct args *a)
     uint32_t count = 0;
     if (!args_list(a, &by)) return refuse(p, "Bad arguments for GROUPBY: Expected an argument");
     struct step *s = add_step(p, STEP_GROUP);
+    p->sort = NULL;
     s->keys = arena_alloc(p->arena, by.count * sizeof *s->keys + 1);
     while (args_left(&by))
         if (!read_column(p, &by, &s->keys[s->keys_count++].column)) return false;
@@ -287,6 +317,14 @@ static bool read_cursor(struct aggregate *a, struct args *v, struct parser *p)
     }
 }
 
+static bool read_fused_keys(struct parser *p, struct args *v)
+{
+    struct node *keys = p->a->query.root;
+    *keys = (struct node){.kind = NODE_KEYS, .weight = 1, .slop = -1};
+    p->a->is_raw = true;
+    return args_list(v, &keys->fields) || refuse(p, "Expected a list of keys");
+}
+
 static bool read_step(struct parser *p, struct args *v)
 {
     struct aggregate *a = p->a;
@@ -302,6 +340,12 @@ static bool read_step(struct parser *p, struct args *v)
         (void)load(p, BYTES_LIT("__score"), BYTES_LIT("__score"), true);
         return true;
     }
+    if (args_word(v, FUSED_KEYS)) return read_fused_keys(p, v);
+    if (args_next_is(v, "RETURN") || args_next_is(v, "HIGHLIGHT") || args_next_is(v, "SUMMARIZE")) {
+        buf_addf(p->why, "%.*s is not supported on FT.AGGREGATE", (int)v->v[v->at].len,
+                 (const char *)v->v[v->at].data);
+        return false;
+    }
     if (args_word(v, "AS_OF")) {
         buf_addf(p->why, FIND_NO_AS_OF);
         return false;
@@ -314,29 +358,46 @@ static bool read_step(struct parser *p, struct args *v)
     return false;
 }
 
-/* Parameters may stand behind the steps, and the query wants them. */
-static bool read_query(struct aggregate *a, const struct args *all, struct arena *arena,
-                       struct buf *why)
+/* The options of the query may stand behind the steps. Lists are passed over: they may hold the same words. */
+static bool read_query(struct aggregate *a, struct args v, struct arena *arena, struct buf *why)
 {
-    for (struct args v = *all; args_left(&v); v.at++) {
+    static const char *const lists[] = {"LOAD", "GROUPBY", "SORTBY", FUSED_KEYS};
+    while (args_left(&v)) {
         bool took;
-        struct args try = v;
-        if (args_next_is(&try, "PARAMS") && !find_read_common(&a->find, &try, why, &took))
-            return false;
-        if (args_next_is(&v, "VERBATIM")) a->find.verbatim = true;
+        struct args list;
+        if (args_next_is(&v, "PARAMS") || args_next_is(&v, "VERBATIM") ||
+            args_next_is(&v, "DIALECT") || args_next_is(&v, "LENIENT")) {
+            if (!find_read_common(&a->find, &v, why, &took)) return false;
+        } else if (!args_any_word(&v, lists, COUNT_OF(lists))) {
+            v.at += args_next_is(&v, "AS") ? 2 : 1;
+        } else if (!args_list(&v, &list)) {
+            continue; /* its step says what is wrong */
+        }
     }
     if (!find_read_query(&a->find, &a->query, arena, why)) return false;
     a->yields_count = match_yield_names(&a->query, arena, a->yields);
     return true;
 }
 
+/* Worth another question only if many rows are kept for long, or made for nothing. */
+static bool loads_late(const struct aggregate *a)
+{
+    bool sorts = false;
+    for (const struct step *s = a->steps; s != NULL; s = s->next)
+        sorts |= s->kind == STEP_SORT;
+    return !a->is_raw && a->last == a->first && (sorts || a->with_cursor);
+}
+
 bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc,
                     const struct definition *def, struct arena *arena, struct buf *why)
 {
     struct args v = {.v = argv, .count = argc, .at = 3};
-    *a = (struct aggregate){
-        .find = {.index = argv[1], .text = argv[2], .slop = -1, .timeout_ms = search_timeout_ms()}};
-    if (!read_query(a, &v, arena, why)) return false;
+    *a = (struct aggregate){.find = {.index = argv[1],
+                                     .text = argv[2],
+                                     .slop = -1,
+                                     .timeout_ms = (uint32_t)search_settings.timeout_ms}};
+    if (!read_query(a, v, arena, why)) return false;
+    a->is_raw = a->query.knn.k > 0;
     struct parser p = {.a = a, .def = def, .arena = arena, .why = why, .last = &a->steps};
     a->first = p.columns = new_columns(arena);
     a->first->first = true;
@@ -346,7 +407,8 @@ bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc
     a->query.scoring = a->find.scoring;
     a->last = p.columns;
     a->shared = a->steps;
-    while (a->query.knn.k == 0 && a->shared != NULL &&
+    a->loads_late = loads_late(a);
+    while (!a->is_raw && a->shared != NULL &&
            (a->shared->kind == STEP_APPLY || a->shared->kind == STEP_FILTER))
         a->shared = a->shared->next;
     return true;

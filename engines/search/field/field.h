@@ -8,14 +8,15 @@
 
 /* ---- tags */
 
+struct buf;
 struct tags_opts {
     char separator;
-    bool case_sensitive;
-    bool keeps_empty; /* an empty value is a tag, too */
+    void (*fold)(struct bytes raw, struct buf *out); /* NULL: case counts */
+    bool keeps_empty;                                /* an empty value is a tag, too */
 };
 struct tags;
 struct tags *tags_new(const struct tags_opts *opts);
-void tags_free(struct tags *t);
+bool tags_free_some(struct tags *t);                             /* true: call again */
 void tags_put(struct tags *t, uint32_t doc, struct bytes value); /* the whole field: several tags */
 void tags_remove(struct tags *t, uint32_t doc, struct bytes was);
 /* Takes the next tag off the front of a field's value. False: there is none. */
@@ -52,6 +53,15 @@ struct range {
     bool above_min, below_max; /* the bound itself is not in it */
 };
 struct part *numbers_part(struct numbers *n, const struct range *r);
+/* The first `keep` documents in the order of their numbers are looked for. */
+struct numbers_wanted {
+    bool descending;
+    uint32_t keep;
+    double bar; /* only numbers that come before it, or are it, can be among them; NaN: any */
+};
+/* Clears bits of documents of a window that are not among them. */
+void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
+                    uint64_t *bits);
 uint64_t numbers_bytes(const struct numbers *n);
 
 /* ---- places: one for each document */
@@ -63,6 +73,21 @@ void places_put(struct places *p, uint32_t doc, double longitude, double latitud
 void places_remove(struct places *p, uint32_t doc);
 struct part *places_part(struct places *p, double longitude, double latitude, double radius_m);
 uint64_t places_bytes(const struct places *p);
+
+/* ---- shapes: one for each document, a POINT or a POLYGON in Well-Known Text */
+
+enum shape_relation { SHAPE_WITHIN, SHAPE_CONTAINS, SHAPE_INTERSECTS, SHAPE_DISJOINT };
+struct shapes;
+/* On a sphere points are a longitude and a latitude, and edges are parts of great circles. */
+struct shapes *shapes_new(bool spherical);
+bool shapes_free_some(struct shapes *s); /* true: call again */
+/* Returns what is wrong with the text, or NULL. The document has no shape so far. */
+const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt);
+void shapes_remove(struct shapes *s, uint32_t doc);
+/* The documents whose shape has that relation to this one. NULL: *error_out. */
+struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
+                         const char **error_out);
+uint64_t shapes_bytes(const struct shapes *s);
 
 /* ---- sparse vectors: blobs of pairs, a dimension (u32) and its weight (f32), little-endian */
 

@@ -201,6 +201,49 @@ struct part *numbers_part(struct numbers *n, const struct range *r)
     return &q->part;
 }
 
+/* ---- the first few in their order */
+
+static void keep_up_to(const struct page *p, double bar, bool descending, uint64_t *bits)
+{
+    double min = descending ? bar : -(double)INFINITY, max = descending ? (double)INFINITY : bar;
+    bool has_any = may_have(p, min, max);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        if (bits[i] != 0) bits[i] &= has_any ? in_range(p->value + i * 64u, min, max) : 0;
+}
+
+/* The worst number of the first or the last `keep` documents that have one; NaN: there are fewer. */
+static double worst_of_some(const struct page *p, const struct numbers_wanted *wanted,
+                            const uint64_t *bits, bool from_end)
+{
+    double worst = NAN;
+    uint32_t left = wanted->keep;
+    for (uint32_t step = 0; step < WINDOW_WORDS && left > 0; step++) {
+        uint32_t i = from_end ? WINDOW_WORDS - 1 - step : step;
+        for (uint64_t some = bits[i]; some != 0 && left > 0;) {
+            uint32_t b = (uint32_t)(from_end ? 63 - __builtin_clzll(some) : __builtin_ctzll(some));
+            double v = p->value[i * 64 + b];
+            some &= ~(UINT64_C(1) << b);
+            left -= isnan(v) ? 0 : 1;
+            worst = wanted->descending ? fmin(worst, v) : fmax(worst, v);
+        }
+    }
+    return left == 0 ? worst : (double)NAN;
+}
+
+/* Any `keep` documents set a bar. Where numbers grow with the documents, as times do, those at one end set the best one. */
+void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
+                    uint64_t *bits)
+{
+    const struct page *p = page_at(&n->column, base);
+    double bar = wanted->bar;
+    for (uint32_t end = 0; p != NULL && end < 2 && wanted->keep <= WINDOW_DOCS / 8; end++) {
+        if (wanted->descending ? p->max < bar : p->min > bar) break;
+        double own = worst_of_some(p, wanted, bits, end == 1);
+        bar = wanted->descending ? fmax(bar, own) : fmin(bar, own);
+    }
+    if (!isnan(bar)) keep_up_to(p, bar, wanted->descending, bits);
+}
+
 /* ---- places */
 
 struct places {

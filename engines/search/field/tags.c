@@ -6,6 +6,8 @@
 #include "shard/base/buf.h"
 #include "shard/ds/bptree.h"
 
+#define FREED_AT_ONCE 512u
+
 struct tag {
     struct docset docs;
     uint32_t len;
@@ -14,10 +16,11 @@ struct tag {
 
 struct tags {
     struct tags_opts opts;
-    struct bptree tree; /* all of one score, so by name */
-    uint64_t bytes;     /* of tags and their sets */
-    struct buf folded;  /* the value at hand, in lower case */
-    uint64_t changes;   /* how often a tag came or went */
+    struct bptree tree;        /* all of one score, so by name */
+    uint64_t bytes;            /* of tags and their sets */
+    struct buf folded;         /* the value at hand, in lower case */
+    uint64_t changes;          /* how often a tag came or went */
+    uint64_t freed, all_freed; /* at its end: tags so far, and in all */
 };
 
 static struct bytes name_of(const void *item)
@@ -43,18 +46,23 @@ static void free_tag(struct tags *t, struct tag *tag)
     mem_free(MEM_ENGINE, tag, sizeof *tag + tag->len);
 }
 
-void tags_free(struct tags *t)
+bool tags_free_some(struct tags *t)
 {
     struct bptree_cursor c;
     double score;
     void *item;
-    bptree_seek(&t->tree, 0, 1, &c);
-    while (bptree_next(&c, 1, &score, &item))
-        free_tag(t, item);
-    while (!bptree_free_slice(&t->tree, UINT64_MAX))
-        continue;
+    if (t->freed < t->all_freed || t->all_freed == 0) {
+        t->all_freed = t->tree.count;
+        bptree_seek(&t->tree, t->freed, 1, &c);
+        for (uint32_t i = 0; i < FREED_AT_ONCE && bptree_next(&c, 1, &score, &item);
+             i++, t->freed++)
+            free_tag(t, item);
+        if (t->freed > 0) return true;
+    }
+    if (!bptree_free_slice(&t->tree, FREED_AT_ONCE)) return true;
     buf_free(&t->folded);
     mem_free(MEM_ENGINE, t, sizeof *t);
+    return false;
 }
 
 /* ---- one tag */
@@ -104,15 +112,13 @@ static struct bytes trim(struct bytes v)
     return v;
 }
 
-/* Of ASCII. Good until the next call. */
+/* Good until the next call. */
 static struct bytes fold(struct tags *t, struct bytes v)
 {
-    if (t->opts.case_sensitive || v.len == 0) return v;
+    if (t->opts.fold == NULL || v.len == 0) return v;
     t->folded.len = 0;
-    uint8_t *to = buf_room(&t->folded, v.len);
-    for (size_t i = 0; i < v.len; i++)
-        to[i] = v.data[i] >= 'A' && v.data[i] <= 'Z' ? v.data[i] | 0x20 : v.data[i];
-    return bytes_view(to, v.len);
+    t->opts.fold(v, &t->folded);
+    return buf_bytes(&t->folded);
 }
 
 bool tags_split(struct bytes *rest, char separator, struct bytes *tag)
@@ -256,7 +262,7 @@ static void add_set(struct tags_part *p, const struct docset *set)
     p->sets[p->count++] = set;
 }
 
-/* `*` stands for any bytes, `?` for one. Goes back to the last star only. */
+/* `*` stands for any bytes, `?` for one character. Goes back to the last star only. */
 static bool is_like(struct bytes pattern, struct bytes text)
 {
     size_t p = 0, t = 0, star = SIZE_MAX, from = 0;
@@ -265,8 +271,9 @@ static bool is_like(struct bytes pattern, struct bytes text)
             star = p++;
             from = t;
         } else if (p < pattern.len && (pattern.data[p] == '?' || pattern.data[p] == text.data[t])) {
-            p++;
-            t++;
+            bool is_any = pattern.data[p++] == '?';
+            for (t++; is_any && t < text.len && (text.data[t] & 0xc0) == 0x80;)
+                t++;
         } else if (star != SIZE_MAX) {
             p = star + 1;
             t = ++from;

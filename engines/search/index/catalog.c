@@ -496,3 +496,20 @@ void search__run_alias_del(struct exec *x)
     drop_alias(link);
     reply_ok(x->reply);
 }
+
+void search__run_alias_list(struct exec *x)
+{
+    const struct engine_state *e = engine_state_of(x, &search_engine);
+    int64_t count = 0;
+    if (catalog_find(e, x->key.db, x->argv[1]) == NULL) {
+        reply_error(x->reply, "Unknown index name: Index not found");
+        return;
+    }
+    struct reply_later later = reply_later(x->reply, x->reply->proto == 3 ? '~' : '*');
+    for (const struct alias *a = e->aliases; a != NULL; a = a->next) {
+        if (a->db != x->key.db || !bytes_equal(a->index, x->argv[1])) continue;
+        reply_bulk(x->reply, scope_strip(a->name));
+        count++;
+    }
+    reply_later_done(x->reply, later, count);
+}

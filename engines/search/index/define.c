@@ -87,15 +87,22 @@ static bool read_vector_option(struct args *a, struct field *f, struct vector_se
     } else if (args_word(a, "M")) {
         ok = args_u32(a, M_MAX, &n) && n > 1;
         v->m = (uint16_t)n;
-    } else if (args_word(a, "EF_CONSTRUCTION")) {
+    } else if (args_word(a, "GRAPH_MAX_DEGREE")) {
+        ok = args_u32(a, 2 * M_MAX, &n) && n > 3;
+        v->m = (uint16_t)(n / 2);
+    } else if (args_word(a, "EF_CONSTRUCTION") || args_word(a, "CONSTRUCTION_WINDOW_SIZE")) {
         ok = args_u32(a, EF_MAX, &n) && n > 0;
         v->ef_construction = (uint16_t)n;
-    } else if (args_word(a, "EF_RUNTIME")) {
+    } else if (args_word(a, "EF_RUNTIME") || args_word(a, "SEARCH_WINDOW_SIZE")) {
         ok = args_u32(a, EF_MAX, &v->ef);
     } else if (args_word(a, "EPSILON")) {
         ok = args_double(a, &f->epsilon) && f->epsilon >= 0;
-    } else if (args_word(a, "INITIAL_CAP") || args_word(a, "BLOCK_SIZE")) {
-        ok = args_u32(a, UINT32_MAX, &n); /* memory is taken as vectors come */
+    } else if (args_word(a, "INITIAL_CAP") || args_word(a, "BLOCK_SIZE") ||
+               args_word(a, "TRAINING_THRESHOLD") || args_word(a, "REDUCE")) {
+        ok = args_u32(a, UINT32_MAX,
+                      &n); /* memory is taken as vectors come; codes need no training */
+    } else if (args_word(a, "COMPRESSION")) {
+        ok = args_take(a, &name); /* vectors are kept as codes anyway */
     } else {
         buf_addf(why, "Bad arguments for algorithm %s: %.*s", v->flat ? "FLAT" : "HNSW",
                  (int)name.len, (const char *)name.data);
@@ -110,7 +117,7 @@ static bool read_vector(struct args *a, struct field *f, struct buf *why)
     struct args options;
     f->vector = (struct vector_opts){.m = 16, .ef_construction = 200, .seed = 0x6d6f6f6e};
     f->vector.flat = args_next_is(a, "FLAT");
-    if (!args_word(a, "FLAT") && !args_word(a, "HNSW")) {
+    if (!args_word(a, "FLAT") && !args_word(a, "HNSW") && !args_word(a, "SVS-VAMANA")) {
         buf_addf(why, "Bad arguments for vector similarity algorithm: Unknown argument");
         return false;
     }
@@ -141,7 +148,8 @@ static bool read_vector(struct args *a, struct field *f, struct buf *why)
 
 static const struct choice kinds[] = {{"TEXT", FIELD_TEXT},       {"TAG", FIELD_TAG},
                                       {"NUMERIC", FIELD_NUMERIC}, {"GEO", FIELD_GEO},
-                                      {"VECTOR", FIELD_VECTOR},   {"SPARSE", FIELD_SPARSE}};
+                                      {"VECTOR", FIELD_VECTOR},   {"SPARSE", FIELD_SPARSE},
+                                      {"GEOSHAPE", FIELD_SHAPE}};
 
 const char *field_kind_name(enum field_kind kind)
 {
@@ -178,7 +186,8 @@ static bool read_text_option(struct args *a, struct field *f, struct buf *why)
         if (!args_double(a, &f->weight) || !isfinite(f->weight) || f->weight < 0)
             buf_addf(why, "Bad arguments for weight: Could not convert argument to expected type");
     } else if (args_word(a, "PHONETIC")) {
-        if (!args_take(a, &v)) buf_addf(why, "PHONETIC needs a matcher");
+        f->phonetic = args_take(a, &v); /* all matchers are the same, as in RediSearch */
+        if (!f->phonetic) buf_addf(why, "PHONETIC needs a matcher: dm:en");
     } else {
         return false;
     }
@@ -196,6 +205,7 @@ static bool read_field_option(struct args *a, struct field *f, struct buf *why)
         {"WITHSUFFIXTRIE", offsetof(struct field, with_suffixes)},
     };
     if (take_flag(a, flags, COUNT_OF(flags), f)) return true;
+    if (f->kind == FIELD_TEXT && args_word(a, "NOSUFFIXTRIE")) return true;
     if (f->kind == FIELD_SPARSE && args_word(a, "DIM")) {
         if (args_u32(a, UINT32_MAX, &f->vector.dim) && f->vector.dim > 0) return true;
         buf_addf(why, "Bad arguments for SPARSE: DIM needs a positive number");
@@ -238,6 +248,8 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     }
     f->kind = (enum field_kind)kind;
     f->keeps_case = kind == FIELD_NUMERIC || kind == FIELD_GEO; /* they have none */
+    f->no_stem = d->no_stem && f->kind == FIELD_TEXT;
+    if (f->kind == FIELD_SHAPE && !args_word(a, "SPHERICAL")) f->planar = args_word(a, "FLAT");
     if (f->kind == FIELD_VECTOR && !read_vector(a, f, why)) return false;
     while (args_left(a) && read_field_option(a, f, why))
         continue;
@@ -253,7 +265,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
 const struct field *definition_field(const struct definition *d, struct bytes name)
 {
     for (uint32_t i = 0; i < d->fields_count; i++)
-        if (bytes_equal(d->fields[i].name, name)) return &d->fields[i];
+        if (bytes_equal(d->fields[i].name, name) && !d->fields[i].is_score) return &d->fields[i];
     return NULL;
 }
 
@@ -291,7 +303,9 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
         const char *word;
         size_t at;
     } names[] = {{"LANGUAGE", offsetof(struct definition, language)},
-                 {"FILTER", offsetof(struct definition, filter_text)}};
+                 {"FILTER", offsetof(struct definition, filter_text)},
+                 {"SCORE_FIELD", offsetof(struct definition, score_field)},
+                 {"PAYLOAD_FIELD", offsetof(struct definition, payload_field)}};
     *took = false;
     for (uint32_t i = 0; i < COUNT_OF(names); i++) {
         if (!args_word(a, names[i].word)) continue;
@@ -303,8 +317,7 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
 }
 
 /* Of others that are in use: better refused than without effect. */
-static const char *const unsupported[] = {"LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD",
-                                          "TEMPORARY", "INDEXALL"};
+static const char *const unsupported[] = {"LANGUAGE_FIELD", "TEMPORARY"};
 
 static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
 {
@@ -316,6 +329,36 @@ static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
     return false;
 }
 
+/* Words end at all marks of ASCII but `_`, so only a list that says this can be followed. */
+static bool read_punctuation(struct args *a, struct buf *why)
+{
+    struct bytes marks;
+    bool ok = args_take(a, &marks) && memchr(marks.data, '_', marks.len) == NULL;
+    for (const char *c = ",.<>{}[]\"':;!@#$%^&*()-+=~"; ok && *c != 0; c++)
+        ok = memchr(marks.data, *c, marks.len) != NULL;
+    if (!ok)
+        buf_addf(why, "PUNCTUATION can only be the usual marks: to keep one inside a word, put a "
+                      "backslash before it, or use a TAG");
+    return ok;
+}
+
+/* Options of Valkey Search, and those of RediSearch that change no answer here. */
+static bool read_foreign(struct definition *d, struct args *a, struct buf *why, bool *took)
+{
+    *took = true;
+    if (args_word(a, "MAXTEXTFIELDS") || args_word(a, "NOSCOREIDX") || args_word(a, "WITHOFFSETS"))
+        return true;
+    if (args_word(a, "NOSTOPWORDS")) return d->has_stop_words = true;
+    if (args_word(a, "PUNCTUATION")) return read_punctuation(a, why);
+    if (args_word(a, "MINSTEMSIZE"))
+        return (args_u32(a, UINT16_MAX, &d->stemmed_bytes_min) && d->stemmed_bytes_min > 0) ||
+               wrong_option(why, "MINSTEMSIZE");
+    if (args_word(a, "INDEXALL"))
+        return args_word(a, "ENABLE") || args_word(a, "DISABLE") || wrong_option(why, "INDEXALL");
+    *took = false;
+    return true;
+}
+
 static bool read_option(struct definition *d, struct args *a, struct buf *why)
 {
     static const struct flag flags[] = {
@@ -323,6 +366,7 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
         {"NOOFFSETS", offsetof(struct definition, no_offsets)},
         {"NOFREQS", offsetof(struct definition, no_frequencies)},
         {"NOFIELDS", offsetof(struct definition, no_field_bits)},
+        {"NOSTEM", offsetof(struct definition, no_stem)},
         {"NOHL", offsetof(struct definition, no_highlight)},
     };
     bool took;
@@ -339,7 +383,8 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
         d->has_stop_words = true;
         return args_list(a, &d->stop_words) || wrong_option(why, "STOPWORDS");
     }
-    if (args_word(a, "MAXTEXTFIELDS") || take_flag(a, flags, COUNT_OF(flags), d)) return true;
+    if (take_flag(a, flags, COUNT_OF(flags), d)) return true;
+    if (!read_foreign(d, a, why, &took) || took) return why->len == 0;
     if (!read_numbers(d, a, why, &took) || took) return why->len == 0;
     if (!read_names(d, a, why, &took) || took) return why->len == 0;
     for (uint32_t i = 0; i < COUNT_OF(unsupported); i++)
@@ -402,6 +447,11 @@ static bool read_all(struct definition *d, struct buf *why)
     }
     while (args_left(&a))
         if (!read_field(d, &a, why)) return false;
+    if (d->score_field.data != NULL) {
+        struct field *score = add_field(d);
+        *score = (struct field){.path = d->score_field, .kind = FIELD_NUMERIC, .is_score = true};
+        d->fields_count++;
+    }
     return read_filter(d, why);
 }
 

@@ -13,14 +13,23 @@
 #define INDEX_FIELDS_MAX 1024u /* as RediSearch */
 #define FILTER_NAMES_MAX 32u
 
-enum field_kind { FIELD_TEXT, FIELD_TAG, FIELD_NUMERIC, FIELD_GEO, FIELD_VECTOR, FIELD_SPARSE };
+enum field_kind {
+    FIELD_TEXT,
+    FIELD_TAG,
+    FIELD_NUMERIC,
+    FIELD_GEO,
+    FIELD_VECTOR,
+    FIELD_SPARSE,
+    FIELD_SHAPE
+};
 
 struct field {
     struct bytes path, name; /* in the hash; in queries */
     enum field_kind kind;
     uint32_t text; /* TEXT: its number among those */
     bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
-    bool no_stem, case_sensitive;
+    bool no_stem, case_sensitive, phonetic, planar;
+    bool is_score; /* of SCORE_FIELD: a NUMERIC field behind the others, without a name */
     char separator;
     double weight;
     struct vector_opts vector; /* SPARSE: its dim alone; 0: any */
@@ -36,7 +45,9 @@ struct definition {
     struct args options; /* as given, from behind the name on */
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
-    struct bytes language;
+    bool no_stem;
+    uint32_t stemmed_bytes_min;
+    struct bytes language, score_field, payload_field;
     double score, k1, b;
     int64_t retain_ms; /* TEMPORAL RETAIN; 0: it keeps no history */
     /* FILTER: which hashes are documents. Names: of fields in the hash; `__key` is the key's. */

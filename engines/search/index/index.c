@@ -1,11 +1,16 @@
 #include "engines/search/index/index.h"
 
+#include <math.h>
+
 #include "engines/search/index/past.h"
+#include "engines/search/text/words.h"
+#include "engines/search/vector/inspect.h"
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
 #define FREED_DOCS 256u /* at a time */
+#define FREED_NODES 1024u
 
 /* ---- values of a document */
 
@@ -93,6 +98,7 @@ static void make_text(struct index *ix)
                           .stop_words_count = d->stop_words.count,
                           .fields = d->texts_count,
                           .no_offsets = d->no_offsets,
+                          .stemmed_bytes_min = d->stemmed_bytes_min,
                           .k1 = d->k1,
                           .b = d->b};
     static const struct bytes none;
@@ -102,6 +108,7 @@ static void make_text(struct index *ix)
         if (f->kind != FIELD_TEXT) continue;
         o.weights[f->text] = f->weight;
         if (f->no_stem) o.no_stem |= UINT64_C(1) << f->text;
+        if (f->phonetic) o.phonetic |= UINT64_C(1) << f->text;
     }
     ix->text = text_new(&o);
 }
@@ -113,12 +120,14 @@ static void make_stores(struct index *ix)
     ix->docs.keeps_first = false;
     for (uint32_t i = 0; i < d->fields_count; i++) {
         const struct field *f = &d->fields[i];
-        struct tags_opts tags = {f->separator, f->case_sensitive, f->knows_empty};
+        struct tags_opts tags = {f->separator, f->case_sensitive ? NULL : text_fold_case,
+                                 f->knows_empty};
         if (f->kind == FIELD_TAG) ix->stores[i].tags = tags_new(&tags);
         if (f->kind == FIELD_TAG && f->sortable) ix->stores[i].labels = labels_new();
         if (f->kind == FIELD_NUMERIC) ix->stores[i].numbers = numbers_new();
         if (f->kind == FIELD_GEO) ix->stores[i].places = places_new();
         if (f->kind == FIELD_SPARSE) ix->stores[i].sparse = sparse_new();
+        if (f->kind == FIELD_SHAPE) ix->stores[i].shapes = shapes_new(!f->planar);
         if (f->kind != FIELD_VECTOR) continue;
         struct vector_opts opts = f->vector;
         opts.blob_of = resident_vector;
@@ -147,14 +156,29 @@ struct index *index_new(const struct engine_host *host, struct definition *def)
 /* True: call again. */
 static bool free_store(struct index *ix, uint32_t i)
 {
+    union store *s = &ix->stores[i];
     enum field_kind kind = ix->def->fields[i].kind;
-    if (index_labels(ix, &ix->def->fields[i]) != NULL && labels_free_some(ix->stores[i].labels))
+    if (kind == FIELD_TAG && s->labels != NULL) {
+        if (!labels_free_some(s->labels)) s->labels = NULL;
         return true;
-    if (kind == FIELD_TAG) tags_free(ix->stores[i].tags);
-    if (kind == FIELD_NUMERIC) numbers_free(ix->stores[i].numbers);
-    if (kind == FIELD_GEO) places_free(ix->stores[i].places);
-    if (kind == FIELD_VECTOR) vectors_free(ix->stores[i].vectors);
-    return kind == FIELD_SPARSE && sparse_free_some(ix->stores[i].sparse);
+    }
+    if (kind == FIELD_NUMERIC) numbers_free(s->numbers);
+    if (kind == FIELD_GEO) places_free(s->places);
+    if (kind == FIELD_VECTOR && !vectors_free_slice(s->vectors, &ix->freed_nodes, FREED_NODES))
+        return true;
+    ix->freed_nodes = 0;
+    return (kind == FIELD_TAG && tags_free_some(s->tags)) ||
+           (kind == FIELD_SPARSE && sparse_free_some(s->sparse)) ||
+           (kind == FIELD_SHAPE && shapes_free_some(s->shapes));
+}
+
+static void free_failures(struct index *ix)
+{
+    for (uint32_t i = 0; ix->field_failures != NULL && i < ix->def->fields_count; i++) {
+        buf_free(&ix->field_failures[i].error);
+        buf_free(&ix->field_failures[i].key);
+    }
+    mem_free(MEM_ENGINE, ix->field_failures, ix->def->fields_count * sizeof *ix->field_failures);
 }
 
 bool index_free_some(struct index *ix)
@@ -170,6 +194,7 @@ bool index_free_some(struct index *ix)
     }
     if (docs_free_some(&ix->docs, FREED_DOCS)) return true;
     mem_free(MEM_ENGINE, ix->stores, ix->def->fields_count * sizeof *ix->stores);
+    free_failures(ix);
     synonyms_free(&ix->synonyms);
     definition_free(ix->def);
     buf_free(&ix->error);
@@ -181,6 +206,11 @@ bool index_free_some(struct index *ix)
 
 /* ---- one field of a document */
 
+static struct bytes text_of(const struct field *f, struct bytes value)
+{
+    return value.len == 0 && f->knows_empty ? EMPTY_TEXT : value;
+}
+
 static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes was)
 {
     const struct field *f = &ix->def->fields[i];
@@ -188,7 +218,7 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
     if (was.data == NULL || f->unindexed) return;
     switch (f->kind) {
     case FIELD_TEXT:
-        text_remove(ix->text, doc->number, f->text, was);
+        text_remove(ix->text, doc->number, f->text, text_of(f, was));
         return;
     case FIELD_TAG:
         tags_remove(ix->stores[i].tags, doc->number, was);
@@ -205,26 +235,31 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
     case FIELD_SPARSE:
         sparse_remove(ix->stores[i].sparse, doc->number, was);
         return;
+    case FIELD_SHAPE:
+        shapes_remove(ix->stores[i].shapes, doc->number);
+        return;
     }
 }
 
-/* False: it is no value of such a field. */
-static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes v)
+/* False: it is no value of such a field; *why_out may say more. */
+static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes v,
+                      const char **why_out)
 {
     const struct field *f = &ix->def->fields[i];
     double a, b;
+    *why_out = NULL;
     if (v.data != NULL && index_labels(ix, f) != NULL)
         labels_put(ix->stores[i].labels, doc->number, v);
     if (v.data == NULL || f->unindexed) return true;
     switch (f->kind) {
     case FIELD_TEXT:
-        text_put(ix->text, doc->number, f->text, v);
+        text_put(ix->text, doc->number, f->text, text_of(f, v));
         return true;
     case FIELD_TAG:
         tags_put(ix->stores[i].tags, doc->number, v);
         return true;
     case FIELD_NUMERIC:
-        if (!num_parse_double(v, &a)) return false;
+        if (!num_parse_double(v, &a)) return f->is_score;
         numbers_put(ix->stores[i].numbers, doc->number, a);
         return true;
     case FIELD_GEO:
@@ -237,6 +272,9 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
         if (!sparse_is_valid(v, f->vector.dim)) return false;
         sparse_put(ix->stores[i].sparse, doc->number, v);
         return true;
+    case FIELD_SHAPE:
+        *why_out = shapes_put(ix->stores[i].shapes, doc->number, v);
+        return *why_out == NULL;
     }
     return false;
 }
@@ -250,7 +288,8 @@ static void remove_doc(struct index *ix, struct doc *doc, const struct values *w
     docs_remove(&ix->docs, doc);
 }
 
-static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, struct bytes v)
+static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, struct bytes v,
+                         const char *why)
 {
     const struct field *f = &ix->def->fields[i];
     ix->failures++;
@@ -260,14 +299,23 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
              (int)f->name.len, (const char *)f->name.data);
     if (f->kind == FIELD_VECTOR)
         buf_addf(&ix->error, ": %zu bytes, %u dimensions expected", v.len, f->vector.dim);
+    if (why != NULL) buf_addf(&ix->error, ": %s", why);
+    if (ix->field_failures == NULL)
+        ix->field_failures =
+            mem_zalloc(MEM_ENGINE, ix->def->fields_count * sizeof *ix->field_failures);
+    struct failures *own = &ix->field_failures[i];
+    if (own->count++ == 0) own->error = own->key = (struct buf){.tag = MEM_ENGINE};
+    own->error.len = own->key.len = 0;
+    buf_add_bytes(&own->error, buf_bytes(&ix->error));
+    buf_add_bytes(&own->key, buf_bytes(&ix->error_key));
 }
 
 /* What it has in the index is `was` up to field i, and `now` before it. A document with a wrong value is not in it at all: the
  * next write may bring it back. */
 static void give_up(struct index *ix, struct doc *doc, const struct values *was,
-                    const struct values *now, uint32_t i)
+                    const struct values *now, uint32_t i, const char *why)
 {
-    note_failure(ix, doc, i, now->v[i]);
+    note_failure(ix, doc, i, now->v[i], why);
     for (uint32_t j = 0; j < ix->def->fields_count; j++) {
         if (j < i) remove_value(ix, j, doc, now->v[j]);
         if (j > i && was != NULL) remove_value(ix, j, doc, was->v[j]);
@@ -325,9 +373,10 @@ static void add_doc(struct index *ix, const struct db_key *key, const struct val
                     int64_t expire_ms)
 {
     struct doc *doc = docs_add(&ix->docs, key);
+    const char *why;
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
-        if (!put_value(ix, i, doc, now->v[i])) {
-            give_up(ix, doc, NULL, now, i);
+        if (!put_value(ix, i, doc, now->v[i], &why)) {
+            give_up(ix, doc, NULL, now, i, why);
             return;
         }
     note_fields(doc, now, ix->def->fields_count);
@@ -348,17 +397,26 @@ void index_change(struct index *ix, const struct db_key *key, struct values *was
     }
     if (text_changes(ix, was, now)) move_doc(ix, doc, was);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        const char *why;
         if (same(was->v[i], now->v[i])) continue;
         /* A vector takes the place of the old one. */
         if (ix->def->fields[i].kind != FIELD_VECTOR || now->v[i].data == NULL)
             remove_value(ix, i, doc, was->v[i]);
-        if (put_value(ix, i, doc, now->v[i])) continue;
+        if (put_value(ix, i, doc, now->v[i], &why)) continue;
         if (ix->def->fields[i].kind == FIELD_VECTOR) remove_value(ix, i, doc, was->v[i]);
-        give_up(ix, doc, was, now, i);
+        give_up(ix, doc, was, now, i, why);
         return;
     }
     note_fields(doc, now, ix->def->fields_count);
     docs_set_expire(&ix->docs, doc, expire_ms);
+}
+
+double index_score(const struct index *ix, const struct doc *doc)
+{
+    const struct definition *d = ix->def;
+    if (d->score_field.data == NULL) return d->score;
+    double own = numbers_get(ix->stores[d->fields_count - 1].numbers, doc->number);
+    return isfinite(own) ? own : d->score;
 }
 
 /* ---- which hashes are documents */
@@ -413,6 +471,7 @@ uint64_t index_bytes(const struct index *ix)
         if (kind == FIELD_NUMERIC) bytes += numbers_bytes(ix->stores[i].numbers);
         if (kind == FIELD_GEO) bytes += places_bytes(ix->stores[i].places);
         if (kind == FIELD_VECTOR) bytes += vectors_bytes(ix->stores[i].vectors);
+        if (kind == FIELD_SHAPE) bytes += shapes_bytes(ix->stores[i].shapes);
         if (kind == FIELD_SPARSE) bytes += sparse_bytes(ix->stores[i].sparse);
     }
     return bytes;

@@ -22,6 +22,7 @@ union store { /* of a field that is not TEXT; by its kind */
         struct index *owner; /* so that the store alone says whose vectors they are */
     };
     struct sparse *sparse;
+    struct shapes *shapes;
 };
 
 /* A query that pauses. A document whose text changes meanwhile gets a new number, and would be told of twice, or never. */
@@ -34,6 +35,14 @@ struct reading {
     double *scores;               /* of that window; NULL: nobody asks */
 };
 
+struct failures {
+    uint64_t count;
+    struct buf error, key;
+};
+
+/* What an empty value of a TEXT field with INDEXEMPTY is indexed as: a word that nobody types. */
+#define EMPTY_TEXT BYTES_LIT("\\\x01")
+
 struct index {
     struct index *next;
     const struct engine_host *host;
@@ -44,8 +53,9 @@ struct index {
     struct text *text;        /* of all TEXT fields; NULL: there is none */
     bool scans; /* keys that were there before it are still being read, from `cursor` on */
     uint64_t cursor;
-    uint64_t failures;           /* documents that could not be indexed */
-    struct buf error, error_key; /* the last one */
+    uint64_t failures;               /* documents that could not be indexed */
+    struct buf error, error_key;     /* the last one */
+    struct failures *field_failures; /* the same by field; NULL: there were none */
     uint64_t uses;
     uint64_t changes;         /* of its documents, by writes */
     struct arena scratch;     /* of its filter */
@@ -57,7 +67,7 @@ struct index {
     /* Its share of the engine's figures for INFO. */
     uint64_t counted_docs, counted_bytes;
     bool dropped;
-    uint32_t freed; /* stores */
+    uint32_t freed, freed_nodes; /* stores, and vectors of the next one */
 };
 
 /* Values of the fields of a definition, by field; data NULL: the document has no such field. */
@@ -90,6 +100,8 @@ static inline struct labels *index_labels(const struct index *ix, const struct f
 /* Vectors into their graph, words of the dead out. True: more to do. */
 bool index_work(struct index *ix, uint32_t budget_us);
 uint64_t index_bytes(const struct index *ix);
+/* What the document's SCORE_FIELD says, or else SCORE. */
+double index_score(const struct index *ix, const struct doc *doc);
 /* A vector_source; `store` is that of a VECTOR field. It waits for a document that is offloaded. */
 struct bytes index_vector(void *store, uint32_t first);
 

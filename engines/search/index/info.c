@@ -1,4 +1,5 @@
 /* engines/search/index/info.c: FT.INFO and FT.TAGVALS. The names and their order are those of RediSearch, whose clients read them. */
+#include <math.h>
 #include <stdlib.h>
 
 #include "engines/search/question.h"
@@ -19,6 +20,16 @@ enum count {
     COUNTS,
 };
 
+enum more_count {
+    MORE_TERMS,
+    MORE_RECORDS,
+    MORE_KEYS_BYTES,
+    MORE_SORTABLE_BYTES,
+    MORE_TAG_BYTES,
+    MORE_SHAPE_BYTES,
+    MORE_COUNTS,
+};
+
 static uint64_t vector_bytes(const struct index *ix)
 {
     uint64_t bytes = 0;
@@ -27,18 +38,42 @@ static uint64_t vector_bytes(const struct index *ix)
     return bytes;
 }
 
-bool answer_info(struct engine_state *e, struct engine_answer *a)
+static uint64_t sortable_bytes(const struct index *ix)
 {
-    struct arena arena;
-    struct asked q;
-    arena_init(&arena);
-    question_read(&q, a->question, &arena);
-    const struct index *ix = catalog_look(e, q.db, q.argv[1]);
-    arena_free(&arena);
-    if (ix == NULL) {
-        answer_error(a->out, "Unknown index name");
-        return false;
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (index_labels(ix, &ix->def->fields[i]) != NULL)
+            bytes += labels_bytes(ix->stores[i].labels);
+    return bytes;
+}
+
+/* Behind what nodes of older versions write and read. */
+static void write_more(const struct index *ix, struct buf *out)
+{
+    uint64_t counts[MORE_COUNTS] = {[MORE_KEYS_BYTES] = table_bytes(&ix->docs.by_key),
+                                    [MORE_SORTABLE_BYTES] = sortable_bytes(ix)};
+    if (ix->text != NULL) text_sizes(ix->text, &counts[MORE_TERMS], &counts[MORE_RECORDS]);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        enum field_kind kind = ix->def->fields[i].kind;
+        if (kind == FIELD_TAG) counts[MORE_TAG_BYTES] += tags_bytes(ix->stores[i].tags);
+        if (kind == FIELD_SHAPE) counts[MORE_SHAPE_BYTES] += shapes_bytes(ix->stores[i].shapes);
     }
+    buf_add(out, counts, sizeof counts);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        const struct failures *f =
+            ix->field_failures != NULL ? &ix->field_failures[i] : &(struct failures){0};
+        const struct vectors *v =
+            ix->def->fields[i].kind == FIELD_VECTOR ? ix->stores[i].vectors : NULL;
+        write_u64(out, f->count);
+        write_bytes(out, buf_bytes(&f->error));
+        write_bytes(out, buf_bytes(&f->key));
+        write_u64(out, v != NULL ? vectors_count(v) : 0);
+        write_double(out, v != NULL ? vectors_recall(v) : 1);
+    }
+}
+
+static void write_info(const struct index *ix, struct buf *out)
+{
     const uint64_t counts[COUNTS] = {
         [COUNT_DOCS] = ix->docs.count,
         [COUNT_LAST_DOC] = ix->docs.end,
@@ -50,45 +85,102 @@ bool answer_info(struct engine_state *e, struct engine_answer *a)
         [COUNT_SCANS] = ix->scans,
         [COUNT_USES] = ix->uses,
     };
-    buf_add_byte(a->out, '+');
-    buf_add(a->out, counts, sizeof counts);
-    write_double(a->out, 1 - search_unread(ix));
-    write_bytes(a->out, buf_bytes(&ix->error));
-    write_bytes(a->out, buf_bytes(&ix->error_key));
-    write_u32(a->out, ix->def->argc);
+    buf_add_byte(out, '+');
+    buf_add(out, counts, sizeof counts);
+    write_double(out, 1 - search_unread(ix));
+    write_bytes(out, buf_bytes(&ix->error));
+    write_bytes(out, buf_bytes(&ix->error_key));
+    write_u32(out, ix->def->argc);
     for (uint32_t i = 0; i < ix->def->argc; i++)
-        write_bytes(a->out, ix->def->argv[i]);
+        write_bytes(out, ix->def->argv[i]);
+    write_more(ix, out);
+}
+
+/* FT.COMPACT asks the same, and spends its slices on the index's background work first. Under steady writes that work has no end, so
+ * it stops when each document could have been written anew. */
+static bool compacts_more(struct engine_state *e, struct index *ix, struct engine_answer *a,
+                          uint32_t budget_us)
+{
+    if (a->job == NULL) a->job = (void *)(uintptr_t)(ix->changes + 1);
+    uint64_t changes = ix->changes + 1 - (uintptr_t)a->job;
+    if (a->cancelled || !search_build(e, ix, slice_until(budget_us))) return !a->cancelled;
+    return changes <= ix->docs.count && index_work(ix, budget_us);
+}
+
+bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    struct arena arena;
+    struct asked q;
+    arena_init(&arena);
+    question_read(&q, a->question, &arena);
+    struct index *ix = catalog_look(e, q.db, q.argv[1]);
+    bool compacts = q.argc > 2;
+    arena_free(&arena);
+    if (ix != NULL && compacts && compacts_more(e, ix, a, budget_us)) return true;
+    if (ix != NULL)
+        write_info(ix, a->out);
+    else /* Clients look for the words of RediSearch 2, or for those of Redis 8.10 and Valkey. */
+        answer_error(a->out, "Unknown index name: Index not found");
     return false;
 }
 
 /* ---- all of them */
 
-struct told {
-    uint64_t counts[COUNTS];
-    double indexed; /* share of the keys */
-    struct bytes error, error_key;
-    struct definition *def;
+struct told_field {
+    uint64_t failures, vectors;
+    struct bytes error, key;
+    double recalled; /* vectors times their recall */
 };
 
-static struct definition *read_definition(struct reader *r)
+struct told {
+    uint64_t counts[COUNTS], more[MORE_COUNTS];
+    double indexed; /* share of the keys */
+    struct told_field all, *fields;
+    struct definition *def;
+    struct arena arena;
+};
+
+static void read_definition(struct told *t, struct reader *r)
 {
     uint32_t argc = read_u32(r);
-    struct bytes *argv = mem_alloc(MEM_ENGINE, argc * sizeof *argv);
-    struct buf why;
-    buf_init(&why, MEM_ENGINE);
+    struct bytes *argv = arena_alloc(&t->arena, argc * sizeof *argv);
+    struct buf why = {.tag = MEM_ENGINE};
     for (uint32_t i = 0; i < argc; i++) {
         argv[i] = read_bytes(r);
         if (argv[i].data == NULL) argv[i] = BYTES_LIT("");
     }
-    struct definition *d = definition_new(0, 0, argv, argc, &why);
+    if (t->def != NULL) return;
+    t->def = definition_new(0, 0, argv, argc, &why);
+    assert(t->def != NULL);
     buf_free(&why);
-    mem_free(MEM_ENGINE, argv, argc * sizeof *argv);
-    return d;
+    size_t bytes = t->def->fields_count * sizeof *t->fields;
+    t->fields = memset(arena_alloc(&t->arena, bytes), 0, bytes);
+}
+
+static void read_error(struct told_field *f, struct reader *r)
+{
+    struct bytes error = read_bytes(r), key = read_bytes(r);
+    if (error.len == 0) return;
+    f->error = error;
+    f->key = key;
+}
+
+static void read_more(struct told *t, struct reader *r)
+{
+    for (uint32_t n = 0; n < MORE_COUNTS && r->at < r->end; n++)
+        t->more[n] += read_u64(r);
+    for (struct told_field *f = t->fields; f < t->fields + t->def->fields_count && r->at < r->end;
+         f++) {
+        f->failures += read_u64(r);
+        read_error(f, r);
+        uint64_t vectors = read_u64(r);
+        f->vectors += vectors;
+        f->recalled += (double)vectors * read_double(r);
+    }
 }
 
 static void add_up(struct told *t, const struct bytes *parts, uint32_t count)
 {
-    *t = (struct told){.error = BYTES_LIT("N/A"), .error_key = BYTES_LIT("N/A")};
     for (uint32_t i = 0; i < count; i++) {
         struct reader r = {parts[i].data, parts[i].data + parts[i].len};
         for (uint32_t n = 0; n < COUNTS; n++) {
@@ -99,13 +191,11 @@ static void add_up(struct told *t, const struct bytes *parts, uint32_t count)
                 t->counts[n] = v;
         }
         t->indexed += read_double(&r);
-        struct bytes error = read_bytes(&r), key = read_bytes(&r);
-        if (error.len > 0) {
-            t->error = error;
-            t->error_key = key;
-        }
-        if (i == 0) t->def = read_definition(&r);
+        read_error(&t->all, &r);
+        read_definition(t, &r);
+        read_more(t, &r);
     }
+    t->all.failures = t->counts[COUNT_FAILURES];
     t->indexed /= count;
 }
 
@@ -187,7 +277,7 @@ static void say_vector(struct reply *r, const struct vector_opts *v)
 static void say_field(struct reply *r, const struct field *f)
 {
     uint32_t flags = say_flags(r, f, true), pairs = 3;
-    if (f->kind == FIELD_TEXT || f->kind == FIELD_TAG) pairs = 4;
+    if (f->kind == FIELD_TEXT || f->kind == FIELD_TAG || f->kind == FIELD_SHAPE) pairs = 4;
     if (f->kind == FIELD_VECTOR) pairs = f->vector.flat ? 8 : 10;
     if (r->proto == 3)
         reply_map(r, pairs + 1);
@@ -198,6 +288,7 @@ static void say_field(struct reply *r, const struct field *f)
     say(r, "type", field_kind_name(f->kind));
     if (f->kind == FIELD_TEXT) say_double(r, "WEIGHT", f->weight);
     if (f->kind == FIELD_TAG) say_bytes(r, "SEPARATOR", bytes_view(&f->separator, 1));
+    if (f->kind == FIELD_SHAPE) say(r, "coord_system", f->planar ? "FLAT" : "SPHERICAL");
     if (f->kind == FIELD_VECTOR) say_vector(r, &f->vector);
     if (r->proto == 3) {
         reply_status(r, "flags");
@@ -206,66 +297,135 @@ static void say_field(struct reply *r, const struct field *f)
     (void)say_flags(r, f, false);
 }
 
+static uint32_t named_fields(const struct definition *d)
+{
+    return d->fields_count - (d->score_field.data != NULL);
+}
+
+static void say_list(struct reply *r, const char *name, const struct args *list)
+{
+    reply_status(r, name);
+    reply_array(r, list->count);
+    for (uint32_t i = 0; i < list->count; i++)
+        reply_bulk(r, list->v[i]);
+}
+
+static void say_rule(struct reply *r, const struct definition *d)
+{
+    bool has_filter = d->filter != NULL, has_language = !bytes_is(d->language, "english");
+    bool has_score = d->score_field.data != NULL, has_payload = d->payload_field.data != NULL;
+    reply_status(r, "index_definition");
+    reply_map(r, 3 + has_filter + has_language + has_score + has_payload);
+    say(r, "key_type", "HASH");
+    say_list(r, "prefixes",
+             d->prefixes.count > 0 ? &d->prefixes
+                                   : &(struct args){.v = &BYTES_LIT(""), .count = 1});
+    if (has_filter) say_bytes(r, "filter", d->filter_text);
+    if (has_language) say_bytes(r, "default_language", d->language);
+    say_double(r, "default_score", d->score);
+    if (has_score) say_bytes(r, "score_field", d->score_field);
+    if (has_payload) say_bytes(r, "payload_field", d->payload_field);
+}
+
 static void say_definition(struct reply *r, const struct definition *d)
 {
+    bool no_highlight = d->no_highlight || d->no_offsets;
     say_bytes(r, "index_name", scope_strip(d->name));
     reply_status(r, "index_options");
-    reply_array(r, d->no_offsets + d->no_frequencies + d->no_field_bits);
-    if (d->no_offsets) reply_status(r, "NOOFFSETS");
+    reply_array(r, d->no_offsets + d->no_frequencies + d->no_field_bits + no_highlight);
     if (d->no_frequencies) reply_status(r, "NOFREQS");
     if (d->no_field_bits) reply_status(r, "NOFIELDS");
-    reply_status(r, "index_definition");
-    reply_map(r, 3);
-    say(r, "key_type", "HASH");
-    reply_status(r, "prefixes");
-    reply_array(r, d->prefixes.count > 0 ? d->prefixes.count : 1);
-    for (uint32_t i = 0; i < d->prefixes.count; i++)
-        reply_bulk(r, d->prefixes.v[i]);
-    if (d->prefixes.count == 0) reply_bulk_text(r, "");
-    say_double(r, "default_score", d->score);
+    if (d->no_offsets) reply_status(r, "NOOFFSETS");
+    if (no_highlight) reply_status(r, "NOHL");
+    say_rule(r, d);
     reply_status(r, "attributes");
-    reply_array(r, d->fields_count);
-    for (uint32_t i = 0; i < d->fields_count; i++)
+    reply_array(r, named_fields(d));
+    for (uint32_t i = 0; i < named_fields(d); i++)
         say_field(r, &d->fields[i]);
 }
 
-static void say_errors(struct reply *r, const struct told *t)
+static void say_errors(struct reply *r, const struct told_field *f)
 {
     reply_status(r, "Index Errors");
     reply_map(r, 3);
-    say_count(r, "indexing failures", t->counts[COUNT_FAILURES]);
-    say_bytes(r, "last indexing error", t->error);
-    say_bytes(r, "last indexing error key", t->error_key);
+    say_count(r, "indexing failures", f->failures);
+    say_bytes(r, "last indexing error", f->error.len > 0 ? f->error : BYTES_LIT("N/A"));
+    say_bytes(r, "last indexing error key", f->error.len > 0 ? f->key : BYTES_LIT("N/A"));
 }
 
-static void reply_told(struct reply *r, const struct told *t)
+static void say_statistics(struct reply *r, const struct told *t)
 {
-    assert(t->def != NULL);
-    reply_map(r, 16);
-    say_definition(r, t->def); /* 4 */
+    reply_status(r, "field statistics");
+    reply_array(r, named_fields(t->def));
+    for (uint32_t i = 0; i < named_fields(t->def); i++) {
+        const struct field *f = &t->def->fields[i];
+        const struct told_field *told = &t->fields[i];
+        reply_map(r, 3 + (f->kind == FIELD_VECTOR));
+        say_bytes(r, "identifier", f->path);
+        say_bytes(r, "attribute", f->name);
+        say_errors(r, told);
+        if (f->kind != FIELD_VECTOR) continue;
+        double recall = told->vectors > 0 ? told->recalled / (double)told->vectors : 1;
+        say_double(r, "sampled_recall", round(recall * 1000) / 1000);
+    }
+}
+
+static void say_share(struct reply *r, const char *name, uint64_t some, uint64_t of)
+{
+    say_double(r, name, of > 0 ? (double)some / (double)of : 0);
+}
+
+/* 14 pairs. */
+static void say_sizes(struct reply *r, const struct told *t)
+{
     say_count(r, "num_docs", t->counts[COUNT_DOCS]);
     say_count(r, "max_doc_id", t->counts[COUNT_LAST_DOC]);
+    say_count(r, "num_terms", t->more[MORE_TERMS]);
+    say_count(r, "num_records", t->more[MORE_RECORDS]);
     say_mb(r, "inverted_sz_mb", t->counts[COUNT_TEXT_BYTES]);
     say_mb(r, "vector_index_sz_mb", t->counts[COUNT_VECTOR_BYTES]);
     say_mb(r, "doc_table_size_mb", t->counts[COUNT_DOCS_BYTES]);
+    say_mb(r, "sortable_values_size_mb", t->more[MORE_SORTABLE_BYTES]);
+    say_mb(r, "key_table_size_mb", t->more[MORE_KEYS_BYTES]);
+    say_mb(r, "tag_overhead_sz_mb", t->more[MORE_TAG_BYTES]);
     say_mb(r, "total_index_memory_sz_mb", t->counts[COUNT_BYTES]);
+    say_mb(r, "geoshapes_sz_mb", t->more[MORE_SHAPE_BYTES]);
+    say_share(r, "records_per_doc_avg", t->more[MORE_RECORDS], t->counts[COUNT_DOCS]);
+    say_share(r, "bytes_per_record_avg", t->counts[COUNT_TEXT_BYTES], t->more[MORE_RECORDS]);
+}
+
+static void reply_told(struct reply *r, const struct told *t, uint8_t db)
+{
+    bool scans = t->counts[COUNT_SCANS] > 0;
+    reply_map(r, 29 + t->def->has_stop_words);
+    say_definition(r, t->def); /* 4 */
+    say_sizes(r, t);
     say_count(r, "hash_indexing_failures", t->counts[COUNT_FAILURES]);
-    say_count(r, "indexing", t->counts[COUNT_SCANS] > 0);
+    say_count(r, "indexing", scans);
     say_double(r, "percent_indexed", t->indexed);
     say_count(r, "number_of_uses", t->counts[COUNT_USES]);
     say_count(r, "cleaning", 0);
-    say_errors(r, t);
+    reply_status(r, "cursor_stats");
+    search_reply_cursor_stats(r, db, t->def->name);
+    if (t->def->has_stop_words) say_list(r, "stopwords_list", &t->def->stop_words);
+    say_errors(r, &t->all);
+    say_statistics(r, t);
+    /* What Valkey's clients wait for. */
+    say_count(r, "backfill_in_progress", scans);
+    say_double(r, "backfill_complete_percent", t->indexed);
+    say(r, "state", scans ? "backfill_in_progress" : "ready");
 }
 
 static void join_info(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct bytes part[ANSWER_PARTS_MAX];
-    struct told t;
-    (void)arg;
+    struct told t = {0};
     if (answers_failed(c, part, parts, count)) return;
+    arena_init(&t.arena);
     add_up(&t, part, count);
-    reply_told(c->reply, &t);
+    reply_told(c->reply, &t, (uint8_t)(uintptr_t)arg);
     definition_free(t.def);
+    arena_free(&t.arena);
 }
 
 static void ask(struct call *c, enum question kind, const struct bytes *argv, uint32_t argc,
@@ -286,7 +446,29 @@ void ask_info(struct call *c, struct bytes index, engine_join *join, void *arg)
 
 void search__run_info(struct call *c)
 {
-    ask_info(c, c->argv[1], join_info, NULL);
+    /* Valkey's words for whom to ask. Here it is always all who have documents. */
+    static const char *const scopes[] = {"LOCAL",      "PRIMARY",    "CLUSTER",     "ALLSHARDS",
+                                         "SOMESHARDS", "CONSISTENT", "INCONSISTENT"};
+    struct args a = {.v = c->argv, .count = c->argc, .at = 2};
+    while (args_any_word(&a, scopes, COUNT_OF(scopes)))
+        continue;
+    if (args_left(&a))
+        reply_error(c->reply, "ERR wrong number of arguments for 'ft.info' command");
+    else
+        ask_info(c, c->argv[1], join_info, (void *)(uintptr_t)c->db);
+}
+
+static void join_compact(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct bytes part[ANSWER_PARTS_MAX];
+    (void)arg;
+    if (!answers_failed(c, part, parts, count)) reply_ok(c->reply);
+}
+
+void search__run_compact(struct call *c)
+{
+    const struct bytes argv[] = {c->argv[0], c->argv[1], BYTES_LIT("COMPACT")};
+    ask(c, ASK_INFO, argv, COUNT_OF(argv), join_compact, NULL);
 }
 
 /* ---- FT.TAGVALS */

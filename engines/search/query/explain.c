@@ -68,6 +68,8 @@ static void write_leaf(const struct writer *w, const struct node *n)
              n->range.below_max ? "<" : "<=", n->range.max);
     else if (n->kind == NODE_PLACE)
         line(w, "GEO @%.*s:{%f,%f --> %f m}", TEXT(field), n->longitude, n->latitude, n->radius_m);
+    else if (n->kind == NODE_SHAPE)
+        line(w, "GEOSHAPE @%.*s:{%.*s}", TEXT(field), TEXT(n->text));
     else if (n->kind == NODE_NEAR)
         line(w, "VECTOR {Vectors of @%.*s within %g}", TEXT(field), n->radius);
     else if (n->kind == NODE_MISSING)

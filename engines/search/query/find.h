@@ -21,7 +21,7 @@ struct find {
     struct bytes index, text;
     bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
     bool has_return, in_order, has_slop, has_sparse, descending;
-    bool has_as_of;
+    bool has_as_of, has_limit, lenient;
     int64_t as_of_ms;
     int32_t slop;
     uint32_t offset, count; /* LIMIT */
@@ -39,7 +39,6 @@ struct find {
 #define FIND_NO_AS_OF                                                                              \
     "ERR only FT.SEARCH takes AS_OF: fetch the documents with it, and group or combine them in "   \
     "the client"
-#define FIND_RESULTS_MAX 1000000u
 /* argv[1] is the index. False: `why`. */
 MUST_CHECK bool find_read(struct find *f, const struct bytes *argv, uint32_t argc,
                           struct arena *arena, struct buf *why);
@@ -50,6 +49,10 @@ MUST_CHECK bool find_read_option(struct find *f, struct args *a, struct arena *a
 struct args params_with(struct args params, struct bytes value, struct arena *arena);
 /* Options that FT.AGGREGATE has, too. */
 MUST_CHECK bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *took);
+/* A copy of the arguments, in which the default dialect is named if it matters: shards of other nodes have their own settings. */
+struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct arena *arena);
+/* Is LIMIT within `setting`, one of search_settings? */
+MUST_CHECK bool find_check_limit(uint32_t offset, uint32_t count, int64_t setting, struct buf *why);
 /* Takes the next field of RETURN: `name AS other`, or a name. False: there is none. */
 bool find_next_shown(struct args *returns, struct shown *out);
 /* The query with all that options add to it. */
@@ -69,9 +72,13 @@ bool match_is_late(const struct match *m);
 /* `each` is told of every document that matches, in ascending order or the nearest first. True: call again. */
 typedef void match_each(void *ctx, const struct doc *doc, double score, double distance);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
-/* From now on documents that score no more than this are only counted, which does not touch their memory. */
+/* From now on documents that score no more than this may be only counted, which does not touch their memory. */
 void match_skip_up_to(struct match *m, double score);
 uint64_t match_skipped(const struct match *m);
+/* Likewise those that are not among the first `keep` by a NUMERIC field. `bar`: as in numbers_wanted, but for `ties`, which says
+ * whether a document with this very number is still wanted. Not for KNN. */
+void match_want_first(struct match *m, const struct field *by, bool descending, uint32_t keep);
+void match_set_bar(struct match *m, double bar, bool ties);
 enum vector_metric match_metric(const struct match *m); /* of the vectors that it searched last */
 /* Distances that have a name; before match_open(). */
 uint32_t match_yield_names(struct query *q, struct arena *arena, struct bytes names[YIELDS_MAX]);
@@ -125,6 +132,7 @@ struct asking {
     enum vector_metric metric; /* of the distances */
     struct order order;
     struct hits hits; /* those of the reply */
+    struct kept_parts parts;
     struct profile profile;
     asking_then *then;
     void *arg;

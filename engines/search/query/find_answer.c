@@ -3,6 +3,7 @@
 
 #include "engines/search/index/past.h"
 #include "engines/search/query/find.h"
+#include "engines/search/text/words.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
@@ -133,6 +134,9 @@ struct finding {
     uint64_t total;
     uint32_t yields;
     struct buf text;
+    bool matched; /* all of them */
+    struct paced paced;
+    struct buf *out;
 };
 
 /* data NULL: it has none. */
@@ -156,11 +160,11 @@ static struct bytes text_of(struct finding *f, const struct doc *doc)
     struct bytes v = sort_value(f, doc, tmp);
     if (v.data == NULL) return v;
     f->text.len = 0;
-    buf_add_bytes(&f->text, v);
-    buf_add_byte(&f->text, 0);
-    for (size_t i = 0; by->sortable && !by->keeps_case && i < v.len; i++)
-        if (f->text.data[i] >= 'A' && f->text.data[i] <= 'Z') f->text.data[i] |= 0x20;
-    return bytes_view(f->text.data, v.len);
+    if (!by->sortable || by->keeps_case || v.len == 0)
+        buf_add_bytes(&f->text, v);
+    else
+        text_fold_case(v, &f->text);
+    return v.len == 0 ? v : buf_bytes(&f->text);
 }
 
 static double number_of(struct finding *f, const struct doc *doc, const struct hit *one)
@@ -172,22 +176,28 @@ static double number_of(struct finding *f, const struct doc *doc, const struct h
     return num_parse_double(text_of(f, doc), &v) ? v : (double)NAN;
 }
 
+/* Later documents lose ties. Sparse vectors are nearer the more they score; dense ones are never skipped. */
+static void raise_bar(struct finding *f)
+{
+    enum order_by by = f->hits.order.by;
+    if (!f->hits.full) return;
+    if (by == BY_SCORE || by == BY_DISTANCE) match_skip_up_to(f->match, f->hits.worst.score);
+    if (by == BY_NUMBER) match_set_bar(f->match, f->hits.worst.number, false);
+}
+
 static void on_match(void *ctx, const struct doc *doc, double score, double distance)
 {
     struct finding *f = ctx;
     f->total++;
     struct hit one = {.place = doc->number,
                       .key = scope_remove(f->ix->def->scope, doc_key(doc)),
-                      .score = score * f->ix->def->score,
+                      .score = score,
                       .distance = distance};
     if (f->yields > 0) match_yields(f->match, doc, distance, one.yields);
     if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
     if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
     hits_add(&f->hits, &one);
-    /* Later documents lose ties. Sparse vectors are nearer the more they score; dense ones are never skipped. */
-    bool by_score = f->hits.order.by == BY_SCORE || f->hits.order.by == BY_DISTANCE;
-    if (by_score && f->hits.full && f->ix->def->score == 1)
-        match_skip_up_to(f->match, f->hits.worst.score);
+    raise_bar(f);
 }
 
 static bool begin_finding(struct finding *f, struct engine_state *e, const struct engine_answer *a)
@@ -211,20 +221,49 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
         keep = w->query.knn.k;
     }
     hits_init(&f->hits, order, keep);
+    f->hits.prunes_later = keep > LONG_ITEMS;
+    if (order.by == BY_NUMBER && f->sorting.field != NULL)
+        match_want_first(f->match, f->sorting.field, order.descending, keep);
     if (keep == 0) match_skip_up_to(f->match, INFINITY);
     f->ix->uses++;
     return true;
 }
 
+static void prune(void *finding)
+{
+    hits_prune(&((struct finding *)finding)->hits);
+}
+
+static void write_found(void *finding)
+{
+    struct finding *f = finding;
+    hits_sort(&f->hits);
+    buf_add_byte(f->out, '+');
+    write_total(f->out, f->total + match_skipped(f->match));
+    write_u32(f->out, match_metric(f->match));
+    buf_add_byte(f->out, (uint8_t)f->sorting.order.by);
+    hits_write(&f->hits, f->out);
+}
+
+/* True: call again. */
+static bool find_some(struct finding *f, uint64_t until)
+{
+    if (!f->matched &&
+        (paced_is_running(&f->paced) || (f->hits.prunes_later && hits_are_many(&f->hits)))) {
+        (void)paced_run(&f->paced, prune, f, until);
+        return true;
+    }
+    f->matched = f->matched || !match_step(f->match, until, on_match, f);
+    if (!f->matched) return true;
+    if (paced_is_running(&f->paced) || f->hits.count > LONG_ITEMS)
+        return paced_run(&f->paced, write_found, f, until);
+    write_found(f);
+    return false;
+}
+
 static void end_finding(struct finding *f, struct engine_answer *a)
 {
     if (f->match != NULL) {
-        hits_sort(&f->hits);
-        buf_add_byte(a->out, '+');
-        write_total(a->out, f->total + match_skipped(f->match));
-        write_u32(a->out, match_metric(f->match));
-        buf_add_byte(a->out, (uint8_t)f->sorting.order.by);
-        hits_write(&f->hits, a->out);
         hits_free(&f->hits);
         match_close(f->match);
     }
@@ -252,8 +291,10 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
             return false;
         }
     }
-    bool more = match_step(f->match, until, on_match, f);
-    if (more && !a->cancelled && !match_is_late(f->match)) return true;
+    f->out = a->out;
+    bool more = find_some(f, until);
+    if (more && (paced_is_running(&f->paced) || (!a->cancelled && !match_is_late(f->match))))
+        return true;
     if (more) buf_addf(&f->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
     end_finding(f, a);
     return false;
@@ -275,6 +316,21 @@ static void write_value(struct loading *l, struct bytes name, struct bytes value
     write_bytes(out, show_value(&l->w.find.show, l->words, l->def, name, value, &l->shown));
 }
 
+static bool has_payloads(const struct loading *l)
+{
+    return l->def != NULL && l->def->payload_field.data != NULL;
+}
+
+/* It comes before the fields, as a pair without a name. */
+static void write_payload(const struct loading *l, const struct record *r, struct buf *out)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes value;
+    if (!hash_get(r, l->def->payload_field, tmp, &value)) return;
+    write_bytes(out, bytes_view(NULL, 0));
+    write_bytes(out, value.data == NULL ? BYTES_LIT("") : value);
+}
+
 static void write_all(struct loading *l, const struct record *r, struct buf *out)
 {
     struct hash_iter it;
@@ -282,6 +338,7 @@ static void write_all(struct loading *l, const struct record *r, struct buf *out
     char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
     hash_iter_start(r, &it);
     while (hash_iter_next(&it, a, b, &name, &value)) {
+        if (has_payloads(l) && bytes_equal(name, l->def->payload_field)) continue;
         write_bytes(out, name);
         write_value(l, name, value.data == NULL ? BYTES_LIT("") : value, out);
     }
@@ -310,9 +367,10 @@ static void write_fields(struct loading *l, const struct record *r, struct buf *
 {
     struct buf fields;
     buf_init(&fields, MEM_ENGINE);
+    if (l->w.find.with_payloads && has_payloads(l)) write_payload(l, r, &fields);
     if (l->w.find.has_return)
         write_returned(l, r, &fields);
-    else
+    else if (!l->w.find.no_content)
         write_all(l, r, &fields);
     write_u32(out, l->next);
     write_bytes(out, buf_bytes(&fields));

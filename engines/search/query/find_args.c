@@ -1,6 +1,8 @@
 #include "engines/search/query/find.h"
+#include "engines/search/question.h"
 #include "engines/temporal/temporal.h"
 
+#include <inttypes.h>
 #include <math.h>
 
 static bool refuse(struct buf *why, const char *text)
@@ -29,6 +31,11 @@ static struct node *add_filter(struct find *f, struct arena *arena, enum node_ki
 /* FILTER takes a query, or the bare name of a NUMERIC field and two bounds. */
 static bool is_query(struct bytes text)
 {
+    if (text.len > 1 && text.data[0] == '@') { /* the name may have its @ */
+        for (size_t i = 1; i < text.len; i++)
+            if (text.data[i] != 0 && strchr(":<>=", text.data[i]) != NULL) return true;
+        return false;
+    }
     return text.len > 0 && (text.data[0] == '(' || memchr(text.data, '@', text.len) != NULL);
 }
 
@@ -37,8 +44,9 @@ static bool read_filter(struct find *f, struct args *a, struct arena *arena, str
     if (args_left(a) && is_query(a->v[a->at])) return args_take(a, &f->filter);
     if (a->count - a->at < 3) return refuse(why, "FILTER requires 3 arguments");
     struct node *n = add_filter(f, arena, NODE_RANGE);
-    n->fields = (struct args){.v = a->v + a->at++, .count = 1};
-    if (!read_bound(a->v[a->at], &n->range.min, &n->range.above_min) ||
+    struct bytes *name = arena_alloc(arena, sizeof *name);
+    n->fields = (struct args){.v = name, .count = 1};
+    if (!args_field(a, name) || !read_bound(a->v[a->at], &n->range.min, &n->range.above_min) ||
         !read_bound(a->v[a->at + 1], &n->range.max, &n->range.below_max))
         return refuse(why, "Bad lower or upper range");
     a->at += 2;
@@ -83,6 +91,7 @@ static bool read_flag(struct find *f, struct args *a)
 
 static bool read_limit(struct find *f, struct args *a, struct buf *why)
 {
+    f->has_limit = true;
     if (!args_u32(a, UINT32_MAX, &f->offset) || !args_u32(a, UINT32_MAX, &f->count))
         return refuse(why, "LIMIT needs two numeric arguments");
     if (f->offset > FIND_RESULTS_MAX || f->count > FIND_RESULTS_MAX - f->offset)
@@ -116,7 +125,15 @@ static bool read_keys(struct find *f, struct args *a, struct arena *arena, struc
 /* Without effect on what is found; accepted because clients send them. */
 static bool read_ignored(struct args *a, struct buf *why)
 {
+    /* The total is exact either way, and all shards answer or the query fails. */
+    static const char *const words[] = {"WITHCOUNT",  "WITHOUTCOUNT", "ALLSHARDS",
+                                        "SOMESHARDS", "CONSISTENT",   "INCONSISTENT"};
     struct bytes value;
+    if (args_any_word(a, words, COUNT_OF(words))) return true;
+    if (args_word(a, "FORMAT")) {
+        if (!args_word(a, "STRING")) (void)refuse(why, "FORMAT of hashes can only be STRING");
+        return true;
+    }
     if (args_word(a, "LANGUAGE")) { /* that of the index is taken, which its documents have */
         if (!args_take(a, &value) || !text_knows_language(value))
             (void)refuse(why, "No such language");
@@ -140,13 +157,16 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
 {
     *took = true;
     if (args_word(a, "VERBATIM")) return f->verbatim = true;
+    if (args_word(a, "LENIENT")) return f->lenient = true;
     if (args_word(a, "SCORER")) return read_scorer(f, a, why);
     if (args_word(a, "PARAMS"))
         return (args_list(a, &f->params) && f->params.count % 2 == 0) ||
                refuse(why, "Parameters must be specified in PARAM VALUE pairs");
     if (args_word(a, "DIALECT"))
         return (args_u32(a, 4, &f->dialect) && f->dialect > 0) ||
-               refuse(why, "DIALECT requires a non negative integer >=1 and <= 4");
+               refuse(why, !args_left(a) && f->dialect == 0 && bytes_is(a->v[a->at - 1], "DIALECT")
+                               ? "Need an argument for DIALECT"
+                               : "DIALECT requires a non negative integer >=1 and <= 4");
     if (args_word(a, "TIMEOUT"))
         return args_u32(a, INT32_MAX, &f->timeout_ms) ||
                refuse(why, "TIMEOUT requires a non negative integer");
@@ -226,13 +246,33 @@ bool find_read(struct find *f, const struct bytes *argv, uint32_t argc, struct a
                        .text = argv[2],
                        .count = 10,
                        .slop = -1,
-                       .timeout_ms = search_timeout_ms()};
+                       .timeout_ms = (uint32_t)search_settings.timeout_ms};
     while (args_left(&a))
         if (!find_read_option(f, &a, arena, why)) return false;
     if (f->has_as_of && (f->has_sparse || f->expand_hops > 0))
         return refuse(why, "ERR AS_OF cannot be combined with SPARSE or EXPAND GRAPH");
     if (f->has_return && f->returns.count == 0) f->no_content = true;
     return true;
+}
+
+struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct arena *arena)
+{
+    struct bytes *copy = copy_args(argv, *argc, arena);
+    if (search_settings.default_dialect != 1 || *argc < 3) return copy;
+    struct bytes *more = arena_alloc(arena, (*argc + 2) * sizeof *more);
+    memcpy(more, copy, 3 * sizeof *more);
+    more[3] = BYTES_LIT("DIALECT"); /* one that follows wins */
+    more[4] = BYTES_LIT("1");
+    memcpy(more + 5, copy + 3, (*argc - 3) * sizeof *more);
+    *argc += 2;
+    return more;
+}
+
+bool find_check_limit(uint32_t offset, uint32_t count, int64_t setting, struct buf *why)
+{
+    if (setting < 0 || (int64_t)offset + count <= setting) return true;
+    buf_addf(why, "%s exceeds maximum of %" PRId64, offset > setting ? "OFFSET" : "LIMIT", setting);
+    return false;
 }
 
 bool find_next_shown(struct args *returns, struct shown *out)
@@ -344,12 +384,30 @@ static void number_words_from(struct node *n, uint32_t first)
     }
 }
 
+static enum query_syntax syntax_of(const struct find *f)
+{
+    return f->dialect == 1 ? QUERY_DIALECT_1 : QUERY_DIALECT_2;
+}
+
+static void drop_short_patterns(struct node *n, size_t least)
+{
+    for (; n != NULL; n = n->next) {
+        enum text_how how = n->term.how;
+        bool is_word =
+            n->kind == NODE_WORD && (how == TEXT_PREFIX || how == TEXT_SUFFIX || how == TEXT_INFIX);
+        bool is_tag = n->kind == NODE_TAG && n->how != TAGS_EXACT && n->how != TAGS_WILDCARD;
+        if ((is_word && n->term.text.len < least) || (is_tag && n->text.len < least))
+            n->kind = NODE_NONE;
+        drop_short_patterns(n->kids, least);
+    }
+}
+
 /* The query of FILTER must match too, and adds nothing to the score. */
 static bool add_filter_query(const struct find *f, struct query *q, struct arena *arena,
                              struct buf *why)
 {
     struct query filter;
-    if (!query_read(&filter, f->filter, f->params, arena, why)) return false;
+    if (!query_read(&filter, f->filter, syntax_of(f), f->params, arena, why)) return false;
     if (filter.knn.k > 0) return refuse(why, "KNN stands in the query, not in FILTER");
     number_words_from(filter.root, q->words);
     filter.root->weight = 0;
@@ -360,8 +418,12 @@ static bool add_filter_query(const struct find *f, struct query *q, struct arena
 
 bool find_read_query(const struct find *f, struct query *q, struct arena *arena, struct buf *why)
 {
-    if (!query_read(q, f->text, f->params, arena, why)) return false;
+    if (!query_read(q, f->text, f->lenient ? QUERY_LENIENT : syntax_of(f), f->params, arena, why))
+        return false;
     q->scoring = f->scoring;
+    q->keeps_stop_words = f->no_stop_words;
+    if (search_settings.min_prefix > 1)
+        drop_short_patterns(q->root, (size_t)search_settings.min_prefix);
     if (f->fields.count > 0) set_fields(q->root, &f->fields);
     if (f->has_slop || f->in_order) {
         q->root->has_slop = true;

@@ -66,6 +66,25 @@ static void add_yield(struct reply *r, struct bytes name, double distance, int64
     if (!isnan(distance)) add_pair(r, name, bytes_view(number, len), pairs);
 }
 
+/* Takes it off the front of a document's fields. data NULL: it has none. */
+static struct bytes take_payload(struct bytes *fields)
+{
+    struct reader in = {fields->data, fields->data + fields->len};
+    if (fields->len == 0 || read_bytes(&in).data != NULL) return bytes_view(NULL, 0);
+    struct bytes payload = read_bytes(&in);
+    *fields = bytes_view(in.at, (size_t)(in.end - in.at));
+    return payload;
+}
+
+static void reply_payload(struct reply *r, struct bytes fields)
+{
+    struct bytes payload = take_payload(&fields);
+    if (payload.data != NULL)
+        reply_bulk(r, payload);
+    else
+        reply_null(r);
+}
+
 /* fields: as a shard wrote them; data NULL: the key has gone meanwhile. */
 void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
                          struct bytes fields)
@@ -77,6 +96,7 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
         return;
     }
     struct reply_later later = reply_later(r, '%');
+    if (a->find.with_payloads) (void)take_payload(&fields);
     if (a->names_keys) add_pair(r, BYTES_LIT("__key"), one->key, &pairs);
     for (uint32_t i = 0; i < a->yields_count && (a->shows_scores || !a->find.has_return); i++)
         add_yield(r, a->yields[i], one->yields[i], &pairs);
@@ -93,6 +113,8 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
             add_yield(r, s.as, one->yields[at], &pairs);
         else if (value.data != NULL)
             add_pair(r, name, value, &pairs);
+        else if (returned && !a->names_keys && bytes_is(s.name, "__key"))
+            add_pair(r, name, one->key, &pairs);
     }
     reply_later_done(r, later, pairs);
 }
@@ -110,7 +132,7 @@ void asking_reply_resp2(struct reply *r, const struct asking *a, const struct by
         const struct hit *one = &a->hits.v[i];
         reply_bulk(r, one->key);
         if (f->with_scores) reply_double(r, one->score);
-        if (f->with_payloads) reply_null(r);
+        if (f->with_payloads) reply_payload(r, fields[i]);
         if (f->with_sort_keys) reply_sort_key(r, a, one);
         if (!f->no_content) asking_reply_fields(r, a, one, fields[i]);
     }
@@ -140,7 +162,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
         }
         if (f->with_payloads) {
             reply_status(r, "payload");
-            reply_null(r);
+            reply_payload(r, fields[i]);
         }
         if (f->with_sort_keys) {
             reply_status(r, "sortkey");
@@ -206,7 +228,7 @@ static void ask_load(struct call *c, struct asking *a)
 
 void asking_show(struct call *c, struct asking *a)
 {
-    if (!a->find.no_content && a->hits.count > 0) {
+    if ((!a->find.no_content || a->find.with_payloads) && a->hits.count > 0) {
         ask_load(c, a);
         return;
     }
@@ -239,8 +261,11 @@ void asking_show_page(struct call *c, struct asking *a)
     asking_show(c, a);
 }
 
-static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
+static void collect(void *asking)
 {
+    struct asking *a = asking;
+    const struct bytes *parts = a->parts.v;
+    uint32_t count = a->parts.count;
     uint32_t k = a->query.knn.k, wanted = a->find.offset + a->find.count;
     struct reader r[ANSWER_PARTS_MAX];
     for (uint32_t i = 0; i < count; i++) {
@@ -262,6 +287,19 @@ static void collect(struct asking *a, const struct bytes *parts, uint32_t count)
     cut(a);
 }
 
+static void collected(struct call *c, void *asking)
+{
+    struct asking *a = asking;
+    if (c->conn == NULL) {
+        give_up(c, a);
+    } else if (a->then == NULL) {
+        asking_show(c, a);
+    } else {
+        a->then(c, a->arg, a);
+        asking_free(a);
+    }
+}
+
 static void join_find(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
@@ -271,13 +309,8 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
         give_up(c, a);
         return;
     }
-    collect(a, part, count);
-    if (a->then == NULL) {
-        asking_show(c, a);
-        return;
-    }
-    a->then(c, a->arg, a);
-    asking_free(a);
+    a->parts = keep_parts(part, count, false, &a->arena);
+    paced_call(c, a->parts.are_long, collect, collected, a);
 }
 
 static void ask_find(struct call *c, struct asking *a, struct bytes counts)
@@ -321,17 +354,25 @@ static void ask_count(struct call *c, struct asking *a)
 
 /* ---- the command */
 
+/* The default of ten gives way to a lower setting. */
+static bool fit_limit(struct find *f, struct buf *why)
+{
+    int64_t most = search_settings.max_search_results;
+    if (!f->has_limit && most >= 0 && f->count > most) f->count = (uint32_t)most;
+    return find_check_limit(f->offset, f->count, most, why);
+}
+
 struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t argc)
 {
     struct asking *a = mem_zalloc(MEM_ENGINE, sizeof *a);
     struct buf why;
     buf_init(&why, MEM_ENGINE);
     arena_init(&a->arena);
-    a->argv = copy_args(argv, argc, &a->arena);
     a->argc = argc;
+    a->argv = find_copy_args(argv, &a->argc, &a->arena);
     a->db = c->db;
     bool ok = find_read(&a->find, a->argv, a->argc, &a->arena, &why) &&
-              find_read_query(&a->find, &a->query, &a->arena, &why);
+              find_read_query(&a->find, &a->query, &a->arena, &why) && fit_limit(&a->find, &why);
     if (ok) {
         a->yields_count = match_yield_names(&a->query, &a->arena, a->yields);
     } else {

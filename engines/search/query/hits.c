@@ -3,6 +3,7 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "engines/paced/paced.h"
 #include "shard/base/assert.h"
 
 /* ---- order */
@@ -47,6 +48,7 @@ int hit_compare(const struct hit *a, const struct hit *b, const struct order *o)
 
 static int compare(const void *a, const void *b, void *order)
 {
+    pace();
     return hit_compare(a, b, order);
 }
 
@@ -86,14 +88,13 @@ void hits_sort(struct hits *h)
     if (h->count > h->keep) h->count = h->keep;
 }
 
-/* Twice as many as are wanted: the better half stays. */
-static void drop_worse(struct hits *h)
+void hits_prune(struct hits *h)
 {
     static const struct arena_mark start;
     hits_sort(h);
     struct arena *old = &h->texts[h->texts_at];
     h->texts_at ^= 1;
-    for (uint32_t i = 0; i < h->count; i++)
+    for (uint32_t i = 0; i < h->count; i++, pace())
         copy_texts(h, &h->v[i]);
     arena_rewind(old, start);
     h->worst = h->v[h->count - 1];
@@ -110,7 +111,7 @@ void hits_add(struct hits *h, const struct hit *one)
     }
     h->v[h->count] = *one;
     copy_texts(h, &h->v[h->count++]);
-    if (h->count / 2 >= h->keep && h->count >= 16) drop_worse(h);
+    if (hits_are_many(h) && !h->prunes_later) hits_prune(h);
 }
 
 /* ---- from shard to shard */
@@ -178,7 +179,7 @@ struct bytes read_bytes(struct reader *r)
 void hits_write(const struct hits *h, struct buf *out)
 {
     write_u32(out, h->count);
-    for (uint32_t i = 0; i < h->count; i++) {
+    for (uint32_t i = 0; i < h->count; i++, pace()) {
         const struct hit *one = &h->v[i];
         write_u64(out, one->place);
         write_bytes(out, one->key);
@@ -192,7 +193,7 @@ void hits_write(const struct hits *h, struct buf *out)
 
 void hits_read(struct hits *h, struct reader *r, uint32_t shard)
 {
-    for (uint32_t left = read_u32(r); left > 0; left--) {
+    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
         struct hit one;
         one.place = read_u64(r) | (uint64_t)shard << 32;
         one.key = read_bytes(r);

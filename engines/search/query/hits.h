@@ -30,6 +30,7 @@ struct hits {
     struct hit *v;
     uint32_t count, cap;
     bool full; /* v[keep - 1], as last sorted, is `worst`: what comes behind it is of no use */
+    bool prunes_later; /* its owner calls hits_prune() when hits_are_many() */
     struct hit worst;
     struct arena texts[2]; /* keys and texts are copied */
     uint32_t texts_at;
@@ -37,6 +38,12 @@ struct hits {
 void hits_init(struct hits *h, struct order order, uint32_t keep);
 void hits_free(struct hits *h);
 void hits_add(struct hits *h, const struct hit *one);
+/* Twice as many as are wanted: the better half stays. */
+static inline bool hits_are_many(const struct hits *h)
+{
+    return h->count / 2 >= h->keep && h->count >= 16;
+}
+void hits_prune(struct hits *h);
 void hits_sort(struct hits *h); /* in order, `keep` at most */
 
 /* From shard to shard. */

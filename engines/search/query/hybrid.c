@@ -1,6 +1,7 @@
 /* engines/search/query/hybrid.c: runs the legs one after the other, each over all shards, then fuses their ranks or scores. Fusing on
  * each shard would give documents ranks that they do not have. */
 #include "engines/search/query/hybrid.h"
+#include "engines/search/aggregate/rows.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -73,25 +74,34 @@ struct facts { /* beside the hits */
     uint32_t first_leg; /* that the reply counts */
 };
 
-static void reply_hybrid(struct call *c, const struct asking *a, const struct bytes *fields)
+void hybrid_reply_head(struct reply *r, uint64_t total, uint32_t count)
 {
-    struct reply *r = c->reply;
-    char number[48];
     reply_map(r, 4);
     reply_status(r, "total_results");
-    reply_i64(r, (int64_t)a->total);
+    reply_i64(r, (int64_t)total);
     reply_status(r, "results");
-    reply_array(r, a->hits.count);
-    for (uint32_t i = 0; i < a->hits.count; i++) {
-        static const struct bytes none = {(const uint8_t *)"", 0};
-        asking_reply_fields(r, a, &a->hits.v[i], fields == NULL ? none : fields[i]);
-    }
+    reply_array(r, count);
+}
+
+void hybrid_reply_tail(struct reply *r, uint64_t begin_ns)
+{
+    char number[48];
     reply_status(r, "warnings");
     reply_array(r, 0);
     reply_status(r, "execution_time");
-    const struct facts *facts = a->arg;
-    double ms = (double)(clock_mono_ns(&clock_real) - facts->begin_ns) / 1e6;
+    double ms = (double)(clock_mono_ns(&clock_real) - begin_ns) / 1e6;
     reply_bulk(r, bytes_view(number, (size_t)snprintf(number, sizeof number, "%.3f", ms)));
+}
+
+static void reply_hybrid(struct call *c, const struct asking *a, const struct bytes *fields)
+{
+    const struct facts *facts = a->arg;
+    hybrid_reply_head(c->reply, a->total, a->hits.count);
+    for (uint32_t i = 0; i < a->hits.count; i++) {
+        static const struct bytes none = {(const uint8_t *)"", 0};
+        asking_reply_fields(c->reply, a, &a->hits.v[i], fields == NULL ? none : fields[i]);
+    }
+    hybrid_reply_tail(c->reply, facts->begin_ns);
 }
 
 /* Behind the hits: how many each leg had. */
@@ -139,12 +149,80 @@ static void show(struct call *c, struct hybrid *h)
     a->reply = h->spelling == AS_HYBRID ? reply_hybrid : reply_search;
     a->names_keys = h->spelling == AS_HYBRID;
     a->shows_scores = true;
-    if (h->spelling != AS_HYBRID) a->find.no_content = false;
+    if (h->spelling != AS_HYBRID) a->find.no_content = h->no_content;
     a->find.offset = h->offset;
     a->find.count = h->count;
     fuse(h, &a->hits);
     hybrid_free(h);
     asking_show_page(c, a);
+}
+
+/* ---- steps behind the fusion: an FT.AGGREGATE over the keys that were found */
+
+struct command {
+    struct bytes *argv;
+    uint32_t argc;
+    struct arena *arena;
+};
+
+static void add_word(struct command *to, const char *word)
+{
+    to->argv[to->argc++] = bytes_of(word);
+}
+
+static void add_number(struct command *to, uint32_t n)
+{
+    char *text = arena_alloc(to->arena, NUM_I64_TEXT_MAX);
+    to->argv[to->argc++] = bytes_view(text, num_format_u64(text, n));
+}
+
+static void add_all(struct command *to, const struct bytes *v, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        to->argv[to->argc++] = v[i];
+}
+
+static void add_loads(struct command *to, const struct hybrid *h, const struct fused *f)
+{
+    for (uint32_t i = 0; i <= FUSED_SCORES; i++) {
+        const struct bytes load[] = {BYTES_LIT("LOAD"), BYTES_LIT("1"),
+                                     i == 0 ? BYTES_LIT("__key") : f->names[i - 1]};
+        if (load[2].len > 0) add_all(to, load, COUNT_OF(load));
+    }
+    add_word(to, "LOAD");
+    if (h->loads_all) {
+        add_word(to, "*");
+        return;
+    }
+    add_number(to, h->loads_count);
+    add_all(to, h->loads, h->loads_count);
+}
+
+static void run_steps(struct call *c, struct hybrid *h)
+{
+    static_assert(FUSED_SCORES == 1 + LEGS, "as fuse() fills the yields");
+    struct fused f = {.names = {h->score_as}, .begin_ns = h->begin_ns};
+    for (uint32_t leg = 0; leg < LEGS; leg++)
+        f.names[1 + leg] = h->legs[leg].score_as;
+    fuse(h, &f.hits);
+    hits_sort(&f.hits);
+    size_t most = 32 + (size_t)h->loads_count + h->steps_count + f.hits.count;
+    struct command to = {.argv = arena_alloc(&h->arena, most * sizeof *to.argv),
+                         .arena = &h->arena};
+    add_all(&to,
+            (struct bytes[]){BYTES_LIT("FT.AGGREGATE"), h->index, BYTES_LIT("*"),
+                             BYTES_LIT(FUSED_KEYS)},
+            4);
+    add_number(&to, f.hits.count);
+    for (uint32_t i = 0; i < f.hits.count; i++)
+        add_all(&to, &f.hits.v[i].key, 1);
+    add_loads(&to, h, &f);
+    add_all(&to, h->steps, h->steps_count);
+    add_word(&to, "LIMIT");
+    add_number(&to, h->offset);
+    add_number(&to, h->has_cursor && !h->has_limit ? FIND_RESULTS_MAX : h->count);
+    search__aggregate_fused(c, to.argv, to.argc, &f);
+    hybrid_free(h);
 }
 
 /* ---- the legs */
@@ -192,7 +270,7 @@ static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg
     };
     struct args params = params_with(h->params, leg->vector, &h->arena);
     struct bytes *argv =
-        arena_alloc(&h->arena, sizeof head + sizeof options + params.count * sizeof *argv);
+        arena_alloc(&h->arena, sizeof head + sizeof options + (params.count + 1) * sizeof *argv);
     uint32_t argc = COUNT_OF(head);
     memcpy(argv, head, sizeof head);
     for (uint32_t i = 0; i < COUNT_OF(options); i++) {
@@ -200,6 +278,7 @@ static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg
         argv[argc++] = options[i][0];
         argv[argc++] = options[i][1];
     }
+    if (h->lenient && h->at == WORDS) argv[argc++] = BYTES_LIT("LENIENT");
     memcpy(argv + argc, params.v, params.count * sizeof *argv);
     return asking_new(c, argv, argc + params.count);
 }
@@ -209,7 +288,7 @@ void hybrid_run(struct call *c, struct hybrid *h)
     while (h->at < LEGS && (h->legs[h->at].query.data == NULL || h->legs[h->at].weight == 0))
         h->at++;
     if (h->at == LEGS) {
-        show(c, h);
+        h->steps_count > 0 ? run_steps(c, h) : show(c, h);
         return;
     }
     struct asking *a = new_leg(c, h, &h->legs[h->at]);

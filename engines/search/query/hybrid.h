@@ -23,7 +23,10 @@ struct hybrid {
     struct args params;
     struct bytes *loads;
     uint32_t loads_count;
-    bool linear, loads_all;
+    struct bytes *steps; /* of FT.AGGREGATE, behind the fusion */
+    uint32_t steps_count;
+    bool is_combined, has_limit, has_cursor;
+    bool linear, loads_all, no_content, lenient;
     uint32_t k, window, offset, count, ef;
     double radius; /* of the dense leg; below 0: it is KNN */
     double constant;
@@ -36,5 +39,8 @@ struct hybrid {
 void hybrid_free(struct hybrid *h);
 /* Takes it: runs the legs from h->at on, and replies. */
 void hybrid_run(struct call *c, struct hybrid *h);
+/* The reply of FT.HYBRID, before and behind its `count` rows. */
+void hybrid_reply_head(struct reply *r, uint64_t total, uint32_t count);
+void hybrid_reply_tail(struct reply *r, uint64_t begin_ns);
 
 #endif

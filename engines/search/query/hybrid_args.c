@@ -1,4 +1,5 @@
 /* engines/search/query/hybrid_args.c: the three spellings of a hybrid query: FT.HYBRID, FT.SEARCH … HYBRID, FT.SEARCH … SPARSE. */
+#include <ctype.h>
 #include <math.h>
 
 #include "engines/search/query/hybrid.h"
@@ -123,6 +124,7 @@ static bool read_weight(struct args *a, struct leg *leg)
 static bool read_combine(struct call *c, struct hybrid *h, struct args *a)
 {
     struct args o;
+    h->is_combined = true;
     h->linear = args_next_is(a, "LINEAR");
     if (!args_word(a, "LINEAR") && !args_word(a, "RRF"))
         return refuse(c, "Unknown method of COMBINE: there are RRF and LINEAR");
@@ -147,7 +149,11 @@ static bool read_vector_filter(struct call *c, struct hybrid *h, struct args *a)
 {
     struct bytes query;
     struct buf text;
-    if (!read_value(c, a, &query)) return false;
+    struct args counted;
+    if (h->spelling == AS_HYBRID && args_list(a, &counted)) /* the query, then hints */
+        query = counted.count > 0 ? counted.v[0] : BYTES_LIT("*");
+    else if (!read_value(c, a, &query))
+        return false;
     buf_init(&text, MEM_ENGINE);
     buf_add_byte(&text, '(');
     buf_add_bytes(&text, query);
@@ -178,8 +184,13 @@ static bool read_option(struct call *c, struct hybrid *h, struct args *a)
     if (args_word(a, "FILTER")) return read_vector_filter(c, h, a);
     if (args_word(a, "COMBINE")) return read_combine(c, h, a);
     if (args_word(a, "LOAD") || args_word(a, "RETURN")) return read_loads(c, h, a);
+    if (args_word(a, "NOCONTENT")) return h->no_content = true;
+    if (args_word(a, "LENIENT")) return h->lenient = true;
+    if (args_word(a, "WITHCOUNT") || args_word(a, "WITHOUTCOUNT")) return true;
     if (args_word(a, "TIMEOUT")) return read_value(c, a, &h->timeout);
-    if (args_word(a, "DIALECT")) return read_value(c, a, &ignored);
+    if (args_word(a, "DIALECT") || args_word(a, "POLICY") || args_word(a, "BATCH_SIZE"))
+        return read_value(c, a, &ignored);
+    h->has_limit |= args_next_is(a, "LIMIT");
     if (args_word(a, "LIMIT"))
         return (args_u32(a, FIND_RESULTS_MAX, &h->offset) &&
                 args_u32(a, FIND_RESULTS_MAX, &h->count)) ||
@@ -206,12 +217,53 @@ static bool read_vector_options(struct call *c, struct hybrid *h, struct args *a
         bool ok = args_word(&o, "K")            ? args_u32(&o, FIND_RESULTS_MAX, &h->k) && h->k > 0
                   : args_word(&o, "EF_RUNTIME") ? args_u32(&o, UINT16_MAX, &h->ef)
                   : args_word(&o, "RADIUS")     ? args_double(&o, &h->radius) && h->radius >= 0
-                  : args_word(&o, "EPSILON")
+                  : args_word(&o, "EPSILON") || args_word(&o, "SHARD_K_RATIO")
                       ? args_take(&o, &ignored)
                       : args_word(&o, "YIELD_SCORE_AS") && args_take(&o, &h->legs[DENSE].score_as);
         if (!ok) return refuse(c, "Bad arguments for VSIM: Unknown or wrong option");
     }
     return !range || h->radius >= 0 || refuse(c, "Missing required argument RADIUS");
+}
+
+/* Before COMBINE and the steps, FILTER is a query for the vectors. Behind them it is an expression, unless it has a field's colon. */
+static bool is_filter_step(const struct hybrid *h, const struct args *a)
+{
+    if (!args_next_is(a, "FILTER") || a->at + 1 == a->count) return false;
+    struct bytes text = a->v[a->at + 1];
+    const uint8_t *at = text.len > 0 ? memchr(text.data, '@', text.len) : NULL,
+                  *end = text.data + text.len;
+    if (h->steps_count > 0 || at == NULL) return h->steps_count > 0;
+    while (++at < end && (isalnum(*at) || *at == '_' || *at == '|' || *at >= 0x80))
+        continue;
+    return (h->is_combined || h->loads != NULL || h->loads_all) && (at == end || *at != ':');
+}
+
+/* Copies a part of the steps of FT.AGGREGATE, which reads them later. False: none begins here. */
+static bool take_step(struct hybrid *h, struct args *a)
+{
+    static const struct {
+        const char *word;
+        uint32_t values;
+        bool has_list, begins;
+    } words[] = {{"SORTBY", 0, true, true},   {"GROUPBY", 0, true, true},
+                 {"APPLY", 1, false, true},   {"WITHCURSOR", 0, false, true},
+                 {"FILTER", 1, false, false}, {"REDUCE", 1, true, false},
+                 {"AS", 1, false, false},     {"MAX", 1, false, false},
+                 {"COUNT", 1, false, false},  {"MAXIDLE", 1, false, false}};
+    uint32_t from = a->at, i = 0;
+    struct args list;
+    while (i < COUNT_OF(words) && !args_next_is(a, words[i].word))
+        i++;
+    if (i == COUNT_OF(words) || (!words[i].begins && h->steps_count == 0 && !is_filter_step(h, a)))
+        return false;
+    h->has_cursor |= args_next_is(a, "WITHCURSOR");
+    a->at = a->at + 1 + words[i].values < a->count ? a->at + 1 + words[i].values : a->count;
+    if (words[i].has_list && args_list(a, &list) && list.count == 0 && i == 0)
+        return true; /* no order */
+    if (h->steps == NULL) h->steps = arena_alloc(&h->arena, a->count * sizeof *h->steps);
+    while (from < a->at)
+        h->steps[h->steps_count++] = a->v[from++];
+    return true;
 }
 
 void search__run_hybrid(struct call *c)
@@ -227,7 +279,7 @@ void search__run_hybrid(struct call *c)
                                                : refuse(c, "Missing mandatory parameter: VSIM");
     ok = ok && read_field(c, &h->legs[DENSE], &a) && read_vector_options(c, h, &a);
     while (ok && args_left(&a))
-        ok = read_option(c, h, &a);
+        ok = args_word(&a, "NOSORT") || take_step(h, &a) || read_option(c, h, &a);
     if (h->window == 0) h->window = h->k > WINDOW_MIN ? h->k : WINDOW_MIN;
     begin(c, h, BYTES_LIT("*"), ok);
 }

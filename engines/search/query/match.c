@@ -33,6 +33,7 @@ struct match {
     struct text_scorer scorer;
     struct bytes *word_counts;
     bool has_scores;
+    bool is_plain; /* the score of a document is that of its words */
     enum stage stage;
     struct near *nears, *near; /* all; the one that is searched */
     uint32_t knn_field;
@@ -47,6 +48,9 @@ struct match {
     uint32_t word;               /* of reading.found, told up to here; WINDOW_WORDS: all */
     double skip_score;           /* NaN: nobody is skipped */
     uint64_t skipped;
+    const struct numbers *sorted_by; /* NULL: all are wanted */
+    struct numbers_wanted wanted;
+    uint64_t unwanted[WINDOW_WORDS]; /* of reading.found */
 };
 
 /* ---- which field */
@@ -69,6 +73,20 @@ static uint64_t text_fields(const struct definition *d, const struct args *names
         if (f != NULL && f->kind == FIELD_TEXT) bits |= UINT64_C(1) << f->text;
     }
     return bits;
+}
+
+/* The word of a node, with the bits of its fields. An empty one means an empty value where such are indexed. */
+static struct text_term term_of(const struct definition *d, const struct node *n)
+{
+    struct text_term term = n->term;
+    term.fields = text_fields(d, &n->fields);
+    if (term.text.len > 0 ||
+        (term.how != TEXT_PHRASE && term.how != TEXT_WORD && term.how != TEXT_EXACT))
+        return term;
+    for (const struct field *f = d->fields; f < d->fields + d->fields_count; f++)
+        if (f->kind == FIELD_TEXT && f->knows_empty && (term.fields >> f->text & 1) != 0)
+            return (struct text_term){.how = TEXT_EXACT, .text = EMPTY_TEXT, .fields = term.fields};
+    return term;
 }
 
 static size_t blob_bytes(const struct vector_opts *v)
@@ -100,13 +118,21 @@ static void open_keys(struct match *m, struct node *n)
 
 /* ---- opening: each leaf gets its part; one that can find nothing becomes NODE_NONE */
 
+static bool open_shape(const struct match *m, struct node *n, uint32_t at, struct buf *why)
+{
+    const char *error;
+    n->part = shapes_part(m->ix->stores[at].shapes, n->relation, n->text, &error);
+    if (n->part == NULL) buf_addf(why, "Error querying geoshape index: %s", error);
+    return n->part != NULL;
+}
+
 static bool open_leaf(struct match *m, struct node *n, struct buf *why)
 {
     struct index *ix = m->ix;
     uint32_t at = 0;
     struct bytes name = n->fields.count > 0 ? n->fields.v[0] : BYTES_LIT("");
     if (n->kind == NODE_WORD) {
-        n->term.fields = text_fields(ix->def, &n->fields);
+        n->term = term_of(ix->def, n);
         if (ix->text != NULL && n->term.fields != 0) {
             struct text_scorer scorer = m->scorer;
             scorer.weight = n->weight;
@@ -121,6 +147,8 @@ static bool open_leaf(struct match *m, struct node *n, struct buf *why)
     } else if (n->kind == NODE_PLACE) {
         if (field_of(m, name, FIELD_GEO, &at) != NULL)
             n->part = places_part(ix->stores[at].places, n->longitude, n->latitude, n->radius_m);
+    } else if (n->kind == NODE_SHAPE) {
+        if (field_of(m, name, FIELD_SHAPE, &at) != NULL && !open_shape(m, n, at, why)) return false;
     } else if (n->kind == NODE_NEAR) {
         const struct field *f = field_of(m, name, FIELD_VECTOR, &at);
         if (f == NULL) {
@@ -162,7 +190,11 @@ static bool open_missing(const struct match *m, struct node *n, struct buf *why)
 /* Stop words are as if they were not there. */
 static bool is_ignored(const struct match *m, const struct node *n)
 {
-    if (n->kind == NODE_WORD) return m->ix->text != NULL && text_is_ignored(m->ix->text, &n->term);
+    if (n->kind == NODE_WORD) {
+        struct text_term term = term_of(m->ix->def, n);
+        return m->ix->text != NULL && !m->q->keeps_stop_words &&
+               text_is_ignored(m->ix->text, &term);
+    }
     return (n->kind == NODE_NOT || n->kind == NODE_OPTIONAL) && n->kids == NULL;
 }
 
@@ -182,6 +214,7 @@ static uint64_t estimate(const struct match *m, const struct node *n)
     case NODE_TAG:
     case NODE_RANGE:
     case NODE_PLACE:
+    case NODE_SHAPE:
         return n->part->ops->estimate(n->part);
     case NODE_NEAR:
         return all / 16;
@@ -280,21 +313,29 @@ static void eval_apart(struct match *m, struct node *n, struct doc_window *w, do
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
             uint32_t at = i * 64 + (uint32_t)__builtin_ctzll(bits);
-            sum[at] += n->scores[at];
+            bool takes_most = m->q->scoring == TEXT_DISMAX;
+            sum[at] = takes_most ? fmax(sum[at], n->scores[at]) : sum[at] + n->scores[at];
         }
 }
 
-static void look_or(struct match *m, const struct node *n, struct doc_window *w)
+/* DISMAX takes the best of the choices, the others their sum. */
+static void look_or(struct match *m, struct node *n, struct doc_window *w)
 {
+    bool takes_most = w->scores != NULL && m->q->scoring == TEXT_DISMAX;
+    if (takes_most && n->most == NULL)
+        n->most = arena_alloc(&m->arena, WINDOW_DOCS * sizeof *n->most);
+    double *scores = takes_most ? memset(n->most, 0, WINDOW_DOCS * sizeof *n->most) : w->scores;
     for (struct node *kid = n->kids; kid != NULL; kid = kid->next) {
-        struct doc_window one = {.base = w->base, .scores = w->scores};
-        if (kid->kind == NODE_AND && w->scores != NULL)
-            eval_apart(m, kid, &one, w->scores);
+        struct doc_window one = {.base = w->base, .scores = scores};
+        if ((kid->kind == NODE_AND || takes_most) && scores != NULL)
+            eval_apart(m, kid, &one, scores);
         else
             eval(m, kid, &one);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] |= one.bits[i];
     }
+    for (uint32_t i = 0; takes_most && i < WINDOW_DOCS; i++)
+        w->scores[i] += scores[i];
 }
 
 static void look_not(struct match *m, const struct node *n, struct doc_window *w)
@@ -345,6 +386,7 @@ static void eval(struct match *m, struct node *n, struct doc_window *w)
     case NODE_TAG:
     case NODE_RANGE:
     case NODE_PLACE:
+    case NODE_SHAPE:
         n->part->ops->look(n->part, w);
         return;
     case NODE_NEAR:
@@ -378,6 +420,7 @@ static uint32_t next(const struct match *m, const struct node *n, uint32_t base)
     case NODE_TAG:
     case NODE_RANGE:
     case NODE_PLACE:
+    case NODE_SHAPE:
         return n->part->ops->next(n->part, base);
     case NODE_NEAR:
     case NODE_KEYS:
@@ -436,8 +479,23 @@ static void find_in_window(struct match *m, int64_t now_ms)
     struct doc_window told = {.base = w.base};
     docset_look(&r->told, &told);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
-        r->found[i] = w.bits[i] & ~told.bits[i];
+        w.bits[i] = r->found[i] = w.bits[i] & ~told.bits[i];
     m->word = 0;
+    if (m->sorted_by == NULL) return;
+    numbers_narrow(m->sorted_by, &m->wanted, w.base, w.bits);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        m->unwanted[i] = r->found[i] & ~w.bits[i];
+}
+
+#define TANH_FACTOR 4.0
+
+/* The score of a document whose words scored so. */
+static double score_of(const struct match *m, const struct doc *doc, double words)
+{
+    double own = index_score(m->ix, doc);
+    if (m->q->scoring == TEXT_DOCSCORE) return own;
+    if (m->q->scoring == TEXT_DISMAX) return words;
+    return m->q->scoring == TEXT_BM25STD_TANH ? tanh(words * own / TANH_FACTOR) : words * own;
 }
 
 /* The 64 documents from `at` on in the window, for the filter of KNN. Most still have their first number and go as one word. */
@@ -465,13 +523,15 @@ static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
 static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
 {
     const double *scores = m->reading.scores;
-    uint32_t told = 0, count = 0;
+    uint32_t told = 0, count = (uint32_t)__builtin_popcountll(bits);
+    bits &= isinf(m->skip_score) ? 0 : ~m->unwanted[at / 64];
     if (isnan(m->skip_score)) docs_prefetch(&m->ix->docs, m->reading.base + at, bits);
-    for (; bits != 0; bits &= bits - 1, count++) {
+    for (; bits != 0; bits &= bits - 1) {
         uint32_t i = at + (uint32_t)__builtin_ctzll(bits);
         double score = scores != NULL ? scores[i] : 0;
         if (score <= m->skip_score) continue;
-        v->each(v->ctx, docs_at(&m->ix->docs, m->reading.base + i), score,
+        const struct doc *doc = docs_at(&m->ix->docs, m->reading.base + i);
+        v->each(v->ctx, doc, m->is_plain ? score : score_of(m, doc, score),
                 m->sparse != NULL ? 1 - score : 0);
         told++;
     }
@@ -518,7 +578,19 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
 
 void match_skip_up_to(struct match *m, double score)
 {
-    m->skip_score = score;
+    if (m->is_plain || isinf(score)) m->skip_score = score;
+}
+
+void match_want_first(struct match *m, const struct field *by, bool descending, uint32_t keep)
+{
+    if (by->kind != FIELD_NUMERIC || by->unindexed || keep == 0) return;
+    m->sorted_by = m->ix->stores[by - m->ix->def->fields].numbers;
+    m->wanted = (struct numbers_wanted){.descending = descending, .keep = keep, .bar = NAN};
+}
+
+void match_set_bar(struct match *m, double bar, bool ties)
+{
+    m->wanted.bar = ties ? bar : nextafter(bar, m->wanted.descending ? INFINITY : -INFINITY);
 }
 
 uint64_t match_skipped(const struct match *m)
@@ -616,7 +688,8 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
     for (uint32_t i = 0; i < count; i++) {
         const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
         double score = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
-        if (doc != NULL) v->each(v->ctx, doc, score, distance_of(m, m->knn_field, &hits[i]));
+        if (doc != NULL)
+            v->each(v->ctx, doc, score_of(m, doc, score), distance_of(m, m->knn_field, &hits[i]));
     }
     vector_search_free(m->search);
     m->search = NULL;
@@ -711,8 +784,7 @@ static bool count_word(const struct index *ix, const struct query *q, struct mat
 {
     const struct node *n = word_at(q->root, c->at);
     if (n == NULL || ix->text == NULL) return false;
-    struct text_term term = n->term;
-    term.fields = text_fields(ix->def, &n->fields);
+    struct text_term term = term_of(ix->def, n);
     return term.fields != 0 && text_count_some(ix->text, &term, c->each[c->at], &c->steps);
 }
 
@@ -832,6 +904,8 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->ix = ix;
     m->q = q;
     m->skip_score = NAN;
+    m->is_plain = ix->def->score == 1 && ix->def->score_field.data == NULL &&
+                  q->scoring != TEXT_DOCSCORE && q->scoring != TEXT_BM25STD_TANH;
     if (definition_within(ix->def, q->key_prefix)) q->key_prefix.len = 0;
     arena_init(&m->arena);
     m->reading.next = ix->readings;

@@ -6,7 +6,8 @@
  *   part    = ("-" | "~") part | one ["=>{" {"$"name ":" value ";"} "}"]
  *   one     = "(" any ")" | "*" | word | word"*" | "*"word | "*"word"*" | "%"word"%" | "w'"pattern"'" | '"'words'"' | "$"name
  *           | "ismissing(@"field")" | "@"field{"|"field} (":" value | comparison number)
- *   value   = "{"tag {"|" tag}"}" | "["from to"]" | "["longitude latitude radius unit"]" | "[VECTOR_RANGE" radius "$"blob"]" | part
+ *   value   = "{"tag {"|" tag}"}" | "["from to"]" | "["longitude latitude radius unit"]" | "[VECTOR_RANGE" radius "$"blob"]"
+ *           | "["relation "$"shape"]" | part
  *
  * A "$"name may stand for a word or a tag in all their forms, and for a whole pattern. Its value is never read as syntax.
  * Punctuation without a meaning separates words, as it does in texts; a backslash makes any character part of one. */
@@ -22,9 +23,23 @@ struct parser {
     struct buf *why;
     struct bytes near; /* the last name or word, for errors */
     uint32_t depth, parts, words;
+    bool is_dialect_1;
+};
+
+/* Dialect 1: an operator takes in the parts behind it that begin with something of a higher rank. */
+enum rank {
+    RANK_LOWEST,
+    RANK_TILDE,
+    RANK_QUOTE,
+    RANK_MINUS,
+    RANK_WORD,
+    RANK_FIELD,
+    RANK_AND,
+    RANK_OR
 };
 
 static struct node *read_any(struct parser *p, struct args fields);
+static struct node *read_ranked(struct parser *p, struct args fields, enum rank rank);
 
 /* ---- errors */
 
@@ -69,6 +84,12 @@ static uint8_t peek(const struct parser *p)
 static bool is_arrow(const struct parser *p)
 {
     return peek(p) == '=' && peek_at(p, p->at + 1) == '>';
+}
+
+/* Between the bounds of a range, as old manuals wrote it. */
+static bool is_dots(const struct parser *p)
+{
+    return peek(p) == '.' && peek_at(p, p->at + 1) == '.';
 }
 
 static void skip_space(struct parser *p)
@@ -152,7 +173,8 @@ static bool read_token(struct parser *p, struct bytes *out)
         return read_param(p, out);
     }
     size_t from = p->at;
-    while (p->at < p->len && !is_space(p->data[p->at]) && strchr(",;[]{}", p->data[p->at]) == NULL)
+    while (p->at < p->len && !is_space(p->data[p->at]) &&
+           strchr(",;[]{}", p->data[p->at]) == NULL && !is_dots(p))
         p->at++;
     *out = bytes_view(p->data + from, p->at - from);
     if (out->len == 0) return syntax(p) != NULL;
@@ -438,13 +460,32 @@ static struct node *read_near(struct parser *p, struct node *n)
     return take(p, ']') ? n : syntax(p);
 }
 
+static bool take_relation(struct parser *p, enum shape_relation *out)
+{
+    static const char *const names[] = {[SHAPE_WITHIN] = "WITHIN",
+                                        [SHAPE_CONTAINS] = "CONTAINS",
+                                        [SHAPE_INTERSECTS] = "INTERSECTS",
+                                        [SHAPE_DISJOINT] = "DISJOINT"};
+    for (*out = SHAPE_WITHIN; *out < COUNT_OF(names); ++*out) {
+        if (!next_is(p, names[*out])) continue;
+        p->at += strlen(names[*out]);
+        return true;
+    }
+    return false;
+}
+
 static struct node *read_range(struct parser *p, struct args fields)
 {
     struct node *n = make(p, NODE_RANGE, fields);
     if (n == NULL) return NULL;
     skip_space(p);
     if (next_is(p, "VECTOR_RANGE")) return read_near(p, n);
+    if (take_relation(p, &n->relation)) {
+        n->kind = NODE_SHAPE;
+        return read_token(p, &n->text) && take(p, ']') ? n : syntax(p);
+    }
     if (!read_bound(p, &n->range.min, &n->range.above_min)) return NULL;
+    p->at += is_dots(p) ? 2 : 0;
     (void)take(p, ',');
     if (take(p, ']')) {
         n->range.max = n->range.min;
@@ -497,10 +538,30 @@ static struct node *read_field(struct parser *p)
     p->at++;
     if (take(p, '{')) return read_tags(p, fields);
     if (take(p, '[')) return read_range(p, fields);
-    return read_part(p, fields);
+    return p->is_dialect_1 ? read_ranked(p, fields, RANK_FIELD) : read_part(p, fields);
 }
 
 /* ---- =>{$attribute: value} */
+
+static bool is_ef(struct bytes name)
+{
+    return bytes_is(name, "EF_RUNTIME") || bytes_is(name, "SEARCH_WINDOW_SIZE");
+}
+
+/* About how to search for vectors, which is chosen here by the filter. */
+static bool is_hint(struct bytes name)
+{
+    return bytes_is(name, "HYBRID_POLICY") || bytes_is(name, "BATCH_SIZE") ||
+           bytes_is(name, "SHARD_K_RATIO") || bytes_is(name, "USE_SEARCH_HISTORY") ||
+           bytes_is(name, "SEARCH_BUFFER_CAPACITY");
+}
+
+static void set_no_sound(struct node *n, bool off)
+{
+    n->term.no_sound = off;
+    for (n = n->kids; n != NULL; n = n->next)
+        set_no_sound(n, off);
+}
 
 static bool set_attribute(struct parser *p, struct node *n, struct bytes name, struct bytes value)
 {
@@ -518,7 +579,11 @@ static bool set_attribute(struct parser *p, struct node *n, struct bytes name, s
         n->score_as = value;
     } else if (bytes_is(name, "epsilon") && is_number && number >= 0) {
         n->epsilon = number;
-    } else if (!bytes_is(name, "phonetic") && !bytes_is(name, "ef_runtime")) {
+    } else if (bytes_is(name, "phonetic")) {
+        set_no_sound(n, !bytes_is(value, "true") && !bytes_is(value, "1"));
+    } else if (is_ef(name) && is_number && number >= 1 && number <= UINT16_MAX) {
+        n->ef = (uint32_t)number;
+    } else if (!is_hint(name)) {
         if (p->why->len == 0)
             buf_addf(p->why, "Invalid attribute %.*s", (int)name.len, (const char *)name.data);
         return false;
@@ -596,7 +661,8 @@ static struct node *read_part(struct parser *p, struct args fields)
     struct node *n;
     if (sign == '-' || sign == '~') {
         p->at++;
-        struct node *kid = read_part(p, fields);
+        enum rank rank = sign == '-' ? RANK_MINUS : RANK_TILDE;
+        struct node *kid = p->is_dialect_1 ? read_ranked(p, fields, rank) : read_part(p, fields);
         n = kid == NULL ? NULL : make(p, sign == '-' ? NODE_NOT : NODE_OPTIONAL, fields);
         if (n != NULL) n->kids = kid;
     } else {
@@ -639,9 +705,68 @@ static struct node *read_all(struct parser *p, struct args fields)
     return join(p, NODE_AND, fields, first);
 }
 
+/* ---- dialect 1 */
+
+static enum rank rank_of_next(const struct parser *p)
+{
+    uint8_t c = peek(p);
+    return c == '~'   ? RANK_TILDE
+           : c == '"' ? RANK_QUOTE
+           : c == '-' ? RANK_MINUS
+           : c == '@' ? RANK_FIELD
+                      : RANK_WORD;
+}
+
+static bool is_plain_word(struct parser *p)
+{
+    if (ends_all(p) || next_is(p, "w'")) return false;
+    size_t from = p->at;
+    bool is = read_raw(p).len > 0 && peek(p) != '*';
+    p->at = from;
+    return is;
+}
+
+/* Plain words side by side are one part. */
+static struct node *read_words(struct parser *p, struct args fields)
+{
+    bool is_word = is_plain_word(p);
+    struct node *first = read_part(p, fields), *last = first;
+    while (last != NULL && is_word && is_plain_word(p))
+        last = last->next = read_part(p, fields);
+    return last == NULL ? NULL : join(p, NODE_AND, fields, first);
+}
+
+/* `left` is the list of that kind that this loop made, or a part by itself. */
+static struct node *add_kid(struct parser *p, struct node *left, bool is_own, enum node_kind kind,
+                            struct node *right)
+{
+    struct node *last = is_own && left->kind == kind ? left->kids : left;
+    if (right == NULL) return NULL;
+    while (last->next != NULL)
+        last = last->next;
+    last->next = right;
+    return last == left ? join(p, kind, left->fields, left) : left;
+}
+
+static struct node *read_ranked(struct parser *p, struct args fields, enum rank rank)
+{
+    struct node *left = read_words(p, fields);
+    for (bool is_own = false; left != NULL; is_own = true) {
+        bool ends = ends_all(p);
+        if (rank < RANK_OR && take(p, '|'))
+            left = add_kid(p, left, is_own, NODE_OR, read_ranked(p, fields, RANK_OR));
+        else if (!ends && rank_of_next(p) > rank)
+            left = add_kid(p, left, is_own, NODE_AND, read_ranked(p, fields, RANK_AND));
+        else
+            break;
+    }
+    return left;
+}
+
 static struct node *read_any(struct parser *p, struct args fields)
 {
     struct node *first = NULL, **last = &first;
+    if (p->is_dialect_1) return read_ranked(p, fields, RANK_LOWEST);
     do {
         struct node *n = read_all(p, fields);
         if (n == NULL) return NULL;
@@ -649,6 +774,65 @@ static struct node *read_any(struct parser *p, struct args fields)
         last = &n->next;
     } while (take(p, '|'));
     return join(p, NODE_OR, fields, first);
+}
+
+/* ---- what a person typed: words, "phrases", -unwanted, prefix*, and OR or | between two of them. All else is text. */
+
+static bool is_lenient_or(const struct parser *p)
+{
+    return peek(p) == '|' ||
+           (peek(p) == 'O' && peek_at(p, p->at + 1) == 'R' && is_space(peek_at(p, p->at + 2)));
+}
+
+/* Up to the next space, or the closing quote; the end closes it, too. NULL without an error: there are only marks. */
+static struct node *read_typed(struct parser *p)
+{
+    static const struct args all;
+    bool unwanted = peek(p) == '-', has_letters = false;
+    p->at += unwanted;
+    bool quoted = peek(p) == '"';
+    size_t from = p->at += quoted;
+    for (; p->at < p->len && peek(p) != '"' && (quoted || (!is_space(peek(p)) && peek(p) != '|'));
+         p->at++)
+        has_letters |= is_word(peek(p));
+    struct bytes text = bytes_view(p->data + from, p->at - from);
+    p->at += quoted && p->at < p->len;
+    if (!has_letters) return NULL;
+    bool is_prefix = !quoted && text.data[text.len - 1] == '*';
+    for (size_t i = 0; i + 1 < text.len; i++)
+        is_prefix &= is_word(text.data[i]);
+    text.len -= is_prefix;
+    struct node *n = make_word(p, all,
+                               quoted      ? TEXT_PHRASE
+                               : is_prefix ? TEXT_PREFIX
+                                           : TEXT_WORD,
+                               text);
+    struct node *outer = unwanted && n != NULL ? make(p, NODE_NOT, all) : n;
+    if (unwanted && outer != NULL) outer->kids = n;
+    return outer;
+}
+
+static struct node *read_lenient(struct parser *p)
+{
+    static const struct args all;
+    struct node *first = NULL, **last = &first,
+                *open = NULL; /* open: the part that OR would join */
+    bool is_or = false;
+    for (skip_space(p); p->at < p->len && p->why->len == 0; skip_space(p)) {
+        if (is_lenient_or(p)) {
+            p->at += peek(p) == '|' ? 1 : 2;
+            is_or = open != NULL;
+            continue;
+        }
+        struct node *n = read_typed(p);
+        if (n == NULL) continue;
+        if (open != NULL && !is_or) last = &(*last = open)->next;
+        open = is_or ? add_kid(p, open, true, NODE_OR, n) : n;
+        is_or = false;
+    }
+    *last = open;
+    if (p->why->len > 0) return NULL;
+    return first == NULL ? make(p, NODE_NONE, all) : join(p, NODE_AND, all, first);
 }
 
 /* ---- =>[KNN …] */
@@ -662,11 +846,11 @@ static bool read_knn_option(struct parser *p, struct knn *knn)
         knn->score_as = value;
         return true;
     }
-    if (bytes_is(name, "EF_RUNTIME") && num_parse_u64(value, &n) && n > 0 && n <= UINT16_MAX) {
+    if (is_ef(name) && num_parse_u64(value, &n) && n > 0 && n <= UINT16_MAX) {
         knn->ef = (uint32_t)n;
         return true;
     }
-    if (bytes_is(name, "HYBRID_POLICY") || bytes_is(name, "BATCH_SIZE")) return true;
+    if (is_hint(name)) return true;
     return refuse(p, "Error parsing vector similarity parameters: Invalid option") != NULL;
 }
 
@@ -682,8 +866,9 @@ static bool read_knn(struct parser *p, struct knn *knn)
     p->at += 3;
     if (!read_token(p, &k)) return false;
     if (!num_parse_u64(k, &n)) return syntax(p) != NULL;
-    if (n == 0 || n > 1000000)
-        return refuse(p, "Error parsing vector similarity query: KNN needs 1 to 1000000") != NULL;
+    if (n > 1000000)
+        return refuse(p, "Error parsing vector similarity query: KNN finds at most 1000000") !=
+               NULL;
     knn->k = (uint32_t)n;
     if (!take(p, '@')) return syntax(p) != NULL;
     knn->field = read_name(p);
@@ -697,29 +882,41 @@ static bool read_knn(struct parser *p, struct knn *knn)
         p->at += 2;
         if (!read_attributes(p, &attributes)) return false;
         if (attributes.score_as.len > 0) knn->score_as = attributes.score_as;
+        if (attributes.ef > 0) knn->ef = attributes.ef;
     }
     skip_gap(p);
     return true;
 }
 
-bool query_read(struct query *q, struct bytes text, struct args params, struct arena *arena,
-                struct buf *why)
+static bool read_query(struct parser *p, struct query *q)
 {
-    struct parser p = {
-        .data = text.data, .len = text.len, .params = params, .arena = arena, .why = why};
     struct args all = {0};
-    *q = (struct query){0};
-    skip_gap(&p);
-    if (p.at == p.len) {
-        q->root = make(&p, NODE_NONE, all);
-        return true;
-    }
-    q->root = read_any(&p, all);
+    skip_gap(p);
+    q->root = p->at == p->len ? make(p, NODE_NONE, all) : read_any(p, all);
     if (q->root == NULL) return false;
-    q->knn_at = p.at;
-    if (is_arrow(&p) && !read_knn(&p, &q->knn)) return false;
+    q->knn_at = p->at;
+    if (!is_arrow(p)) return p->at == p->len || syntax(p) != NULL;
+    if (!read_knn(p, &q->knn)) return false;
+    if (q->knn.k == 0) { /* the nearest one of none */
+        q->knn.k = 1;
+        *q->root = (struct node){.kind = NODE_NONE, .weight = 1, .slop = -1};
+    }
+    return p->at == p->len || syntax(p) != NULL;
+}
+
+bool query_read(struct query *q, struct bytes text, enum query_syntax syntax, struct args params,
+                struct arena *arena, struct buf *why)
+{
+    struct parser p = {.data = text.data,
+                       .len = text.len,
+                       .params = params,
+                       .arena = arena,
+                       .why = why,
+                       .is_dialect_1 = syntax == QUERY_DIALECT_1};
+    *q = (struct query){.knn_at = text.len};
+    bool ok = syntax == QUERY_LENIENT ? (q->root = read_lenient(&p)) != NULL : read_query(&p, q);
     q->words = p.words;
-    return p.at == p.len || syntax(&p) != NULL;
+    return ok;
 }
 
 void query_escape(struct bytes text, struct buf *out)

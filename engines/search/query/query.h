@@ -1,4 +1,4 @@
-/* engines/search/query/query.h: the query language (dialect 2), read into a tree. Knows no index: what a field is, is seen when the
+/* engines/search/query/query.h: the query language, read into a tree. Knows no index: what a field is, is seen when the
  * query runs. */
 #ifndef MOON_SEARCH_QUERY_QUERY_H
 #define MOON_SEARCH_QUERY_QUERY_H
@@ -23,6 +23,7 @@ enum node_kind {
     NODE_TAG,      /* how, text */
     NODE_RANGE,    /* range */
     NODE_PLACE,    /* longitude, latitude, radius_m */
+    NODE_SHAPE,    /* relation, text */
     NODE_NEAR,     /* blob, radius: vectors */
     NODE_KEYS,     /* fields: names of keys */
     NODE_MISSING,
@@ -34,6 +35,7 @@ struct node {
     struct args fields; /* their names; none: all of TEXT */
     struct text_term term;
     enum tags_how how;
+    enum shape_relation relation;
     struct bytes text;
     struct range range;
     double longitude, latitude, radius_m;
@@ -41,6 +43,7 @@ struct node {
     double radius, epsilon;
     struct bytes score_as; /* the distance of a vector, as a field of the reply */
     double weight;
+    uint32_t ef;  /* of the attributes behind KNN */
     int32_t slop; /* of the words of an AND; -1: any */
     bool has_slop, in_order;
     uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
@@ -49,7 +52,7 @@ struct node {
     struct part *part;
     struct near *near;
     struct docset *docs;
-    double *scores;
+    double *scores, *most;
     uint64_t missing_bit;
 };
 
@@ -66,13 +69,19 @@ struct query {
     const bool *hidden_slots; /* NULL, or by slot: its keys do not match */
     uint32_t words;           /* nodes of that kind */
     enum text_scoring scoring;
+    bool keeps_stop_words; /* and so finds nothing for them */
+};
+
+enum query_syntax {
+    QUERY_DIALECT_2,
+    QUERY_DIALECT_1, /* the same parts, joined by other precedences */
+    QUERY_LENIENT,   /* what a person typed: never a syntax error */
 };
 
 /* params: names and values in turn. All of it lies in the arena or is borrowed from the arguments. False: `why`, as an error
  * reply says it. */
-MUST_CHECK bool query_read(struct query *q, struct bytes text, struct args params,
-                           struct arena *arena, struct buf *why);
-
+MUST_CHECK bool query_read(struct query *q, struct bytes text, enum query_syntax syntax,
+                           struct args params, struct arena *arena, struct buf *why);
 /* Of a distance, in meters. */
 MUST_CHECK bool query_unit(struct bytes name, double *meters);
 

@@ -91,7 +91,8 @@ static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t
             a.at++; /* as RediSearch: DIALECT, and whatever else */
         }
     }
-    if (!query_read(&q, argv[2], (struct args){.count = 0}, &s->arena, why)) return false;
+    if (!query_read(&q, argv[2], QUERY_DIALECT_2, (struct args){.count = 0}, &s->arena, why))
+        return false;
     add_words(s, q.root);
     return true;
 }

@@ -131,7 +131,8 @@ double text__idf(struct counts *c, const struct term *term)
     bool found = c->has && compare_records(&now, &own) == 0;
     uint64_t live = found ? c->live : term->live; /* put since it was counted */
     double docs = (double)c->scorer.docs, n = live < c->scorer.docs ? (double)live : docs;
-    if (c->scorer.how != TEXT_BM25STD) /* a whole number */
+    if (c->scorer.how == TEXT_DISMAX) return c->scorer.weight;
+    if (c->scorer.how != TEXT_BM25STD && c->scorer.how != TEXT_BM25STD_TANH) /* a whole number */
         return c->scorer.weight * floor(log2(1 + (docs + 1) / (n > 1 ? n : 1)));
     return c->scorer.weight * log(1 + (docs - n + 0.5) / (n + 0.5));
 }

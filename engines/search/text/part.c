@@ -171,11 +171,13 @@ static struct part *any_new(struct text *t, const struct picks *picks, uint64_t 
     return &a->part;
 }
 
+static const char *const scorings[] = {"BM25STD",      "BM25",   "TFIDF",   "TFIDF.DOCNORM",
+                                       "BM25STD.TANH", "DISMAX", "DOCSCORE"};
+
 bool text_scoring_named(struct bytes name, enum text_scoring *out)
 {
-    static const char *const names[] = {"BM25STD", "BM25", "TFIDF", "TFIDF.DOCNORM"};
-    for (uint32_t i = 0; i < COUNT_OF(names); i++) {
-        if (!bytes_is(name, names[i])) continue;
+    for (uint32_t i = 0; i < COUNT_OF(scorings); i++) {
+        if (!bytes_is(name, scorings[i])) continue;
         *out = (enum text_scoring)i;
         return true;
     }
@@ -192,7 +194,11 @@ static struct worth worth_by(const struct text *t, const struct text_scorer *sco
         return (struct worth){.scale = 1, .each = 1, .by_most = true};
     case TEXT_TFIDF_DOCNORM:
         return (struct worth){.scale = 1, .each = 1};
+    case TEXT_DISMAX:
+    case TEXT_DOCSCORE:
+        return (struct worth){.scale = 1, .fixed = 1};
     case TEXT_BM25STD:
+    case TEXT_BM25STD_TANH:
         break;
     }
     return (struct worth){.scale = t->k1 + 1,

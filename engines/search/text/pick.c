@@ -245,6 +245,8 @@ static void ask_words(struct text *t, const struct text_term *q, struct asked *o
             text__pick(slot, term);
             if (q->how == TEXT_WORD || q->stems) pick_stems(t, word.text, slot);
             if (q->how == TEXT_WORD) pick_synonyms(t, word.text, slot);
+            if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
+                text__pick(slot, text__sound(t, word.text, false));
             text__picks_sort(slot); /* patterns give theirs in order */
         }
     }

@@ -7,9 +7,6 @@
 #include "shard/base/assert.h"
 #include "shard/base/hash.h"
 
-/* `its` is no form of `it`. As RediSearch counts. */
-#define STEMMED_BYTES_MIN 4u
-
 struct bytes text__key_of(const void *term)
 {
     return term_text(term);
@@ -74,18 +71,40 @@ bool text_knows_language(struct bytes name)
     return bytes_is(name, "chinese") || language_named(name) != NULL;
 }
 
-struct sb_stemmer *text__stemmer(const char *language)
+void text__set_language(struct text *t, const char *language)
 {
+    static const char *const alphabets[][2] = {
+        {"danish", "åø"}, {"finnish", "åäö"}, {"hungarian", "öőüű"}, {"norwegian", "åø"},
+        {"spanish", "ñ"}, {"swedish", "åäö"}, {"turkish", "çğıöşü"}};
     const char *known = language_named(bytes_of(language));
-    return known == NULL ? NULL : sb_stemmer_new(known, NULL);
+    t->stemmer = known == NULL ? NULL : sb_stemmer_new(known, NULL);
+    t->stems_bare = known == NULL || strcmp(known, "english") == 0;
+    t->own_letters = "";
+    for (uint32_t i = 0; known != NULL && i < COUNT_OF(alphabets); i++)
+        if (strcmp(known, alphabets[i][0]) == 0) t->own_letters = alphabets[i][1];
+}
+
+struct term *text__sound(struct text *t, struct bytes word, bool makes)
+{
+    uint8_t room[1 + PHONETIC_MAX] = {0xff}; /* no stem begins so, and then has capitals */
+    struct bytes key = bytes_view(room, 1 + word_sound(word, room + 1));
+    if (key.len == 1) return NULL;
+    struct term *sound = text__find_stem(t, key);
+    if (sound != NULL || !makes) return sound;
+    sound = add(t, &t->stems, key, hash_bytes(key));
+    sound->is_stem = true;
+    return sound;
 }
 
 struct bytes text__stem(const struct text *t, struct bytes word)
 {
-    if (t->stemmer == NULL || word.len < STEMMED_BYTES_MIN) return word;
-    const sb_symbol *stem = sb_stemmer_stem(t->stemmer, word.data, (int)word.len);
-    if (stem == NULL) mem_die(word.len);
-    return bytes_view(stem, (size_t)sb_stemmer_length(t->stemmer));
+    if (t->stems_bare) word = word_without_accents(word, t->own_letters, t->stem_room);
+    if (t->stemmer != NULL && word.len >= t->stemmed_bytes_min) {
+        const sb_symbol *stem = sb_stemmer_stem(t->stemmer, word.data, (int)word.len);
+        if (stem == NULL) mem_die(word.len);
+        word = bytes_view(stem, (size_t)sb_stemmer_length(t->stemmer));
+    }
+    return t->stems_bare ? word : word_without_accents(word, t->own_letters, t->stem_room);
 }
 
 struct term *text__stem_of(struct text *t, struct term *word)

@@ -15,6 +15,9 @@
 
 enum { BATCH_WORDS = 32, FREED_TERMS = 300, PINNED_PASSED = 64 };
 
+/* `its` is no form of `it`. As RediSearch counts. */
+#define STEMMED_BYTES_MIN 4u
+
 /* Stems weigh a fifth of words; both whole numbers from 1, as in RediSearch. */
 static uint32_t frequency(double weight)
 {
@@ -28,7 +31,11 @@ struct text *text_new(const struct text_opts *opts)
     assert(opts->fields <= TEXT_FIELDS_MAX);
     struct text *t = mem_zalloc(MEM_ENGINE, sizeof *t);
     t->bytes = sizeof *t;
-    t->stemmer = text__stemmer(opts->language);
+    text__set_language(t, opts->language);
+    t->stem_room = mem_alloc(MEM_ENGINE, WORD_BYTES_MAX);
+    t->stemmed_bytes_min =
+        opts->stemmed_bytes_min > 0 ? opts->stemmed_bytes_min : STEMMED_BYTES_MIN;
+    t->phonetic = opts->phonetic;
     t->open.doc = NO_DOC;
     t->fields = opts->fields;
     for (uint32_t i = 0; i < opts->fields; i++) {
@@ -68,6 +75,7 @@ bool text_free_some(struct text *t)
     mem_free(MEM_ENGINE, t->open.places, t->open.places_cap * sizeof *t->open.places);
     mem_free(MEM_ENGINE, t->dirty, t->dirty_cap * sizeof(struct term *));
     sb_stemmer_delete(t->stemmer);
+    mem_free(MEM_ENGINE, t->stem_room, WORD_BYTES_MAX);
     mem_free(MEM_ENGINE, t, sizeof *t);
     return false;
 }
@@ -80,6 +88,14 @@ void text_use_synonyms(struct text *t, const struct synonyms *synonyms)
 uint64_t text_bytes(const struct text *t)
 {
     return t->bytes + lexicon_bytes(&t->lexicon) + table_bytes(&t->words) + table_bytes(&t->stems);
+}
+
+void text_sizes(const struct text *t, uint64_t *terms_out, uint64_t *records_out)
+{
+    *terms_out = t->terms;
+    *records_out = t->records + t->open.entries_count;
+    for (uint32_t i = 0; i < t->open.entries_count; i++)
+        *terms_out += t->open.entries[i].term->live == 0;
 }
 
 void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out)
@@ -181,6 +197,15 @@ static void batch_find(struct text *t, struct batch *b)
     }
 }
 
+/* stem NULL: the word has none. */
+static void put_stem(struct text *t, struct term *stem, uint32_t field)
+{
+    if (stem == NULL) return;
+    struct entry *e = entry_of(t, stem);
+    e->tf += t->stem_tf[field];
+    e->fields |= UINT64_C(1) << field;
+}
+
 static void put_word(struct text *t, struct term *term, uint32_t field, uint32_t at)
 {
     uint64_t bit = UINT64_C(1) << field;
@@ -189,11 +214,9 @@ static void put_word(struct text *t, struct term *term, uint32_t field, uint32_t
     e->fields |= bit;
     t->open.words += t->word_tf[field];
     if (!t->no_offsets) add_place(t, e, field, at);
-    struct term *stem = (t->no_stem & bit) == 0 ? text__stem_of(t, term) : NULL;
-    if (stem == NULL) return;
-    e = entry_of(t, stem);
-    e->tf += t->stem_tf[field];
-    e->fields |= bit;
+    if ((t->no_stem & bit) == 0) put_stem(t, text__stem_of(t, term), field);
+    if (unlikely((t->phonetic & bit) != 0))
+        put_stem(t, text__sound(t, term_text(term), true), field);
 }
 
 void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value)
@@ -262,7 +285,8 @@ void text__close(struct text *t)
         struct posting new = {.doc = o->doc, .tf = countable(e->tf), .fields = e->fields};
         if (e->first != 0) new.places = places_of(o, e, &places);
         postings_add(&e->term->in, &new, &t->bytes);
-        e->term->live++;
+        t->terms += e->term->live++ == 0;
+        t->records++;
         e->term->entry = 0;
     }
     buf_free(&places);
@@ -285,7 +309,8 @@ static void uncount(struct text *t, struct term *term, uint32_t doc)
     if (term->removed == doc) return;
     term->removed = doc;
     assert(term->live != 0);
-    term->live--;
+    t->terms -= --term->live == 0;
+    t->records--;
     uint32_t dead = term->in.docs - term->live;
     if (term->live == 0 || (dead > term->in.docs / 5 && dead >= 8)) text__mark_dirty(t, term);
 }
@@ -315,6 +340,9 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
         if (term->stop) continue;
         uncount(t, term, doc);
         if (stems && term->stem != NULL) uncount(t, term->stem, doc);
+        struct term *sound =
+            (t->phonetic >> field & 1) != 0 ? text__sound(t, word.text, false) : NULL;
+        if (sound != NULL) uncount(t, sound, doc);
     }
 }
 

@@ -15,7 +15,9 @@ struct text_opts {
     uint32_t stop_words_count;
     uint32_t fields;
     double weights[TEXT_FIELDS_MAX];
-    uint64_t no_stem; /* bits of fields */
+    uint64_t no_stem;           /* bits of fields */
+    uint64_t phonetic;          /* likewise */
+    uint32_t stemmed_bytes_min; /* 0: the usual 4 */
     bool no_offsets;
     double k1, b; /* of BM25 */
 };
@@ -40,6 +42,8 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
 /* Clears away what was removed, but for what a part of a query reads; true: more to do now. */
 bool text_work(struct text *t, uint32_t budget_us);
 uint64_t text_bytes(const struct text *t);
+/* Words and stems, and in how many documents they are in all. */
+void text_sizes(const struct text *t, uint64_t *terms_out, uint64_t *records_out);
 
 /* What a query asks for: one word in whatever way, or a phrase of several. */
 enum text_how {
@@ -60,7 +64,8 @@ struct text_term {
     uint64_t fields;  /* bits */
     int32_t slop;     /* PHRASE: words between, in all; -1: any number */
     bool in_order;
-    bool stems; /* PHRASE: the words in all their forms */
+    bool stems;    /* PHRASE: the words in all their forms */
+    bool no_sound; /* WORD: not what sounds alike, also in a PHONETIC field */
 };
 /* Nothing but stop words and marks: the query is as if it were not there. (A part of it finds nothing.) */
 bool text_is_ignored(const struct text *t, const struct text_term *term);
@@ -80,11 +85,14 @@ bool text_count_some(struct text *t, const struct text_term *term, struct buf *o
 MUST_CHECK enum rc text_counts_add(struct buf *sum, struct bytes more);
 /* Takes one off the front, in ascending order: a word and how many documents have it. False: there is none. Stems are left out. */
 bool text_counts_next(struct bytes *counts, struct bytes *word_out, uint64_t *docs_out);
-enum text_scoring { /* but for the first those of before, as far as single words go */
-                    TEXT_BM25STD,
-                    TEXT_BM25,
-                    TEXT_TFIDF,        /* by the most frequent word of the document */
-                    TEXT_TFIDF_DOCNORM /* by its length */
+enum text_scoring {
+    TEXT_BM25STD,
+    TEXT_BM25,
+    TEXT_TFIDF,         /* by the most frequent word of the document */
+    TEXT_TFIDF_DOCNORM, /* by its length */
+    TEXT_BM25STD_TANH,  /* as BM25STD; the caller bounds the sum */
+    TEXT_DISMAX,        /* frequencies alone */
+    TEXT_DOCSCORE,      /* words do not count; the caller gives the score */
 };
 bool text_scoring_named(struct bytes name, enum text_scoring *out);
 struct text_scorer {

@@ -71,7 +71,12 @@ struct text {
     uint32_t cleaned_blocks;
     uint32_t fields;
     uint32_t word_tf[TEXT_FIELDS_MAX], stem_tf[TEXT_FIELDS_MAX];
-    uint64_t no_stem;
+    uint64_t no_stem, phonetic;
+    uint32_t stemmed_bytes_min;
+    const char *own_letters; /* of the language: their marks are no accents */
+    bool stems_bare;         /* the stemmer knows no accents: they go before it, not after */
+    uint8_t *stem_room;      /* WORD_BYTES_MAX */
+    uint64_t terms, records; /* text_sizes(), without the open document */
     bool no_offsets;
     double k1, b;
 };
@@ -85,8 +90,10 @@ struct term *text__find_word(const struct text *t, struct bytes word);
 struct term *text__find_stem(const struct text *t, struct bytes stem);
 /* Where the word is counted beside itself, made if need be; NULL: nowhere. */
 struct term *text__stem_of(struct text *t, struct term *word);
-struct sb_stemmer *text__stemmer(const char *language); /* NULL: it has none */
-/* The stem of any word; valid until the next call. */
+void text__set_language(struct text *t, const char *language);
+/* The term for what sounds like the word, kept among the stems; NULL: there is none. */
+struct term *text__sound(struct text *t, struct bytes word, bool makes);
+/* The stem of any word, without accents; valid until the next call. */
 struct bytes text__stem(const struct text *t, struct bytes word);
 /* Of a term that no document has. A stem goes with its last word. */
 void text__forget(struct text *t, struct term *term);

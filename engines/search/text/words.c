@@ -1,5 +1,5 @@
-/* Where words end: at white space and the usual marks, but not at `_`; outside ASCII at whatever Unicode calls a space or
- * punctuation. A backslash makes the mark behind it a letter, and is none itself. Words are folded by NFKC and case folding; for ASCII that is
+/* Where words end: at white space and the usual marks, but not at `_`; outside ASCII at whatever Unicode calls a space,
+ * punctuation or a symbol. A backslash makes the mark behind it a letter, and is none itself. Words are folded by NFKC and case folding; for ASCII that is
  * lower case, by one table look-up a byte. */
 #include "engines/search/text/words.h"
 
@@ -34,7 +34,7 @@ static const uint8_t fold_of[256] = {
     [128] = X16, X16,         X16,         X16,         X16,         X16,         X16,
     X16};
 
-enum kind { LETTER, MARK, IDEOGRAPH };
+enum kind { LETTER, MARK, IDEOGRAPH, SYMBOL /* ends a word and is one by itself */ };
 
 static bool without_spaces(utf8proc_int32_t c)
 {
@@ -59,7 +59,14 @@ static enum kind wide_kind(struct bytes s, size_t at, uint32_t *len_out)
                            1u << UTF8PROC_CATEGORY_PF | 1u << UTF8PROC_CATEGORY_PO |
                            1u << UTF8PROC_CATEGORY_ZS | 1u << UTF8PROC_CATEGORY_ZL |
                            1u << UTF8PROC_CATEGORY_ZP | 1u << UTF8PROC_CATEGORY_CC;
-    return (marks >> utf8proc_category(c) & 1) != 0 ? MARK : LETTER;
+    const uint32_t symbols = 1u << UTF8PROC_CATEGORY_SM | 1u << UTF8PROC_CATEGORY_SC |
+                             1u << UTF8PROC_CATEGORY_SK | 1u << UTF8PROC_CATEGORY_SO;
+    uint32_t category = 1u << utf8proc_category(c);
+    /* The zero width space, and the selectors that make an emoji of the character before them. */
+    if ((category & marks) != 0 || c == 0x200b || c == 0xfe0e || c == 0xfe0f) return MARK;
+    /* Emoji that are newer than the library have no category yet. */
+    if (c >= 0x1f300 && c <= 0x1faff) return SYMBOL;
+    return (category & symbols) != 0 ? SYMBOL : LETTER;
 }
 
 static bool is_mark(uint8_t c)
@@ -140,6 +147,65 @@ void text_fold(struct bytes raw, struct buf *out)
     }
 }
 
+void text_change_case(struct bytes raw, bool upper, struct buf *out)
+{
+    for (size_t at = 0; at < raw.len;) {
+        utf8proc_int32_t c = raw.data[at];
+        size_t left = raw.len - at;
+        utf8proc_ssize_t n =
+            c < 0x80 ? 0
+                     : utf8proc_iterate(raw.data + at, (utf8proc_ssize_t)(left < 4 ? left : 4), &c);
+        if (n <= 0) {
+            uint8_t byte = raw.data[at++], first = upper ? 'a' : 'A';
+            buf_add_byte(out, byte >= first && byte < first + 26 ? byte ^ 0x20 : byte);
+            continue;
+        }
+        c = upper ? utf8proc_toupper(c) : utf8proc_tolower(c);
+        out->len += (size_t)utf8proc_encode_char(c, buf_room(out, 4));
+        at += (size_t)n;
+    }
+}
+
+void text_fold_case(struct bytes raw, struct buf *out)
+{
+    size_t from = out->len;
+    text_change_case(raw, false, out);
+    for (size_t i = from; i + 1 < out->len; i++) /* a final sigma is a sigma */
+        if (out->data[i] == 0xcf && out->data[i + 1] == 0x82) out->data[i + 1] = 0x83;
+}
+
+/* The letter without its accents; itself if it has none, or is neither Latin nor Greek. */
+static utf8proc_int32_t bare_letter(utf8proc_int32_t c)
+{
+    static const utf8proc_int32_t struck[][2] = {
+        {0xf8, 'o'}, {0x111, 'd'}, {0x127, 'h'}, {0x131, 'i'}, {0x142, 'l'}};
+    utf8proc_int32_t parts[4];
+    int unused = 0;
+    for (uint32_t i = 0; i < COUNT_OF(struck); i++)
+        if (c == struck[i][0]) return struck[i][1];
+    utf8proc_ssize_t n = utf8proc_decompose_char(c, parts, 4, UTF8PROC_DECOMPOSE, &unused);
+    return n > 1 && n <= 4 && parts[0] < 0x400 ? parts[0] : c;
+}
+
+struct bytes word_without_accents(struct bytes word, const char *letters, uint8_t *out)
+{
+    size_t len = 0, at = 0;
+    while (at < word.len && word.data[at] < 0x80)
+        at++;
+    if (at == word.len || word.len > WORD_BYTES_MAX) return word;
+    for (at = 0; at < word.len;) {
+        utf8proc_int32_t c;
+        utf8proc_ssize_t n =
+            utf8proc_iterate(word.data + at, (utf8proc_ssize_t)(word.len - at), &c);
+        if (n <= 0) return word;
+        if (c >= 0xc0 && memmem(letters, strlen(letters), word.data + at, (size_t)n) == NULL)
+            c = bare_letter(c);
+        len += (size_t)utf8proc_encode_char(c, out + len); /* never longer than it was */
+        at += (size_t)n;
+    }
+    return bytes_view(out, len);
+}
+
 /* A word with a backslash or a longer character in it, from its start. False: there was none, only marks. */
 static bool next_wide(struct words *w, struct word *out)
 {
@@ -157,6 +223,12 @@ static bool next_wide(struct words *w, struct word *out)
         } else if (fold_of[c] == WIDE) {
             enum kind kind = wide_kind(s, at, &n);
             if (kind == IDEOGRAPH && at == start) return next_ideographs(w, n, out);
+            if (kind == SYMBOL && at == start) {
+                w->at += n;
+                memcpy(w->folded, s.data + at, n);
+                *out = (struct word){bytes_view(w->folded, n), (uint32_t)at, n};
+                return true;
+            }
             if (kind != LETTER) break;
             wide = true;
         } else if (is_mark(c)) {

@@ -1,6 +1,7 @@
 /* Random documents put, changed and removed, beside arrays that are looked through for every question. */
 #include "engines/search/field/field.h"
 
+#include <ctype.h>
 #include <math.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -11,6 +12,7 @@
 
 #include "engines/search/field/docset.h"
 #include "shard/base/assert.h"
+#include "shard/base/buf.h"
 #include "shard/base/rng.h"
 #include "shard/ds/geo.h"
 
@@ -151,6 +153,12 @@ static bool is_like(enum tags_how how, const char *want, const char *name)
     return strstr(name, want) != NULL;
 }
 
+static void lower(struct bytes raw, struct buf *out)
+{
+    for (size_t i = 0; i < raw.len; i++)
+        buf_add_byte(out, (uint8_t)tolower(raw.data[i]));
+}
+
 static void test_tags(void **state)
 {
     (void)state;
@@ -158,7 +166,7 @@ static void test_tags(void **state)
     static const char *const folded[] = {"red",        "red", "green", "greenish",
                                          "dark green", "x",   "",      "é"};
     static const char *const wanted[] = {"red", "green", "gre", "n", "dark green", "é", "nothing"};
-    struct tags_opts opts = {.separator = ';'};
+    struct tags_opts opts = {.separator = ';', .fold = lower};
     struct tags *t = tags_new(&opts);
     static uint8_t has[DOCS][2]; /* names + 1 */
     static bool found[DOCS];
@@ -190,14 +198,15 @@ static void test_tags(void **state)
             assert_int_equal(found[i], in);
         }
     }
-    tags_free(t);
+    while (tags_free_some(t))
+        continue;
 }
 
 /* A query pauses between windows, and tags come and go meanwhile. */
 static void test_tags_that_change_under_a_query(void **state)
 {
     (void)state;
-    struct tags_opts opts = {.separator = ','};
+    struct tags_opts opts = {.separator = ',', .fold = lower};
     struct tags *t = tags_new(&opts);
     tags_put(t, 1, BYTES_LIT("aa"));
     tags_put(t, WINDOW_DOCS, BYTES_LIT("ab"));
@@ -212,7 +221,8 @@ static void test_tags_that_change_under_a_query(void **state)
     p->ops->look(p, &next);
     assert_int_equal(next.bits[0], 2);
     p->ops->free(p);
-    tags_free(t);
+    while (tags_free_some(t))
+        continue;
 }
 
 int main(void)

@@ -1,7 +1,7 @@
-/* engines/graph/plan/fiber.c: setcontext() enters a new stack once. Later switches are _longjmp(), which unlike
+/* engines/paced/fiber.c: setcontext() enters a new stack once. Later switches are _longjmp(), which unlike
  * swapcontext() makes no system call. Its fortified form refuses to jump between stacks. */
 #undef _FORTIFY_SOURCE
-#include "engines/graph/plan/fiber.h"
+#include "engines/paced/fiber.h"
 
 #include <setjmp.h>
 #include <sys/mman.h>

@@ -1,6 +1,6 @@
-/* engines/graph/plan/fiber.h: a stack of its own for a function, which can then be left in the middle and resumed. */
-#ifndef MOON_GRAPH_FIBER_H
-#define MOON_GRAPH_FIBER_H
+/* engines/paced/fiber.h: a stack of its own for a function, which can then be left in the middle and resumed. */
+#ifndef MOON_PACED_FIBER_H
+#define MOON_PACED_FIBER_H
 
 struct fiber;
 

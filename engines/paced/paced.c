@@ -1,0 +1,93 @@
+/* engines/paced/paced.c: a command gets its slices by asking all shards of its node a question, the address of its job. The first
+ * shard that hears it does the work; the others have nothing to say. This engine is never asked by another node. */
+#include "engines/paced/paced.h"
+
+#include <stdatomic.h>
+
+#include "engines/engines.h"
+#include "engines/paced/fiber.h"
+#include "shard/base/assert.h"
+#include "shard/base/clock.h"
+
+#define STEPS_AT_ONCE 256u /* between two looks at the clock */
+
+static _Thread_local struct paced *running;
+
+void pace(void)
+{
+    struct paced *p = running;
+    if (p != NULL && ++p->steps % STEPS_AT_ONCE == 0 && clock_mono_ns(&clock_real) >= p->until)
+        fiber_suspend(p->fiber);
+}
+
+static void fiber_main(void *arg)
+{
+    struct paced *p = arg;
+    p->work(p->arg);
+    p->done = true;
+    fiber_suspend(p->fiber);
+}
+
+bool paced_run(struct paced *p, paced_work *work, void *arg, uint64_t until)
+{
+    assert(running == NULL);
+    if (p->fiber == NULL)
+        *p = (struct paced){.fiber = fiber_new(fiber_main, p), .work = work, .arg = arg};
+    if (p->fiber == NULL) { /* no address space for a stack */
+        work(arg);
+        return false;
+    }
+    p->until = until;
+    running = p;
+    fiber_resume(p->fiber);
+    running = NULL;
+    if (!p->done) return true;
+    fiber_free(p->fiber);
+    *p = (struct paced){0};
+    return false;
+}
+
+/* ---- for a command */
+
+struct job {
+    struct paced paced;
+    paced_work *work;
+    paced_then *then;
+    void *arg;
+    _Atomic bool taken;
+};
+
+static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
+{
+    struct job *j;
+    (void)e;
+    assert(a->question.len == sizeof j);
+    memcpy(&j, a->question.data, sizeof j);
+    if (a->job == NULL && atomic_exchange(&j->taken, true)) return false;
+    a->job = j;
+    return paced_run(&j->paced, j->work, j->arg,
+                     clock_mono_ns(&clock_real) + budget_us * UINT64_C(1000));
+}
+
+const struct engine paced_engine = {.name = "paced", .id = ENGINE_ID(paced), .answer = answer};
+
+static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct job *j = arg;
+    (void)parts;
+    (void)count;
+    j->then(c, j->arg);
+    mem_free(MEM_ENGINE, j, sizeof *j);
+}
+
+void paced_call(struct call *c, bool is_long, paced_work *work, paced_then *then, void *arg)
+{
+    if (!is_long) {
+        work(arg);
+        then(c, arg);
+        return;
+    }
+    struct job *j = mem_alloc(MEM_ENGINE, sizeof *j);
+    *j = (struct job){.work = work, .then = then, .arg = arg};
+    engine_ask(c, &paced_engine, bytes_view(&j, sizeof j), join, j);
+}

@@ -1,0 +1,33 @@
+/* engines/paced/paced.h: a long computation that lets the event loop in. It runs on a fiber and calls pace() in its loops, which
+ * suspends it when the slice is over. It may only touch memory that nobody else changes meanwhile, and always runs to its end. */
+#ifndef MOON_PACED_PACED_H
+#define MOON_PACED_PACED_H
+
+#include "shard/engine.h"
+
+typedef void paced_work(void *arg);
+
+struct paced { /* zeroed at first, and again when the work is done */
+    struct fiber *fiber;
+    paced_work *work;
+    void *arg;
+    uint64_t until;
+    uint32_t steps;
+    bool done;
+};
+
+/* Runs `work` until that time of the monotonic clock. True: call again, with the same. */
+bool paced_run(struct paced *p, paced_work *work, void *arg, uint64_t until);
+static inline bool paced_is_running(const struct paced *p)
+{
+    return p->fiber != NULL;
+}
+/* One small step was done. Outside of paced_run() it does nothing. */
+void pace(void);
+
+/* For a command that may use engine_ask(): runs `work`, in slices on one shard of this node if it is long, then `then`. By then
+ * the client may have gone, as in an engine_join. */
+typedef void paced_then(struct call *c, void *arg);
+void paced_call(struct call *c, bool is_long, paced_work *work, paced_then *then, void *arg);
+
+#endif

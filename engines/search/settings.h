@@ -1,0 +1,18 @@
+/* engines/search/settings.h: the settings `search-…`, which CONFIG and FT.CONFIG change. Any thread reads them. */
+#ifndef MOON_SEARCH_SETTINGS_H
+#define MOON_SEARCH_SETTINGS_H
+
+#include <stdint.h>
+
+#define FIND_RESULTS_MAX 1000000u
+
+struct search_settings {
+    _Atomic int64_t timeout_ms; /* of queries that name none; 0: never */
+    _Atomic int64_t default_dialect;
+    _Atomic int64_t max_search_results, max_aggregate_results; /* -1: FIND_RESULTS_MAX */
+    _Atomic int64_t min_prefix;
+    _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */
+};
+extern struct search_settings search_settings;
+
+#endif

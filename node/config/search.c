@@ -1,0 +1,25 @@
+/* Settings of searches, named as in Redis 8. */
+#include "engines/search/settings.h"
+#include "node/config/rows.h"
+
+#define SETTING(n, field, preset_, lo, hi)                                                         \
+    {                                                                                              \
+        .name = n, .type = CONFIG_I64, LIVE, .preset = preset_, .target = &search_settings.field,  \
+        .min = lo, .max = hi                                                                       \
+    }
+
+NAMES(on_timeout, {"fail", 0}, {"return", 1});
+
+// clang-format off
+static const struct directive rows[] = {
+    SETTING("search-timeout", timeout_ms, "0", 0, INT32_MAX),
+    CHOICE("search-on-timeout", on_timeout, "fail", TOLD("a query that takes too long is an error")),
+    SETTING("search-default-dialect", default_dialect, "2", 1, 4),
+    SETTING("search-max-search-results", max_search_results, "1000000", -1, INT64_MAX),
+    SETTING("search-max-aggregate-results", max_aggregate_results, "-1", -1, INT64_MAX),
+    SETTING("search-min-prefix", min_prefix, "1", 1, INT32_MAX),
+    SETTING("search-max-prefix-expansions", max_expansions, "-1", -1, INT64_MAX),
+};
+// clang-format on
+
+CONFIG_SUBJECT(search);
