@@ -124,7 +124,6 @@ root ACL USERS
 root ACL DRYRUN nobody GET k
 root ACL DRYRUN dora NOSUCH k
 root ACL DRYRUN dora GET
-root ACL CAT
 root ACL CAT nosuch
 root ACL CAT transaction x
 root ACL GENPASS 0
@@ -224,7 +223,7 @@ def test_drawn_rights(full):
     draw = random.Random("rights")
     with start_oracle() as oracle, start_moon(shards=2) as moon, oracle.client() as theirs, moon.client() as ours:
         categories = [c.decode() for c in theirs.call("ACL", "CAT")]
-        assert [c.decode() for c in ours.call("ACL", "CAT")] == categories
+        assert [c.decode() for c in ours.call("ACL", "CAT")] == [*categories, "search"]
         for _ in range(4000 if full else 400):
             rules = draw_rules(draw, categories)
             set_user = ["ACL", "SETUSER", "alice", *rules]

@@ -54,7 +54,7 @@ WORDS = {
     "stream start": one_of("-", "3-0"), "stream end": one_of("+", "9-0"), "threshold": between(0, 6), "min-idle-time": one_of(0),
     "entries-added": one_of(50), "idmp-duration": one_of(86400), "ifdeq-digest": one_of("0" * 16), "ifdne-digest": one_of("0" * 16),
     "channel": word, "shardchannel": lambda d: d.key("c"), "word": word, "text": word, "search start": one_of("r", "f"),
-    "search index": one_of("hashes", "second", "alias"), "alias": one_of("alias"), "dictionary": one_of("words"),
+    "search index-name": one_of("hashes", "second", "alias"), "alias": one_of("alias"), "dictionary": one_of("words"),
     "search field": one_of("tag"), "search query": one_of("*", "red", "@tag:{red}", "@number:[1 5]", "fo*", "-frog"), "dialect": one_of(2),
     "search group": word, "attributes": one_of('{"year": 7}', ""), "vector_set start": one_of("-"),
     "vector_set end": one_of("+"), "graph id": between(0, 5), "graph source": between(0, 5), "graph target": between(0, 5),

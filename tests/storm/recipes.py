@@ -71,7 +71,7 @@ def by_name(d):
 
 
 def index(d):
-    return d.word("search index")
+    return d.word("search index-name")
 
 
 def near(d):
