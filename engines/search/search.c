@@ -324,7 +324,7 @@ static bool check(const struct engine_state *e, struct buf *why)
 // clang-format off
 #define CHANGES .flags = CMD_WRITE | CMD_DENYOOM, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0"
 #define ASKS .flags = CMD_READONLY, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0"
-#define SUGGESTS .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "search", .since = "1.0.0"
+#define SUGGESTS .acl = ACL_SEARCH, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "search", .since = "1.0.0"
 static const struct cmd_spec rows[] = {
     {.name = "FT._LIST", .run = search__run_list, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .workspace = IN_WS_SCOPED,
      .complexity = "O(N), N the indexes", .summary = "Returns the names of all indexes of this database.", .syntax = ""},

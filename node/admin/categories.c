@@ -1,17 +1,14 @@
 /* Categories of commands. Most follow from flags, so that a row says a thing once. */
 #include "node/admin/categories.h"
 
-#include <string.h>
-
 #include "shard/base/attr.h"
 
-/* Those that flags and the group decide; the others have the bits of enum cmd_acl. */
+/* Those that flags alone decide; the others have the bits of enum cmd_acl. */
 enum derived_category {
     CATEGORY_READ = 1u << 24,
     CATEGORY_WRITE = 1u << 25,
     CATEGORY_FAST = 1u << 26,
     CATEGORY_SLOW = 1u << 27,
-    CATEGORY_SEARCH = 1u << 28,
 };
 
 const struct acl_category acl_categories[] = {
@@ -36,7 +33,7 @@ const struct acl_category acl_categories[] = {
     {ACL_CONNECTION, "@connection"},
     {ACL_TRANSACTION, "@transaction"},
     {ACL_SCRIPTING, "@scripting"},
-    {CATEGORY_SEARCH, "@search"},
+    {ACL_SEARCH, "@search"},
 };
 const uint32_t acl_categories_count = COUNT_OF(acl_categories);
 
@@ -47,7 +44,7 @@ uint32_t acl_categories_of(const struct cmd_spec *s)
     /* Scripts that only read may still run for long: @read is not the place to allow them. */
     if ((s->flags & CMD_READONLY) && !(all & ACL_SCRIPTING)) all |= CATEGORY_READ;
     if (s->flags & CMD_ADMIN) all |= ACL_ADMIN | ACL_DANGEROUS;
-    if (s->group != NULL && strcmp(s->group, "search") == 0) all |= CATEGORY_SEARCH;
+    if (s->preset == PRESET_SEARCH) all |= ACL_SEARCH;
     if (s->flags & CMD_PUBSUB) all |= ACL_PUBSUB;
     if (s->flags & CMD_BLOCKING) all |= ACL_BLOCKING;
     return all | (s->flags & CMD_FAST ? CATEGORY_FAST : CATEGORY_SLOW);

@@ -70,6 +70,7 @@ enum cmd_acl { /* categories beyond those that follow from flags (@read @write @
                ACL_CONNECTION = 1u << 14,
                ACL_TRANSACTION = 1u << 15,
                ACL_SCRIPTING = 1u << 16,
+               ACL_SEARCH = 1u << 17,
 };
 
 /* Where a command runs and how answers of several shards become one. Data, never code in the command. */

@@ -153,8 +153,7 @@ def test_full_text_queries(g):
     g.rows("CREATE INDEX FOR (d:Doc) ON (d.title)")
     assert g.rows("CALL db.indexes() YIELD label, types, language") == [["Doc", {"title": ["FULLTEXT", "RANGE"], "plot": ["FULLTEXT"]}, "English"]]
     g.rows("CALL db.idx.fulltext.drop('Doc')")
-    with pytest.raises(ReplyError, match="CREATE FULLTEXT INDEX"):
-        found(g, "jungle")
+    assert not found(g, "jungle")
 
 
 @pytest.mark.full

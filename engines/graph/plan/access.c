@@ -1,5 +1,7 @@
 /* engines/graph/plan/access.c: the ways to find an entity, and what they are guessed to cost. Counts of labels and types are
  * the graph's; the shares that pass a condition are the customary guesses. */
+#include <math.h>
+
 #include "engines/graph/plan/planner_priv.h"
 
 #define SHARE_EQUAL 0.02
@@ -78,37 +80,76 @@ static void close_range(const struct planner *p, struct seek *s)
     }
 }
 
-static bool has_index(const struct planner *p, const struct seek *s)
+static struct graph_index_key index_of(const struct planner *p, const struct seek *s)
 {
     const uint32_t *ids = p->plan->name_ids;
-    return !p->plan->no_indexes && s->label != NULL &&
-           graph_has_index(p->cc->c->txn, (struct graph_index_key){s->edges, ids[s->label->index],
-                                                                   ids[s->key->index]});
+    return (struct graph_index_key){s->edges, ids[s->label->index], ids[s->key->index]};
 }
 
-/* What the condition makes of a scan; no type if it does not help. A seek is always rated below the scan, however few
- * entities there are now: the statement may be about to add millions. */
-static struct access narrow(const struct builder *b, struct access a, struct condition *condition)
+static bool has_index(const struct planner *p, const struct seek *s)
 {
-    const struct planner *p = b->p;
+    if (p->plan->no_indexes || s->label == NULL) return false;
+    bool points = s->equal != NULL || s->among != NULL;
+    return graph_has_index(p->cc->c->txn, index_of(p, s)) ||
+           (points && graph_has_unique(p->cc->c->txn, index_of(p, s)));
+}
+
+/* The scan `a` as a seek by what `e` says; no type if there is no such seek. A seek is always rated below the scan, however few
+ * entities there are now: the statement may be about to add millions. */
+static struct access seek_by(const struct planner *p, struct access a, const struct expr *e)
+{
     struct seek *s = &a.seek;
     a.type = NULL;
-    if (!read_bound(p, condition->expr, s)) return a;
+    if (!read_bound(p, e, s)) return a;
     double few = s->equal != NULL ? SHARE_EQUAL : SHARE_EQUAL * ROWS_AMONG;
     bool points = s->equal != NULL || s->among != NULL;
-    if (s->among != NULL) a.implied[1] = condition;
-    if (s->key == NULL) {
-        if (points && !p->plan->no_optimizer) a.type = s->edges ? &op_edge_id_seek : &op_id_seek;
-        s->label = NULL;
-        a.implied[0] = NULL;
-        a.cost = few / 2;
-    } else if (has_index(p, s)) {
+    if (s->low != NULL || s->high != NULL) close_range(p, s);
+    bool closed = s->prefix != NULL || (s->low != NULL && s->high != NULL);
+    double range = a.cost * SHARE_OTHER * (closed ? SHARE_OTHER : 1);
+    if (s->key != NULL && has_index(p, s)) {
         a.type = s->edges ? &op_edge_index_scan : &op_index_scan;
-        if (s->low != NULL || s->high != NULL) close_range(p, s);
-        bool closed = s->prefix != NULL || (s->low != NULL && s->high != NULL);
-        a.cost = points ? few : a.cost * SHARE_OTHER * (closed ? SHARE_OTHER : 1);
-    } else if (s->equal != NULL && !s->edges && b->stable && (b->many || b->repeated) &&
-               !p->plan->no_optimizer) {
+        a.cost = points ? few : range;
+    } else if (s->key == NULL && s->prefix == NULL && !p->plan->no_optimizer) {
+        a.type = !points ? &op_id_range : s->edges ? &op_edge_id_seek : &op_id_seek;
+        a.cost = points ? few / 2 : range;
+        if (points || s->edges) s->label = NULL;
+        if (s->label == NULL) a.implied[0] = NULL;
+    }
+    return a;
+}
+
+/* A seek for each choice of an OR; for an AND among them, that of its best term. */
+static struct access seek_any(const struct planner *p, struct access scan, const struct expr *any)
+{
+    struct access all = {.type = &op_any_seek, .seek = scan.seek};
+    for (uint32_t i = 0; i < any->args.count; i++) {
+        struct expr *const *choice = &any->args.at[i];
+        struct exprs terms =
+            (*choice)->kind == EXPR_AND ? (*choice)->args : (struct exprs){any->args.at + i, 1};
+        struct access best = {0};
+        for (uint32_t t = 0; t < terms.count; t++) {
+            struct access a = seek_by(p, scan, terms.at[t]);
+            if (a.type != NULL && (best.type == NULL || a.cost < best.cost)) best = a;
+        }
+        if (best.type == NULL) return best;
+        APPEND(p->cc, all.seek.choices, best.seek);
+        all.cost += best.cost;
+    }
+    all.cost = fmin(all.cost, scan.cost * 0.9);
+    return all;
+}
+
+/* What the condition makes of a scan; no type if it does not help. */
+static struct access narrow(const struct builder *b, struct access scan,
+                            struct condition *condition)
+{
+    const struct planner *p = b->p;
+    if (condition->expr->kind == EXPR_OR && !p->plan->no_optimizer)
+        return seek_any(p, scan, condition->expr);
+    struct access a = seek_by(p, scan, condition->expr);
+    if (a.seek.among != NULL) a.implied[1] = condition;
+    if (a.type == NULL && a.seek.key != NULL && a.seek.equal != NULL && !a.seek.edges &&
+        b->stable && (b->many || b->repeated) && !p->plan->no_optimizer) {
         a.type = &op_hash_join;
         a.cost *= SHARE_OTHER;
     }
@@ -158,6 +199,8 @@ static void try_label(const struct builder *b, struct seek seek, struct conditio
     struct conditions uses = b->p->bindings[seek.variable->slot].uses;
     for (uint32_t i = 0; i < uses.count; i++) {
         compiler_work(b->p->cc, 2);
+        if (i > 0 && uses.at[i] == uses.at[i - 1])
+            continue; /* it reads the variable several times */
         plan__keep_cheaper(b->p, best, narrow(b, scan, uses.at[i]));
     }
 }
@@ -175,4 +218,31 @@ struct access plan__access(const struct builder *b, const struct element *e, boo
     seek.label = is_edge && e->labels.count == 1 ? e->labels.at[0] : NULL;
     if (best.type == NULL) try_label(b, seek, NULL, &best);
     return best;
+}
+
+/* The property of `v` that the clause sorts by first, itself or as a column; NULL: it is something else. */
+static const struct name *first_sort_key(const struct clause *c, const struct variable *v)
+{
+    const struct expr *key = c->order.at[0].expr;
+    for (uint32_t i = 0; i < c->items.count; i++)
+        if (expr_is(c->order.at[0].expr, c->items.at[i].variable)) key = c->items.at[i].expr;
+    bool is_property = key->kind == EXPR_PROPERTY && key->args.at[0]->kind == EXPR_VARIABLE;
+    return is_property && key->args.at[0]->variable->origin == v->origin ? key->name : NULL;
+}
+
+bool plan__order(const struct planner *p, const struct clause *next, struct access *a)
+{
+    if (next == NULL || next->order.count == 0 || next->limit == NULL || next->distinct ||
+        next->aggregates.count > 0 || p->plan->no_optimizer)
+        return false;
+    struct seek s = a->seek;
+    s.key = first_sort_key(next, s.variable);
+    bool is_range = (a->type == &op_index_scan || a->type == &op_edge_index_scan) &&
+                    s.key == a->seek.key && (s.low != NULL || s.high != NULL);
+    if (s.key == NULL || !(is_range || a->type == &op_label_scan) || !has_index(p, &s))
+        return false;
+    s.descending = next->order.at[0].descending;
+    a->type = &op_ordered_scan;
+    a->seek = s;
+    return true;
 }

@@ -3,10 +3,15 @@
 
 #include "engines/graph/plan/rows.h"
 
+#define SCALE 0x1p-64
+
 struct accumulator {
     int64_t count; /* of values that were not null */
     union {
-        struct gvalue value;
+        struct {
+            struct gvalue value;
+            double scaled; /* avg: the sum times SCALE, for when the sum overflows */
+        };
         struct {
             double mean, squares;
         }; /* Welford's method */
@@ -38,6 +43,7 @@ static bool add_to_sum(struct run *r, const struct expr *e, struct accumulator *
     if (!is_number(v) && v.type != GV_DURATION)
         return run_mismatch(r, "Integer, Float or Duration", v);
     if (e->op == AGG_AVG && v.type == GV_INT) v = gv_float((double)v.i);
+    if (e->op == AGG_AVG && v.type == GV_FLOAT) a->scaled += v.f * SCALE;
     if (a->count > 1 && !gv_operate(r->c, GV_ADD, a->value, v, &v)) return false;
     a->value = run_keep(r, v);
     return true;
@@ -128,6 +134,10 @@ static bool finish(struct run *r, const struct expr *e, const struct accumulator
         *out = a->count > 0 ? a->value : gv_int(0);
         break;
     case AGG_AVG:
+        if (a->value.type == GV_FLOAT && !isfinite(a->value.f)) {
+            *out = gv_float(a->scaled / (double)a->count / SCALE);
+            break;
+        }
         return a->count == 0 || gv_operate(r->c, GV_DIVIDE, a->value, gv_int(a->count), out);
     case AGG_MIN:
     case AGG_MAX:

@@ -162,6 +162,8 @@ static bool eval_unary(struct run *r, const struct expr *e, struct gvalue *out)
 static bool eval_binary(struct run *r, const struct expr *e, struct gvalue *out)
 {
     struct gvalue a, b;
+    if (e->kind == EXPR_OPERATE && e->op == GV_IN && !r->plan->no_optimizer)
+        return eval_membership(r, e, out);
     if (!eval(r, e->args.at[0], &a) || !eval(r, e->args.at[1], &b)) return false;
     if (e->kind == EXPR_OPERATE) return gv_operate(r->c, e->op, a, b, out);
     *out = gv_compare(r->c, e->op, a, b);

@@ -26,6 +26,7 @@ struct matcher {
     ARRAY(struct segment) segments;
     ARRAY(const struct element *) nodes;
     struct slots taken;
+    bool is_first; /* one row has come so far, and those of this clause go straight to the next */
 };
 
 static bool is_pending(const struct matcher *m, const struct variable *v)
@@ -224,6 +225,17 @@ static const struct op_type *choose_traversal(struct matcher *m, const struct se
     return ends_only ? &op_reachable : &op_trails;
 }
 
+static const struct seek *seek_of_target(struct matcher *m, const struct element *node)
+{
+    if (m->p->plan->no_optimizer || m->p->bindings[node->variable->slot].uses.count == 0)
+        return NULL;
+    struct access a = plan__access(m->b, node, false);
+    if (a.seek.equal == NULL || (a.type != &op_index_scan && a.type != &op_id_seek)) return NULL;
+    struct seek *seek = NEW(m->cc, struct seek);
+    *seek = a.seek;
+    return seek;
+}
+
 static void plan_segment(struct matcher *m, struct segment *s)
 {
     bool backwards = is_pending(m, s->left->variable) && !is_pending(m, s->right->variable);
@@ -242,6 +254,8 @@ static void plan_segment(struct matcher *m, struct segment *s)
         APPEND(m->cc, m->taken, s->edge->variable->slot);
     }
     const struct op_type *type = choose_traversal(m, s, &t);
+    if (type == &op_traverse) t.target = seek_of_target(m, backwards ? s->left : s->right);
+    m->is_first = false;
     plan__append(m->b, type, m->clause)->traversal = t;
     bind(m, t.from);
     bind(m, t.to);
@@ -307,6 +321,8 @@ static bool plan_start(struct matcher *m)
     for (uint32_t i = 0; i < m->segments.count; i++)
         consider_start(m, m->segments.at[i].edge, true, &best);
     if (best.type == NULL) return false;
+    if (m->is_first && plan__order(m->p, m->clause->next, &best)) m->b->presorted = m->clause->next;
+    m->is_first = false;
     plan__append(m->b, best.type, m->clause)->seek = best.seek;
     for (size_t i = 0; i < COUNT_OF(best.implied); i++)
         if (best.implied[i] != NULL) best.implied[i]->placed = true;
@@ -341,9 +357,21 @@ static void add_path(struct matcher *m, const struct path *path)
     }
 }
 
+/* In `x IN list`, a list from an earlier clause is the same for all rows that this clause makes of one. */
+static void fix_lists(struct matcher *m, const struct expr *e)
+{
+    compiler_work(m->cc, 1);
+    if (e->kind == EXPR_OPERATE && e->op == GV_IN && e->args.at[1]->kind == EXPR_VARIABLE &&
+        plan__is_ready(m->p, e->args.at[1]))
+        plan__append(m->b, &op_fixed_list, m->clause)->membership = e;
+    for (uint32_t i = 0; e->kind >= EXPR_OR && e->kind <= EXPR_NOT && i < e->args.count; i++)
+        fix_lists(m, e->args.at[i]);
+}
+
 void plan__match(struct builder *b, const struct clause *c)
 {
     struct matcher m = {.b = b, .p = b->p, .cc = b->p->cc, .clause = c};
+    m.is_first = !b->many && c->kind == CLAUSE_MATCH && !c->optional;
     for (uint32_t i = 0; i < c->paths.count; i++)
         add_path(&m, c->paths.at[i]);
     if (m.nodes.count > PATTERN_NODES_MAX)
@@ -357,6 +385,7 @@ void plan__match(struct builder *b, const struct clause *c)
     for (uint32_t i = 0; i < m.segments.count; i++)
         require_properties(&m, m.segments.at[i].edge);
     require(&m, c->where);
+    if (c->where != NULL && !b->p->plan->no_optimizer) fix_lists(&m, c->where);
     for (;; b->many = true) {
         place_paths(&m);
         place_conditions(&m, false);

@@ -38,7 +38,9 @@ struct seek {
     const struct variable *variable;
     bool edges;
     const struct name *label, *key;
-    const struct expr *equal, *among, *prefix, *low, *high;
+    const struct expr *equal, *among, *prefix, *low, *high; /* without a key: of the id */
+    ARRAY(struct seek) choices;                             /* what any of these finds */
+    bool descending;                                        /* of an ordered scan */
 };
 
 /* A condition on every relationship, or every node, of a path of variable length. */
@@ -58,6 +60,7 @@ struct traversal {
     bool prefetches;    /* the nodes that it reaches will be read */
     struct slots taken; /* relationships, and lists of them, that this MATCH has used already */
     ARRAY(struct hop_test) tests;
+    const struct seek *target; /* another way to find `to`, by `equal`; may be NULL */
 };
 
 struct op {
@@ -65,6 +68,7 @@ struct op {
     struct op *next, *previous;
     uint32_t index; /* a sink has its owner's */
     const struct clause *clause;
+    bool is_presorted; /* Sort: rows come in the order of its first key */
     ARRAY(struct chain) inputs;
     union {
         const struct op *owner; /* sink */
@@ -74,12 +78,13 @@ struct op {
         struct slots slots; /* Eager, Sort, Merge: what they keep of a row */
         const struct path *path;
         const struct query *query;
-        const struct expr *subquery;
+        const struct expr *subquery, *membership;
     };
 };
 
 extern const struct op_type op_all_scan, op_label_scan, op_id_seek, op_index_scan, op_edge_id_seek,
-    op_edge_index_scan, op_hash_join, op_bound_node, op_count_store; /* scan.c */
+    op_edge_index_scan, op_ordered_scan, op_id_range, op_any_seek, op_hash_join, op_bound_node,
+    op_count_store; /* scan.c */
 extern const struct op_type op_traverse, op_expand_into, op_edge_ends, op_trails,
     op_path;                                           /* traverse.c */
 extern const struct op_type op_reachable, op_shortest; /* shortest.c */
@@ -88,6 +93,7 @@ extern const struct op_type op_sink, op_results, op_filter, op_project, op_unwin
 extern const struct op_type op_optional, op_union, op_call, op_foreach, op_procedure,
     op_subquery;                               /* apply.c */
 extern const struct op_type op_eager, op_sort; /* sort.c */
+extern const struct op_type op_fixed_list;     /* membership.c */
 extern const struct op_type op_aggregate;      /* aggregate.c */
 extern const struct op_type op_create, op_merge, op_update, op_delete, op_create_index,
     op_drop_index; /* write.c */

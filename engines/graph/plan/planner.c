@@ -140,6 +140,7 @@ static void plan_projection(struct builder *b, const struct clause *c)
     if (c->distinct) wrap(b, &op_distinct, c);
     if (c->order.count > 0) {
         struct op *sort = wrap(b, &op_sort, c);
+        sort->is_presorted = b->presorted == c;
         for (uint32_t i = 0; i < c->items.count; i++)
             APPEND(b->p->cc, sort->slots, c->items.at[i].variable->slot);
         add_live_slots(b, &sort->slots, c->scope, c->where_step);

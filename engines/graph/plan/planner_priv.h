@@ -34,7 +34,8 @@ struct builder {
     bool read, wrote; /* the graph, since the last Eager */
     bool repeated;    /* the chain is run for each row of another */
     bool stable;      /* the graph does not change between the rows that reach a MATCH */
-    bool only_exists; /* nobody asks for more than whether there is a row */
+    const struct clause *presorted; /* rows come in the order of its first sort key */
+    bool only_exists;               /* nobody asks for more than whether there is a row */
 };
 
 struct op *plan__append(struct builder *b, const struct op_type *type, const struct clause *c);
@@ -48,6 +49,9 @@ struct access {
 };
 /* The cheapest way to find a node or relationship without a neighbour. */
 struct access plan__access(const struct builder *b, const struct element *e, bool is_edge);
+/* Makes `a`, the first access of the query, read an index in the order that the WITH or RETURN `next` wants its first few rows in.
+ * False: there is no such index, or `a` is better. */
+bool plan__order(const struct planner *p, const struct clause *next, struct access *a);
 void plan__keep_cheaper(const struct planner *p, struct access *best, struct access a);
 /* The share of all entities that is guessed to pass the conditions that wait only for this variable. */
 double plan__selectivity(const struct planner *p, const struct variable *v);

@@ -21,7 +21,8 @@ struct run {
     struct gpool pool; /* until the statement ends */
     uint64_t kept;     /* counts run_keep() */
     const struct op *stopped_by;
-    struct op_profile *profile; /* by op.index; NULL unless it is asked for */
+    struct membership *fixed_lists, *constant_lists; /* membership.c */
+    struct op_profile *profile;                      /* by op.index; NULL unless it is asked for */
     uint32_t profiled_op;
     uint64_t profiled_since;
 };
@@ -132,6 +133,12 @@ struct collection {
 };
 bool collection_add(struct run *r, struct collection *list, struct gvalue v);
 bool collection_value(struct run *r, struct collection list, struct gvalue *out);
+
+/* scan.c: the nodes that a seek by `equal` finds. False: there are more than *count, or the query has failed. */
+bool run_seek_few(struct run *r, const struct seek *s, uint32_t *ids, uint32_t *count);
+
+/* membership.c: `x IN list` */
+bool eval_membership(struct run *r, const struct expr *e, struct gvalue *out);
 
 /* traverse.c: sets the variable of a path, if it has one, from its elements. */
 bool run_bind_path(struct run *r, const struct path *path);

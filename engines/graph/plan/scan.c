@@ -45,15 +45,29 @@ static bool emit_once(struct run *r, const struct op *op, uint32_t id, struct ro
     return row_table_add(r, seen, &key) != NULL && (!seen->added || emit_id(r, op, id));
 }
 
-static bool seek_range(struct run *r, const struct op *op, struct gvalue low, struct gvalue high,
-                       struct row_table *seen)
+/* One seek of an operator, which may have several. */
+struct seeking {
+    struct graph_walk walk; /* first */
+    struct run *r;
+    const struct op *op;
+    const struct seek *seek;
+    struct row_table *seen;
+};
+
+static struct graph_index_key index_of(const struct run *r, const struct seek *s)
 {
-    struct graph_index_key index = {op->seek.edges, label_of(r, op), run_name(r, op->seek.key)};
+    return (struct graph_index_key){s->edges, run_name(r, s->label), run_name(r, s->key)};
+}
+
+static bool seek_range(const struct seeking *k, struct gvalue low, struct gvalue high)
+{
+    struct run *r = k->r;
+    struct graph_index_key index = index_of(r, k->seek);
     const uint32_t *ids;
     uint32_t count;
     if (!graph_index_seek(r->c, index, low, high, &ids, &count)) return false;
     for (uint32_t i = 0; i < count; i++) {
-        if (op->seek.among != NULL) { /* no Filter follows: it would walk the list for every row */
+        if (k->seek->among != NULL) { /* no Filter follows: it would walk the list for every row */
             struct gvalue v;
             if (!graph_property(r->c, index.edges ? gv_edge(ids[i]) : gv_node(ids[i]), index.key,
                                 &v))
@@ -61,63 +75,172 @@ static bool seek_range(struct run *r, const struct op *op, struct gvalue low, st
             v = gv_compare(r->c, GV_EQ, v, low);
             if (v.type != GV_BOOL || !v.b) continue;
         }
-        if (!emit_once(r, op, ids[i], seen)) return false;
+        if (!emit_once(r, k->op, ids[i], k->seen)) return false;
     }
     return true;
 }
 
-/* By the index, or without a key by the id. */
-static bool seek_equal(struct run *r, const struct op *op, struct gvalue v, struct row_table *seen)
+/* GRAPH_NONE: no entity has it. */
+static uint32_t id_named(const struct run *r, bool edges, struct gvalue v)
 {
-    if (!gctx_work(r->c, 8)) return false;
-    if (op->seek.key != NULL) return v.type == GV_NULL || seek_range(r, op, v, v, seen);
-    double number = v.type == GV_INT ? (double)v.i : v.type == GV_FLOAT ? v.f : -1;
-    if (!(number >= 0 && number < GRAPH_ANY)) return true;
+    double number = gv_is_number(v) ? gv_double(v) : -1;
+    if (!(number >= 0 && number < GRAPH_ANY)) return GRAPH_NONE;
     uint32_t id = (uint32_t)number;
-    if (id != number) return true;
-    return !graph_exists(r->c->txn, op->seek.edges ? gv_edge(id) : gv_node(id)) ||
-           emit_once(r, op, id, seen);
+    return id == number && graph_exists(r->c->txn, edges ? gv_edge(id) : gv_node(id)) ? id
+                                                                                      : GRAPH_NONE;
 }
 
-static bool seek_among(struct run *r, const struct op *op)
+/* By the index, or without a key by the id. */
+static bool seek_equal(const struct seeking *k, struct gvalue v)
+{
+    if (!gctx_work(k->r->c, 8)) return false;
+    if (k->seek->key != NULL) return v.type == GV_NULL || seek_range(k, v, v);
+    uint32_t id = id_named(k->r, k->seek->edges, v);
+    return id == GRAPH_NONE || emit_once(k->r, k->op, id, k->seen);
+}
+
+static bool seek_among(const struct seeking *k)
 {
     struct gvalue list;
-    struct gpool pool = {0};
-    struct row_table seen = {.pool = &pool, .width = 1};
-    bool ok = eval_typed(r, op->seek.among, GV_LIST, &list);
+    bool ok = eval_typed(k->r, k->seek->among, GV_LIST, &list);
     for (uint32_t i = 0; ok && i < list.len; i++)
-        ok = seek_equal(r, op, list.items[i], &seen);
-    pool_release(r->c, &pool);
+        ok = seek_equal(k, list.items[i]);
     return ok;
 }
 
-static bool seek_prefix(struct run *r, const struct op *op, struct gvalue prefix)
+static bool seek_prefix(const struct seeking *k, struct gvalue prefix)
 {
     if (prefix.type != GV_STRING) return true;
     uint32_t len = prefix.len;
     while (len > 0 && prefix.text[len - 1] == UINT8_MAX)
         len--;
-    if (len == 0) return seek_range(r, op, prefix, gv_null(), NULL);
-    uint8_t *after = gctx_alloc(r->c, len);
+    if (len == 0) return seek_range(k, prefix, gv_null());
+    uint8_t *after = gctx_alloc(k->r->c, len);
     if (after == NULL) return false;
     memcpy(after, prefix.text, len);
     after[len - 1]++;
-    return seek_range(r, op, prefix, gv_string(bytes_view(after, len)), NULL);
+    return seek_range(k, prefix, gv_string(bytes_view(after, len)));
+}
+
+static bool seek_ids(const struct seeking *k, struct gvalue low, struct gvalue high)
+{
+    struct gctx *c = k->r->c;
+    if ((low.type != GV_NULL && !gv_is_number(low)) ||
+        (high.type != GV_NULL && !gv_is_number(high)))
+        return true;
+    double first = low.type != GV_NULL ? gv_double(low) : 0,
+           last = high.type != GV_NULL ? gv_double(high) : GRAPH_ANY;
+    uint32_t label = k->seek->label != NULL ? run_name(k->r, k->seek->label) : GRAPH_ANY;
+    uint32_t ids[SCAN_BATCH], count = first <= last && first < GRAPH_ANY ? SCAN_BATCH : 0;
+    for (uint64_t cursor = count > 0 && first > 0 ? (uint64_t)first : 0; count == SCAN_BATCH;) {
+        count = k->seek->edges ? graph_scan_edges(c->txn, &cursor, ids, SCAN_BATCH)
+                               : graph_scan_nodes(c->txn, label, &cursor, ids, SCAN_BATCH);
+        for (uint32_t i = 0; i < count; i++)
+            if (ids[i] > last || !emit_once(k->r, k->op, ids[i], k->seen)) return ids[i] > last;
+    }
+    return gctx_work(c, 4);
+}
+
+/* False: the query has failed, or an end is null, so that nothing lies in the range. */
+static bool eval_range(struct run *r, const struct seek *s, struct gvalue *low, struct gvalue *high)
+{
+    *low = *high = gv_null();
+    return (s->low == NULL || (eval(r, s->low, low) && low->type != GV_NULL)) &&
+           (s->high == NULL || (eval(r, s->high, high) && high->type != GV_NULL));
+}
+
+static bool seek_one(const struct seeking *k)
+{
+    const struct seek *s = k->seek;
+    struct gvalue low, high;
+    if (s->equal != NULL) return eval(k->r, s->equal, &low) && seek_equal(k, low);
+    if (s->among != NULL) return seek_among(k);
+    if (s->prefix != NULL) return eval(k->r, s->prefix, &low) && seek_prefix(k, low);
+    if (!eval_range(k->r, s, &low, &high)) return !k->r->c->failed;
+    return s->key != NULL ? seek_range(k, low, high) : seek_ids(k, low, high);
 }
 
 static bool seek(struct run *r, const struct op *op)
 {
-    const struct seek *s = &op->seek;
-    struct gvalue low = gv_null(), high = gv_null();
-    if (s->equal != NULL) return eval(r, s->equal, &low) && seek_equal(r, op, low, NULL);
-    if (s->among != NULL) return seek_among(r, op);
-    if (s->prefix != NULL) return eval(r, s->prefix, &low) && seek_prefix(r, op, low);
-    if ((s->low != NULL && !eval(r, s->low, &low)) || (s->high != NULL && !eval(r, s->high, &high)))
-        return false;
-    if ((s->low != NULL && low.type == GV_NULL) || (s->high != NULL && high.type == GV_NULL))
-        return true;
-    return seek_range(r, op, low, high, NULL);
+    struct seeking k = {.r = r, .op = op, .seek = &op->seek};
+    if (op->seek.among == NULL && op->seek.choices.count == 0) return seek_one(&k);
+    struct gpool pool = {0};
+    k.seen = &(struct row_table){.pool = &pool, .width = 1};
+    bool ok = op->seek.among == NULL || seek_one(&k);
+    for (uint32_t i = 0; ok && i < op->seek.choices.count; i++) {
+        k.seek = &op->seek.choices.at[i];
+        ok = seek_one(&k);
+    }
+    pool_release(r->c, &pool);
+    return ok;
 }
+
+static bool emit_walked(struct graph_walk *walk, uint32_t id)
+{
+    const struct seeking *k = (const struct seeking *)walk;
+    return emit_id(k->r, k->op, id);
+}
+
+static bool emit_without_key(struct run *r, const struct op *op, uint32_t node)
+{
+    struct run_mark mark = run_mark(r);
+    struct gvalue v;
+    if (!gctx_work(r->c, 2) || !graph_property(r->c, gv_node(node), run_name(r, op->seek.key), &v))
+        return false;
+    run_discard(r, mark);
+    return v.type != GV_NULL || emit_id(r, op, node);
+}
+
+/* Without a range, the nodes that lack the key come too: null sorts behind all values. */
+static bool ordered_scan(struct run *r, const struct op *op)
+{
+    const struct seek *s = &op->seek;
+    struct seeking k = {
+        .walk = {.index = index_of(r, s), .descending = s->descending, .visit = emit_walked},
+        .r = r,
+        .op = op};
+    if (!eval_range(r, s, &k.walk.low, &k.walk.high)) return !r->c->failed;
+    if (s->low != NULL || s->high != NULL) return graph_index_walk(r->c, &k.walk);
+    if (!s->descending)
+        return graph_index_walk(r->c, &k.walk) && each_node(r, op, emit_without_key);
+    bool all_have_it =
+        graph_index_count(r->c, k.walk.index) == graph_node_count(r->c->txn, k.walk.index.label);
+    return !r->c->failed && (all_have_it || each_node(r, op, emit_without_key)) &&
+           graph_index_walk(r->c, &k.walk);
+}
+
+struct few {
+    struct graph_walk walk; /* first */
+    uint32_t *ids, count, room;
+};
+
+static bool add_to_few(struct graph_walk *walk, uint32_t id)
+{
+    struct few *f = (struct few *)walk;
+    if (f->count < f->room) f->ids[f->count] = id;
+    return f->count++ < f->room;
+}
+
+bool run_seek_few(struct run *r, const struct seek *s, uint32_t *ids, uint32_t *count)
+{
+    struct few f = {.walk.visit = add_to_few, .ids = ids, .room = *count};
+    if (!eval(r, s->equal, &f.walk.low)) return false;
+    f.walk.high = f.walk.low;
+    if (s->key == NULL) {
+        ids[0] = id_named(r, false, f.walk.low);
+        f.count = ids[0] != GRAPH_NONE;
+    } else if (f.walk.low.type != GV_NULL) {
+        f.walk.index = index_of(r, s);
+        if (!graph_index_walk(r->c, &f.walk)) return false;
+    }
+    *count = f.count;
+    return true;
+}
+
+const struct op_type op_ordered_scan = {"Ordered Index Scan", .run = ordered_scan,
+                                        .shows = SHOWS_SEEK};
+const struct op_type op_id_range = {"Id Range Scan", .run = seek, .shows = SHOWS_SEEK};
+const struct op_type op_any_seek = {"Union Of Index Scans", .run = seek, .shows = SHOWS_SEEK};
 const struct op_type op_id_seek = {"NodeByIdSeek", .run = seek, .shows = SHOWS_SEEK};
 const struct op_type op_edge_id_seek = {"EdgeByIdSeek", .run = seek, .shows = SHOWS_SEEK};
 const struct op_type op_index_scan = {"Node By Index Scan", .run = seek, .shows = SHOWS_SEEK};

@@ -73,23 +73,25 @@ static bool emit_reached(struct run *r, const struct op *op, struct gvalue node)
     return run_emit(r, op);
 }
 
-/* Whether a trail without a direction leads back to the start: out by one relationship, and home without that one. */
-static bool lies_on_cycle(struct run *r, const struct traversal *t)
+/* The length of a trail that leads back to the start: out by one relationship, and home without that one. Of the shortest one, or
+ * of `any`. 0: there is none. */
+static uint32_t cycle_length(struct run *r, const struct traversal *t, bool any)
 {
-    uint32_t slot = t->edge->variable->slot;
+    uint32_t slot = t->edge->variable->slot, found = 0, most = t->edge->hops_max;
     struct traversal others = *t;
     others.taken = (struct slots){&slot, 1};
     struct gvalue start = r->row[t->from->slot];
     struct hops h;
     hops_open(&h, start.id, t->direction);
-    bool found = false;
-    for (struct graph_hop hop; !found && hops_next(r, t, &h, &hop);) {
+    for (struct graph_hop hop; most > 0 && hops_next(r, t, &h, &hop);) {
         struct gpool pool = {0};
         struct search s;
         bool ok = search_open(r, &s, &pool, gv_node(hop.node), t->direction);
         r->row[slot] = gv_edge(hop.edge);
-        while (ok && !(found = row_table_find(r, &s.visited, &start) != NULL))
-            ok = s.level != NULL && s.depth + 1 < t->edge->hops_max && deepen(r, &others, &s);
+        while (ok && row_table_find(r, &s.visited, &start) == NULL)
+            ok = s.level != NULL && s.depth + 1 < most && deepen(r, &others, &s);
+        if (ok) found = s.depth + 1;
+        if (ok) most = any ? 0 : s.depth;
         pool_release(r->c, &pool);
     }
     return found;
@@ -111,7 +113,7 @@ static bool reachable(struct run *r, const struct op *op)
     }
     pool_release(r->c, &pool);
     if (ok && t->edge->hops_min > 0 && s.came_back &&
-        (t->direction != DIRECTION_BOTH || lies_on_cycle(r, t)))
+        (t->direction != DIRECTION_BOTH || cycle_length(r, t, true) > 0))
         return emit_reached(r, op, start);
     return ok && !r->c->failed;
 }
@@ -167,10 +169,21 @@ static bool meet(struct run *r, const struct op *op, struct search ends[2])
     }
 }
 
+/* All shortest paths from a node to itself are its trails of that length. */
+static bool shortest_cycles(struct run *r, const struct op *op)
+{
+    struct op trails = *op;
+    struct element edge = *op->traversal.edge;
+    edge.hops_min = edge.hops_max = cycle_length(r, &op->traversal, false);
+    trails.traversal.edge = &edge;
+    return !r->c->failed && (edge.hops_min == 0 || op_trails.run(r, &trails));
+}
+
 static bool shortest(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
-    if (t->edge->hops_min > 0 && r->row[t->from->slot].id == r->row[t->to->slot].id) return true;
+    if (t->edge->hops_min > 0 && r->row[t->from->slot].id == r->row[t->to->slot].id)
+        return !t->all_shortest || shortest_cycles(r, op);
     struct gpool pool = {0};
     struct search ends[2];
     bool ok =

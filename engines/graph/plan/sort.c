@@ -1,5 +1,6 @@
 /* engines/graph/plan/sort.c: operators that hold all rows before they pass the first one on. Eager does only that: it keeps
- * reads and writes apart. Sort under a LIMIT holds about twice the rows that are wanted. */
+ * reads and writes apart. Sort under a LIMIT holds about twice the rows that are wanted. If they come in the order of its first
+ * key, it stops their scan when that key has passed the last one wanted. */
 #include "engines/graph/plan/rows.h"
 
 #define TOP_ROWS_EXTRA 32
@@ -52,9 +53,13 @@ static bool take_sorted(struct run *r, const struct op *op, void *state)
     if (keys == NULL) return false;
     for (uint32_t i = 0; i < list->key_count; i++)
         if (!eval(r, op->clause->order.at[i].expr, &keys[i])) return false;
+    if (s->cutoff != NULL && op->is_presorted && gv_order(r->c, keys[0], s->cutoff[0]) != 0)
+        return run_stop(r, op);
     if (s->cutoff != NULL && row_list_order(r, list, keys, s->cutoff) >= 0) return true;
     row_list_commit(r, list);
-    if (list->count < TOP_ROWS_EXTRA || list->count / 2 < s->wanted) return true;
+    bool has_first = op->is_presorted && s->cutoff == NULL && list->count == s->wanted;
+    if (has_first && list->key_count == 1) return run_stop(r, op);
+    if (!has_first && (list->count < TOP_ROWS_EXTRA || list->count / 2 < s->wanted)) return true;
     if (!row_list_sort(r, list)) return false;
     list->count = s->wanted;
     s->cutoff = list->rows[list->count - 1];

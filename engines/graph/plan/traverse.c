@@ -59,12 +59,24 @@ bool hops_next(struct run *r, const struct traversal *t, struct hops *h, struct 
     return false;
 }
 
+static bool expand_into(struct run *r, const struct op *op);
+
+/* From a node with many relationships, the few nodes that an index finds at the other end are the shorter way. */
 static bool traverse(struct run *r, const struct op *op)
 {
     const struct traversal *t = &op->traversal;
     struct gvalue *edge = &r->row[t->edge->variable->slot], *to = &r->row[t->to->slot];
+    uint32_t targets[4], count = COUNT_OF(targets);
     struct hops h UNINITIALIZED;
     hops_open(&h, r->row[t->from->slot].id, t->direction);
+    bool has_many = t->target != NULL && refill(r, t, &h) && h.count == HOPS_BATCH;
+    if (has_many && run_seek_few(r, t->target, targets, &count)) {
+        for (uint32_t i = 0; i < count; i++) {
+            *to = gv_node(targets[i]);
+            if (!expand_into(r, op)) return false;
+        }
+        return true;
+    }
     for (struct graph_hop hop; hops_next(r, t, &h, &hop);) {
         *edge = gv_edge(hop.edge);
         *to = gv_node(hop.node);

@@ -49,12 +49,11 @@ static struct entry *entry_of(const struct gderived *d, uint32_t id)
 static bool make_text(struct gctx *c, struct gderived *d, struct gvalue given)
 {
     struct gvalue language = gv_string(BYTES_LIT("english")), stop_words = gv_null(),
-                  weight = gv_int(1), no_stem = gv_bool(false);
-    const struct goption options[] = {{"language", GV_STRING, &language},
-                                      {"stopwords", GV_LIST, &stop_words},
-                                      {"weight", GV_FLOAT, &weight},
-                                      {"nostem", GV_BOOL, &no_stem},
-                                      {0}};
+                  weight = gv_int(1), no_stem = gv_bool(false), phonetic = gv_null();
+    const struct goption options[] = {
+        {"language", GV_STRING, &language}, {"stopwords", GV_LIST, &stop_words},
+        {"weight", GV_FLOAT, &weight},      {"nostem", GV_BOOL, &no_stem},
+        {"phonetic", GV_STRING, &phonetic}, {0}};
     if (!gproc__options(c, given, options) ||
         !gproc__expect_range(c, "the number of stopwords", gv_int(stop_words.len), 0,
                              STOP_WORDS_MAX))
@@ -73,14 +72,16 @@ static bool make_text(struct gctx *c, struct gderived *d, struct gvalue given)
         if (!gproc__expect(c, "a stopword", stop_words.items[i], GV_STRING)) return false;
         words[i] = gv_bytes(stop_words.items[i]);
     }
-    d->text = text_new(&(struct text_opts){.language = name,
-                                           .stop_words = stop_words.type == GV_LIST ? words : NULL,
-                                           .stop_words_count = stop_words.len,
-                                           .fields = 1,
-                                           .weights = {1},
-                                           .no_stem = no_stem.b,
-                                           .k1 = 1.2,
-                                           .b = 0.75});
+    d->text = text_new(
+        &(struct text_opts){.language = name,
+                            .stop_words = stop_words.type == GV_LIST ? words : NULL,
+                            .stop_words_count = stop_words.len,
+                            .fields = 1,
+                            .weights = {1},
+                            .no_stem = no_stem.b,
+                            .phonetic = phonetic.len > 0 && !bytes_is(gv_bytes(phonetic), "no"),
+                            .k1 = 1.2,
+                            .b = 0.75});
     return true;
 }
 
@@ -276,10 +277,11 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
             if (!refresh(c, d, id_at(&d->pending, i))) return false;
     }
-    if (out->count > 0) return !c->failed;
-    const char *word = kind == GRAPH_INDEX_VECTOR ? "VECTOR" : "FULLTEXT";
-    return gctx_fail(c,
-                     "ArgumentError: there is no such %s index on :%.*s: see CALL db.indexes(), or "
-                     "make it with CREATE %s INDEX",
-                     word, (int)label.len, (const char *)label.text, word);
+    if (out->count > 0 || kind == GRAPH_INDEX_FULLTEXT)
+        return !c->failed; /* no rows, as in FalkorDB */
+    return gctx_fail(
+        c,
+        "ArgumentError: there is no such VECTOR index on :%.*s: see CALL db.indexes(), or "
+        "make it with CREATE VECTOR INDEX",
+        (int)label.len, (const char *)label.text);
 }

@@ -178,7 +178,7 @@ static bool search(struct gctx *c, struct gprocedure_call *call, bool edges)
     if (f.scores == NULL || !gproc__expect(c, "the query", text, GV_STRING) ||
         !gproc__expect_range(c, "the length of the query", gv_int(text.len), 0, QUERY_BYTES_MAX) ||
         !gderived__open(c, GRAPH_INDEX_FULLTEXT, edges, call->args[0], gv_null(), &f.indexes) ||
-        !find_text(&f, gv_bytes(text), &hits))
+        (f.indexes.count > 0 && !find_text(&f, gv_bytes(text), &hits)))
         return false;
     for (uint32_t i = 0; i < hits.count; i++)
         if (graph_shows(c, edges ? gv_edge(hits.items[i].id) : gv_node(hits.items[i].id)) &&

@@ -44,7 +44,7 @@ struct step_list {
 struct search {
     struct gctx *c;
     struct gprocedure_call *call;
-    struct step start;
+    struct step start, end;
     struct gidset types;
     enum gdirection direction;
     uint32_t target, weight_key, cost_key;
@@ -86,6 +86,7 @@ static bool read_search(struct gctx *c, struct gprocedure_call *call, bool has_t
     *s = (struct search){.c = c,
                          .call = call,
                          .start.node = source.id,
+                         .end.node = target.id,
                          .target = target.id,
                          .weight_key = key_named(c, weight),
                          .cost_key = key_named(c, cost),
@@ -245,6 +246,95 @@ static const struct step *best_of(const struct search *s, struct branch b, struc
     return NULL;
 }
 
+static enum gdirection reversed(enum gdirection d)
+{
+    return d == GDIRECTION_BOTH ? d : d == GDIRECTION_OUT ? GDIRECTION_IN : GDIRECTION_OUT;
+}
+
+/* ---- the very best path: Dijkstra's search from both ends, without the limits */
+
+struct side {
+    struct search search;
+    struct gqueue queue;
+    struct gidset settled;
+    struct step reach; /* the last one settled */
+};
+
+/* Is a and b together better than `best`? */
+static bool is_better(const struct step *a, const struct step *b, const struct step *best)
+{
+    if (a->weight + b->weight != best->weight) return a->weight + b->weight < best->weight;
+    if (a->cost + b->cost != best->cost) return a->cost + b->cost < best->cost;
+    return a->length + b->length < best->length;
+}
+
+struct meeting {
+    struct step sum;     /* weight, cost and length */
+    struct step ends[2]; /* at one node: from the start, and from the target */
+};
+
+static bool settle_next(struct side sides[2], uint32_t own, const struct step *path,
+                        struct meeting *m)
+{
+    struct side *side = &sides[own];
+    const struct search *s = &side->search;
+    struct gfollow edges = {.types = &s->types, .direction = s->direction, .node = path->node};
+    side->reach = *path;
+    if (!settle(s->c, &side->settled, path)) return false;
+    for (struct graph_hop hop; gfollow_next(s->c, &edges, &hop);) {
+        if (gidset_find(&side->settled, hop.node) != NULL) continue;
+        struct step next = step_along(s, path, hop);
+        const struct gid *met = gidset_find(&sides[!own].settled, hop.node);
+        const struct step *rest = met != NULL ? ((const struct step_list *)met->item)->step : NULL;
+        if (rest != NULL && is_better(&next, rest, &m->sum)) {
+            m->sum = (struct step){.weight = next.weight + rest->weight,
+                                   .cost = next.cost + rest->cost,
+                                   .length = next.length + rest->length};
+            m->ends[own] = next;
+            m->ends[!own] = *rest;
+        }
+        if (!offer(s, &side->queue, next)) return false;
+    }
+    return !s->c->failed;
+}
+
+static const struct step *join_ends(const struct search *s, const struct meeting *m,
+                                    struct gpool *pool)
+{
+    struct step *steps = garray_zeroed(s->c, pool, (size_t)m->ends[1].length + 1, sizeof *steps);
+    if (steps == NULL) return NULL;
+    *steps = m->ends[0];
+    for (const struct step *back = &m->ends[1]; back->previous != NULL;
+         back = back->previous, steps++)
+        steps[1] = step_along(s, steps,
+                              (struct graph_hop){.node = back->previous->node, .edge = back->edge});
+    return steps;
+}
+
+/* A path that is still unknown leaves what both sides have settled, so it is no better than their reaches together. */
+static const struct step *best_between(const struct search *s, struct gpool *pool)
+{
+    struct side sides[2];
+    struct meeting m = {.sum = {.weight = HUGE_VAL, .cost = HUGE_VAL, .length = UINT32_MAX}};
+    for (uint32_t i = 0; i < 2; i++) {
+        sides[i] = (struct side){.search = *s, .queue.pool = pool, .settled.pool = pool};
+        sides[i].search.length_max = INT64_MAX;
+        sides[i].search.cost_max = HUGE_VAL;
+    }
+    sides[1].search.direction = reversed(s->direction);
+    if (!settle_next(sides, 0, &s->start, &m) || !settle_next(sides, 1, &s->end, &m)) return NULL;
+    while (is_better(&sides[0].reach, &sides[1].reach, &m.sum)) {
+        uint32_t own = sides[1].queue.count < sides[0].queue.count;
+        struct gqueued next;
+        if (!gqueue_pop(s->c, &sides[own].queue, &next)) break;
+        const struct step *path = next.item;
+        if (gidset_find(&sides[own].settled, path->node) == NULL &&
+            !settle_next(sides, own, path, &m))
+            break;
+    }
+    return m.sum.length == UINT32_MAX || s->c->failed ? NULL : join_ends(s, &m, pool);
+}
+
 /* Copies the steps behind the prefix out of the pool of a search. */
 static const struct step *keep(struct gctx *c, const struct step *path, const struct step *prefix)
 {
@@ -261,7 +351,11 @@ static const struct step *keep(struct gctx *c, const struct step *path, const st
 static bool add_branch(const struct search *s, struct gqueue *branches, struct branch b)
 {
     struct gpool pool = {0};
-    b.best = best_of(s, b, &(struct gidset){.pool = &pool});
+    bool is_first = b.prefix->length == 0 && b.taken == NULL;
+    if (is_first) b.best = best_between(s, &pool);
+    if (!is_first ||
+        (b.best != NULL && (b.best->length > s->length_max || b.best->cost > s->cost_max)))
+        b.best = best_of(s, b, &(struct gidset){.pool = &pool});
     if (b.best != NULL) b.best = keep(s->c, b.best, b.prefix);
     gpool_free(s->c, &pool);
     struct branch *copy = b.best != NULL ? gctx_alloc(s->c, sizeof *copy) : NULL;
@@ -275,8 +369,7 @@ static bool add_branch(const struct search *s, struct gqueue *branches, struct b
 static bool measure_from_target(struct search *s)
 {
     struct search back = *s;
-    if (s->direction != GDIRECTION_BOTH)
-        back.direction = s->direction == GDIRECTION_OUT ? GDIRECTION_IN : GDIRECTION_OUT;
+    back.direction = reversed(s->direction);
     back.start.node = s->target;
     back.target = s->start.node;
     back.length_max = INT64_MAX;

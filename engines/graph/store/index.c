@@ -327,18 +327,56 @@ bool graph_drop_constraint(struct gctx *c, const struct graph_index *constraint)
 
 /* ---- seeking */
 
-static uint32_t find_range_index(const struct graph_txn *t, struct graph_index_key k)
+static uint32_t find_by_key(const struct graph_txn *t, enum graph_index_kind kind,
+                            struct graph_index_key k)
 {
-    return graph__find_index(t, &(struct graph_index){.kind = GRAPH_INDEX_RANGE,
-                                                      .edges = k.edges,
-                                                      .label = k.label,
-                                                      .key_count = 1,
-                                                      .keys = {k.key}});
+    return graph__find_index(
+        t, &(struct graph_index){
+               .kind = kind, .edges = k.edges, .label = k.label, .key_count = 1, .keys = {k.key}});
 }
 
 bool graph_has_index(const struct graph_txn *t, struct graph_index_key index)
 {
-    return find_range_index(t, index) != GRAPH_NONE;
+    return find_by_key(t, GRAPH_INDEX_RANGE, index) != GRAPH_NONE;
+}
+
+bool graph_has_unique(const struct graph_txn *t, struct graph_index_key index)
+{
+    return find_by_key(t, GRAPH_UNIQUE, index) != GRAPH_NONE;
+}
+
+/* The entries from one probe to another. */
+struct span {
+    const struct gtree *entries;
+    struct gctx scratch;
+    struct probe first, last;
+};
+
+static bool span_open(struct gctx *c, struct graph_index_key index, struct gvalue low,
+                      struct gvalue high, struct span *s)
+{
+    uint32_t id = find_by_key(c->txn, GRAPH_INDEX_RANGE, index);
+    if (id == GRAPH_NONE) id = find_by_key(c->txn, GRAPH_UNIQUE, index);
+    s->scratch = (struct gctx){.pool = NULL};
+    if (id == GRAPH_NONE)
+        return gctx_fail(c, "SemanticError: the statement dropped an index that it reads");
+    s->entries = entries_at(c->txn, id);
+    s->first = s->last =
+        (struct probe){.txn = c->txn, .index = index_at(c->txn, id), .scratch = &s->scratch};
+    aim_at_value(&s->first, low, 0);
+    aim_at_value(&s->last, high, UINT32_MAX);
+    /* An open end reaches as far as the type of the other. */
+    if (low.type == GV_NULL)
+        s->first.tree = (struct gtree_probe){.key = s->last.tree.key & ~PREFIX_MASK};
+    if (high.type == GV_NULL)
+        s->last.tree = (struct gtree_probe){
+            .key = low.type == GV_NULL ? GTREE_KEY_MAX : s->first.tree.key | PREFIX_MASK,
+            .id = UINT32_MAX};
+    if (s->first.index->kind == GRAPH_UNIQUE) {
+        s->first.tree = (struct gtree_probe){.key = gv_hash(NULL, low) & GTREE_KEY_MAX};
+        s->last.tree = (struct gtree_probe){.key = s->first.tree.key, .id = UINT32_MAX};
+    }
+    return gctx_work(c, 20);
 }
 
 /* The ids from `at` up to the probe. */
@@ -367,24 +405,59 @@ static bool gather(struct gctx *c, struct gtree_cursor *at, const struct gtree_p
 bool graph_index_seek(struct gctx *c, struct graph_index_key index, struct gvalue low,
                       struct gvalue high, const uint32_t **ids_out, uint32_t *count_out)
 {
-    uint32_t id = find_range_index(c->txn, index);
-    if (id == GRAPH_NONE)
-        return gctx_fail(c, "SemanticError: the statement dropped an index that it reads");
-    struct gctx scratch = {.pool = NULL};
-    struct probe first = {.txn = c->txn, .index = index_at(c->txn, id), .scratch = &scratch},
-                 last = first;
+    struct span s;
     struct gtree_cursor at;
-    aim_at_value(&first, low, 0);
-    aim_at_value(&last, high, 0);
-    /* An open end reaches as far as the type of the other. */
-    if (low.type == GV_NULL) first.tree = (struct gtree_probe){.key = last.tree.key & ~PREFIX_MASK};
-    if (high.type == GV_NULL)
-        last.tree = (struct gtree_probe){.key = low.type == GV_NULL ? GTREE_KEY_MAX
-                                                                    : first.tree.key | PREFIX_MASK};
-    gtree_seek(entries_at(c->txn, id), &first.tree, &at);
-    bool ok = gctx_work(c, 20) && gather(c, &at, &last.tree, ids_out, count_out);
-    gctx_free(&scratch);
+    if (!span_open(c, index, low, high, &s)) return false;
+    gtree_seek(s.entries, &s.first.tree, &at);
+    bool ok = gather(c, &at, &s.last.tree, ids_out, count_out);
+    gctx_free(&s.scratch);
     return ok;
+}
+
+static bool walk_span(struct gctx *c, const struct span *s, struct graph_walk *w)
+{
+    const struct gtree_probe *end = w->descending ? &s->first.tree : &s->last.tree;
+    struct gtree_cursor at;
+    gtree_seek(s->entries, w->descending ? &s->last.tree : &s->first.tree, &at);
+    for (const struct gtree_entry *e;
+         (e = (w->descending ? gtree_previous : gtree_next)(&at, end->key)) != NULL;) {
+        int order = e->key == end->key && end->tie != NULL ? end->tie(end, e->id) : 0;
+        if (w->descending ? order > 0 : order < 0) break;
+        if (!gctx_work(c, 4) || !w->visit(w, e->id)) return false;
+    }
+    return true;
+}
+
+bool graph_index_walk(struct gctx *c, struct graph_walk *w)
+{
+    /* The tree has the types by their numbers; gv_order() has them so. Integers count as floats. */
+    static const uint8_t types[] = {
+        GV_MAP,  GV_LIST,       GV_VECTOR,   GV_POINT,  GV_DATETIME, GV_LOCAL_DATETIME, GV_DATE,
+        GV_TIME, GV_LOCAL_TIME, GV_DURATION, GV_STRING, GV_BOOL,     GV_FLOAT};
+    bool all = w->low.type == GV_NULL && w->high.type == GV_NULL;
+    struct span s;
+    bool ok = span_open(c, w->index, w->low, w->high, &s) && (all || walk_span(c, &s, w));
+    for (size_t i = 0; ok && all && i < COUNT_OF(types); i++) {
+        s.first.tree.key = (uint64_t)types[w->descending ? COUNT_OF(types) - 1 - i : i]
+                           << PREFIX_BITS;
+        s.last.tree.key = s.first.tree.key | PREFIX_MASK;
+        ok = walk_span(c, &s, w);
+    }
+    gctx_free(&s.scratch);
+    return ok;
+}
+
+uint64_t graph_index_count(struct gctx *c, struct graph_index_key index)
+{
+    struct span s;
+    struct gtree_cursor at;
+    uint64_t count = 0;
+    if (!span_open(c, index, gv_null(), gv_null(), &s)) return 0;
+    gtree_seek(s.entries, NULL, &at);
+    do
+        count += at.at != NULL ? (uint64_t)(at.end - at.at) : 0;
+    while (gctx_work(c, 4) && gtree_next_leaf(&at));
+    return count;
 }
 
 bool graph__check_index(const struct graph_txn *t, uint32_t id)

@@ -61,10 +61,24 @@ struct graph_index_key {
     uint32_t label, key;
 };
 bool graph_has_index(const struct graph_txn *t, struct graph_index_key index);
+/* A UNIQUE constraint on this key alone. It serves as an index for v = x. */
+bool graph_has_unique(const struct graph_txn *t, struct graph_index_key index);
 /* Ids, in gctx_alloc(), each once, of existing entities with the label: at least all whose value v has low <= v <= high.
  * A null end is open; for v = x both ends are x, of any type. The caller tests its predicate again. */
 bool graph_index_seek(struct gctx *c, struct graph_index_key index, struct gvalue low,
                       struct gvalue high, const uint32_t **ids_out, uint32_t *count_out);
+
+/* The same entities one by one, in the order of their values; with both ends open, all that have one. `visit` must not write. When
+ * it returns false, so does the walk. */
+struct graph_walk {
+    struct graph_index_key index;
+    struct gvalue low, high;
+    bool descending;
+    bool (*visit)(struct graph_walk *w, uint32_t id);
+};
+bool graph_index_walk(struct gctx *c, struct graph_walk *w);
+/* How many entities have a value there. It costs about a fiftieth of a walk. */
+uint64_t graph_index_count(struct gctx *c, struct graph_index_key index);
 
 /* ---- writing, to entities that exist. The store copies values, refuses those that cannot be stored, counts the
  * statistics of the reply, and checks constraints at commit. */

@@ -184,6 +184,7 @@ static void descend(struct gtree_cursor *c, const struct gtree *b, const struct 
     for (;;) {
         uint32_t at = p != NULL ? place_of(b, p) : 0;
         if (!b->head.inner) {
+            c->begin = entry_at(b, 0);
             c->at = entry_at(b, at);
             c->end = entry_at(b, b->head.count);
             return;
@@ -197,9 +198,20 @@ static void descend(struct gtree_cursor *c, const struct gtree *b, const struct 
 
 void gtree_seek(const struct gtree *root, const struct gtree_probe *probe, struct gtree_cursor *out)
 {
-    out->at = out->end = NULL;
+    out->begin = out->at = out->end = NULL;
     out->depth = 0;
     if (root != NULL) descend(out, root, probe);
+}
+
+bool gtree_previous_leaf(struct gtree_cursor *c)
+{
+    static const struct gtree_probe last = {.key = UINT64_MAX, .id = UINT32_MAX};
+    for (; c->depth > 0; c->depth--) {
+        if (c->index[c->depth - 1] == 0) continue;
+        descend(c, child_at(c->path[c->depth - 1], --c->index[c->depth - 1]), &last);
+        return true;
+    }
+    return false;
 }
 
 bool gtree_next_leaf(struct gtree_cursor *c)

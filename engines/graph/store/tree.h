@@ -27,8 +27,8 @@ void gtree_retire(struct gheap *h, struct gtree *root);
 /* Frees blocks in place while *budget lasts. True: all are gone. */
 bool gtree_free_slice(struct gtree **root, int64_t *budget);
 
-struct gtree_cursor { /* valid until its transaction changes the tree */
-    const struct gtree_entry *at, *end;
+struct gtree_cursor {                           /* valid until its transaction changes the tree */
+    const struct gtree_entry *begin, *at, *end; /* of a leaf */
     uint32_t depth, index[GTREE_HEIGHT_MAX];
     const struct gtree *path[GTREE_HEIGHT_MAX];
 };
@@ -41,6 +41,14 @@ static inline const struct gtree_entry *gtree_next(struct gtree_cursor *c, uint6
 {
     if (c->at == c->end && !gtree_next_leaf(c)) return NULL;
     return c->at->key <= last_key ? c->at++ : NULL;
+}
+
+bool gtree_previous_leaf(struct gtree_cursor *c);
+/* The entry before the cursor. NULL: there is none with a key from first_key on. */
+static inline const struct gtree_entry *gtree_previous(struct gtree_cursor *c, uint64_t first_key)
+{
+    if (c->at == c->begin && !gtree_previous_leaf(c)) return NULL;
+    return c->at[-1].key >= first_key ? --c->at : NULL;
 }
 
 #endif

@@ -1,0 +1,81 @@
+"""Ways that spare a scan: each gives what the plain way gives, and touches few rows."""
+import random
+import re
+
+import pytest
+
+COUNT = 1500
+
+
+@pytest.fixture(name="people")
+def fixture_people(g):
+    r = random.Random(1)
+    others = [None, "a", "ab", True, 2.5, [1]]
+    rows = [{"id": i, "born": r.randrange(400), "mail": f"m{i}", "mixed": r.choice(others) if i % 3 else r.randrange(50)} for i in range(COUNT)]
+    for key in ("id", "born", "mail", "mixed"):
+        g.rows(f"CREATE INDEX FOR (p:P) ON (p.{key})")
+    g.rows("CREATE INDEX FOR ()-[f:F]-() ON (f.at)")
+    g.rows("UNWIND $rows AS row CREATE (p:P) SET p = row", rows=rows)
+    g.rows("MATCH (h:P {id: 0}), (p:P) WHERE p.id > 0 CREATE (p)-[:F {at: p.born}]->(h)")
+    return g
+
+
+def most_rows(g, query):
+    lines = g.client.call("GRAPH.PROFILE", g.key, query)
+    return max(int(re.search(rb"Records produced: (\d+)", line)[1]) for line in lines)
+
+
+@pytest.mark.parametrize("query", [
+    "MATCH (p:P) WHERE p.born > 7 RETURN p.born ORDER BY p.born DESC LIMIT 10",
+    "MATCH (p:P) WHERE p.born >= 7 AND p.born < 300 RETURN p.born AS b, p.id ORDER BY b DESC, p.id SKIP 5 LIMIT 10",
+    "MATCH (p:P) RETURN p.born, p.mail ORDER BY p.born, p.mail DESC LIMIT 10",
+    "MATCH (p:P) WITH p AS q ORDER BY q.mail DESC LIMIT 3 RETURN q.id",
+    "MATCH (p:P) WHERE p.mail < 'm5' AND p.id % 2 = 0 RETURN p.mail ORDER BY p.mail DESC LIMIT 7",
+    "MATCH (p:P)-[f:F]->() WHERE f.at > 100 RETURN f.at ORDER BY f.at LIMIT 5",
+    "MATCH (p:P) WHERE p.id = 5 OR p.mail = 'm77' OR (p.born = 3 AND p.id > 9) OR id(p) = 5 RETURN p.id ORDER BY p.id",
+    "MATCH (p:P) WHERE p.id IN [1, 2] OR p.mail STARTS WITH 'm140' OR p.id > 1490 RETURN p.id ORDER BY p.id",
+    "MATCH (p) WHERE id(p) >= 500.5 AND id(p) < 510 RETURN p.id ORDER BY p.id",
+    "MATCH (p:P) WHERE 1490 < id(p) RETURN p.id ORDER BY p.id",
+    "MATCH ()-[f:F]->() WHERE id(f) <= 3 RETURN id(f) ORDER BY id(f)",
+    "MATCH (:P {id: 0})<-[f:F]-(:P {id: 777}) RETURN count(f)",
+    "MATCH (h:P {id: 0})-[f]-(p) WHERE id(p) = 9 RETURN p.id, f.at",
+])
+def test_few_rows_are_touched(people, query):
+    rows = people.rows(query)
+    assert rows and rows == people.rows(query, "--no-optimizer", "--no-indexes")
+    assert most_rows(people, query) < 60
+
+
+def test_an_order_over_mixed_and_missing_values(people):
+    for order in ("ASC", "DESC"):
+        for skip in range(0, COUNT + 100, 97):
+            query = f"MATCH (p:P) RETURN p.mixed, p.id ORDER BY p.mixed {order}, p.id SKIP {skip} LIMIT 9"
+            assert people.rows(query) == people.rows(query, "--no-optimizer"), query
+
+
+@pytest.mark.parametrize("extra", ["", ", null"])
+def test_long_lists(people, extra):
+    items = ", ".join(map(str, range(20))) + ", 30.0, 'ab', [1], true" + extra
+    for query in [f"MATCH (p:P) RETURN p.mixed IN [{items}] ORDER BY p.id",
+                  f"UNWIND [0, 25] AS n WITH [i IN range(n, n + 20)] + [{items}][20..] AS some MATCH (p:P) WHERE NOT p.mixed IN some RETURN some[0], count(p)",
+                  f"MATCH (p:P) RETURN p.born IN [p.id, {items}] ORDER BY p.id"]:
+        assert people.rows(query) == people.rows(query, "--no-optimizer"), query
+
+
+def test_a_unique_constraint_is_an_index_for_equality(g):
+    g.rows("CREATE (:U {k: -1})")
+    g.client.call("GRAPH.CONSTRAINT", "CREATE", g.key, "UNIQUE", "NODE", "U", "PROPERTIES", 1, "k")
+    g.rows("UNWIND range(0, 999) AS i MERGE (:U {k: i % 500})")
+    assert g.rows("MATCH (u:U) RETURN count(u)") == [[501]]
+    assert g.rows("MATCH (u:U) WHERE u.k IN [7.0, 8, 'x'] RETURN u.k ORDER BY u.k") == [[7], [8]]
+    assert most_rows(g, "MATCH (u:U {k: 7}) RETURN u") == 1
+    assert g.rows("MATCH (u:U) WHERE u.k > 497 RETURN count(u)") == [[2]]
+
+
+def test_shortest_cycles_and_huge_averages(g):
+    g.rows("CREATE (a {v: 1})-[:R]->(b {v: 2})-[:R]->(c {v: 3})-[:R]->(a), (b)-[:R]->({v: 4})-[:R]->(a), (c)-[:R]->({v: 5})-[:R]->(a)")
+    cycles = "MATCH (a {v: 1}) MATCH p = allShortestPaths((a)-[*]%s(a)) RETURN [n IN nodes(p) | n.v] AS v ORDER BY v"
+    assert g.rows(cycles % "->") == [[[1, 2, 3, 1]], [[1, 2, 4, 1]]]
+    assert len(g.rows(cycles % "-")) == 6
+    assert g.rows("UNWIND [1.5e308, 1.7e308] AS x RETURN avg(x)") == [[pytest.approx(1.6e308)]]
+    assert g.rows("CALL db.idx.fulltext.queryNodes('None', 'kiwi') YIELD node RETURN node") == []
