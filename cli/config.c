@@ -88,42 +88,70 @@ static enum cli_exit show(struct config_args *c, struct members *members, bool o
     return code;
 }
 
-/* All pairs or none, as CONFIG SET does. Returns the name of a setting that the node does not know, or NULL. */
-static const char *set_on(const struct config_args *c, struct member *m)
+/* The values of the settings that are about to change. Returns the name of one that the node does not know, or NULL. */
+static const char *read_before(const struct config_args *c, struct member *m, struct bytes *before)
 {
-    const char *command[WORDS_MAX + 2] = {"CONFIG", "SET"};
-    struct bytes before[WORDS_MAX];
-    memcpy(command + 2, c->words + 1, (c->count - 1) * sizeof *command);
     for (size_t i = 1; i < c->count; i += 2) {
         const struct resp_value *value =
             fields_get(PEER_CALL(m->peer, "CONFIG", "GET", c->words[i]), c->words[i]);
         if (value->null) return m->peer->failure == CLI_OK ? c->words[i] : NULL;
         before[i] = value->text;
     }
-    if (!c->dry_run) peer_expect(m->peer, peer_try(m->peer, command));
+    return NULL;
+}
+
+/* All pairs or none. `scope` is CLUSTER, LOCAL or NULL. False: the node takes no such scope for them, because it is
+ * older, or by their nature. */
+static bool send_pairs(const struct config_args *c, struct peer *node, const char *scope)
+{
+    const char *command[WORDS_MAX + 3] = {"CONFIG", "SET"};
+    memcpy(command + 2, c->words + 1, (c->count - 1) * sizeof *command);
+    command[c->count + 1] = scope;
+    const struct resp_value *reply = peer_try(node, command);
+    struct bytes error = reply->type == RESP_ERROR ? reply->text : BYTES_LIT("");
+    if (scope != NULL && fields_skip(&error, "ERR ")) return false;
+    (void)peer_expect(node, reply);
+    return true;
+}
+
+static void set_on(const struct config_args *c, struct member *m, const struct bytes *before,
+                   bool is_set)
+{
+    if (!is_set && (c->all || !send_pairs(c, m->peer, "LOCAL"))) (void)send_pairs(c, m->peer, NULL);
     for (size_t i = 1; i < c->count && m->peer->failure == CLI_OK; i += 2) {
         struct bytes name = bytes_of(c->words[i]);
         OUTPUT_ROW(AS_TEXT(name), shown(c, name, before[i]),
                    shown(c, name, bytes_of(c->words[i + 1])), AS_WORDS(m->address, STYLE_PLAIN));
     }
     if (!c->dry_run && c->rewrite) PEER_CALL(m->peer, "CONFIG", "REWRITE");
-    return NULL;
 }
 
 static enum cli_exit set(struct config_args *c, struct members *members)
 {
-    const char *unknown = NULL;
+    struct bytes *before = arena_alloc(&c->node.arena, members->count * c->count * sizeof *before);
+    EACH_MEMBER (m, members) {
+        const char *unknown = read_before(c, m, before + (size_t)(m - members->all) * c->count);
+        if (m->peer->failure != CLI_OK) return peer_check(m->peer);
+        if (unknown != NULL)
+            return cli_fail(CLI_NOT_FOUND, "`moonctl config get` lists them.",
+                            "config: no setting \"%s\"", unknown);
+    }
+    /* In the cluster's log it also holds for nodes that restart or join. */
+    bool for_cluster = c->all && members->cluster;
+    bool is_set = c->dry_run || (for_cluster && send_pairs(c, &c->node, "CLUSTER"));
+    if (c->node.failure != CLI_OK) return peer_check(&c->node);
     output_begin("config.set");
     output_table(c->dry_run ? "planned" : "changed", "name before after node");
     EACH_MEMBER (m, members) {
-        if ((unknown = set_on(c, m)) != NULL || m->peer->failure != CLI_OK) break;
+        set_on(c, m, before + (size_t)(m - members->all) * c->count, is_set);
+        if (m->peer->failure != CLI_OK) break;
     }
     output_end();
-    if (unknown != NULL)
-        return cli_fail(CLI_NOT_FOUND, "`moonctl config get` lists them.",
-                        "config: no setting \"%s\"", unknown);
+    enum cli_exit code = check_all(members);
     if (c->dry_run) fputs("Dry run: nothing was changed.\n", stderr);
-    return check_all(members);
+    if (code == CLI_OK && for_cluster && !is_set)
+        fputs("Set on each node by itself: nodes that join later do not get it.\n", stderr);
+    return code;
 }
 
 static enum cli_exit run(struct config_args *c, enum action action)
@@ -149,7 +177,10 @@ enum cli_exit cli_config(int argc, char **argv)
 {
     struct config_args c = {.node = PEER("config")};
     const struct args_option options[] = {
-        {.name = "all", .kind = ARGS_FLAG, .target = &c.all, .help = "on all nodes of the cluster"},
+        {.name = "all",
+         .kind = ARGS_FLAG,
+         .target = &c.all,
+         .help = "on all nodes of the cluster; set: also on later ones"},
         {.name = "rewrite",
          .kind = ARGS_FLAG,
          .target = &c.rewrite,

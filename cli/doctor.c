@@ -107,6 +107,37 @@ static void check_access(struct peer *node, const struct resp_value *s)
                       "clients may crash the node or choose its files");
 }
 
+static void check_cluster(struct bytes info, const struct resp_value *s)
+{
+    struct bytes admission = fields_text(info, "cluster_admission");
+    bool has_own_bind = fields_get(s, "cluster-bus-bind")->text.len > 0;
+    bool is_exposed = binds_beyond_loopback(s, has_own_bind ? "cluster-bus-bind" : "bind");
+    bool is_open = bytes_is(admission, "anybody"),
+         is_old = fields_number(info, "cluster_feature_level") == 1;
+    if (admission.len == 0) return; /* no cluster, or an older program */
+    if (is_open)
+        doctor_report("joining", is_exposed ? VERDICT_PROBLEM : VERDICT_OK,
+                      is_old ? "A node that joins can read all data: set masterauth on all nodes, "
+                               "or finish the upgrade."
+                             : "A node that joins can read all data: give every user who may run "
+                               "CLUSTER MEET a password.",
+                      "any node %s can join the cluster",
+                      is_exposed ? "that reaches the bus port" : "on this machine");
+    else
+        doctor_report("joining", VERDICT_OK, "", "a node needs a %.*s to join the cluster",
+                      BYTES_ARG(admission));
+    if (is_old)
+        doctor_report("upgrade", VERDICT_WARNING,
+                      "When all nodes run this program: moonctl cluster upgrade finish",
+                      "users, functions and settings are still kept by each node alone");
+    if (fields_number(info, "cluster_definitions_aside") > 0)
+        doctor_report(
+            "definitions", VERDICT_WARNING,
+            "CLUSTER DEFINITIONS ASIDE shows them, and CLUSTER DEFINITIONS DISCARD removes them.",
+            "%.0f differed from the cluster's and were set aside",
+            fields_number(info, "cluster_definitions_aside"));
+}
+
 static void check_settings(const struct resp_value *settings, struct bytes info)
 {
     bool unlimited = is(settings, "maxmemory", "0");
@@ -171,6 +202,7 @@ static enum cli_exit examine(struct peer *node, bool strict)
     }
     check_node(info);
     check_access(node, settings);
+    check_cluster(info, settings);
     check_settings(settings, info);
     doctor_check_host(info, cli_keep(fields_get(settings, "dir")->text));
     output_end();

@@ -634,9 +634,10 @@ void bus_set_lazy_pings(struct bus *b, bool lazy)
     b->lazy_pings = lazy;
 }
 
-void bus_set_secret(struct bus *b, struct bus_secret secret)
+void bus_set_keys(struct bus *b, const struct bus_keys *keys)
 {
-    b->self.secret = secret;
+    assert(keys->count >= 1 && keys->count <= BUS_KEYS_MAX);
+    b->self.keys = *keys;
 }
 
 void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
@@ -714,7 +715,7 @@ static enum rc set_opts(struct bus *b, const struct bus_opts *opts, char *why_ou
                                 .node = opts->node,
                                 .incarnation = opts->incarnation,
                                 .meta_version = opts->meta_version,
-                                .secret = opts->secret,
+                                .keys = {.count = 1, .at = {opts->secret}},
                                 .version_min = BUS_VERSION_MIN,
                                 .version_max = BUS_VERSION_MAX};
     set_default(&b->opts.hello_ms, 3000);

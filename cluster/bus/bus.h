@@ -71,6 +71,14 @@ struct bus_secret {
     uint8_t key[32];
 };
 struct bus_secret bus_secret_of(struct bytes password); /* empty: none */
+/* Two nodes get a link if they have one of these in common. One that is not set stands for "no proof is needed".
+ * A hello offers the first BUS_PROOFS_MAX, and to a program of version 1 the first alone. */
+#define BUS_KEYS_MAX 64u
+#define BUS_PROOFS_MAX 12u
+struct bus_keys {
+    uint32_t count; /* at least 1 */
+    struct bus_secret at[BUS_KEYS_MAX];
+};
 
 struct bus_opts {
     struct io *io;
@@ -145,7 +153,8 @@ void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id 
                   uint64_t incarnation);
 /* For links that begin from now on. The former context may be freed when this returns. */
 void bus_set_tls(struct bus *b, struct tls_context *tls);
-void bus_set_secret(struct bus *b, struct bus_secret secret); /* for links that begin from now on */
+void bus_set_keys(struct bus *b,
+                  const struct bus_keys *keys); /* likewise; they replace opts.secret */
 
 /* ---- numbers */
 

@@ -7,7 +7,8 @@
  *      (or HELLO_REJECT, and the end)
  *
  * A hello that was recorded on another connection answers another nonce: that is how a replay is known,
- * in both directions. With a secret, an answer is an HMAC of the nonce.
+ * in both directions. With a secret, an answer is an HMAC of the nonce. A hello answers under several
+ * keys, and HELLO_OK under the first of them that the acceptor has too.
  * Without TLS neither is a proof against somebody who sits between the two; that is why
  * plain text stays on the loopback interface unless it is asked for. */
 #include "cluster/bus/hello.h"
@@ -18,7 +19,7 @@
 #include "shard/base/assert.h"
 #include "shard/rt/cipher.h"
 
-#define OR_PASSWORD ", or its password (masterauth, else requirepass) differs"
+#define OR_PASSWORD ", or its password or cluster secret differs"
 
 /* ---- answers to nonces */
 
@@ -30,24 +31,53 @@ struct bus_secret bus_secret_of(struct bytes password)
 }
 
 /* Type and sender are part of it, so that nobody can hand a node its own answer. */
-static struct bus_nonce answer_to(const struct bus_self *self, struct bus_nonce nonce, uint8_t type,
-                                  struct topo_id sender)
+static struct bus_nonce answer_to(const struct bus_secret *secret, struct bus_nonce nonce,
+                                  uint8_t type, struct topo_id sender)
 {
-    if (!self->secret.is_set) return nonce;
+    if (!secret->is_set) return nonce;
     uint8_t text[1 + sizeof nonce + sizeof sender] = {type}, mac[CIPHER_HMAC_BYTES];
     memcpy(text + 1, &nonce, sizeof nonce);
     memcpy(text + 1 + sizeof nonce, &sender, sizeof sender);
-    cipher_hmac(bytes_view(self->secret.key, sizeof self->secret.key),
-                bytes_view(text, sizeof text), mac);
+    cipher_hmac(bytes_view(secret->key, sizeof secret->key), bytes_view(text, sizeof text), mac);
     memcpy(&nonce, mac, sizeof nonce);
     return nonce;
 }
 
-/* A nonce is good for one try, so the time that this takes tells nothing. */
-static bool is_answer(const struct bus_talk *t, struct bus_nonce answer, uint8_t type)
+struct answers {
+    struct bus_nonce at[BUS_PROOFS_MAX];
+    uint32_t count;
+};
+
+/* Our first key under which one of them is right, or NULL. A nonce is good for one try, so the time that this takes
+ * tells nothing. */
+static const struct bus_secret *key_of(const struct bus_talk *t, const struct answers *a,
+                                       uint8_t type)
 {
-    struct bus_nonce right = answer_to(t->self, t->nonce, type, t->node.id);
-    return memcmp(&answer, &right, sizeof right) == 0;
+    const struct bus_keys *keys = &t->self->keys;
+    for (uint32_t k = 0; k == 0 || k < keys->count; k++) {
+        struct bus_nonce right = answer_to(&keys->at[k], t->nonce, type, t->node.id);
+        for (uint32_t i = 0; i < a->count; i++)
+            if (memcmp(&a->at[i], &right, sizeof right) == 0) return &keys->at[k];
+    }
+    return NULL;
+}
+
+static struct answers own_answers(const struct bus_self *self, const struct bus_challenge *c)
+{
+    struct answers a = {.count = 0};
+    uint32_t most = c->version_max >= 2 && self->version_max >= 2 ? BUS_PROOFS_MAX : 1;
+    for (; a.count == 0 || (a.count < self->keys.count && a.count < most); a.count++)
+        a.at[a.count] = answer_to(&self->keys.at[a.count], c->nonce, BUS_HELLO, self->node);
+    return a;
+}
+
+static bool take_answers(struct answers *a, const struct bus_hello *h)
+{
+    if (h->proofs.len % sizeof *a->at != 0 || h->proofs.len >= sizeof a->at) return false;
+    a->at[0] = h->answer;
+    a->count = 1 + (uint32_t)(h->proofs.len / sizeof *a->at);
+    if (h->proofs.len > 0) memcpy(a->at + 1, h->proofs.data, h->proofs.len);
+    return true;
 }
 
 /* ---- messages out */
@@ -277,7 +307,9 @@ static bool on_challenge(struct feed *f, struct bytes body)
                        c.version_min, c.version_max, self->version_min, self->version_max);
         return refuse(f, BUS_REFUSED_VERSION, t->why);
     }
-    const struct bus_hello hello = {.answer = answer_to(self, c.nonce, BUS_HELLO, self->node),
+    const struct answers a = own_answers(self, &c);
+    const struct bus_hello hello = {.answer = a.at[0],
+                                    .proofs = bytes_view(a.at + 1, (a.count - 1) * sizeof *a.at),
                                     .nonce = t->nonce,
                                     .version_min = self->version_min,
                                     .version_max = self->version_max,
@@ -297,9 +329,6 @@ static bool judge_hello(struct feed *f, const struct bus_hello *h)
 {
     struct bus_talk *t = f->t;
     const struct bus_self *self = t->self;
-    if (!is_answer(t, h->answer, BUS_HELLO))
-        return reject(f, BUS_REFUSED_REPLAY,
-                      "its hello answers the challenge of another connection" OR_PASSWORD);
     t->node.version = version_of_both(self, h->version_min, h->version_max);
     if (t->node.version == 0) {
         (void)snprintf(t->why, sizeof t->why, "it speaks versions %u to %u, we %u to %u",
@@ -318,6 +347,7 @@ static bool on_hello(struct feed *f, struct bytes body)
     const struct bus_self *self = t->self;
     struct wire_pool pool;
     struct bus_hello h;
+    struct answers answers;
     const char *why = NULL;
     wire_pool_init(&pool); /* h.address lies in it */
     bool good =
@@ -327,12 +357,16 @@ static bool on_hello(struct feed *f, struct bytes body)
                                     .cluster = h.cluster,
                                     .incarnation = h.incarnation,
                                     .meta_version = h.meta_version};
-        good = take_address(&t->node, h.address);
+        good = take_address(&t->node, h.address) && take_answers(&answers, &h);
     }
     wire_pool_free(&pool);
     if (!good) return unreadable(f);
+    const struct bus_secret *key = key_of(t, &answers, BUS_HELLO);
+    if (key == NULL)
+        return reject(f, BUS_REFUSED_REPLAY,
+                      "its hello answers the challenge of another connection" OR_PASSWORD);
     if (!judge_hello(f, &h)) return false;
-    const struct bus_hello_ok ok = {.answer = answer_to(self, h.nonce, BUS_HELLO_OK, self->node),
+    const struct bus_hello_ok ok = {.answer = answer_to(key, h.nonce, BUS_HELLO_OK, self->node),
                                     .version = t->node.version,
                                     .cluster = self->cluster,
                                     .node = self->node,
@@ -364,7 +398,7 @@ static bool on_hello_ok(struct feed *f, struct bytes body)
     }
     wire_pool_free(&pool);
     if (!good) return unreadable(f);
-    if (!is_answer(t, ok.answer, BUS_HELLO_OK))
+    if (key_of(t, &(struct answers){.at = {ok.answer}, .count = 1}, BUS_HELLO_OK) == NULL)
         return refuse(f, BUS_REFUSED_REPLAY,
                       "its answer is to the hello of another connection" OR_PASSWORD);
     if (ok.version < t->self->version_min || ok.version > t->self->version_max)

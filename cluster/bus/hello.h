@@ -6,7 +6,7 @@
 #include "cluster/bus/frame.h"
 
 #define BUS_VERSION_MIN 1u /* that this program speaks */
-#define BUS_VERSION_MAX 1u
+#define BUS_VERSION_MAX 2u /* 2: a hello has further proofs */
 #define BUS_NONCE_BYTES 16u
 #define BUS_KIND_CONTROL 0u
 
@@ -45,6 +45,7 @@ struct bus_hello {
     uint64_t incarnation, meta_version;
     struct bytes address;
     bool meet;
+    struct bytes proofs;
 };
 struct bus_hello_ok {
     struct bus_nonce answer;
@@ -68,8 +69,8 @@ struct bus_self {
     uint64_t incarnation, meta_version;
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint32_t version_min, version_max;
-    struct bus_secret secret;
-    bool takes_bulk; /* bulk.h */
+    struct bus_keys keys; /* count 0 is read as one that is not set */
+    bool takes_bulk;      /* bulk.h */
 };
 
 enum bus_phase {

@@ -23,7 +23,8 @@ TABLE(bus_hello, hello,
       U64(bus_hello, incarnation),
       U64(bus_hello, meta_version),
       BYTES(bus_hello, address),
-      BOOL(bus_hello, meet));
+      BOOL(bus_hello, meet),
+      BYTES(bus_hello, proofs));
 TABLE(bus_hello_ok, hello_ok,
       FIXED(bus_hello_ok, answer),
       U32(bus_hello_ok, version),

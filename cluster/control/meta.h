@@ -12,12 +12,14 @@ enum meta_message_type {
     META_PIECE = 5,
     META_ASK_OFFER = 6, /* empty */
     META_OFFER = 7,
-    META_INVITE = 8,     /* empty: join me */
-    META_JOIN = 9,       /* the body of an ABSORB entry */
-    META_WELCOME = 10,   /* empty: you are in my topology, pull it */
-    META_REFUSE = 11,    /* a text */
-    META_RETIRE = 12,    /* Name, to the leader: that node is about to be forgotten */
-    META_BROADCAST = 13, /* Piece */
+    META_INVITE = 8,       /* empty: join me */
+    META_JOIN = 9,         /* the body of an ABSORB entry */
+    META_WELCOME = 10,     /* empty: you are in my topology, pull it */
+    META_REFUSE = 11,      /* a text */
+    META_RETIRE = 12,      /* Name, to the leader: that node is about to be forgotten */
+    META_BROADCAST = 13,   /* Piece */
+    META_ASK_APPLIED = 40, /* node/catalog/log.c */
+    META_HAS_APPLIED = 41,
 };
 enum health_message_type {
     HEALTH_STATUS = 1,

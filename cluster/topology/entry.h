@@ -84,6 +84,7 @@ enum topo_catalog {
     TOPO_CATALOG_CDC = 4,
     /* From feature level 2 on: */
     TOPO_CATALOG_AGENT = 5,
+    TOPO_CATALOG_DEFINITION = 6, /* what node/catalog keeps; changed by DEFINE */
     TOPO_CATALOG_KINDS
 };
 /* The feature level that a kind of catalog entry came with. */
@@ -124,6 +125,7 @@ static inline uint32_t topo_catalog_level(uint32_t kind)
     X(45, FUNCTION_DELETE, topo_item_drop, 1)                                                      \
     X(46, CATALOG_PUT, topo_item_put, 1)                                                           \
     X(47, CATALOG_DROP, topo_item_drop, 1)                                                         \
+    X(48, DEFINE, topo_define, 2)                                                                  \
     X(50, RESERVE, topo_reserve_ids, 1)
 
 #define X(number, name, body, level) TOPO_##name = (number),
@@ -260,6 +262,15 @@ struct topo_item_drop {
     struct bytes name;
     bool expect;
     uint64_t expect_version;
+};
+struct topo_definition {
+    struct bytes name, value; /* no value: it is dropped, if it is there */
+};
+/* Changes several definitions at once, if no other DEFINE was applied since the proposer looked. */
+struct topo_define {
+    uint64_t expect_generation;          /* topology_generation() */
+    const struct topo_definition *items; /* by rising names */
+    uint32_t items_count;
 };
 struct topo_reserve_ids {
     uint32_t kind, count;

@@ -104,6 +104,24 @@ static bool refuse_full(struct change *c, const struct topo_item *put, const str
     return false;
 }
 
+/* Puts `item` in the place of `key`; NULL only removes what is there. The list has room. */
+static void replace(struct topology *t, const struct topo_item *key, struct topo_item *item)
+{
+    bool found = false;
+    uint32_t place = topology__item_place(t, key, &found);
+    if (found) {
+        t->items_bytes -= topology__item_bytes(t->items.at[place]);
+        topology__item_free(t->items.at[place]);
+        if (item != NULL)
+            t->items.at[place] = item;
+        else
+            topology__list_remove(&t->items, place);
+    } else if (item != NULL) {
+        topology__list_insert(&t->items, place, item);
+    }
+    if (item != NULL) t->items_bytes += topology__item_bytes(item);
+}
+
 static enum rc put(struct change *c, uint8_t section, const struct topo_item_put *b)
 {
     struct topology *t = c->t;
@@ -125,14 +143,7 @@ static enum rc put(struct change *c, uint8_t section, const struct topo_item_put
     if (!found && !topology__list_room(&t->items)) return RC_NOMEM;
     struct topo_item *item = topology__item_new(&like);
     if (item == NULL) return RC_NOMEM;
-    if (found) {
-        t->items_bytes -= topology__item_bytes(old);
-        topology__item_free(old);
-        t->items.at[place] = item;
-    } else {
-        topology__list_insert(&t->items, place, item);
-    }
-    t->items_bytes += topology__item_bytes(item);
+    replace(t, &like, item);
     t->section_version[section] = c->index;
     return RC_OK;
 }
@@ -151,9 +162,7 @@ static enum rc drop(struct change *c, uint8_t section, const struct topo_item_dr
                                 show(b->name).text);
     struct topo_item *item = t->items.at[place];
     if (refuse_version(c, &key, item->version, b->expect, b->expect_version)) return RC_OK;
-    topology__list_remove(&t->items, place);
-    t->items_bytes -= topology__item_bytes(item);
-    topology__item_free(item);
+    replace(t, &key, NULL);
     t->section_version[section] = c->index;
     return RC_OK;
 }
@@ -198,6 +207,83 @@ enum rc topology__apply_CATALOG_DROP(struct change *c, const void *body)
     return drop(c, TOPO_CATALOG, body);
 }
 
+/* ---- several definitions at once */
+
+/* Item i of a DEFINE; the one behind its last is the generation. */
+static struct topo_item defined(const struct change *c, const struct topo_define *b, uint32_t i)
+{
+    bool own = i < b->items_count;
+    return (struct topo_item){.section = TOPO_CATALOG,
+                              .kind = TOPO_CATALOG_DEFINITION,
+                              .name = own ? b->items[i].name : BYTES_LIT(TOPOLOGY_GENERATION),
+                              .value = own ? b->items[i].value : BYTES_LIT("1"),
+                              .version = c->index,
+                              .hlc = c->entry->hlc};
+}
+
+static const char *define_fault(const struct topo_define *b)
+{
+    struct bytes before = BYTES_LIT(TOPOLOGY_GENERATION);
+    for (uint32_t i = 0; i < b->items_count; before = b->items[i++].name) {
+        if (bytes_compare(before, b->items[i].name) >= 0) return "names do not rise";
+        if (b->items[i].name.len > TOPOLOGY_NAME_BYTES_MAX) return "a name has 1 to 1024 bytes";
+        if (b->items[i].value.len > TOPOLOGY_VALUE_BYTES_MAX) return "a definition over 512 KiB";
+    }
+    return NULL;
+}
+
+static bool refuse_growth(struct change *c, const struct topo_define *b)
+{
+    uint64_t count = c->t->items.count, bytes = c->t->items_bytes;
+    for (uint32_t i = 0; i <= b->items_count; i++) {
+        struct topo_item like = defined(c, b, i);
+        const struct topo_item *old = topology_item_find(c->t, TOPO_CATALOG, like.kind, like.name);
+        if (old != NULL) count--, bytes -= topology__item_bytes(old);
+        if (like.value.len > 0) count++, bytes += topology__item_bytes(&like);
+    }
+    if (count <= TOPOLOGY_ITEMS_MAX && bytes <= TOPOLOGY_ITEMS_BYTES_MAX) return false;
+    return refused(topology__refuse(c, "a cluster has at most %u definitions, of %u bytes in all",
+                                    TOPOLOGY_ITEMS_MAX, TOPOLOGY_ITEMS_BYTES_MAX));
+}
+
+static bool make_room(struct topology_list *l, uint32_t more)
+{
+    uint32_t count = l->count;
+    bool ok = true;
+    for (; ok && l->count < count + more; l->count += ok)
+        ok = topology__list_room(l);
+    l->count = count;
+    return ok;
+}
+
+enum rc topology__apply_DEFINE(struct change *c, const void *body)
+{
+    const struct topo_define *b = body;
+    const char *fault = define_fault(b);
+    if (fault != NULL) return topology__unreadable(c, "%s", fault);
+    if (b->expect_generation != topology_generation(c->t))
+        return topology__refuse(c, "the definitions have changed meanwhile");
+    if (refuse_growth(c, b)) return RC_OK;
+    uint32_t count = b->items_count + 1;
+    struct topo_item **made = mem_try_zalloc(MEM_CLUSTER, count * sizeof(struct topo_item *));
+    if (made == NULL) return RC_NOMEM;
+    bool ok = make_room(&c->t->items, count);
+    for (uint32_t i = 0; ok && i < count; i++) {
+        struct topo_item like = defined(c, b, i);
+        ok = like.value.len == 0 || (made[i] = topology__item_new(&like)) != NULL;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        struct topo_item key = defined(c, b, i);
+        if (ok)
+            replace(c->t, &key, made[i]);
+        else if (made[i] != NULL)
+            topology__item_free(made[i]);
+    }
+    mem_free(MEM_CLUSTER, made, count * sizeof(struct topo_item *));
+    if (ok) c->t->section_version[TOPO_CATALOG] = c->index;
+    return ok ? RC_OK : RC_NOMEM;
+}
+
 /* ---- numbers */
 
 enum rc topology__apply_RESERVE(struct change *c, const void *body)
@@ -235,6 +321,20 @@ const struct topo_item *topology_item_find(const struct topology *t, enum topo_s
     bool found = false;
     uint32_t place = topology__item_place(t, &key, &found);
     return found ? t->items.at[place] : NULL;
+}
+
+uint32_t topology_items_from(const struct topology *t, enum topo_section section, uint32_t kind)
+{
+    bool found = false;
+    return topology__item_place(t, &(struct topo_item){.section = (uint8_t)section, .kind = kind},
+                                &found);
+}
+
+uint64_t topology_generation(const struct topology *t)
+{
+    const struct topo_item *item = topology_item_find(t, TOPO_CATALOG, TOPO_CATALOG_DEFINITION,
+                                                      BYTES_LIT(TOPOLOGY_GENERATION));
+    return item != NULL ? item->version : 0;
 }
 
 uint64_t topology_section_version(const struct topology *t, enum topo_section section)

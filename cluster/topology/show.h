@@ -39,6 +39,9 @@ struct cluster_control {
     uint32_t raft_members;
     char raft_failure[160]; /* "": healthy */
     uint32_t groups_sync, groups_async, groups_down, migrations;
+    bool definitions_pending;
+    uint32_t definitions_aside;
+    const char *admission; /* NULL: not known yet */
 };
 
 struct cluster_view {

@@ -150,6 +150,11 @@ uint32_t topology_items(const struct topology *t);
 const struct topo_item *topology_item_at(const struct topology *t, uint32_t i);
 const struct topo_item *topology_item_find(const struct topology *t, enum topo_section section,
                                            uint32_t kind, struct bytes name);
+/* Where the items of that section and kind begin. */
+uint32_t topology_items_from(const struct topology *t, enum topo_section section, uint32_t kind);
+/* The index of the last DEFINE, or 0. It is kept as the version of a definition of this name. */
+#define TOPOLOGY_GENERATION "!"
+uint64_t topology_generation(const struct topology *t);
 /* The last entry that changed a section. */
 uint64_t topology_section_version(const struct topology *t, enum topo_section section);
 

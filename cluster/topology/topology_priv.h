@@ -107,6 +107,8 @@ TOPOLOGY_ENTRIES(X)
     X(topo_mig_abort)                                                                              \
     X(topo_item_put)                                                                               \
     X(topo_item_drop)                                                                              \
+    X(topo_definition)                                                                             \
+    X(topo_define)                                                                                 \
     X(topo_reserve_ids)                                                                            \
     X(topo_range)                                                                                  \
     X(topo_node_info)                                                                              \

@@ -138,6 +138,12 @@ TABLE(topo_item_drop, item_drop,
       BYTES(topo_item_drop, name),
       BOOL(topo_item_drop, expect),
       U64(topo_item_drop, expect_version));
+TABLE(topo_definition, definition,
+      BYTES(topo_definition, name),
+      BYTES(topo_definition, value));
+TABLE(topo_define, define,
+      U64(topo_define, expect_generation),
+      MANY(topo_define, items, topo_definition, TOPOLOGY_DEFINE_MAX));
 TABLE(topo_reserve_ids, reserve,
       U32(topo_reserve_ids, kind),
       U32(topo_reserve_ids, count));

@@ -16,6 +16,12 @@ enum {                       /* kinds of units; arguments */
        UNIT_CLEAR = 15,      /* none: all is gone, and numbers begin again */
 };
 
+/* The checks of arguments that the catalog of a cluster shares with the commands. They return NULL or the error. */
+struct args;
+const char *search_alter_fault(struct args *a); /* takes the words up to the first new field */
+const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);
+const char *search_words_fault(const struct bytes *words, uint32_t count);
+
 /* Logs and applies UNIT_DROP_SCOPE, in a command that runs on every shard. */
 void search_drop_scope(struct exec *x, struct bytes scope);
 

@@ -3,18 +3,22 @@
 #include "shard/base/scope.h"
 #include "shard/types/hash.h"
 
+const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t *ms_out)
+{
+    if (!num_parse_i64(ms, ms_out) || *ms_out < 0 || *ms_out > TEMPORAL_RETAIN_MS_MAX)
+        return "ERR the retention is a number of milliseconds, up to 100 years; 0 removes the rule";
+    if (*ms_out > 0 && prefix.len > 0 && prefix.data[prefix.len - 1] == '*')
+        return "ERR a prefix is no pattern: leave out the final *; \"\" means all keys";
+    return NULL;
+}
+
 static void run_retain(struct exec *x)
 {
     struct history *h = history_of(x->shard);
     struct rule r = {.prefix = x->argv[1], .db = x->key.db};
-    if (!exec_arg_range(
-            x, 2, 0, TEMPORAL_RETAIN_MS_MAX,
-            "ERR the retention is a number of milliseconds, up to 100 years; 0 removes the rule",
-            &r.retain_ms))
-        return;
-    if (r.retain_ms > 0 && r.prefix.len > 0 && r.prefix.data[r.prefix.len - 1] == '*') {
-        reply_error(x->reply,
-                    "ERR a prefix is no pattern: leave out the final *; \"\" means all keys");
+    const char *error = temporal_retain_fault(r.prefix, x->argv[2], &r.retain_ms);
+    if (error != NULL) {
+        reply_error(x->reply, error);
         return;
     }
     if (r.retain_ms > 0 && *rules_find(h, &r) == NULL &&

@@ -186,7 +186,7 @@ void workspace_put(struct exec *x, const struct workspace_definition *def,
                    enum workspace_state state)
 {
     struct engine_state *e = engine_state_of(x, &workspace_engine);
-    workspace__write(def, unit_of(state), log_unit, e->host);
+    workspace_write(def, unit_of(state), log_unit, e->host);
     define(e, def, state);
 }
 
@@ -228,7 +228,7 @@ static void restate(const struct engine_state *e, engine_put *put, void *to)
         if (ws->state != WORKSPACE_ACTIVE && !purging) continue;
         if (told++ == 0)
             put(to, &(struct engine_unit){.kind = WORKSPACE_UNIT_COUNT, .slot = ENGINE_SLOT_ALL});
-        workspace__write(&ws->def, unit_of(ws->state), put, to);
+        workspace_write(&ws->def, unit_of(ws->state), put, to);
     }
 }
 

@@ -38,8 +38,8 @@ static uint32_t quota_named(struct bytes word)
     return kind;
 }
 
-const char *workspace_parse_quota(struct bytes kind, struct bytes value,
-                                  struct workspace_definition *def)
+static const char *parse_quota(struct bytes kind, struct bytes value,
+                               struct workspace_definition *def)
 {
     uint32_t quota = quota_named(kind);
     uint64_t n;
@@ -49,6 +49,15 @@ const char *workspace_parse_quota(struct bytes kind, struct bytes value,
                "64mb";
     def->quota[quota] = (int64_t)n;
     return NULL;
+}
+
+const char *workspace_parse_quotas(const struct bytes *argv, uint32_t argc,
+                                   struct workspace_definition *def)
+{
+    const char *error = argc % 2 != 0 ? "ERR syntax error: use WS QUOTA id KEYS|BYTES|OPS n" : NULL;
+    for (uint32_t i = 0; error == NULL && i < argc; i += 2)
+        error = parse_quota(argv[i], argv[i + 1], def);
+    return error;
 }
 
 static const char *parse_option(struct bytes word, struct bytes value,
@@ -66,7 +75,7 @@ static const char *parse_option(struct bytes word, struct bytes value,
         if (!scope_from_id(value, &def->scope) || def->scope.len == 0)
             return WORKSPACE_BAD_ID ": ID takes an id that WS CREATE has returned";
     } else {
-        return quota_named(word) == QUOTAS ? USAGE : workspace_parse_quota(word, value, def);
+        return quota_named(word) == QUOTAS ? USAGE : parse_quota(word, value, def);
     }
     return NULL;
 }
@@ -99,8 +108,8 @@ const char *workspace_parse(const struct bytes *argv, uint32_t argc,
     return NULL;
 }
 
-void workspace__write(const struct workspace_definition *def, uint32_t kind, engine_put *put,
-                      void *to)
+void workspace_write(const struct workspace_definition *def, uint32_t kind, engine_put *put,
+                     void *to)
 {
     char id[SCOPE_ID_TEXT], numbers[QUOTAS][NUM_I64_TEXT_MAX];
     struct bytes args[WORKSPACE_UNIT_ARGS_MAX] = {bytes_view(def->name, def->name_len),

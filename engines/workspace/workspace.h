@@ -10,6 +10,7 @@
 
 #define WORKSPACE_NAME_MAX 64u
 #define WORKSPACE_TOKEN_MAX 1024u
+#define WORKSPACE_NOT_FOUND "ERR workspace not found: WS LIST shows those that exist"
 #define WORKSPACE_BAD_ID                                                                           \
     "ERR invalid workspace ID format: give the ID as WS CREATE or WS LIST shows it"
 
@@ -75,8 +76,12 @@ bool workspaces_sweep(const struct shard *s);
 /* ---- definition.c. Parsers return NULL or the error. */
 const char *workspace_parse(const struct bytes *argv, uint32_t argc,
                             struct workspace_definition *out);
-const char *workspace_parse_quota(struct bytes kind, struct bytes value,
-                                  struct workspace_definition *def);
+/* The pairs of WS QUOTA. */
+const char *workspace_parse_quotas(const struct bytes *argv, uint32_t argc,
+                                   struct workspace_definition *def);
+/* Says it as a unit of that kind, whose arguments are those of WS CREATE. */
+void workspace_write(const struct workspace_definition *def, uint32_t kind, engine_put *put,
+                     void *to);
 bool workspace_token_fits(const struct workspace_definition *def, struct bytes token);
 
 /* ---- usage.c */

@@ -15,10 +15,6 @@ struct engine_state {
 struct workspace *workspace__at(const struct engine_state *e, uint32_t i);
 struct workspace *workspace__get(struct engine_state *e, struct bytes scope); /* made if unknown */
 
-/* ---- definition.c */
-void workspace__write(const struct workspace_definition *def, uint32_t kind, engine_put *put,
-                      void *to);
-
 /* ---- usage.c */
 void workspace__count_all(struct engine_state *e);
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes);

@@ -58,6 +58,31 @@ const char *acl_why_not_any_more(enum acl_denied denied);
 
 void acl_reset_denials(void);
 
+/* Each worker, after users have changed: connections lose what their user has lost. One that `is_asker` still gets its
+ * reply before it is closed. */
+void acl_review(struct worker *w, bool (*is_asker)(const struct conn *c));
+
+/* ---- users as words, for the catalog of a cluster (share.c). Those with `why` return false if it has an error. */
+
+typedef void acl_told(void *ctx, const struct bytes *words, uint32_t count);
+void acl_each_user(acl_told *told, void *ctx);
+bool acl_each_user_in_file(acl_told *told, void *ctx, struct buf *why);
+/* As a start would find them, right after ACL SAVE or CONFIG REWRITE. */
+bool acl_each_user_as_saved(acl_told *told, void *ctx, struct buf *why);
+struct acl_edit {
+    const struct bytes *words, *rules; /* of a new user only the name; as in ACL SETUSER */
+    uint32_t count, rules_count;
+};
+bool acl_edit_user(const struct acl_edit *edit, acl_told *told, void *ctx, struct buf *why);
+bool acl_is_built_in(const struct bytes *words,
+                     uint32_t count); /* default, whom nobody has configured */
+/* These two while the others are paused. A user whose rules cannot be read is put there as off. */
+bool acl_put_user(const struct bytes *words, uint32_t count, struct buf *why);
+void acl_remove_user(struct bytes name);
+/* The password hashes of those who may run CLUSTER MEET, default first. Empty: one needs none. */
+void acl_each_admin_password(void (*told)(void *ctx, struct bytes hash), void *ctx);
+extern _Atomic uint32_t acl_file_uses; /* rises with each ACL SAVE and ACL LOAD */
+
 /* ---- the start, and settings */
 
 struct acl_opts {

@@ -9,17 +9,14 @@
 #include "node/text.h"
 #include "node/worker.h"
 
-#define NO_FILE                                                                                    \
-    "ERR This Redis instance is not configured to use an ACL file. You may want to specify users " \
-    "via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis "      \
-    "configuration file set) in order to store users in the Redis configuration."
 #define GENPASS_BITS_MAX 4096
 
 /* ---- after a change */
 
 struct review {
-    uint64_t asker; /* still gets its reply */
-    int64_t reply;  /* -1: OK */
+    uint64_t asker;                         /* still gets its reply */
+    int64_t reply;                          /* -1: OK */
+    bool (*is_asker)(const struct conn *c); /* instead of the id */
 };
 
 /* What it waits with would not be allowed any more. */
@@ -68,11 +65,16 @@ static void review_one(struct conn *c, void *ctx)
     if (acl_may_all(c->session.user) || !c->session.authenticated) return;
     if (users__by_id(c->session.user) != NULL && !listens_unduly(c)) {
         if (block_request(c) != NULL) stop_waiting(c, block_request(c));
-    } else if (c->id == review->asker) {
+    } else if (review->is_asker != NULL ? review->is_asker(c) : c->id == review->asker) {
         conn_close_after_reply(c);
     } else {
         conn_close_now(c);
     }
+}
+
+void acl_review(struct worker *w, bool (*is_asker)(const struct conn *c))
+{
+    worker_each_conn(w, review_one, &(struct review){.is_asker = is_asker});
 }
 
 static void review_part(struct worker *w, void *arg, struct buf *out)
@@ -170,7 +172,7 @@ static void run_save(struct call *c)
 {
     struct buf why;
     if (acl_opts.file[0] == 0) {
-        reply_error(c->reply, NO_FILE);
+        reply_error(c->reply, "ERR " ACL_NO_FILE);
         return;
     }
     buf_init(&why, MEM_EXEC);
@@ -186,7 +188,7 @@ static void run_load(struct call *c)
     struct acl_users all = {.at = NULL};
     struct buf why;
     if (acl_opts.file[0] == 0) {
-        reply_error(c->reply, NO_FILE);
+        reply_error(c->reply, "ERR " ACL_NO_FILE);
         return;
     }
     buf_init(&why, MEM_EXEC);

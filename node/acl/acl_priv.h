@@ -84,7 +84,8 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
 const char *user__refuse_name(struct bytes name);
 bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum);
 bool user__may_log_in(const struct acl_user *u, struct bytes password);
-void user__print(const struct acl_user *u, struct buf *out); /* "user name on …" */
+void user__print_own(const struct acl_user *u, struct buf *out); /* "on …", without selectors */
+void user__print(const struct acl_user *u, struct buf *out);     /* "user name on …" */
 static inline struct bytes user_name(const struct acl_user *u)
 {
     return bytes_view(u->name, u->name_len);
@@ -108,6 +109,11 @@ bool acl__remove(struct bytes name);
 void acl__replace(struct acl_users *with); /* takes what is in it */
 
 /* ---- file.c */
+
+#define ACL_NO_FILE                                                                                \
+    "This Redis instance is not configured to use an ACL file. You may want to specify users "     \
+    "via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis "      \
+    "configuration file set) in order to store users in the Redis configuration."
 
 /* Reads aclfile into an empty set. False: *why says all that is wrong with it. */
 bool acl__read_file(struct acl_users *out, struct buf *why);

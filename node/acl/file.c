@@ -16,6 +16,7 @@
     (USER_RULES_MAX + 3u) /* of a line: "user", the name, the rules; one more is too many */
 
 struct acl_opts acl_opts;
+_Atomic uint32_t acl_file_uses;
 /* Until the start: lines of the configuration, as lists of words, the first where it stands; and the users they made. */
 static struct buf *taken;
 static uint32_t taken_count;
@@ -217,6 +218,7 @@ bool acl__write_file(struct buf *why)
     }
     int fd = open(acl_opts.file, O_WRONLY | O_CREAT | O_CLOEXEC, 0600); /* if it was removed */
     bool ok = fd >= 0 && close(fd) == 0 && config_replace_file(acl_opts.file, buf_bytes(&text));
+    acl_file_uses += ok;
     if (!ok) buf_addf(why, "There was an error trying to save the ACLs: %s", strerror(errno));
     buf_free(&text);
     return ok;

@@ -13,7 +13,7 @@ static void follow_password(const struct directive *d)
 static const struct directive rows[] = {
     TEXT("aclfile", acl_opts.file, "", START, FIXED),
     {.name = "acllog-max-len", .type = CONFIG_I64, LIVE, .preset = "128", .target = &acl_opts.log_max, .min = 0, .max = INT64_MAX},
-    ENUM("acl-pubsub-default", acl_opts.all_channels, channel_names, "resetchannels", LIVE),
+    ENUM("acl-pubsub-default", acl_opts.all_channels, channel_names, "resetchannels", LIVE, .shared = true),
 };
 // clang-format on
 

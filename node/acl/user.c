@@ -239,10 +239,10 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
 
 /* ---- written */
 
-void user__print(const struct acl_user *u, struct buf *out)
+void user__print_own(const struct acl_user *u, struct buf *out)
 {
     const struct acl_item *i;
-    buf_addf(out, "user %s %s%s %s", u->name, u->on ? "on" : "off", u->no_password ? " nopass" : "",
+    buf_addf(out, "%s%s %s", u->on ? "on" : "off", u->no_password ? " nopass" : "",
              u->skip_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
     for (size_t at = 0; (i = list__next(&u->passwords, &at)) != NULL;) {
         buf_add_bytes(out, BYTES_LIT(" #"));
@@ -255,6 +255,12 @@ void user__print(const struct acl_user *u, struct buf *out)
     }
     buf_add_byte(out, ' ');
     rights__print(&u->rights, out);
+}
+
+void user__print(const struct acl_user *u, struct buf *out)
+{
+    buf_addf(out, "user %s ", u->name);
+    user__print_own(u, out);
     for (const struct acl_rights *r = u->rights.next; r != NULL; r = r->next) {
         buf_add_bytes(out, BYTES_LIT(" ("));
         rights__print(r, out);

@@ -1,4 +1,6 @@
 /* CONFIG GET, SET, REWRITE, RESETSTAT, HELP. */
+#include "node/admin/config_cmd.h"
+
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -137,6 +139,14 @@ static bool check_pairs(struct call *c)
     return true;
 }
 
+bool config_check_pairs(struct call *c)
+{
+    config_lock();
+    bool ok = check_pairs(c);
+    config_unlock();
+    return ok;
+}
+
 static void warn_without_effect(const struct directive *d)
 {
     log_warning("config", "CONFIG SET: '%s' is accepted but has no effect here%s%s", d->name,
@@ -182,7 +192,7 @@ static bool is_tls(const struct directive *d)
     return target >= opts && target < opts + sizeof tls_opts;
 }
 
-static bool is_listening(const struct directive *d)
+bool config_needs_listeners(const struct directive *d)
 {
     return d->listens || is_tls(d);
 }
@@ -200,7 +210,8 @@ static const struct directive *pair_of(const struct relisten *r, uint32_t i)
 static void apply_listening(const struct relisten *r)
 {
     for (uint32_t i = 0; i < r->pairs; i++)
-        if (is_listening(pair_of(r, i))) apply_pair(pair_of(r, i), buf_bytes(&r->text[2 * i + 1]));
+        if (config_needs_listeners(pair_of(r, i)))
+            apply_pair(pair_of(r, i), buf_bytes(&r->text[2 * i + 1]));
 }
 
 static bool same_addresses(const struct config *a, const struct config *b)
@@ -272,11 +283,12 @@ static void relisten_join(struct call *c, void *arg, const struct bytes *parts, 
             reply_error(c->reply, STOPS_ERROR);
             break;
         }
-        if (failed != 0 && (failed == CANNOT_SECURE ? is_listening(d) : d->listens)) {
+        if (failed != 0 && (failed == CANNOT_SECURE ? config_needs_listeners(d) : d->listens)) {
             reply_failed(c, bytes_of(d->name), why_not(d, failed));
             break;
         }
-        if (failed == 0 && !is_listening(d)) apply_pair(d, buf_bytes(&r->text[2 * i + 1]));
+        if (failed == 0 && !config_needs_listeners(d))
+            apply_pair(d, buf_bytes(&r->text[2 * i + 1]));
     }
     if (!stops) set_end();
     if (failed == 0 && !stops) reply_ok(c->reply);
@@ -313,7 +325,7 @@ static bool asks_for_listeners(struct call *c)
 {
     for (uint32_t i = 2; i < c->argc; i += 2)
         if (is_tls(config__find(c->argv[i]))) return true;
-    return changes(c, is_listening);
+    return changes(c, config_needs_listeners);
 }
 
 static bool is_fsync(const struct directive *d)
@@ -321,12 +333,8 @@ static bool is_fsync(const struct directive *d)
     return d->target == &config.appendfsync;
 }
 
-static void run_set(struct call *c)
+static void set_pairs(struct call *c)
 {
-    if (c->argc % 2 != 0) {
-        reply_error(c->reply, ERR_SYNTAX);
-        return;
-    }
     if (!set_begin(call_conn(c)->worker)) {
         reply_error(c->reply, STOPS_ERROR);
         return;
@@ -345,6 +353,20 @@ static void run_set(struct call *c)
         worker_everywhere(c, set_fsync_part, everywhere_reply_ok, NULL);
     else
         reply_ok(c->reply);
+}
+
+/* What is for a whole cluster does not come here: node/catalog takes it. */
+static void run_set(struct call *c)
+{
+    struct call pairs = *c;
+    struct bytes scope = c->argc % 2 != 0 ? c->argv[--pairs.argc] : BYTES_LIT("local");
+    if (bytes_is(scope, "local"))
+        set_pairs(&pairs);
+    else if (bytes_is(scope, "cluster"))
+        reply_error(c->reply, "ERR CONFIG SET … CLUSTER needs a cluster whose upgrade is finished. "
+                              "Send the setting to each node");
+    else
+        reply_error(c->reply, ERR_SYNTAX);
 }
 
 static void rewrite(struct call *c, bool all)

@@ -7,7 +7,6 @@
 
 #include "node/cluster/cluster.h"
 #include "node/config/tls.h"
-#include "node/replication/options.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
@@ -16,9 +15,8 @@ static char bind_texts[CONFIG_BIND_MAX]
                       [64]; /* copies: the ctl thread reads them, and CONFIG SET may change bind */
 static const char *binds[CONFIG_BIND_MAX];
 static struct bus_address announce;
-static struct tls_context *tls;  /* the bus has it: the ctl thread's while that runs */
-static bool speaks_tls;          /* worker 0's */
-static struct bus_secret secret; /* worker 0's: as the bus was last told */
+static struct tls_context *tls; /* the bus has it: the ctl thread's while that runs */
+static bool speaks_tls;         /* worker 0's */
 
 uint16_t cluster_bus_port(void)
 {
@@ -62,14 +60,6 @@ static struct tls_context *read_tls(char *why_out, size_t why_bytes)
     return tls_context_new(&files, &made, why_out, why_bytes) == RC_OK ? made : NULL;
 }
 
-/* Whoever has a link can join and copy all data: without certificates that takes the password. */
-static struct bus_secret read_secret(void)
-{
-    const char *password =
-        replication_opts.password[0] != '\0' ? replication_opts.password : config.requirepass;
-    return bus_secret_of(bytes_of(speaks_tls ? "" : password));
-}
-
 bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes)
 {
     const struct tls_opts *t = &tls_opts;
@@ -81,41 +71,20 @@ bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes)
     if (mode == BUS_MODE_TLS && (tls = read_tls(why_out, why_bytes)) == NULL) return false;
     speaks_tls = tls != NULL;
     tls_files_changed = false;
-    secret = read_secret();
     take_announce(count);
     *out = (struct bus_opts){.announce = announce.text,
                              .binds = binds,
                              .binds_count = count,
                              .port = cluster_bus_port(),
                              .tls = tls,
-                             .secret = secret,
                              .tls_name_pattern = tls_opts.cluster_name,
                              .plain_anywhere = wish() == BUS_TLS_NO};
     return true;
 }
 
-/* ---- a password that changes while it runs */
-
-struct secret_post {
-    struct loop_post post;
-    struct bus_secret secret;
-};
-
-static void secret_arrives(struct loop_post *post, struct loop *l)
+bool cluster_bus_speaks_tls(void)
 {
-    struct secret_post *p = container_of(post, struct secret_post, post);
-    if (loop_bus(l) != NULL) bus_set_secret(loop_bus(l), p->secret);
-    mem_free(MEM_CLUSTER, p, sizeof *p);
-}
-
-static void follow_secret(void)
-{
-    struct bus_secret now = read_secret();
-    if (memcmp(now.key, secret.key, sizeof now.key) == 0) return;
-    secret = now;
-    struct secret_post *p = mem_alloc(MEM_CLUSTER, sizeof *p);
-    *p = (struct secret_post){.post.run = secret_arrives, .secret = now};
-    if (!cluster_post(&p->post)) mem_free(MEM_CLUSTER, p, sizeof *p);
+    return speaks_tls;
 }
 
 /* ---- certificates that change while it runs: read by worker 0, taken by the ctl thread */
@@ -137,7 +106,6 @@ static void tls_arrives(struct loop_post *post, struct loop *l)
 void cluster_bus_cron(void)
 {
     char why[256] = "";
-    follow_secret();
     if (!tls_files_changed || !speaks_tls) return;
     tls_files_changed = false;
     struct tls_context *made = read_tls(why, sizeof why);

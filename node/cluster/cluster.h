@@ -34,6 +34,19 @@ struct cluster_opts {
 };
 extern struct cluster_opts cluster_opts;
 
+/* What node/catalog tells of this node; any thread reads it. */
+extern struct cluster_definitions {
+    atomic_bool pending;    /* it lacks definitions of the cluster, and is not ready */
+    _Atomic uint32_t aside; /* definitions that lost a merge */
+    const char
+        *_Atomic admission; /* what a node needs to join: "anybody", "password", "certificate" */
+} cluster_definitions;
+#define CLUSTER_UNFINISHED_UPGRADE                                                                 \
+    "ERR This needs the upgrade of the cluster to be finished: moonctl cluster upgrade finish"
+/* At feature level 1 nothing brings a primary without slots the indexes, functions and workspaces that this node has.
+ * Returns the error for a move of slots to such a one, or NULL. */
+const char *cluster_refuses_first_slots(const struct worker *w);
+
 /* ---- worker 0 */
 /* To the ctl thread; and what it made of it back to worker 0, whose `run` it is. False: the node stops. */
 MUST_CHECK bool cluster_post(struct loop_post *post);

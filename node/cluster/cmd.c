@@ -431,6 +431,7 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
 {
     bool mine = map_of(c)->group_of[slot] == me_of(c)->group;
     uint16_t peer = find_node(c, c->argv[4]);
+    const char *refusal = cluster_refuses_first_slots(call_conn(c)->worker);
     if (migrating && !mine)
         reply_errorf(c->reply, "ERR I'm not the owner of hash slot %u", slot);
     else if (!migrating && mine)
@@ -440,6 +441,8 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
                      (const char *)c->argv[4].data);
     else if (is_replica(c, &map_of(c)->nodes[peer]))
         reply_error(c->reply, "ERR Target node is not a master");
+    else if (migrating && refusal != NULL && group_at(c, &map_of(c)->nodes[peer])->slots_count == 0)
+        reply_error(c->reply, refusal);
     else
         mark_slot(c, slot, migrating ? TOPO_MIGRATING : TOPO_IMPORTING,
                   group_at(c, &map_of(c)->nodes[peer])->id);
@@ -718,6 +721,10 @@ static void run_help(struct call *c)
         "    start, end, master and replicas IP addresses, ports and ids",
         "SHARDS",
         "    Return information about slot range mappings and the nodes associated with them.",
+        "DEFINITIONS (SETTINGS|UNSET <name>|ASIDE|DISCARD|LOCAL)",
+        "    Show or remove settings of the whole cluster, and definitions that lost a merge.",
+        "ROTATESECRET",
+        "    Draw a new secret for the members of the cluster.",
         "UPGRADE (STATUS|FINISH)",
         "    Show the feature levels of the cluster and its nodes, or raise that of the cluster.",
         "LINKS",
@@ -763,7 +770,7 @@ static const struct cmd_spec cluster_subs[] = {
     {.name = "RESET", .run_conn = run_reset, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(N) where N is the number of known nodes. The command may execute a FLUSHALL as a side effect.", .summary = "Makes this node forget the cluster.", .syntax = "[HARD | SOFT]"},
     {.name = "SAVECONFIG", .run_conn = run_saveconfig, .arity = 2, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Has the state of the cluster written to disk.", .syntax = ""},
     {.name = "SET-CONFIG-EPOCH", .run_conn = run_set_config_epoch, .arity = 3, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Sets the configuration epoch of a new node.", .syntax = "config-epoch"},
-    {.name = "SETSLOT", .run_conn = run_setslot, .arity = -4, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .proxy = VIA_SETSLOT, .traits = TRAIT_COUNTS_SLOT, .since = "3.0.0", .complexity = "O(1)", .summary = "Sets the owner of a slot, or marks it for a move.", .syntax = "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>"},
+    {.name = "SETSLOT", .run_conn = run_setslot, .arity = -4, .flags = CMD_ADMIN | CMD_STALE | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .traits = TRAIT_COUNTS_SLOT, .since = "3.0.0", .complexity = "O(1)", .summary = "Sets the owner of a slot, or marks it for a move.", .syntax = "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>"},
     {.name = "SHARDS", .run_conn = run_shards, .arity = 2, .flags = CMD_STALE, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "7.0.0", .complexity = "O(N) where N is the total number of cluster nodes", .summary = "Lists the groups with their slots and nodes.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "SLAVES", .run_conn = run_replicas, .arity = 3, .flags = CMD_ADMIN | CMD_STALE, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "cluster", .preset = PRESET_ADMIN, .since = "3.0.0", .complexity = "O(1)", .summary = "Lists the replicas of a master.", .syntax = "node-id", .tips = "nondeterministic_output"},
     {.name = "SLOTS", .run_conn = run_slots, .arity = 2, .flags = CMD_STALE, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "3.0.0", .complexity = "O(N) where N is the total number of Cluster nodes", .summary = "Lists the ranges of slots with their nodes.", .syntax = "", .tips = "nondeterministic_output", .history = "4.0.0:Added node IDs.\n7.0.0:Added additional networking metadata field."},

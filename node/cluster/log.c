@@ -321,7 +321,10 @@ static bool init(void)
 
 static const char *admit_call(struct worker *w, const struct request *rq, bool wrote)
 {
-    (void)w, (void)wrote;
+    (void)wrote;
+    if (unlikely(rq->spec->proxy == VIA_CATALOG) && w->map != NULL && w->map->level >= 2)
+        return "ERR A script cannot change indexes or dictionaries in a cluster, where they belong "
+               "to all nodes. Send this command by itself";
     return cluster_refuses(rq);
 }
 

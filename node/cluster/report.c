@@ -20,6 +20,7 @@ struct report {
 static struct report newest = {.control.raft_role = "none", .messages.type = "bus"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static _Atomic uint64_t own_offset;
+struct cluster_definitions cluster_definitions;
 
 void cluster_set_offset(uint64_t offset)
 {
@@ -148,6 +149,9 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
     (void)pthread_mutex_unlock(&lock);
     peers[v.me] = (struct cluster_peer){.connected = true, .offset = cluster__offset()};
     v.control.version = m->version;
+    v.control.definitions_pending = cluster_definitions.pending;
+    v.control.definitions_aside = cluster_definitions.aside;
+    v.control.admission = cluster_definitions.admission;
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
         v.control.groups_async += g->mode == TOPO_ASYNC;
         v.control.groups_sync += g->mode != TOPO_ASYNC;

@@ -1,8 +1,33 @@
 /* CLUSTER UPGRADE shows and raises the feature level of the cluster. It runs on the worker of the connection and
  * reads that worker's slot map; the rise itself is an entry of the Raft log, which checks all nodes once more. */
+#include "engines/engines.h"
+#include "engines/search/units.h"
+#include "engines/temporal/temporal.h"
+#include "engines/workspace/units.h"
 #include "node/cluster/change.h"
+#include "shard/exec/engines.h"
+#include "shard/script/script.h"
 
 #define NAMED_MAX 8u /* nodes in one error */
+
+static void note_definition(void *found, uint8_t engine, const struct engine_unit *u)
+{
+    *(bool *)found |= (engine == ENGINE_ID(search) && u->kind != UNIT_DROP) ||
+                      (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_UNIT_DEFINE) ||
+                      (engine == ENGINE_ID(temporal) && u->kind == TEMPORAL_RULE);
+}
+
+const char *cluster_refuses_first_slots(const struct worker *w)
+{
+    struct script_counts counts;
+    if (w->map->level >= 2) return NULL;
+    script_count(&counts);
+    bool found = counts.libraries > 0;
+    engines_restate(&w->shard, note_definition, &found);
+    return found ? "ERR A primary without slots gets indexes, functions and workspaces only when "
+                   "the upgrade is finished: moonctl cluster upgrade finish"
+                 : NULL;
+}
 
 static void add_address(struct buf *to, const struct topo_node_info *info)
 {
@@ -69,12 +94,25 @@ static bool refuse_older_nodes(struct reply *r, const struct slotmap *map, uint3
     return count > 0;
 }
 
+/* It would miss the cluster secret, and its definitions could not be compared. */
+static bool refuse_failed_node(struct reply *r, const struct slotmap *map)
+{
+    for (const struct slotmap_node *n = map->nodes; n < map->nodes + map->nodes_count; n++) {
+        if (!n->down) continue;
+        reply_errorf(
+            r, "ERR the upgrade cannot be finished while node %s is down. Start or remove it first",
+            topo_id_hex(n->info.id).text);
+        return true;
+    }
+    return false;
+}
+
 static void finish(struct call *c, const struct slotmap *map)
 {
     uint32_t level = newest_level(map);
     if (map->level >= level)
         reply_ok(c->reply);
-    else if (!refuse_older_nodes(c->reply, map, level))
+    else if (!refuse_older_nodes(c->reply, map, level) && !refuse_failed_node(c->reply, map))
         cluster_change(c, &(struct cluster_change){.type = TOPO_FEATURE_LEVEL, .level = {level}});
 }
 

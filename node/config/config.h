@@ -78,6 +78,7 @@ void config_log_warnings(void);
 /* The value in force, as CONFIG GET prints it; cut to fit. */
 void config_text(const char *directive, char out[static 256]);
 
+extern _Atomic uint32_t config_rewrites; /* rises with each CONFIG REWRITE */
 /* The file, which is there, is at any moment the old one or the new one, whole. The path is absolute. False: errno. */
 bool config_replace_file(const char *path, struct bytes text);
 

@@ -212,6 +212,8 @@ void config__render(struct bytes old, bool all, struct buf *out)
     mem_free(MEM_NODE, seen, config__count * sizeof *seen);
 }
 
+_Atomic uint32_t config_rewrites;
+
 bool config__rewrite(bool all, struct buf *why)
 {
     static pthread_mutex_t one = PTHREAD_MUTEX_INITIALIZER;
@@ -230,6 +232,7 @@ bool config__rewrite(bool all, struct buf *why)
         error = errno;
         buf_free(&out);
     }
+    config_rewrites += ok;
     if (!ok) buf_addf(why, "Rewriting config file: %s", strerror(error));
     (void)pthread_mutex_unlock(&one);
     buf_free(&old);

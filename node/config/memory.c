@@ -48,7 +48,7 @@ static void apply_bg_thread(void)
 // clang-format off
 static const struct directive rows[] = {
     SIZE("maxmemory", maxmemory, "0", 0, INT64_MAX, LIVE, .applied = apply_memory),
-    ENUM("maxmemory-policy", policy, policy_names, "noeviction", LIVE, .applied = apply_eviction),
+    ENUM("maxmemory-policy", policy, policy_names, "noeviction", LIVE, .shared = true, .applied = apply_eviction),
     U32("maxmemory-samples", samples, "5", 1, INT32_MAX, LIVE, .applied = apply_eviction),
     U32("maxmemory-eviction-tenacity", tenacity, "10", 0, 100, LIVE, .applied = apply_eviction),
     U32("lfu-log-factor", db_stamps.lfu_log_factor, "10", 0, INT32_MAX, LIVE),

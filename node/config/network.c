@@ -155,7 +155,7 @@ static const struct directive rows[] = {
     U32("timeout", config.timeout_s, "0", 0, INT32_MAX, LIVE),
     U32("maxclients", config.maxclients, "10000", 1, UINT32_MAX, LIVE, .check_live = check_live_maxclients),
     BOOL("protected-mode", config.protected_mode, "yes", LIVE),
-    TEXT("requirepass", config.requirepass, "", LIVE, .sensitive = true),
+    TEXT("requirepass", config.requirepass, "", LIVE, .sensitive = true, .shared = true),
     SIZE("client-query-buffer-limit", config.client_query_buffer_limit, "1073741824", 1 << 20, INT64_MAX, LIVE),
     {.name = "client-output-buffer-limit", .type = CONFIG_LIST, LIVE, .preset = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", .parse = parse_output_limit, .print = print_output_limit, .repeats = true},
     SIZE("maxmemory-clients", client_evict_opts.limit, "0", -100, INT64_MAX, LIVE, .percent = true),

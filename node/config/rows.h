@@ -51,6 +51,7 @@ struct directive {
     bool percent;   /* CONFIG_SIZE: or a share of maxmemory, "50%"; the target is its negative */
     bool wide;      /* CONFIG_U32, CONFIG_SIZE: the target is a uint32_t, larger values count as
                             * its greatest and are shown as they were given */
+    bool shared;    /* in a cluster CONFIG SET sets it on all nodes (node/catalog) */
     bool sensitive; /* hidden from logs */
     bool hidden;    /* shown by CONFIG GET only if asked for by its name */
     bool listens;   /* a change closes and opens the listeners */

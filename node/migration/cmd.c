@@ -275,7 +275,8 @@ static void run_migration(struct call *c)
 static void run_importslots(struct call *c)
 {
     if (!is_primary(c)) return;
-    call_conn(c)->flags |= CONN_LOCAL; /* the definitions that follow are for this node alone */
+    call_conn(c)->flags |=
+        CONN_LOCAL; /* a source of feature level 1 sends definitions for this node alone */
     migration__run_import(c);
 }
 

@@ -1,24 +1,24 @@
-/* The thread that takes a migration through its steps, as a client of the target. Whatever fails, it proposes the abort; of
+/* The thread that takes a migration through its steps, as a client of the target over the bus. Whatever fails, it proposes the abort; of
  * commit and abort the control log applies only the first. */
 #include <poll.h>
 #include <semaphore.h>
 #include <stdio.h>
 #include <time.h>
 
-#include "node/config/tls.h"
+#include "cluster/bus/bulk.h"
 #include "node/migration/export.h"
-#include "node/replication/options.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
-#include "shard/rt/tls.h"
 
 #define PATIENCE_MS 60000
 #define FROZEN_PATIENCE_MS 8000
 #define NAP_NS 1000000
 #define FROZEN_NAP_NS 100000
 #define RETRY_MS 100
+#define DIAL_AGAIN_MS 500u
+#define DIAL_MS 10000u
 #define WINDOW 16u              /* commands that the target has not answered */
 #define LAG_BYTES (64u << 10)   /* so little is left for the freeze … */
 #define CATCH_UP_ROUNDS_MAX 16u /* … unless writes do not let it come to that */
@@ -150,41 +150,72 @@ static bool await_replies(struct driver *d, uint32_t left)
     return link_send(&d->link) || fail_link(d);
 }
 
-static bool log_in(struct driver *d)
+/* The bus proves who this node is, so no password is needed. It does not tell of a dial that failed. */
+static struct {
+    pthread_mutex_t lock;
+    struct link *link; /* that waits for a connection; else NULL */
+    uint64_t tag;
+} dialled = {.lock = PTHREAD_MUTEX_INITIALIZER, .tag = (uint64_t)MIGRATION_DIAL << 32};
+
+bool migration_take_link(const struct bus_bulk *bulk)
 {
-    assert(d->unanswered == 0);
-    const struct replication_opts *o = &replication_opts;
-    config_lock();
-    struct bytes password = bytes_of(o->password[0] != '\0' ? o->password : config.requirepass);
-    if (password.len > 0)
-        LINK_ADD(&d->link, BYTES_LIT("AUTH"), bytes_of(o->user[0] != '\0' ? o->user : "default"),
-                 password);
-    config_unlock();
-    /* What the target has answered must survive its failover. */
-    LINK_ADD(&d->link, BYTES_LIT("CLIENT"), BYTES_LIT("DURABILITY"), BYTES_LIT("sync"));
-    d->unanswered = password.len > 0 ? 2 : 1;
-    return await_replies(d, 0);
+    (void)pthread_mutex_lock(&dialled.lock);
+    struct link *l = bulk->tag == dialled.tag ? dialled.link : NULL;
+    if (l != NULL) {
+        struct buf unsent = bulk->unsent;
+        l->fd = bulk->fd;
+        l->tls = bulk->tls;
+        buf_add_bytes(&l->out, buf_bytes(&unsent));
+        buf_free(&unsent);
+        dialled.link = NULL;
+    }
+    (void)pthread_mutex_unlock(&dialled.lock);
+    return l != NULL;
+}
+
+/* True: a connection is still awaited. */
+static bool await_link(struct link *l, bool begins, bool ends)
+{
+    (void)pthread_mutex_lock(&dialled.lock);
+    dialled.tag += begins;
+    if (begins || ends) dialled.link = begins ? l : NULL;
+    bool waits = dialled.link != NULL;
+    (void)pthread_mutex_unlock(&dialled.lock);
+    return waits;
+}
+
+static void on_dial(struct loop_post *post, struct loop *l)
+{
+    struct driver *d = container_of(post, struct driver, post);
+    const struct slotmap *map = slot_export.map;
+    const struct slotmap_group *target =
+        &map->groups[slotmap_group_find(map, d->migration->target)];
+    struct topo_id to = map->nodes[target->primary].info.id;
+    if (loop_bus(l) != NULL && bus_find(loop_bus(l), to) != NULL)
+        bus_dial_bulk(loop_bus(l), to, BUS_KIND_PROXY, dialled.tag);
+    (void)sem_post(&d->answered);
 }
 
 static bool dial(struct driver *d)
 {
     assert(slotmap_group_find(slot_export.map, d->migration->target) != SLOTMAP_NONE);
-    const struct slotmap *map = slot_export.map;
-    const struct topo_node_info *to =
-        &map->nodes[map->groups[slotmap_group_find(map, d->migration->target)].primary].info;
-    char host[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
-    struct tls_context *tls = NULL;
-    (void)snprintf(host, sizeof host, "%.*s", (int)to->ip.len, (const char *)to->ip.data);
-    config_lock();
-    struct tls_files files = tls_files_given();
-    bool secure = to->tls_port != 0 || config.tls_replication;
-    enum rc rc = secure ? tls_dialer_new(&files, &tls, d->why, sizeof d->why) : RC_OK;
-    config_unlock();
-    if (rc != RC_OK) return false;
-    bool ok = link_connect(&d->link, host, secure ? to->tls_port : to->port) &&
-              (!secure || link_secure(&d->link, tls, NULL));
-    tls_context_free(tls);
-    return ok ? log_in(d) : fail_link(d);
+    uint64_t until_ms = now_ms() + DIAL_MS, again_ms = 0;
+    for (bool begins = true; await_link(&d->link, begins, false) && now_ms() < until_ms && nap(d);
+         begins = false) {
+        if (now_ms() < again_ms) continue;
+        again_ms = now_ms() + DIAL_AGAIN_MS;
+        d->post = (struct loop_post){.run = on_dial};
+        if (!cluster_post(&d->post)) break;
+        while (sem_wait(&d->answered) != 0) {
+        }
+    }
+    (void)await_link(&d->link, false, true);
+    if (d->link.fd < 0)
+        return fail(d, "", BYTES_LIT("the target cannot be reached at its bus port"));
+    /* What the target has answered must survive its failover. */
+    LINK_ADD(&d->link, BYTES_LIT("CLIENT"), BYTES_LIT("DURABILITY"), BYTES_LIT("sync"));
+    d->unanswered = 1;
+    return await_replies(d, 0);
 }
 
 static void add_import(struct driver *d, const char *verb, struct bytes argument)
@@ -213,21 +244,6 @@ static bool sync_target(struct driver *d)
 }
 
 /* ---- the data */
-
-/* The target keeps an index or a library that it has already. */
-static bool send_definitions(struct driver *d)
-{
-    assert(slot_export.stage == EXPORT_STREAMS && d->unanswered == 0);
-    buf_add_bytes(&d->link.out, buf_bytes(&slot_export.definitions.commands));
-    for (uint32_t i = 0; i < slot_export.definitions.count; i++) {
-        struct resp_value reply;
-        if (!exchange(d, &reply)) return false;
-        if (error_begins(&reply, "Index already exists") || error_begins(&reply, "ERR Library '"))
-            continue;
-        if (!accepted(d, &reply)) return false;
-    }
-    return true;
-}
 
 /* What is in the queue now, in chunks of whole units. */
 static bool send_queue(struct driver *d, struct export_lane *lane, struct export_queue *q)
@@ -276,7 +292,6 @@ static bool copy(struct driver *d)
         migration_wake();
         if (!nap(d)) return false;
     }
-    if (!send_definitions(d)) return false;
     for (bool copied = false; !copied;)
         if (!nap(d) || !send_lanes(d, &copied)) return false;
     return sync_target(d); /* so the freeze does not wait for the bulk to reach the disk */

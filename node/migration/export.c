@@ -79,10 +79,10 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
 
 static enum rc begin_snapshot(struct worker *w)
 {
+    (void)w;
     assert(workers_are_paused() && walks_left == 0);
     uint32_t wanted = EXPORT_WANTS_SNAPSHOT;
     if (slot_export.stage != wanted) return RC_CLOSED;
-    export__collect_definitions(&w->shard);
     walks_left = node.shards;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct export_lane *lane = export__lane(i);
@@ -152,13 +152,16 @@ static void start(const struct migration_worker *s)
     const char *fault = migration__obstacle(s->map, m);
     if (fault == NULL && !migration__is_ours(s, m->source)) return; /* a target only aborts */
     if (fault == NULL && m->state != TOPO_MIG_PLANNED) fault = "the source was restarted";
+    if (fault == NULL && s->map->groups[slotmap_group_find(s->map, m->target)].slots_count == 0) {
+        const char *refusal = cluster_refuses_first_slots(worker_self());
+        if (refusal != NULL) fault = refusal + strlen("ERR ");
+    }
     e->map = slotmap_hold(s->map);
     e->migration = m;
     memset(e->slots, 0, sizeof e->slots);
     EACH_SLOT (slot, m) {
         e->slots[slot / 64] |= UINT64_C(1) << slot % 64;
     }
-    e->definitions = (struct export_definitions){.commands.tag = MEM_CLUSTER};
     e->fault = fault;
     e->interrupted = fault != NULL;
     e->sent_bytes = e->pause_ms = 0;
@@ -176,7 +179,6 @@ static void finish(void)
         if (export__lane(i)->tapped) return;
     assert(walks_left == 0);
     (void)pthread_join(slot_export.thread, NULL);
-    buf_free(&slot_export.definitions.commands);
     slotmap_release(slot_export.map);
     slot_export.stage = EXPORT_IDLE;
     migration_wake();

@@ -24,11 +24,6 @@ static inline struct export_lane *export__lane(uint32_t worker)
     return part_state(node.workers[worker], migration_export);
 }
 
-struct export_definitions {
-    struct buf commands; /* as on the wire */
-    uint32_t count;
-};
-
 enum export_stage {
     EXPORT_IDLE,
     EXPORT_CONNECTS,
@@ -43,7 +38,6 @@ extern struct slot_export {
     uint64_t slots[SLOT_COUNT / 64];
     pthread_t thread;
 
-    struct export_definitions definitions; /* complete from EXPORT_STREAMS on */
     _Atomic uint32_t stage;
     const char *_Atomic fault; /* static; it is to be aborted */
     atomic_bool interrupted;
@@ -52,8 +46,6 @@ extern struct slot_export {
 } slot_export;
 
 void *export__drive(void *unused);
-void export_list_definitions(const struct shard *s, struct export_definitions *d);
-void export__collect_definitions(const struct shard *s); /* while all shards are paused */
 
 static inline bool effect_is_of_key(uint32_t op)
 {

@@ -165,7 +165,7 @@ void migration__run_import(struct call *c)
     if (!topo_id_parse(c->argv[2], &d.id) ||
         !(d.sync ? num_parse_u64(c->argv[4], &version) : bytes_is(c->argv[3], "effects"))) {
         reply_error(c->reply, ERR_SYNTAX);
-    } else if (!migration__ready(version)) {
+    } else if (!migration__ready(version) || (d.sync && cluster_definitions.pending)) {
         reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
     } else {
         if (!d.sync) buf_add_bytes(&d.units, c->argv[4]);

@@ -31,7 +31,6 @@ static void drop_fragments(struct proxy_job *j)
 void job__free(struct proxy_job *j)
 {
     drop_fragments(j);
-    buf_free(&j->deferred);
     slotmap_release(j->map);
     mem_free(MEM_REPLY, j->fragments, j->capacity * sizeof *j->fragments);
     mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
@@ -262,9 +261,6 @@ void job__submit(struct proxy_job *j)
 
 static bool was_done_before(const struct proxy_job *j, struct bytes error)
 {
-    if (j->flags & JOB_DEFINES)
-        return proxy__begins(error, "-Index already exists") ||
-               proxy__begins(error, "-ERR Library '");
     return (j->flags & JOB_CATALOG) && (proxy__begins(error, "-Unknown Index name") ||
                                         proxy__begins(error, "-ERR workspace not found") ||
                                         proxy__begins(error, "-Alias does not exist"));

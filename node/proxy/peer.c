@@ -5,11 +5,12 @@
  *   @RESUME                                               lifts the fence; no reply
  *   @UNWATCH                                              UNWATCH, whoever the user is; no reply
  *   @DBSIZE                                               the number of keys in its own slots
- *   @DEFINITIONS                                          the commands that make its indexes and functions
+ *   @DEFINITIONS                                          a node of feature level 1 asks this before its first slot
  *   @ASKING                                               ASKING, whoever the user is
  *   @CLOCK time                                           a round of TEMPORAL.SNAPSHOT_AT
  *   @ASK question                                         the answers of all shards to a question of the search engine */
 #include "node/acl/acl.h"
+#include "node/catalog/catalog.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
@@ -151,6 +152,15 @@ static void run_unwatch(struct call *call)
     multi_reset(call_conn(call));
 }
 
+static void run_definitions(struct call *call)
+{
+    const char *refusal = cluster_refuses_first_slots(call_conn(call)->worker);
+    if (refusal != NULL)
+        reply_error(call->reply, refusal);
+    else
+        reply_array(call->reply, 0);
+}
+
 /* It is admitted and counted as the public command `like`. */
 static struct cmd_spec derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run)
 {
@@ -176,12 +186,12 @@ void peer__init(void)
     commands[5] = derive("asking", "@ASKING", 1, commands_by_own_name("asking")->run_conn);
     commands[5].flags |= CMD_NO_AUTH;
     commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock);
-    commands[7] = derive("dbsize", "@DEFINITIONS", 1, definitions__run_list);
+    commands[7] = derive("dbsize", "@DEFINITIONS", 1, run_definitions);
 }
 
 bool proxy_peer_command(struct conn *c, struct request *rq)
 {
-    if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) return false;
+    if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) return catalog_own_command(c, rq);
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];

@@ -49,8 +49,7 @@ enum job_flag {
     JOB_CATALOG = 1 << 6,     /* indexes, workspaces: what it removes need not be on every node */
     JOB_UNWATCH = 1 << 7,     /* the peer first forgets what the client watched earlier */
     JOB_OWN_NODE = 1 << 8,    /* also for this node, if it is a replica */
-    JOB_DEFINES = 1 << 9,     /* the indexes and libraries that it makes may exist already */
-    JOB_AS_USER = 1 << 10,    /* the peer needs the client's user, even one who may do everything */
+    JOB_AS_USER = 1 << 9,     /* the peer needs the client's user, even one who may do everything */
 };
 
 /* One request of a client. */
@@ -63,7 +62,6 @@ struct proxy_job {
     uint32_t count, capacity, done;
     uint32_t *fragment_of, keys; /* a split command: the fragment of each key */
     uint64_t cursor_tag;         /* SCAN: of the layout when it was made */
-    struct buf deferred;         /* the client's request, if this job only prepares for it */
     job_merge *merge;
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR instead of the merge. */
     bool malformed;
@@ -94,6 +92,7 @@ struct proxy_client {
     struct proxy_client *next_ready;
     bool ready, wrote, saw_eof;
     bool on_proxy_port;
+    uint8_t followers; /* enum catalog_followers: what its MULTI may still queue */
     struct proxy_job *jobs, *last_job;
     uint32_t jobs_count;
     uint32_t unsent, in_flight; /* fragments */
@@ -188,10 +187,6 @@ uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor);
 
 /* ---- foreign.c */
 void foreign__run_dbsize(struct call *c);
-
-/* ---- definitions.c */
-bool definitions__fetch_first(struct conn *c, const struct request *rq); /* false: no need */
-void definitions__run_list(struct call *c);
 
 /* ---- split.c */
 /* The fragment of that slot, made if need be, which is to answer element k of the reply. */

@@ -1,5 +1,6 @@
 /* Which requests leave this node, for which nodes, and when. */
 #include "node/acl/acl.h"
+#include "node/catalog/catalog.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
@@ -165,12 +166,6 @@ static bool is_primary(const struct worker *w)
     return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
 }
 
-static enum proxy_verdict set_slot(struct conn *c, const struct request *rq)
-{
-    return is_primary(c->worker) && definitions__fetch_first(c, rq) ? PROXY_TAKEN
-                                                                    : after_jobs(c, rq);
-}
-
 static const struct rule {
     enum proxy_verdict (*route)(struct conn *c, const struct request *rq);
     job_merge *merge; /* instead: it goes to all primaries */
@@ -183,9 +178,10 @@ static const struct rule {
     [VIA_ALL_SUM] = {NULL, replies__sum, JOB_SAME_LAYOUT},
     [VIA_ALL_JOIN] = {NULL, replies__keys, JOB_SAME_LAYOUT},
     [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
-    [VIA_FUNCTIONS] = {NULL, replies__first, JOB_SLOTLESS},
     [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
     [VIA_SCRIPTS_EXIST] = {NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
+    /* These two only while the cluster is at feature level 1. From then on the catalog takes their commands. */
+    [VIA_FUNCTIONS] = {NULL, replies__first, JOB_SLOTLESS},
     [VIA_CATALOG] = {NULL, replies__first, JOB_SLOTLESS | JOB_CATALOG},
     [VIA_CATALOG_SUM] = {NULL, replies__workspace, JOB_SLOTLESS | JOB_CATALOG},
     [VIA_SCAN] = {.route = cluster_scan__route},
@@ -196,7 +192,6 @@ static const struct rule {
     [VIA_RESET] = {.route = end_watch},
     [VIA_WAIT] = {.route = wait_for_copies},
     [VIA_TRACKING] = {.route = tracking},
-    [VIA_SETSLOT] = {.route = set_slot, .flags = JOB_CATALOG},
 };
 
 static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
@@ -259,12 +254,36 @@ static bool is_served_here(struct conn *c, const struct request *rq)
     return false;
 }
 
+/* ---- definitions */
+
+static bool admit_definition(struct conn *c, struct request *rq)
+{
+    if (conn_is_peer(c) ? !peer__admits(c, rq) : after_jobs(c, rq) == PROXY_TAKEN) return false;
+    enum catalog_followers followers = catalog_followers_of(rq);
+    catalog_take(rq);
+    if (!admit_locally(c, rq)) return false;
+    if ((c->flags & CONN_MULTI) && followers > proxy__client(c)->followers)
+        proxy__of(c)->followers = followers;
+    return true;
+}
+
+static bool may_follow_definitions(struct conn *c, const struct request *rq)
+{
+    struct proxy_client *p = proxy__of(c);
+    if (likely(p == NULL || p->followers == FOLLOWERS_ANY)) return true;
+    if (!(c->flags & CONN_MULTI)) p->followers = FOLLOWERS_ANY;
+    const char *error = catalog_refuses_follower(p->followers, rq);
+    if (error != NULL) dispatch_refuse(c, rq, error);
+    return error == NULL;
+}
+
 bool proxy_admit(struct conn *c, struct request *rq)
 {
     bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
-                  !workspace_is_bound(c);
-    enum proxy_verdict verdict =
-        direct && rq->spec->keys.first > 0 ? PROXY_LOCAL : proxy__route(c, rq);
+                  !workspace_is_bound(c) && rq->spec->keys.first > 0;
+    if (!direct && catalog_takes(c, rq)) return admit_definition(c, rq);
+    if (!direct && !may_follow_definitions(c, rq)) return false;
+    enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
     if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
     if (is_served_here(c, rq)) return admit_locally(c, rq);
     /* What a peer has sent behind a refused request is refused too. */

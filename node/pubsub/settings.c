@@ -48,7 +48,7 @@ static void print_events(struct buf *out)
 
 // clang-format off
 static const struct directive rows[] = {
-    {.name = "notify-keyspace-events", .type = CONFIG_LIST, LIVE, .preset = "", .parse = parse_events, .print = print_events, .applied = events_apply},
+    {.name = "notify-keyspace-events", .type = CONFIG_LIST, LIVE, .shared = true, .preset = "", .parse = parse_events, .print = print_events, .applied = events_apply},
     {.name = "tracking-table-max-keys", .type = CONFIG_I64, LIVE, .preset = "1000000", .target = &tracked_opts.keys_max, .max = INT64_MAX},
 };
 // clang-format on

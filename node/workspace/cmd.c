@@ -4,7 +4,6 @@
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 
-#define NOT_FOUND "ERR workspace not found: WS LIST shows those that exist"
 #define UNITS_BYTES 512u         /* of a change of the catalog in the log */
 #define DROP_FIRST_BUCKETS 2048u /* purged before the reply: about 10,000 keys a shard */
 
@@ -21,7 +20,7 @@ static struct workspace *find(const struct shard *s, struct bytes id, bool or_pu
     if (ws != NULL && (ws->state == WORKSPACE_ACTIVE ||
                        (or_purging && ws->state == WORKSPACE_DROPPED && ws->totals->keys > 0)))
         return ws;
-    reply_error(reply, NOT_FOUND);
+    reply_error(reply, WORKSPACE_NOT_FOUND);
     return NULL;
 }
 
@@ -77,10 +76,7 @@ static void run_quota(struct exec *x)
     const struct workspace *ws = find(x->shard, x->argv[2], false, x->reply);
     if (ws == NULL) return;
     struct workspace_definition def = ws->def;
-    const char *error =
-        x->argc % 2 == 0 ? "ERR syntax error: use WS QUOTA id KEYS|BYTES|OPS n" : NULL;
-    for (uint32_t i = 3; error == NULL && i < x->argc; i += 2)
-        error = workspace_parse_quota(x->argv[i], x->argv[i + 1], &def);
+    const char *error = workspace_parse_quotas(x->argv + 3, x->argc - 3, &def);
     if (error != NULL) {
         reply_error(x->reply, error);
     } else if (exec_reserve(x, UNITS_BYTES)) {

@@ -85,6 +85,7 @@
 #define TOPOLOGY_NAME_BYTES_MAX 1024u /* of a user, a library, an index … */
 #define TOPOLOGY_VALUE_BYTES_MAX (512u << 10)
 #define TOPOLOGY_ITEMS_MAX 65536u
+#define TOPOLOGY_DEFINE_MAX 4096u /* definitions that one entry changes */
 #define TOPOLOGY_ITEMS_BYTES_MAX (256u << 20)
 #define TOPOLOGY_NOTE_BYTES_MAX 256u /* reasons and notes for people, positions */
 #define TOPOLOGY_ADDRESS_BYTES_MAX 255u

@@ -158,7 +158,7 @@ enum cmd_proxy {
     VIA_ALL, VIA_ALL_SUM, VIA_ALL_JOIN, VIA_ALL_PICK, /* all primaries; the reply is the first, the sum, all elements, any one */
     VIA_FUNCTIONS, VIA_SCRIPTS, VIA_SCRIPTS_EXIST,    /* primaries without slots too; for the script cache also this node */
     VIA_CATALOG, VIA_CATALOG_SUM,                     /* definitions that all primaries hold, in any cluster-mode */
-    VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING, VIA_SETSLOT, /* node/proxy/route.c */
+    VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING, /* node/proxy/route.c */
     VIA_KINDS
 };
 enum cmd_script { /* CMD_NOSCRIPT refuses a command before this is looked at */

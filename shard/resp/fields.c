@@ -115,6 +115,9 @@ void fields_why_not_ready(struct bytes info, struct buf *reasons)
          "writes are refused because the log cannot be written: check the disk"},
         {"master_sync_in_progress", "1", "this replica is receiving a full copy"},
         {"master_link_status", "down", "this replica has no link to its primary"},
+        {"cluster_definitions", "pending",
+         "this node has not applied the users, indexes and functions of the cluster yet: see its "
+         "log"},
         {"cluster_state", "fail", "the cluster does not serve all slots: see CLUSTER NODES"},
     };
     for (size_t i = 0; i < COUNT_OF(faults); i++)

@@ -93,23 +93,63 @@ static struct library *make_library(struct exec *x, struct bytes text, bool repl
     return NULL;
 }
 
-static void cmd_load(struct exec *x)
+/* These three read the arguments of their command. False: replied. */
+static bool parse_load(const struct exec *x, enum library_policy *policy)
 {
-    struct buf why;
-    struct bytes text = x->argv[x->argc - 1];
-    bool replace = x->replay != 0;
+    *policy = x->replay != 0 ? LIBRARY_REPLACE : LIBRARY_APPEND;
     for (uint32_t i = first_arg(x); i + 1 < x->argc; i++) {
         if (!bytes_is(x->argv[i], "replace")) {
             reply_errorf(x->reply, "ERR Unknown option given: %.*s",
                          (int)(x->argv[i].len < 128 ? x->argv[i].len : 128),
                          (const char *)x->argv[i].data);
-            return;
+            return false;
         }
-        replace = true;
+        *policy = LIBRARY_REPLACE;
     }
+    return true;
+}
+
+static bool parse_flush(const struct exec *x)
+{
+    if (x->replay != 0 || x->argc == 2) return true;
+    if (x->argc > 3)
+        reply_bad_count(x);
+    else if (!bytes_is(x->argv[2], "sync") && !bytes_is(x->argv[2], "async"))
+        reply_error(x->reply, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
+    else
+        return true;
+    return false;
+}
+
+static bool parse_restore(const struct exec *x, enum library_policy *policy, struct bytes *inside)
+{
+    static const char *const names[] = {
+        [LIBRARY_APPEND] = "append", [LIBRARY_REPLACE] = "replace", [LIBRARY_FLUSH] = "flush"};
+    size_t named = LIBRARY_APPEND;
+    while (x->argc == 4 && named < COUNT_OF(names) && !bytes_is(x->argv[3], names[named]))
+        named++;
+    *policy = (enum library_policy)named;
+    if (x->argc > 4)
+        reply_bad_count(x);
+    else if (named == COUNT_OF(names))
+        reply_error(x->reply, "ERR Wrong restore policy given, value should be either FLUSH, "
+                              "APPEND or REPLACE.");
+    else if (!rdb_unseal(x->argv[2], inside))
+        reply_error(x->reply, "ERR DUMP payload version or checksum are wrong");
+    else
+        return true;
+    return false;
+}
+
+static void cmd_load(struct exec *x)
+{
+    struct buf why;
+    struct bytes text = x->argv[x->argc - 1];
+    enum library_policy policy;
+    if (!parse_load(x, &policy)) return;
     buf_init(&why, MEM_SCRIPT);
-    struct library *l = make_library(x, text, replace, &why);
-    if (l != NULL && libraries_put(&l, 1, replace ? LIBRARY_REPLACE : LIBRARY_APPEND, &why)) {
+    struct library *l = make_library(x, text, policy == LIBRARY_REPLACE, &why);
+    if (l != NULL && libraries_put(&l, 1, policy, &why)) {
         log_effect(x, OP_FUNCTION_LOAD, &text);
         reply_bulk(x->reply, buf_bytes(&l->name)); /* whoever could remove it comes after us */
     } else {
@@ -132,15 +172,7 @@ static void cmd_delete(struct exec *x)
 
 static void cmd_flush(struct exec *x)
 {
-    if (x->replay == 0 && x->argc > 3) {
-        reply_bad_count(x);
-        return;
-    }
-    if (x->replay == 0 && x->argc == 3 && !bytes_is(x->argv[2], "sync") &&
-        !bytes_is(x->argv[2], "async")) {
-        reply_error(x->reply, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
-        return;
-    }
+    if (!parse_flush(x)) return;
     libraries_flush();
     log_effect(x, OP_FUNCTION_FLUSH, NULL);
     reply_ok(x->reply);
@@ -321,24 +353,35 @@ static void restore(struct exec *x, struct bytes inside, enum library_policy pol
 
 static void cmd_restore(struct exec *x)
 {
-    static const char *const names[] = {
-        [LIBRARY_APPEND] = "append", [LIBRARY_REPLACE] = "replace", [LIBRARY_FLUSH] = "flush"};
     struct bytes inside;
-    size_t policy = LIBRARY_APPEND;
-    if (x->argc > 4) {
-        reply_bad_count(x);
-        return;
+    enum library_policy policy;
+    if (parse_restore(x, &policy, &inside)) restore(x, inside, policy);
+}
+
+bool script_read_libraries(struct shard *s, const struct call *c, enum library_policy *policy_out,
+                           void (*each)(void *ctx, const struct library *l), void *ctx)
+{
+    struct exec x = {.shard = s, .argv = c->argv, .argc = c->argc, .reply = c->reply};
+    struct buf new = {.tag = MEM_SCRIPT}, why = {.tag = MEM_SCRIPT};
+    struct bytes inside;
+    *policy_out = LIBRARY_FLUSH;
+    if (bytes_is(c->argv[1], "flush")) return parse_flush(&x);
+    bool loads = bytes_is(c->argv[1], "load");
+    if (!(loads ? parse_load(&x, policy_out) : parse_restore(&x, policy_out, &inside)))
+        return false;
+    struct library *one = loads ? make_library(&x, c->argv[c->argc - 1], true, &why) : NULL;
+    if (one != NULL) buf_add(&new, &one, sizeof one);
+    if (!loads) read_payload(&x, inside, &new, &why);
+    struct library **all = (struct library **)(void *)new.data;
+    for (size_t i = 0; i < new.len / sizeof *all; i++) {
+        each(ctx, all[i]);
+        library_drop(all[i]);
     }
-    if (x->argc == 4)
-        while (policy < COUNT_OF(names) && !bytes_is(x->argv[3], names[policy]))
-            policy++;
-    if (policy == COUNT_OF(names))
-        reply_error(x->reply, "ERR Wrong restore policy given, value should be either FLUSH, "
-                              "APPEND or REPLACE.");
-    else if (!rdb_unseal(x->argv[2], &inside))
-        reply_error(x->reply, "ERR DUMP payload version or checksum are wrong");
-    else
-        restore(x, inside, (enum library_policy)policy);
+    bool ok = why.len == 0;
+    if (!ok) reply_why(&x, &why);
+    buf_free(&new);
+    buf_free(&why);
+    return ok;
 }
 
 static void cmd_help(struct exec *x)

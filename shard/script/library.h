@@ -38,6 +38,12 @@ enum library_policy { LIBRARY_APPEND, LIBRARY_REPLACE, LIBRARY_FLUSH };
 /* Takes them all, and the references to them, or none: *why holds the error. LIBRARY_FLUSH: all others go. */
 MUST_CHECK bool libraries_put(struct library *const *new, uint32_t count,
                               enum library_policy policy, struct buf *why);
+struct call;
+struct shard;
+/* Compiles the libraries that a FUNCTION LOAD, RESTORE or FLUSH brings, shows each, and keeps none. False: replied. */
+MUST_CHECK bool script_read_libraries(struct shard *s, const struct call *c,
+                                      enum library_policy *policy_out,
+                                      void (*each)(void *ctx, const struct library *l), void *ctx);
 bool libraries_have(struct bytes name);
 MUST_CHECK bool libraries_remove(struct bytes name); /* false: it is not there */
 void libraries_flush(void);

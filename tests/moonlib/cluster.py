@@ -44,12 +44,15 @@ class Node:
         return f"<node {self.id} at port {self.port}>"
 
     def start(self, **options):
-        """Options of start_moon() that are to be other ones from now on."""
+        """Options of start_moon() that are to be other ones from now on; `login` is the arguments of AUTH."""
         self.options.update(options)
         args = ["--cluster-enabled", "yes", "--save", "", *self.options.get("args", ())]
-        self.server = start_moon(**{**self.options, "args": args}, folder=self.folder, port=self.port)
+        options = {name: value for name, value in self.options.items() if name != "login"}
+        self.server = start_moon(**{**options, "args": args}, folder=self.folder, port=self.port)
         self.port = self.server.port
         self.connection = self.client()
+        if "login" in self.options:
+            self.call("AUTH", *self.options["login"])
         self.id = self.text("CLUSTER", "MYID")
         return self
 

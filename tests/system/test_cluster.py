@@ -20,7 +20,7 @@ ON = ["--cluster-enabled", "yes"]
 OFF = b"-ERR This instance has cluster support disabled\r\n"
 ID = re.compile(rb"[0-9a-f]{40}")
 # Lines of INFO that Redis does not have, and one that it brings up to date two seconds after the start only.
-OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|migrations_active|feature_level|size):[^\r]*\r\n")
+OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|migrations_active|feature_level|definitions\w*|admission|size):[^\r]*\r\n")
 
 
 @pytest.fixture(scope="module", name="oracle")
@@ -398,7 +398,7 @@ def test_transactions(pair):
 
 def test_help_is_redis_with_more_commands(pair):
     theirs, ours = [server.client().call("CLUSTER", "HELP") for server in pair]
-    for added in (b"MYSHARDID", b"UPGRADE", b"GROUP", b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS", b"MIGRATION"):
+    for added in (b"MYSHARDID", b"DEFINITIONS", b"ROTATESECRET", b"UPGRADE", b"GROUP", b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS", b"MIGRATION"):
         at = [line.split()[0] for line in ours].index(added)
         del ours[at:at + 2]
     assert ours == theirs

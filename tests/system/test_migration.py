@@ -223,12 +223,12 @@ def unit(opcode, *args):
 
 
 def announce(cluster, target, setting):
-    target.call("CONFIG", "SET", "cluster-announce-port", setting)
-    soon(lambda: all(f":{setting or target.port}@" in node.view()[target.id].address for node in cluster.nodes))
+    target.call("CONFIG", "SET", "cluster-announce-bus-port", setting)
+    soon(lambda: all(f"@{setting or target.port + 10000}" in node.view()[target.id].address for node in cluster.nodes))
 
 
 def begin_stuck(cluster, target, mute):
-    """The source dials a port that never answers, so the test can speak in its place."""
+    """The source dials a bus port that never answers, so the test can speak in its place."""
     announce(cluster, target, mute.getsockname()[1])
     name = target.call("CLUSTER", "MIGRATION", "IMPORT", 0, 0)
     soon(lambda: not target.error("CLUSTER", "IMPORTSLOTS", name, "SYNC", target.info()["meta_version"]))

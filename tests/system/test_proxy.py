@@ -131,9 +131,7 @@ def test_a_client_has_its_own_rights(nodes):
     assert client.call("INCR", "{a}mine") == 1
     assert client.call_raw("MGET", "{a}mine", NEAR).startswith(b"-NOPERM")
     script = ["EVAL", "return redis.call('INCR', ARGV[1])", 1, "{a}mine"]
-    for rules in ([*user, "~*"], user):
-        assert b"alike on all nodes" in client.call_raw(*script, FAR)
-        nodes[2].call(*rules)
+    assert b"No permissions to access a key" in client.call_raw(*script, FAR)
     assert client.call(*script, "{a}mine") == 2
     client.call_raw(*script, FAR)
     client.pipeline_raw([("MULTI",), (*script, FAR), ("EXEC",)])

@@ -1,13 +1,19 @@
-"""The feature level of a cluster, and `moonctl cluster upgrade`."""
+"""The feature level of a cluster, and the upgrade of a cluster of the last release."""
 import json
-import subprocess
+import threading
 
-from moonlib.cluster import start_cluster
-from moonlib.server import moonctl_binary
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.definitions import all_agree, library, moonctl
+from moonlib.groups import ask, groups_of, in_sync, set_mode
+from moonlib.released import released_binary
+from moonlib.resp import Disconnected, ReplyError
+from moonlib.server import StartFailed
 
 
-def upgrade(node, *words):
-    return subprocess.run([moonctl_binary(), "cluster", "upgrade", *words, "-p", str(node.port)], capture_output=True, text=True, check=False)
+def upgrade(node, *words, **more):
+    return moonctl(node, "cluster", "upgrade", *words, **more)
 
 
 def test_a_new_cluster_is_at_the_newest_level():
@@ -17,3 +23,118 @@ def test_a_new_cluster_is_at_the_newest_level():
             status = json.loads(upgrade(cluster.nodes[1], action, "-o", "json").stdout)
             assert (status["state"], status["level"]) == ("finished", 2)
             assert {(node["id"], node["level"]) for node in status["nodes"]} == {(node.id, 2) for node in cluster.nodes}
+
+
+class Load(threading.Thread):
+    """Writes documents, each to whichever node takes it, and keeps the names of those that were acknowledged."""
+
+    def __init__(self, nodes):
+        super().__init__(daemon=True)
+        self.nodes, self.written, self.ends, self.clients = nodes, [], threading.Event(), {}
+        self.start()
+
+    def write(self, node, key):
+        try:
+            client = self.clients.get(node) or self.clients.setdefault(node, node.client())
+            return client.call("HSET", key, "t", "hello") in (0, 1)
+        except ReplyError:
+            return False
+        except (Disconnected, OSError):
+            self.clients.pop(node, None)
+            return False
+
+    def run(self):
+        while not self.ends.wait(0.002):
+            key = f"doc:{len(self.written)}"
+            if any(self.write(node, key) for node in self.nodes):
+                self.written.append(key)
+
+    def goes_on(self):
+        count = len(self.written)
+        soon(lambda: len(self.written) > count + 30)
+
+    def end(self):
+        self.ends.set()
+        self.join()
+        return self.written
+
+
+def replace(node, binary, groups):
+    node.stop()
+    node.start(binary=binary)
+    in_sync(next(group for group in groups if node in group))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)  # it may have to build the release
+def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
+    old = released_binary()
+    with start_cluster(primaries=3, replicas=1, binary=old, appendonly="yes", shards=2) as cluster:
+        groups = groups_of(cluster)
+        for group in groups:
+            set_mode(group, "sync")
+        ask(groups[0], "FT.CREATE", "idx", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")
+        workspace = ask(groups[0], "WS", "CREATE", "tenant")
+        for number, group in enumerate(groups):
+            ask(group, "FUNCTION", "LOAD", library(f"own{number}"))
+            ask(group, "FUNCTION", "LOAD", library("contested", min(number, 1)))
+        load = Load(cluster.nodes)
+        for step, node in enumerate(cluster.nodes):
+            replace(node, None, groups)
+            load.goes_on()
+            for group in groups:  # old and new primaries pass it on to each other
+                assert ask(group, "FT.DICTADD", "d0", f"{step}-{group[0].port}") == 1
+            if step == 3:
+                refused = upgrade(node, "finish", "--yes")
+                assert refused.returncode == 5 and [each.id in refused.stderr for each in cluster.nodes] == [False] * 4 + [True] * 2
+                assert cluster.nodes[5].id in node.error("CLUSTER", "UPGRADE", "FINISH")
+        for binary in (old, None):
+            for node in cluster.nodes:
+                replace(node, binary, groups)
+            load.goes_on()
+        node, last = cluster.nodes[0], cluster.nodes[-1]
+        last.call("ACL", "SETUSER", "only-here", "on", ">pw")
+        assert node.call("ACL", "GETUSER", "only-here") is None and node.info()["feature_level"] == "1"
+        spare = cluster.add(binary=None)
+        assert "upgrade finish" in moonctl(node, "slots", "move", "0-99", "--to", spare.id, "--yes").stderr
+        refused = upgrade(node, "finish", "--yes")
+        assert refused.returncode == 5 and "library" in refused.stderr and "contested" in refused.stderr
+        assert node.info()["feature_level"] == "1"
+        finished = json.loads(upgrade(node, "finish", "--yes", "--force", "-o", "json").stdout)
+        assert finished["level"] == 2 and {entry["name"] for entry in finished["set_aside"]} == {"contested"}
+        merged = all_agree(cluster.nodes)
+        assert (len(merged["libraries"]), len(merged["users"]), len(merged["words"][0]), merged["workspaces"][0][0]) == (4, 2, 18, workspace)
+        assert moonctl(node, "slots", "move", "0-99", "--to", spare.id, "--yes").returncode == 0
+        load.goes_on()
+        written = load.end()
+        for key in written:
+            assert any(each.connection.pipeline([("EXISTS", key)]) == [1] for each in cluster.nodes), key
+        assert ask(groups[1], "FT.SEARCH", "idx", "hello", "LIMIT", 0, 0)[0] >= len(written)
+        last.stop()
+        with pytest.raises(StartFailed, match="feature level 2"):
+            last.start(binary=old)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("lock", ["requirepass", "aclfile"])
+def test_a_locked_cluster_gets_its_secret(lock, tmp_path):
+    users = tmp_path / "users.acl"
+    users.write_text("user default on >pw ~* &* +@all\n")
+    args = [f"--{lock}", "pw" if lock == "requirepass" else users]
+    with start_cluster(primaries=3, binary=released_binary(), args=args, login=("pw",)) as cluster:
+        node, other, _ = cluster.nodes
+        for step, each in enumerate(cluster.nodes):
+            each.stop()
+            each.start(binary=None)
+            cluster.wait_ok()
+            if lock == "requirepass":  # a released source has no other way to log in
+                moved = moonctl(node, "slots", "move", f"{step},{6000 + step}", "--to", cluster.nodes[2].id, "--yes", login="pw")
+                assert moved.returncode == 0, moved.stderr
+        assert node.info()["admission"] == ("password" if lock == "requirepass" else "anybody")
+        assert upgrade(node, "finish", "--yes", login="pw").returncode == 0
+        assert node.info()["admission"] == "password"
+        node.call("ACL", "SETUSER", "default", "resetpass", ">new")
+        other.stop()
+        other.start(login=("new",))
+        cluster.wait_ok()

@@ -350,20 +350,22 @@ void search__run_create(struct exec *x)
         run_define(x, x->argv + 1, x->argc - 1);
 }
 
+const char *search_alter_fault(struct args *a)
+{
+    (void)args_word(a, "SKIPINITIALSCAN"); /* the new fields would be missing in what is there */
+    if (!args_word(a, "SCHEMA")) return "ALTER must be followed by SCHEMA";
+    if (!args_word(a, "ADD")) return "Unknown action passed to ALTER SCHEMA";
+    return args_left(a) ? NULL : "No fields provided";
+}
+
 void search__run_alter(struct exec *x)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct args a = {.v = x->argv, .count = x->argc, .at = 2};
     const struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
-    (void)args_word(&a, "SKIPINITIALSCAN"); /* the new fields would be missing in what is there */
-    if (ix == NULL) {
-        reply_error(x->reply, "Unknown index name");
-    } else if (!args_word(&a, "SCHEMA")) {
-        reply_error(x->reply, "ALTER must be followed by SCHEMA");
-    } else if (!args_word(&a, "ADD")) {
-        reply_error(x->reply, "Unknown action passed to ALTER SCHEMA");
-    } else if (!args_left(&a)) {
-        reply_error(x->reply, "No fields provided");
+    const char *error = ix != NULL ? search_alter_fault(&a) : "Unknown index name";
+    if (error != NULL) {
+        reply_error(x->reply, error);
     } else {
         uint32_t more = a.count - a.at, argc = ix->def->argc + more;
         size_t bytes = 64;

@@ -1,6 +1,7 @@
 /* Dictionaries of FT.DICTADD: words that a spell check knows or suggests. Every shard has all of them, as the catalog. */
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
+#include "engines/search/units.h"
 
 static struct dictionary **find(struct engine_state *e, uint8_t db, struct bytes name)
 {
@@ -92,13 +93,21 @@ void dicts_free(struct engine_state *e)
 
 /* ---- commands */
 
+const char *search_words_fault(const struct bytes *words, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (words[i].len == 0 || words[i].len > WORD_BYTES_MAX)
+            return "a word of a dictionary has 1 to 128 bytes";
+    return NULL;
+}
+
 /* The same on every shard; the answers are added up, so one of them counts. */
 static void run_change(struct exec *x, bool adds)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
-    for (uint32_t i = 2; i < x->argc; i++) {
-        if (x->argv[i].len >= 1 && x->argv[i].len <= WORD_BYTES_MAX) continue;
-        reply_error(x->reply, "a word of a dictionary has 1 to 128 bytes");
+    const char *error = search_words_fault(x->argv + 2, x->argc - 2);
+    if (error != NULL) {
+        reply_error(x->reply, error);
         return;
     }
     catalog_log_dict(e, adds, x->key.db, x->argv + 1, x->argc - 1);

@@ -3,6 +3,7 @@
 
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
+#include "engines/search/units.h"
 
 /* Folded, as words are. */
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc)
@@ -13,13 +14,13 @@ void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t arg
     }
 }
 
-static bool fits(const struct bytes *argv, uint32_t argc)
+const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count)
 {
-    if (argv[0].len > SYNONYM_BYTES_MAX - WORD_BYTES_MAX) return false;
-    if (memchr(argv[0].data, 0, argv[0].len) != NULL) return false;
-    for (uint32_t i = 1; i < argc; i++)
-        if (argv[i].len == 0 || memchr(argv[i].data, 0, argv[i].len) != NULL) return false;
-    return true;
+    bool fits =
+        group.len <= SYNONYM_BYTES_MAX - WORD_BYTES_MAX && !memchr(group.data, 0, group.len);
+    for (uint32_t i = 0; i < count; i++)
+        fits &= words[i].len > 0 && memchr(words[i].data, 0, words[i].len) == NULL;
+    return fits ? NULL : "a group has a name of up to 126 bytes, and words without zero bytes";
 }
 
 void search__run_syn_update(struct exec *x)
@@ -36,9 +37,9 @@ void search__run_syn_update(struct exec *x)
     argv[0] = ix->def->name;
     argv[1] = x->argv[2];
     memcpy(argv + 2, x->argv + first, (argc - 2) * sizeof *argv);
-    if (!fits(argv + 1, argc - 1)) {
-        reply_error(x->reply,
-                    "a group has a name of up to 126 bytes, and words without zero bytes");
+    const char *error = search_synonyms_fault(argv[1], argv + 2, argc - 2);
+    if (error != NULL) {
+        reply_error(x->reply, error);
         return;
     }
     if (!exec_reserve(x, ix->def->name.len + 64)) return; /* it may be longer than its alias */

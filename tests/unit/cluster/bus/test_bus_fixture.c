@@ -162,6 +162,37 @@ static void test_what_is_said(void **state)
     }
 }
 
+/* The two have their last keys in common. */
+static void test_a_hello_of_version_2(void **state)
+{
+    (void)state;
+    struct bus_self selves[] = {acceptor_self, dialler_self};
+    struct buf challenge = {.tag = MEM_TEST}, hello = {.tag = MEM_TEST}, told = {.tag = MEM_TEST},
+               golden;
+    struct bus_talk a, d;
+    for (size_t i = 0; i < COUNT_OF(selves); i++) {
+        selves[i].version_max = 2;
+        selves[i].keys = (struct bus_keys){
+            2, {bus_secret_of(bytes_of(selves[i].address)), bus_secret_of(bytes_of("common"))}};
+    }
+    bus_talk_accept(&a, &selves[0], acceptor_nonce, &challenge);
+    bus_talk_dial(&d, &selves[1], dialler_nonce, acceptor_self.node, false);
+    hear(&d, buf_bytes(&challenge), &hello, &told);
+    if (getenv("BUS_FIXTURE_OUT") != NULL)
+        store(getenv("BUS_FIXTURE_OUT"), "hello", buf_bytes(&hello));
+    load("tests/fixtures/bus-v2/hello", &golden);
+    assert_true(bytes_equal(buf_bytes(&golden), buf_bytes(&hello)));
+    hear(&a, buf_bytes(&golden), &challenge, &told);
+    assert_int_equal(a.phase, BUS_UP);
+    assert_int_equal(a.node.version, 2);
+    bus_talk_free(&a);
+    bus_talk_free(&d);
+    buf_free(&challenge);
+    buf_free(&hello);
+    buf_free(&told);
+    buf_free(&golden);
+}
+
 #define MORE "1/1 whole\n3/1 \n2/3 in three fragments\n4/9 beat\n"
 
 static void test_what_is_understood(void **state)
@@ -242,6 +273,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_what_is_said),
+        cmocka_unit_test(test_a_hello_of_version_2),
         cmocka_unit_test(test_what_a_rejection_says),
         cmocka_unit_test(test_what_is_understood),
     };

@@ -190,6 +190,46 @@ static void test_version_is_the_lower_of_both(void **state)
     expect(&p, BUS_REFUSALS, BUS_REFUSED_VERSION);
 }
 
+/* A key for each letter; '-' is the one that is not set. */
+static void set_keys(struct end *e, const char *letters, uint32_t version)
+{
+    e->self.version_max = version;
+    for (; *letters != 0; letters++)
+        e->self.keys.at[e->self.keys.count++] = bus_secret_of(bytes_view(letters, *letters != '-'));
+}
+
+static void test_one_key_in_common_makes_a_link(void **state)
+{
+    (void)state;
+    static const struct {
+        const char *dialler, *acceptor;
+        uint32_t acceptor_version;
+        bool links;
+    } cases[] = {
+        {"abc", "xyc", 2, true},
+        {"abc", "xyz", 2, false},
+        {"a-", "b-", 2, true},
+        {"-", "ab", 2, false},
+        {"ab", "-", 2, false},
+        {"ab", "a", 1, true},
+        {"ab", "b", 1, false},
+        {"abcdefghijklm", "l", 2, true},
+        {"abcdefghijklm", "m", 2, false},
+        {"m", "abcdefghijklm", 2, true},
+    };
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
+        struct pair p;
+        pair_init(&p);
+        set_keys(&p.dialler, cases[i].dialler, 2);
+        set_keys(&p.acceptor, cases[i].acceptor, cases[i].acceptor_version);
+        pair_begin(&p, false);
+        pair_run(&p);
+        assert_int_equal(p.acceptor.ups + p.dialler.ups, 2 * cases[i].links);
+        expect(&p, cases[i].links ? BUS_REFUSALS : BUS_REFUSED_BY_PEER,
+               cases[i].links ? BUS_REFUSALS : BUS_REFUSED_REPLAY);
+    }
+}
+
 static void test_no_common_version(void **state)
 {
     (void)state;
@@ -404,6 +444,7 @@ int main(void)
         cmocka_unit_test(test_both_learn_who_the_other_is),
         cmocka_unit_test(test_version_is_the_lower_of_both),
         cmocka_unit_test(test_no_common_version),
+        cmocka_unit_test(test_one_key_in_common_makes_a_link),
         cmocka_unit_test(test_another_cluster),
         cmocka_unit_test(test_a_hello_of_another_connection),
         cmocka_unit_test(test_an_answer_of_another_connection),

@@ -1,6 +1,8 @@
 /* Entries about what all nodes share by name, and numbers handed out once. */
 #include "tests/unit/cluster/tfix.h"
 
+#include "shard/base/rng.h"
+
 #include <stdio.h>
 
 struct kind {
@@ -157,6 +159,50 @@ static void test_limit_of_all_definitions(void **state)
     buf_free(&bytes);
 }
 
+static const struct topo_item *definition(const struct tworld *w, struct bytes name)
+{
+    return topology_item_find(w->t, TOPO_CATALOG, TOPO_CATALOG_DEFINITION, name);
+}
+
+static void test_define_changes_all_or_nothing(void **state)
+{
+    (void)state;
+    static const char names[] = "abcdefghijklmnopqrstuvwxyz";
+    uint64_t versions[sizeof names - 1] = {0};
+    struct tworld w;
+    struct rng rng;
+    rng_seed(&rng, 1);
+    tworld_init(&w);
+    for (uint32_t round = 0; round < 200; round++) {
+        struct topo_definition items[COUNT_OF(versions)];
+        uint64_t generation = topology_generation(w.t);
+        uint32_t count = 0;
+        for (size_t i = 0; i < COUNT_OF(versions); i++)
+            if (rng_next(&rng) % 2 == 0)
+                items[count++] = (struct topo_definition){bytes_view(names + i, 1),
+                                                          bytes_view(names, rng_next(&rng) % 3)};
+        refuse(&w, "the definitions have changed", DEFINE, .expect_generation = generation + 1,
+               .items = items, .items_count = count);
+        ok(&w, DEFINE, .expect_generation = generation, .items = items, .items_count = count);
+        assert_int_equal(topology_generation(w.t), topology_version(w.t));
+        for (uint32_t i = 0; i < count; i++)
+            versions[items[i].name.data[0] - 'a'] =
+                items[i].value.len > 0 ? topology_version(w.t) : 0;
+        for (size_t i = 0; i < COUNT_OF(versions); i++) {
+            const struct topo_item *item = definition(&w, bytes_view(names + i, 1));
+            assert_int_equal(item != NULL ? item->version : 0, versions[i]);
+        }
+    }
+    const struct topo_definition twice[] = {{bytes_of("a"), bytes_of("1")},
+                                            {bytes_of("a"), bytes_of("2")}};
+    unreadable(&w, "names do not rise", DEFINE, .items = twice, .items_count = 2);
+    unreadable(&w, "names do not rise", DEFINE,
+               .items = &(struct topo_definition){.name = bytes_of(TOPOLOGY_GENERATION)},
+               .items_count = 1);
+    tworld_check(&w);
+    tworld_free(&w);
+}
+
 static void test_reserve(void **state)
 {
     (void)state;
@@ -187,9 +233,12 @@ static void test_reserve(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_all_kinds),       cmocka_unit_test(test_bounds),
-        cmocka_unit_test(test_names_are_bytes), cmocka_unit_test(test_limit_of_all_definitions),
+        cmocka_unit_test(test_all_kinds),
+        cmocka_unit_test(test_bounds),
+        cmocka_unit_test(test_names_are_bytes),
+        cmocka_unit_test(test_limit_of_all_definitions),
         cmocka_unit_test(test_reserve),
+        cmocka_unit_test(test_define_changes_all_or_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -442,6 +442,7 @@ static void test_random_entries(void **state)
     }
     for (uint32_t type = 0; type <= TOPO_TYPE_COUNT; type++) {
         if (topology__handler(type) == NULL) continue;
+        if (type == TOPO_DEFINE) continue; /* test_topology_items.c draws these */
         assert_true(applied_of[type] > draws_of(4) || type == TOPO_FEATURE_LEVEL);
         assert_true(refused_of[type] > draws_of(4) || type == TOPO_RESERVE);
     }

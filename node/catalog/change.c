@@ -1,0 +1,320 @@
+/* The way of a change, on worker 0, one at a time: it is planned against the present definitions, and proposed on the
+ * condition that they have not changed. If they have, it is planned again. Its reply leaves when the nodes have
+ * applied it. */
+#include "node/catalog/catalog_priv.h"
+#include "node/dispatch/dispatch.h"
+
+#define PATIENCE_MS 10000u /* for its turn, here and against other nodes */
+#define AGAIN_MS 5u
+#define ENTRY_BYTES (TOPOLOGY_VALUE_BYTES_MAX + (32u << 10))
+#define ITEM_OVERHEAD_BYTES 16u
+/* Tenants define indexes and dictionaries. They must leave room for users, settings and the cluster's own items. */
+#define DATA_COUNT_MAX (TOPOLOGY_ITEMS_MAX - 8192u)
+#define DATA_BYTES_MAX (TOPOLOGY_ITEMS_BYTES_MAX / 4 * 3)
+
+struct pending {
+    struct pending *next;
+    const struct change_kind *kind;
+    struct everywhere *ask; /* NULL: the node's own */
+    void (*done)(bool ok);  /* of such a one */
+    struct def *request;    /* a copy of its words */
+    uint8_t proto;
+    uint64_t until_ms, planned_at;
+    struct buf reply, excused;
+    struct defs *edit; /* NULL: it is not planned */
+    uint32_t unsent; /* a large edit takes several entries; tombstones, which sort last, go first */
+    bool destroys;
+};
+
+static struct pending *first, **tail = &first;
+static struct pending *running; /* it is in no queue */
+static bool has_own, is_proposed;
+static struct proposal proposal;
+static struct buf items = {.tag = MEM_CLUSTER};
+
+static struct pending *pending_new(const struct change_kind *kind, const struct bytes *argv,
+                                   uint32_t argc)
+{
+    struct pending *c = mem_alloc(MEM_CLUSTER, sizeof *c);
+    *c = (struct pending){.kind = kind,
+                          .request = def_new((struct def_key){0}, argv, argc),
+                          .proto = 2,
+                          .reply.tag = MEM_CLUSTER,
+                          .excused.tag = MEM_CLUSTER};
+    return c;
+}
+
+static void pending_free(struct pending *c)
+{
+    def_release(c->request);
+    defs_release(c->edit);
+    buf_free(&c->reply);
+    buf_free(&c->excused);
+    mem_free(MEM_CLUSTER, c, sizeof *c);
+}
+
+static bool has_failed(const struct pending *c)
+{
+    return c->reply.len > 0 && c->reply.data[0] == '-';
+}
+
+static void set_error(struct pending *c, const char *error)
+{
+    c->reply.len = 0;
+    reply_error(&(struct reply){.out = &c->reply, .proto = 2}, error);
+}
+
+static void finish(struct pending *c)
+{
+    if (c == running) running = NULL;
+    if (c->ask != NULL) {
+        worker_answer(worker_self(), c->ask);
+        return;
+    }
+    has_own = false;
+    c->done(!has_failed(c));
+    pending_free(c);
+}
+
+/* ---- planning */
+
+static void run_planner(struct pending *c, planner *run)
+{
+    struct reply reply = {.out = &c->reply, .proto = c->proto};
+    struct plan p = {.argv = c->request->words,
+                     .argc = c->request->count,
+                     .shard = &worker_self()->shard,
+                     .base = catalog__wanted,
+                     .edit = c->edit,
+                     .reply = &reply,
+                     .excused = &c->excused};
+    if (run == c->kind->plan && c->edit != NULL) plan__prune_tombstones(&p);
+    run(&p);
+    c->destroys |= p.destroys;
+}
+
+static const char *size_fault(const struct pending *c)
+{
+    const struct defs *base = catalog__wanted;
+    int64_t more = 0, more_bytes = 0;
+    for (uint32_t i = 0; i < c->edit->count; i++) {
+        const struct def *d = c->edit->at[i], *old = defs_find(base, d->key);
+        if (def_kind(d) == DEF_DROPPED || def_kind(d) == DEF_ASIDE) continue;
+        if (d->value.len > DEF_BYTES_MAX)
+            return "ERR in a cluster a library, index or user has at most 508 KiB, and a "
+                   "dictionary about 30 MiB. Split it";
+        more += (d->count > 0) - (old != NULL);
+        more_bytes += (int64_t)d->value.len - (old != NULL ? (int64_t)old->value.len : 0);
+    }
+    bool full = (more > 0 && base->count + more > DATA_COUNT_MAX) ||
+                (more_bytes > 0 && base->bytes + (uint64_t)more_bytes > DATA_BYTES_MAX);
+    return full && c->kind->is_data ? "ERR the cluster has no room for more definitions (57,344, "
+                                      "of 192 MiB in all). Drop some first"
+                                    : NULL;
+}
+
+static void plan(struct pending *c)
+{
+    defs_release(c->edit);
+    c->edit = defs_new();
+    c->reply.len = c->excused.len = 0;
+    run_planner(c, c->kind->plan);
+    defs_seal(c->edit);
+    c->unsent = c->edit->count;
+    c->planned_at = catalog__wanted->generation;
+    const char *fault = has_failed(c) ? NULL : size_fault(c);
+    if (fault != NULL) set_error(c, fault);
+}
+
+/* Between the entries of a large change, another one has changed what it is about. */
+static bool was_overtaken(const struct pending *c)
+{
+    for (uint32_t i = 0; i < c->unsent; i++) {
+        const struct def *now = defs_find(catalog__wanted, c->edit->at[i]->key);
+        if (now != NULL && now->version > c->planned_at) return true;
+    }
+    return false;
+}
+
+/* ---- proposing */
+
+static void propose(struct pending *c)
+{
+    uint32_t from = c->unsent;
+    for (size_t bytes = 0; from > 0 && c->unsent - from < TOPOLOGY_DEFINE_MAX; from--) {
+        const struct def *d = c->edit->at[from - 1];
+        bytes += d->key.len + d->value.len + ITEM_OVERHEAD_BYTES;
+        if (bytes > ENTRY_BYTES) break;
+    }
+    items.len = 0;
+    for (uint32_t i = from; i < c->unsent; i++) {
+        const struct topo_definition item = {key_bytes(&c->edit->at[i]->key),
+                                             c->edit->at[i]->value};
+        buf_add(&items, &item, sizeof item);
+    }
+    proposal = (struct proposal){.cluster = catalog__wanted->cluster,
+                                 .entry = {.expect_generation = catalog__wanted->generation,
+                                           .items = (const void *)items.data,
+                                           .items_count = c->unsent - from},
+                                 .confirms = from == 0 && c->ask != NULL,
+                                 .is_data = c->kind->is_data,
+                                 .destroys = c->destroys};
+    is_proposed = log__propose(&proposal);
+    if (!is_proposed) set_error(c, STOPS_ERROR);
+}
+
+/* False: it has to wait a moment. */
+static bool advance(struct pending *c)
+{
+    bool begun = c->edit != NULL && c->unsent < c->edit->count;
+    if (node.stopping)
+        set_error(c, STOPS_ERROR);
+    else if (catalog__wanted->level < CATALOG_LEVEL)
+        set_error(c, "TRYAGAIN This node has joined a cluster whose upgrade is not finished");
+    else if (begun && was_overtaken(c))
+        set_error(c, "TRYAGAIN Another change came between the parts of this large one. Send it "
+                     "again to complete it");
+    else if (!begun && catalog__now_ms() > c->until_ms)
+        set_error(c, "TRYAGAIN The change was not made: this node cannot reach a majority of the "
+                     "cluster, or too many changes are under way");
+    else if (!catalog__wanted->confirmed || (c->ask != NULL && !memory__has_merged(MERGED_USERS)))
+        return false;
+    else if (!begun)
+        plan(c);
+    if (!has_failed(c) && (c->ask != NULL || c->edit->count > 0)) propose(c);
+    if (!is_proposed) finish(c);
+    return true;
+}
+
+/* False: as above. */
+static bool take_answer(struct pending *c)
+{
+    struct progress progress;
+    is_proposed = false;
+    buf_free(&items);
+    if (proposal.outcome == PROPOSAL_AGAIN) return proposal.generation > c->planned_at;
+    if (proposal.outcome == PROPOSAL_FAILED) {
+        set_error(c, proposal.error);
+        finish(c);
+        return true;
+    }
+    plan__note_committed(proposal.generation, buf_bytes(&c->excused));
+    c->excused.len = 0;
+    c->unsent -= proposal.entry.items_count;
+    if (c->unsent > 0) return true;
+    const char *why = c->ask != NULL && c->kind->is_data ? data__progress(&progress) : NULL;
+    if (why != NULL) {
+        c->reply.len = 0;
+        buf_addf(&c->reply,
+                 "-ERR The cluster has stored the change, but this node cannot apply "
+                 "its definitions yet, and keeps trying: %s\r\n",
+                 why);
+    }
+    if (c->kind->then != NULL) run_planner(c, c->kind->then);
+    finish(c);
+    return true;
+}
+
+static struct pending *take_first(void)
+{
+    struct pending *c = first;
+    if (c != NULL && (first = c->next) == NULL) tail = &first;
+    return c;
+}
+
+static void put_first(struct pending *c)
+{
+    if ((c->next = first) == NULL) tail = &c->next;
+    first = c;
+}
+
+void change__go_on(void)
+{
+    bool goes_on = true;
+    if (is_proposed) {
+        if (!atomic_load(&proposal.ended)) return;
+        struct defs *newest = log__newest();
+        bool current = newest == catalog__wanted;
+        defs_release(newest);
+        if (!current) { /* the part takes the result of the entry first */
+            catalog__wake();
+            return;
+        }
+        goes_on = take_answer(running);
+    }
+    /* One step a pass, for a long queue must not hold the shard. */
+    if (goes_on && running == NULL) running = take_first();
+    if (running == NULL) return;
+    if (goes_on) goes_on = advance(running);
+    if (goes_on) {
+        if (!is_proposed) catalog__wake();
+        return;
+    }
+    put_first(running);
+    running = NULL;
+    catalog__wake_in(AGAIN_MS);
+}
+
+/* ---- arriving */
+
+bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok))
+{
+    if (has_own || node.stopping) return false;
+    struct pending *c = pending_new(kind, NULL, 0);
+    c->done = done;
+    c->until_ms = catalog__now_ms() + PATIENCE_MS;
+    has_own = true;
+    put_first(c);
+    catalog__wake();
+    return true;
+}
+
+static void arrives(struct worker *w, struct everywhere *ask, void *arg)
+{
+    struct pending *c = arg;
+    assert(w->index == 0 && catalog__wanted != NULL);
+    c->ask = ask;
+    c->until_ms = catalog__now_ms() + PATIENCE_MS;
+    *tail = c;
+    tail = &c->next;
+    catalog__wake();
+}
+
+static void reads(struct worker *w, struct everywhere *ask, void *arg)
+{
+    struct pending *c = arg;
+    run_planner(c, c->kind->plan);
+    worker_answer(w, ask);
+}
+
+/* ---- the worker of the connection */
+
+/* The part's pointer in a connection counts its changes. */
+static void count_changes(struct conn *c, intptr_t more)
+{
+    c->part[CONN_PART(catalog)] = (void *)((intptr_t)c->part[CONN_PART(catalog)] + more);
+}
+
+bool change__is_awaited(const struct conn *c)
+{
+    return c->part[CONN_PART(catalog)] != NULL;
+}
+
+static void reply(struct call *call, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct pending *c = arg;
+    (void)parts, (void)count;
+    if (call->conn != NULL) {
+        count_changes(call_conn(call), -1);
+        reply_raw(call->reply, buf_bytes(&c->reply));
+    }
+    pending_free(c);
+}
+
+void change__send(struct call *call, const struct change_kind *kind)
+{
+    struct pending *c = pending_new(kind, call->argv, call->argc);
+    c->proto = call_conn(call)->session.proto;
+    count_changes(call_conn(call), 1);
+    worker_ask(call, 0, kind->only_reads ? reads : arrives, reply, c);
+}

@@ -1,0 +1,253 @@
+/* How a primary follows the log's indexes, libraries, workspaces and retention rules; worker 0. They belong to the
+ * data: the WAL orders them among the writes, and replicas, backups and dumps get them from there. So the primary
+ * runs the ordinary commands, on a connection to itself.
+ *
+ * It lists what it has when it becomes primary, and after anything went wrong. Otherwise it compares the list of the
+ * log with the one that it reached last. */
+#include <stdio.h>
+#include <unistd.h>
+
+#include "node/catalog/catalog_priv.h"
+#include "node/replication/group/client.h"
+#include "node/replication/group/flow.h"
+#include "node/replication/group/link.h"
+#include "shard/base/log.h"
+#include "shard/resp/value.h"
+#include "shard/rt/sock.h"
+
+#define ROUNDS_AT_ONCE 3u /* then it has failed, and is tried once a second */
+#define RETRY_MS 900u
+
+enum role { ROLE_WAITS, ROLE_IS_LOADING, ROLE_FOLLOWS, ROLE_APPLIES };
+
+static struct {
+    enum role role;
+    struct topo_cluster_id cluster;
+    struct defs *have; /* NULL: it has to be listed */
+    enum { MERGE_DONE, MERGE_DUE, MERGE_RUNS } merge;
+    uint64_t reached; /* the generation */
+    uint32_t rounds;  /* in a row that did not reach their target */
+    uint64_t retry_at_ms;
+    char error[200];
+    /* A round of commands. */
+    struct flow_link *link;
+    struct defs *target;
+    uint32_t replies_due;
+    bool is_exact; /* the target is reached when they have run */
+} data;
+static atomic_bool takes_commands;
+
+static enum role role_of(const struct worker *w)
+{
+    if (w->map == NULL || w->map->unconfirmed || w->map_me == SLOTMAP_NONE) return ROLE_WAITS;
+    uint16_t group = w->map->nodes[w->map_me].group;
+    if (group != SLOTMAP_NONE && w->map->groups[group].primary != w->map_me) return ROLE_FOLLOWS;
+    if (node_loading()) return ROLE_IS_LOADING;
+    return group == SLOTMAP_NONE || flow_may_write(w) ? ROLE_APPLIES : ROLE_WAITS;
+}
+
+bool data__is_due(const struct worker *w)
+{
+    return role_of(w) != data.role && catalog__wanted != NULL &&
+           catalog__wanted->level >= CATALOG_LEVEL && !node.stopping;
+}
+
+bool data__takes_commands(void)
+{
+    return takes_commands;
+}
+
+static void forget(void)
+{
+    defs_release(data.have);
+    data.have = NULL;
+}
+
+/* ---- a round of commands */
+
+static void on_link(void *unused)
+{
+    (void)unused;
+    catalog__wake();
+}
+
+static struct flow_link *connect_to_self(struct worker *w)
+{
+    int ends[2];
+    if (sock_pair(ends) < 0) return NULL;
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    struct conn *c = conn__open(w, ends[0], CONN_UNIX);
+    if (c == NULL) {
+        (void)close(ends[1]);
+        return NULL;
+    }
+    c->session.user = ACL_NODE;
+    c->session.authenticated = true;
+    c->flags |= CONN_LOCAL;
+    flow__client(c)->durability = TOPO_SYNC; /* so a reply means that the replicas have it */
+    struct flow_link *link = flow_link_open(&w->shard.reactor, &(struct bus_bulk){.fd = ends[1]});
+    if (link != NULL) link->notify = on_link;
+    return link;
+}
+
+static void note_error(struct bytes text)
+{
+    data.is_exact = false;
+    (void)snprintf(data.error, sizeof data.error, "%.*s", (int)text.len, (const char *)text.data);
+}
+
+static void arrive(const struct defs *target)
+{
+    if (data.rounds >= ROUNDS_AT_ONCE)
+        log_notice("catalog", "the definitions of the cluster are applied again");
+    struct defs *held = defs_hold(target);
+    forget();
+    data.have = held;
+    data.reached = target->generation;
+    data.rounds = 0;
+}
+
+static void end_round(void)
+{
+    if (data.link != NULL) data.link->notify = NULL;
+    flow_link_close(data.link);
+    data.link = NULL;
+    if (data.is_exact && takes_commands) {
+        arrive(data.target);
+    } else {
+        forget();
+        data.rounds += takes_commands;
+        if (data.rounds == ROUNDS_AT_ONCE)
+            log_warning(
+                "catalog",
+                "the definitions of the cluster cannot be applied, so this node is not ready: %s",
+                data.error);
+        data.retry_at_ms = data.rounds >= ROUNDS_AT_ONCE ? catalog__now_ms() + RETRY_MS : 0;
+    }
+    takes_commands = false;
+    defs_release(data.target);
+    data.target = NULL;
+}
+
+static void read_replies(void)
+{
+    struct buf *in = &data.link->in;
+    size_t at = 0;
+    for (int64_t len; at < in->len && (len = resp_value_skip(in->data + at, in->len - at)) > 0;
+         at += (size_t)len) {
+        if (in->data[at] == '-' && data.is_exact)
+            note_error(bytes_view(in->data + at + 1, (size_t)len - 3));
+        data.replies_due--;
+    }
+    if (at > 0) buf_consume(in, at);
+    if (data.replies_due > 0 && data.link->broken != NULL)
+        note_error(BYTES_LIT("its connection was closed"));
+    if (data.replies_due == 0 || data.link->broken != NULL)
+        end_round();
+    else
+        flow_link_flush(data.link);
+}
+
+static void begin_round(struct worker *w)
+{
+    struct commands commands = {.wire.tag = MEM_CLUSTER};
+    commands__between(data.have, catalog__wanted, &commands);
+    if (commands.count == 0) {
+        arrive(catalog__wanted);
+        return;
+    }
+    data.target = defs_hold(catalog__wanted);
+    data.replies_due = commands.count;
+    data.is_exact = true;
+    takes_commands = true;
+    if (commands.incomplete) note_error(BYTES_LIT("an index differs, and is built again"));
+    data.link = connect_to_self(w);
+    if (data.link != NULL) {
+        buf_add_bytes(&data.link->out, buf_bytes(&commands.wire));
+        flow_link_flush(data.link);
+    } else {
+        note_error(BYTES_LIT("the system lets no further connection begin"));
+        end_round();
+        catalog__wake();
+    }
+    buf_free(&commands.wire);
+}
+
+/* ---- what this node brings to the log */
+
+static void plan_merge(struct plan *p)
+{
+    if (data.have == NULL || !topo_cluster_equal(data.cluster, p->base->cluster))
+        reply_error(p->reply, "ERR this node has another role by now");
+    else
+        merge__data(p, data.have, !memory__has_merged(MERGED_DATA));
+}
+
+static void merge_done(bool ok)
+{
+    if (data.merge != MERGE_RUNS) return;
+    data.merge = ok ? MERGE_DONE : MERGE_DUE;
+    data.retry_at_ms = ok ? 0 : catalog__now_ms() + RETRY_MS;
+    if (ok) memory__set_merged(MERGED_DATA);
+    catalog__wake();
+}
+
+static void list_own(struct worker *w)
+{
+    data.have = defs_new();
+    listing__add(&w->shard, data.have);
+    defs_seal(data.have);
+    data.merge = data.have->count > 0 ? MERGE_DUE : MERGE_DONE;
+    if (data.merge == MERGE_DONE) memory__set_merged(MERGED_DATA);
+}
+
+/* ---- each step */
+
+static void take_role(const struct worker *w)
+{
+    enum role role = role_of(w);
+    bool same_cluster = topo_cluster_equal(data.cluster, catalog__wanted->cluster);
+    if (role == data.role && same_cluster) return;
+    if (!same_cluster) data.reached = 0;
+    data.role = role;
+    data.cluster = catalog__wanted->cluster;
+    data.merge = MERGE_DONE;
+    data.rounds = 0;
+    data.retry_at_ms = 0;
+    takes_commands = false;
+    forget();
+}
+
+void data__go_on(struct worker *w)
+{
+    static const struct change_kind merge = {.plan = plan_merge, .is_data = true};
+    take_role(w);
+    if (data.link != NULL) read_replies();
+    if (!catalog__wanted->confirmed || !topo_cluster_equal(w->map->cluster_id, data.cluster))
+        return;
+    if (data.role == ROLE_FOLLOWS)
+        memory__set_merged(MERGED_DATA); /* its primary speaks for the group */
+    if (data.role != ROLE_APPLIES || data.link != NULL || catalog__now_ms() < data.retry_at_ms)
+        return;
+    if (data.have == NULL) list_own(w);
+    if (data.merge == MERGE_DUE && change__begin_own(&merge, merge_done)) data.merge = MERGE_RUNS;
+    if (data.merge == MERGE_DONE && data.have != catalog__wanted) begin_round(w);
+}
+
+const char *data__progress(struct progress *progress)
+{
+    bool fails = data.rounds >= ROUNDS_AT_ONCE;
+    progress->data_failed = fails || data.role == ROLE_IS_LOADING;
+    /* Nobody waits for a node that will not apply it soon. */
+    progress->data = progress->data_failed || data.role == ROLE_FOLLOWS
+                         ? catalog__wanted->generation
+                         : data.reached;
+    return fails ? data.error : NULL;
+}
+
+void data__close(void)
+{
+    takes_commands = false;
+    if (data.link != NULL) end_round();
+    forget();
+}

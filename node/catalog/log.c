@@ -1,0 +1,385 @@
+/* The catalog on the ctl thread. It copies the definitions out of the topology for worker 0, proposes worker 0's
+ * changes, and asks the other nodes whether they have applied one, so that a client who has its reply finds the
+ * definition on whichever node it asks next. */
+#include <stdio.h>
+
+#include "cluster/control/meta.h"
+#include "node/catalog/catalog_priv.h"
+#include "node/cluster/bus.h"
+
+#define ASK_AGAIN_MS 250u
+#define CONFIRM_MS 3000u         /* then a silent node applies the change when it can */
+#define CONFIRM_DELETE_MS 60000u /* deleting keys takes its time */
+
+/* ---- the definitions */
+
+static pthread_mutex_t newest_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct defs *newest; /* only the ctl thread writes it */
+
+struct defs *log__newest(void)
+{
+    (void)pthread_mutex_lock(&newest_lock);
+    struct defs *list = newest != NULL ? defs_hold(newest) : NULL;
+    (void)pthread_mutex_unlock(&newest_lock);
+    return list;
+}
+
+static void set_newest(struct defs *list)
+{
+    (void)pthread_mutex_lock(&newest_lock);
+    struct defs *old = newest;
+    newest = list;
+    (void)pthread_mutex_unlock(&newest_lock);
+    defs_release(old);
+}
+
+/* What has not changed is shared with the list before. */
+static void copy_items(const struct topology *t, const struct defs *old, struct defs *list)
+{
+    uint32_t at = 0, end = topology_items_from(t, TOPO_CATALOG, TOPO_CATALOG_DEFINITION + 1);
+    for (uint32_t i = topology_items_from(t, TOPO_CATALOG, TOPO_CATALOG_DEFINITION); i < end; i++) {
+        const struct topo_item *item = topology_item_at(t, i);
+        bool is_old = old != NULL && item->version <= old->generation;
+        int order = 1;
+        while (is_old && at < old->count &&
+               (order = bytes_compare(key_bytes(&old->at[at]->key), item->name)) < 0)
+            at++;
+        struct def *d = order == 0 ? def_hold(old->at[at++])
+                                   : def_decode(item->name, item->value, item->version);
+        if (d != NULL) defs_add(list, d);
+    }
+}
+
+static void publish(struct loop *l)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    bool confirmed = ctl_life(loop_ctl(l)) != 0;
+    bool same_cluster =
+        newest != NULL && topo_cluster_equal(newest->cluster, topology_cluster_id(t));
+    if (same_cluster && newest->generation == topology_generation(t) &&
+        newest->level == topology_level(t) && newest->confirmed == confirmed)
+        return;
+    struct defs *list = defs_new();
+    list->cluster = topology_cluster_id(t);
+    list->generation = topology_generation(t);
+    list->level = topology_level(t);
+    list->confirmed = confirmed;
+    copy_items(t, same_cluster ? newest : NULL, list);
+    set_newest(list);
+    catalog__wake();
+}
+
+/* ---- who has applied a generation */
+
+struct question {
+    struct topo_id node;
+    uint64_t generation;
+    bool is_data;
+};
+enum {
+    MESSAGE_BYTES = 9
+}; /* the generation; then is_data in a question, and "failed" in an answer */
+
+static struct progress own;
+static struct buf questions = {.tag = MEM_CLUSTER}; /* of other nodes: struct question */
+static struct {
+    struct proposal *proposal; /* NULL: none is under way */
+    struct loop_post post;
+    struct ctl_call call;
+    struct loop *loop;
+    struct buf awaited;           /* struct topo_id */
+    struct topo_id missing;       /* a primary that has not deleted its keys */
+    uint64_t until_ms, ask_at_ms; /* 0: the entry is not applied yet */
+} run = {.awaited.tag = MEM_CLUSTER};
+
+static bool has_applied(uint64_t generation, bool is_data)
+{
+    return topo_cluster_equal(own.cluster, newest->cluster) &&
+           (is_data ? own.data : own.node) >= generation;
+}
+
+static void send_message(struct loop *l, struct topo_id to, uint8_t type, uint64_t generation,
+                         bool flag)
+{
+    uint8_t body[MESSAGE_BYTES] = {[8] = flag};
+    memcpy(body, &generation, sizeof generation);
+    (void)bus_send(loop_bus(l), to, BUS_META, type, bytes_view(body, sizeof body));
+}
+
+static void answer_questions(struct loop *l)
+{
+    struct question *all = (void *)questions.data;
+    size_t kept = 0;
+    for (size_t i = 0; i < questions.len / sizeof *all; i++) {
+        if (has_applied(all[i].generation, all[i].is_data))
+            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation, own.data_failed);
+        else
+            all[kept++] = all[i];
+    }
+    questions.len = kept * sizeof *all;
+}
+
+/* A node has one question open at a time. */
+static void take_question(struct question q)
+{
+    struct question *all = (void *)questions.data;
+    for (size_t i = 0; i < questions.len / sizeof q; i++) {
+        if (!topo_id_equal(all[i].node, q.node)) continue;
+        all[i] = q;
+        return;
+    }
+    buf_add(&questions, &q, sizeof q);
+}
+
+/* ---- a proposal */
+
+static void end_proposal(void)
+{
+    struct proposal *p = run.proposal;
+    run.proposal = NULL;
+    run.until_ms = 0;
+    buf_free(&run.awaited);
+    atomic_store(&p->ended, true);
+    catalog__wake();
+}
+
+static bool serves_slots(const struct topology *t, struct topo_id id)
+{
+    const struct topo_group *g = topology_group_of(t, id);
+    return g != NULL && g->slots_count > 0 && topo_id_equal(g->primary, id);
+}
+
+static bool is_reachable(struct loop *l, struct topo_id id)
+{
+    const struct topo_node *n = topology_node_find(ctl_topology(loop_ctl(l)), id);
+    return n != NULL && !n->down &&
+           (topo_id_equal(id, ctl_me(loop_ctl(l))) || bus_find(loop_bus(l), id) != NULL);
+}
+
+static void stop_awaiting(struct loop *l, size_t place, bool applied)
+{
+    struct topo_id *all = (void *)run.awaited.data;
+    if (!applied && run.proposal->destroys && serves_slots(ctl_topology(loop_ctl(l)), all[place]))
+        run.missing = all[place];
+    run.awaited.len -= sizeof *all;
+    all[place] = all[run.awaited.len / sizeof *all];
+}
+
+static void take_answer(struct loop *l, struct topo_id from, bool failed)
+{
+    const struct topo_id *all = (const void *)run.awaited.data;
+    for (size_t i = run.awaited.len / sizeof *all; i-- > 0;)
+        if (topo_id_equal(all[i], from)) stop_awaiting(l, i, !failed);
+}
+
+static void ask_nodes(struct loop *l)
+{
+    const struct proposal *p = run.proposal;
+    const struct topo_id *all = (const void *)run.awaited.data;
+    bool is_over = loop_now_ms(l) >= run.until_ms || node.stopping;
+    run.ask_at_ms = loop_now_ms(l) + ASK_AGAIN_MS;
+    for (size_t i = run.awaited.len / sizeof *all; i-- > 0;) {
+        if (is_over || !is_reachable(l, all[i]))
+            stop_awaiting(l, i, false);
+        else if (!topo_id_equal(all[i], ctl_me(loop_ctl(l))))
+            send_message(l, all[i], META_ASK_APPLIED, p->generation, p->is_data);
+    }
+}
+
+static void confirm(struct loop *l)
+{
+    struct proposal *p = run.proposal;
+    if (loop_now_ms(l) >= run.ask_at_ms) ask_nodes(l);
+    if (has_applied(p->generation, p->is_data))
+        take_answer(l, ctl_me(loop_ctl(l)), own.data_failed);
+    if (run.awaited.len > 0) return;
+    if (!topo_id_is_none(run.missing)) {
+        p->outcome = PROPOSAL_FAILED;
+        (void)snprintf(
+            p->error, sizeof p->error,
+            "ERR It is dropped, but node %s has not confirmed that its keys are deleted. "
+            "It does so when it can: do not use the name again before it is ready",
+            topo_id_hex(run.missing).text);
+    }
+    end_proposal();
+}
+
+static void begin_confirming(struct loop *l)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    for (uint32_t i = 0; i < topology_nodes(t); i++)
+        buf_add(&run.awaited, &topology_node_at(t, i)->info.id, sizeof(struct topo_id));
+    run.missing = (struct topo_id){{0}};
+    run.ask_at_ms = 0;
+    run.until_ms = loop_now_ms(l) + (run.proposal->destroys ? CONFIRM_DELETE_MS : CONFIRM_MS);
+}
+
+static void fail(const char *why, bool may_happen)
+{
+    struct proposal *p = run.proposal;
+    p->outcome = strcmp(why, CTL_JOINING) == 0 ? PROPOSAL_AGAIN : PROPOSAL_FAILED;
+    (void)snprintf(p->error, sizeof p->error, "%s %s%s",
+                   strcmp(why, CTL_NO_QUORUM) == 0 ? "NOQUORUM" : "ERR", why,
+                   may_happen ? ". The change may still take effect" : "");
+    end_proposal();
+}
+
+/* True: it was planned against other definitions, and has ended. */
+static bool is_outdated(struct loop *l)
+{
+    struct proposal *p = run.proposal;
+    publish(l);
+    if (topo_cluster_equal(p->cluster, newest->cluster) &&
+        p->entry.expect_generation == newest->generation)
+        return false;
+    p->outcome = PROPOSAL_AGAIN;
+    p->generation = newest->generation;
+    end_proposal();
+    return true;
+}
+
+static void entry_done(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct proposal *p = run.proposal;
+    (void)call;
+    if (result->outcome == CTL_UNKNOWN) {
+        fail(result->text, true);
+    } else if (result->outcome == CTL_REFUSED) {
+        if (!is_outdated(run.loop)) fail(result->text, false);
+    } else {
+        publish(run.loop);
+        p->outcome = PROPOSAL_APPLIED;
+        p->generation = result->value != 0 ? result->value : newest->generation;
+        if (p->confirms && loop_bus(run.loop) != NULL)
+            begin_confirming(run.loop);
+        else
+            end_proposal();
+    }
+}
+
+static bool refuse_unreachable(struct loop *l)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    for (uint32_t i = 0; i < topology_groups(t); i++) {
+        const struct topo_group *g = topology_group_at(t, i);
+        if (g->slots_count == 0 || is_reachable(l, g->primary)) continue;
+        run.proposal->outcome = PROPOSAL_FAILED;
+        (void)snprintf(run.proposal->error, sizeof run.proposal->error,
+                       "CLUSTERDOWN Node %s is needed for this command and cannot be reached. See "
+                       "CLUSTER NODES",
+                       topo_id_hex(g->primary).text);
+        end_proposal();
+        return true;
+    }
+    return false;
+}
+
+static struct proposal *posted; /* on its way from worker 0 */
+
+static void proposal_arrives(struct loop_post *post, struct loop *l)
+{
+    const char *why = "the node stops";
+    (void)post;
+    run.proposal = posted;
+    run.loop = l;
+    run.call.done = entry_done;
+    if (loop_bus(l) == NULL) {
+        fail(why, false);
+    } else if (!is_outdated(l) && !(run.proposal->destroys && refuse_unreachable(l))) {
+        if (!ctl_propose(loop_ctl(l), &run.call, TOPO_DEFINE, &run.proposal->entry, &why))
+            fail(why, false);
+    }
+}
+
+bool log__propose(struct proposal *p)
+{
+    posted = p;
+    run.post.run = proposal_arrives;
+    return cluster_post(&run.post);
+}
+
+/* ---- news from worker 0 */
+
+struct news {
+    struct loop_post post;
+    bool has_keys;
+    union {
+        struct progress progress;
+        struct bus_keys keys;
+    };
+};
+
+static void news_arrives(struct loop_post *post, struct loop *l)
+{
+    struct news *n = container_of(post, struct news, post);
+    if (!n->has_keys)
+        own = n->progress;
+    else if (loop_bus(l) != NULL)
+        bus_set_keys(loop_bus(l), &n->keys);
+    mem_free(MEM_CLUSTER, n, sizeof *n);
+}
+
+static void post_news(const struct news *like)
+{
+    struct news *n = memcpy(mem_alloc(MEM_CLUSTER, sizeof *n), like, sizeof *n);
+    n->post.run = news_arrives;
+    if (!cluster_post(&n->post)) mem_free(MEM_CLUSTER, n, sizeof *n);
+}
+
+void log__tell_progress(const struct progress *progress)
+{
+    post_news(&(struct news){.progress = *progress});
+}
+
+void log__set_keys(const struct bus_keys *keys)
+{
+    post_news(&(struct news){.has_keys = true, .keys = *keys});
+}
+
+/* ---- the loop's part */
+
+/* Worker 0 waits meanwhile. Its users are still those of the files, so they count only if there is no secret. */
+static void open_part(struct loop *l)
+{
+    struct bus_keys keys;
+    publish(l);
+    struct def_range secrets = defs_of(newest, DEF_SECRET);
+    secret__keys(newest, secrets.at == secrets.end, &keys);
+    bus_set_keys(loop_bus(l), &keys);
+}
+
+static void on_turn(struct loop *l)
+{
+    if (questions.len > 0) answer_questions(l);
+    if (run.until_ms != 0) confirm(l);
+}
+
+static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    uint64_t generation;
+    if (channel != BUS_META || (type != META_ASK_APPLIED && type != META_HAS_APPLIED) ||
+        body.len != MESSAGE_BYTES)
+        return false;
+    memcpy(&generation, body.data, sizeof generation);
+    if (type == META_ASK_APPLIED)
+        take_question((struct question){from->id, generation, body.data[8] != 0});
+    else if (run.until_ms != 0 && generation >= run.proposal->generation)
+        take_answer(l, from->id, body.data[8] != 0);
+    return true;
+}
+
+static void close_part(struct loop *l)
+{
+    (void)l;
+    if (run.proposal != NULL) end_proposal();
+    buf_free(&questions);
+    set_newest(NULL);
+}
+
+const struct loop_part catalog_loop_part = {.open = open_part,
+                                            .tick = publish,
+                                            .on_topology = publish,
+                                            .on_turn = on_turn,
+                                            .on_message = on_message,
+                                            .close = close_part};

@@ -1,0 +1,131 @@
+/* What a node has and the log does not know; plans on worker 0. That is so when a cluster is founded or upgraded, and
+ * when a node joins with definitions of its own. What the log lacks is added. Sets of words are united, and of two
+ * indexes or retention rules the one that includes the other stays. In any other conflict the log stays as it is, and
+ * this node's version is set aside in the log, where CLUSTER DEFINITIONS ASIDE shows it. Nothing is forgotten. */
+#include "engines/workspace/workspace.h"
+#include "node/acl/acl.h"
+#include "node/catalog/catalog_priv.h"
+#include "shard/base/log.h"
+
+static void set_aside(struct plan *p, const struct def *own)
+{
+    const struct worker *w = worker_self();
+    const struct topo_hex me = topo_id_hex(w->map->nodes[w->map_me].info.id);
+    const struct bytes head[] = {own->words[0], bytes_view(own->key.text, 1), bytes_of(me.text)};
+    struct buf words = {.tag = MEM_CLUSTER};
+    buf_add(&words, head, sizeof head);
+    buf_add(&words, own->words + 1, (own->count - 1) * sizeof *head);
+    defs_add(p->edit, def_new(def_key_under(DEF_ASIDE, &own->key, me.text),
+                              (const void *)words.data, (uint32_t)(words.len / sizeof *head)));
+    buf_free(&words);
+}
+
+/* Does `a` do all that `b` does? */
+static bool includes(const struct def *a, const struct def *b)
+{
+    int64_t a_ms, b_ms;
+    if (def_kind(a) == DEF_INDEX) return def_extends(a, b);
+    return def_kind(a) == DEF_RULE && num_parse_i64(def_word(a, 1), &a_ms) &&
+           num_parse_i64(def_word(b, 1), &b_ms) && a_ms >= b_ms;
+}
+
+/* Will the log have that index after this plan? */
+static bool has_index(const struct plan *p, struct bytes name)
+{
+    return plan__find(p, DEF_INDEX, name) != NULL ||
+           (plan__tombstone(p, def_key(DEF_INDEX, name)) == NULL &&
+            plan__find(p, DEF_ALIAS, name) == NULL);
+}
+
+/* It cannot stand beside what the log has under other keys. */
+static bool collides(const struct plan *p, const struct def *own)
+{
+    if (def_kind(own) == DEF_LIBRARY) return functions__clash(p->base, own) != NULL;
+    if (def_kind(own) == DEF_INDEX) return plan__find(p, DEF_ALIAS, own->words[0]) != NULL;
+    return def_kind(own) == DEF_ALIAS &&
+           (plan__find(p, DEF_INDEX, own->words[0]) != NULL || !has_index(p, def_word(own, 1)));
+}
+
+static void merge_one(struct plan *p, const struct def *own, bool first)
+{
+    const struct def *theirs = defs_find(p->base, own->key),
+                     *tombstone = plan__tombstone(p, own->key);
+    bool is_new = theirs == NULL && tombstone == NULL;
+    if (def_same(own, theirs) || (!first && !is_new)) return;
+    if (own->value.len > DEF_BYTES_MAX) {
+        log_warning(
+            "catalog", "%s '%.*s' is too large for the cluster's log, and stays on this node alone",
+            def_kind_name(def_kind(own)), (int)own->words[0].len, (const char *)own->words[0].data);
+        return;
+    }
+    bool is_alone = worker_self()->map->nodes_count == 1;
+    if (is_alone || (is_new && !collides(p, own)) || (theirs != NULL && includes(own, theirs))) {
+        plan__put(p, def_kind(own), own->words, own->count);
+    } else if (theirs == NULL || !includes(theirs, own)) {
+        if (def_kind(own) != DEF_USER || !acl_is_built_in(own->words, own->count))
+            set_aside(p, own);
+        /* The tombstone lets this node remove it. No key is deleted on account of a merge. */
+        if (theirs == NULL && def_kind(own) != DEF_ALIAS)
+            plan__bury(p, &own->key, own->words[0], false);
+    }
+}
+
+void merge__kind(struct plan *p, const struct defs *own, enum def_kind kind, bool first)
+{
+    EACH_DEF(d, defs_of(own, kind))
+    {
+        merge_one(p, d, first);
+    }
+}
+
+/* Dropping it would delete the keys that this node has brought, so the workspace comes back instead. */
+static void merge_workspaces(struct plan *p, const struct defs *own, bool first)
+{
+    const struct worker *w = worker_self();
+    EACH_DEF(d, defs_of(own, DEF_WORKSPACE))
+    {
+        const struct workspace *ws = workspace_find(&w->shard, d->words[0]);
+        if (first && defs_find(p->base, d->key) == NULL && ws != NULL && ws->totals->keys > 0)
+            plan__put(p, DEF_WORKSPACE, d->words, d->count);
+        else
+            merge_one(p, d, first);
+    }
+}
+
+static void unite(struct plan *p, const struct defs *own, enum def_kind kind)
+{
+    EACH_DEF(d, defs_of(own, kind))
+    {
+        if (kind == DEF_WORDS || has_index(p, d->words[0]))
+            (void)defs_change_set(p->edit, p->base, kind, d->words[0], d->words + 1, d->count - 1,
+                                  true);
+    }
+}
+
+void merge__data(struct plan *p, const struct defs *own, bool first)
+{
+    merge_workspaces(p, own, first);
+    merge__kind(p, own, DEF_LIBRARY, first);
+    merge__kind(p, own, DEF_RULE, first);
+    merge__kind(p, own, DEF_INDEX, first);
+    if (!first)
+        return; /* the rest has no tombstones, so later on its absence means that it was removed */
+    merge__kind(p, own, DEF_ALIAS, true);
+    unite(p, own, DEF_WORDS);
+    unite(p, own, DEF_SYNONYMS);
+}
+
+void merge__log_aside(const struct defs *before, const struct defs *now)
+{
+    EACH_DEF(d, defs_of(now, DEF_ASIDE))
+    {
+        if (d->version <= before->generation || def_word(d, 1).len != 1) continue;
+        log_warning(
+            "catalog",
+            "node %.*s had defined %s '%.*s' otherwise than the cluster, whose version is in "
+            "force. CLUSTER DEFINITIONS ASIDE shows the other one",
+            (int)def_word(d, 2).len, (const char *)def_word(d, 2).data,
+            def_kind_name((enum def_kind)d->words[1].data[0]), (int)d->words[0].len,
+            (const char *)d->words[0].data);
+    }
+}

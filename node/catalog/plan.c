@@ -1,0 +1,136 @@
+/* What all planners use; worker 0. A planner only reads the definitions and fills a list of changes, so it may run
+ * again when another node's change was committed first. */
+#include <stdlib.h>
+
+#include "node/catalog/catalog_priv.h"
+#include "shard/base/crc.h"
+#include "shard/resp/fields.h"
+
+#define TOMBSTONES_MAX 8192u
+#define TOMBSTONES_PRUNED 512u /* at once */
+#define ANSWERED_KEPT 1024u
+
+const struct def *plan__find(const struct plan *p, enum def_kind kind, struct bytes name)
+{
+    return defs_find(p->base, def_key(kind, name));
+}
+
+const struct def *plan__tombstone(const struct plan *p, struct def_key key)
+{
+    return defs_find(p->base, def_key_under(DEF_DROPPED, &key, ""));
+}
+
+void plan__put(struct plan *p, enum def_kind kind, const struct bytes *words, uint32_t count)
+{
+    struct def *d = def_new(def_key(kind, words[0]), words, count);
+    const struct def *old = defs_find(p->base, d->key), *tombstone = plan__tombstone(p, d->key);
+    if (tombstone != NULL) defs_add(p->edit, def_new(tombstone->key, NULL, 0));
+    /* A setting that is said again ends the overrides of single nodes. */
+    if (kind != DEF_SETTING && def_same(d, old)) {
+        (void)plan__excuses(p, old);
+        def_release(d);
+    } else {
+        defs_add(p->edit, d);
+    }
+}
+
+void plan__bury(struct plan *p, const struct def_key *key, struct bytes name, bool documents)
+{
+    const struct bytes words[] = {name, BYTES_LIT("DD")};
+    defs_add(p->edit, def_new(def_key_under(DEF_DROPPED, key, ""), words, 1 + documents));
+}
+
+void plan__drop(struct plan *p, const struct def *d)
+{
+    enum def_kind kind = def_kind(d);
+    defs_add(p->edit, def_new(d->key, NULL, 0));
+    if (kind == DEF_USER || kind == DEF_LIBRARY || kind == DEF_INDEX || kind == DEF_WORKSPACE ||
+        kind == DEF_RULE)
+        plan__bury(p, &d->key, d->words[0], false);
+}
+
+static int by_version(const void *one, const void *other)
+{
+    const struct def *a = *(struct def *const *)one, *b = *(struct def *const *)other;
+    return (a->version > b->version) - (a->version < b->version);
+}
+
+void plan__prune_tombstones(struct plan *p)
+{
+    struct def_range all = defs_of(p->base, DEF_DROPPED);
+    size_t count = (size_t)(all.end - all.at), bytes = count * sizeof(struct def *);
+    if (count <= TOMBSTONES_MAX) return;
+    struct def **oldest = memcpy(mem_alloc(MEM_CLUSTER, bytes), all.at, bytes);
+    qsort(oldest, count, sizeof(struct def *), by_version);
+    for (size_t i = 0; i < TOMBSTONES_PRUNED; i++)
+        defs_add(p->edit, def_new(oldest[i]->key, NULL, 0));
+    mem_free(MEM_CLUSTER, oldest, bytes);
+}
+
+/* ---- commands that tools send to every node */
+
+/* The generations that this node has made, and checksums of the definitions that it has excused. */
+static uint64_t answered[ANSWERED_KEPT];
+static uint32_t answered_count;
+
+bool plan__excuses(struct plan *p, const struct def *d)
+{
+    if (d == NULL || worker_self()->map->nodes_count == 1) return false;
+    uint64_t sum = crc64(d->version, d->key.text, d->key.len);
+    for (uint32_t i = 0; i < ANSWERED_KEPT; i++)
+        if (answered[i] == d->version || answered[i] == sum) return false;
+    buf_add(p->excused, &sum, sizeof sum);
+    return true;
+}
+
+void plan__note_committed(uint64_t generation, struct bytes excused)
+{
+    answered[answered_count++ % ANSWERED_KEPT] = generation;
+    for (size_t at = 0; at < excused.len; at += sizeof *answered)
+        memcpy(&answered[answered_count++ % ANSWERED_KEPT], excused.data + at, sizeof *answered);
+}
+
+/* ---- for people, and for this node's own connection */
+
+static const struct form {
+    enum def_kind kind;
+    const char *name, *command;
+    uint32_t from, to; /* the words that follow the command */
+} forms[] = {
+    {DEF_ALIAS, "alias", "FT.ALIASUPDATE", 0, 2},
+    {DEF_WORDS, "dictionary", "FT.DICTADD", 0, UINT32_MAX},
+    {DEF_LIBRARY, "library", "FUNCTION LOAD REPLACE", 1, 2},
+    {DEF_INDEX, "index", "FT.CREATE", 0, UINT32_MAX},
+    {DEF_RULE, "retention", "TEMPORAL.RETAIN", 0, 2},
+    {DEF_USER, "user", "ACL SETUSER", 0, 1},
+    {DEF_WORKSPACE, "workspace", "WS CREATE", 1, UINT32_MAX},
+    {0, "definition", "", 0, UINT32_MAX},
+};
+
+static const struct form *form_of(enum def_kind kind)
+{
+    const struct form *f = forms;
+    while (f->kind != 0 && f->kind != kind)
+        f++;
+    return f;
+}
+
+const char *def_kind_name(enum def_kind kind)
+{
+    return form_of(kind)->name;
+}
+
+void def_say_command(const struct def *d, void (*word)(void *ctx, struct bytes text), void *ctx)
+{
+    const struct form *f = form_of(def_kind(d));
+    for (struct bytes rest = bytes_of(f->command); rest.len > 0;)
+        word(ctx, fields_cut(&rest, ' '));
+    for (uint32_t i = f->from; i < f->to && i < d->count; i++)
+        word(ctx, d->words[i]);
+    if (f->kind != DEF_USER) return;
+    word(ctx, BYTES_LIT("reset"));
+    for (struct bytes rest = def_word(d, 1); rest.len > 0;)
+        word(ctx, fields_cut(&rest, ' '));
+    for (uint32_t i = 2; i < d->count; i++)
+        word(ctx, d->words[i]);
+}

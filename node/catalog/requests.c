@@ -1,0 +1,139 @@
+/* Which requests go to the catalog; on the worker of the connection. Such a request gets a copy of its command's row
+ * whose function sends it to worker 0. The same commands come back by the catalog's own connection to take effect,
+ * and then get a copy that `maxmemory` does not refuse, since the cluster has decided. */
+#include "node/catalog/catalog_priv.h"
+#include "node/commands.h"
+#include "node/dispatch/dispatch.h"
+
+#define DATA(planner_)                                                                             \
+    {                                                                                              \
+        .plan = (planner_), .is_data = true                                                        \
+    }
+
+static const struct rule {
+    const char *command, *sub;
+    struct change_kind kind;
+    bool lets_writes_follow;
+} rules[] = {
+    {"acl", "setuser", {.plan = users__set}, true},
+    {"acl", "deluser", {.plan = users__delete}, true},
+    {"acl", "load", {.plan = users__load, .then = users__loaded}, true},
+    {"config", "set", {.plan = settings__set, .then = settings__set_rest}, false},
+    {"function", "load", DATA(functions__load), true},
+    {"function", "delete", DATA(functions__delete), true},
+    {"function", "flush", DATA(functions__flush), true},
+    {"function", "restore", DATA(functions__restore), true},
+    {"ft.create", NULL, DATA(indexes__create), true},
+    {"ft.alter", NULL, DATA(indexes__alter), true},
+    {"ft.dropindex", NULL, DATA(indexes__drop), true},
+    {"ft.aliasadd", NULL, DATA(indexes__alias_add), true},
+    {"ft.aliasupdate", NULL, DATA(indexes__alias_update), true},
+    {"ft.aliasdel", NULL, DATA(indexes__alias_delete), true},
+    {"ft.synupdate", NULL, DATA(indexes__synonyms), true},
+    {"ft.dictadd", NULL, DATA(indexes__words_add), true},
+    {"ft.dictdel", NULL, DATA(indexes__words_delete), true},
+    {"ws", "create", DATA(tenants__create), false},
+    {"ws", "quota", DATA(tenants__quota), false},
+    {"ws", "drop", DATA(tenants__drop), false},
+    {"temporal.retain", NULL, DATA(tenants__retain), false},
+};
+static struct cmd_spec sent[COUNT_OF(rules)], applied[COUNT_OF(rules)];
+static uint8_t *rule_of; /* by the id of a command: its place in the rules, plus 1 */
+
+static const struct rule *rule_for(const struct cmd_spec *spec)
+{
+    return rule_of[spec->id] != 0 ? &rules[rule_of[spec->id] - 1] : NULL;
+}
+
+/* ---- a client's request */
+
+static void run_sent(struct call *c)
+{
+    const struct rule *rule = rule_for(c->spec);
+    struct shard *s = &call_conn(c)->worker->shard;
+    enum rc rc = shard_may_run(s, commands_by_id(c->spec->id)->flags & CMD_DENYOOM, 0);
+    if (rc != RC_OK)
+        shard_reply_refused(c->reply, rc);
+    else if (rule->kind.plan != settings__set || settings__check(c))
+        change__send(c, &rule->kind);
+}
+
+static bool is_own(const struct conn *c)
+{
+    return c->session.user == ACL_NODE && (c->flags & CONN_LOCAL);
+}
+
+bool catalog_takes(const struct conn *c, const struct request *rq)
+{
+    const struct rule *rule = rule_for(rq->spec);
+    if (likely(rule == NULL) || c->worker->map->level < CATALOG_LEVEL || is_own(c)) return false;
+    return rule->kind.plan != settings__set || settings__are_shared(rq);
+}
+
+void catalog_take(struct request *rq)
+{
+    rq->spec = &sent[rule_of[rq->spec->id] - 1];
+}
+
+/* ---- MULTI */
+
+enum catalog_followers catalog_followers_of(const struct request *rq)
+{
+    const struct rule *rule = rule_for(rq->spec);
+    bool is_of_index = rule->kind.plan == indexes__create || rule->kind.plan == indexes__drop;
+    for (uint32_t i = 2; is_of_index && i < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "DD") || bytes_is(rq->argv[i], "SKIPINITIALSCAN") ||
+            bytes_is(rq->argv[i], "TEMPORAL"))
+            return FOLLOWERS_DEFINITIONS;
+    return rule->lets_writes_follow ? FOLLOWERS_WRITES : FOLLOWERS_DEFINITIONS;
+}
+
+const char *catalog_refuses_follower(enum catalog_followers allowed, const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    bool ends =
+        (spec->traits & TRAIT_RUNS_MULTI) || spec->proxy == VIA_DISCARD || spec->proxy == VIA_RESET;
+    bool is_on_keys = spec->keys.first > 0 && spec->spread != SPREAD_SCRIPT;
+    if (allowed == FOLLOWERS_ANY || ends || (allowed == FOLLOWERS_WRITES && is_on_keys))
+        return NULL;
+    return "ERR In a cluster a definition takes effect when its transaction has run, so this "
+           "command would not see it. Send the definition before MULTI";
+}
+
+/* ---- the catalog's own connection */
+
+bool catalog_own_command(struct conn *c, struct request *rq)
+{
+    if (!is_own(c) || rq->argc < 3 || !bytes_is(rq->argv[0], "@APPLY") || !data__takes_commands())
+        return false;
+    for (uint32_t i = 0; i < COUNT_OF(rules); i++) {
+        if (!bytes_is(rq->argv[1], rules[i].command) ||
+            (rules[i].sub != NULL && !bytes_is(rq->argv[2], rules[i].sub)))
+            continue;
+        rq->spec = &applied[i];
+        rq->argv++;
+        rq->argc--;
+        return true;
+    }
+    return false;
+}
+
+void requests__init(void)
+{
+    rule_of = mem_zalloc(MEM_NODE, commands_count());
+    for (uint32_t i = 0; i < COUNT_OF(rules); i++) {
+        const struct cmd_spec *spec = commands_by_own_name(rules[i].command);
+        if (spec == NULL) continue; /* a program without that engine */
+        if (rules[i].sub != NULL) spec = commands_find_sub(spec, bytes_of(rules[i].sub));
+        rule_of[spec->id] = (uint8_t)(i + 1);
+        sent[i] = applied[i] = *spec;
+        applied[i].flags &= ~(uint32_t)CMD_DENYOOM;
+        /* A replica takes it too, and CLIENT PAUSE WRITE still holds it. */
+        if (spec->flags & CMD_WRITE) sent[i].flags |= CMD_MAY_REPLICATE;
+        sent[i].flags &= ~(uint32_t)(CMD_WRITE | CMD_DENYOOM);
+        sent[i].spread = SPREAD_CONN;
+        sent[i].run = NULL;
+        sent[i].run_conn = run_sent;
+        sent[i].proxy = VIA_ANY_NODE;
+    }
+}

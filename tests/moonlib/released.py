@@ -1,0 +1,25 @@
+"""The program of the last release: the one that MOON_RELEASED_BIN names, or else built from the history of this repository."""
+import fcntl
+import os
+import subprocess
+
+from moonlib.server import ROOT
+
+COMMIT = "ec9329dc"
+
+
+def released_binary():
+    if given := os.environ.get("MOON_RELEASED_BIN"):
+        return given
+    tree = os.path.join(ROOT, "build", "released", COMMIT)
+    binary = os.path.join(tree, "build", "release", "moon")
+    os.makedirs(tree, exist_ok=True)
+    with open(tree + ".lock", "w", encoding="ascii") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not os.path.exists(binary):
+            archive = subprocess.run(["git", "-C", ROOT, "archive", COMMIT], capture_output=True, check=False)
+            assert archive.returncode == 0, f"this clone lacks commit {COMMIT}: fetch its history, or set MOON_RELEASED_BIN"
+            subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+            plain = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
+            subprocess.run(["make", "-s", "-C", tree, f"-j{os.cpu_count()}", "build/release/moon"], env=plain, check=True)
+    return binary

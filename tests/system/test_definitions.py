@@ -1,0 +1,343 @@
+"""Users, functions, indexes, workspaces, retention rules and settings belong to the cluster, not to a node."""
+import json
+import os
+import random
+import signal
+
+import pytest
+
+from moonlib.cluster import Cluster, soon, start_cluster
+from moonlib.definitions import all_agree, defined, draw_definition, is_ready, library, moonctl
+from moonlib.groups import hand_over, in_sync
+from moonlib.resp import Disconnected, ReplyError
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.together import together
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with start_cluster(primaries=2, replicas=1, shards=2) as cluster:
+        for primary in cluster.primaries:
+            in_sync([primary, *cluster.replicas_of(primary)])
+        yield cluster
+
+
+def key_of(node):
+    return next(key for key in "abcdefgh" if not node.error("EXISTS", key))
+
+
+def setting(node, name):
+    return node.call("CONFIG", "GET", name)[1].decode()
+
+
+def logs_in(node, *words):
+    with node.client() as client:
+        return client.pipeline([("AUTH", *words)]) == [b"OK"]
+
+
+def define_one_of_each(node):
+    node.call("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "(~a) +get)")
+    node.call("FUNCTION", "LOAD", library("one"))
+    node.call("FT.CREATE", "idx", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")
+    node.call("FT.ALIASADD", "other", "idx")
+    node.call("FT.SYNUPDATE", "idx", "g", "Hello", "hi")
+    node.call("FT.DICTADD", "d0", "ant", "bee")
+    node.call("TEMPORAL.RETAIN", "h:", 60000)
+    return node.text("WS", "CREATE", "tenant", "TOKEN", "secret", "KEYS", 10)
+
+
+def test_any_node_answers_as_a_single_one_does_and_all_have_it_by_then(shared):
+    rng = random.Random(1)
+    with start_moon(shards=2) as single, single.client() as model:
+        ids = [model.call("WS", "CREATE", "w") for _ in range(3)]
+        model.pipeline([("WS", "DROP", each) for each in ids])
+        for step in range(3000 if FULL else 300):
+            command, node = draw_definition(rng, ids), rng.choice(shared.nodes)
+            expected, got = model.call_raw(*command), node.connection.call_raw(*command)
+            was_just_removed = command[1] in ("DELETE", "DELUSER") and (expected, got) in [(b"-ERR Library not found\r\n", b"+OK\r\n"),
+                                                                                         (b":0\r\n", b":1\r\n")]
+            assert got == expected or was_just_removed, (step, command)
+            if step % 3 == 0:
+                assert {**defined(rng.choice(shared.nodes).connection), "fingerprints": None} == defined(model), (step, command)
+    all_agree(shared.nodes)
+
+
+def test_tools_may_send_a_command_to_every_node(shared):
+    shared.nodes[0].call("FUNCTION", "FLUSH")
+    shared.nodes[0].call("FUNCTION", "LOAD", library("dumped"))
+    payload = shared.nodes[0].call("FUNCTION", "DUMP")
+    for command, reply in [(("FUNCTION", "FLUSH"), b"OK"), (("FUNCTION", "RESTORE", payload), b"OK"), (("FUNCTION", "LOAD", library("tool")), b"tool"),
+                           (("ACL", "SETUSER", "tool", "on", ">old", ">new", "(~a +get)"), b"OK"), (("ACL", "SETUSER", "tool", "<old"), b"OK")]:
+        assert [node.call(*command) for node in shared.nodes] == [reply] * 4
+    assert len(shared.nodes[2].call("ACL", "GETUSER", "tool")[-1]) == 1
+    for node in shared.nodes:  # a repetition on one node is an error, as in Redis; so is a mistake
+        assert "already exists" in node.error("FUNCTION", "LOAD", library("tool"))
+        assert "already exists" in node.error("FUNCTION", "LOAD", library("tool", 2))
+        assert "does not exist" in node.error("ACL", "SETUSER", "tool", "<mistyped")
+    assert [node.call("FUNCTION", "DELETE", "tool") for node in shared.nodes] == [b"OK"] * 4
+    assert [node.call("ACL", "DELUSER", "tool") for node in shared.nodes] == [1] * 4
+    assert [node.call("ACL", "DELUSER", "tool") for node in shared.nodes] == [0] * 4
+    assert "not found" in shared.nodes[1].error("FUNCTION", "DELETE", "tool")
+
+
+def test_changes_through_all_nodes_at_once_lose_none(shared):
+    created = []
+
+    def work(number, node):
+        with node.client() as client:
+            for i in range(15):
+                client.call("ACL", "SETUSER", "busy", f"~{number}:{i}")
+                assert client.call("FT.DICTADD", "busy", f"{number}:{i}") == 1
+            created.extend(client.pipeline([("FT.CREATE", "contested", "SCHEMA", f"f{number}", "TEXT")]))
+    together(*(lambda number=number, node=node: work(number, node) for number, node in enumerate(shared.nodes)))
+    assert created.count(b"OK") == 1
+    for node in shared.nodes:
+        assert len(node.call("ACL", "GETUSER", "busy")[7].split()) == len(node.call("FT.DICTDUMP", "busy")) == 60
+
+
+def test_large_definitions(shared):
+    node, other = shared.primaries
+    words = [f"{i:0100}" for i in range(20000)]  # more than one entry of the log holds
+    assert node.call("FT.DICTADD", "large", *words) == len(words)
+    assert sorted(other.call("FT.DICTDUMP", "large")) == [word.encode() for word in words]
+    assert other.call("FT.DICTDEL", "large", *words, "absent") == len(words)
+    assert node.error("FT.DICTDUMP", "large")
+    assert "at most 508 KiB" in node.error("FUNCTION", "LOAD", library("big") + "--" + "x" * 600000)
+    assert node.call("FT.CREATE", "n" * 5000, "SCHEMA", "t", "TEXT") == other.call("FT.DROPINDEX", "n" * 5000) == b"OK"
+
+
+def test_a_deleted_user_is_thrown_out_everywhere(shared):
+    shared.nodes[0].call("ACL", "SETUSER", "leaver", "on", ">pw", "+@all")
+    clients = [node.client() for node in shared.nodes]
+    assert [client.call("AUTH", "leaver", "pw") for client in clients] == [b"OK"] * 4
+    assert clients[2].call("ACL", "DELUSER", "leaver") == 1
+    for client in clients:
+        with pytest.raises(Disconnected):
+            client.call("PING")
+
+
+def test_multi_and_scripts(shared):
+    node, other = shared.primaries
+    key, create = key_of(node), ("FT.CREATE", "in-multi", "SCHEMA", "t", "TEXT")
+    replies = node.connection.pipeline([("MULTI",), create, ("HSET", key, "t", "queued"), ("ACL", "SETUSER", "queued"), create, ("EXEC",)])[-1]
+    assert replies[:3] == [b"OK", 1, b"OK"] and replies[3].text == b"Index already exists"
+    assert other.call("FT.SEARCH", "in-multi", "queued", "NOCONTENT") == [1, key.encode()]
+    for definition, follower in [(("FUNCTION", "LOAD", library("late")), ("FCALL", "late", 0)), (("FT.DROPINDEX", "in-multi", "DD"), ("HSET", key, "t", "x"))]:
+        replies = node.connection.pipeline([("MULTI",), definition, follower, ("EXEC",), ("PING",)])
+        assert b"before MULTI" in replies[2].text and replies[3].text.startswith(b"EXECABORT") and replies[4] == b"PONG"
+    assert node.connection.pipeline([("MULTI",), ("ACL", "SETUSER", "never"), ("DISCARD",), ("ACL", "GETUSER", "never")])[2:] == [b"OK", None]
+    assert "script cannot change indexes" in node.error("EVAL", "return redis.call('FT.DROPINDEX', 'in-multi')", 0)
+    assert other.call("FT.DROPINDEX", "in-multi", "DD") == b"OK" and node.call("EXISTS", key) == 0
+
+
+def test_a_node_at_its_memory_limit_gets_them_too(shared):
+    node, full = shared.primaries
+    full.call("CONFIG", "SET", "maxmemory", 1)
+    try:
+        assert full.error("FT.CREATE", "tight", "SCHEMA", "t", "TEXT").startswith("OOM")
+        node.call("FT.CREATE", "tight", "SCHEMA", "t", "TEXT")
+        assert b"tight" in full.call("FT._LIST") and is_ready(full)
+    finally:
+        full.call("CONFIG", "SET", "maxmemory", 0)
+
+
+def test_they_outlast_restarts_and_reach_nodes_that_were_away():
+    with start_cluster(primaries=3, args=["--rename-command", "FT.ALIASUPDATE", ""]) as cluster:
+        first, second, away = cluster.nodes
+        away.stop()
+        away.start(appendonly="yes")
+        workspace = define_one_of_each(first)
+        all_agree(cluster.nodes)
+        away.kill()
+        first.call("FUNCTION", "LOAD", "REPLACE", library("one", 2))
+        first.call("FT.DROPINDEX", "idx")
+        first.call("FT.CREATE", "idx", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT", "n", "NUMERIC")  # without its alias and synonyms
+        first.call("FT.DICTDEL", "d0", "ant")
+        first.call("TEMPORAL.RETAIN", "h:", 0)
+        first.call("ACL", "DELUSER", "app")
+        first.call("ACL", "SETUSER", "later", "on", ">pw")
+        assert first.error("WS", "DROP", workspace).startswith("CLUSTERDOWN")  # its keys on that node would stay
+        expected = defined(first.connection)
+        first.kill()
+        second.kill()
+        away.start()
+        assert not is_ready(away) and moonctl(away, "health").returncode == 10
+        first.start()  # these two keep no data
+        second.start()
+        assert all_agree(cluster.nodes) == expected
+        assert all_agree([cluster.add(), cluster.add(away)]) == expected
+        assert away.info()["definitions_aside"] == "0"
+
+
+def test_a_replica_that_takes_over_goes_on():
+    with start_cluster(primaries=1, replicas=2) as cluster:
+        primary, heir, _ = in_sync(cluster.nodes)
+        workspace = define_one_of_each(heir)
+        hand_over(heir)
+        in_sync(cluster.nodes)
+        primary.call("FT.ALTER", "other", "SCHEMA", "ADD", "n", "NUMERIC")
+        primary.call("WS", "DROP", workspace)
+        assert all_agree(cluster.nodes)["workspaces"] == []
+        assert heir.call("FT.SEARCH", "idx", "@n:[0 1]") == [0]
+
+
+def test_a_frozen_node_delays_a_change_but_does_not_stop_it():
+    with start_cluster(primaries=3) as cluster:
+        frozen, node = cluster.with_role("follower")
+        frozen.signal(signal.SIGSTOP)
+        node.call("FUNCTION", "LOAD", library("one"))
+        frozen.signal(signal.SIGCONT)
+        assert len(all_agree(cluster.nodes)["libraries"]) == 1
+
+
+@pytest.mark.full
+def test_without_a_majority_nothing_is_defined():
+    with start_cluster(primaries=3) as cluster:
+        node = cluster.nodes[0]
+        for other in cluster.nodes[1:]:
+            other.kill()
+        assert node.error("ACL", "SETUSER", "x").startswith("NOQUORUM")
+        assert node.call("ACL", "GETUSER", "x") is None
+        assert node.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "LOCAL") == b"OK"
+
+
+def test_what_a_joining_node_has_is_merged_or_set_aside():
+    with start_cluster(primaries=2) as cluster:
+        node, joiner = cluster.nodes[0], cluster.start_node()
+        define_one_of_each(node)
+        node.call("ACL", "SETUSER", "fired", "on", ">pw")
+        node.call("ACL", "DELUSER", "fired")
+        for command in [("ACL", "SETUSER", "fired", "on", ">pw"), ("ACL", "SETUSER", "own"), ("FUNCTION", "LOAD", library("one", 2)),
+                        ("FUNCTION", "LOAD", library("clash", 1, "ONE2")), ("FT.CREATE", "idx", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT", "n", "TAG"),
+                        ("FT.DICTADD", "d0", "cat"), ("TEMPORAL.RETAIN", "h:", 1000), ("WS", "CREATE", "second")]:
+            joiner.call(*command)
+        node.call("FUNCTION", "LOAD", library("one2"))
+        joiner.meet(node)
+        merged = all_agree([*cluster.nodes, joiner])
+        assert node.call("ACL", "USERS") == [b"app", b"default", b"own"]
+        assert (merged["words"][0], merged["rules"], len(merged["workspaces"])) == ([b"ant", b"bee", b"cat"], [(b"h:", 60000, b"")], 2)
+        assert node.call("FT.SEARCH", "other", "@n:{x}") == [0] and joiner.call("FCALL", "one", 0) == 1
+        aside = {entry[3]: entry for entry in node.call("CLUSTER", "DEFINITIONS", "ASIDE")}
+        assert set(aside) == {b"fired", b"one", b"clash"} and aside[b"one"][5].decode() == joiner.id
+        assert "otherwise than the cluster" in node.log() and "set aside" in moonctl(node, "doctor").stdout
+        for name in (b"one", b"fired"):
+            node.call(*aside[name][7])
+        assert joiner.call("FCALL", "one", 0) == 2 and logs_in(joiner, "fired", "pw")
+        assert node.call("CLUSTER", "DEFINITIONS", "DISCARD") == 3 and joiner.info()["definitions_aside"] == "0"
+
+
+def test_a_time_outside_of_cluster_mode_is_not_undone():
+    with start_cluster(primaries=1, appendonly="yes") as cluster:
+        node = cluster.nodes[0]
+        define_one_of_each(node)
+        node.stop()
+        with start_moon(folder=node.folder, appendonly="yes") as single, single.client() as client:
+            client.call("FUNCTION", "LOAD", "REPLACE", library("one", 2))
+            client.call("FT.DICTADD", "d0", "cat")
+        assert all_agree([node.start()])["words"][0] == [b"ant", b"bee", b"cat"]
+        assert node.call("FCALL", "one", 0) == 2
+
+
+# ---- settings
+
+def test_settings_of_the_cluster_and_of_one_node():
+    with start_cluster(primaries=2) as cluster:
+        a, b = cluster.nodes
+        a.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "timeout", 1000)
+        assert [(setting(node, "maxmemory-policy"), setting(node, "timeout")) for node in (a, b)] == [("allkeys-lru", "1000"), ("allkeys-lru", "0")]
+        assert moonctl(b, "config", "set", "maxmemory-policy", "volatile-ttl").returncode == 0
+        assert [setting(node, "maxmemory-policy") for node in (a, b)] == ["allkeys-lru", "volatile-ttl"]
+        assert moonctl(b, "config", "set", "maxmemory", "200mb", "appendfsync", "always", "--all").returncode == 0
+        assert setting(b, "maxmemory-policy") == "volatile-ttl"
+        a.call("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+        b.kill()
+        for node in (a, b.start(), cluster.add()):
+            soon(lambda node=node: is_ready(node))
+            assert [setting(node, name) for name in ("maxmemory", "maxmemory-policy", "appendfsync")] == [str(200 << 20), "allkeys-lru", "always"]
+        assert "argument must be" in a.error("CONFIG", "SET", "maxmemory", "lots", "CLUSTER")
+        assert "setting of one node" in a.error("CONFIG", "SET", "cluster-announce-port", 1, "CLUSTER")
+        assert "leave out LOCAL" in a.error("CONFIG", "SET", "requirepass", "x", "LOCAL")
+        assert a.call("CLUSTER", "DEFINITIONS", "UNSET", "maxmemory") == 1
+        assert sorted(b.call("CLUSTER", "DEFINITIONS", "SETTINGS")[::2]) == [b"appendfsync", b"maxmemory-policy"]
+
+
+def test_an_old_file_gives_way_and_an_edited_one_counts(tmp_path):
+    files = [tmp_path / f"{i}.conf" for i in range(3)]
+    with Cluster() as cluster:
+        for file in files:
+            file.write_text("maxmemory 100mb\nuser app on >first +ping\nuser gone on >pw\n")
+            cluster.add(args=["--config", file])
+        cluster.settle()
+        a, b, _ = cluster.nodes
+
+        def restart():
+            b.stop()
+            all_agree([a, b.start()])
+        a.call("ACL", "SETUSER", "app", "resetpass", ">second")
+        a.call("ACL", "DELUSER", "gone")
+        a.call("CONFIG", "SET", "maxmemory", "200mb", "CLUSTER")
+        restart()
+        assert logs_in(b, "app", "second") and not logs_in(b, "gone", "pw") and setting(b, "maxmemory") == str(200 << 20)
+        b.call("CONFIG", "REWRITE")  # that is no edit
+        a.call("ACL", "SETUSER", "app", "resetpass", ">third")
+        restart()
+        assert logs_in(a, "app", "third")
+        files[1].write_text("maxmemory 300mb\nuser app on >fourth +ping\n")
+        for _ in range(2):
+            restart()
+            assert logs_in(a, "app", "fourth") and [setting(node, "maxmemory") for node in (a, b)] == [str(200 << 20), str(300 << 20)]
+        files[1].write_text("")
+        restart()
+        assert logs_in(b, "app", "fourth") and "stays a user of the cluster" in b.log() and setting(b, "maxmemory") == str(200 << 20)
+
+
+# ---- who may join
+
+def locked_node(cluster, tmp_path, users):
+    file = tmp_path / f"{len(cluster.started)}.acl"
+    file.write_text(users)
+    return cluster.start_node(args=["--aclfile", file], login=("ops", users.split(">")[1].split()[0]))
+
+
+def test_a_cluster_that_is_locked_by_users_admits_no_stranger(tmp_path):
+    users = "user default off\nuser ops on >right ~* &* +@all\nuser reader on >read ~* +@read\n"
+    with Cluster() as cluster:
+        member, friend = locked_node(cluster, tmp_path, users), locked_node(cluster, tmp_path, users)
+        strangers = [cluster.start_node(), cluster.start_node(args=["--masterauth", "read"]), locked_node(cluster, tmp_path, users.replace("right", "wrong"))]
+        for stranger in strangers:
+            assert "its password or cluster secret differs" in stranger.error("CLUSTER", "MEET", "127.0.0.1", member.port)
+        assert "its password or cluster secret differs" in member.error("CLUSTER", "MEET", "127.0.0.1", strangers[0].port)
+        friend.meet(member)
+        invited = cluster.start_node(args=["--masterauth", "right"])
+        invited.call("CLUSTER", "MEET", "127.0.0.1", member.port)
+        soon(lambda: len(member.view()) == 3 and logs_in(invited, "reader", "read"))
+        with invited.client() as client, pytest.raises(ReplyError, match="NOAUTH"):
+            client.call("DBSIZE")
+        findings = json.loads(moonctl(member, "doctor", "-o", "json", login="ops:right").stdout)["findings"]
+        assert [each["finding"] for each in findings if each["check"] == "joining"] == ["a node needs a password to join the cluster"]
+        assert (member.info()["admission"], strangers[0].info()["admission"]) == ("password", "anybody")
+        (tmp_path / "0.acl").write_text(users.replace("reader", "writer"))
+        member.call("ACL", "LOAD")
+        assert friend.call("ACL", "USERS") == [b"default", b"ops", b"writer"]
+
+
+def test_passwords_and_the_secret_rotate_while_a_node_is_down():
+    with start_cluster(primaries=3, args=["--requirepass", "old"], login=("old",)) as cluster:
+        node, other, away = cluster.nodes
+        away.kill()
+        node.call("CONFIG", "SET", "requirepass", "brand-new")
+        node.call("CLUSTER", "ROTATESECRET")
+        assert logs_in(other, "brand-new") and not logs_in(other, "old")
+        other.kill()
+        other.start(login=("brand-new",))  # its command line still has the old one
+        away.server = start_moon(args=["--cluster-enabled", "yes", "--requirepass", "old"], folder=away.folder, port=away.port)
+        soon(lambda: logs_in(away, "brand-new"))
+        late = cluster.start_node()
+        assert "secret differs" in late.error("CLUSTER", "MEET", "127.0.0.1", node.port)
+        moved = moonctl(node, "slots", "move", "8000,16000", "--to", node.id, "--yes", login="brand-new")
+        assert moved.returncode == 0, moved.stderr
+        for folder, _, names in os.walk(node.folder):
+            for name in names:
+                with open(os.path.join(folder, name), "rb") as file:
+                    assert b"brand-new" not in file.read(), name
