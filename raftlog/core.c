@@ -443,6 +443,9 @@ void rl_tick(struct rl *rl, uint64_t now_ms)
         return;
     }
     set_now(rl, now_ms);
+    if (store_is_idle(&rl->store) || rl->store.ops != rl->disk_ops_seen || rl->disk_moved_ms == 0)
+        rl->disk_moved_ms = rl->now_ms;
+    rl->disk_ops_seen = rl->store.ops;
     /* An election while entries are on their way to our disk would compare a log that is not there. */
     bool busy = guard_on(GUARD_BUSY) && rl->raft.state != RAFT_LEADER && rl__disk_appends(rl);
     if (!busy) rl->tick(&rl->io);
@@ -683,6 +686,7 @@ void rl_status(const struct rl *rl, struct rl_status *out)
         .disk_ops = rl->store.ops,
         .snapshots_taken = rl->snapshots_taken,
         .snapshots_installed = rl->snapshots_installed,
+        .disk_wait_ms = rl->disk_moved_ms != 0 ? rl->now_ms - rl->disk_moved_ms : 0,
         .held = rl->held_total,
         .dropped = rl->dropped,
         .failure = rl->failed ? rl->failure : NULL,

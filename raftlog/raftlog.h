@@ -165,7 +165,8 @@ struct rl_status {
     struct rl_members members;
     uint32_t queued; /* proposals waiting or under way */
     uint64_t disk_ops, snapshots_taken, snapshots_installed, held, dropped;
-    const char *failure; /* NULL: healthy */
+    uint64_t disk_wait_ms; /* for how long the disk operation in flight has been waiting */
+    const char *failure;   /* NULL: healthy */
 };
 void rl_status(const struct rl *rl, struct rl_status *out);
 /* Of the last proposal of a node that was applied here; 0: none was. */

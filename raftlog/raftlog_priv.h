@@ -137,6 +137,7 @@ struct rl {
     raft_io_close_cb close_cb;
 
     /* io */
+    uint64_t disk_ops_seen, disk_moved_ms; /* when the disk was last seen idle or further on */
     uint64_t meta_number, meta_done;
     uint64_t vote_term, vote;
     struct disk_op *disk_first, *disk_last;

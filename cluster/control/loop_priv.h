@@ -118,6 +118,7 @@ struct loop {
     uint64_t pushed_version, push_at_ms; /* what observers were sent; no more is before then */
     struct rl_call voter_change;
     bool voter_changing;
+    uint32_t heir_turn; /* a leader that gives way asks the voters in turn */
     struct {
         uint64_t map_version, since_ms;
         bool stable, replica;   /* replica: this node */

@@ -18,6 +18,7 @@ enum beat_flag {
     BEAT_DOES_NOT_STAND = 2,
     BEAT_RESIGNS = 4, /* the primary cannot do its work: whoever is in sync may take over */
     BEAT_ASKS_HANDOVER = 8,
+    BEAT_STOPS = 16, /* the replica waits to be taken out of the in-sync set, and then ends */
 };
 /* What a member can offer as the next primary; higher is better. */
 enum claim {
@@ -39,6 +40,7 @@ struct peer {
     uint64_t synced_ms;                  /* it has all that was written before */
     /* The part of the time since synced_ms in which the primary itself was stalled. */
     uint64_t excused_ms;
+    uint64_t stops_ms; /* since when its beats say BEAT_STOPS; 0: they do not */
 };
 
 /* A change that the primary prepares with one replica: its entry into the in-sync set, or a handover. */

@@ -71,6 +71,8 @@ struct group_report {
     bool disk_failed; /* its log takes no writes */
     /* A shard has not returned to its event loop for a while, so it neither sends writes nor reads acknowledgements. */
     bool stalled;
+    /* A shard or its disk has made no progress for so long that another member should serve. */
+    bool hangs;
     struct group_position position;
     /* Of a primary, in any order; a member that is not listed has no stream. */
     uint32_t replicas_count;

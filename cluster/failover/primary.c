@@ -13,8 +13,22 @@
 #define ATTEMPT_TENTHS 10u    /* a join or a handover is given up */
 #define TAKE_OVER_TENTHS 20u  /* a replica that stands has been promoted by then */
 #define RESIGN_TENTHS 10u     /* without a lease: another member may do better */
+/* If a whole cluster is stopped, the primary knows by then that it stops too, and its replicas stay in sync. */
+#define FAREWELL_MS 200u
 
 /* ---- what is known of the replicas */
+
+static void take_farewells(struct group *g)
+{
+    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
+        struct peer *p = &g->tenure.peers[i];
+        if ((p->beat.flags & BEAT_STOPS) == 0)
+            p->stops_ms = 0;
+        else if (p->stops_ms == 0)
+            p->stops_ms = g->in.now_ms;
+        assert(p->stops_ms <= g->in.now_ms);
+    }
+}
 
 static void take_grants(struct group *g)
 {
@@ -61,7 +75,7 @@ static bool is_near(const struct group *g, const struct peer *p)
     assert(p->synced_ms <= now_ms && p->granted_ms <= now_ms);
     return p->synced_ms != 0 && now_ms - p->synced_ms <= tenths(g, NEAR_TENTHS) &&
            p->granted_ms != 0 && now_ms - p->granted_ms <= tenths(g, NEAR_TENTHS) &&
-           (p->beat.flags & BEAT_DISK_FAILED) == 0;
+           (p->beat.flags & (BEAT_DISK_FAILED | BEAT_STOPS)) == 0;
 }
 
 /* ---- out of the in-sync set */
@@ -73,13 +87,16 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
     if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
     if ((p->beat.flags & BEAT_DISK_FAILED) != 0) return "cannot write to its disk";
+    /* Its vote may be needed for this entry, so it is proposed before the replica is gone. */
+    if (p->stops_ms != 0 && g->in.now_ms - p->stops_ms >= FAREWELL_MS && !g->in.stopping)
+        return "stops";
     /* One that stands grants nothing; to expel it would undo CLUSTER FAILOVER FORCE. */
     bool stands = group__hears(g, p) && p->beat.stamp_ms == 0;
     uint32_t extra = stands ? TAKE_OVER_TENTHS : 0;
     if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
         return "does not answer";
     if (group__since(g, p->synced_ms) > p->excused_ms + tenths(g, lag_max + extra) &&
-        !g->in.report->disk_failed)
+        !g->in.report->disk_failed && !g->in.report->hangs)
         return "lags too far behind";
     return NULL;
 }
@@ -320,6 +337,7 @@ void group__lead(struct group *g)
     g->next.role = GROUP_PRIMARY;
     g->next.too_few = topo_group_isr(g->topo) < g->topo->min_isr && guard(TOO_FEW);
     take_grants(g);
+    take_farewells(g);
     take_progress(g);
     excuse_own_stall(g);
     if (g->in.now_ms >= t->opens_ms) {
@@ -338,5 +356,5 @@ void group__lead(struct group *g)
     g->beat.lease_ms = g->in.settings.lease_ms;
     bool stuck = t->opened && t->unserved_ms != 0 &&
                  group__since(g, t->unserved_ms) > tenths(g, RESIGN_TENTHS);
-    if (stuck || g->in.report->disk_failed) g->beat.flags |= BEAT_RESIGNS;
+    if (stuck || g->in.report->disk_failed || g->in.report->hangs) g->beat.flags |= BEAT_RESIGNS;
 }

@@ -242,8 +242,10 @@ void group__follow(struct group *g)
     g->beat.claim = own_claim(g);
     if (!is_primary_node(g, g->in.me.node)) {
         g->next.service = GROUP_SERVE; /* the slot map sends clients elsewhere */
-        if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.stopping)
+        if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.report->hangs ||
+            g->in.stopping)
             g->beat.flags |= BEAT_DOES_NOT_STAND;
+        if (g->in.stopping) g->beat.flags |= BEAT_STOPS;
     }
     if (!primary_is_gone(g))
         t->gone_ms = 0;

@@ -11,6 +11,7 @@
 
 #define STATUS_MS 250u
 #define STATUS_MS_LARGE 1000u
+#define LOG_HANGS_MS 10000u /* a voter whose disk takes so long is replaced */
 #define MISSED_MAX 6u /* periods without a status, after which a node does not count as alive */
 
 static bool is_large(const struct loop *l)
@@ -206,7 +207,7 @@ static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
     struct meta_status s = {.raft_id = log.id,
                             .version = topology_version(loop__topology(l)),
                             .offset = l->opts.offset(),
-                            .log_failed = log.failure != NULL};
+                            .log_failed = log.failure != NULL || log.disk_wait_ms >= LOG_HANGS_MS};
     l->data_is_news |= l->had_data != (s.offset != 0);
     l->had_data = s.offset != 0;
     buf_init(&suspects, MEM_CLUSTER);

@@ -36,6 +36,9 @@ void membership_try_seeds(struct loop *l, const struct bus_address *seeds, uint3
 /* What this node sees of another one, and of the control log. */
 struct cluster_peer membership_peer(const struct loop *l, struct topo_id node);
 bool membership_reaches_majority(const struct loop *l); /* it has links to most voters */
+/* For a node that is about to stop. False: the Raft majority needs its vote, which the leader is moving to another node;
+ * ask again. */
+bool membership_can_spare_vote(struct loop *l);
 void membership_control(const struct loop *l, struct cluster_control *out);
 
 #endif

@@ -6,6 +6,7 @@
 #include "shard/base/log.h"
 
 #define RETIRING_MS 2000u /* after the last request: whoever asked has given up, or is done */
+#define LEADER_DISK_WAIT_MS 1500u
 
 static void mark_retiring(struct loop *l, struct topo_id node)
 {
@@ -23,6 +24,21 @@ void voters__retire(struct loop *l, struct topo_id node)
 {
     mark_retiring(l, node);
     loop__send(l, l->quorum.leader, META_RETIRE, &meta_name_wire, &(struct meta_name){node});
+}
+
+bool membership_can_spare_vote(struct loop *l)
+{
+    uint32_t voters = 0, others = 0;
+    if (!health__votes(l, ctl_me(l->ctl)) || !membership_reaches_majority(l)) return true;
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        const struct peer *p = l->peers.at[i];
+        if (p->listed && health__is_alive(l, p)) (*(health__votes(l, p->id) ? &voters : &others))++;
+    }
+    /* A pair has one voter, which keeps its vote. */
+    if (2 * voters > l->quorum.voters_count || others == 0 || l->quorum.voters_count == 1)
+        return true;
+    voters__retire(l, ctl_me(l->ctl));
+    return false;
 }
 
 static uint64_t host_of(const struct loop *l, struct topo_id id)
@@ -140,12 +156,25 @@ static void take_step(struct loop *l, struct voter_step step)
         log_notice("cluster", "node %s %s the control log", node.text, actions[step.action].words);
 }
 
+/* A leader whose disk hangs keeps sending heartbeats, so the followers would never replace it. */
+static void give_way(struct loop *l)
+{
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
+        uint32_t at = (l->heir_turn++) % l->quorum.voters_count;
+        const struct peer *p = peers__find(l, l->quorum.voters[at].node);
+        if (p == NULL || !health__is_alive(l, p) || p->log_failed) continue;
+        take_step(l, (struct voter_step){.action = VOTER_TRANSFER, .raft_id = p->raft_id});
+        return;
+    }
+}
+
 void voters__tick(struct loop *l)
 {
     struct rl_status s;
     if (!loop__leads(l) || !ctl_is_member(l->ctl) || l->voter_changing) return;
     ctl_status(l->ctl, &s);
-    if (!s.ready) return;
+    if (s.disk_wait_ms >= LEADER_DISK_WAIT_MS) give_way(l);
+    if (!s.ready || l->voter_changing) return;
     update_roles(l);
     size_t bytes = (1 + l->peers.count + RAFT_MEMBERS_MAX) * sizeof(struct voter_node);
     struct voter_node *nodes = mem_alloc(MEM_CLUSTER, bytes);

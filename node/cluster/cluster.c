@@ -5,6 +5,7 @@
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
+#include "node/cluster/watchdog.h"
 #include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/log.h"
@@ -59,6 +60,7 @@ static void take_map(struct worker *w)
 
 void cluster__begin_pass(struct worker *w)
 {
+    if (w->map != NULL) watchdog_answer(w);
     if (unlikely(w->map_version !=
                  atomic_load_explicit(&cluster_map_version, memory_order_acquire)))
         take_map(w);

@@ -2,6 +2,7 @@
 #include "node/cluster/group.h"
 
 #include "node/cluster/handover.h"
+#include "node/cluster/watchdog.h"
 #include "node/replication/group/flow.h"
 
 #define LOADING_HOLD_LEASES 2u
@@ -128,6 +129,7 @@ static void turn(struct loop *l)
     flow_report(&report);
     /* Without its control log a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
+    report.hangs = watchdog_report().shard_hangs || watchdog_report().disk_hangs;
     bool hurry = group_step(group, &in);
     cluster_group_lost_bytes = group_status(group).lost_bytes;
     cluster_group_promotion_due = group_status(group).promotion_due;

@@ -57,13 +57,30 @@ static const char *obstacle(struct loop *l, const struct group_status *s)
     return NULL;
 }
 
+/* A replica that ended while in sync could take the Raft majority along, and its primary would then wait for a lease
+ * that nobody can waive. */
+static bool primary_needs_lease(struct loop *l, const struct group_orders *o)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    const struct topo_group *g = topology_group_find(t, o->group);
+    const struct topo_node *primary = topology_node_find(t, o->primary.node);
+    if (g == NULL || primary == NULL || primary->info.level < 2 || o->role != GROUP_REPLICA)
+        return false;
+    for (uint32_t i = 0; i < g->members_count; i++)
+        if (topo_id_equal(g->members[i].node, o->me.node) && g->members[i].standing != TOPO_IN_SYNC)
+            return false;
+    return membership_peer(l, g->primary).connected && membership_reaches_majority(l);
+}
+
 void handover__after_step(struct loop *l)
 {
     if (handover_is_over()) return;
     struct group_status s = group_status(cluster_group());
     if (s.orders->role != GROUP_PRIMARY) {
-        done = primary_ms == 0 || group_clock_ms() - primary_ms >= REDIRECT_MS ||
-               node.clients == 0 || !membership_peer(l, s.orders->primary.node).connected;
+        bool redirected = primary_ms == 0 || group_clock_ms() - primary_ms >= REDIRECT_MS ||
+                          node.clients == 0 ||
+                          !membership_peer(l, s.orders->primary.node).connected;
+        done = membership_can_spare_vote(l) && redirected && !primary_needs_lease(l, s.orders);
         return;
     }
     const char *why = obstacle(l, &s);

@@ -2,6 +2,7 @@
 #ifndef MOON_BASE_CLOCK_H
 #define MOON_BASE_CLOCK_H
 
+#include <pthread.h>
 #include <stdint.h>
 
 struct clock {
@@ -23,5 +24,6 @@ static inline uint64_t clock_mono_ns(const struct clock *c)
 uint64_t clock_ticks(void);
 uint64_t clock_ticks_to_ns(uint64_t ticks);
 uint64_t clock_thread_cpu_ns(void);
+uint64_t clock_cpu_ns_of(pthread_t thread); /* 0: the thread has ended */
 
 #endif

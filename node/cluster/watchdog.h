@@ -1,0 +1,22 @@
+/* node/cluster/watchdog.h: the control thread watches the shards and their disks, because a node that still sends
+ * heartbeats may serve nobody. */
+#ifndef MOON_NODE_CLUSTER_WATCHDOG_H
+#define MOON_NODE_CLUSTER_WATCHDOG_H
+
+#include "node/cluster/cluster.h"
+
+struct watchdog_report {
+    /* A shard or its disk has made no progress for so long that a replica should take over. */
+    bool shard_hangs, disk_hangs;
+    /* The share of the last ten seconds or so in which a request would have waited for some shard. */
+    uint32_t blocked_percent;
+    /* The longest such wait of the last ten to twenty seconds. */
+    uint32_t delay_ms;
+};
+
+/* On the control thread. */
+struct watchdog_report watchdog_report(void);
+/* On a worker, at the start of each event-loop iteration. */
+void watchdog_answer(struct worker *w);
+
+#endif

@@ -1,0 +1,89 @@
+"""Nodes that still send heartbeats but serve nobody, and replicas that stop: docs/operating/failover.md."""
+import os
+import signal
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.faulty import fixture_library  # noqa: F401
+from moonlib.groups import ask, group_info, groups_of, hand_over, in_sync, set_mode
+
+ENDLESS = b"*3\r\n$4\r\nEVAL\r\n$17\r\nwhile true do end\r\n$1\r\n0\r\n"
+
+
+def pair(args=(), **options):
+    """One group of two in mode sync, and a third node that only votes."""
+    cluster = start_cluster(primaries=1, replicas=1, appendonly="yes", args=["--enable-debug-command", "yes", *args], **options)
+    cluster.group = list(cluster.nodes)
+    cluster.add()
+    cluster.settle()
+    set_mode(cluster.group, "SYNC")
+    cluster.wait_ok()
+    return cluster
+
+
+def is_primary(node):
+    return group_info(node)["state"] == "serving"
+
+
+def test_a_primary_whose_shard_hangs_gives_way():
+    with pair() as cluster:
+        ask(cluster.group, "SET", "key", "acknowledged")
+        primary, replica = in_sync(cluster.group)
+        with primary.client() as sleeper:
+            sleeper.send(b"DEBUG SLEEP 100\r\n")
+            soon(lambda: is_primary(replica))
+        assert replica.call("GET", "key") == b"acknowledged"
+        assert "a shard makes no progress" in primary.log()
+
+
+@pytest.mark.full
+def test_a_long_script_gets_the_node_timeout():
+    with pair(["--cluster-node-timeout", "8000", "--busy-reply-threshold", "60000"]) as cluster:
+        primary, replica = in_sync(cluster.group)
+        assert primary.call("EVAL", "local t = redis.call('TIME')[1] while redis.call('TIME')[1] - t < 6 do end return 1", 0) == 1
+        assert is_primary(primary)
+        with primary.client() as runner:
+            runner.send(ENDLESS)
+            soon(lambda: is_primary(replica))
+
+
+@pytest.mark.parametrize("fsync", ["always", pytest.param("everysec", marks=pytest.mark.full)])
+def test_a_primary_and_raft_leader_whose_disk_hangs_gives_way(library, tmp_path, monkeypatch, fsync):
+    order = tmp_path / "order"
+    monkeypatch.setenv("MOON_FAULT", str(order))
+    monkeypatch.setenv("LD_PRELOAD", str(library))
+    monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
+    with pair(["--appendfsync", fsync, "--cluster-node-timeout", "4000"], io="epoll") as cluster:
+        if cluster.leader() in cluster.group[1:]:
+            hand_over(cluster.leader())
+        ask(cluster.group, "SET", "key", "acknowledged")
+        primary, replica = in_sync(cluster.group)
+        order.write_text(f"hang {primary.folder}/\n")
+        with primary.client() as writer:
+            writer.send(b"SET other undecided\r\n")
+            soon(lambda: is_primary(replica))
+        assert replica.call("SET", "new", 1) and replica.call("GET", "key") == b"acknowledged"
+        soon(lambda: replica.info()["raft_leader"] not in ("", primary.id))
+        order.unlink()
+        assert in_sync(cluster.group) == [replica, primary]
+
+
+@pytest.mark.parametrize("at_once", [True, False])
+def test_primaries_serve_on_when_all_replicas_are_stopped(at_once):
+    with start_cluster(3, 1, args=["--cluster-voter-timeout", "500"]) as cluster:
+        groups = groups_of(cluster)
+        soon(lambda: all(in_sync(group)[1].info()["raft_role"] in ("leader", "follower") for group in groups))
+        cluster.settle()
+        primaries, replicas = zip(*map(in_sync, groups))
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "cluster-voter-timeout", 60000)
+        for replica in replicas:
+            replica.signal(signal.SIGTERM)
+            if not at_once:
+                soon(lambda gone=replica: not gone.is_alive())
+        soon(lambda: not any(replica.is_alive() for replica in replicas))
+        for primary in primaries:
+            soon(lambda node=primary: group_info(node)["lease_ms"] == "-1" and is_primary(node))
+        if not at_once:
+            soon(lambda: primaries[0].error("CLUSTER", "GROUP", "MODE", "sync") == "")  # the last one has passed its vote on
