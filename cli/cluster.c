@@ -4,6 +4,14 @@
 #include "cli/cli.h"
 
 static const struct cli_verb actions[] = {
+    {"set", "Declare the shape that the cluster keeps by itself", cli_cluster_set},
+    {"plan", "Show the shape, and the steps that lead to it", cli_cluster_agent},
+    {"jobs", "Show the latest steps of the agent", cli_cluster_agent},
+    {"pause", "Keep the agent from beginning further steps", cli_cluster_agent},
+    {"resume", "Let the agent go on", cli_cluster_agent},
+    {"vitals", "Show role, place, load and condition of every node", cli_cluster_agent},
+    {"events", "Show what has happened", cli_cluster_agent},
+    {"recover", "Go on after most voters were lost for good", cli_cluster_recover},
     {"upgrade", "Show how far an upgrade is, or finish it", cli_cluster_upgrade},
 };
 
@@ -13,7 +21,7 @@ static void print_usage(FILE *to)
     for (size_t i = 0; i < COUNT_OF(actions); i++)
         fprintf(to, "  %-10s %s\n", actions[i].name, actions[i].summary);
     fputs("\nexamples:\n"
-          "  moonctl cluster upgrade status\n"
+          "  moonctl cluster set --primaries 3 --replicas 1\n"
           "  moonctl cluster upgrade finish --yes\n"
           "  moonctl cluster upgrade --help\n",
           to);

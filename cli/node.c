@@ -1,6 +1,7 @@
 /* moonctl node, failover and slots: who is in the cluster, and planned changes of who serves what. */
 #include <stdio.h>
 
+#include "cli/agent.h"
 #include "cli/membership.h"
 #include "cli/output.h"
 #include "cli/reshard.h"
@@ -109,10 +110,30 @@ static enum cli_exit fail_over(const struct change *c, struct members *members)
                     "%s has no replica that could take over", members->self->address);
 }
 
+/* The replica may be restarting, or still getting its copy. */
+static void await_replica(const struct change *c, struct members *members)
+{
+    for (double deadline_s = cli_now_s() + c->wait_s; !c->dry_run && cli_now_s() < deadline_s;
+         cli_sleep(RETRY_S)) {
+        bool has_replica = false;
+        EACH_MEMBER (m, members) {
+            if (members_primary_of(members, m) != members->self || m->failed) continue;
+            has_replica = true;
+            if (member_peer(m)->failure != CLI_OK) (void)peer_connect(m->peer);
+        }
+        if (!has_replica || best_replica(members) != NULL) break;
+        cli_progress("waiting for a replica of %s", members->self->address);
+    }
+    cli_progress_end();
+}
+
 static enum cli_exit drain(const struct change *c, struct members *members)
 {
     const struct member *primary = members_primary_of(members, members->self);
-    if (primary == NULL && members->self->slots > 0) return fail_over(c, members);
+    if (primary == NULL && members->self->slots > 0) {
+        await_replica(c, members);
+        return fail_over(c, members);
+    }
     return show_result("nothing to hand over", primary != NULL ? primary : members->self);
 }
 
@@ -170,7 +191,23 @@ static enum cli_exit add_nodes(const struct change *c, struct members *members)
         enum cli_exit code = membership_plan_join(members, *name);
         if (code != CLI_OK) return code;
     }
-    return rebalance(c, members);
+    if (!agent_keeps_shape(members->self->peer)) return rebalance(c, members);
+    fprintf(stderr,
+            "The agent gives new nodes their roles. For more primaries: `moonctl cluster set`.\n");
+    return carry_out(c, reshard_new(members));
+}
+
+static enum cli_exit retire(const struct change *c, struct members *members)
+{
+    EACH_MEMBER (m, members) {
+        if (m->leaves)
+            fprintf(
+                stderr,
+                "%s will leave the cluster, once the agent has given its role to another node.\n",
+                m->address);
+    }
+    if (c->dry_run) return CLI_OK;
+    return c->yes || cli_confirm("Go on?") ? agent_retire(members, c->wait_s) : CLI_REFUSED;
 }
 
 static enum cli_exit remove_nodes(const struct change *c, struct members *members)
@@ -181,6 +218,7 @@ static enum cli_exit remove_nodes(const struct change *c, struct members *member
         enum cli_exit code = membership_plan_leave(members, *name);
         if (code != CLI_OK) return code;
     }
+    if (agent_keeps_shape(members->self->peer)) return retire(c, members);
     EACH_MEMBER (m, members) {
         const struct member *primary = members_primary_of(members, m);
         if (primary != NULL && primary->leaves && !m->leaves)

@@ -2,7 +2,7 @@
 #include <math.h>
 #include <stdio.h>
 
-#include "cli/members.h"
+#include "cli/agent.h"
 #include "cli/output.h"
 
 #define RETRY_S 0.25
@@ -61,6 +61,11 @@ static struct survey take_survey(struct peer *node, bool local)
         s.infos[i] = peer_info(member_peer(&s.members.all[i]));
         find_problems(&s, &s.members.all[i], s.infos[i], local);
     }
+    const struct resp_value *problems = s.members.cluster && !local ? agent_problems(node) : NULL;
+    for (uint32_t i = 0; problems != NULL && i < problems->count; i++)
+        buf_addf(&s.problems, "%.*s\t%.*s\n",
+                 BYTES_ARG(fields_get(&problems->items[i], "node")->text),
+                 BYTES_ARG(fields_get(&problems->items[i], "problem")->text));
     return s;
 }
 

@@ -810,8 +810,8 @@ out_store:
     return rc;
 }
 
-enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_members *members, char *why_out,
-                     size_t why_bytes)
+enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_members *members,
+                     const struct rl_origin *origin, char *why_out, size_t why_bytes)
 {
     rl__heap_use();
     struct rl_opts o = *opts;
@@ -826,8 +826,17 @@ enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_members *member
         (void)snprintf(why_out, why_bytes, "members: %s", raft_strerror(rv));
         return RC_INVALID;
     }
-    enum rc rc = store_bootstrap(o.io, o.dir, &ids, o.segment_bytes,
-                                 bytes_view(bytes.base, bytes.len), why_out, why_bytes);
+    struct store_snapshot first = {.members = bytes_view(bytes.base, bytes.len)};
+    struct buf data = {.tag = MEM_RAFT};
+    if (origin != NULL) {
+        sessions_save(&(struct sessions){0}, &data);
+        buf_add_bytes(&data, origin->saved);
+        first.index = first.members_index = origin->index;
+        first.term = 1;
+        first.data = buf_bytes(&data);
+    }
+    enum rc rc = store_bootstrap(o.io, o.dir, &ids, o.segment_bytes, &first, why_out, why_bytes);
+    buf_free(&data);
     raft_free(bytes.base);
     return rc;
 }

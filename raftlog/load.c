@@ -495,7 +495,8 @@ void store_load_free(struct store_load *load)
 }
 
 enum rc store_bootstrap(struct io *io, const char *dir, const struct store_ids *ids,
-                        uint32_t segment_bytes, struct bytes members, char *why, size_t why_bytes)
+                        uint32_t segment_bytes, const struct store_snapshot *first, char *why,
+                        size_t why_bytes)
 {
     struct store s;
     struct store_load load;
@@ -506,12 +507,14 @@ enum rc store_bootstrap(struct io *io, const char *dir, const struct store_ids *
         (void)snprintf(s.why, sizeof s.why, "%s: it holds a log already", dir);
         rc = RC_EXISTS;
     }
-    struct store_entry entry = {.term = 1, .type = RECORD_CHANGE, .payload = members};
+    struct store_entry entry = {.term = 1, .type = RECORD_CHANGE, .payload = first->members};
     struct store_op term = {.kind = OP_META, .term = 1};
     struct store_op append = {.kind = OP_APPEND, .index = 1, .entries = &entry, .count = 1};
+    struct store_op install = {
+        .kind = OP_SNAPSHOT, .snapshot = *first, .install = true, .keep_from = first->index + 1};
     if (rc == RC_OK) {
         store_submit(&s, &term);
-        store_submit(&s, &append);
+        store_submit(&s, first->index == 0 ? &append : &install);
         while (s.busy)
             (void)io_turn(io, -1);
         if (s.failed) rc = RC_IO;

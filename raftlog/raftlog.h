@@ -83,10 +83,16 @@ int rl_read_file(struct io *io, const char *path, struct buf *out);
  * or cluster): why_out names file and offset. A lone voter leads when this returns. */
 MUST_CHECK enum rc rl_open(const struct rl_opts *opts, struct rl **out, char *why_out,
                            size_t why_bytes);
+/* The state with which a log begins: what rl_machine.save() would give at that index. */
+struct rl_origin {
+    uint64_t index;
+    struct bytes saved;
+};
 /* First members of a new cluster, written to an empty directory; the same on each of them, before
- * rl_open(). A node that joins later starts with an empty directory instead. RC_EXISTS: not empty. */
+ * rl_open(). A node that joins later starts with an empty directory instead. RC_EXISTS: not empty.
+ * Without an origin (NULL) the state is empty. */
 MUST_CHECK enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_members *members,
-                                char *why_out, size_t why_bytes);
+                                const struct rl_origin *origin, char *why_out, size_t why_bytes);
 /* Waits for the operation under way, marks the log as closed. Open calls end as RL_UNKNOWN. */
 void rl_close(struct rl *rl);
 /* The same without touching io: after a simulated power loss. */

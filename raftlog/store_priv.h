@@ -197,10 +197,10 @@ MUST_CHECK enum rc store_open(struct store *s, struct io *io, const char *dir,
                               const struct store_ids *ids, uint32_t segment_bytes,
                               struct store_load *load);
 void store_load_free(struct store_load *load);
-/* Into an empty directory, blocking: one entry at index 1, term 1. */
+/* Into an empty directory, blocking: that snapshot or, if its index is 0, one entry with its members at index 1, term 1. */
 MUST_CHECK enum rc store_bootstrap(struct io *io, const char *dir, const struct store_ids *ids,
-                                   uint32_t segment_bytes, struct bytes members, char *why,
-                                   size_t why_bytes);
+                                   uint32_t segment_bytes, const struct store_snapshot *first,
+                                   char *why, size_t why_bytes);
 /* The newest snapshot, blocking; views into `body`. */
 MUST_CHECK enum rc store_read_snapshot(struct store *s, struct buf *body,
                                        struct store_snapshot *out);

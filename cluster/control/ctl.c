@@ -297,6 +297,10 @@ void ctl_set_self(struct ctl *c, const struct ctl_self *self)
     struct ctl_self copy = *self;
     copy.ip = copy_text(c->ip, sizeof c->ip, self->ip);
     copy.hostname = copy_text(c->hostname, sizeof c->hostname, self->hostname);
+    copy.zone = copy_text(c->zone, sizeof c->zone, self->zone);
+    /* The setting takes any text, the topology only words. */
+    for (size_t i = 0; i < copy.zone.len; i++)
+        if (c->zone[i] <= ' ' || c->zone[i] > '~' || c->zone[i] == ',') c->zone[i] = '_';
     c->self = copy;
 }
 
@@ -316,6 +320,7 @@ struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation)
                                    .incarnation = incarnation,
                                    .ip = own_ip(c),
                                    .hostname = c->self.hostname,
+                                   .az = c->self.zone,
                                    .port = c->self.port,
                                    .tls_port = c->self.tls_port,
                                    .bus_port = c->self.bus_port,
@@ -327,9 +332,9 @@ bool ctl__says(const struct ctl *c, const struct topo_node_info *old)
 {
     const struct ctl_self *self = &c->self;
     return bytes_equal(old->ip, own_ip(c)) && bytes_equal(old->hostname, self->hostname) &&
-           old->port == self->port && old->tls_port == self->tls_port &&
-           old->bus_port == self->bus_port && old->flags == self->flags &&
-           old->level == TOPOLOGY_LEVEL;
+           bytes_equal(old->az, self->zone) && old->port == self->port &&
+           old->tls_port == self->tls_port && old->bus_port == self->bus_port &&
+           old->flags == self->flags && old->level == TOPOLOGY_LEVEL;
 }
 
 static void update_done(struct ctl_call *call, const struct ctl_result *result)

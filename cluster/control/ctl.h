@@ -15,7 +15,7 @@ struct ctl;
 
 /* What this node says of itself; borrowed for the call. */
 struct ctl_self {
-    struct bytes ip, hostname;
+    struct bytes ip, hostname, zone;
     uint16_t port, tls_port, bus_port;
     uint32_t flags; /* TOPO_NODE_… */
 };
@@ -135,6 +135,10 @@ MUST_CHECK enum rc ctl_join(struct ctl *c, struct bytes snapshot, char *why_out,
 /* Gives up its log and becomes the only node, without slots, of a new cluster. */
 MUST_CHECK enum rc ctl_leave(struct ctl *c, struct topo_id as_node, char *why_out,
                              size_t why_bytes);
+/* Gives up its log, and keeps its topology under another cluster id. It `founds` the new log as its only voter, or waits
+ * for that one. */
+MUST_CHECK enum rc ctl_recover(struct ctl *c, struct topo_cluster_id cluster, bool founds,
+                               char *why_out, size_t why_bytes);
 /* For changes of voters. NULL: there is no Raft. */
 struct rl *ctl_raft(struct ctl *c);
 

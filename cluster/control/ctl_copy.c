@@ -52,17 +52,22 @@ void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot)
     ctl__look_at_calls(c);
 }
 
+enum rc ctl__clone(const struct topology *t, struct topology **out)
+{
+    struct buf snapshot = {.tag = MEM_CLUSTER};
+    enum rc rc = topology_snapshot(t, &snapshot);
+    if (rc == RC_OK) rc = ctl__restore(buf_bytes(&snapshot), out);
+    buf_free(&snapshot);
+    return rc;
+}
+
 /* What the log has applied stays as it is: the log may go on from there if this node votes again. */
 static bool make_copy(struct ctl *c)
 {
-    struct buf snapshot;
     struct topology *t;
-    buf_init(&snapshot, MEM_CLUSTER);
-    bool ok = topology_snapshot(c->applied, &snapshot) == RC_OK &&
-              ctl__restore(buf_bytes(&snapshot), &t) == RC_OK;
-    if (ok) ctl__set_copy(c, t);
-    buf_free(&snapshot);
-    return ok;
+    if (ctl__clone(c->applied, &t) != RC_OK) return false;
+    ctl__set_copy(c, t);
+    return true;
 }
 
 static bool observe_entry(struct ctl *c, const struct ctl_delta *delta)

@@ -63,11 +63,13 @@ struct ctl {
     struct ctl_kept *kept; /* CTL_KEPT of them, by index */
     bool starting;         /* no map before there is a cluster of one */
     bool ending;
-    bool batching;    /* one slot map is built after all entries of this message */
-    uint64_t shown;   /* map version that was handed out */
-    const char *stop; /* an entry could not be applied */
+    bool recovers, founds; /* inside ctl_recover() */
+    bool batching;         /* one slot map is built after all entries of this message */
+    uint64_t shown;        /* map version that was handed out */
+    const char *stop;      /* an entry could not be applied */
     struct ctl_self self;
     char ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1], hostname[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
+    char zone[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
     struct ctl_call update;
     bool updating;
     uint64_t update_at_ms;     /* not before */
@@ -94,6 +96,7 @@ void ctl__set_copy(struct ctl *c, struct topology *copy); /* NULL: none */
 void ctl__set_applied(struct ctl *c, struct topology *applied);
 void ctl__use_newest(struct ctl *c);
 enum rc ctl__restore(struct bytes snapshot, struct topology **out); /* logs why not */
+enum rc ctl__clone(const struct topology *t, struct topology **out);
 struct member ctl__member(const struct ctl *c);
 void ctl__save_copy(struct ctl *c); /* if it has changed */
 

@@ -1,4 +1,6 @@
 /* The driver of a Raft member. */
+#include <stdio.h>
+
 #include "cluster/bus/bus.h"
 #include "cluster/control/ctl_priv.h"
 #include "shard/base/clock.h"
@@ -85,6 +87,22 @@ static uint64_t new_incarnation(const struct ctl *c)
     return next;
 }
 
+/* The log of a recovery begins with a snapshot of the topology that this node has. */
+static enum rc found_log(const struct ctl *c, const struct rl_opts *opts, char *why,
+                         size_t why_bytes)
+{
+    struct rl_members alone = {.count = 1, .at = {{.id = opts->id, .role = RL_VOTER}}};
+    struct buf saved = {.tag = MEM_CLUSTER};
+    (void)snprintf(alone.at[0].address, sizeof alone.at[0].address, "%s", topo_id_hex(c->me).text);
+    enum rc rc = topology_snapshot(c->t, &saved);
+    if (rc == RC_OK)
+        rc = rl_bootstrap(opts, &alone,
+                          &(struct rl_origin){topology_version(c->t), buf_bytes(&saved)}, why,
+                          why_bytes);
+    buf_free(&saved);
+    return rc;
+}
+
 enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *first, char *why,
                        size_t why_bytes)
 {
@@ -99,8 +117,9 @@ enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *firs
     if (first == NULL) opts.segment_bytes = LONE_SEGMENT_BYTES;
     memcpy(opts.cluster_id, c->opts.new_cluster.bytes, sizeof opts.cluster_id);
     memcpy(opts.node_id, c->opts.new_node.bytes, sizeof opts.node_id);
-    enum rc rc = first != NULL ? rl_bootstrap(&opts, first, why, why_bytes) : RC_OK;
+    enum rc rc = first != NULL ? rl_bootstrap(&opts, first, NULL, why, why_bytes) : RC_OK;
     if (rc == RC_EXISTS) rc = RC_OK; /* a later start */
+    if (c->founds) rc = found_log(c, &opts, why, why_bytes);
     if (rc != RC_OK) return rc;
     uint64_t claimed = new_incarnation(c);
     rc = rl_open(&opts, &rl, why, why_bytes);

@@ -171,7 +171,7 @@ static enum rc open_as_member(struct ctl *c, const struct member *m, char *why, 
     }
     (void)snprintf(c->found_ip, sizeof c->found_ip, "%.*s", (int)node->info.ip.len,
                    (const char *)node->info.ip.data);
-    c->life = node->info.incarnation;
+    if (!c->recovers) c->life = node->info.incarnation;
     enum rc rc = take_identity(c, m, why, why_bytes);
     return rc == RC_OK ? ctl__raft_open(c, m->raft_id, NULL, why, why_bytes) : rc;
 }
@@ -317,4 +317,21 @@ enum rc ctl_leave(struct ctl *c, struct topo_id as_node, char *why_out, size_t w
     rng_secret(m.cluster.bytes, sizeof m.cluster.bytes);
     rng_secret(c->opts.new_group.bytes, sizeof c->opts.new_group.bytes);
     return change_cluster(c, &m, why_out, why_bytes);
+}
+
+enum rc ctl_recover(struct ctl *c, struct topo_cluster_id cluster, bool founds, char *why_out,
+                    size_t why_bytes)
+{
+    struct member m = {.raft_id = c->raft_id, .cluster = cluster, .node = c->me};
+    enum rc rc = ctl__clone(c->t, &m.topology);
+    if (rc != RC_OK) {
+        (void)snprintf(why_out, why_bytes, "the topology cannot be copied: %s", rc_text(rc));
+        return rc;
+    }
+    m.topology->cluster_id = cluster;
+    c->recovers = true;
+    c->founds = founds;
+    rc = change_cluster(c, &m, why_out, why_bytes);
+    c->recovers = c->founds = false;
+    return rc;
 }

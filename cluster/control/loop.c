@@ -7,6 +7,7 @@
 
 #include "cluster/bus/ping.h"
 #include "shard/base/assert.h"
+#include "shard/base/crc.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 
@@ -134,6 +135,8 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
         if (h->channel == channel && h->type == type)
             return (h->senders & (ours ? OURS : FOREIGN)) != 0 && handle(l, h, p, body);
     if (!ours || (!p->listed && channel != BUS_RAFT)) return false;
+    if (channel == BUS_HEALTH && l->gossip != NULL)
+        return gossip_receive(l->gossip, l->now_ms, from->id, type, body);
     for (uint32_t i = 0; i < l->opts.parts_count; i++) {
         const struct loop_part *part = l->opts.parts[i];
         if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
@@ -190,6 +193,22 @@ static void take_topology(struct loop *l, bool dial_now)
     health__take_own_log(l);
 }
 
+static void send_gossip(void *ctx, struct topo_id to, uint8_t type, struct bytes body)
+{
+    struct loop *l = ctx;
+    if (peers__is_linked(l, to)) (void)bus_send(l->bus, to, BUS_HEALTH, type, body);
+}
+
+/* Again whenever the node changes clusters, and with them its incarnation and perhaps its id. */
+static void begin_gossip(struct loop *l)
+{
+    struct gossip_opts opts = {
+        .me = {ctl_me(l->ctl), ctl_incarnation(l->ctl)}, .send = send_gossip, .ctx = l};
+    opts.seed = opts.me.incarnation ^ crc32c(0, &opts.me.node, sizeof opts.me.node);
+    gossip_free(l->gossip);
+    l->gossip = gossip_new(&opts);
+}
+
 void loop__before_change(struct loop *l)
 {
     l->changing = true;
@@ -207,6 +226,7 @@ void loop__after_change(struct loop *l)
     l->changing = false;
     l->opts.bus.cluster = topology_cluster_id(loop__topology(l));
     bus_set_self(l->bus, l->opts.bus.cluster, ctl_me(l->ctl), ctl_incarnation(l->ctl));
+    begin_gossip(l);
     take_topology(l, true);
     EACH_PART(l, on_topology, l);
 }
@@ -291,7 +311,10 @@ enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out
         loop_close(l);
         return rc;
     }
-    if (!has_membership(l)) peers__take_fixed(l, opts->members);
+    if (has_membership(l))
+        begin_gossip(l);
+    else
+        peers__take_fixed(l, opts->members);
     take_topology(l, true);
     l->is_open = true;
     EACH_PART(l, open, l);
@@ -317,6 +340,7 @@ static void tick(struct loop *l)
     if (has_membership(l)) {
         peers__tick(l);
         health__tick(l);
+        gossip_tick(l->gossip, loop__topology(l), l->now_ms);
         observe__tick(l);
         join__tick(l);
         meet__tick(l);
@@ -376,6 +400,7 @@ void loop_close(struct loop *l)
     observe__end_pull(l);
     delta_backlog_clear(&l->backlog);
     if (l->is_open) EACH_PART(l, close, l);
+    gossip_free(l->gossip);
     io_free(l->io);
     mem_free(MEM_CLUSTER, l, sizeof *l);
 }

@@ -11,6 +11,8 @@
 #define LOOP_REPEAT_MS 200u   /* a message that is not answered is sent again */
 #define LOOP_VERDICTS_MAX 64u /* nodes that the leader marks as down or up at once */
 #define LOOP_WHY_CHANGING "this node is changing clusters"
+#define LOOP_WHY_STRAY_KEYS                                                                        \
+    "a node that has keys but no slots cannot join a cluster: empty it first"
 #define LOOP_WHY_BYTES 400u
 
 /* Another node: one of the topology, or one that has a link. */
@@ -101,6 +103,7 @@ struct loop {
     struct topology_list peers; /* by rising ids */
     bool peers_pending;         /* some are yet to be dialled or dropped */
     bool knows_ip;
+    struct gossip *gossip; /* NULL: the voters are fixed */
     struct quorum quorum;
     uint64_t quorum_changed_ms; /* at the leader */
     uint64_t status_at_ms, health_tick_ms;
@@ -187,6 +190,7 @@ void health__on_link(struct loop *l, struct peer *p);
 void health__send_status(struct loop *l, const struct peer *to); /* NULL: to all that are watched */
 void health__take_own_log(struct loop *l);
 bool health__is_alive(const struct loop *l, const struct peer *p);
+struct place health__place(const struct loop *l, struct topo_id node);
 bool health__votes(const struct loop *l, struct topo_id node);
 void health__tick(struct loop *l);
 
@@ -209,7 +213,7 @@ loop_handler meet__on_ask_offer, meet__on_offer;
 void meet__on_dialled(void *loop, const char *address, const struct bus_node *node,
                       const char *why);
 void meet__refused(struct loop *l, struct topo_id node, const char *why);
-bool meet__can_join(const struct loop *l);
+bool meet__can_join(struct loop *l);
 void meet__tick(struct loop *l);
 void meet__cancel(struct loop *l, const char *why);
 

@@ -18,49 +18,74 @@ static bool mark(struct loop *l, const char *value)
     return loop__propose(l, &l->forming, TOPO_CONFIG_SET, &put);
 }
 
+struct seat {
+    const struct topo_node *node;
+    struct place place;
+};
+
 static int by_number(const void *a, const void *b)
 {
-    const struct topo_node *const *x = a, *const *y = b;
-    return (*x)->number < (*y)->number ? -1 : 1;
+    const struct seat *x = a, *y = b;
+    return x->node->number < y->node->number ? -1 : 1;
 }
 
-static bool same_host(const struct topo_node *a, const struct topo_node *b)
+/* Of a node at `place` with the others of the group of seat i. Seat i is in group i % primaries. */
+static uint32_t overlap_at(const struct seat *seats, uint32_t count, uint32_t primaries, uint32_t i,
+                           struct place place)
 {
-    return bytes_equal(a->info.ip, b->info.ip);
+    uint32_t sum = 0;
+    for (uint32_t k = i % primaries; k < count; k += primaries)
+        if (k != i) sum += place_overlap(place, seats[k].place);
+    return sum;
 }
 
-/* Place i is in group i % primaries. A replica on the host of its primary changes places with one for which that helps. */
-static void spread(const struct topo_node **nodes, uint32_t count, uint32_t primaries)
+/* Nodes change seats for as long as that lowers the overlap of the groups. Later seats are tried first, so the oldest
+ * nodes stay primaries where they can. */
+static void spread(struct seat *seats, uint32_t count, uint32_t primaries)
 {
-    for (uint32_t i = primaries; i < count; i++) {
-        const struct topo_node *replica = nodes[i];
-        if (!same_host(replica, nodes[i % primaries])) continue;
-        for (uint32_t k = primaries; k < count; k++) {
-            if (same_host(replica, nodes[k]) || same_host(replica, nodes[k % primaries])) continue;
-            nodes[i] = nodes[k];
-            nodes[k] = replica;
-            break;
+    for (bool better = true; better;) {
+        better = false;
+        for (uint32_t i = primaries; i < count; i++) {
+            uint32_t own = overlap_at(seats, count, primaries, i, seats[i].place);
+            for (uint32_t k = count; k-- > 0 && own > 0;) {
+                struct seat a = seats[i], b = seats[k];
+                if (k % primaries == i % primaries) continue;
+                uint32_t there = overlap_at(seats, count, primaries, i, b.place);
+                if (there + overlap_at(seats, count, primaries, k, a.place) >=
+                    own + overlap_at(seats, count, primaries, k, b.place))
+                    continue;
+                seats[i] = b;
+                seats[k] = a;
+                own = there;
+                better = true;
+            }
         }
     }
 }
 
+/* A node that is listed may not have completed its joining, for which it needs its own group. Its vitals name its machine. */
+static bool is_ready(const struct loop *l, const struct topo_node *node)
+{
+    if (!loop__is_me(l, node->info.id) && !peers__is_linked(l, node->info.id)) return false;
+    return topology_level(loop__topology(l)) < GOSSIP_LEVEL ||
+           gossip_vitals(l->gossip, node->info.id) != NULL;
+}
+
 /* Replicas come first: the cluster serves only when all is in place. False: nothing is left to do. */
-static bool deal_next(struct loop *l, const struct topo_node **nodes, uint32_t count)
+static bool deal_next(struct loop *l, struct seat *seats, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
-    /* A node that is listed may not have completed its joining, for which it needs its own group. */
     for (uint32_t i = 0; i < count; i++)
-        if (!loop__is_me(l, nodes[i]->info.id) && !peers__is_linked(l, nodes[i]->info.id))
-            return true;
+        if (!is_ready(l, seats[i].node)) return true;
     uint32_t primaries = count / (l->settings.initial_replicas + 1);
     if (primaries == 0) primaries = 1;
-    spread(nodes, count, primaries);
+    spread(seats, count, primaries);
     for (uint32_t i = count; i-- > 0;) {
-        const struct topo_group *g = topology_group_of(t, nodes[i % primaries]->info.id);
+        const struct topo_group *g = topology_group_of(t, seats[i % primaries].node->info.id);
         if (g == NULL) return true; /* it will have one soon */
         if (i >= primaries) {
-            if (topology_group_of(t, nodes[i]->info.id) == g) continue;
-            struct topo_replica_add add = {.group = g->id, .node = nodes[i]->info.id};
+            if (topology_group_of(t, seats[i].node->info.id) == g) continue;
+            struct topo_replica_add add = {.group = g->id, .node = seats[i].node->info.id};
             (void)loop__propose(l, &l->forming, TOPO_REPLICA_ADD, &add);
             return true;
         }
@@ -83,14 +108,25 @@ static void form(struct loop *l, uint32_t count)
     if (l->forming.busy) return;
     if (state == NULL) (void)mark(l, topology_next_range(t, 0, &range, &owner) ? OVER : BEGUN);
     if (state == NULL || bytes_is(state->value, OVER)) return;
-    size_t bytes = topology_nodes(t) * sizeof(struct topo_node *);
-    const struct topo_node **nodes = mem_alloc(MEM_CLUSTER, bytes);
-    for (uint32_t i = 0; i < topology_nodes(t); i++)
-        nodes[i] = topology_node_at(t, i);
-    qsort(nodes, topology_nodes(t), sizeof nodes[0], by_number);
-    if (!deal_next(l, nodes, count) && mark(l, OVER))
+    size_t bytes = topology_nodes(t) * sizeof(struct seat);
+    struct seat *seats = mem_alloc(MEM_CLUSTER, bytes);
+    uint32_t seated = 0;
+    for (uint32_t i = 0; i < topology_nodes(t); i++) {
+        const struct topo_node *node = topology_node_at(t, i);
+        if ((node->info.flags & TOPO_NODE_WITNESS) == 0)
+            seats[seated++] = (struct seat){node, health__place(l, node->info.id)};
+    }
+    qsort(seats, seated, sizeof seats[0], by_number);
+    if (seated >= count && !deal_next(l, seats, count) && mark(l, OVER))
         log_notice("cluster", "slots and replicas were dealt to the first %u nodes", count);
-    mem_free(MEM_CLUSTER, nodes, bytes);
+    mem_free(MEM_CLUSTER, seats, bytes);
+}
+
+bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out)
+{
+    const struct topo_item *state = topology_item_find(loop__topology(l), TOPO_CONFIG, 0, MARK);
+    *replicas_out = l->settings.initial_replicas;
+    return l->settings.initial_nodes > 0 && state != NULL && bytes_is(state->value, OVER);
 }
 
 static void make_own_group(struct loop *l)

@@ -7,7 +7,6 @@
 #include <stdlib.h>
 
 #include "cluster/control/loop_priv.h"
-#include "shard/base/log.h"
 
 #define STATUS_MS 250u
 #define STATUS_MS_LARGE 1000u
@@ -327,8 +326,6 @@ static void judge_nodes(struct loop *l)
         if (health.down == node->down) continue;
         if (!loop__propose(l, &l->verdicts[l->verdicts_count], TOPO_NODE_HEALTH, &health)) return;
         l->verdicts_count++;
-        log_notice("cluster", "node %s %s", topo_id_hex(health.node).text,
-                   health.down ? "has failed" : "is back");
     }
 }
 
@@ -353,6 +350,29 @@ void health__tick(struct loop *l)
     l->status_at_ms = l->now_ms + period_ms(l);
     send_statuses(l);
     if (is_large(l)) ask_for_statuses(l);
+}
+
+/* ---- vitals */
+
+void membership_offer_vitals(struct loop *l, const struct node_vitals *vitals)
+{
+    gossip_offer(l->gossip, loop__topology(l), l->now_ms, *vitals);
+}
+
+struct sighting membership_sighting(const struct loop *l, struct topo_id node)
+{
+    const struct peer *p = peers__find(l, node);
+    struct sighting s = {.alive = p != NULL ? health__is_alive(l, p) : loop__is_me(l, node),
+                         .vitals = gossip_vitals(l->gossip, node)};
+    if (p != NULL && !s.alive && is_watched(&l->watched, node))
+        s.silent_ms = l->now_ms - p->heard_ms;
+    return s;
+}
+
+struct place health__place(const struct loop *l, struct topo_id id)
+{
+    const struct topo_node *node = topology_node_find(loop__topology(l), id);
+    return node != NULL ? place_of(&node->info, gossip_vitals(l->gossip, id)) : (struct place){0};
 }
 
 /* ---- for CLUSTER NODES and INFO */

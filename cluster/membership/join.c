@@ -38,6 +38,8 @@ static void end_joining(struct loop *l, const char *why)
 void join__on_invite(struct loop *l, struct peer *from, const union meta_message *m)
 {
     (void)m;
+    if (topology_nodes(loop__topology(l)) == 1 && !ctl_is_forgotten(l->ctl) && !meet__can_join(l))
+        (void)bus_send(l->bus, from->id, BUS_META, META_REFUSE, BYTES_LIT(LOOP_WHY_STRAY_KEYS));
     join__begin(l, from->id);
 }
 
@@ -50,12 +52,14 @@ void join__on_welcome(struct loop *l, struct peer *from, const union meta_messag
 void join__on_refuse(struct loop *l, struct peer *from, const union meta_message *m)
 {
     char why[LOOP_WHY_BYTES] = "";
-    if (!topo_id_equal(from->id, l->joining.host)) return;
     for (size_t i = 0; i < m->text.len && i < sizeof why - 1; i++) {
         uint8_t c = m->text.data[i];
         why[i] = (char)(c >= ' ' && c < 0x7f ? c : '?'); /* it goes into the log and into a reply */
     }
-    end_joining(l, why);
+    if (topo_id_equal(from->id, l->joining.host))
+        end_joining(l, why);
+    else
+        meet__refused(l, from->id, why); /* it declines an invitation */
 }
 
 static void send_join(struct loop *l)

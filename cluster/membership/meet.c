@@ -1,5 +1,5 @@
-/* CLUSTER MEET: dial, ask the other node what it is, and decide who joins whom (join.c). Only a node that is alone and
- * has no keys ever joins, so two clusters are never merged. The question is repeated until both are in one cluster:
+/* CLUSTER MEET: dial, ask the other node what it is, and decide who joins whom (join.c). Only a node that is alone
+ * ever joins, so two clusters are never merged. The question is repeated until both are in one cluster:
  * lost messages and meetings that cross need no other handling. */
 #include <stdio.h>
 
@@ -31,14 +31,18 @@ static struct meta_offer own_offer(const struct loop *l)
                                .seeds = seeds__others(l)};
 }
 
-static bool can_join(struct meta_offer offer)
+/* A node without keys joins rather than one with keys, so that a cluster keeps the identity of its data. */
+static uint32_t readiness(struct meta_offer offer)
 {
-    return offer.nodes == 1 && !offer.has_keys;
+    return offer.nodes > 1 ? 0 : offer.has_keys ? 1 : 2;
 }
 
-bool meet__can_join(const struct loop *l)
+/* It brings its slots along, which the host checks against its own. Keys without any slot would belong to nobody. */
+bool meet__can_join(struct loop *l)
 {
-    return can_join(own_offer(l));
+    const struct topo_group *own = loop__own_group(l);
+    struct meta_offer offer = own_offer(l);
+    return offer.nodes == 1 && (!offer.has_keys || (own != NULL && own->slots_count > 0));
 }
 
 void meet__on_ask_offer(struct loop *l, struct peer *from, const union meta_message *m)
@@ -62,16 +66,18 @@ void meet__on_offer(struct loop *l, struct peer *from, const union meta_message 
     if (!is_meeting(l, from->id) || !topo_id_is_none(l->joining.host)) return;
     struct meta_offer ours = own_offer(l), theirs = m->offer;
     /* If both can, the ids decide: nodes that meet each other at the same time never wait in a circle. */
-    if (can_join(ours) && (!can_join(theirs) || topo_id_compare(ctl_me(l->ctl), from->id) > 0))
+    uint32_t mine = meet__can_join(l) ? readiness(ours) : 0, other = readiness(theirs);
+    if (mine > other ||
+        (mine > 0 && mine == other && topo_id_compare(ctl_me(l->ctl), from->id) > 0))
         join__begin(l, from->id);
-    else if (can_join(theirs))
+    else if (other > 0)
         loop__send(l, from->id, META_INVITE, NULL, NULL);
-    else if (ours.nodes > 1 && theirs.nodes > 1)
+    else if (ours.nodes > 1)
         meet__refused(l, from->id,
                       "it belongs to another cluster, and clusters are never merged: CLUSTER RESET "
                       "the node that is to move");
     else
-        meet__refused(l, from->id, "a node that has keys cannot join a cluster: empty it first");
+        meet__refused(l, from->id, LOOP_WHY_STRAY_KEYS);
 }
 
 /* ---- meetings */

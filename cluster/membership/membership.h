@@ -4,6 +4,7 @@
 #define MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
 
 #include "cluster/control/loop.h"
+#include "cluster/membership/place.h"
 #include "cluster/topology/show.h"
 
 struct membership_settings {
@@ -13,6 +14,8 @@ struct membership_settings {
     uint32_t initial_nodes, initial_replicas;
 };
 void membership_configure(struct loop *l, const struct membership_settings *settings);
+/* Whether cluster-initial-nodes has made the layout, and with how many replicas of each primary. */
+bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out);
 /* Until then nobody knows whether the node has keys: it joins nobody and takes nobody in. */
 void membership_data_loaded(struct loop *l);
 
@@ -32,6 +35,17 @@ void membership_reset(struct loop *l, struct membership_call *call, bool new_id)
 #define MEMBERSHIP_SEEDS_MAX 32u
 void membership_try_seeds(struct loop *l, const struct bus_address *seeds, uint32_t count,
                           bool complete);
+
+/* The majority is lost for good: the node goes on with the topology that it has, under a new cluster id (recover.c).
+ * One survivor founds the new Raft log, and the others follow with the id that it has drawn. False: why_out says why not. */
+MUST_CHECK bool membership_found_anew(struct loop *l, char *why_out, size_t why_bytes);
+MUST_CHECK bool membership_follow_anew(struct loop *l, struct topo_cluster_id cluster,
+                                       char *why_out, size_t why_bytes);
+
+/* Gossip spreads this node's vitals, if they are news. */
+void membership_offer_vitals(struct loop *l, const struct node_vitals *vitals);
+/* What is known of a node beside the topology. The vitals are valid until the end of the callback. */
+struct sighting membership_sighting(const struct loop *l, struct topo_id node);
 
 /* What this node sees of another one, and of the control log. */
 struct cluster_peer membership_peer(const struct loop *l, struct topo_id node);

@@ -16,11 +16,11 @@ static uint32_t voters_beside(const struct census *c, const struct voter_node *n
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < c->voters; i++)
-        count += c->voter[i] != n && c->voter[i]->host == n->host;
+        count += c->voter[i] != n ? place_overlap(c->voter[i]->place, n->place) : 0;
     return count;
 }
 
-/* One on a host with few voters; then one that is on its way in already; then the oldest. */
+/* One in a zone, then on a machine, with few voters; then one that is on its way in already; then the oldest. */
 static uint32_t cost_of(const struct census *c, const struct voter_node *n)
 {
     return 2 * voters_beside(c, n) + (n->role != VOTER_LEARNER);
@@ -78,7 +78,7 @@ static const struct voter_node *dead_voter_to_remove(const struct census *c)
     return NULL;
 }
 
-/* The first to lose its vote is on the host with the most voters; then it is a primary. */
+/* The first to lose its vote is in the place with the most voters; then it is a primary. */
 static uint32_t demotion_rank(const struct census *c, const struct voter_node *n)
 {
     return 2 * voters_beside(c, n) + !n->replica;
@@ -100,7 +100,7 @@ static bool all_well(const struct census *c)
     return c->alive == c->voters && c->staying == c->voters && c->voters == c->wanted;
 }
 
-/* Also for an exchange that spreads the votes over more hosts: the voter that is then too many goes next. */
+/* Also for an exchange that spreads the votes better: the voter that is then too many goes next. */
 static bool needs_candidate(const struct census *c)
 {
     if (c->candidate == NULL) return false;
@@ -109,15 +109,17 @@ static bool needs_candidate(const struct census *c)
     if (c->staying != c->wanted) return c->staying < c->wanted;
     const struct voter_node *crowded = live_follower(c, false);
     return all_well(c) && crowded != NULL &&
-           voters_beside(c, c->candidate) < voters_beside(c, crowded);
+           voters_beside(c, c->candidate) - place_overlap(c->candidate->place, crowded->place) <
+               voters_beside(c, crowded);
 }
 
-/* Whether n could take the vote of a primary, with the votes spread over hosts no worse than now. */
+/* Whether n could take the vote of a primary, with the votes spread no worse than now. */
 static bool can_replace_primary(const struct census *c, const struct voter_node *n)
 {
     for (uint32_t i = 1; i < c->voters; i++) {
         const struct voter_node *v = c->voter[i];
-        if (!v->replica && (v->host == n->host || voters_beside(c, n) <= voters_beside(c, v)))
+        if (!v->replica &&
+            voters_beside(c, n) - place_overlap(n->place, v->place) <= voters_beside(c, v))
             return true;
     }
     return false;

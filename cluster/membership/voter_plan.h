@@ -2,13 +2,12 @@
 #ifndef MOON_CLUSTER_MEMBERSHIP_VOTER_PLAN_H
 #define MOON_CLUSTER_MEMBERSHIP_VOTER_PLAN_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include "cluster/membership/place.h"
 
 enum voter_role { VOTER_OUTSIDE, VOTER_LEARNER, VOTER_VOTES }; /* in Raft's configuration */
 struct voter_node {
     uint64_t raft_id;
-    uint64_t host; /* equal for nodes that fail together */
+    struct place place;
     enum voter_role role;
     bool alive;
     bool failed;   /* not alive for so long that it is to be replaced */

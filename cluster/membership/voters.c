@@ -2,7 +2,6 @@
  * comes back, one at a time. Nothing is remembered between steps, so any later leader goes on from where it was. */
 #include "cluster/control/loop_priv.h"
 #include "cluster/membership/voter_plan.h"
-#include "shard/base/crc.h"
 #include "shard/base/log.h"
 
 #define RETIRING_MS 2000u /* after the last request: whoever asked has given up, or is done */
@@ -39,12 +38,6 @@ bool membership_can_spare_vote(struct loop *l)
         return true;
     voters__retire(l, ctl_me(l->ctl));
     return false;
-}
-
-static uint64_t host_of(const struct loop *l, struct topo_id id)
-{
-    const struct topo_node *node = topology_node_find(loop__topology(l), id);
-    return node != NULL ? crc32c(0, node->info.ip.data, node->info.ip.len) : 0;
 }
 
 static bool is_replica_in(const struct topo_group *g, struct topo_id node)
@@ -92,7 +85,7 @@ static uint32_t describe(const struct loop *l, const struct rl_status *s, struct
 {
     uint32_t count = 1;
     nodes[0] = (struct voter_node){.raft_id = s->id,
-                                   .host = host_of(l, ctl_me(l->ctl)),
+                                   .place = health__place(l, ctl_me(l->ctl)),
                                    .alive = true,
                                    .replica = l->roles.stable && l->roles.replica,
                                    .retiring = l->now_ms < l->retiring_until_ms ||
@@ -102,7 +95,7 @@ static uint32_t describe(const struct loop *l, const struct rl_status *s, struct
         if (topology_node_find(loop__topology(l), p->id) == NULL) continue;
         bool alive = health__is_alive(l, p);
         nodes[count++] = (struct voter_node){.raft_id = p->raft_id,
-                                             .host = host_of(l, p->id),
+                                             .place = health__place(l, p->id),
                                              .alive = alive && !p->log_failed,
                                              .replica = l->roles.stable && p->replica,
                                              .failed = alive ? p->log_failed

@@ -64,8 +64,10 @@ struct topo_node_info {
 };
 #define TOPO_NODE_NOFAILOVER 1u
 #define TOPO_NODE_READS_RENAME 2u /* its program knows that record of the WAL */
+#define TOPO_NODE_WITNESS 4u      /* it only votes, and is given no data */
 
 enum topo_mode { TOPO_ASYNC = 1, TOPO_SYNC = 2, TOPO_SYNC_FSYNC = 3 };
+const char *topo_mode_name(uint8_t mode); /* "async", "sync" or "sync-fsync" */
 enum topo_cause { TOPO_FAILOVER = 1, TOPO_PLANNED = 2, TOPO_RESTART = 3, TOPO_RECOVER = 4 };
 enum topo_mark { TOPO_STABLE = 1, TOPO_MIGRATING = 2, TOPO_IMPORTING = 3 };
 enum topo_mig_state {

@@ -154,6 +154,14 @@ uint32_t topo_group_isr(const struct topo_group *g)
     return count;
 }
 
+const char *topo_mode_name(uint8_t mode)
+{
+    static const char *const names[] = {
+        [TOPO_ASYNC] = "async", [TOPO_SYNC] = "sync", [TOPO_SYNC_FSYNC] = "sync-fsync"};
+    assert(mode >= TOPO_ASYNC && mode <= TOPO_SYNC_FSYNC);
+    return names[mode];
+}
+
 const char *topology__mode_fault(uint8_t mode, uint32_t min_isr)
 {
     if (mode < TOPO_ASYNC || mode > TOPO_SYNC_FSYNC) return "no such mode of a group";

@@ -367,6 +367,13 @@ static void add_control(const struct cluster_control *c, struct buf *b)
     buf_addf(b, "cluster_groups_async:%u\r\n", c->groups_async);
     buf_addf(b, "cluster_groups_down:%u\r\n", c->groups_down);
     buf_addf(b, "cluster_migrations_active:%u\r\n", c->migrations);
+    buf_addf(b, "cluster_raft_has_leader:%d\r\n", !topo_id_is_none(c->raft_leader));
+    buf_addf(b, "cluster_nodes_slow:%u\r\n", c->health.nodes_slow);
+    buf_addf(b, "cluster_groups_short:%u\r\n", c->health.groups_short);
+    buf_addf(b, "cluster_groups_in_one_place:%u\r\n", c->health.groups_in_one_place);
+    buf_addf(b, "cluster_copies_min:%u\r\n", c->health.copies_min);
+    buf_addf(b, "cluster_shape_met:%d\r\n", !c->health.shape_unmet);
+    buf_addf(b, "cluster_node_placed:%d\r\n", !c->health.unplaced);
 }
 
 void cluster_show_info(const struct cluster_view *v, struct reply *r)

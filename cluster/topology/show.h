@@ -31,6 +31,14 @@ struct cluster_messages {
     uint64_t sent, received;
 };
 
+/* The agent's survey of the cluster, in numbers. */
+struct cluster_health {
+    uint32_t nodes_slow, groups_short, groups_in_one_place;
+    uint32_t copies_min; /* in sync, of any group that has slots */
+    bool shape_unmet;
+    bool unplaced; /* this node does not have its role yet */
+};
+
 /* INFO's lines that Redis does not have. */
 struct cluster_control {
     const char *raft_role;      /* "leader", "follower", "candidate", "observer", "none" */
@@ -42,6 +50,7 @@ struct cluster_control {
     bool definitions_pending;
     uint32_t definitions_aside;
     const char *admission; /* NULL: not known yet */
+    struct cluster_health health;
 };
 
 struct cluster_view {

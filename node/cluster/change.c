@@ -74,7 +74,7 @@ static void mode_done(struct ctl_call *call, const struct ctl_result *result)
         return;
     }
     log_notice("cluster", "group %s takes on mode %s with the first slots that it gets",
-               topo_id_hex(r->raised.group).text, durability_mode_name(r->raised.mode));
+               topo_id_hex(r->raised.group).text, topo_mode_name(r->raised.mode));
     propose_entry(r, call->ctl);
 }
 

@@ -25,6 +25,8 @@ struct cluster_opts {
     char bus_bind[CONFIG_BIND_MAX][64];
     uint32_t bus_bind_count;                       /* 0: as bind */
     char announce_ip[256], announce_hostname[264]; /* rows bound them at 255 */
+    char zone[256], machine[256];                  /* where the node runs; empty: not known */
+    bool witness;
     uint32_t announce_port, announce_tls_port, announce_bus_port;
     uint32_t endpoint; /* enum cluster_endpoint */
     int64_t node_timeout_ms;
@@ -89,5 +91,8 @@ void cluster_view_close(const struct cluster_view *v);
 struct cluster_client cluster_client_of(const struct conn *c); /* for route_reply() */
 /* Any thread: the replication offset that other nodes show of this one. 0: a replica without data. */
 void cluster_set_offset(uint64_t offset);
+uint64_t cluster_offset(void);
+/* On the control thread: what CLUSTER INFO shows of the agent's survey. */
+void cluster_set_health(struct cluster_health surveyed);
 
 #endif

@@ -5,7 +5,6 @@
 #include "node/cluster/cluster.h"
 
 void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me);
-uint64_t cluster__offset(void);
 void cluster__show_links(struct reply *r);
 void cluster__reply_usage(struct call *c);
 void cluster__tell_worker0(void); /* any thread: it looks at its answers */

@@ -2,14 +2,6 @@
  * ones that it gets, and a group that serves others in a weaker mode gets none. */
 #include "node/cluster/durability.h"
 
-const char *durability_mode_name(uint8_t mode)
-{
-    static const char *const names[] = {
-        [TOPO_ASYNC] = "async", [TOPO_SYNC] = "sync", [TOPO_SYNC_FSYNC] = "sync-fsync"};
-    assert(mode >= TOPO_ASYNC && mode <= TOPO_SYNC_FSYNC);
-    return names[mode];
-}
-
 struct move {
     /* `from` is NULL for slots without an owner; `to` is NULL if no slots arrive anywhere. */
     const struct topo_group *from, *to;
@@ -73,6 +65,6 @@ enum durability_verdict durability_check(const struct topology *t,
              "MIN-IN-SYNC %u first, or lower "
              "the mode of their present group",
              topo_id_hex(m.to->primary).text, lacks_members ? "give it replicas and " : "",
-             durability_mode_name(need.mode), need.min_isr);
+             topo_mode_name(need.mode), need.min_isr);
     return DURABILITY_REFUSED;
 }

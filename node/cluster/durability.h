@@ -9,8 +9,6 @@
     "These slots are served in mode sync-fsync, which needs appendonly yes on the target: set "    \
     "that first"
 
-const char *durability_mode_name(uint8_t mode);
-
 enum durability_verdict {
     DURABILITY_KEPT,
     /* The target has no slots yet, and has to take on the mode in *raise_out first. */

@@ -157,7 +157,7 @@ static const char *parse_mode(const struct call *c, struct topo_group_mode *out)
 {
     int64_t least = 1;
     for (uint8_t mode = TOPO_ASYNC; mode <= (uint8_t)TOPO_SYNC_FSYNC; mode++)
-        if (bytes_is(c->argv[3], durability_mode_name(mode))) out->mode = mode;
+        if (bytes_is(c->argv[3], topo_mode_name(mode))) out->mode = mode;
     if (out->mode == 0) return "ERR The mode of a group is async, sync or sync-fsync";
     if (c->argc != 4 && (c->argc != 6 || !bytes_is(c->argv[4], "min-in-sync"))) return ERR_SYNTAX;
     if (c->argc == 6 &&
@@ -202,7 +202,7 @@ static bool info_is_over(struct group_wait *wait, const struct group_inputs *in)
     int64_t lease_ms = s.lease_until_ms > in->now_ms ? (int64_t)(s.lease_until_ms - in->now_ms) : 0;
     buf_addf(&g->text,
              "group:%s\r\nstate:%s\r\nmode:%s\r\nmin_in_sync:%u\r\nin_sync:%u\r\nprimary:%s\r\n",
-             topo_id_hex(topo->id).text, s.state, durability_mode_name(topo->mode), topo->min_isr,
+             topo_id_hex(topo->id).text, s.state, topo_mode_name(topo->mode), topo->min_isr,
              topo_group_isr(topo), topo_id_hex(topo->primary).text);
     buf_addf(&g->text,
              "epoch:%" PRIu64 "\r\npromotions:%" PRIu64 "\r\nlease_ms:%" PRId64

@@ -81,7 +81,7 @@ static void *ctl_main(void *arg)
                              .ctl = log_opts(),
                              .bus = *(const struct bus_opts *)arg,
                              .has_keys = has_keys,
-                             .offset = cluster__offset,
+                             .offset = cluster_offset,
                              .parts = loop_parts,
                              .parts_count = COUNT_OF(loop_parts)};
     struct loop *l = NULL;
@@ -183,6 +183,7 @@ struct self_post {
     struct membership_settings settings;
     struct ctl_self self;
     char ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1], hostname[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
+    char zone[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
 };
 
 static void self_arrives(struct loop_post *post, struct loop *l)
@@ -218,6 +219,7 @@ static void cron(struct worker *w, int64_t now_ms)
     p->self = self;
     p->self.ip = keep(p->ip, self.ip);
     p->self.hostname = keep(p->hostname, self.hostname);
+    p->self.zone = keep(p->zone, self.zone);
     loop_post(control.loop, &p->post);
 }
 

@@ -27,7 +27,7 @@ void cluster_set_offset(uint64_t offset)
     atomic_store_explicit(&own_offset, offset, memory_order_relaxed);
 }
 
-uint64_t cluster__offset(void)
+uint64_t cluster_offset(void)
 {
     return atomic_load_explicit(&own_offset, memory_order_relaxed);
 }
@@ -35,6 +35,12 @@ uint64_t cluster__offset(void)
 /* ---- the ctl thread */
 
 static uint64_t reported_ms;
+static struct cluster_health health;
+
+void cluster_set_health(struct cluster_health surveyed)
+{
+    health = surveyed;
+}
 
 static void replace(struct report fresh)
 {
@@ -69,6 +75,7 @@ static void report(struct loop *l)
     buf_init(&r.nodes, MEM_CLUSTER);
     buf_init(&r.links, MEM_CLUSTER);
     membership_control(l, &r.control);
+    r.control.health = health;
     for (uint32_t i = 0; i < topology_nodes(t); i++) {
         struct topo_id id = topology_node_at(t, i)->info.id;
         struct seen seen = {.node = id, .peer = membership_peer(l, id)};
@@ -147,7 +154,7 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
         if (at != SLOTMAP_NONE) peers[at] = seen[i].peer;
     }
     (void)pthread_mutex_unlock(&lock);
-    peers[v.me] = (struct cluster_peer){.connected = true, .offset = cluster__offset()};
+    peers[v.me] = (struct cluster_peer){.connected = true, .offset = cluster_offset()};
     v.control.version = m->version;
     v.control.definitions_pending = cluster_definitions.pending;
     v.control.definitions_aside = cluster_definitions.aside;

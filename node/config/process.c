@@ -132,7 +132,6 @@ static const struct directive rows[] = {
     WORDS("locale-collate", "", NONE),
     WORDS("ignore-warnings", "", NONE),
     FLAG("extended-redis-compatibility", "no", NONE),
-    WORDS("availability-zone", "", NONE),
     TEXT("server-cpulist", config.server_cpulist, "", START, FIXED, ALSO("server_cpulist"), .check = check_cpus),
     WORDS("bio-cpulist", "", FIXED, ALSO("bio_cpulist")),
     WORDS("aof-rewrite-cpulist", "", FIXED, ALSO("aof_rewrite_cpulist")),

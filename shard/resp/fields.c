@@ -118,6 +118,8 @@ void fields_why_not_ready(struct bytes info, struct buf *reasons)
         {"cluster_definitions", "pending",
          "this node has not applied the users, indexes and functions of the cluster yet: see its "
          "log"},
+        {"cluster_node_placed", "0",
+         "this node does not have its role and its copy yet: see `moonctl cluster jobs`"},
         {"cluster_state", "fail", "the cluster does not serve all slots: see CLUSTER NODES"},
     };
     for (size_t i = 0; i < COUNT_OF(faults); i++)

@@ -273,7 +273,7 @@ void net__open(struct net *n, uint32_t place, bool bootstrap)
     if (bootstrap) {
         struct rl_members members;
         first_members(n, &members);
-        rc = rl_bootstrap(&opts, &members, why, sizeof why);
+        rc = rl_bootstrap(&opts, &members, NULL, why, sizeof why);
         if (rc != RC_OK) net_fail(n, "bootstrap: %s", why);
     }
     net__checked_start(n, place);

@@ -20,7 +20,8 @@ ON = ["--cluster-enabled", "yes"]
 OFF = b"-ERR This instance has cluster support disabled\r\n"
 ID = re.compile(rb"[0-9a-f]{40}")
 # Lines of INFO that Redis does not have, and one that it brings up to date two seconds after the start only.
-OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|migrations_active|feature_level|definitions\w*|admission|size):[^\r]*\r\n")
+OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|nodes_slow|copies_min|shape_met|node_placed|"
+                  rb"migrations_active|feature_level|definitions\w*|admission|size):[^\r]*\r\n")
 
 
 @pytest.fixture(scope="module", name="oracle")

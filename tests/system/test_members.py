@@ -15,6 +15,7 @@ import redis
 from moonlib.certs import Certificates
 from moonlib.cluster import Cluster, Node, soon, start_cluster
 from moonlib.faulty import build_library
+from moonlib.groups import ask
 from moonlib.resp import Client, encode, parse, to_python
 from moonlib.server import ROOT, StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import together
@@ -151,12 +152,27 @@ def test_add_node_and_del_node(six):
     six.settle()
 
 
+def test_nodes_with_keys_meet_if_their_slots_are_apart():
+    with Cluster(args=["--cluster-require-full-coverage", "no"]) as cluster:
+        low, middle, high, stray = (cluster.start_node() for _ in range(4))
+        for node, first, last, key in ((low, 0, 5000, "b"), (middle, 5001, 10000, "c"), (high, 10001, 16383, "a"), (stray, 0, 5000, "b")):
+            node.call("CLUSTER", "ADDSLOTSRANGE", first, last)
+            soon(lambda node=node, key=key: node.error("SET", key, node.port) == "")
+        low.meet(middle)
+        low.meet(high)
+        soon(lambda: low.info()["slots_assigned"] == "16384")
+        for node, key in ((low, "b"), (middle, "c"), (high, "a")):
+            assert int(ask([node], "GET", key)) == node.port
+        stray.call("CLUSTER", "DELSLOTSRANGE", 0, 5000)
+        assert "keys but no slots" in refusal(stray, low) and "keys but no slots" in refusal(low, stray)
+
+
 def test_clusters_are_never_merged(six):
     with start_cluster(primaries=1) as second:
         lone, = second.nodes
         assert "slot 0 is owned by group" in refusal(six.nodes[0], lone)
         lone.call("SET", FIRST, 1)
-        assert "has keys" in refusal(lone, six.nodes[0])
+        assert "slot 0 is owned by group" in refusal(lone, six.nodes[0])
         second.add()
         assert "never merged" in refusal(lone, six.nodes[1])
         assert "never merged" in refusal(six.nodes[2], lone)

@@ -60,8 +60,8 @@ static void member_open(struct member *m, bool bootstrap)
     };
     struct rl_members members = {.count = 1, .at = {{.id = 1, .role = RL_VOTER, .address = "a"}}};
     if (bootstrap) {
-        assert_int_equal(rl_bootstrap(&o, &members, why, sizeof why), RC_OK);
-        assert_int_equal(rl_bootstrap(&o, &members, why, sizeof why), RC_EXISTS);
+        assert_int_equal(rl_bootstrap(&o, &members, NULL, why, sizeof why), RC_OK);
+        assert_int_equal(rl_bootstrap(&o, &members, NULL, why, sizeof why), RC_EXISTS);
     }
     if (rl_open(&o, &m->rl, why, sizeof why) != RC_OK) fail_msg("%s", why);
 }

@@ -394,7 +394,7 @@ static void test_one_of_several_members_is_not_alone(void **state)
     struct rl_members members = {.count = 2,
                                  .at = {{.id = 1, .role = RL_VOTER, .address = "a"},
                                         {.id = 2, .role = RL_VOTER, .address = "b"}}};
-    assert_int_equal(rl_bootstrap(&o, &members, why, sizeof why), RC_OK);
+    assert_int_equal(rl_bootstrap(&o, &members, NULL, why, sizeof why), RC_OK);
     assert_int_equal(start(&a), RC_INVALID);
     assert_non_null(strstr(a.why, "several members"));
     rworld_free(&w);

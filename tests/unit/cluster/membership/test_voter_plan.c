@@ -72,7 +72,7 @@ static void test_every_small_cluster(void **state)
                 for (uint32_t i = 0; i < count; i++) {
                     bool alive = bits >> 2 * i & 1, votes = bits >> 2 * i & 2;
                     nodes[i] = (struct voter_node){.raft_id = i + 1,
-                                                   .host = i / 3,
+                                                   .place.machine = 1 + (i / 3),
                                                    .role = votes ? VOTER_VOTES : VOTER_OUTSIDE,
                                                    .alive = alive,
                                                    .replica = i % 2 == 1,
@@ -102,10 +102,11 @@ static void test_a_dead_voter_goes_first_and_only_when_it_has_failed(void **stat
 static void test_voters_are_spread_over_hosts(void **state)
 {
     (void)state;
-    struct voter_node nodes[] = {{.raft_id = 1, .host = 1, .role = VOTER_VOTES, .alive = true},
-                                 {.raft_id = 2, .host = 1, .role = VOTER_VOTES, .alive = true},
-                                 {.raft_id = 3, .host = 2, .role = VOTER_VOTES, .alive = true},
-                                 {.raft_id = 4, .host = 3, .alive = true}};
+    struct voter_node nodes[] = {
+        {.raft_id = 1, .place.machine = 1, .role = VOTER_VOTES, .alive = true},
+        {.raft_id = 2, .place.machine = 1, .role = VOTER_VOTES, .alive = true},
+        {.raft_id = 3, .place.machine = 2, .role = VOTER_VOTES, .alive = true},
+        {.raft_id = 4, .place.machine = 3, .alive = true}};
     follow(nodes, 4);
     assert_int_equal(nodes[1].role, VOTER_OUTSIDE);
     assert_int_equal(tally(nodes, 4).voters, 3);
@@ -117,7 +118,7 @@ static uint32_t pairs_on_one_host(const struct voter_node *nodes)
     for (uint32_t i = 0; i < NODES_MAX; i++)
         for (uint32_t j = 0; j < i; j++)
             pairs += nodes[i].role == VOTER_VOTES && nodes[j].role == VOTER_VOTES &&
-                     nodes[i].host == nodes[j].host;
+                     nodes[i].place.machine == nodes[j].place.machine;
     return pairs;
 }
 
@@ -131,7 +132,7 @@ static void test_replicas_get_the_majority_but_hosts_come_first(void **state)
             struct voter_node nodes[NODES_MAX];
             for (uint32_t i = 0, hosts = placement; i < NODES_MAX; i++, hosts /= 3)
                 nodes[i] = (struct voter_node){.raft_id = i + 1,
-                                               .host = hosts % 3,
+                                               .place.machine = 1 + (hosts % 3),
                                                .role = i < 5 ? VOTER_VOTES : VOTER_OUTSIDE,
                                                .alive = true};
             follow(nodes, NODES_MAX);

@@ -169,7 +169,7 @@ static void test_nodes_that_do_not_answer(void **state)
 static void expect_info(struct shown *s, const char *name, uint8_t proto)
 {
     struct buf want;
-    char control[600];
+    char control[800];
     load(name, proto, &want);
     struct bytes got = show(s, cluster_show_info, proto);
     const char *first = memchr(want.data, '\n', want.len);
@@ -187,6 +187,9 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
                      "cluster_raft_snapshot_index:0\r\ncluster_raft_members:0\r\n"
                      "cluster_raft_failure:\r\ncluster_groups_sync:0\r\ncluster_groups_async:1\r\n"
                      "cluster_groups_down:0\r\ncluster_migrations_active:0\r\n"
+                     "cluster_raft_has_leader:0\r\ncluster_nodes_slow:0\r\n"
+                     "cluster_groups_short:0\r\ncluster_groups_in_one_place:0\r\n"
+                     "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_node_placed:1\r\n"
                      "cluster_feature_level:2\r\n\r\n",
                      (unsigned long long)s->v.control.version);
     assert_int_equal(got.len, from + lines + (size_t)n);

@@ -1,0 +1,354 @@
+/* The planner's rules for nodes, most urgent first; plan_slots.c has those for slots. One principle covers them: a copy is
+ * added before another is taken away. The only exception is an exchange of replicas between two groups, for which no spare
+ * exists. */
+#include "cluster/agent/plan.h"
+
+#include "shard/base/assert.h"
+
+#define NOTHING ((struct agent_step){.action = AGENT_WAIT})
+
+static struct agent_step node_step(enum agent_action action, struct agent_node *n,
+                                   struct agent_group *g, const char *reason)
+{
+    return (struct agent_step){.action = action, .node = n, .group = g, .reason = reason};
+}
+
+/* The shape comes from cluster-initial-replicas alone. Whatever the operator has added by hand is then left as it is. */
+static bool only_repairs(const struct agent_view *v)
+{
+    return v->has_shape && v->shape.primaries == 0;
+}
+
+static bool is_primary(const struct agent_node *n)
+{
+    return n->group != NULL && n->group->primary == n;
+}
+
+static bool is_idle(const struct agent_group *g)
+{
+    return g == NULL || (g->slots == 0 && !g->wanted && !g->moving);
+}
+
+static bool is_alone_and_idle(const struct agent_node *n)
+{
+    return is_idle(n->group) && (n->group == NULL || n->group->members == 1);
+}
+
+/* Whether the topology lets a replica go. */
+static bool may_leave(const struct agent_node *n)
+{
+    assert(n->group != NULL);
+    if (is_primary(n) || n->standing == TOPO_ELIGIBLE) return false;
+    return n->standing == TOPO_OUTSIDE || n->group->isr > n->group->min_isr;
+}
+
+static bool can_hold(const struct agent_node *n, const struct agent_group *g)
+{
+    if (!n->fit || !agent_stays(n)) return false;
+    if (g->mode == TOPO_SYNC_FSYNC && (n->vitals->flags & VITALS_PERSISTENT) == 0) return false;
+    return n->vitals->memory_max_bytes == 0 ||
+           g->bytes_per_slot * g->slots <= (double)n->vitals->memory_max_bytes;
+}
+
+/* With the members of g that stay, apart from n itself and `without`. */
+static int64_t overlap(const struct agent_node *n, const struct agent_group *g,
+                       const struct agent_node *without)
+{
+    int64_t sum = 0;
+    EACH_MEMBER_OF (m, g) {
+        if (m != n && m != without && agent_stays(m)) sum += place_overlap(n->place, m->place);
+    }
+    return sum;
+}
+
+/* All members are where the data is, so any replica can go without a loss. */
+static bool is_calm(const struct agent_group *g)
+{
+    return g->wanted && g->primary->fit && g->synced == g->staying;
+}
+
+/* ---- nodes that are gone */
+
+static bool may_forget(const struct agent_view *v, const struct agent_node *n)
+{
+    const struct agent_group *g = n->group;
+    if (is_alone_and_idle(n)) return n->successor != NULL || !only_repairs(v);
+    if (!may_leave(n)) return false;
+    if (!g->wanted) return g->slots == 0 && (n->successor != NULL || !only_repairs(v));
+    /* A node that is only silent may come back, and with it a copy. */
+    return (n->successor != NULL ? g->staying : g->synced) >= agent_copies(v);
+}
+
+static struct agent_step forget_the_gone(const struct agent_view *v)
+{
+    EACH_NODE (n, v) {
+        if (n->gone && !n->alive && may_forget(v, n))
+            return node_step(AGENT_FORGET, n, n->group,
+                             n->successor != NULL ? "it came back empty, under a new id"
+                                                  : "it is down and not needed");
+    }
+    return NOTHING;
+}
+
+/* ---- missing replicas */
+
+static bool succeeds_member(const struct agent_node *n, const struct agent_group *g)
+{
+    EACH_MEMBER_OF (m, g) {
+        if (m->successor == n) return true;
+    }
+    return false;
+}
+
+static bool is_surplus(const struct agent_view *v, const struct agent_node *n)
+{
+    const struct agent_group *g = n->group;
+    return g != NULL && !only_repairs(v) && g->staying > agent_copies(v) && is_calm(g) &&
+           may_leave(n);
+}
+
+/* The spare or surplus replica that spreads the copies best. Among equals, a node gets the place of its former self. */
+static struct agent_node *best_newcomer(const struct agent_view *v, const struct agent_group *g)
+{
+    struct agent_node *best = NULL;
+    int64_t lowest = INT64_MAX;
+    EACH_NODE (n, v) {
+        bool surplus = is_surplus(v, n);
+        if (n->group == g || !(surplus || is_alone_and_idle(n)) || !can_hold(n, g)) continue;
+        int64_t cost = 2 * (overlap(n, g, NULL) - (surplus ? overlap(n, n->group, NULL) : 0)) -
+                       succeeds_member(n, g);
+        if (cost >= lowest) continue;
+        best = n;
+        lowest = cost;
+    }
+    return best;
+}
+
+static bool has_free_node(const struct agent_view *v)
+{
+    EACH_NODE (n, v) {
+        if (n->fit && agent_stays(n) && (is_alone_and_idle(n) || is_surplus(v, n))) return true;
+    }
+    return false;
+}
+
+/* Groups that serve come first, and among them those with the fewest copies. */
+static uint32_t patience(const struct agent_group *g)
+{
+    return (g->slots == 0 ? 2 * TOPOLOGY_MEMBERS_MAX : 0) + g->members - g->lost;
+}
+
+static struct agent_step fill_groups(const struct agent_view *v)
+{
+    struct agent_step step = NOTHING;
+    if (!has_free_node(v)) return step;
+    EACH_GROUP (g, v) {
+        if (!g->wanted || !g->primary->alive || g->staying >= agent_copies(v) ||
+            g->members >= TOPOLOGY_MEMBERS_MAX)
+            continue;
+        if ((only_repairs(v) && g->lost == 0) ||
+            (step.group != NULL && patience(g) >= patience(step.group)))
+            continue;
+        struct agent_node *n = best_newcomer(v, g);
+        if (n != NULL)
+            step = node_step(AGENT_ADD_REPLICA, n, g,
+                             g->slots > 0 ? "the group lacks a replica" : "the cluster grows");
+    }
+    return step;
+}
+
+/* ---- nodes that leave or are too many */
+
+static struct agent_node *heir_of(const struct agent_group *g)
+{
+    EACH_MEMBER_OF (m, g) {
+        if (m != g->primary && agent_stays(m) && m->fit && m->in_sync &&
+            (m->topo->info.flags & TOPO_NODE_NOFAILOVER) == 0)
+            return m;
+    }
+    return NULL;
+}
+
+static struct agent_step relieve(const struct agent_view *v, struct agent_node *n)
+{
+    struct agent_group *g = n->group;
+    if (is_alone_and_idle(n))
+        return n->leaving ? node_step(AGENT_LEAVE, n, g, "it has no role any more") : NOTHING;
+    if (!g->wanted || g->moving) return NOTHING;
+    if (is_primary(n) && heir_of(g) != NULL)
+        return node_step(AGENT_PROMOTE, heir_of(g), g, "its primary is leaving");
+    if (may_leave(n) && g->synced >= agent_copies(v))
+        return node_step(AGENT_RELEASE, n, g, "it is leaving");
+    return NOTHING;
+}
+
+static struct agent_step relieve_the_leaving(const struct agent_view *v)
+{
+    EACH_NODE (n, v) {
+        struct agent_step step = n->alive && (n->leaving || n->witness) ? relieve(v, n) : NOTHING;
+        if (step.action != AGENT_WAIT) return step;
+    }
+    return NOTHING;
+}
+
+static struct agent_node *worst_replica(const struct agent_group *g)
+{
+    struct agent_node *worst = NULL;
+    EACH_MEMBER_OF (m, g) {
+        if (agent_stays(m) && may_leave(m) &&
+            (worst == NULL || overlap(m, g, NULL) > overlap(worst, g, NULL)))
+            worst = m;
+    }
+    return worst;
+}
+
+static struct agent_step trim_group(const struct agent_view *v, struct agent_group *g)
+{
+    if (is_idle(g) && v->shape.primaries != 0) {
+        EACH_MEMBER_OF (m, g) {
+            if (m->alive && may_leave(m))
+                return node_step(AGENT_RELEASE, m, g, "the group has no slots");
+        }
+    }
+    if (!g->wanted || g->staying <= agent_copies(v)) return NOTHING;
+    EACH_MEMBER_OF (m, g) {
+        if (m->topo->down && may_leave(m) && g->synced >= agent_copies(v))
+            return node_step(AGENT_RELEASE, m, g, "the group has enough replicas without it");
+    }
+    struct agent_node *worst = is_calm(g) ? worst_replica(g) : NULL;
+    return worst != NULL
+               ? node_step(AGENT_RELEASE, worst, g, "the group has enough replicas without it")
+               : NOTHING;
+}
+
+static struct agent_step trim_groups(const struct agent_view *v)
+{
+    EACH_NODE (n, v) {
+        if (n->group == NULL && n->alive)
+            return node_step(AGENT_MAKE_SPARE, n, NULL, "it has no group");
+    }
+    EACH_GROUP (g, v) {
+        struct agent_step step = g->primary != NULL ? trim_group(v, g) : NOTHING;
+        if (step.action != AGENT_WAIT) return step;
+    }
+    return NOTHING;
+}
+
+/* ---- modes */
+
+struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_group *g)
+{
+    struct agent_step step = {.action = AGENT_SET_MODE,
+                              .group = g,
+                              .mode = g->mode,
+                              .min_isr = g->min_isr,
+                              .reason = "the shape asks for it"};
+    if (is_idle(g)) {
+        if (g->members > 1 && v->shape.primaries != 0) step.min_isr = 1;
+        step.reason = "the group has no slots, and is to release its replicas";
+    } else if (v->shape.mode != 0) {
+        step.mode = v->shape.mode;
+        /* A group that is drained must not come to need more copies than the targets of its slots have. */
+        if (g->wanted || v->shape.min_in_sync < g->min_isr) step.min_isr = v->shape.min_in_sync;
+    } else if (g->slots == 0 && g->wanted) {
+        EACH_GROUP (other, v) {
+            if (other->slots > 0 && other->mode > step.mode) step.mode = other->mode;
+            if (other->slots > 0 && other->min_isr > step.min_isr) step.min_isr = other->min_isr;
+        }
+        step.reason = "the slots that it will get have this mode";
+    }
+    return step.mode != g->mode || step.min_isr != g->min_isr ? step : NOTHING;
+}
+
+bool agent_mode_is_possible(const struct agent_step *step)
+{
+    EACH_MEMBER_OF (m, step->group) {
+        bool persistent = m->vitals != NULL && (m->vitals->flags & VITALS_PERSISTENT) != 0;
+        if (step->mode == TOPO_SYNC_FSYNC && step->group->mode != TOPO_SYNC_FSYNC && !m->gone &&
+            !persistent)
+            return false;
+    }
+    return step->group->isr >= step->min_isr;
+}
+
+static struct agent_step set_modes(const struct agent_view *v)
+{
+    EACH_GROUP (g, v) {
+        struct agent_step step = g->primary != NULL ? agent_wanted_mode(v, g) : NOTHING;
+        if (step.action != AGENT_WAIT && agent_mode_is_possible(&step)) return step;
+    }
+    return NOTHING;
+}
+
+/* ---- copies in one place. Each step begins an exchange that the rules above complete, and that lowers the overlap. */
+
+static bool is_settled(const struct agent_view *v, const struct agent_group *g)
+{
+    return is_calm(g) && !g->moving && g->members == agent_copies(v) && g->staying == g->members;
+}
+
+/* What is gained if `in` takes the place of `out` in the group of `out`. */
+static int64_t gain(const struct agent_node *out, const struct agent_node *in)
+{
+    return overlap(out, out->group, NULL) - overlap(in, out->group, out);
+}
+
+static struct agent_step improve_place(const struct agent_view *v, struct agent_node *replica,
+                                       bool with_spare)
+{
+    static const char reason[] = "copies of a group share a zone or a machine";
+    struct agent_group *g = replica->group;
+    EACH_NODE (n, v) {
+        if (n->group == g || !can_hold(n, g)) continue;
+        if (with_spare) {
+            if (is_alone_and_idle(n) && gain(replica, n) > 0)
+                return node_step(AGENT_ADD_REPLICA, n, g, reason);
+        } else if (n->group != NULL && is_settled(v, n->group) && may_leave(replica) &&
+                   !is_primary(n) && can_hold(replica, n->group) &&
+                   gain(replica, n) + gain(n, replica) > 0) {
+            return node_step(AGENT_ADD_REPLICA, replica, n->group, reason);
+        }
+    }
+    return NOTHING;
+}
+
+/* A spare would fill the gap that an exchange leaves, in place of the replica that is meant to. */
+static bool has_spare(const struct agent_view *v)
+{
+    EACH_NODE (n, v) {
+        if (n->fit && agent_stays(n) && is_alone_and_idle(n)) return true;
+    }
+    return false;
+}
+
+static struct agent_step spread_groups(const struct agent_view *v)
+{
+    if ((!v->several_zones && !v->several_machines) || agent_copies(v) >= TOPOLOGY_MEMBERS_MAX)
+        return NOTHING;
+    EACH_GROUP (g, v) {
+        if (g->wanted && !is_settled(v, g)) return NOTHING;
+    }
+    bool with_spare = has_spare(v);
+    EACH_NODE (n, v) {
+        if (n->group == NULL || !n->group->wanted || is_primary(n) ||
+            overlap(n, n->group, NULL) == 0)
+            continue;
+        struct agent_step step = improve_place(v, n, with_spare);
+        if (step.action != AGENT_WAIT) return step;
+    }
+    return NOTHING;
+}
+
+struct agent_step agent_plan(const struct agent_view *v)
+{
+    static const struct {
+        struct agent_step (*next)(const struct agent_view *v);
+        bool repairs;
+    } rules[] = {{forget_the_gone, true},      {fill_groups, true},  {set_modes, false},
+                 {relieve_the_leaving, false}, {trim_groups, false}, {spread_groups, false},
+                 {agent_plan_slots, false}};
+    struct agent_step step = NOTHING;
+    for (size_t i = 0; i < COUNT_OF(rules) && step.action == AGENT_WAIT; i++)
+        if (rules[i].repairs || !only_repairs(v)) step = rules[i].next(v);
+    return step;
+}

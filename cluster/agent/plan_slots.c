@@ -1,0 +1,247 @@
+/* The planner's rules for slots. Groups first get an even share of them. Then slots go from a group whose bytes or load
+ * stand out to the lightest one.
+ *
+ * The planner knows only the average of a group's slots. One large slot could therefore wander for ever, so a group that has
+ * taken load rests for an hour, and no group goes below half of its share. */
+#include "cluster/agent/plan.h"
+
+#define MOVE_SLOTS_MAX 2048u
+#define LOAD_SLOTS_MAX 512u
+#define GROUPS_PER_MOVE 8u          /* one more migration may run for so many groups */
+#define BYTES_THAT_COUNT (64 << 20) /* in the average group */
+#define LOAD_THAT_COUNTS 30         /* percent of a CPU, in the average group */
+#define OUTSTANDING 0.25 /* of the average weight, between the heaviest group and the lightest */
+#define NOTICEABLE 0.05
+
+#define NOTHING ((struct agent_step){.action = AGENT_WAIT})
+
+/* Weights of all groups add up to 1. Bytes and load count only if there is enough of them. */
+struct scales {
+    double per_slot, per_byte, per_load;
+    double average;
+    uint32_t share; /* of slots, rounded down */
+    bool by_data;
+};
+
+static struct scales scales_of(const struct agent_view *v)
+{
+    double bytes = 0, load = 0;
+    EACH_GROUP (g, v) {
+        bytes += g->bytes_per_slot * g->slots;
+        load += g->load_per_slot * g->slots;
+    }
+    double bytes_part = bytes >= (double)BYTES_THAT_COUNT * v->wanted ? 6 : 0;
+    double load_part = load >= (double)LOAD_THAT_COUNTS * v->wanted ? 3 : 0;
+    double parts = 1 + bytes_part + load_part;
+    return (struct scales){.per_slot = 1 / parts / SLOT_COUNT,
+                           .per_byte = bytes_part > 0 ? bytes_part / parts / bytes : 0,
+                           .per_load = load_part > 0 ? load_part / parts / load : 0,
+                           .average = 1.0 / v->wanted,
+                           .share = SLOT_COUNT / v->wanted,
+                           .by_data = parts > 1};
+}
+
+static double slot_weight(const struct scales *s, const struct agent_group *g)
+{
+    return s->per_slot + g->bytes_per_slot * s->per_byte + g->load_per_slot * s->per_load;
+}
+
+static double weight(const struct scales *s, const struct agent_group *g)
+{
+    return slot_weight(s, g) * g->slots;
+}
+
+static uint32_t least(uint32_t a, uint32_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint32_t whole_slots(double count)
+{
+    return count >= SLOT_COUNT ? SLOT_COUNT : count > 0 ? (uint32_t)count : 0;
+}
+
+static bool can_give(const struct agent_group *g)
+{
+    return g->slots > 0 && !g->moving && g->primary->fit && g->primary->in_sync &&
+           g->isr >= g->min_isr;
+}
+
+static bool is_ready(const struct agent_group *g)
+{
+    return g->wanted && !g->moving && g->primary->fit && g->primary->in_sync &&
+           g->synced == g->staying && g->isr >= g->min_isr;
+}
+
+/* Slots go to a group that has all its copies and its mode. But the nodes that a group lacks may be those of the group that
+ * is drained, which are free only afterwards; and slots without an owner cannot wait. */
+static bool can_take(const struct agent_view *v, struct agent_group *g,
+                     const struct agent_group *source)
+{
+    if (!is_ready(g)) return false;
+    return source == NULL || !source->wanted ||
+           (g->synced >= agent_copies(v) && agent_wanted_mode(v, g).action == AGENT_WAIT);
+}
+
+/* Slots get the declared mode or keep theirs, so the target may need the mode of the source first. */
+static struct agent_step raise_mode(const struct agent_view *v, const struct agent_group *source,
+                                    struct agent_group *target)
+{
+    if (target->mode == v->shape.mode && target->min_isr == v->shape.min_in_sync) return NOTHING;
+    if (target->mode >= source->mode && target->min_isr >= source->min_isr) return NOTHING;
+    return (struct agent_step){.action = AGENT_SET_MODE,
+                               .group = target,
+                               .mode = source->mode > target->mode ? source->mode : target->mode,
+                               .min_isr = source->min_isr > target->min_isr ? source->min_isr
+                                                                            : target->min_isr,
+                               .reason = "the slots that it will get have this mode"};
+}
+
+/* How many slots of the source every member of the target has room for. */
+static uint32_t slots_that_fit(const struct agent_view *v, const struct agent_group *source,
+                               struct agent_group *target)
+{
+    struct agent_step raise = raise_mode(v, source, target);
+    uint32_t count = source->slots;
+    if (raise.action != AGENT_WAIT && !agent_mode_is_possible(&raise)) return 0;
+    EACH_MEMBER_OF (m, target) {
+        if (source->bytes_per_slot > 0 && !m->gone)
+            count = least(count, whole_slots((double)m->room_bytes / source->bytes_per_slot));
+    }
+    return count;
+}
+
+/* Among the groups with fewer slots than `below`. NULL: there is none. */
+static struct agent_group *lightest_target(const struct agent_view *v, const struct scales *s,
+                                           const struct agent_group *source, uint32_t below)
+{
+    struct agent_group *best = NULL;
+    EACH_GROUP (g, v) {
+        if (g == source || g->slots >= below || (best != NULL && weight(s, g) >= weight(s, best)))
+            continue;
+        if (can_take(v, g, source) && (source == NULL || slots_that_fit(v, source, g) > 0))
+            best = g;
+    }
+    return best;
+}
+
+static struct agent_step move(const struct agent_view *v, struct agent_group *source,
+                              struct agent_group *target, uint32_t slots, const char *reason)
+{
+    struct agent_step raise = raise_mode(v, source, target);
+    slots = least(least(slots, MOVE_SLOTS_MAX), slots_that_fit(v, source, target));
+    if (slots == 0) return NOTHING;
+    if (raise.action != AGENT_WAIT) return raise;
+    return (struct agent_step){.action = AGENT_MOVE_SLOTS,
+                               .source = source,
+                               .group = target,
+                               .slots = slots,
+                               .reason = reason};
+}
+
+static struct agent_step assign_unowned(const struct agent_view *v, const struct scales *s)
+{
+    struct agent_group *target = lightest_target(v, s, NULL, s->share);
+    if (target == NULL && v->unowned_slots < v->wanted)
+        target = lightest_target(v, s, NULL, s->share + 1);
+    if (target == NULL) return NOTHING;
+    uint32_t count =
+        least(v->unowned_slots, target->slots < s->share ? s->share - target->slots : 1);
+    return (struct agent_step){.action = AGENT_ASSIGN_SLOTS,
+                               .group = target,
+                               .slots = count,
+                               .reason = "they have no owner"};
+}
+
+static bool all_are_ready(const struct agent_view *v)
+{
+    EACH_GROUP (g, v) {
+        if (g->wanted && !is_ready(g)) return false;
+    }
+    return true;
+}
+
+static struct agent_step drain(const struct agent_view *v, const struct scales *s,
+                               struct agent_group *source)
+{
+    static const char reason[] = "the cluster shrinks";
+    uint32_t ceiling = (SLOT_COUNT + v->wanted - 1) / v->wanted;
+    struct agent_group *target = lightest_target(v, s, source, ceiling);
+    if (target != NULL) return move(v, source, target, ceiling - target->slots, reason);
+    /* The groups below their share have no room, so others take more than theirs. */
+    target = all_are_ready(v) ? lightest_target(v, s, source, SLOT_COUNT) : NULL;
+    return target != NULL ? move(v, source, target, LOAD_SLOTS_MAX, reason) : NOTHING;
+}
+
+/* The number of slots after which the two weigh the same. */
+static uint32_t slots_to_level(const struct scales *s, const struct agent_group *source,
+                               const struct agent_group *target)
+{
+    return whole_slots((weight(s, source) - weight(s, target)) / 2 / slot_weight(s, source));
+}
+
+static struct agent_step even_out(const struct agent_view *v, const struct scales *s,
+                                  struct agent_group *source)
+{
+    /* A difference of a hundredth is not worth a migration. */
+    struct agent_group *target = lightest_target(v, s, source, s->share - s->share / 100);
+    if (target == NULL || source->slots <= s->share) return NOTHING;
+    uint32_t count = least(source->slots - s->share, s->share - target->slots);
+    if (s->by_data && target->slots >= s->share / 2) {
+        if (source->rests) return NOTHING;
+        if (weight(s, source) - weight(s, target) < NOTICEABLE * s->average) return NOTHING;
+        count = least(count, slots_to_level(s, source, target));
+    }
+    return move(v, source, target, count, "the target has less than its share");
+}
+
+static struct agent_step shed_load(const struct agent_view *v, const struct scales *s,
+                                   struct agent_group *source)
+{
+    struct agent_group *target = lightest_target(v, s, source, 2 * s->share);
+    if (target == NULL || source->rests || source->slots <= s->share / 2 ||
+        weight(s, source) - weight(s, target) < OUTSTANDING * s->average)
+        return NOTHING;
+    uint32_t count = least(least(slots_to_level(s, source, target), source->slots - s->share / 2),
+                           LOAD_SLOTS_MAX);
+    struct agent_step step = move(v, source, target, count, "the source has far more data or load");
+    if (step.action != AGENT_MOVE_SLOTS)
+        return NOTHING; /* load alone is no reason to change a mode */
+    step.action = AGENT_MOVE_LOAD;
+    return step;
+}
+
+/* Among the wanted groups with more slots than `above`. NULL: there is none. */
+static struct agent_group *heaviest_source(const struct agent_view *v, const struct scales *s,
+                                           uint32_t above)
+{
+    struct agent_group *best = NULL;
+    EACH_GROUP (g, v) {
+        if (g->wanted && g->slots > above && can_give(g) &&
+            (best == NULL || weight(s, g) > weight(s, best)))
+            best = g;
+    }
+    return best;
+}
+
+struct agent_step agent_plan_slots(const struct agent_view *v)
+{
+    uint32_t moving = 0;
+    if (v->wanted == 0) return NOTHING;
+    struct scales s = scales_of(v);
+    if (v->unowned_slots > 0) return v->shape.primaries != 0 ? assign_unowned(v, &s) : NOTHING;
+    EACH_GROUP (g, v) {
+        moving += g->moving;
+    }
+    if (moving / 2 > v->wanted / GROUPS_PER_MOVE) return NOTHING;
+    EACH_GROUP (g, v) {
+        struct agent_step step = !g->wanted && can_give(g) ? drain(v, &s, g) : NOTHING;
+        if (step.action != AGENT_WAIT) return step;
+    }
+    if (v->serving > v->wanted) return NOTHING;
+    struct agent_group *source = heaviest_source(v, &s, s.share);
+    struct agent_step step = source != NULL ? even_out(v, &s, source) : NOTHING;
+    if (step.action != AGENT_WAIT || !s.by_data || moving > 0) return step;
+    source = heaviest_source(v, &s, s.share / 2);
+    return source != NULL ? shed_load(v, &s, source) : NOTHING;
+}

@@ -1,0 +1,153 @@
+/* The survey reads the planner's view but does not plan, so that every node can run it all the time. */
+#include "cluster/agent/survey.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#define FAILURES_TOLD 3u /* of one job */
+
+struct survey {
+    const struct agent_view *view;
+    struct cluster_health counts;
+    struct buf *lines;
+};
+
+/* `about` is NULL for the cluster as a whole. */
+PRINTF_LIKE(4, 5)
+static void tell(struct survey *s, const struct agent_node *about, const char *kind,
+                 const char *format, ...)
+{
+    char text[800];
+    va_list args;
+    if (s->lines == NULL) return;
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    buf_addf(s->lines, "%s\t%s\t%s\n",
+             about != NULL ? agent_address_of(&about->topo->info).text : "cluster", kind, text);
+}
+
+static void survey_node(struct survey *s, const struct agent_node *n)
+{
+    const struct node_vitals *v = n->vitals;
+    if (n->leaving) {
+        s->counts.shape_unmet = true;
+        tell(s, n, "shape", "this node is still to leave: see `moonctl cluster plan`");
+    }
+    if (v == NULL || !n->alive) return;
+    bool hangs = (v->flags & (VITALS_SHARD_HANGS | VITALS_DISK_HANGS)) != 0;
+    s->counts.nodes_slow += hangs || v->blocked_percent >= VITALS_SLOW_PERCENT;
+    if (hangs)
+        tell(s, n, "hangs", "%s makes no progress: see its log, and restart it if that lasts",
+             (v->flags & VITALS_DISK_HANGS) != 0 ? "its disk" : "one of its shards");
+    else if (v->blocked_percent >= VITALS_SLOW_PERCENT)
+        tell(s, n, "slow",
+             "it is slow: requests find it blocked %u %% of the time, for up to %u ms. See SLOWLOG "
+             "GET and LATENCY DOCTOR there",
+             v->blocked_percent, v->delay_ms);
+}
+
+/* The zone or machine that all copies of a group share, if the cluster has another. */
+static const char *shared_place(const struct agent_view *v, const struct agent_group *g)
+{
+    bool zone = v->several_zones, machine = v->several_machines;
+    EACH_MEMBER_OF (m, g) {
+        if (!agent_stays(m)) continue;
+        zone &= m->place.zone != 0 && m->place.zone == g->primary->place.zone;
+        machine &= m->vitals != NULL && m->place.machine == g->primary->place.machine;
+    }
+    return g->staying < 2 ? NULL : machine ? "on one machine" : zone ? "in one zone" : NULL;
+}
+
+static void survey_copies(struct survey *s, const struct agent_group *g)
+{
+    const struct agent_view *v = s->view;
+    uint32_t copies = 0;
+    EACH_MEMBER_OF (m, g) {
+        copies += m->in_sync && !m->topo->down && m->successor == NULL;
+    }
+    /* A cluster that was made by hand is held only to having some replica where it was given one. */
+    uint32_t wanted = v->has_shape ? agent_copies(v) : g->members > 1 ? 2 : 1;
+    if (copies < s->counts.copies_min) s->counts.copies_min = copies;
+    if (copies >= wanted) return;
+    s->counts.groups_short++;
+    tell(s, g->primary, "replicas", "its group has %u of %u copies in sync: %s", copies, wanted,
+         g->staying >= wanted ? "a replica is down or still catching up"
+         : v->shape.primaries != 0
+             ? "start another node, which the agent will use"
+             : "give it a replica, by CLUSTER REPLICATE or `moonctl cluster set`");
+}
+
+static void survey_group(struct survey *s, const struct agent_group *g)
+{
+    const struct agent_shape *shape = &s->view->shape;
+    const char *place = shared_place(s->view, g);
+    survey_copies(s, g);
+    s->counts.groups_in_one_place += place != NULL;
+    if (place != NULL)
+        tell(s, g->primary, "placement",
+             "all copies of its group are %s: see `moonctl cluster plan`", place);
+    if (shape->mode != 0 && (g->mode != shape->mode || g->min_isr != shape->min_in_sync)) {
+        s->counts.shape_unmet = true;
+        tell(s, g->primary, "shape",
+             "its group does not have mode %s with min-in-sync %u yet: that needs enough copies in "
+             "sync%s",
+             topo_mode_name(shape->mode), shape->min_in_sync,
+             shape->mode == TOPO_SYNC_FSYNC ? ", each with appendonly yes" : "");
+    }
+}
+
+static void survey_size(struct survey *s)
+{
+    const struct agent_view *v = s->view;
+    if (v->shape.primaries == 0 || v->serving == v->shape.primaries) return;
+    s->counts.shape_unmet = true;
+    tell(s, NULL, "shape", "%u primaries have slots, and the shape asks for %u: %s", v->serving,
+         v->shape.primaries,
+         v->shape.paused                  ? "the agent is paused"
+         : v->wanted < v->shape.primaries ? "start more nodes, which the agent will use"
+                                          : "see `moonctl cluster jobs`. Slots move only to groups "
+                                            "that are in sync and have room below maxmemory");
+}
+
+static void survey_last_job(struct survey *s)
+{
+    const struct topology *t = s->view->topology;
+    struct wire_pool pool;
+    struct agent_job job;
+    wire_pool_init(&pool);
+    if (s->counts.shape_unmet && agent_job_of(t, agent_last_job(t), &pool, &job) &&
+        job.failures >= FAILURES_TOLD)
+        tell(s, NULL, "job", "job %" PRIu64 " has failed %u times: see `moonctl cluster jobs`",
+             job.number, job.failures);
+    wire_pool_free(&pool);
+}
+
+struct cluster_health agent_survey(const struct agent_view *v, struct buf *lines)
+{
+    struct survey s = {
+        .view = v, .lines = lines, .counts.copies_min = v->serving > 0 ? UINT32_MAX : 0};
+    EACH_NODE (n, v) {
+        survey_node(&s, n);
+    }
+    EACH_GROUP (g, v) {
+        if (g->slots > 0) survey_group(&s, g);
+    }
+    survey_size(&s);
+    s.counts.shape_unmet |= v->has_shape && s.counts.groups_short > 0;
+    survey_last_job(&s);
+    return s.counts;
+}
+
+bool agent_is_placed(const struct agent_view *v, struct topo_id node)
+{
+    const struct agent_node *me = agent_view_node(v, node);
+    if (me == NULL || !v->has_shape) return true;
+    EACH_NODE (n, v) {
+        if (!n->alive && n->topo->number < me->topo->number &&
+            agent_same_name(&n->topo->info, &me->topo->info))
+            return false;
+    }
+    return me->group == NULL || me->group->slots == 0 || me->in_sync;
+}

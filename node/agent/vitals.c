@@ -1,0 +1,98 @@
+/* On the control thread, a few times a second: takes this node's vitals for gossip, and surveys the cluster for CLUSTER INFO. */
+#include <sys/resource.h>
+#include <sys/statvfs.h>
+
+#include "cluster/agent/survey.h"
+#include "node/agent/agent.h"
+#include "node/cluster/watchdog.h"
+
+#define SAMPLE_MS 250u
+#define LOAD_WINDOW_MS 15000.0 /* slots move because of this figure, so a burst must not count */
+
+static uint64_t sampled_ms, surveyed_ms, cpu_us;
+static double cpu_percent;
+
+static struct sighting look(void *loop, struct topo_id node_id)
+{
+    return membership_sighting(loop, node_id);
+}
+
+void agent_look(struct loop *l, const struct agent_shape *shape, struct agent_view *out)
+{
+    struct agent_senses senses = {
+        .look = look, .ctx = l, .now_us = (uint64_t)clock_wall_us(&clock_real), .shape = shape};
+    agent_view_build(out, agent_topology(l), &senses);
+}
+
+static void sample_cpu(uint64_t elapsed_ms)
+{
+    struct rusage usage;
+    if (getrusage(RUSAGE_SELF, &usage) != 0) return;
+    uint64_t now_us = (uint64_t)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000000 +
+                      (uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec);
+    double elapsed = (double)elapsed_ms, percent = (double)(now_us - cpu_us) / 10 / elapsed;
+    if (cpu_us != 0) cpu_percent += (percent - cpu_percent) * elapsed / (elapsed + LOAD_WINDOW_MS);
+    cpu_us = now_us;
+}
+
+static uint32_t own_flags(struct loop *l)
+{
+    struct watchdog_report watched = watchdog_report();
+    bool disk_failed = atomic_load(&node.shared.refusing) != 0 || ctl_failure(loop_ctl(l)) != NULL;
+    bool persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
+    return (watched.shard_hangs ? VITALS_SHARD_HANGS : 0u) |
+           (watched.disk_hangs ? VITALS_DISK_HANGS : 0u) | (disk_failed ? VITALS_DISK_FAILED : 0u) |
+           (persistent ? VITALS_PERSISTENT : 0u);
+}
+
+static void offer_vitals(struct loop *l)
+{
+    const struct topo_group *group = topology_group_of(agent_topology(l), ctl_me(loop_ctl(l)));
+    struct node_vitals v = {.machine = bytes_of(cluster_opts.machine), .flags = VITALS_LOADING};
+    struct statvfs disk;
+    if (!node_loading()) {
+        v.flags = own_flags(l);
+        v.keys = cluster_keys();
+        for (uint32_t i = 0; i < node.shards; i++)
+            v.ops_per_s += (uint32_t)stat_get(&node.workers[i]->ops.commands_per_s);
+    }
+    v.cpu_percent = (uint32_t)cpu_percent;
+    v.blocked_percent = watchdog_report().blocked_percent;
+    v.delay_ms = watchdog_report().delay_ms;
+    v.slots = group != NULL ? group->slots_count : 0;
+    v.data_bytes = mem_live_bytes(MEM_DATA);
+    v.memory_bytes = mem_limited_bytes();
+    v.memory_max_bytes = atomic_load_explicit(&node.shared.maxmemory, memory_order_relaxed);
+    v.offset = cluster_offset();
+    if (statvfs(node.dir, &disk) == 0) v.disk_free_bytes = (uint64_t)disk.f_bavail * disk.f_frsize;
+    membership_offer_vitals(l, &v);
+}
+
+static void survey(struct loop *l)
+{
+    struct agent_view view;
+    agent_look(l, NULL, &view);
+    struct cluster_health health = agent_survey(&view, NULL);
+    health.unplaced = !agent_is_placed(&view, ctl_me(loop_ctl(l)));
+    cluster_set_health(health);
+    agent_view_free(&view);
+    surveyed_ms = loop_now_ms(l);
+}
+
+/* A survey walks all nodes, so a larger cluster is surveyed less often. */
+static void on_topology(struct loop *l)
+{
+    if (loop_now_ms(l) - surveyed_ms >= topology_nodes(agent_topology(l)) / 32 * 32) survey(l);
+}
+
+static void tick(struct loop *l)
+{
+    uint64_t elapsed_ms = loop_now_ms(l) - sampled_ms;
+    if (elapsed_ms < SAMPLE_MS || node.stopping) return;
+    sampled_ms += elapsed_ms;
+    sample_cpu(elapsed_ms);
+    offer_vitals(l);
+    on_topology(l);
+}
+
+const struct loop_part agent_vitals_part = {.tick = tick, .on_topology = on_topology};
