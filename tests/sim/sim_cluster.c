@@ -18,6 +18,7 @@
 #define IDLE_BYTES_PER_S_MAX 2500u /* the goal for an observer: 20 kbit/s */
 #define RECOVERY_MS_MAX 8000u      /* the goal after losing half of the primaries */
 #define DETECTION_MS_MAX (nodes.timeout_ms + 3000u)
+#define GOSSIP_MS_MAX 10000u
 #define SETTLE_MS_MAX 20000u
 
 static bool prints_figures;
@@ -108,6 +109,28 @@ static bool has_forgotten_subject(uint32_t host)
     return peers__find(nodes.at[host].loop, network_id(subject)) == NULL;
 }
 
+static bool has_vitals_of_all(uint32_t host)
+{
+    for (uint32_t other = 0; other < nodes.count; other++) {
+        const struct node_vitals *v =
+            membership_sighting(nodes.at[host].loop, network_id(other)).vitals;
+        if (!lost[other] && (v == NULL || v->suspected || v->flags != nodes.at[other].vitals_flags))
+            return false;
+    }
+    return true;
+}
+
+static bool hears_that_subject_hangs(uint32_t host)
+{
+    return membership_sighting(nodes.at[host].loop, network_id(subject)).vitals->flags ==
+           VITALS_DISK_HANGS;
+}
+
+static bool hears_subject_suspected(uint32_t host)
+{
+    return membership_sighting(nodes.at[host].loop, network_id(subject)).vitals->suspected;
+}
+
 /* ---- waiting */
 
 /* Until it holds at each host that is not lost. The time since began_ms. */
@@ -174,6 +197,7 @@ static void start_up(void)
     (void)await(has_five_live_voters, SETTLE_MS_MAX, "five nodes vote");
     nodes.loading = false;
     (void)await(group_is_whole, SETTLE_MS_MAX, "all groups serve");
+    (void)await(has_vitals_of_all, SETTLE_MS_MAX, "all nodes have the vitals of all");
     nodes_run(3000);
 }
 
@@ -222,6 +246,32 @@ static void spread_a_change(void)
            await_leaders_version(200));
 }
 
+static void spread_vitals(void)
+{
+    begin();
+    subject = some_primary();
+    nodes.at[subject].vitals_flags = VITALS_DISK_HANGS;
+    figure("new vitals, from an observer to the last node, ms",
+           await(hears_that_subject_hangs, GOSSIP_MS_MAX, "vitals reach all nodes"));
+}
+
+/* Only the next node in the order of ids is sure to ask the subject, and it cannot reach it. */
+static void probe_around_a_cut_link(void)
+{
+    const struct topology *t = node_topology(0);
+    subject = network_host(topology_node_at(t, 0)->info.id);
+    uint32_t next = network_host(topology_node_at(t, 1)->info.id);
+    network_cut_pair(subject, next);
+    for (uint32_t ms = 0; ms < NODE_TIMEOUT_MS_TEST; ms++) {
+        nodes_run(1);
+        require(!hears_subject_suspected(next), "a node that others reach is not suspected");
+    }
+    network_cut_pair(subject, subject);
+    begin();
+    (void)await(has_all_links, SETTLE_MS_MAX, "the link comes back");
+    (void)await(group_is_whole, SETTLE_MS_MAX, "all groups are whole again");
+}
+
 static void lose(uint32_t host)
 {
     lost[host] = true;
@@ -231,9 +281,11 @@ static void lose(uint32_t host)
 static void lose_one_primary(void)
 {
     begin();
-    lose(some_primary());
+    lose(subject = some_primary());
     figure("one primary lost: its replica serves, ms",
            await(group_serves, 2500, "the replica serves"));
+    figure("one primary lost: all nodes have heard it suspected, ms",
+           await(hears_subject_suspected, GOSSIP_MS_MAX, "the suspicion reaches all nodes"));
     figure("one primary lost: all nodes show it as failed, ms",
            await(knows_who_is_lost, DETECTION_MS_MAX, "it is marked as down"));
 }
@@ -391,6 +443,7 @@ static void run(uint32_t count, uint64_t seed, bool all)
     start_up();
     idle();
     spread_a_change();
+    spread_vitals();
     lose_one_primary();
     lose_half_of_the_primaries();
     if (all) {
@@ -398,6 +451,9 @@ static void run(uint32_t count, uint64_t seed, bool all)
         bring_all_back();
         cut_off_the_leader_and_some_primaries();
         bring_all_back();
+        begin();
+        (void)await(has_vitals_of_all, SETTLE_MS_MAX, "suspicions are refuted after a partition");
+        probe_around_a_cut_link();
         cut_one_link_of_the_leader();
         catch_up();
         tell_of_a_replica_without_data();

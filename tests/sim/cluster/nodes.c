@@ -130,10 +130,22 @@ static void take_map(void *node, struct slotmap *map, uint16_t me)
     slotmap_release(map);
 }
 
+static void offer_vitals(struct loop *l)
+{
+    const struct sim_node *n = l->opts.ctx;
+    membership_offer_vitals(l, &(struct node_vitals){.flags = n->vitals_flags,
+                                                     .machine = bytes_of(n->ip),
+                                                     .offset = n->offset,
+                                                     .keys = 1000000,
+                                                     .data_bytes = 1 << 30,
+                                                     .memory_bytes = 1 << 30});
+}
+
 void node_start(uint32_t host)
 {
     static const struct clock clock = {.wall_us = wall_us, .mono_ns = mono_ns};
-    static const struct loop_part part = {.on_turn = step_group, .on_message = take_beat};
+    static const struct loop_part part = {
+        .tick = offer_vitals, .on_turn = step_group, .on_message = take_beat};
     static const struct loop_part *const parts[] = {&part};
     struct sim_node *n = &nodes.at[host];
     char why[LOOP_WHY_BYTES] = "";

@@ -20,6 +20,7 @@ struct sim_node {
     uint64_t lease_until_ms, map_version;
     uint64_t leader_cpu_ns; /* real, of its turns as the leader */
     uint64_t offset;        /* of replication, as its status tells it */
+    uint32_t vitals_flags;
     char ip[16];
     struct bus_address address;
 };

@@ -1,0 +1,240 @@
+"""The agent, gossip and recovery, as an operator meets them: docs/operating/agent.md. The planner alone: tests/sim/sim_agent.c."""
+import contextlib
+import json
+import shutil
+import signal
+import subprocess
+import threading
+
+import pytest
+
+from moonlib.cluster import Cluster, soon, start_cluster
+from moonlib.groups import NOT_NOW, ask, group_info, groups_of, in_sync, set_mode
+from moonlib.resp import Disconnected, ReplyError
+from moonlib.server import moonctl_binary
+
+QUICK = ["--cluster-node-timeout", "1500", "--enable-debug-command", "yes"]
+
+
+def moonctl(node, *words, code=0):
+    done = subprocess.run([moonctl_binary(), *map(str, words), "-p", str(node.port)], capture_output=True, text=True,
+                          timeout=200, stdin=subprocess.DEVNULL, check=False)
+    assert code is None or done.returncode == code, done
+    return done
+
+
+def declare(node, *words):
+    moonctl(node, "cluster", "set", "--yes", "--wait", "120s", *words)
+
+
+def table(node, *words):
+    def plain(value):
+        return value.decode() if isinstance(value, bytes) else value
+    return [dict(zip(map(plain, row[::2]), map(plain, row[1::2]))) for row in node.call("CLUSTER", *words)]
+
+
+def roles(node):
+    return sorted(row["role"] for row in table(node, "VITALS"))
+
+
+def problems(node):
+    return {row["kind"] for row in table(node, "AGENT", "PROBLEMS")}
+
+
+class Writer:
+    """Sets new keys without a pause, on whichever node takes them, and remembers those that were acknowledged."""
+
+    def __init__(self, cluster):
+        self.cluster, self.acknowledged, self.done = cluster, 0, threading.Event()
+        self.clients = {}
+        self.thread = threading.Thread(target=self.write)
+
+    def __enter__(self):
+        self.thread.start()
+        soon(lambda: self.acknowledged > 20)
+        return self
+
+    def __exit__(self, kind, *_):
+        alive = self.thread.is_alive()
+        self.done.set()
+        self.thread.join()
+        if kind is None:
+            assert alive
+            for i in range(self.acknowledged):
+                assert soon(lambda i=i: self.call("GET", f"key{i}")) == [b"%d" % i]
+
+    def call(self, *words):
+        for node in self.cluster.alive():
+            try:
+                if node not in self.clients:
+                    self.clients[node] = node.client()
+                return [self.clients[node].call(*words)]
+            except ReplyError as error:
+                assert error.text.startswith(NOT_NOW), error
+            except (Disconnected, OSError):
+                self.clients.pop(node, None)
+        return None
+
+    def write(self):
+        while not self.done.wait(0.005):
+            self.acknowledged += self.call("SET", f"key{self.acknowledged}", self.acknowledged) is not None
+
+
+def met(count, zones=None, args=()):
+    """Nodes that know each other and have no slots."""
+    cluster = Cluster(appendonly="yes")
+    with contextlib.ExitStack() as failing:
+        failing.push(cluster)
+        for i in range(count):
+            cluster.add(args=[*QUICK, *args, *(["--availability-zone", zones[i]] if zones else [])])
+        failing.pop_all()
+    return cluster
+
+
+def test_a_declared_cluster_forms_grows_and_shrinks_under_load():
+    with met(6, zones="aaabbb") as cluster:
+        first = cluster.nodes[0]
+        declare(first, "--primaries", 2, "--replicas", 1, "--mode", "sync")
+        assert roles(first) == ["primary"] * 2 + ["replica"] * 2 + ["spare"] * 2
+        with Writer(cluster):
+            steps = json.loads(moonctl(first, "cluster", "set", "--primaries", 3, "--dry-run", "-o", "json").stdout)["steps"]
+            assert "a replica of" in steps[0]["step"] and "move" in steps[-1]["step"] and roles(first).count("spare") == 2
+            declare(first, "--primaries", 3)
+            nodes = table(first, "VITALS")
+            assert all(5400 < row["slots"] < 5600 for row in nodes)
+            zone = {row["id"]: row["zone"] for row in nodes}
+            assert all(zone[replica] != zone[line.primary] for replica, line in first.view().items() if "slave" in line.flags)
+            assert {group_info(node)["mode"] for node in cluster.nodes} == {"sync"}
+
+            moonctl(first, "cluster", "pause")
+            moonctl(first, "cluster", "set", "--primaries", 2, "--yes")
+            assert "paused" in moonctl(first, "health", code=10).stdout and first.info()["size"] == "3"
+            moonctl(first, "cluster", "resume")
+            leaving = cluster.nodes[2:4]
+            moonctl(first, "node", "remove", *(node.id for node in leaving), "--yes", "--wait", "120s")
+            declare(first)
+        assert roles(first) == ["primary"] * 2 + ["replica"] * 2
+        for node in leaving:
+            soon(lambda node=node: len(node.view()) == 1 and node.call("DBSIZE") == 0)
+        moonctl(first, "health", "--wait", "60s")
+        assert "move" in moonctl(cluster.nodes[-1], "cluster", "jobs").stdout
+
+
+def test_dead_and_emptied_nodes_are_replaced():
+    with met(4) as cluster:
+        declare(cluster.nodes[0], "--primaries", 1, "--replicas", 1, "--mode", "sync", "--replace-after", "2s")
+        cluster.settle()
+
+        def member(role):
+            wanted = next(row["id"] for row in table(cluster.alive()[0], "VITALS") if row["role"] == role)
+            return next(node for node in cluster.alive() if node.id == wanted)
+
+        with Writer(cluster):
+            dead = member("primary")
+            dead.kill()
+            survivor = cluster.alive()[0]
+            soon(lambda: dead.id not in survivor.view())
+            declare(survivor, "--replace-after", "1h")
+            assert roles(survivor) == ["primary", "replica", "spare"]
+
+            emptied, primary = member("replica"), member("primary")
+            former = emptied.id
+            soon(lambda: all(node.info()["raft_role"] != "observer" for node in cluster.alive()))
+            emptied.kill()
+            shutil.rmtree(emptied.folder + "/raft")
+            shutil.rmtree(emptied.folder + "/log")
+            emptied.start().meet(primary)
+            soon(lambda: former not in primary.view())
+            declare(primary)
+        events = moonctl(emptied, "cluster", "events").stdout
+        assert f"node {dead.id} at 127.0.0.1:{dead.port} has failed" in events and "has taken over" in events
+
+
+def test_a_cluster_made_by_hand_is_only_advised():
+    with start_cluster(2, 0, args=QUICK) as cluster:
+        spare = cluster.add()
+        cluster.add(cluster.primaries[0])
+        soon(lambda: f"make 127.0.0.1:{spare.port} a replica" in moonctl(spare, "cluster", "plan").stdout)
+        assert table(spare, "AGENT", "JOBS") == [] and "spare" in roles(spare)
+        moonctl(spare, "health", "--wait", "60s")
+        for words, error in (("RETIRE " + spare.id, "declared shape"), ("SHAPE PRIMARIES 0", "at least one"), ("SHAPE MODE fast", "async"),
+                             ("SHAPE REPLICAS 32", "up to 31"), ("SHAPE MIN-IN-SYNC 2", "needs mode sync"), ("SHAPE REPLICAS", "syntax"),
+                             ("SHAPE PRIMARIES 4000", "more nodes"), ("RETIRE x", "40 hex"), ("DANCE", "Try CLUSTER AGENT")):
+            assert error in spare.error("CLUSTER", "AGENT", *words.split()), words
+
+
+def test_every_node_knows_of_a_slow_one_and_logs_an_outage():
+    with start_cluster(3, 0, args=QUICK) as cluster:
+        slow, *others = cluster.nodes
+        with slow.client() as blocker:
+            while others[0].info()["nodes_slow"] == "0":
+                blocker.call("DEBUG", "SLEEP", "0.9")
+            assert any(row["node"].endswith(f":{slow.port}") for row in table(others[0], "AGENT", "PROBLEMS"))
+        slow.kill()
+        for node in others:
+            soon(lambda node=node: "slots are not served" in node.log())
+
+
+def test_copies_in_one_zone_are_named_and_then_spread():
+    with met(4, zones="aabb") as cluster:
+        a1, a2, b1, b2 = cluster.nodes
+        a1.call("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
+        b1.call("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
+        a2.call("CLUSTER", "REPLICATE", a1.id)
+        b2.call("CLUSTER", "REPLICATE", b1.id)
+        soon(lambda: b2.info()["groups_in_one_place"] == "2")
+        assert "in one zone" in moonctl(a1, "health", code=10).stdout
+        declare(a1)
+        assert cluster.replicas_of(a1) == [b2] and cluster.replicas_of(b1) == [a2] and not problems(a1)
+
+
+def test_a_witness_lets_a_pair_fail_over_and_gets_no_data():
+    with met(2) as cluster:
+        witness = cluster.add(args=[*QUICK, "--cluster-witness", "yes"])
+        moonctl(witness, "cluster", "set", "--primaries", 1, "--replicas", 2, "--yes")
+        declare(witness, "--replicas", 1)
+        cluster.settle()
+        assert roles(witness) == ["primary", "replica", "witness"]
+        primary, replica = in_sync(cluster.nodes[:2])
+        primary.kill()
+        assert ask([replica], "SET", "key", 1)
+
+
+@pytest.mark.parametrize("restarted", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_recovery_after_a_lost_majority(restarted):
+    with start_cluster(3, 1, appendonly="yes", args=QUICK) as cluster:
+        groups = groups_of(cluster)
+        for group, key in zip(groups, "bca"):
+            set_mode(group, "SYNC")
+            ask(group, "SET", key, "kept")
+        assert "nothing to recover" in moonctl(cluster.nodes[0], "cluster", "recover", "--yes", code=5).stderr
+        voters = cluster.with_role("leader", "follower")
+        lost = [next(node for node in in_sync(group) if node in voters) for group in groups]
+        for node in lost:
+            node.signal(signal.SIGSTOP)
+        for node in lost:
+            node.kill()
+        first, second, late = cluster.alive()
+        if restarted:
+            for node in (first, second):
+                node.stop()
+                node.start()
+        late.stop()
+        soon(lambda: first.info()["raft_has_leader"] == second.info()["raft_has_leader"] == "0")
+        assert moonctl(first, "cluster", "recover", "--dry-run").stdout.count("is lost") == 4
+        moonctl(first, "cluster", "recover", "--yes")
+        late.start()
+        moonctl(late, "cluster", "recover", "--yes")
+        for group in groups:
+            survivor = next(node for node in group if node.is_alive())
+            # In mode sync a member that has restarted does not know that it has every write.
+            soon(lambda node=survivor: group_info(node)["state"] == "serving" or node.error("CLUSTER", "FAILOVER", "TAKEOVER") == "")
+        for group, key in zip(groups, "bca"):
+            assert ask(group, "GET", key) == b"kept"
+        lost[0].start()
+        assert lost[0].info()["state"] == "fail"
+        for node in lost:
+            second.call("CLUSTER", "FORGET", node.id)
+        first.stop()
+        first.start()
+        soon(lambda: len(first.view()) == 3 and first.info()["raft_has_leader"] == "1")
