@@ -19,7 +19,8 @@ ALERTS, DASHBOARD = (pathlib.Path(ROOT, "deploy/helm/files", name) for name in (
 HEALTHY = {"up": 1, "moon_ready": 1, "moon_start_time_seconds": 1, "moon_aof_last_write_status": 1, "moon_rdb_last_bgsave_status": 1,
            "moon_used_memory_bytes": 95, "moon_max_memory_bytes": 0, "moon_eviction_disabled": 1, "moon_connected_clients": 5,
            "moon_max_clients": 100, "moon_primary_link_up": 1, "moon_replication_lag_bytes": 1000, "moon_cluster_state": 1,
-           "moon_tls_certificate_expires_in_seconds": 10**7,
+           "moon_tls_certificate_expires_in_seconds": 10**7, "moon_cluster_raft_has_leader": 1, "moon_cluster_nodes_slow": 0,
+           "moon_cluster_groups_short": 0, "moon_cluster_groups_in_one_place": 0, "moon_cluster_shape_met": 1,
            **{f'moon_command_duration_seconds_bucket le="{edge}"': "0+60x30" for edge in ("0.001", "1", "+Inf")}}
 FAULTS = {
     "MoonDown": {"up": 0}, "MoonNotReady": {"moon_ready": "0 0 0 1 " * 8}, "MoonRestarting": {"moon_start_time_seconds": "1+60x30"},
@@ -28,6 +29,9 @@ FAULTS = {
     "MoonSlowCommands": {'moon_command_duration_seconds_bucket le="0.001"': 0}, "MoonReplicaDisconnected": {"moon_primary_link_up": 0},
     "MoonReplicaLagging": {"moon_replication_lag_bytes": 10**9}, "MoonClusterDown": {"moon_cluster_state": 0},
     "MoonCertificateExpiring": {"moon_tls_certificate_expires_in_seconds": 86400},
+    "MoonNoRaftLeader": {"moon_cluster_raft_has_leader": 0}, "MoonNodeSlow": {"moon_cluster_nodes_slow": 1},
+    "MoonGroupShort": {"moon_cluster_groups_short": 1}, "MoonCopiesInOnePlace": {"moon_cluster_groups_in_one_place": 1},
+    "MoonShapeNotMet": {"moon_cluster_shape_met": 0},
 }
 
 

@@ -66,6 +66,36 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} sees slots that nobody serves. See `moonctl status`."
+      - alert: MoonNoRaftLeader
+        expr: moon_cluster_raft_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader of the Raft log, so nothing can fail over. See `moonctl health`."
+      - alert: MoonNodeSlow
+        expr: moon_cluster_nodes_slow > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees a node that hangs or is mostly blocked. `moonctl health` names it."
+      - alert: MoonGroupShort
+        expr: moon_cluster_groups_short > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees a group with too few copies in sync. `moonctl health` names it."
+      - alert: MoonCopiesInOnePlace
+        expr: moon_cluster_groups_in_one_place > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees a group with all copies in one zone or on one machine. See `moonctl cluster plan`."
+      - alert: MoonShapeNotMet
+        expr: moon_cluster_shape_met == 0
+        for: 25m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees a cluster that does not reach its declared shape. See `moonctl cluster jobs`."
       - alert: MoonCertificateExpiring
         expr: moon_tls_certificate_expires_in_seconds < 14 * 86400
         labels: {severity: warning}
