@@ -122,10 +122,11 @@ static void begin(struct node *n, uint64_t mask, bool writes)
     shard_pass_begin(home);
     n->cross.home = home;
     n->cross.count = n->count;
-    n->cross.mask = mask;
+    n->cross.mask = (1u << n->count) - 1; /* all are held */
     for (uint32_t i = 0; i < n->count; i++)
         n->cross.shard[i] = &n->shard[i]->shard;
     cross_begin(&n->cross);
+    n->cross.mask = mask;
     if (writes) cross_tx_begin(&n->cross, ++n->txid);
     n->out.len = 0;
 }
@@ -328,7 +329,12 @@ static struct journal_head newest(const struct node *n, uint32_t shard)
     return journal_memory_head_of(n->shard[shard]->set, shard, lsn - 1);
 }
 
-/* What began on some shards goes on as a transaction of all: each has a part, whatever it logged before. */
+static uint64_t bit_of_key(const char *key)
+{
+    return UINT64_C(1) << slot_shard(slot_of_key(bytes_of(key)), SHARDS);
+}
+
+/* A script goes on with more shards. Only those that have logged something get a part of it. */
 static void test_widened(void **state)
 {
     (void)state;
@@ -344,15 +350,15 @@ static void test_widened(void **state)
                 n.one_of_many = true;
                 begin(&n, mask, false);
                 cross_tx_begin_open(&n.cross, ++n.txid);
-                if (before < SHARDS && (mask >> before & 1)) {
+                if (before < SHARDS && (mask & bit_of_key(set[before][1]))) {
                     run_inside(&n, set[before]);
-                    logged |= 1u << before;
+                    logged |= bit_of_key(set[before][1]);
                 }
                 cross_add(&n.cross, all);
                 assert_int_equal(n.cross.mask, all);
                 if (after < SHARDS) {
                     run_inside(&n, set[after]);
-                    logged |= 1u << after;
+                    logged |= bit_of_key(set[after][1]);
                 }
                 finish(&n, true);
                 bool several = (logged & (logged - 1)) != 0;
