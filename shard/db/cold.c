@@ -30,7 +30,7 @@ void db_with_value(const struct keyspace *ks, struct record *r,
 
 void db_replace(struct keyspace *ks, const struct db_key *key, struct record *r)
 {
-    struct table *t = &ks->db[key->db].slots[key->slot];
+    struct table *t = db__table(&ks->db[key->db], key->slot);
     struct table_pos pos;
     const void *old = table_find(t, key->hash, key->name, db__key_of, &pos);
     assert(old != NULL);
@@ -61,10 +61,10 @@ static const struct table *table_at(const struct keyspace *ks, struct db_hand *h
     for (; hand->db < ks->databases; *hand = (struct db_hand){.db = hand->db + 1}) {
         const struct database *d = &ks->db[hand->db];
         if (d->keys == 0) continue;
-        if (hand->bucket < d->slots[hand->slot].buckets) return &d->slots[hand->slot];
+        if (hand->bucket < db__table(d, hand->slot)->buckets) return db__table(d, hand->slot);
         hand->slot = db__slot_with_keys(d, hand->slot + 1);
         hand->bucket = 0;
-        if (hand->slot < SLOT_COUNT) return &d->slots[hand->slot];
+        if (hand->slot < SLOT_COUNT) return db__table(d, hand->slot);
     }
     hand->db = 0;
     return NULL;

@@ -13,17 +13,44 @@ uint64_t db__hash_of(const void *item)
 
 /* ---- databases */
 
+const struct slot_block db__no_block;
+
+static bool has_block(const struct database *db, uint32_t slot)
+{
+    return db->blocks[slot / SLOT_BLOCK] != &db__no_block;
+}
+
 static bool database_fill(struct database *db)
 {
-    db->slots = mem_try_zalloc(MEM_TABLE, SLOT_COUNT * sizeof *db->slots);
-    db->counters = mem_try_zalloc(MEM_TABLE, SLOT_COUNT * sizeof *db->counters);
+    db->blocks = mem_try_alloc(MEM_TABLE, BLOCKS * sizeof *db->blocks);
     db->groups = mem_try_zalloc(MEM_TABLE, GROUPS * sizeof *db->groups);
-    if (db->slots != NULL && db->counters != NULL && db->groups != NULL) return true;
-    mem_free(MEM_TABLE, db->slots, SLOT_COUNT * sizeof *db->slots);
-    mem_free(MEM_TABLE, db->counters, SLOT_COUNT * sizeof *db->counters);
-    mem_free(MEM_TABLE, db->groups, GROUPS * sizeof *db->groups);
-    *db = (struct database){0};
-    return false;
+    if (db->blocks == NULL || db->groups == NULL) {
+        mem_free(MEM_TABLE, db->blocks, BLOCKS * sizeof *db->blocks);
+        mem_free(MEM_TABLE, db->groups, GROUPS * sizeof *db->groups);
+        *db = (struct database){0};
+        return false;
+    }
+    for (uint32_t i = 0; i < BLOCKS; i++)
+        db->blocks[i] = (struct slot_block *)(uintptr_t)&db__no_block;
+    return true;
+}
+
+/* The memory belongs to no slot, so open entries leave it out. False: there is none. */
+COLD static bool make_block(struct keyspace *ks, struct database *db, uint32_t slot)
+{
+    int64_t before = mem_thread_data_bytes();
+    bool filled = db->blocks != NULL || database_fill(db);
+    struct slot_block *b = filled ? mem_try_zalloc(MEM_TABLE, sizeof *b) : NULL;
+    if (b != NULL) db->blocks[slot / SLOT_BLOCK] = b;
+    ks->attributed += mem_thread_data_bytes() - before;
+    return b != NULL;
+}
+
+/* For changes that cannot fail. A block has a small fixed size, as what mem_alloc() is for. */
+static void need_block(struct keyspace *ks, struct database *db, uint32_t slot)
+{
+    if (unlikely(!has_block(db, slot)) && !make_block(ks, db, slot))
+        mem_die(sizeof(struct slot_block));
 }
 
 static size_t keyspace_bytes(uint32_t databases)
@@ -64,8 +91,8 @@ static struct database *database_of(struct keyspace *ks, const struct db_key *ke
 static inline const struct table *slot_table(const struct keyspace *ks, const struct db_key *key)
 {
     assert(key->db < ks->databases);
-    const struct table *slots = ks->db[key->db].slots;
-    return likely(slots != NULL) ? &slots[key->slot & (SLOT_COUNT - 1)] : NULL;
+    const struct database *db = &ks->db[key->db];
+    return likely(db->blocks != NULL) ? db__table(db, key->slot & (SLOT_COUNT - 1)) : NULL;
 }
 
 /* ---- find and commit */
@@ -84,7 +111,7 @@ void db_prefetch_bucket(const struct keyspace *ks, const struct db_key *key)
 void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key)
 {
     const struct database *db = &ks->db[key->db];
-    if (likely(db->counters != NULL)) __builtin_prefetch(&db->counters[key->slot], 1);
+    if (likely(db->blocks != NULL)) __builtin_prefetch(db__counters(db, key->slot), 1);
 }
 
 bool db_prefetch_record(const struct keyspace *ks, const struct db_key *key)
@@ -189,9 +216,10 @@ void db_on_open(struct keyspace *ks, db_opened *fn, void *ctx)
 void db_move_bytes(struct keyspace *ks, const struct db_key *key, int64_t bytes)
 {
     struct database *db = database_of(ks, key);
-    assert(db->counters != NULL);
+    assert(db->blocks != NULL);
+    need_block(ks, db, key->slot);
     db->bytes += bytes;
-    db->counters[key->slot].bytes += bytes;
+    db__counters(db, key->slot)->bytes += bytes;
 }
 
 /* So many more with that sum; both may be negative. */
@@ -212,18 +240,13 @@ static void count_expiry(struct database *db, int64_t before_ms, int64_t after_m
     if (after_ms != -1) add_expiries(db, 1, (uint64_t)after_ms);
 }
 
-static void note_used(struct database *db, uint16_t slot)
-{
-    db->used[slot / GROUP_SLOTS / 64] |= UINT64_C(1) << slot / GROUP_SLOTS % 64;
-}
-
-static bool commit_insert(const struct keyspace *ks, struct database *db, const struct db_key *key,
+static bool commit_insert(struct keyspace *ks, struct database *db, const struct db_key *key,
                           struct db_entry *entry)
 {
-    if (unlikely(db->slots == NULL) && !database_fill(db)) return false;
-    struct table *t = &db->slots[key->slot];
+    if (unlikely(db->blocks == NULL || !has_block(db, key->slot)) && !make_block(ks, db, key->slot))
+        return false;
+    struct table *t = db__table(db, key->slot);
     uint32_t buckets = t->buckets;
-    if (unlikely(buckets == 0)) note_used(db, key->slot);
     bool inserted = table_insert(t, key->hash, entry->record, db__hash_of, &entry->pos);
     if (unlikely(db->deadlines != NULL)) db__deadlines_follow(db, key->slot, buckets);
     if (!inserted) return false;
@@ -236,7 +259,7 @@ static bool commit_insert(const struct keyspace *ks, struct database *db, const 
 static void commit_remove(struct database *db, const struct db_key *key,
                           const struct db_entry *entry)
 {
-    struct table *t = &db->slots[key->slot];
+    struct table *t = db__table(db, key->slot);
     uint32_t buckets = t->buckets;
     table_remove(t, &entry->pos, db__hash_of);
     if (unlikely(db->deadlines != NULL)) db__deadlines_follow(db, key->slot, buckets);
@@ -268,16 +291,18 @@ bool db_commit(struct keyspace *ks, const struct db_key *key, struct db_entry *e
         if (r == NULL)
             commit_remove(db, key, entry);
         else if (r != entry->was)
-            table_replace(&db->slots[key->slot], &entry->pos, r);
+            table_replace(db__table(db, key->slot), &entry->pos, r);
     } else if (r != NULL) {
         if (!commit_insert(ks, db, key, entry)) return false;
     } else {
         return true;
     }
     if (unlikely((times_of(r) | entry->times_before) != 0)) commit_times(ks, db, key, entry);
-    db->counters[key->slot].writes++;
+    struct slot_counters *counters = db__counters(db, key->slot);
     int64_t bytes = mem_thread_data_bytes() - ks->attributed - entry->bytes_before;
-    db_move_bytes(ks, key, bytes);
+    counters->writes++;
+    counters->bytes += bytes;
+    db->bytes += bytes;
     ks->attributed += bytes;
     entry_settle(ks, entry);
     return true;
@@ -318,7 +343,7 @@ uint64_t db_slot_count(const struct keyspace *ks, uint8_t db, uint16_t slot)
 {
     assert(db < ks->databases);
     assert(slot < SLOT_COUNT);
-    return ks->db[db].slots != NULL ? ks->db[db].slots[slot].count : 0;
+    return ks->db[db].blocks != NULL ? db__table(&ks->db[db], slot)->count : 0;
 }
 
 void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stats *out)
@@ -328,9 +353,9 @@ void db_slot_stats(const struct keyspace *ks, uint16_t slot, struct db_slot_stat
     int64_t bytes = 0;
     for (uint32_t i = 0; i < ks->databases; i++) {
         const struct database *db = &ks->db[i];
-        if (db->slots == NULL) continue;
-        const struct slot_counters *c = &db->counters[slot];
-        out->keys += db->slots[slot].count;
+        if (db->blocks == NULL) continue;
+        const struct slot_counters *c = db__counters(db, slot);
+        out->keys += db__table(db, slot)->count;
         out->reads += c->reads;
         out->writes += c->writes;
         bytes += c->bytes;
@@ -360,7 +385,7 @@ uint64_t db_data_bytes(const struct keyspace *ks)
 void db_note_read(struct keyspace *ks, const struct db_key *key)
 {
     struct database *db = database_of(ks, key);
-    if (db->counters != NULL) db->counters[key->slot].reads++;
+    if (db->blocks != NULL && has_block(db, key->slot)) db__counters(db, key->slot)->reads++;
 }
 
 /* ---- whole databases */
@@ -376,11 +401,9 @@ struct db_garbage {
 /* Not by a copy of the whole: others may be reading the counts. */
 static void database_move(struct database *to, const struct database *from)
 {
-    to->slots = from->slots;
-    to->counters = from->counters;
+    to->blocks = from->blocks;
     to->groups = from->groups;
     to->deadlines = from->deadlines;
-    memcpy(to->used, from->used, sizeof to->used);
     to->bytes = from->bytes;
     to->walk = from->walk;
     stat_set(&to->keys, from->keys);
@@ -394,7 +417,7 @@ struct db_garbage *db_detach(struct keyspace *ks, uint8_t db)
 {
     assert(db < ks->databases);
     struct database *d = &ks->db[db];
-    if (d->slots == NULL) return NULL;
+    if (d->blocks == NULL) return NULL;
     struct db_garbage *g = mem_alloc(MEM_TABLE, sizeof *g);
     *g = (struct db_garbage){.ks = ks, .db = *d};
     database_move(d, &(struct database){.keys = 0});
@@ -413,7 +436,7 @@ static void garbage_item(void *ctx, void *item)
 /* Takes steps off *left; true when the slot is empty. */
 static bool garbage_slot(struct db_garbage *g, uint32_t *left)
 {
-    struct table *t = &g->db.slots[g->slot];
+    struct table *t = db__table(&g->db, g->slot);
     if (t->root == 0 && g->big == NULL) return true;
     if (g->db.deadlines != NULL)
         db__deadlines_drop_slot(g->db.deadlines, (uint16_t)g->slot, t->buckets);
@@ -449,14 +472,15 @@ bool db_garbage_free_slice(struct db_garbage *g, uint32_t max_items)
     if (unlikely(db->walk.open) && db__walk_step(g->ks, db, &max_items)) return false;
     if (unlikely(g->ks->walk.held != NULL)) return false; /* it may be one of these */
     while (g->slot < SLOT_COUNT) {
-        uint32_t group = g->slot / GROUP_SLOTS;
-        bool used = db->used[group / 64] >> group % 64 & 1;
+        bool used = has_block(db, g->slot);
         if (used && !garbage_slot(g, &max_items)) return false;
-        g->slot += used ? 1 : GROUP_SLOTS;
+        g->slot += used ? 1 : SLOT_BLOCK;
     }
     if (db->deadlines != NULL) db__deadlines_free(db->deadlines);
-    mem_free(MEM_TABLE, db->slots, SLOT_COUNT * sizeof *db->slots);
-    mem_free(MEM_TABLE, db->counters, SLOT_COUNT * sizeof *db->counters);
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot += SLOT_BLOCK)
+        if (has_block(db, slot))
+            mem_free(MEM_TABLE, db->blocks[slot / SLOT_BLOCK], sizeof(struct slot_block));
+    mem_free(MEM_TABLE, db->blocks, BLOCKS * sizeof *db->blocks);
     mem_free(MEM_TABLE, db->groups, GROUPS * sizeof *db->groups);
     mem_free(MEM_TABLE, g, sizeof *g);
     return true;
@@ -490,8 +514,8 @@ static void total_expiry(void *ctx, void *item)
 
 static struct slot_totals totals_of(const struct database *db, uint16_t slot)
 {
-    const struct table *t = &db->slots[slot];
-    struct slot_totals sum = {.keys = t->count, .bytes = db->counters[slot].bytes};
+    const struct table *t = db__table(db, slot);
+    struct slot_totals sum = {.keys = t->count, .bytes = db__counters(db, slot)->bytes};
     if (db->expires + db->timed == 0) return sum;
     for (uint32_t i = 0; i < t->buckets; i++)
         table_bucket_each(t, i, total_expiry, &sum);
@@ -508,28 +532,28 @@ static void add_totals(struct database *db, uint16_t slot, const struct slot_tot
                  t->expire_sum_ms * (uint64_t)(int64_t)sign);
 }
 
-static void swap_slot(struct database *a, struct database *b, uint16_t slot)
+static void swap_slot(struct keyspace *ks, struct database *a, struct database *b, uint16_t slot)
 {
-    struct table table = a->slots[slot];
-    if (table.root == 0 && b->slots[slot].root == 0) return;
-    note_used(a, slot);
-    note_used(b, slot);
+    struct table table = *db__table(a, slot);
+    if (table.root == 0 && db__table(b, slot)->root == 0) return;
+    need_block(ks, a, slot);
+    need_block(ks, b, slot);
     struct slot_totals of_a = totals_of(a, slot), of_b = totals_of(b, slot);
     add_totals(a, slot, &of_a, -1);
     add_totals(b, slot, &of_b, -1);
     add_totals(a, slot, &of_b, 1);
     add_totals(b, slot, &of_a, 1);
-    struct slot_counters counters = a->counters[slot];
-    a->counters[slot] = b->counters[slot];
-    b->counters[slot] = counters;
-    a->slots[slot] = b->slots[slot];
-    b->slots[slot] = table;
+    struct slot_counters counters = *db__counters(a, slot);
+    *db__counters(a, slot) = *db__counters(b, slot);
+    *db__counters(b, slot) = counters;
+    *db__table(a, slot) = *db__table(b, slot);
+    *db__table(b, slot) = table;
     db__deadlines_swap_slot(a, b, slot);
 }
 
 static void database_fill_or_die(struct database *db)
 {
-    bool filled = db->slots != NULL || database_fill(db);
+    bool filled = db->blocks != NULL || database_fill(db);
     assert(filled); /* of a fixed size, as mem_alloc() */
 }
 
@@ -537,14 +561,14 @@ struct db_garbage *db_detach_slots(struct keyspace *ks, uint8_t db, db_slot_chos
                                    const void *ctx)
 {
     assert(db < ks->databases);
-    if (ks->db[db].slots == NULL) return NULL;
+    if (ks->db[db].blocks == NULL) return NULL;
     struct db_garbage *g = mem_zalloc(MEM_TABLE, sizeof *g);
     g->ks = ks;
     database_fill_or_die(&g->db);
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         if (!chosen(ctx, (uint16_t)slot)) continue;
         db__walk_slot(ks, &ks->db[db], (uint16_t)slot);
-        swap_slot(&ks->db[db], &g->db, (uint16_t)slot);
+        swap_slot(ks, &ks->db[db], &g->db, (uint16_t)slot);
     }
     return g;
 }
@@ -555,14 +579,14 @@ void db_swap_slots(struct keyspace *ks, uint8_t a, uint8_t b, db_slot_chosen *ch
     assert(a < ks->databases);
     assert(b < ks->databases);
     struct database *da = &ks->db[a], *db = &ks->db[b];
-    if (a == b || (da->slots == NULL && db->slots == NULL)) return;
+    if (a == b || (da->blocks == NULL && db->blocks == NULL)) return;
     database_fill_or_die(da);
     database_fill_or_die(db);
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         if (!chosen(ctx, (uint16_t)slot)) continue;
         db__walk_slot(ks, da, (uint16_t)slot);
         db__walk_slot(ks, db, (uint16_t)slot);
-        swap_slot(da, db, (uint16_t)slot);
+        swap_slot(ks, da, db, (uint16_t)slot);
     }
 }
 
@@ -588,20 +612,20 @@ static void check_record(void *ctx, void *item)
 
 static bool check_database(const struct keyspace *ks, const struct database *db)
 {
-    if (db->slots == NULL)
+    if (db->blocks == NULL)
         return db->keys == 0 && db->expires == 0 && db->bytes == 0 && db->deadlines == NULL;
     struct check c = {.ks = ks, .ok = true};
     uint64_t keys = 0, group = 0;
     int64_t bytes = 0;
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        const struct table *t = &db->slots[slot];
+        const struct table *t = db__table(db, slot);
         if (!table_check(t, db__key_of, db__hash_of) || !db__walk_check(ks, t)) return false;
         c.slot = (uint16_t)slot;
         for (uint32_t i = 0; i < t->buckets; i++)
             table_bucket_each(t, i, check_record, &c);
         keys += t->count;
         group += t->count;
-        bytes += db->counters[slot].bytes;
+        bytes += db__counters(db, slot)->bytes;
         if ((slot + 1) % GROUP_SLOTS != 0) continue;
         if (group != db->groups[slot / GROUP_SLOTS]) return false;
         group = 0;

@@ -1,11 +1,12 @@
 /* shard/db/db_priv.h: the keyspace's own structures, for this folder only.
  *
- *   keyspace ── database[0…] ── slots      16,384 table heads of 16 B, the only thing a read needs
- *                            ├─ counters   16,384 × 24 B, written by commits
+ *   keyspace ── database[0…] ── blocks     512 pointers, each to the table heads (16 B, all that a read needs) and the
+ *                            │             counters (24 B, written by commits) of 32 slots
  *                            ├─ groups     keys per 64 slots: RANDOMKEY and SCAN skip by them
  *                            └─ deadlines  from the first expiry on (expire.c)
  *
- * The arrays of a database come with its first key and go with FLUSHDB. */
+ * The arrays of a database come with its first key, and a block with the first key of its slots; all go with FLUSHDB. Slots are
+ * dealt to shards block by block, so the blocks of all shards together are no more than those of one. */
 #ifndef MOON_DB_DB_PRIV_H
 #define MOON_DB_DB_PRIV_H
 
@@ -22,6 +23,14 @@ struct slot_counters {
     uint64_t reads, writes;
 };
 
+#define BLOCKS (SLOT_COUNT / SLOT_BLOCK)
+struct slot_block {
+    struct table tables[SLOT_BLOCK];
+    struct slot_counters counters[SLOT_BLOCK];
+};
+/* It stands for all blocks that were not made, so that readers need no test. */
+extern const struct slot_block db__no_block;
+
 struct deadlines; /* expire.c */
 
 struct walk_place { /* how far a walk over the keyspace is in a database: walk.c */
@@ -31,14 +40,11 @@ struct walk_place { /* how far a walk over the keyspace is in a database: walk.c
 };
 
 struct database {
-    struct table *slots; /* NULL: no key since the start or the last flush */
-    struct slot_counters *counters;
+    struct slot_block **blocks; /* NULL: no key since the start or the last flush */
     uint64_t *groups;
     struct deadlines *deadlines; /* NULL: no expiry since then */
-    /* A bit for each group whose slots ever had a table. A flush reads no others: their pages were never touched. */
-    uint64_t used[GROUPS / 64];
-    int64_t bytes; /* sum over counters */
-    uint64_t keys; /* this and what follows: stat_get() of other threads */
+    int64_t bytes;               /* sum over counters */
+    uint64_t keys;               /* this and what follows: stat_get() of other threads */
     uint64_t expires;
     uint64_t timed;          /* hashes with times of fields */
     uint64_t expire_base_ms; /* the first expiry of those that are there */
@@ -51,6 +57,7 @@ struct keyspace {
     uint64_t expire_at; /* where active expiry goes on; see expire.c */
     int64_t epoch_ms;   /* zero of the deadlines' units; -1: not set yet */
     int64_t attributed; /* bytes ever given to slots: open entries may overlap */
+    bool has_deadlines; /* db_may_expire() */
     bool tells;         /* of each db_open(): to on_open, the walk or the tier */
     db_opened *on_open; /* NULL: nobody is told */
     void *on_open_ctx;
@@ -67,6 +74,16 @@ struct keyspace {
     const bool *hidden; /* hidden.h */
     struct database db[];
 };
+
+/* These two may be written to only if the slot has or had keys. */
+static inline struct table *db__table(const struct database *db, uint32_t slot)
+{
+    return &db->blocks[slot / SLOT_BLOCK]->tables[slot % SLOT_BLOCK];
+}
+static inline struct slot_counters *db__counters(const struct database *db, uint32_t slot)
+{
+    return &db->blocks[slot / SLOT_BLOCK]->counters[slot % SLOT_BLOCK];
+}
 
 static inline struct bytes db__key_of(const void *item)
 {

@@ -41,12 +41,39 @@ struct tree {
     struct branch **branch;
 };
 
+struct slot_group {
+    uint32_t earliest[GROUP_SLOTS];
+    /* A uint32_t array or a struct tree, as the table has at most 64 buckets or more; NULL: no deadline. */
+    void *buckets[GROUP_SLOTS];
+};
+
 struct deadlines {
     uint32_t groups[GROUPS];
-    uint32_t slots[SLOT_COUNT];
-    void *slot
-        [SLOT_COUNT]; /* uint32_t array or struct tree, as the table has at most 64 buckets or more */
+    struct slot_group *group[GROUPS]; /* NULL: none of its slots ever had a deadline */
 };
+
+static uint32_t earliest_of(const struct deadlines *d, uint32_t slot)
+{
+    const struct slot_group *g = d->group[slot / GROUP_SLOTS];
+    return g != NULL ? g->earliest[slot % GROUP_SLOTS] : NONE;
+}
+
+static void *buckets_of(const struct deadlines *d, uint32_t slot)
+{
+    const struct slot_group *g = d->group[slot / GROUP_SLOTS];
+    return g != NULL ? g->buckets[slot % GROUP_SLOTS] : NULL;
+}
+
+/* Makes the slot's group if there is none. */
+static void **buckets_place(struct deadlines *d, uint32_t slot)
+{
+    struct slot_group **g = &d->group[slot / GROUP_SLOTS];
+    if (unlikely(*g == NULL)) {
+        *g = mem_zalloc(MEM_TABLE, sizeof **g);
+        memset((*g)->earliest, 0xff, sizeof(*g)->earliest); /* NONE */
+    }
+    return &(*g)->buckets[slot % GROUP_SLOTS];
+}
 
 static uint32_t unit_of(const struct keyspace *ks, int64_t ms)
 {
@@ -229,25 +256,27 @@ static struct deadlines *deadlines_new(void)
 {
     struct deadlines *d = mem_zalloc(MEM_TABLE, sizeof *d);
     memset(d->groups, 0xff, sizeof d->groups); /* NONE */
-    memset(d->slots, 0xff, sizeof d->slots);
     return d;
 }
 
 void db__deadlines_free(struct deadlines *d)
 {
+    for (uint32_t i = 0; i < GROUPS; i++)
+        mem_free(MEM_TABLE, d->group[i], sizeof *d->group[i]);
     mem_free(MEM_TABLE, d, sizeof *d);
 }
 
 static void raise_slot(struct deadlines *d, uint32_t slot, uint32_t value)
 {
-    uint32_t group = slot / GROUP_SLOTS;
-    d->slots[slot] = value;
-    d->groups[group] = min_of(d->slots + group * GROUP_SLOTS, GROUP_SLOTS);
+    uint32_t *earliest = d->group[slot / GROUP_SLOTS]->earliest;
+    earliest[slot % GROUP_SLOTS] = value;
+    d->groups[slot / GROUP_SLOTS] = min_of(earliest, GROUP_SLOTS);
 }
 
 static void lower_slot(struct deadlines *d, uint32_t slot, uint32_t value)
 {
-    if (value < d->slots[slot]) d->slots[slot] = value;
+    uint32_t *earliest = &d->group[slot / GROUP_SLOTS]->earliest[slot % GROUP_SLOTS];
+    if (value < *earliest) *earliest = value;
     if (value < d->groups[slot / GROUP_SLOTS]) d->groups[slot / GROUP_SLOTS] = value;
 }
 
@@ -256,7 +285,7 @@ uint32_t db__deadlines_next_slot(const struct deadlines *d, uint32_t from)
     while (from < SLOT_COUNT) {
         if (from % GROUP_SLOTS == 0 && d->groups[from / GROUP_SLOTS] == NONE)
             from += GROUP_SLOTS;
-        else if (d->slots[from] == NONE)
+        else if (earliest_of(d, from) == NONE)
             from++;
         else
             return from;
@@ -267,14 +296,15 @@ uint32_t db__deadlines_next_slot(const struct deadlines *d, uint32_t from)
 uint32_t db__deadlines_next_bucket(const struct deadlines *d, uint32_t slot, uint32_t buckets,
                                    uint32_t from)
 {
-    return d->slot[slot] == NULL ? UINT32_MAX : slot_next_due(d->slot[slot], buckets, from, LATEST);
+    return buckets_of(d, slot) == NULL ? UINT32_MAX
+                                       : slot_next_due(buckets_of(d, slot), buckets, from, LATEST);
 }
 
 void db__deadlines_drop_slot(struct deadlines *d, uint16_t slot, uint32_t buckets)
 {
-    if (d->slot[slot] == NULL) return;
-    slot_free(d->slot[slot], buckets);
-    d->slot[slot] = NULL;
+    if (buckets_of(d, slot) == NULL) return;
+    slot_free(buckets_of(d, slot), buckets);
+    *buckets_place(d, slot) = NULL;
     raise_slot(d, slot, NONE);
 }
 
@@ -284,11 +314,11 @@ void db__deadlines_swap_slot(struct database *a, struct database *b, uint16_t sl
     if (a->deadlines == NULL) a->deadlines = deadlines_new();
     if (b->deadlines == NULL) b->deadlines = deadlines_new();
     struct deadlines *da = a->deadlines, *db = b->deadlines;
-    void *p = da->slot[slot];
-    da->slot[slot] = db->slot[slot];
-    db->slot[slot] = p;
-    uint32_t earliest = da->slots[slot];
-    raise_slot(da, slot, db->slots[slot]);
+    void *p = buckets_of(da, slot);
+    uint32_t earliest = earliest_of(da, slot);
+    *buckets_place(da, slot) = buckets_of(db, slot);
+    *buckets_place(db, slot) = p;
+    raise_slot(da, slot, earliest_of(db, slot));
     raise_slot(db, slot, earliest);
 }
 
@@ -297,20 +327,33 @@ void db__deadline_add(struct keyspace *ks, struct database *db, uint16_t slot, u
 {
     if (unlikely(ks->epoch_ms == -1)) ks->epoch_ms = expire_ms - EPOCH_LEAD_UNITS * UNIT_MS;
     if (unlikely(db->deadlines == NULL)) db->deadlines = deadlines_new();
+    ks->has_deadlines = true;
     struct deadlines *d = db->deadlines;
-    struct table *t = &db->slots[slot];
+    struct table *t = db__table(db, slot);
     uint32_t unit = unit_of(ks, expire_ms);
-    if (d->slot[slot] == NULL) d->slot[slot] = slot_new(t->buckets);
+    if (buckets_of(d, slot) == NULL) *buckets_place(d, slot) = slot_new(t->buckets);
     table_bucket_set_expires(t, home, true);
-    if (unit >= slot_get(d->slot[slot], t->buckets, home)) return;
-    (void)slot_set(d->slot[slot], t->buckets, home, unit, false);
+    if (unit >= slot_get(buckets_of(d, slot), t->buckets, home)) return;
+    (void)slot_set(buckets_of(d, slot), t->buckets, home, unit, false);
     lower_slot(d, slot, unit);
+}
+
+bool db_may_expire(const struct keyspace *ks)
+{
+    return ks->has_deadlines;
+}
+
+void db_count_deadlines(struct keyspace *ks)
+{
+    ks->has_deadlines = false;
+    for (uint32_t i = 0; i < ks->databases && !ks->has_deadlines; i++)
+        ks->has_deadlines = ks->db[i].expires + ks->db[i].timed > 0;
 }
 
 /* Bucket `before` was split off another one, which gave it its expiry bit. */
 static void follow_split(struct deadlines *d, const struct table *t, uint16_t slot, uint32_t before)
 {
-    void **p = &d->slot[slot];
+    void **p = buckets_place(d, slot);
     if (before == ARRAY_BUCKETS) {
         *p = tree_of_array(*p, before + 1);
     } else if (before > ARRAY_BUCKETS) {
@@ -329,7 +372,7 @@ static void follow_split(struct deadlines *d, const struct table *t, uint16_t sl
 /* Bucket `after` was merged into another one. */
 static void follow_merge(struct deadlines *d, uint16_t slot, uint32_t after)
 {
-    void **p = &d->slot[slot];
+    void **p = buckets_place(d, slot);
     uint32_t before = after + 1, target = table_split_source(after);
     uint32_t gone = slot_get(*p, before, after), kept = slot_get(*p, before, target);
     if (gone < kept) (void)slot_set(*p, before, target, gone, false);
@@ -347,8 +390,8 @@ static void follow_merge(struct deadlines *d, uint16_t slot, uint32_t after)
 void db__deadlines_follow(struct database *db, uint16_t slot, uint32_t before)
 {
     struct deadlines *d = db->deadlines;
-    const struct table *t = &db->slots[slot];
-    if (d->slot[slot] == NULL || t->buckets == before) return;
+    const struct table *t = db__table(db, slot);
+    if (buckets_of(d, slot) == NULL || t->buckets == before) return;
     if (t->buckets == 0) {
         db__deadlines_drop_slot(d, slot, before);
     } else if (t->buckets > before) {
@@ -404,9 +447,10 @@ static void set_epoch(struct keyspace *ks, int64_t now_ms)
         struct deadlines *d = ks->db[i].deadlines;
         if (d == NULL) continue;
         for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-            shift_slot(d->slot[slot], ks->db[i].slots[slot].buckets, (int64_t)units);
+            shift_slot(buckets_of(d, slot), db__table(&ks->db[i], slot)->buckets, (int64_t)units);
         }
-        shift(d->slots, SLOT_COUNT, (int64_t)units);
+        for (uint32_t k = 0; k < GROUPS; k++)
+            if (d->group[k] != NULL) shift(d->group[k]->earliest, GROUP_SLOTS, (int64_t)units);
         shift(d->groups, GROUPS, (int64_t)units);
     }
 }
@@ -431,10 +475,11 @@ static uint64_t next_due(const struct keyspace *ks, uint32_t now, uint64_t place
         } else if (slot % GROUP_SLOTS == 0 && d->groups[slot / GROUP_SLOTS] > now) {
             slot = first_due(d->groups, GROUPS, slot / GROUP_SLOTS, now) * GROUP_SLOTS;
             at = (uint64_t)i * SLOT_COUNT + slot;
-        } else if (d->slots[slot] > now) {
+        } else if (earliest_of(d, slot) > now) {
             at++;
         } else {
-            uint32_t due = slot_next_due(d->slot[slot], ks->db[i].slots[slot].buckets, bucket, now);
+            uint32_t due = slot_next_due(buckets_of(d, slot), db__table(&ks->db[i], slot)->buckets,
+                                         bucket, now);
             if (due != UINT32_MAX) return place_of(i, slot, due);
             at++;
         }
@@ -471,21 +516,21 @@ static bool visit(struct keyspace *ks, uint64_t place, struct look *l,
     uint32_t i = (uint32_t)(place >> 32) / SLOT_COUNT, slot = (uint32_t)(place >> 32) % SLOT_COUNT;
     uint32_t bucket = (uint32_t)place;
     struct database *db = &ks->db[i];
-    uint32_t buckets = db->slots[slot].buckets;
+    uint32_t buckets = db__table(db, slot)->buckets;
     l->count = 0;
-    table_bucket_each(&db->slots[slot], bucket, look_due, l);
+    table_bucket_each(db__table(db, slot), bucket, look_due, l);
     for (uint32_t n = 0; n < l->count; n++)
         each(ctx, (uint8_t)i, (uint16_t)slot, l->due[n]);
-    struct table *t = &db->slots[slot];
+    struct table *t = db__table(db, slot);
     bool merged = t->buckets < buckets;
-    if (db->deadlines->slot[slot] == NULL || bucket >= t->buckets) return merged;
+    if (buckets_of(db->deadlines, slot) == NULL || bucket >= t->buckets) return merged;
     l->earliest_ms = INT64_MAX;
     table_bucket_each(t, bucket, look_earliest, l);
     bool none = l->earliest_ms == INT64_MAX;
     if (none) table_bucket_set_expires(t, bucket, false);
     uint32_t unit = none ? NONE : unit_of(ks, l->earliest_ms);
     raise_slot(db->deadlines, slot,
-               slot_set(db->deadlines->slot[slot], t->buckets, bucket, unit, true));
+               slot_set(buckets_of(db->deadlines, slot), t->buckets, bucket, unit, true));
     return merged;
 }
 
@@ -558,15 +603,15 @@ static bool check_tree(const struct tree *t)
 static bool check_minima(const struct deadlines *d, uint32_t slot, const struct table *t)
 {
     uint32_t min = NONE;
-    for (uint32_t i = 0; i < t->buckets && d->slot[slot] != NULL; i++) {
-        uint32_t v = slot_get(d->slot[slot], t->buckets, i);
+    for (uint32_t i = 0; i < t->buckets && buckets_of(d, slot) != NULL; i++) {
+        uint32_t v = slot_get(buckets_of(d, slot), t->buckets, i);
         if (v != NONE && !table_bucket_expires(t, i)) return false;
         min = v < min ? v : min;
     }
-    if (t->buckets > ARRAY_BUCKETS && d->slot[slot] != NULL) {
-        if (!check_tree(d->slot[slot])) return false;
+    if (t->buckets > ARRAY_BUCKETS && buckets_of(d, slot) != NULL) {
+        if (!check_tree(buckets_of(d, slot))) return false;
     }
-    return d->slots[slot] == min;
+    return earliest_of(d, slot) == min;
 }
 
 bool db__deadlines_check(const struct keyspace *ks, const struct database *db)
@@ -575,15 +620,17 @@ bool db__deadlines_check(const struct keyspace *ks, const struct database *db)
     if (d == NULL) return db->expires == 0;
     struct check c = {.ks = ks, .ok = true};
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        c.table = &db->slots[slot];
-        c.slot = d->slot[slot];
+        c.table = db__table(db, slot);
+        c.slot = buckets_of(d, slot);
         for (c.bucket = 0; c.bucket < c.table->buckets; c.bucket++) {
             table_bucket_each(c.table, c.bucket, check_record, &c);
         }
         if (!c.ok || !check_minima(d, slot, c.table)) return false;
     }
     for (uint32_t i = 0; i < GROUPS; i++) {
-        if (d->groups[i] != min_of(d->slots + i * GROUP_SLOTS, GROUP_SLOTS)) return false;
+        if (d->groups[i] !=
+            (d->group[i] != NULL ? min_of(d->group[i]->earliest, GROUP_SLOTS) : NONE))
+            return false;
     }
     return true;
 }

@@ -47,10 +47,10 @@ struct record *db_random_visible(const struct keyspace *ks, uint8_t db, struct r
     if (ks->hidden == NULL) return db_random(ks, db, rng);
     uint64_t keys = db_count_visible(ks, db);
     if (keys == 0) return NULL;
-    const struct table *slots = ks->db[db].slots;
+    const struct database *d = &ks->db[db];
     uint32_t slot = next_visible(ks, db, 0);
-    for (uint64_t n = rng_below(rng, keys); n >= slots[slot].count;
+    for (uint64_t n = rng_below(rng, keys); n >= db__table(d, slot)->count;
          slot = next_visible(ks, db, slot + 1))
-        n -= slots[slot].count;
-    return table_random(&slots[slot], rng);
+        n -= db__table(d, slot)->count;
+    return table_random(db__table(d, slot), rng);
 }

@@ -45,7 +45,7 @@ static bool is_enough(const struct sample *s)
 
 static void take_buckets(struct sample *s, uint32_t slot, uint32_t from, uint32_t to)
 {
-    const struct table *t = &s->db->slots[slot];
+    const struct table *t = db__table(s->db, slot);
     for (uint32_t at = from; at < to && !is_enough(s); at++) {
         if (s->expiring) at = db__deadlines_next_bucket(s->db->deadlines, slot, t->buckets, at);
         if (at >= to) return;
@@ -56,7 +56,7 @@ static void take_buckets(struct sample *s, uint32_t slot, uint32_t from, uint32_
 /* From a random bucket on, once around. */
 static void take_slot(struct sample *s, uint32_t slot)
 {
-    uint32_t buckets = s->db->slots[slot].buckets;
+    uint32_t buckets = db__table(s->db, slot)->buckets;
     s->slot = (uint16_t)slot;
     s->looks++; /* it may have no key: a deadline was left behind */
     if (buckets == 0) return;
@@ -91,6 +91,6 @@ void db_sample(const struct keyspace *ks, uint8_t db, bool expiring, uint32_t wa
 bool db_holds(const struct keyspace *ks, uint8_t db, uint16_t slot, uint64_t hash,
               const struct record *r)
 {
-    const struct table *slots = ks->db[db].slots;
-    return slots != NULL && table_holds(&slots[slot], hash, r);
+    const struct database *d = &ks->db[db];
+    return d->blocks != NULL && table_holds(db__table(d, slot), hash, r);
 }

@@ -21,7 +21,7 @@ uint32_t db__slot_with_keys(const struct database *db, uint32_t slot)
     while (slot < SLOT_COUNT) {
         if (slot % GROUP_SLOTS == 0 && db->groups[slot / GROUP_SLOTS] == 0) {
             slot += GROUP_SLOTS;
-        } else if (db->slots[slot].count == 0) {
+        } else if (db__table(db, slot)->count == 0) {
             slot++;
         } else {
             return slot;
@@ -32,7 +32,7 @@ uint32_t db__slot_with_keys(const struct database *db, uint32_t slot)
 
 uint32_t db_next_slot(const struct keyspace *ks, uint8_t db, uint32_t slot)
 {
-    return ks->db[db].slots == NULL ? SLOT_COUNT : db__slot_with_keys(&ks->db[db], slot);
+    return ks->db[db].blocks == NULL ? SLOT_COUNT : db__slot_with_keys(&ks->db[db], slot);
 }
 
 uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
@@ -41,14 +41,14 @@ uint64_t db_scan(const struct keyspace *ks, uint8_t db, uint64_t cursor,
     assert(db < ks->databases);
     const struct database *d = &ks->db[db];
     uint64_t slot = cursor >> POSITION_BITS, at = cursor & UINT32_MAX;
-    if (d->slots == NULL || slot >= SLOT_COUNT) return 0;
+    if (d->blocks == NULL || slot >= SLOT_COUNT) return 0;
     struct each e = {each, ctx};
-    if (d->slots[slot].count == 0) {
+    if (db__table(d, (uint32_t)slot)->count == 0) {
         slot = db__slot_with_keys(d, (uint32_t)slot);
         at = 0;
         if (slot == SLOT_COUNT) return 0;
     }
-    at = table_scan(&d->slots[slot], at, each_record, &e);
+    at = table_scan(db__table(d, (uint32_t)slot), at, each_record, &e);
     if (at == 0) slot = db__slot_with_keys(d, (uint32_t)slot + 1);
     return slot == SLOT_COUNT ? 0 : slot << POSITION_BITS | at;
 }
@@ -68,8 +68,8 @@ void db_slot_each(const struct keyspace *ks, uint8_t db, uint16_t slot,
 {
     assert(db < ks->databases);
     assert(slot < SLOT_COUNT);
-    if (ks->db[db].slots == NULL) return;
-    const struct table *t = &ks->db[db].slots[slot];
+    if (ks->db[db].blocks == NULL) return;
+    const struct table *t = db__table(&ks->db[db], slot);
     struct each e = {each, ctx};
     for (uint32_t i = 0; i < t->buckets; i++)
         table_bucket_each(t, i, each_record, &e);
@@ -83,8 +83,8 @@ uint32_t db__random_slot(const struct database *d, struct rng *rng)
     while (n >= d->groups[group])
         n -= d->groups[group++];
     uint32_t slot = group * GROUP_SLOTS;
-    while (n >= d->slots[slot].count)
-        n -= d->slots[slot++].count;
+    while (n >= db__table(d, slot)->count)
+        n -= db__table(d, slot++)->count;
     assert(slot < SLOT_COUNT);
     return slot;
 }
@@ -94,5 +94,5 @@ struct record *db_random(const struct keyspace *ks, uint8_t db, struct rng *rng)
     assert(db < ks->databases);
     const struct database *d = &ks->db[db];
     if (d->keys == 0) return NULL;
-    return table_random(&d->slots[db__random_slot(d, rng)], rng);
+    return table_random(db__table(d, db__random_slot(d, rng)), rng);
 }

@@ -44,7 +44,7 @@ HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
 static void save_bucket(struct keyspace *ks, const struct database *db, uint32_t slot,
                         uint32_t bucket)
 {
-    struct table *t = &db->slots[slot];
+    struct table *t = db__table(db, slot);
     if (table_bucket_mark(t, bucket) == ks->walk.mark) return;
     struct saving s = {
         .walk = &ks->walk, .tier = ks->tier, .db = db->walk.db, .slot = (uint16_t)slot};
@@ -56,14 +56,14 @@ void db__walk_before(struct keyspace *ks, const struct db_key *key)
 {
     const struct database *db = &ks->db[key->db];
     if (!db->walk.open) return;
-    const struct table *t = &db->slots[key->slot];
+    const struct table *t = db__table(db, key->slot);
     if (t->buckets > 0) save_bucket(ks, db, key->slot, table__index(t, key->hash));
 }
 
 void db__walk_slot(struct keyspace *ks, struct database *db, uint16_t slot)
 {
     if (!db->walk.open) return;
-    for (uint32_t i = 0; i < db->slots[slot].buckets; i++)
+    for (uint32_t i = 0; i < db__table(db, slot)->buckets; i++)
         save_bucket(ks, db, slot, i);
 }
 
@@ -110,7 +110,7 @@ bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets)
     struct walk_place *at = &db->walk;
     if (db__walk_is_ahead(ks)) return true;
     for (; at->slot < SLOT_COUNT; at->slot++, at->bucket = 0) {
-        const struct table *t = &db->slots[at->slot];
+        const struct table *t = db__table(db, at->slot);
         for (; at->bucket < t->buckets; at->bucket++, --*buckets) {
             if (*buckets == 0) return true;
             if (at->bucket == 0) fetch(t, 0);
@@ -133,7 +133,7 @@ void db_walk_begin(struct keyspace *ks, db_saved *save, void *ctx)
     ks->walk.slots = NULL;
     ks->walk.mark ^= TABLE__WALK_A;
     for (uint32_t i = 0; i < ks->databases; i++) {
-        if (ks->db[i].slots == NULL) continue;
+        if (ks->db[i].blocks == NULL) continue;
         ks->db[i].walk = (struct walk_place){.open = true, .db = (uint8_t)i};
         ks->walk.open++;
     }
