@@ -185,6 +185,7 @@ struct shard {
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;
+    bool expiry_rests; /* no key has a time, so the timer is off */
     int64_t expire_now_ms;
     /* Told of what a command changed, after the log: exec.h says when it may be told on. The same on all shards. */
     uint32_t events; /* enum notify_class: those that somebody wants */
@@ -305,9 +306,11 @@ static inline bool shard_cut_moved(const struct shard *s)
 void shard_pass_begin(struct shard *s);
 /* What the log says of itself becomes visible to other threads. */
 void shard_show_log(struct shard *s);
+void shard__resume_expiry(struct shard *s);
 /* End of a pass: the log's frame. */
 static inline void shard_pass_end(struct shard *s)
 {
+    if (s->expiry_rests) shard__resume_expiry(s);
     if (s->journal == NULL) return;
     journal_pass(s->journal, s->reactor.wall_us);
     shard_show_log(s);

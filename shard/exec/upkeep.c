@@ -58,7 +58,8 @@ static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
 static bool expire_run(struct task *t, uint32_t budget_us)
 {
     struct shard *sh = container_of(t, struct shard, expire_task);
-    if (atomic_load_explicit(&sh->shared->refusing, memory_order_relaxed) != 0 ||
+    if (!atomic_load_explicit(&sh->shared->active_expire, memory_order_relaxed) ||
+        atomic_load_explicit(&sh->shared->refusing, memory_order_relaxed) != 0 ||
         shard_keeps_keys(sh->shared))
         return false;
     struct expire_step s = {.stop = false};
@@ -81,9 +82,21 @@ static bool expire_run(struct task *t, uint32_t budget_us)
 static void expire_tick(struct timer *t)
 {
     struct shard *s = container_of(t, struct shard, expire_timer);
+    db_count_deadlines(s->ks);
+    s->expiry_rests = !db_may_expire(s->ks);
+    if (s->expiry_rests) return; /* so an idle thread is not woken ten times a second */
     if (atomic_load_explicit(&s->shared->active_expire, memory_order_relaxed))
         task_wake(&s->reactor.tasks, &s->expire_task);
     timer_arm(s->reactor.timers, t, s->reactor.mono_ns / 1000000 + EXPIRE_PERIOD_MS);
+}
+
+/* The task makes a borrower wake the shard's thread, which then knows of the timer. */
+void shard__resume_expiry(struct shard *s)
+{
+    if (!db_may_expire(s->ks)) return;
+    s->expiry_rests = false;
+    reactor_arm(&s->reactor, &s->expire_timer, EXPIRE_PERIOD_MS);
+    task_wake(&s->reactor.tasks, &s->expire_task);
 }
 
 /* ---- freeing */

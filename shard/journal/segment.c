@@ -109,10 +109,15 @@ static void start_step(struct journal *j)
     assert(false); /* no step to start */
 }
 
-/* A start waits for the first one, and writing zeros takes long: the large ones are made behind the first writes. */
+/* The logs of a node begin with as much space together as one log has, and each grows with what is written to it. The files of a
+ * checkpoint all have one size. A start waits for the first file, and writing zeros takes long, so that one is smaller still. */
 static uint32_t file_bytes(const struct journal *j, uint64_t lsn, bool direct)
 {
-    uint32_t bytes = j->set->opts.segment_bytes;
+    uint32_t full = j->set->opts.segment_bytes, bytes = full;
+    uint64_t written = journal__lsn(j) - j->run_lsn;
+    while (!j->background && bytes / 2 >= FRAME_BYTES_MAX && bytes / 2 % BLOCK_BYTES == 0 &&
+           bytes / 2 >= full / j->logs && bytes / 2 >= 4 * written)
+        bytes /= 2;
     return direct && lsn == j->run_lsn && bytes > JOURNAL_FIRST_BYTES ? JOURNAL_FIRST_BYTES : bytes;
 }
 
