@@ -26,14 +26,15 @@ static inline struct db_key db_key(uint8_t db, struct bytes name)
     return (struct db_key){
         .name = name, .hash = hash_bytes(name), .slot = slot_of_key(name), .db = db};
 }
+/* False: db_count_deadlines() has found no key or field with a time, and none was given one since. */
+bool db_may_expire(const struct keyspace *ks);
+void db_count_deadlines(struct keyspace *ks);
+
 /* Four sweeps over a batch, each touching what the one before has fetched: slot head, bucket, record,
  * and for a few the overflow bucket. */
 void db_prefetch_slot(const struct keyspace *ks, const struct db_key *key);
 void db_prefetch_bucket(const struct keyspace *ks, const struct db_key *key);
 /* Beside the bucket's, for a write: the slot's counters, which a commit changes. */
-/* False: db_count_deadlines() has found no key or field with a time, and none was given one since. */
-bool db_may_expire(const struct keyspace *ks);
-void db_count_deadlines(struct keyspace *ks);
 void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key);
 /* True: the record is not known yet, only where to look next; db_prefetch_overflow() in a further sweep
  * over such keys (one in six) fetches it. Skipping that sweep costs time, nothing else. */
