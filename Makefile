@@ -5,6 +5,7 @@
 # T=<name>                            check, check-tsan, sim, fuzz, bench: only this one
 # LTO= HARDEN=                        release without link-time optimisation, without run-time hardening
 # CCACHE=                             without ccache, which is used where it is installed
+# CROSS=aarch64-linux-gnu- CROSS_ROOT=<folder with its usr/>   for another processor (tests/aarch64)
 # V=1                                 show the commands
 
 MODE ?= release
@@ -57,9 +58,13 @@ objs_of = $(patsubst %.c,$(OUT)/%.o,$1)
 # ---- flags
 
 CC_fuzz := clang
-CC := $(or $(CC_$(MODE)),gcc)
+CC := $(CROSS)$(or $(CC_$(MODE)),gcc)
 AR_release := gcc-ar
-AR := $(or $(AR_$(MODE)),ar)
+AR := $(CROSS)$(or $(AR_$(MODE)),ar)
+ifneq ($(CROSS_ROOT),)
+CFLAGS += $(addprefix -isystem $(CROSS_ROOT)/usr/include,/ /$(CROSS:-=))
+LDFLAGS += -L$(CROSS_ROOT)/usr/lib/$(CROSS:-=)
+endif
 # Where it is installed and has a folder to write to. No part of COMPILE: objects are the same without it.
 ifeq ($(origin CCACHE),undefined)
 CCACHE := $(shell dir=$$(ccache --get-config cache_dir 2>/dev/null) && mkdir -p "$$dir" 2>/dev/null && [ -w "$$dir" ] && echo ccache)
@@ -81,7 +86,7 @@ WARN_fuzz := -Wno-unknown-warning-option -Wthread-safety -Wcomma
 # Code that runs in production only to stop an attacker. Each costs something: measure, then decide.
 HARDEN ?= -fstack-protector-strong -fstack-clash-protection -D_FORTIFY_SOURCE=3 -ftrivial-auto-var-init=zero
 LTO ?= -flto
-ARCH := $(if $(filter x86_64,$(shell uname -m)),-march=x86-64-v2)
+ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2)
 
 # Debug information names sources from the root of the tree, wherever that is: ccache then finds what another
 # work tree compiled. gdb finds the sources when it is started at the root.
@@ -103,7 +108,7 @@ COMPILE = $(CC) $(CODE) $(CODE_$(MODE)) $(WARN) $(WARN_$(MODE)) -I. -I$(OUT) $(C
 LINK_release := -O2 $(if $(LTO),$(LTO)=auto) -Wl,--gc-sections
 # Unit tests are some hundred programs: mold, where it is installed, links them several times as fast.
 LINK_asan := $(if $(shell command -v mold),-fuse-ld=mold -Xlinker --no-threads)
-LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS)
+LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS) $(PROFILE_$(PROFILE))
 
 # Third-party libraries by the room that opens the door to them (floors.txt); static where Debian
 # has the archive. Sanitizers bring their own allocator.
@@ -143,7 +148,7 @@ bins = $(patsubst %.c,$(OUT)/%,$(call one,$1))
 none_named = $(if $(and $(T),$(if $(call one,$1),,x)),$(error no test named $(T)))
 
 .PHONY: all run test check check-tsan unit-programs tsan-programs sim sim-programs fuzz fuzz-programs \
-    bench bench-programs proc-programs headers lint format install install-service deb docs kustomize clean help FORCE
+    bench bench-programs proc-programs headers lint format tuned install install-service deb docs kustomize clean help FORCE
 
 all: $(PROGRAMS) $(call libs_of,$(ROOMS))
 
@@ -160,6 +165,7 @@ help:
 	@echo 'make lint                the rules of the tree; make format rewrites by .clang-format'
 	@echo 'make install [PREFIX=/usr/local] [DESTDIR=…]'
 	@echo 'make install-service                         also the unit for systemd, and /etc/moon/moon.conf'
+	@echo 'make tuned               build/tuned/, optimised by a profile; install and deb take it with BIN=build/tuned'
 	@echo 'make deb                 a Debian package in build/deb/'
 	@echo 'make docs                writes docs/reference/commands.md and docs/reference/configuration.md'
 	@echo 'make kustomize           writes deploy/kustomize/moon.yaml from the chart'
@@ -172,7 +178,11 @@ help:
 NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% shard/link/% \
     $(patsubst %,node/%/%,admin cluster config http persistence/import) node/migration/migrate_%
 NO_LTO_release := -fno-lto -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
-flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)))
+flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)),$(PROFILE_$(PROFILE)))
+# `make tuned` compiles that path twice: to count what deploy/train makes it do, and by those counts. What did not run is
+# compiled as ever. The warnings of -O2 have been seen; those of a profile are guesses again.
+PROFILE_count := -fprofile-generate -w
+PROFILE_use := -fprofile-use -fprofile-partial-training -fprofile-correction -Wno-coverage-mismatch -w
 
 $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h
 	@mkdir -p $(@D)
@@ -214,9 +224,9 @@ $(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
 $(call lib_of,node): $(OUT)/console_files.o
 
 # Lua's % must follow the rule of Lua 5.1, and fmod() that of C in the rest of the program.
-$(OUT)/lua/liblua5.4.a: $(wildcard $(shell gcc -print-file-name=liblua5.4.a))
+$(OUT)/lua/liblua5.4.a: $(wildcard $(if $(CROSS_ROOT),$(CROSS_ROOT)/usr/lib/$(CROSS:-=)/liblua5.4.a,$(shell gcc -print-file-name=liblua5.4.a)))
 	@mkdir -p $(@D)
-	$(Q)objcopy --redefine-sym fmod=script__modulo $< $@
+	$(Q)$(CROSS)objcopy --redefine-sym fmod=script__modulo $< $@
 $(call lib_of,shard/script): $(OUT)/lua/liblua5.4.a
 
 define archive_rule
@@ -328,6 +338,12 @@ format:
 
 # ---- packages and generated pages
 
+tuned:
+	@rm -rf build/tuned
+	@$(MAKE) -s MODE=release OUT=build/tuned PROFILE=count build/tuned/moon
+	python3 deploy/train build/tuned/moon
+	@$(MAKE) -s MODE=release OUT=build/tuned PROFILE=use all
+
 SHARE = $(DESTDIR)$(PREFIX)/share
 UNIT_DIR ?= $(PREFIX)/lib/systemd/system
 # Where the programs are taken from; those of another folder are not built.
@@ -364,7 +380,7 @@ kustomize:
 	helm template moon deploy/helm --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
 
 clean:
-	rm -rf build/release build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs
+	rm -rf build/release build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
     $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \

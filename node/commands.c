@@ -71,6 +71,7 @@ static inline bool place_holds(const struct place *p, struct bytes name, struct 
     bool same = (e.first == p->lower.first && e.last == p->lower.last) ||
                 (e.first == p->upper.first && e.last == p->upper.last);
     if (likely(same) && name.len <= 16) return true;
+    if (((e.first ^ p->lower.first) & ~FOLD) != 0) return false;
     return bytes_is(name, p->spec->name); /* long, or letters of both cases */
 }
 

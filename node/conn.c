@@ -416,8 +416,8 @@ static struct queued *queue(struct worker *w, struct conn *c)
     return q;
 }
 
-static inline void prepare(struct worker *w, struct conn *c, struct queued *q,
-                           const struct resp_request *in)
+__attribute__((flatten)) static inline void prepare(struct worker *w, struct conn *c,
+                                                    struct queued *q, const struct resp_request *in)
 {
     struct request *rq = &q->rq;
     rq->argv = in->argv;

@@ -39,7 +39,7 @@ static void bring_time(const struct shard *from, struct shard *to)
     if (from->reactor.mono_ns > to->reactor.mono_ns) to->reactor.mono_ns = from->reactor.mono_ns;
 }
 
-bool borrow__take_token(struct worker *w, uint32_t shard)
+__attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t shard)
 {
     assert_slow(worker_is_self(w) && shard != w->index && !(w->borrowed >> shard & 1));
     struct peer *p = &w->peers[shard];

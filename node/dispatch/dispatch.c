@@ -56,7 +56,7 @@ void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *r
     conn_reply_end(c, reply, start);
 }
 
-static void run_here(struct worker *w, struct conn *c, struct request *rq)
+HOT_INLINE void run_here(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(worker_is_self(w) && !w->hold.on);
     size_t start;
@@ -85,7 +85,7 @@ void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, u
 }
 
 /* In place, on a shard that sleeps. */
-static void run_borrowed(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+HOT_INLINE void run_borrowed(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     struct shard *owner = borrow__core(w, shard);
     size_t start;
@@ -111,7 +111,7 @@ bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shar
     return borrow__take(w, shard);
 }
 
-static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+HOT_INLINE void run_on_inline(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     assert_slow(rq->spec->spread != SPREAD_KEY || rq->spec->keys.first <= 0 ||
                 (rq->spec->flags & CMD_MOVABLE_KEYS) ||
@@ -122,6 +122,11 @@ static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_
         run_borrowed(w, c, rq, shard);
     else if (!write_batch__start(w, c, rq))
         dispatch__run_there(w, c, rq, shard);
+}
+
+static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+{
+    run_on_inline(w, c, rq, shard);
 }
 
 static bool reads_any_key(const struct request *rq)
@@ -350,6 +355,17 @@ void dispatch_everywhere(struct worker *w, struct conn *c, struct request *rq)
     if (!split__everywhere(w, c, rq)) run_here(w, c, rq);
 }
 
+HOT_INLINE void place_by_keys(struct worker *w, struct conn *c, struct request *rq)
+{
+    uint32_t shard;
+    if (unlikely(!one_shard(w, rq, &shard))) {
+        if (!held_back(w, c, rq)) cross__dispatch(w, c, rq, dispatch__shards_of(w, rq));
+        return;
+    }
+    if (unlikely(shard != w->index || c->pends_count > 0) && glances(w, c, rq, shard)) return;
+    if (!held_back(w, c, rq)) run_on_inline(w, c, rq, shard);
+}
+
 static void place(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(!(c->flags & CONN_WAIT_KEYS));
@@ -366,13 +382,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         }
         __attribute__((fallthrough));
     case SPREAD_KEY:
-        if (likely(one_shard(w, rq, &shard))) {
-            if (unlikely(shard != w->index || c->pends_count > 0) && glances(w, c, rq, shard))
-                return;
-            if (!held_back(w, c, rq)) run_on(w, c, rq, shard);
-            return;
-        }
-        if (!held_back(w, c, rq)) cross__dispatch(w, c, rq, dispatch__shards_of(w, rq));
+        place_by_keys(w, c, rq);
         return;
     case SPREAD_SCRIPT:
         if (!held_back(w, c, rq)) script__place(w, c, rq);
@@ -489,7 +499,12 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
         c->commands++;
         w->running = c;
         if (q->rq.spec != NULL) c->last_spec = q->rq.spec;
-        if (likely(admit__request(w, c, &q->rq))) place(w, c, &q->rq);
+        if (likely(admit__request(w, c, &q->rq))) {
+            if (likely(q->rq.spec->spread == SPREAD_KEY && c->unran == 0))
+                place_by_keys(w, c, &q->rq); /* as place() would, without its frame */
+            else
+                place(w, c, &q->rq);
+        }
         if (unlikely(c->skip_batch == w->batch_id)) { /* stalled: it runs when it is its turn */
             c->commands--;
             return;
@@ -555,7 +570,7 @@ void dispatch_run(struct worker *w)
     for (uint32_t at = 0; at < w->batch_count; at += PREFETCH_GROUP) {
         uint32_t n = w->batch_count - at < PREFETCH_GROUP ? w->batch_count - at : PREFETCH_GROUP;
         struct queued *q = w->batch + at;
-        prefetch__group(w, q, n);
+        if (n > 1) prefetch__group(w, q, n);
         for (uint32_t i = 0; i < n; i++) {
             if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
             if (hold_is_wanted(w)) hold_yield(w);

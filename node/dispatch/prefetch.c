@@ -15,8 +15,9 @@ static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
 }
 
 /* HGET, SADD, ZSCORE … on big collections: the bucket and the node of the element, in the same way. */
-static void prefetch_elements(struct keyspace *const *ks, const struct queued *q,
-                              const uint32_t *here, uint32_t keys)
+__attribute__((noinline)) static void prefetch_elements(struct keyspace *const *ks,
+                                                        const struct queued *q,
+                                                        const uint32_t *here, uint32_t keys)
 {
     const struct record *record[PREFETCH_GROUP];
     uint64_t hash[PREFETCH_GROUP];
@@ -42,11 +43,12 @@ static void prefetch_elements(struct keyspace *const *ks, const struct queued *q
 
 /* The slot heads were asked for while parsing; now sweep by sweep the buckets, the records, and for the few
  * keys that lie in an overflow bucket that bucket's record. */
-void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
+__attribute__((flatten)) void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
 {
     assert_slow(n <= PREFETCH_GROUP);
-    struct keyspace *ks[PREFETCH_GROUP];
-    uint32_t here[PREFETCH_GROUP], overflow[PREFETCH_GROUP], keys = 0, more = 0;
+    struct keyspace *ks[PREFETCH_GROUP] UNINITIALIZED;
+    uint32_t here[PREFETCH_GROUP] UNINITIALIZED, overflow[PREFETCH_GROUP] UNINITIALIZED;
+    uint32_t keys = 0, more = 0, elements = 0;
     for (uint32_t i = 0; i < n; i++) {
         if (q[i].conn == NULL && q[i].known.hashes != NULL)
             continue; /* gather.c loads more of them at once */
@@ -57,11 +59,12 @@ void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
         }
         db_prefetch_bucket(ks[keys], &q[i].rq.key);
         if (q[i].rq.spec->flags & CMD_WRITE) db_prefetch_counters(ks[keys], &q[i].rq.key);
+        elements |= q[i].rq.spec->element;
         here[keys++] = i;
     }
     for (uint32_t k = 0; k < keys; k++)
         if (db_prefetch_record(ks[k], &q[here[k]].rq.key)) overflow[more++] = k;
     for (uint32_t k = 0; k < more; k++)
         db_prefetch_overflow(ks[overflow[k]], &q[here[overflow[k]]].rq.key);
-    prefetch_elements(ks, q, here, keys);
+    if (elements != 0) prefetch_elements(ks, q, here, keys);
 }

@@ -2,10 +2,15 @@
  * the effect of a byte that k more bytes follow). The tables are computed before main() runs.
  *
  *   crc16   XMODEM: polynomial 0x1021, high bit first, start 0
- *   crc32c  Castagnoli: reflected 0x82f63b78, start and result inverted; by SSE4.2 where present
+ *   crc32c  Castagnoli: reflected 0x82f63b78, start and result inverted; by the processor where it can
  *   crc64   Jones: reflected 0x95ac9329ac4bc9b5, start as given, result as it is */
 #include "shard/base/crc.h"
 #include "shard/base/codec.h"
+
+#ifdef __aarch64__
+#include <arm_acle.h>
+#include <sys/auxv.h>
+#endif
 
 #include "shard/base/attr.h"
 
@@ -56,6 +61,12 @@ uint16_t crc16(const void *data, size_t len)
                          table16[5][p[2]] ^ table16[4][p[3]] ^ table16[3][p[4]] ^ table16[2][p[5]] ^
                          table16[1][p[6]] ^ table16[0][p[7]]);
     }
+    if (len >= 4) {
+        crc = (uint32_t)(table16[3][p[0] ^ crc >> 8] ^ table16[2][p[1] ^ (crc & 0xff)] ^
+                         table16[1][p[2]] ^ table16[0][p[3]]);
+        len -= 4;
+        p += 4;
+    }
     for (; len > 0; len--, p++)
         crc = (crc << 8 & 0xff00) ^ table16[0][crc >> 8 ^ *p];
     return (uint16_t)crc;
@@ -86,6 +97,16 @@ __attribute__((target("sse4.2"))) static uint32_t crc32c_raw_sse42(uint32_t crc,
         crc = __builtin_ia32_crc32qi(crc, *p);
     return crc;
 }
+#elif defined(__aarch64__)
+__attribute__((target("+crc"))) static uint32_t crc32c_raw_arm(uint32_t crc, const uint8_t *p,
+                                                               size_t len)
+{
+    for (; len >= 8; len -= 8, p += 8)
+        crc = __crc32cd(crc, load64(p));
+    for (; len > 0; len--, p++)
+        crc = __crc32cb(crc, *p);
+    return crc;
+}
 #endif
 
 __attribute__((constructor(101))) static void crc_start(void)
@@ -96,6 +117,8 @@ __attribute__((constructor(101))) static void crc_start(void)
 #ifdef __x86_64__
     __builtin_cpu_init();
     if (__builtin_cpu_supports("sse4.2")) crc32c_raw = crc32c_raw_sse42;
+#elif defined(__aarch64__)
+    if (getauxval(AT_HWCAP) & HWCAP_CRC32) crc32c_raw = crc32c_raw_arm;
 #endif
 }
 

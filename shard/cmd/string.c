@@ -14,7 +14,7 @@ void string_reply(struct exec *x, const struct record *r)
         reply_bulk(x->reply, str_view(r, tmp));
 }
 
-static void run_get(struct exec *x)
+__attribute__((flatten)) static void run_get(struct exec *x)
 {
     struct record *r;
     if (!exec_read_as(x, x->argv[1], VALUE_STRING, &r)) return;
