@@ -95,7 +95,7 @@ static void count_docs(struct engine_state *e, struct index *ix)
     ix->counted_docs = ix->docs.count;
 }
 
-static void give_work(struct engine_state *e, struct index *ix)
+void search_give_work(struct engine_state *e, struct index *ix)
 {
     if (ix->is_busy) return;
     ix->is_busy = true;
@@ -123,11 +123,12 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
             at = load_values(s, at, &e->was, ix->def->fields_count);
         }
         if (covered) values_read(&e->now, ix->def, c->record);
+        ix->loads = c->now_ms == 0;
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
         ix->changes++;
         count_docs(e, ix);
-        give_work(e, ix);
+        search_give_work(e, ix);
         changed = true;
     }
     /* It may be changed again while it is open. */
@@ -150,7 +151,7 @@ void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
     ix->scans = scans;
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) + 1);
-    give_work(e, ix);
+    search_give_work(e, ix);
 }
 
 void search_left(struct engine_state *e, const struct index *ix)
@@ -189,6 +190,7 @@ static void index_scanned(void *ctx, struct record *r)
     struct db_key key = db_key(def->db, record_key(r));
     if (docs_find(&s->ix->docs, &key) != NULL) return;
     values_read(&s->e->now, def, r);
+    s->ix->loads = true;
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
 }
 
@@ -235,8 +237,9 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
 /* True: more to do. */
 static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, uint32_t budget_us)
 {
-    bool more = !search_build(e, ix, until);
-    more |= index_work(ix, budget_us);
+    bool scanned = ix->scans, more = !search_build(e, ix, until);
+    /* A saved graph may wait for the end of the scan. */
+    more |= scanned || index_work(ix, budget_us);
     e->index_bytes -= ix->counted_bytes;
     e->index_bytes += ix->counted_bytes = index_bytes(ix);
     return more;
@@ -247,6 +250,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     uint64_t until = slice_until(budget_us);
     bool has_time = true;
     engine_listen(e->host, e->indexes != NULL); /* after a start: nothing was told before */
+    graphs_work(e);
     for (struct index **link = &e->busy; *link != NULL;) {
         struct index *ix = *link;
         ix->is_busy = !ix->dropped && (!has_time || work_on(e, ix, until, budget_us));
@@ -278,6 +282,7 @@ static struct engine_state *open_state(struct engine_host *host)
 
 static void close_state(struct engine_state *e)
 {
+    graphs_forget(e);
     past_free(e);
     catalog_free(e);
     for (uint32_t i = 0; i < SAVED_KEYS; i++) {
@@ -431,6 +436,8 @@ const struct engine search_engine = {
     .flushed = flushed,
     .apply = catalog_apply,
     .restate = catalog_restate,
+    .freeze = graphs_freeze,
+    .save = graphs_save,
     .clear = catalog_clear,
     .work = work,
     .answer = search__answer,

@@ -8,6 +8,7 @@
 #include "shard/base/clock.h"
 #include "shard/engine.h"
 #include "shard/exec/exec.h"
+#include "shard/rt/timer.h"
 
 struct alias {
     struct alias *next;
@@ -30,6 +31,17 @@ struct saved {        /* what the documents of a key had when it was opened */
     bool used;
 };
 
+struct graphs { /* graphs.c */
+    /* The one that is being saved. */
+    const union store *saved;
+    uint64_t source;
+    uint32_t cursor, pieces;
+    uint16_t slot;
+    /* Those that have come in. */
+    struct waiting_graph *waiting;
+    struct timer tick;
+};
+
 struct engine_state {
     struct engine_host *host;
     struct index *indexes; /* in the order of their making */
@@ -38,6 +50,7 @@ struct engine_state {
     struct index *busy;
     struct coverage coverage;
     struct view *views; /* past.h */
+    struct graphs graphs;
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* of the catalog: how often it changed */
@@ -79,10 +92,19 @@ const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, st
                                     struct bytes name);
 bool dict_has(const struct dictionary *d, struct bytes word);
 
+/* ---- graphs.c: saved vector graphs */
+
+void graphs_freeze(struct engine_state *e, bool on);
+bool graphs_save(struct engine_state *e, engine_put *put, void *to);
+void graphs_apply(struct engine_state *e, const struct engine_unit *u);
+void graphs_work(struct engine_state *e); /* before the indexes work */
+void graphs_forget(struct engine_state *e);
+
 /* ---- search.c */
 /* An index has entered the catalog, or has left it. `scans`: all keys are to be read into it, in `work`. */
 void search_entered(struct engine_state *e, struct index *ix, bool scans);
 void search_left(struct engine_state *e, const struct index *ix);
+void search_give_work(struct engine_state *e, struct index *ix);
 /* Reads keys into the index until that time. True: it has all its documents. */
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
 /* The share of the keys that it has still to read. */

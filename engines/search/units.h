@@ -12,6 +12,7 @@ enum {                       /* kinds of units; arguments */
        UNIT_WORDS = 5,       /* number, dictionary, words: they are in it */
        UNIT_UNWORDS = 6,     /* likewise: they are no more */
        UNIT_SYNONYMS = 7,    /* number, index, group, words: they are in it */
+       UNIT_GRAPH = 13,      /* 0, index, field, piece, records: links of vectors (graphs.c) */
        UNIT_DROP_SCOPE = 14, /* number, prefix of a workspace: its indexes and dictionaries go */
        UNIT_CLEAR = 15,      /* none: all is gone, and numbers begin again */
 };

@@ -206,6 +206,7 @@ static enum rc change(struct engine_state *e, const struct engine_unit *u, uint6
 
 static void clear(struct engine_state *e)
 {
+    graphs_forget(e);
     while (e->indexes != NULL)
         drop_index(e, e->indexes->def->db, e->indexes->def->name);
     dicts_free(e);
@@ -222,8 +223,8 @@ void catalog_clear(struct engine_state *e)
 enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u)
 {
     uint64_t version;
-    if (u->kind == UNIT_CLEAR) {
-        clear(e);
+    if (u->kind == UNIT_CLEAR || u->kind == UNIT_GRAPH) {
+        u->kind == UNIT_CLEAR ? clear(e) : graphs_apply(e, u);
         return RC_OK;
     }
     if (u->argc < 2 || !num_parse_u64(u->args[0], &version)) return RC_CORRUPT;

@@ -267,7 +267,8 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
         places_put(ix->stores[i].places, doc->number, a, b);
         return true;
     case FIELD_VECTOR:
-        return vectors_put(ix->stores[i].vectors, doc->first, v) == RC_OK;
+        return (ix->loads ? vectors_put_later : vectors_put)(ix->stores[i].vectors, doc->first,
+                                                             v) == RC_OK;
     case FIELD_SPARSE:
         if (!sparse_is_valid(v, f->vector.dim)) return false;
         sparse_put(ix->stores[i].sparse, doc->number, v);
@@ -457,6 +458,18 @@ bool index_work(struct index *ix, uint32_t budget_us)
         if (ix->def->fields[i].kind == FIELD_VECTOR)
             more |= vectors_work(ix->stores[i].vectors, budget_us);
     return more;
+}
+
+double index_backlog(const struct index *ix)
+{
+    double most = 0;
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        const struct vectors *v =
+            ix->def->fields[i].kind == FIELD_VECTOR ? ix->stores[i].vectors : NULL;
+        if (v != NULL && vectors_backlog(v) > 0)
+            most = fmax(most, (double)vectors_backlog(v) / (double)vectors_count(v));
+    }
+    return most;
 }
 
 uint64_t index_bytes(const struct index *ix)

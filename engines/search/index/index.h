@@ -19,7 +19,8 @@ union store { /* of a field that is not TEXT; by its kind */
     struct places *places;
     struct {
         struct vectors *vectors;
-        struct index *owner; /* so that the store alone says whose vectors they are */
+        struct index *owner;   /* so that the store alone says whose vectors they are */
+        uint32_t frozen_count; /* graphs.c: its vectors when saving began; 0: it is saved */
     };
     struct sparse *sparse;
     struct shapes *shapes;
@@ -66,6 +67,7 @@ struct index {
     struct index *next_busy;
     /* Its share of the engine's figures for INFO. */
     uint64_t counted_docs, counted_bytes;
+    bool loads; /* a change comes from a scan or a replay, and does not wait for links */
     bool dropped;
     uint32_t freed, freed_nodes; /* stores, and vectors of the next one */
 };
@@ -100,6 +102,8 @@ static inline struct labels *index_labels(const struct index *ix, const struct f
 /* Vectors into their graph, words of the dead out. True: more to do. */
 bool index_work(struct index *ix, uint32_t budget_us);
 uint64_t index_bytes(const struct index *ix);
+/* The greatest share of the vectors of a field that lack their links, if that makes searches slow. */
+double index_backlog(const struct index *ix);
 /* What the document's SCORE_FIELD says, or else SCORE. */
 double index_score(const struct index *ix, const struct doc *doc);
 /* A vector_source; `store` is that of a VECTOR field. It waits for a document that is offloaded. */

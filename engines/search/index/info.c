@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "engines/search/question.h"
+#include "engines/search/vector/saved.h"
 #include "shard/base/limits.h"
 
 /* ---- what a shard says of an index */
@@ -67,6 +68,7 @@ static void write_more(const struct index *ix, struct buf *out)
         write_u64(out, f->count);
         write_bytes(out, buf_bytes(&f->error));
         write_bytes(out, buf_bytes(&f->key));
+        write_u64(out, v != NULL ? vectors_restored(v) : 0);
         write_u64(out, v != NULL ? vectors_count(v) : 0);
         write_double(out, v != NULL ? vectors_recall(v) : 1);
     }
@@ -82,12 +84,12 @@ static void write_info(const struct index *ix, struct buf *out)
         [COUNT_TEXT_BYTES] = ix->text != NULL ? text_bytes(ix->text) : 0,
         [COUNT_VECTOR_BYTES] = vector_bytes(ix),
         [COUNT_FAILURES] = ix->failures,
-        [COUNT_SCANS] = ix->scans,
+        [COUNT_SCANS] = ix->scans || index_backlog(ix) > 0,
         [COUNT_USES] = ix->uses,
     };
     buf_add_byte(out, '+');
     buf_add(out, counts, sizeof counts);
-    write_double(out, 1 - search_unread(ix));
+    write_double(out, (1 - search_unread(ix)) * (1 - index_backlog(ix)));
     write_bytes(out, buf_bytes(&ix->error));
     write_bytes(out, buf_bytes(&ix->error_key));
     write_u32(out, ix->def->argc);
@@ -127,7 +129,7 @@ bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budge
 /* ---- all of them */
 
 struct told_field {
-    uint64_t failures, vectors;
+    uint64_t failures, vectors, restored;
     struct bytes error, key;
     double recalled; /* vectors times their recall */
 };
@@ -173,6 +175,7 @@ static void read_more(struct told *t, struct reader *r)
          f++) {
         f->failures += read_u64(r);
         read_error(f, r);
+        f->restored += read_u64(r);
         uint64_t vectors = read_u64(r);
         f->vectors += vectors;
         f->recalled += (double)vectors * read_double(r);
@@ -360,13 +363,14 @@ static void say_statistics(struct reply *r, const struct told *t)
     for (uint32_t i = 0; i < named_fields(t->def); i++) {
         const struct field *f = &t->def->fields[i];
         const struct told_field *told = &t->fields[i];
-        reply_map(r, 3 + (f->kind == FIELD_VECTOR));
+        reply_map(r, f->kind == FIELD_VECTOR ? 5 : 3);
         say_bytes(r, "identifier", f->path);
         say_bytes(r, "attribute", f->name);
         say_errors(r, told);
         if (f->kind != FIELD_VECTOR) continue;
         double recall = told->vectors > 0 ? told->recalled / (double)told->vectors : 1;
         say_double(r, "sampled_recall", round(recall * 1000) / 1000);
+        say_count(r, "restored_vectors", told->restored);
     }
 }
 

@@ -87,6 +87,9 @@ struct vectors {
         struct bytes blob;
     } putting;
     struct sample sample;
+    bool is_held;            /* saved.h */
+    struct restore *restore; /* under way; NULL: none */
+    uint32_t restored;
     uint32_t *tail; /* nodes that wait to be linked */
     uint32_t tail_count, tail_cap;
     uint32_t few; /* so many are looked at one by one: no graph below it, and no longer tail */
@@ -155,6 +158,11 @@ bool floats_fetch(struct vectors *v, const struct node *n);
 void floats_drop(struct vectors *v, struct node *n);
 /* Frees what the node holds, and lets it be used again. */
 void node_give(struct vectors *v, uint32_t id);
+
+/* ---- saved.c */
+
+void restore_step(struct vectors *v); /* some µs of it */
+void restore_free(struct vectors *v);
 
 /* ---- sample.c */
 
@@ -235,6 +243,7 @@ void insert_prepare(struct vectors *v);
 void insert_free(struct vectors *v);
 /* Chooses links of the lowest level anew, and sees to it that one of the neighbours links back. */
 void graph_relink(struct vectors *v, uint32_t id);
+void graph_raise(struct vectors *v, struct node *n, uint8_t level);
 /* Takes its links above the lowest level away, and its floats. */
 void graph_strip(struct vectors *v, struct node *n);
 void tail_remove(struct vectors *v, uint32_t id);
@@ -242,7 +251,7 @@ void tail_remove(struct vectors *v, uint32_t id);
 /* ---- twins.c */
 
 #define TWIN_PLACES 8u /* of a walk's nearest, among which a twin is */
-/* Hangs it on one of the nearest that has its code. False: there is none. */
+/* Takes it out of the tail and hangs it on one of the nearest that has its vector. False: there is none. */
 bool twin_join(struct vectors *v, uint32_t id, const struct beam *near);
 /* Its node is free. */
 void twin_leave(struct vectors *v, uint32_t id);

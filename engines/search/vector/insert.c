@@ -88,7 +88,7 @@ static size_t upper_bytes(const struct vectors *v, uint32_t level)
     return sizeof(uint32_t) * level * (v->opts.m + 1u);
 }
 
-static void raise(struct vectors *v, struct node *n, uint8_t level)
+void graph_raise(struct vectors *v, struct node *n, uint8_t level)
 {
     n->level = level & LEVEL_MAX;
     if (level == 0) return;
@@ -117,7 +117,7 @@ static void begin(struct vectors *v, uint32_t id)
     if (level > v->top) i->level = (uint8_t)v->top;
     v->build.probe = graph_probe(v, id, 2u * v->opts.m + 1);
     begin_level(v, id, graph_descend(v, &v->build.probe, level));
-    raise(v, n, level);
+    graph_raise(v, n, level);
 }
 
 static void end(struct vectors *v)
@@ -150,7 +150,6 @@ static void choose(struct vectors *v)
     struct insert *i = &v->insert;
     struct node *n = store_node(&v->store, i->id);
     if (i->first && n->state == NODE_TAIL && twin_join(v, i->id, &v->build.beam)) {
-        tail_remove(v, i->id);
         graph_strip(v, n);
         i->id = NO_NODE;
         return;
@@ -194,7 +193,7 @@ void insert_step(struct vectors *v)
             return;
         }
         v->insert.id = id;
-        raise(v, store_node(&v->store, id), level_of(v, store_node(&v->store, id)));
+        graph_raise(v, store_node(&v->store, id), level_of(v, store_node(&v->store, id)));
         end(v);
         return;
     }

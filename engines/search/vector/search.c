@@ -214,7 +214,8 @@ static bool is_flat(struct vector_search *s)
     const struct vectors *v = s->v;
     uint64_t all = v->count, passing = s->q.only != NULL ? s->q.only_count : all;
     s->passing = passing < all ? passing : all;
-    if (s->q.exact || v->entry == NO_NODE || s->ef > EF_GRAPH_MAX || s->passing <= v->few)
+    if (s->q.exact || vectors_backlog(v) > 0 || v->entry == NO_NODE || s->ef > EF_GRAPH_MAX ||
+        s->passing <= v->few)
         return true;
     double share = (double)s->passing / (double)all;
     if (share < 0.05) return true; /* hops would miss one in ten */

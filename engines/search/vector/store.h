@@ -50,7 +50,11 @@ HOT_INLINE float node_error(const struct node *n)
 struct node_rest {
     float *floats; /* if node.has_floats */
     uint32_t id;
-    uint32_t before; /* twin; NO_NODE: none */
+    union {
+        uint32_t before; /* twin; NO_NODE: none */
+        uint32_t place;  /* NODE_TAIL: in the tail */
+    };
+    uint32_t print; /* a hash of its blob */
 };
 
 struct chunk {

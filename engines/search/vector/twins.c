@@ -29,6 +29,7 @@ bool twin_join(struct vectors *v, uint32_t id, const struct beam *near)
         uint32_t head = beam_node(near->items[i]);
         struct node *h = store_node(&v->store, head);
         if (h->state != NODE_LINKED || !is_equal(v, h, n)) continue;
+        tail_remove(v, id);
         n->state = NODE_TWIN;
         *before_of(v, id) = head;
         n->next = h->next;

@@ -40,6 +40,10 @@ void vectors_free(struct vectors *v);
 /* Searchable at once; put into the graph by vectors_work(). Whoever has the document already is replaced.
  * RC_INVALID: the blob has another length, or holds what is no number; RC_NOMEM. Nothing changed then. */
 MUST_CHECK enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob);
+/* The same, but it never waits for links, however many vectors lack them. Searches look at all vectors until few do. */
+MUST_CHECK enum rc vectors_put_later(struct vectors *v, uint32_t doc, struct bytes blob);
+/* How many lack their links, if that makes searches slow; else 0. */
+uint64_t vectors_backlog(const struct vectors *v);
 void vectors_remove(struct vectors *v, uint32_t doc);
 /* Builds and repairs the graph for about that long. True: there is more to do. */
 bool vectors_work(struct vectors *v, uint32_t budget_us);

@@ -4,6 +4,7 @@
 #include "engines/search/vector/blob.h"
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
+#include "shard/base/crc.h"
 #include "shard/base/mem.h"
 
 #define LINKS_MAX 1024u /* m; more finds no more */
@@ -44,6 +45,7 @@ void vectors_free(struct vectors *v)
 {
     if (v == NULL) return;
     sample_stop(v);
+    restore_free(v);
     assert(v->searches == 0);
     for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++)
         graph_strip(v, store_node(&v->store, id));
@@ -65,16 +67,17 @@ static void tail_add(struct vectors *v, uint32_t id)
             mem_resize(MEM_ENGINE, v->tail, sizeof *v->tail * v->tail_cap, sizeof *v->tail * cap);
         v->tail_cap = cap;
     }
+    store_rest(&v->store, store_node(&v->store, id))->place = v->tail_count;
     v->tail[v->tail_count++] = id;
 }
 
 void tail_remove(struct vectors *v, uint32_t id)
 {
-    for (uint32_t i = v->tail_count; i-- > 0;) {
-        if (v->tail[i] != id) continue;
-        v->tail[i] = v->tail[--v->tail_count];
-        return;
-    }
+    if (v->opts.flat) return;
+    uint32_t place = store_rest(&v->store, store_node(&v->store, id))->place;
+    assert(v->tail[place] == id);
+    v->tail[place] = v->tail[--v->tail_count];
+    store_rest(&v->store, store_node(&v->store, v->tail[place]))->place = place;
 }
 
 static void strays_remove(struct vectors *v, uint32_t id)
@@ -117,11 +120,16 @@ void vectors_remove(struct vectors *v, uint32_t doc)
     if (id != NO_NODE) drop(v, id);
 }
 
+static bool may_link(const struct vectors *v)
+{
+    return v->is_centred && !v->is_held && v->restore == NULL;
+}
+
 /* Is a graph worth its links? Below that a search looks at all anyway. */
 static bool wants_link(const struct vectors *v)
 {
     return v->insert.id != NO_NODE ||
-           (v->tail_count > 0 && v->is_centred && (v->entry != NO_NODE || v->count > v->few));
+           (v->tail_count > 0 && may_link(v) && (v->entry != NO_NODE || v->count > v->few));
 }
 
 static void work_once(struct vectors *v)
@@ -136,21 +144,19 @@ static enum rc put_numbers(struct vectors *v, uint32_t doc, double *x, double no
     if (id == NO_NODE) return RC_NOMEM;
     struct node *n = store_node(&v->store, id);
     node_encode(v, n, x, norm, scratch);
+    store_rest(&v->store, n)->print = (uint32_t)crc64(0, v->putting.blob.data, v->putting.blob.len);
     n->state = NODE_TAIL;
     if (was != NO_NODE) drop(v, was);
     v->count++;
     v->changes++;
     centre_choose(v);
     if (!v->opts.flat) tail_add(v, id);
-    /* Whoever writes faster than links are made waits for them. */
-    while (v->tail_count > v->few && v->is_centred)
-        work_once(v);
     return RC_OK;
 }
 
-enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob)
+static enum rc put(struct vectors *v, uint32_t doc, struct bytes blob, bool waits)
 {
-    uint32_t dim = v->opts.dim;
+    uint32_t dim = v->opts.dim, waiting = v->tail_count > v->few ? v->tail_count : v->few;
     size_t bytes = sizeof(double) * dim + sizeof(float) * v->codec.width;
     double *x = mem_try_alloc(MEM_ENGINE, bytes), norm;
     if (x == NULL) return RC_NOMEM;
@@ -158,14 +164,34 @@ enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob)
     v->putting.doc = doc;
     v->putting.blob = blob;
     if (rc == RC_OK) rc = put_numbers(v, doc, x, norm, (float *)(x + dim));
+    /* Whoever writes faster than links are made waits for them, so that the tail does not grow. */
+    while (waits && v->tail_count > waiting && may_link(v))
+        work_once(v);
     v->putting.blob = (struct bytes){0};
     mem_free(MEM_ENGINE, x, bytes);
     return rc;
 }
 
+enum rc vectors_put(struct vectors *v, uint32_t doc, struct bytes blob)
+{
+    return put(v, doc, blob, true);
+}
+
+enum rc vectors_put_later(struct vectors *v, uint32_t doc, struct bytes blob)
+{
+    return put(v, doc, blob, false);
+}
+
+uint64_t vectors_backlog(const struct vectors *v)
+{
+    return v->restore != NULL ? v->count : v->tail_count > 2 * v->few ? v->tail_count : 0;
+}
+
 bool vectors_work(struct vectors *v, uint32_t budget_us)
 {
     uint64_t before = v->compared;
+    for (; v->restore != NULL; restore_step(v))
+        if (graph_us(v, before) >= budget_us) return true;
     while (wants_link(v) || repair_wanted(v) || sample_wanted(v)) {
         if (graph_us(v, before) >= budget_us) return true;
         if (wants_link(v) || repair_wanted(v))

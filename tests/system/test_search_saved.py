@@ -1,0 +1,69 @@
+"""The links of vectors come back with a checkpoint, a dump and a full sync, and never bring back what has changed."""
+import random
+import shutil
+import struct
+from pathlib import Path
+
+import pytest
+
+from moonlib.contents import pairs_of
+from moonlib.psync import follow, info
+from moonlib.server import start_moon
+from moonlib.together import until
+
+DOCS = 5000
+FIXTURE = Path(__file__).parents[1] / "fixtures/vector-graphs-v1/dump.rdb"
+
+
+def vector(seed):
+    r = random.Random(seed)
+    return struct.pack("<4f", *[r.random() for _ in range(4)])
+
+
+def fill(c, docs=DOCS):
+    c.call("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 10, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2", "M", 4, "EF_CONSTRUCTION", 30)
+    c.pipeline([("HSET", i, "v", vector(i)) for i in range(docs)])
+    c.call("FT.COMPACT", "i")
+
+
+def restored(c):
+    return pairs_of(pairs_of(c.call("FT.INFO", "i"))["field statistics"][0])["restored_vectors"]
+
+
+def nearest(c, seeds):
+    return [int(reply[1]) for reply in c.pipeline([("FT.SEARCH", "i", "*=>[KNN 1 @v $q]", "NOCONTENT", "PARAMS", 2, "q", vector(s)) for s in seeds])]
+
+
+def checkpoint(c):
+    c.call("BGREWRITEAOF")
+    until(lambda: info(c, "persistence")["aof_rewrite_in_progress"] == "0" == info(c, "persistence")["aof_rewrite_scheduled"])
+
+
+@pytest.mark.parametrize("shards, least", [(2, DOCS - 200), (1, DOCS * 0.45), (4, 0)])
+def test_after_a_restart(tmp_path, shards, least):
+    with start_moon(shards=2, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
+        fill(c)
+        checkpoint(c)
+        c.pipeline([("HSET", i, "v", vector(f"new{i}")) for i in range(50)] + [("DEL", i) for i in range(50, 100)])
+    with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
+        for _ in ("at once", "with links"):
+            assert nearest(c, [f"new{i}" for i in range(50)] + [*range(100, DOCS, 70)]) == [*range(50), *range(100, DOCS, 70)]
+            assert not set(nearest(c, range(50, 100))) & set(range(50, 100))
+            until(lambda: restored(c) >= least)
+            c.call("FT.COMPACT", "i")
+
+
+def test_with_a_full_sync():
+    with start_moon() as node, node.client() as c, start_moon() as other, other.client() as replica:
+        fill(c, 2500)
+        replica.call("SET", "old", "data")
+        follow(replica, node.port)
+        until(lambda: restored(replica) == 2500)
+        assert nearest(replica, range(0, 2500, 50)) == [*range(0, 2500, 50)]
+
+
+def test_a_dump_of_version_1(tmp_path):
+    shutil.copy(FIXTURE, tmp_path)
+    with start_moon(folder=str(tmp_path)) as node, node.client() as c:
+        until(lambda: restored(c) == 2100)
+        assert nearest(c, range(0, 2100, 50)) == [*range(0, 2100, 50)]
