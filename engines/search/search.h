@@ -8,7 +8,7 @@
 #include "shard/base/clock.h"
 #include "shard/engine.h"
 #include "shard/exec/exec.h"
-#include "shard/rt/timer.h"
+#include "shard/exec/shard.h"
 
 struct alias {
     struct alias *next;
