@@ -1,4 +1,5 @@
 """Values and functions where the TCK says nothing."""
+import json
 import random
 import re
 import uuid
@@ -100,3 +101,33 @@ def test_odd_arguments_get_a_result_or_an_error(g):
         replies = g.client.pipeline([("GRAPH.QUERY", "g", query) for query in queries])
         assert {type(reply) for reply in replies} == {list, ReplyError}
         g.clear()
+
+
+def test_edits_of_lists(g):
+    rng = random.Random(1)
+    for _ in range(150):
+        a, b = ([rng.randrange(6) for _ in range(rng.choice([0, 1, 2, 7, 20]))] for _ in "ab")
+        at, count = rng.randint(-9, 9), rng.randint(-1, 4)
+        start, gap = at + len(a) * (at < 0), at + (len(a) + 1) * (at < 0)
+        inserted = [a[:gap] + added + a[gap:] if 0 <= gap <= len(a) else a for added in ([3], b, [x for x in dict.fromkeys(b) if x not in a])]
+        assert g.value(f"[list.sort({a}), list.sort({a}, false), list.dedup({a}), list.remove({a}, {at}, {count}), list.insert({a}, {at}, 3), "
+                       f"list.insertListElements({a}, {b}, {at}), list.insertListElements({a}, {b}, {at}, false)]") == [
+            sorted(a), sorted(a, reverse=True), [*dict.fromkeys(a)], a[:start] + a[start + count:] if start >= 0 and count > 0 else a, *inserted]
+    assert g.value("[list.sort(null), list.insert([1], 0, null), list.dedup([null, 1, 1.0, null])]") == [None, [1], [None, 1]]
+
+
+def test_regular_expressions_agree_with_python(g):
+    for text in ("", "ab añb 12", "aaa"):
+        for pattern in ("", "a*", "(a)(ñ)?b", "[0-9]|$", "(?<=a)."):
+            assert g.value(f"[string.matchRegEx('{text}', '{pattern}'), string.replaceRegEx('{text}', '{pattern}', '$1')]") == [
+                [[m[0], *m.groups()] for m in re.finditer(pattern, text)], re.sub(pattern, "$1", text)], (text, pattern)
+    with pytest.raises(ReplyError, match="Invalid regex"):
+        g.value("string.matchRegEx('a', '(')")
+
+
+def test_to_json(g):
+    assert json.loads(g.value(r"toJSON({a: [1, 2.5e-9, true, null, 0.0 / 0], `b c`: 'é\"\\\n', d: date('2025-01-02')})")) == {
+        "a": [1, 2.5e-9, True, None, None], "b c": 'é"\\\n', "d": "2025-01-02"}
+    start, edge, end = json.loads(g.rows("CREATE p = (:A {v: 1})-[:R]->() RETURN toJSON(p)")[0][0])
+    assert start.pop("type") == end.pop("type") == "node" and start == {"id": 0, "labels": ["A"], "properties": {"v": 1}}
+    assert edge == {"type": "relationship", "id": 0, "relationship": "R", "properties": {}, "start": start, "end": end}

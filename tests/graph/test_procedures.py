@@ -222,3 +222,19 @@ def test_the_examples_of_the_manual(g):
     examples = re.findall(r"```cypher\n(.*?)```", (ROOT / "docs/reference/graph-procedures.md").read_text(encoding="utf-8"), re.S)
     assert [g.rows(example) for example in examples] == [[["a", 1]], [[["Oslo", "Rome"], 9]], [], [["Jungle"]], [], [["Jungle"]]]
     assert g.rows("CALL db.meta.stats()") == [[{"Page": 1, "City": 2, "Movie": 1}, {"ROAD": 1}, 1, 4, 3, 1, 6]]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("objective, sign", [("minimize", 1), ("maximize", -1)])
+def test_spanning_forest_is_that_of_kruskal(g, seed, objective, sign):
+    labels, edges = random_graph(g, random.Random(seed))
+    parts, taken = {v: frozenset([v]) for v in labels if labels[v] == "A"}, set()
+    for e in sorted(edges, key=lambda e: (sign * e.cost, e.id)):
+        if e.kind == "R" and {e.source, e.target} <= parts.keys() and parts[e.source] != parts[e.target]:
+            joined = parts[e.source] | parts[e.target]
+            parts.update(dict.fromkeys(joined, joined))
+            taken.add(e.id)
+    trees = g.rows(f"CALL algo.MSF({{nodeLabels: ['A'], relationshipTypes: ['R'], weightAttribute: 'c', objective: '{objective}'}}) "
+                   "YIELD edges, nodes RETURN [e IN edges | id(e)], [n IN nodes | id(n)]")
+    assert sorted(sorted(nodes) for _, nodes in trees) == sorted(map(sorted, set(parts.values())))
+    assert sorted(e for tree, _ in trees for e in tree) == sorted(taken)

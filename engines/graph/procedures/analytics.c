@@ -187,6 +187,100 @@ bool gproc__components(struct gctx *c, struct gprocedure_call *call)
     return yield_groups(c, call, &g, parents);
 }
 
+/* ---- minimum spanning forest (Prim), whatever the direction of edges. It reads the store, since parallel edges differ. */
+
+struct forest {
+    struct gidset types;
+    uint32_t *unreached; /* by id: not 0 for a chosen node that is in no tree yet */
+    uint32_t key;        /* of the weight */
+    double sign;
+    struct gqueue
+        queue; /* edges that leave the tree: by whether they lack a weight, the weight, and the id */
+};
+
+static bool reach(struct gctx *c, struct forest *f, uint32_t node)
+{
+    struct gfollow edges = {.types = &f->types, .direction = GDIRECTION_BOTH, .node = node};
+    f->unreached[node] = 0;
+    for (struct graph_hop hop; gfollow_next(c, &edges, &hop);) {
+        struct gvalue weight = gv_null();
+        if (f->unreached[hop.node] == 0) continue;
+        if (f->key != GRAPH_NONE && !graph_property(c, gv_edge(hop.edge), f->key, &weight)) break;
+        bool weighs = gv_is_number(weight) && !isnan(gv_double(weight));
+        struct gqueued item = {.first = !weighs,
+                               .second = weighs ? f->sign * gv_double(weight) : 0,
+                               .third = hop.edge};
+        if (!gqueue_push(c, &f->queue, item)) break;
+    }
+    return !c->failed;
+}
+
+/* Returns how many nodes the tree of `root` has. It has one edge less. */
+static uint32_t grow_tree(struct gctx *c, struct forest *f, uint32_t root, struct gvalue *nodes,
+                          struct gvalue *edges)
+{
+    uint32_t count = 1;
+    nodes[0] = gv_node(root);
+    if (!reach(c, f, root)) return count;
+    for (struct gqueued next; gqueue_pop(c, &f->queue, &next);) {
+        uint32_t source = graph_edge(c->txn, next.third).source;
+        uint32_t node = f->unreached[source] != 0 ? source : graph_edge(c->txn, next.third).target;
+        if (f->unreached[node] == 0) continue;
+        edges[count - 1] = gv_edge(next.third);
+        nodes[count++] = gv_node(node);
+        if (!reach(c, f, node)) break;
+    }
+    return count;
+}
+
+static bool forest_options(struct gctx *c, struct gvalue map, struct forest *f,
+                           struct gidset *labels)
+{
+    struct gvalue label_names = gv_null(), types = gv_null(), weight = gv_null();
+    struct gvalue objective = gv_string(BYTES_LIT("minimize"));
+    const struct goption options[] = {{"nodeLabels", GV_LIST, &label_names},
+                                      {"relationshipTypes", GV_LIST, &types},
+                                      {"weightAttribute", GV_STRING, &weight},
+                                      {"objective", GV_STRING, &objective},
+                                      {0}};
+    if (!gproc__options(c, map, options)) return false;
+    f->sign = bytes_is(gv_bytes(objective), "maximize") ? -1 : 1;
+    if (f->sign > 0 && !bytes_is(gv_bytes(objective), "minimize"))
+        return gctx_fail(c, "ArgumentError: the objective is 'minimize' or 'maximize'");
+    f->key =
+        weight.type == GV_NULL ? GRAPH_NONE : graph_name_find(c->txn, GRAPH_KEYS, gv_bytes(weight));
+    if (weight.type != GV_NULL && f->key == GRAPH_NONE)
+        return gctx_fail(
+            c, "ArgumentError: weightAttribute names no property: see CALL db.propertyKeys()");
+    return gfollow_names(c, GRAPH_LABELS, label_names, labels) &&
+           gfollow_names(c, GRAPH_TYPES, types, &f->types);
+}
+
+bool gproc__forest(struct gctx *c, struct gprocedure_call *call)
+{
+    struct forest f = {0};
+    struct gidset labels = {0};
+    struct csr g = {0};
+    if (!forest_options(c, gproc__arg(call, 0), &f, &labels)) return false;
+    f.unreached = garray_zeroed(c, NULL, graph_id_bound(c->txn, false), sizeof *f.unreached);
+    if (f.unreached == NULL || !choose_nodes(c, &labels, f.unreached, &g)) return false;
+    struct gvalue *nodes = garray_zeroed(c, NULL, g.count, 2 * sizeof *nodes);
+    if (nodes == NULL) return false;
+    /* All trees are made before the first row goes out, since the rest of the query may change the graph. */
+    uint32_t *sizes = garray_zeroed(c, NULL, g.count, sizeof *sizes), trees = 0;
+    if (sizes == NULL) return false;
+    for (uint32_t v = 0, used = 0; below(c, v, g.count); v++) {
+        if (f.unreached[g.ids[v]] == 0) continue;
+        sizes[trees] = grow_tree(c, &f, g.ids[v], nodes + used, nodes + g.count + used);
+        used += sizes[trees++];
+    }
+    for (uint32_t t = 0; below(c, t, trees); nodes += sizes[t++]) {
+        struct gvalue row[] = {gv_list(nodes + g.count, sizes[t] - 1), gv_list(nodes, sizes[t])};
+        if (!call->yield(call, row)) return false;
+    }
+    return !c->failed;
+}
+
 /* ---- betweenness (Brandes 2001), along the direction of edges */
 
 struct reached {

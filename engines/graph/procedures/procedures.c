@@ -30,6 +30,7 @@ static const struct gprocedure procedures[] = {
     {"algo.SSpaths", 1, 1, false, {"path", "pathWeight", "pathCost"}, gproc__source_paths},
     {"algo.pageRank", 0, 2, false, {"node", "score"}, gproc__pagerank},
     {"algo.WCC", 0, 1, false, {"node", "componentId"}, gproc__components},
+    {"algo.MSF", 0, 1, false, {"edges", "nodes"}, gproc__forest},
     {"algo.betweenness", 0, 1, false, {"node", "score"}, gproc__betweenness},
     {"algo.labelPropagation", 0, 1, false, {"node", "communityId"}, gproc__label_propagation},
 };

@@ -9,7 +9,7 @@ typedef bool gproc_run(struct gctx *c, struct gprocedure_call *call);
 gproc_run gproc__labels, gproc__types, gproc__keys, gproc__indexes, gproc__constraints,
     gproc__stats;
 gproc_run gproc__pagerank, gproc__components, gproc__betweenness, gproc__label_propagation;
-gproc_run gproc__bfs, gproc__pair_paths, gproc__source_paths;
+gproc_run gproc__forest, gproc__bfs, gproc__pair_paths, gproc__source_paths;
 gproc_run gproc__fulltext_create, gproc__fulltext_drop, gproc__fulltext_nodes,
     gproc__fulltext_edges;
 gproc_run gproc__nearest_nodes, gproc__nearest_edges;

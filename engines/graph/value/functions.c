@@ -4,8 +4,10 @@
 const struct gfunction *gfunction_find(struct bytes name)
 {
     static const struct gfunction *const tables[] = {
-        gv__entity_functions, gv__list_functions,    gv__convert_functions, gv__string_functions,
-        gv__number_functions, gv__spatial_functions, gv__temporal_functions};
+        gv__entity_functions,   gv__list_functions,      gv__convert_functions,
+        gv__string_functions,   gv__number_functions,    gv__spatial_functions,
+        gv__temporal_functions, gv__list_edit_functions, gv__regex_functions,
+        gv__json_functions};
     for (size_t i = 0; i < COUNT_OF(tables); i++)
         for (const struct gfunction *f = tables[i]; f->name != NULL; f++)
             if (bytes_is(name, f->name)) return f;

@@ -25,8 +25,8 @@ bool gv__mismatch(struct gctx *c, const char *where, uint32_t expected, struct g
         len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", joint,
                                 gv_type_name((enum gv_type)__builtin_ctz(left)));
     }
-    return gctx_fail(c, "TypeError: Type mismatch: %s expected %s but was %s", where, names,
-                     gv_type_name(got.type));
+    return gctx_fail(c, "TypeError: Type mismatch: expected %s but was %s (%s)", names,
+                     gv_type_name(got.type), where);
 }
 
 bool gv__overflow(struct gctx *c)
@@ -113,4 +113,20 @@ bool gv_blob_valid(struct gvalue v)
         return v.len == sizeof(struct gv_point) && gv__point_valid(gv__point(v));
     if (v.type == GV_DURATION) return duration_valid(v);
     return v.type < GV_TYPE_COUNT && type_in(v.type, T_TEMPORAL) && temporal_valid(v);
+}
+
+void gtext_add(struct gtext *t, struct bytes more)
+{
+    size_t len = t->len + more.len;
+    if (t->c->failed || more.len == 0 || !gctx_work(t->c, 1)) return;
+    if (len > t->room) {
+        size_t room = len < GV_LENGTH_MAX / 4 ? 2 * len + 64
+                      : len < GV_LENGTH_MAX   ? GV_LENGTH_MAX
+                                              : len;
+        uint8_t *data = gv__alloc(t->c, room, 1);
+        if (data == NULL || (t->len > 0 && !gv__fill(t->c, data, t->data, t->len))) return;
+        t->data = data;
+        t->room = room;
+    }
+    if (gv__fill(t->c, t->data + t->len, more.data, more.len)) t->len = len;
 }

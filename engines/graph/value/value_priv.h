@@ -47,7 +47,8 @@ static inline bool result(struct gvalue *out, struct gvalue v)
 /* Each ends with a row without a name. */
 extern const struct gfunction gv__number_functions[], gv__string_functions[], gv__list_functions[],
     gv__entity_functions[], gv__convert_functions[], gv__spatial_functions[],
-    gv__temporal_functions[];
+    gv__temporal_functions[], gv__list_edit_functions[], gv__regex_functions[],
+    gv__json_functions[];
 
 /* Fails: `where` expected one of these types. */
 bool gv__mismatch(struct gctx *c, const char *where, uint32_t expected, struct gvalue got);
@@ -58,6 +59,13 @@ void *gv__alloc(struct gctx *c, size_t count, size_t size);
 bool gv__fill(struct gctx *c, void *target, const void *source, size_t bytes);
 /* A string or blob with a copy of these bytes. */
 bool gv__make(struct gctx *c, uint8_t type, struct bytes content, struct gvalue *out);
+/* A string that grows in the query's memory. Adding does nothing once the query has failed. */
+struct gtext {
+    struct gctx *c;
+    uint8_t *data;
+    size_t len, room;
+};
+void gtext_add(struct gtext *t, struct bytes more);
 /* The offset of the next `part` from `from` on; SIZE_MAX if there is none, or if the query failed. */
 size_t gv__search(struct gctx *c, struct bytes text, size_t from, struct bytes part);
 bool gv__matches(struct gctx *c, struct bytes text, struct bytes pattern, struct gvalue *out);
