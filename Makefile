@@ -377,7 +377,7 @@ docs: $(BINARIES)
 	python3 deploy/manual/reference $(BIN) docs/reference
 
 kustomize:
-	helm template moon deploy/helm --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
+	helm template moon deploy/helm --no-hooks --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
 
 clean:
 	rm -rf build/release build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs

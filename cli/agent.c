@@ -335,7 +335,9 @@ static enum cli_exit apply(struct declaration *d, struct members *list, uint32_t
     }
     if (d->node.failure != CLI_OK) return check(&d->node);
     if (leaving > 0) return agent_retire(list, d->wait_s);
-    enum cli_exit code = d->wait_s > 0 ? await(&d->node, NULL, d->wait_s) : CLI_OK;
+    /* The pods that a larger shape needs are started only after this has ended. */
+    enum cli_exit code =
+        d->wait_s > 0 && d->ordinals == NOT_GIVEN ? await(&d->node, NULL, d->wait_s) : CLI_OK;
     return code == CLI_OK ? show_plan(&d->node) : code;
 }
 
@@ -372,7 +374,7 @@ enum cli_exit cli_cluster_set(int argc, char **argv)
         {.name = "min-in-sync", .kind = ARGS_U32, .target = &d.min_in_sync, .min = 1, .max = 32, .help = "copies that a write needs, the primary too"},
         {.name = "replace-after", .kind = ARGS_SECONDS, .target = &d.replace_after_s, .help = "a node that is down for so long is replaced (5m)"},
         {.name = "ordinals", .kind = ARGS_U32, .target = &d.ordinals, .min = 1, .max = 4096, .help = "pods NAME-N and higher of a StatefulSet leave"},
-        {.name = "wait", .kind = ARGS_SECONDS, .target = &d.wait_s, .help = "so long for the shape, or for the nodes that leave"},
+        {.name = "wait", .kind = ARGS_SECONDS, .target = &d.wait_s, .help = "so long for the shape; with --ordinals, for the pods that leave"},
         CONSENT_OPTIONS(&d), PEER_OPTIONS(&d.node), OUTPUT_OPTIONS};
     // clang-format on
     struct args args = ARGS(

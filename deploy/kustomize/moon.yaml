@@ -15,7 +15,7 @@ spec:
       app.kubernetes.io/instance: "moon"
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 6379}, {port: 9100}]
+    - ports: [{port: 6379}, {port: 6380}, {port: 9100}]
     - ports: [{port: 16379}]
       from:
         - podSelector:
@@ -59,9 +59,13 @@ data:
     admin-metrics-login no
     tls-cluster no
     cluster-enabled yes
+    cluster-proxy-port 6380
+    cluster-preferred-endpoint-type hostname
+  # A change of this file restarts no pod: new pods and the hook bring it to the cluster.
+  shape.conf: |
     cluster-initial-nodes 6
     cluster-initial-replicas 1
-    cluster-preferred-endpoint-type hostname
+    cluster-shape primaries 3 replicas 1 mode any min-in-sync 1 replace-after 300
 
 ---
 # Source: moon/templates/services.yaml
@@ -80,6 +84,7 @@ spec:
   sessionAffinity: ClientIP # a login of the console holds on one node
   ports:
     - {name: redis, port: 6379, targetPort: redis}
+    - {name: plain, port: 6380, targetPort: plain} # for clients without cluster support
     - {name: admin, port: 9100, targetPort: admin}
 ---
 # Source: moon/templates/services.yaml
@@ -129,7 +134,7 @@ spec:
         app.kubernetes.io/instance: "moon"
         app.kubernetes.io/version: "0.1.0"
       annotations:
-        checksum/config: d7f03c6a8bba72edc428e8869165326eae01e91ced2af25ef14f7edd305ac8a0
+        checksum/config: 0b9f2a3592ada781ac4538d8a65bbf4f2db5e953782900393b285ba3733700af
     spec:
       enableServiceLinks: false # their MOON_… variables look like settings
       automountServiceAccountToken: false
@@ -167,19 +172,22 @@ spec:
         - name: moon
           image: "moon:0.1.0"
           imagePullPolicy: IfNotPresent
-          args: [/etc/moon/moon.conf]
+          args: [/etc/moon/moon.conf, --include, /etc/moon/shape.conf]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: MOON_CLUSTER_BUS_BIND, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_HOSTNAME, value: "$(POD_NAME).moon-headless.$(POD_NAMESPACE).svc.cluster.local"}
+            - {name: MOON_CLUSTER_MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: MOON_AVAILABILITY_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - name: MOON_CLUSTER_JOIN
               value: moon-0.moon-headless.$(POD_NAMESPACE).svc.cluster.local moon-1.moon-headless.$(POD_NAMESPACE).svc.cluster.local moon-2.moon-headless.$(POD_NAMESPACE).svc.cluster.local
             - {name: MOON_REQUIREPASS, valueFrom: {secretKeyRef: {name: "moon", key: password}}}
             - {name: MOONCTL_AUTH, value: "default:$(MOON_REQUIREPASS)"}
           ports:
             - {name: redis, containerPort: 6379}
+            - {name: plain, containerPort: 6380}
             - {name: admin, containerPort: 9100}
             - {name: bus, containerPort: 16379}
           livenessProbe: # answers while the data is loaded, too

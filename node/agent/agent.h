@@ -20,6 +20,20 @@ static inline bool agent_leads(struct loop *l)
 /* The cluster as this node sees it. `shape` is tried in place of the declared one, unless it is NULL. */
 void agent_look(struct loop *l, const struct agent_shape *shape, struct agent_view *out);
 
+/* ---- shape.c. The functions that return a text return NULL, or the error. */
+/* UINT32_MAX: not given. */
+struct shape_change {
+    uint32_t primaries, replicas, mode, min_in_sync, replace_after_s;
+    bool any;
+};
+const char *agent_parse_shape(const struct bytes *words, uint32_t count,
+                              struct shape_change *out); /* on any thread */
+/* What is not given stays as it is declared, or else as the cluster is now. */
+const char *agent_change_shape(const struct shape_change *change, struct loop *l,
+                               struct agent_shape *out);
+/* The setting cluster-shape has not been compared with the cluster yet. */
+bool agent_shape_is_pending(struct loop *l);
+
 /* ---- jobs.c. As ctl_propose(), for an item of the agent. */
 MUST_CHECK bool agent_put(struct loop *l, struct ctl_call *call, const char *name,
                           struct bytes value, const char **why_out);

@@ -4,13 +4,7 @@
 #include "node/commands.h"
 #include "shard/resp/fields.h"
 
-#define NOT_GIVEN UINT32_MAX
 #define COLUMNS_MAX 16u
-
-struct shape_change {
-    uint32_t primaries, replicas, mode, min_in_sync, replace_after_s;
-    bool any;
-};
 
 struct agent_command {
     struct loop_post post;
@@ -49,37 +43,18 @@ static bool has_level(struct agent_command *a, struct loop *l)
     return false;
 }
 
-/* What is not given stays as it is declared, or else as the cluster is now. NULL: no error. */
-static const char *changed_shape(const struct shape_change *change, struct loop *l,
-                                 struct agent_shape *out)
-{
-    struct agent_view v;
-    agent_look(l, NULL, &v);
-    *out = v.shape;
-    if (out->primaries == 0) out->primaries = v.serving;
-    agent_view_free(&v);
-    if (change->primaries != NOT_GIVEN) out->primaries = change->primaries;
-    if (change->replicas != NOT_GIVEN) out->replicas = change->replicas;
-    if (change->mode != NOT_GIVEN) out->mode = (uint8_t)change->mode;
-    if (change->mode < TOPO_SYNC) out->min_in_sync = 1;
-    if (change->min_in_sync != NOT_GIVEN) out->min_in_sync = change->min_in_sync;
-    if (change->replace_after_s != NOT_GIVEN) out->replace_after_s = change->replace_after_s;
-    return out->primaries == 0 ? "A shape needs at least one primary: give PRIMARIES"
-                               : agent_shape_conflict(agent_topology(l), out);
-}
-
 static void declare(struct agent_command *a, struct loop *l)
 {
     struct agent_shape shape;
     if (!has_level(a, l)) return;
-    const char *why = changed_shape(&a->shape, l, &shape);
+    const char *why = agent_change_shape(&a->shape, l, &shape);
     if (why != NULL || !agent_put_shape(l, &a->call, &shape, &why)) finish(a, why);
 }
 
 static void show_plan(struct agent_command *a, struct loop *l)
 {
     struct agent_shape shape;
-    const char *why = a->shape.any ? changed_shape(&a->shape, l, &shape) : NULL;
+    const char *why = a->shape.any ? agent_change_shape(&a->shape, l, &shape) : NULL;
     if (why == NULL) agent_report_plan(l, a->shape.any ? &shape : NULL, &a->table);
     finish(a, why);
 }
@@ -239,37 +214,6 @@ static void send_to_ctl(struct call *c, struct agent_command command)
 
 /* ---- arguments */
 
-static bool parse_mode(struct bytes text, uint32_t *out)
-{
-    *out = bytes_is(text, "any") ? 0 : NOT_GIVEN;
-    for (uint8_t mode = TOPO_ASYNC; mode <= (uint8_t)TOPO_SYNC_FSYNC; mode++)
-        if (bytes_is(text, topo_mode_name(mode))) *out = mode;
-    return *out != NOT_GIVEN;
-}
-
-/* NULL, or the error. */
-static const char *parse_shape(const struct call *c, struct shape_change *s)
-{
-    *s = (struct shape_change){NOT_GIVEN, NOT_GIVEN, NOT_GIVEN,
-                               NOT_GIVEN, NOT_GIVEN, .any = c->argc > 3};
-    for (uint32_t i = 3; i < c->argc; i += 2) {
-        struct bytes name = c->argv[i];
-        uint32_t *field = bytes_is(name, "primaries")       ? &s->primaries
-                          : bytes_is(name, "replicas")      ? &s->replicas
-                          : bytes_is(name, "min-in-sync")   ? &s->min_in_sync
-                          : bytes_is(name, "replace-after") ? &s->replace_after_s
-                                                            : NULL;
-        uint64_t number;
-        if (i + 1 == c->argc || (field == NULL && !bytes_is(name, "mode"))) return ERR_SYNTAX;
-        if (field == NULL && !parse_mode(c->argv[i + 1], &s->mode))
-            return "ERR The mode is async, sync, sync-fsync or any";
-        if (field == NULL) continue;
-        if (!num_parse_u64(c->argv[i + 1], &number) || number > INT32_MAX) return ERR_NOT_INT;
-        *field = (uint32_t)number;
-    }
-    return NULL;
-}
-
 /* NULL, or the error. */
 static const char *parse_agent(const struct call *c, struct agent_command *a)
 {
@@ -280,7 +224,7 @@ static const char *parse_agent(const struct call *c, struct agent_command *a)
         *a = (struct agent_command){.report = agent_report_shape, .one_row = true};
     } else if (bytes_is(word, "shape") || bytes_is(word, "plan")) {
         a->change = bytes_is(word, "plan") ? show_plan : declare;
-        return parse_shape(c, &a->shape);
+        return agent_parse_shape(c->argv + 3, c->argc - 3, &a->shape);
     } else if (c->argc == 4 && (bytes_is(word, "retire") || bytes_is(word, "keep"))) {
         a->change = bytes_is(word, "keep") ? keep : retire;
         if (!topo_id_parse(c->argv[3], &a->node))

@@ -73,7 +73,7 @@ static void survey(struct loop *l)
     struct agent_view view;
     agent_look(l, NULL, &view);
     struct cluster_health health = agent_survey(&view, NULL);
-    health.unplaced = !agent_is_placed(&view, ctl_me(loop_ctl(l)));
+    health.unplaced = agent_shape_is_pending(l) || !agent_is_placed(&view, ctl_me(loop_ctl(l)));
     cluster_set_health(health);
     agent_view_free(&view);
     surveyed_ms = loop_now_ms(l);

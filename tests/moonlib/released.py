@@ -21,5 +21,5 @@ def released_binary():
             assert archive.returncode == 0, f"this clone lacks commit {COMMIT}: fetch its history, or set MOON_RELEASED_BIN"
             subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
             plain = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
-            subprocess.run(["make", "-s", "-C", tree, f"-j{os.cpu_count()}", "build/release/moon"], env=plain, check=True)
+            subprocess.run(["make", "-s", "-C", tree, f"-j{os.cpu_count()}", "build/release/moon", "build/release/moonctl"], env=plain, check=True)
     return binary

@@ -1,4 +1,4 @@
-"""The Helm chart and the kustomize base: valid for Kubernetes, and their pods work (pods.py)."""
+"""The Helm chart and the kustomize base: valid for Kubernetes, and they work on a real control plane (lab/)."""
 import json
 import os
 import pathlib
@@ -9,6 +9,7 @@ import zipfile
 import pytest
 import yaml
 
+from moonlib.released import COMMIT, released_binary
 from moonlib.server import ROOT
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.usefixtures("tools")]
@@ -47,7 +48,8 @@ def test_helm_and_kubeconform_accept_it(name, conform):
     assert conform(objects) and not conform(objects.replace("readinessProbe", "readyProbe"))
 
 
-@pytest.mark.parametrize("values", [{"replicaCount": 3}, {"maxmemory": "2Gi"}, {"cluster": {"primaries": 0}}], ids=str)
+@pytest.mark.parametrize("values", [{"replicaCount": 3}, {"maxmemory": "2Gi"}, {"cluster": {"primaries": 0}},
+                                    {"cluster": {"minInSync": 2}}, {"cluster": {"replicas": 0}, "persistence": {"enabled": False}}], ids=str)
 def test_the_schema_refuses_mistakes(values):
     with pytest.raises(subprocess.CalledProcessError):
         helm("template", "cache", values=values)
@@ -59,10 +61,26 @@ def test_the_kustomize_base_is_the_chart_in_any_namespace(conform):
 
     base = subprocess.check_output(["kustomize", "build", f"{ROOT}/deploy/kustomize"], text=True)
     assert conform(base)
-    assert by_name(base) == by_name(helm("template", "moon", values={"auth": {"existingSecret": "moon"}})), "run `make kustomize`"
+    assert by_name(base) == by_name(helm("template", "moon", "--no-hooks", values={"auth": {"existingSecret": "moon"}})), "run `make kustomize`"
+
+
+def in_lab(folder, scenario, *arguments):
+    """The lab has namespaces of its own, from which nothing else can be reached."""
+    subprocess.run(["unshare", "-rnmp", "--kill-child", "--mount-proc", sys.executable, f"{ROOT}/tests/packaging/lab/scenarios.py",
+                    folder, scenario, *arguments], check=True, env={**os.environ, "PYTHONPATH": f"{ROOT}/tests"})
 
 
 @pytest.mark.parametrize("name", VALUES)
 def test_its_pods_keep_the_data_over_restarts(name, tmp_path):
-    subprocess.run(["unshare", "-rnmp", "--kill-child", "--mount-proc", sys.executable, f"{ROOT}/tests/packaging/pods.py", tmp_path],
-                   input=helm("template", "cache", values=VALUES[name]), text=True, check=True, env={**os.environ, "PYTHONPATH": f"{ROOT}/tests"})
+    in_lab(tmp_path, "restarts", json.dumps(VALUES[name]))
+
+
+@pytest.mark.parametrize("scenario", ["grows_and_shrinks", "outlasts_faults", "restarts_without_volumes"])
+def test_no_write_is_lost_and_no_step_is_by_hand(scenario, tmp_path):
+    in_lab(tmp_path, scenario)
+
+
+def test_a_released_cluster_is_upgraded(tmp_path):
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", COMMIT, "deploy/helm"])
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
+    in_lab(tmp_path, "upgrades", tmp_path / "deploy/helm", os.path.dirname(released_binary()))

@@ -150,6 +150,20 @@ def test_dead_and_emptied_nodes_are_replaced():
         assert f"node {dead.id} at 127.0.0.1:{dead.port} has failed" in events and "has taken over" in events
 
 
+def test_a_shape_in_the_settings_founds_a_cluster_and_lets_it_grow_but_not_shrink():
+    with Cluster() as cluster:
+        def start(primaries):
+            seed = ["--cluster-join", f"127.0.0.1:{cluster.nodes[0].port}"] if cluster.nodes else []
+            cluster.nodes.append(cluster.start_node(args=[*seed, "--cluster-shape", f"primaries {primaries} replicas 0 mode sync"]))
+            return cluster.nodes[-1]
+
+        first = start(2)
+        for primaries, size in ((2, "2"), (3, "3"), (1, "3")):
+            node = start(primaries)
+            soon(lambda node=node, size=size: {"size": size, "shape_met": "1", "node_placed": "1"}.items() <= node.info().items())
+        assert roles(first) == ["primary"] * 3 + ["spare"] and first.info()["groups_sync"] == "3"
+
+
 def test_a_cluster_made_by_hand_is_only_advised():
     with start_cluster(2, 0, args=QUICK) as cluster:
         spare = cluster.add()

@@ -28,3 +28,40 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- define "moon.tlsOptions" -}}
 {{ if .Values.tls.existingSecret }} --cacert=/etc/moon-tls/ca.crt --cert=/etc/moon-tls/tls.crt --key=/etc/moon-tls/tls.key --sni={{ include "moon.tlsName" . }}{{ end }}
 {{- end }}
+
+{{/* Pairs of a name and a value. The defaults are repeated here for `helm upgrade --reuse-values` from a chart without them. */}}
+{{- define "moon.shape" -}}
+{{- with .Values.cluster -}}
+primaries {{ int .primaries }} replicas {{ int .replicas }} mode {{ dig "mode" "any" . }} min-in-sync {{ dig "minInSync" 1 . | int }} replace-after {{ dig "replaceAfterSeconds" 300 . | int }}
+{{- end }}
+{{- end }}
+
+{{/* The pods that the release has now. Tools that only run `helm template` see none. */}}
+{{- define "moon.presentPods" -}}
+{{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "moon.name" .) | dig "spec" "replicas" 0 }}
+{{- end }}
+
+{{/* The password that was given. A random one never changes. */}}
+{{- define "moon.givenPassword" -}}
+{{- if .Values.auth.existingSecret -}}
+{{ lookup "v1" "Secret" .Release.Namespace .Values.auth.existingSecret | dig "data" "password" "" }}
+{{- else -}}
+{{ .Values.auth.password }}
+{{- end }}
+{{- end }}
+
+{{- define "moon.refuseLosses" -}}
+{{- $pods := include "moon.pods" . | int -}}
+{{- with .Values.cluster -}}
+{{- if and (not .enabled) (gt (include "moon.presentPods" $ | int) 1) -}}
+{{ fail "cluster.enabled=false would drop the data of all pods but one: install a second release and move the data there" }}
+{{- end -}}
+{{- if and .enabled (not $.Values.persistence.enabled) (or (eq (int .replicas) 0) (lt $pods 3)) -}}
+{{ fail "without volumes, the restart of one pod would end this cluster: set persistence.enabled=true, or give it cluster.replicas of 1 or more and at least three pods" }}
+{{- end -}}
+{{- $least := dig "minInSync" 1 . | int -}}
+{{- if and .enabled (gt $least 1) (or (gt $least (add1 .replicas | int)) (not (hasPrefix "sync" (dig "mode" "any" .)))) -}}
+{{ fail "cluster.minInSync above 1 needs cluster.mode sync or sync-fsync, and is at most cluster.replicas + 1" }}
+{{- end -}}
+{{- end -}}
+{{- end }}

@@ -1,11 +1,5 @@
-{{- $name := include "moon.name" . -}}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  labels: {{- include "moon.labels" . | nindent 4 }}
-data:
-  moon.conf: |
+{{- define "moon.conf" -}}
+{{- $name := include "moon.name" . }}
     dir /data
     shards {{ .Values.shards }}
     maxmemory {{ .Values.maxmemory }}
@@ -29,10 +23,24 @@ data:
     {{- if .Values.cluster.enabled }}
     tls-cluster {{ ternary "no" "yes" (empty .Values.tls.existingSecret) }}
     cluster-enabled yes
-    cluster-initial-nodes {{ include "moon.pods" . }}
-    cluster-initial-replicas {{ .Values.cluster.replicas }}
+    cluster-proxy{{ if .Values.tls.existingSecret }}-tls{{ end }}-port 6380
     cluster-preferred-endpoint-type hostname
     {{- end }}
     {{- with .Values.config }}
     {{- . | nindent 4 }}
     {{- end }}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "moon.name" . }}
+  labels: {{- include "moon.labels" . | nindent 4 }}
+data:
+  moon.conf: |{{ include "moon.conf" . }}
+  {{- if .Values.cluster.enabled }}
+  # A change of this file restarts no pod: new pods and the hook bring it to the cluster.
+  shape.conf: |
+    cluster-initial-nodes {{ include "moon.pods" . }}
+    cluster-initial-replicas {{ .Values.cluster.replicas }}
+    cluster-shape {{ include "moon.shape" . }}
+  {{- end }}

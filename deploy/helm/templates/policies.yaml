@@ -20,7 +20,7 @@ spec:
     matchLabels: {{- include "moon.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 6379}, {port: 9100}]
+    - ports: [{port: 6379}, {port: 6380}, {port: 9100}]
     - ports: [{port: 16379}]
       from:
         - podSelector:

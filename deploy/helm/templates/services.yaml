@@ -8,6 +8,9 @@ spec:
   sessionAffinity: ClientIP # a login of the console holds on one node
   ports:
     - {name: redis, port: 6379, targetPort: redis}
+    {{- if .Values.cluster.enabled }}
+    - {name: plain, port: 6380, targetPort: plain} # for clients without cluster support
+    {{- end }}
     - {name: admin, port: 9100, targetPort: admin}
 ---
 apiVersion: v1

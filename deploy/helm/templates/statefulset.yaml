@@ -1,6 +1,8 @@
 {{- $name := include "moon.name" . -}}
 {{- $domain := printf "%s-headless.$(POD_NAMESPACE).svc.%s" $name .Values.clusterDomain -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
+{{- $zones := dig "zoneFromPodLabel" "auto" .Values.cluster | toString -}}
+{{- include "moon.refuseLosses" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,7 +19,10 @@ spec:
     metadata:
       labels: {{- include "moon.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum }}
+        checksum/config: {{ include "moon.conf" . | sha256sum }}
+        {{- with include "moon.givenPassword" . }}
+        checksum/password: {{ print $.Release.Namespace $name . | sha256sum | trunc 6 | quote }} # too short to confirm a guess
+        {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       enableServiceLinks: false # their MOON_… variables look like settings
@@ -47,7 +52,7 @@ spec:
         - name: moon
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [/etc/moon/moon.conf]
+          args: [/etc/moon/moon.conf{{ if .Values.cluster.enabled }}, --include, /etc/moon/shape.conf{{ end }}]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -55,6 +60,10 @@ spec:
             - {name: MOON_CLUSTER_BUS_BIND, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_HOSTNAME, value: "$(POD_NAME).{{ $domain }}"}
+            - {name: MOON_CLUSTER_MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            {{- if or (eq $zones "true") (and (eq $zones "auto") (semverCompare ">=1.35-0" .Capabilities.KubeVersion.Version)) }}
+            - {name: MOON_AVAILABILITY_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            {{- end }}
             - name: MOON_CLUSTER_JOIN
               value: {{- range until (min 3 (include "moon.pods" .) | int) }} {{ $name }}-{{ . }}.{{ $domain }}{{ end }}
             {{- end }}
@@ -64,6 +73,7 @@ spec:
             {{- end }}
           ports:
             - {name: redis, containerPort: 6379}
+            - {name: plain, containerPort: 6380}
             - {name: admin, containerPort: 9100}
             - {name: bus, containerPort: 16379}
           livenessProbe: # answers while the data is loaded, too

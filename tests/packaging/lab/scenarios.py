@@ -1,0 +1,238 @@
+"""What operators do with the chart, by helm and kubectl alone, while a client writes. test_chart.py runs one scenario at a time:
+
+    scenarios.py FOLDER SCENARIO [ARGUMENT…]
+"""
+import contextlib
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import threading
+import time
+
+from kubelet import Kubelet
+from moonlib.certs import Certificates
+from moonlib.faulty import build_library
+from moonlib.resp import Client, Disconnected, ReplyError
+from moonlib.server import ROOT
+from moonlib.together import until
+from plane import Plane
+
+CHART, NAME = f"{ROOT}/deploy/helm", "cache-moon"
+SYNC = {"cluster": {"mode": "sync", "zoneFromPodLabel": True}, "auth": {"password": "first"}, "shards": 1}
+FROZEN_SECONDS = int(os.environ.get("MOON_FROZEN_SECONDS", "300"))
+
+
+def say(text):
+    print(time.strftime("%H:%M:%S"), text, flush=True)
+
+
+def run(*argv, **more):
+    say(" ".join(argv))
+    return subprocess.run(argv, text=True, stdout=subprocess.PIPE, **{"check": True, **more})
+
+
+class Lab:
+    def __init__(self, folder):
+        self.folder, self.certificates = folder, Certificates(folder)
+        self.kubelet = Kubelet(Plane(folder), self.certificates)
+        self.kubelet.start()
+        self.passwords = ["first"]
+
+    def install(self, values, chart=CHART):
+        run("helm", "install", "cache", chart, "-f", "-", input=json.dumps(values))
+        self.rolled_out()
+
+    def upgrade(self, *settings, check=True):
+        done = run("helm", "upgrade", "cache", CHART, "--reuse-values", "--timeout=10m", *(f"--set={s}" for s in settings), check=check)
+        self.rolled_out()
+        return done.returncode
+
+    def rolled_out(self):
+        run("kubectl", "rollout", "status", f"statefulset/{NAME}", "--timeout=10m")
+
+    def moonctl(self, *words, check=True, **more):
+        """As kubectl exec would."""
+        pod = next(pod for pod in self.kubelet.members() if pod.ready)
+        hook = pod.container.get("lifecycle", {}).get("preStop", {}).get("exec", {}).get("command", [])
+        tls = [word for word in hook if word.startswith(("--cacert", "--cert", "--key", "--sni"))]
+        return pod.inside(subprocess.run, ["moonctl", *words, *tls], stdout=subprocess.PIPE, check=check, **more).stdout
+
+    def nodes(self):
+        return json.loads(self.moonctl("cluster", "vitals", "-o", "json"))["nodes"]
+
+    def assert_shape(self, primaries):
+        """Waits for the agent, and tells it nothing."""
+        def is_reached():
+            plan = json.loads(self.moonctl("cluster", "plan", "-o", "json"))
+            return plan["primaries"] == primaries and not plan["steps"] and not plan["problems"]
+        until(is_reached, seconds=300, pause=1)
+        self.moonctl("health", "--wait", "2m")
+        nodes = self.nodes()
+        assert sorted(node["role"] for node in nodes) == ["primary"] * primaries + ["replica"] * primaries, nodes
+        say(f"{primaries} primaries with a replica each")
+
+    def primary(self):
+        name = next(node["node"] for node in self.nodes() if node["role"] == "primary")
+        return next(pod for pod in self.kubelet.members() if name.startswith(pod.name + "."))
+
+
+class Load(threading.Thread):
+    """A client without cluster support, which writes new keys through any pod that is ready."""
+
+    def __init__(self, lab, port=6380):
+        super().__init__(daemon=True)
+        self.lab, self.port, self.client, self.turn = lab, port, None, 0
+        self.acknowledged, self.longest_wait, self.done = 0, 0, threading.Event()
+
+    def connect(self):
+        ready = [pod for pod in self.lab.kubelet.members() if pod.ready] or self.lab.kubelet.members()
+        self.turn += 1
+        self.client = Client(self.port, ready[self.turn % len(ready)].address, timeout=3)
+        self.client.call("AUTH", self.lab.passwords[self.turn // len(ready) % len(self.lab.passwords)])
+
+    def call(self, *words):
+        while True:
+            with contextlib.suppress(OSError, Disconnected, ReplyError):
+                if self.client is None:
+                    self.connect()
+                return self.client.call(*words)
+            if self.client is not None:
+                self.client.close()
+            self.client = None
+            time.sleep(0.05)
+
+    def run(self):
+        while not self.done.wait(0.01):
+            began = time.monotonic()
+            self.call("SET", f"key{self.acknowledged}", self.acknowledged)
+            self.acknowledged += 1
+            self.longest_wait = max(self.longest_wait, time.monotonic() - began)
+
+    def goes_on(self):
+        count = self.acknowledged + 200
+        until(lambda: self.acknowledged > count, seconds=120, pause=0.2)
+
+    def __enter__(self):
+        self.start()
+        self.goes_on()
+        return self
+
+    def __exit__(self, kind, *_):
+        if kind is not None:
+            return
+        self.goes_on()
+        self.done.set()
+        self.join()
+        lost = [i for i in range(self.acknowledged) if self.call("GET", f"key{i}") != b"%d" % i]
+        assert not lost, f"{len(lost)} of {self.acknowledged} writes are lost, first {lost[:10]}"
+        say(f"all {self.acknowledged} writes are there; the slowest took {self.longest_wait:.1f} s")
+
+
+def restarts(lab, values):
+    values = json.loads(values)
+    certificate, key = lab.certificates.make("pods", f"DNS:*.{NAME}-headless.shop.svc.cluster.local")
+    run("kubectl", "create", "secret", "generic", "certs", f"--from-file=tls.crt={certificate}", f"--from-file=tls.key={key}",
+        f"--from-file=ca.crt={lab.certificates.ca}")
+    lab.install({**values, "metrics": {}})  # the lab has no Prometheus operator
+    lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
+    for words in (("rollout", "restart", f"statefulset/{NAME}"), ("delete", "pods", "--all")):  # in turn, then all with new addresses
+        run("kubectl", *words)
+        until(lambda: not all(pod.ready for pod in lab.kubelet.members()) or not lab.kubelet.members(), pause=0.1)
+        lab.rolled_out()
+        until(lambda: any(pod.ready for pod in lab.kubelet.members()), seconds=120, pause=0.5)
+        lab.moonctl("health", "--wait", "2m")
+        found = lab.moonctl("shell", "--raw", input="".join(f"GET k{i}\n" for i in range(20))).split()
+        assert found == [str(i) for i in range(20)] or not values.get("persistence", {}).get("enabled", True)
+
+
+def grows_and_shrinks(lab):
+    lab.install(SYNC)
+    lab.assert_shape(3)
+    first = lab.kubelet.members()
+    with Load(lab):
+        for primaries in (5, 3, 4):  # the last one takes up volumes again that have left
+            lab.upgrade(f"cluster.primaries={primaries}")
+            lab.assert_shape(primaries)
+        run("helm", "rollback", "cache", "--timeout=10m")
+        lab.rolled_out()
+        lab.assert_shape(3)
+        assert lab.kubelet.members()[:6] == first, "no pod was restarted"
+        assert lab.upgrade("cluster.enabled=false", check=False) != 0
+        lab.passwords.append("second")
+        lab.upgrade("auth.password=second")
+        lab.assert_shape(3)
+    for pod in lab.kubelet.members():
+        with Client(6379, pod.address) as client:
+            assert client.call_raw("AUTH", "first").startswith(b"-WRONGPASS") and client.call_raw("AUTH", "second") == b"+OK\r\n"
+
+
+def outlasts_faults(lab):
+    order = lab.folder / "order"
+    lab.kubelet.preload = {"LD_PRELOAD": str(build_library("faulty_disk", lab.folder)), "MOON_FAULT": str(order)}
+    lab.install({**SYNC, "config": "io epoll\nappendfsync always"})
+    lab.assert_shape(3)
+    assert {node["zone"] for node in lab.nodes()} == set("abc")
+    with Load(lab) as load:
+        emptied = lab.primary()
+        run("kubectl", "delete", "pvc", f"data-{emptied.name}", "--wait=false")
+        run("kubectl", "delete", "pod", emptied.name)
+        lab.rolled_out()
+        lab.assert_shape(3)
+
+        say("zone a is stopped")
+        lab.kubelet.stopped_machines.add("machine-a")
+        time.sleep(30)
+        load.goes_on()
+        lab.kubelet.stopped_machines.clear()
+        lab.assert_shape(3)
+
+        say("a disk is frozen")
+        order.write_text(f"stall {lab.primary().paths['/data']}/\n")
+        for _ in range(FROZEN_SECONDS // 10):
+            time.sleep(10)
+            load.goes_on()
+        order.unlink()
+        lab.assert_shape(3)
+
+
+def restarts_without_volumes(lab):
+    lab.install({**SYNC, "persistence": {"enabled": False}})
+    lab.assert_shape(3)
+    first = set(lab.kubelet.members())
+    with Load(lab):
+        run("kubectl", "rollout", "restart", f"statefulset/{NAME}")
+        lab.rolled_out()
+        assert not first & set(lab.kubelet.members())
+        lab.assert_shape(3)
+
+
+def upgrades(lab, released_chart, released_programs):
+    lab.kubelet.images["moon:released"] = released_programs
+    lab.install({"image": {"tag": "released"}, "auth": {"password": "first"}, "config": "cluster-proxy-port 6380"}, released_chart)
+    lab.moonctl("health", "--wait", "2m")
+    for pod in lab.kubelet.members():
+        with Client(6379, pod.address) as client:
+            client.pipeline_raw([("AUTH", "first"), ("CLUSTER", "GROUP", "MODE", "sync")])
+    with Load(lab):
+        lab.upgrade("image.tag=new")
+        assert lab.upgrade("cluster.primaries=2", check=False) != 0, "nothing can drain the pods before the upgrade is finished"
+        lab.moonctl("cluster", "upgrade", "finish", "--yes")
+        lab.assert_shape(3)
+        lab.upgrade("cluster.primaries=2")
+        lab.assert_shape(2)
+
+
+def main(folder, scenario, *arguments):
+    lab = Lab(pathlib.Path(folder))
+    try:
+        globals()[scenario](lab, *arguments)
+    except BaseException:
+        for log in sorted(lab.folder.glob(f"{NAME}*.log")):
+            print(f"---- {log.name}", *log.read_text().splitlines()[-25:], sep="\n")
+        raise
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
