@@ -232,6 +232,27 @@ static enum cli_exit remove_nodes(const struct change *c, struct members *member
 
 typedef enum cli_exit action(const struct change *c, struct members *members);
 
+/* The new nodes are checked first, so that a mistake in their names changes nothing. */
+static enum cli_exit enable_cluster(struct change *c, struct members *members)
+{
+    for (const char **name = c->names; *name != NULL; name++) {
+        enum cli_exit code = membership_plan_join(members, *name);
+        if (code != CLI_OK) return code;
+    }
+    fprintf(stderr,
+            "%s will become a cluster, and share its slots with the new nodes. It forwards the "
+            "requests of its\n"
+            "clients, but the keys of one transaction or script must then be in one slot.\n",
+            c->node.address);
+    if (c->dry_run) return CLI_OK;
+    if (!c->yes && !cli_confirm("Go on?")) return CLI_REFUSED;
+    (void)PEER_CALL(&c->node, "CLUSTER", "ENABLE");
+    c->yes = true;
+    members_free(members);
+    *members = members_read(&c->node, false);
+    return peer_check(&c->node);
+}
+
 static enum cli_exit run(struct change *c, action *act)
 {
     enum cli_exit code = peer_open(&c->node);
@@ -239,10 +260,12 @@ static enum cli_exit run(struct change *c, action *act)
         if (c->moves_slots && !c->dry_run) reshard_await_idle(&c->node);
         struct members members = members_read(&c->node, false);
         code = peer_check(&c->node);
-        if (code == CLI_OK && !members.cluster)
+        if (code == CLI_OK && !members.cluster && act == add_nodes)
+            code = enable_cluster(c, &members);
+        else if (code == CLI_OK && !members.cluster)
             code = cli_fail(CLI_REFUSED, "`moonctl status` shows a node that stands alone.",
                             "%s is not in cluster mode", c->node.address);
-        if (code == CLI_OK) code = act(c, &members);
+        if (code == CLI_OK && members.cluster) code = act(c, &members);
         members_free(&members);
     }
     peer_close(&c->node);
@@ -264,6 +287,7 @@ enum cli_exit cli_node(int argc, char **argv)
              "list shows the members of the cluster as this node knows them.\n"
              "drain prepares the node for a stop: if it is a primary, a replica takes over.\n"
              "add joins new nodes as primaries, and gives all primaries an equal share of slots.\n"
+             "A node that stands alone becomes a cluster by that, without a restart.\n"
              "remove moves the slots of the named nodes, or else of this one, to the other\n"
              "primaries, and takes the nodes out of the cluster.\n"
              "After an interruption, the same command goes on where it stopped.\n"

@@ -98,6 +98,16 @@ bool parts_open(struct worker *w)
     return true;
 }
 
+void parts_enter_cluster(void)
+{
+    assert(config.cluster_enabled && workers_are_paused());
+    list_steps();
+    for (uint32_t i = 0; i < node.shards; i++) {
+        FOR_PARTS(p, enter_cluster)
+        p->enter_cluster(node.workers[i]);
+    }
+}
+
 bool parts_owe(const struct worker *w)
 {
     FOR_PARTS(p, owes)

@@ -72,9 +72,10 @@ struct worker_part {
     /* The process, on the main thread and in this order. False: the reason was logged, and the node does not start. */
     int (*run_tool)(
         struct io *io); /* returns the exit status, or -1 if the command line asks for none */
-    void (*choose_shards)(struct io *io); /* may change node.shards */
-    bool (*init)(void), (*bind)(void);    /* before and after the clients' ports are bound */
-    void (*start)(void);                  /* the workers run */
+    void (*choose_shards)(
+        struct io *io); /* may change node.shards and cluster mode, by what the directory holds */
+    bool (*init)(void), (*bind)(void); /* before and after the clients' ports are bound */
+    void (*start)(void);               /* the workers run */
     /* Brings the data while each worker runs load_shard(). False: a stop was asked for, or *failed_out is set. */
     bool (*load)(struct io *io, const sigset_t *signals, bool *failed_out);
     part_step *load_shard;
@@ -84,6 +85,9 @@ struct worker_part {
 
     /* The shard is there, its data is not. False: why was logged, and the node does not start. */
     bool (*open)(struct worker *w);
+
+    /* Cluster mode is switched on while the node runs, with all shards paused. It is called for each worker. */
+    part_step *enter_cluster;
 
     /* A pass: before anything is taken in; when answers are in, for what waited for them or for room, before new requests run;
      * when all requests ran, before the log's frame, messages and replies leave. */
@@ -173,6 +177,7 @@ bool parts_init(void);             /* false: why was logged */
 void parts_make(struct worker *w); /* their states; by the main thread */
 bool parts_open(struct worker *w); /* false: why was logged */
 bool parts_let_move(struct conn *c);
+void parts_enter_cluster(void);
 bool parts_owe(const struct worker *w);
 void parts_close_files(struct worker *w);
 void parts_close(struct worker *w); /* the last one first */

@@ -106,7 +106,8 @@ static bool check_name(struct call *c, uint32_t i, bool *denied_out)
         return false;
     }
     const char *error = NULL;
-    if (d->immutable || (d->mode == MODE_START && !config__is_value(d, c->argv[i + 1])))
+    bool at_start = d->mode == MODE_START && (!d->before_cluster || config.cluster_enabled);
+    if (d->immutable || (at_start && !config__is_value(d, c->argv[i + 1])))
         error = "can't set immutable config";
     else if (d->guarded && !may_set_guarded(c))
         error = "can't set protected config";

@@ -39,6 +39,14 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
     migration_wake();
 }
 
+void cluster__drop_map(void)
+{
+    (void)pthread_mutex_lock(&newest.lock);
+    slotmap_release(newest.map);
+    newest.map = NULL;
+    (void)pthread_mutex_unlock(&newest.lock);
+}
+
 void cluster__tell_worker0(void)
 {
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
@@ -277,6 +285,12 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
 {
     struct worker *w = c->worker;
     uint16_t own = *slot;
+    /* It may have been queued before CLUSTER ENABLE. */
+    const char *refusal = (rq->spec->flags & CMD_WRITE) != 0 ? refused_database(rq) : NULL;
+    if (refusal != NULL) {
+        reply_error(reply, refusal);
+        return false;
+    }
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return true;
     enum route r = route_inside(w, rq, &own);
     if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot) r = ROUTE_CROSSSLOT;

@@ -118,20 +118,21 @@ static enum rc open_thread(char *why, size_t why_bytes)
 
 /* ---- worker 0 */
 
+static enum rc open_solo(struct worker *w, char *why, size_t why_bytes)
+{
+    struct ctl_opts opts = log_opts();
+    opts.io = w->shard.io;
+    return ctl_open_solo(&opts, &solo, why, why_bytes);
+}
+
 /* Blocking, before anybody is served. */
 static bool open_part(struct worker *w)
 {
     if (w->index != 0) return true;
     char why[768] = "";
-    enum rc rc;
     (void)snprintf(dir, sizeof dir, "%s/raft", node.dir);
-    if (config.cluster_enabled) {
-        rc = open_thread(why, sizeof why);
-    } else {
-        struct ctl_opts opts = log_opts();
-        opts.io = w->shard.io;
-        rc = ctl_open_solo(&opts, &solo, why, sizeof why);
-    }
+    enum rc rc =
+        config.cluster_enabled ? open_thread(why, sizeof why) : open_solo(w, why, sizeof why);
     if (rc == RC_OK) return true;
     cluster_bus_free();
     log_warning("start", "%s: %s",
@@ -302,9 +303,32 @@ static void data_is_loaded(struct loop_post *post, struct loop *l)
     membership_data_loaded(l);
 }
 
+static struct loop_post loaded = {.run = data_is_loaded};
+
+struct ctl *cluster__solo(void)
+{
+    return solo;
+}
+
+bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_bytes)
+{
+    char why[768] = "";
+    ctl_close(solo);
+    solo = NULL;
+    if (open_thread(why_out, why_bytes) == RC_OK) {
+        loop_post(control.loop, &loaded);
+        return true;
+    }
+    cluster_bus_free();
+    config.cluster_enabled = false; /* so that no slot map is handed out */
+    cluster__drop_map();
+    if (open_solo(w, why, sizeof why) != RC_OK)
+        log_warning("cluster", "cannot open the control log again: %s", why);
+    return false;
+}
+
 bool cluster_claim_slots(struct worker *w)
 {
-    static struct loop_post loaded = {.run = data_is_loaded};
     if (!config.cluster_enabled) return true;
     cluster__begin_pass(w);
     /* Among others a node takes nothing by itself: its map may be old. */
@@ -347,6 +371,7 @@ const struct worker_part cluster_part = {.open = open_part,
                                          .pass_begin = cluster__begin_pass,
                                          .cron = cron,
                                          .close_files = close_files,
+                                         .choose_shards = cluster__follow_mark,
                                          .init = init,
                                          .before_stop = hand_over,
                                          .admit_call[CALL_DATABASE] = admit_call,

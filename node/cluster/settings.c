@@ -42,6 +42,12 @@ static bool check_hostname(struct bytes text, const char **error_out)
     return true;
 }
 
+/* The setting takes any text, as it did while it had no effect. Its first 255 bytes count. */
+static void take_zone(void)
+{
+    config_text("availability-zone", cluster_opts.zone);
+}
+
 /* ---- cluster-join: host[:port][@bus-port], with blanks or commas between them */
 
 static char seeds_text[CLUSTER_SEEDS_MAX * 272];
@@ -116,10 +122,10 @@ static const struct directive rows[] = {
     U32("cluster-initial-nodes", cluster_opts.initial_nodes, "0", 0, TOPOLOGY_NODES_MAX, START),
     U32("cluster-initial-replicas", cluster_opts.initial_replicas, "0", 0, TOPOLOGY_MEMBERS_MAX - 1, START),
     BOOL("cluster-witness", cluster_opts.witness, "no", START),
-    TEXT("availability-zone", cluster_opts.zone, "", LIVE),
+    WORDS("availability-zone", "", LIVE, .applied = take_zone),
     TEXT("cluster-machine", cluster_opts.machine, "", START, .check = check_announced),
     U32("cluster-port", cluster_opts.port, "0", 0, 65535, START, FIXED),
-    {.name = "cluster-bus-bind", .type = CONFIG_LIST, START, .preset = "", .parse = parse_bus_bind, .print = print_bus_bind},
+    {.name = "cluster-bus-bind", .type = CONFIG_LIST, START, .before_cluster = true, .preset = "", .parse = parse_bus_bind, .print = print_bus_bind},
     NUMBER("cluster-replica-validity-factor", "10", I32, ALSO("cluster-slave-validity-factor")),
     NUMBER("cluster-migration-barrier", "1", I32, NONE),
     FLAG("cluster-allow-replica-migration", "yes", NONE),

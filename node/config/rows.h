@@ -47,7 +47,9 @@ struct directive {
     bool (*check_live)(struct bytes text, const char **error_out);
     void (*applied)(void); /* after a change, at start too */
     bool immutable;        /* CONFIG SET refuses even the value it has, as Redis does */
-    bool guarded;          /* CONFIG SET asks enable-protected-configs */
+    bool
+        before_cluster; /* MODE_START: CONFIG SET takes it while cluster mode is off, for CLUSTER ENABLE */
+    bool guarded;   /* CONFIG SET asks enable-protected-configs */
     bool percent;   /* CONFIG_SIZE: or a share of maxmemory, "50%"; the target is its negative */
     bool wide;      /* CONFIG_U32, CONFIG_SIZE: the target is a uint32_t, larger values count as
                             * its greatest and are shown as they were given */

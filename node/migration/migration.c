@@ -199,11 +199,16 @@ static void cron(struct worker *w, int64_t now_ms)
     if (migration__of(w)->hides) migration__hide_departed(w);
 }
 
-static bool open_part(struct worker *w)
+static void enter_cluster(struct worker *w)
 {
     assert(!(open_workers >> w->index & 1));
+    open_workers |= UINT64_C(1) << w->index;
+}
+
+static bool open_part(struct worker *w)
+{
     migration__of(w)->purge_slot = SLOT_COUNT;
-    if (config.cluster_enabled) open_workers |= UINT64_C(1) << w->index;
+    if (config.cluster_enabled) enter_cluster(w);
     return true;
 }
 
@@ -220,6 +225,7 @@ static void close_part(struct worker *w)
 const struct worker_part migration_part = {.state_bytes = sizeof(struct migration_worker),
                                            .cluster_only = true,
                                            .open = open_part,
+                                           .enter_cluster = enter_cluster,
                                            .pass_begin = pass_begin,
                                            .go_on = go_on,
                                            .pass_end = pass_end,

@@ -31,6 +31,6 @@ bool renames_may_log_names(const struct shard *s, const struct db_key *from,
     /* The history of a key is rebuilt from that key's effects alone. */
     if (temporal_records(s, from) || temporal_records(s, to)) return false;
     /* A cluster copies and moves each slot by itself. */
-    return !config.cluster_enabled ||
-           (from->slot == to->slot && all_nodes_read_it(worker_self()->map));
+    return !config.cluster_enabled || (from->slot == to->slot && worker_self()->map != NULL &&
+                                       all_nodes_read_it(worker_self()->map));
 }

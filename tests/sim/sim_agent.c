@@ -23,7 +23,7 @@
 struct host {
     bool alive;
     uint32_t died, name;
-    char zone[2], machine[8], hostname[16];
+    char zone[2], machine[16], hostname[24];
     struct node_vitals vitals;
 };
 

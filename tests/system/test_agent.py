@@ -1,8 +1,10 @@
 """The agent, gossip and recovery, as an operator meets them: docs/operating/agent.md. The planner alone: tests/sim/sim_agent.c."""
+import concurrent.futures
 import contextlib
 import json
 import shutil
 import signal
+import socket
 import subprocess
 import threading
 
@@ -11,7 +13,7 @@ import pytest
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.groups import NOT_NOW, ask, group_info, groups_of, in_sync, set_mode
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.server import moonctl_binary
+from moonlib.server import moonctl_binary, start_moon
 
 QUICK = ["--cluster-node-timeout", "1500", "--enable-debug-command", "yes"]
 
@@ -252,3 +254,38 @@ def test_recovery_after_a_lost_majority(restarted):
         first.stop()
         first.start()
         soon(lambda: len(first.view()) == 3 and first.info()["raft_has_leader"] == "1")
+
+
+@pytest.mark.parametrize("shards", [4, pytest.param(1, marks=pytest.mark.full)])
+def test_a_running_node_grows_into_a_cluster(tmp_path, shards):
+    with Cluster(appendonly="yes") as cluster, start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as alone:
+        new = cluster.start_node()
+        client, counts, done = alone.client(), [0] * 4, threading.Event()
+        client.call("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+        client.call("ACL", "SETUSER", "reader", "on", ">secret", "~*", "+@read")
+        client.pipeline_raw([("HSET", f"book{i}", "title", "moon") for i in range(500)])
+        client.call("MOVE", "book0", 1)
+        assert "database 0 only" in moonctl(alone, "node", "add", f"127.0.0.1:{new.port}", "--yes", code=None).stderr
+        client.pipeline_raw([("SELECT", 1), ("MOVE", "book0", 0), ("SELECT", 0)])
+        with socket.create_server(("127.0.0.1", alone.port + 10000)):
+            assert client.call_raw("CLUSTER", "ENABLE").startswith(b"-ERR") and client.call("EXISTS", "book1", "book2") == 2
+
+        def count(i):
+            with alone.client() as counter:
+                while not done.is_set():
+                    assert counter.call("INCR", f"count{i}") == counts[i] + 1
+                    counts[i] += 1
+
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            counters = [pool.submit(count, i) for i in range(len(counts))]
+            try:
+                moonctl(alone, "node", "add", f"127.0.0.1:{new.port}", "--yes")
+            finally:
+                done.set()
+        assert [counter.result() for counter in counters] == [None] * len(counts)
+        assert 0 < new.call("DBSIZE") < 500 and new.call("AUTH", "reader", "secret")
+        assert client.call("FT.SEARCH", "books", "moon", "LIMIT", 0, 0) == [500]
+        alone.kill()
+        with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), port=alone.port) as again:
+            expected = b"*4\r\n" + b"".join(b"$%d\r\n%d\r\n" % (len(str(n)), n) for n in counts)
+            soon(lambda: again.client().call_raw("MGET", *(f"count{i}" for i in range(4))) == expected)

@@ -331,10 +331,9 @@ static bool pending(const struct worker *w)
     return fw->woken;
 }
 
-static bool open_part(struct worker *w)
+static void enter_cluster(struct worker *w)
 {
     struct flow_worker *fw = part_state(w, flow);
-    if (!config.cluster_enabled) return true;
     assert(!(open_workers >> w->index & 1));
     fw->worker = w;
     fw->tap.unit = on_unit;
@@ -346,6 +345,11 @@ static bool open_part(struct worker *w)
     w->shard.on_replay = flow__on_replay;
     open_workers |= UINT64_C(1) << w->index;
     if (w->index == 0) flow__report_open();
+}
+
+static bool open_part(struct worker *w)
+{
+    if (config.cluster_enabled) enter_cluster(w);
     return true;
 }
 
@@ -371,6 +375,7 @@ static void stop(struct worker *w)
 const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
                                       .cluster_only = true,
                                       .open = open_part,
+                                      .enter_cluster = enter_cluster,
                                       .pass_begin = pass_begin,
                                       .pass_end = pass_end,
                                       .pending = pending,
