@@ -98,7 +98,7 @@ const char *role_script_refusal(bool writes, bool fresh_data)
 
 void role_add_source(const struct role_source *source)
 {
-    assert((node_loading() || workers_are_paused()));
+    assert(node_loading() || workers_are_paused());
     for (uint32_t i = 0; i < SOURCES_MAX; i++) {
         const struct role_source *found = NULL;
         if (atomic_compare_exchange_strong(&sources[i], &found, source) || found == source) return;
