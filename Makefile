@@ -321,6 +321,7 @@ bench:
 ifeq ($(T),)
 	@$(MAKE) -s MODE=release all
 	@python3 tests/bench/bench.py $(BENCH)
+	$(if $(BENCH),,@python3 tests/bench/queues.py)
 	$(if $(MOON_SEARCH_CORPUS),@python3 tests/bench/search.py)
 	$(if $(MOON_GRAPH_PEER),@python3 tests/bench/graph.py)
 else

@@ -117,7 +117,13 @@ struct worker {
     uint32_t index;
     pthread_t thread;
     struct peer peers[SHARDS_MAX];
-    uint32_t outstanding;    /* over all peers */
+    uint32_t outstanding; /* over all peers */
+    /* Bits: the peers whose mailboxes a pass looks at. Between the others and this worker nothing is under way, except what
+     * `mail` announces: peers set their bit there when they have published something. */
+    uint64_t in_touch;
+    struct {
+        _Alignas(64) _Atomic uint64_t mail;
+    };
     uint64_t borrowed;       /* bits: shards whose token we hold (borrow.h) */
     uint64_t borrowed_ticks; /* clock_ticks() when we took the first of them */
     uint64_t borrows;        /* tokens taken; others read it with stat_get() */

@@ -42,6 +42,7 @@ void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, str
     *m = *a;
     if (a->block == NULL && wire.len > 0) memcpy(m + 1, wire.data, wire.len);
     mailbox_push(box, bytes);
+    w->in_touch |= shard_bit(to);
     w->owes_publish = true;
 }
 
@@ -79,6 +80,7 @@ void answer__took_block(struct worker *w, const struct queued *q)
     assert(atomic_load(&theirs->block_bytes) >= q->block_bytes);
     atomic_fetch_sub_explicit(&theirs->block_bytes, q->block_bytes, memory_order_seq_cst);
     w->peers[q->from].owes_wake = true;
+    w->in_touch |= shard_bit(q->from);
 }
 
 static void give_back(struct worker *w, const struct queued *q)
@@ -348,7 +350,7 @@ static void send_returned(struct worker *w, struct conn *c, struct returned *r)
     memcpy(m, &r->m, sizeof *m + r->inline_bytes);
     m->round = c->round;
     m->taken = c->far_bytes != NULL ? c->far_bytes[r->shard] : 0;
-    mailbox_push(p->requests_out, sizeof *m + r->inline_bytes);
+    message__push(w, p, sizeof *m + r->inline_bytes);
     mem_free(MEM_REPLY, r, sizeof *r + r->inline_bytes);
     if (m->block != NULL)
         atomic_fetch_add_explicit(&p->block_bytes, m->block_bytes, memory_order_relaxed);
@@ -463,8 +465,7 @@ static void take_answer(struct worker *w, uint32_t from, const struct msg_answer
 void dispatch_take_answers(struct worker *w)
 {
     assert_slow(worker_is_self(w));
-    for (uint32_t s = 0; s < w->shard.count; s++) {
-        if (s == w->index) continue;
+    EACH_SHARD (s, message__senders(w)) {
         struct peer *p = &w->peers[s];
         void *message;
         size_t bytes;
@@ -484,4 +485,5 @@ void dispatch_take_answers(struct worker *w)
         if (unlikely(w->txn.gathered != NULL)) gather__settle(w);
         if (any) mailbox_release(p->answers_in);
     }
+    if (unlikely(w->txn.gathered != NULL)) gather__settle(w); /* parts that were read in place */
 }

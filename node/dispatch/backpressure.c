@@ -29,8 +29,8 @@ bool backpressure__has(const struct worker *w, uint32_t to)
 /* Any of them may be about every worker: worker_everywhere() counts on room for one message to each. */
 bool backpressure__has_all(const struct worker *w)
 {
-    for (uint32_t s = 0; s < w->shard.count; s++)
-        if (s != w->index && !backpressure__has(w, s)) return false;
+    EACH_SHARD (s, w->in_touch)
+        if (!backpressure__has(w, s)) return false;
     return true;
 }
 
@@ -81,8 +81,8 @@ void backpressure__stall(struct worker *w, struct conn *c, uint32_t wanted)
 
 bool backpressure__must_wait(struct worker *w, struct conn *c)
 {
-    for (uint32_t s = 0; s < w->shard.count; s++) {
-        if (s == w->index || likely(backpressure__has(w, s))) continue;
+    EACH_SHARD (s, w->in_touch) {
+        if (likely(backpressure__has(w, s))) continue;
         backpressure__stall(w, c, s);
         return true;
     }

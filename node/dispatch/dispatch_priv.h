@@ -147,6 +147,8 @@ size_t message__args_bytes(const struct bytes *argv, uint32_t argc);
 void message__write_args(uint8_t *to, const struct bytes *argv, uint32_t argc);
 void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc); /* as views */
 /* A message that will be answered, for which there is room: fills in whose it is, and its place. */
+void message__push(struct worker *w, struct peer *p, size_t bytes); /* what was reserved for p */
+uint64_t message__senders(struct worker *w); /* bits: the peers that may have sent something */
 void message__send(struct conn *c, uint32_t to, struct msg_request *m);
 /* The same of several for one place (m->pend). */
 void message__send_part(struct conn *c, uint32_t to, struct msg_request *m);

@@ -115,7 +115,7 @@ static void send_everywhere(struct worker *w, uint32_t to, struct everywhere *e)
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
     assert(m != NULL); /* run_conn() looked */
     *m = (struct msg_request){.kind = MSG_EVERYWHERE, .everywhere = e};
-    mailbox_push(p->requests_out, sizeof *m);
+    message__push(w, p, sizeof *m);
     p->outstanding++;
 }
 

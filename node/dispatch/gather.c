@@ -264,7 +264,7 @@ static void send(struct conn *c, const struct gather *k, const struct gather_par
         if (key.len > 0) memcpy(data, key.data, key.len);
         data += key.len;
     }
-    mailbox_push(peer->requests_out, bytes);
+    message__push(w, peer, bytes);
     peer->outstanding++;
     w->outstanding++;
     c->due++;

@@ -41,6 +41,12 @@ void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc)
 
 /* ---- going out */
 
+void message__push(struct worker *w, struct peer *p, size_t bytes)
+{
+    mailbox_push(p->requests_out, bytes);
+    w->in_touch |= shard_bit((uint32_t)(p - w->peers));
+}
+
 void message__send_part(struct conn *c, uint32_t to, struct msg_request *m)
 {
     assert(worker_is_held(c->worker) && to != c->worker->index);
@@ -54,7 +60,7 @@ void message__send_part(struct conn *c, uint32_t to, struct msg_request *m)
     struct msg_request *sent = mailbox_reserve(p->requests_out, sizeof *m);
     assert(sent != NULL); /* the caller looked */
     *sent = *m;
-    mailbox_push(p->requests_out, sizeof *m);
+    message__push(w, p, sizeof *m);
     p->outstanding++;
     w->outstanding++;
     c->due++;
@@ -100,7 +106,7 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
         atomic_fetch_add_explicit(&p->block_bytes, bytes, memory_order_relaxed);
     }
     message__write_args(args, rq->argv, rq->argc);
-    mailbox_push(p->requests_out, sizeof *m + (inline_args ? bytes : 0));
+    message__push(w, p, sizeof *m + (inline_args ? bytes : 0));
     p->outstanding++;
     w->outstanding++;
     c->due++;
@@ -154,6 +160,13 @@ static void answer_probe(struct worker *w, uint32_t from, const struct msg_reque
     answer__push(w, from, &a, bytes_view(NULL, 0));
 }
 
+uint64_t message__senders(struct worker *w)
+{
+    if (atomic_load(&w->mail) != 0) w->in_touch |= atomic_exchange(&w->mail, 0);
+    assert_slow(!(w->in_touch >> w->index & 1));
+    return w->in_touch;
+}
+
 void dispatch_take_requests(struct worker *w)
 {
     assert_slow(worker_is_self(w));
@@ -163,9 +176,11 @@ void dispatch_take_requests(struct worker *w)
     size_t block_bytes = 0;
     if (unlikely(backpressure__behind(w)))
         return; /* their turn comes when the disk has caught up */
-    for (uint32_t k = 0; k < w->shard.count; k++) {
-        uint32_t s = (uint32_t)((w->batch_id + k) % w->shard.count);
-        if (s == w->index) continue;
+    uint64_t senders = message__senders(w);
+    if (senders == 0) return;
+    uint32_t first = (uint32_t)(w->batch_id % w->shard.count);
+    EACH_SHARD (k, senders >> first | senders << (-first & 63)) {
+        uint32_t s = (first + k) & 63;
         void *message;
         size_t bytes;
         while (w->batch_count < most && block_bytes < TAKE_BLOCK_BYTES &&
@@ -213,15 +228,14 @@ HOT_INLINE void publish(struct worker *w)
     if (block_served(w)) block__publish(w);
     w->owes_publish = false;
     if (w->txn.posted != 0) multishard__publish(w);
-    for (uint32_t s = 0; s < w->shard.count; s++) {
-        if (s == w->index) continue;
+    EACH_SHARD (s, w->in_touch) {
         struct peer *p = &w->peers[s];
-        bool news = mailbox_release(p->requests_in);
-        news |= p->owes_wake;
+        bool room = mailbox_release(p->requests_in) || p->owes_wake;
         p->owes_wake = false;
-        news |= mailbox_publish(p->requests_out);
-        news |= mailbox_publish(p->answers_out);
-        if (news) reactor_wake(&p->worker->shard.reactor);
+        bool mail = mailbox_publish(p->requests_out);
+        mail |= mailbox_publish(p->answers_out);
+        if (mail) atomic_fetch_or(&p->worker->mail, shard_bit(w->index));
+        if (mail || room) reactor_wake(&p->worker->shard.reactor);
     }
     if (push_waits(w)) push_publish(w); /* behind the answers */
 }
@@ -230,6 +244,12 @@ void dispatch_publish(struct worker *w)
 {
     assert_slow(worker_is_self(w) && w->borrowed == 0 && !w->hold.on);
     publish(w);
+    EACH_SHARD (s, w->in_touch) {
+        const struct peer *p = &w->peers[s];
+        if (p->outstanding == 0 && backpressure__has(w, s) && !mailbox_pending(p->requests_in) &&
+            !mailbox_pending(p->answers_in))
+            w->in_touch &= ~shard_bit(s);
+    }
 }
 
 void dispatch__publish_for(struct worker *owner)
@@ -240,8 +260,7 @@ void dispatch__publish_for(struct worker *owner)
 
 bool dispatch_pending(struct worker *w)
 {
-    for (uint32_t s = 0; s < w->shard.count; s++) {
-        if (s == w->index) continue;
+    EACH_SHARD (s, w->in_touch | atomic_load(&w->mail)) {
         if (mailbox_pending(w->peers[s].answers_in)) return true;
         if (mailbox_pending(w->peers[s].requests_in) && !backpressure__behind(w)) return true;
     }

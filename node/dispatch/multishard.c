@@ -566,7 +566,7 @@ static void send_sched(struct worker *w, struct tx_part *part)
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
     assert(m != NULL); /* may_begin() looked */
     *m = (struct msg_request){.kind = MSG_TXN, .tx_part = part};
-    mailbox_push(p->requests_out, sizeof *m);
+    message__push(w, p, sizeof *m);
     p->outstanding++;
     w->outstanding++;
 }

@@ -51,7 +51,7 @@ static void send_unwatch(struct worker *w, uint32_t to)
         struct msg_request *r = mailbox_reserve(p->requests_out, sizeof *r);
         assert(r != NULL);
         *r = (struct msg_request){.kind = MSG_UNWATCH, .hash = watcher};
-        mailbox_push(p->requests_out, sizeof *r);
+        message__push(w, p, sizeof *r);
     }
     if (sent > 0) buf_consume(numbers, sent);
     if (numbers->len == 0) work->unwatch_on &= ~(UINT64_C(1) << to);

@@ -6,8 +6,9 @@ latency, memory per key, and whether the targets are met. Needs nothing but pyth
     make bench BENCH='--quick --rows get,set'   a first look at rows whose names contain these
     make bench BENCH='--markdown build/bench.md'
 
-Servers: MOON_BIN, MOON_REFERENCE_BIN (default: build/release/moon, redis-server). Generator:
-MOONCTL_BIN. Exit 1 if a row could not be measured, with --check also if a target was missed.
+Servers: MOON_BIN, MOON_REFERENCE_BIN (default: build/release/moon, redis-server); of several references, with
+colons between, the best counts in each row. Generator: MOONCTL_BIN.
+Exit 1 if a row could not be measured, with --check also if a target was missed.
 How to read the numbers: docs/reference/benchmarks.md.
 """
 import argparse
@@ -22,7 +23,8 @@ import time
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import report  # noqa: E402
 from rows import DATASETS, GROUPS, KEYS, MEMORY_ROWS, PERSISTENCE, ROWS  # noqa: E402
-from servers import Failed, Server, binaries, find_reference, version_of  # noqa: E402
+from servers import Failed, Server, binaries, find_references, version_of  # noqa: E402
+from stats import median  # noqa: E402
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 SETTLE_SECONDS = 0.2  # background freeing and rehashing of what was just flushed or loaded
@@ -57,9 +59,9 @@ def chosen(name, wanted):
 class Bench:
     def __init__(self, options):
         self.options = options
-        self.reference = find_reference(ROOT)
+        self.references = find_references(ROOT)
         own, self.moonctl = binaries()
-        self.moon = self.reference if options.self_check else own
+        self.moon = self.references[0] if options.self_check else own
         self.cores = self.pick_cores()
         self.servers, self.key, self.data = [], None, None
 
@@ -79,8 +81,9 @@ class Bench:
         cpus = {self.cores[0]} if shards == 1 else set(sorted(os.sched_getaffinity(0))[:shards])
         return Server(name, self.moon, f"{ROOT}/build/bench/{name}", cpus, [*own, *arguments])
 
-    def reference_server(self, arguments):
-        return Server("reference", self.reference, f"{ROOT}/build/bench/reference", {self.cores[0]}, arguments)
+    def reference_servers(self, arguments):
+        return [Server("reference", binary, f"{ROOT}/build/bench/reference-{i}", {self.cores[0]}, arguments)
+                for i, binary in enumerate(self.references)]
 
     def start_pair(self, row):
         """Reuses the running pair when only the data differ."""
@@ -90,7 +93,7 @@ class Bench:
             arguments = PERSISTENCE[row.persistence]
             self.servers = [self.moon_server("moon", row.shards[0], arguments)]
             same = row.shards == (1, 1)
-            self.servers.append(self.reference_server(arguments) if same else self.moon_server("moon-1", row.shards[1], arguments))
+            self.servers += self.reference_servers(arguments) if same else [self.moon_server("moon-1", row.shards[1], arguments)]
             for server in self.servers:
                 server.start()
             self.key, self.data = key, "none"
@@ -159,13 +162,13 @@ class Bench:
 
     def run_row(self, row):
         self.start_pair(row)
-        pairs = []
+        rounds = []
         rate = self.half_rate(row) if row.half_rate else 0
         for i in range(self.options.pairs):
-            order = (0, 1) if i % 2 == 0 else (1, 0)  # A B, B A, …: a drift hits both alike
-            runs = {side: self.run_side(self.servers[side], row, rate) for side in order}
-            pairs.append((runs[0], runs[1]))
-        return report.RowResult(row, pairs)
+            order = self.servers if i % 2 == 0 else self.servers[::-1]  # A B, B A, …: a drift hits both alike
+            rounds.append({server: self.run_side(server, row, rate) for server in order})
+        results = [report.RowResult(row, [(runs[self.servers[0]], runs[peer]) for runs in rounds]) for peer in self.servers[1:]]
+        return (min if row.metric == "throughput" else max)(results, key=lambda result: median(result.ratios))
 
     # ---- memory
 
@@ -204,16 +207,16 @@ class Bench:
 
     def memory_row(self, row):
         figures = []
-        for make in (lambda: self.moon_server("moon", 1, PERSISTENCE["off"]), lambda: self.reference_server(PERSISTENCE["off"])):
+        for server in (self.moon_server("moon", 1, PERSISTENCE["off"]), *self.reference_servers(PERSISTENCE["off"])):
             if row.conns:
-                figures.append(self.idle_connections(make(), row.conns) / row.conns)
+                figures.append(self.idle_connections(server, row.conns) / row.conns)
                 continue
             count = row.count if not self.options.quick else row.count // 5
-            grown = self.rss_after(make(), row.load, count)
+            grown = self.rss_after(server, row.load, count)
             if row.base:
-                grown -= self.rss_after(make(), row.base, count)
+                grown -= self.rss_after(server, row.base, count)
             figures.append(grown / count)
-        return row.name, figures[0], figures[1], row.target
+        return row.name, figures[0], min(figures[1:]), row.target
 
 
 def measure(bench, options, skipped, runs):
@@ -280,7 +283,7 @@ def main():
     except Failed as why:
         print(f"bench: {why}", file=sys.stderr)
         return 1
-    conditions = report.conditions_of(ROOT, options, (version_of(bench.moon), version_of(bench.reference)), bench.cores)
+    conditions = report.conditions_of(ROOT, options, (version_of(bench.moon), "; ".join(map(version_of, bench.references))), bench.cores)
     for name, value in conditions:
         print(f"{name}: {value}")
     print()

@@ -140,11 +140,17 @@ class Server:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+def find_references(root):
+    """MOON_REFERENCE_BIN may name several, with colons between."""
+    named = os.environ.get("MOON_REFERENCE_BIN")
+    return named.split(":") if named else [find_reference(root)]
+
+
 def find_reference(root):
     """MOON_REFERENCE_BIN, redis-server on the path, or Debian's redis-tools under its other name."""
     named = os.environ.get("MOON_REFERENCE_BIN") or shutil.which("redis-server")
     if named:
-        return named
+        return named.split(":")[0]
     link = os.path.join(root, "build", "tools", "redis-server")
     if os.path.exists(link):
         return link

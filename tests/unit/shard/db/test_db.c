@@ -558,14 +558,22 @@ static void test_a_record_is_held_until_it_goes(void **state)
 
 /* ---- counters */
 
+/* Blocks of table heads come with their first key, stay, and are in no slot's account. */
+static int64_t bytes_of_no_slot(struct keyspace *ks, uint32_t count)
+{
+    for (uint32_t n = 0; n < count; n++) {
+        assert_true(set(ks, n, 0, -1));
+        remove_key(ks, n, 0);
+    }
+    return mem_thread_data_bytes() - (int64_t)db_data_bytes(ks);
+}
+
 static void test_bytes_per_slot(void **state)
 {
     (void)state;
     struct keyspace *ks = start(3000);
-    int64_t before = mem_thread_data_bytes();
-    assert_true(
-        set(ks, 0, 0, -1)); /* brings the arrays of the database into the first slot's account */
-    for (uint32_t n = 1; n < 3000; n++)
+    int64_t before = bytes_of_no_slot(ks, 3000);
+    for (uint32_t n = 0; n < 3000; n++)
         assert_true(set(ks, n, 0, n % 3 == 0 ? 5000 : -1));
     assert_int_equal(db_data_bytes(ks), mem_thread_data_bytes() - before);
     uint64_t bytes = 0, count = 0;
@@ -595,7 +603,7 @@ static void test_bytes_of_overlapping_entries(void **state)
 {
     (void)state;
     struct keyspace *ks = start(8);
-    int64_t before = mem_thread_data_bytes();
+    int64_t before = bytes_of_no_slot(ks, 8);
     for (uint32_t n = 1; n < 4; n++)
         assert_true(set(ks, n, 0, -1));
     struct db_entry a, b;
