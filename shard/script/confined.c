@@ -90,7 +90,7 @@ static struct token next_token(struct bytes text, const struct token *before)
     return t;
 }
 
-/* False: there are too many. */
+/* False: there are too many, or some that the proof does not know. */
 static bool read_tokens(struct bytes text, struct token *all)
 {
     uint32_t count = 0, depth = 0, open[TOKENS_MAX];
@@ -101,6 +101,8 @@ static bool read_tokens(struct bytes text, struct token *all)
             struct token *t = &all[count];
             *t = next_token(text, t - 1);
             len = t->text.len;
+            /* An attribute would hide that a name is bound. */
+            if (is_among(t, " const close ") && is(t - 1, "<")) return false;
             if (t->kind == SIGN && is_among(t, " ( [ { ")) open[depth++] = count;
             if (t->kind == SIGN && is_among(t, " ) ] } ")) {
                 if (depth-- == 0) return false;

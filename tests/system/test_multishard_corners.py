@@ -177,11 +177,12 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
 def test_a_watched_key_that_changes_while_exec_waits_for_another_script(homes, home):
     """EXEC with a script in it, which waits for one that runs on another shard and then wants the one of the key."""
     watched, own = key_on(2, SHARDS, "watched"), key_on(2, SHARDS, "own")
-    script = "for i = 1, 30000000 do end redis.call('set', ARGV[1], 'changed') return redis.call('del', ARGV[2])"
+    # By its first write it has the right to roam, which the script in the EXEC needs too: that names its key in ARGV.
+    script = "redis.call('incr', KEYS[1]) for i = 1, 30000000 do end redis.call('set', ARGV[1], 'changed') return redis.call('del', ARGV[2])"
     shown, wanted = 0, 2 if FULL else 1
     for late in range(20):
         homes[home].call("WATCH", watched)
-        homes[home].pipeline([["MULTI"], ["EVAL", "return redis.call('incr', KEYS[1])", 1, own]])
+        homes[home].pipeline([["MULTI"], ["EVAL", "return redis.call('incr', ARGV[1])", 1, own, own]])
         homes[0].send(encode(["EVAL", script, 1, key_on(0, SHARDS), watched, own]))
         time.sleep(0.05 * (1 + late - shown))
         replies = homes[home].call("EXEC"), homes[0].read_raw()

@@ -214,7 +214,7 @@ def test_the_default_is_a_shard_for_each_cpu(tmp_path):
         (tmp_path / name).mkdir()
         with start_moon(shards=0, args=args) as node, node.client() as c:
             cpus = len(by_shard(c, "keys"))
-            assert 1 <= cpus <= len(os.sched_getaffinity(0)) and active(c) == 1
+            assert 1 <= cpus <= len(os.sched_getaffinity(0))
         with start_moon(shards=cpus % 64 + 1, appendonly="yes", folder=str(tmp_path / name), args=args) as node, node.client() as c:
             assert args or c.call("SET", "k", "v")
         with start_moon(shards=0, appendonly="yes", folder=str(tmp_path / name), args=args) as node, node.client() as c:

@@ -72,6 +72,7 @@ static void test_no_way_out_is_proved(void **state)
         "table.insert(KEYS, 1, 'x') redis.call('set', KEYS[1], 1)",
         "local KEYS = ARGV redis.call('set', KEYS[1], 1)",
         "local function f(KEYS) redis.call('set', KEYS[1], 1) end f(ARGV)",
+        "local k = KEYS[1] local k <const> = 'x' redis.call('set', k, 1)",
         "local k = KEYS[1] k = 'x' redis.call('set', k, 1)",
         "local k, n = KEYS[1] n, k = 1, 'x' redis.call('set', k, 1)",
         "local k = KEYS[1]\n.. 'x' redis.call('set', k, 1)",
