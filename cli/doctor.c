@@ -130,6 +130,11 @@ static void check_cluster(struct bytes info, const struct resp_value *s)
         doctor_report("upgrade", VERDICT_WARNING,
                       "When all nodes run this program: moonctl cluster upgrade finish",
                       "users, functions and settings are still kept by each node alone");
+    if (fields_number(info, "cluster_definitions_awaited") > 0)
+        doctor_report("password", VERDICT_WARNING,
+                      "Restart them with the new one, or end it now: CONFIG SET requirepass NEW",
+                      "the former one is still valid: %.0f nodes have not started with the new one",
+                      fields_number(info, "cluster_definitions_awaited"));
     if (fields_number(info, "cluster_definitions_aside") > 0)
         doctor_report(
             "definitions", VERDICT_WARNING,

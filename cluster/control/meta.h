@@ -20,6 +20,7 @@ enum meta_message_type {
     META_BROADCAST = 13,   /* Piece */
     META_ASK_APPLIED = 40, /* node/catalog/log.c */
     META_HAS_APPLIED = 41,
+    META_SENTINEL = 42, /* empty: clients ask me as a sentinel */
 };
 enum health_message_type {
     HEALTH_STATUS = 1,

@@ -564,6 +564,10 @@ enum rc topology__apply_PROMOTE(struct change *c, const void *body)
     if (!all_in_isr(c, g, b->drop, b->drop_count)) return RC_OK;
     settle_isr(g, m, b);
     g->primary = b->to.node;
+    /* As in Redis, a failover raises the largest epoch of the cluster, which tools watch. */
+    for (uint32_t i = 0; c->t->level >= 2 && i < topology_groups(c->t); i++)
+        if (topology_group_at(c->t, i)->epoch > g->epoch)
+            g->epoch = topology_group_at(c->t, i)->epoch;
     g->epoch++;
     g->history++;
     return RC_OK;

@@ -353,6 +353,7 @@ static void add_control(const struct cluster_control *c, struct buf *b)
     buf_addf(b, "cluster_meta_version:%" PRIu64 "\r\n", c->version);
     buf_addf(b, "cluster_definitions:%s\r\n", c->definitions_pending ? "pending" : "ok");
     buf_addf(b, "cluster_definitions_aside:%u\r\n", c->definitions_aside);
+    buf_addf(b, "cluster_definitions_awaited:%u\r\n", c->definitions_awaited);
     buf_addf(b, "cluster_admission:%s\r\n", c->admission != NULL ? c->admission : "");
     buf_addf(b, "cluster_raft_role:%s\r\n", c->raft_role);
     buf_addf(b, "cluster_raft_leader:%s\r\n",

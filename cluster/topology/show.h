@@ -48,7 +48,7 @@ struct cluster_control {
     char raft_failure[160]; /* "": healthy */
     uint32_t groups_sync, groups_async, groups_down, migrations;
     bool definitions_pending;
-    uint32_t definitions_aside;
+    uint32_t definitions_aside, definitions_awaited;
     const char *admission; /* NULL: not known yet */
     struct cluster_health health;
 };

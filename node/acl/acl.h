@@ -76,6 +76,8 @@ struct acl_edit {
 bool acl_edit_user(const struct acl_edit *edit, acl_told *told, void *ctx, struct buf *why);
 bool acl_is_built_in(const struct bytes *words,
                      uint32_t count); /* default, whom nobody has configured */
+bool acl_is_plain_default(const struct bytes *words,
+                          uint32_t count); /* likewise, but for requirepass */
 /* These two while the others are paused. A user whose rules cannot be read is put there as off. */
 bool acl_put_user(const struct bytes *words, uint32_t count, struct buf *why);
 void acl_remove_user(struct bytes name);

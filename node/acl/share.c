@@ -102,6 +102,16 @@ bool acl_is_built_in(const struct bytes *words, uint32_t count)
            bytes_equal(words[1], BYTES_LIT("on nopass sanitize-payload ~* &* +@all"));
 }
 
+bool acl_is_plain_default(const struct bytes *words, uint32_t count)
+{
+    const struct bytes head = BYTES_LIT("on sanitize-payload #"), tail = BYTES_LIT(" ~* &* +@all");
+    return acl_is_built_in(words, count) ||
+           (count == 2 && bytes_equal(words[0], BYTES_LIT("default")) &&
+            words[1].len == head.len + SHA256_TEXT + tail.len &&
+            memcmp(words[1].data, head.data, head.len) == 0 &&
+            memcmp(words[1].data + head.len + SHA256_TEXT, tail.data, tail.len) == 0);
+}
+
 bool acl_put_user(const struct bytes *words, uint32_t count, struct buf *why)
 {
     struct acl_user *u = user_of(words, count, why);

@@ -136,6 +136,19 @@ struct commands {
 };
 void commands__between(const struct defs *have, const struct defs *want, struct commands *out);
 
+/* ---- rotation.c: the password of the user default, changed by a rolling restart */
+
+#define DEFAULT_USER BYTES_LIT("default")
+/* Takes the next password hash off a user's rules. */
+bool user_next_hash(struct bytes *rules, struct bytes *hash_out);
+bool user_has_hash(const struct def *user, struct bytes hash); /* the user may be NULL */
+/* True: `own`, as this node's configuration has it, was put with the former passwords beside its own. */
+bool rotation__begin(struct plan *p, const struct def *own, bool joins);
+void rotation__go_on(void);
+void users__put_edited(struct plan *p, const struct def *user, const struct bytes *rules,
+                       uint32_t count);
+bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash);
+
 /* ---- merge.c: what this node has and the log does not know */
 
 /* `first`: the node has not compared its definitions with this cluster's before. */
@@ -152,6 +165,7 @@ bool memory__has_merged(enum merged what);
 void memory__set_merged(enum merged what);
 /* The users that this node's files define otherwise than when it last read or wrote them. Never NULL. */
 const struct defs *memory__edited_users(void);
+const struct def *memory__configured_default(void); /* as at the start */
 void memory__users_are_taken(void);
 /* Does this node's file have a later word on that setting than the log? */
 bool memory__overrides(const struct def *setting);

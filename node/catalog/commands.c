@@ -85,7 +85,8 @@ static void drop(struct writer *w, const struct def *have, const struct def *wan
     if (kind == DEF_INDEX) COMMAND(w, "FT.DROPINDEX", name, def_word(tombstone, 1));
     if (kind == DEF_RULE) COMMAND(w, "TEMPORAL.RETAIN", name, BYTES_LIT("0"));
     if (kind == DEF_LIBRARY) COMMAND(w, "FUNCTION", BYTES_LIT("DELETE"), name);
-    if (kind == DEF_WORKSPACE) COMMAND(w, "WS", BYTES_LIT("DROP"), scope_id(name, id));
+    if (kind == DEF_WORKSPACE && name.len > 0 && scope_of(name).len == name.len)
+        COMMAND(w, "WS", BYTES_LIT("DROP"), scope_id(name, id));
 }
 
 /* ---- what comes; `have` is NULL or other than `want` */

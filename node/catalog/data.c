@@ -225,6 +225,7 @@ void data__go_on(struct worker *w)
     if (data.link != NULL) read_replies();
     if (!catalog__wanted->confirmed || !topo_cluster_equal(w->map->cluster_id, data.cluster))
         return;
+    if (!memory__has_merged(MERGED_USERS)) return;
     if (data.role == ROLE_FOLLOWS)
         memory__set_merged(MERGED_DATA); /* its primary speaks for the group */
     if (data.role != ROLE_APPLIES || data.link != NULL || catalog__now_ms() < data.retry_at_ms)

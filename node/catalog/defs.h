@@ -11,12 +11,14 @@
 
 /* The first byte of a key. These letters are in the Raft log and never change. */
 enum def_kind {
-    DEF_ALIAS = 'a',     /* name, index */
-    DEF_SETTING = 'c',   /* name, value */
-    DEF_WORDS = 'd',     /* dictionary, then the rising words of one bucket */
-    DEF_LIBRARY = 'f',   /* name, code, the names of its functions */
-    DEF_INDEX = 'i',     /* the arguments of FT.CREATE */
-    DEF_SECRET = 'k',    /* "", the cluster secret, the one before it */
+    DEF_ALIAS = 'a',   /* name, index */
+    DEF_SETTING = 'c', /* name, value */
+    DEF_WORDS = 'd',   /* dictionary, then the rising words of one bucket */
+    DEF_LIBRARY = 'f', /* name, code, the names of its functions */
+    DEF_INDEX = 'i',   /* the arguments of FT.CREATE */
+    DEF_SECRET = 'k', /* "", the cluster secret, the one before it, a lasting name of the cluster */
+    DEF_ROTATION =
+        'o', /* "default", its new hash, the old ones, the ids of the members that are awaited */
     DEF_PASSWORD = 'p',  /* only as DEF_DROPPED: a password that a user had */
     DEF_RULE = 'r',      /* prefix, milliseconds of retention */
     DEF_SYNONYMS = 's',  /* index, then the rising "group\0word" of one bucket */

@@ -21,7 +21,7 @@
 #define FILE_BYTES_MAX (64u << 20)
 
 static char path[sizeof node.dir + 16];
-static struct def_key cluster; /* a digest of its id */
+static struct def_key cluster; /* a digest of its lasting name */
 static uint64_t merged;        /* enum merged */
 /* By the key of a user or setting: a digest, and for a setting the generation at which the file changed. */
 static struct defs *said;
@@ -29,10 +29,12 @@ static struct defs *at_start,
     *edited; /* what the files said at the start; the users among it that are new */
 static uint32_t rewrites_seen, saves_seen;
 
+/* The cluster's id changes when it is recovered, and its definitions do not. len 0: it has none yet. */
 static struct def_key cluster_now(void)
 {
-    return def_key(DEF_SECRET,
-                   bytes_view(&catalog__wanted->cluster, sizeof catalog__wanted->cluster));
+    struct def_range secret = defs_of(catalog__wanted, DEF_SECRET);
+    return secret.at < secret.end ? def_key(DEF_SECRET, def_word(*secret.at, 3))
+                                  : (struct def_key){0};
 }
 
 /* ---- the file: a line for the cluster, then "key digest generation" */
@@ -182,6 +184,11 @@ const struct defs *memory__edited_users(void)
     return edited;
 }
 
+const struct def *memory__configured_default(void)
+{
+    return defs_find(at_start, def_key(DEF_USER, DEFAULT_USER));
+}
+
 void memory__users_are_taken(void)
 {
     if (edited->count == 0) return;
@@ -203,7 +210,7 @@ void memory__follow_saves(void)
 {
     uint32_t rewrites = config_rewrites, saves = acl_file_uses;
     if (rewrites == rewrites_seen && saves == saves_seen) return;
-    const struct def_key first_user = def_key(DEF_USER, BYTES_LIT("default"));
+    const struct def_key first_user = def_key(DEF_USER, DEFAULT_USER);
     bool has_file = acl_opts.file[0] != 0, all_users = !has_file || saves != saves_seen;
     struct defs *files = defs_new();
     struct buf why = {.tag = MEM_CLUSTER};
@@ -226,12 +233,12 @@ void memory__follow_saves(void)
 bool memory__has_merged(enum merged what)
 {
     const struct def_key now = cluster_now();
-    return (merged & what) != 0 && bytes_equal(key_bytes(&cluster), key_bytes(&now));
+    return (merged & what) != 0 && now.len > 0 && bytes_equal(key_bytes(&cluster), key_bytes(&now));
 }
 
 void memory__set_merged(enum merged what)
 {
-    if (memory__has_merged(what)) return;
+    if (memory__has_merged(what) || cluster_now().len == 0) return;
     if (!memory__has_merged(MERGED_USERS | MERGED_DATA)) {
         /* The generations of another cluster mean nothing here. */
         merged = 0;

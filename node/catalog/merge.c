@@ -46,6 +46,15 @@ static bool collides(const struct plan *p, const struct def *own)
            (plan__find(p, DEF_INDEX, own->words[0]) != NULL || !has_index(p, def_word(own, 1)));
 }
 
+/* A default user whom nobody has configured, or whose requirepass the cluster has or had. */
+static bool says_nothing_new(const struct plan *p, const struct def *own, const struct def *theirs)
+{
+    struct bytes rules = def_word(own, 1), hash;
+    if (def_kind(own) != DEF_USER || !acl_is_plain_default(own->words, own->count)) return false;
+    return !user_next_hash(&rules, &hash) || user_has_hash(theirs, hash) ||
+           users__was_password(p, own->words[0], hash);
+}
+
 static void merge_one(struct plan *p, const struct def *own, bool first)
 {
     const struct def *theirs = defs_find(p->base, own->key),
@@ -58,12 +67,12 @@ static void merge_one(struct plan *p, const struct def *own, bool first)
             def_kind_name(def_kind(own)), (int)own->words[0].len, (const char *)own->words[0].data);
         return;
     }
+    if (def_kind(own) == DEF_USER && rotation__begin(p, own, true)) return;
     bool is_alone = worker_self()->map->nodes_count == 1;
     if (is_alone || (is_new && !collides(p, own)) || (theirs != NULL && includes(own, theirs))) {
         plan__put(p, def_kind(own), own->words, own->count);
     } else if (theirs == NULL || !includes(theirs, own)) {
-        if (def_kind(own) != DEF_USER || !acl_is_built_in(own->words, own->count))
-            set_aside(p, own);
+        if (!says_nothing_new(p, own, theirs)) set_aside(p, own);
         /* The tombstone lets this node remove it. No key is deleted on account of a merge. */
         if (theirs == NULL && def_kind(own) != DEF_ALIAS)
             plan__bury(p, &own->key, own->words[0], false);

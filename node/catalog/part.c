@@ -99,6 +99,7 @@ static void catch_up(struct worker *w)
     memory__follow_saves();
     bool has_users = users__go_on(w), has_settings = settings__go_on(w);
     if (has_users && has_settings && reviewers == 0) now.node = want->generation;
+    if (has_users) rotation__go_on();
     data__go_on(w);
     bool fails = data__progress(&now) != NULL;
     has_caught_up |= want->confirmed && memory__has_merged(MERGED_USERS) &&

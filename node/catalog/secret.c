@@ -13,9 +13,11 @@
 static void put_secret(struct plan *p, const struct def *old)
 {
     uint8_t fresh[SECRET_BYTES];
+    struct bytes name =
+        old != NULL ? def_word(old, 3) : bytes_view(&p->base->cluster, sizeof p->base->cluster);
     rng_secret(fresh, sizeof fresh);
     const struct bytes words[] = {BYTES_LIT(""), bytes_view(fresh, sizeof fresh),
-                                  old != NULL ? def_word(old, 1) : BYTES_LIT("")};
+                                  old != NULL ? def_word(old, 1) : BYTES_LIT(""), name};
     plan__put(p, DEF_SECRET, words, COUNT_OF(words));
 }
 
@@ -57,8 +59,8 @@ static void add_secrets(const struct defs *list, struct bus_keys *out)
 {
     EACH_DEF(secret, defs_of(list, DEF_SECRET))
     {
-        for (uint32_t i = 1; i < secret->count; i++)
-            if (secret->words[i].len > 0) add_key(out, bus_secret_of(secret->words[i]));
+        for (uint32_t i = 1; i <= 2; i++)
+            if (def_word(secret, i).len > 0) add_key(out, bus_secret_of(secret->words[i]));
     }
 }
 

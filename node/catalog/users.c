@@ -6,8 +6,6 @@
 #include "shard/base/log.h"
 #include "shard/base/sha256.h"
 
-#define DEFAULT_USER BYTES_LIT("default")
-
 static void add_user(void *list, const struct bytes *words, uint32_t count)
 {
     defs_add(list, def_new(def_key(DEF_USER, words[0]), words, count));
@@ -25,7 +23,7 @@ static void reply_why(struct plan *p, const struct buf *why)
 
 /* ---- SETUSER */
 
-/* A tombstone tells a password that was just removed by way of another node from one that was mistyped. */
+/* A removed password gets a tombstone. That tells it from a mistyped one, and keeps an old file from bringing it back. */
 static struct def_key password_key(struct bytes name, const char hash[static SHA256_TEXT])
 {
     struct buf both = {.tag = MEM_CLUSTER};
@@ -48,40 +46,61 @@ static bool removed_hash(struct bytes rule, char hash[static SHA256_TEXT])
     return true;
 }
 
+bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash)
+{
+    return plan__tombstone(p, password_key(name, (const char *)hash.data)) != NULL;
+}
+
 /* Returns the rule, or an empty one if its work is done already. */
-static struct bytes take_rule(struct plan *p, const struct def *old, struct bytes rule)
+static struct bytes take_rule(struct plan *p, const struct def *user, struct bytes rule)
 {
     char hash[SHA256_TEXT];
-    if (old == NULL || !removed_hash(rule, hash)) return rule;
-    struct def_key key = password_key(old->words[0], hash);
-    struct bytes rules = def_word(old, 1);
-    if (memmem(rules.data, rules.len, hash, sizeof hash) != NULL)
-        plan__bury(p, &key, old->words[0], false);
-    else if (plan__excuses(p, plan__tombstone(p, key)))
+    if (removed_hash(rule, hash) && !user_has_hash(user, bytes_view(hash, sizeof hash)) &&
+        plan__excuses(p, plan__tombstone(p, password_key(user->words[0], hash))))
         rule.len = 0;
     return rule;
 }
 
 static void put_user(void *plan, const struct bytes *words, uint32_t count)
 {
-    plan__put(plan, DEF_USER, words, count);
+    struct plan *p = plan;
+    const struct def *old = plan__find(p, DEF_USER, words[0]);
+    const struct def *rotation = plan__find(p, DEF_ROTATION, words[0]);
+    struct def *user = def_new(def_key(DEF_USER, words[0]), words, count);
+    struct bytes rules = old != NULL ? def_word(old, 1) : BYTES_LIT(""), hash;
+    while (user_next_hash(&rules, &hash)) {
+        if (user_has_hash(user, hash)) continue;
+        struct def_key key = password_key(words[0], (const char *)hash.data);
+        plan__bury(p, &key, words[0], false);
+        if (rotation != NULL) plan__drop(p, rotation); /* somebody has taken it in hand */
+    }
+    plan__put(p, DEF_USER, words, count);
+    def_release(user);
 }
 
-void users__edit(struct plan *p, struct bytes name, const struct bytes *rules, uint32_t count)
+void users__put_edited(struct plan *p, const struct def *user, const struct bytes *rules,
+                       uint32_t count)
 {
-    const struct def *old = plan__find(p, DEF_USER, name);
     struct buf taken = {.tag = MEM_CLUSTER}, why = {.tag = MEM_CLUSTER};
     for (uint32_t i = 0; i < count; i++) {
-        struct bytes rule = take_rule(p, old, rules[i]);
+        struct bytes rule = take_rule(p, user, rules[i]);
         buf_add(&taken, &rule, sizeof rule);
     }
-    const struct acl_edit edit = {.words = old != NULL ? old->words : &name,
-                                  .count = old != NULL ? old->count : 1,
+    const struct acl_edit edit = {.words = user->words,
+                                  .count = user->count,
                                   .rules = (const void *)taken.data,
                                   .rules_count = count};
     if (!acl_edit_user(&edit, put_user, p, &why)) reply_why(p, &why);
     buf_free(&taken);
     buf_free(&why);
+}
+
+void users__edit(struct plan *p, struct bytes name, const struct bytes *rules, uint32_t count)
+{
+    const struct def *old = plan__find(p, DEF_USER, name);
+    struct def *user = old != NULL ? def_hold(old) : def_new(def_key(DEF_USER, name), &name, 1);
+    users__put_edited(p, user, rules, count);
+    def_release(user);
 }
 
 void users__set(struct plan *p)
@@ -121,7 +140,7 @@ void users__load(struct plan *p)
         struct def_range was = defs_of(p->base, DEF_USER), is = defs_of(file, DEF_USER);
         for (const struct def *old, *user; defs_next_difference(&was, &is, &old, &user);) {
             if (user != NULL)
-                plan__put(p, DEF_USER, user->words, user->count);
+                put_user(p, user->words, user->count);
             else
                 plan__drop(p, old);
         }
@@ -157,7 +176,7 @@ static void plan_own(struct plan *p)
     if (has_merged()) {
         EACH_DEF(user, defs_of(memory__edited_users(), DEF_USER))
         {
-            plan__put(p, DEF_USER, user->words, user->count);
+            if (!rotation__begin(p, user, false)) put_user(p, user->words, user->count);
         }
         return;
     }

@@ -15,6 +15,8 @@ struct running {
     struct topo_group_mode raised;
     struct membership_call membership_call;
     struct cluster_answer answer;
+    struct loop *loop;
+    struct running *behind_reset;
     bool has_log, failed;
     char text[600]; /* of the reply */
 };
@@ -98,18 +100,45 @@ static void begin_entry(struct running *r, struct ctl *ctl)
     buf_free(&refusal);
 }
 
+/* MULTI sends its commands here without waiting. CLUSTER SET-CONFIG-EPOCH behind a reset is meant for the group
+ * that the reset makes. */
+static struct running *resetting;
+
+static void begin_first_epoch(struct running *r)
+{
+    struct ctl *ctl = loop_ctl(r->loop);
+    const struct topo_group *g = topology_group_of(ctl_topology(ctl), ctl_me(ctl));
+    if (resetting != NULL && resetting->behind_reset == NULL) {
+        resetting->behind_reset = r;
+        return;
+    }
+    if (g != NULL) r->change.epoch.group = g->id;
+    begin_entry(r, ctl);
+}
+
 static void membership_done(struct membership_call *call, const char *error)
 {
-    finish(container_of(call, struct running, membership_call), error);
+    struct running *r = container_of(call, struct running, membership_call);
+    struct running *next = r->behind_reset;
+    if (r == resetting) resetting = NULL;
+    finish(r, error);
+    if (next != NULL && error != NULL)
+        finish(next, "the reset before this command has failed");
+    else if (next != NULL)
+        begin_first_epoch(next);
 }
 
 static void arrives(struct loop_post *post, struct loop *l)
 {
     struct running *r = container_of(post, struct running, post);
     const struct cluster_change *change = &r->change;
+    r->loop = l;
     switch (change->kind) {
     case CHANGE_ENTRY:
-        begin_entry(r, loop_ctl(l));
+        if (change->type == TOPO_GROUP_EPOCH && change->epoch.initial)
+            begin_first_epoch(r);
+        else
+            begin_entry(r, loop_ctl(l));
         break;
     case CHANGE_MEET:
         membership_meet(l, &r->membership_call, change->meet.text);
@@ -118,6 +147,7 @@ static void arrives(struct loop_post *post, struct loop *l)
         membership_forget(l, &r->membership_call, change->forget);
         break;
     case CHANGE_RESET:
+        resetting = r;
         membership_reset(l, &r->membership_call, change->reset_id);
         break;
     }

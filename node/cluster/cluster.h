@@ -38,8 +38,9 @@ extern struct cluster_opts cluster_opts;
 
 /* What node/catalog tells of this node; any thread reads it. */
 extern struct cluster_definitions {
-    atomic_bool pending;    /* it lacks definitions of the cluster, and is not ready */
-    _Atomic uint32_t aside; /* definitions that lost a merge */
+    atomic_bool pending;      /* it lacks definitions of the cluster, and is not ready */
+    _Atomic uint32_t awaited; /* members that have not started with a new password yet */
+    _Atomic uint32_t aside;   /* definitions that lost a merge */
     const char
         *_Atomic admission; /* what a node needs to join: "anybody", "password", "certificate" */
 } cluster_definitions;

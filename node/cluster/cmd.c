@@ -519,7 +519,7 @@ static void run_set_config_epoch(struct call *c)
         reply_error(c->reply, ERR_NOT_INT);
     else if (epoch < 0)
         reply_errorf(c->reply, "ERR Invalid config epoch specified: %lld", (long long)epoch);
-    else if (group_of(c)->epoch != 0)
+    else if (group_of(c)->epoch != 0 && !call_conn(c)->in_exec) /* there a reset may come first */
         reply_error(c->reply, "ERR Node config epoch is already non-zero");
     else if (epoch == 0)
         reply_ok(c->reply);

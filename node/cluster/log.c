@@ -338,9 +338,15 @@ bool cluster_claim_slots(struct worker *w)
     return true;
 }
 
+static bool in_cluster(void)
+{
+    return config.cluster_enabled;
+}
+
 /* Its map is w->map: asked for each request. */
 static bool init(void)
 {
+    script_host.in_cluster = in_cluster;
     script_host.refuse_keys = cluster_refuses_script;
     return cluster_settings_fit();
 }

@@ -158,6 +158,7 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
     v.control.version = m->version;
     v.control.definitions_pending = cluster_definitions.pending;
     v.control.definitions_aside = cluster_definitions.aside;
+    v.control.definitions_awaited = cluster_definitions.awaited;
     v.control.admission = cluster_definitions.admission;
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
         v.control.groups_async += g->mode == TOPO_ASYNC;

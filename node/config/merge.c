@@ -146,7 +146,8 @@ static const struct {
     bool refused; /* else told once */
     const char *why;
 } other_words[] = {
-    {"sentinel", true, "Moon is no sentinel"},
+    {"sentinel", true,
+     "Moon needs no sentinel: the nodes of a cluster with one group answer its clients"},
     {"loadmodule", false,
      "modules written for other servers cannot be loaded, their commands are unknown"},
 };

@@ -242,7 +242,12 @@ static bool import_was_abandoned(const struct departure *d, uint16_t slot)
 static void note_channel(void *ctx, struct bytes name)
 {
     struct departure *d = ctx;
-    if (!has_left(d, slot_of_key(name))) return;
+    const struct slotmap *map = d->worker->map;
+    uint16_t slot = slot_of_key(name);
+    bool was_ours =
+        d->before->group != SLOTMAP_NONE && d->before->map->group_of[slot] == d->before->group;
+    if (!was_ours || (map->group_of[slot] != SLOTMAP_NONE && !is_elsewhere(d->worker, slot)))
+        return;
     buf_add(&d->channels, &name.len, sizeof name.len);
     buf_add_bytes(&d->channels, name);
 }

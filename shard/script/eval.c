@@ -279,7 +279,9 @@ static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct repl
     }
     const struct script_host *host = script__host();
     const char *error = NULL;
-    if (host->refuse_script != NULL)
+    if ((flags & SCRIPT_NO_CLUSTER) && host->in_cluster != NULL && host->in_cluster())
+        error = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
+    else if (host->refuse_script != NULL)
         error = host->refuse_script(!(flags & SCRIPT_NO_WRITES), !(flags & SCRIPT_ALLOW_STALE));
     if (error != NULL) {
         reply_error(reply, error);
@@ -304,10 +306,9 @@ static uint32_t flags_of_function(struct bytes name)
     return flags;
 }
 
-bool script_says_no_writes(const struct request *rq)
+static uint32_t flags_of(const struct request *rq)
 {
-    if (rq->spec->traits & TRAIT_CALLS_FUNCTION)
-        return flags_of_function(rq->argv[1]) & SCRIPT_NO_WRITES;
+    if (rq->spec->traits & TRAIT_CALLS_FUNCTION) return flags_of_function(rq->argv[1]);
     uint32_t flags = 0;
     size_t skip;
     char sha[SHA1_TEXT];
@@ -316,12 +317,22 @@ bool script_says_no_writes(const struct request *rq)
     if (source != NULL) {
         flags = source->flags;
         script__source_drop(source);
-        return flags & SCRIPT_NO_WRITES;
+        return flags;
     }
     buf_init(&why, MEM_SCRIPT);
     bool ok = script__shebang(rq->argv[1], &flags, &skip, &why);
     buf_free(&why);
-    return ok && (flags & SCRIPT_NO_WRITES);
+    return ok ? flags : 0;
+}
+
+bool script_says_no_writes(const struct request *rq)
+{
+    return flags_of(rq) & SCRIPT_NO_WRITES;
+}
+
+bool script_says_writes(const struct request *rq)
+{
+    return (flags_of(rq) & (SCRIPT_HAS_FLAGS | SCRIPT_NO_WRITES)) == SCRIPT_HAS_FLAGS;
 }
 
 bool script__take_args(const struct exec *x, struct run *r, const char *not_a_number)

@@ -21,6 +21,7 @@ struct script_host {
     const char *(*confine)(struct shard *s, struct bytes scope, struct request *rq);
     /* The same about a whole script, by what its flags say that it needs. NULL: all may run. */
     const char *(*refuse_script)(bool writes, bool fresh_data);
+    bool (*in_cluster)(void); /* for the flag no-cluster; NULL: never */
     bool (*allows)(
         const struct request *rq); /* the same about rights alone, and nothing is noted */
     /* A command about all keys of all shards, or of one that is to be found. */
@@ -56,6 +57,7 @@ void script_set_host(const struct script_host *host);
 void script_close(struct shard *s);
 /* EVAL, EVALSHA or FCALL of what has the flag no-writes. Any thread. */
 bool script_says_no_writes(const struct request *rq);
+bool script_says_writes(const struct request *rq); /* it has flags, and not that one */
 void script_forget_libraries(void); /* likewise, as FUNCTION FLUSH; no shard runs a script */
 /* Forgets the node's scripts, as SCRIPT FLUSH. Any thread. */
 void script_flush(void);

@@ -8,7 +8,7 @@ from recipes import LEFT_OUT, RECIPES, WEIGHTS
 
 GROUPS_LEFT_OUT = {"server", "connection", "cluster", "transactions", "cdc"}  # The clients and the events use these.
 ALSO_DRAWN = {"flushdb", "swapdb", "dbsize", "memory|usage"}
-DEFINITIONS = {"search", "temporal", "workspace", "scripting", "server"}  # Their writes without a key change all shards.
+
 KINDS = {"string": "s", "bitmap": "s", "hyperloglog": "p", "hash": "h", "list": "l", "set": "t", "sorted-set": "z", "geo": "g",
          "stream": "x", "vector_set": "v", "graph": "n", "queue": "q", "search": "u"}
 TAGS = ("{a}", "{b}", "{c}", "{d}")
@@ -71,23 +71,19 @@ def text_of(docs, field):
 class Table:
     """The commands that are drawn, by their full names."""
 
-    def __init__(self, client, definitions=True):
-        """`client` speaks RESP3. Without `definitions` nothing is drawn that changes all shards."""
+    def __init__(self, client):
+        """`client` speaks RESP3."""
         self.docs = {}
         for name, docs in client.call("COMMAND", "DOCS").items():
             self.docs.update((full.decode(), own) for full, own in docs.get(b"subcommands", {name: docs}).items())
         assert not (unknown := {*LEFT_OUT, *RECIPES, *WEIGHTS} - self.docs.keys()), f"recipes.py names no commands: {unknown}"
-        self.names = [name for name in sorted(self.docs) if self.is_drawn(name) and (definitions or not self.defines(client, name))]
+        self.names = [name for name in sorted(self.docs) if self.is_drawn(name)]
         self.weights = [WEIGHTS.get(name, 1) for name in self.names]
 
     def is_drawn(self, name):
         if name in LEFT_OUT or name.endswith("|help"):
             return False
         return name in ALSO_DRAWN or text_of(self.docs[name], b"group") not in GROUPS_LEFT_OUT
-
-    def defines(self, client, name):
-        ((_, _, flags, _, _, _, _, _, key_specs, _),) = client.call("COMMAND", "INFO", name)
-        return text_of(self.docs[name], b"group") in DEFINITIONS and b"write" in flags and not key_specs
 
 
 class Draw:

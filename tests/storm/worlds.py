@@ -13,6 +13,7 @@ from digest import as_captured, as_redis_holds, at_rest, differences, digest, se
 from grammar import TAGS, Table
 from moonlib import groups
 from moonlib.cluster import soon, start_cluster
+from moonlib.definitions import all_agree
 from moonlib.contents import contents
 from moonlib.group_replication import caught_up
 from moonlib.offload import ALL_COLD, limit_memory
@@ -183,7 +184,7 @@ class ClusterWorld(World):
         for members in self.groups:
             groups.set_mode(members, "sync")
         self.cluster.wait_ok()
-        self.table = Table(self.cluster.nodes[0].client(resp=3), definitions=False)
+        self.table = Table(self.cluster.nodes[0].client(resp=3))
         self.workspace = self.define(groups.serving(self.groups[0]).client())
 
     def connect(self, rng):
@@ -233,10 +234,12 @@ class ClusterWorld(World):
             primary, replica = groups.in_sync(members)
             caught_up(primary, replica)
             self.expect(own, self.read(replica), "on the replica:")
+        all_agree(self.cluster.nodes)
         served = self.read_services()
         for event in (self.move_slot, self.kill, self.hand_over):
             event()
         soon(self.cluster.is_settled)
+        all_agree(self.cluster.nodes)
         first, second = self.read_primaries()
         self.expect(wanted, {**first, **second}, "after a move, a restart and a failover:")
         self.expect(served, self.read_services(), "after a move, a restart and a failover:")

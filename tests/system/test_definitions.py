@@ -227,6 +227,30 @@ def test_what_a_joining_node_has_is_merged_or_set_aside():
         assert node.call("CLUSTER", "DEFINITIONS", "DISCARD") == 3 and joiner.info()["definitions_aside"] == "0"
 
 
+def test_a_node_that_joins_with_keys_keeps_what_they_need():
+    with Cluster() as cluster:
+        node, _, joiner = cluster.add(), cluster.add(), cluster.start_node()
+        node.call("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
+        joiner.call("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
+        for each in (node, joiner):
+            each.call("CONFIG", "SET", "cluster-require-full-coverage", "no")
+            each.call("FT.CREATE", "idx", "SCHEMA", "t", "TEXT")
+        node.call("FT.DROPINDEX", "idx", "DD")
+        workspace = joiner.text("WS", "CREATE", "tenant", "SPREAD")
+        node.call("WS", "CREATE", "tenant", "ID", workspace)
+        node.call("WS", "DROP", workspace)
+        prefix = joiner.call("WS", "INFO", workspace)[11].decode()
+        keys = [key for key in ["a", *(f"{prefix}{i}" for i in range(20))] if not joiner.error("HSET", key, "t", "hello")]
+        joiner.call("FT.CREATE", "own", "SCHEMA", "t", "TEXT")
+        joiner.call("FUNCTION", "LOAD", library("own"))
+        joiner.meet(node)
+        merged = all_agree([node, joiner])
+        assert len(keys) > 1 and joiner.call("DBSIZE") == len(keys)
+        assert (list(merged["indexes"]), len(merged["workspaces"]), node.call("FCALL", "own", 0)) == ([b"own"], 1, 1)
+        assert b"a" in node.call("FT.SEARCH", "own", "hello", "NOCONTENT", "LIMIT", 0, 100)
+        assert [entry[3] for entry in node.call("CLUSTER", "DEFINITIONS", "ASIDE")] == [b"idx"]
+
+
 def test_a_time_outside_of_cluster_mode_is_not_undone():
     with start_cluster(primaries=1, appendonly="yes") as cluster:
         node = cluster.nodes[0]
@@ -341,3 +365,30 @@ def test_passwords_and_the_secret_rotate_while_a_node_is_down():
             for name in names:
                 with open(os.path.join(folder, name), "rb") as file:
                     assert b"brand-new" not in file.read(), name
+
+
+def test_a_rolling_restart_rotates_the_password():
+    def restart(node, password, **more):
+        node.stop()
+        node.start(args=["--requirepass", password, "--masterauth", "stable"], login=(password,), **more)
+        soon(lambda: is_ready(node))
+
+    def valid(*nodes):
+        found = [[password for password in ("one", "two", "three") if logs_in(node, password)] for node in nodes]
+        return found[0] if all(each == found[0] for each in found) else None
+    with start_cluster(primaries=3, args=["--requirepass", "one", "--masterauth", "stable"], login=("one",)) as cluster:
+        a, b, c = cluster.nodes
+        restart(a, "two")
+        restart(b, "one")  # it crashed before its turn
+        restart(b, "two")
+        soon(lambda: c.info()["definitions_awaited"] == "1")
+        assert valid(a, b, c) == ["one", "two"] and "still valid" in moonctl(a, "doctor", login="two").stdout
+        restart(c, "two")
+        soon(lambda: valid(a, b, c) == ["two"])
+        # Nodes without a disk: a retired password does not come back, a new one is taken.
+        for password, expected in (("one", ["two"]), ("three", ["two", "three"])):
+            fresh = cluster.start_node(args=["--requirepass", password, "--masterauth", "stable"], login=(password,))
+            fresh.meet(a)
+            soon(lambda fresh=fresh, expected=expected: is_ready(fresh) and valid(a, fresh) == expected)
+        a.call("CONFIG", "SET", "requirepass", "three")
+        assert valid(a, b, c) == ["three"] and (a.info()["definitions_awaited"], a.info()["definitions_aside"]) == ("0", "0")

@@ -137,8 +137,8 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
 {
     struct flow_client *fc = c->part[CONN_PART(flow)];
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
-    /* As in Redis, a script may run after READONLY, and fails at its first write. */
-    bool writes = a->writes && rq->spec->spread != SPREAD_SCRIPT;
+    /* As in Redis, a script without flags may run after READONLY, and fails at its first write. */
+    bool writes = a->writes && (rq->spec->spread != SPREAD_SCRIPT || script_says_writes(rq));
     bool loading = flows.loading || flow__copy_is_due();
     bool is_copy = flows.stream != 0 && !loading && !flows.leads;
     if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))

@@ -409,6 +409,9 @@ static bool promote(struct model *m, const struct topo_promote *b)
     }
     settle(m, g);
     m->group[g].primary = n;
+    for (int k = 0; k < GROUPS; k++)
+        if (m->group[k].exists && m->group[k].epoch > m->group[g].epoch)
+            m->group[g].epoch = m->group[k].epoch;
     m->group[g].epoch++;
     m->group[g].history++;
     return true;

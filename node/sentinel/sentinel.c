@@ -1,0 +1,292 @@
+/* Clients that find their primary through Redis Sentinel can ask any node of a cluster in which one group has all
+ * slots. Every node plays a sentinel and answers from its worker's slot map. The last part runs on the ctl thread. */
+#include <stdio.h>
+
+#include "cluster/control/meta.h"
+#include "node/cluster/cluster.h"
+#include "node/config/rows.h"
+#include "node/pubsub/channels.h"
+
+#define NO_SUCH_MASTER "ERR No such master with that name"
+#define TELL_MS 1000u
+
+static char master_name[128];
+/* A client has asked this node; a client has asked any node. */
+static atomic_bool was_asked, is_in_use;
+
+/* NULL: no group has slots, or several have. */
+static const struct slotmap_group *only_group(const struct slotmap *map)
+{
+    const struct slotmap_group *g = slotmap_owner(map, 0);
+    return g != NULL && g->slots_count == map->slots_count ? g : NULL;
+}
+
+struct address {
+    char host[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
+    uint16_t port;
+};
+
+static struct address address_of(const struct topo_node_info *info, struct cluster_client client)
+{
+    struct address a = {.port = cluster_port_for(client, info)};
+    struct bytes host = client.endpoint == CLUSTER_BY_HOSTNAME && info->hostname.len > 0
+                            ? info->hostname
+                            : info->ip;
+    /* A node that is alone has not learnt its address. */
+    if (host.len == 0)
+        host =
+            bytes_of(config.bind_count > 0 && strchr(config.bind[0], '*') == NULL ? config.bind[0]
+                                                                                  : "127.0.0.1");
+    (void)snprintf(a.host, sizeof a.host, "%.*s", (int)host.len, (const char *)host.data);
+    return a;
+}
+
+/* ---- SENTINEL */
+
+struct query {
+    struct reply *reply;
+    struct cluster_view view;
+    struct cluster_client client;
+    const struct slotmap_group *group;
+};
+
+static void field(const struct query *q, const char *name, const char *value)
+{
+    reply_bulk_text(q->reply, name);
+    reply_bulk_text(q->reply, value);
+}
+
+static void number(const struct query *q, const char *name, int64_t value)
+{
+    reply_bulk_text(q->reply, name);
+    reply_bulk_i64(q->reply, value);
+}
+
+static bool is_down(const struct query *q, uint16_t at)
+{
+    return q->view.map->unconfirmed || q->view.map->nodes[at].down;
+}
+
+/* Begins the map of a node with the five fields that all roles have. */
+static void reply_instance(const struct query *q, uint16_t at, const char *role,
+                           int64_t more_fields)
+{
+    const struct topo_node_info *info = &q->view.map->nodes[at].info;
+    struct address a = address_of(info, q->client);
+    bool is_master = strcmp(role, "master") == 0;
+    bool is_suspect = is_down(q, at) || q->view.peers[at].suspected;
+    char text[sizeof a.host + 8];
+    (void)snprintf(text, sizeof text, "%s:%u", a.host, a.port);
+    reply_map(q->reply, 5 + more_fields);
+    field(q, "name", is_master ? master_name : text);
+    field(q, "ip", a.host);
+    number(q, "port", a.port);
+    field(q, "runid", topo_id_hex(info->id).text);
+    (void)snprintf(text, sizeof text, "%s%s%s", is_suspect ? "s_down," : "",
+                   is_master && is_down(q, at) ? "o_down," : "", role);
+    field(q, "flags", text);
+}
+
+static void reply_master(const struct query *q)
+{
+    uint32_t voters = q->view.control.raft_members;
+    reply_instance(q, q->group->primary, "master", 6);
+    field(q, "role-reported", "master");
+    number(q, "config-epoch", (int64_t)q->group->epoch);
+    number(q, "num-slaves", q->group->members_count - 1);
+    number(q, "num-other-sentinels", q->view.map->nodes_count - 1);
+    number(q, "quorum", voters / 2 + 1);
+    number(q, "down-after-milliseconds", cluster_opts.node_timeout_ms);
+}
+
+static void reply_masters(const struct query *q)
+{
+    reply_array(q->reply, 1);
+    reply_master(q);
+}
+
+static void reply_address(const struct query *q)
+{
+    struct address a = address_of(&q->view.map->nodes[q->group->primary].info, q->client);
+    if (q->view.map->unconfirmed) { /* what it knew before its restart may be wrong by now */
+        reply_null_array(q->reply);
+        return;
+    }
+    reply_array(q->reply, 2);
+    reply_bulk_text(q->reply, a.host);
+    reply_bulk_i64(q->reply, a.port);
+}
+
+static void reply_replicas(const struct query *q)
+{
+    const struct slotmap *map = q->view.map;
+    struct address primary = address_of(&map->nodes[q->group->primary].info, q->client);
+    reply_array(q->reply, q->group->members_count - 1);
+    for (uint32_t i = 1; i < q->group->members_count; i++) {
+        uint16_t at = map->members[q->group->first_member + i];
+        reply_instance(q, at, "slave", 6);
+        field(q, "role-reported", "slave");
+        field(q, "master-link-status",
+              q->view.peers[at].offset > 0 && !is_down(q, at) ? "ok" : "err");
+        field(q, "master-host", primary.host);
+        number(q, "master-port", primary.port);
+        number(q, "slave-priority", map->nodes[at].info.flags & TOPO_NODE_NOFAILOVER ? 0 : 100);
+        number(q, "slave-repl-offset", (int64_t)q->view.peers[at].offset);
+    }
+}
+
+static void reply_sentinels(const struct query *q)
+{
+    reply_array(q->reply, q->view.map->nodes_count - 1);
+    for (uint32_t at = 0; at < q->view.map->nodes_count; at++)
+        if (at != q->view.me) reply_instance(q, (uint16_t)at, "sentinel", 0);
+}
+
+static void reply_quorum(const struct query *q)
+{
+    if (topo_id_is_none(q->view.control.raft_leader))
+        reply_error(q->reply, "NOQUORUM " CTL_NO_QUORUM);
+    else
+        reply_status(q->reply, "OK Quorum and failover authorization can be reached");
+}
+
+static void answer(struct call *c, void (*say)(const struct query *q))
+{
+    if (!cluster_is_on(c)) return;
+    const struct conn *conn = call_conn(c);
+    struct query q = {.reply = c->reply,
+                      .client = cluster_client_of(conn),
+                      .group = only_group(conn->worker->map)};
+    bool is_named = c->argc == 2 || bytes_equal(c->argv[2], bytes_of(master_name));
+    if (q.group == NULL) {
+        reply_error(c->reply, "ERR SENTINEL needs a cluster in which one group has the slots. With "
+                              "several, use a cluster client, or any node with cluster-mode proxy");
+    } else if (!is_named && say == reply_address) {
+        reply_null_array(c->reply);
+    } else if (!is_named) {
+        reply_error(c->reply, NO_SUCH_MASTER);
+    } else {
+        was_asked = is_in_use = true;
+        q.view = cluster_view_open(conn->worker, q.client.tls);
+        say(&q);
+        cluster_view_close(&q.view);
+    }
+}
+
+#define RUN(name)                                                                                  \
+    static void run_##name(struct call *c)                                                         \
+    {                                                                                              \
+        answer(c, reply_##name);                                                                   \
+    }
+RUN(address)
+RUN(master)
+RUN(masters)
+RUN(replicas)
+RUN(sentinels)
+RUN(quorum)
+
+static void run_myid(struct call *c)
+{
+    const struct worker *w = call_conn(c)->worker;
+    if (cluster_is_on(c))
+        reply_bulk_text(c->reply, topo_id_hex(w->map->nodes[w->map_me].info.id).text);
+}
+
+// clang-format off
+#define ROW .flags = CMD_LOADING | CMD_STALE | CMD_NOSCRIPT, .acl = ACL_CONNECTION, .group = "cluster", .since = "2.8.4", .preset = PRESET_ADMIN, .complexity = "O(N), N the nodes"
+#define ASKS ROW, .tips = "nondeterministic_output"
+static const struct cmd_spec subs[] = {
+    {.name = "CKQUORUM", .run_conn = run_quorum, .arity = 3, ASKS, .summary = "Tells whether a failover is possible.", .syntax = "master-name"},
+    {.name = "GET-MASTER-ADDR-BY-NAME", .run_conn = run_address, .arity = 3, ASKS, .summary = "Returns the address of the primary.", .syntax = "master-name"},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, ROW, .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "MASTER", .run_conn = run_master, .arity = 3, ASKS, .summary = "Describes the primary.", .syntax = "master-name"},
+    {.name = "MASTERS", .run_conn = run_masters, .arity = 2, ASKS, .summary = "Describes the primary, in a list.", .syntax = ""},
+    {.name = "MYID", .run_conn = run_myid, .arity = 2, ROW, .summary = "Returns the id of this node.", .syntax = ""},
+    {.name = "REPLICAS", .run_conn = run_replicas, .arity = 3, ASKS, .summary = "Describes the replicas.", .syntax = "master-name"},
+    {.name = "SENTINELS", .run_conn = run_sentinels, .arity = 3, ASKS, .summary = "Describes the other nodes, which answer these commands too.", .syntax = "master-name"},
+    {.name = "SLAVES", .run_conn = run_replicas, .arity = 3, ASKS, .summary = "The old name of SENTINEL REPLICAS.", .syntax = "master-name"},
+};
+static const struct cmd_spec commands[] = {
+    {.name = "SENTINEL", .arity = -2, .group = "cluster", .since = "2.8.4", .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN,
+     .summary = "A container for the queries of Sentinel clients, in a cluster of one group.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+};
+static const struct directive rows[] = {
+    TEXT("cluster-sentinel-name", master_name, "mymaster", LIVE, .shared = true),
+};
+// clang-format on
+
+const struct cmd_table sentinel_cmds = {.rows = commands, .count = COUNT_OF(commands)};
+CONFIG_SUBJECT(sentinel);
+
+/* ---- a failover */
+
+struct sentinel {
+    uint64_t map_version;
+    struct topo_id primary; /* none: there is no single one */
+    struct address address;
+};
+
+/* Sentinel does this too: such clients do not follow MOVED, but they ask again when they lose their connection. */
+static void disconnect(struct conn *c, void *unused)
+{
+    (void)unused;
+    bool is_client = c->session.user != ACL_NODE && !conn_is_peer(c);
+    if (is_client && channel_count(c, CHANNEL_PLAIN) + channel_count(c, CHANNEL_PATTERN) == 0)
+        conn_close_after_reply(c);
+}
+
+static void announce(struct worker *w, const struct address *from, const struct address *to)
+{
+    struct buf text = {.tag = MEM_CLUSTER};
+    buf_addf(&text, "%s %s %u %s %u", master_name, from->host, from->port, to->host, to->port);
+    (void)channel_publish(w, CHANNEL_PLAIN, BYTES_LIT("+switch-master"), buf_bytes(&text));
+    buf_free(&text);
+}
+
+static void go_on(struct worker *w)
+{
+    struct sentinel *s = part_state(w, sentinel), before;
+    if (likely(s->map_version == w->map_version) || w->map == NULL) return;
+    const struct slotmap_group *g = only_group(w->map);
+    before = *s;
+    *s = (struct sentinel){.map_version = w->map_version};
+    if (g == NULL) return;
+    const struct topo_node_info *primary = &w->map->nodes[g->primary].info;
+    const struct cluster_client client = {.endpoint = (enum cluster_endpoint)cluster_opts.endpoint,
+                                          .tls = primary->port == 0};
+    s->primary = primary->id;
+    s->address = address_of(primary, client);
+    if (topo_id_is_none(before.primary) || topo_id_equal(before.primary, s->primary)) return;
+    if (w->index == 0) announce(w, &before.address, &s->address);
+    if (is_in_use && cluster_opts.mode == CLUSTER_MODE_REDIRECT &&
+        topo_id_equal(before.primary, w->map->nodes[w->map_me].info.id))
+        worker_each_conn(w, disconnect, NULL);
+}
+
+const struct worker_part sentinel_part = {
+    .state_bytes = sizeof(struct sentinel), .cluster_only = true, .go_on = go_on};
+
+/* ---- the ctl thread: a client asks one node and uses another, so the members of the group are told */
+
+static void tick(struct loop *l)
+{
+    static uint64_t tell_at_ms;
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    if (!was_asked || loop_now_ms(l) < tell_at_ms || topology_level(t) < 2) return;
+    const struct topo_group *g = topology_owner(t, 0);
+    tell_at_ms = loop_now_ms(l) + TELL_MS;
+    for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
+        if (!topo_id_equal(g->members[i].node, ctl_me(loop_ctl(l))))
+            (void)bus_send(loop_bus(l), g->members[i].node, BUS_META, META_SENTINEL, BYTES_LIT(""));
+}
+
+static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    (void)l, (void)from, (void)body;
+    if (channel != BUS_META || type != META_SENTINEL) return false;
+    is_in_use = true;
+    return true;
+}
+
+const struct loop_part sentinel_loop_part = {.tick = tick, .on_message = on_message};
