@@ -13,8 +13,8 @@ from digest import as_captured, as_redis_holds, at_rest, differences, digest, se
 from grammar import TAGS, Table
 from moonlib import groups
 from moonlib.cluster import soon, start_cluster
-from moonlib.definitions import all_agree
 from moonlib.contents import contents
+from moonlib.definitions import all_agree
 from moonlib.group_replication import caught_up
 from moonlib.offload import ALL_COLD, limit_memory
 from moonlib.psync import catch_up, follow, info, is_up

@@ -2,6 +2,7 @@
 import json
 import os
 import random
+import shutil
 import signal
 
 import pytest
@@ -10,7 +11,7 @@ from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.definitions import all_agree, defined, draw_definition, is_ready, library, moonctl
 from moonlib.groups import hand_over, in_sync
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.server import start_moon
+from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.together import together
 
@@ -261,6 +262,18 @@ def test_a_time_outside_of_cluster_mode_is_not_undone():
             client.call("FT.DICTADD", "d0", "cat")
         assert all_agree([node.start()])["words"][0] == [b"ant", b"bee", b"cat"]
         assert node.call("FCALL", "one", 0) == 2
+
+
+def test_format_1_is_read_for_ever():
+    """The fixture is a node without a WAL after define_one_of_each(), a setting, and a user who was deleted."""
+    with Cluster() as cluster:
+        shutil.copytree(os.path.join(ROOT, "tests", "fixtures", "definitions-v1"), os.path.join(cluster.folder, "0"))
+        node = cluster.add()
+        found = all_agree([node])
+        assert (found["words"][0], found["rules"], found["workspaces"][0][1]) == ([b"ant", b"bee"], [(b"h:", 60000, b"")], b"tenant")
+        assert found["indexes"] == {b"idx": [b"hello", [b"g"], b"hi", [b"g"]]} and node.call("FT.SEARCH", "other", "hello") == [0]
+        assert node.call("ACL", "USERS") == [b"app", b"default"] and logs_in(node, "app", "pw")
+        assert node.call("FCALL", "one", 0) == 1 and setting(node, "maxmemory") == str(200 << 20)
 
 
 # ---- settings
