@@ -10,9 +10,10 @@ import subprocess
 import threading
 import time
 
+from plane import sh
+
 from moonlib.admin import Admin
 from moonlib.resp import Disconnected
-from plane import sh
 
 
 class Pod(threading.Thread):

@@ -12,12 +12,13 @@ import threading
 import time
 
 from kubelet import Kubelet
+from plane import Plane
+
 from moonlib.certs import Certificates
 from moonlib.faulty import build_library
 from moonlib.resp import Client, Disconnected, ReplyError
 from moonlib.server import ROOT
 from moonlib.together import until
-from plane import Plane
 
 CHART, NAME = f"{ROOT}/deploy/helm", "cache-moon"
 SYNC = {"cluster": {"mode": "sync", "zoneFromPodLabel": True}, "auth": {"password": "first"}, "shards": 1}
@@ -30,7 +31,7 @@ def say(text):
 
 def run(*argv, **more):
     say(" ".join(argv))
-    return subprocess.run(argv, text=True, stdout=subprocess.PIPE, **{"check": True, **more})
+    return subprocess.run(argv, text=True, stdout=subprocess.PIPE, check=more.pop("check", True), **more)
 
 
 class Lab:
