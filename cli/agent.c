@@ -96,13 +96,13 @@ static enum cli_exit show_jobs(struct peer *node)
     const struct resp_value *jobs = PEER_CALL(node, "CLUSTER", "AGENT", "JOBS"), *row;
     if (node->failure != CLI_OK) return check(node);
     output_begin("cluster.jobs");
-    output_table("jobs", "job time state step failures error");
+    output_table("jobs", "job time state failures step error");
     EACH_ROW(row, jobs)
     {
         struct moment began = moment_of(row);
         OUTPUT_ROW(AS_NUMBER(number_of(row, "job")), AS_WORDS(began.text, STYLE_PLAIN),
-                   AS_TEXT(text_of(row, "state")), AS_TEXT(text_of(row, "step")),
-                   AS_NUMBER(number_of(row, "failures")), AS_TEXT(text_of(row, "error")));
+                   AS_TEXT(text_of(row, "state")), AS_NUMBER(number_of(row, "failures")),
+                   AS_TEXT(text_of(row, "step")), AS_TEXT(text_of(row, "error")));
     }
     output_end();
     return CLI_OK;

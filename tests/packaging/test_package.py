@@ -1,5 +1,6 @@
-"""make deb, make install-service and make docs."""
+"""make deb, make install-service, make docs and the container image."""
 import pathlib
+import shutil
 import subprocess
 
 import pytest
@@ -46,3 +47,20 @@ def test_the_generated_pages_are_fresh(programs, tmp_path):
     assert said("deploy/manual/reference", programs, tmp_path) == ""
     for page in ("commands.md", "configuration.md"):
         assert pathlib.Path(ROOT, "docs/reference", page).read_text().splitlines() == (tmp_path / page).read_text().splitlines(), "run `make docs`"
+
+
+def test_the_image_is_built_and_serves(tmp_path):
+    """No registry is asked: the base is a fresh Debian. The container has only loopback while it runs."""
+    buildah = ["buildah", f"--root={tmp_path}/images", f"--runroot={tmp_path}/run", "--storage-driver=vfs"]
+    said("mmdebstrap", "--variant=apt", "bookworm", tmp_path / "base.tar")
+    base = said(*buildah, "from", "scratch").split()[-1]
+    said(*buildah, "add", base, tmp_path / "base.tar", "/")
+    said(*buildah, "commit", "--rm", base, "localhost/base")
+    said(*buildah, "build", "--isolation=chroot", "--format=docker", "--pull-never", "--build-arg=BASE=localhost/base",
+         "--file=deploy/Containerfile", "--tag=localhost/moon", ".")
+    container = said(*buildah, "from", "--pull-never", "localhost/moon").split()[-1]
+    script = "moon & moonctl health --wait 60s && moonctl shell SET kept yes && id -u && kill $! && wait $!"
+    output = said("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh",
+                  *buildah, "run", "--isolation=chroot", container, "sh", "-ec", script)
+    assert "healthy" in output and "10001" in output and "ready to exit" in output
+    shutil.rmtree(tmp_path / "images")

@@ -13,7 +13,7 @@ import pytest
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.groups import NOT_NOW, ask, group_info, groups_of, in_sync, set_mode
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.server import moonctl_binary, start_moon
+from moonlib.server import ROOT, moonctl_binary, start_moon
 
 QUICK = ["--cluster-node-timeout", "1500", "--enable-debug-command", "yes"]
 
@@ -164,6 +164,16 @@ def test_a_shape_in_the_settings_founds_a_cluster_and_lets_it_grow_but_not_shrin
             node = start(primaries)
             soon(lambda node=node, size=size: {"size": size, "shape_met": "1", "node_placed": "1"}.items() <= node.info().items())
         assert roles(first) == ["primary"] * 3 + ["spare"] and first.info()["groups_sync"] == "3"
+
+
+def test_format_1_is_read_for_ever():
+    """The fixture is the one node that is left after the agent has set a mode and let another node go."""
+    with Cluster() as cluster:
+        shutil.copytree(f"{ROOT}/tests/fixtures/agent-v1", f"{cluster.folder}/0")
+        node = cluster.add()
+        assert node.call("CLUSTER", "AGENT", "SHAPE")[1::2] == [b"paused", 1, 0, b"sync", 1, 77]
+        assert [job["step"].split()[0] for job in table(node, "AGENT", "JOBS")] == ["give", "let"]
+        assert "has joined" in table(node, "EVENTS")[0]["event"]
 
 
 def test_a_cluster_made_by_hand_is_only_advised():
