@@ -126,11 +126,15 @@ static enum cli_exit found(const struct recovery *r, struct members *list, struc
     return follow(list, founder);
 }
 
-/* A node that answers with an error is not lost. */
+/* A node that answers with an error is not lost: it may still be loading the best data that is left. */
 static enum cli_exit check_refusals(struct members *list)
 {
     EACH_MEMBER (m, list) {
-        if (member_peer(m)->failure == CLI_AUTH) return peer_check(m->peer);
+        const struct resp_value *id = PEER_TRY(member_peer(m), "CLUSTER", "MYID");
+        if (id->type == RESP_ERROR)
+            return cli_fail(CLI_REFUSED, "Run the command again when it answers, or stop it.",
+                            "%s runs, but answers: %.*s", m->address, BYTES_ARG(id->text));
+        if (m->peer->failure == CLI_AUTH) return peer_check(m->peer);
         if (survives(m) && status_of(m)->type != RESP_MAP) return peer_check(m->peer);
     }
     return CLI_OK;

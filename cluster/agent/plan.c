@@ -138,13 +138,19 @@ static uint32_t patience(const struct agent_group *g)
     return (g->slots == 0 ? 2 * TOPOLOGY_MEMBERS_MAX : 0) + g->members - g->lost;
 }
 
+/* A group that is drained needs enough copies to take writes, and to give its slots away. */
+static bool lacks_replica(const struct agent_view *v, const struct agent_group *g)
+{
+    return g->wanted ? g->staying < agent_copies(v)
+                     : g->slots > 0 && g->members - g->lost < g->min_isr;
+}
+
 static struct agent_step fill_groups(const struct agent_view *v)
 {
     struct agent_step step = NOTHING;
     if (!has_free_node(v)) return step;
     EACH_GROUP (g, v) {
-        if (!g->wanted || !g->primary->alive || g->staying >= agent_copies(v) ||
-            g->members >= TOPOLOGY_MEMBERS_MAX)
+        if (!lacks_replica(v, g) || !g->primary->alive || g->members >= TOPOLOGY_MEMBERS_MAX)
             continue;
         if ((only_repairs(v) && g->lost == 0) ||
             (step.group != NULL && patience(g) >= patience(step.group)))

@@ -63,7 +63,13 @@ static void set_paused(struct agent_command *a, struct loop *l, bool paused)
 {
     struct agent_shape shape;
     const char *why = NULL;
-    bool changes = agent_shape_of(agent_topology(l), &shape) && shape.paused != paused;
+    if (!agent_shape_of(agent_topology(l), &shape)) {
+        finish(a, paused
+                      ? "The cluster has no shape, so the agent does nothing that could be paused"
+                      : NULL);
+        return;
+    }
+    bool changes = shape.paused != paused;
     shape.paused = paused;
     if (!changes || !agent_put_shape(l, &a->call, &shape, &why)) finish(a, changes ? why : NULL);
 }

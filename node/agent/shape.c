@@ -114,11 +114,15 @@ static bool takes_effect(struct loop *l)
     bool grows = began_alone && configured.primaries * (configured.replicas + 1) >
                                     v.shape.primaries * agent_copies(&v);
     bool declared = v.shape.primaries != 0;
+    bool shrinks = configured.primaries < v.serving || configured.replicas < v.shape.replicas;
     EACH_NODE (n, &v) {
         grows &= !n->leaving;
     }
     agent_view_free(&v);
-    return !declared || grows;
+    if (!declared && shrinks)
+        log_warning("agent", "cluster-shape is not applied: it is smaller than the cluster. "
+                             "`moonctl cluster set` declares such a shape");
+    return declared ? grows : !shrinks;
 }
 
 static void proposed(struct ctl_call *done, const struct ctl_result *result)

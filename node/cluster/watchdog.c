@@ -152,7 +152,7 @@ static void tick(struct loop *l)
     ticked_ms = now_ms;
     if (node_loading() || node.stopping) return;
     watch_shards(now_ms, step_ms < TICK_MS_MAX ? step_ms : TICK_MS_MAX);
-    if (now_ms - probed_ms < PROBE_MS || topology_nodes(ctl_topology(loop_ctl(l))) == 1) return;
+    if (now_ms - probed_ms < PROBE_MS) return;
     probed_ms = now_ms;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct io *io = node.workers[i]->shard.io;

@@ -134,7 +134,7 @@ static bool is_in_migration(const struct topo_group *g)
     return false;
 }
 
-/* No fault takes a copy that a group cannot do without, so every loss is the planner's. */
+/* No fault takes the last copy of a group, so every loss is the planner's. */
 static void kill_some_node(bool comes_back_empty)
 {
     struct topo_id id = topology_node_at(w.t, draw(topology_nodes(w.t)))->info.id;
@@ -142,7 +142,7 @@ static void kill_some_node(bool comes_back_empty)
     struct host *h = host_of(id);
     if (!h->alive || topology_nodes(w.t) == 1) return;
     if (g != NULL && (g->slots_count > 0 || g->members_count > 1 || is_in_migration(g)) &&
-        live_copies(g) <= g->min_isr)
+        live_copies(g) <= 1)
         return;
     h->alive = false;
     h->died = w.round;

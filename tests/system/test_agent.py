@@ -178,14 +178,16 @@ def test_format_1_is_read_for_ever():
 
 def test_a_cluster_made_by_hand_is_only_advised():
     with start_cluster(2, 0, args=QUICK) as cluster:
-        spare = cluster.add()
+        spare = cluster.add(args=["--cluster-shape", "primaries 1 replicas 1"])
+        soon(lambda: "smaller than the cluster" in spare.log())
         cluster.add(cluster.primaries[0])
         soon(lambda: f"make 127.0.0.1:{spare.port} a replica" in moonctl(spare, "cluster", "plan").stdout)
         assert table(spare, "AGENT", "JOBS") == [] and "spare" in roles(spare)
         moonctl(spare, "health", "--wait", "60s")
         for words, error in (("RETIRE " + spare.id, "declared shape"), ("SHAPE PRIMARIES 0", "at least one"), ("SHAPE MODE fast", "async"),
                              ("SHAPE REPLICAS 32", "up to 31"), ("SHAPE MIN-IN-SYNC 2", "needs mode sync"), ("SHAPE REPLICAS", "syntax"),
-                             ("SHAPE PRIMARIES 4000", "more nodes"), ("RETIRE x", "40 hex"), ("DANCE", "Try CLUSTER AGENT")):
+                             ("SHAPE PRIMARIES 4000", "more nodes"), ("RETIRE x", "40 hex"), ("PAUSE", "no shape"),
+                             ("DANCE", "Try CLUSTER AGENT")):
             assert error in spare.error("CLUSTER", "AGENT", *words.split()), words
 
 

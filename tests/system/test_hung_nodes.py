@@ -1,6 +1,7 @@
 """Nodes that still send heartbeats but serve nobody, and replicas that stop: docs/operating/failover.md."""
 import os
 import signal
+import time
 
 import pytest
 
@@ -87,3 +88,15 @@ def test_primaries_serve_on_when_all_replicas_are_stopped(at_once):
             soon(lambda node=primary: group_info(node)["lease_ms"] == "-1" and is_primary(node))
         if not at_once:
             soon(lambda: primaries[0].error("CLUSTER", "GROUP", "MODE", "sync") == "")  # the last one has passed its vote on
+
+
+@pytest.mark.full
+def test_a_node_that_is_left_alone_does_not_take_its_disk_for_hung():
+    with start_cluster(1, 0, appendonly="yes", args=["--cluster-node-timeout", "1000"]) as cluster:
+        node, other = cluster.nodes[0], cluster.add()
+        node.call("SET", "key", 0)
+        node.call("CLUSTER", "FORGET", other.id)
+        end = time.monotonic() + 5
+        while time.monotonic() < end:
+            node.call("INCR", "key")
+        soon(lambda: node.info()["nodes_slow"] == "0")
