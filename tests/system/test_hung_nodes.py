@@ -40,13 +40,13 @@ def test_a_primary_whose_shard_hangs_gives_way():
 
 @pytest.mark.full
 def test_a_long_script_gets_the_node_timeout():
-    with pair(["--cluster-node-timeout", "8000", "--busy-reply-threshold", "60000"]) as cluster:
+    with pair(["--cluster-node-timeout", "8000"]) as cluster:
         primary, replica = in_sync(cluster.group)
-        assert primary.call("EVAL", "local t = redis.call('TIME')[1] while redis.call('TIME')[1] - t < 6 do end return 1", 0) == 1
-        assert is_primary(primary)
         with primary.client() as runner:
+            began = time.monotonic()
             runner.send(ENDLESS)
             soon(lambda: is_primary(replica))
+            assert time.monotonic() - began > 8
 
 
 @pytest.mark.parametrize("fsync", ["always", pytest.param("everysec", marks=pytest.mark.full)])
