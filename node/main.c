@@ -8,6 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "engines/search/settings.h"
 #include "node/background.h"
 #include "node/commands.h"
 #include "node/config/config.h"
@@ -247,6 +248,7 @@ static void init_node(cpu_set_t *usable)
     node.start_wall_us = clock_wall_us(&clock_real);
     atomic_store(&node.next_client_id, 1);
     atomic_store(&node.shared.active_expire, true);
+    search_settings.in_cluster = config.cluster_enabled;
     node.cpus = cpu_usable(usable);
     node.shards = config.shards == 0 ? node.cpus : config.shards;
     if (node.shards > SHARDS_MAX) node.shards = SHARDS_MAX;

@@ -119,6 +119,10 @@ struct engine {
      * once. `slots`: bits of those concerned; NULL: all of this shard. */
     void (*flushed)(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
 
+    /* FLUSHDB, or with db -1 FLUSHALL, is about to run as a request, not in replay. The engine may drop what it holds there, and
+     * logs that. It is called whether or not the engine listens. False: it has replied an error. */
+    bool (*flush_request)(struct exec *x, int32_t db);
+
     /* What engine_log() wrote, in replay. rc: it cannot be read; the node does not start then. An engine whose live
      * changes take the same way cannot differ after a restart. */
     enum rc (*apply)(struct engine_state *e, const struct engine_unit *u);

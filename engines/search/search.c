@@ -175,6 +175,12 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
         if ((*link)->def->db == db || (*link)->def->db == with) catalog_restart(e, link);
 }
 
+static bool flush_request(struct exec *x, int32_t db)
+{
+    bool is_scoped = x->access & ACCESS_SCOPED; /* then the last argument names the workspace */
+    return search_flush_scope(x, is_scoped ? scope_of(x->argv[x->argc - 1]) : BYTES_LIT(""), db);
+}
+
 /* ---- keys that were there before */
 
 struct scan {
@@ -434,6 +440,7 @@ const struct engine search_engine = {
     .needs_value = needs_value,
     .on_change = on_change,
     .flushed = flushed,
+    .flush_request = flush_request,
     .apply = catalog_apply,
     .restate = catalog_restate,
     .freeze = graphs_freeze,

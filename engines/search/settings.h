@@ -2,6 +2,7 @@
 #ifndef MOON_SEARCH_SETTINGS_H
 #define MOON_SEARCH_SETTINGS_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 #define FIND_RESULTS_MAX 1000000u
@@ -12,6 +13,9 @@ struct search_settings {
     _Atomic int64_t max_search_results, max_aggregate_results; /* -1: FIND_RESULTS_MAX */
     _Atomic int64_t min_prefix;
     _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */
+    bool flush_drops;               /* fixed at the start, so that all shards decide alike */
+    /* The node sets these. Its primary or its cluster then decides which indexes there are, so a flush drops none. */
+    _Atomic bool is_replica, in_cluster;
 };
 extern struct search_settings search_settings;
 

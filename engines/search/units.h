@@ -25,5 +25,7 @@ const char *search_words_fault(const struct bytes *words, uint32_t count);
 
 /* Logs and applies UNIT_DROP_SCOPE, in a command that runs on every shard. */
 void search_drop_scope(struct exec *x, struct bytes scope);
+/* Drops the indexes that go with a flush of that database (-1: of all), likewise. False: an error was replied. */
+bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db);
 
 #endif

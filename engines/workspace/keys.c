@@ -2,6 +2,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/base/glob.h"
 #include "shard/db/hidden.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
 #define DEL_UNIT_BYTES 48u /* in the log, beside the key */
@@ -154,6 +155,7 @@ void workspace_run_flush(struct exec *x)
     uint32_t from, until;
     if (!parse_flush(x, &from, &until)) return;
     struct walk w = walk_new(x, doom);
+    if (!engines_flush_request(x, x->spec->opcode == OP_FLUSHALL ? -1 : x->key.db)) return;
     for (uint32_t db = from; db < until; db++) {
         w.db = (uint8_t)db;
         walk_all(&w);

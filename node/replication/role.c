@@ -1,5 +1,6 @@
 #include "node/replication/role.h"
 
+#include "engines/search/settings.h"
 #include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
 #include "node/replication/options.h"
@@ -30,6 +31,7 @@ void role_set_replica(bool replica)
     assert(replica || atomic_load(&node.shared.key_holds) > 0);
     atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
     temporal_set_replica(replica);
+    search_settings.is_replica = replica;
     log_set_role(replica ? 'S' : 'M');
     if (replica && !node_loading()) replication_wake(UINT64_MAX, WAKE_DEMOTED);
 }

@@ -6,6 +6,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/db/hidden.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
 /* ---- SCAN and KEYS */
@@ -237,7 +238,7 @@ static bool is_told(const struct exec *x, uint64_t keys)
 
 static void run_flushdb(struct exec *x)
 {
-    if (!flush_options(x)) return;
+    if (!flush_options(x) || !engines_flush_request(x, x->key.db)) return;
     exec_touch_db(x, x->key.db, -1);
     uint64_t keys = flush(x, x->key.db);
     if (is_told(x, keys)) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
@@ -247,7 +248,7 @@ static void run_flushdb(struct exec *x)
 
 static void run_flushall(struct exec *x)
 {
-    if (!flush_options(x)) return;
+    if (!flush_options(x) || !engines_flush_request(x, -1)) return;
     uint64_t keys = 0;
     for (uint32_t db = 0; db < DATABASES_MAX; db++) {
         /* Keys beyond `databases` are those of a start with more (replay.c). */

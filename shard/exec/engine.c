@@ -249,6 +249,16 @@ void engine__flushed(struct exec *x, uint8_t db, int32_t with)
     }
 }
 
+bool engines_flush_request(struct exec *x, int32_t db)
+{
+    if (x->replay || x->shard->engines == NULL) return true;
+    for (uint32_t i = 0; i < x->shard->engines->count; i++) {
+        const struct engine *engine = x->shard->engines->host[i].engine;
+        if (engine->flush_request != NULL && !engine->flush_request(x, db)) return false;
+    }
+    return true;
+}
+
 bool engine__admits(struct shard *s, const struct engine_write *w)
 {
     for (uint32_t i = 0; i < s->engines->count; i++) {

@@ -21,6 +21,8 @@ bool engines_need_value(const struct shard *s, const struct db_key *key);
 bool engines_keep(const struct shard *s, uint8_t db, struct bytes name);
 bool engines_refuse(const struct shard *s, const struct request *rq,
                     struct reply *reply); /* true: replied */
+/* The `flush_request` of all engines. */
+MUST_CHECK bool engines_flush_request(struct exec *x, int32_t db);
 /* NULL: this program does not have that engine. */
 struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine);
 

@@ -83,7 +83,7 @@ def test_the_index_follows_its_keys(db):
     db.pexpire("fruit:copy", 1)
     until(lambda: ft.search("kiwi").total == 1)
     db.flushdb()
-    assert ft.search("*").total == 0 and db.execute_command("FT._LIST") == ["fruit"]
+    assert db.execute_command("FT._LIST") == []
 
 
 def test_a_wrong_value_keeps_the_document_out_until_it_is_corrected(db):

@@ -95,6 +95,15 @@ def test_commands_about_all_keys(ws):
     assert ws.admin.call("DBSIZE") == 300
 
 
+def test_a_flush_drops_the_indexes_of_who_sends_it(ws):
+    c = ws.client()
+    for flusher, other in ((c, ws.admin), (ws.admin, c)):
+        c.pipeline([["FT.CREATE", "i", "SCHEMA", "t", "TEXT"]])
+        ws.admin.pipeline([["FT.CREATE", "i", "SCHEMA", "t", "TEXT"]])
+        flusher.call("FLUSHALL", "ASYNC")
+        assert b"i" not in flusher.call("FT._LIST") and b"i" in other.call("FT._LIST")
+
+
 def test_a_large_flush_runs_in_slices_that_the_workspace_does_not_see(ws):
     c, rival, watcher = ws.client(), ws.client(), ws.client()
     fill(c, 12000)

@@ -5,6 +5,7 @@
  * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
 #include "engines/search/index/past.h"
 #include "engines/search/search.h"
+#include "engines/search/settings.h"
 #include "engines/search/units.h"
 
 /* ---- finding */
@@ -444,6 +445,33 @@ void search_drop_scope(struct exec *x, struct bytes scope)
     log_change(e, UNIT_DROP_SCOPE, 0, &scope, 1);
     drop_scope(e, scope);
     listen(e);
+}
+
+/* An index that retains history stays, since dropping it would discard what a flush is meant to leave readable. */
+static bool goes_with_flush(const struct index *ix, struct bytes scope, int32_t db)
+{
+    return (db < 0 || ix->def->db == db) && bytes_equal(ix->def->scope, scope) &&
+           ix->def->retain_ms == 0;
+}
+
+bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    size_t bytes = 0;
+    if (!search_settings.flush_drops || search_settings.is_replica || search_settings.in_cluster)
+        return true;
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        if (goes_with_flush(ix, scope, db)) bytes += ix->def->name.len + 64;
+    if (bytes == 0) return true;
+    if (!exec_reserve(x, bytes + 64)) return false;
+    for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
+        next = ix->next;
+        if (!goes_with_flush(ix, scope, db)) continue;
+        log_change(e, UNIT_DROP, ix->def->db, &ix->def->name, 1);
+        drop_index(e, ix->def->db, ix->def->name);
+    }
+    listen(e);
+    return true;
 }
 
 void search__run_list(struct exec *x)
