@@ -224,3 +224,16 @@ def test_a_cursor_reads_its_documents_page_by_page(c, load):
         page, cursor = c.call("FT.CURSOR", "READ", "i", cursor)
         seen += rows(page[1:])
     assert seen == [{"f": str(i), "body": "new" if i == 150 else "old"} for i in range(300) if i != 250]
+
+
+def test_shapes_that_would_hold_the_shard_are_refused(c):
+    def ring(radius):
+        return "POLYGON((%s))" % ", ".join(f"{radius * math.cos(i * math.tau / 4000)} {radius * math.sin(i * math.tau / 4000)}" for i in range(4000))
+
+    c.call("FT.CREATE", "i", "SCHEMA", "g", "GEOSHAPE", "FLAT")
+    query = ("i", "@g:[WITHIN $p]", "LIMIT", 0, 0, "PARAMS", 2, "p", ring(2))
+    c.call("HSET", "point", "g", "POINT(0 0)")
+    assert c.call("FT.SEARCH", *query) == [1]
+    c.call("HSET", "ring", "g", ring(1))
+    for command in ("FT.SEARCH", "FT.AGGREGATE"):
+        assert "simplify" in refusal(c, command, *query)

@@ -285,7 +285,7 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
     bool more = make_some(m, until);
     if (more && (paced_is_running(&m->paced) || (!a->cancelled && !match_is_late(m->match))))
         return true;
-    if (more) buf_addf(&m->why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
+    if (more) buf_addf(&m->why, "%s", a->cancelled ? ERR_CANCELLED : match_why_late(m->match));
     end(m, a->out);
     return false;
 }

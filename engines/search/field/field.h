@@ -85,8 +85,9 @@ bool shapes_free_some(struct shapes *s); /* true: call again */
 const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt);
 void shapes_remove(struct shapes *s, uint32_t doc);
 /* The documents whose shape has that relation to this one. NULL: *error_out. */
+/* It sets *too_costly when it gives up on a window; then the query has to fail. */
 struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
-                         const char **error_out);
+                         bool *too_costly, const char **error_out);
 uint64_t shapes_bytes(const struct shapes *s);
 
 /* ---- sparse vectors: blobs of pairs, a dimension (u32) and its weight (f32), little-endian */

@@ -167,6 +167,7 @@ struct figure {
     const struct corner *c;
     uint32_t count;
     double nearly; /* so near to an edge is on it */
+    int64_t *steps_left;
 };
 
 /* Positive: p lies to the left of the line from a to b. */
@@ -189,6 +190,7 @@ enum where { OUTSIDE = 1, ON_BORDER = 2, INSIDE = 4 };
 static enum where where_is(struct corner p, const struct figure *f)
 {
     bool inside = false;
+    if ((*f->steps_left -= f->count) < 0) return OUTSIDE;
     if (f->count == 1) return is_on_edge(f->c[0], f->c[0], p, f->nearly) ? ON_BORDER : OUTSIDE;
     for (uint32_t i = 0; i < f->count; i++) {
         if (f->c[i].ends_ring) continue;
@@ -210,6 +212,7 @@ static uint32_t where_edge_is(struct corner a, struct corner b, const struct fig
 {
     struct corner along = mix(b, 1, a, -1);
     uint32_t count = 0, found = 0;
+    if ((*f->steps_left -= f->count) < 0) return OUTSIDE;
     if (!(dot(along, along) > 0)) return where_is(a, f);
     cuts[count++] = 0;
     cuts[count++] = 1;
@@ -295,12 +298,14 @@ static struct corner middle_of(const struct shape *a, const struct shape *b, dou
     return unit(mix(a->middle, sin(apart - from_a), b->middle, sin(from_a)));
 }
 
-bool shape_relates(const struct shape *a, enum shape_relation relation, const struct shape *b)
+bool shape_relates(const struct shape *a, enum shape_relation relation, const struct shape *b,
+                   int64_t *steps_left)
 {
     double apart = distance(a->middle, b->middle, a->spherical);
     double nearly = NEARLY * (sqrt(dot(a->middle, a->middle)) + a->radius + b->radius);
     if (apart > a->radius + b->radius + 4 * nearly) return relation == SHAPE_DISJOINT;
-    struct figure first = {a->corners, a->count, nearly}, second = {b->corners, b->count, nearly};
+    struct figure first = {a->corners, a->count, nearly, steps_left},
+                  second = {b->corners, b->count, nearly, steps_left};
     if (!a->spherical) return figures_relate(&first, relation, &second);
     size_t bytes = ((size_t)a->count + b->count) * sizeof(struct corner);
     struct corner *flat = mem_alloc(MEM_ENGINE, bytes), middle = middle_of(a, b, apart);

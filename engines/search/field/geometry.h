@@ -22,7 +22,9 @@ struct shape {
 struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_out);
 size_t shape_bytes(const struct shape *s);
 void shape_free(struct shape *s);
-/* Is `a` within `b`, and so on? What only touches the border is not within, but intersects. */
-bool shape_relates(const struct shape *a, enum shape_relation relation, const struct shape *b);
+/* Is `a` within `b`, and so on? What only touches the border is not within, but intersects. A step compares a point or an edge
+ * with an edge. When *steps_left falls below 0 it gives up, and the result means nothing. */
+bool shape_relates(const struct shape *a, enum shape_relation relation, const struct shape *b,
+                   int64_t *steps_left);
 
 #endif

@@ -91,21 +91,27 @@ uint64_t shapes_bytes(const struct shapes *s)
 
 /* ---- parts of queries */
 
+/* A window cannot pause. This is enough for a window of points and the largest polygon. */
+#define WINDOW_STEPS_MAX 17000000
+
 struct shapes_part {
     struct part part;
     const struct shapes *shapes;
     enum shape_relation relation;
     struct shape *shape;
+    bool *too_costly;
 };
 
 static void look(struct part *part, struct doc_window *w)
 {
     const struct shapes_part *q = (const struct shapes_part *)part;
     const struct page *p = page_at(q->shapes, w->base);
-    for (uint32_t i = 0; p != NULL && i < WINDOW_DOCS; i++) {
+    int64_t steps_left = WINDOW_STEPS_MAX;
+    for (uint32_t i = 0; p != NULL && i < WINDOW_DOCS && !*q->too_costly; i++) {
         uint64_t bit = UINT64_C(1) << i % 64;
         if (p->at[i] == NULL || (w->among != NULL && (w->among[i / 64] & bit) == 0)) continue;
-        if (shape_relates(p->at[i], q->relation, q->shape)) w->bits[i / 64] |= bit;
+        if (shape_relates(p->at[i], q->relation, q->shape, &steps_left)) w->bits[i / 64] |= bit;
+        *q->too_costly = steps_left < 0;
     }
 }
 
@@ -127,12 +133,12 @@ static void part_free(struct part *part)
 }
 
 struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
-                         const char **error_out)
+                         bool *too_costly, const char **error_out)
 {
     static const struct part_ops ops = {look, next, estimate, part_free};
     struct shape *shape = shape_read(wkt, s->spherical, error_out);
     if (shape == NULL) return NULL;
     struct shapes_part *q = mem_alloc(MEM_ENGINE, sizeof *q);
-    *q = (struct shapes_part){{&ops}, s, relation, shape};
+    *q = (struct shapes_part){{&ops}, s, relation, shape, too_costly};
     return &q->part;
 }

@@ -69,6 +69,8 @@ void match_close(struct match *m);
 /* From now on; a query that takes longer is an error, never a part of its answer. 0: any time. */
 void match_set_timeout(struct match *m, uint32_t timeout_ms);
 bool match_is_late(const struct match *m);
+/* The error then: TIMEOUT, or the limit of work on shapes. */
+const char *match_why_late(const struct match *m);
 /* `each` is told of every document that matches, in ascending order or the nearest first. True: call again. */
 typedef void match_each(void *ctx, const struct doc *doc, double score, double distance);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);

@@ -295,7 +295,7 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     bool more = find_some(f, until);
     if (more && (paced_is_running(&f->paced) || (!a->cancelled && !match_is_late(f->match))))
         return true;
-    if (more) buf_addf(&f->w.why, a->cancelled ? ERR_CANCELLED : ERR_LATE);
+    if (more) buf_addf(&f->w.why, "%s", a->cancelled ? ERR_CANCELLED : match_why_late(f->match));
     end_finding(f, a);
     return false;
 }

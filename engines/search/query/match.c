@@ -33,7 +33,8 @@ struct match {
     struct text_scorer scorer;
     struct bytes *word_counts;
     bool has_scores;
-    bool is_plain; /* the score of a document is that of its words */
+    bool too_costly; /* a comparison of shapes was given up */
+    bool is_plain;   /* the score of a document is that of its words */
     enum stage stage;
     struct near *nears, *near; /* all; the one that is searched */
     uint32_t knn_field;
@@ -118,10 +119,10 @@ static void open_keys(struct match *m, struct node *n)
 
 /* ---- opening: each leaf gets its part; one that can find nothing becomes NODE_NONE */
 
-static bool open_shape(const struct match *m, struct node *n, uint32_t at, struct buf *why)
+static bool open_shape(struct match *m, struct node *n, uint32_t at, struct buf *why)
 {
     const char *error;
-    n->part = shapes_part(m->ix->stores[at].shapes, n->relation, n->text, &error);
+    n->part = shapes_part(m->ix->stores[at].shapes, n->relation, n->text, &m->too_costly, &error);
     if (n->part == NULL) buf_addf(why, "Error querying geoshape index: %s", error);
     return n->part != NULL;
 }
@@ -564,15 +565,17 @@ static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
 /* True: time is over. */
 static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
 {
+    /* A document that outranked these may have gone in the pause. */
+    if (m->word < WINDOW_WORDS) memset(m->unwanted, 0, sizeof m->unwanted);
     while (true) {
-        if (m->word == WINDOW_WORDS) {
+        if (m->word == WINDOW_WORDS && !m->too_costly) {
             uint32_t base = m->next == NO_DOC ? NO_DOC : next(m, m->q->root, m->next);
             if (base == NO_DOC) return false;
             m->next = base > NO_DOC - 2 * WINDOW_DOCS ? NO_DOC : base + WINDOW_DOCS;
             m->reading.base = base;
             find_in_window(m, v->now_ms);
         }
-        if (tell_window(m, v, until) || slice_over(until)) return true;
+        if (m->too_costly || tell_window(m, v, until) || slice_over(until)) return true;
     }
 }
 
@@ -949,7 +952,16 @@ void match_set_timeout(struct match *m, uint32_t timeout_ms)
 
 bool match_is_late(const struct match *m)
 {
-    return m->end_ns != 0 && slice_over(m->end_ns);
+    return m->too_costly || (m->end_ns != 0 && slice_over(m->end_ns));
+}
+
+const char *match_why_late(const struct match *m)
+{
+    return !m->too_costly
+               ? ERR_LATE
+               : "Error querying geoshape index: these polygons need more than 17 million "
+                 "comparisons of edges "
+                 "for 4096 documents: simplify them, or narrow the query by another field";
 }
 
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx)
