@@ -47,7 +47,8 @@ void catalog__wake_in(uint32_t ms)
 void catalog__begin_review(void)
 {
     assert(workers_are_paused());
-    reviewers = node.shards;
+    /* No connection moves meanwhile: it could go to a worker that has looked already. */
+    if (atomic_exchange(&reviewers, node.shards) == 0) atomic_fetch_add(&node.asking, 1);
     reviews++;
     for (uint32_t i = 0; i < node.shards; i++)
         reactor_wake(&node.workers[i]->shard.reactor);
@@ -65,7 +66,9 @@ static void review(struct worker *w)
     cw->reviewed = reviews;
     acl_review(w, change__is_awaited);
     if (w->shard.journal != NULL) worker_policy_changed(w);
-    if (--reviewers == 0) catalog__wake();
+    if (--reviewers != 0) return;
+    atomic_fetch_sub(&node.asking, 1);
+    catalog__wake();
 }
 
 /* ---- worker 0 */
