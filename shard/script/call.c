@@ -202,6 +202,11 @@ static bool begin_writing(struct script *s, const struct request *rq, struct rep
         stat_bump(&sh->cmd_stats[rq->spec->id].rejected, 1);
         return false;
     }
+    if (!script__may_write(r)) {
+        reply_error(reply, r->is_function ? "ERR Script killed by user with FUNCTION KILL."
+                                          : "ERR Script killed by user with SCRIPT KILL...");
+        return false;
+    }
     r->wrote = true;
     sh->runs_to_end = true;
     if (!shard_has_effects(sh) || sh->tx.open || sh->run.cross != NULL) return true;

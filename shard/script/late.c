@@ -82,6 +82,15 @@ bool script__is_killed(struct run *r)
     return script__is_stopped(r) || exchange_news(r);
 }
 
+bool script__may_write(struct run *r)
+{
+    if (likely(r->late == NULL)) return true;
+    (void)pthread_mutex_lock(&lock);
+    bool may = r->late->wrote = !r->late->killed;
+    (void)pthread_mutex_unlock(&lock);
+    return may;
+}
+
 bool script__is_stopped(const struct run *r)
 {
     const struct script_host *host = script__host();

@@ -204,6 +204,8 @@ int script__on_error(lua_State *l); /* an error becomes a table that says where 
 /* The script does; asked again and again from then on. */
 void script__mark_counted(lua_State *l); /* the error at the top */
 bool script__is_killed(struct run *r);
+/* Before the first write. False: it has been killed. Otherwise it cannot be killed any more. */
+bool script__may_write(struct run *r);
 bool script__is_stopped(const struct run *r); /* with the node; may not return */
 void script__late_over(struct run *r);
 void script__kill(struct reply *reply, bool is_function); /* SCRIPT KILL, FUNCTION KILL */
