@@ -14,6 +14,8 @@ struct push {
     uint8_t body[];
 };
 
+_Atomic uint64_t push_channels;
+
 /* ---- where it is made */
 
 static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t len)

@@ -32,6 +32,9 @@ void worker_post(uint32_t to, push_hear *hear, struct bytes body);
 /* On c's own thread, between two commands: in hear() and in part steps of a pass. */
 void conn_push_here(struct conn *c, struct bytes wire);
 
+/* How many channels and patterns have subscribers on this node. pubsub/ counts them. */
+extern _Atomic uint64_t push_channels;
+
 /* ---- dispatch/: the end of a pass, and the log */
 struct push;
 struct push_work {                  /* of a worker */

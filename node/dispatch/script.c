@@ -165,6 +165,14 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, u
     if (unlikely(published) || (w->borrowed != 0 && !borrow__keep(w))) borrow__give_back(w);
 }
 
+/* Messages keep their order only if they leave through one worker. So a script that may publish to somebody has the worker of its
+ * connection as its home, like PUBLISH. */
+static bool may_be_heard(const struct request *rq)
+{
+    return unlikely(atomic_load_explicit(&push_channels, memory_order_relaxed) != 0) &&
+           (rq->spec->flags & MAY_WRITE);
+}
+
 /* A thread in a script cannot run its parts of transactions, which a roaming script may have to wait for. So its own shard must
  * be free of key locks. */
 static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
@@ -173,6 +181,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
     bool quiet = sched_is_empty(&w->shard.sched);
     if ((shards & (shards - 1)) != 0 || (shard == w->index && unlikely(!quiet)))
         cross__dispatch(w, c, rq, shards | shard_bit(shard));
+    else if (shard != w->index && may_be_heard(rq))
+        cross__dispatch(w, c, rq, shards | shard_bit(w->index));
     else if (shard == w->index || (quiet && !push_waits(w) && dispatch__borrows(w, rq, shard)))
         run_in_place(w, c, rq, shard);
     else

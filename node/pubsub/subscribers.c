@@ -11,6 +11,7 @@
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/matcher.h"
+#include "node/push.h"
 #include "shard/base/hash.h"
 
 /* ---- names of one kind */
@@ -71,6 +72,7 @@ static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint
     struct page *p = open_name(&s->names, kind, hash, name);
     if (p != NULL) {
         if (p->who.count == 0) atomic_fetch_add_explicit(&totals[kind], 1, memory_order_seq_cst);
+        if (p->who.count == 0 && kind != CHANNEL_KEYS) atomic_fetch_add(&push_channels, 1);
         if (!idset_add(&p->who, worker + 1, 1)) idset_find(&p->who, worker + 1)->with++;
     }
     (void)pthread_rwlock_unlock(&s->lock);
@@ -86,6 +88,7 @@ static void strike(enum channel_kind kind, const struct page *mine, uint32_t wor
     if (p->who.count == 0) {
         close_name(&s->names, kind, p);
         atomic_fetch_sub_explicit(&totals[kind], 1, memory_order_relaxed);
+        if (kind != CHANNEL_KEYS) atomic_fetch_sub(&push_channels, 1);
     }
     (void)pthread_rwlock_unlock(&s->lock);
 }

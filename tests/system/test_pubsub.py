@@ -169,3 +169,16 @@ def test_events_of_fields(node):
             expect(event, fields)
         expect("hexpired", "3:ccc")
         c.call("CONFIG", "SET", "notify-keyspace-events", "")
+
+
+@pytest.mark.parametrize("fsync", ("everysec", "always"))
+def test_messages_from_the_scripts_of_one_client_keep_their_order(fsync):
+    script = "redis.call('set', KEYS[1], 1) redis.call('publish', 'ch', ARGV[1])"
+    with start_moon(shards=4, appendonly="yes", args=["--appendfsync", fsync]) as node, node.client() as c, node.client() as listener:
+        listener.call("SUBSCRIBE", "ch")
+        for first in range(0, 600, 30):
+            numbers = range(first, first + 30)
+            c.send(b"".join(encode(("EVAL", script, 1, f"k{n}", n) if n % 5 else ("PUBLISH", "ch", n)) for n in numbers))
+            for _ in numbers:
+                c.read_raw()
+            assert [int(told(listener)[2]) for _ in numbers] == list(numbers)
