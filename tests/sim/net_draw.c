@@ -358,6 +358,16 @@ static void draw_item_entry(struct draw *d)
                                           .expect_version = version});
 }
 
+/* Two definitions change at once. An empty value drops one. */
+static void draw_definitions(struct draw *d)
+{
+    const struct topo_definition items[] = {
+        {bytes_of("a"), bytes_view("one", below(d, 4))},
+        {bytes_of(below(d, 2) == 0 ? "b" : "c"), bytes_view("two", below(d, 4))}};
+    DO(DEFINE, topo_define, .expect_generation = topology_generation(d->t) + !often(d),
+       .items = items, .items_count = COUNT_OF(items));
+}
+
 static void draw_garbage(struct draw *d)
 {
     uint32_t bytes = (uint32_t)below(d, 40);
@@ -372,7 +382,7 @@ void draw_entry(struct rng *r, const struct topology *t, struct draw_request *re
     struct draw state = {.r = r, .t = t, .request = request, .out = out};
     struct draw *d = &state;
     struct topo_cluster_id id = topology_cluster_id(t);
-    uint32_t kind = (uint32_t)below(d, 36);
+    uint32_t kind = (uint32_t)below(d, 38);
     if (memcmp(&id, &none, sizeof id) == 0 && kind != 0) {
         DO(CLUSTER_INIT, topo_cluster_init, .cluster_id = {{1, 2, 3}}, .level = TOPOLOGY_LEVEL);
         return;
@@ -395,6 +405,8 @@ void draw_entry(struct rng *r, const struct topology *t, struct draw_request *re
         draw_slot_entry(d);
     else if (kind < 32)
         draw_migration_entry(d);
-    else
+    else if (kind < 36)
         draw_item_entry(d);
+    else
+        draw_definitions(d);
 }

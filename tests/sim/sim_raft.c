@@ -88,7 +88,7 @@ static bool print_sums(const uint64_t *sums)
     for (uint32_t type = 0; type < NET_SUM_REFUSED; type++) {
         if (topology__handler(type) == NULL) continue;
         printf(" %s %llu", topology_entry_name(type), (unsigned long long)sums[type]);
-        /* No program knows a second level yet. */
+        /* The cluster begins at the highest level, so none can be raised. */
         met = met && (sums[type] >= 5 || type == TOPO_FEATURE_LEVEL);
     }
     printf(
