@@ -122,7 +122,7 @@ static int start_node(void **state)
     // clang-format off
     static const char *const words[] = {
         "moon", "--port", "0", "--unixsocket", socket_path, "--shards", "2", "--dir", dir, "--loglevel", "warning",
-        "--appendonly", "yes", "--appendfsync", "always", "--client-output-buffer-limit", "pubsub 2mb 0 0"};
+        "--shard-threads", "all", "--appendonly", "yes", "--appendfsync", "always", "--client-output-buffer-limit", "pubsub 2mb 0 0"};
     // clang-format on
     char *argv[COUNT_OF(words)];
     memcpy(argv, words, sizeof words);
@@ -133,7 +133,7 @@ static int start_node(void **state)
     assert_true(log_open("", config.loglevel, config.log_format));
     (void)snprintf(node.dir, sizeof node.dir, "%s", dir);
     assert_int_equal(chdir(dir), 0);
-    node.shards = config.shards;
+    node.shards = node.cpus = config.shards;
     atomic_store(&node.next_client_id, 1);
     atomic_store(&node.shared.string_bytes_max, config.proto_max_bulk_len);
     node.shared.notable = NOTABLE_NOTHING;
