@@ -12,6 +12,7 @@
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multi_priv.h"
 #include "node/dispatch/multishard_priv.h"
+#include "node/push.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/value.h"
@@ -947,7 +948,9 @@ static bool prepare(struct worker *w, struct conn *c, uint64_t shards)
     const char *why;
     bool here = (shards & ~shard_bit(w->index)) == 0, several = (shards & (shards - 1)) != 0;
     if (here) return !backpressure__must_wait(w, c);
-    if (!several && !borrow__take_all(w, shards)) {
+    /* The messages of scripts leave through this worker, which keeps them in order. */
+    bool heard = body_of(&multi_of(c)->queue)->scripts && atomic_load(&push_channels) != 0;
+    if (!several && !heard && !borrow__take_all(w, shards)) {
         script__drop_right(w); /* the thread of that shard takes it */
         return !backpressure__must_wait(w, c);
     }

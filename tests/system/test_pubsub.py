@@ -172,13 +172,17 @@ def test_events_of_fields(node):
 
 
 @pytest.mark.parametrize("fsync", ("everysec", "always"))
-def test_messages_from_the_scripts_of_one_client_keep_their_order(fsync):
+@pytest.mark.parametrize("in_multi", (False, True))
+def test_messages_from_the_scripts_of_one_client_keep_their_order(fsync, in_multi):
     script = "redis.call('set', KEYS[1], 1) redis.call('publish', 'ch', ARGV[1])"
     with start_moon(shards=4, appendonly="yes", args=["--appendfsync", fsync]) as node, node.client() as c, node.client() as listener:
         listener.call("SUBSCRIBE", "ch")
         for first in range(0, 600, 30):
             numbers = range(first, first + 30)
-            c.send(b"".join(encode(("EVAL", script, 1, f"k{n}", n) if n % 5 else ("PUBLISH", "ch", n)) for n in numbers))
-            for _ in numbers:
+            requests = [("EVAL", script, 1, f"k{n}", n) if n % 5 else ("PUBLISH", "ch", n) for n in numbers]
+            if in_multi:
+                requests = [part for request in requests for part in (("MULTI",), request, ("EXEC",))]
+            c.send(b"".join(map(encode, requests)))
+            for _ in requests:
                 c.read_raw()
             assert [int(told(listener)[2]) for _ in numbers] == list(numbers)
