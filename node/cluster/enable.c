@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 
+#include "engines/search/settings.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/config/rows.h"
@@ -37,6 +38,7 @@ static struct mark_path mark_path(void)
 static void switch_settings(void)
 {
     config.cluster_enabled = true;
+    search_settings.in_cluster = true;
     if (config__source_of("cluster-mode") == FROM_PRESET) cluster_opts.mode = CLUSTER_MODE_PROXY;
 }
 

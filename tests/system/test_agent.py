@@ -301,3 +301,11 @@ def test_a_running_node_grows_into_a_cluster(tmp_path, shards):
         with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path), port=alone.port) as again:
             expected = b"*4\r\n" + b"".join(b"$%d\r\n%d\r\n" % (len(str(n)), n) for n in counts)
             soon(lambda: again.client().call_raw("MGET", *(f"count{i}" for i in range(4))) == expected)
+
+
+def test_a_flush_keeps_the_indexes_of_a_node_that_became_a_cluster(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path)) as node, node.client() as client:
+        client.call("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+        client.call("CLUSTER", "ENABLE")
+        soon(lambda: client.call_raw("FLUSHALL") == b"+OK\r\n")
+        assert client.call("FT._LIST") == [b"books"]
