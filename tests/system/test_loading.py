@@ -441,7 +441,7 @@ def test_what_was_only_made_ready_does_not_count(tmp_path):
             c.pipeline([("SET", f"k{i}", f"v{i}") for i in range(base, base + 2000)])
         node.kill()
     lies_there = sum(os.path.getsize(folder / "log" / name) for name in os.listdir(folder / "log"))
-    assert lies_there > 100 << 20
+    assert lies_there > 40 << 20  # three segments of 4 MB for each shard
     with Loading(None, tmp_path, shards=4) as node:
         with node.client() as c:
             assert KEYS * 15 < int(facts(c)["loading_total_bytes"]) < 3 << 20
