@@ -64,6 +64,7 @@ void journal_cut_known(struct journal *j, uint64_t lsn) {}
 bool dump_is_last(void) { return false; }
 void script_each_library(void (*each)(void *ctx, struct bytes text), void *ctx) {}
 bool script_says_no_writes(const struct request *rq) { return false; }
+bool script_says_writes(const struct request *rq) { return false; }
 bool block_waits(const struct conn *c) { return false; }
 bool block_let_go(struct conn *c, struct bytes wire) { abort(); }
 const struct request *block_request(const struct conn *c) { abort(); }
