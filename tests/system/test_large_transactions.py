@@ -81,7 +81,7 @@ def until_prepared_segments_are_full(f):
     """Of log 0. It is seen in the files, because a shard answers nothing while its replies wait for the log."""
     def ends_in_data(path):
         with path.open("rb") as file:
-            file.seek(16 * MIB - 4096)
+            file.seek(max(0, path.stat().st_size - 4096))
             return any(file.read(4096))
 
     until(lambda: sum(map(ends_in_data, f.folder.rglob("log-*-00-*"))) >= 3, pause=0.01)
