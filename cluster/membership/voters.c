@@ -33,8 +33,8 @@ bool membership_can_spare_vote(struct loop *l)
         const struct peer *p = l->peers.at[i];
         if (p->listed && health__is_alive(l, p)) (*(health__votes(l, p->id) ? &voters : &others))++;
     }
-    /* A pair has one voter, which keeps its vote. */
-    if (2 * voters > l->quorum.voters_count || others == 0 || l->quorum.voters_count == 1)
+    bool retires = l->now_ms < l->retiring_until_ms; /* a pair's vote is then on its way */
+    if (2 * voters > l->quorum.voters_count || (others == 0 && !(retires && voters > 0)))
         return true;
     voters__retire(l, ctl_me(l->ctl));
     return false;

@@ -47,7 +47,8 @@ def assert_equal(primary, *replicas):
 
 
 def write(node, commands):
-    assert not [reply for reply in node.connection.pipeline(list(commands)) if isinstance(reply, ReplyError)]
+    errors = [reply for reply in node.connection.pipeline(list(commands)) if isinstance(reply, ReplyError)]
+    assert not errors, errors
 
 
 class BusProxy:

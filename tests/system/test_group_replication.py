@@ -290,3 +290,16 @@ def test_a_killed_primary_returns_and_drops_what_only_it_had():
         for client in map(reader, (old, other)):
             soon(lambda c=client: c.pipeline([("GET", key) for key in "abcde"]) == expected)
         assert replication(old)["flow_repaired_slots"] == 3 and copies(other) == before
+
+
+def test_a_replica_that_stops_leaves_the_only_vote_to_its_primary():
+    with start_cluster(1, replicas=1) as cluster:
+        primary, replica = cluster.nodes
+        soon(lambda: primary.info()["copies_min"] == "2")
+        if primary.info()["raft_role"] == "leader":
+            replica.call("CLUSTER", "FAILOVER")
+            primary, replica = replica, primary
+            soon(lambda: primary.call("ROLE")[0] == b"master" and replica.call("ROLE")[0] == b"slave")
+        assert replica.info()["raft_role"] == "leader"
+        replica.stop()
+        assert primary.call("FT.CREATE", "books", "SCHEMA", "title", "TEXT") == b"OK"
