@@ -317,7 +317,7 @@ static void run_cat(struct call *c)
             reply_bulk_text(c->reply, acl_categories[i].name + 1);
         return;
     }
-    uint32_t bit = acl_category_bit(c->argv[2]);
+    uint64_t bit = acl_category_bit(c->argv[2]);
     if (bit == 0) {
         reply_errorf(c->reply, "ERR Unknown category '%.*s'",
                      (int)(c->argv[2].len < 128 ? c->argv[2].len : 128),

@@ -84,7 +84,7 @@ static void set_all_commands(struct acl_rights *r, bool allow)
 /* A category of a container is one of all its subcommands. */
 static const char *set_category(struct acl_rights *r, struct bytes name, bool allow)
 {
-    uint32_t bit = acl_category_bit(name);
+    uint64_t bit = acl_category_bit(name);
     if (bit == 0) return UNKNOWN;
     for (uint32_t i = 0; i < commands_count(); i++)
         if (acl_categories_of(commands_by_id(i)) & bit) set_command(r, commands_by_id(i), allow);

@@ -1,4 +1,4 @@
-/* Categories of commands. Most follow from flags, so that a row says a thing once. */
+/* Categories of commands. Most follow from flags or from the row's group, so that a row says a thing once. */
 #include "node/admin/categories.h"
 
 #include "shard/base/attr.h"
@@ -11,46 +11,70 @@ enum derived_category {
     CATEGORY_SLOW = 1u << 27,
 };
 
+/* A family's category holds the commands whose `group` is `group`. A new family takes the next number. */
+#define FAMILY(number, name, group)                                                                \
+    {                                                                                              \
+        (uint64_t)1 << (32 + (number)), "@" name, group                                            \
+    }
+
 const struct acl_category acl_categories[] = {
-    {ACL_KEYSPACE, "@keyspace"},
-    {CATEGORY_READ, "@read"},
-    {CATEGORY_WRITE, "@write"},
-    {ACL_SET, "@set"},
-    {ACL_SORTEDSET, "@sortedset"},
-    {ACL_LIST, "@list"},
-    {ACL_HASH, "@hash"},
-    {ACL_STRING, "@string"},
-    {ACL_BITMAP, "@bitmap"},
-    {ACL_HYPERLOGLOG, "@hyperloglog"},
-    {ACL_GEO, "@geo"},
-    {ACL_STREAM, "@stream"},
-    {ACL_PUBSUB, "@pubsub"},
-    {ACL_ADMIN, "@admin"},
-    {CATEGORY_FAST, "@fast"},
-    {CATEGORY_SLOW, "@slow"},
-    {ACL_BLOCKING, "@blocking"},
-    {ACL_DANGEROUS, "@dangerous"},
-    {ACL_CONNECTION, "@connection"},
-    {ACL_TRANSACTION, "@transaction"},
-    {ACL_SCRIPTING, "@scripting"},
-    {ACL_SEARCH, "@search"},
+    {ACL_KEYSPACE, "@keyspace", NULL},
+    {CATEGORY_READ, "@read", NULL},
+    {CATEGORY_WRITE, "@write", NULL},
+    {ACL_SET, "@set", NULL},
+    {ACL_SORTEDSET, "@sortedset", NULL},
+    {ACL_LIST, "@list", NULL},
+    {ACL_HASH, "@hash", NULL},
+    {ACL_STRING, "@string", NULL},
+    {ACL_BITMAP, "@bitmap", NULL},
+    {ACL_HYPERLOGLOG, "@hyperloglog", NULL},
+    {ACL_GEO, "@geo", NULL},
+    {ACL_STREAM, "@stream", NULL},
+    {ACL_PUBSUB, "@pubsub", NULL},
+    {ACL_ADMIN, "@admin", NULL},
+    {CATEGORY_FAST, "@fast", NULL},
+    {CATEGORY_SLOW, "@slow", NULL},
+    {ACL_BLOCKING, "@blocking", NULL},
+    {ACL_DANGEROUS, "@dangerous", NULL},
+    {ACL_CONNECTION, "@connection", NULL},
+    {ACL_TRANSACTION, "@transaction", NULL},
+    {ACL_SCRIPTING, "@scripting", NULL},
+    {ACL_SEARCH, "@search", "search"},
+    FAMILY(0, "graph", "graph"),
+    FAMILY(1, "vectorset", "vector_set"),
+    FAMILY(2, "queue", "queue"),
+    FAMILY(3, "json", "json"),
+    FAMILY(4, "bloom", "bf"),
+    FAMILY(5, "cuckoo", "cf"),
+    FAMILY(6, "cms", "cms"),
+    FAMILY(7, "topk", "topk"),
+    FAMILY(8, "tdigest", "tdigest"),
+    FAMILY(9, "timeseries", "timeseries"),
+    FAMILY(10, "array", "array"),
 };
 const uint32_t acl_categories_count = COUNT_OF(acl_categories);
 
-uint32_t acl_categories_of(const struct cmd_spec *s)
+static uint64_t category_of_group(const char *group)
 {
-    uint32_t all = s->acl;
+    for (size_t i = 0; group != NULL && i < COUNT_OF(acl_categories); i++)
+        if (acl_categories[i].group != NULL && strcmp(acl_categories[i].group, group) == 0)
+            return acl_categories[i].bit;
+    return 0;
+}
+
+uint64_t acl_categories_of(const struct cmd_spec *s)
+{
+    uint64_t all = s->acl | category_of_group(s->group);
     if (s->flags & CMD_WRITE) all |= CATEGORY_WRITE;
     /* Scripts that only read may still run for long: @read is not the place to allow them. */
     if ((s->flags & CMD_READONLY) && !(all & ACL_SCRIPTING)) all |= CATEGORY_READ;
     if (s->flags & CMD_ADMIN) all |= ACL_ADMIN | ACL_DANGEROUS;
-    if (s->preset == PRESET_SEARCH) all |= ACL_SEARCH;
     if (s->flags & CMD_PUBSUB) all |= ACL_PUBSUB;
     if (s->flags & CMD_BLOCKING) all |= ACL_BLOCKING;
     return all | (s->flags & CMD_FAST ? CATEGORY_FAST : CATEGORY_SLOW);
 }
 
-uint32_t acl_category_bit(struct bytes name)
+uint64_t acl_category_bit(struct bytes name)
 {
     for (size_t i = 0; i < COUNT_OF(acl_categories); i++)
         if (bytes_is(name, acl_categories[i].name + 1)) return acl_categories[i].bit;

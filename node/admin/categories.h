@@ -5,13 +5,14 @@
 #include "shard/exec/spec.h"
 
 struct acl_category {
-    uint32_t bit;
-    const char *name; /* "@read" */
+    uint64_t bit;
+    const char *name;  /* "@read" */
+    const char *group; /* all rows of this group belong to it; NULL: none */
 };
 extern const struct acl_category acl_categories[];
 extern const uint32_t acl_categories_count;
-uint32_t acl_category_bit(struct bytes name); /* without @; 0: there is none */
+uint64_t acl_category_bit(struct bytes name); /* without @; 0: there is none */
 /* Those of a command: of its row, and what follows from its flags. */
-uint32_t acl_categories_of(const struct cmd_spec *s);
+uint64_t acl_categories_of(const struct cmd_spec *s);
 
 #endif

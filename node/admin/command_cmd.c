@@ -60,8 +60,8 @@ static void reply_bits(struct reply *r, uint32_t bits, const struct bit_name *na
 
 static void reply_categories(struct reply *r, const struct cmd_spec *s)
 {
-    uint32_t bits = acl_categories_of(s);
-    reply_set(r, __builtin_popcount(bits));
+    uint64_t bits = acl_categories_of(s);
+    reply_set(r, __builtin_popcountll(bits));
     for (uint32_t i = 0; i < acl_categories_count; i++)
         if (bits & acl_categories[i].bit) reply_status(r, acl_categories[i].name);
 }
@@ -256,7 +256,7 @@ static void run_list(struct call *c)
         reply_error(c->reply, ERR_SYNTAX);
         return;
     }
-    uint32_t category = filter == LIST_ACLCAT ? acl_category_bit(c->argv[4]) : 0;
+    uint64_t category = filter == LIST_ACLCAT ? acl_category_bit(c->argv[4]) : 0;
     struct reply_later list = reply_later(c->reply, '*');
     int64_t count = 0;
     for (uint32_t i = 0; i < commands_count() && filter != LIST_NONE; i++) {

@@ -223,7 +223,7 @@ def test_drawn_rights(full):
     draw = random.Random("rights")
     with start_oracle() as oracle, start_moon(shards=2) as moon, oracle.client() as theirs, moon.client() as ours:
         categories = [c.decode() for c in theirs.call("ACL", "CAT")]
-        assert [c.decode() for c in ours.call("ACL", "CAT")] == [*categories, "search"]
+        assert [c.decode() for c in ours.call("ACL", "CAT")][:len(categories) + 1] == [*categories, "search"]
         for _ in range(4000 if full else 400):
             rules = draw_rules(draw, categories)
             set_user = ["ACL", "SETUSER", "alice", *rules]

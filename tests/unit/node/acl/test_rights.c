@@ -46,7 +46,7 @@ static bool needs_none(const struct cmd_spec *s)
 static void test_each_command_has_a_category(void **state)
 {
     (void)state;
-    uint32_t speed = acl_category_bit(BYTES_LIT("fast")) | acl_category_bit(BYTES_LIT("slow"));
+    uint64_t speed = acl_category_bit(BYTES_LIT("fast")) | acl_category_bit(BYTES_LIT("slow"));
     for (uint32_t i = 0; i < commands_count(); i++) {
         const struct cmd_spec *s = commands_by_id(i);
         if ((acl_categories_of(s) & ~speed) == 0 && !needs_none(s))
