@@ -174,9 +174,23 @@ uint32_t cdc_checksum(uint8_t type, struct bytes effect)
     return crc32c(type, effect.data, effect.len);
 }
 
+struct readable {
+    struct engine_commands commands;
+    struct adding *a;
+};
+
+static void add_readable(struct engine_commands *to, const struct bytes *words, uint32_t count)
+{
+    add(container_of(to, struct readable, commands)->a, 1, words, count, NULL, 0);
+}
+
 static void add_engine_change(struct adding *a, const struct bytes *args)
 {
     char crc[NUM_I64_TEXT_MAX];
+    const struct engine_type *type = engine_type_by_id(args[1].data[0]);
+    struct readable to = {{.add = add_readable, .key = args[0], .exact = true}, a};
+    if (type != NULL && type->as_commands != NULL && type->as_commands(args[2], &to.commands))
+        return;
     ADD(a, 1, NULL, 0, WORD("CDC.APPLY"), args[0], bytes_of(value_type_name(args[1].data[0])),
         args[2], bytes_view(crc, num_format_u64(crc, cdc_checksum(args[1].data[0], args[2]))));
 }

@@ -11,16 +11,66 @@ enum { PART_END, PART_SIGNED, PART_UNSIGNED, PART_FLOAT, PART_DOUBLE, PART_TEXT 
 static const char letters[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 #define NAME_LETTERS 9u
 #define VERSION_BITS 10u
+#define PACKED_BYTES_MAX (256u << 10)
 
-uint64_t rdb_module_id(const struct engine_type *type)
+static uint64_t id_of(const char *name, uint32_t version)
 {
     uint64_t id = 0;
     for (uint32_t i = 0; i < NAME_LETTERS; i++)
-        id = id << 6 | (uint64_t)(strchr(letters, type->dump_name[i]) - letters);
-    return id << VERSION_BITS;
+        id = id << 6 | (uint64_t)(strchr(letters, name[i]) - letters);
+    return id << VERSION_BITS | version;
+}
+
+uint64_t rdb_module_id(const struct engine_type *type)
+{
+    return id_of(type->dump_name, 0);
+}
+
+const struct rdb_form *rdb_form_of(const struct record *r)
+{
+    if (!record_is_engine(r)) return NULL;
+    const struct engine_value *v = engine_value_of(r);
+    const struct rdb_form *form = v->type->forms;
+    if (form == NULL || form->save == NULL) return NULL;
+    return form->fits == NULL || form->fits(v) ? form : NULL;
 }
 
 /* ---- writing */
+
+void rdb_module_add_unsigned(struct buf *out, uint64_t v)
+{
+    buf_add_byte(out, PART_UNSIGNED);
+    rdb_add_length(out, v);
+}
+
+/* Redis marks a signed number as an unsigned one too. */
+void rdb_module_add_signed(struct buf *out, int64_t v)
+{
+    rdb_module_add_unsigned(out, (uint64_t)v);
+}
+
+void rdb_module_add_float(struct buf *out, float v)
+{
+    buf_add_byte(out, PART_FLOAT);
+    buf_add(out, &v, sizeof v);
+}
+
+void rdb_module_add_double(struct buf *out, double v)
+{
+    buf_add_byte(out, PART_DOUBLE);
+    buf_add(out, &v, sizeof v);
+}
+
+/* A long text is not packed, because that would hold up the shard. */
+void rdb_module_add_text(struct buf *out, struct bytes v)
+{
+    if (v.len > PACKED_BYTES_MAX) {
+        rdb_save_module_effect(out, v);
+        return;
+    }
+    buf_add_byte(out, PART_TEXT);
+    rdb_add_text(out, v);
+}
 
 void rdb_save_module_effect(struct buf *out, struct bytes effect)
 {
@@ -40,14 +90,58 @@ static bool save_piece(void *out, struct bytes effect)
     return true;
 }
 
-void rdb_save_module(struct buf *out, struct engine_value *v)
+void rdb_save_module(struct buf *out, const struct record *r)
 {
-    rdb_add_length(out, rdb_module_id(v->type));
-    (void)engine_value_save(v, save_piece, out);
+    struct engine_value *v = engine_value_of(r);
+    const struct rdb_form *form = rdb_form_of(r);
+    rdb_add_length(out, form != NULL ? id_of(form->module, form->written) : rdb_module_id(v->type));
+    if (form != NULL)
+        form->save(out, v, record_key(r));
+    else
+        (void)engine_value_save(v, save_piece, out);
     rdb_save_module_end(out);
 }
 
 /* ---- reading */
+
+static bool take_kind(struct rdb_in *in, uint64_t wanted)
+{
+    uint64_t kind, at = rdb_offset(in);
+    if (!rdb_take_length(in, &kind)) return false;
+    return kind == wanted || (kind == PART_SIGNED && wanted == PART_UNSIGNED) ||
+           rdb_fail_at(in, at, RC_CORRUPT, "data of a module is damaged");
+}
+
+bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out)
+{
+    return take_kind(in, PART_UNSIGNED) && rdb_take_length(in, out);
+}
+
+bool rdb_module_take_signed(struct rdb_in *in, int64_t *out)
+{
+    uint64_t bits;
+    if (!rdb_module_take_unsigned(in, &bits)) return false;
+    *out = (int64_t)bits;
+    return true;
+}
+
+bool rdb_module_take_float(struct rdb_in *in, float *out)
+{
+    uint32_t bits;
+    if (!take_kind(in, PART_FLOAT) || !rdb_take_u32(in, &bits)) return false;
+    memcpy(out, &bits, sizeof bits);
+    return true;
+}
+
+bool rdb_module_take_double(struct rdb_in *in, double *out)
+{
+    return take_kind(in, PART_DOUBLE) && rdb_take_double(in, out);
+}
+
+bool rdb_module_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out)
+{
+    return take_kind(in, PART_TEXT) && rdb_take_text(in, place, out);
+}
 
 static void spell(uint64_t id, char name_out[static NAME_LETTERS + 1])
 {
@@ -57,38 +151,77 @@ static void spell(uint64_t id, char name_out[static NAME_LETTERS + 1])
         name_out[i] = letters[id & 63];
 }
 
-/* NULL: `in` has failed. */
-static const struct engine_type *take_type(struct rdb_in *in)
+struct reader {
+    const struct engine_type *type;
+    const struct rdb_form *form; /* NULL: the strings are effects */
+    uint32_t version;
+};
+
+static bool find_reader(uint64_t id, const char *name, struct reader *r)
+{
+    for (uint32_t t = ENGINE_TYPE_FIRST; t <= ENGINE_TYPE_LAST; t++) {
+        r->type = engine_type_by_id(t);
+        r->form = NULL;
+        if (r->type == NULL) continue;
+        if (rdb_module_id(r->type) == id) return true;
+        for (uint32_t i = 0; i < r->type->forms_count; i++) {
+            r->form = &r->type->forms[i];
+            if (strcmp(r->form->module, name) == 0) return true;
+        }
+    }
+    return false;
+}
+
+static bool take_reader(struct rdb_in *in, struct reader *r)
 {
     char name[NAME_LETTERS + 1] = "";
     uint64_t id, at = rdb_offset(in);
-    if (!rdb_take_length(in, &id)) return NULL;
-    for (uint32_t t = ENGINE_TYPE_FIRST; t <= ENGINE_TYPE_LAST; t++) {
-        const struct engine_type *type = engine_type_by_id(t);
-        if (type != NULL && rdb_module_id(type) == id) return type;
-    }
+    if (!rdb_take_length(in, &id)) return false;
     spell(id, name);
-    rdb_fail_at(in, at, RC_UNSUPPORTED, "a value of the module type %s", name);
-    return NULL;
+    r->version = (uint32_t)(id & ((1u << VERSION_BITS) - 1));
+    if (!find_reader(id, name, r))
+        return rdb_fail_at(in, at, RC_UNSUPPORTED, "a value of the module type %s", name);
+    if (r->form == NULL || (r->version >= r->form->oldest && r->version <= r->form->newest))
+        return true;
+    return rdb_fail_at(in, at, RC_UNSUPPORTED,
+                       "a value of the module type %s in version %u; Moon reads %u to %u", name,
+                       r->version, r->form->oldest, r->form->newest);
+}
+
+static enum rc load_effects(struct rdb_in *in, struct engine_value *v)
+{
+    for (;;) {
+        uint64_t kind;
+        struct bytes effect;
+        if (!rdb_take_length(in, &kind)) return in->rc;
+        if (kind == PART_END) return RC_OK;
+        if (kind != PART_TEXT || !rdb_take_text(in, RDB_PASSING, &effect)) return RC_CORRUPT;
+        enum rc rc = engine_value_apply(v, effect);
+        if (rc != RC_OK) return rc;
+    }
+}
+
+static enum rc load_form(struct rdb_in *in, const struct rdb_form *form, struct rdb_loading l)
+{
+    int64_t before = mem_thread_data_bytes();
+    bool whole = form->load(in, l) && take_kind(in, PART_END);
+    engine_value_recount(l.value, before);
+    return whole ? RC_OK : RC_CORRUPT;
 }
 
 bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t expire_ms, struct record **out)
 {
-    const struct engine_type *type = take_type(in);
-    if (type == NULL) return false;
-    *out = engine_record_try_new(type, key, expire_ms);
-    enum rc rc = *out != NULL ? RC_OK : RC_NOMEM;
-    while (rc == RC_OK) {
-        uint64_t kind;
-        struct bytes effect;
-        if (!rdb_take_length(in, &kind)) return false;
-        if (kind == PART_END) return true;
-        if (kind != PART_TEXT) break;
-        if (!rdb_take_text(in, RDB_PASSING, &effect)) return false;
-        rc = engine_value_apply(engine_value_of(*out), effect);
+    struct reader r = {.type = NULL};
+    if (!take_reader(in, &r)) return false;
+    *out = engine_record_try_new(r.type, key, expire_ms);
+    enum rc rc = RC_NOMEM;
+    if (*out != NULL) {
+        struct rdb_loading l = {engine_value_of(*out), record_key(*out), r.version};
+        rc = r.form != NULL ? load_form(in, r.form, l) : load_effects(in, l.value);
     }
+    if (rc == RC_OK || in->rc != RC_OK) return rc == RC_OK;
     if (rc == RC_NOMEM) return rdb_fail(in, rc, "no memory for a value");
-    return rdb_fail(in, RC_CORRUPT, "a %s is damaged, or of a newer version", type->name);
+    return rdb_fail(in, RC_CORRUPT, "a %s is damaged, or of a newer version", r.type->name);
 }
 
 static bool skip_part(struct rdb_in *in, uint64_t kind)
@@ -120,7 +253,8 @@ static bool skip_parts(struct rdb_in *in)
 
 bool rdb_skip_module(struct rdb_in *in)
 {
-    return take_type(in) != NULL && skip_parts(in);
+    struct reader r;
+    return take_reader(in, &r) && skip_parts(in);
 }
 
 /* ---- data beside the keys */

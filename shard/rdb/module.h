@@ -1,16 +1,15 @@
-/* shard/rdb/module.h: values of modules. Those of Moon's engines are written as such, an effect in each string; all others
- * are refused by their name. */
+/* shard/rdb/module.h: values of modules. Those of Moon's engines are written in Redis's form (form.h), or else with an
+ * effect in each string. A module type that no engine reads is refused by its name. */
 #ifndef MOON_RDB_MODULE_H
 #define MOON_RDB_MODULE_H
 
-#include "shard/rdb/in.h"
-#include "shard/types/engine_value.h"
+#include "shard/rdb/form.h"
 
 /* A value is this number as a length, its effects, and the end. */
 uint64_t rdb_module_id(const struct engine_type *type);
 void rdb_save_module_effect(struct buf *out, struct bytes effect);
 void rdb_save_module_end(struct buf *out);
-void rdb_save_module(struct buf *out, struct engine_value *v);
+void rdb_save_module(struct buf *out, const struct record *r);
 /* *out is the caller's to free, also after a failure. */
 MUST_CHECK bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t expire_ms,
                                 struct record **out);

@@ -79,7 +79,8 @@ void rdb_save_elements(struct buf *out, const struct value_walk *w, void *const 
 /* Appends the next `bytes` or a little more. True: that was not all. Long strings are not packed. */
 MUST_CHECK bool rdb_save_piece(struct buf *out, const struct record *r, struct rdb_pieces *p,
                                size_t bytes);
-size_t rdb_value_bytes_max(const struct record *r); /* never less than that appends */
+/* Never less than that appends, but only an estimate for a form of form.h. */
+size_t rdb_value_bytes_max(const struct record *r);
 void rdb_add_length(struct buf *out, uint64_t v);
 void rdb_add_text(struct buf *out, struct bytes v);
 

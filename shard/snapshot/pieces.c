@@ -1,6 +1,7 @@
 /* Small keys are gathered. The pieces of a large one follow each other in the file; keys that change meanwhile go into others. */
 #include "shard/snapshot/pieces.h"
 
+#include "shard/rdb/form.h"
 #define PIECE_BYTES (256u << 10)
 #define AHEAD_BYTES (8u << 20)
 #define TICK_MS 2u
@@ -54,7 +55,7 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     struct buf large;
     stat_bump(&p->keys, 1);
     if (record_expired(r, p->now_ms) || (p->out->wants != NULL && !p->out->wants(db, r))) return;
-    if (unlikely(record_is_full(r)) && value_walk_fits(r)) {
+    if (unlikely(record_is_full(r)) && value_walk_fits(r) && rdb_form_of(r) == NULL) {
         struct snap_held *h = snap_hold(&p->walk, r);
         buf_init(&h->bytes, MEM_EXEC);
         p->out->begin(p->out, &h->bytes, r, db);

@@ -19,6 +19,7 @@
 
 struct db_key;
 struct exec;
+struct rdb_form;
 struct value_walk;
 struct engine_link {
     struct engine_link *next, *prev; /* NULL: in no list */
@@ -36,6 +37,15 @@ struct engine_cursor {
         frozen; /* save the frozen version; else the current one, which does not change meanwhile */
     uint64_t at[3]; /* the type's own; zero at first */
 };
+
+/* Receives the commands that an effect stands for. */
+struct engine_commands {
+    void (*add)(struct engine_commands *to, const struct bytes *words, uint32_t count);
+    struct bytes key; /* word 1 of every command */
+    /* Set for change capture: the commands must give the very same value, also if the type draws random numbers. */
+    bool exact;
+};
+#define ENGINE_COMMAND_WORDS_MAX 1024u
 
 struct engine_type {
     const char *name;      /* as TYPE and SCAN TYPE have it */
@@ -60,6 +70,13 @@ struct engine_type {
     bool (*work)(struct engine_value *v, uint32_t budget_us);
     /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
+
+    /* Optional: how Redis and Valkey store such a value (shard/rdb/form.h). Dumps and DUMP are written in the first form. */
+    const struct rdb_form *forms;
+    uint8_t forms_count;
+    /* Optional: says an effect as commands of Redis, for change capture and for a redis-server that replicates this node. It
+     * sees no value. False: it has added nothing; then the first gets the effect itself, and the second the whole value. */
+    bool (*as_commands)(struct bytes effect, struct engine_commands *to);
 
     /* These three are O(1). */
     uint64_t (*len)(const struct engine_value *v); /* elements */

@@ -5,6 +5,7 @@
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/translate.h"
 #include "shard/exec/tap.h"
+#include "shard/rdb/form.h"
 
 #define MULTI BYTES_LIT("*1\r\n$5\r\nMULTI\r\n")
 #define EXEC BYTES_LIT("*1\r\n$4\r\nEXEC\r\n")
@@ -21,7 +22,7 @@ static _Thread_local struct collector {
     struct buf out;
     uint8_t db;
     uint32_t depth, muted;
-    bool in_stream;               /* between the two calls of on_value() */
+    bool in_stream, in_engine;    /* between the two calls of on_value() */
     size_t group_at;              /* where the open group begins */
     enum shard_pressure pressure; /* before the part that runs */
 } mine = {.out = {.tag = MEM_JOURNAL}};
@@ -175,7 +176,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
     if (is_muted() || is_restored(head, args)) return;
-    struct effect e = {&node.workers[t - taps]->shard, head, args, argc};
+    struct effect e = {&node.workers[t - taps]->shard, head, args, argc, mine.in_engine};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }
 
@@ -197,11 +198,13 @@ static void on_group(bool begins)
 /* One RESTORE costs a tenth of an XADD for each entry. A TXN and a slot that arrives log a stream without this call. */
 static void on_value(const struct db_key *key, const struct record *r, bool begins)
 {
-    if (record_type(r) != VALUE_STREAM) return;
-    assert_slow(mine.in_stream != begins);
+    bool is_stream = record_type(r) == VALUE_STREAM;
+    if (!is_stream && rdb_form_of(r) == NULL) return;
+    assert_slow((mine.in_stream || mine.in_engine) != begins);
     if (begins && !is_muted() && !translate_value(collect(key->db), key->name, r))
         give_up_replicas();
-    mine.in_stream = begins;
+    mine.in_stream = begins && is_stream;
+    mine.in_engine = begins && !is_stream;
 }
 
 static void on_fields_expire(const struct db_key *key, const struct bytes *fields, uint32_t count)

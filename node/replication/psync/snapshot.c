@@ -7,15 +7,15 @@
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/staging.h"
 #include "shard/base/log.h"
+#include "shard/rdb/form.h"
 #include "shard/snapshot/dump.h"
-#include "shard/types/engine_value.h"
 
 #define AHEAD_BYTES (8u << 20) /* of the slowest replica */
 #define PLAIN_BELOW 256u       /* packing shorter texts takes longer than sending them */
 
 enum form {
     FORM_WHOLE,
-    FORM_PORTABLE, /* only what Redis 7 loads */
+    FORM_PORTABLE, /* only what Redis 7 loads, with its modules */
     FORM_NO_KEYS,
 };
 static struct { /* under the backlog's lock; shards read what is set when it begins */
@@ -48,7 +48,7 @@ static struct replica *first_in(enum replica_state state)
 static bool wants(uint8_t db, const struct record *r)
 {
     if (snapshot.form == FORM_NO_KEYS || staging_owns(db)) return false;
-    if (snapshot.form == FORM_WHOLE || !record_is_engine(r)) return true;
+    if (snapshot.form == FORM_WHOLE || !record_is_engine(r) || rdb_form_of(r) != NULL) return true;
     atomic_fetch_add(&snapshot.left_out, 1);
     return false;
 }

@@ -3,8 +3,8 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 #include "shard/journal/record.h"
+#include "shard/rdb/form.h"
 #include "shard/rdb/rdb.h"
-#include "shard/types/engine_value.h"
 #include "shard/types/stream.h"
 
 #define TRY_FIELDS_MAX 1024u /* Lua unpacks a few thousand values at most */
@@ -31,6 +31,7 @@ static void add_command(struct buf *out, const struct bytes *words, uint32_t cou
 #define COMMAND(out, ...) COMMAND_WITH(out, NULL, 0, __VA_ARGS__)
 #define WORD BYTES_LIT
 #define TRY WORD("EVAL"), WORD(TRY_SCRIPT), WORD("0")
+#define NOT_MOON WORD("EVAL"), WORD(NOT_MOON_SCRIPT), WORD("0")
 #define NUMBER(v) number_in((char[NUM_I64_TEXT_MAX]){0}, (int64_t)(v))
 #define ID(id) id_in((char[STREAM_ID_TEXT_MAX]){0}, id)
 
@@ -92,14 +93,44 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
     int64_t expire_ms = record_expire_ms(r);
     buf_init(&payload, MEM_JOURNAL);
     bool ok = rdb_try_dump(&payload, r);
-    if (ok)
-        COMMAND(out, WORD("RESTORE"), key, NUMBER(expire_ms < 0 ? 0 : expire_ms),
-                buf_bytes(&payload), WORD("REPLACE"), WORD("ABSTTL"));
+    const struct bytes words[] = {
+        WORD("RESTORE"), key,           NUMBER(expire_ms < 0 ? 0 : expire_ms), buf_bytes(&payload),
+        WORD("REPLACE"), WORD("ABSTTL")};
+    if (ok && record_is_engine(r))
+        COMMAND_WITH(out, words, COUNT_OF(words), NOT_MOON);
+    else if (ok)
+        add_command(out, words, COUNT_OF(words), NULL, 0);
     buf_free(&payload);
     return ok;
 }
 
-/* Redis does not have the values of engines: there the command would fail, and leave what the new name held. */
+/* ---- values of engines */
+
+struct for_redis {
+    struct engine_commands commands;
+    struct buf *out;
+};
+
+static void add_for_redis(struct engine_commands *to, const struct bytes *words, uint32_t count)
+{
+    assert(count <= ENGINE_COMMAND_WORDS_MAX);
+    COMMAND_WITH(container_of(to, struct for_redis, commands)->out, words, count, NOT_MOON);
+}
+
+/* Moon applies the effect itself. Redis gets the commands of its modules, where the type has them. */
+static bool add_engine_effect(struct buf *out, const struct effect *e)
+{
+    const struct engine_type *type = engine_type_by_id(e->args[1].data[0]);
+    struct for_redis to = {{.add = add_for_redis, .key = e->args[0]}, out};
+    if (type->as_commands != NULL && !e->restored && !type->as_commands(e->args[2], &to.commands)) {
+        const struct record *r = record_of(e);
+        if (r != NULL && rdb_form_of(r) != NULL && !translate_value(out, e->args[0], r))
+            return false;
+    }
+    return add_for_moon(out, e);
+}
+
+/* Redis may not have the value of an engine: there the command would fail, and leave what the new name held. */
 static bool add_rename(struct buf *out, const struct effect *e)
 {
     struct db_key to = db_key(e->head->db, e->args[1]);
@@ -203,11 +234,11 @@ static bool add_xadd(struct buf *out, const struct effect *e)
     if (idempotent) i += 3;
     add_command(out, words, count, e->args + i, e->argc - i);
     head.opcode = OP_XTRIM;
-    if (by_groups) (void)add_for_moon(out, &(struct effect){e->shard, &head, e->args, 4});
+    if (by_groups) (void)add_for_moon(out, &(struct effect){e->shard, &head, e->args, 4, false});
     if (!idempotent) return true;
     struct bytes args[] = {e->args[0], WORD("RECORD"), e->args[i - 2], e->args[i - 1], e->args[i]};
     head.opcode = OP_XCFGSET;
-    return add_for_moon(out, &(struct effect){e->shard, &head, args, COUNT_OF(args)});
+    return add_for_moon(out, &(struct effect){e->shard, &head, args, COUNT_OF(args), false});
 }
 
 /* key CREATE|SETID group last read, key DESTROY group, key CREATECONSUMER|DELCONSUMER group consumer … */
@@ -271,9 +302,8 @@ static void add_claim(struct buf *out, const struct effect *e, struct bytes id, 
 /* Redis 7 has no XNACK. It gets a consumer without a name, which Moon must not take for a real one. */
 static void add_release(struct buf *out, const struct effect *e, const struct bytes *claim)
 {
-    COMMAND(out, WORD("EVAL"), WORD(NOT_MOON_SCRIPT), WORD("0"), WORD("XCLAIM"), e->args[0],
-            e->args[1], e->args[2], WORD("0"), claim[0], WORD("TIME"), claim[1], WORD("RETRYCOUNT"),
-            claim[2], WORD("FORCE"), WORD("JUSTID"));
+    COMMAND(out, NOT_MOON, WORD("XCLAIM"), e->args[0], e->args[1], e->args[2], WORD("0"), claim[0],
+            WORD("TIME"), claim[1], WORD("RETRYCOUNT"), claim[2], WORD("FORCE"), WORD("JUSTID"));
 }
 
 /* key group consumer time { id delivered deliveries } …
@@ -374,7 +404,8 @@ static bool add_effect(struct buf *out, const struct effect *e, enum opcode op)
     case OP_XDELEX: case OP_XACKDEL: return add_deletions(out, e);
     case OP_XCFGSET: return add_xcfgset(out, e);
     case OP_FUNCTION_LOAD: case OP_FUNCTION_DELETE: case OP_FUNCTION_FLUSH: return add_function(out, e);
-    case OP_NONE: case OP_EFFECT: return add_for_moon(out, e); /* Only Moon has engines. */
+    case OP_EFFECT: return add_engine_effect(out, e);
+    case OP_NONE: return add_for_moon(out, e); /* Only Moon has engines. */
     case OP_RENAME: return add_rename(out, e);
     case OP_TX: case OP_RENAMED: return true;
     case OP_SOME: break;

@@ -19,6 +19,7 @@ struct effect { /* just made: the key is as the effect has left it */
     const struct journal_head *head;
     const struct bytes *args;
     uint32_t argc;
+    bool restored; /* it is a piece of an engine's value that translate_value() has said whole */
 };
 /* False: it cannot be said, or there is no memory. */
 MUST_CHECK bool translate_effect(struct buf *out, const struct effect *e);

@@ -1,0 +1,49 @@
+/* shard/rdb/form.h: how Redis stores a value that Moon keeps in an engine. A key type lists its forms (engine_value.h), and files,
+ * DUMP, RESTORE and full syncs then read and write them. The functions run on the thread of the value's shard.
+ *
+ *     static bool load(struct rdb_in *in, struct rdb_loading l) { return rdb_module_take_unsigned(in, &count) && …; }
+ *     static void save(struct buf *out, const struct engine_value *v, struct bytes key) { rdb_module_add_unsigned(out, …); }
+ *     static const struct rdb_form forms[] = {{.module = "CMSk-TYPE", .load = load, .save = save}};
+ *
+ * The number of the module before the value and the mark of its end are not the form's business. */
+#ifndef MOON_RDB_FORM_H
+#define MOON_RDB_FORM_H
+
+#include "shard/rdb/in.h"
+#include "shard/types/engine_value.h"
+
+struct rdb_loading {
+    struct engine_value *value; /* empty at first; its memory is counted afterwards */
+    struct bytes key;
+    uint32_t version;
+};
+
+struct rdb_form {
+    const char *module; /* the name of the module type: 9 characters */
+    /* Versions from `oldest` to `newest` are read, and others are refused by name. `written` lies between them. */
+    uint16_t oldest, newest, written;
+    /* The bytes may be a client's. False: `in` has failed, or else the value counts as damaged; it is freed as it is.
+     * rdb_fail() with RC_UNSUPPORTED or RC_NOMEM gives another reason. */
+    bool (*load)(struct rdb_in *in, struct rdb_loading l);
+    /* All of the value at once. NULL: this form is only read. */
+    void (*save)(struct buf *out, const struct engine_value *v, struct bytes key);
+    /* False: `load` would not give this value back, so it is written as effects, which only Moon reads. NULL: all fit. */
+    bool (*fits)(const struct engine_value *v);
+};
+
+/* The form in which the value of r is written. NULL: r is no engine's, or it is written as effects. */
+const struct rdb_form *rdb_form_of(const struct record *r);
+
+/* The parts of a module's value. A part of another kind is damage. A text is borrowed as rdb_take_text() says. */
+MUST_CHECK bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out);
+MUST_CHECK bool rdb_module_take_signed(struct rdb_in *in, int64_t *out);
+MUST_CHECK bool rdb_module_take_float(struct rdb_in *in, float *out);
+MUST_CHECK bool rdb_module_take_double(struct rdb_in *in, double *out);
+MUST_CHECK bool rdb_module_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out);
+void rdb_module_add_unsigned(struct buf *out, uint64_t v);
+void rdb_module_add_signed(struct buf *out, int64_t v);
+void rdb_module_add_float(struct buf *out, float v);
+void rdb_module_add_double(struct buf *out, double v);
+void rdb_module_add_text(struct buf *out, struct bytes v);
+
+#endif
