@@ -110,18 +110,22 @@ LINK_release := -O2 $(if $(LTO),$(LTO)=auto) -Wl,--gc-sections
 LINK_asan := $(if $(shell command -v mold),-fuse-ld=mold -Xlinker --no-threads)
 LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS) $(PROFILE_$(PROFILE))
 
-# Third-party libraries by the room that opens the door to them (floors.txt); static where Debian
-# has the archive. Sanitizers bring their own allocator.
-LIBS_shard/base := $(if $(filter release debug,$(MODE)),-l:libjemalloc_pic.a) -lpthread -lm
-LIBS_shard/rt := -l:liburing.a -l:libssl.a -l:libcrypto.a
-LIBS_shard/offload := -l:liblz4.a
+# Third-party libraries by the room that opens the door to them (floors.txt). They are linked dynamically, so that an upgrade of the
+# system brings their fixes. Lua is not: Moon changes functions of its archive. A cross build has only archives to link with.
+# Sanitizers bring their own allocator.
+shared = $(if $(CROSS_ROOT),$(patsubst %,-l:lib%.a,$1),$(addprefix -l,$1))
+LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) -lpthread -lm
+LIBS_shard/rt := $(call shared,uring ssl crypto)
+LIBS_shard/offload := $(call shared,lz4)
 LIBS_shard/script := -L$(OUT)/lua -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
-LIBS_engines/search/text := -l:libstemmer.a -l:libutf8proc.a
-LIBS_engines := -l:libpcre2-8.a
-LIBS_cluster := -l:libprotobuf-c.a
-LIBS_raftlog := -l:libraft.a
-LIBS_node := -l:libhttp_parser.a -l:libjansson.a
-LIBS_cli := -l:libedit.a -l:libtinfo.a -l:libbsd.a
+LIBS_engines/search/text := $(call shared,stemmer utf8proc)
+LIBS_engines := $(call shared,pcre2-8)
+LIBS_cluster := $(call shared,protobuf-c)
+LIBS_raftlog := $(call shared,raft)
+LIBS_node := $(call shared,http_parser jansson)
+LIBS_cli := $(call shared,edit $(if $(CROSS_ROOT),tinfo bsd))
+# All symbols are bound at the start, and their tables are read-only from then on.
+FULL_RELRO := -Wl,-z,relro,-z,now,--as-needed
 third_party = $(foreach r,$1,$(LIBS_$r))
 
 # ---- what there is to build
@@ -250,7 +254,7 @@ define link_rule
 $1: $2 $4 $(call libs_of,$3) $(OUT)/.flags
 	@mkdir -p $$(@D)
 	$$(if $$(V),,@echo '  LD   $$@')
-	$$(Q)$$(LINK) $5 -o $$@ $2 $4 $(call libs_of,$3) $(call third_party,$3) $6
+	$$(Q)$$(LINK) $(FULL_RELRO) $5 -o $$@ $2 $4 $(call libs_of,$3) $(call third_party,$3) $6
 endef
 
 CLI_ROOMS := cli $(BELOW_cli)

@@ -152,7 +152,8 @@ static bool shake_hands(struct peer *p)
     p->link.failure = LINK_TLS;
     p->link.error = why;
     bool secured =
-        tls_dialer_new(&files, &context, why, sizeof why) == RC_OK &&
+        tls_dialer_new(&files, &(struct tls_clients){.protocols = NULL}, &context, why,
+                       sizeof why) == RC_OK &&
         link_secure(&p->link, context, t->server_name != NULL ? t->server_name : t->host);
     tls_context_free(context);
     return secured || fail_link(p);

@@ -48,6 +48,8 @@ extern const struct authority {
     bool (*allows)(const struct conn *c, const struct request *rq); /* a refusal is not logged */
     /* At EXEC: checks a queued command again. Returns NULL or the error, a static text. */
     const char *(*recheck)(const struct conn *c, uint16_t user, const struct request *rq);
+    /* May the user read the key `scope` + `name`? With name.data NULL: all keys that begin with `scope`. */
+    bool (*may_read)(uint16_t user, struct bytes scope, struct bytes name);
     void (*reset_denials)(void); /* CONFIG RESETSTAT */
 } * authority;
 

@@ -68,7 +68,7 @@ static const struct cmd_spec rows[] = {
     {.name = "GRAPH.SETPROP", .run = graph__run_setprop, .arity = -6, WRITES, JOB(1), .preset = PRESET_DATA, .copy = COPIES_NOTHING,
      .complexity = "O(log N), N the nodes and edges", .summary = "Sets properties of a node or an edge.",
      .syntax = "key <NODE | EDGE> id property value [property value ...]"},
-    {.name = "GRAPH.SLOWLOG", .run = graph__run_slowlog, .arity = -2, READS, KEYS(1, 1), .preset = PRESET_DATA,
+    {.name = "GRAPH.SLOWLOG", .run = graph__run_slowlog, .arity = -2, READS, KEYS(1, 1), .preset = PRESET_DATA, .rights = NEEDS_GRAPH_WRITE,
      .complexity = "O(1)", .summary = "Returns or forgets the slowest queries of a graph.", .syntax = "key [RESET]"},
     {.name = "GRAPH.VSEARCH", .run = graph__run_vsearch, .arity = -6, READS, JOB(1), .preset = PRESET_DATA, .copy = COPIES_NOTHING,
      .complexity = "O(N), N the edges walked", .summary = "Returns the nodes near a node whose vectors are most similar to one.",

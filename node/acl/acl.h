@@ -41,7 +41,8 @@ struct acl_verdict {
     uint32_t at; /* the argument that names the key or the channel */
 };
 struct acl_verdict acl_check(uint16_t user, const struct request *rq);
-/* SORT reads whatever keys its patterns name, searches what is in their index. NULL: it may; else the error. */
+/* Checks the keys that a request uses without naming them: the patterns of SORT, the prefixes of an index in the database
+ * rq->key.db. Returns NULL or the error, a static text. */
 const char *acl_refuse_patterns(uint16_t user, const struct request *rq);
 /* A pattern of channels is allowed if a rule has the same text. */
 bool acl_may_channel(uint16_t user, struct bytes channel, bool is_pattern);

@@ -8,6 +8,7 @@
 #include "node/pubsub/subscribers.h"
 #include "node/text.h"
 #include "node/worker.h"
+#include "node/workspace/workspace.h"
 
 #define GENPASS_BITS_MAX 4096
 
@@ -59,11 +60,36 @@ static bool listens_unduly(const struct conn *c)
     return l.unduly;
 }
 
+static bool may_command(const struct acl_user *u, const char *name)
+{
+    const struct cmd_spec *spec = commands_by_own_name(name);
+    for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
+        if (rights__may_with_some_arguments(r, spec)) return true;
+    return false;
+}
+
+/* True if the connection receives, or waits for, something that its user may not have any more. */
+static bool has_lost_its_right(const struct conn *c, const struct acl_user *u)
+{
+    struct conn_traits t = conn_traits(c);
+    bool waits = t.subscriber || t.monitor || t.tracks || t.change_feed || t.blocks_elsewhere ||
+                 block_request(c) != NULL;
+    if (!waits) return false;
+    if (!scope_holds(scope_bytes(&u->workspace), workspace_scope(c))) return true;
+    /* The request is on another node, and cannot be judged again. */
+    if (t.blocks_elsewhere && c->active_ms <= u->rights_changed_ms) return true;
+    return (t.monitor && !may_command(u, "MONITOR")) ||
+           (t.channels > 0 && !may_command(u, "SUBSCRIBE")) ||
+           (t.patterns > 0 && !may_command(u, "PSUBSCRIBE")) ||
+           (t.shard_channels > 0 && !may_command(u, "SSUBSCRIBE")) || listens_unduly(c);
+}
+
 static void review_one(struct conn *c, void *ctx)
 {
     const struct review *review = ctx;
     if (acl_may_all(c->session.user) || !c->session.authenticated) return;
-    if (users__by_id(c->session.user) != NULL && !listens_unduly(c)) {
+    const struct acl_user *u = users__by_id(c->session.user);
+    if (u != NULL && !has_lost_its_right(c, u)) {
         if (block_request(c) != NULL) stop_waiting(c, block_request(c));
     } else if (review->is_asker != NULL ? review->is_asker(c) : c->id == review->asker) {
         conn_close_after_reply(c);
@@ -372,7 +398,12 @@ static void reply_verdict(struct call *c, const struct acl_user *u, const struct
     struct acl_verdict v = acl_check(u->id, rq);
     struct buf text;
     if (v.denied == ACL_OK) {
-        reply_ok(c->reply);
+        const char *error = acl_refuse_patterns(u->id, rq);
+        if (error != NULL &&
+            rq->spec->rights != NEEDS_SORT) /* Redis does not look at SORT's patterns here. */
+            reply_bulk_text(c->reply, strchr(error, ' ') + 1);
+        else
+            reply_ok(c->reply);
         return;
     }
     buf_init(&text, MEM_REPLY);
@@ -397,7 +428,7 @@ static void run_dryrun(struct call *c)
                      (const char *)c->argv[2].data);
         return;
     }
-    struct request rq = {.argv = c->argv + 3, .argc = c->argc - 3};
+    struct request rq = {.argv = c->argv + 3, .argc = c->argc - 3, .key.db = c->db};
     rq.spec = spec_to_try(c, rq.argv, rq.argc);
     if (rq.spec != NULL) reply_verdict(c, u, &rq);
 }

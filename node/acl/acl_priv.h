@@ -46,8 +46,14 @@ struct arena;
 struct acl_verdict rights__check(const struct acl_rights *r, const struct request *rq,
                                  struct arena *arena);
 bool rights__may_command(const struct acl_rights *r, const struct cmd_spec *spec);
+/* The command, or the command with this first argument. */
+bool rights__may_request(const struct acl_rights *r, const struct request *rq);
+bool rights__may_with_some_arguments(const struct acl_rights *r, const struct cmd_spec *spec);
 bool rights__may_read_all(const struct acl_rights *r);
 bool rights__may_write_all(const struct acl_rights *r);
+/* `need` has the bits KEY_MAY_READ and KEY_MAY_WRITE. The second function asks about every key that begins with `prefix`. */
+bool rights__may_key(const struct acl_rights *r, struct bytes key, uint32_t need);
+bool rights__may_prefix(const struct acl_rights *r, struct bytes prefix, uint32_t need);
 bool rights__may_channel(const struct acl_rights *r, struct bytes channel, bool is_pattern);
 uint32_t rights__count(const struct acl_rights *r); /* patterns, and rules about commands */
 bool rights__are_all(const struct acl_rights *r);
@@ -67,6 +73,8 @@ void rights__print_channels(const struct acl_rights *r, struct buf *out);
 struct acl_user {
     uint16_t id;
     bool on, no_password, skip_sanitize;
+    /* When its rights or its workspace last changed, by the wall clock. */
+    int64_t rights_changed_ms;
     struct scope workspace; /* that its connections are bound to */
     struct buf passwords;   /* a list: hashes as text */
     struct acl_rights rights;
@@ -103,6 +111,8 @@ const struct acl_user *users__by_id(uint16_t id); /* NULL: gone */
 /* Takes u; whoever had that name is replaced. False: there are too many. */
 bool users__put(struct acl_users *all, struct acl_user *u);
 void users__free(struct acl_users *all);
+/* name.data NULL: all keys that begin with `scope`. */
+bool users__may_read(uint16_t user, struct bytes scope, struct bytes name);
 /* While the others are paused, or before there are any. */
 bool acl__put(struct acl_user *u);
 bool acl__remove(struct bytes name);

@@ -1,4 +1,5 @@
 /* The part of acl/: the rights of a request that a client sends, that MULTI has queued, or that a script calls. */
+#include "engines/search/rights.h"
 #include "node/acl/acl_priv.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
@@ -40,6 +41,7 @@ static bool is_allowed(struct conn *c, struct request *rq)
     /* The default user may have lost its password since. */
     if (!c->session.authenticated) acl_begin_session(&c->session);
     if (!is_in_own_workspace(c, rq)) return false;
+    rq->key.db = c->session.db;
     const char *error = forbids_sent(c, rq);
     if (error == NULL) return true;
     dispatch_refuse(c, rq, error);
@@ -73,9 +75,14 @@ static bool allows(const struct conn *c, const struct request *rq)
 static const char *recheck(const struct conn *c, uint16_t user, const struct request *rq)
 {
     struct acl_verdict v = acl_check(user, rq);
-    if (v.denied == ACL_OK) return NULL;
+    if (v.denied == ACL_OK) return acl_refuse_patterns(user, rq);
     acl_note(c, NULL, v, rq, ACL_MULTI);
     return acl_why_not_any_more(v.denied);
+}
+
+static bool caller_may_read(const struct call *c, struct bytes scope, struct bytes name)
+{
+    return users__may_read(call_conn(c)->session.user, scope, name);
 }
 
 static bool init(void)
@@ -85,8 +92,10 @@ static bool init(void)
                                            .become = acl_become,
                                            .allows = allows,
                                            .recheck = recheck,
+                                           .may_read = users__may_read,
                                            .reset_denials = acl_reset_denials};
     authority = &users;
+    search_caller_may_read = caller_may_read;
     script_host.allows = allows_call;
     return acl_start();
 }

@@ -278,6 +278,19 @@ static bool may_first_arg(const struct acl_rights *r, const struct request *rq)
     return false;
 }
 
+bool rights__may_request(const struct acl_rights *r, const struct request *rq)
+{
+    return rights__may_command(r, rq->spec) || may_first_arg(r, rq);
+}
+
+bool rights__may_with_some_arguments(const struct acl_rights *r, const struct cmd_spec *spec)
+{
+    const struct acl_item *i;
+    for (size_t at = 0; (i = list__next(&r->list[RIGHTS_FIRST_ARGS], &at)) != NULL;)
+        if (i->tag == spec->id) return true;
+    return rights__may_command(r, spec);
+}
+
 /* What must be allowed about a key: to see that it is there takes either. */
 static uint32_t needs(const struct cmd_spec *spec, uint32_t flags)
 {
@@ -288,9 +301,10 @@ static uint32_t needs(const struct cmd_spec *spec, uint32_t flags)
     return may;
 }
 
-static bool may_key(const struct acl_rights *r, struct bytes key, uint32_t need)
+bool rights__may_key(const struct acl_rights *r, struct bytes key, uint32_t need)
 {
     const struct acl_item *i;
+    if (r->all_keys) return true;
     for (size_t at = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;)
         if ((i->tag & need) == need && glob_match(item_text(i), key, false)) return true;
     return false;
@@ -302,7 +316,7 @@ static struct acl_verdict check_found(const struct acl_rights *r, const struct r
 {
     uint32_t need = needs(rq->spec, spec_call_key_flags(rq->spec, k.flags, rq->argv, rq->argc));
     for (uint32_t i = 0; i < count; i++)
-        if (!may_key(r, rq->argv[positions[i]], need))
+        if (!rights__may_key(r, rq->argv[positions[i]], need))
             return (struct acl_verdict){ACL_DENIED_KEY, positions[i]};
     return (struct acl_verdict){ACL_OK, 0};
 }
@@ -334,6 +348,30 @@ static bool may_all_keys(const struct acl_rights *r, uint32_t need)
     for (size_t at = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;)
         if ((i->tag & need) == need && bytes_is(item_text(i), "*")) return true;
     return r->all_keys;
+}
+
+/* True if the pattern ends in a star that is neither escaped nor inside brackets. */
+static bool ends_in_wildcard(struct bytes pattern)
+{
+    bool in_class = false, is_wildcard = false;
+    for (size_t at = 0; at < pattern.len; at++) {
+        uint8_t c = pattern.data[at];
+        is_wildcard = c == '*' && !in_class;
+        if (c == '\\') at++;
+        if (c == '[' || c == ']') in_class = c == '[';
+    }
+    return is_wildcard;
+}
+
+/* Such a pattern that matches the prefix matches whatever follows it. */
+bool rights__may_prefix(const struct acl_rights *r, struct bytes prefix, uint32_t need)
+{
+    const struct acl_item *i;
+    for (size_t at = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;)
+        if (ends_in_wildcard(item_text(i)) && prefix.len > 0 &&
+            glob_match(item_text(i), prefix, false))
+            need &= ~i->tag;
+    return need == 0 || may_all_keys(r, need);
 }
 
 bool rights__may_read_all(const struct acl_rights *r)
@@ -371,8 +409,7 @@ static struct acl_verdict check_channels(const struct acl_rights *r, const struc
 struct acl_verdict rights__check(const struct acl_rights *r, const struct request *rq,
                                  struct arena *arena)
 {
-    if (!rights__may_command(r, rq->spec) && !may_first_arg(r, rq))
-        return (struct acl_verdict){ACL_DENIED_COMMAND, 0};
+    if (!rights__may_request(r, rq)) return (struct acl_verdict){ACL_DENIED_COMMAND, 0};
     struct acl_verdict v = {ACL_OK, 0};
     if (!r->all_keys) {
         struct arena_mark mark = arena_mark(arena);

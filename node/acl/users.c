@@ -1,5 +1,7 @@
 /* All users, by name and by number, and whose connection is whose. */
+#include "engines/search/rights.h"
 #include "node/acl/acl_priv.h"
+#include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
 #include "node/worker.h"
@@ -90,11 +92,32 @@ static bool may_all(const struct acl_user *u)
     return false;
 }
 
+static void print_rights(const struct acl_user *u, struct buf *out)
+{
+    buf_add_bytes(out, scope_bytes(&u->workspace));
+    for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
+        rights__print(r, out);
+}
+
+static bool have_same_rights(const struct acl_user *a, const struct acl_user *b)
+{
+    struct buf of_a = {.tag = MEM_EXEC}, of_b = {.tag = MEM_EXEC};
+    print_rights(a, &of_a);
+    print_rights(b, &of_b);
+    bool same = bytes_equal(buf_bytes(&of_a), buf_bytes(&of_b));
+    buf_free(&of_a);
+    buf_free(&of_b);
+    return same;
+}
+
 bool acl__put(struct acl_user *u)
 {
     const struct acl_user *old = users__find(&acl__users, user_name(u));
     if (old == NULL && acl__users.count == USERS_COUNT_MAX) return false;
     u->id = old != NULL ? old->id : new_id(user_name(u));
+    u->rights_changed_ms = old != NULL && have_same_rights(old, u)
+                               ? old->rights_changed_ms
+                               : clock_wall_us(&clock_real) / 1000;
     by_id[u->id] = u;
     acl_free[u->id] = may_all(u);
     return users__put(&acl__users, u);
@@ -247,16 +270,46 @@ static const char *refuse_sort(const struct request *rq)
     return NULL;
 }
 
-/* An index shows what is in keys of any name, and dropping it with DD deletes them. */
+static bool may_prefix(const void *rights, struct bytes prefix, bool writes)
+{
+    return rights__may_prefix(rights, prefix, writes ? KEY_MAY_ALL : KEY_MAY_READ);
+}
+
 static const char *refuse_search(uint16_t user, const struct request *rq)
 {
-    if (!may_with(user, rq->spec, rights__may_read_all))
-        return "NOPERM Searches need the right to read all keys";
-    bool deletes =
-        rq->spec->rights == NEEDS_SEARCH_DD && rq->argc > 2 && bytes_is(rq->argv[2], "DD");
-    if (deletes && !may_with(user, rq->spec, rights__may_write_all))
-        return "NOPERM DD needs the right to change all keys";
-    return NULL;
+    const struct acl_user *u = by_id[user];
+    struct request plain = *rq;
+    plain.spec = commands_by_id(rq->spec->id); /* A workspace may have put its own row in place. */
+    for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next)
+        if (rights__may_request(r, rq) &&
+            search_allows(&worker_self()->shard, &plain, may_prefix, r))
+            return NULL;
+    return rq->spec->flags & CMD_WRITE
+               ? "NOPERM User does not have the required permissions to change the index: its "
+                 "prefixes must lie within the user's key patterns"
+               : "NOPERM User does not have the required permissions to query the index: its "
+                 "prefixes must lie within the user's key patterns";
+}
+
+static bool may_change_graph(uint16_t user, struct bytes key)
+{
+    const struct cmd_spec *query = commands_by_own_name("GRAPH.QUERY");
+    const struct bytes argv[] = {bytes_of(query->name), key, BYTES_LIT("")};
+    const struct request rq = {.spec = query, .argv = argv, .argc = COUNT_OF(argv)};
+    return acl_check(user, &rq).denied == ACL_OK;
+}
+
+bool users__may_read(uint16_t user, struct bytes scope, struct bytes name)
+{
+    const struct acl_user *u = by_id[user];
+    struct arena *arena = &worker_self()->args;
+    struct arena_mark mark = arena_mark(arena);
+    bool may = acl_may_all(user);
+    for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL && !may; r = r->next)
+        may = name.data == NULL ? rights__may_prefix(r, scope, KEY_MAY_READ)
+                                : rights__may_key(r, scope_add(scope, name, arena), KEY_MAY_READ);
+    arena_rewind(arena, mark);
+    return may;
 }
 
 const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
@@ -264,6 +317,8 @@ const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
     const struct cmd_spec *spec = rq->spec;
     if (spec->rights == NEEDS_SEARCH || spec->rights == NEEDS_SEARCH_DD)
         return refuse_search(user, rq);
+    if (spec->rights == NEEDS_GRAPH_WRITE && rq->argc > 2 && !may_change_graph(user, rq->argv[1]))
+        return "NOPERM RESET needs the right to run GRAPH.QUERY on that graph";
     if (spec->rights == NEEDS_RETAIN && !may_with(user, spec, rights__may_write_all))
         return "NOPERM TEMPORAL.RETAIN needs the right to change all keys";
     if (spec->rights == NEEDS_CAPTURE && !may_with(user, spec, rights__may_read_all))

@@ -298,6 +298,31 @@ static void take_arguments(int argc, char **argv, struct arguments *a)
     mem_free(MEM_NODE, a->words, bytes * sizeof *a->words);
 }
 
+static bool is_secret_option(const char *arg)
+{
+    struct bytes name = bytes_view(arg + 2, strcspn(arg + 2, " \t"));
+    const struct directive *d = config__find(name);
+    return (d != NULL && d->sensitive) || bytes_is(name, "user");
+}
+
+/* Every user of the machine can read the arguments of a process. The settings have their own copies by now. */
+static void hide_secrets(int argc, char **argv)
+{
+    bool hides = false, wants_first = false;
+    for (int i = 1; i < argc; i++) {
+        char *value = argv[i];
+        if (strncmp(value, "--", 2) == 0 && !wants_first) {
+            hides = is_secret_option(value);
+            value += strcspn(value, " \t");
+            wants_first = hides && *value == 0;
+            value += *value != 0;
+        } else {
+            wants_first = false;
+        }
+        if (hides) memset(value, '*', strlen(value));
+    }
+}
+
 /* What is asked instead of a start; exits then. */
 static void answer(const char *option)
 {
@@ -325,6 +350,7 @@ bool config_load(int argc, char **argv, struct buf *why)
     config__join();
     if (argc > 1) answer(argv[1]);
     take_arguments(argc, argv, &a);
+    hide_secrets(argc, argv);
     take_environment();
     store_path("/proc/self/exe", node.executable, sizeof node.executable);
     if (!config__judge(why)) return false;

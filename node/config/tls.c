@@ -60,6 +60,7 @@ static const struct directive rows[] = {
     U32("tls-session-cache-size", tls_opts.sessions_max, "20480", 0, INT32_MAX, LIVE),
     U32("tls-session-cache-timeout", tls_opts.session_s, "300", 0, INT32_MAX, LIVE),
     BOOL("tls-replication", config.tls_replication, "no", LIVE),
+    TEXT("tls-replication-name", tls_opts.primary_name, "", LIVE),
     BOOL("tls-cluster", tls_opts.cluster, "no", START, .before_cluster = true, .applied = apply_tls_cluster),
     TEXT("tls-cluster-name", tls_opts.cluster_name, "", START, .before_cluster = true),
 };

@@ -17,6 +17,8 @@ struct tls_opts {
     uint32_t user; /* enum tls_user: what of their certificates names their user */
     bool own_order, resume;
     uint32_t sessions_max, session_s;
+    /* A replica checks that its primary's certificate has this name. Empty: any will do. */
+    char primary_name[256];
     /* The cluster bus */
     bool cluster, cluster_given; /* "no" that somebody wrote is another one than the preset */
     char cluster_name[256];

@@ -13,6 +13,22 @@ json_t *http_json_parse(struct bytes text, json_error_t *error_out)
                       error_out);
 }
 
+/* The sizes are those of jansson's nodes. A string is held twice while it is read. */
+size_t http_json_bytes(struct bytes text)
+{
+    size_t bytes = 2 * text.len;
+    bool in_string = false;
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+        if (c == '"') in_string = !in_string;
+        if (in_string)
+            i += c == '\\';
+        else
+            bytes += c == '{' ? 256 : c == '[' ? 192 : c == ',' || c == ':' ? 64 : 0;
+    }
+    return bytes;
+}
+
 static struct bytes string_of(const json_t *string)
 {
     return bytes_view(json_string_value(string), json_string_length(string));

@@ -14,6 +14,9 @@ struct http_command {
 /* Appends it to `out` as RESP. `lasting`: the connection can carry pushes. NULL, or why it is refused. */
 const char *http_command_encode(const json_t *words, bool lasting, struct buf *out,
                                 struct http_command *command_out);
+/* Parsed JSON takes up to 80 times its text. This estimates how much, without parsing. */
+size_t http_json_bytes(struct bytes text);
+#define HTTP_JSON_BYTES_MAX (96u << 20)
 /* The caller owns the result. NULL: see *error_out. */
 json_t *http_json_parse(struct bytes text, json_error_t *error_out);
 /* Of a member that is a string; else `preset`. */

@@ -100,10 +100,7 @@ static bool add_sample(struct exchange *x, int64_t *taken_ms)
     /* An INFO of no section still shows that the user has the right to see it. */
     LINK_ADD(&x->upstream, BYTES_LIT("INFO"), bytes_of(shared ? "none" : "everything"));
     if (!http__good_reply(x, &info)) return false;
-    /* In a workspace INFO has fixed sections, whatever was asked for. */
-    if (info.text.len > 0 && fields_text(info.text, "used_memory").len == 0)
-        return http__refuse(x, 403,
-                            "NOPERM figures of the whole node need a user without a workspace");
+    if (http__refuses_tenant(x, info.text)) return false;
     pthread_mutex_lock(&newest.lock);
     if (!shared) {
         newest.event.len = 0;

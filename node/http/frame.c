@@ -13,13 +13,17 @@ enum ws_parsed ws_frame_parse(uint8_t *in, size_t len, size_t payload_max, struc
     *out = (struct ws_frame){.opcode = in[0] & 0x0f, .last = in[0] & FIN};
     uint64_t size = in[1] & 0x7f;
     if ((in[0] & RESERVED) || !(in[1] & MASKED)) return WS_MALFORMED;
+    if ((out->opcode & 7) > WS_BINARY) return WS_MALFORMED;
     if (out->opcode >= WS_CLOSE && (!out->last || size > SHORT_MAX)) return WS_MALFORMED;
     size_t size_bytes = size == 127 ? 8 : size == 126 ? 2 : 0, head = 2 + size_bytes + MASK_BYTES;
     if (len < head) return WS_PARTIAL;
     if (size_bytes > 0) size = 0;
     for (size_t i = 0; i < size_bytes; i++)
         size = size << 8 | in[2 + i];
-    if (size > payload_max) return WS_TOO_BIG;
+    if (size >> 63 != 0 || (size_bytes == 2 && size <= SHORT_MAX) ||
+        (size_bytes == 8 && size <= UINT16_MAX))
+        return WS_MALFORMED; /* A length must take the fewest bytes. */
+    if (out->opcode < WS_CLOSE && size > payload_max) return WS_TOO_BIG;
     if (len - head < size) return WS_PARTIAL;
     const uint8_t *mask = in + head - MASK_BYTES;
     for (size_t i = 0; i < size; i++)

@@ -4,7 +4,14 @@
 
 #include "shard/base/buf.h"
 
-enum ws_opcode { WS_CONTINUATION = 0, WS_TEXT = 1, WS_CLOSE = 8, WS_PING = 9, WS_PONG = 10 };
+enum ws_opcode {
+    WS_CONTINUATION = 0,
+    WS_TEXT = 1,
+    WS_BINARY = 2,
+    WS_CLOSE = 8,
+    WS_PING = 9,
+    WS_PONG = 10
+};
 enum ws_parsed { WS_WHOLE, WS_PARTIAL, WS_MALFORMED, WS_TOO_BIG };
 struct ws_frame {
     uint8_t opcode;

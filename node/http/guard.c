@@ -15,7 +15,7 @@
 #define FAILED_LOGIN_MS 200.0
 
 /* A leaky bucket: a request adds its share of a second, and time drains it. Stored is when it will be empty. */
-static double empty_at_ms[BUCKETS];
+static double empty_at_ms[BUCKETS], logins_empty_at_ms[BUCKETS];
 static pthread_mutex_t buckets_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* "name:80" → "name", "[::1]:80" → "::1". */
@@ -24,10 +24,14 @@ static struct bytes without_port(struct bytes authority)
     return fields_cut(&authority, fields_skip(&authority, "[") ? ']' : ':');
 }
 
-/* False: the bucket of the peer's address is full. Then only what is `forced` is added. */
-static bool charge(const struct exchange *x, double ms, bool forced)
+static uint64_t address_of(const struct exchange *x)
 {
-    double *bucket = &empty_at_ms[hash_bytes(without_port(bytes_of(x->stream->peer))) % BUCKETS];
+    return hash_bytes(without_port(bytes_of(x->stream->peer)));
+}
+
+/* False: the bucket is full. Then only what is `forced` is added. */
+static bool charge(double *bucket, double ms, bool forced)
+{
     double now_ms = (double)http__now_ms();
     pthread_mutex_lock(&buckets_lock);
     bool fits = *bucket - now_ms < BURST_MS;
@@ -36,9 +40,26 @@ static bool charge(const struct exchange *x, double ms, bool forced)
     return fits;
 }
 
+/* ---- failed logins. Behind a proxy all users share an address, so the name counts too. Sessions are not affected. */
+
+static double *login_bucket_of(const struct exchange *x)
+{
+    return &logins_empty_at_ms[(address_of(x) ^ hash_bytes(bytes_of(x->who.user))) % BUCKETS];
+}
+
+bool http__may_try_login(struct exchange *x)
+{
+    if (x->policy.rate_limit == 0 || x->who.kind != HTTP_PASSWORD || x->who.token[0] != 0)
+        return true;
+    if (charge(login_bucket_of(x), 0, false)) return true;
+    buf_addf(&x->headers, "Retry-After: 1\r\n");
+    return http__refuse(x, 429,
+                        "Too many failed logins as this user from this address. Wait a second.");
+}
+
 void http__count_failed_login(const struct exchange *x)
 {
-    if (x->policy.rate_limit > 0) (void)charge(x, FAILED_LOGIN_MS, true);
+    if (x->policy.rate_limit > 0) (void)charge(login_bucket_of(x), FAILED_LOGIN_MS, true);
 }
 
 /* Of a setting whose items stand between blanks or commas. Empty: no more. */
@@ -85,7 +106,7 @@ static bool is_own_origin(struct bytes origin, struct bytes host)
 
 bool http__guard(struct exchange *x)
 {
-    struct bytes host = http_request_header(&x->request, "Host"), name = without_port(host);
+    struct bytes host = http_request_host(&x->request), name = without_port(host);
     struct bytes origin = http_request_header(&x->request, "Origin");
     if (is_listed_origin(x, origin))
         buf_addf(&x->headers, "Access-Control-Allow-Origin: %.*s\r\n", (int)origin.len,
@@ -100,10 +121,11 @@ bool http__guard(struct exchange *x)
                             "This node does not go by the name %.*s. Use its IP address, or add "
                             "the name to admin-hosts.",
                             (int)name.len, (const char *)name.data);
-    if (x->policy.rate_limit == 0 || charge(x, 1000.0 / x->policy.rate_limit, false)) return true;
+    if (x->policy.rate_limit == 0 ||
+        charge(&empty_at_ms[address_of(x) % BUCKETS], 1000.0 / x->policy.rate_limit, false))
+        return true;
     buf_addf(&x->headers, "Retry-After: 1\r\n");
-    return http__refuse(
-        x, 429,
-        "Too many requests or failed logins from this address (admin-rate-limit %u a second).",
-        x->policy.rate_limit);
+    return http__refuse(x, 429,
+                        "Too many requests from this address (admin-rate-limit %u a second).",
+                        x->policy.rate_limit);
 }

@@ -16,6 +16,13 @@ bool http__read_info(struct exchange *x, const char *section, struct buf *out)
     return true;
 }
 
+bool http__refuses_tenant(struct exchange *x, struct bytes info)
+{
+    if (info.len == 0 || fields_text(info, "used_memory").len > 0) return false;
+    (void)http__refuse(x, 403, "NOPERM figures of the whole node need a user without a workspace");
+    return true;
+}
+
 void http__health(struct exchange *x)
 {
     http__respond(x, 200, HTTP_TEXT, BYTES_LIT("OK\n"));

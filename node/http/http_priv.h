@@ -22,7 +22,9 @@ struct http_stream {
     struct tls *tls; /* NULL: plain */
     struct buf in;   /* received and decrypted */
     char peer[64], local[64];
-    bool loopback;
+    bool loopback, serves_probe;
+    /* Who holds this connection busy: a hash of the user's name, or 0. */
+    _Atomic uint64_t holder;
     _Atomic int64_t idle_since_ms; /* 0 while a worker serves it. A full port drops the oldest */
 };
 
@@ -52,6 +54,10 @@ int64_t http__now_ms(void);
 /* Waits for one or two sockets. 1: see their revents; 0: the deadline has passed; -1: the node stops. */
 int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms);
 
+/* Before a request goes to a worker. False: its user, or all users together, hold too many connections already. */
+bool http__enter(struct http_stream *s, const char *user);
+void http__leave(struct http_stream *s);
+
 /* ---- stream.c. False: the connection is of no more use. */
 bool http__receive(struct http_stream *s, int64_t deadline_ms); /* may add nothing to s->in */
 bool http__send(struct http_stream *s, struct bytes data);
@@ -73,6 +79,8 @@ bool http__refuse(struct exchange *x, int status, const char *fmt, ...) PRINTF_L
 
 /* ---- Checks. False: the request was refused, and has its response. */
 bool http__guard(struct exchange *x);
+/* Failed logins are limited for each pair of address and user name, so they keep nobody else out. */
+bool http__may_try_login(struct exchange *x);
 void http__count_failed_login(const struct exchange *x);
 bool http__log_in(struct exchange *x); /* opens x->upstream as whom the request names */
 bool http__select_db(struct exchange *x);
@@ -97,6 +105,9 @@ int http__upstream_take(struct link *l, struct resp_value *out);
 
 /* ---- health.c. Appends INFO and, in a cluster, CLUSTER INFO. False: refused. */
 bool http__read_info(struct exchange *x, const char *section, struct buf *out);
+
+/* True if that INFO is the short one that a workspace gets; the request was refused then. */
+bool http__refuses_tenant(struct exchange *x, struct bytes info);
 
 /* ---- events.c, on a worker, once a second */
 struct worker;

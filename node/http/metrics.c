@@ -193,7 +193,7 @@ void http__metrics(struct exchange *x)
     if (x->policy.metrics_login ? !http__log_in(x) : http__connect(x) != HTTP_ADMITTED) return;
     struct buf text;
     buf_init(&text, MEM_CONN);
-    if (http__read_info(x, "everything", &text)) {
+    if (http__read_info(x, "everything", &text) && !http__refuses_tenant(x, buf_bytes(&text))) {
         struct bytes info = buf_bytes(&text);
         add_table(&x->body, info, false);
         add_readiness(&x->body, info);

@@ -52,6 +52,7 @@ void http_request_init(struct http_request *r)
     buf_init(&r->target, MEM_CONN);
     buf_init(&r->headers, MEM_CONN);
     buf_init(&r->body, MEM_CONN);
+    buf_init(&r->head, MEM_CONN);
 }
 
 void http_request_free(struct http_request *r)
@@ -59,6 +60,29 @@ void http_request_free(struct http_request *r)
     buf_free(&r->target);
     buf_free(&r->headers);
     buf_free(&r->body);
+    buf_free(&r->head);
+    work_memory_release(&r->memory);
+}
+
+/* The parser reports the end of the head before it takes the head's last LF. Returns 0 or a status. */
+static int check_strictly(struct http_request *r, bool in_head, struct bytes used)
+{
+    if (in_head) {
+        buf_add_bytes(&r->head, used);
+        if (r->head.len > HTTP_HEAD_BYTES_MAX) return 431;
+        if (r->progress == HTTP_IN_HEAD) return 0;
+        struct http_fault fault = http_check_head(buf_bytes(&r->head));
+        r->fault = fault.why;
+        return fault.status;
+    }
+    if (!r->head_has_ended && used.len > 0) {
+        r->head_has_ended = true;
+        if (used.data[0] != '\n') return 400;
+        used = bytes_view(used.data + 1, used.len - 1);
+    }
+    if (!(r->parser.flags & F_CHUNKED) || http_check_chunks(&r->chunks, used)) return 0;
+    r->fault = "the chunks of the body are malformed";
+    return 400;
 }
 
 int http_request_parse(struct http_request *r, struct buf *in)
@@ -73,17 +97,41 @@ int http_request_parse(struct http_request *r, struct buf *in)
     bool in_head = r->progress == HTTP_IN_HEAD;
     http_parser_pause(&r->parser, 0);
     size_t used = http_parser_execute(&r->parser, &callbacks, (const char *)in->data, in->len);
+    int status = check_strictly(r, in_head, bytes_view(in->data, used));
     buf_consume(in, used);
-    if (in_head) r->head_bytes += used;
+    if (status != 0) {
+        r->progress = HTTP_IN_HEAD; /* No further request is read from this connection. */
+        return status;
+    }
+    if (!work_memory_resize(&r->memory, r->body.cap)) return 503;
     enum http_errno error = HTTP_PARSER_ERRNO(&r->parser);
-    if (r->head_bytes > HTTP_HEAD_BYTES_MAX || error == HPE_HEADER_OVERFLOW) return 431;
+    if (error == HPE_HEADER_OVERFLOW) return 431;
     if (error == HPE_CB_body) return 413;
     return error == HPE_OK || error == HPE_PAUSED ? 0 : 400;
+}
+
+/* Takes "http://host" off a target that is a whole URL, and returns the host. */
+static struct bytes cut_authority(struct bytes *target)
+{
+    if (!fields_skip(target, "http://") && !fields_skip(target, "https://")) return BYTES_LIT("");
+    struct bytes host = bytes_view(target->data, 0);
+    while (host.len < target->len && host.data[host.len] != '/' && host.data[host.len] != '?')
+        host.len++;
+    *target = bytes_view(host.data + host.len, target->len - host.len);
+    return host;
+}
+
+struct bytes http_request_host(const struct http_request *r)
+{
+    struct bytes target = buf_bytes(&r->target), host = cut_authority(&target);
+    return host.len > 0 ? host : http_request_header(r, "Host");
 }
 
 struct bytes http_request_path(const struct http_request *r)
 {
     struct bytes target = buf_bytes(&r->target);
+    if (cut_authority(&target).len > 0 && (target.len == 0 || target.data[0] == '?'))
+        return BYTES_LIT("/");
     return fields_cut(&target, '?');
 }
 

@@ -85,6 +85,12 @@ static bool refuse_large_body(struct exchange *x)
                         x->request.body_bytes_max);
 }
 
+static bool refuse_for_memory(struct exchange *x)
+{
+    buf_addf(&x->headers, "Retry-After: 1\r\n");
+    return http__refuse(x, 503, "%s.", ERR_BUDGET);
+}
+
 static bool read_until(struct exchange *x, enum http_progress goal, int64_t ms)
 {
     for (int64_t deadline_ms = http__now_ms() + ms;;) {
@@ -93,6 +99,10 @@ static bool read_until(struct exchange *x, enum http_progress goal, int64_t ms)
         if (status == 431)
             return http__refuse(x, 431, "The headers are larger than %u bytes.",
                                 HTTP_HEAD_BYTES_MAX);
+        if (status == 503) return refuse_for_memory(x);
+        if (status != 0 && x->request.fault != NULL)
+            return http__refuse(x, status, "The request is not valid HTTP/1.1: %s.",
+                                x->request.fault);
         if (status != 0)
             return http__refuse(x, status,
                                 "This is not an HTTP request: %s. This is Moon's admin port; Redis "
@@ -121,6 +131,11 @@ static bool read_body(struct exchange *x)
     if (!read_until(x, HTTP_BODY_DONE, BODY_MS)) return false;
     if (!is_post) return true;
     json_error_t error;
+    size_t json_bytes = http_json_bytes(buf_bytes(&r->body));
+    if (json_bytes > HTTP_JSON_BYTES_MAX)
+        return http__refuse(x, 413, "The body has too many values. Send several smaller requests.");
+    if (!work_memory_resize(&x->request.memory, r->body.cap + json_bytes))
+        return refuse_for_memory(x);
     x->json = http_json_parse(buf_bytes(&r->body), &error);
     if (x->json == NULL)
         return http__refuse(x, 400, "The body is not JSON: line %d, column %d: %s.", error.line,
@@ -141,6 +156,7 @@ static void answer(struct exchange *x)
         config_unlock();
         if (!http__guard(x)) return;
     }
+    x->stream->serves_probe = route->access == PROBE;
     x->deadline_ms = http__now_ms() + HTTP_COMMANDS_MS;
     if (route->access != USER)
         x->request.body_bytes_max = PUBLIC_BODY_BYTES_MAX;
@@ -159,6 +175,7 @@ bool http__exchange(struct http_stream *s)
     buf_init(&x.headers, MEM_CONN);
     buf_init(&x.body, MEM_CONN);
     answer(&x);
+    http__leave(s);
     s->idle_since_ms = http__now_ms();
     json_decref(x.json);
     buf_free(&x.body);

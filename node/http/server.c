@@ -8,11 +8,16 @@
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
 #include "node/config/tls.h"
+#include "shard/base/hash.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
 #define CONNECTIONS_MAX 256u
+/* Requests that wait for a worker, streams and WebSockets cannot be dropped for a new connection. So they never get all places,
+ * and one user leaves some to the others. */
+#define HELD_MAX 224u
+#define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
 #define BIND_WAIT_MS 2000u      /* for the listener of a node that was killed just before */
 #define ACCEPT_PAUSE_MS 100     /* when no file descriptor is left */
@@ -60,6 +65,30 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms)
     for (uint32_t i = 0; i < count; i++)
         fds[i] = all[i + 1];
     return ready < 0 || all[0].revents != 0 ? -1 : ready > 0;
+}
+
+bool http__enter(struct http_stream *s, const char *user)
+{
+    uint64_t holder = hash_bytes(bytes_of(user)) | 1;
+    uint32_t all = 0, own = 0;
+    s->holder = s->serves_probe ? 0 : holder;
+    for (uint32_t i = 0; i < CONNECTIONS_MAX && !s->serves_probe; i++) {
+        uint64_t other = server.connections[i].stream.holder;
+        all += other != 0;
+        own += other == holder;
+    }
+    if (all > HELD_MAX || own > HELD_BY_ONE_MAX) {
+        s->holder = 0;
+        return false;
+    }
+    /* A probe may be dropped too: many /readyz that wait for a busy shard must not keep /healthz out. */
+    s->idle_since_ms = s->serves_probe ? http__now_ms() : 0;
+    return true;
+}
+
+void http__leave(struct http_stream *s)
+{
+    s->holder = 0;
 }
 
 /* Files that cannot be used leave the certificate as it was. */
@@ -143,8 +172,10 @@ static bool start_connection(int fd)
     struct connection *c = free_connection();
     if (c == NULL) return false;
     struct http_stream *s = &c->stream;
-    *s = (struct http_stream){
-        .fd = fd, .loopback = sock_peer_is_loopback(fd), .idle_since_ms = http__now_ms()};
+    s->fd = fd; /* Field by field: other threads read `holder`. */
+    s->tls = NULL;
+    s->loopback = sock_peer_is_loopback(fd);
+    s->idle_since_ms = http__now_ms();
     buf_init(&s->in, MEM_CONN);
     sock_peer_name(fd, s->peer, sizeof s->peer);
     sock_local_name(fd, s->local, sizeof s->local);

@@ -95,6 +95,14 @@ static struct worker *next_worker(void)
 
 enum http_admission http__connect(struct exchange *x)
 {
+    if (!http__may_try_login(x)) return HTTP_UNAVAILABLE;
+    if (!http__enter(x->stream, x->who.kind == HTTP_ANONYMOUS ? "default" : x->who.user)) {
+        buf_addf(&x->headers, "Retry-After: 1\r\n");
+        (void)http__refuse(
+            x, 503,
+            "Too many requests, streams and WebSockets are open. Close some, or try again later.");
+        return HTTP_UNAVAILABLE;
+    }
     int ends[2], error = -sock_pair(ends);
     if (error != 0) {
         (void)http__refuse(x, 503, "The node cannot open another connection: %s.", strerror(error));
@@ -107,7 +115,6 @@ enum http_admission http__connect(struct exchange *x)
     memcpy(h->peer, x->stream->peer, sizeof h->peer);
     memcpy(h->local, x->stream->local, sizeof h->local);
     x->upstream.fd = ends[1];
-    x->stream->idle_since_ms = 0;
     struct worker *w = next_worker();
     inbox_add(part_state(w, http), &h->link);
     reactor_wake(&w->shard.reactor);

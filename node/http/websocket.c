@@ -8,6 +8,7 @@
 
 #include "node/http/frame.h"
 #include "shard/base/base64.h"
+#include "shard/base/utf8.h"
 
 #define QUEUE_MAX 128u /* with so many unanswered, the socket is not read */
 #define SESSION_CHECK_MS 1000
@@ -20,6 +21,7 @@ enum close_code {
     GOING_AWAY = 1001,
     PROTOCOL_ERROR = 1002,
     UNSUPPORTED = 1003,
+    NOT_UTF8 = 1007,
     POLICY = 1008,
     TOO_BIG = 1009
 };
@@ -113,9 +115,22 @@ static void read_node(struct websocket *ws)
 
 /* ---- from the browser */
 
+static void hold_memory(struct websocket *ws, size_t more)
+{
+    if (!work_memory_resize(&ws->x->request.memory, ws->message.cap + ws->x->stream->in.cap + more))
+        close_with(ws, TOO_BIG, "The node has no working memory left for this message.");
+}
+
 static void pass_on_message(struct websocket *ws)
 {
     json_error_t error;
+    size_t json_bytes = http_json_bytes(buf_bytes(&ws->message));
+    if (!utf8_is_valid(buf_bytes(&ws->message)))
+        close_with(ws, NOT_UTF8, "The message is not UTF-8.");
+    if (json_bytes > HTTP_JSON_BYTES_MAX)
+        close_with(ws, TOO_BIG, "The message has too many values.");
+    hold_memory(ws, json_bytes);
+    if (ws->closed) return;
     json_t *message = http_json_parse(buf_bytes(&ws->message), &error);
     struct awaited *a = &ws->queue[(ws->head + ws->count++) % QUEUE_MAX];
     a->confirmed = 0;
@@ -129,6 +144,20 @@ static void pass_on_message(struct websocket *ws)
     answer_refused(ws);
 }
 
+/* RFC 6455, 7.4: the codes that a peer may send. The answer repeats the code. */
+static void answer_close(struct websocket *ws, struct bytes payload)
+{
+    uint32_t code = payload.len >= 2 ? (uint32_t)payload.data[0] << 8 | payload.data[1] : NORMAL;
+    bool is_valid = (code >= 1000 && code <= 1003) || (code >= 1007 && code <= 1014) ||
+                    (code >= 3000 && code <= 4999);
+    if (payload.len == 1 || !is_valid)
+        close_with(ws, PROTOCOL_ERROR, "Invalid close code.");
+    else if (payload.len > 2 && !utf8_is_valid(bytes_view(payload.data + 2, payload.len - 2)))
+        close_with(ws, NOT_UTF8, "The reason is not UTF-8.");
+    else
+        close_with(ws, (enum close_code)code, "");
+}
+
 static void take_frame(struct websocket *ws, const struct ws_frame *frame)
 {
     if (frame->opcode == (ws->fragmented ? WS_CONTINUATION : WS_TEXT)) {
@@ -138,9 +167,11 @@ static void take_frame(struct websocket *ws, const struct ws_frame *frame)
     } else if (frame->opcode == WS_PING) {
         ws_frame_add(&ws->out, WS_PONG, frame->payload);
     } else if (frame->opcode == WS_CLOSE) {
-        close_with(ws, NORMAL, "");
-    } else if (frame->opcode != WS_PONG) {
+        answer_close(ws, frame->payload);
+    } else if (frame->opcode == WS_BINARY && !ws->fragmented) {
         close_with(ws, UNSUPPORTED, "Send text messages.");
+    } else if (frame->opcode != WS_PONG) {
+        close_with(ws, PROTOCOL_ERROR, "The fragments of a message are out of order.");
     }
 }
 
@@ -163,6 +194,7 @@ static void take_frames(struct websocket *ws)
         buf_consume(in, frame.wire_bytes);
     }
     buf_shrink(in, KEEP_BYTES);
+    hold_memory(ws, 0);
 }
 
 static void relay(struct websocket *ws)
@@ -190,15 +222,28 @@ static void relay(struct websocket *ws)
     }
 }
 
+static bool is_valid_key(struct bytes key)
+{
+    struct buf nonce = {.tag = MEM_CONN};
+    bool is_valid = key.len == 24 && base64_decode(&nonce, key) && nonce.len == 16;
+    buf_free(&nonce);
+    return is_valid;
+}
+
 static bool upgrade(struct exchange *x)
 {
     const struct http_request *r = &x->request;
     struct bytes key = http_request_header(r, "Sec-WebSocket-Key");
     buf_addf(&x->headers, "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n");
     if (!http_request_lists(r, "Upgrade", "websocket") ||
-        !http_request_lists(r, "Sec-WebSocket-Version", "13") || key.len != 24)
+        !http_request_lists(r, "Sec-WebSocket-Version", "13"))
         return http__refuse(x, 426,
                             "This path is a WebSocket. Plain requests go to /api/v1/command.");
+    if (r->parser.method != HTTP_GET || r->parser.http_minor == 0 ||
+        !http_request_lists(r, "Connection", "Upgrade") || !is_valid_key(key))
+        return http__refuse(x, 400,
+                            "A WebSocket needs GET, HTTP/1.1, Connection: Upgrade and a "
+                            "Sec-WebSocket-Key of 16 bytes in base64.");
     char challenge[64];
     uint8_t digest[SHA_DIGEST_LENGTH];
     (void)snprintf(challenge, sizeof challenge, "%.24s258EAFA5-E914-47DA-95CA-C5AB0DC85B11",

@@ -158,7 +158,7 @@ static void on_timer(struct timer *t)
 /* Notes the queue's key, and arms the timer for its next deadline. */
 static void on_commit(struct queue *q, const struct exec *x, const struct db_key *key)
 {
-    if (q->trigger.len > 0) queue_trigger_check_restored(q, x);
+    if (q->trigger.len > 0) queue_trigger_check_copied(q, x);
     if (x->shard->origin != NULL) return; /* The copy in a TXN has no timer. */
     if (q->alarm == NULL) {
         q->alarm = mem_alloc(MEM_ENGINE, sizeof *q->alarm);

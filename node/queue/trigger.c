@@ -196,12 +196,31 @@ static bool is_forwarded(uint16_t user)
     return user == ACL_NODE || user == ACL_PEER;
 }
 
-void queue_trigger_check_restored(struct queue *q, const struct exec *x)
+static bool may_publish(uint16_t user, struct bytes channel)
 {
-    if (x->replay || x->now_ms == 0 || x->spec == NULL || !(x->spec->traits & TRAIT_RESTORES))
+    const struct cmd_spec *spec = commands_by_own_name("PUBLISH");
+    const struct bytes argv[] = {bytes_of(spec->name), channel, BYTES_LIT("")};
+    const struct request rq = {.spec = spec, .argv = argv, .argc = COUNT_OF(argv)};
+    return acl_may_all(user) || acl_check(user, &rq).denied == ACL_OK;
+}
+
+/* A trigger has either a message, or a user and a command. */
+static bool runs_as(const struct queue *q, uint16_t user)
+{
+    struct bytes first, rest = buf_bytes(&q->trigger);
+    return queue_words_next(&rest, &first) && rest.len > 0 &&
+           bytes_equal(first, bytes_of(acl_user_name(user)));
+}
+
+/* COPY is the command with the option DB. */
+void queue_trigger_check_copied(struct queue *q, const struct exec *x)
+{
+    if (x->replay || x->now_ms == 0 || x->spec == NULL ||
+        !(x->spec->traits & (TRAIT_RESTORES | TRAIT_DB_OPTION)))
         return;
     uint16_t user = queue_asker().user;
-    if (is_forwarded(user) || !acl_may_all(user)) q->trigger.len = 0;
+    bool is_own = (x->spec->traits & TRAIT_DB_OPTION) && runs_as(q, user);
+    if (is_forwarded(user) || !(acl_may_all(user) || is_own)) q->trigger.len = 0;
 }
 
 static const char *refuse_command(uint16_t user, struct bytes key, const struct bytes *argv,
@@ -241,10 +260,9 @@ static const char *parse_trigger(struct exec *x, struct trigger_args *a)
     uint64_t argc;
     *a = (struct trigger_args){.words = &x->argv[3], .count = x->argv[3].len > 0, .options_at = 4};
     if (!bytes_is(x->argv[3], "CMD")) {
-        if (a->count == 0 || acl_may_all(user) ||
-            acl_may_channel(user, channel_of(x, x->argv[2]), false))
-            return NULL;
-        return "NOPERM the trigger publishes on the channel mq:trigger:<key>: ask for access to it";
+        if (a->count == 0 || may_publish(user, channel_of(x, x->argv[2]))) return NULL;
+        return "NOPERM the trigger publishes on the channel mq:trigger:<key>: ask for access to it "
+               "and for PUBLISH";
     }
     if (x->argc < 6 || !num_parse_u64(x->argv[4], &argc) || argc == 0 || argc > x->argc - 5)
         return "ERR CMD takes the number of words, then the command: CMD 2 INCR counter";

@@ -16,11 +16,14 @@
 #include "node/migration/migration.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
+#include "node/txn/rights.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/block.h"
 
 #define NOT_OPEN                                                                                   \
     "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
+#define TOO_LONG                                                                                   \
+    "ERR transaction too large: it has too many commands. Split it, or raise txn-max-bytes"
 #define CONFLICT "-TXNCONFLICT"
 
 enum outcome { ABORTED, COMMITTED, CONFLICTED, TIMED_OUT, OUTCOMES };
@@ -39,6 +42,7 @@ struct transaction {
     uint64_t used_ms, bytes;
     uint32_t refused;
     const char *first_refused;
+    struct buf writes;   /* for txn_rights_recheck() */
     struct buf conflict; /* the reply that told of one before the commit */
 };
 
@@ -70,6 +74,7 @@ static void note_use(struct transaction *t)
 static void roll_back(struct transaction *t)
 {
     draft_discard(&t->draft);
+    buf_free(&t->writes);
     note_use(t);
 }
 
@@ -332,6 +337,12 @@ static void commit(struct transaction *t, const struct request *rq)
         refuse(t->conn, rq, error);
         return;
     }
+    if (txn_rights_recheck(&t->writes, t->conn) != NULL) {
+        refuse(t->conn, rq,
+               "NOPERM the user has lost the right to a write of this transaction, which was "
+               "rolled back. ACL LOG names it");
+        return;
+    }
     if (waits_for_searches(t)) return;
     if (t->worker->map != NULL && !draft_each_slot(d, is_served_here, t)) return;
     if (admit_commit(t->conn, rq, d))
@@ -382,6 +393,11 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
     struct step step = {.run = message_step};
     rq->key.db = t->conn->session.db;
     rq->access = t->conn->session.access;
+    if (t->writes.len > (uint64_t)txn_settings.bytes_max) {
+        refuse(t->conn, rq, TOO_LONG);
+        return false;
+    }
+    txn_rights_note(&t->writes, t->conn, rq);
     if (rule == IN_TXN_KEYS || rule == IN_TXN_PUSH) {
         step = (struct step){.run = rule == IN_TXN_KEYS ? command_step : push_step,
                              .shards = dispatch__shards_of(t->worker, rq)};
@@ -444,6 +460,8 @@ static const char *txn_refuses_call(struct worker *w, const struct request *rq, 
         declared &= draft_is_mounted(&txn_of(c)->draft, &key);
     }
     arena_rewind(arena, mark);
+    if (txn_of(c)->writes.len > (uint64_t)txn_settings.bytes_max) return TOO_LONG;
+    txn_rights_note(&txn_of(c)->writes, c, rq);
     return declared ? NULL : "ERR inside TXN a script may use only the keys that it gets in KEYS";
 }
 
@@ -469,6 +487,7 @@ static void run_begin(struct call *call)
                                   .worker = c->worker,
                                   .conn = c,
                                   .args.tag = MEM_CONN,
+                                  .writes.tag = MEM_CONN,
                                   .conflict.tag = MEM_CONN,
                                   .read_committed = options == 1};
         c->part[CONN_PART(txn)] = t;
@@ -571,7 +590,7 @@ static void close_part(struct worker *w)
 static size_t conn_bytes(const struct conn *c)
 {
     const struct transaction *t = txn_of(c);
-    return t == NULL ? 0 : sizeof *t + t->bytes;
+    return t == NULL ? 0 : sizeof *t + t->bytes + t->writes.cap;
 }
 
 const struct worker_part txn_part = {.state_bytes = sizeof(struct transactions),

@@ -174,6 +174,12 @@ static void run_info(struct call *c)
     if (ws != NULL) reply_info(c->reply, ws);
 }
 
+/* An id is all that WS AUTH needs of a workspace without a token. */
+static bool may_see(uint16_t user, struct bytes scope)
+{
+    return authority->may_read(user, scope, bytes_view(NULL, 0));
+}
+
 static void run_list(struct call *c)
 {
     const struct conn *conn = call_conn(c);
@@ -183,6 +189,7 @@ static void run_list(struct call *c)
     for (uint32_t i = 0; (ws = workspace_at(&conn->worker->shard, i)) != NULL; i++) {
         struct bytes scope = scope_bytes(&ws->def.scope);
         if (ws->state != WORKSPACE_ACTIVE || !scope_holds(workspace_scope(conn), scope)) continue;
+        if (!workspace_is_bound(conn) && !may_see(conn->session.user, scope)) continue;
         reply_array(c->reply, 3);
         reply_id(c->reply, &ws->def);
         reply_bulk(c->reply, bytes_view(ws->def.name, ws->def.name_len));

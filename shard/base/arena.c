@@ -32,6 +32,7 @@ static void pop(struct arena *a)
 {
     struct arena_block *b = a->head;
     a->head = b->prev;
+    if (a->meter != NULL) a->meter->bytes -= b->bytes;
     mem_free(MEM_EXEC, b, b->bytes);
 }
 
@@ -49,6 +50,10 @@ void *arena_alloc_slow(struct arena *a, size_t bytes)
 #ifndef MOON_SANITIZE
     if (block_bytes < ARENA_BLOCK_BYTES) block_bytes = ARENA_BLOCK_BYTES;
 #endif
+    if (a->meter != NULL) {
+        a->meter->grows(a->meter, block_bytes);
+        a->meter->bytes += block_bytes;
+    }
     struct arena_block *b = mem_alloc(MEM_EXEC, block_bytes);
     *b = (struct arena_block){.prev = a->head, .bytes = block_bytes};
     a->head = b;

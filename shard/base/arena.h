@@ -5,9 +5,15 @@
 #include "shard/base/mem.h"
 
 struct arena_block;
+/* Counts the blocks of one or several arenas. `grows` is called before each is allocated, and need not return. */
+struct arena_meter {
+    size_t bytes;
+    void (*grows)(struct arena_meter *m, size_t more);
+};
 struct arena {
     struct arena_block *head;
     uint8_t *next, *end;
+    struct arena_meter *meter; /* NULL: none. It is set while the arena is empty. */
 };
 struct arena_mark {
     struct arena_block *head;

@@ -242,18 +242,22 @@ uint64_t mem_live_bytes(enum mem_tag tag)
     return counter_sum(tag) + (tag == MEM_DATA ? counter_sum(MEM__SLAB) : 0);
 }
 
-/* Over all threads and counters but one. Asked in each pass of a node with a limit: one lock for all. */
+void mem__read_live(int64_t out[static MEM__LIVE_COUNTERS])
+{
+    pthread_mutex_lock(&threads_lock);
+    memcpy(out, ended, MEM__LIVE_COUNTERS * sizeof *out);
+    for (struct mem__thread *t = threads; t != NULL; t = t->next)
+        for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
+            out[i] += atomic_load_explicit(&t->live[i], memory_order_relaxed);
+    pthread_mutex_unlock(&threads_lock);
+}
+
 static uint64_t live_sum_without(uint32_t left_out)
 {
-    int64_t sum = 0;
-    pthread_mutex_lock(&threads_lock);
-    for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++) {
-        if (i == left_out) continue;
-        sum += ended[i];
-        for (struct mem__thread *t = threads; t != NULL; t = t->next)
-            sum += atomic_load_explicit(&t->live[i], memory_order_relaxed);
-    }
-    pthread_mutex_unlock(&threads_lock);
+    int64_t live[MEM__LIVE_COUNTERS], sum = 0;
+    mem__read_live(live);
+    for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
+        if (i != left_out) sum += live[i];
     return sum > 0 ? (uint64_t)sum : 0;
 }
 

@@ -25,6 +25,8 @@ struct mem__thread {
 extern _Thread_local struct mem__thread mem__self __attribute__((tls_model("initial-exec")));
 
 COLD void mem__thread_enter(void);
+/* The sums over all threads, under one lock. */
+void mem__read_live(int64_t out[static MEM__LIVE_COUNTERS]);
 
 static inline void mem__count(uint32_t counter, int64_t delta)
 {

@@ -194,8 +194,10 @@ struct cmd_secrets {
 enum cmd_copy { COPIES_VALUE, COPIES_NOTHING, COPIES_LENGTH, COPIES_ELEMENTS, COPIES_ENDS, COPIES_IF_READ, COPIES_IF_OPTIONS };
 enum cmd_rights { /* what ACL requires beyond the command and the keys that it names */
     NEEDS_CHANNEL = 1, NEEDS_CHANNELS, NEEDS_PATTERNS, /* argument 1; all arguments; all, as patterns */
-    NEEDS_SEARCH, NEEDS_CAPTURE, NEEDS_SORT,           /* to read all keys; the last only for a pattern after BY or GET */
-    NEEDS_SEARCH_DD, NEEDS_RETAIN,                     /* to change all keys; the first only with DD */
+    NEEDS_SEARCH, NEEDS_SEARCH_DD,                     /* the keys of the index: engines/search/rights.h */
+    NEEDS_CAPTURE, NEEDS_SORT,                         /* to read all keys; the last only for a pattern after BY or GET */
+    NEEDS_RETAIN,                                      /* to change all keys */
+    NEEDS_GRAPH_WRITE,                                 /* with an option after the key, the right to change that graph */
 };
 // clang-format on
 enum cmd_trait {

@@ -13,9 +13,13 @@ struct reply {
     bool muted;      /* drop everything: replay, CLIENT REPLY OFF */
     bool errored;    /* an error was written: statistics, EXEC */
     bool pushed;     /* it confirms a subscription: CLIENT REPLY does not hide it */
-    size_t start;    /* where in out the reply of the command that runs begins */
+    /* The command only reads, so a reply that passes the memory budget may be refused; and it was. See reply_refuse_large(). */
+    bool may_refuse, too_large;
+    size_t start; /* where in out the reply of the command that runs begins */
 };
 
+/* After a command whose reply is `too_large`, and was muted from there on: puts the error in its place. */
+void reply_refuse_large(struct reply *r);
 void reply_raw(struct reply *r, struct bytes wire);
 void reply_ok(struct reply *r);
 void reply_status(struct reply *r, const char *text);

@@ -339,8 +339,8 @@ enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients 
     return rc;
 }
 
-enum rc tls_dialer_new(const struct tls_files *f, struct tls_context **out, char *why_out,
-                       size_t why_bytes)
+enum rc tls_dialer_new(const struct tls_files *f, const struct tls_clients *rules,
+                       struct tls_context **out, char *why_out, size_t why_bytes)
 {
     if (!is_set(f->ca_file) && !is_set(f->ca_dir)) {
         (void)snprintf(why_out, why_bytes, "TLS needs tls-ca-cert-file or tls-ca-cert-dir");
@@ -355,11 +355,14 @@ enum rc tls_dialer_new(const struct tls_files *f, struct tls_context **out, char
                        why_bytes);
     else if (rc == RC_OK && is_set(f->cert) && is_set(f->key))
         rc = load_pair(c->client, f->cert, f->key, f->key_pass, why_out, why_bytes);
+    if (rc == RC_OK) rc = set_protocols(c->client, rules->protocols, why_out, why_bytes);
+    if (rc == RC_OK && is_set(rules->ciphers) &&
+        SSL_CTX_set_cipher_list(c->client, rules->ciphers) != 1)
+        rc = fail_file("tls-ciphers", rules->ciphers, why_out, why_bytes);
     if (rc != RC_OK) {
         tls_context_free(c);
         return rc;
     }
-    (void)SSL_CTX_set_min_proto_version(c->client, TLS1_2_VERSION);
     *out = c;
     return RC_OK;
 }

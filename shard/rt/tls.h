@@ -37,9 +37,10 @@ struct tls_clients {
 /* Of files, ca_* are needed only if clients are asked, client_* not at all. Else as above. */
 MUST_CHECK enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients *rules,
                                    struct tls_context **out, char *why_out, size_t why_bytes);
-/* For connecting to a server of any make: TLS 1.2 or 1.3, and a certificate is shown if files name one. Else as above. */
-MUST_CHECK enum rc tls_dialer_new(const struct tls_files *files, struct tls_context **out,
-                                  char *why_out, size_t why_bytes);
+/* For connecting to a server of any make: a certificate is shown if files name one. Of the rules, `protocols` and
+ * `ciphers` apply. Else as above. */
+MUST_CHECK enum rc tls_dialer_new(const struct tls_files *files, const struct tls_clients *rules,
+                                  struct tls_context **out, char *why_out, size_t why_bytes);
 /* Until the certificate that a server shows expires; negative: it has. */
 int64_t tls_seconds_left(const struct tls_context *c);
 /* Sessions made of it live on. NULL is fine. */

@@ -163,6 +163,20 @@ BAD_REQUESTS = {
     "GET of a command": (405, b"GET /api/v1/command HTTP/1.0\r\n\r\n"),
     "no path": (404, b"GET /ui/../x HTTP/1.0\r\n\r\n"),
     "no upgrade": (426, b"GET /api/v1/ws HTTP/1.0\r\n\r\n"),
+    "blank before the colon": (400, POST + b"Content-Length : 2\r\n\r\n{}"),
+    "folded header": (400, POST + b"X: a\r\n b\r\n\r\n"),
+    "two hosts": (400, b"GET /healthz HTTP/1.1\r\nHost: a\r\nHost: a\r\n\r\n"),
+    "no host": (400, b"GET /healthz HTTP/1.1\r\n\r\n"),
+    "blank in the host": (400, b"GET /healthz HTTP/1.1\r\nHost: a b\r\n\r\n"),
+    "bare CR": (400, b"GET /healthz HTTP/1.1\r\nHost: a\r\n\rX"),
+    "other coding": (501, POST + b"Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n"),
+    "chunked is not last": (400, POST + b"Transfer-Encoding: chunked, gzip\r\n\r\n"),
+    "chunks in 1.0": (400, POST.replace(b"1.1", b"1.0") + b"Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+    "chunk without its end": (400, POST + b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}xx0\r\n\r\n"),
+    "LF in a chunk extension": (400, POST + b"Transfer-Encoding: chunked\r\n\r\n2;a\nb\r\n{}\r\n0\r\n\r\n"),
+    "version": (505, b"GET /healthz HTTP/2.0\r\nHost: a\r\n\r\n"),
+    "foreign host in the target": (403, b"GET http://other.example/ui/ HTTP/1.0\r\nHost: localhost\r\n\r\n"),
+    "many values": (413, POST + b"Connection: close\r\nContent-Length: 3000002\r\n\r\n[" + b"{}," * 1000000 + b"]"),
     "half": (408, POST[:40]),
 }
 
@@ -189,6 +203,29 @@ def test_foreign_pages_and_names_are_refused(admin):
         assert admin.ask("/api/v1/command", PING, {"Host": host}).status == status
         assert admin.ask("/readyz", None, {"Host": host}).status == 200
     assert "any web site" in admin.call("CONFIG", "SET", "admin-cors-origins", "*")["error"]
+
+
+@pytest.mark.parametrize(("code", "frame"), [
+    (1002, b"\x83\x80MASK"), (1002, b"\x80\x80MASK"), (1002, b"\x01\x80MASK\x81\x80MASK"), (1003, b"\x82\x80MASK"),
+    (1007, b"\x81\x81\0\0\0\0\xff"), (1002, b"\x88\x81\0\0\0\0\x03"), (1002, b"\x88\x82\0\0\0\0\x03\xed"),
+    (3000, b"\x88\x82\0\0\0\0\x0b\xb8"), (1002, b"\x81\xfe\0\x01\0\0\0\0a")])
+def test_a_websocket_closes_with_the_code_of_the_rfc(admin, code, frame):
+    with open_socket(admin) as ws:
+        ws.sock.sendall(frame)
+        assert close_code(ws) == code
+
+
+def test_one_user_cannot_take_all_websockets_or_logins(locked):
+    locked.root.call("ACL", "SETUSER", "greedy", "on", ">pw", "+ping")
+    with contextlib.ExitStack() as held:
+        for _ in range(128):
+            held.enter_context(open_socket(locked.admin, header=basic("greedy", "pw")))
+        assert locked.admin.ask("/api/v1/command", {"command": ["PING"]}, basic("greedy", "pw")).status == 503
+        assert locked.admin.ask("/readyz").status == 200
+        assert locked.admin.call("PING", headers=basic("default", PASSWORD)) == {"status": "PONG"}
+    with start_with_admin(["--requirepass", "pw"]) as node:
+        until(lambda: node.admin.ask("/metrics", headers=basic("guesser", "x")).status == 429)
+        assert node.admin.ask("/metrics", headers=basic("default", "pw")).status == 200
 
 
 def test_the_rate_limit_spares_probes():

@@ -1,7 +1,33 @@
 """Rights hold in search, graphs, queues and transactions, and end at once when they are taken away."""
 import pytest
 
-from moonlib.server import start_moon
+from moonlib.admin import basic, start_with_admin
+from moonlib.certs import Certificates
+from moonlib.resp import Disconnected, encode
+from moonlib.server import free_port, start_moon
+from moonlib.together import until
+from moonlib.workspaces import Workspace, refusal
+
+
+@pytest.fixture(name="node")
+def fixture_node():
+    with start_with_admin(shards=2) as node, node.client() as node.root:
+        yield node
+
+
+def say(client, line):
+    return client.call(*line.split())
+
+
+def user(node, name, rules):
+    say(node.root, f"ACL SETUSER {name} reset on >pw {rules}")
+    client = node.client()
+    client.call("AUTH", name, "pw")
+    return client
+
+
+def denied(client, line):
+    return refusal(client, *line.split()).startswith("NOPERM")
 
 
 @pytest.mark.parametrize(("category", "command"), [
@@ -13,3 +39,104 @@ def test_a_family_has_a_category(category, command):
         assert b"no permissions" in c.call("ACL", "DRYRUN", "without", *command.split())
         assert c.call("ACL", "DRYRUN", "only", *command.split()) == b"OK"
         assert b"no permissions" in c.call("ACL", "DRYRUN", "only", "GET", "k")
+
+
+def test_an_index_is_judged_by_its_prefixes(node):
+    for line in ("mine PREFIX 2 app:a app:b", "theirs PREFIX 1 hr:", "mixed PREFIX 2 app: hr:", "wider PREFIX 1 app", "all"):
+        say(node.root, f"FT.CREATE {line} SCHEMA t TEXT")
+    say(node.root, "FT.ALIASADD other theirs")
+    node.root.pipeline([("HSET", f"{prefix}{i}", "t", "kiwi") for prefix in ("app:a", "hr:") for i in range(3)])
+    app = user(node, "app", r"~app:* ~hr: ~hr\* +@all")
+    assert say(app, "FT.SEARCH mine kiwi LIMIT 0 0") == [3]
+    for index in ("theirs", "other", "mixed", "wider", "all"):
+        for line in ("FT.SEARCH {} *", "FT.AGGREGATE {} *", "FT.INFO {}", "FT.DROPINDEX {}", "FT.ALIASADD a {}", "FT.PROFILE {} SEARCH QUERY *"):
+            assert denied(app, line.format(index))
+    assert denied(app, "FT.CREATE new SCHEMA t TEXT") and denied(app, "FT.ALIASUPDATE other mine")
+    cursor = say(node.root, "FT.AGGREGATE theirs * LOAD 1 t WITHCURSOR COUNT 1")[1]
+    assert refusal(app, "FT.CURSOR", "READ", "mine", cursor) == "Cursor not found"
+    say(node.root, "GRAPH.QUERY hr:graph CREATE(:N)")
+    assert denied(app, "FT.EXPAND mine app:a1 DEPTH 1 GRAPH hr:graph") and denied(app, "FT.SEARCH mine kiwi EXPAND GRAPH 1")
+    assert say(app, "FT.CREATE new PREFIX 1 app:n TEMPORAL RETAIN 1000 SCHEMA t TEXT") == say(app, "FT.DROPINDEX new DD") == b"OK"
+    say(app, "MULTI")
+    say(app, "FT.SEARCH later *")
+    say(node.root, "FT.CREATE later SCHEMA t TEXT")
+    assert b"NOPERM" in app.call_raw("EXEC")
+
+
+def test_a_reader_changes_nothing(node):
+    say(node.root, "FT.CREATE i SCHEMA t TEXT")
+    say(node.root, "GRAPH.QUERY g CREATE(:N)")
+    reader = user(node, "reader", "%R~* ~own:* +@all")
+    assert say(reader, "FT.SEARCH i *") == [0]
+    for line in ("FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD n NUMERIC", "FT.SYNUPDATE i g a b", "FT.CREATE h TEMPORAL RETAIN 1000 SCHEMA t TEXT"):
+        assert denied(reader, line)
+    only_reads = user(node, "reads", "~* +@read")
+    assert isinstance(say(only_reads, "GRAPH.SLOWLOG g"), list) and denied(only_reads, "GRAPH.SLOWLOG g RESET")
+
+
+@pytest.mark.parametrize(("write", "change", "commits"), [
+    ("SET app:k 1", "resetkeys", False), ("SET app:k 1", "-set", False), ("SET app:k 1", "-set (~b +set)", False),
+    ("PUBLISH news 1", "resetchannels", False), ("EVAL return(redis.call('SET',KEYS[1],1)) 1 app:k", "-set", False),
+    ("SET app:k 1", "-del >other", True)])
+def test_a_commit_judges_its_writes_again(node, write, change, commits):
+    app = user(node, "app", "~* &* +@all")
+    say(app, "TXN BEGIN")
+    say(app, write)
+    say(node.root, "ACL SETUSER app " + change)
+    assert app.call_raw("TXN", "COMMIT").startswith(b"+OK" if commits else b"-NOPERM")
+    assert say(node.root, "EXISTS app:k") == commits
+
+
+@pytest.mark.parametrize(("listen", "change"), [
+    ("MONITOR", "-monitor"), ("SUBSCRIBE a", "-@pubsub"), ("PSUBSCRIBE *", "workspace={}"), ("MONITOR", "workspace={}"), ("BLPOP k 0", "workspace={}")])
+def test_a_listener_that_loses_its_right_is_disconnected(node, listen, change):
+    app = user(node, "app", "~* &* +@all")
+    app.send(encode(listen.split()))
+    until(lambda: b"cmd=" + listen.split()[0].lower().encode() in say(node.root, "CLIENT LIST"))
+    say(node.root, "ACL SETUSER app " + change.format(Workspace(node).id.decode()))
+    with pytest.raises(Disconnected, match="closed"):
+        for _ in range(10):
+            app.read_raw()
+
+
+def test_a_trigger_lends_no_rights(node):
+    app = user(node, "app", "~app:* %R~ops:* &* +@all -@pubsub")
+    for client, key in ((node.root, "ops:q"), (app, "app:own")):
+        say(client, f"MQ CREATE {key}")
+        say(client, f"MQ TRIGGER {key} CMD 2 INCR {key}:count DEBOUNCE 0")
+        say(app, f"COPY {key} app:copy:{key}")
+        say(app, f"MQ PUSH app:copy:{key} a b")
+    until(lambda: say(node.root, "GET app:own:count"))
+    assert say(node.root, "GET ops:q:count") is None
+    assert denied(app, "MQ TRIGGER app:own hello")
+
+
+def test_workspaces_and_figures_are_not_for_everybody(node):
+    workspace = Workspace(node)
+    assert say(user(node, "app", "~app:* +@all"), "WS LIST") == []
+    assert len(say(user(node, "ops", "~* +@connection"), "WS LIST")) == 1
+    assert len(say(user(node, "tenant", f"~* +@all workspace={workspace.id.decode()}"), "WS LIST")) == 1
+    assert node.admin.ask("/metrics", headers=basic("tenant", "pw")).status == 403
+
+
+def test_the_command_line_shows_no_password():
+    with start_moon(args=["--masterauth", "--sesame1", "--tls-key-file-pass sesame2", "--user", "app", "on", ">sesame3", "--hz", "17"]) as node:
+        with open(f"/proc/{node.process.pid}/cmdline", encoding="utf-8") as file:
+            shown = file.read()
+        assert "sesame" not in shown and "--hz\x0017" in shown
+        with node.client() as c:
+            assert say(c, "CONFIG GET masterauth")[1] == b"--sesame1"
+            assert say(c, "AUTH app sesame3") == b"OK"
+
+
+@pytest.mark.parametrize(("setting", "wrong", "right"), [("tls-protocols", "TLSv1.3", "TLSv1.2"), ("tls-replication-name", "other", "node")])
+def test_a_replica_keeps_its_rules_of_tls(tmp_path, setting, wrong, right):
+    certs = Certificates(tmp_path)
+    files, port = certs.args(certs.make("node", "DNS:node")), free_port()
+    with (start_moon(args=[*files, "--tls-port", port, "--tls-protocols", "TLSv1.2"]),
+          start_moon(args=[*files, "--tls-replication", "yes", "--" + setting, wrong]) as replica, replica.client() as c):
+        c.call("REPLICAOF", "127.0.0.1", port)
+        until(lambda: "protocol version" in replica.log_tail() or "certificate" in replica.log_tail())
+        assert b"master_link_status:down" in c.call("INFO", "replication")
+        c.call("CONFIG", "SET", setting, right)
+        until(lambda: b"master_link_status:up" in c.call("INFO", "replication"))

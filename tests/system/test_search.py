@@ -337,9 +337,9 @@ def test_many_questions_at_once(node, db):
     assert not wrong and ft.search("*").total == 3 and db.execute_command("FT._LIST") == ["fruit"]
 
 
-def test_who_may_not_read_all_keys_may_not_search(node, db):
+def test_who_may_not_read_the_keys_of_an_index_may_not_search_it(node, db):
     make_fruit(db)
-    db.acl_setuser("some", enabled=True, nopass=True, keys=["fruit:*"], commands=["+@all"])
+    db.acl_setuser("some", enabled=True, nopass=True, keys=["fruit:1*"], commands=["+@all"])
     db.acl_setuser("reads", enabled=True, nopass=True, commands=["+@all"])
     db.execute_command("ACL", "SETUSER", "reads", "%R~*")
     with redis.Redis(port=node.port, socket_timeout=60, username="some", password="x") as some, redis.Redis(port=node.port, socket_timeout=60, username="reads", password="x") as reads:

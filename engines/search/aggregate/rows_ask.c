@@ -7,6 +7,7 @@
 
 #include "engines/search/aggregate/rows.h"
 #include "engines/search/query/hybrid.h"
+#include "engines/search/rights.h"
 #include "shard/base/limits.h"
 
 struct result {
@@ -51,15 +52,21 @@ static int64_t now_ms(void)
     return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
 }
 
+static bool is_of(const struct result *s, uint8_t db, struct bytes index, bool any_in_scope)
+{
+    return any_in_scope ? scope_holds(scope_of(index), s->argv[1])
+                        : s->db == db && bytes_equal(index, s->argv[1]);
+}
+
 /* Out of the list: whoever reads has it alone. id 0: one whose time is over. */
-static struct result *take_cursor(uint64_t id, struct bytes scope)
+static struct result *take_cursor(uint64_t id, uint8_t db, struct bytes index, bool of_any_index)
 {
     struct result *found = NULL;
     int64_t now = now_ms();
     (void)pthread_mutex_lock(&cursors.lock);
     for (struct result **link = &cursors.all; *link != NULL; link = &(*link)->next)
         if (id == 0 ? (*link)->until_ms <= now
-                    : (*link)->id == id && scope_holds(scope, (*link)->argv[1])) {
+                    : (*link)->id == id && is_of(*link, db, index, of_any_index)) {
             found = *link;
             *link = found->next;
             cursors.count--;
@@ -72,7 +79,7 @@ static struct result *take_cursor(uint64_t id, struct bytes scope)
 static void drop_old(void)
 {
     struct result *old;
-    while ((old = take_cursor(0, BYTES_LIT(""))) != NULL)
+    while ((old = take_cursor(0, 0, BYTES_LIT(""), true)) != NULL)
         result_free(old);
 }
 
@@ -579,8 +586,11 @@ void search__run_cursor(struct call *c)
         reply_error(c->reply, "Unknown subcommand");
         return;
     }
-    struct result *s =
-        num_parse_u64(c->argv[3], &id) && id > 0 ? take_cursor(id, scope_of(c->argv[2])) : NULL;
+    /* The user's rights were checked for the index that the command names. */
+    bool reads_all = search_caller_may_read(c, scope_of(c->argv[2]), bytes_view(NULL, 0));
+    struct result *s = num_parse_u64(c->argv[3], &id) && id > 0
+                           ? take_cursor(id, c->db, c->argv[2], reads_all)
+                           : NULL;
     if (s == NULL) {
         reply_error(c->reply, deletes ? "Cursor does not exist" : "Cursor not found");
     } else if (reads) {

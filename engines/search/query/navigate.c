@@ -7,6 +7,7 @@
 
 #include "engines/search/query/links.h"
 #include "engines/search/query/similar.h"
+#include "engines/search/rights.h"
 #include "shard/base/limits.h"
 
 #define LINKS_MAX 4096u /* followed in one hop; documents reached through graphs */
@@ -164,7 +165,16 @@ static void ask_graphs(struct call *c, struct navigation *n)
 {
     struct graph_links links = {n->reply->db,      n->graph, n->frontier.v,
                                 n->frontier.count, n->hops,  scope_of(n->reply->find.index)};
-    search_ask_graphs(c, &links, join_graphs, n);
+    if (search_caller_may_read(c, links.scope, links.graph)) {
+        search_ask_graphs(c, &links, join_graphs, n);
+        return;
+    }
+    reply_error(
+        c->reply,
+        links.graph.data != NULL
+            ? "NOPERM No permissions to read the key of that graph"
+            : "NOPERM Following all graphs needs the right to read all keys: name one graph");
+    end(c, n, false);
 }
 
 static void start_from(struct call *c, void *arg, const struct asking *found)

@@ -94,13 +94,17 @@ static bool open_link(struct upstream *u)
         u->opts.announce_port =
             config.tls_replication && config.tls_port != 0 ? config.tls_port : config.port;
     struct tls_files files = tls_files_given();
-    enum rc rc = config.tls_replication ? tls_dialer_new(&files, &tls, why, sizeof why) : RC_OK;
+    const struct tls_clients rules = {.protocols = tls_opts.protocols, .ciphers = tls_opts.ciphers};
+    char name[sizeof tls_opts.primary_name];
+    memcpy(name, tls_opts.primary_name, sizeof name);
+    enum rc rc =
+        config.tls_replication ? tls_dialer_new(&files, &rules, &tls, why, sizeof why) : RC_OK;
     config_unlock();
     link_init(&u->link, (int64_t)u->opts.timeout_s * 1000);
     u->link.interrupted = &u->interrupted;
     if (rc != RC_OK) return upstream_fail(u, "tls-replication: %s", why);
     bool ok = link_connect(&u->link, u->host, (uint16_t)u->port) &&
-              (tls == NULL || link_secure(&u->link, tls, NULL));
+              (tls == NULL || link_secure(&u->link, tls, name[0] != 0 ? name : NULL));
     tls_context_free(tls);
     atomic_store(&u->heard_ms, replication_now_ms());
     return ok || upstream_fail(u, "%s", u->link.error);

@@ -1,0 +1,37 @@
+/* node/http/strict.h: the rules of RFC 9112 that http-parser does not enforce. They see the same bytes as the parser, and a request
+ * that breaks one is refused before it is used. So a proxy in front and this port cannot disagree on where a request ends. */
+#ifndef MOON_NODE_HTTP_STRICT_H
+#define MOON_NODE_HTTP_STRICT_H
+
+#include "shard/base/bytes.h"
+
+struct http_fault {
+    int status; /* 0: none */
+    const char *why;
+};
+
+/* `head` is the request line and the fields. */
+struct http_fault http_check_head(struct bytes head);
+
+struct http_chunks { /* zeroed at the start of a chunked body */
+    enum {
+        CHUNK_START,
+        CHUNK_SIZE,
+        CHUNK_EXTENSION,
+        CHUNK_SIZE_LF,
+        CHUNK_DATA,
+        CHUNK_DATA_CR,
+        CHUNK_DATA_LF,
+        CHUNK_TRAILER_START,
+        CHUNK_TRAILER,
+        CHUNK_TRAILER_LF,
+        CHUNK_END_LF,
+        CHUNK_END
+    } state;
+    uint64_t left;
+    uint32_t extra_bytes; /* of extensions and trailers */
+};
+/* Takes the next bytes of the body. False: the framing is wrong. */
+bool http_check_chunks(struct http_chunks *c, struct bytes bytes);
+
+#endif

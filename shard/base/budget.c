@@ -1,0 +1,139 @@
+/* The budget for work in progress. The node's total comes from the allocator's counters, so it is right whoever allocates.
+ * Workspaces are counted in a fixed table by the hash of their prefix: a counter needs no owner and outlives its workspace, and two
+ * workspaces that collide only share their half of the budget. */
+#include "shard/base/budget.h"
+
+#include "shard/base/assert.h"
+#include "shard/base/hash.h"
+#include "shard/base/mem_priv.h"
+#include "shard/base/scope.h"
+
+#define TENANTS 16384u
+#define LIMIT_MIN_BYTES (4u << 20)
+#define TENANT_MIN_BYTES (16u << 20) /* A smaller quota does not lower a workspace's share. */
+#define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
+
+struct budget budget;
+static _Atomic int64_t lasting_as_work;
+static struct tenant {
+    _Atomic int64_t held;
+    _Atomic uint64_t quota_bytes, quota_owner;
+} tenants[TENANTS];
+
+static uint64_t lower(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t higher(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+struct memory_use budget_use(void)
+{
+    int64_t live[MEM__LIVE_COUNTERS], work = lasting_as_work, lasting = -work;
+    mem__read_live(live);
+    for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
+        if (i != MEM_JOURNAL) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
+    return (struct memory_use){.lasting = lasting > 0 ? (uint64_t)lasting : 0,
+                               .work = work > 0 ? (uint64_t)work : 0};
+}
+
+/* Work gets an eighth of maxmemory on top of it, and whatever the data leave free below it. The process limit works alike. */
+uint64_t budget_limit(struct memory_use use)
+{
+    uint64_t max = budget.maxmemory, process = budget.process_bytes, limit = UINT64_MAX;
+    if (budget.work_max != 0) return budget.work_max;
+    if (max != 0) limit = max / 8 + (max - lower(use.lasting, max));
+    if (process != 0) {
+        uint64_t top = process / 100 * 85;
+        limit =
+            lower(limit, lower(process / 4, higher(process / 32, top - lower(use.lasting, top))));
+    }
+    return higher(limit, LIMIT_MIN_BYTES);
+}
+
+bool budget_has_room(size_t bytes)
+{
+    struct memory_use use = budget_use();
+    return bytes <= PTRDIFF_MAX && use.work + bytes <= budget_limit(use);
+}
+
+void budget_count_as_work(int64_t bytes)
+{
+    if (bytes != 0) lasting_as_work += bytes;
+}
+
+void budget_note_refusal(void)
+{
+    budget.refusals++;
+}
+
+/* ---- workspaces */
+
+static uint64_t tenant_of(struct bytes scope)
+{
+    return scope.len == 0 ? 0 : hash_bytes(scope) | UINT64_C(1) << 63;
+}
+
+void budget_set_quota(struct bytes scope, uint64_t bytes)
+{
+    struct tenant *t = &tenants[tenant_of(scope) % TENANTS];
+    if (bytes == 0 && t->quota_owner != tenant_of(scope)) return;
+    t->quota_owner = tenant_of(scope);
+    t->quota_bytes = bytes;
+}
+
+uint64_t budget_held_by(struct bytes scope)
+{
+    return (uint64_t)tenants[tenant_of(scope) % TENANTS].held;
+}
+
+static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
+{
+    const struct tenant *t = &tenants[tenant % TENANTS];
+    uint64_t limit = node_limit / 2, quota = t->quota_owner == tenant ? t->quota_bytes : 0;
+    if (quota != 0) limit = lower(limit, higher(quota, TENANT_MIN_BYTES));
+    return (uint64_t)t->held + more <= limit;
+}
+
+/* ---- one piece of work */
+
+struct work_memory work_memory_for(struct bytes name)
+{
+    return (struct work_memory){.tenant = tenant_of(scope_of(name))};
+}
+
+static void hold(struct work_memory *m, size_t bytes)
+{
+    if (m->tenant != 0) tenants[m->tenant % TENANTS].held += (int64_t)bytes - (int64_t)m->held;
+    m->held = bytes;
+}
+
+bool work_memory_keep(struct work_memory *m, size_t bytes)
+{
+    if (bytes > m->held) {
+        struct memory_use use = budget_use();
+        uint64_t limit = budget_limit(use), more = bytes - m->held;
+        if (bytes > PTRDIFF_MAX || use.work + more > limit ||
+            (m->tenant != 0 && !tenant_has_room(m->tenant, more, limit))) {
+            budget_note_refusal();
+            return false;
+        }
+    }
+    hold(m, bytes);
+    return true;
+}
+
+/* Work that shrinks and grows by a little asks only once. */
+bool work_memory_change(struct work_memory *m, size_t bytes)
+{
+    if (bytes < m->held && m->held - bytes < WORK_STEP_BYTES) return true;
+    return work_memory_keep(m, bytes);
+}
+
+void work_memory_release(struct work_memory *m)
+{
+    if (m->held != 0) hold(m, 0);
+}

@@ -1,0 +1,56 @@
+/* shard/base/budget.h: the node's one budget for work in progress: queries, cursors, transactions, scripts, replies and HTTP
+ * bodies. Any thread may call these functions.
+ *
+ * Memory is either lasting or work, by its tag. maxmemory is about the lasting part, so work never evicts a key. Work has a limit
+ * of its own, and a request that would pass it fails. A workspace gets at most half of it. */
+#ifndef MOON_BASE_BUDGET_H
+#define MOON_BASE_BUDGET_H
+
+#include "shard/base/bytes.h"
+#include "shard/base/mem.h"
+
+#define ERR_BUDGET                                                                                 \
+    "OOM the request needs more working memory than is left. Ask for less at once, retry later, "  \
+    "or raise maxmemory or maxmemory-work"
+
+struct memory_use {
+    uint64_t lasting, work; /* The buffers of the WAL are in neither. */
+};
+struct memory_use budget_use(void);
+uint64_t budget_limit(struct memory_use use);
+/* True if all work together may grow by so many bytes. */
+bool budget_has_room(size_t bytes);
+/* Counts bytes of a lasting tag as work, or with a negative number as lasting again: uncommitted values. */
+void budget_count_as_work(int64_t bytes);
+void budget_note_refusal(void);
+
+extern struct budget {
+    /* The settings maxmemory and maxmemory-work, and what the kernel grants the process. 0: none. */
+    _Atomic uint64_t maxmemory, work_max, process_bytes;
+    _Atomic uint64_t refusals;
+} budget;
+
+/* ---- one piece of work. A zeroed one holds nothing and belongs to no workspace. */
+
+struct work_memory {
+    size_t held;
+    uint64_t tenant; /* the hash of its workspace's prefix, or 0 */
+};
+/* `name` is a key or an index that the work is about. */
+struct work_memory work_memory_for(struct bytes name);
+MUST_CHECK bool work_memory_change(struct work_memory *m, size_t bytes);
+/* The work needs `bytes` in all now. False: it has to fail with ERR_BUDGET. A small request never does, and costs one comparison. */
+#define WORK_STEP_BYTES (256u << 10)
+MUST_CHECK static inline bool work_memory_resize(struct work_memory *m, size_t bytes)
+{
+    return likely(bytes - m->held < WORK_STEP_BYTES) || work_memory_change(m, bytes);
+}
+/* The same for work that outlasts its request, such as a cursor. It counts however small it is. */
+MUST_CHECK bool work_memory_keep(struct work_memory *m, size_t bytes);
+void work_memory_release(struct work_memory *m);
+
+/* The BYTES quota of a workspace also bounds its work. 0: it has none. */
+void budget_set_quota(struct bytes scope, uint64_t bytes);
+uint64_t budget_held_by(struct bytes scope);
+
+#endif
