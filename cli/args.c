@@ -119,7 +119,8 @@ static bool read_seconds(const struct args_option *o, const char *text)
     static const struct {
         const char *name;
         double seconds;
-    } units[] = {{"", 1}, {"ms", 1e-3}, {"s", 1}, {"m", 60}, {"min", 60}, {"h", 3600}};
+    } units[] = {{"", 1},     {"ms", 1e-3}, {"s", 1},    {"m", 60},
+                 {"min", 60}, {"h", 3600},  {"d", 86400}};
     size_t digits = strspn(text, "0123456789.");
     double v = 0;
     if (!num_parse_double(bytes_view(text, digits), &v)) return false;

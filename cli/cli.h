@@ -43,6 +43,7 @@ enum cli_exit cli_node(int argc, char **argv);
 enum cli_exit cli_ping(int argc, char **argv);
 enum cli_exit cli_pitr(int argc, char **argv);
 enum cli_exit cli_raft(int argc, char **argv);
+enum cli_exit cli_restore(int argc, char **argv);
 enum cli_exit cli_shell(int argc, char **argv);
 enum cli_exit cli_slots(int argc, char **argv);
 enum cli_exit cli_status(int argc, char **argv);
@@ -82,6 +83,7 @@ bool cli_can_confirm(void);
 bool cli_confirm(const char *question);
 /* From now on Ctrl-C sets the flag and ends a wait, not the process. */
 void cli_catch_interrupt(void);
+void cli_catch_stop(void); /* SIGTERM does, too */
 extern atomic_bool cli_interrupted;
 
 #endif

@@ -11,14 +11,15 @@ static enum cli_exit verb_version(int argc, char **argv);
 static enum cli_exit verb_help(int argc, char **argv);
 
 static const struct cli_verb verbs[] = {
-    {"backup", "Make, list, check and restore backups of a node", cli_backup},
+    {"backup", "Back up a node or a cluster, once or continuously; list and check backups",
+     cli_backup},
     {"bench", "Measure a server: throughput, latency, CPU per command", cli_bench},
     {"cluster", "Act on the cluster as a whole", cli_cluster},
     {"completion", "Print the completion script for bash, zsh or fish", cli_completion},
     {"config", "Show, change, compare and check settings", cli_config},
     {"data", "Check or repair the files of a stopped node", cli_data},
     {"doctor", "Look for trouble in the settings and the machine of a node", cli_doctor},
-    {"export", "Write the keys of a node to a file for Redis", cli_export},
+    {"export", "Write the keys of a node or a cluster to a file for Redis", cli_export},
     {"failover", "Make a replica the primary of its group", cli_failover},
     {"health", "Exit 0 if all nodes can work, else say why not", cli_health},
     {"help", "Show this text, or that of a verb", verb_help},
@@ -27,6 +28,7 @@ static const struct cli_verb verbs[] = {
     {"ping", "Exit 0 if the node answers", cli_ping},
     {"pitr", "Restore the data of a node as it was at a moment", cli_pitr},
     {"raft", "Show how the control log of a node does", cli_raft},
+    {"restore", "Load a backup into a running node or cluster, as of any moment", cli_restore},
     {"shell", "Run commands, with hints and completion", cli_shell},
     {"slots", "Move slots between the nodes of a cluster, or even them out", cli_slots},
     {"status", "Show a node or its cluster on one screen", cli_status},

@@ -3,11 +3,14 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define WORDS_MAX 24u
+#define WORDS_MAX 40u
 
 const char *moon_key_file;
 
@@ -93,4 +96,18 @@ enum cli_exit moon_ask(const char *const *options, char *out, size_t size)
     if (pipe2(fds, O_CLOEXEC) != 0)
         return cli_fail(CLI_FAILED, NULL, "cannot start moon: %s", strerror(errno));
     return run(options, fds, out, size);
+}
+
+pid_t moon_start(const char *const *options)
+{
+    char path[PATH_MAX];
+    fflush(stdout);
+    pid_t pid = path_of_moon(path, sizeof path) ? fork() : -1;
+    if (pid < 0) (void)cli_fail(CLI_FAILED, NULL, "cannot start moon: %s", strerror(errno));
+    if (pid != 0) return pid;
+    (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
+    (void)setpgid(0, 0); /* Ctrl-C is for moonctl. */
+    (void)clearenv();
+    become(path, options, -1);
+    return -1;
 }

@@ -2,6 +2,8 @@
 #ifndef MOON_CLI_MOON_H
 #define MOON_CLI_MOON_H
 
+#include <sys/types.h>
+
 #include "cli/cli.h"
 
 extern const char *moon_key_file; /* with the keys of what is encrypted; NULL: none */
@@ -10,5 +12,7 @@ extern const char *moon_key_file; /* with the keys of what is encrypted; NULL: n
 enum cli_exit moon_run(const char *const *options);
 /* The same, but what it prints goes to `out`, cut to fit, and what it complains about nowhere. */
 enum cli_exit moon_ask(const char *const *options, char *out, size_t size);
+/* Does not wait. It gets no setting from the environment, and ends with this process. -1: why was said. */
+pid_t moon_start(const char *const *options);
 
 #endif

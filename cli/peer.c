@@ -14,9 +14,7 @@
 static const struct resp_value no_reply = {
     .type = RESP_NULL, .null = true, .text.data = (const uint8_t *)""};
 
-/* Always false. */
-static bool PRINTF_LIKE(4, 5)
-    fail(struct peer *p, enum cli_exit code, const char *next_step, const char *fmt, ...)
+bool peer_fail(struct peer *p, enum cli_exit code, const char *next_step, const char *fmt, ...)
 {
     if (p->failure != CLI_OK) return false;
     va_list args;
@@ -39,35 +37,49 @@ static bool fail_link(struct peer *p)
 {
     switch (p->link.failure) {
     case LINK_INTERRUPTED:
-        return fail(p, CLI_FAILED, NULL, "interrupted");
+        return peer_fail(p, CLI_FAILED, NULL, "interrupted");
     case LINK_TIMEOUT:
-        return fail(p, CLI_TIMEOUT, "--timeout gives it more time.",
-                    "%s did not answer within %g seconds", p->address, p->target.timeout_s);
+        return peer_fail(p, CLI_TIMEOUT, "--timeout gives it more time.",
+                         "%s did not answer within %g seconds", p->address, p->target.timeout_s);
     case LINK_TLS:
-        return fail(p, CLI_FAILED, "See --cacert, --sni, --cert and --key.", "TLS with %s: %s",
-                    p->address, p->link.error);
+        return peer_fail(p, CLI_FAILED, "See --cacert, --sni, --cert and --key.", "TLS with %s: %s",
+                         p->address, p->link.error);
     case LINK_NOT_RESP:
-        return fail(p, CLI_FAILED, "Is it the port for clients? One with TLS needs --tls.",
-                    "%s is no Redis server, or its reply is nested over 64 deep", p->address);
+        return peer_fail(p, CLI_FAILED, "Is it the port for clients? One with TLS needs --tls.",
+                         "%s is no Redis server, or its reply is nested over 64 deep", p->address);
     case LINK_CLOSED:
         break;
     }
-    return fail(p, CLI_FAILED,
-                p->link.tls == NULL ? "If that port speaks TLS, add --tls."
-                                    : "If it wants a client certificate, add --cert and --key.",
-                "%s closed the connection", p->address);
+    return peer_fail(p, CLI_FAILED,
+                     p->link.tls == NULL
+                         ? "If that port speaks TLS, add --tls."
+                         : "If it wants a client certificate, add --cert and --key.",
+                     "%s closed the connection", p->address);
 }
 
 /* ---- commands */
 
-const struct resp_value *peer_read(struct peer *p)
+bool peer_flush(struct peer *p)
 {
     p->link.idle_ms_max = (int64_t)ceil(p->target.timeout_s * 1000); /* Verbs change it. */
-    for (struct bytes raw; p->failure == CLI_OK;) {
-        if (!link_send(&p->link) || !link_read_bytes(&p->link, &raw)) {
-            fail_link(p);
-            break;
-        }
+    return p->failure == CLI_OK && (link_send(&p->link) || fail_link(p));
+}
+
+bool peer_read_bytes(struct peer *p, struct bytes *out)
+{
+    return p->failure == CLI_OK && (link_read_bytes(&p->link, out) || fail_link(p));
+}
+
+bool peer_receive(struct peer *p, int wait_ms)
+{
+    if (p->link.used > 0) buf_consume(&p->link.in, p->link.used);
+    p->link.used = 0;
+    return p->failure == CLI_OK && (link_receive(&p->link, wait_ms) || fail_link(p));
+}
+
+const struct resp_value *peer_read(struct peer *p)
+{
+    for (struct bytes raw; peer_flush(p) && peer_read_bytes(p, &raw);) {
         struct resp_value *reply = arena_alloc(&p->arena, sizeof *reply + raw.len);
         (void)resp_value_parse(&p->arena, memcpy(reply + 1, raw.data, raw.len), raw.len, reply,
                                &raw.len);
@@ -103,8 +115,8 @@ const struct resp_value *peer_expect(struct peer *p, const struct resp_value *re
 {
     if (reply->type != RESP_ERROR) return reply;
     enum cli_exit code = peer_exit_of(reply->text);
-    fail(p, code, code == CLI_AUTH ? login_advice(&p->target) : NULL, "%.*s",
-         BYTES_ARG(reply->text));
+    peer_fail(p, code, code == CLI_AUTH ? login_advice(&p->target) : NULL, "%.*s",
+              BYTES_ARG(reply->text));
     return &no_reply;
 }
 
@@ -133,7 +145,7 @@ struct bytes peer_info(struct peer *p)
 enum cli_exit peer_setting(struct peer *p, const char *name, char *out, size_t size)
 {
     const struct resp_value *value = fields_get(PEER_CALL(p, "CONFIG", "GET", name), name);
-    if (value->null) fail(p, CLI_FAILED, NULL, "the node has no %s", name);
+    if (value->null) peer_fail(p, CLI_FAILED, NULL, "the node has no %s", name);
     snprintf(out, size, "%.*s", BYTES_ARG(value->text));
     return peer_check(p);
 }
@@ -192,9 +204,9 @@ bool peer_connect(struct peer *p)
     p->link.interrupted = &cli_interrupted;
     p->link.fd = connect_open(t->host, (uint16_t)t->port, t->socket, t->timeout_s, &why);
     if (p->link.fd < 0)
-        return fail(p, errno == ETIMEDOUT ? CLI_TIMEOUT : CLI_FAILED,
-                    "Is the node running? -h, -p and -s say where.", "cannot connect to %s: %s",
-                    p->address, why);
+        return peer_fail(p, errno == ETIMEDOUT ? CLI_TIMEOUT : CLI_FAILED,
+                         "Is the node running? -h, -p and -s say where.",
+                         "cannot connect to %s: %s", p->address, why);
     if (!t->tls || t->socket != NULL || shake_hands(p)) log_in(p);
     return p->failure == CLI_OK;
 }

@@ -28,6 +28,14 @@ void peer_close(struct peer *p); /* also one that was not opened */
 void peer_forget(struct peer *p);
 enum cli_exit peer_check(const struct peer *p); /* says the failure, if there is one */
 enum cli_exit peer_exit_of(struct bytes error); /* of an error reply */
+/* Makes that the failure, unless there is one. Always false. */
+bool peer_fail(struct peer *p, enum cli_exit code, const char *next_step, const char *fmt, ...)
+    PRINTF_LIKE(4, 5);
+
+/* For pipelines and streams; false after a failure. The last one drops what was read, and appends to link.in what comes in time. */
+bool peer_flush(struct peer *p);
+MUST_CHECK bool peer_read_bytes(struct peer *p, struct bytes *out);
+MUST_CHECK bool peer_receive(struct peer *p, int wait_ms);
 
 /* Queues a command; the next read sends the queue. */
 #define PEER_SEND(p, ...) LINK_ADD(&(p)->link, __VA_ARGS__)

@@ -62,3 +62,9 @@ void cli_catch_interrupt(void)
 {
     (void)sigaction(SIGINT, &(struct sigaction){.sa_handler = note_interrupt}, NULL);
 }
+
+void cli_catch_stop(void)
+{
+    cli_catch_interrupt();
+    (void)sigaction(SIGTERM, &(struct sigaction){.sa_handler = note_interrupt}, NULL);
+}

@@ -135,6 +135,33 @@ enum rc temporal_import(struct shard *s, const struct engine_unit *u)
     return rc;
 }
 
+/* ---- a restore */
+
+bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,
+                          int64_t horizon_ms)
+{
+    struct history *h = history_of(x->shard);
+    struct rule like = {.db = x->key.db, .prefix = prefix, .index = index};
+    const struct rule *old = *rules_find(h, &like);
+    if (old == NULL) return false;
+    int64_t retain_ms = old->retain_ms;
+    rules_set_logged(h, &like); /* The horizon of a rule never falls, so the rule is made again. */
+    like.retain_ms = retain_ms;
+    like.horizon_ms = horizon_ms;
+    rules_set_logged(h, &like);
+    rules_advance(h);
+    return true;
+}
+
+bool temporal_may_append(const struct shard *s, const struct engine_unit *u)
+{
+    struct db_key key = db_key(u->db, u->args[0]);
+    const struct chain *c = chain_find(history_of(s), &key);
+    int64_t ms;
+    memcpy(&ms, u->args[1].data, sizeof ms);
+    return c == NULL || c->end == c->first || ms == 0 || ms >= c->entries[c->end - 1]->time_ms;
+}
+
 /* ---- whoever does not own the slots in the end */
 
 static void add_key(void *keys, const struct db_key *key)

@@ -52,6 +52,14 @@ MUST_CHECK enum rc temporal_import(struct shard *s, const struct engine_unit *u)
 /* Drops some history of these slots. True: call again. */
 bool temporal_purge_step(struct shard *s, const bool *slots);
 
+/* ---- for a restore */
+
+/* Lets a rule have history from that time on; index.data is NULL for a rule of TEMPORAL.RETAIN. False: there is no such rule. */
+MUST_CHECK bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,
+                                     int64_t horizon_ms);
+/* Is this well-formed TEMPORAL_ENTRY no older than the last entry of its key? */
+bool temporal_may_append(const struct shard *s, const struct engine_unit *u);
+
 /* ---- for other engines */
 
 /* For a command: a copy of what the key held at that time, NULL if nothing; exec_free_record() frees it. False: replied. */

@@ -327,10 +327,32 @@ bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_byt
     return false;
 }
 
+#define RESTORED_MARK "log/RESTORED"
+
+/* moonctl marks a log that it has restored. A member with newer data would soon replace it by its own. */
+static bool may_serve_restored_log(const struct worker *w)
+{
+    uint16_t group = w->map != NULL ? w->map->nodes[w->map_me].group : SLOTMAP_NONE;
+    if (access(RESTORED_MARK, F_OK) != 0) return true;
+    if (group == SLOTMAP_NONE || w->map->groups[group].members_count == 1) {
+        (void)unlink(RESTORED_MARK);
+        return true;
+    }
+    log_warning("start",
+                "this log was restored from a backup, and the other members of the node's group "
+                "would overwrite it. "
+                "To bring the cluster back, use `moonctl restore`. To start as a new node with "
+                "this data, remove %s/raft. "
+                "To let the group's data win, remove %s/" RESTORED_MARK,
+                node.dir, node.dir);
+    return false;
+}
+
 bool cluster_claim_slots(struct worker *w)
 {
+    if (config.cluster_enabled) cluster__begin_pass(w);
+    if (!may_serve_restored_log(w)) return false;
     if (!config.cluster_enabled) return true;
-    cluster__begin_pass(w);
     /* Among others a node takes nothing by itself: its map may be old. */
     bool alone = w->map->nodes_count == 1 && w->map->groups_count == 1;
     if (alone && !claim_slots(w)) return false;

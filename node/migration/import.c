@@ -63,6 +63,12 @@ static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
     return effect_is_of_key(effect.opcode) && has_arguments(s, &effect);
 }
 
+bool migration_is_well_formed(const struct shard *s, const struct journal_unit *u)
+{
+    return u->engine == 0 ? is_well_formed(s, u)
+                          : u->argc == 2 && is_well_formed_entry(s, u->args[1]);
+}
+
 static enum rc apply_history(struct shard *s, const struct journal_unit_raw *raw,
                              const struct buf *args)
 {

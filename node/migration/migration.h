@@ -31,5 +31,7 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
 #define MIGRATION_DIAL UINT32_MAX
 struct bus_bulk;
 bool migration_take_link(const struct bus_bulk *bulk);
+/* Whether a record that a client has sent may be run: an effect on a key, or an entry of history. */
+bool migration_is_well_formed(const struct shard *s, const struct journal_unit *u);
 
 #endif

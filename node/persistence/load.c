@@ -36,6 +36,8 @@
 /* A service manager ends what is not ready in time (systemd: 90 s). A load that goes on gets more of it. */
 #define PATIENCE_US 30000000u
 
+int64_t load_until_us;
+
 /* ---- progress */
 
 void load_progress(uint64_t *done_out, uint64_t *total_out)
@@ -134,6 +136,7 @@ static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
     struct journal_opts opts = node_journal_opts(config.log_repair);
     struct buf why;
     char what[300];
+    opts.until_us = load_until_us;
     opts.watch = load_watch;
     opts.watch_ctx = &w;
     buf_init(&why, MEM_NODE);

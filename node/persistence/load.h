@@ -29,5 +29,7 @@ bool log_is_wanted(void);
 
 /* Bytes of log that were looked at, and in all, for INFO: a checked byte is half of one. */
 void load_progress(uint64_t *done_out, uint64_t *total_out);
+/* Not 0: what was logged later is discarded at the start. moonctl sets it for the scratch node of a restore. */
+extern int64_t load_until_us;
 
 #endif

@@ -9,7 +9,8 @@
 #include "node/config/config.h"
 #include "node/node.h"
 #include "node/persistence/log_check.h"
-#include "shard/journal/copy.h"
+#include "node/persistence/notes.h"
+#include "shard/base/time_text.h"
 
 #define TELL_NS UINT64_C(10000000000) /* between two lines; on a terminal one line changes */
 #define CHANGE_NS UINT64_C(200000000)
@@ -54,6 +55,31 @@ static int exit_of(enum rc rc)
     return rc == RC_CORRUPT ? LOG_CHECK_DAMAGED : LOG_CHECK_FAILED;
 }
 
+enum rc log_copy_checked(const struct journal_copy *c, struct io *io, struct journal_copied *out,
+                         struct buf *why)
+{
+    struct journal_opts opts = node_journal_opts(false);
+    notes_load(c->source);
+    int64_t copied_us = note_get(NOTE_COPIED);
+    if (copied_us == INT64_MAX) {
+        buf_addf(
+            why,
+            "the node is in the middle of copying its primary: use another member of its group");
+        return RC_INVALID;
+    }
+    if (c->until_us < copied_us) {
+        buf_addf(why,
+                 "it reaches back to %s only, when the node got its data from another one: use "
+                 "that node, or a backup",
+                 time_text_of(copied_us + 999).text);
+        return RC_INVALID;
+    }
+    raise_limit();
+    enum rc rc = journal_copy_run(c, &opts, io, out, why);
+    if (rc == RC_OK && out->from_us < copied_us) out->from_us = copied_us;
+    return rc;
+}
+
 int log_copy_run(struct io *io)
 {
     struct progress p = {.begun_ns = clock_mono_ns(&clock_real), .terminal = isatty(STDERR_FILENO)};
@@ -70,9 +96,7 @@ int log_copy_run(struct io *io)
     buf_init(&why, MEM_NODE);
     node.shards = 1; /* whoever starts on the copy has as many as he likes */
     p.told_ns = p.begun_ns;
-    raise_limit();
-    struct journal_opts opts = node_journal_opts(false);
-    enum rc rc = journal_copy_run(&c, &opts, io, &done, &why);
+    enum rc rc = log_copy_checked(&c, io, &done, &why);
     if (p.terminal && p.told) (void)fputc('\n', stderr);
     if (rc != RC_OK)
         (void)fprintf(stderr, "moon: %s%s%.*s\n", why.len > 0 ? "" : rc_text(rc),

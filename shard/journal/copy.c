@@ -91,20 +91,27 @@ static bool same_log(const struct file *a, const struct file *b)
     return a->name.generation == b->name.generation && a->name.log == b->name.log;
 }
 
-/* Leaves out what is there twice, and what lies wholly before the start of its log. */
+/* A backup cuts a log into segments of its own. From the source's first segment on, only the source's count. */
+static void prefer_source(struct copying *k)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < files_count(k); i++) {
+        const struct file *f = file_at(k, i), *before = kept > 0 ? file_at(k, kept - 1) : NULL;
+        if (!f->from_base || before == NULL || before->from_base || !same_log(before, f))
+            *file_at(k, kept++) = *f;
+    }
+    k->files.len = kept * sizeof(struct file);
+}
+
+/* Also leaves out what lies wholly before the start of its log. */
 static void choose_files(struct copying *k)
 {
+    if (files_count(k) > 1) qsort(k->files.data, files_count(k), sizeof(struct file), by_place);
+    prefer_source(k);
     size_t count = files_count(k), kept = 0;
-    if (count > 1) qsort(k->files.data, count, sizeof(struct file), by_place);
     for (size_t i = 0; i < count; i++) {
         struct file f = *file_at(k, i);
-        bool twice = kept > 0 && same_log(file_at(k, kept - 1), &f) &&
-                     file_at(k, kept - 1)->name.lsn == f.name.lsn;
-        if (twice) continue;
         size_t next = i + 1;
-        while (next < count && same_log(file_at(k, next), &f) &&
-               file_at(k, next)->name.lsn == f.name.lsn)
-            next++;
         f.is_last = next == count || !same_log(file_at(k, next), &f);
         uint64_t end = f.is_last ? UINT64_MAX : file_at(k, next)->name.lsn;
         if (end > journal__find_log(&k->m, &f.name)->start) *file_at(k, kept++) = f;
@@ -384,7 +391,11 @@ static enum rc make_target(struct copying *k)
 static enum rc write_manifests(struct copying *k)
 {
     bool swapped;
-    enum rc rc = journal__manifest_write(k->io, k->target, "SOURCE", &k->m, &swapped, k->why);
+    char mark[JOURNAL_PATH_MAX];
+    journal__path(mark, k->target, "RESTORED");
+    enum rc rc = journal__write_file(k->io, mark, &(struct buf){.len = 0}, k->why);
+    if (rc == RC_OK)
+        rc = journal__manifest_write(k->io, k->target, "SOURCE", &k->m, &swapped, k->why);
     return rc == RC_OK
                ? journal__manifest_write(k->io, k->target, "MANIFEST", &k->m, &swapped, k->why)
                : rc;

@@ -202,15 +202,23 @@ bool journal_awaits_holds(const struct journal_set *set)
     return set->awaits_holds;
 }
 
+static bool holds(const struct log_hold *h, const struct journal__name *name, bool is_log,
+                  uint64_t end)
+{
+    return name->generation == h->checkpoint ||
+           (is_log && (name->generation > h->generation ||
+                       (name->generation == h->generation && end > h->lsn[name->log])));
+}
+
 bool journal__is_held(struct journal_set *set, const struct journal__name *name, uint64_t end)
 {
     journal__lock(set);
     const struct log_hold *h = (const void *)set->holds.data;
     bool held = set->awaits_holds, is_log = journal__find_log(&set->history, name) != NULL;
     for (size_t i = 0; !held && i < set->holds.len / sizeof *h; i++)
-        held = name->generation == h[i].checkpoint ||
-               (is_log && (name->generation > h[i].generation ||
-                           (name->generation == h[i].generation && end > h[i].lsn[name->log])));
+        held = holds(&h[i], name, is_log, end);
+    for (size_t at = 0; !held && (h = journal__next_lease(set, &at)) != NULL;)
+        held = holds(h, name, is_log, end);
     journal__unlock(set);
     return held;
 }

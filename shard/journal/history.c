@@ -65,7 +65,8 @@ void journal__history_load(struct journal_set *set)
 
 static bool is_wanted(const struct journal_set *set)
 {
-    return set->opts.keep_s > 0 || set->awaits_holds || set->holds.len > 0;
+    return set->opts.keep_s > 0 || set->awaits_holds || set->holds.len > 0 ||
+           journal__next_lease(set, &(size_t){0}) != NULL;
 }
 
 static void extend(struct journal_set *set)

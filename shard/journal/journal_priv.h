@@ -73,7 +73,7 @@ struct journal_set {
     pthread_mutex_t mutex;
     struct journal__manifest history; /* of the log that is kept (history.c); empty: none is */
     /* follow.h. Under the mutex, as are changes of the history. */
-    struct buf holds;
+    struct buf holds, leases; /* the latter: ship.h */
     atomic_bool awaits_holds;
     uint32_t resumed_at; /* the data changed without a log before this generation */
 };
@@ -130,6 +130,8 @@ void journal__history_load(struct journal_set *set);
 /* Before the manifest forgets generations: they are noted, then stored. */
 void journal__history_note(struct journal_set *set);
 MUST_CHECK enum rc journal__history_store(struct journal_set *set, struct io *io, struct buf *why);
+/* Under the mutex: the next lease that has not expired, from *at on. NULL: there is none. */
+const struct log_hold *journal__next_lease(const struct journal_set *set, size_t *at);
 /* Does a hold (follow.h) need this file, which ends there? */
 bool journal__is_held(struct journal_set *set, const struct journal__name *name, uint64_t end);
 /* Does the file stay though no checkpoint needs it? */

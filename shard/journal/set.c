@@ -144,6 +144,7 @@ void journal_set_close(struct journal_set *set)
     journal__manifest_free(&set->manifest);
     journal__manifest_free(&set->history);
     buf_free(&set->holds);
+    buf_free(&set->leases);
     mem_free(MEM_JOURNAL, set, sizeof *set);
 }
 

@@ -251,6 +251,14 @@ static bool skip_parts(struct rdb_in *in)
     }
 }
 
+bool rdb_skip_any_module(struct rdb_in *in, char name_out[static 10])
+{
+    uint64_t id;
+    if (!rdb_take_length(in, &id)) return false;
+    spell(id, name_out);
+    return skip_parts(in);
+}
+
 bool rdb_skip_module(struct rdb_in *in)
 {
     struct reader r;

@@ -15,6 +15,8 @@ MUST_CHECK bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t exp
                                 struct record **out);
 /* From its number on; `aux`: data that is no key's. */
 MUST_CHECK bool rdb_skip_module(struct rdb_in *in);
+/* The same for a value of any module, whose type gets named. */
+MUST_CHECK bool rdb_skip_any_module(struct rdb_in *in, char name_out[static 10]);
 /* Skips what a module keeps beside its values, and says in the server log what is lost: search indexes by their names. */
 MUST_CHECK bool rdb_skip_module_aux(struct rdb_in *in);
 

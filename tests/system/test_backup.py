@@ -98,7 +98,7 @@ def test_a_damaged_backup_is_told(tmp_path):
         assert code == 10 and segment in out, (out, err)
         code, _, err = ctl("backup", "restore", backup, tmp_path / "new")
         assert code == 10 and "damaged" in err and segment in err
-        subprocess.run(["rm", "-r", str(tmp_path / "new")], check=True)
+        assert not (tmp_path / "new" / "log").exists()
 
 
 def test_refusals(tmp_path, small_disk):

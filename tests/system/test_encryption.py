@@ -67,7 +67,11 @@ def test_nothing_can_be_read(shards, fsync, tmp_path, keys):
         assert c.call("GET", "a1") is None
     assert files_with(tmp_path, SECRET) == [str(tmp_path / "dump.rdb")]
     assert ctl("backup", "verify", backup, "--key-file", keys)[0] == 0
-    code, out, err = ctl("backup", "verify", backup)
+    assert ctl("backup", "verify", backup)[0] == 0  # Checksums need no key.
+    other = tmp_path / "other-key"
+    other.write_text(secrets.token_hex(32))
+    other.chmod(0o600)
+    code, out, err = ctl("backup", "verify", backup, "--key-file", other)
     assert code == 1 and "encrypted with a key that encryption-key-file does not hold" in out + err
     for folder in (backup, str(tmp_path / "then")):
         with start_moon(shards=2, **{**options, "folder": folder}) as node, node.client() as c:

@@ -34,6 +34,9 @@ void flow_gate_output(struct conn *c);
  * when more may. */
 size_t flow_gate(struct conn *c, size_t ready);
 
+/* How often this replica has begun to copy slots of its primary, and whether it is at that now. */
+uint64_t flow_copies(bool *copying_out);
+
 /* A checkpoint begins, all shards are paused: the position goes into its log. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 

@@ -45,6 +45,12 @@ void flow__changes(struct flow_changes *out)
     }
 }
 
+uint64_t flow_copies(bool *copying_out)
+{
+    *copying_out = flows.loading;
+    return flows.resyncs[FLOW_REPAIR] + flows.resyncs[FLOW_FULL];
+}
+
 static void set_stream(uint64_t stream, uint64_t history, uint32_t count)
 {
     assert((stream == 0) == (count == 0) && count <= SHARDS_MAX);

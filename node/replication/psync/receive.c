@@ -5,6 +5,7 @@
 
 #include "node/config/config.h"
 #include "node/persistence/dump_unit.h"
+#include "node/persistence/notes.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/apply.h"
 #include "node/replication/psync/feed.h"
@@ -240,6 +241,7 @@ bool upstream_load(struct upstream *u)
     for (uint32_t i = 0; i < node.shards; i++)
         if (r.batch[i] != NULL) staging_send(i, r.batch[i]);
     ok = wait_for_shards(&r, 0) && upstream_call(u, finish, &r);
+    if (ok) note_set(NOTE_COPIED, clock_wall_us(&clock_real));
     if (ok)
         log_notice("replication", "%llu keys loaded in %lld ms", (unsigned long long)r.keys,
                    (long long)(replication_now_ms() - begin_ms));

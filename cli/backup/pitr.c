@@ -4,9 +4,10 @@
 #include <stdlib.h>
 #include <time.h>
 
-#include "cli/backup.h"
+#include "cli/backup/local.h"
 #include "cli/moon.h"
 #include "shard/base/clock.h"
+#include "shard/base/time_text.h"
 
 #define USAGE "moonctl pitr list [OPTION…] | restore TIME DIR [OPTION…]"
 #define NEXT_USAGE "`moonctl pitr --help` shows the form."
@@ -25,40 +26,18 @@ struct pitr_args {
     struct log_source source;
 };
 
-/* µs since 1970, or -1. */
-static int64_t parse_time(const char *text)
-{
-    struct tm tm = {0};
-    const char *at = strptime(text, "%Y-%m-%dT%H:%M:%S", &tm);
-    if (at == NULL) return -1;
-    const int day = tm.tm_mday;
-    int64_t us = (int64_t)timegm(&tm) * 1000000, unit = 100000;
-    if (tm.tm_mday != day) return -1; /* 31 November: it was made 1 December */
-    if (*at == '.')
-        for (at++; *at >= '0' && *at <= '9'; at++, unit /= 10)
-            us += (*at - '0') * unit;
-    if (strcmp(at, "Z") == 0) return us;
-    int hours, minutes, end = 0;
-    char sign;
-    if (sscanf(at, "%c%2d:%2d%n", &sign, &hours, &minutes, &end) != 3 || at[end] != 0) return -1;
-    if (sign != '+' && sign != '-') return -1;
-    int64_t offset = ((int64_t)hours * 60 + minutes) * 60000000;
-    return sign == '+' ? us - offset : us + offset;
-}
-
 /* The candidates, the best one first: none (the node's own checkpoint), then backups, newest first. */
 struct bases {
-    const char *folder;
-    struct buf there;
+    struct repository there;
     size_t count;
-    char path[4096];
+    char path[STORE_PATH_BYTES];
 };
 
 static const char *base_at(struct bases *b, size_t i)
 {
+    const struct backup *all = (const void *)b->there.backups.data;
     if (i == 0) return "";
-    (void)snprintf(b->path, sizeof b->path, "%s/%s", b->folder,
-                   backup_at(&b->there, b->count - i)->name);
+    (void)snprintf(b->path, sizeof b->path, "%s/%s", b->there.store.root, all[b->count - i].name);
     return b->path;
 }
 
@@ -95,7 +74,7 @@ static enum cli_exit list(const struct pitr_args *a, struct bases *b)
 static enum cli_exit restore(const struct pitr_args *a, struct bases *b)
 {
     char until[32];
-    int64_t us = parse_time(a->time);
+    int64_t us = time_text_parse(a->time);
     if (us <= 0)
         return cli_fail(CLI_USAGE, NEXT_USAGE, "pitr: \"%.64s\" is no time as 2026-12-24T21:45:10Z",
                         a->time);
@@ -158,10 +137,12 @@ enum cli_exit cli_pitr(int argc, char **argv)
     if (code != CLI_OK || helped) return code;
     code = log_source_find(&a.source);
     if (code != CLI_OK) return code;
-    b.folder = a.from;
-    buf_init(&b.there, MEM_CONN);
-    if (a.from != NULL) b.count = backup_list(a.from, &b.there);
-    code = strcmp(a.action, "list") == 0 ? list(&a, &b) : restore(&a, &b);
-    buf_free(&b.there);
+    if (a.from != NULL && strncmp(a.from, "s3://", 5) == 0)
+        return cli_fail(CLI_USAGE, "Use `moonctl restore URL --at TIME`.",
+                        "pitr: --from takes a folder");
+    if (a.from != NULL) code = repository_open(&b.there, "pitr", a.from);
+    b.count = COUNT_IN(struct backup, &b.there.backups);
+    if (code == CLI_OK) code = strcmp(a.action, "list") == 0 ? list(&a, &b) : restore(&a, &b);
+    repository_close(&b.there);
     return code;
 }

@@ -1,0 +1,444 @@
+/* moonctl backup create. All primaries hold writes for a moment while each part notes where its logs end; so the parts fit together
+ * whatever their clocks say. Then the logs are read up to there while the cluster works. Segments that the last backup has are
+ * shared with it. The manifest is written last: without it there is no backup. */
+#include "cli/backup/create.h"
+
+#include <stdio.h>
+
+#include "cli/backup/claims.h"
+#include "cli/backup/local.h"
+#include "shard/base/clock.h"
+#include "shard/base/rng.h"
+#include "shard/base/xxh3.h"
+
+#define SEGMENT_FRAME_BYTES (16u << 20)
+#define PAUSE_MS "1000" /* ends the pause if moonctl dies */
+#define REPLICA_WAIT_MS "20"
+#define TRIES 5u
+
+struct creating {
+    struct repository *repository;
+    const struct create_options *options;
+    struct sources sources;
+    struct manifest manifest;
+    const struct backup *previous;
+    char name[BACKUP_NAME_BYTES], folder[BACKUP_NAME_BYTES + 8];
+    struct buf frames, file;
+    uint64_t total_bytes, shared_bytes;
+    uint32_t lost_slots;
+};
+
+/* ---- the moment */
+
+static void ask_all(struct creating *c)
+{
+    for (size_t i = 0; i < c->sources.count; i++)
+        source_ask(&c->sources.all[i], 0, manifest_part(&c->manifest, i));
+}
+
+/* The commands leave together, so that the pause is short. */
+static void send_all(struct creating *c, const struct bytes *words, uint32_t count, bool to_paused)
+{
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct peer *p = c->sources.all[i].member->peer;
+        if (p->failure != CLI_OK || (c->sources.all[i].paused && !to_paused)) continue;
+        link_add(&p->link, words, count);
+        bool sent = link_send(&p->link);
+        (void)sent; /* The read that follows reports it. */
+    }
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct peer *p = c->sources.all[i].member->peer;
+        if (to_paused || !c->sources.all[i].paused) (void)peer_expect(p, peer_read(p));
+    }
+}
+
+/* A replica that is up and has a log, with a lease; or a source without a member. *count_out is the number of all replicas. */
+static struct source find_replica(struct creating *c, const struct member *primary,
+                                  uint32_t *count_out)
+{
+    struct source found = {.member = NULL};
+    EACH_MEMBER (m, &c->sources.members) {
+        if (strcmp(m->primary_id, primary->id) != 0 || m->primary_id[0] == 0) continue;
+        ++*count_out;
+        if (found.member != NULL || m->failed || member_peer(m)->failure != CLI_OK) continue;
+        if (m->peer == c->sources.node &&
+            PEER_TRY(m->peer, "BACKUP.STATE", "0")->type == RESP_ERROR)
+            continue;
+        found.member = m;
+        source_hold(&c->sources, &found, SOURCE_LEASE_S, NULL);
+        if (m->peer->failure != CLI_OK) found.member = NULL;
+    }
+    return found;
+}
+
+struct stand_in {
+    struct source source;
+    uint32_t replicas;
+    bool has_all;
+};
+
+/* WAIT does not tell which replicas have everything, so all must. */
+static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
+{
+    char count[16];
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct stand_in *s = &stand_ins[i];
+        struct part *part = manifest_add_part(theirs), *own = manifest_part(&c->manifest, i);
+        if (s->source.member == NULL) continue;
+        snprintf(count, sizeof count, "%u", s->replicas);
+        if (PEER_TRY(c->sources.all[i].member->peer, "WAIT", count, REPLICA_WAIT_MS)->integer <
+            s->replicas)
+            continue;
+        source_ask(&s->source, 0, part);
+        s->has_all =
+            s->source.member->peer->failure == CLI_OK &&
+            claims_equal(claims_line(&part->slots, INT64_MAX), claims_line(&own->slots, INT64_MAX));
+    }
+}
+
+static void take_replicas(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
+{
+    for (size_t i = 0; i < c->sources.count; i++) {
+        struct source unused = stand_ins[i].source;
+        if (stand_ins[i].has_all) {
+            struct part own = *manifest_part(&c->manifest, i);
+            *manifest_part(&c->manifest, i) = *manifest_part(theirs, i);
+            *manifest_part(theirs, i) = own;
+            unused = c->sources.all[i];
+            c->sources.all[i] = stand_ins[i].source;
+        }
+        if (unused.member != NULL) source_hold(&c->sources, &unused, 0, NULL);
+    }
+}
+
+static uint64_t sum_of_slots(const struct manifest *m)
+{
+    uint64_t sum = 0;
+    EACH_IN (const struct part, p, &m->parts) {
+        sum = sum * 31 + xxh3(buf_bytes(&p->slots));
+    }
+    return sum;
+}
+
+/* False: slots have moved meanwhile, or the pause did not last. */
+static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
+{
+    const struct bytes pause[] = {BYTES_LIT("CLIENT"), BYTES_LIT("PAUSE"), BYTES_LIT(PAUSE_MS),
+                                  BYTES_LIT("WRITE")};
+    const struct bytes go_on[] = {BYTES_LIT("CLIENT"), BYTES_LIT("UNPAUSE")};
+    bool *were_paused = mem_alloc(MEM_CONN, c->sources.count), held = true;
+    uint64_t slots = sum_of_slots(&c->manifest);
+    for (size_t i = 0; i < c->sources.count; i++)
+        were_paused[i] = c->sources.all[i].paused;
+    send_all(c, pause, COUNT_OF(pause), true);
+    ask_replicas(c, stand_ins, theirs);
+    ask_all(c);
+    for (size_t i = 0; i < c->sources.count; i++) {
+        held &= c->sources.all[i].paused;
+        c->sources.all[i].paused = were_paused[i]; /* Somebody else's pause is not ended. */
+    }
+    send_all(c, go_on, COUNT_OF(go_on), false);
+    mem_free(MEM_CONN, were_paused, c->sources.count);
+    return held && slots == sum_of_slots(&c->manifest);
+}
+
+static bool mark_moment(struct creating *c)
+{
+    size_t count = c->sources.count;
+    struct stand_in *stand_ins = mem_zalloc(MEM_CONN, count * sizeof *stand_ins);
+    struct manifest theirs;
+    bool fits = true, any = false;
+    manifest_init(&theirs);
+    for (size_t i = 0; i < count; i++) {
+        (void)manifest_add_part(&c->manifest);
+        source_hold(&c->sources, &c->sources.all[i], SOURCE_LEASE_S, NULL);
+        if (!c->options->from_primaries)
+            stand_ins[i].source = find_replica(c, c->sources.all[i].member, &stand_ins[i].replicas);
+        any |= stand_ins[i].source.member != NULL;
+    }
+    ask_all(c);
+    if ((count > 1 || any) && sources_failed(&c->sources) == NULL)
+        fits = mark_in_pause(c, stand_ins, &theirs);
+    if (sources_failed(&c->sources) == NULL) take_replicas(c, stand_ins, &theirs);
+    manifest_free(&theirs);
+    mem_free(MEM_CONN, stand_ins, count * sizeof *stand_ins);
+    return fits;
+}
+
+/* Every slot that has an owner must be in one part. */
+static bool covers_cluster(const struct creating *c)
+{
+    size_t count = c->sources.count;
+    struct slot_set *sets = mem_alloc(MEM_CONN, count * sizeof *sets), shared, all = {{0}};
+    uint32_t assigned = 0;
+    (void)claims_resolve(&c->manifest, INT64_MAX, sets, &shared);
+    for (size_t i = 0; i < count; i++)
+        slot_set_unite(&all, &sets[i]);
+    EACH_MEMBER (m, &c->sources.members) {
+        assigned += m->slots;
+    }
+    mem_free(MEM_CONN, sets, count * sizeof *sets);
+    return slot_set_count(&all) + c->lost_slots == assigned;
+}
+
+/* ---- definitions that are not in the WAL */
+
+static void read_definitions(struct creating *c)
+{
+    struct peer *p = c->sources.node;
+    struct manifest *m = &c->manifest;
+    const struct resp_value *users = PEER_CALL(p, "ACL", "LIST");
+    for (uint32_t i = 0; i < users->count; i++)
+        buf_addf(&m->users, "%.*s\n", BYTES_ARG(users->items[i].text));
+    m->of_cluster = c->sources.members.cluster;
+    if (!m->of_cluster) return;
+    buf_add_bytes(&m->topology, PEER_CALL(p, "CLUSTER", "NODES")->text);
+    const struct resp_value *settings = PEER_CALL(p, "CLUSTER", "DEFINITIONS", "SETTINGS");
+    for (uint32_t i = 0; settings->type == RESP_MAP && i < settings->count; i++)
+        buf_addf(&m->settings, "%.*s %.*s\n", BYTES_ARG(settings->items[2 * i].text),
+                 BYTES_ARG(settings->items[2 * i + 1].text));
+}
+
+/* ---- the logs */
+
+static void tell_progress(const struct creating *c)
+{
+    double done = (double)(c->sources.read_bytes + c->shared_bytes),
+           seconds = cli_now_s() - c->sources.begun_s;
+    cli_progress("%.1f of %.1f MB, %.1f MB/s", done / 1e6, (double)c->total_bytes / 1e6,
+                 (double)c->sources.read_bytes / 1e6 / seconds);
+}
+
+/* In a folder the file is checked and linked, so each backup stands alone. In a bucket the manifest names the earlier one. */
+static bool share_file(struct creating *c, const char *from_folder, const char *to_folder,
+                       struct segment *s)
+{
+    struct store *store = &c->repository->store;
+    struct store_path from = segment_path(from_folder, s);
+    uint64_t bytes;
+    if (store->s3 != NULL) {
+        if (s->home[0] == 0)
+            snprintf(s->home, sizeof s->home, "%.*s", (int)sizeof s->home - 1, from_folder);
+        return store_size(store, from.text, &bytes) == CLI_OK && bytes == s->bytes;
+    }
+    if (backup_get_segment(store, from_folder, s, &c->file) != CLI_OK) return false;
+    s->home[0] = 0;
+    return store_link(store, from.text, segment_path(to_folder, s).text) == CLI_OK;
+}
+
+/* The part of the previous backup that was read from the same WAL; its number in *index_out. */
+static const struct part *earlier_part(const struct creating *c, const struct part *part,
+                                       size_t *index_out)
+{
+    struct buf ranges = {.tag = MEM_CONN};
+    struct log_facts ours, theirs;
+    const struct part *found = NULL;
+    if (c->previous == NULL || !journal_ranges(buf_bytes(&part->log), &ranges, &ours)) return NULL;
+    for (size_t i = 0; found == NULL && i < COUNT_IN(struct part, &c->previous->manifest.parts);
+         i++) {
+        const struct part *p = manifest_part(&c->previous->manifest, *index_out = i);
+        if (journal_ranges(buf_bytes(&p->log), &ranges, &theirs) &&
+            theirs.identity == ours.identity)
+            found = p;
+    }
+    buf_free(&ranges);
+    return found;
+}
+
+static void share_range(struct creating *c, size_t index, const struct log_range *r,
+                        struct log_frames *seen)
+{
+    struct part *part = manifest_part(&c->manifest, index);
+    size_t earlier_index = 0;
+    const struct part *earlier = earlier_part(c, part, &earlier_index);
+    const struct segment *first = NULL, *last = NULL;
+    if (earlier == NULL) return;
+    EACH_IN (const struct segment, s, &earlier->segments) {
+        if (s->generation != r->generation || s->log != r->log || s->frames.end <= r->from ||
+            s->frames.last_lsn >= r->to)
+            continue;
+        if (first == NULL) first = s;
+        last = s;
+    }
+    if (first == NULL || first->from > r->from || !source_has(&c->sources.all[index], last)) return;
+    for (const struct segment *s = first; s <= last; s++) {
+        struct segment shared = *s;
+        if (!share_file(c, part_folder(c->previous->name, earlier_index).text,
+                        part_folder(c->folder, index).text, &shared))
+            return;
+        buf_add(&part->segments, &shared, sizeof shared);
+        c->shared_bytes += shared.bytes;
+        *seen = shared.frames;
+        tell_progress(c);
+    }
+}
+
+static enum cli_exit copy_range(struct creating *c, size_t index, const struct log_range *r)
+{
+    struct part *part = manifest_part(&c->manifest, index);
+    struct source *source = &c->sources.all[index];
+    struct log_frames seen = {.end = r->from, .chain = r->chain};
+    share_range(c, index, r, &seen);
+    for (bool more = true; more;) {
+        struct segment s = {.generation = r->generation, .log = r->log, .from = seen.end};
+        c->frames.len = c->file.len = 0;
+        seen.first_us = 0;
+        more = source_read(&c->sources, source, r, part->until_us, &seen, SEGMENT_FRAME_BYTES,
+                           &c->frames);
+        if (c->frames.len == 0 || source->member->peer->failure != CLI_OK) break;
+        if (!journal_make_segment(buf_bytes(&part->log), buf_bytes(&c->frames), &c->file))
+            return backup_damaged(&c->repository->store, c->folder,
+                                  "the node has sent frames of another log");
+        s.frames = seen;
+        s.bytes = c->file.len;
+        s.sum = xxh3(buf_bytes(&c->file));
+        enum cli_exit code = store_put(&c->repository->store,
+                                       segment_path(part_folder(c->folder, index).text, &s).text,
+                                       buf_bytes(&c->file));
+        if (code != CLI_OK) return code;
+        buf_add(&part->segments, &s, sizeof s);
+        tell_progress(c);
+    }
+    return CLI_OK;
+}
+
+/* The first frames of a checkpoint are a little younger than its moment. A log without one begins with its first frame. */
+static void find_reach(struct part *part, const struct log_range *first)
+{
+    int64_t us = 0;
+    EACH_IN (const struct segment, s, &part->segments) {
+        bool begins = s->generation == first->generation && s->from == 0;
+        if (begins && (us == 0 || (s->frames.first_us > us) == first->is_checkpoint))
+            us = s->frames.first_us;
+    }
+    if (us == 0) us = part->until_us;
+    if (first->is_checkpoint && us > part->from_us) part->from_us = us;
+    if (part->from_us == 0) part->from_us = us;
+}
+
+static enum cli_exit copy_part(struct creating *c, size_t index)
+{
+    struct part *part = manifest_part(&c->manifest, index);
+    struct store *store = &c->repository->store;
+    struct buf ranges = {.tag = MEM_CONN};
+    enum cli_exit code = CLI_OK;
+    if (source_ranges(&c->sources.all[index], part, &ranges)) {
+        EACH_IN (const struct log_range, r, &ranges) {
+            if (code == CLI_OK) code = copy_range(c, index, r);
+        }
+        find_reach(part, (const void *)ranges.data);
+    }
+    buf_free(&ranges);
+    static const char *const names[] = {"MANIFEST", "SOURCE",
+                                        "RESTORED"}; /* for a data directory */
+    for (size_t i = 0; i < COUNT_OF(names) && code == CLI_OK && store->s3 == NULL; i++)
+        code = store_put(store,
+                         store_path("%s/log/%s", part_folder(c->folder, index).text, names[i]).text,
+                         i < 2 ? buf_bytes(&part->log) : BYTES_LIT(""));
+    return code;
+}
+
+static void count_total(struct creating *c)
+{
+    struct buf ranges = {.tag = MEM_CONN};
+    c->manifest.until_us = INT64_MAX;
+    for (size_t i = 0; i < c->sources.count; i++) {
+        const struct part *part = manifest_part(&c->manifest, i);
+        if (part->until_us < c->manifest.until_us) c->manifest.until_us = part->until_us;
+        if (!source_ranges(&c->sources.all[i], part, &ranges)) break;
+        EACH_IN (const struct log_range, r, &ranges) {
+            c->total_bytes += r->to - r->from;
+        }
+    }
+    buf_free(&ranges);
+}
+
+static enum cli_exit write_backup(struct creating *c)
+{
+    struct store *store = &c->repository->store;
+    enum cli_exit code = CLI_OK;
+    count_total(c);
+    backup_name_of(c->manifest.until_us, c->name);
+    snprintf(c->folder, sizeof c->folder, "%s%s", c->name,
+             store->s3 == NULL ? BACKUP_UNFINISHED : "");
+    for (size_t i = 0;
+         i < c->sources.count && code == CLI_OK && sources_failed(&c->sources) == NULL; i++)
+        code = copy_part(c, i);
+    cli_progress_end();
+    bool read = sources_failed(&c->sources) == NULL;
+    c->file.len = 0;
+    manifest_format(&c->manifest, &c->file);
+    if (code == CLI_OK && read)
+        code =
+            store_put(store, store_path("%s/" MANIFEST_FILE, c->folder).text, buf_bytes(&c->file));
+    if (code == CLI_OK && read && store->s3 == NULL) code = store_rename(store, c->folder, c->name);
+    if (code == CLI_OK && read) return CLI_OK;
+    code =
+        code != CLI_OK ? store_fail(store, code, "backup: not made") : sources_check(&c->sources);
+    (void)store_remove_all(store, c->folder, NULL, NULL);
+    return code;
+}
+
+static void report(struct creating *c)
+{
+    size_t replicas = 0;
+    EACH_IN (const struct part, p, &c->manifest.parts) {
+        replicas += p->from_replica;
+    }
+    if (c->manifest.of_cluster)
+        printf("%s cluster: %zu groups, %zu of them read from a replica\n",
+               c->lost_slots > 0 ? "ONLY A PART of the" : "the whole", c->sources.count, replicas);
+    printf("%llu keys, %.1f MB copied and checked, %.1f MB of them shared with %s\n%s/%s\n",
+           (unsigned long long)manifest_keys(&c->manifest),
+           (double)manifest_bytes(&c->manifest) / 1e6, (double)c->shared_bytes / 1e6,
+           c->shared_bytes > 0 ? c->previous->name : "nothing", c->repository->store.root, c->name);
+    if (c->lost_slots == 0) sources_note(&c->sources, c->manifest.until_us, 0);
+}
+
+/* *again_out: nothing was said or written, since the cluster changed at that very moment. */
+static enum cli_exit attempt(struct creating *c, bool *again_out)
+{
+    bool fits = sources_failed(&c->sources) == NULL && mark_moment(c);
+    if (sources_failed(&c->sources) == NULL) read_definitions(c);
+    enum cli_exit code = sources_check(&c->sources);
+    *again_out = code == CLI_OK && !(fits && covers_cluster(c));
+    if (code == CLI_OK && !*again_out) code = write_backup(c);
+    if (code == CLI_OK && !*again_out) report(c);
+    for (size_t i = 0;
+         i < c->sources.count && (c->options->token == 0 || code != CLI_OK || *again_out); i++)
+        source_hold(&c->sources, &c->sources.all[i], 0, NULL);
+    return code;
+}
+
+enum cli_exit backup_create(struct repository *r, struct peer *node, const struct create_options *o)
+{
+    uint64_t token = o->token;
+    if (token == 0) rng_secret(&token, sizeof token - 1);
+    for (uint32_t i = 0; i < TRIES && !cli_interrupted; i++) {
+        struct creating c = {.repository = r,
+                             .options = o,
+                             .previous = o->full ? NULL : repository_newest(r),
+                             .frames.tag = MEM_CONN,
+                             .file.tag = MEM_CONN};
+        bool again;
+        cli_sleep(0.05 * i * i);
+        manifest_init(&c.manifest);
+        sources_open(&c.sources, node, token);
+        if (o->token == 0) c.lost_slots = sources_drop_lost(&c.sources);
+        c.manifest.is_partial = c.lost_slots > 0;
+        c.sources.max_rate = (double)o->max_rate;
+        enum cli_exit code = attempt(&c, &again);
+        sources_close(&c.sources);
+        manifest_free(&c.manifest);
+        buf_free(&c.frames);
+        buf_free(&c.file);
+        if (!again && code == CLI_OK && c.lost_slots > 0)
+            return cli_fail(
+                CLI_UNHEALTHY,
+                "It is restored only if it is named. Make another when `moonctl health` passes.",
+                "backup: it is partial, and lacks %u slots", c.lost_slots);
+        if (!again) return code;
+    }
+    return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",
+                    "backup: not made: slots or roles changed at each of %u tries", TRIES);
+}

@@ -1,0 +1,280 @@
+#include "cli/backup/load.h"
+
+#include "cli/backup/store.h"
+#include "cli/copy/definitions.h"
+#include "shard/base/clock.h"
+#include "shard/base/num.h"
+#include "shard/rdb/types.h"
+
+#define SOON_MS (INT64_C(86400) * 1000) /* A key that expires later outlasts the restore. */
+
+static int64_t now_ms(void)
+{
+    return clock_wall_us(&clock_real) / 1000;
+}
+
+static bool begins_with(struct bytes text, struct bytes prefix)
+{
+    return text.len >= prefix.len && bytes_equal(bytes_view(text.data, prefix.len), prefix);
+}
+
+static void find_own_rules(struct load *l, uint32_t db)
+{
+    const struct resp_value *rules =
+        SINK_CALL(l->sink, l->sink->lanes, db, BYTES_LIT("TEMPORAL.RULES"));
+    for (uint32_t i = 0; i < rules->count; i++) {
+        struct bytes prefix = fields_get(&rules->items[i], "prefix")->text;
+        l->kept_history |= begins_with(prefix, l->prefix) || begins_with(l->prefix, prefix);
+    }
+}
+
+void load_begin(struct load *l)
+{
+    l->fields.tag = l->args.tag = l->expiries.tag = MEM_CONN;
+    l->begun_s = cli_now_s();
+}
+
+void load_free(struct load *l)
+{
+    buf_free(&l->fields);
+    buf_free(&l->args);
+    buf_free(&l->expiries);
+}
+
+/* ---- a part */
+
+static void take_key(struct load *l, const struct snapshot *s, int64_t begun_ms)
+{
+    int64_t expire_ms = s->file.expire_ms;
+    if (s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES)
+        expire_ms = 0; /* It goes with its last field. */
+    if (expire_ms >= 0 && expire_ms < begun_ms + SOON_MS)
+        buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
+    sink_restore(l->sink, s, false);
+    if (++l->sent % 1024 != 0) return;
+    double rate = (double)l->sent / (cli_now_s() - l->begun_s);
+    if (l->expected > l->sent)
+        cli_progress("%llu of about %llu keys restored, %.0f a second, %.0f s left",
+                     (unsigned long long)l->sent, (unsigned long long)l->expected, rate,
+                     (double)(l->expected - l->sent) / rate);
+    else
+        cli_progress("%llu keys restored, %.0f a second", (unsigned long long)l->sent, rate);
+}
+
+static void keep_field(struct buf *fields, struct bytes field)
+{
+    buf_add(fields, &field.len, sizeof field.len);
+    buf_add_bytes(fields, field);
+}
+
+static void take_history(struct load *l, const struct unit *u, struct bytes field)
+{
+    int64_t ms;
+    if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms)) {
+        if (ms == INT64_MAX) ms = now_ms();
+        if (ms > l->horizon_ms) l->horizon_ms = ms;
+    }
+    if (u->kind != HISTORY_ENTRY || u->argc != 2 || !begins_with(u->args[0], l->prefix)) return;
+    (void)fwrite(&field.len, sizeof field.len, 1, l->spool);
+    (void)fwrite(field.data, 1, field.len, l->spool);
+}
+
+/* Every part has the same definitions, so they are taken from the first one. The horizons of rules may differ. */
+static void take_unit(struct load *l, struct bytes field, const struct slot_set *slots, bool first)
+{
+    struct unit u;
+    char scratch[40];
+    if (!unit_of_field(field, &l->args, &u)) {
+        (void)peer_fail(&l->sink->entry, CLI_UNHEALTHY, NULL,
+                        "a definition in the backup is malformed");
+        return;
+    }
+    if (u.engine == ENGINE_HISTORY && u.slot != UINT16_MAX && slot_set_has(slots, u.slot))
+        take_history(l, &u, field);
+    struct bytes name = definition_name(&u, scratch);
+    bool is_rule = u.engine == ENGINE_HISTORY;
+    if (name.data == NULL || (u.engine == ENGINE_WORKSPACE && u.kind == WORKSPACE_DROP)) return;
+    if (is_rule && first && !l->kept_history) find_own_rules(l, u.db);
+    if (!begins_with(name, l->prefix) ||
+        (l->prefix.len > 0 && !l->of_workspace && !(is_rule && u.argc == 3)))
+        return;
+    if (first || is_rule) keep_field(&l->fields, field);
+    if (first && u.engine == ENGINE_WORKSPACE) (void)definition_apply(l->sink, &u, false);
+    l->definitions += first && !(is_rule && u.argc > 3);
+}
+
+void load_part(struct load *l, struct peer *scratch, const struct slot_set *slots)
+{
+    struct snapshot s;
+    bool first = l->horizon_ms == 0, all = slot_set_count(slots) == SLOT_COUNT;
+    int64_t begun_ms = now_ms();
+    if (first) l->horizon_ms = 1;
+    enum rdb_what what = snapshot_open(&s, scratch, NULL) ? RDB_ABOUT : RDB_BAD;
+    while (what != RDB_BAD && sink_is_ok(l->sink) && (what = snapshot_next(&s)) != RDB_END) {
+        if (what == RDB_KEY && begins_with(s.file.key, l->prefix) &&
+            (all || slot_set_has(slots, slot_of_key(s.file.key))))
+            take_key(l, &s, begun_ms);
+        if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
+            take_unit(l, s.file.value, slots, first);
+        if (what != RDB_FUNCTIONS || !first || l->prefix.len > 0) continue;
+        library_load(l->sink, s.file.value);
+        l->definitions++;
+    }
+    snapshot_close(&s);
+    (void)sink_drain(l->sink);
+}
+
+/* ---- behind the keys */
+
+static bool next_unit(struct load *l, size_t *at, struct unit *out)
+{
+    size_t len;
+    if (*at == l->fields.len) return false;
+    memcpy(&len, l->fields.data + *at, sizeof len);
+    *at += sizeof len + len;
+    return unit_of_field(bytes_view(l->fields.data + *at - len, len), &l->args, out);
+}
+
+/* A rule reaches back as far as it did in all parts. */
+static int64_t horizon_of(const struct load *l, const struct unit *rule)
+{
+    struct load other = {.fields = l->fields, .args.tag = MEM_CONN};
+    int64_t latest_ms = l->horizon_ms, ms;
+    struct unit u;
+    for (size_t at = 0; next_unit(&other, &at, &u);)
+        if (u.engine == ENGINE_HISTORY && u.db == rule->db && u.argc == rule->argc &&
+            bytes_equal(u.args[0], rule->args[0]) &&
+            (u.argc == 3 || bytes_equal(u.args[3], rule->args[3])) &&
+            num_parse_i64(u.args[2], &ms) && ms > latest_ms)
+            latest_ms = ms;
+    buf_free(&other.args);
+    return latest_ms;
+}
+
+static void set_horizon(struct load *l, const struct unit *u)
+{
+    const struct bytes words[] = {BYTES_LIT("BACKUP.HORIZON"), u->args[0], NUMBER(horizon_of(l, u)),
+                                  u->args[u->argc - 1]};
+    EACH_LANE (lane, l->sink) {
+        sink_send_to(l->sink, lane, u->db, words, u->argc > 3 ? 4 : 3);
+    }
+}
+
+static void send_history(struct load *l)
+{
+    struct buf field = {.tag = MEM_CONN};
+    struct unit u;
+    bool written = fflush(l->spool) == 0 && !ferror(l->spool);
+    rewind(l->spool);
+    for (size_t len; written && sink_is_ok(l->sink) && fread(&len, sizeof len, 1, l->spool) == 1;
+         l->entries++) {
+        written = fread(buf_room(&field, len), 1, len, l->spool) == len &&
+                  unit_of_field(bytes_view(field.data, len), &l->args, &u);
+        if (written) sink_apply(l->sink, &u);
+        if (l->entries % 1024 == 0)
+            cli_progress("%llu entries of history restored", (unsigned long long)l->entries);
+    }
+    if (!written)
+        (void)peer_fail(&l->sink->entry, CLI_FAILED, "--work-dir chooses another disk.",
+                        "the history does not fit into the working folder");
+    buf_free(&field);
+}
+
+static void await_index(struct load *l, const struct unit *u)
+{
+    while (sink_is_ok(l->sink) && !cli_interrupted) {
+        const struct resp_value *busy =
+            fields_get(SINK_CALL(l->sink, l->sink->lanes, u->db, BYTES_LIT("FT.INFO"), u->args[1]),
+                       "indexing");
+        if (busy->integer == 0 && busy->number == 0 && !bytes_is(busy->text, "1")) return;
+        cli_progress("the index %.*s is being built", BYTES_ARG(u->args[1]));
+        cli_sleep(0.02);
+    }
+}
+
+void load_finish(struct load *l)
+{
+    struct unit u;
+    bool has_rules = false;
+    for (size_t at = 0; next_unit(l, &at, &u);) {
+        if (!definition_apply(l->sink, &u, true) && u.engine == ENGINE_SEARCH &&
+            u.kind == SEARCH_INDEX)
+            fprintf(stderr, "the target keeps its own index %.*s\n", BYTES_ARG(u.args[1]));
+    }
+    for (size_t at = 0; !l->kept_history && !l->merges && next_unit(l, &at, &u);) {
+        has_rules |= u.engine == ENGINE_HISTORY;
+        if (u.engine == ENGINE_HISTORY) set_horizon(l, &u);
+    }
+    if (sink_drain(l->sink) && has_rules) send_history(l);
+    for (size_t at = 0; sink_drain(l->sink) && next_unit(l, &at, &u);)
+        if (u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX) await_index(l, &u);
+    cli_progress_end();
+}
+
+uint64_t load_count_volatile(const struct load *l)
+{
+    uint64_t count = 0;
+    int64_t limit_ms = now_ms() + 1000; /* The target's clock may be ahead. */
+    EACH_IN (const int64_t, ms, &l->expiries) {
+        count += *ms <= limit_ms;
+    }
+    return count;
+}
+
+/* ---- users and settings */
+
+/* A selector stands in parentheses, and is one argument. */
+static void add_rules(struct buf *words, struct bytes line)
+{
+    while (line.len > 0) {
+        const uint8_t *start = line.data;
+        struct bytes word = fields_cut(&line, ' ');
+        while (*start == '(' && line.len > 0 && (word.len == 0 || word.data[word.len - 1] != ')'))
+            word = fields_cut(&line, ' ');
+        word = bytes_view(start, (size_t)(word.data + word.len - start));
+        buf_add(words, &word, sizeof word);
+    }
+}
+
+uint32_t load_users(struct sink *s, struct bytes lines, const char *workspace)
+{
+    struct buf words = {.tag = MEM_CONN};
+    uint32_t count = 0;
+    while (lines.len > 0 && sink_is_ok(s)) {
+        struct bytes line = fields_cut(&lines, '\n');
+        (void)fields_skip(&line, "user ");
+        const struct bytes head[] = {BYTES_LIT("ACL"), BYTES_LIT("SETUSER"), fields_cut(&line, ' '),
+                                     BYTES_LIT("reset")};
+        if (workspace != NULL && memmem(line.data, line.len, workspace, strlen(workspace)) == NULL)
+            continue;
+        if (!SINK_CALL(s, s->lanes, 0, BYTES_LIT("ACL"), BYTES_LIT("GETUSER"), head[2])->null)
+            continue;
+        words.len = 0;
+        buf_add(&words, head, sizeof head);
+        add_rules(&words, line);
+        sink_expect(s,
+                    sink_call(s, s->lanes, 0, (const void *)words.data,
+                              (uint32_t)COUNT_IN(struct bytes, &words)),
+                    head[2]);
+        count++;
+    }
+    buf_free(&words);
+    return count;
+}
+
+uint32_t load_settings(struct sink *s, struct bytes lines)
+{
+    uint32_t count = 0;
+    while (lines.len > 0 && sink_is_ok(s)) {
+        struct bytes value = fields_cut(&lines, '\n'), name = fields_cut(&value, ' ');
+        const struct bytes words[] = {BYTES_LIT("CONFIG"), BYTES_LIT("SET"), name, value,
+                                      BYTES_LIT("CLUSTER")};
+        const struct resp_value *reply =
+            sink_call(s, s->lanes, 0, words, s->members.cluster ? 5 : 4);
+        if (reply->type == RESP_ERROR)
+            fprintf(stderr, "the setting %.*s is not restored: %.*s\n", BYTES_ARG(name),
+                    BYTES_ARG(reply->text));
+        count += reply->type != RESP_ERROR;
+    }
+    return count;
+}

@@ -1,0 +1,38 @@
+/* cli/backup/load.h: the snapshots of a backup's parts, written into a target. Keys come first. Indexes, quotas and retention rules
+ * follow, so that the restore itself is neither refused nor recorded; the history of the keys comes last. Failures stick to the sink
+ * or to the connection of the snapshot. */
+#ifndef MOON_CLI_BACKUP_LOAD_H
+#define MOON_CLI_BACKUP_LOAD_H
+
+#include <stdio.h>
+
+#include "cli/copy/sink.h"
+
+struct load {
+    /* Set by the caller. */
+    struct sink *sink;
+    struct bytes prefix; /* of the keys that are wanted */
+    bool of_workspace;   /* The prefix is one, whose definitions are wanted too. */
+    bool merges;         /* Keys of the target stay. */
+    FILE *spool;         /* an empty file, for history */
+    uint64_t expected;   /* keys, for the progress; 0: not known */
+    /* The result. */
+    uint64_t sent, definitions, entries;
+    bool
+        kept_history; /* The target records history of these keys itself, so that of the backup was left out. */
+
+    struct buf fields, args, expiries;
+    int64_t horizon_ms;
+    double begun_s;
+};
+void load_begin(struct load *l);
+void load_part(struct load *l, struct peer *scratch, const struct slot_set *slots);
+void load_finish(struct load *l);
+uint64_t
+load_count_volatile(const struct load *l); /* keys that were sent and may have expired by now */
+void load_free(struct load *l);
+/* Users that the target lacks, except `default`; with a workspace's id only those of that workspace. Returns how many. */
+uint32_t load_users(struct sink *s, struct bytes lines, const char *workspace);
+uint32_t load_settings(struct sink *s, struct bytes lines);
+
+#endif

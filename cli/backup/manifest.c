@@ -1,0 +1,241 @@
+#include "cli/backup/manifest.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "shard/base/num.h"
+#include "shard/base/xxh3.h"
+#include "shard/resp/fields.h"
+
+#define FORMAT 1u
+#define DAMAGED "it is damaged"
+
+void manifest_init(struct manifest *m)
+{
+    *m = (struct manifest){.parts.tag = MEM_CONN,
+                           .users.tag = MEM_CONN,
+                           .settings.tag = MEM_CONN,
+                           .topology.tag = MEM_CONN};
+}
+
+void manifest_free(struct manifest *m)
+{
+    EACH_IN (struct part, p, &m->parts) {
+        buf_free(&p->log);
+        buf_free(&p->slots);
+        buf_free(&p->segments);
+    }
+    buf_free(&m->parts);
+    buf_free(&m->users);
+    buf_free(&m->settings);
+    buf_free(&m->topology);
+    manifest_init(m);
+}
+
+struct part *manifest_add_part(struct manifest *m)
+{
+    const struct part p = {.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .segments.tag = MEM_CONN};
+    buf_add(&m->parts, &p, sizeof p);
+    return manifest_part(m, COUNT_IN(struct part, &m->parts) - 1);
+}
+
+/* ---- writing */
+
+static void add_lines(struct buf *out, const char *word, const struct buf *lines)
+{
+    for (struct bytes rest = buf_bytes(lines); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        buf_addf(out, "%s ", word);
+        buf_add_bytes(out, line);
+        buf_add_byte(out, '\n');
+    }
+}
+
+static const char *or_dash(const char *text)
+{
+    return text[0] != 0 ? text : "-";
+}
+
+void manifest_format(const struct manifest *m, struct buf *out)
+{
+    size_t start = out->len;
+    buf_addf(out, "moon-backup %u\nof %s %" PRId64 "\n", FORMAT,
+             m->is_partial   ? "partial"
+             : m->of_cluster ? "cluster"
+                             : "node",
+             m->until_us);
+    add_lines(out, "member", &m->topology);
+    add_lines(out, "acl", &m->users);
+    add_lines(out, "setting", &m->settings);
+    EACH_IN (const struct part, p, &m->parts) {
+        buf_addf(out, "part %s %s %" PRIu64 " %" PRId64 " %" PRId64 " %s\n", or_dash(p->node),
+                 p->from_replica ? "replica" : "primary", p->keys, p->from_us, p->until_us,
+                 p->address);
+        add_lines(out, "slots", &p->slots);
+        add_lines(out, "wal", &p->log);
+        EACH_IN (const struct segment, s, &p->segments) {
+            buf_addf(out,
+                     "segment %u %u %" PRIu64 " %" PRIu64 " %" PRIu64 " %u %" PRId64 " %" PRIu64
+                     " %" PRIu64 " %s\n",
+                     s->generation, s->log, s->from, s->frames.end, s->frames.last_lsn,
+                     s->frames.chain, s->frames.first_us, s->bytes, s->sum, or_dash(s->home));
+        }
+    }
+    buf_addf(out, "sum %" PRIu64 "\n", xxh3(bytes_view(out->data + start, out->len - start)));
+}
+
+/* ---- reading */
+
+struct words {
+    struct bytes rest;
+    bool ok;
+};
+
+static uint64_t take_number(struct words *w, uint64_t max)
+{
+    uint64_t n = 0;
+    w->ok = w->ok && num_parse_u64(fields_cut(&w->rest, ' '), &n) && n <= max;
+    return n;
+}
+
+static void take_text(struct words *w, char separator, char *out, size_t size)
+{
+    struct bytes text = fields_cut(&w->rest, separator);
+    w->ok = w->ok && text.len < size;
+    if (!bytes_is(text, "-")) snprintf(out, size, "%.*s", BYTES_ARG(text));
+}
+
+static void take_part(struct words *w, struct part *p)
+{
+    take_text(w, ' ', p->node, sizeof p->node);
+    p->from_replica = bytes_is(fields_cut(&w->rest, ' '), "replica");
+    p->keys = take_number(w, INT64_MAX);
+    p->from_us = (int64_t)take_number(w, INT64_MAX);
+    p->until_us = (int64_t)take_number(w, INT64_MAX);
+    take_text(w, '\n', p->address, sizeof p->address);
+}
+
+static void take_segment(struct words *w, struct part *p)
+{
+    struct segment s = {.generation = (uint32_t)take_number(w, UINT32_MAX)};
+    s.log = (uint32_t)take_number(w, SHARDS_MAX - 1);
+    s.from = take_number(w, INT64_MAX);
+    s.frames.end = take_number(w, INT64_MAX);
+    s.frames.last_lsn = take_number(w, INT64_MAX);
+    s.frames.chain = (uint32_t)take_number(w, UINT32_MAX);
+    s.frames.first_us = (int64_t)take_number(w, INT64_MAX);
+    s.bytes = take_number(w, UINT32_MAX);
+    s.sum = take_number(w, UINT64_MAX);
+    take_text(w, '\n', s.home, sizeof s.home);
+    w->ok = w->ok && s.from <= s.frames.end && strstr(s.home, "..") == NULL;
+    buf_add(&p->segments, &s, sizeof s);
+}
+
+static struct buf *lines_named(struct manifest *m, struct part *p, struct bytes word)
+{
+    if (bytes_is(word, "member")) return &m->topology;
+    if (bytes_is(word, "acl")) return &m->users;
+    if (bytes_is(word, "setting")) return &m->settings;
+    if (p != NULL && bytes_is(word, "slots")) return &p->slots;
+    return p != NULL && bytes_is(word, "wal") ? &p->log : NULL;
+}
+
+static bool take_line(struct manifest *m, struct bytes line)
+{
+    size_t count = COUNT_IN(struct part, &m->parts);
+    struct part *p = count > 0 ? manifest_part(m, count - 1) : NULL;
+    struct bytes word = fields_cut(&line, ' ');
+    struct words w = {.rest = line, .ok = true};
+    struct buf *lines = lines_named(m, p, word);
+    if (lines != NULL) {
+        buf_add_bytes(lines, line);
+        buf_add_byte(lines, '\n');
+    } else if (bytes_is(word, "of")) {
+        struct bytes kind = fields_cut(&w.rest, ' ');
+        m->of_cluster = !bytes_is(kind, "node");
+        m->is_partial = bytes_is(kind, "partial");
+        m->until_us = (int64_t)take_number(&w, INT64_MAX);
+    } else if (bytes_is(word, "part") && count < BACKUP_PARTS_MAX) {
+        take_part(&w, manifest_add_part(m));
+    } else if (bytes_is(word, "segment") && p != NULL) {
+        take_segment(&w, p);
+    } else {
+        return false;
+    }
+    return w.ok;
+}
+
+const char *manifest_parse(struct bytes *text, struct manifest *out)
+{
+    const struct bytes all = *text;
+    struct bytes line = fields_cut(text, '\n');
+    uint64_t number;
+    if (!fields_skip(&line, "moon-backup ") || !num_parse_u64(line, &number)) return DAMAGED;
+    if (number != FORMAT) return "a newer version of moonctl has written it";
+    while (text->len > 0) {
+        size_t before = all.len - text->len;
+        line = fields_cut(text, '\n');
+        if (fields_skip(&line, "sum ")) {
+            bool fits =
+                num_parse_u64(line, &number) && number == xxh3(bytes_view(all.data, before));
+            return fits && out->parts.len > 0 ? NULL : DAMAGED;
+        }
+        if (!take_line(out, line)) break;
+    }
+    return DAMAGED;
+}
+
+/* ---- facts */
+
+int64_t manifest_from_us(const struct manifest *m)
+{
+    int64_t us = 0;
+    EACH_IN (const struct part, p, &m->parts) {
+        if (p->from_us > us) us = p->from_us;
+    }
+    return us < m->until_us ? us : m->until_us;
+}
+
+uint64_t manifest_keys(const struct manifest *m)
+{
+    uint64_t keys = 0;
+    EACH_IN (const struct part, p, &m->parts) {
+        keys += p->keys;
+    }
+    return keys;
+}
+
+uint64_t manifest_bytes(const struct manifest *m)
+{
+    uint64_t bytes = 0;
+    EACH_IN (const struct part, p, &m->parts) {
+        EACH_IN (const struct segment, s, &p->segments) {
+            bytes += s->bytes;
+        }
+    }
+    return bytes;
+}
+
+bool manifest_is_encrypted(const struct manifest *m)
+{
+    struct buf ranges = {.tag = MEM_CONN};
+    struct log_facts facts;
+    bool any = false;
+    EACH_IN (const struct part, p, &m->parts) {
+        any |= journal_ranges(buf_bytes(&p->log), &ranges, &facts) && facts.encrypted;
+    }
+    buf_free(&ranges);
+    return any;
+}
+
+struct store_path part_folder(const char *backup, size_t part)
+{
+    return part == 0 ? store_path("%s", backup) : store_path("%s/part-%zu", backup, part);
+}
+
+struct store_path segment_path(const char *folder, const struct segment *s)
+{
+    char name[JOURNAL_SEGMENT_NAME_BYTES];
+    journal_segment_name(name, s->generation, (uint16_t)s->log, s->from);
+    return store_path("%s/log/%s", s->home[0] != 0 ? s->home : folder, name);
+}

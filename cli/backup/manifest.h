@@ -1,0 +1,57 @@
+/* cli/backup/manifest.h: what a backup holds, and the text that says it (docs/internals/formats/backup.md). A backup has one part for
+ * each group: the checkpoint and WAL of one member, in segments. A piece of the archive has the same form. Pure. */
+#ifndef MOON_CLI_BACKUP_MANIFEST_H
+#define MOON_CLI_BACKUP_MANIFEST_H
+
+#include "cli/backup/store.h"
+#include "shard/journal/ship.h"
+
+#define BACKUP_NAME_BYTES 64u
+#define BACKUP_PARTS_MAX 4096u
+
+struct segment {
+    uint32_t generation, log;
+    uint64_t from;
+    struct log_frames frames;
+    uint64_t bytes, sum; /* of its file; in a piece of the archive, of its frames */
+    char home[BACKUP_NAME_BYTES +
+              32]; /* empty, or the folder of an earlier backup that has the file */
+};
+struct part {
+    char node[48], address[300];
+    bool from_replica;
+    uint64_t keys;
+    int64_t from_us, until_us; /* Any moment between them can be restored. */
+    struct buf log;            /* the text of the WAL's manifest */
+    struct buf slots;          /* lines "time version owned staged importing" */
+    struct buf segments;       /* struct segment */
+};
+struct manifest {
+    bool of_cluster;
+    bool is_partial; /* It lacks a group that could not be reached. */
+    int64_t until_us;
+    struct buf parts;                     /* struct part */
+    struct buf users, settings, topology; /* lines */
+};
+
+void manifest_init(struct manifest *m);
+void manifest_free(struct manifest *m);
+struct part *manifest_add_part(struct manifest *m); /* Pointers to earlier ones become invalid. */
+static inline struct part *manifest_part(const struct manifest *m, size_t i)
+{
+    return (struct part *)(void *)m->parts.data + i;
+}
+void manifest_format(const struct manifest *m, struct buf *out);
+/* Takes a manifest off the start of *text. Returns NULL, or what is wrong. */
+const char *manifest_parse(struct bytes *text, struct manifest *out);
+
+int64_t manifest_from_us(const struct manifest *m);
+uint64_t manifest_keys(const struct manifest *m);
+uint64_t manifest_bytes(const struct manifest *m);
+bool manifest_is_encrypted(const struct manifest *m);
+
+/* Relative to the store. The first part lies at the top, so that the backup of a single node is a data directory. */
+struct store_path part_folder(const char *backup, size_t part);
+struct store_path segment_path(const char *part_folder, const struct segment *s);
+
+#endif

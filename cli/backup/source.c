@@ -1,0 +1,208 @@
+#include "cli/backup/source.h"
+
+#include <stdio.h>
+
+#include "cli/copy/sink.h"
+#include "shard/base/num.h"
+
+void sources_open(struct sources *list, struct peer *node, uint64_t token)
+{
+    *list = (struct sources){
+        .node = node, .members = members_read(node, false), .token = token, .begun_s = cli_now_s()};
+    list->leased_s = list->begun_s;
+    list->all = mem_zalloc(MEM_CONN, list->members.count * sizeof *list->all);
+    const struct member *self = list->members.self,
+                        *first = members_primary_of(&list->members, self);
+    EACH_MEMBER (m, &list->members) {
+        if (m->primary_id[0] != 0) continue;
+        if (m->slots == 0 && m != self && (m->failed || member_peer(m)->failure != CLI_OK))
+            continue;
+        list->all[list->count++].member = m;
+        (void)member_peer(m);
+        if (m != self && m != first) continue;
+        list->all[list->count - 1] = list->all[0];
+        list->all[0].member = m;
+    }
+}
+
+uint32_t sources_drop_lost(struct sources *list)
+{
+    size_t kept = 0;
+    uint32_t slots = 0;
+    for (size_t i = 0; i < list->count; i++)
+        kept += list->all[i].member->peer->failure == CLI_OK;
+    if (kept == 0 || list->node->failure != CLI_OK) return 0;
+    kept = 0;
+    for (size_t i = 0; i < list->count; i++) {
+        const struct member *m = list->all[i].member;
+        if (m->peer->failure == CLI_OK)
+            list->all[kept++] = list->all[i];
+        else
+            fprintf(stderr, "%u slots are left out: %s\n", m->slots, m->peer->why);
+        slots += m->peer->failure != CLI_OK ? m->slots : 0;
+    }
+    list->count = kept;
+    return slots;
+}
+
+void sources_close(struct sources *list)
+{
+    mem_free(MEM_CONN, list->all, list->members.count * sizeof *list->all);
+    members_free(&list->members);
+    peer_forget(list->node);
+}
+
+const struct peer *sources_failed(const struct sources *list)
+{
+    for (size_t i = 0; i < list->count && list->node->failure == CLI_OK; i++)
+        if (list->all[i].member->peer->failure != CLI_OK) return list->all[i].member->peer;
+    return list->node->failure != CLI_OK ? list->node : NULL;
+}
+
+enum cli_exit sources_check(const struct sources *list)
+{
+    const struct peer *p = sources_failed(list);
+    if (p == NULL) return CLI_OK;
+    cli_progress_end();
+    if (strstr(p->why, "keeps no log") != NULL)
+        return cli_fail(CLI_REFUSED, "`moonctl export rdb` writes its keys to a file.",
+                        "%s: %s: %s", p->verb, p->address, p->why);
+    return strstr(p->why, p->address) != NULL
+               ? peer_check(p)
+               : cli_fail(p->failure, p->next_step, "%s: %s: %s", p->verb, p->address, p->why);
+}
+
+static void refuse(struct peer *p, const char *text)
+{
+    (void)peer_expect(p, &(struct resp_value){.type = RESP_ERROR, .text = bytes_of(text)});
+}
+
+void source_hold(const struct sources *list, struct source *s, uint32_t seconds,
+                 const struct part *part)
+{
+    char texts[3 + SHARDS_MAX][24];
+    int64_t numbers[3 + SHARDS_MAX] = {(int64_t)list->token, seconds};
+    struct bytes words[4 + SHARDS_MAX] = {BYTES_LIT("BACKUP.HOLD")};
+    struct buf ranges = {.tag = MEM_CONN};
+    struct log_facts facts;
+    uint32_t count = 2;
+    if (part != NULL && journal_ranges(buf_bytes(&part->log), &ranges, &facts)) {
+        const struct log_range *last =
+            (const struct log_range *)(void *)(ranges.data + ranges.len) - 1;
+        numbers[2] = last->generation;
+        count = 4u + last->log;
+        EACH_IN (const struct segment, tip, &part->segments) {
+            if (tip->generation == last->generation)
+                numbers[3 + tip->log] = (int64_t)tip->frames.end;
+        }
+    }
+    for (uint32_t i = 0; i < count; i++)
+        words[1 + i] = number_text(texts[i], numbers[i]);
+    link_add(&s->member->peer->link, words, 1 + count);
+    (void)peer_expect(s->member->peer, peer_read(s->member->peer));
+    buf_free(&ranges);
+}
+
+static void replace(struct buf *b, struct bytes text)
+{
+    b->len = 0;
+    buf_add_bytes(b, text);
+}
+
+void source_ask(struct source *s, int64_t since_us, struct part *part)
+{
+    struct peer *p = s->member->peer;
+    PEER_SEND(p, BYTES_LIT("BACKUP.STATE"), NUMBER(since_us));
+    const struct resp_value *state = peer_expect(p, peer_read(p)),
+                            *ends = fields_get(state, "ends");
+    s->logs = ends->count <= SHARDS_MAX ? ends->count : 0;
+    for (uint32_t l = 0; l < s->logs; l++)
+        s->ends[l] = (uint64_t)ends->items[l].integer;
+    s->copied_us = fields_get(state, "copied")->integer;
+    s->paused = fields_get(state, "paused")->integer != 0;
+    s->history = fields_get(state, "history")->text;
+    snprintf(part->node, sizeof part->node, "%s", s->member->id);
+    snprintf(part->address, sizeof part->address, "%s", s->member->address);
+    part->from_replica = s->member->primary_id[0] != 0;
+    part->keys = (uint64_t)fields_get(state, "keys")->integer;
+    part->from_us = fields_get(state, "from")->integer;
+    part->until_us = fields_get(state, "until")->integer;
+    replace(&part->log, fields_get(state, "manifest")->text);
+    replace(&part->slots, fields_get(state, "slots")->text);
+}
+
+bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out)
+{
+    struct log_facts facts;
+    uint32_t open = 0;
+    ranges_out->len = 0;
+    bool ok = journal_ranges(buf_bytes(&part->log), ranges_out, &facts);
+    EACH_IN (struct log_range, r, ranges_out) {
+        if (r->is_open) r->to = s->ends[open++];
+    }
+    if (!ok || open != s->logs)
+        refuse(s->member->peer, "it describes its log in a way that this moonctl cannot read");
+    return s->member->peer->failure == CLI_OK;
+}
+
+static const struct resp_value *ask_frames(struct peer *p, uint32_t generation, uint32_t log,
+                                           const uint64_t between[2], int64_t until_us)
+{
+    peer_forget(p);
+    PEER_SEND(p, BYTES_LIT("BACKUP.READ"), NUMBER(generation), NUMBER(log), NUMBER(between[0]),
+              NUMBER(between[1]), NUMBER(until_us));
+    return peer_read(p);
+}
+
+/* Renews the leases of all parts while one is read, and keeps to --max-rate. */
+static void pace(struct sources *list)
+{
+    double now_s = cli_now_s();
+    if (list->max_rate > 0 && list->begun_s + (double)list->read_bytes / list->max_rate > now_s)
+        cli_sleep(list->begun_s + (double)list->read_bytes / list->max_rate - now_s);
+    if (now_s - list->leased_s < SOURCE_LEASE_S / 10.0) return;
+    list->leased_s = now_s;
+    for (size_t i = 0; i < list->count; i++)
+        source_hold(list, &list->all[i], SOURCE_LEASE_S, NULL);
+}
+
+bool source_read(struct sources *list, struct source *s, const struct log_range *range,
+                 int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out)
+{
+    struct peer *p = s->member->peer;
+    while (seen->end < range->to && p->failure == CLI_OK) {
+        if (out->len >= bytes_max) return true;
+        pace(list);
+        const uint64_t between[2] = {seen->end, range->to};
+        struct bytes frames = peer_expect(p, ask_frames(p, range->generation, range->log, between,
+                                                        range->is_open ? until_us : INT64_MAX))
+                                  ->text;
+        if (frames.len == 0) break;
+        if (!journal_check_frames(frames, seen))
+            refuse(p, "LOGGONE its log is damaged, or is not the one that was read before. "
+                      "BGREWRITEAOF writes it anew");
+        buf_add_bytes(out, frames);
+        list->read_bytes += frames.len;
+    }
+    return false;
+}
+
+bool source_has(struct source *s, const struct segment *segment)
+{
+    const uint64_t between[2] = {segment->frames.last_lsn, segment->frames.last_lsn + 1};
+    const struct resp_value *reply =
+        ask_frames(s->member->peer, segment->generation, segment->log, between, INT64_MAX);
+    uint32_t crc;
+    return reply->type == RESP_BULK && journal_first_checksum(reply->text, &crc) &&
+           crc == segment->frames.chain;
+}
+
+void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us)
+{
+    EACH_MEMBER (m, &list->members) {
+        if (m->failed) continue;
+        struct peer *p = member_peer(m);
+        PEER_SEND(p, BYTES_LIT("BACKUP.NOTE"), NUMBER(backup_us), NUMBER(archived_us));
+        (void)peer_read(p);
+    }
+}

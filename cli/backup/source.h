@@ -1,0 +1,52 @@
+/* cli/backup/source.h: the members of a cluster that a backup or its archive is read from, one for each part. Failures stick to
+ * their connections, as in peer.h. */
+#ifndef MOON_CLI_BACKUP_SOURCE_H
+#define MOON_CLI_BACKUP_SOURCE_H
+
+#include "cli/backup/manifest.h"
+#include "cli/members.h"
+
+#define SOURCE_LEASE_S 600u /* A node keeps its log so long for a reader that is silent. */
+
+struct source {
+    struct member *member;
+    /* By the last source_ask(). Texts lie in the connection's memory until the next call with it. */
+    uint64_t ends[SHARDS_MAX];
+    uint32_t logs;
+    int64_t copied_us;
+    bool paused;
+    struct bytes history;
+};
+struct sources {
+    struct peer *node; /* that was named */
+    struct members members;
+    struct source *all; /* one for each primary; the group of `node` is the first */
+    size_t count;
+    uint64_t token; /* of the leases */
+    double max_rate, begun_s, leased_s;
+    uint64_t read_bytes;
+};
+/* Finds the primaries. One without slots that cannot be reached is left out. */
+void sources_open(struct sources *list, struct peer *node, uint64_t token);
+/* Also leaves out those with slots that cannot be reached, and says so. Returns the number of their slots. */
+uint32_t sources_drop_lost(struct sources *list);
+void sources_close(struct sources *list);
+enum cli_exit sources_check(const struct sources *list);       /* says the first failure */
+const struct peer *sources_failed(const struct sources *list); /* or NULL */
+
+/* Takes or renews the lease; 0 ends it. `part` NULL keeps what it has kept; else the log behind the part's segments. */
+void source_hold(const struct sources *list, struct source *s, uint32_t seconds,
+                 const struct part *part);
+/* Sets all of *part but its segments. */
+void source_ask(struct source *s, int64_t since_us, struct part *part);
+/* Reads frames of a range from seen->end on and checks them, until `out` has bytes_max. Returns whether there may be more. */
+bool source_read(struct sources *list, struct source *s, const struct log_range *range,
+                 int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out);
+/* Does the node's log hold this segment's last frame? Then it has all before it, too. */
+bool source_has(struct source *s, const struct segment *segment);
+/* The ranges of a part's manifest, ending where the node's logs did. False: they do not fit the node. */
+MUST_CHECK bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out);
+/* Tells all members that can be reached, for their metrics. 0 leaves a time as it is. */
+void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us);
+
+#endif

@@ -1,0 +1,219 @@
+/* See store.h. This file does the work for a folder, and passes it to s3.c for a bucket. */
+#include "cli/backup/store.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+struct store_path store_path(const char *fmt, ...)
+{
+    struct store_path p;
+    va_list args;
+    va_start(args, fmt);
+    vsnprintf(p.text, sizeof p.text, fmt, args);
+    va_end(args);
+    if (p.text[0] == '/') memmove(p.text, p.text + 1, strlen(p.text));
+    return p;
+}
+
+struct file_path {
+    char text[STORE_PATH_BYTES * 2];
+};
+static struct file_path file_of(const struct store *s, const char *path)
+{
+    struct file_path p;
+    snprintf(p.text, sizeof p.text, "%s/%s", s->root, path);
+    return p;
+}
+
+enum cli_exit store_open(struct store *s, const char *url)
+{
+    size_t len = strlen(url);
+    *s = (struct store){.s3 = NULL};
+    if (len == 0 || len >= sizeof s->root)
+        return cli_fail(CLI_USAGE, NULL, "the place of backups has 1 to %zu bytes",
+                        sizeof s->root - 1);
+    while (len > 0 && url[len - 1] == '/')
+        len--;
+    memcpy(s->root, url, len);
+    if (strncmp(url, "s3://", 5) == 0) return s3_open(s);
+    if (strstr(url, "://") == NULL) return CLI_OK;
+    return cli_fail(CLI_USAGE, "Other services that speak S3 take --s3-endpoint.",
+                    "backups lie in a folder or at s3://bucket/prefix");
+}
+
+void store_close(struct store *s)
+{
+    if (s->s3 != NULL) s3_close(s);
+}
+
+enum cli_exit store_fail(const struct store *s, enum cli_exit code, const char *verb)
+{
+    cli_progress_end();
+    return cli_fail(code, s->next_step, "%s: %s", verb, s->why);
+}
+
+struct store_path store_step_up(struct store *s)
+{
+    char whole[PATH_MAX];
+    if (s->s3 == NULL && realpath(s->root, whole) != NULL && strlen(whole) < sizeof s->root)
+        memcpy(s->root, whole, strlen(whole) + 1);
+    char *slash = strrchr(s->root + (s->s3 != NULL ? 5 : 0), '/');
+    if (slash == NULL) return store_path("%s", "");
+    *slash = 0;
+    return store_path("%s", slash + 1);
+}
+
+static enum cli_exit fail(struct store *s, const char *what, const char *path)
+{
+    int err = errno;
+    snprintf(s->why, sizeof s->why, "cannot %s %.1200s: %s", what, path, strerror(err));
+    s->next_step = NULL;
+    return err == ENOENT || err == ENOTDIR ? CLI_NOT_FOUND : CLI_FAILED;
+}
+
+static bool sync_folder_of(struct file_path file)
+{
+    *strrchr(file.text, '/') = 0;
+    int fd = open(file.text[0] != 0 ? file.text : "/", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    bool ok = fd >= 0 && fsync(fd) == 0;
+    if (fd >= 0) (void)close(fd);
+    return ok;
+}
+
+/* A folder that cannot be made is reported when the file in it cannot be. */
+static void make_folders_of(struct file_path file)
+{
+    for (char *slash = file.text; (slash = strchr(slash + 1, '/')) != NULL; *slash = '/') {
+        *slash = 0;
+        if (mkdir(file.text, 0750) == 0 && strchr(file.text, '/') != NULL)
+            (void)sync_folder_of(file);
+    }
+}
+
+static bool write_all(int fd, struct bytes data)
+{
+    for (size_t done = 0; done < data.len;) {
+        ssize_t n = write(fd, data.data + done, data.len - done);
+        if (n < 0 && errno != EINTR) return false;
+        if (n > 0) done += (size_t)n;
+    }
+    return fdatasync(fd) == 0;
+}
+
+enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
+{
+    if (s->s3 != NULL) return s3_request(s, "PUT", path, data, NULL, NULL);
+    struct file_path file = file_of(s, path), fresh = file_of(s, store_path("%s.tmp", path).text);
+    make_folders_of(file);
+    int fd = open(fresh.text, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0640);
+    bool ok = fd >= 0 && write_all(fd, data) && rename(fresh.text, file.text) == 0 &&
+              sync_folder_of(file);
+    if (!ok) (void)fail(s, "write", file.text);
+    if (fd >= 0) (void)close(fd);
+    if (!ok) (void)unlink(fresh.text);
+    return ok ? CLI_OK : CLI_FAILED;
+}
+
+enum cli_exit store_get(struct store *s, const char *path, struct buf *out)
+{
+    out->len = 0;
+    if (s->s3 != NULL) return s3_request(s, "GET", path, BYTES_LIT(""), out, NULL);
+    struct file_path file = file_of(s, path);
+    int fd = open(file.text, O_RDONLY | O_CLOEXEC);
+    ssize_t n = -1;
+    while (fd >= 0 && (n = read(fd, buf_room(out, 1u << 20), 1u << 20)) > 0)
+        out->len += (size_t)n;
+    enum cli_exit code = n == 0 ? CLI_OK : fail(s, "read", file.text);
+    if (fd >= 0) (void)close(fd);
+    return code;
+}
+
+enum cli_exit store_size(struct store *s, const char *path, uint64_t *out)
+{
+    struct stat st;
+    if (s->s3 != NULL) return s3_request(s, "HEAD", path, BYTES_LIT(""), NULL, out);
+    if (stat(file_of(s, path).text, &st) != 0) return fail(s, "read", file_of(s, path).text);
+    *out = (uint64_t)st.st_size;
+    return CLI_OK;
+}
+
+enum cli_exit store_remove(struct store *s, const char *path)
+{
+    if (s->s3 != NULL) return s3_request(s, "DELETE", path, BYTES_LIT(""), NULL, NULL);
+    struct file_path file = file_of(s, path);
+    return unlink(file.text) == 0 || errno == ENOENT ? CLI_OK : fail(s, "remove", file.text);
+}
+
+void store_add_name(struct buf *names, struct bytes name, bool is_folder)
+{
+    struct store_name n = {{0}};
+    if (name.len == 0 || name.len + 2 > sizeof n.text || name.data[0] == '.') return;
+    memcpy(n.text, name.data, name.len);
+    if (is_folder) n.text[name.len] = '/';
+    buf_add(names, &n, sizeof n);
+}
+
+static enum cli_exit list_folder(struct store *s, const char *folder, struct buf *out)
+{
+    DIR *d = opendir(file_of(s, folder).text);
+    struct stat st;
+    if (d == NULL) return errno == ENOENT ? CLI_OK : fail(s, "list", file_of(s, folder).text);
+    for (const struct dirent *e = readdir(d); e != NULL; e = readdir(d))
+        if (fstatat(dirfd(d), e->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0)
+            store_add_name(out, bytes_of(e->d_name), S_ISDIR(st.st_mode));
+    (void)closedir(d);
+    return CLI_OK;
+}
+
+static int by_text(const void *a, const void *b)
+{
+    return strcmp(a, b);
+}
+
+enum cli_exit store_list(struct store *s, const char *folder, struct buf *out)
+{
+    out->len = 0;
+    enum cli_exit code = s->s3 != NULL ? s3_list(s, folder, out) : list_folder(s, folder, out);
+    if (out->len > 0)
+        qsort(out->data, COUNT_IN(struct store_name, out), sizeof(struct store_name), by_text);
+    return code;
+}
+
+enum cli_exit store_link(struct store *s, const char *from, const char *to)
+{
+    make_folders_of(file_of(s, to));
+    return link(file_of(s, from).text, file_of(s, to).text) == 0 ? CLI_OK : fail(s, "link", from);
+}
+
+enum cli_exit store_rename(struct store *s, const char *from, const char *to)
+{
+    struct file_path target = file_of(s, to);
+    bool ok = rename(file_of(s, from).text, target.text) == 0 && sync_folder_of(target);
+    return ok ? CLI_OK : fail(s, "name", target.text);
+}
+
+/* Backups are three folders deep, so the recursion is as well. */
+// NOLINTNEXTLINE(misc-no-recursion)
+enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps *keeps, void *ctx)
+{
+    struct buf names = {.tag = MEM_CONN};
+    enum cli_exit code = store_list(s, folder, &names);
+    EACH_IN (struct store_name, n, &names) {
+        size_t len = strlen(n->text);
+        bool is_folder = n->text[len - 1] == '/';
+        struct store_path path = store_path("%s/%.*s", folder, (int)(len - is_folder), n->text);
+        if (code == CLI_OK && is_folder) code = store_remove_all(s, path.text, keeps, ctx);
+        if (code == CLI_OK && !is_folder && (keeps == NULL || !keeps(ctx, path.text)))
+            code = store_remove(s, path.text);
+    }
+    if (s->s3 == NULL) (void)rmdir(file_of(s, folder).text);
+    buf_free(&names);
+    return code;
+}

@@ -1,0 +1,70 @@
+/* cli/backup/store.h: where backups lie: a folder, or a prefix in an S3 bucket. Files are written whole, and are durable when that
+ * returns. A failure leaves its reason in `why`; store_fail() says it. */
+#ifndef MOON_CLI_BACKUP_STORE_H
+#define MOON_CLI_BACKUP_STORE_H
+
+#include "cli/args.h"
+#include "shard/base/buf.h"
+
+#define STORE_PATH_BYTES 1024u
+struct store_path {
+    char text[STORE_PATH_BYTES];
+};
+/* Formats a path. A leading slash is dropped, so that "%s/x" of an empty folder is "x". */
+struct store_path store_path(const char *fmt, ...) PRINTF_LIKE(1, 2);
+
+struct s3_options {
+    const char *endpoint, *region;
+};
+extern struct s3_options s3_options;
+// clang-format off
+#define S3_OPTIONS \
+    {.name = "s3-endpoint", .kind = ARGS_TEXT, .target = &s3_options.endpoint, .value = "URL", .help = "an S3 server other than Amazon's (AWS_ENDPOINT_URL)"}, \
+    {.name = "s3-region", .kind = ARGS_TEXT, .target = &s3_options.region, .value = "NAME", .help = "of the bucket (AWS_REGION)"}
+// clang-format on
+
+struct store {
+    char root[STORE_PATH_BYTES / 2]; /* as it was given, without a slash at its end */
+    struct s3 *s3;                   /* NULL: a folder */
+    char why[1536];
+    const char *next_step;
+};
+enum cli_exit store_open(struct store *s, const char *url); /* says what is wrong */
+void store_close(struct store *s);
+enum cli_exit store_fail(const struct store *s, enum cli_exit code, const char *verb);
+/* Makes the folder above the root the root, and returns the name that the old one has in it. */
+struct store_path store_step_up(struct store *s);
+
+/* Paths are relative to the root. CLI_NOT_FOUND: there is no such file. */
+enum cli_exit store_put(struct store *s, const char *path, struct bytes data);
+enum cli_exit store_get(struct store *s, const char *path, struct buf *out); /* replaces *out */
+enum cli_exit store_size(struct store *s, const char *path, uint64_t *out);
+enum cli_exit store_remove(struct store *s,
+                           const char *path); /* and folders that it leaves empty */
+/* Replaces *out by the sorted names in a folder, each a struct store_name; those of folders end in a slash. */
+struct store_name {
+    char text[96];
+};
+enum cli_exit store_list(struct store *s, const char *folder, struct buf *out);
+/* Only in a folder. */
+enum cli_exit store_link(struct store *s, const char *from, const char *to);
+enum cli_exit store_rename(struct store *s, const char *from, const char *to);
+/* Removes a folder with all in it, except the files for which `keeps`, which may be NULL, is true. */
+typedef bool store_keeps(void *ctx, const char *path);
+enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps *keeps, void *ctx);
+
+/* Runs the next statement for each element of a buffer that holds an array. */
+#define EACH_IN(type, name, b)                                                                     \
+    for (type *name = (void *)(b)->data;                                                           \
+         name != NULL && (const uint8_t *)name < (b)->data + (b)->len; name++)
+#define COUNT_IN(type, b) ((b)->len / sizeof(type))
+
+/* ---- s3.c, for store.c */
+enum cli_exit s3_open(struct store *s);
+void s3_close(struct store *s);
+enum cli_exit s3_request(struct store *s, const char *method, const char *path, struct bytes body,
+                         struct buf *reply_out, uint64_t *size_out);
+enum cli_exit s3_list(struct store *s, const char *folder, struct buf *out);
+void store_add_name(struct buf *names, struct bytes name, bool is_folder);
+
+#endif

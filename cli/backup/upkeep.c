@@ -1,0 +1,252 @@
+/* moonctl backup list, verify and prune. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "cli/backup/local.h"
+#include "cli/backup/repository.h"
+#include "cli/moon.h"
+#include "cli/output.h"
+#include "shard/base/clock.h"
+#include "shard/base/time_text.h"
+
+#define UNFINISHED_US                                                                              \
+    (INT64_C(86400) * 1000000) /* Older folders without a manifest are left-overs. */
+
+static enum cli_exit none(const struct repository *r)
+{
+    return cli_fail(CLI_NOT_FOUND, NULL, "%s: there is no backup in %s", r->verb, r->store.root);
+}
+
+/* ---- list */
+
+static void list_one(const struct backup *b)
+{
+    const struct manifest *m = &b->manifest;
+    bool whole = b->kind == BACKUP_WHOLE;
+    int64_t from_us = manifest_from_us(m);
+    struct time_text from = time_text_of(from_us + 999), until = time_text_of(b->archived_us);
+    const char *kind = b->kind == BACKUP_DAMAGED ? "damaged"
+                       : !whole                  ? "directory"
+                       : m->is_partial           ? "partial"
+                       : m->of_cluster           ? "cluster"
+                                                 : "node";
+    OUTPUT_ROW(AS_WORDS(b->name, STYLE_PLAIN), AS_BYTES(b->bytes),
+               AS_WORDS(kind, b->kind == BACKUP_DAMAGED ? STYLE_RED : STYLE_PLAIN),
+               AS_NUMBER(whole ? COUNT_IN(struct part, &m->parts) : 1),
+               AS_NUMBER(whole ? (double)manifest_keys(m) : __builtin_nan("")),
+               AS_WORDS(whole ? from.text : "", STYLE_PLAIN), AS_WORDS(until.text, STYLE_PLAIN));
+}
+
+enum cli_exit repository_list(struct repository *r)
+{
+    if (r->backups.len == 0 && output_format == OUTPUT_TABLE) return none(r);
+    EACH_IN (struct backup, b, &r->backups) {
+        enum cli_exit code = backup_list_archive(r, b);
+        if (code != CLI_OK) return code;
+    }
+    output_begin("backup.list");
+    output_table("backups", "name bytes kind parts keys from until");
+    EACH_IN (const struct backup, b, &r->backups) {
+        list_one(b);
+    }
+    output_end();
+    return CLI_OK;
+}
+
+/* ---- verify */
+
+struct check {
+    struct store *store;
+    struct buf file;
+    uint64_t bytes, faults;
+    enum cli_exit failure; /* other than damage */
+};
+
+static void count_result(struct check *k, enum cli_exit code)
+{
+    k->bytes += code == CLI_OK ? k->file.len : 0;
+    k->faults += code == CLI_UNHEALTHY;
+    if (code == CLI_UNHEALTHY) cli_progress_end();
+    if (code == CLI_UNHEALTHY) printf("%s\n", k->store->why);
+    if (code != CLI_UNHEALTHY) k->failure = code;
+    cli_progress("%.1f MB checked", (double)k->bytes / 1e6);
+}
+
+static void check_whole(struct check *k, const struct backup *b)
+{
+    struct manifest piece;
+    struct bytes frames;
+    manifest_init(&piece);
+    for (size_t i = 0; i < COUNT_IN(struct part, &b->manifest.parts); i++)
+        EACH_IN (const struct segment, s, &manifest_part(&b->manifest, i)->segments) {
+            if (k->failure == CLI_OK)
+                count_result(
+                    k, backup_get_segment(k->store, part_folder(b->name, i).text, s, &k->file));
+        }
+    for (size_t i = 0; i < COUNT_IN(struct store_name, &b->pieces) && k->failure == CLI_OK; i++)
+        count_result(k, backup_get_piece(k->store, b, i, &k->file, &piece, &frames));
+    manifest_free(&piece);
+}
+
+/* Checksums need no key. With one, the parts in a folder are decrypted as well. */
+static enum cli_exit check_key(const struct store *s, const struct backup *b)
+{
+    enum cli_exit code = CLI_OK;
+    if (moon_key_file == NULL) return code;
+    if (s->s3 != NULL) fprintf(stderr, "--key-file is not tried on a backup in S3\n");
+    for (size_t i = 0;
+         i < COUNT_IN(struct part, &b->manifest.parts) && s->s3 == NULL && code == CLI_OK; i++) {
+        char path[2 * STORE_PATH_BYTES];
+        snprintf(path, sizeof path, "%s/%s", s->root, part_folder(b->name, i).text);
+        code = moon_run((const char *const[]){"--log-repair", "no", "--check-log", path, NULL});
+    }
+    return code;
+}
+
+static enum cli_exit verify_one(struct repository *r, struct backup *b)
+{
+    struct check k = {.store = &r->store, .file.tag = MEM_CONN};
+    char path[STORE_PATH_BYTES];
+    snprintf(path, sizeof path, "%s/%s", r->store.root, b->name);
+    if (b->kind == BACKUP_DAMAGED) {
+        printf("the backup is damaged: %s/" MANIFEST_FILE " cannot be read\n", path);
+        return CLI_UNHEALTHY;
+    }
+    if (b->kind == BACKUP_DIRECTORY && r->store.s3 != NULL)
+        return cli_fail(CLI_REFUSED, "Download it, and verify the folder.",
+                        "backup: %s is a data directory without checksums", path);
+    if (b->kind == BACKUP_DIRECTORY)
+        return moon_run((const char *const[]){"--log-repair", "no", "--check-log", path, NULL});
+    enum cli_exit code = backup_list_archive(r, b);
+    if (code != CLI_OK) return code;
+    check_whole(&k, b);
+    buf_free(&k.file);
+    cli_progress_end();
+    if (k.failure != CLI_OK) return store_fail(&r->store, k.failure, r->verb);
+    code = k.faults > 0 ? CLI_UNHEALTHY : check_key(&r->store, b);
+    if (code != CLI_OK) return code;
+    printf("%s is intact: %.1f MB in %zu parts, archived up to %s\n", path, (double)k.bytes / 1e6,
+           COUNT_IN(struct part, &b->manifest.parts), time_text_of(b->archived_us).text);
+    return CLI_OK;
+}
+
+enum cli_exit repository_verify(struct repository *r)
+{
+    size_t damaged = 0;
+    EACH_IN (struct backup, b, &r->backups) {
+        enum cli_exit code = verify_one(r, b);
+        if (code != CLI_OK && code != CLI_UNHEALTHY) return code;
+        damaged += code == CLI_UNHEALTHY;
+    }
+    if (r->backups.len == 0) return none(r);
+    return damaged == 0
+               ? CLI_OK
+               : cli_fail(
+                     CLI_UNHEALTHY,
+                     "`moonctl backup create --full` makes one that shares no file with these.",
+                     "backup: %zu of %zu are damaged", damaged,
+                     COUNT_IN(struct backup, &r->backups));
+}
+
+/* ---- prune */
+
+struct shared_file {
+    char path[256];
+};
+
+static int by_path(const void *a, const void *b)
+{
+    return strcmp(a, b);
+}
+
+static bool is_shared(void *files, const char *path)
+{
+    const struct buf *all = files;
+    return all->len > 0 && bsearch(path, all->data, COUNT_IN(struct shared_file, all),
+                                   sizeof(struct shared_file), by_path) != NULL;
+}
+
+static void list_shared(const struct backup *first, const struct backup *end, struct buf *out)
+{
+    for (const struct backup *b = first; b < end; b++)
+        EACH_IN (const struct part, p, &b->manifest.parts) {
+            EACH_IN (const struct segment, s, &p->segments) {
+                struct shared_file f;
+                snprintf(f.path, sizeof f.path, "%.255s", segment_path("", s).text);
+                if (s->home[0] != 0) buf_add(out, &f, sizeof f);
+            }
+        }
+    if (out->len > 0)
+        qsort(out->data, COUNT_IN(struct shared_file, out), sizeof(struct shared_file), by_path);
+}
+
+/* To reach the oldest moment that is to be kept, the last backup before it stays. Damaged and partial ones do not count. */
+static const struct backup *first_kept(const struct repository *r, const struct retention *keep,
+                                       int64_t now_us)
+{
+    const struct backup *all = (const void *)r->backups.data,
+                        *b = all + COUNT_IN(struct backup, &r->backups);
+    for (uint32_t count = 0; b > all;) {
+        if ((--b)->kind == BACKUP_DAMAGED || b->manifest.is_partial) continue;
+        if (++count >= keep->count &&
+            (keep->seconds == 0 || (double)(now_us - b->until_us) >= keep->seconds * 1e6))
+            break;
+    }
+    return b;
+}
+
+static bool is_listed(const struct repository *r, const char *name)
+{
+    EACH_IN (const struct backup, b, &r->backups) {
+        if (strcmp(b->name, name) == 0) return true;
+    }
+    return false;
+}
+
+/* Only folders with the names that moonctl gives are touched. */
+static enum cli_exit remove_left_overs(struct repository *r, int64_t now_us, struct buf *shared)
+{
+    struct buf names = {.tag = MEM_CONN};
+    enum cli_exit code = store_list(&r->store, "", &names);
+    EACH_IN (struct store_name, n, &names) {
+        int64_t us = backup_name_time(n->text);
+        char *slash = strchr(n->text, '/');
+        if (code != CLI_OK || slash == NULL || us == 0 || now_us - us < UNFINISHED_US) continue;
+        *slash = 0;
+        if (!is_listed(r, n->text)) code = store_remove_all(&r->store, n->text, is_shared, shared);
+    }
+    buf_free(&names);
+    return code;
+}
+
+static enum cli_exit remove_backup(struct store *s, const struct backup *b, struct buf *shared)
+{
+    enum cli_exit code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
+    if (code == CLI_OK || code == CLI_NOT_FOUND)
+        code = store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text);
+    return code == CLI_OK || code == CLI_NOT_FOUND ? store_remove_all(s, b->name, is_shared, shared)
+                                                   : code;
+}
+
+enum cli_exit repository_prune(struct repository *r, const struct retention *keep)
+{
+    struct buf shared = {.tag = MEM_CONN};
+    int64_t now_us = clock_wall_us(&clock_real);
+    enum cli_exit code = CLI_OK;
+    if (r->backups.len == 0) return none(r);
+    const struct backup *kept = first_kept(r, keep, now_us), *all = (const void *)r->backups.data;
+    list_shared(kept, all + COUNT_IN(struct backup, &r->backups), &shared);
+    for (const struct backup *b = all; b < kept; b++)
+        if (backup_name_time(b->name) == 0) list_shared(b, b + 1, &shared);
+    for (const struct backup *b = kept; b-- > all && code == CLI_OK;) {
+        if (backup_name_time(b->name) == 0)
+            continue; /* Somebody has renamed it, and so keeps it. */
+        if (!keep->dry_run) code = remove_backup(&r->store, b, &shared);
+        if (code == CLI_OK)
+            fprintf(stderr, "%s %s/%s\n", keep->dry_run ? "would remove" : "removed", r->store.root,
+                    b->name);
+    }
+    if (code == CLI_OK && !keep->dry_run) code = remove_left_overs(r, now_us, &shared);
+    buf_free(&shared);
+    return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
+}

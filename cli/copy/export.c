@@ -1,0 +1,233 @@
+/* moonctl export rdb: the keys of a node, or of all primaries of its cluster, in one file that Redis loads. Each node sends a
+ * snapshot as to a replica, and its values are written as they come. Types that only Moon has are left out and named. */
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "cli/backup/store.h"
+#include "cli/copy/definitions.h"
+#include "shard/base/clock.h"
+#include "shard/base/crc.h"
+#include "shard/rdb/types.h"
+
+#define USAGE "moonctl export rdb FILE [OPTION…]"
+#define WRITE_BYTES (1u << 20)
+
+static const char epilogue[] =
+    "redis-server 7.0 and later, Valkey and Moon load the file, as dump.rdb in an empty "
+    "directory.\n"
+    "Of a cluster it holds all slots, one group after the other. The nodes go on serving.\n"
+    "What only Moon can load is left out and named, unless --for moon is given.\n"
+    "\nexamples:\n"
+    "  moonctl export rdb /backup/monday.rdb\n"
+    "  moonctl export rdb /tmp/dump.rdb -p 7000 --alone\n";
+
+struct kind { /* of values that not every Redis loads */
+    char name[16], example[48];
+    uint64_t count;
+};
+struct export
+{
+    const char *words[2];
+    struct peer node;
+    uint32_t for_moon;
+    bool alone;
+    FILE *file;
+    struct buf out, args, kinds;
+    uint64_t crc, keys, definitions, entries;
+    int64_t db;
+};
+
+static void write_out(struct export *e)
+{
+    e->crc = crc64(e->crc, e->out.data, e->out.len);
+    (void)fwrite(e->out.data, 1, e->out.len, e->file);
+    e->out.len = 0;
+    cli_progress("%llu keys written", (unsigned long long)e->keys);
+}
+
+static void count_kind(struct export *e, const char *name, struct bytes key)
+{
+    struct kind fresh = {.count = 1};
+    EACH_IN (struct kind, k, &e->kinds) {
+        if (strcmp(k->name, name) != 0) continue;
+        k->count++;
+        return;
+    }
+    snprintf(fresh.name, sizeof fresh.name, "%s", name);
+    snprintf(fresh.example, sizeof fresh.example, "%.*s", BYTES_ARG(key));
+    buf_add(&e->kinds, &fresh, sizeof fresh);
+}
+
+static bool is_private(const char *module)
+{
+    return strncmp(module, "moon", 4) == 0;
+}
+
+static void add_key(struct export *e, const struct snapshot *s)
+{
+    const struct rdb_file *f = &s->file;
+    if (!e->for_moon && s->module[0] != 0) count_kind(e, s->module, f->key);
+    if (!e->for_moon && s->type > RDB_STREAM_3) count_kind(e, "", f->key);
+    if (!e->for_moon && is_private(s->module)) return;
+    if (f->db != e->db) {
+        buf_add_byte(&e->out, RDB_OP_DB);
+        rdb_add_length(&e->out, (uint64_t)(e->db = f->db));
+    }
+    if (f->expire_ms >= 0) {
+        buf_add_byte(&e->out, RDB_OP_EXPIRE_MS);
+        buf_add(&e->out, &f->expire_ms, sizeof f->expire_ms);
+    }
+    buf_add_byte(&e->out, s->type);
+    rdb_add_length(&e->out, f->key.len);
+    buf_add_bytes(&e->out, f->key);
+    buf_add_bytes(&e->out, s->value);
+    e->keys++;
+}
+
+/* All groups have the same definitions: the first speaks for them. */
+static void add_unit(struct export *e, struct bytes field, const struct slot_set *slots, bool first)
+{
+    struct unit u;
+    if (!unit_of_field(field, &e->args, &u) ||
+        !(u.slot == UINT16_MAX ? first : slot_set_has(slots, u.slot)))
+        return;
+    e->definitions += definition_name(&u, (char[40]){0}).data != NULL;
+    e->entries += u.engine == ENGINE_HISTORY && u.kind == HISTORY_ENTRY;
+    if (e->for_moon) rdb_save_about(&e->out, UNIT_FIELD, field);
+}
+
+static void add_snapshot(struct export *e, struct peer *p, const struct slot_set *slots, bool first)
+{
+    struct snapshot s;
+    enum rdb_what what = snapshot_open(&s, p, NULL) ? RDB_ABOUT : RDB_BAD;
+    while (what != RDB_BAD && !ferror(e->file) && (what = snapshot_next(&s)) != RDB_END) {
+        if (what == RDB_KEY && slot_set_has(slots, slot_of_key(s.file.key))) add_key(e, &s);
+        if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
+            add_unit(e, s.file.value, slots, first);
+        if (what == RDB_FUNCTIONS && first) {
+            buf_add_byte(&e->out, RDB_OP_FUNCTION);
+            rdb_add_text(&e->out, s.file.value);
+        }
+        if (e->out.len >= WRITE_BYTES) write_out(e);
+    }
+    snapshot_close(&s);
+}
+
+/* Keys of a slot that moves meanwhile could be missed. Marks of a move key by key stand in a node's own line only. */
+static bool keeps_slots(struct peer *p, const struct slot_set *slots)
+{
+    struct members now = members_read(p, false);
+    const struct member *primary = members_primary_of(&now, now.self);
+    struct bytes ranges = primary != NULL ? primary->ranges : now.self->ranges;
+    struct slot_set has = slot_set_parse(ranges, ' ');
+    bool same = !now.cluster || (memcmp(&has, slots, sizeof has) == 0 &&
+                                 (ranges.len == 0 || memchr(ranges.data, '[', ranges.len) == NULL));
+    members_free(&now);
+    return same || peer_fail(p, CLI_REFUSED, "Try again when they have arrived.",
+                             "slots of %s are moving", p->address);
+}
+
+static enum cli_exit add_all(struct export *e)
+{
+    struct members members = members_read(&e->node, false);
+    const struct member *own = members_primary_of(&members, members.self);
+    enum cli_exit code = peer_check(&e->node);
+    bool first = true;
+    EACH_MEMBER (m, &members) {
+        if (code != CLI_OK || (e->alone ? m != members.self : m->slots == 0)) continue;
+        struct slot_set slots =
+            members.cluster ? slot_set_parse(e->alone && own != NULL ? own->ranges : m->ranges, ' ')
+                            : slot_set_all();
+        struct peer p = {.verb = "export",
+                         .target = m == members.self ? e->node.target : m->own.target,
+                         .link.fd = -1};
+        if (peer_connect(&p) && keeps_slots(&p, &slots)) add_snapshot(e, &p, &slots, first);
+        if (p.failure == CLI_OK && peer_connect(&p)) (void)keeps_slots(&p, &slots);
+        if (e->alone && members.cluster)
+            fprintf(stderr, "only the slots %s of the cluster are exported\n",
+                    slot_set_text(&slots).text);
+        cli_progress_end();
+        code = peer_check(&p);
+        peer_close(&p);
+        first = false;
+    }
+    members_free(&members);
+    return code;
+}
+
+static void report(const struct export *e)
+{
+    printf("%s: %llu keys\n", e->words[1], (unsigned long long)e->keys);
+    EACH_IN (const struct kind, k, &e->kinds) {
+        if (is_private(k->name))
+            fprintf(stderr, "left out, since only Moon has the type %s: %llu keys, such as %s\n",
+                    k->name, (unsigned long long)k->count, k->example);
+        else
+            fprintf(stderr, "%llu keys, such as %s, need %s%s to load\n",
+                    (unsigned long long)k->count, k->example,
+                    k->name[0] != 0 ? "a Redis with the module type " : "a Redis newer than 7.2",
+                    k->name);
+    }
+    if (!e->for_moon && e->definitions + e->entries > 0)
+        fprintf(stderr,
+                "left out: %llu definitions of indexes, dictionaries, workspaces and retention "
+                "rules, %llu entries of history\n",
+                (unsigned long long)e->definitions, (unsigned long long)e->entries);
+}
+
+static enum cli_exit run(struct export *e)
+{
+    char part[PATH_MAX];
+    snprintf(part, sizeof part, "%s.part", e->words[1]);
+    int fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    e->file = fd >= 0 ? fdopen(fd, "w") : NULL;
+    if (e->file == NULL)
+        return cli_fail(CLI_FAILED, NULL, "export: cannot write %s: %s", e->words[1],
+                        strerror(errno));
+    rdb_save_head(&e->out, "7.0.0", clock_wall_us(&clock_real) / 1000000);
+    enum cli_exit code = add_all(e);
+    write_out(e);
+    rdb_save_end(&e->out, e->crc);
+    write_out(e);
+    bool ok = fflush(e->file) == 0 && !ferror(e->file) && fsync(fd) == 0;
+    ok = fclose(e->file) == 0 && ok;
+    if (code == CLI_OK && (!ok || rename(part, e->words[1]) != 0))
+        code =
+            cli_fail(CLI_FAILED, NULL, "export: cannot write %s: %s", e->words[1], strerror(errno));
+    if (code != CLI_OK) (void)unlink(part);
+    if (code == CLI_OK) report(e);
+    return code;
+}
+
+enum cli_exit cli_export(int argc, char **argv)
+{
+    static const char *const readers[] = {"redis", "moon", NULL};
+    struct export e = {.node = PEER("export"),
+                       .db = -1,
+                       .out.tag = MEM_CONN,
+                       .args.tag = MEM_CONN,
+                       .kinds.tag = MEM_CONN};
+    // clang-format off
+    const struct args_option options[] = {
+        {.name = "for", .kind = ARGS_CHOICE, .target = &e.for_moon, .choices = readers, .help = "redis, or moon: with graphs, queues, indexes and history"},
+        {.name = "alone", .kind = ARGS_FLAG, .target = &e.alone, .help = "only this node's slots, not its cluster"},
+        PEER_OPTIONS(&e.node),
+    };
+    // clang-format on
+    struct args args = ARGS(USAGE, options, epilogue);
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, e.words, COUNT_OF(e.words), &code)) return code;
+    if (e.words[1] == NULL || strcmp(e.words[0], "rdb") != 0)
+        return cli_fail(CLI_USAGE, "`moonctl export --help` shows the form.",
+                        "export: rdb, and the name of the file to write");
+    code = peer_open(&e.node);
+    if (code == CLI_OK) code = run(&e);
+    peer_close(&e.node);
+    buf_free(&e.out);
+    buf_free(&e.args);
+    buf_free(&e.kinds);
+    return code;
+}

@@ -1,0 +1,297 @@
+#include "cli/copy/sink.h"
+
+#include "shard/base/num.h"
+
+#define SEND_BYTES (64u << 10)
+#define UNANSWERED_MAX 8192u
+#define KEY_BYTES_SHOWN 64u
+#define REPLY_S_MIN 120.0 /* A large value, or a disk that is behind, takes its time. */
+
+struct bytes number_text(char text[static 24], int64_t n)
+{
+    return bytes_view(text, num_format_i64(text, n));
+}
+
+static void take_failure(struct sink *s, const struct peer *p)
+{
+    if (p->failure == CLI_OK || !sink_is_ok(s)) return;
+    s->may_pass = p->failure != CLI_AUTH;
+    (void)peer_fail(&s->entry, p->failure, p->next_step, "%s", p->why);
+}
+
+static void add_lane(struct sink *s, struct member *m)
+{
+    struct slot_set slots = s->members.cluster ? slot_set_parse(m->ranges, ' ') : slot_set_all();
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        if (slot_set_has(&slots, slot)) s->lane_of[slot] = (uint16_t)s->count;
+    if (m->peer == &s->entry) m->own.target = s->entry.target;
+    m->peer = NULL; /* A lane has a connection of its own. */
+    m->own.verb = s->entry.verb;
+    struct peer *p = member_peer(m);
+    if (s->members.cluster)
+        (void)PEER_CALL(p, "READONLY"); /* A node in proxy mode then speaks for itself alone. */
+    if (p->target.timeout_s > 0 && p->target.timeout_s < REPLY_S_MIN)
+        p->target.timeout_s = REPLY_S_MIN;
+    s->lanes[s->count++] = (struct lane){.peer = p, .keys.tag = MEM_CONN};
+    take_failure(s, p);
+}
+
+struct sink *sink_open(const struct peer *like)
+{
+    struct sink *s = mem_zalloc(MEM_CONN, sizeof *s);
+    uint32_t slots = 0;
+    s->entry = (struct peer){.verb = like->verb, .target = like->target, .link.fd = -1};
+    s->entry.target.db = 0;
+    s->payload.tag = MEM_CONN;
+    (void)peer_connect(&s->entry);
+    s->members = members_read(&s->entry, false);
+    s->may_pass = !sink_is_ok(s);
+    s->lanes = mem_zalloc(MEM_CONN, s->members.count * sizeof *s->lanes);
+    EACH_MEMBER (m, &s->members) {
+        if (m->primary_id[0] == 0 && m->slots > 0) add_lane(s, m);
+        slots += m->slots;
+    }
+    if (slots < SLOT_COUNT)
+        (void)peer_fail(&s->entry, CLI_REFUSED,
+                        "Form the cluster first, and wait for `moonctl health`.",
+                        "only %u of %u slots of the target have an owner", slots, SLOT_COUNT);
+    if (s->count == 0) s->lanes[s->count++] = (struct lane){.peer = &s->entry};
+    return s;
+}
+
+void sink_close(struct sink *s)
+{
+    if (s == NULL) return;
+    EACH_LANE (l, s) {
+        buf_free(&l->keys);
+    }
+    mem_free(MEM_CONN, s->lanes, s->members.count * sizeof *s->lanes);
+    members_free(&s->members);
+    peer_close(&s->entry);
+    buf_free(&s->payload);
+    mem_free(MEM_CONN, s, sizeof *s);
+}
+
+/* ---- replies */
+
+static bool is_one_of(struct bytes word, const char *list)
+{
+    for (struct bytes rest = bytes_of(list); rest.len > 0;)
+        if (bytes_equal(fields_cut(&rest, ' '), word)) return true;
+    return false;
+}
+
+static void take_error(struct sink *s, struct bytes error, struct bytes what)
+{
+    struct bytes rest = error, code = fields_cut(&rest, ' ');
+    bool passes = is_one_of(code, "MOVED ASK TRYAGAIN CLUSTERDOWN LOADING READONLY NOREPLICAS "
+                                  "NOQUORUM MASTERDOWN UNBLOCKED IOERR BUSY");
+    if (!sink_is_ok(s)) return;
+    if (bytes_is(code, "BUSYKEY")) {
+        s->kept++;
+    } else if (s->skips_refused && !passes && !is_one_of(code, "OOM MISCONF NOPERM")) {
+        s->refused++;
+    } else {
+        s->may_pass = passes;
+        (void)peer_fail(&s->entry, peer_exit_of(error),
+                        bytes_is(code, "OOM") ? "Give the target more memory, or more primaries."
+                                              : NULL,
+                        "the target refuses %.*s: %.*s", BYTES_ARG(what), BYTES_ARG(error));
+    }
+}
+
+void sink_expect(struct sink *s, const struct resp_value *reply, struct bytes what)
+{
+    if (reply->type == RESP_ERROR) take_error(s, reply->text, what);
+}
+
+static void read_replies(struct sink *s, struct lane *l, uint32_t left)
+{
+    struct bytes reply;
+    if (!peer_flush(l->peer)) take_failure(s, l->peer);
+    for (; l->unanswered > left && sink_is_ok(s); l->unanswered--) {
+        struct bytes key = bytes_view(l->keys.data + l->keys_read + 1, l->keys.data[l->keys_read]);
+        l->keys_read += 1 + key.len;
+        if (!peer_read_bytes(l->peer, &reply))
+            take_failure(s, l->peer);
+        else if (reply.data[0] == '-')
+            take_error(s, bytes_view(reply.data + 1, reply.len - 3), key);
+    }
+    if (l->keys_read < l->keys.len / 2 + 1) return;
+    buf_consume(&l->keys, l->keys_read);
+    l->keys_read = 0;
+}
+
+bool sink_drain(struct sink *s)
+{
+    EACH_LANE (l, s) {
+        if (!peer_flush(l->peer)) take_failure(s, l->peer);
+    }
+    EACH_LANE (l, s) {
+        read_replies(s, l, 0);
+    }
+    return sink_is_ok(s);
+}
+
+/* ---- commands */
+
+static void queue(struct lane *l, struct bytes what, const struct bytes *argv, uint32_t argc)
+{
+    uint8_t len = what.len < KEY_BYTES_SHOWN ? (uint8_t)what.len : KEY_BYTES_SHOWN;
+    link_add(&l->peer->link, argv, argc);
+    buf_add_byte(&l->keys, len);
+    buf_add(&l->keys, what.data, len);
+    l->unanswered++;
+}
+
+/* A refused SELECT must stop what is behind it, so its reply is waited for. */
+static void select_db(struct sink *s, struct lane *l, uint32_t db)
+{
+    if (l->db == db) return;
+    bool skips = s->skips_refused;
+    read_replies(s, l, 0);
+    s->skips_refused = false;
+    queue(l, BYTES_LIT("a database of the source"),
+          (const struct bytes[]){BYTES_LIT("SELECT"), NUMBER(db)}, 2);
+    read_replies(s, l, 0);
+    s->skips_refused = skips;
+    l->db = db;
+}
+
+static void send_about(struct sink *s, struct lane *l, uint32_t db, struct bytes what,
+                       const struct bytes *argv, uint32_t argc)
+{
+    select_db(s, l, db);
+    if (!sink_is_ok(s)) return;
+    queue(l, what, argv, argc);
+    if (l->peer->link.out.len >= SEND_BYTES) read_replies(s, l, UNANSWERED_MAX);
+}
+
+void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct bytes *argv,
+                  uint32_t argc)
+{
+    send_about(s, l, db, argv[0], argv, argc);
+}
+
+struct lane *sink_lane(struct sink *s, struct bytes key)
+{
+    return &s->lanes[s->count > 1 ? s->lane_of[slot_of_key(key)] : 0];
+}
+
+void sink_send(struct sink *s, uint32_t db, struct bytes key, const struct bytes *argv,
+               uint32_t argc)
+{
+    send_about(s, sink_lane(s, key), db, key, argv, argc);
+}
+
+void sink_restore(struct sink *s, const struct snapshot *from, bool replaces)
+{
+    const struct rdb_file *f = &from->file;
+    snapshot_payload(from, &s->payload);
+    struct bytes words[6] = {BYTES_LIT("RESTORE"), f->key,
+                             NUMBER(f->expire_ms < 0    ? 0
+                                    : f->expire_ms == 0 ? 1
+                                                        : f->expire_ms),
+                             buf_bytes(&s->payload)};
+    uint32_t count = 4;
+    if (f->expire_ms >= 0) words[count++] = BYTES_LIT("ABSTTL");
+    if (replaces) words[count++] = BYTES_LIT("REPLACE");
+    sink_send(s, f->db, f->key, words, count);
+}
+
+void sink_apply(struct sink *s, const struct unit *u)
+{
+    const struct bytes head[] = {BYTES_LIT("BACKUP.APPLY"), u->args[0], NUMBER(u->engine),
+                                 NUMBER(u->kind)};
+    s->payload.len = 0;
+    buf_add(&s->payload, head, sizeof head);
+    buf_add(&s->payload, u->args + 1, (u->argc - 1) * sizeof *u->args);
+    sink_send(s, u->db, u->args[0], (const void *)s->payload.data, u->argc + 3);
+}
+
+const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
+                                   const struct bytes *argv, uint32_t argc)
+{
+    static const struct resp_value none = {
+        .type = RESP_NULL, .null = true, .text.data = (const uint8_t *)""};
+    read_replies(s, l, 0);
+    select_db(s, l, db);
+    if (!sink_is_ok(s)) return &none;
+    link_add(&l->peer->link, argv, argc); /* The arguments may lie in the last reply. */
+    peer_forget(l->peer);
+    const struct resp_value *reply = peer_read(l->peer);
+    take_failure(s, l->peer);
+    return reply;
+}
+
+/* ---- the keys that are there */
+
+void databases_of(struct bytes info, uint64_t out[static 4])
+{
+    struct bytes name, value;
+    memset(out, 0, 4 * sizeof *out);
+    for (uint64_t db; fields_next(&info, &name, &value);)
+        if (fields_skip(&name, "db") && num_parse_u64(name, &db) && db < 256)
+            out[db / 64] |= UINT64_C(1) << db % 64;
+}
+
+static struct bytes keyspace_of(struct sink *s, struct lane *l)
+{
+    const struct resp_value *info =
+        SINK_CALL(s, l, l->db, BYTES_LIT("INFO"), BYTES_LIT("keyspace"));
+    sink_expect(s, info, BYTES_LIT("INFO"));
+    return info->text;
+}
+
+uint64_t sink_count_keys(struct sink *s)
+{
+    double keys = 0;
+    EACH_LANE (l, s) {
+        keys += fields_keys(keyspace_of(s, l));
+    }
+    return (uint64_t)keys;
+}
+
+static uint64_t scan_db(struct sink *s, struct lane *l, uint32_t db, struct bytes pattern,
+                        sink_deletes *deletes, void *ctx)
+{
+    struct bytes cursor = BYTES_LIT("0");
+    uint64_t count = 0;
+    do {
+        const struct resp_value *reply =
+            SINK_CALL(s, l, db, BYTES_LIT("SCAN"), cursor, BYTES_LIT("MATCH"), pattern,
+                      BYTES_LIT("COUNT"), BYTES_LIT("1000"));
+        sink_expect(s, reply, BYTES_LIT("SCAN"));
+        if (reply->count != 2) break;
+        cursor = reply->items[0].text;
+        count += reply->items[1].count;
+        for (uint32_t i = 0; deletes != NULL && i < reply->items[1].count; i++) {
+            struct bytes key = reply->items[1].items[i].text;
+            if (deletes(ctx, db, key))
+                send_about(s, l, db, key, (const struct bytes[]){BYTES_LIT("UNLINK"), key}, 2);
+        }
+        if (s->tick != NULL) s->tick(s->tick_ctx);
+    } while (!bytes_is(cursor, "0"));
+    return count;
+}
+
+uint64_t sink_scan(struct sink *s, struct bytes prefix, sink_deletes *deletes, void *ctx)
+{
+    struct buf pattern = {.tag = MEM_CONN};
+    uint64_t count = 0, databases[4];
+    for (size_t i = 0; i < prefix.len; i++) {
+        if (prefix.data[i] != 0 && strchr("*?[]\\", prefix.data[i]) != NULL)
+            buf_add_byte(&pattern, '\\');
+        buf_add_byte(&pattern, prefix.data[i]);
+    }
+    buf_add_byte(&pattern, '*');
+    EACH_LANE (l, s) {
+        databases_of(keyspace_of(s, l), databases);
+        for (uint32_t db = 0; db < 256; db++)
+            if (databases[db / 64] >> db % 64 & 1)
+                count += scan_db(s, l, db, buf_bytes(&pattern), deletes, ctx);
+    }
+    (void)sink_drain(s);
+    buf_free(&pattern);
+    return count;
+}

@@ -1,0 +1,68 @@
+/* cli/copy/sink.h: a running node or cluster that data is written into: a pipeline to each primary, and commands routed by slot.
+ * The first failure sticks, and nothing is sent twice. One thread uses a sink. */
+#ifndef MOON_CLI_COPY_SINK_H
+#define MOON_CLI_COPY_SINK_H
+
+#include "cli/copy/snapshot.h"
+#include "cli/members.h"
+#include "cli/slot_set.h"
+
+struct lane {
+    struct peer *peer;
+    uint32_t db, unanswered;
+    struct buf
+        keys; /* For errors, the start of the key of each unanswered command, behind its length. */
+    size_t keys_read;
+};
+struct sink {
+    struct peer entry; /* The failures of all lanes stick to this one. */
+    struct members members;
+    struct lane *lanes;
+    size_t count;
+    uint16_t lane_of[SLOT_COUNT];
+    struct buf payload;
+    bool skips_refused; /* A command that the target does not take is counted instead. */
+    bool
+        may_pass; /* The failure may be over at the next try: a lost connection, a failover, a slot that has moved. */
+    uint64_t kept, refused;  /* RESTOREs of keys that were there; commands that were skipped */
+    void (*tick)(void *ctx); /* NULL, or called now and then during long work */
+    void *tick_ctx;
+};
+/* Connects to the target of `like`, which was resolved. Never NULL. */
+struct sink *sink_open(const struct peer *like);
+void sink_close(struct sink *s);
+static inline bool sink_is_ok(const struct sink *s)
+{
+    return s->entry.failure == CLI_OK;
+}
+#define EACH_LANE(l, s) for (struct lane *l = (s)->lanes; l < (s)->lanes + (s)->count; l++)
+
+/* Queues a command for the primary of the key's slot, or for a lane. */
+void sink_send(struct sink *s, uint32_t db, struct bytes key, const struct bytes *argv,
+               uint32_t argc);
+void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct bytes *argv,
+                  uint32_t argc);
+void sink_restore(struct sink *s, const struct snapshot *from, bool replaces);
+void sink_apply(struct sink *s, const struct unit *u); /* one about a key */
+bool sink_drain(struct sink *s);                       /* Waits for all replies. */
+/* Drains the lane, sends one command and returns its reply, which may be an error. It lasts until the lane's next call. */
+const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
+                                   const struct bytes *argv, uint32_t argc);
+#define SINK_CALL(s, l, db, ...)                                                                   \
+    sink_call(s, l, db, (const struct bytes[]){__VA_ARGS__},                                       \
+              sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+struct lane *sink_lane(struct sink *s, struct bytes key);
+/* Makes an error reply the sink's failure. `what` names the key or the definition. */
+void sink_expect(struct sink *s, const struct resp_value *reply, struct bytes what);
+
+uint64_t sink_count_keys(struct sink *s);
+/* Counts the keys with this prefix, and deletes those for which `deletes`, which may be NULL, is true. */
+typedef bool sink_deletes(void *ctx, uint32_t db, struct bytes key);
+uint64_t sink_scan(struct sink *s, struct bytes prefix, sink_deletes *deletes, void *ctx);
+/* The databases that have keys, by INFO, as bits. */
+void databases_of(struct bytes info, uint64_t out[static 4]);
+
+struct bytes number_text(char text[static 24], int64_t n);
+#define NUMBER(n) number_text((char[24]){0}, (int64_t)(n))
+
+#endif

@@ -1,0 +1,230 @@
+#include "cli/copy/snapshot.h"
+
+#include <stdio.h>
+
+#include "shard/base/crc.h"
+#include "shard/base/num.h"
+#include "shard/base/slot.h"
+#include "shard/journal/record.h"
+#include "shard/rdb/module.h"
+#include "shard/rdb/types.h"
+
+#define UNKNOWN_SIZE (UINT64_MAX / 2)
+#define LINE_BYTES 256u
+#define SILENT_S_MIN 60.0 /* A server that is saving already lets a replica wait. */
+
+/* ---- input. link.used is where the value that is being read begins. */
+
+static struct bytes unread(const struct snapshot *s)
+{
+    const struct link *l = &s->peer->link;
+    return bytes_view(l->in.data + l->used, l->in.len - l->used);
+}
+
+void snapshot_keep_alive(struct snapshot *s)
+{
+    if (!s->follows || cli_now_s() - s->spoke_s < 1) return;
+    s->spoke_s = cli_now_s();
+    buf_add_byte(&s->peer->link.out, '\n');
+    (void)peer_flush(s->peer);
+}
+
+static bool receive(struct snapshot *s, size_t bytes)
+{
+    double limit_s = s->peer->target.timeout_s, heard_s = cli_now_s();
+    while (unread(s).len < bytes) {
+        size_t before = unread(s).len;
+        snapshot_keep_alive(s);
+        if (!peer_receive(s->peer, 100)) return false;
+        if (unread(s).len > before) heard_s = cli_now_s();
+        if (limit_s > 0 && cli_now_s() - heard_s > limit_s + SILENT_S_MIN)
+            return peer_fail(s->peer, CLI_TIMEOUT, NULL, "%s has stopped sending its data",
+                             s->peer->address);
+    }
+    return true;
+}
+
+static bool read_more(struct rdb_in *in, size_t need)
+{
+    struct snapshot *s = container_of(in, struct snapshot, in);
+    uint64_t offset = rdb_offset(in);
+    size_t kept = (size_t)(in->at - unread(s).data);
+    rdb_sum(in);
+    bool ok = receive(s, kept + need);
+    uint64_t have = unread(s).len - kept;
+    if (have > in->size - offset) have = in->size - offset; /* Commands follow. */
+    in->summed = in->at = unread(s).data + kept;
+    in->end = in->at + have;
+    in->end_offset = offset + have;
+    return ok || rdb_fail(in, RC_IO, "the connection is over");
+}
+
+static void drop_read(struct snapshot *s)
+{
+    s->peer->link.used = (size_t)(s->in.at - s->peer->link.in.data);
+}
+
+/* The next line that is not empty. */
+static bool take_line(struct snapshot *s, char out[static LINE_BYTES])
+{
+    for (size_t len = 0; len + 1 < LINE_BYTES && receive(s, 1);) {
+        char ch = (char)s->peer->link.in.data[s->peer->link.used++];
+        out[len] = 0;
+        if (ch == '\n' && len > 0) return true;
+        if (ch != '\r' && ch != '\n') out[len++] = ch;
+    }
+    return peer_fail(s->peer, CLI_FAILED, NULL, "%s does not answer as a primary does",
+                     s->peer->address);
+}
+
+/* ---- the handshake */
+
+static bool ask(struct snapshot *s, const struct stream_place *from)
+{
+    struct peer *p = s->peer;
+    char line[LINE_BYTES], next[NUM_I64_TEXT_MAX];
+    bool known = from != NULL && from->id[0] != 0;
+    (void)PEER_TRY(p, "REPLCONF", "capa", "eof", "capa", "psync2", "capa",
+                   "moon");                            /* A server need not know an option. */
+    (void)PEER_TRY(p, "REPLCONF", "version", "9.0.0"); /* Valkey chooses its format by it. */
+    if (from == NULL) (void)PEER_CALL(p, "REPLCONF", "rdb-only", "1");
+    snprintf(next, sizeof next, "%lld", known ? (long long)from->offset + 1 : -1LL);
+    PEER_SEND(p, BYTES_LIT("PSYNC"), bytes_of(known ? from->id : "?"), bytes_of(next));
+    if (!peer_flush(p) || !take_line(s, line)) return false;
+    struct bytes rest = bytes_of(line), word = fields_cut(&rest, ' '), id = fields_cut(&rest, ' ');
+    s->is_full = bytes_is(word, "+FULLRESYNC");
+    if (known && !s->is_full) s->place = *from;
+    if (id.len == SNAPSHOT_ID_BYTES) memcpy(s->place.id, id.data, id.len);
+    if (s->is_full ? num_parse_u64(rest, &s->place.offset) : known && bytes_is(word, "+CONTINUE"))
+        return true;
+    return peer_fail(p, peer_exit_of(bytes_of(line + 1)),
+                     "The user needs the commands PSYNC and REPLCONF.", "%s answers PSYNC with %s",
+                     p->address, line + 1);
+}
+
+static bool refuse(struct snapshot *s)
+{
+    return peer_fail(s->peer, CLI_REFUSED, NULL, "the data of %s cannot be read: %s",
+                     s->peer->address, s->in.bad);
+}
+
+bool snapshot_open(struct snapshot *s, struct peer *p, const struct stream_place *from)
+{
+    char line[LINE_BYTES];
+    uint64_t size = UNKNOWN_SIZE;
+    *s = (struct snapshot){.peer = p, .spoke_s = cli_now_s()};
+    rdb_in_init(&s->in, BYTES_LIT(""));
+    if (!ask(s, from)) return false;
+    s->follows = from != NULL;
+    if (!s->is_full) return true;
+    if (!take_line(s, line)) return false;
+    if (strncmp(line, "$EOF:", 5) == 0 && strlen(line) == 5 + SNAPSHOT_ID_BYTES)
+        memcpy(s->mark, line + 5, SNAPSHOT_ID_BYTES);
+    else if (line[0] != '$' || !num_parse_u64(bytes_of(line + 1), &size) || size >= UNKNOWN_SIZE)
+        return peer_fail(p, CLI_FAILED, NULL, "%s sends \"%s\" instead of its data", p->address,
+                         line);
+    rdb_in_init(&s->in, bytes_view(unread(s).data, 0));
+    s->in.size = size;
+    s->in.more = read_more;
+    s->in.sums = true;
+    return rdb_open(&s->file, &s->in) || refuse(s);
+}
+
+void snapshot_close(struct snapshot *s)
+{
+    rdb_in_free(&s->in);
+}
+
+/* ---- the file */
+
+static bool take_end(struct snapshot *s)
+{
+    struct bytes mark;
+    bool ends = s->in.size != UNKNOWN_SIZE ? rdb_offset(&s->in) == s->in.size
+                                           : rdb_take(&s->in, SNAPSHOT_ID_BYTES, &mark) &&
+                                                 memcmp(mark.data, s->mark, mark.len) == 0;
+    drop_read(s);
+    return ends || rdb_fail(&s->in, RC_CORRUPT, "it does not end as announced");
+}
+
+static bool take_value(struct snapshot *s)
+{
+    s->type = s->file.type == RDB_HASH_TIMES_VALKEY ? RDB_HASH_TIMES_1 : s->file.type;
+    s->module[0] = 0;
+    drop_read(s);
+    if (!(s->type == RDB_MODULE ? rdb_skip_any_module(&s->in, s->module)
+                                : rdb_skip_value(&s->in, s->file.type)))
+        return false;
+    s->value = bytes_view(unread(s).data, (size_t)(s->in.at - unread(s).data));
+    return true;
+}
+
+enum rdb_what snapshot_next(struct snapshot *s)
+{
+    uint64_t db;
+    drop_read(s);
+    enum rdb_what what = rdb_next(&s->file);
+    if (what == RDB_ABOUT && bytes_is(s->file.key, "repl-stream-db") &&
+        num_parse_u64(s->file.value, &db))
+        s->place.db = (uint32_t)db;
+    if (what != RDB_BAD && (what != RDB_KEY || take_value(s)) && (what != RDB_END || take_end(s)))
+        return what;
+    (void)refuse(s);
+    return RDB_BAD;
+}
+
+void snapshot_payload(const struct snapshot *s, struct buf *out)
+{
+    uint16_t version = (uint16_t)s->file.version;
+    out->len = 0;
+    buf_add_byte(out, s->type);
+    buf_add_bytes(out, s->value);
+    buf_add(out, &version, sizeof version);
+    uint64_t crc = crc64(0, out->data, out->len);
+    buf_add(out, &crc, sizeof crc);
+}
+
+/* ---- units */
+
+static bool take_bytes(struct bytes *rest, size_t len, void *out)
+{
+    if (rest->len < len) return false;
+    memcpy(out, rest->data, len);
+    *rest = bytes_view(rest->data + len, rest->len - len);
+    return true;
+}
+
+/* The form is that of node/persistence/dump_unit.h. */
+bool unit_of_field(struct bytes field, struct buf *args, struct unit *out)
+{
+    uint16_t slot = UINT16_MAX;
+    args->len = 0;
+    if (!take_bytes(&field, 1, &out->engine) || !take_bytes(&field, 1, &out->db) ||
+        !take_bytes(&field, 4, &out->kind) || !take_bytes(&field, 4, &out->argc))
+        return false;
+    for (uint32_t i = 0, len; i < out->argc; i++) {
+        if (!take_bytes(&field, sizeof len, &len) || field.len < len) return false;
+        buf_add(args, &(struct bytes){field.data, len}, sizeof field);
+        field = bytes_view(field.data + len, field.len - len);
+    }
+    (void)take_bytes(&field, sizeof slot, &slot);
+    out->slot = slot;
+    out->args = (const void *)args->data;
+    return field.len == 0 && (slot < SLOT_COUNT || slot == UINT16_MAX);
+}
+
+bool unit_of_record(struct bytes record, struct buf *args, struct unit *out)
+{
+    struct journal_unit_raw raw;
+    args->len = 0;
+    if (journal_unit_decode(record.data, record.len, &raw) != RC_OK) return false;
+    for (struct bytes arg; journal_unit_arg(&raw.args, &arg);)
+        buf_add(args, &arg, sizeof arg);
+    *out = (struct unit){.engine = raw.engine,
+                         .db = raw.db,
+                         .kind = raw.opcode,
+                         .slot = raw.slot,
+                         .args = (const void *)args->data,
+                         .argc = (uint32_t)(args->len / sizeof record)};
+    return raw.args.len == 0 && (raw.slot < SLOT_COUNT || raw.slot == UINT16_MAX);
+}

@@ -1,0 +1,52 @@
+/* cli/copy/snapshot.h: the data of a Redis, Valkey or Moon, read as a replica reads it: PSYNC, then an RDB file from the socket.
+ * Values stay encoded, so every type passes. Failures stick to the connection. One thread uses a snapshot. */
+#ifndef MOON_CLI_COPY_SNAPSHOT_H
+#define MOON_CLI_COPY_SNAPSHOT_H
+
+#include "cli/peer.h"
+#include "shard/rdb/rdb.h"
+
+#define SNAPSHOT_ID_BYTES 40u
+
+struct stream_place {
+    char id[SNAPSHOT_ID_BYTES + 1]; /* empty: none */
+    uint64_t offset;
+    uint32_t db;
+};
+struct snapshot {
+    struct peer *peer;
+    struct stream_place place;
+    bool is_full; /* false: the stream goes on at `place`, and there is no file */
+    /* After RDB_KEY, until the next call; the key, its database and expiry are in `file`. */
+    struct rdb_file file;
+    struct bytes value;
+    uint8_t type;    /* as in the file */
+    char module[10]; /* the name of its type, if it is a module's value; else empty */
+
+    struct rdb_in in;
+    char mark[SNAPSHOT_ID_BYTES];
+    bool follows;
+    double spoke_s;
+};
+/* `from` NULL asks for the file alone. Otherwise the commands follow it, or follow `from` if the server still has that. */
+MUST_CHECK bool snapshot_open(struct snapshot *s, struct peer *p, const struct stream_place *from);
+MUST_CHECK enum rdb_what snapshot_next(struct snapshot *s);
+void snapshot_close(struct snapshot *s);
+/* Replaces *out by what RESTORE takes for the last value. */
+void snapshot_payload(const struct snapshot *s, struct buf *out);
+/* Tells the server, at most once a second, that its replica is still at work. */
+void snapshot_keep_alive(struct snapshot *s);
+
+/* A record of Moon's WAL that is no command: a definition, an entry of history, or an effect on a value of an engine. */
+struct unit {
+    uint8_t engine, db;
+    uint32_t kind, slot; /* UINT16_MAX: all slots */
+    const struct bytes *args;
+    uint32_t argc;
+};
+#define UNIT_FIELD "moon-engine" /* the name of an RDB_ABOUT that holds one */
+/* The arguments lie in `field`, and their list in `args`. False: it is malformed. */
+MUST_CHECK bool unit_of_field(struct bytes field, struct buf *args, struct unit *out);
+MUST_CHECK bool unit_of_record(struct bytes record, struct buf *args, struct unit *out);
+
+#endif

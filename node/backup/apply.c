@@ -1,0 +1,55 @@
+/* What a restore or an import brings and no ordinary command can say: entries of history, the horizon of their rule, and effects on
+ * values of engines. These commands run on the shard of their key. */
+#include "engines/engines.h"
+#include "engines/temporal/temporal.h"
+#include "node/backup/backup.h"
+#include "node/migration/migration.h"
+#include "shard/exec/replay.h"
+
+/* BACKUP.APPLY key engine opcode argument … */
+void backup_run_apply(struct exec *x)
+{
+    int64_t engine, opcode;
+    if (!exec_arg_range(x, 2, 0, ENGINE_ID_MAX, NULL, &engine) ||
+        !exec_arg_range(x, 3, 0, UINT8_MAX, NULL, &opcode))
+        return;
+    struct bytes *args = arena_alloc(x->scratch, (x->argc - 3) * sizeof *args);
+    args[0] = x->argv[1];
+    memcpy(args + 1, x->argv + 4, (x->argc - 4) * sizeof *args);
+    const struct journal_unit u = {.args = args,
+                                   .argc = x->argc - 3,
+                                   .opcode = (uint32_t)opcode,
+                                   .slot = slot_of_key(args[0]),
+                                   .db = x->key.db,
+                                   .engine = (uint8_t)engine};
+    const struct engine_unit entry = {
+        .kind = u.opcode, .slot = u.slot, .db = u.db, .args = args, .argc = u.argc};
+    bool of_history = engine == ENGINE_ID(temporal) && opcode == TEMPORAL_ENTRY;
+    bool of_key =
+        engine == 0 && (opcode == OP_EFFECT || (opcode >= OP_XADD && opcode <= OP_HSETEX));
+    if (!(of_history || of_key) || !migration_is_well_formed(x->shard, &u))
+        reply_error(x->reply, "ERR this is no record that BACKUP.APPLY takes");
+    else if (of_history && !temporal_may_append(x->shard, &entry))
+        reply_error(x->reply,
+                    "ERR the key has a newer history here: it was written during the restore");
+    else if (of_history ? temporal_import(x->shard, &entry) == RC_OK
+                        : shard_apply_admitted(x->shard, u))
+        reply_ok(x->reply);
+    else
+        reply_error(x->reply, "ERR the record does not fit the value of that key");
+}
+
+/* BACKUP.HORIZON prefix milliseconds [index] */
+void backup_run_horizon(struct exec *x)
+{
+    int64_t ms;
+    if (x->argc > 4) {
+        exec_reply_arity(x);
+        return;
+    }
+    if (!exec_arg_range(x, 2, 0, INT64_MAX, NULL, &ms)) return;
+    if (temporal_set_horizon(x, x->argv[1], x->argc > 3 ? x->argv[3] : bytes_view(NULL, 0), ms))
+        reply_ok(x->reply);
+    else
+        reply_error(x->reply, "ERR no such retention rule: TEMPORAL.RULES lists them");
+}

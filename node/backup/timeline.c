@@ -1,0 +1,140 @@
+/* Which slots this node had when, and since when its WAL is a true record of them. A restore to a past moment takes each slot
+ * from the node that owned it then. The first worker that takes a new slot map notes it, before any worker acts on it. All of
+ * this is in memory: it reaches back to the start of the process. */
+#include "node/backup/backup.h"
+#include "node/cluster/cluster.h"
+#include "node/persistence/notes.h"
+#include "node/replication/group/flow.h"
+
+#define ENTRIES_MAX 1024u
+
+struct entry {
+    int64_t us;
+    uint64_t version;
+    struct buf slots; /* "owned staged importing", each as ranges */
+};
+static struct {
+    pthread_mutex_t lock;
+    struct entry ring[ENTRIES_MAX];
+    uint64_t count, version; /* entries ever made; the newest map that was seen */
+    struct topo_cluster_id cluster;
+    _Atomic int64_t whole_since_us;
+} timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+enum claim { OWNED = 1, STAGED, IMPORTING };
+
+static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
+{
+    size_t start = out->len;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        uint32_t first = slot;
+        if (claims[slot] != claim) continue;
+        while (slot + 1 < SLOT_COUNT && claims[slot + 1] == claim)
+            slot++;
+        buf_addf(out, "%s%u-%u", out->len > start ? "," : "", first, slot);
+    }
+    buf_addf(out, "%s%s", out->len > start ? "" : "-", claim == IMPORTING ? "" : " ");
+}
+
+static void describe(const struct slotmap *map, uint16_t group, struct buf *out)
+{
+    uint8_t claims[SLOT_COUNT] = {0};
+    struct topo_id id = group != SLOTMAP_NONE ? map->groups[group].id : (struct topo_id){{0}};
+    for (uint32_t i = 0; group != SLOTMAP_NONE && i < map->migrations_count; i++) {
+        const struct topo_migration *m = &map->migrations[i];
+        if (m->state >= TOPO_MIG_DONE || !topo_id_equal(m->target, id)) continue;
+        for (const struct topo_range *r = m->ranges; r < m->ranges + m->ranges_count; r++)
+            memset(claims + r->first, STAGED, (size_t)(r->last - r->first) + 1);
+    }
+    for (uint32_t i = 0; group != SLOTMAP_NONE && i < map->marks_count; i++)
+        if (topo_id_equal(map->marks[i].importing_to, id)) claims[map->marks[i].slot] = IMPORTING;
+    for (uint32_t slot = 0; group != SLOTMAP_NONE && slot < SLOT_COUNT; slot++)
+        if (map->group_of[slot] == group) claims[slot] = OWNED;
+    for (enum claim claim = OWNED; claim <= IMPORTING; claim++)
+        add_ranges(out, claims, claim);
+}
+
+static void raise_whole_since(int64_t us)
+{
+    if (us > timeline.whole_since_us) timeline.whole_since_us = us;
+}
+
+static void note_map(const struct worker *w)
+{
+    struct buf slots = {.tag = MEM_CLUSTER};
+    struct entry *next = &timeline.ring[timeline.count % ENTRIES_MAX];
+    const struct entry *last = &timeline.ring[(timeline.count + ENTRIES_MAX - 1) % ENTRIES_MAX];
+    int64_t now_us = clock_wall_us(&clock_real);
+    describe(w->map, w->map->nodes[w->map_me].group, &slots);
+    if (bytes_equal(buf_bytes(&slots), buf_bytes(&last->slots))) {
+        buf_free(&slots);
+        return;
+    }
+    /* A replica gets the map and the data of a move at different times. */
+    if (timeline.count == 0 || role_is_replica()) raise_whole_since(now_us);
+    if (timeline.count >= ENTRIES_MAX)
+        raise_whole_since(timeline.ring[(timeline.count + 1) % ENTRIES_MAX].us);
+    buf_free(&next->slots);
+    *next = (struct entry){.us = now_us, .version = w->map->version, .slots = slots};
+    timeline.count++;
+}
+
+/* A replica that has lost its link and is promoted has all that survives. One that finds its primary again was behind. */
+static void follow_role(void)
+{
+    static bool was_behind;
+    static uint64_t copies_seen;
+    bool copying, replica = role_is_replica();
+    uint64_t copies = flow_copies(&copying);
+    bool behind = copying || (replica && (node.role_limits & ROLE_LINK_DOWN));
+    if (copying)
+        note_set(NOTE_COPIED, INT64_MAX);
+    else if (copies != copies_seen || note_get(NOTE_COPIED) == INT64_MAX)
+        note_set(NOTE_COPIED, clock_wall_us(&clock_real));
+    if (was_behind && !behind && replica) raise_whole_since(clock_wall_us(&clock_real));
+    was_behind = behind;
+    copies_seen = copies;
+}
+
+void timeline_follow(struct worker *w)
+{
+    static struct {
+        _Alignas(64) uint64_t version;
+    } seen[SHARDS_MAX];
+    if (w->index == 0 && !node_loading()) follow_role();
+    if (likely(seen[w->index].version == w->map_version) || w->map == NULL) return;
+    seen[w->index].version = w->map_version;
+    (void)pthread_mutex_lock(&timeline.lock);
+    bool other_cluster =
+        memcmp(&timeline.cluster, &w->map->cluster_id, sizeof timeline.cluster) != 0;
+    if (!w->map->unconfirmed && (other_cluster || w->map->version > timeline.version)) {
+        timeline.cluster = w->map->cluster_id;
+        timeline.version = w->map->version;
+        note_map(w);
+    }
+    (void)pthread_mutex_unlock(&timeline.lock);
+}
+
+void timeline_reply(struct reply *r, int64_t since_us)
+{
+    struct buf text = {.tag = MEM_CLUSTER};
+    if (!config.cluster_enabled) buf_addf(&text, "0 0 0-%u - -\n", SLOT_COUNT - 1);
+    (void)pthread_mutex_lock(&timeline.lock);
+    for (uint64_t i = timeline.count > ENTRIES_MAX ? timeline.count - ENTRIES_MAX : 0;
+         i < timeline.count; i++) {
+        const struct entry *e = &timeline.ring[i % ENTRIES_MAX];
+        if (i + 1 < timeline.count && timeline.ring[(i + 1) % ENTRIES_MAX].us <= since_us) continue;
+        buf_addf(&text, "%lld %llu %.*s\n", (long long)e->us, (unsigned long long)e->version,
+                 (int)e->slots.len, (const char *)e->slots.data);
+    }
+    (void)pthread_mutex_unlock(&timeline.lock);
+    reply_bulk(r, buf_bytes(&text));
+    buf_free(&text);
+}
+
+int64_t timeline_whole_since_us(void)
+{
+    int64_t copied_us = note_get(NOTE_COPIED), since_us = timeline.whole_since_us;
+    if (node.load.syncs || (config.cluster_enabled && since_us == 0)) return INT64_MAX;
+    return copied_us > since_us ? copied_us : since_us;
+}

@@ -1,0 +1,61 @@
+/* The file has a line "name microseconds" for each note. One that is missing or unreadable means "never". */
+#include "node/persistence/notes.h"
+
+#include <stdio.h>
+#include <unistd.h>
+
+#include "node/node.h"
+#include "shard/base/cpu.h"
+#include "shard/base/log.h"
+#include "shard/base/text_file.h"
+#include "shard/resp/fields.h"
+
+#define PATH_BYTES 1100u
+
+static const char *const names[NOTES] = {"copied", "backup", "archived"};
+static _Atomic int64_t notes[NOTES];
+
+void notes_load(const char *dir)
+{
+    char path[PATH_BYTES];
+    struct buf text = {.tag = MEM_NODE};
+    (void)snprintf(path, sizeof path, "%s/notes", dir);
+    if (!text_file_read(path, BLOCK_BYTES, &text)) return;
+    for (struct bytes rest = buf_bytes(&text); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), name = fields_cut(&line, ' ');
+        int64_t us;
+        for (uint32_t i = 0; i < NOTES; i++)
+            if (bytes_is(name, names[i]) && num_parse_i64(line, &us)) notes[i] = us;
+    }
+    text_file_free(&text);
+}
+
+int64_t note_get(enum note which)
+{
+    return notes[which];
+}
+
+static void *save(void *unused)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    char path[PATH_BYTES], fresh[PATH_BYTES];
+    cpu_unpin_thread();
+    (void)snprintf(path, sizeof path, "%s/notes", node.dir);
+    (void)snprintf(fresh, sizeof fresh, "%s/notes.tmp", node.dir);
+    (void)pthread_mutex_lock(&lock);
+    FILE *f = fopen(fresh, "we");
+    for (uint32_t i = 0; f != NULL && i < NOTES; i++)
+        (void)fprintf(f, "%s %lld\n", names[i], (long long)notes[i]);
+    bool ok = f != NULL && fflush(f) == 0 && fdatasync(fileno(f)) == 0;
+    if ((f != NULL && fclose(f) != 0) || !ok || rename(fresh, path) != 0)
+        log_verbose("notes", "%s cannot be written", path);
+    (void)pthread_mutex_unlock(&lock);
+    return unused;
+}
+
+void note_set(enum note which, int64_t us)
+{
+    pthread_t thread;
+    if (atomic_exchange(&notes[which], us) != us && pthread_create(&thread, NULL, save, NULL) == 0)
+        (void)pthread_detach(thread);
+}

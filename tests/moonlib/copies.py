@@ -1,0 +1,185 @@
+"""For tests that copy a whole database: a client for a node or a cluster, writes of every kind, and all that a database holds."""
+import contextlib
+import datetime
+import os
+import random
+import signal
+import subprocess
+import threading
+import time
+
+from moonlib.cluster import soon
+from moonlib.contents import contents
+from moonlib.groups import NOT_NOW
+from moonlib.resp import Client, Disconnected, ReplyError
+from moonlib.server import dying_with_us, moonctl_binary
+
+OPTIONS = {"appendonly": "yes", "args": ["--enable-debug-command", "yes"]}
+LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
+
+
+def environment(more):
+    """Without what the machine may have set for AWS."""
+    own = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+    return {**own, "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "AWS_CONFIG_FILE": os.devnull, **(more or {})}
+
+
+def ctl(*argv, env=None):
+    done = subprocess.run([moonctl_binary(), *map(str, argv)], capture_output=True, text=True, errors="replace", check=False, timeout=120,
+                          stdin=subprocess.DEVNULL, env=environment(env))
+    return done.returncode, done.stdout, done.stderr
+
+
+def done(*argv, env=None):
+    code, out, err = ctl(*argv, env=env)
+    assert code == 0, (code, out, err)
+    return out
+
+
+class Running:
+    """A verb of moonctl that runs until it is stopped."""
+
+    def __init__(self, path, *argv, env=None):
+        self.path = path
+        with open(path, "ab") as log:
+            self.process = subprocess.Popen(dying_with_us([moonctl_binary(), *map(str, argv)]), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                            env=environment(env))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        self.process.kill()
+        self.process.wait()
+        if kind is not None:
+            print(self.said())
+
+    def said(self):
+        with open(self.path, encoding="utf-8", errors="replace") as log:
+            return log.read()
+
+    def stop(self):
+        self.process.send_signal(signal.SIGTERM)
+        return self.process.wait(60)
+
+
+def now():
+    """A moment that lies between what was answered before and what is asked for later."""
+    time.sleep(0.002)
+    text = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    time.sleep(0.002)
+    return text
+
+
+class Anywhere:
+    """Follows redirects and outlasts failovers. A command whose connection is lost is sent again."""
+
+    def __init__(self, servers):
+        self.ports, self.clients, self.routes = [server.port for server in servers], {}, {}
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for client in self.clients.values():
+            client.close()
+
+    def call(self, *words):
+        route, deadline = str(words[1:2]), time.monotonic() + 60
+        while True:
+            port = self.routes.get(route) or random.choice(self.ports)
+            try:
+                if port not in self.clients:
+                    self.clients[port] = Client(port)
+                reply = self.clients[port].call(*words)
+                self.routes[route] = port
+                return reply
+            except ReplyError as error:
+                if not error.text.startswith((*NOT_NOW, b"READONLY", b"ASK", b"NOQUORUM", b"UNBLOCKED")) or time.monotonic() > deadline:
+                    raise
+                moved = error.text.startswith(b"MOVED")
+                self.routes[route] = int(error.text.rsplit(b":", 1)[1]) if moved else None
+                time.sleep(0 if moved else 0.01)
+            except (OSError, Disconnected):
+                assert time.monotonic() < deadline
+                with contextlib.suppress(KeyError):
+                    self.clients.pop(port).close()
+                self.routes[route] = None
+                time.sleep(0.01)
+
+
+def redis_writes(i):
+    """Commands that Redis 7.0 has. Most of them give another result if they are applied twice."""
+    n = i % 23
+    return [("SET", f"text:{i % 211}", f"v{i}"), ("INCR", f"count:{n}"), ("APPEND", f"long:{n}", "x"), ("RPUSH", f"list:{n}", i, i), ("LPOP", f"list:{n}"),
+            ("HINCRBY", f"doc:{n}", "n", 1), ("HSET", f"doc:{n}", "title", f"word{i % 7}"), ("SADD", f"set:{n}", i % 97, i % 89), ("SPOP", f"set:{n}"),
+            ("ZINCRBY", f"rank:{n}", 1.5, i % 13), ("XADD", f"log:{n}", "MAXLEN", 20, "*", "i", i), ("PFADD", f"seen:{n}", i),
+            ("SET", f"timed:{n}", i, "EX", 100000), ("DEL", f"text:{(i * 7) % 211}")]
+
+
+def moon_writes(i):
+    n = i % 5
+    return [*redis_writes(i), ("GRAPH.QUERY", f"graph:{n}", f"CREATE (:A {{i: {i}}})-[:R]->(:B)"), ("MQ", "PUSH", f"queue:{n}", "i", i),
+            ("VADD", f"vectors:{n}", "VALUES", 2, i % 17 + 1, 1, f"e{i % 31}"), ("HSETEX", f"fields:{n}", "EX", 100000, "FIELDS", 1, f"f{i % 9}", i)]
+
+
+def make_engines(client):
+    for n in range(5):
+        client.call("GRAPH.CREATE", f"graph:{n}")
+        client.call("MQ", "CREATE", f"queue:{n}")
+
+
+class Writer(threading.Thread):
+    """Writes until it is stopped; `at_rest()` holds it between two commands."""
+
+    def __init__(self, servers, writes=moon_writes):
+        super().__init__(daemon=True)
+        self.servers, self.writes, self.lock, self.rounds, self.error, self.ends = servers, writes, threading.Lock(), 0, None, False
+
+    def __enter__(self):
+        self.start()
+        self.go_on()
+        return self
+
+    def __exit__(self, kind, *_):
+        self.ends = True
+        self.join(70)
+        assert kind is not None or self.error is None, self.error
+
+    def run(self):
+        try:
+            with Anywhere(self.servers) as client:
+                while not self.ends:
+                    with self.lock:
+                        for words in self.writes(self.rounds):
+                            client.call(*words)
+                    self.rounds += 1
+                    time.sleep(0.002)
+        except (ReplyError, AssertionError) as error:
+            self.error = error
+
+    def go_on(self, rounds=10):
+        goal = self.rounds + rounds
+        soon(lambda: self.rounds >= goal or self.error)
+        assert self.error is None, self.error
+
+    def at_rest(self):
+        return self.lock
+
+
+def everything(servers):
+    """The keys and libraries of all primaries among them, as moonlib/contents.py has them."""
+    found = {}
+    for server in servers:
+        if not server.is_alive():
+            continue
+        with server.client() as client:
+            if b"role:master" in client.call("INFO", "replication"):
+                found.update(contents(client, databases=1))
+    return found
+
+
+def move_slots(source, target, first, last):
+    soon(lambda: not source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.id))
+    soon(lambda: any(a <= first <= b and owner[2].decode() == target.id for a, b, owner, *_ in source.call("CLUSTER", "SLOTS")))
+    soon(lambda: all(source.call("CLUSTER", "COUNTKEYSINSLOT", slot) == 0 for slot in (first, last)))
