@@ -148,6 +148,35 @@ static bool read_range(struct exec *x, struct range *r)
     return true;
 }
 
+struct rows {
+    struct engine_commands commands;
+    struct reply *out;
+    int64_t time_ms, count;
+};
+
+static void reply_command(struct engine_commands *to, const struct bytes *words, uint32_t count)
+{
+    struct rows *rows = container_of(to, struct rows, commands);
+    reply_array(rows->out, count);
+    reply_i64(rows->out, rows->time_ms);
+    for (uint32_t i = 0; i < count; i++)
+        if (i != 1) reply_bulk(rows->out, words[i]);
+    rows->count++;
+}
+
+/* The effect of an engine as its commands. Returns their number, or 0 if it is no such entry. */
+static int64_t reply_as_commands(struct reply *out, const struct entry *e)
+{
+    struct rows rows = {{.add = reply_command, .exact = true}, out, e->time_ms, 0};
+    struct bytes id, effect;
+    uint32_t at = 0;
+    if (e->opcode != OP_EFFECT || !entry_next_arg(e, &at, &id) || !entry_next_arg(e, &at, &effect))
+        return 0;
+    const struct engine_type *type = id.len == 1 ? engine_type_by_id(id.data[0]) : NULL;
+    if (type != NULL && type->as_commands != NULL) (void)type->as_commands(effect, &rows.commands);
+    return rows.count;
+}
+
 static void reply_entry(struct reply *out, const struct entry *e)
 {
     static const char *const names[UINT8_MAX + 1] = {
@@ -179,8 +208,9 @@ static void run_history(struct exec *x)
     while (low < high && count < r.count) {
         const struct entry *e = c->entries[r.reversed ? --high : low++];
         if (e->flags & (ENTRY_IMAGE | ENTRY_UNDO)) continue;
-        reply_entry(x->reply, e);
-        count++;
+        int64_t commands = reply_as_commands(x->reply, e);
+        if (commands == 0) reply_entry(x->reply, e);
+        count += commands > 0 ? commands : 1;
     }
     reply_later_done(x->reply, later, count);
 }

@@ -2,6 +2,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "engines/json/json.h"
+#include "engines/json/text.h"
 #include "engines/temporal/history_priv.h"
 #include "shard/cmd/zset_reply.h"
 #include "shard/rdb/rdb.h"
@@ -87,9 +89,10 @@ void history_reply_value(struct exec *x, const struct record *r, bool dump)
         [VALUE_STRING] = reply_string, [VALUE_HASH] = reply_hash, [VALUE_LIST] = reply_list,
         [VALUE_SET] = reply_members,   [VALUE_ZSET] = reply_zset, [VALUE_STREAM] = reply_stream};
     struct buf payload = {.tag = MEM_EXEC};
+    json_ref document = dump ? NULL : json_of_record(r);
     if (!dump && !record_is_engine(r))
         by_type[record_type(r)](x->reply, r);
-    else if (rdb_try_dump(&payload, r))
+    else if (document != NULL ? json_print(&payload, document, NULL, 0) : rdb_try_dump(&payload, r))
         reply_bulk(x->reply, buf_bytes(&payload));
     else
         exec_reply_nomem(x);

@@ -3,11 +3,12 @@
  *   hash, set, sorted set, vector set   the elements that commands have named, and a filler so that the copy is never empty
  *   list                                both ends
  *   stream                              the last ID
- *   graph                               a fork, which shares all unchanged blocks
+ *   graph, JSON document                a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
  * A row sets `copy` only if its reply and its effects are the same on such a copy as on the value. */
 #include "engines/graph/graph.h"
+#include "engines/json/json.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/vset/vset.h"
 #include "shard/types/hash.h"
@@ -63,6 +64,7 @@ static bool begin_engine_copy(struct record **copy, const struct record *stored)
     *copy = engine_record_try_new(from->type, record_key(stored), record_expire_ms(stored));
     if (*copy == NULL) return false;
     if (from->type == &graph_type) graph_value_fork(engine_value_of(*copy), from);
+    if (from->type == &json_type) json_fork(engine_value_of(*copy), from);
     return !is_vset(stored) || vset_try_begin_copy(engine_value_of(*copy), from, FILLER);
 }
 

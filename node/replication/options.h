@@ -13,7 +13,7 @@ struct replication_opts {
     char user[256], password[1024], announce_ip[256];
     uint32_t announce_port, priority;
     uint32_t load; /* enum replica_load */
-    bool serve_stale, read_only, announced;
+    bool serve_stale, read_only, announced, sends_modules;
     uint32_t ping_s, timeout_s, min_replicas, max_lag_s;
     uint64_t backlog_bytes;
     int64_t backlog_ttl_s;

@@ -57,6 +57,7 @@ static const struct directive rows[] = {
     FLAG("dual-channel-replication-enabled", "no", NONE),
     U32("repl-ping-replica-period", replication_opts.ping_s, "10", 1, INT32_MAX, LIVE, ALSO("repl-ping-slave-period")),
     U32("repl-timeout", replication_opts.timeout_s, "60", 1, INT32_MAX, LIVE),
+    BOOL("repl-send-module-types", replication_opts.sends_modules, "yes", LIVE),
     FLAG("repl-disable-tcp-nodelay", "no", NONE),
     SIZE("repl-backlog-size", replication_opts.backlog_bytes, "10485760", 1, INT64_MAX, LIVE, .least = 16384, .most = INT64_MAX),
     NUMBER("repl-backlog-ttl", "3600", I64, LIVE, .target = &replication_opts.backlog_ttl_s),

@@ -1,5 +1,6 @@
 /*   encoding u32 | length of the blob, or whether a list is a quicklist u32 | the blob, or elements
- *   an element:  length of the name u32 | length of the value u32 | name | value (of a field, or a score) */
+ *   an element:  length of the name u32 | length of the value u32 | name | value (of a field, or a score)
+ * The name of an element of an engine's value is a run of effects. */
 #include "shard/offload/codec.h"
 
 #include "shard/base/assert.h"
@@ -29,15 +30,34 @@ void encoder_begin(struct encoder *e, const struct record *r)
         return;
     }
     set_parts(e, record_encoding(r), type == VALUE_LIST && list_is_quick(r));
-    e->left = value_len(r);
+    e->left = record_is_engine(r) ? 1 : value_len(r);
+    if (record_is_engine(r)) e->at.engine = (struct engine_cursor){.frozen = false};
     if (type == VALUE_SET) set_iter_start(r, &e->at.set);
     if (type == VALUE_HASH) hash_iter_start(r, &e->at.hash);
     if (type == VALUE_ZSET) zset_iter_start(r, 0, 1, &e->at.zset);
     if (type == VALUE_LIST && !list_iter_start(r, 0, 1, &e->at.list)) e->left = 0;
 }
 
+void encoder_end(struct encoder *e)
+{
+    buf_free(&e->effects);
+}
+
+static struct bytes next_effects(struct encoder *e)
+{
+    struct engine_value *v = engine_value_of(e->record);
+    e->effects.tag = MEM_EXEC;
+    e->effects.len = 0;
+    e->left = v->type->save(v, &e->at.engine, &e->effects);
+    return buf_bytes(&e->effects);
+}
+
 static bool next_element(struct encoder *e, struct bytes *name, struct bytes *value)
 {
+    if (record_is_engine(e->record)) {
+        *name = next_effects(e);
+        return true;
+    }
     switch ((unsigned)record_type(e->record)) {
     case VALUE_LIST:
         return list_iter_next(&e->at.list, e->digits[0], name);
@@ -110,9 +130,13 @@ static struct record *new_collection(const struct record *like, bool quick)
         r = hash_try_new(key, expire_ms);
         ok = r != NULL && hash_try_expect(&r, SIZE_MAX);
         break;
-    default:
+    case VALUE_ZSET:
         r = zset_try_new(key, expire_ms);
         ok = r != NULL && zset_try_expect(&r, 0, SIZE_MAX);
+        break;
+    default:
+        r = engine_record_try_new(engine_type_by_id(record_type(like)), key, expire_ms);
+        ok = r != NULL;
     }
     if (!ok) mem_die(key.len);
     return r;
@@ -121,6 +145,7 @@ static struct record *new_collection(const struct record *like, bool quick)
 static bool add_element(struct record **r, struct bytes name, struct bytes value)
 {
     double score;
+    if (record_is_engine(*r)) return engine_value_apply(engine_value_of(*r), name) == RC_OK;
     switch ((unsigned)record_type(*r)) {
     case VALUE_LIST:
         return list_try_push(r, LIST_TAIL, name);

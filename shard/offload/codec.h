@@ -4,18 +4,25 @@
 #define MOON_OFFLOAD_CODEC_H
 
 #include "shard/base/buf.h"
+#include "shard/types/engine_value.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
 #include "shard/types/zset.h"
 
-/* Strings, lists, sets, sorted sets, and hashes none of whose fields expires. */
+/* A value of an engine may be saved and built in one step, which must stay short. */
+#define CODEC_ENGINE_BYTES_MAX (4 << 20)
+
+/* Strings, lists, sets, sorted sets, hashes none of whose fields expires, and the types of engines that allow it. */
 static inline bool codec_takes(const struct record *r)
 {
-    return !(r->flags & (RECORD_COLD | RECORD_TIMED)) && record_type(r) < VALUE_STREAM;
+    if (r->flags & (RECORD_COLD | RECORD_TIMED)) return false;
+    if (!record_is_engine(r)) return record_type(r) < VALUE_STREAM;
+    const struct engine_value *v = engine_value_of(r);
+    return v->type->may_be_offloaded && v->counted <= CODEC_ENGINE_BYTES_MAX;
 }
 
-/* Good as long as the value does not change; it must not move. */
+/* Zeroed at first. Good as long as the value does not change; it must not move. */
 struct encoder {
     const struct record *record;
     uint64_t left;        /* elements that are not begun */
@@ -28,11 +35,14 @@ struct encoder {
         struct set_iter set;
         struct hash_iter hash;
         struct zset_iter zset;
+        struct engine_cursor engine;
     } at;
+    struct buf effects; /* the current element of an engine's value */
 };
 void encoder_begin(struct encoder *e, const struct record *r);
 /* Appends until `out` has `max` bytes (8 or more), or enough elements for one slice. True: there is more. */
 bool encoder_next(struct encoder *e, struct buf *out, size_t max);
+void encoder_end(struct encoder *e); /* also if it is given up */
 
 /* Zeroed at first. It ends the process when there is no memory, as mem_alloc() does. */
 struct decoder {

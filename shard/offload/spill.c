@@ -42,6 +42,7 @@ void spill__abandon(struct spill *s)
     const struct extent *extents = extents_of(s, &count);
     for (uint32_t i = 0; i < count; i++)
         extent_release(extents[i]);
+    encoder_end(&s->encoder);
     s->extents.len = 0;
     s->record = NULL;
 }
@@ -58,6 +59,7 @@ static void write_chunk(struct tier *t)
     buf_add(&s->extents, &at, sizeof at);
     stat_bump(&t->stats.spilled_bytes, at.bytes);
     if (more) return;
+    encoder_end(&s->encoder);
     uint32_t count;
     const struct extent *extents = extents_of(s, &count);
     tier__make_cold(t, &s->key, s->record, stub_new(s->record, extents, count));

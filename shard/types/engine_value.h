@@ -53,6 +53,7 @@ struct engine_type {
     uint8_t id; /* its enum value_type, ENGINE_TYPE_FIRST … LAST; logged, so never reused */
     bool may_be_empty; /* else RESTORE refuses an empty value; commands delete theirs themselves */
     bool never_evicted;
+    bool may_be_offloaded; /* nothing points at a value, and it has no `work` and no `committed` */
 
     struct engine_value *(*create)(void); /* empty and small: cannot fail */
     /* Frees about `max` elements; true: the value is gone. No other hook follows the first call. */

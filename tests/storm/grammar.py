@@ -10,11 +10,14 @@ GROUPS_LEFT_OUT = {"server", "connection", "cluster", "transactions", "cdc"}  # 
 ALSO_DRAWN = {"flushdb", "swapdb", "dbsize", "memory|usage"}
 
 KINDS = {"string": "s", "bitmap": "s", "hyperloglog": "p", "hash": "h", "list": "l", "set": "t", "sorted-set": "z", "geo": "g",
-         "stream": "x", "vector_set": "v", "graph": "n", "queue": "q", "search": "u"}
+         "stream": "x", "vector_set": "v", "graph": "n", "queue": "q", "search": "u",
+         "json": "j"}
 TAGS = ("{a}", "{b}", "{c}", "{d}")
 LONG_SECONDS, YEAR_2100 = 100_000, 4102444800
 MEMBERS = ("a", "b", "c", "1", "2", "-7", "m" * 70, b"\x00\xff")
 TEXTS = ("red fox", "green frog", "red", "7", "1.5", "", "v" * 300, "w" * 5000)
+DOCUMENTS = ('{"text":"red fox","tag":["red","frog"],"number":3,"list":[1,2,3],"more":{"flag":true,"number":1},"vector":[1,2,3,4]}',
+             '{"text":"%s","number":1.5,"list":%s,"more":null}' % ("green frog " * 100, list(range(12000))))
 COUNTERS = {"numkeys", "numfields", "numids", "num-vertices"}
 
 
@@ -60,6 +63,8 @@ WORDS = {
     "vector_set end": one_of("+"), "graph id": between(0, 5), "graph source": between(0, 5), "graph target": between(0, 5),
     "graph start": between(0, 5), "graph field": one_of("embedding"), "label": one_of("Person", "City"), "property": one_of("name", "age"),
     "vector": lambda d: d.vector(), "blob": lambda d: d.vector(), "similarity": one_of(0.1), "alpha": one_of(0.5),
+    "json path": one_of("$", "$", ".", "$.text", "$.number", "$.list", "$.list[0]", "$..number", "$.*", "$.more.flag", "$.list[?(@ > 1)]"),
+    "json value": one_of(*DOCUMENTS, "1", "2.5", '"red"', "null"), "indent": one_of(" "), "newline": one_of("\n"), "space": one_of(" "),
     "library-name": one_of("storm", "second"), "library-name-pattern": one_of("*"), "sha1": one_of("0" * 40),
 }
 

@@ -11,7 +11,7 @@ LEFT_OUT = {
 # What fills the keyspace is frequent, what empties it rare.
 WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "ft.dropindex": 0.05, "function|flush": 0.1, "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
            "ws|create": 0.1, "del": 0.5, "unlink": 0.5, "hset": 12, "xadd": 10, "xgroup|create": 4, "xreadgroup": 4, "graph.query": 6,
-           "mq|create": 3, "mq|push": 6, "mq|pop": 3, "rename": 4, "copy": 4, "ft.search": 6, "vadd": 4, "geoadd": 3, "zadd": 4,
+           "mq|create": 3, "mq|push": 6, "mq|pop": 3, "rename": 4, "copy": 4, "ft.search": 6, "vadd": 4, "json.set": 6, "geoadd": 3, "zadd": 4,
            "sadd": 4, "rpush": 4, "set": 3}
 # Commands whose last useful reply is kept in Draw.heard.
 HEARD = ("DUMP", "MQ POP", "FUNCTION DUMP", "TEMPORAL.SNAPSHOT_AT", "SCRIPT LOAD", "WS CREATE", "FT.AGGREGATE")

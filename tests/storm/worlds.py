@@ -93,7 +93,8 @@ class NodeWorld(World):
             self.node.client().call("CDC.SLOT", "CREATE", "storm")
 
     def start_node(self, shards, name, port=None):
-        return start_moon(shards=shards, io=self.settings["io"], appendonly="yes", folder=str(self.folder / name), port=port, args=self.args)
+        return start_moon(shards=shards, io=self.settings["io"], appendonly="yes", folder=str(self.folder / name), port=port,
+                          args=[*self.args, "--repl-send-module-types", "no"])  # Debian's redis-server has no modules.
 
     def connect(self, _):
         return Client(self.node.port, pid=self.node.pid)

@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include "node/persistence/dump.h"
+#include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/staging.h"
@@ -48,7 +49,8 @@ static struct replica *first_in(enum replica_state state)
 static bool wants(uint8_t db, const struct record *r)
 {
     if (snapshot.form == FORM_NO_KEYS || staging_owns(db)) return false;
-    if (snapshot.form == FORM_WHOLE || !record_is_engine(r) || rdb_form_of(r) != NULL) return true;
+    if (snapshot.form == FORM_WHOLE || !record_is_engine(r)) return true;
+    if (replication_opts.sends_modules && rdb_form_of(r) != NULL) return true;
     atomic_fetch_add(&snapshot.left_out, 1);
     return false;
 }

@@ -1,5 +1,6 @@
 #include "node/replication/psync/translate.h"
 
+#include "node/replication/options.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 #include "shard/journal/record.h"
@@ -91,6 +92,7 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 {
     struct buf payload;
     int64_t expire_ms = record_expire_ms(r);
+    if (record_is_engine(r) && !replication_opts.sends_modules) return true;
     buf_init(&payload, MEM_JOURNAL);
     bool ok = rdb_try_dump(&payload, r);
     const struct bytes words[] = {
@@ -122,7 +124,8 @@ static bool add_engine_effect(struct buf *out, const struct effect *e)
 {
     const struct engine_type *type = engine_type_by_id(e->args[1].data[0]);
     struct for_redis to = {{.add = add_for_redis, .key = e->args[0]}, out};
-    if (type->as_commands != NULL && !e->restored && !type->as_commands(e->args[2], &to.commands)) {
+    bool says = replication_opts.sends_modules && type->as_commands != NULL && !e->restored;
+    if (says && !type->as_commands(e->args[2], &to.commands)) {
         const struct record *r = record_of(e);
         if (r != NULL && rdb_form_of(r) != NULL && !translate_value(out, e->args[0], r))
             return false;

@@ -1,0 +1,263 @@
+/* The steps that the commands share: arguments, matches, the commit. */
+#include "engines/json/call.h"
+
+#include <stdlib.h>
+
+#define ERR_TOO_LARGE "ERR a JSON document may take at most 512 MB: spread it over several keys"
+#define QUOTED_MAX 200u
+
+/* ---- arguments */
+
+bool json__refuse(struct exec *x, const char *error)
+{
+    reply_error(x->reply, error);
+    return false;
+}
+
+bool json__refuse_path(const struct json_call *c, const char *ending)
+{
+    struct bytes text = c->path_text;
+    bool is_dotted = text.len > 0 && text.data[0] == '.';
+    if (is_dotted && text.len == 1) text.len = 0;
+    reply_errorf(c->x->reply, "ERR Path '%s%.*s' does not exist%s",
+                 !c->path.is_legacy ? ""
+                 : is_dotted        ? "$"
+                                    : "$.",
+                 (int)(text.len < QUOTED_MAX ? text.len : QUOTED_MAX), (const char *)text.data,
+                 ending);
+    return false;
+}
+
+static bool refuse_with(struct exec *x, struct buf *why)
+{
+    reply_errorf(x->reply, "%.*s", (int)why->len, (const char *)why->data);
+    buf_free(why);
+    return false;
+}
+
+bool json__parse(struct exec *x, struct bytes text, struct json_parsed *out)
+{
+    struct buf why = {.tag = MEM_EXEC};
+    *out = json_parse(text, x->scratch);
+    if (likely(out->value != NULL)) return true;
+    if (out->error == json_no_memory) {
+        exec_reply_nomem(x);
+        return false;
+    }
+    buf_addf(&why, "ERR ");
+    json_say_error(&why, text, out);
+    return refuse_with(x, &why);
+}
+
+bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg)
+{
+    struct buf why = {.tag = MEM_EXEC};
+    c->x = x;
+    c->path_text = path_arg < x->argc ? x->argv[path_arg] : BYTES_LIT(".");
+    c->matches = NULL;
+    c->count = c->cap = 0;
+    c->places_bytes = 0;
+    c->writes = c->failed = false;
+    buf_init(&c->effect, MEM_EXEC);
+    return json_path_read(&c->path, c->path_text, x->scratch, &why) || refuse_with(x, &why);
+}
+
+bool json__read(struct json_call *c, struct bytes key)
+{
+    struct engine_value *v;
+    if (!engine_key_read(c->x, key, &json_type, &v)) return false;
+    c->root = v != NULL ? json_root(v) : NULL;
+    return true;
+}
+
+bool json__open(struct json_call *c, struct bytes key)
+{
+    if (c->path.projection != NULL)
+        return json__refuse(c->x, "ERR this path computes a value, so it names no place to change");
+    if (!engine_key_open(c->x, key, &json_type, &c->key)) return false;
+    c->writes = true;
+    c->root = c->key.value != NULL ? json_root(c->key.value) : NULL;
+    return true;
+}
+
+/* ---- matches */
+
+static uint8_t *put_trail(uint8_t *to, const struct json_trail *trail)
+{
+    return trail == NULL ? to : json_put_step(put_trail(to, trail->up), trail->step);
+}
+
+static bool make_room(struct json_call *c)
+{
+    size_t cap = c->cap == 0 ? 1 : 2 * (size_t)c->cap, bytes = cap * sizeof *c->matches;
+    if (bytes > 4 * (size_t)JSON_BYTES_MAX || !json_can_allocate(2 * bytes)) return false;
+    struct json_match *more = arena_alloc(c->x->scratch, bytes);
+    if (c->count > 0) memcpy(more, c->matches, c->count * sizeof *more);
+    c->matches = more;
+    c->cap = (uint32_t)cap;
+    return true;
+}
+
+static bool note_match(void *ctx, json_ref v, const struct json_trail *trail)
+{
+    struct json_call *c = ctx;
+    size_t bytes = 0;
+    c->failed = c->places_bytes > JSON_BYTES_MAX || (c->count == c->cap && !make_room(c));
+    if (c->failed) return false;
+    struct json_match *m = &c->matches[c->count++];
+    *m = (struct json_match){.value = v};
+    if (!c->writes) return !c->path.is_legacy;
+    for (const struct json_trail *t = trail; t != NULL; t = t->up, m->depth++)
+        bytes += JSON_STEP_HEAD_MAX + t->step.name.len;
+    uint8_t *place = arena_alloc(c->x->scratch, bytes + 1);
+    m->edit.place = bytes_view(place, (size_t)(put_trail(place, trail) - place));
+    c->places_bytes += bytes;
+    return true;
+}
+
+bool json__select(struct json_call *c)
+{
+    bool whole = json_path_select(&c->path, c->root, c->x->scratch, note_match, c);
+    return (whole && !c->failed) || json__refuse(c->x, JSON_PATH_TOO_COSTLY);
+}
+
+bool json__check_depth(const struct json_call *c, uint32_t depth)
+{
+    return depth <= JSON_DEPTH_MAX ||
+           json__refuse(c->x, "ERR recursion limit exceeded: a document has at most 128 levels");
+}
+
+static int by_place(const void *left, const void *right)
+{
+    const struct json_match *const *a = left, *const *b = right;
+    return bytes_compare((*a)->edit.place, (*b)->edit.place);
+}
+
+struct json_order json__order(struct json_call *c, bool outermost)
+{
+    struct json_match **all = arena_alloc(c->x->scratch, (c->count + 1) * sizeof(void *));
+    uint32_t count = 0, kept = 0;
+    for (uint32_t i = 0; i < c->count; i++)
+        if (c->matches[i].edit.verb != 0) all[count++] = &c->matches[i];
+    if (count > 1) qsort(all, count, sizeof(void *), by_place);
+    for (uint32_t i = 0; i < count; i++) {
+        struct bytes own = all[i]->edit.place;
+        struct bytes last = kept > 0 ? all[kept - 1]->edit.place : own;
+        if (outermost && own.len > last.len) own.len = last.len;
+        if (kept == 0 || !bytes_equal(own, last)) all[kept++] = all[i];
+    }
+    return (struct json_order){all, kept};
+}
+
+/* ---- the change */
+
+bool json__give_up(struct json_call *c)
+{
+    buf_free(&c->effect);
+    return false;
+}
+
+bool json__add_edit(struct json_call *c, const struct json_edit *e)
+{
+    size_t value_bytes = e->value != NULL ? json_bytes(e->value).len : 0;
+    size_t bytes = JSON_HEAD_MAX * 2 + e->place.len + value_bytes;
+    bool replaces_root = e->verb == EDIT_SET && e->place.len == 0;
+    size_t had = replaces_root || (c->x->spec->flags & CMD_SHRINKS) ? 0 : json_memory(c->root);
+    if (had + c->effect.len + bytes > JSON_BYTES_MAX) {
+        reply_error(c->x->reply, ERR_TOO_LARGE);
+        return json__give_up(c);
+    }
+    if (!buf_try_room(&c->effect, bytes)) {
+        exec_reply_nomem(c->x);
+        return json__give_up(c);
+    }
+    json_add_edit(&c->effect, e);
+    return true;
+}
+
+bool json__add_edits(struct json_call *c, struct json_order order)
+{
+    while (order.count-- > 0)
+        if (!json__add_edit(c, &order.matches[order.count]->edit)) return false;
+    return true;
+}
+
+static bool prepare_key(struct json_call *c, int64_t expire_ms)
+{
+    struct engine_key *k = &c->key;
+    if (!exec_reserve(c->x, 2 * (k->change.key.name.len + JSON_UNIT_BYTES) + c->effect.len) ||
+        !engine_key_create(c->x, k))
+        return false;
+    if (!json_may_apply(c->effect.len) ||
+        (expire_ms != 0 && !record_try_set_expire(&k->change.e.record, expire_ms))) {
+        exec_abandon(c->x, &k->change);
+        return false;
+    }
+    k->data_before = mem_thread_data_bytes();
+    return true;
+}
+
+static bool commit_with_time(struct json_call *c, const char *event, int64_t expire_ms)
+{
+    char text[NUM_I64_TEXT_MAX];
+    struct change *change = &c->key.change;
+    const struct bytes args[] = {change->key.name,
+                                 bytes_view(text, num_format_i64(text, expire_ms))};
+    exec_log_group_begin(c->x);
+    bool ok = engine_key_commit(c->x, &c->key, buf_bytes(&c->effect), event);
+    if (ok) exec_log(c->x, change, OP_PEXPIREAT, args, COUNT_OF(args));
+    exec_log_group_end(c->x);
+    if (ok) exec_notify(c->x, &change->key, NOTIFY_GENERIC, "expire");
+    return ok;
+}
+
+bool json__commit(struct json_call *c, const char *event, int64_t expire_ms)
+{
+    if (c->effect.len == 0) return true;
+    if (!prepare_key(c, expire_ms)) return json__give_up(c);
+    for (struct bytes rest = buf_bytes(&c->effect); rest.len > 0;) {
+        struct json_edit e = json_take_edit(&rest);
+        json_apply_edit(c->key.value, &e);
+    }
+    bool ok = expire_ms != 0 ? commit_with_time(c, event, expire_ms)
+                             : engine_key_commit(c->x, &c->key, buf_bytes(&c->effect), event);
+    buf_free(&c->effect);
+    return ok;
+}
+
+/* ---- values and replies */
+
+json_ref json__integer(struct exec *x, int64_t v)
+{
+    uint8_t *value = arena_alloc(x->scratch, JSON_HEAD_MAX);
+    (void)json_put_integer(value, v);
+    return value;
+}
+
+json_ref json__keep(struct exec *x, struct buf *flat)
+{
+    json_ref v = memcpy(arena_alloc(x->scratch, flat->len), flat->data, flat->len);
+    buf_free(flat);
+    return v;
+}
+
+bool json__reply_text(struct exec *x, json_ref v)
+{
+    struct buf text = {.tag = MEM_EXEC};
+    bool ok = json_print(&text, v, NULL, 0);
+    if (ok)
+        reply_bulk(x->reply, buf_bytes(&text));
+    else
+        exec_reply_nomem(x);
+    buf_free(&text);
+    return ok;
+}
+
+void json__reply_number(struct exec *x, json_ref v)
+{
+    int64_t integer;
+    if (json_integer_of(v, &integer))
+        reply_i64(x->reply, integer);
+    else
+        reply_double(x->reply, json_number(v));
+}

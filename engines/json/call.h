@@ -1,0 +1,75 @@
+/* engines/json/call.h: the steps that the commands share. A command finds its matches in the document as it is, says an edit for
+ * each, and then applies and logs them together, so it changes everything or nothing.
+ *
+ * A function that returns false has replied an error. */
+#ifndef MOON_JSON_CALL_H
+#define MOON_JSON_CALL_H
+
+#include "engines/json/document.h"
+#include "engines/json/path.h"
+#include "engines/json/text.h"
+#include "shard/exec/engine_key.h"
+
+#define JSON_UNIT_BYTES 256u /* what a unit of the WAL takes at most beside its arguments */
+#define JSON_NO_KEY "ERR could not perform this operation on a key that doesn't exist"
+
+struct json_match {
+    json_ref value;
+    uint32_t depth;        /* the steps of its place */
+    struct json_edit edit; /* of its place; verb 0: it stays as it is */
+    json_ref answer;       /* for the reply; NULL: none */
+};
+
+struct json_call {
+    struct exec *x;
+    struct engine_key key; /* if it writes */
+    json_ref root;         /* NULL: there is no such key */
+    struct bytes path_text;
+    struct json_path path;
+    struct json_match *matches; /* in the command's scratch */
+    uint32_t count, cap;
+    size_t places_bytes;
+    bool writes, failed;
+    struct buf effect; /* json__commit() or json__give_up() frees it */
+};
+
+bool json__refuse(struct exec *x, const char *error);
+/* "ERR Path '$.a' does not exist" and the ending. */
+bool json__refuse_path(const struct json_call *c, const char *ending);
+MUST_CHECK bool json__parse(struct exec *x, struct bytes text, struct json_parsed *out);
+/* The path is this argument, or the root if there are too few. */
+MUST_CHECK bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg);
+MUST_CHECK bool json__read(struct json_call *c, struct bytes key);
+MUST_CHECK bool json__open(struct json_call *c, struct bytes key);
+/* A legacy path that only reads has its first match alone. */
+MUST_CHECK bool json__select(struct json_call *c);
+MUST_CHECK bool json__check_depth(const struct json_call *c, uint32_t depth);
+
+/* The edits of the matches, in an order in which none moves the place of a later one. `outermost`: a match inside another is
+ * left out. The caller may then change them, and calls json__add_edits(). */
+struct json_order {
+    struct json_match **matches;
+    uint32_t count;
+};
+struct json_order json__order(struct json_call *c, bool outermost);
+MUST_CHECK bool json__add_edit(struct json_call *c, const struct json_edit *e);
+MUST_CHECK bool json__add_edits(struct json_call *c, struct json_order order);
+/* Applies and logs the effect, if there is one. expire_ms 0: the key keeps its time to live. */
+MUST_CHECK bool json__commit(struct json_call *c, const char *event, int64_t expire_ms);
+bool json__give_up(struct json_call *c); /* always false */
+
+/* Values in the command's scratch. */
+json_ref json__integer(struct exec *x, int64_t v);
+json_ref json__keep(struct exec *x, struct buf *flat); /* frees it */
+bool json__reply_text(struct exec *x, json_ref v);
+/* A number as RESP has numbers. */
+void json__reply_number(struct exec *x, json_ref v);
+
+cmd_run json__run_get, json__run_mget, json__run_type, json__run_strlen, json__run_arrlen,
+    json__run_objlen, json__run_objkeys, json__run_arrindex, json__run_resp, json__run_memory;
+cmd_run json__run_set, json__run_mset, json__run_merge, json__run_del;
+cmd_run json__run_clear, json__run_toggle, json__run_numincrby, json__run_nummultby,
+    json__run_numpowby, json__run_strappend, json__run_arrappend, json__run_arrinsert,
+    json__run_arrpop, json__run_arrtrim;
+
+#endif

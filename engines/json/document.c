@@ -1,0 +1,252 @@
+/* The key type. A document is its root value. A snapshot keeps a second reference to that root and saves it piece by piece. */
+#include "engines/json/document.h"
+
+#include "engines/json/tree.h"
+#include "shard/base/xxh3.h"
+
+#define GROWTH_MAX 6u /* of memory for a byte of an effect */
+#define PIECE_BYTES (ENGINE_PIECE_BYTES / 2)
+
+struct frozen {
+    uint8_t root[JSON_PACKED_MAX];
+    bool has_root, begun;
+    struct buf place; /* of the innermost container */
+    uint32_t depth;
+    struct level {
+        json_ref container;
+        uint32_t next;
+        size_t place_len;
+    } levels[JSON_DEPTH_MAX];
+};
+
+struct document {
+    struct engine_value value;
+    uint8_t *root;
+    uint32_t size; /* allocated for the root */
+    bool is_dying;
+    union {
+        struct frozen *frozen;
+        struct buf *dying; /* nodes that are still to be freed */
+    };
+};
+
+static struct document *document_of(const struct engine_value *v)
+{
+    return (struct document *)(uintptr_t)v;
+}
+
+json_ref json_root(const struct engine_value *document)
+{
+    return document_of(document)->root;
+}
+
+/* ---- life */
+
+static struct engine_value *create(void)
+{
+    struct document *d = mem_zalloc(MEM_ENGINE, sizeof *d);
+    return &d->value;
+}
+
+static void set_root(struct document *d, struct bytes root)
+{
+    if (root.len > d->size || root.len + 16 < d->size - d->size / 4) {
+        mem_free(MEM_ENGINE, d->root, d->size);
+        d->size = (uint32_t)mem_good_size(root.len);
+        d->root = mem_alloc(MEM_ENGINE, d->size);
+    }
+    memcpy(d->root, root.data, root.len);
+}
+
+void json_fork(struct engine_value *to, const struct engine_value *from)
+{
+    if (json_root(from) == NULL) return;
+    set_root(document_of(to), json_bytes(json_root(from)));
+    tree_retain(json_root(to));
+}
+
+static void freeze(struct engine_value *v, bool on)
+{
+    struct document *d = document_of(v);
+    struct frozen *f = d->frozen;
+    if (f != NULL) {
+        if (f->has_root) tree_release(f->root, NULL);
+        buf_free(&f->place);
+        mem_free(MEM_EXEC, f, sizeof *f);
+    }
+    f = d->frozen = on ? mem_zalloc(MEM_EXEC, sizeof *f) : NULL;
+    if (!on || d->root == NULL) return;
+    f->has_root = true;
+    buf_init(&f->place, MEM_EXEC);
+    tree_retain(memcpy(f->root, d->root, json_bytes(d->root).len));
+}
+
+static bool free_slice(struct engine_value *v, uint32_t max)
+{
+    struct document *d = document_of(v);
+    if (!d->is_dying) freeze(v, false);
+    if (!d->is_dying && d->root != NULL && json_is_large(d->root)) {
+        d->is_dying = true;
+        d->dying = mem_alloc(MEM_EXEC, sizeof *d->dying);
+        buf_init(d->dying, MEM_EXEC);
+        tree_release(d->root, d->dying);
+    }
+    if (d->is_dying) {
+        if (!tree_free_some(d->dying, max)) return false;
+        buf_free(d->dying);
+        mem_free(MEM_EXEC, d->dying, sizeof *d->dying);
+    }
+    mem_free(MEM_ENGINE, d->root, d->size);
+    mem_free(MEM_ENGINE, d, sizeof *d);
+    return true;
+}
+
+/* ---- applying */
+
+bool json_may_apply(size_t effect_bytes)
+{
+    return json_can_allocate(2 * effect_bytes);
+}
+
+void json_apply_edit(struct engine_value *document, const struct json_edit *e)
+{
+    uint8_t root[JSON_PACKED_MAX];
+    struct document *d = document_of(document);
+    set_root(d, bytes_view(root, json_edit_apply(d->root, e, root)));
+}
+
+static size_t count_bytes(const struct engine_value *v)
+{
+    const struct document *d = document_of(v);
+    return sizeof *d + d->size + (d->root != NULL ? tree_bytes_below(d->root) : 0);
+}
+
+static enum rc apply(struct engine_value *v, struct bytes effect)
+{
+    if (count_bytes(v) + GROWTH_MAX * effect.len > UINT32_MAX) return RC_CORRUPT;
+    if (!json_may_apply(effect.len)) return RC_NOMEM;
+    for (struct json_edit e; effect.len > 0; json_apply_edit(v, &e))
+        if (!json_take_checked_edit(&effect, &e) || !json_edit_fits(json_root(v), &e))
+            return RC_CORRUPT;
+    return RC_OK;
+}
+
+/* ---- saving */
+
+/* A container too large for one piece is saved empty, and filled by the pieces that follow. True: it is such a one. */
+static bool add_or_enter(struct frozen *f, json_ref v, struct buf *out)
+{
+    if (!json_is_container(v) || json_memory(v) <= PIECE_BYTES) {
+        json_flatten(out, v);
+        return false;
+    }
+    json_close(out, json_open(out), json_kind(v) == KIND_ARRAY ? TAG_ARRAY : TAG_OBJECT, 0);
+    f->levels[f->depth++] = (struct level){.container = v};
+    return true;
+}
+
+static void save_items(struct frozen *f, struct level *level, struct buf *out)
+{
+    struct json_iter it;
+    uint32_t first = level->next;
+    bool entered = false;
+    json_add_edit_head(out, &(struct json_edit){EDIT_APPEND, buf_bytes(&f->place), NULL, 0, 0});
+    size_t opened = json_open(out);
+    json_begin(&it, level->container, first);
+    while (!entered && out->len - opened < PIECE_BYTES && json_next(&it)) {
+        if (it.name.data != NULL) json_add_name(out, it.name);
+        entered = add_or_enter(f, it.value, out);
+        level->next++;
+    }
+    uint8_t tag = json_kind(level->container) == KIND_ARRAY ? TAG_ARRAY : TAG_OBJECT;
+    json_close(out, opened, tag, level->next - first);
+    if (!entered) return;
+    json_add_step(&f->place, (struct json_step){it.name, it.index});
+    level[1].place_len = f->place.len;
+}
+
+static bool save_frozen(struct frozen *f, struct buf *out)
+{
+    if (!f->begun) {
+        f->begun = true;
+        json_add_edit_head(out, &(struct json_edit){.verb = EDIT_SET});
+        return add_or_enter(f, f->root, out);
+    }
+    struct level *level = &f->levels[f->depth - 1];
+    f->place.len = level->place_len;
+    if (level->next < json_count(level->container))
+        save_items(f, level, out);
+    else
+        f->depth--;
+    return f->depth > 0;
+}
+
+/* Who saves the current version waits for all of it anyway, so that is one edit. */
+static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
+{
+    struct document *d = document_of(v);
+    if (cursor->frozen) return d->frozen->has_root && save_frozen(d->frozen, out);
+    if (d->root != NULL)
+        json_add_edit(out, &(struct json_edit){.verb = EDIT_SET, .value = d->root});
+    return false;
+}
+
+/* ---- looking */
+
+static uint64_t count_roots(const struct engine_value *v)
+{
+    return json_root(v) != NULL;
+}
+
+static uint64_t mix(uint64_t a, uint64_t b)
+{
+    const uint64_t both[] = {a, b};
+    return xxh3(bytes_view(both, sizeof both));
+}
+
+static uint64_t digest_of(json_ref v)
+{
+    uint64_t sum = json_kind(v);
+    int64_t integer;
+    if (json_kind(v) == KIND_STRING) return mix(sum, xxh3(json_string_of(v)));
+    if (json_integer_of(v, &integer)) return mix(sum, (uint64_t)integer);
+    if (json_kind(v) == KIND_NUMBER) {
+        double number = json_number(v);
+        return mix(sum, xxh3(bytes_view(&number, sizeof number)));
+    }
+    if (!json_is_container(v)) return xxh3(json_bytes(v));
+    JSON_EACH (it, v)
+        sum = mix(sum + (it.name.len > 0 ? xxh3(it.name) : 0), digest_of(it.value));
+    return sum;
+}
+
+static uint64_t digest(const struct engine_value *v)
+{
+    return json_root(v) != NULL ? digest_of(json_root(v)) : 0;
+}
+
+static bool check(const struct engine_value *v)
+{
+    json_ref root = json_root(v);
+    return root == NULL || (tree_check(root) && json_depth(root) <= JSON_DEPTH_MAX);
+}
+
+const struct engine_type json_type = {
+    .name = "ReJSON-RL",
+    .dump_name = "moon-json",
+    .id = VALUE_JSON,
+    .may_be_offloaded = true,
+    .create = create,
+    .free_slice = free_slice,
+    .apply = apply,
+    .save = save,
+    .freeze = freeze,
+    .forms = &json_form,
+    .forms_count = 1,
+    .as_commands = json_as_commands,
+    .len = count_roots,
+    .bytes = count_bytes,
+    .saved_bytes = count_bytes, /* a value is never longer flat than in memory */
+    .digest = digest,
+    .check = check,
+};

@@ -1,0 +1,21 @@
+/* engines/json/document.h: what the files of the key type and of its commands share. */
+#ifndef MOON_JSON_DOCUMENT_H
+#define MOON_JSON_DOCUMENT_H
+
+#include "engines/json/edit.h"
+#include "engines/json/json.h"
+#include "shard/rdb/form.h"
+
+/* Is there memory for an effect of so many bytes? */
+bool json_may_apply(size_t effect_bytes);
+/* Applies an edit that was made for this document, and so needs no check. */
+void json_apply_edit(struct engine_value *document, const struct json_edit *e);
+
+extern const struct rdb_form json_form;
+bool json_as_commands(struct bytes effect, struct engine_commands *to);
+
+/* Appends one value of CBOR (RFC 8949) as JSON text. False: it is damaged, or JSON has no such value. */
+MUST_CHECK bool json_text_of_cbor(struct bytes cbor, struct buf *out);
+float json_from_half(uint16_t bits);
+
+#endif

@@ -1,0 +1,221 @@
+/* Documents as Redis has them: in its files, and as the commands that make the same change. */
+#include "engines/json/document.h"
+#include "engines/json/path.h"
+#include "engines/json/text.h"
+#include "shard/base/num.h"
+
+#define VERSION_WITH_INDEX 2u
+#define VERSION_TEXT 3u
+#define VERSION_CBOR 4u
+#define VALUES_PER_COMMAND 500u
+
+/* ---- files */
+
+static bool load_text(struct rdb_in *in, struct bytes text, struct engine_value *document)
+{
+    struct arena arena;
+    arena_init(&arena);
+    struct json_parsed parsed = json_parse(text, &arena);
+    if (parsed.value != NULL)
+        json_apply_edit(document, &(struct json_edit){.verb = EDIT_SET, .value = parsed.value});
+    else
+        (void)rdb_fail(in, parsed.error == json_no_memory ? RC_NOMEM : RC_CORRUPT,
+                       "a JSON document cannot be read: %s", parsed.error);
+    arena_free(&arena);
+    return parsed.value != NULL;
+}
+
+static bool load(struct rdb_in *in, struct rdb_loading l)
+{
+    struct buf converted = {.tag = MEM_EXEC};
+    struct bytes text;
+    uint64_t indexed = 0;
+    bool ok = rdb_module_take_text(in, RDB_PASSING, &text);
+    if (ok && l.version == VERSION_CBOR) {
+        ok = json_text_of_cbor(text, &converted);
+        text = buf_bytes(&converted);
+    }
+    ok = ok && load_text(in, text, l.value);
+    buf_free(&converted);
+    if (ok && l.version == VERSION_WITH_INDEX) ok = rdb_module_take_unsigned(in, &indexed);
+    for (uint32_t i = 0; ok && indexed != 0 && i < 2; i++)
+        ok = rdb_module_take_text(in, RDB_PASSING, &text);
+    return ok;
+}
+
+static void print(struct buf *out, json_ref v)
+{
+    if (!json_print(out, v, NULL, 0)) mem_die(out->len);
+}
+
+static void save(struct buf *out, const struct engine_value *v, struct bytes key)
+{
+    struct buf text = {.tag = MEM_EXEC};
+    (void)key;
+    print(&text, json_root(v));
+    rdb_module_add_text(out, buf_bytes(&text));
+    buf_free(&text);
+}
+
+/* The text must be one that can be read again. A byte in memory gives at most six of text. */
+static bool text_fits(json_ref v)
+{
+    struct buf text = {.tag = MEM_EXEC};
+    bool fits = json_memory(v) <= JSON_BYTES_MAX / 8 ||
+                (json_print(&text, v, NULL, 0) && text.len <= JSON_BYTES_MAX);
+    buf_free(&text);
+    return fits;
+}
+
+static bool fits(const struct engine_value *v)
+{
+    return json_root(v) != NULL && text_fits(json_root(v));
+}
+
+const struct rdb_form json_form = {
+    .module = "ReJSON-RL",
+    .oldest = VERSION_WITH_INDEX,
+    .newest = VERSION_CBOR,
+    .written = VERSION_TEXT,
+    .load = load,
+    .save = save,
+    .fits = fits,
+};
+
+/* ---- commands */
+
+/* The words behind the key lie in `text`, each up to its end. */
+struct command {
+    struct engine_commands *to;
+    struct buf text;
+    size_t ends[VALUES_PER_COMMAND + 2];
+    uint32_t count;
+};
+
+static void end_word(struct command *c)
+{
+    c->ends[c->count++] = c->text.len;
+}
+
+static void begin(struct command *c, struct bytes place)
+{
+    c->text.len = c->count = 0;
+    json_print_place(&c->text, place);
+    end_word(c);
+}
+
+static void add_value(struct command *c, json_ref v)
+{
+    print(&c->text, v);
+    end_word(c);
+}
+
+static void add_index(struct command *c, int64_t index)
+{
+    c->text.len += num_format_i64(buf_room(&c->text, NUM_I64_TEXT_MAX), index);
+    end_word(c);
+}
+
+static void finish(struct command *c, const char *name)
+{
+    struct bytes words[2 + COUNT_OF(c->ends)];
+    words[0] = bytes_of(name);
+    words[1] = c->to->key;
+    for (size_t i = 0, from = 0; i < c->count; from = c->ends[i++])
+        words[2 + i] = bytes_view(c->text.data + from, c->ends[i] - from);
+    c->to->add(c->to, words, 2 + c->count);
+}
+
+static void say_elements(struct command *c, const struct json_edit *e)
+{
+    JSON_EACH (it, e->value) {
+        if (it.index % VALUES_PER_COMMAND == 0) {
+            begin(c, e->place);
+            if (e->verb == EDIT_INSERT) add_index(c, e->from + it.index);
+        }
+        add_value(c, it.value);
+        if (it.index + 1 == it.count || (it.index + 1) % VALUES_PER_COMMAND == 0)
+            finish(c, e->verb == EDIT_INSERT ? "JSON.ARRINSERT" : "JSON.ARRAPPEND");
+    }
+}
+
+static void say_members(struct command *c, const struct json_edit *e)
+{
+    struct buf place = {.tag = MEM_EXEC};
+    buf_add_bytes(&place, e->place);
+    JSON_EACH (it, e->value) {
+        place.len = e->place.len;
+        json_add_step(&place, (struct json_step){it.name, 0});
+        begin(c, buf_bytes(&place));
+        add_value(c, it.value);
+        finish(c, "JSON.SET");
+    }
+    buf_free(&place);
+}
+
+static void say_unset(struct command *c, struct bytes place)
+{
+    begin(c, bytes_view(NULL, 0));
+    buf_add_byte(&c->text, '{');
+    if (!json_print_string(&c->text, json_take_step(&place).name)) mem_die(c->text.len);
+    buf_add_bytes(&c->text, BYTES_LIT(":null}"));
+    end_word(c);
+    finish(c, "JSON.MERGE");
+}
+
+static void say(struct command *c, const struct json_edit *e)
+{
+    static const char *const names[] = {[EDIT_SET] = "JSON.SET",
+                                        [EDIT_DELETE] = "JSON.DEL",
+                                        [EDIT_APPEND] = "JSON.STRAPPEND",
+                                        [EDIT_POP] = "JSON.ARRPOP",
+                                        [EDIT_TRIM] = "JSON.ARRTRIM"};
+    if (e->verb == EDIT_UNSET) {
+        say_unset(c, e->place);
+    } else if (e->verb != EDIT_SET && e->value != NULL && json_is_container(e->value)) {
+        (json_kind(e->value) == KIND_ARRAY ? say_elements : say_members)(c, e);
+    } else {
+        begin(c, e->place);
+        if (e->value != NULL) add_value(c, e->value);
+        if (e->verb == EDIT_POP) add_index(c, e->from);
+        if (e->verb == EDIT_TRIM) add_index(c, e->count > 0 ? e->from : 1);
+        if (e->verb == EDIT_TRIM) add_index(c, e->count > 0 ? e->from + e->count - 1 : 0);
+        finish(c, names[e->verb]);
+    }
+}
+
+/* Versions of Redis differ in what they make of an escape in a path. */
+static bool name_can_be_said(struct bytes name, bool for_moon)
+{
+    for (size_t i = 0; !for_moon && i < name.len; i++)
+        if (name.data[i] == '"' || name.data[i] == '\\' || name.data[i] < ' ') return false;
+    return name.len <= JSON_PATH_BYTES_MAX / 8;
+}
+
+static bool can_be_said(const struct json_edit *e, bool for_moon)
+{
+    if (e->place.len > JSON_PATH_BYTES_MAX / 8 || (e->value != NULL && !text_fits(e->value)))
+        return false;
+    for (struct bytes place = e->place; place.len > 0;)
+        if (!name_can_be_said(json_take_step(&place).name, for_moon)) return false;
+    if (e->verb != EDIT_APPEND || json_kind(e->value) != KIND_OBJECT) return true;
+    JSON_EACH (it, e->value)
+        if (!name_can_be_said(it.name, for_moon)) return false;
+    return true;
+}
+
+bool json_as_commands(struct bytes effect, struct engine_commands *to)
+{
+    struct command c; /* not zeroed as a whole: `ends` is large */
+    struct json_edit e;
+    for (struct bytes rest = effect; rest.len > 0;)
+        if (!json_take_checked_edit(&rest, &e) || !can_be_said(&e, to->exact)) return false;
+    c.to = to;
+    buf_init(&c.text, MEM_EXEC);
+    while (effect.len > 0) {
+        e = json_take_edit(&effect);
+        say(&c, &e);
+    }
+    buf_free(&c.text);
+    return true;
+}

@@ -1,0 +1,52 @@
+/* engines/json/path.h: JSONPath as Redis has it, and its legacy paths. A path is read into a tree once, and is then followed
+ * through any number of values. Pure functions. */
+#ifndef MOON_JSON_PATH_H
+#define MOON_JSON_PATH_H
+
+#include "engines/json/edit.h"
+#include "shard/base/arena.h"
+
+#define JSON_PATH_BYTES_MAX (64u << 10)
+
+struct json_expr;
+struct json_segment {
+    struct json_segment *next;
+    enum { SEGMENT_NAME, SEGMENT_INDEX, SEGMENT_SLICE, SEGMENT_ALL, SEGMENT_FILTER } kind;
+    bool descends;                /* `..` stands before it */
+    struct json_segment *sibling; /* the next selector between the same brackets */
+    struct bytes name;
+    int64_t index, end, step;
+    const struct json_expr *filter;
+};
+
+struct json_path {
+    const struct json_segment *first;   /* NULL: the root */
+    const struct json_expr *projection; /* not NULL: it computes values, and names no places */
+    bool is_legacy;
+    bool is_static; /* each segment is one name or one index */
+};
+
+/* The path borrows from the text and lies in the arena. False: `why` has got an error for a client. */
+MUST_CHECK bool json_path_read(struct json_path *path, struct bytes text, struct arena *arena,
+                               struct buf *why);
+
+/* The way to a match, from its end. NULL: the root. */
+struct json_trail {
+    const struct json_trail *up;
+    struct json_step step;
+};
+/* False: no more are wanted. A computed value lasts as long as the arena, and has no trail. */
+typedef bool json_found(void *ctx, json_ref v, const struct json_trail *trail);
+/* False: the path takes too much work for a value of this size, and JSON_PATH_TOO_COSTLY says so. */
+MUST_CHECK bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
+                                 json_found *found, void *ctx);
+#define JSON_PATH_TOO_COSTLY                                                                       \
+    "ERR the path takes too many steps for a document of this size: use fewer `..` and filters, "  \
+    "or a simpler regular expression"
+
+/* The step of a static segment in v. False: v is of another kind, or has no such index. */
+bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out);
+/* A place as JSONPath. */
+void json_print_place(struct buf *out, struct bytes place);
+
+#endif

@@ -1,0 +1,63 @@
+/* engines/json/path_priv.h: expressions in paths, and the state of a search, for the files that read and follow paths. */
+#ifndef MOON_JSON_PATH_PRIV_H
+#define MOON_JSON_PATH_PRIV_H
+
+#include "engines/json/path.h"
+
+// clang-format off
+enum json_operator {
+    DO_LITERAL, DO_ROOT, DO_CURRENT,
+    DO_OR, DO_AND, DO_NOT,
+    DO_EQUAL, DO_UNEQUAL, DO_LESS, DO_AT_MOST, DO_MORE, DO_AT_LEAST,
+    DO_SEARCH, DO_MATCH, DO_IN, DO_NOT_IN, DO_SUBSET, DO_ANY_OF, DO_NONE_OF, DO_SIZE, DO_EMPTY,
+    /* Those above from DO_OR on are conditions. Those below give values. */
+    DO_ADD, DO_SUBTRACT, DO_MULTIPLY, DO_DIVIDE, DO_REMAINDER, DO_NEGATE, DO_PLUS,
+    DO_ABS, DO_CEILING, DO_FLOOR, DO_LENGTH, DO_COUNT, DO_VALUE, DO_KEYS, DO_FIRST, DO_LAST, DO_INDEX,
+    DO_MIN, DO_MAX, DO_SUM, DO_AVERAGE, DO_DEVIATION, DO_CONCAT, DO_APPEND,
+};
+// clang-format on
+
+struct json_expr {
+    enum json_operator op;
+    uint32_t operands, height;
+    struct json_expr *first, *next; /* its first operand; the next one of its parent */
+    json_ref literal;
+    struct json_segment *segments; /* of DO_ROOT and DO_CURRENT */
+};
+
+struct json_list {
+    json_ref *items;
+    uint32_t count, cap;
+};
+
+struct json_search {
+    json_ref root;
+    struct arena *arena;
+    int64_t steps_left; /* negative: the search has failed */
+    struct json_regex *regex;
+};
+
+static inline bool json__spend(struct json_search *s, size_t steps)
+{
+    s->steps_left -= (int64_t)steps;
+    return s->steps_left >= 0;
+}
+
+struct json_walk {
+    struct json_search *search;
+    json_found *found;
+    void *ctx;
+};
+/* False: stop. */
+bool json__walk(const struct json_walk *w, const struct json_segment *s, json_ref v,
+                const struct json_trail *trail);
+/* An empty list is "nothing": no match, or operands that do not fit. */
+struct json_list json__evaluate(struct json_search *s, const struct json_expr *e, json_ref current);
+bool json__holds(struct json_search *s, const struct json_expr *e, json_ref current);
+
+/* An invalid pattern matches nothing. The search keeps the last pattern until json__regex_free(). */
+bool json__regex_matches(struct json_search *s, struct bytes text, struct bytes pattern,
+                         bool whole);
+void json__regex_free(struct json_search *s);
+
+#endif

@@ -1,0 +1,84 @@
+/* Following a path, depth first. Every visit costs a step, so that a path such as $..*..*..* cannot hold a shard for long. */
+#include "engines/json/path_priv.h"
+
+#define STEPS_MIN (4 << 20)
+#define STEPS_PER_BYTE 16
+
+bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out)
+{
+    *out = (struct json_step){.name = s->name};
+    if (s->kind == SEGMENT_NAME) return json_kind(v) == KIND_OBJECT;
+    if (json_kind(v) != KIND_ARRAY) return false;
+    int64_t count = json_count(v), index = s->index < 0 ? s->index + count : s->index;
+    out->index = (uint32_t)index;
+    return index >= 0 && index < count;
+}
+
+static uint32_t bound(int64_t index, int64_t count)
+{
+    if (index < 0) index += count;
+    return (uint32_t)(index < 0 ? 0 : index > count ? count : index);
+}
+
+static bool passes(struct json_search *search, const struct json_expr *filter, json_ref v)
+{
+    struct arena_mark mark = arena_mark(search->arena);
+    bool holds = json__holds(search, filter, v);
+    arena_rewind(search->arena, mark);
+    return holds;
+}
+
+/* One selector of a segment, and `next` for what it selects. */
+static bool select_in(const struct json_walk *w, const struct json_segment *s,
+                      const struct json_segment *next, json_ref v, const struct json_trail *up)
+{
+    struct json_trail trail = {.up = up};
+    struct json_iter it;
+    if (s->kind <= SEGMENT_INDEX) {
+        json_ref child = json_segment_step(s, v, &trail.step) ? json_child(v, trail.step) : NULL;
+        return child == NULL || json__walk(w, next, child, &trail);
+    }
+    bool is_slice = s->kind == SEGMENT_SLICE;
+    if (is_slice && json_kind(v) != KIND_ARRAY) return true;
+    uint32_t from = is_slice ? bound(s->index, json_count(v)) : 0;
+    uint32_t end = is_slice ? bound(s->end, json_count(v)) : UINT32_MAX;
+    for (json_begin(&it, v, from); json_next(&it) && it.index < end;) {
+        if (!json__spend(w->search, 1)) return false;
+        if (is_slice && (it.index - from) % (uint64_t)s->step != 0) continue;
+        if (s->kind == SEGMENT_FILTER && !passes(w->search, s->filter, it.value)) continue;
+        trail.step = (struct json_step){it.name, it.index};
+        if (!json__walk(w, next, it.value, &trail)) return false;
+    }
+    return true;
+}
+
+bool json__walk(const struct json_walk *w, const struct json_segment *s, json_ref v,
+                const struct json_trail *trail)
+{
+    if (s == NULL) return json__spend(w->search, 1) && w->found(w->ctx, v, trail);
+    if (!json_is_container(v)) return true;
+    for (const struct json_segment *one = s; one != NULL; one = one->sibling)
+        if (!json__spend(w->search, 1) || !select_in(w, one, s->next, v, trail)) return false;
+    if (!s->descends) return true;
+    JSON_EACH (it, v) {
+        struct json_trail deeper = {trail, {it.name, it.index}};
+        if (!json__spend(w->search, 1) || !json__walk(w, s, it.value, &deeper)) return false;
+    }
+    return true;
+}
+
+bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
+                      json_found *found, void *ctx)
+{
+    struct json_search search = {root, arena, STEPS_MIN, NULL};
+    search.steps_left += STEPS_PER_BYTE * (int64_t)json_memory(root);
+    if (path->projection == NULL) {
+        (void)json__walk(&(struct json_walk){&search, found, ctx}, path->first, root, NULL);
+    } else {
+        struct json_list values = json__evaluate(&search, path->projection, root);
+        for (uint32_t i = 0; i < values.count && found(ctx, values.items[i], NULL); i++)
+            continue;
+    }
+    if (search.regex != NULL) json__regex_free(&search);
+    return search.steps_left >= 0;
+}

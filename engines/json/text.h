@@ -1,0 +1,44 @@
+/* engines/json/text.h: JSON text (RFC 8259) to flat values and back. Pure functions. */
+#ifndef MOON_JSON_TEXT_H
+#define MOON_JSON_TEXT_H
+
+#include "engines/json/value.h"
+#include "shard/base/arena.h"
+
+struct json_parsed {
+    json_ref value; /* in the arena; NULL: see `error` */
+    uint32_t depth;
+    size_t used;       /* bytes of the text that were read */
+    const char *error; /* without the place; json_no_memory: that is why */
+};
+extern const char json_no_memory[];
+
+/* Of two members with one name, the first keeps its place and gets the value of the last. */
+struct json_parsed json_parse(struct bytes text, struct arena *arena);
+/* The same for a value that something else follows. */
+struct json_parsed json_parse_first(struct bytes text, struct arena *arena);
+/* "expected value at line 1 column 5" */
+void json_say_error(struct buf *out, struct bytes text, const struct json_parsed *p);
+
+struct json_layout {
+    struct bytes indent, newline, space;
+};
+/* `layout` NULL: without white space. False: `out` would be longer than JSON_TEXT_MAX, or there is no memory. */
+#define JSON_TEXT_MAX (UINT64_C(2) << 30)
+MUST_CHECK bool json_print(struct buf *out, json_ref v, const struct json_layout *layout,
+                           uint32_t level);
+/* Begins a line of that level. */
+MUST_CHECK bool json_print_break(struct buf *out, const struct json_layout *layout, uint32_t level);
+MUST_CHECK bool json_print_string(struct buf *out, struct bytes text);
+#define JSON_NUMBER_TEXT_MAX 40u
+size_t json_format_number(char out[static JSON_NUMBER_TEXT_MAX], json_ref number);
+
+/* Bits for the bytes of a word that a string must escape. Only the lowest is sure. */
+HOT_INLINE uint64_t json_special_bytes(uint64_t word)
+{
+    const uint64_t ones = UINT64_C(0x0101010101010101);
+    uint64_t quote = word ^ ones * '"', slash = word ^ ones * '\\';
+    return ((word - ones * ' ') | (quote - ones) | (slash - ones)) & ~word & ones * 0x80;
+}
+
+#endif
