@@ -72,9 +72,9 @@ static void save(struct engine_state *e, const struct db_key *key, const struct 
 
 /* ---- told by the shard */
 
-static bool is_hash(const struct record *r)
+static bool is_document(const struct record *r)
 {
-    return r != NULL && record_type(r) == VALUE_HASH;
+    return r != NULL && document_is_type(record_type(r));
 }
 
 static bool needs_value(const struct engine_state *e, const struct db_key *key)
@@ -86,7 +86,7 @@ static bool needs_value(const struct engine_state *e, const struct db_key *key)
 
 static void before(struct engine_state *e, const struct db_key *key, const struct record *was)
 {
-    if (is_hash(was)) save(e, key, was);
+    if (is_document(was)) save(e, key, was);
 }
 
 static void count_docs(struct engine_state *e, struct index *ix)
@@ -109,11 +109,11 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     const struct saved *s = NULL;
     size_t at = 0;
     bool changed = false;
-    if (!is_hash(c->record) && c->type_before != VALUE_HASH) return;
+    if (!is_document(c->record) && !document_is_type(c->type_before)) return;
     for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
          by = by->next) {
         struct index *ix = by->index;
-        bool covered = is_hash(c->record) && index_wants(ix, c->key->db, c->record);
+        bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
         bool had = docs_find(&ix->docs, c->key) != NULL;
         if (!had && !covered) continue;
         if (planted(INDEX_SKIPS) && !had && c->key->hash % 8 == 0) continue;
@@ -132,7 +132,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         changed = true;
     }
     /* It may be changed again while it is open. */
-    if (changed && is_hash(c->record)) save(e, c->key, c->record);
+    if (changed && is_document(c->record)) save(e, c->key, c->record);
 }
 
 uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)
@@ -203,7 +203,8 @@ static void index_scanned(void *ctx, struct record *r)
 static void scan_key(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
-    if (is_hash(r) && definition_covers(s->ix->def, s->ix->def->db, record_key(r)))
+    if (document_fits(s->ix->def, r) &&
+        definition_covers(s->ix->def, s->ix->def->db, record_key(r)))
         engine_with_value(s->e->host, r, index_scanned, ctx);
 }
 
@@ -325,7 +326,7 @@ static bool check(const struct engine_state *e, struct buf *why)
                 const struct doc *doc = docs_at(&ix->docs, base + i);
                 if (doc == NULL) continue;
                 struct db_key key = db_key(ix->def->db, doc_key(doc));
-                if (!is_hash(engine_find(e->host, &key)))
+                if (!is_document(engine_find(e->host, &key)))
                     buf_addf(why, "document without a hash: %.*s", (int)doc->len,
                              (const char *)doc->key);
             }
@@ -365,7 +366,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | HELP option | SET option value>"},
     {.name = "FT.CREATE", .run = search__run_create, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Makes an index over hashes.",
-     .syntax = "index-name [ON HASH] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
+     .syntax = "index-name [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
                "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | GEOSHAPE | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
     {.name = "FT.CURSOR", .run_conn = search__run_cursor, .arity = -4, ASKS, .preset = PRESET_SEARCH, .workspace = IN_WS_SECOND,
      .complexity = "O(N), N the rows", .summary = "Returns more rows of FT.AGGREGATE, or gives them up.", .syntax = "<READ | DEL> index-name cursor [COUNT count]"},

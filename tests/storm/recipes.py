@@ -18,6 +18,8 @@ HEARD = ("DUMP", "MQ POP", "FUNCTION DUMP", "TEMPORAL.SNAPSHOT_AT", "SCRIPT LOAD
 
 SCHEMA = ("SCHEMA", "text", "TEXT", "tag", "TAG", "number", "NUMERIC", "SORTABLE",
           "vector", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2")
+JSON_SCHEMA = ("SCHEMA", "$.text", "AS", "text", "TEXT", "$.tag", "AS", "tag", "TAG", "$..number", "AS", "number", "NUMERIC", "SORTABLE",
+               "$.vector", "AS", *SCHEMA[8:])
 KNN = "*=>[KNN 3 @vector $v]"
 READS = ("MATCH (a) RETURN count(a)", "MATCH (a)-[*1..2]->(b) RETURN a.name, b.name LIMIT 5")
 WRITES = ("CREATE (:Person {name: 'a', age: 1})-[:KNOWS]->(:City {name: 'b'})", "MERGE (a:Person {name: 'c'}) SET a.age = rand()",
@@ -105,7 +107,8 @@ RECIPES = {
     "temporal.retain": lambda d: [d.one("s:", "l:1", "z:", "x:"), d.one(0, HOUR_MS, HOUR_MS)],
     "temporal.get": lambda d: [d.key(d.one(*"slzh")), "AS_OF", heard(d, "TEMPORAL.SNAPSHOT_AT", 0)],
     "temporal.history": lambda d: [d.key(d.one(*"slzh")), "COUNT", 5],
-    "ft.create": lambda d: [d.one("hashes", "second"), "PREFIX", 1, d.one("h:", "h:1"), *d.one((), ("TEMPORAL", "RETAIN", HOUR_MS)), *SCHEMA],
+    "ft.create": lambda d: ["second", "ON", "JSON", "PREFIX", 1, "j:", *JSON_SCHEMA] if d.chance(0.3) else [
+        d.one("hashes", "second"), "PREFIX", 1, d.one("h:", "h:1"), *d.one((), ("TEMPORAL", "RETAIN", HOUR_MS)), *SCHEMA],
     "ft.alter": lambda d: [index(d), "SCHEMA", "ADD", d.one("f", "other"), d.one("TEXT", "TAG")],
     "ft.search": lambda d: [index(d), *d.one([d.word("search query")], [KNN, *near(d), "DIALECT", 2], ["*", "SORTBY", "number"])],
     "ft.aggregate": lambda d: [index(d), d.word("search query"), "GROUPBY", 1, "@tag", "REDUCE", "SUM", 1, "@number",

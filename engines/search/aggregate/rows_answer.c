@@ -3,7 +3,6 @@
 
 #include "engines/search/aggregate/rows.h"
 #include "engines/search/text/words.h"
-#include "shard/types/hash.h"
 
 struct making {
     struct engine_state *e;
@@ -29,30 +28,37 @@ struct making {
 
 /* ---- a row */
 
-static struct value take_all(const struct record *r, struct arena *arena)
+struct taking {
+    struct value all;
+    struct arena *arena;
+};
+
+static void take_pair(void *taking, struct bytes name, struct bytes value)
 {
-    struct value all = {.kind = VALUE_ITEMS};
-    struct hash_iter it;
-    struct bytes name, value;
-    char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
-    all.items = arena_alloc(arena, 2 * hash_len(r) * sizeof *all.items + 1);
-    hash_iter_start(r, &it);
-    while (hash_iter_next(&it, a, b, &name, &value)) {
-        struct value n = value_text(name), v = value_text(value);
-        all.items[all.count++] = value_copy(&n, arena);
-        all.items[all.count++] = value_copy(&v, arena);
-    }
-    return all;
+    struct taking *t = taking;
+    struct value n = value_text(name), v = value_text(value);
+    t->all.items[t->all.count++] = value_copy(&n, t->arena);
+    t->all.items[t->all.count++] = value_copy(&v, t->arena);
+}
+
+static struct value take_all(struct making *m, const struct record *r)
+{
+    struct taking t = {{.kind = VALUE_ITEMS}, &m->row_arena};
+    t.all.items = arena_alloc(t.arena, 2 * document_count_all(r) * sizeof *t.all.items + 1);
+    document_show_all(r, m->a.find.dialect, take_pair, &t);
+    return t.all;
 }
 
 static struct value load(struct making *m, const struct column *c, const struct doc *doc,
                          const struct record *r)
 {
-    char tmp[NUM_I64_TEXT_MAX];
     const struct labels *labels = index_labels(m->ix, c->field);
     struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
-    if (text.data == NULL && (r == NULL || !hash_get(r, c->path, tmp, &text)))
-        return (struct value){0};
+    if (text.data == NULL && r != NULL)
+        text = document_show(c->field != NULL ? m->ix->def : NULL, r,
+                             c->field != NULL ? c->field->name : c->path, m->a.find.dialect,
+                             &m->row_arena);
+    if (text.data == NULL) return (struct value){0};
     if (c->lowers) {
         m->folded.len = 0;
         text_fold_case(text, &m->folded);
@@ -98,7 +104,7 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
                      const struct doc *doc, double score, const double *yields)
 {
     const struct columns *c = m->a.first;
-    if (c->takes_all) one[0] = take_all(r, &m->row_arena);
+    if (c->takes_all) one[0] = take_all(m, r);
     for (uint32_t i = 1; i < c->count; i++) {
         if (c->v[i].yield > 0)
             one[i] = value_number(yields[c->v[i].yield - 1]);
@@ -122,7 +128,7 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     if (m->needs_hash) {
         struct db_key key = db_key(m->ix->def->db, doc_key(doc));
         r = engine_find(m->e->host, &key);
-        if (r == NULL || record_type(r) != VALUE_HASH) return NULL;
+        if (!document_fits(m->ix->def, r)) return NULL;
     }
     uint32_t count = m->a.first->count;
     struct value *one = arena_alloc(&m->row_arena, (count + 1) * sizeof *one);
@@ -185,7 +191,9 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     if (shared != NULL && shared->kind == STEP_SORT) m->sort = shared;
     struct bytes counts = read_bytes(&m->asked.rest);
     /* Nodes of older versions say nothing behind the counts, and cannot load late. */
-    plan_loads(m, a->loads_late && m->asked.rest.at < m->asked.rest.end);
+    bool asker_can = m->asked.rest.at < m->asked.rest.end;
+    /* A late load does not know the dialect, which decides how JSON is shown. */
+    plan_loads(m, a->loads_late && asker_can && (!m->ix->def->on_json || a->find.dialect < 3));
     m->ix->uses++;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;

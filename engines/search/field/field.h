@@ -40,12 +40,13 @@ void labels_remove(struct labels *l, uint32_t doc);
 struct bytes labels_get(const struct labels *l, uint32_t doc); /* data NULL: none */
 uint64_t labels_bytes(const struct labels *l);
 
-/* ---- numbers: one for each document */
+/* ---- numbers. Ranges find a document by any of its numbers; all else knows its first. */
 
 struct numbers;
 struct numbers *numbers_new(void);
 void numbers_free(struct numbers *n);
 void numbers_put(struct numbers *n, uint32_t doc, double value); /* not NaN */
+void numbers_add(struct numbers *n, uint32_t doc, double value); /* a further one */
 void numbers_remove(struct numbers *n, uint32_t doc);
 double numbers_get(const struct numbers *n, uint32_t doc); /* NaN: none */
 struct range {
@@ -64,12 +65,14 @@ void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted
                     uint64_t *bits);
 uint64_t numbers_bytes(const struct numbers *n);
 
-/* ---- places: one for each document */
+/* ---- places */
 
 struct places;
 struct places *places_new(void);
 void places_free(struct places *p);
 void places_put(struct places *p, uint32_t doc, double longitude, double latitude);
+void places_add(struct places *p, uint32_t doc, double longitude,
+                double latitude); /* a further one */
 void places_remove(struct places *p, uint32_t doc);
 struct part *places_part(struct places *p, double longitude, double latitude, double radius_m);
 uint64_t places_bytes(const struct places *p);

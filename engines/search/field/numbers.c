@@ -11,8 +11,13 @@
 
 /* ---- pages of a column */
 
+struct further { /* the values of a document behind its first */
+    uint32_t count, cap;
+    double value[];
+};
 struct page {
     uint32_t count;
+    struct further **further; /* by document; NULL: nobody here has had any */
     double min, max;
     double value[WINDOW_DOCS]; /* NaN: none */
 };
@@ -22,10 +27,34 @@ struct column {
     uint64_t bytes;
 };
 
+#define FURTHER_TABLE_BYTES (WINDOW_DOCS * sizeof(struct further *))
+
+static size_t further_bytes(const struct further *f)
+{
+    return f == NULL ? 0 : sizeof *f + f->cap * sizeof *f->value;
+}
+
+static void free_further(struct column *c, struct page *p, uint32_t at)
+{
+    if (p->further == NULL) return;
+    c->bytes -= further_bytes(p->further[at]);
+    mem_free(MEM_ENGINE, p->further[at], further_bytes(p->further[at]));
+    p->further[at] = NULL;
+}
+
+static void free_page(struct column *c, struct page *p)
+{
+    for (uint32_t i = 0; p->further != NULL && i < WINDOW_DOCS; i++)
+        free_further(c, p, i);
+    c->bytes -= sizeof *p + (p->further != NULL ? FURTHER_TABLE_BYTES : 0);
+    mem_free(MEM_ENGINE, p->further, FURTHER_TABLE_BYTES);
+    mem_free(MEM_ENGINE, p, sizeof *p);
+}
+
 static void column_free(struct column *c)
 {
     for (uint32_t i = 0; i < c->cap; i++)
-        mem_free(MEM_ENGINE, c->pages[i], sizeof(struct page));
+        if (c->pages[i] != NULL) free_page(c, c->pages[i]);
     mem_free(MEM_ENGINE, c->pages, c->cap * sizeof *c->pages);
 }
 
@@ -48,6 +77,7 @@ static struct page *make_page(struct column *c, uint32_t doc)
     struct page *p = c->pages[at] = mem_alloc(MEM_ENGINE, sizeof *p);
     c->bytes += sizeof *p;
     p->count = 0;
+    p->further = NULL;
     p->min = INFINITY;
     p->max = -INFINITY;
     for (uint32_t i = 0; i < WINDOW_DOCS; i++)
@@ -66,16 +96,35 @@ static void column_put(struct column *c, uint32_t doc, double value)
     if (value > p->max) p->max = value;
 }
 
+static void column_add(struct column *c, uint32_t doc, double value)
+{
+    struct page *p = page_at(c, doc);
+    if (p->further == NULL) {
+        p->further = mem_zalloc(MEM_ENGINE, FURTHER_TABLE_BYTES);
+        c->bytes += FURTHER_TABLE_BYTES;
+    }
+    struct further *f = p->further[doc % WINDOW_DOCS];
+    if (f == NULL || f->count == f->cap) {
+        struct further grown = {f != NULL ? f->count : 0, f != NULL ? 2 * f->cap + 1 : 1};
+        c->bytes += further_bytes(&grown) - further_bytes(f);
+        f = mem_resize(MEM_ENGINE, f, further_bytes(f), further_bytes(&grown));
+        *(p->further[doc % WINDOW_DOCS] = f) = grown;
+    }
+    f->value[f->count++] = value;
+    p->min = fmin(p->min, value);
+    p->max = fmax(p->max, value);
+}
+
 /* The bounds stay: they may be too wide. */
 static void column_remove(struct column *c, uint32_t doc)
 {
     struct page *p = page_at(c, doc);
     if (p == NULL || isnan(p->value[doc % WINDOW_DOCS])) return;
     p->value[doc % WINDOW_DOCS] = NAN;
+    free_further(c, p, doc % WINDOW_DOCS);
     if (--p->count > 0) return;
-    mem_free(MEM_ENGINE, p, sizeof *p);
+    free_page(c, p);
     c->pages[doc / WINDOW_DOCS] = NULL;
-    c->bytes -= sizeof *p;
 }
 
 /* ---- numbers */
@@ -98,6 +147,11 @@ void numbers_free(struct numbers *n)
 void numbers_put(struct numbers *n, uint32_t doc, double value)
 {
     column_put(&n->column, doc, value);
+}
+
+void numbers_add(struct numbers *n, uint32_t doc, double value)
+{
+    column_add(&n->column, doc, value);
 }
 
 void numbers_remove(struct numbers *n, uint32_t doc)
@@ -158,6 +212,12 @@ static void numbers_look(struct part *part, struct doc_window *w)
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         if (w->among == NULL || w->among[i] != 0)
             w->bits[i] |= in_range(p->value + i * 64u, q->min, q->max);
+    for (uint32_t i = 0; p->further != NULL && i < WINDOW_DOCS; i++) {
+        const struct further *f = p->further[i];
+        for (uint32_t k = 0; f != NULL && k < f->count; k++)
+            if (f->value[k] >= q->min && f->value[k] <= q->max)
+                w->bits[i / 64] |= UINT64_C(1) << i % 64;
+    }
 }
 
 static uint32_t numbers_next(struct part *part, uint32_t base)
@@ -268,6 +328,12 @@ void places_put(struct places *p, uint32_t doc, double longitude, double latitud
     column_put(&p->latitude, doc, latitude);
 }
 
+void places_add(struct places *p, uint32_t doc, double longitude, double latitude)
+{
+    column_add(&p->longitude, doc, longitude);
+    column_add(&p->latitude, doc, latitude);
+}
+
 void places_remove(struct places *p, uint32_t doc)
 {
     column_remove(&p->longitude, doc);
@@ -300,6 +366,13 @@ static void places_look(struct part *part, struct doc_window *w)
         if (!(lat->value[i] >= q->south && lat->value[i] <= q->north)) continue;
         struct geo_point p = {.lon = lon->value[i], .lat = lat->value[i]};
         if (geo_has(&q->area, p, &distance)) w->bits[i / 64] |= UINT64_C(1) << i % 64;
+    }
+    for (uint32_t i = 0; lat->further != NULL && i < WINDOW_DOCS; i++) {
+        for (uint32_t k = 0; lat->further[i] != NULL && k < lat->further[i]->count; k++) {
+            struct geo_point p = {.lon = lon->further[i]->value[k],
+                                  .lat = lat->further[i]->value[k]};
+            if (geo_has(&q->area, p, &distance)) w->bits[i / 64] |= UINT64_C(1) << i % 64;
+        }
     }
 }
 

@@ -223,8 +223,23 @@ static struct field *add_field(struct definition *d)
         d->fields_cap = cap;
     }
     struct field *f = &d->fields[d->fields_count];
-    *f = (struct field){.separator = ',', .weight = 1};
+    *f = (struct field){.separator = d->on_json ? '\0' : ',', .weight = 1};
     return f;
+}
+
+static bool read_path(struct definition *d, struct field *f, struct buf *why)
+{
+    if (!d->on_json) return true;
+    struct json_path *path = arena_alloc(&d->arena, sizeof *path);
+    f->json = path;
+    if (json_path_read(path, f->path, &d->arena, why) && f->kind != FIELD_SPARSE) return true;
+    why->len = 0;
+    if (f->kind == FIELD_SPARSE)
+        buf_addf(why, "A SPARSE field needs an index ON HASH");
+    else
+        buf_addf(why, "Invalid JSONPath '%.*s' in attribute '%.*s'", (int)f->path.len,
+                 (const char *)f->path.data, (int)f->name.len, (const char *)f->name.data);
+    return false;
 }
 
 static bool read_field(struct definition *d, struct args *a, struct buf *why)
@@ -247,6 +262,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
         return false;
     }
     f->kind = (enum field_kind)kind;
+    if (!read_path(d, f, why)) return false;
     f->keeps_case = kind == FIELD_NUMERIC || kind == FIELD_GEO; /* they have none */
     f->no_stem = d->no_stem && f->kind == FIELD_TEXT;
     if (f->kind == FIELD_SHAPE && !args_word(a, "SPHERICAL")) f->planar = args_word(a, "FLAT");
@@ -254,6 +270,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     while (args_left(a) && read_field_option(a, f, why))
         continue;
     if (why->len > 0) return false;
+    f->keeps_case |= d->on_json && f->sortable; /* as in RediSearch */
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
     d->fields_count++;
     if (d->fields_count <= INDEX_FIELDS_MAX && d->texts_count <= TEXT_FIELDS_MAX) return true;
@@ -371,9 +388,9 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
     };
     bool took;
     if (args_word(a, "ON")) {
-        if (args_word(a, "HASH")) return true;
-        buf_addf(why, args_next_is(a, "JSON") ? "Only indexes ON HASH are supported"
-                                              : "Invalid rule type: only HASH is supported");
+        d->on_json = args_word(a, "JSON");
+        if (d->on_json || args_word(a, "HASH")) return true;
+        buf_addf(why, "Invalid rule type: only HASH and JSON are supported");
         return false;
     }
     if (args_word(a, "TEMPORAL")) return read_temporal(d, a, why);
@@ -450,6 +467,7 @@ static bool read_all(struct definition *d, struct buf *why)
     if (d->score_field.data != NULL) {
         struct field *score = add_field(d);
         *score = (struct field){.path = d->score_field, .kind = FIELD_NUMERIC, .is_score = true};
+        if (!read_path(d, score, why)) return false;
         d->fields_count++;
     }
     return read_filter(d, why);

@@ -3,6 +3,7 @@
 #ifndef MOON_SEARCH_INDEX_DEFINE_H
 #define MOON_SEARCH_INDEX_DEFINE_H
 
+#include "engines/json/path.h"
 #include "engines/search/aggregate/expr.h"
 #include "engines/search/args.h"
 #include "engines/search/text/text.h"
@@ -24,7 +25,8 @@ enum field_kind {
 };
 
 struct field {
-    struct bytes path, name; /* in the hash; in queries */
+    struct bytes path, name;      /* in the document; in queries */
+    const struct json_path *json; /* the path as it was read; NULL: the index is ON HASH */
     enum field_kind kind;
     uint32_t text; /* TEXT: its number among those */
     bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
@@ -45,7 +47,7 @@ struct definition {
     struct args options; /* as given, from behind the name on */
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
-    bool no_stem;
+    bool no_stem, on_json;
     uint32_t stemmed_bytes_min;
     struct bytes language, score_field, payload_field;
     double score, k1, b;
@@ -55,7 +57,7 @@ struct definition {
     struct expr *filter;
     struct bytes *filter_names;
     uint32_t filter_names_count;
-    struct arena arena; /* of the filter */
+    struct arena arena; /* of the filter and the paths */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
     struct bytes *argv; /* the name, then the options */

@@ -3,14 +3,17 @@
 #include <math.h>
 
 #include "engines/search/index/past.h"
+#include "engines/search/index/several.h"
 #include "engines/search/text/words.h"
 #include "engines/search/vector/inspect.h"
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
-#include "shard/types/hash.h"
 
 #define FREED_DOCS 256u /* at a time */
 #define FREED_NODES 1024u
+#define TEXT_GAP 100u /* words between two texts of one field, so that no phrase spans them */
+
+static const struct arena_mark arena_start;
 
 /* ---- values of a document */
 
@@ -18,27 +21,22 @@ void values_room(struct values *v, uint32_t fields)
 {
     if (fields <= v->cap) return;
     v->v = mem_resize(MEM_ENGINE, v->v, v->cap * sizeof *v->v, fields * sizeof *v->v);
-    v->numbers = mem_resize(MEM_ENGINE, v->numbers, v->cap * sizeof *v->numbers,
-                            fields * sizeof *v->numbers);
     v->cap = fields;
 }
 
 void values_free(struct values *v)
 {
     mem_free(MEM_ENGINE, v->v, v->cap * sizeof *v->v);
-    mem_free(MEM_ENGINE, v->numbers, v->cap * sizeof *v->numbers);
+    arena_free(&v->arena);
     *v = (struct values){0};
 }
 
 void values_read(struct values *v, const struct definition *def, const struct record *r)
 {
     values_room(v, def->fields_count);
-    for (uint32_t i = 0; i < def->fields_count; i++) {
-        if (!hash_get(r, def->fields[i].path, v->numbers[i], &v->v[i]))
-            v->v[i] = bytes_view(NULL, 0);
-        else if (v->v[i].data == NULL)
-            v->v[i] = BYTES_LIT("");
-    }
+    arena_rewind(&v->arena, arena_start);
+    for (uint32_t i = 0; i < def->fields_count; i++)
+        v->v[i] = document_field(&def->fields[i], r, &v->arena);
 }
 
 bool read_place(struct bytes text, double *longitude, double *latitude)
@@ -58,19 +56,19 @@ bool read_place(struct bytes text, double *longitude, double *latitude)
     return geo_is_valid((struct geo_point){.lon = *longitude, .lat = *latitude});
 }
 
-struct bytes index_vector(void *store, uint32_t first)
+struct bytes index_vector_at(const union store *s, uint32_t first, uint32_t which)
 {
-    const union store *s = store;
-    const struct index *ix = s->owner;
+    struct index *ix = s->owner;
     const struct doc *doc = docs_by_first(&ix->docs, first);
     const struct record *r = doc == NULL ? NULL : index_hash(ix->host, ix, doc);
-    struct bytes blob = {0};
-    char tmp[NUM_I64_TEXT_MAX];
-    if (r == NULL || record_type(r) != VALUE_HASH ||
-        !hash_get(r, ix->def->fields[s - ix->stores].path, tmp, &blob) ||
-        blob.data == (const uint8_t *)tmp)
-        return bytes_view(NULL, 0);
-    return blob;
+    struct arena *arena = &ix->vectors[ix->vectors_made++ % COUNT_OF(ix->vectors)];
+    arena_rewind(arena, arena_start);
+    return document_vector(&ix->def->fields[s - ix->stores], r, which, arena);
+}
+
+struct bytes index_vector(void *store, uint32_t first)
+{
+    return index_vector_at(store, first, 0);
 }
 
 /* Linking does not wait for the disk: it asks again when it next meets the vector. */
@@ -164,6 +162,7 @@ static bool free_store(struct index *ix, uint32_t i)
     }
     if (kind == FIELD_NUMERIC) numbers_free(s->numbers);
     if (kind == FIELD_GEO) places_free(s->places);
+    if (kind == FIELD_VECTOR && several_free_some(s)) return true;
     if (kind == FIELD_VECTOR && !vectors_free_slice(s->vectors, &ix->freed_nodes, FREED_NODES))
         return true;
     ix->freed_nodes = 0;
@@ -200,6 +199,8 @@ bool index_free_some(struct index *ix)
     buf_free(&ix->error);
     buf_free(&ix->error_key);
     arena_free(&ix->scratch);
+    for (size_t i = 0; i < COUNT_OF(ix->vectors); i++)
+        arena_free(&ix->vectors[i]);
     mem_free(MEM_ENGINE, ix, sizeof *ix);
     return false;
 }
@@ -216,12 +217,15 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
     const struct field *f = &ix->def->fields[i];
     if (index_labels(ix, f) != NULL) labels_remove(ix->stores[i].labels, doc->number);
     if (was.data == NULL || f->unindexed) return;
+    struct bytes one;
     switch (f->kind) {
     case FIELD_TEXT:
-        text_remove(ix->text, doc->number, f->text, text_of(f, was));
+        while (document_next(f, &was, &one))
+            text_remove(ix->text, doc->number, f->text, text_of(f, one));
         return;
     case FIELD_TAG:
-        tags_remove(ix->stores[i].tags, doc->number, was);
+        while (document_next(f, &was, &one))
+            tags_remove(ix->stores[i].tags, doc->number, one);
         return;
     case FIELD_NUMERIC:
         numbers_remove(ix->stores[i].numbers, doc->number);
@@ -231,6 +235,7 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
         return;
     case FIELD_VECTOR:
         vectors_remove(ix->stores[i].vectors, doc->first);
+        several_remove(&ix->stores[i], doc->first);
         return;
     case FIELD_SPARSE:
         sparse_remove(ix->stores[i].sparse, doc->number, was);
@@ -241,32 +246,37 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
     }
 }
 
-/* False: it is no value of such a field; *why_out may say more. */
-static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes v,
-                      const char **why_out)
+struct putting {
+    uint32_t which;    /* of the values of the field */
+    uint32_t position; /* of the next word */
+    const char *why;
+};
+
+/* False: it is no value of such a field; p->why may say more. */
+static bool put_one(struct index *ix, uint32_t i, const struct doc *doc, struct bytes v,
+                    struct putting *p)
 {
     const struct field *f = &ix->def->fields[i];
     double a, b;
-    *why_out = NULL;
-    if (v.data != NULL && index_labels(ix, f) != NULL)
-        labels_put(ix->stores[i].labels, doc->number, v);
-    if (v.data == NULL || f->unindexed) return true;
     switch (f->kind) {
     case FIELD_TEXT:
-        text_put(ix->text, doc->number, f->text, text_of(f, v));
+        p->position =
+            text_put_at(ix->text, doc->number, f->text, text_of(f, v), p->position) + TEXT_GAP;
         return true;
     case FIELD_TAG:
         tags_put(ix->stores[i].tags, doc->number, v);
         return true;
     case FIELD_NUMERIC:
         if (!num_parse_double(v, &a)) return f->is_score;
-        numbers_put(ix->stores[i].numbers, doc->number, a);
+        (p->which == 0 ? numbers_put : numbers_add)(ix->stores[i].numbers, doc->number, a);
         return true;
     case FIELD_GEO:
         if (!read_place(v, &a, &b)) return false;
-        places_put(ix->stores[i].places, doc->number, a, b);
+        (p->which == 0 ? places_put : places_add)(ix->stores[i].places, doc->number, a, b);
         return true;
     case FIELD_VECTOR:
+        if (p->which > 0) return several_put(&ix->stores[i], doc->first, p->which, v);
+        several_remove(&ix->stores[i], doc->first);
         return (ix->loads ? vectors_put_later : vectors_put)(ix->stores[i].vectors, doc->first,
                                                              v) == RC_OK;
     case FIELD_SPARSE:
@@ -274,10 +284,32 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
         sparse_put(ix->stores[i].sparse, doc->number, v);
         return true;
     case FIELD_SHAPE:
-        *why_out = shapes_put(ix->stores[i].shapes, doc->number, v);
-        return *why_out == NULL;
+        p->why = shapes_put(ix->stores[i].shapes, doc->number, v);
+        return p->why == NULL;
     }
     return false;
+}
+
+/* False: none of the values was put; *why_out may say why. */
+static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes all,
+                      const char **why_out)
+{
+    const struct field *f = &ix->def->fields[i];
+    struct putting p = {.why = NULL};
+    *why_out = NULL;
+    if (all.data == document_misfit.data) {
+        *why_out = "it has another type of JSON value";
+        return f->unindexed;
+    }
+    for (struct bytes rest = all, v; document_next(f, &rest, &v); p.which++) {
+        if (p.which == 0 && index_labels(ix, f) != NULL)
+            labels_put(ix->stores[i].labels, doc->number, v);
+        if (f->unindexed || put_one(ix, i, doc, v, &p)) continue;
+        if (p.which > 0) remove_value(ix, i, doc, all);
+        *why_out = p.why;
+        return false;
+    }
+    return true;
 }
 
 /* ---- a document */
@@ -298,7 +330,9 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
     buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));
     buf_addf(&ix->error, "Invalid %s value of field `%.*s`", field_kind_name(f->kind),
              (int)f->name.len, (const char *)f->name.data);
-    if (f->kind == FIELD_VECTOR)
+    if (f->kind == FIELD_VECTOR && f->json != NULL)
+        buf_addf(&ix->error, ": an array of %u numbers expected", f->vector.dim);
+    else if (f->kind == FIELD_VECTOR)
         buf_addf(&ix->error, ": %zu bytes, %u dimensions expected", v.len, f->vector.dim);
     if (why != NULL) buf_addf(&ix->error, ": %s", why);
     if (ix->field_failures == NULL)
@@ -333,7 +367,8 @@ static void note_fields(struct doc *doc, const struct values *now, uint32_t fiel
 
 static bool same(struct bytes a, struct bytes b)
 {
-    return (a.data == NULL) == (b.data == NULL) && bytes_equal(a, b);
+    return (a.data == NULL) == (b.data == NULL) && bytes_equal(a, b) &&
+           b.data != document_misfit.data;
 }
 
 static bool text_changes(const struct index *ix, const struct values *was, const struct values *now)
@@ -420,32 +455,30 @@ double index_score(const struct index *ix, const struct doc *doc)
     return isfinite(own) ? own : d->score;
 }
 
-/* ---- which hashes are documents */
+/* ---- which keys are documents */
 
 static struct value value_of(const struct definition *d, const struct record *r, struct bytes name,
-                             char tmp[NUM_I64_TEXT_MAX])
+                             struct arena *arena)
 {
-    struct bytes v;
     if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
-    return hash_get(r, name, tmp, &v) ? value_text(v) : (struct value){0};
+    struct bytes v = document_show(NULL, r, name, 2, arena);
+    return v.data != NULL ? value_text(v) : (struct value){0};
 }
 
 bool index_wants(struct index *ix, uint8_t db, const struct record *r)
 {
     const struct definition *d = ix->def;
-    if (!definition_covers(d, db, record_key(r))) return false;
+    if (!document_fits(d, r) || !definition_covers(d, db, record_key(r))) return false;
     if (d->filter == NULL) return true;
-    static const struct arena_mark start;
     struct value values[FILTER_NAMES_MAX], wanted;
-    char tmp[FILTER_NAMES_MAX][NUM_I64_TEXT_MAX];
     struct buf why;
     for (uint32_t i = 0; i < d->filter_names_count; i++)
-        values[i] = value_of(d, r, d->filter_names[i], tmp[i]);
+        values[i] = value_of(d, r, d->filter_names[i], &ix->scratch);
     buf_init(&why, MEM_ENGINE);
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
     buf_free(&why);
-    arena_rewind(&ix->scratch, start);
+    arena_rewind(&ix->scratch, arena_start);
     return wants;
 }
 
@@ -456,7 +489,8 @@ bool index_work(struct index *ix, uint32_t budget_us)
     bool more = ix->text != NULL && text_work(ix->text, budget_us);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         if (ix->def->fields[i].kind == FIELD_VECTOR)
-            more |= vectors_work(ix->stores[i].vectors, budget_us);
+            more |= vectors_work(ix->stores[i].vectors, budget_us) ||
+                    several_work(&ix->stores[i], budget_us);
     return more;
 }
 
@@ -483,7 +517,8 @@ uint64_t index_bytes(const struct index *ix)
             bytes += labels_bytes(ix->stores[i].labels);
         if (kind == FIELD_NUMERIC) bytes += numbers_bytes(ix->stores[i].numbers);
         if (kind == FIELD_GEO) bytes += places_bytes(ix->stores[i].places);
-        if (kind == FIELD_VECTOR) bytes += vectors_bytes(ix->stores[i].vectors);
+        if (kind == FIELD_VECTOR)
+            bytes += vectors_bytes(ix->stores[i].vectors) + several_bytes(&ix->stores[i]);
         if (kind == FIELD_SHAPE) bytes += shapes_bytes(ix->stores[i].shapes);
         if (kind == FIELD_SPARSE) bytes += sparse_bytes(ix->stores[i].sparse);
     }

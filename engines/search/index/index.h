@@ -6,6 +6,7 @@
 #include "engines/search/field/field.h"
 #include "engines/search/index/define.h"
 #include "engines/search/index/docs.h"
+#include "engines/search/index/document.h"
 #include "engines/search/text/synonyms.h"
 
 struct engine_host;
@@ -19,8 +20,9 @@ union store { /* of a field that is not TEXT; by its kind */
     struct places *places;
     struct {
         struct vectors *vectors;
-        struct index *owner;   /* so that the store alone says whose vectors they are */
-        uint32_t frozen_count; /* graphs.c: its vectors when saving began; 0: it is saved */
+        struct index *owner;     /* so that the store alone says whose vectors they are */
+        struct several *several; /* several.h; NULL: no document has had more than one */
+        uint32_t frozen_count;   /* graphs.c: its vectors when saving began; 0: it is saved */
     };
     struct sparse *sparse;
     struct shapes *shapes;
@@ -58,8 +60,11 @@ struct index {
     struct buf error, error_key;     /* the last one */
     struct failures *field_failures; /* the same by field; NULL: there were none */
     uint64_t uses;
-    uint64_t changes;         /* of its documents, by writes */
-    struct arena scratch;     /* of its filter */
+    uint64_t changes;     /* of its documents, by writes */
+    struct arena scratch; /* of its filter */
+    /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
+    struct arena vectors[2];
+    uint32_t vectors_made;
     struct reading *readings; /* under way: it stays for them when it is dropped */
     const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */
     /* It is in the engine's list of indexes that may have work to do. */
@@ -76,7 +81,7 @@ struct index {
 struct values {
     struct bytes *v;
     uint32_t cap;
-    char (*numbers)[NUM_I64_TEXT_MAX]; /* what packed hashes keep as integers */
+    struct arena arena; /* for those that the record does not hold in this form */
 };
 void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
@@ -88,7 +93,7 @@ struct index *index_new(const struct engine_host *host, struct definition *def);
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc);
 /* Frees a part of one that nobody reads; true: there is more. */
 bool index_free_some(struct index *ix);
-/* Is this hash a document of it? */
+/* Is this key a document of it? */
 bool index_wants(struct index *ix, uint8_t db, const struct record *r);
 /* Makes it say what the key holds now. was: what its document had, if it was in it (changed by this); now NULL: it is to be in it
  * no more. */
@@ -108,6 +113,7 @@ double index_backlog(const struct index *ix);
 double index_score(const struct index *ix, const struct doc *doc);
 /* A vector_source; `store` is that of a VECTOR field. It waits for a document that is offloaded. */
 struct bytes index_vector(void *store, uint32_t first);
+struct bytes index_vector_at(const union store *s, uint32_t first, uint32_t which);
 
 /* Of a query's places, too: "longitude,latitude" or with a space. */
 MUST_CHECK bool read_place(struct bytes text, double *longitude, double *latitude);

@@ -290,7 +290,8 @@ static void say_field(struct reply *r, const struct field *f)
     say_bytes(r, "attribute", f->name);
     say(r, "type", field_kind_name(f->kind));
     if (f->kind == FIELD_TEXT) say_double(r, "WEIGHT", f->weight);
-    if (f->kind == FIELD_TAG) say_bytes(r, "SEPARATOR", bytes_view(&f->separator, 1));
+    if (f->kind == FIELD_TAG)
+        say_bytes(r, "SEPARATOR", bytes_view(&f->separator, f->separator != 0));
     if (f->kind == FIELD_SHAPE) say(r, "coord_system", f->planar ? "FLAT" : "SPHERICAL");
     if (f->kind == FIELD_VECTOR) say_vector(r, &f->vector);
     if (r->proto == 3) {
@@ -319,7 +320,7 @@ static void say_rule(struct reply *r, const struct definition *d)
     bool has_score = d->score_field.data != NULL, has_payload = d->payload_field.data != NULL;
     reply_status(r, "index_definition");
     reply_map(r, 3 + has_filter + has_language + has_score + has_payload);
-    say(r, "key_type", "HASH");
+    say(r, "key_type", d->on_json ? "JSON" : "HASH");
     say_list(r, "prefixes",
              d->prefixes.count > 0 ? &d->prefixes
                                    : &(struct args){.v = &BYTES_LIT(""), .count = 1});

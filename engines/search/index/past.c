@@ -79,7 +79,7 @@ static bool read_copy(const struct shard *s, const struct db_key *key, int64_t a
     if (!temporal_copy(s, key, at_ms, &c->hash)) return false;
     if (c->hash == NULL) return true;
     if (c->hash->flags & RECORD_TIMES) c->version = 0; /* time alone changes it */
-    if (record_type(c->hash) == VALUE_HASH && temporal_outlives(c->hash, at_ms)) return true;
+    if (document_is_type(record_type(c->hash)) && temporal_outlives(c->hash, at_ms)) return true;
     record_free(c->hash);
     c->hash = NULL;
     return true;
@@ -115,7 +115,7 @@ static void update_record(void *view, struct record *r)
 {
     const struct view *v = view;
     struct db_key key = db_key(v->index->def->db, record_key(r));
-    if (record_type(r) == VALUE_HASH) update_key(view, &key);
+    if (document_fits(v->index->def, r)) update_key(view, &key);
 }
 
 /* ---- views */

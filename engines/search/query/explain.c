@@ -74,6 +74,8 @@ static void write_leaf(const struct writer *w, const struct node *n)
         line(w, "VECTOR {Vectors of @%.*s within %g}", TEXT(field), n->radius);
     else if (n->kind == NODE_MISSING)
         line(w, "ISMISSING{%.*s}", TEXT(field));
+    else if (n->kind == NODE_PATH)
+        line(w, "EXISTS{%.*s}", TEXT(n->text));
     else if (n->kind == NODE_KEYS)
         line(w, "KEYS {%u}", n->fields.count);
     else

@@ -140,31 +140,29 @@ struct finding {
 };
 
 /* data NULL: it has none. */
-static struct bytes sort_value(const struct finding *f, const struct doc *doc,
-                               char tmp[NUM_I64_TEXT_MAX])
+static struct bytes sort_value(struct finding *f, const struct doc *doc)
 {
     const struct labels *labels = index_labels(f->ix, f->sorting.field);
     if (labels != NULL) return labels_get(labels, doc->number);
-    const struct record *r = index_hash(f->e->host, f->ix, doc);
-    struct bytes v;
-    if (r == NULL || record_type(r) != VALUE_HASH || !hash_get(r, f->sorting.field->path, tmp, &v))
-        return bytes_view(NULL, 0);
-    return v.len > 0 ? v : BYTES_LIT("");
+    struct bytes first,
+        all = document_field(f->sorting.field, index_hash(f->e->host, f->ix, doc), &f->w.arena);
+    (void)document_next(f->sorting.field, &all, &first);
+    return first;
 }
 
-/* As the hash has it; texts of sortable fields in lower case, so that `b` comes behind `A`. */
+/* As the document has it; texts of sortable fields in lower case, so that `b` comes behind `A`. */
 static struct bytes text_of(struct finding *f, const struct doc *doc)
 {
     const struct field *by = f->sorting.field;
-    char tmp[NUM_I64_TEXT_MAX];
-    struct bytes v = sort_value(f, doc, tmp);
-    if (v.data == NULL) return v;
+    struct arena_mark mark = arena_mark(&f->w.arena);
+    struct bytes v = sort_value(f, doc);
     f->text.len = 0;
     if (!by->sortable || by->keeps_case || v.len == 0)
         buf_add_bytes(&f->text, v);
     else
         text_fold_case(v, &f->text);
-    return v.len == 0 ? v : buf_bytes(&f->text);
+    arena_rewind(&f->w.arena, mark);
+    return v.data == NULL ? v : v.len == 0 ? BYTES_LIT("") : buf_bytes(&f->text);
 }
 
 static double number_of(struct finding *f, const struct doc *doc, const struct hit *one)
@@ -307,7 +305,7 @@ struct loading {
     struct engine_state *e;
     const struct definition *def; /* read again in each slice */
     struct highlighter *words;    /* likewise */
-    struct buf shown;
+    struct buf shown, *out;
     uint32_t next, count;
 };
 
@@ -322,51 +320,50 @@ static bool has_payloads(const struct loading *l)
 }
 
 /* It comes before the fields, as a pair without a name. */
-static void write_payload(const struct loading *l, const struct record *r, struct buf *out)
+static void write_payload(struct loading *l, const struct record *r, struct buf *out)
 {
-    char tmp[NUM_I64_TEXT_MAX];
-    struct bytes value;
-    if (!hash_get(r, l->def->payload_field, tmp, &value)) return;
+    struct bytes value = document_show(NULL, r, l->def->payload_field, 2, &l->w.arena);
+    if (value.data == NULL) return;
     write_bytes(out, bytes_view(NULL, 0));
-    write_bytes(out, value.data == NULL ? BYTES_LIT("") : value);
+    write_bytes(out, value);
 }
 
+static void write_any(void *loading, struct bytes name, struct bytes value)
+{
+    struct loading *l = loading;
+    if (has_payloads(l) && bytes_equal(name, l->def->payload_field)) return;
+    write_bytes(l->out, name);
+    write_value(l, name, value, l->out);
+}
+
+/* A JSON document comes as one field, so what it was sorted by stands before it. */
 static void write_all(struct loading *l, const struct record *r, struct buf *out)
 {
-    struct hash_iter it;
-    struct bytes name, value;
-    char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
-    hash_iter_start(r, &it);
-    while (hash_iter_next(&it, a, b, &name, &value)) {
-        if (has_payloads(l) && bytes_equal(name, l->def->payload_field)) continue;
-        write_bytes(out, name);
-        write_value(l, name, value.data == NULL ? BYTES_LIT("") : value, out);
-    }
+    const struct find *find = &l->w.find;
+    const struct field *by = l->def != NULL && l->def->on_json && find->sort_by.len > 0
+                                 ? definition_field(l->def, find->sort_by)
+                                 : NULL;
+    struct bytes first, all = by != NULL ? document_field(by, r, &l->w.arena) : bytes_view(NULL, 0);
+    l->out = out;
+    if (by != NULL && by->kind != FIELD_VECTOR && document_next(by, &all, &first))
+        write_any(l, by->name, first);
+    document_show_all(r, find->dialect, write_any, l);
 }
 
-/* A name of the index, or of the hash itself. */
 static void write_returned(struct loading *l, const struct record *r, struct buf *out)
 {
-    const struct definition *d = l->def;
     struct args a = l->w.find.returns;
-    struct shown s;
-    while (find_next_shown(&a, &s)) {
-        const struct field *field = d == NULL ? NULL : definition_field(d, s.name);
-        struct bytes value;
-        char tmp[NUM_I64_TEXT_MAX];
-        if (!hash_get(r, field != NULL ? field->path : s.name, tmp, &value))
-            value = bytes_view(NULL, 0);
-        else if (value.data == NULL)
-            value = BYTES_LIT("");
+    for (struct shown s; find_next_shown(&a, &s);) {
         write_bytes(out, s.as);
-        write_value(l, s.name, value, out);
+        write_value(l, s.name, document_show(l->def, r, s.name, l->w.find.dialect, &l->w.arena),
+                    out);
     }
 }
 
 static void write_fields(struct loading *l, const struct record *r, struct buf *out)
 {
-    struct buf fields;
-    buf_init(&fields, MEM_ENGINE);
+    struct buf fields = {.tag = MEM_ENGINE};
+    struct arena_mark mark = arena_mark(&l->w.arena);
     if (l->w.find.with_payloads && has_payloads(l)) write_payload(l, r, &fields);
     if (l->w.find.has_return)
         write_returned(l, r, &fields);
@@ -375,6 +372,7 @@ static void write_fields(struct loading *l, const struct record *r, struct buf *
     write_u32(out, l->next);
     write_bytes(out, buf_bytes(&fields));
     buf_free(&fields);
+    arena_rewind(&l->w.arena, mark);
 }
 
 static void load_past(struct loading *l, const struct db_key *key, struct buf *out)
@@ -387,6 +385,11 @@ static void load_past(struct loading *l, const struct db_key *key, struct buf *o
     record_free(r);
 }
 
+static bool is_document(const struct loading *l, const struct record *r)
+{
+    return l->def != NULL ? document_fits(l->def, r) : document_is_type(record_type(r));
+}
+
 /* Only the shard that has the key finds it. */
 static void load_one(struct loading *l, struct bytes name, struct buf *out)
 {
@@ -396,7 +399,7 @@ static void load_one(struct loading *l, struct bytes name, struct buf *out)
         return;
     }
     const struct record *r = engine_find(l->e->host, &key);
-    if (r != NULL && record_type(r) == VALUE_HASH && !record_expired(r, engine_now_ms(l->e->host)))
+    if (r != NULL && is_document(l, r) && !record_expired(r, engine_now_ms(l->e->host)))
         write_fields(l, r, out);
 }
 

@@ -89,12 +89,18 @@ static void write_next_value(const struct engine_state *e, struct lookup *l, con
     struct bytes name = scope_add(ix->def->scope, read_bytes(&l->asked.rest), &l->arena);
     struct db_key key = db_key(l->asked.db, name);
     const struct record *r = docs_find(&ix->docs, &key) ? engine_find(e->host, &key) : NULL;
-    char tmp[NUM_I64_TEXT_MAX];
-    struct bytes value;
     if (r == NULL || record_expired(r, engine_now_ms(e->host))) return;
     write_u32(out, l->next);
-    bool has = l->kind != NO_FIELD && hash_get(r, f->path, tmp, &value);
-    write_bytes(out, has && value.len > 0 ? value : BYTES_LIT(""));
+    struct bytes one,
+        all = l->kind != NO_FIELD ? document_field(f, r, &l->arena) : bytes_view(NULL, 0);
+    struct buf value = {.tag = MEM_ENGINE};
+    /* Of several vectors the first counts. Several tags are joined as a hash would have them. */
+    while (document_next(f, &all, &one) && (value.len == 0 || f->kind == FIELD_TAG)) {
+        if (value.len > 0) buf_add_byte(&value, (uint8_t)f->separator);
+        buf_add_bytes(&value, one);
+    }
+    write_bytes(out, value.len > 0 ? buf_bytes(&value) : BYTES_LIT(""));
+    buf_free(&value);
 }
 
 bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)

@@ -7,6 +7,7 @@
 
 #include "engines/search/field/docset.h"
 #include "engines/search/index/past.h"
+#include "engines/search/index/several.h"
 #include "engines/search/query/find.h"
 #include "engines/search/vector/blob.h"
 #include "shard/types/hash.h"
@@ -33,12 +34,13 @@ struct match {
     struct text_scorer scorer;
     struct bytes *word_counts;
     bool has_scores;
-    bool too_costly; /* a comparison of shapes was given up */
-    bool is_plain;   /* the score of a document is that of its words */
+    bool too_costly; /* a comparison of shapes was given up, or a path */
+    bool path_too_costly;
+    bool is_plain; /* the score of a document is that of its words */
     enum stage stage;
     struct near *nears, *near; /* all; the one that is searched */
     uint32_t knn_field;
-    struct vector_search *search;
+    struct field_search *search;
     uint32_t searched;  /* its field */
     uint64_t *only;     /* KNN: who matched, by first numbers */
     float *only_scores; /* and how well; NULL: nobody asks */
@@ -226,6 +228,8 @@ static uint64_t estimate(const struct match *m, const struct node *n)
     case NODE_OPTIONAL:
     case NODE_MISSING:
         break;
+    case NODE_PATH:
+        return UINT32_MAX; /* It reads each document, so it comes last. */
     }
     return all;
 }
@@ -250,6 +254,9 @@ static bool open_node(struct match *m, struct node *n, struct buf *why)
 {
     bool had = n->kids != NULL;
     if (n->kind == NODE_MISSING) return open_missing(m, n, why);
+    if (n->kind == NODE_PATH && !m->ix->def->on_json)
+        buf_addf(why, "exists() needs an index ON JSON");
+    if (n->kind == NODE_PATH) return m->ix->def->on_json;
     if (!had) return n->kind == NODE_ALL || n->kind == NODE_NONE || open_leaf(m, n, why);
     for (struct node **link = &n->kids; *link != NULL;) {
         struct node *kid = *link;
@@ -341,7 +348,7 @@ static void look_or(struct match *m, struct node *n, struct doc_window *w)
 
 static void look_not(struct match *m, const struct node *n, struct doc_window *w)
 {
-    struct doc_window one = {.base = w->base};
+    struct doc_window one = {.base = w->base, .among = w->among};
     look_all(m, w);
     if (n->kids == NULL) return; /* a stop word */
     eval(m, n->kids, &one);
@@ -358,6 +365,23 @@ static void look_missing(const struct match *m, const struct node *n, struct doc
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
             if (doc->has & n->missing_bit) w->bits[i] &= ~(UINT64_C(1) << b);
         }
+}
+
+static void look_path(struct match *m, const struct node *n, struct doc_window *w)
+{
+    struct arena_mark mark = arena_mark(&m->arena);
+    look_all(m, w);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
+        if (w->among != NULL) w->bits[i] &= w->among[i];
+        for (uint64_t bits = w->bits[i]; bits != 0 && !m->too_costly; bits &= bits - 1) {
+            uint32_t b = (uint32_t)__builtin_ctzll(bits);
+            const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
+            int has = document_has(index_hash(m->host, m->ix, doc), n->path, &m->arena);
+            if (has <= 0) w->bits[i] &= ~(UINT64_C(1) << b);
+            m->too_costly = m->path_too_costly = has < 0;
+            arena_rewind(&m->arena, mark);
+        }
+    }
 }
 
 /* Sets the bits, all 0, of those that match. */
@@ -397,6 +421,9 @@ static void eval(struct match *m, struct node *n, struct doc_window *w)
     case NODE_MISSING:
         look_missing(m, n, w);
         return;
+    case NODE_PATH:
+        look_path(m, n, w);
+        return;
     }
 }
 
@@ -430,6 +457,7 @@ static uint32_t next(const struct match *m, const struct node *n, uint32_t base)
     case NODE_NOT:
     case NODE_OPTIONAL:
     case NODE_MISSING:
+    case NODE_PATH:
         break;
     }
     return docs_next(&m->ix->docs, base);
@@ -605,11 +633,9 @@ uint64_t match_skipped(const struct match *m)
 
 static void begin_search(struct match *m, uint32_t field, struct vector_query *q)
 {
-    q->blob_of = index_vector;
-    q->ctx = &m->ix->stores[field];
     m->searched = field;
-    enum rc rc = vector_search_new(m->ix->stores[field].vectors, q, &m->search);
-    if (rc != RC_OK) m->search = NULL; /* a blob of no numbers is near to nothing */
+    m->search =
+        field_search_new(&m->ix->stores[field], q); /* a blob of no numbers is near to nothing */
 }
 
 enum vector_metric match_metric(const struct match *m)
@@ -639,7 +665,7 @@ static double distance_of(const struct match *m, uint32_t field, const struct ve
 static void end_near(struct match *m, struct near *n)
 {
     uint32_t count;
-    const struct vector_hit *hits = vector_search_hits(m->search, &count);
+    const struct vector_hit *hits = field_search_hits(m->search, &count);
     n->hits = arena_alloc(&m->arena, count * sizeof *n->hits + 1);
     for (uint32_t i = 0; i < count; i++) {
         const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
@@ -660,10 +686,10 @@ static bool do_nears(struct match *m, uint64_t until)
             begin_search(m, m->near->field, &q);
         }
         if (m->search == NULL) continue;
-        while (vector_search_step(m->search, us_left(until)))
+        while (field_search_step(m->search, us_left(until)))
             if (slice_over(until)) return true;
         end_near(m, m->near);
-        vector_search_free(m->search);
+        field_search_free(m->search);
         m->search = NULL;
     }
     return false;
@@ -684,17 +710,17 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         begin_search(m, m->knn_field, &q);
     }
     if (m->search == NULL) return false;
-    while (vector_search_step(m->search, us_left(until)))
+    while (field_search_step(m->search, us_left(until)))
         if (slice_over(until)) return true;
     uint32_t count;
-    const struct vector_hit *hits = vector_search_hits(m->search, &count);
+    const struct vector_hit *hits = field_search_hits(m->search, &count);
     for (uint32_t i = 0; i < count; i++) {
         const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
         double score = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
         if (doc != NULL)
             v->each(v->ctx, doc, score_of(m, doc, score), distance_of(m, m->knn_field, &hits[i]));
     }
-    vector_search_free(m->search);
+    field_search_free(m->search);
     m->search = NULL;
     return false;
 }
@@ -929,7 +955,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
 void match_close(struct match *m)
 {
     close_node(m->q->root);
-    if (m->search != NULL) vector_search_free(m->search);
+    if (m->search != NULL) field_search_free(m->search);
     if (m->only != NULL) mem_free(MEM_ENGINE, m->only, (m->only_docs / 64 + 1) * sizeof *m->only);
     if (m->only_scores != NULL)
         mem_free(MEM_ENGINE, m->only_scores, (m->only_docs + 1) * sizeof *m->only_scores);
@@ -957,6 +983,7 @@ bool match_is_late(const struct match *m)
 
 const char *match_why_late(const struct match *m)
 {
+    if (m->path_too_costly) return JSON_PATH_TOO_COSTLY;
     return !m->too_costly
                ? ERR_LATE
                : "Error querying geoshape index: these polygons need more than 17 million "

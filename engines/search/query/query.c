@@ -5,7 +5,7 @@
  *   all     = part {part}
  *   part    = ("-" | "~") part | one ["=>{" {"$"name ":" value ";"} "}"]
  *   one     = "(" any ")" | "*" | word | word"*" | "*"word | "*"word"*" | "%"word"%" | "w'"pattern"'" | '"'words'"' | "$"name
- *           | "ismissing(@"field")" | "@"field{"|"field} (":" value | comparison number)
+ *           | "ismissing(@"field")" | "exists("path")" | "@"field{"|"field} (":" value | comparison number)
  *   value   = "{"tag {"|" tag}"}" | "["from to"]" | "["longitude latitude radius unit"]" | "[VECTOR_RANGE" radius "$"blob"]"
  *           | "["relation "$"shape"]" | part
  *
@@ -14,6 +14,8 @@
 #include "engines/search/query/query.h"
 
 #include <math.h>
+
+#include "engines/json/path.h"
 
 struct parser {
     const uint8_t *data;
@@ -310,6 +312,39 @@ static struct node *read_missing(struct parser *p, struct args fields)
     if (name->len == 0 || !take(p, ')')) return syntax(p);
     fields = (struct args){.v = name, .count = 1};
     return make(p, NODE_MISSING, fields);
+}
+
+/* Up to the `)` that closes what was opened before it. */
+static struct bytes read_path_text(struct parser *p)
+{
+    size_t start = p->at;
+    uint8_t quote = 0;
+    for (uint32_t open = 1; p->at < p->len; p->at++) {
+        uint8_t c = p->data[p->at];
+        if (quote != 0 && c == '\\' && p->at + 1 < p->len)
+            p->at++;
+        else if (quote != 0 || c == '"' || c == '\'')
+            quote = quote == 0 ? c : c == quote ? 0 : quote;
+        else if ((open += (uint32_t)((c == '(') - (c == ')'))) == 0)
+            break;
+    }
+    return bytes_view(p->data + start, p->at - start);
+}
+
+/* The path stands in the query, or is a parameter. */
+static struct node *read_exists(struct parser *p)
+{
+    struct json_path *path = arena_alloc(p->arena, sizeof *path);
+    struct node *n = make(p, NODE_PATH, (struct args){0});
+    if (n == NULL) return NULL;
+    p->at += strlen("exists(");
+    if (next_is(p, "$.") || next_is(p, "$["))
+        n->text = read_path_text(p);
+    else if (!read_token(p, &n->text))
+        return NULL;
+    if (!take(p, ')')) return syntax(p);
+    n->path = path;
+    return json_path_read(path, n->text, p->arena, p->why) ? n : NULL;
 }
 
 /* ---- @field:{tags} */
@@ -650,6 +685,7 @@ static struct node *read_one(struct parser *p, struct args fields)
     if (next_is(p, "w'"))
         return read_wildcard(p, &text) ? make_word(p, fields, TEXT_WILDCARD, text) : NULL;
     if (next_is(p, "ismissing(")) return read_missing(p, fields);
+    if (next_is(p, "exists($")) return read_exists(p);
     return starts_word(p) || peek(p) == '$' ? read_plain(p, fields) : syntax(p);
 }
 

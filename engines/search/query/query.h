@@ -27,6 +27,7 @@ enum node_kind {
     NODE_NEAR,     /* blob, radius: vectors */
     NODE_KEYS,     /* fields: names of keys */
     NODE_MISSING,
+    NODE_PATH, /* path, text: a JSON document has a match of it */
 };
 
 struct node {
@@ -38,6 +39,7 @@ struct node {
     enum shape_relation relation;
     struct bytes text;
     struct range range;
+    const struct json_path *path;
     double longitude, latitude, radius_m;
     struct bytes blob;
     double radius, epsilon;

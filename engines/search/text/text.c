@@ -221,6 +221,11 @@ static void put_word(struct text *t, struct term *term, uint32_t field, uint32_t
 
 void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value)
 {
+    (void)text_put_at(t, doc, field, value, 0);
+}
+
+uint32_t text_put_at(struct text *t, uint32_t doc, uint32_t field, struct bytes value, uint32_t at)
+{
     assert(field < t->fields);
     if (t->open.doc != doc) {
         text__close(t);
@@ -228,7 +233,6 @@ void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value)
     }
     UNINITIALIZED struct words words;
     UNINITIALIZED struct batch batch;
-    uint32_t at = 0;
     words_begin(&words, value, WORDS_OF_DOCUMENT);
     while (batch_fill(&batch, &words)) {
         batch_find(t, &batch);
@@ -236,6 +240,7 @@ void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value)
             if (!batch.terms[i]->stop) put_word(t, batch.terms[i], field, at++);
         }
     }
+    return at;
 }
 
 /* A place is how far it is from the one before, times 2; plus 1 where another field begins, which then follows. */

@@ -36,6 +36,8 @@ struct synonyms;
 void text_use_synonyms(struct text *t, const struct synonyms *synonyms);
 /* Fields of a document one after the other; documents in ascending order, each once. */
 void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value);
+/* The same for one of several texts of a field, whose words are counted from `at` on. Returns the place behind its last word. */
+uint32_t text_put_at(struct text *t, uint32_t doc, uint32_t field, struct bytes value, uint32_t at);
 /* The document goes, all its fields one after the other. `was`: what was put, to keep counts exact. To change one field, take the
  * document out and put it under its next number. */
 void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was);

@@ -1,0 +1,258 @@
+/* Hashes and JSON documents as the search sees them. The several values of a JSON field are joined by a byte that UTF-8 lacks;
+ * vectors, which have a fixed length, are laid end to end. */
+#include "engines/search/index/document.h"
+
+#include <float.h>
+#include <math.h>
+
+#include "engines/json/json.h"
+#include "engines/json/text.h"
+#include "engines/search/vector/blob.h"
+#include "shard/types/hash.h"
+
+#define JOINT 0xff
+
+static const struct bytes absent;
+static const uint8_t misfit_mark[1];
+const struct bytes document_misfit = {misfit_mark, 0};
+
+bool document_is_type(enum value_type type)
+{
+    return type == VALUE_HASH || type == VALUE_JSON;
+}
+
+bool document_fits(const struct definition *d, const struct record *r)
+{
+    return r != NULL && record_type(r) == (d->on_json ? VALUE_JSON : VALUE_HASH);
+}
+
+static struct bytes keep(struct bytes v, struct arena *arena)
+{
+    return v.len == 0 ? BYTES_LIT("")
+                      : bytes_view(memcpy(arena_alloc(arena, v.len), v.data, v.len), v.len);
+}
+
+static struct bytes keep_and_free(struct buf *text, struct arena *arena)
+{
+    struct bytes kept = keep(buf_bytes(text), arena);
+    buf_free(text);
+    return kept;
+}
+
+static struct bytes of_hash(const struct record *r, struct bytes name, struct arena *arena)
+{
+    char digits[NUM_I64_TEXT_MAX];
+    struct bytes v;
+    if (!hash_get(r, name, digits, &v)) return absent;
+    return v.len == 0 || v.data == (const uint8_t *)digits ? keep(v, arena) : v;
+}
+
+/* ---- for an index */
+
+struct gathering {
+    const struct field *f;
+    struct buf all;
+    uint32_t count;
+    uint32_t only; /* the one vector that is wanted; UINT32_MAX: all */
+    bool misfits;
+};
+
+static void add_number(struct buf *out, json_ref v)
+{
+    int64_t integer;
+    char *to = buf_room(out, NUM_DOUBLE_TEXT_MAX);
+    out->len += json_integer_of(v, &integer) ? num_format_i64(to, integer)
+                                             : num_format_double(to, json_number(v));
+}
+
+static size_t vector_bytes(const struct field *f)
+{
+    return (size_t)f->vector.dim * blob_item_bytes(f->vector.type);
+}
+
+static bool add_vector(struct gathering *g, json_ref v)
+{
+    const struct vector_opts *o = &g->f->vector;
+    if (json_kind(v) != KIND_ARRAY || json_count(v) != o->dim) return false;
+    if (g->count++ != g->only && g->only != UINT32_MAX) return true;
+    double *numbers = mem_alloc(MEM_ENGINE, o->dim * sizeof *numbers);
+    bool ok = true;
+    JSON_EACH (it, v) {
+        ok &= json_is_number(it.value) && fabs(json_number(it.value)) <= (double)FLT_MAX;
+        numbers[it.index] = ok ? json_number(it.value) : 0;
+    }
+    blob_write(o->type, o->dim, numbers, buf_room(&g->all, vector_bytes(g->f)));
+    g->all.len += vector_bytes(g->f);
+    mem_free(MEM_ENGINE, numbers, o->dim * sizeof *numbers);
+    return ok;
+}
+
+static bool add_one(struct gathering *g, json_ref v)
+{
+    enum field_kind kind = g->f->kind;
+    if (*v == TAG_NULL) return true;
+    if (kind == FIELD_VECTOR) return add_vector(g, v);
+    if (g->count++ > 0) buf_add_byte(&g->all, JOINT);
+    if (kind == FIELD_NUMERIC && json_is_number(v))
+        add_number(&g->all, v);
+    else if (kind == FIELD_TAG && json_kind(v) == KIND_BOOLEAN)
+        buf_add_bytes(&g->all, *v == TAG_TRUE ? BYTES_LIT("true") : BYTES_LIT("false"));
+    else if (kind != FIELD_NUMERIC && json_kind(v) == KIND_STRING)
+        buf_add_bytes(&g->all, json_string_of(v));
+    else
+        return false;
+    return kind != FIELD_SHAPE || g->count == 1;
+}
+
+/* An array stands for its elements, unless it is a vector. */
+static bool gather(void *ctx, json_ref v, const struct json_trail *trail)
+{
+    struct gathering *g = ctx;
+    bool is_list =
+        json_kind(v) == KIND_ARRAY &&
+        (g->f->kind != FIELD_VECTOR || json_count(v) == 0 || !json_is_number(json_element(v, 0)));
+    (void)trail;
+    if (!is_list) g->misfits = !add_one(g, v);
+    if (is_list) {
+        JSON_EACH (it, v)
+            g->misfits = g->misfits || !add_one(g, it.value);
+    }
+    g->misfits |= g->all.len > JSON_BYTES_MAX;
+    return !g->misfits && g->count <= g->only;
+}
+
+static struct bytes of_json(const struct field *f, const struct record *r, uint32_t only,
+                            struct arena *arena)
+{
+    struct gathering g = {.f = f, .all.tag = MEM_ENGINE, .only = only};
+    json_ref root = json_of_record(r);
+    if (root == NULL) return absent;
+    bool fits = json_path_select(f->json, root, arena, gather, &g) && !g.misfits;
+    struct bytes all = keep_and_free(&g.all, arena);
+    if (!fits) return f->is_score ? absent : document_misfit;
+    return g.count > 0 ? all : absent;
+}
+
+struct bytes document_field(const struct field *f, const struct record *r, struct arena *arena)
+{
+    if (f->json != NULL) return of_json(f, r, UINT32_MAX, arena);
+    return r != NULL && record_type(r) == VALUE_HASH ? of_hash(r, f->path, arena) : absent;
+}
+
+struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,
+                             struct arena *arena)
+{
+    return f->json != NULL ? of_json(f, r, which, arena) : document_field(f, r, arena);
+}
+
+bool document_next(const struct field *f, struct bytes *rest, struct bytes *one)
+{
+    *one = *rest;
+    if (one->data == NULL) return false;
+    *rest = absent;
+    if (likely(f->json == NULL)) return true;
+    if (f->kind == FIELD_VECTOR && one->len > vector_bytes(f)) {
+        *rest = bytes_view(one->data + vector_bytes(f), one->len - vector_bytes(f));
+        one->len = vector_bytes(f);
+    }
+    const uint8_t *joint = f->kind == FIELD_VECTOR ? NULL : memchr(one->data, JOINT, one->len);
+    if (joint != NULL) {
+        *rest = bytes_view(joint + 1, one->len - (size_t)(joint + 1 - one->data));
+        one->len = (size_t)(joint - one->data);
+    }
+    return true;
+}
+
+/* ---- for replies */
+
+struct showing {
+    struct buf text;
+    uint32_t count;
+    bool as_list;
+    bool keeps_scalars; /* one that comes first is bare, also in a list */
+    bool failed;
+};
+
+static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
+{
+    struct showing *s = ctx;
+    (void)trail;
+    if (s->count == 0 && s->keeps_scalars && !json_is_container(v)) s->as_list = false;
+    if (s->as_list) buf_add_byte(&s->text, s->count == 0 ? '[' : ',');
+    s->count += s->as_list || *v != TAG_NULL;
+    if (s->as_list || json_is_container(v))
+        s->failed = !json_print(&s->text, v, NULL, 0);
+    else if (json_is_number(v))
+        add_number(&s->text, v);
+    else if (json_kind(v) == KIND_STRING)
+        buf_add_bytes(&s->text, json_string_of(v));
+    else
+        buf_add_byte(&s->text, *v == TAG_TRUE ? '1' : '0');
+    return s->as_list && !s->failed;
+}
+
+static struct bytes show_json(json_ref root, const struct json_path *path, struct showing s,
+                              struct arena *arena)
+{
+    s.text.tag = MEM_ENGINE;
+    bool whole = root != NULL && json_path_select(path, root, arena, show_match, &s) && !s.failed;
+    if (s.as_list) buf_add_byte(&s.text, ']');
+    struct bytes text = keep_and_free(&s.text, arena);
+    return whole && s.count > 0 ? text : absent;
+}
+
+struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
+                           uint32_t dialect, struct arena *arena)
+{
+    const struct field *f = d != NULL ? definition_field(d, name) : NULL;
+    if (record_type(r) == VALUE_HASH) return of_hash(r, f != NULL ? f->path : name, arena);
+    struct showing s = {.as_list = dialect >= 3};
+    if (f != NULL && f->json != NULL) {
+        s.keeps_scalars = f->sortable && f->json->is_static;
+        return show_json(json_of_record(r), f->json, s, arena);
+    }
+    struct buf why = {.tag = MEM_ENGINE};
+    struct json_path path;
+    bool is_path = name.len > 0 && name.data[0] == '$' && json_path_read(&path, name, arena, &why);
+    buf_free(&why);
+    return is_path ? show_json(json_of_record(r), &path, s, arena) : absent;
+}
+
+void document_show_all(const struct record *r, uint32_t dialect,
+                       void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx)
+{
+    char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
+    struct bytes name, value;
+    struct hash_iter it;
+    if (record_type(r) == VALUE_HASH) {
+        for (hash_iter_start(r, &it); hash_iter_next(&it, a, b, &name, &value);)
+            each(ctx, name, value.data == NULL ? BYTES_LIT("") : value);
+        return;
+    }
+    struct buf text = {.tag = MEM_ENGINE};
+    if (dialect >= 3) buf_add_byte(&text, '[');
+    bool whole = json_of_record(r) != NULL && json_print(&text, json_of_record(r), NULL, 0);
+    if (dialect >= 3) buf_add_byte(&text, ']');
+    if (whole) each(ctx, BYTES_LIT("$"), buf_bytes(&text));
+    buf_free(&text);
+}
+
+uint64_t document_count_all(const struct record *r)
+{
+    return record_type(r) == VALUE_HASH ? hash_len(r) : 1;
+}
+
+static bool note_match(void *found, json_ref v, const struct json_trail *trail)
+{
+    (void)v;
+    (void)trail;
+    *(bool *)found = true;
+    return false;
+}
+
+int document_has(const struct record *r, const struct json_path *path, struct arena *arena)
+{
+    bool found = false;
+    json_ref root = json_of_record(r);
+    return root == NULL || json_path_select(path, root, arena, note_match, &found) ? found : -1;
+}

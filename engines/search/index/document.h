@@ -1,0 +1,37 @@
+/* engines/search/index/document.h: how the search reads a key, whether it holds a hash or a JSON document. No other file of the
+ * search knows either type. It runs on the thread of the key's shard. */
+#ifndef MOON_SEARCH_INDEX_DOCUMENT_H
+#define MOON_SEARCH_INDEX_DOCUMENT_H
+
+#include "engines/search/index/define.h"
+#include "shard/types/record.h"
+
+/* Can a key of this type be a document of some index? And is r, which may be NULL, one of the type of this index? */
+bool document_is_type(enum value_type type);
+bool document_fits(const struct definition *d, const struct record *r);
+
+/* ---- Values as an index takes them. They lie in the record or in the arena; data NULL: the document has none. */
+
+struct bytes document_field(const struct field *f, const struct record *r, struct arena *arena);
+/* What a field gives that holds the wrong type of JSON value. */
+extern const struct bytes document_misfit;
+/* A field of JSON may have several values. Takes the next one off `rest`. False: there is no more. */
+bool document_next(const struct field *f, struct bytes *rest, struct bytes *one);
+/* One of its vectors alone, which costs only that one. */
+struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,
+                             struct arena *arena);
+
+/* ---- Values as replies show them. */
+
+/* `name`: of a field of d (which may be NULL), of the hash, or a JSONPath. From dialect 3 on, JSON gives an array of all matches. */
+struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
+                           uint32_t dialect, struct arena *arena);
+/* Every field of a hash; or the whole of a JSON document, named `$`. */
+void document_show_all(const struct record *r, uint32_t dialect,
+                       void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx);
+uint64_t document_count_all(const struct record *r);
+
+/* 1: the path has a match in r. -1: it takes too many steps. */
+int document_has(const struct record *r, const struct json_path *path, struct arena *arena);
+
+#endif

@@ -1,0 +1,230 @@
+/* The further vectors of documents. Those of one document form a list, and so do the numbers that are free. */
+#include "engines/search/index/several.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#include "engines/search/vector/inspect.h"
+
+#define NONE UINT32_MAX
+#define FREED_NODES 1024u
+
+struct owner {
+    uint32_t first; /* of the document; NONE: the number is free */
+    uint32_t which, next;
+};
+
+struct several {
+    struct vectors *vectors;
+    struct numbers *heads; /* by the first number of a document */
+    struct buf owners;     /* by the number of a vector */
+    uint32_t first_free, freed;
+};
+
+static struct owner *owner_at(const struct several *v, uint32_t number)
+{
+    return (struct owner *)(void *)v->owners.data + number;
+}
+
+static uint32_t count_numbers(const struct several *v)
+{
+    return (uint32_t)(v->owners.len / sizeof(struct owner));
+}
+
+static uint32_t head_of(const struct several *v, uint32_t first)
+{
+    double head = numbers_get(v->heads, first);
+    return isnan(head) ? NONE : (uint32_t)head;
+}
+
+static struct bytes further_vector(void *store, uint32_t number)
+{
+    const struct owner *o = owner_at(((union store *)store)->several, number);
+    return o->first == NONE ? bytes_view(NULL, 0) : index_vector_at(store, o->first, o->which);
+}
+
+/* ---- keeping */
+
+bool several_put(union store *s, uint32_t first, uint32_t which, struct bytes blob)
+{
+    if (s->several == NULL) {
+        s->several = mem_alloc(MEM_ENGINE, sizeof *s->several);
+        *s->several =
+            (struct several){vectors_new(&s->owner->def->fields[s - s->owner->stores].vector),
+                             numbers_new(), .owners.tag = MEM_ENGINE, .first_free = NONE};
+    }
+    struct several *v = s->several;
+    struct owner owner = {first, which, head_of(v, first)};
+    uint32_t number = v->first_free != NONE ? v->first_free : count_numbers(v);
+    if ((s->owner->loads ? vectors_put_later : vectors_put)(v->vectors, number, blob) != RC_OK)
+        return false;
+    if (number == v->first_free)
+        v->first_free = owner_at(v, number)->next;
+    else
+        buf_add(&v->owners, &owner, sizeof owner);
+    *owner_at(v, number) = owner;
+    numbers_put(v->heads, first, number);
+    return true;
+}
+
+void several_remove(union store *s, uint32_t first)
+{
+    struct several *v = s->several;
+    if (v == NULL) return;
+    for (uint32_t number = head_of(v, first), next; number != NONE; number = next) {
+        next = owner_at(v, number)->next;
+        vectors_remove(v->vectors, number);
+        *owner_at(v, number) = (struct owner){.first = NONE, .next = v->first_free};
+        v->first_free = number;
+    }
+    numbers_remove(v->heads, first);
+}
+
+bool several_work(union store *s, uint32_t budget_us)
+{
+    return s->several != NULL && vectors_work(s->several->vectors, budget_us);
+}
+
+bool several_free_some(union store *s)
+{
+    struct several *v = s->several;
+    if (v == NULL) return false;
+    if (!vectors_free_slice(v->vectors, &v->freed, FREED_NODES)) return true;
+    numbers_free(v->heads);
+    buf_free(&v->owners);
+    mem_free(MEM_ENGINE, v, sizeof *v);
+    s->several = NULL;
+    return true;
+}
+
+uint64_t several_bytes(const union store *s)
+{
+    const struct several *v = s->several;
+    return v == NULL ? 0 : vectors_bytes(v->vectors) + numbers_bytes(v->heads) + v->owners.cap;
+}
+
+/* ---- searching */
+
+struct field_search {
+    union store *store;
+    struct vector_query query;
+    struct vector_search *search;
+    bool is_further; /* the second store is being searched, or was */
+    uint32_t asked;  /* for so many vectors */
+    struct buf hits, only;
+};
+
+struct field_search *field_search_new(union store *s, const struct vector_query *q)
+{
+    struct field_search own = {s, *q, .hits.tag = MEM_ENGINE, .only.tag = MEM_ENGINE};
+    own.query.blob_of = index_vector;
+    own.query.ctx = s;
+    if (vector_search_new(s->vectors, &own.query, &own.search) != RC_OK) return NULL;
+    return memcpy(mem_alloc(MEM_ENGINE, sizeof own), &own, sizeof own);
+}
+
+static struct vector_hit *hits_of(const struct field_search *f, uint32_t *count_out)
+{
+    *count_out = (uint32_t)(f->hits.len / sizeof(struct vector_hit));
+    return (void *)f->hits.data;
+}
+
+static int by_distance(const void *left, const void *right)
+{
+    const struct vector_hit *a = left, *b = right;
+    if (a->distance != b->distance) return a->distance < b->distance ? -1 : 1;
+    return (a->doc > b->doc) - (a->doc < b->doc);
+}
+
+static int by_document(const void *left, const void *right)
+{
+    const struct vector_hit *a = left, *b = right;
+    return a->doc != b->doc ? (a->doc > b->doc) - (a->doc < b->doc) : by_distance(left, right);
+}
+
+/* Leaves the nearest hit of each document, and of these the nearest k. */
+static void keep_nearest(struct field_search *f, uint32_t k)
+{
+    uint32_t count, kept = 0;
+    struct vector_hit *hits = hits_of(f, &count);
+    if (count == 0) return;
+    qsort(hits, count, sizeof *hits, by_document);
+    for (uint32_t i = 0; i < count; i++)
+        if (kept == 0 || hits[kept - 1].doc != hits[i].doc) hits[kept++] = hits[i];
+    qsort(hits, kept, sizeof *hits, by_distance);
+    f->hits.len = (k > 0 && k < kept ? k : kept) * sizeof *hits;
+}
+
+/* The filter of the query names documents, and that of the second store names vectors. */
+static void translate_filter(struct field_search *f, struct vector_query *q)
+{
+    const struct several *v = f->store->several;
+    size_t bytes = (count_numbers(v) / 64 + 1) * sizeof(uint64_t);
+    uint64_t *only = memset(buf_room(&f->only, bytes), 0, bytes);
+    q->only_count = 0;
+    for (uint32_t i = 0; i < count_numbers(v); i++) {
+        uint32_t first = owner_at(v, i)->first;
+        if (first >= q->docs_max || !(q->only[first / 64] >> first % 64 & 1)) continue;
+        only[i / 64] |= UINT64_C(1) << i % 64;
+        q->only_count++;
+    }
+    q->only = only;
+    q->docs_max = count_numbers(v);
+}
+
+static bool ask_further(struct field_search *f, uint32_t k)
+{
+    struct vector_query q = f->query;
+    q.k = k;
+    q.blob_of = further_vector;
+    if (q.only != NULL) translate_filter(f, &q);
+    vector_search_free(f->search);
+    f->search = NULL;
+    f->is_further = true;
+    return (q.only == NULL || q.only_count > 0) &&
+           vector_search_new(f->store->several->vectors, &q, &f->search) == RC_OK;
+}
+
+/* One document may own all that were found. Then more are asked for, until no vector that is left can be among the nearest. */
+static bool take_further(struct field_search *f, const struct vector_hit *found, uint32_t count)
+{
+    uint32_t k = f->query.k, kept;
+    for (uint32_t i = 0; i < count; i++) {
+        struct vector_hit hit = {owner_at(f->store->several, found[i].doc)->first,
+                                 found[i].distance};
+        bool passes = f->query.only == NULL ? hit.doc != NONE
+                                            : hit.doc < f->query.docs_max &&
+                                                  (f->query.only[hit.doc / 64] >> hit.doc % 64 & 1);
+        if (passes) buf_add(&f->hits, &hit, sizeof hit);
+    }
+    keep_nearest(f, k);
+    const struct vector_hit *best = hits_of(f, &kept);
+    bool is_all = k == 0 || count < f->asked || count == 0 || f->asked > UINT32_MAX / 4;
+    if (is_all || (kept == k && best[k - 1].distance <= found[count - 1].distance)) return false;
+    return ask_further(f, f->asked *= 4);
+}
+
+bool field_search_step(struct field_search *f, uint32_t budget_us)
+{
+    uint32_t count;
+    if (f->search == NULL) return false;
+    if (vector_search_step(f->search, budget_us)) return true;
+    const struct vector_hit *found = vector_search_hits(f->search, &count);
+    if (f->is_further) return take_further(f, found, count);
+    if (f->store->several == NULL || vectors_count(f->store->several->vectors) == 0) return false;
+    buf_add(&f->hits, found, count * sizeof *found);
+    return ask_further(f, f->asked = 2 * f->query.k);
+}
+
+const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out)
+{
+    return f->is_further ? hits_of(f, count_out) : vector_search_hits(f->search, count_out);
+}
+
+void field_search_free(struct field_search *f)
+{
+    if (f->search != NULL) vector_search_free(f->search);
+    buf_free(&f->hits);
+    buf_free(&f->only);
+    mem_free(MEM_ENGINE, f, sizeof *f);
+}

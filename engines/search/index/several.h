@@ -1,0 +1,24 @@
+/* engines/search/index/several.h: documents with several vectors in one field, as JSON can have them. The first lies in the store of
+ * the field. The others lie in a second store under numbers of their own, and a search asks both and keeps the nearest vector of
+ * each document. Checkpoints save no links of the second store. */
+#ifndef MOON_SEARCH_INDEX_SEVERAL_H
+#define MOON_SEARCH_INDEX_SEVERAL_H
+
+#include "engines/search/index/index.h"
+
+/* `which` counts the vectors of the document, and is not 0. False: the blob is no vector. */
+MUST_CHECK bool several_put(union store *s, uint32_t first, uint32_t which, struct bytes blob);
+void several_remove(union store *s, uint32_t first);
+bool several_work(union store *s, uint32_t budget_us); /* true: call again */
+bool several_free_some(union store *s);                /* likewise */
+uint64_t several_bytes(const union store *s);
+
+/* As a vector_search, over all vectors of a field. The query is borrowed until the end, and this sets its source. NULL: its blob
+ * is no vector. */
+struct field_search;
+struct field_search *field_search_new(union store *s, const struct vector_query *q);
+bool field_search_step(struct field_search *f, uint32_t budget_us);
+const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out);
+void field_search_free(struct field_search *f);
+
+#endif
