@@ -151,11 +151,15 @@ static bool take_value(struct snapshot *s)
 {
     s->type = s->file.type == RDB_HASH_TIMES_VALKEY ? RDB_HASH_TIMES_1 : s->file.type;
     s->module[0] = 0;
+    struct bytes rewritten = {0};
     drop_read(s);
     if (!(s->type == RDB_MODULE ? rdb_skip_any_module(&s->in, s->module)
-                                : rdb_skip_value(&s->in, s->file.type)))
+                                : rdb_pass_value(&s->file, &rewritten)))
         return false;
     s->value = bytes_view(unread(s).data, (size_t)(s->in.at - unread(s).data));
+    if (rewritten.data == NULL) return true;
+    s->value = rewritten;
+    s->type = RDB_HASH;
     return true;
 }
 

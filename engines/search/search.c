@@ -434,6 +434,7 @@ static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 const struct engine search_engine = {
     .name = "search",
     .id = ENGINE_ID(search),
+    .init = search__init,
     .cmds = &cmds,
     .open = open_state,
     .close = close_state,

@@ -147,6 +147,7 @@ void search__run_dict_dump(struct exec *x);
 void search__run_spell(struct call *c);
 void search__run_syn_update(struct exec *x);
 void search__run_syn_dump(struct exec *x);
+void search__init(void); /* suggest.c */
 void search__run_sug_add(struct exec *x);
 void search__run_sug_del(struct exec *x);
 void search__run_sug_get(struct exec *x);

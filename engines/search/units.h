@@ -23,6 +23,9 @@ const char *search_alter_fault(struct args *a); /* takes the words up to the fir
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);
 const char *search_words_fault(const struct bytes *words, uint32_t count);
 
+/* As FT.CREATE and its like, for the commands that Redis logs in their place. They may repeat what is done already. */
+cmd_run search_replay_create, search_replay_alter, search_replay_drop, search_replay_alias_del;
+
 /* Logs and applies UNIT_DROP_SCOPE, in a command that runs on every shard. */
 void search_drop_scope(struct exec *x, struct bytes scope);
 /* Drops the indexes that go with a flush of that database (-1: of all), likewise. False: an error was replied. */

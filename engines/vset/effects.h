@@ -3,6 +3,7 @@
 #define MOON_VSET_EFFECTS_H
 
 #include "engines/vset/set.h"
+#include "shard/rdb/form.h"
 
 extern const struct engine_type vset_type;
 
@@ -12,5 +13,7 @@ void vset_effect_put(struct buf *out, const struct vset_shape *shape, struct byt
                      const struct embedding *vector, struct bytes attributes);
 void vset_effect_attributes(struct buf *out, struct bytes name, struct bytes attributes);
 void vset_effect_remove(struct buf *out, struct bytes name);
+
+extern const struct rdb_form vset_form; /* foreign.c */
 
 #endif

@@ -2,8 +2,9 @@
  * A key: (opcodes about it) | type | name | value */
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
-#include "shard/rdb/module.h"
+#include "shard/rdb/indexes.h"
 #include "shard/rdb/rdb.h"
+#include "shard/rdb/templates.h"
 #include "shard/rdb/types.h"
 
 #define TEXT_KEEP_BYTES (1u << 20)
@@ -137,9 +138,12 @@ static bool take_small(struct rdb_file *f, uint8_t opcode, bool *ok)
     case RDB_OP_FREQUENCY:
         *ok = take_frequency(f);
         return true;
-    case RDB_OP_MODULE_AUX: /* what a module keeps beside its values, which would be refused */
-        *ok = rdb_skip_module_aux(f->in);
+    case RDB_OP_TEMPLATE:
+        *ok = rdb_take_template(f->in);
         return true;
+    case RDB_OP_MODULE_AUX:
+        *ok = rdb_take_module_aux(f->in);
+        return !*ok || f->in->text[RDB_REWRITTEN].len == 0;
     default:
         return false;
     }
@@ -154,6 +158,12 @@ static enum rdb_what next_other(struct rdb_file *f, uint8_t opcode)
         return take_about(f) ? RDB_ABOUT : RDB_BAD;
     case RDB_OP_FUNCTION:
         return rdb_take_text(f->in, RDB_PASSING, &f->value) ? RDB_FUNCTIONS : RDB_BAD;
+    case RDB_OP_MODULE_AUX:
+        f->value = buf_bytes(&f->in->text[RDB_REWRITTEN]);
+        return RDB_COMMANDS;
+    case RDB_OP_KEY_METADATA:
+        (void)rdb_fail(f->in, RC_UNSUPPORTED, "a key with metadata of a module");
+        return RDB_BAD;
     case RDB_OP_FUNCTION_1:
         (void)rdb_fail(f->in, RC_UNSUPPORTED, "functions in the form of a test version of Redis 7");
         return RDB_BAD;
@@ -169,6 +179,14 @@ static enum rdb_what next_other(struct rdb_file *f, uint8_t opcode)
     bool known = rdb_know_version(f->version, &f->type);
     assert(known);
     return rdb_take_text(f->in, RDB_NAME, &f->key) ? RDB_KEY : RDB_BAD;
+}
+
+bool rdb_pass_value(struct rdb_file *f, struct bytes *rewritten_out)
+{
+    if (!rdb_skip_value(f->in, f->type)) return false;
+    if (f->type == RDB_HASH_ID || f->type == RDB_HASH_ID_LISTPACK)
+        *rewritten_out = buf_bytes(&f->in->text[RDB_REWRITTEN]);
+    return true;
 }
 
 enum rdb_what rdb_next(struct rdb_file *f)

@@ -19,7 +19,8 @@ struct rdb_loading {
 };
 
 struct rdb_form {
-    const char *module; /* the name of the module type: 9 characters */
+    const char
+        *module; /* the name of the module type: 9 characters. NULL: the value is an RDB_ARRAY */
     /* Versions from `oldest` to `newest` are read, and others are refused by name. `written` lies between them. */
     uint16_t oldest, newest, written;
     /* The bytes may be a client's. False: `in` has failed, or else the value counts as damaged; it is freed as it is.
@@ -29,10 +30,27 @@ struct rdb_form {
     void (*save)(struct buf *out, const struct engine_value *v, struct bytes key);
     /* False: `load` would not give this value back, so it is written as effects, which only Moon reads. NULL: all fit. */
     bool (*fits)(const struct engine_value *v);
+    /* Instead of all three, for a module type that Moon keeps in a plain key type. *out is freed by the caller, also after a failure. */
+    bool (*load_record)(struct rdb_in *in, struct bytes key, int64_t expire_ms,
+                        struct record **out);
 };
+/* Makes the one form with `load_record` known, before any shard runs. */
+void rdb_form_register(const struct rdb_form *form);
 
 /* The form in which the value of r is written. NULL: r is no engine's, or it is written as effects. */
 const struct rdb_form *rdb_form_of(const struct record *r);
+
+enum rdb_part {
+    RDB_PART_END,
+    RDB_PART_SIGNED,
+    RDB_PART_UNSIGNED,
+    RDB_PART_FLOAT,
+    RDB_PART_DOUBLE,
+    RDB_PART_TEXT
+};
+/* What comes next. Any whole number is RDB_PART_UNSIGNED, and damage is RDB_PART_END. */
+enum rdb_part rdb_module_peek(struct rdb_in *in);
+MUST_CHECK bool rdb_module_skip_part(struct rdb_in *in);
 
 /* The parts of a module's value. A part of another kind is damage. A text is borrowed as rdb_take_text() says. */
 MUST_CHECK bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out);

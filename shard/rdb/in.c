@@ -15,12 +15,15 @@ void rdb_in_init(struct rdb_in *in, struct bytes all)
     in->summed = in->at;
     for (size_t i = 0; i < COUNT_OF(in->text); i++)
         buf_init(&in->text[i], MEM_EXEC);
+    in->templates.tag = in->template_offsets.tag = MEM_EXEC;
 }
 
 void rdb_in_free(struct rdb_in *in)
 {
     for (size_t i = 0; i < COUNT_OF(in->text); i++)
         buf_free(&in->text[i]);
+    buf_free(&in->templates);
+    buf_free(&in->template_offsets);
 }
 
 static void note(struct rdb_in *in, uint64_t offset, enum rc rc, const char *fmt, va_list args)

@@ -9,7 +9,7 @@
 #include "shard/base/rc.h"
 
 /* Where a string stays that was taken: until more is, or until the next one of its place. */
-enum rdb_place { RDB_PASSING, RDB_KEPT, RDB_VALUE, RDB_NAME, RDB_PLACES };
+enum rdb_place { RDB_PASSING, RDB_KEPT, RDB_VALUE, RDB_NAME, RDB_REWRITTEN, RDB_PLACES };
 
 struct rdb_in {
     const uint8_t *at, *end; /* the bytes that are there */
@@ -28,6 +28,7 @@ struct rdb_in {
     uint64_t bad_at;
     char bad[200];
     struct buf text[RDB_PLACES];
+    struct buf templates, template_offsets; /* of hashes that share their names: templates.c */
 };
 
 void rdb_in_init(struct rdb_in *in, struct bytes all);

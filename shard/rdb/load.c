@@ -5,6 +5,7 @@
 #include "shard/rdb/module.h"
 #include "shard/rdb/packed.h"
 #include "shard/rdb/rdb.h"
+#include "shard/rdb/templates.h"
 #include "shard/rdb/types.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
@@ -121,6 +122,18 @@ static bool load_hash(struct build *b)
             !add_to_hash(b, field, value))
             return false;
     return true;
+}
+
+static bool load_hash_with_shared_names(struct build *b, uint8_t type)
+{
+    struct rdb_in plain, *in = b->in;
+    if (!rdb_rewrite_hash(in, type)) return false;
+    rdb_in_init(&plain, buf_bytes(&in->text[RDB_REWRITTEN]));
+    b->in = &plain;
+    bool ok = load_hash(b) || rdb_fail_at(in, b->from, plain.rc, "%s", plain.bad);
+    b->in = in;
+    rdb_in_free(&plain);
+    return ok;
 }
 
 /* As save.c writes it. */
@@ -312,6 +325,13 @@ static bool load(struct build *b, uint8_t type)
         return load_packed(b, VALUE_ZSET, RDB_ZIPLIST);
     case RDB_ZSET_LISTPACK:
         return load_packed(b, VALUE_ZSET, RDB_LISTPACK);
+    case RDB_HASH_NAMES_LISTPACK:
+    case RDB_HASH_ID_LISTPACK:
+    case RDB_HASH_NAMES:
+    case RDB_HASH_ID:
+        return load_hash_with_shared_names(b, type);
+    case RDB_ARRAY:
+        return rdb_load_array(b->in, b->key, b->expire_ms, &b->r);
     case RDB_MODULE:
     case RDB_MODULE_1:
         return rdb_load_module(b->in, b->key, b->expire_ms, &b->r);
@@ -337,6 +357,10 @@ static bool make_empty(struct build *b, uint8_t type)
     case RDB_HASH_TIMES:
     case RDB_HASH_TIMES_VALKEY:
     case RDB_HASH_LISTPACK_TIMES:
+    case RDB_HASH_NAMES_LISTPACK:
+    case RDB_HASH_ID_LISTPACK:
+    case RDB_HASH_NAMES:
+    case RDB_HASH_ID:
         b->r = hash_try_new(b->key, b->expire_ms);
         break;
     case RDB_ZSET:

@@ -17,7 +17,12 @@ MUST_CHECK bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t exp
 MUST_CHECK bool rdb_skip_module(struct rdb_in *in);
 /* The same for a value of any module, whose type gets named. */
 MUST_CHECK bool rdb_skip_any_module(struct rdb_in *in, char name_out[static 10]);
-/* Skips what a module keeps beside its values, and says in the server log what is lost: search indexes by their names. */
-MUST_CHECK bool rdb_skip_module_aux(struct rdb_in *in);
+#define RDB_MODULE_NAME_BYTES 10u
+MUST_CHECK bool rdb_take_module_name(struct rdb_in *in, char name_out[static RDB_MODULE_NAME_BYTES],
+                                     uint32_t *version_out);
+MUST_CHECK bool rdb_module_skip_parts(struct rdb_in *in); /* all that are left, and the end */
+/* An RDB_ARRAY, by the form that has no module. */
+MUST_CHECK bool rdb_load_array(struct rdb_in *in, struct bytes key, int64_t expire_ms,
+                               struct record **out);
 
 #endif

@@ -1,4 +1,4 @@
-/* shard/rdb/rdb.h: files of Redis (RDB, versions 1 to 14) and Valkey (to 11, and 80) and the payloads of DUMP: keys one after the other, and
+/* shard/rdb/rdb.h: files of Redis (RDB, versions 1 to 15) and Valkey (to 11, and 80) and the payloads of DUMP: keys one after the other, and
  * their values into and out of records. No I/O: bytes come by in.h. Owned by the thread that calls. */
 #ifndef MOON_RDB_RDB_H
 #define MOON_RDB_RDB_H
@@ -10,7 +10,7 @@
 #include "shard/types/set.h"
 #include "shard/types/zset.h"
 
-#define RDB_VERSION_MAX 14u
+#define RDB_VERSION_MAX 15u
 #define RDB_VERSION_VALKEY 80u
 /* Of this version a value's first byte means the type *type. False: the version is none that is known. */
 MUST_CHECK bool rdb_know_version(uint32_t version, uint8_t *type);
@@ -23,6 +23,7 @@ enum rdb_what {
     RDB_KEY,       /* f->key, f->db …: now rdb_load_value() or rdb_skip_value() */
     RDB_FUNCTIONS, /* f->value: the source of a library */
     RDB_ABOUT,     /* f->key and f->value: something about the file ("redis-ver") */
+    RDB_COMMANDS, /* f->value: the commands that make Redis's search indexes and dictionaries, for rdb_take_command() */
 };
 struct rdb_file {
     struct rdb_in *in;
@@ -37,6 +38,11 @@ struct rdb_file {
 /* False: no such file, or one of a newer version. */
 MUST_CHECK bool rdb_open(struct rdb_file *f, struct rdb_in *in);
 MUST_CHECK enum rdb_what rdb_next(struct rdb_file *f);
+/* For who passes values on as bytes. Skips the value of the key. If it cannot stand without its file, this returns it as
+ * an RDB_HASH in *rewritten_out, and else leaves that alone. */
+MUST_CHECK bool rdb_pass_value(struct rdb_file *f, struct bytes *rewritten_out);
+/* Takes one off the value of RDB_COMMANDS: `argv` then holds its words as struct bytes. Returns their count; 0: there is no more. */
+uint32_t rdb_take_command(struct bytes *commands, struct buf *argv);
 
 /* ---- values. `type` is the byte before the key. */
 

@@ -17,6 +17,7 @@
 #define INT32_TEXT_MAX 11u
 #define PLAIN_VERSION 8u /* Redis 4 */
 #define FILE_VERSION 10u /* Redis 7.0 */
+#define UNSUMMED_VERSION 15u
 #define SEAL_BYTES 10u
 
 /* ---- lengths and strings, as in.c reads them */
@@ -184,7 +185,10 @@ static bool save_string(struct buf *out, const struct record *r, struct rdb_piec
 
 uint8_t rdb_type_of(const struct record *r)
 {
-    if (record_is_engine(r)) return RDB_MODULE;
+    if (record_is_engine(r)) {
+        const struct rdb_form *form = engine_value_of(r)->type->forms;
+        return form != NULL && form->module == NULL ? RDB_ARRAY : RDB_MODULE;
+    }
     switch (record_type(r)) {
     case VALUE_STRING:
         return RDB_STRING;
@@ -271,6 +275,7 @@ size_t rdb_value_bytes_max(const struct record *r)
 
 static uint16_t version_of(uint8_t type)
 {
+    if (type == RDB_ARRAY) return 14;                 /* Redis 8.8 */
     if (type == RDB_HASH_TIMES) return 12;            /* Redis 7.4 */
     return type == RDB_STREAM_2 ? 10 : PLAIN_VERSION; /* 7.0 */
 }
@@ -307,8 +312,10 @@ static bool unseal(struct bytes payload, uint8_t *type, struct bytes *inside_out
     memcpy(&version, seal, sizeof version);
     memcpy(&crc, seal + sizeof version, sizeof crc);
     *inside_out = bytes_view(payload.data, payload.len - SEAL_BYTES);
+    /* Redis 8.10 leaves the checksum out of the payloads that it sends to its replicas. */
+    bool may_lack_sum = version >= UNSUMMED_VERSION && version <= RDB_VERSION_MAX;
     return rdb_know_version(version, type) &&
-           crc == crc64(0, payload.data, payload.len - sizeof crc);
+           ((crc == 0 && may_lack_sum) || crc == crc64(0, payload.data, payload.len - sizeof crc));
 }
 
 bool rdb_unseal(struct bytes payload, struct bytes *inside_out)

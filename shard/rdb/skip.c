@@ -1,6 +1,7 @@
 /* Past a value, without a look at more of it than where it ends. */
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
+#include "shard/rdb/templates.h"
 #include "shard/rdb/types.h"
 
 static bool skip_texts(struct rdb_in *in, uint64_t each, uint64_t beside)
@@ -44,6 +45,20 @@ static bool skip_timed_hash(struct rdb_in *in)
     return true;
 }
 
+static bool skip_array(struct rdb_in *in)
+{
+    uint64_t count, has_cursor, number, kind;
+    if (!rdb_take_length(in, &count) || !rdb_take_length(in, &has_cursor) ||
+        (has_cursor != 0 && !rdb_take_length(in, &number)))
+        return false;
+    for (; count > 0; count--)
+        if (!rdb_take_length(in, &number) || !rdb_take_length(in, &kind) ||
+            !(kind == RDB_ELEMENT_INTEGER || kind == RDB_ELEMENT_DOUBLE ? rdb_skip(in, 8)
+                                                                        : rdb_skip_text(in)))
+            return false;
+    return true;
+}
+
 bool rdb_skip_value(struct rdb_in *in, uint8_t type)
 {
     struct record *none;
@@ -82,6 +97,13 @@ bool rdb_skip_value(struct rdb_in *in, uint8_t type)
         return skip_text_scores(in);
     case RDB_LIST_LISTPACKS:
         return skip_chunks(in);
+    case RDB_HASH_NAMES_LISTPACK:
+    case RDB_HASH_ID_LISTPACK:
+    case RDB_HASH_NAMES:
+    case RDB_HASH_ID:
+        return rdb_rewrite_hash(in, type);
+    case RDB_ARRAY:
+        return skip_array(in);
     case RDB_MODULE:
     case RDB_MODULE_1:
         return rdb_skip_module(in);

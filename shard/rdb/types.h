@@ -30,12 +30,27 @@ enum rdb_type {
     RDB_HASH_LISTPACK_TIMES = 25,
     RDB_STREAM_4 = 26, /* with the IDs of producers: Redis 8.6 */
     RDB_STREAM_5 = 27, /* and with released entries (XNACK): Redis 8.8 */
+    RDB_ARRAY = 28,    /* Redis 8.8 */
+    /* Hashes that share their names, from Redis 8.10 on. Those with an ID name a template of the file. */
+    RDB_HASH_NAMES_LISTPACK = 29,
+    RDB_HASH_ID_LISTPACK = 30,
+    RDB_HASH_NAMES = 31,
+    RDB_HASH_ID = 32,
     RDB_TYPE_COUNT,
     RDB_HASH_TIMES_VALKEY =
         128, /* so named here only: Valkey gave it a number that Redis had used */
 };
+/* An RDB_ARRAY: count | 1 and the index inserted last, or 0 | for each element its index, one of these, and its value. */
+enum rdb_element {
+    RDB_ELEMENT_TEXT,
+    RDB_ELEMENT_INTEGER,
+    RDB_ELEMENT_DOUBLE,
+    RDB_ELEMENT_SHORT_TEXT
+};
 enum rdb_opcode {
-    RDB_OP_SLOT = 244, /* slot, keys, keys that expire */
+    RDB_OP_TEMPLATE = 242,
+    RDB_OP_KEY_METADATA = 243, /* of modules */
+    RDB_OP_SLOT = 244,         /* slot, keys, keys that expire */
     RDB_OP_FUNCTION = 245,
     RDB_OP_FUNCTION_1 = 246,
     RDB_OP_MODULE_AUX = 247,

@@ -317,15 +317,13 @@ def module_aux(name, *parts):
     return b"\xf7\x81" + number.to_bytes(8, "big") + b"".join(saved) + b"\0"
 
 
-def test_search_indexes_of_redis_are_named_in_the_log(tmp_path):
-    def index(name):
-        return name, 179, 2, "title", 0, 1, 0, 0, "price", 1, "cost", 2, 1, 1, "HASH", 1, "doc:", 0, 1, "language", 0, 0, 0, 1, "alias"
-
-    aux = module_aux("ft_index0", 2, *index("films"), *index("books")) + module_aux("othertype", 7)
+def test_search_indexes_of_an_unknown_layout_are_named_in_the_log(tmp_path):
+    aux = module_aux("ft_index0", 2, "films", 179, "what", 1, "books") + module_aux("othertype", 7) + module_aux("Vk-Search", 1, "x")
     (tmp_path / "dump.rdb").write_bytes(b"REDIS0010" + aux + b"\x00\x01k\x01v\xff" + bytes(8))
     with start_moon(folder=str(tmp_path), shards=2) as node, node.client() as c:
         assert c.call("GET", "k") == b"v"
-        assert node.log_tail().count("It has 2: films, books") == 1 and "othertype" in node.log_tail()
+        assert node.log_tail().count('2 search indexes of Redis, from "films" on, are NOT taken over') == 1
+        assert "othertype" in node.log_tail() and "Valkey Search are NOT taken over" in node.log_tail()
 
 
 def test_a_damaged_byte_is_never_served(dump, tmp_path):

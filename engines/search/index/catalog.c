@@ -544,3 +544,53 @@ void search__run_alias_list(struct exec *x)
     }
     reply_later_done(x->reply, later, count);
 }
+
+/* ---- what Redis logs and replicates */
+
+/* Redis has just made it, so an index of that name is one that it has dropped without a word, as its FLUSHALL does. */
+void search_replay_create(struct exec *x)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    const struct index *old = catalog_find(e, x->key.db, x->argv[1]);
+    if (old != NULL) {
+        log_change(e, UNIT_DROP, x->key.db, &x->argv[1], 1);
+        drop_index(e, x->key.db, x->argv[1]);
+    }
+    run_define(x, x->argv + 1, x->argc - 1);
+}
+
+void search_replay_alter(struct exec *x)
+{
+    const struct index *ix =
+        catalog_look(engine_state_of(x, &search_engine), x->key.db, x->argv[1]);
+    struct args a = {.v = x->argv, .count = x->argc, .at = 2};
+    bool is_done =
+        ix != NULL && search_alter_fault(&a) == NULL &&
+        definition_field(
+            ix->def, a.v[a.at + 2 < a.count && bytes_is(a.v[a.at + 1], "AS") ? a.at + 2 : a.at]) !=
+            NULL;
+    if (is_done)
+        reply_ok(x->reply);
+    else
+        search__run_alter(x);
+}
+
+/* The documents that go with it are deleted by commands of their own. */
+void search_replay_drop(struct exec *x)
+{
+    uint32_t argc = x->argc;
+    x->argc = 2;
+    if (catalog_look(engine_state_of(x, &search_engine), x->key.db, x->argv[1]) != NULL)
+        search__run_drop(x);
+    else
+        reply_ok(x->reply);
+    x->argc = argc;
+}
+
+void search_replay_alias_del(struct exec *x)
+{
+    if (*find_alias(engine_state_of(x, &search_engine), x->key.db, x->argv[1]) != NULL)
+        search__run_alias_del(x);
+    else
+        reply_ok(x->reply);
+}

@@ -7,6 +7,7 @@
 #include "engines/search/args.h"
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
+#include "shard/rdb/form.h"
 #include "shard/types/zset.h"
 
 struct suggestion {
@@ -207,6 +208,48 @@ void search__run_sug_len(struct exec *x)
 {
     struct record *r;
     if (read_key(x, &r)) reply_i64(x->reply, r == NULL ? 0 : (int64_t)zset_len(r));
+}
+
+/* ---- Redis's form: a count, then text, weight and payload of each. Texts end with a zero byte. */
+
+static bool load_member(struct rdb_in *in, struct buf *member)
+{
+    struct bytes text;
+    double weight;
+    if (!rdb_module_take_text(in, RDB_PASSING, &text) || text.len == 0 ||
+        memchr(text.data, 0, --text.len) != NULL)
+        return false;
+    member->len = 0;
+    write_key(text, member);
+    if (!rdb_module_take_double(in, &weight) || isnan(weight) ||
+        !rdb_module_take_text(in, RDB_PASSING, &text))
+        return false;
+    buf_add(member, &weight, sizeof weight);
+    buf_add(member, text.data, text.len - (text.len > 0));
+    /* Version 2 counts documents, which suggestions have none of. */
+    return rdb_module_peek(in) != RDB_PART_UNSIGNED || rdb_module_skip_part(in);
+}
+
+static bool load_suggestions(struct rdb_in *in, struct bytes key, int64_t expire_ms,
+                             struct record **out)
+{
+    struct buf member = {.tag = MEM_ENGINE};
+    uint64_t count;
+    bool ok = rdb_module_take_unsigned(in, &count);
+    *out = zset_try_new(key, expire_ms);
+    for (; ok && count > 0; count--)
+        ok = load_member(in, &member) &&
+             ((*out != NULL && zset_put(out, buf_bytes(&member), 0) >= 0) ||
+              rdb_fail(in, RC_NOMEM, "no memory for a value"));
+    buf_free(&member);
+    return ok;
+}
+
+void search__init(void)
+{
+    static const struct rdb_form form = {"trietype0", .oldest = 1, .newest = 2,
+                                         .load_record = load_suggestions};
+    rdb_form_register(&form);
 }
 
 /* ---- asking */

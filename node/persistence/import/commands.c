@@ -1,12 +1,19 @@
 /* Commands of an append-only file run one after the other on worker 0, on the data of all shards, while the others are
  * paused: they may name keys of any. Times were decided when they were written, so nothing expires on the way. */
+#include <pthread.h>
+#include <stdio.h>
+
+#include "engines/search/units.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/import/import.h"
 #include "node/persistence/import/import_priv.h"
+#include "shard/base/log.h"
 #include "shard/base/num.h"
 #include "shard/resp/parse.h"
 
 #define SLICE_NS UINT64_C(1000000)
+#define SLICE_COMMANDS 64u
 
 /* ---- reading */
 
@@ -76,12 +83,46 @@ static bool is_passed(struct bytes name)
            bytes_is(name, "script");
 }
 
+static struct {
+    const char *name, *like;
+    cmd_run *run;
+    struct cmd_spec spec;
+} internal[] = {
+    {"FT._CREATEIFNX", "FT.CREATE", .run = search_replay_create},
+    {"FT._ALTERIFNX", "FT.ALTER", .run = search_replay_alter},
+    {"FT._DROPINDEXIFX", "FT.DROPINDEX", .run = search_replay_drop},
+    {"FT._DROPIFX", "FT.DROPINDEX", .run = search_replay_drop},
+    {"FT._ALIASADDIFNX", "FT.ALIASUPDATE", .run = NULL},
+    {"FT._ALIASDELIFX", "FT.ALIASDEL", .run = search_replay_alias_del},
+};
+
+static void copy_internal_rows(void)
+{
+    for (size_t i = 0; i < COUNT_OF(internal); i++) {
+        internal[i].spec = *commands_by_own_name(internal[i].like);
+        if (internal[i].run != NULL) internal[i].spec.run = internal[i].run;
+    }
+}
+
+const struct cmd_spec *import_find_internal(struct bytes name)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, copy_internal_rows);
+    /* Redis 8.10 may write its search commands with `_` in front. */
+    bool is_prefixed = name.len > 4 && bytes_is(bytes_view(name.data, 4), "_FT.");
+    if (is_prefixed) name = bytes_view(name.data + 1, name.len - 1);
+    for (size_t i = 0; i < COUNT_OF(internal); i++)
+        if (bytes_is(name, internal[i].name)) return &internal[i].spec;
+    return is_prefixed ? commands_find(name) : NULL;
+}
+
 bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *r,
                      const struct cmd_spec **out)
 {
     *out = NULL;
     if (is_passed(r->argv[0]) || bytes_is(r->argv[0], "select")) return true;
     const struct cmd_spec *spec = commands_find_call(r->argv, r->argc);
+    if (spec == NULL) spec = import_find_internal(r->argv[0]);
     if (spec == NULL) return refuse(in, at, r, "a command that is not there yet");
     if (spec->run == NULL) return refuse(in, at, r, "no command that changes data");
     if (!spec_fits_arity(spec, r->argc)) return refuse(in, at, r, "wrong number of arguments");
@@ -203,10 +244,47 @@ static enum rc run_file(struct worker *w, const struct import_part *part, uint64
     return rc == RC_NOTFOUND ? RC_OK : rc;
 }
 
+/* An index that Moon cannot have is named, and the keys come without it. */
+static void run_definition(struct worker *w, const struct bytes *argv, uint32_t argc, size_t bytes)
+{
+    struct buf said = {.tag = MEM_NODE};
+    struct reply reply = {.out = &said, .proto = 2};
+    char name[32];
+    (void)snprintf(name, sizeof name, "%.*s", (int)argv[0].len, (const char *)argv[0].data);
+    struct request rq = {.spec = commands_by_own_name(name),
+                         .argv = argv,
+                         .argc = argc,
+                         .wire_bytes = (uint32_t)bytes + 16 * argc};
+    if (spec_fits_arity(rq.spec, argc)) multi_run_spread(&w->cross, &rq, &reply);
+    if (said.len == 0 || reply.errored)
+        log_warning("import", "%s %.*s of Redis is NOT taken over: %.*s", name, (int)argv[1].len,
+                    (const char *)argv[1].data, said.len > 3 ? (int)said.len - 3 : 0,
+                    said.len > 3 ? (const char *)said.data + 1 : "");
+    buf_free(&said);
+}
+
+static enum rc run_definitions(struct worker *w)
+{
+    struct bytes rest = buf_bytes(&import__plan.definitions);
+    struct buf argv = {.tag = MEM_NODE};
+    while (rest.len > 0 && !atomic_load(&node.stopping) && cross_take_all(w)) {
+        for (uint32_t i = 0; i < SLICE_COMMANDS && rest.len > 0 && !logs_behind(); i++) {
+            size_t before = rest.len;
+            uint32_t argc = rdb_take_command(&rest, &argv);
+            run_definition(w, (const void *)argv.data, argc, before - rest.len);
+        }
+        cross_leave_all(w);
+        reactor_turn(&w->shard.reactor, false);
+    }
+    buf_free(&argv);
+    buf_free(&import__plan.definitions);
+    return rest.len == 0 ? RC_OK : RC_CLOSED;
+}
+
 enum rc import__commands(struct worker *w, struct buf *why)
 {
     uint64_t done = import__plan.keys.to;
-    enum rc rc = RC_OK;
+    enum rc rc = run_definitions(w);
     for (uint32_t i = 0; i < import__plan.count && rc == RC_OK; i++)
         rc = run_file(w, &import__plan.commands[i], &done, why);
     return rc;

@@ -19,6 +19,9 @@ MUST_CHECK bool import_follow(struct worker *w);
 /* The time at which a command that Redis has logged or replicated is to run; mostly 0, so that no key counts as expired. */
 int64_t import_time_of(const struct request *rq);
 
+/* The row for a command that Redis only logs and replicates, such as FT._CREATEIFNX. NULL: the name is none of them. */
+const struct cmd_spec *import_find_internal(struct bytes name);
+
 /* ---- for INFO: files that were read, and that are there but were not; empty: none */
 const char *import_read_files(void);
 const char *import_unread_files(void);

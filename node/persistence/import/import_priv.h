@@ -61,6 +61,8 @@ struct import_plan {
     uint32_t count, cap;
     bool as_of_log; /* what is past its time is still there: commands that follow count on it */
     char names[IMPORT_PATH_MAX];
+    struct buf
+        definitions; /* RDB_COMMANDS, which worker 0 has met among the keys and runs after them */
 };
 extern struct import_plan import__plan;
 void import__add_commands(const char *path, uint64_t from, uint64_t to);

@@ -126,6 +126,10 @@ static enum rc take(struct build *b, enum rdb_what what)
 {
     if (what == RDB_BAD) return b->file.in.rc;
     if (what == RDB_ABOUT) return take_unit(b);
+    if (what == RDB_COMMANDS && b->worker->index == 0) {
+        import__plan.definitions.tag = MEM_NODE;
+        buf_add_bytes(&import__plan.definitions, b->rdb.value);
+    }
     if (what == RDB_FUNCTIONS) return take_library(b);
     return what == RDB_KEY ? take_key(b) : RC_OK;
 }

@@ -4,6 +4,7 @@
 
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/import/import.h"
 #include "node/pubsub/channels.h"
 #include "shard/base/log.h"
 #include "shard/exec/engine_key.h"
@@ -43,6 +44,7 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
         (void)snprintf(name, sizeof name, "%.*s", (int)argv[0].len, (const char *)argv[0].data);
         spec = commands_by_own_name(name);
     }
+    if (spec == NULL) spec = import_find_internal(argv[0]);
     if (spec != NULL && spec->subs != NULL)
         spec = argc > 1 ? commands_find_sub(spec, argv[1]) : NULL;
     if (spec == NULL || !spec_fits_arity(spec, argc)) return rq;

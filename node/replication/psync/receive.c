@@ -13,6 +13,7 @@
 #include "node/replication/psync/upstream.h"
 #include "shard/base/log.h"
 #include "shard/rdb/rdb.h"
+#include "shard/rdb/types.h"
 
 #define BATCH_BYTES (96u << 10)
 #define BATCHES_PER_SHARD 16u
@@ -26,6 +27,7 @@ struct receiver {
     struct staging_load load;
     struct staged_batch *batch[SHARDS_MAX];
     struct buf libraries, units; /* RDB strings, kept for the swap */
+    struct buf commands;         /* likewise: those of RDB_COMMANDS */
     uint64_t keys;
 };
 
@@ -122,9 +124,11 @@ static bool take_key(struct receiver *r)
     struct staged_batch *b = r->batch[shard];
     buf_add_bytes(&b->bytes, f->key);
     drop_read(r);
-    if (!rdb_skip_value(&r->in, f->type)) return false;
-    const uint8_t *value = upstream_unread(r->u).data;
-    k.value_len = (size_t)(r->in.at - value);
+    struct bytes rewritten = {0};
+    if (!rdb_pass_value(&r->file, &rewritten)) return false;
+    const uint8_t *value = rewritten.data != NULL ? rewritten.data : upstream_unread(r->u).data;
+    k.value_len = rewritten.data != NULL ? rewritten.len : (size_t)(r->in.at - value);
+    if (rewritten.data != NULL) k.type = RDB_HASH;
     if (!buf_try_room(&b->bytes, k.value_len)) return upstream_fail(r->u, "out of memory");
     buf_add(&b->bytes, value, k.value_len);
     buf_add(&b->keys, &k, sizeof k);
@@ -152,6 +156,7 @@ static bool take_all(struct receiver *r)
         drop_read(r);
         enum rdb_what what = rdb_next(&r->file);
         if (what == RDB_END) return close_payload(r);
+        if (what == RDB_COMMANDS) buf_add_bytes(&r->commands, r->file.value);
         if (what == RDB_FUNCTIONS) rdb_add_text(&r->libraries, r->file.value);
         if (what == RDB_BAD || (what == RDB_KEY && !take_key(r)) ||
             (what == RDB_ABOUT && !take_about(r)))
@@ -202,6 +207,23 @@ static bool load_each(struct worker *w, const struct buf *texts,
     return ok;
 }
 
+/* An index that this node refuses was logged and counted, as a library is. */
+static bool load_commands(struct worker *w, struct bytes commands)
+{
+    struct buf argv = {.tag = MEM_NODE};
+    enum rc rc = RC_OK;
+    for (uint32_t argc; rc != RC_NOMEM && (argc = rdb_take_command(&commands, &argv)) > 0;) {
+        const struct bytes *words = (const void *)argv.data;
+        rc = apply_words(w, 0, words, argc);
+        if (rc == RC_INVALID)
+            log_warning("replication", "%.*s %.*s of the primary is NOT taken over",
+                        (int)words[0].len, (const char *)words[0].data, (int)words[1].len,
+                        (const char *)words[1].data);
+    }
+    buf_free(&argv);
+    return rc != RC_NOMEM;
+}
+
 static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
 {
     const struct receiver *r = arg;
@@ -211,7 +233,8 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     feed_switch(true);
     cross_tx_begin(&w->cross, node_txid(w));
     bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->units, load_unit) &&
-              load_each(w, &r->libraries, load_library) && staging_swap_in(w) == RC_OK;
+              load_each(w, &r->libraries, load_library) && staging_swap_in(w) == RC_OK &&
+              load_commands(w, buf_bytes(&r->commands));
     cross_tx_end(&w->cross);
     backlog_lock();
     backlog_restart(ok ? u->id : NULL, ok ? u->offset : 0);
@@ -232,6 +255,7 @@ bool upstream_load(struct upstream *u)
         return upstream_fail(u, "the data directory cannot be written: %s", strerror(errno));
     buf_init(&r.libraries, MEM_NODE);
     buf_init(&r.units, MEM_NODE);
+    buf_init(&r.commands, MEM_NODE);
     u->db = 0;
     atomic_store(&u->sync_bytes, 0);
     atomic_store(&u->state, ROLE_SYNC);
@@ -250,5 +274,6 @@ bool upstream_load(struct upstream *u)
     rdb_in_free(&r.in);
     buf_free(&r.libraries);
     buf_free(&r.units);
+    buf_free(&r.commands);
     return ok;
 }

@@ -1,0 +1,104 @@
+"""What Redis 8 has beyond the plain types comes along: by a file, an append-only file and REPLICAOF."""
+import contextlib
+import re
+import shlex
+import socket
+import struct
+import threading
+from pathlib import Path
+
+import pytest
+
+from moonlib.psync import follow, info
+from moonlib.resp import ReplyError, encode
+from moonlib.server import ROOT, free_port, start_moon
+from moonlib.together import until
+
+FIXTURE = Path(ROOT, "tests/fixtures/modules-redis-8.8")
+ENDING = b"\xff" + bytes(8)
+
+
+@contextlib.contextmanager
+def primary_that_sends(dump, stream):
+    def serve():
+        connection = listener.accept()[0]
+        with connection, contextlib.suppress(OSError):
+            while b"PSYNC" not in (request := connection.recv(4096)):
+                connection.sendall(b"+PONG\r\n" if b"PING" in request else b"+OK\r\n")
+            connection.sendall(b"+FULLRESYNC %s 0\r\n$%d\r\n%s%s" % (b"a" * 40, len(dump), dump, stream))
+            while connection.recv(4096):
+                pass
+
+    with socket.create_server(("127.0.0.1", free_port())) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        yield listener.getsockname()[1]
+
+
+@pytest.fixture(name="take", params=["file", "replicaof"])
+def fixture_take(request, tmp_path):
+    """Returns a node that has got this dump and then these commands. One that has read a file is restarted first."""
+    def take(dump, commands=()):
+        stream = b"".join(encode(shlex.split(command) if isinstance(command, str) else command) for command in [*commands, "SET done 1"])
+        if request.param == "file":
+            (tmp_path / "appendonly.aof").write_bytes(dump + stream)
+            with start_moon(shards=3, folder=str(tmp_path), appendonly="yes") as first:
+                log = first.log_tail()
+            return stack.enter_context(start_moon(shards=2, folder=str(tmp_path), appendonly="yes")).client(), log
+        node = stack.enter_context(start_moon(shards=3))
+        follow(node.client(), stack.enter_context(primary_that_sends(dump, stream)))
+        until(lambda: node.client().call("GET", "done"))
+        node.client().call("REPLICAOF", "NO", "ONE")
+        return node.client(), node.log_tail()
+
+    with contextlib.ExitStack() as stack:
+        yield take
+
+
+def definition(c, index):
+    facts = c.call("FT.INFO", index)
+    return {name: value for name, value in zip(facts[::2], facts[1::2]) if name in (b"index_options", b"index_definition", b"attributes", b"stopwords_list")}
+
+
+def test_indexes_suggestions_and_vector_sets_of_a_real_dump(take):
+    c, log = take((FIXTURE / "dump.rdb").read_bytes())
+    assert re.search("FT.CREATE b of .* NOT taken over", log) and "LANGUAGE_FIELD" in log
+    with start_moon() as plain:
+        made = plain.client()
+        made.pipeline([shlex.split(line) for line in re.findall("^    (.*)", (FIXTURE / "README.md").read_text(), re.M)])
+        assert [definition(c, index) for index in ("al", "c")] == [definition(made, index) for index in "ac"]
+        reads = [("FT.SYNDUMP", "a"), ("FT.DICTDUMP", "words"), ("FT.SUGGET", "sug", "h", "WITHSCORES", "WITHPAYLOADS"), ("VGETATTR", "q", "a"),
+                 ("VADD", "r", "REDUCE", 2, "VALUES", 3, 3, 2, 1, "new", "NOQUANT"), ("VADD", "f", "VALUES", 2, 1, 1, "new", "NOQUANT", "M", 5),
+                 *(("VSIM", key, "ELE", "a") for key in "qfbr")]
+        assert c.pipeline(reads) == made.pipeline(reads) and not any(isinstance(reply, ReplyError) for reply in c.pipeline(reads))
+        for key in "qfbr":
+            assert list(map(float, c.call("VEMB", key, "a"))) == pytest.approx(list(map(float, made.call("VEMB", key, "a"))), abs=1e-5)
+
+
+def test_the_commands_that_redis_logs_for_its_indexes(take):
+    c, _ = take(b"REDIS0012" + ENDING, [
+        "FT._CREATEIFNX i SCHEMA old TEXT", "FLUSHALL", "FT._CREATEIFNX i ON JSON SCHEMA $.t AS t TEXT", *["FT._ALTERIFNX i SCHEMA ADD $.n AS n NUMERIC"] * 2,
+        "_FT._ALIASADDIFNX a i", "FT._ALIASADDIFNX b i", *["FT._ALIASDELIFX b"] * 2, """JSON.SET k $ '{"t":"kiwi","n":1}'""", "JSON.NUMINCRBY k .n 2",
+        "FT._CREATEIFNX gone ON JSON SCHEMA $.t TAG", *["FT._DROPINDEXIFX gone _FORCEKEEPDOCS"] * 2])
+    assert c.pipeline([("FT._LIST",), ("FT.ALIASLIST", "i"), ("FT.SEARCH", "a", "kiwi @n:[3 3]", "NOCONTENT")]) == [[b"i"], [b"a"], [1, b"k"]]
+    assert info(c).get("replica_refused_commands", "0") == "0"
+
+
+def text(value):
+    return bytes([len(value)]) + value
+
+
+def listpack(*items):
+    body = b"".join(bytes([item, 1]) if isinstance(item, int) else bytes([0x80 + len(item)]) + item + bytes([len(item) + 1]) for item in items)
+    return text(struct.pack("<IH", len(body) + 7, len(items)) + body + b"\xff")
+
+
+def test_hashes_that_share_their_names(take):
+    names = b"\x02" + text(b"n") + text(b"name")
+    dump = (b"REDIS0015\xf2\x00\x01" + text(b"other") + b"\xf2\x07" + names + b"\xfe\x00\x1e" + text(b"a") + listpack(7, 1, b"ann") +
+            b"\x20" + text(b"b") + b"\x07\xc0\x01" + text(b"ann") + ENDING)
+    payloads = {"c": b"\x1d\x00" + listpack(b"n", b"name") + listpack(9, 1, b"ann"), "d": b"\x1f\x01" + names + text(b"1") + text(b"ann")}
+    c, _ = take(dump, [("RESTORE", key, 0, payload + b"\x0f\x00" + bytes(8)) for key, payload in payloads.items()])
+    assert c.pipeline([("HGETALL", key) for key in "abcd"]) == [[b"n", b"1", b"name", b"ann"]] * 4
+    for damaged in b"\x1e" + listpack(7, 1, b"ann"), b"\x1d\x01" + names + listpack(9, 1), b"\x1f\x02" + names, b"\x1f\x01\x02\x01n\x01n\x01a\x01b":
+        with pytest.raises(ReplyError, match="Bad data format"):
+            c.call("RESTORE", "e", 0, damaged + b"\x0f\x00" + bytes(8))
