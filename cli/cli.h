@@ -38,6 +38,7 @@ enum cli_exit cli_doctor(int argc, char **argv);
 enum cli_exit cli_export(int argc, char **argv);
 enum cli_exit cli_failover(int argc, char **argv);
 enum cli_exit cli_health(int argc, char **argv);
+enum cli_exit cli_import(int argc, char **argv);
 enum cli_exit cli_keys(int argc, char **argv);
 enum cli_exit cli_node(int argc, char **argv);
 enum cli_exit cli_ping(int argc, char **argv);

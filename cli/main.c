@@ -23,6 +23,8 @@ static const struct cli_verb verbs[] = {
     {"failover", "Make a replica the primary of its group", cli_failover},
     {"health", "Exit 0 if all nodes can work, else say why not", cli_health},
     {"help", "Show this text, or that of a verb", verb_help},
+    {"import", "Follow a live Redis, Valkey or Moon into this node or cluster, and cut over",
+     cli_import},
     {"keys", "Find keys, the biggest and the hottest; delete by prefix", cli_keys},
     {"node", "List the members of a cluster; add, drain or remove some", cli_node},
     {"ping", "Exit 0 if the node answers", cli_ping},

@@ -105,7 +105,7 @@ static enum cli_exit read_context(struct target *t)
 
 static enum cli_exit read_password(struct target *t)
 {
-    const char *auth = getenv("MOONCTL_AUTH");
+    const char *auth = getenv(t->auth_variable != NULL ? t->auth_variable : "MOONCTL_AUTH");
     if (t->password_file != NULL) {
         char *text = cli_read_file(t->password_file);
         if (text == NULL)

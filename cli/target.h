@@ -9,6 +9,7 @@ struct target { /* texts are NULL unless given, and live as long as the process 
     const char *host, *socket, *url, *context;
     uint32_t port, db;
     const char *user, *password, *password_file;
+    const char *auth_variable; /* instead of MOONCTL_AUTH */
     bool ask_password, tls;
     const char *ca_file, *cert_file, *key_file, *server_name;
     double timeout_s; /* to connect, and for each reply; 0: none */

@@ -38,7 +38,8 @@ static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
 
 static void describe(const struct slotmap *map, uint16_t group, struct buf *out)
 {
-    uint8_t claims[SLOT_COUNT] = {0};
+    static uint8_t claims[SLOT_COUNT]; /* under the lock */
+    memset(claims, 0, sizeof claims);
     struct topo_id id = group != SLOTMAP_NONE ? map->groups[group].id : (struct topo_id){{0}};
     for (uint32_t i = 0; group != SLOTMAP_NONE && i < map->migrations_count; i++) {
         const struct topo_migration *m = &map->migrations[i];

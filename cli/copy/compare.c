@@ -1,0 +1,154 @@
+#include "cli/copy/compare.h"
+
+#include <stdio.h>
+
+#include "shard/base/xxh3.h"
+
+#define SAMPLE_KEYS_MAX 1000u
+#define SAMPLE_BYTES_MAX (256 << 10)
+
+struct reading {
+    const char *type, *command, *arguments;
+    bool is_ordered;
+};
+static const struct reading readings[] = {
+    {"string", "GET", "", true},
+    {"list", "LRANGE", "0 -1", true},
+    {"set", "SMEMBERS", "", false},
+    {"hash", "HGETALL", "", false},
+    {"zset", "ZRANGE", "0 -1 WITHSCORES", true},
+    {"stream", "XRANGE", "- +", true},
+};
+
+/* Replies nest four deep at most. */
+// NOLINTNEXTLINE(misc-no-recursion)
+static uint64_t digest_of(const struct resp_value *v, bool is_ordered)
+{
+    uint32_t width = v->type == RESP_MAP ? 2 : 1;
+    uint64_t sum = v->type == RESP_DOUBLE
+                       ? xxh3(bytes_view(&(double){v->number + 0.0}, sizeof(double)))
+                   : v->type == RESP_INTEGER ? (uint64_t)v->integer
+                   : v->count > 0            ? 0
+                                             : xxh3(v->text);
+    for (uint32_t i = 0; i < v->count; i++) {
+        uint64_t parts[3] = {is_ordered ? sum : 0, digest_of(&v->items[i * width], true),
+                             width == 2 ? digest_of(&v->items[2 * i + 1], true) : 0};
+        sum += xxh3(bytes_view(parts, sizeof parts));
+    }
+    return sum;
+}
+
+struct pair {
+    struct peer *source;
+    struct sink *target;
+    uint32_t db;
+    bool samples;
+    struct buf key;
+};
+
+static const struct resp_value *ask_source(struct pair *p, const struct bytes *words,
+                                           uint32_t count)
+{
+    peer_forget(p->source);
+    link_add(&p->source->link, words, count);
+    return peer_read(p->source);
+}
+
+/* What the source does not know, as Redis 6 PEXPIRETIME, is not compared. */
+static bool agree(struct pair *p, const struct reading *r, const struct resp_value **theirs_out)
+{
+    struct bytes words[5] = {bytes_of(r->command), buf_bytes(&p->key)};
+    uint32_t count = 2;
+    for (struct bytes rest = bytes_of(r->arguments); rest.len > 0;)
+        words[count++] = fields_cut(&rest, ' ');
+    const struct resp_value *theirs = *theirs_out = ask_source(p, words, count);
+    const struct resp_value *ours =
+        sink_call(p->target, sink_lane(p->target, words[1]), p->db, words, count);
+    return theirs->type == RESP_ERROR ||
+           digest_of(theirs, r->is_ordered) == digest_of(ours, r->is_ordered);
+}
+
+static bool is_equal(struct pair *p)
+{
+    const struct resp_value *theirs;
+    const struct reading *contents = NULL;
+    if (!agree(p, &(struct reading){.command = "TYPE", .arguments = ""}, &theirs)) return false;
+    for (size_t i = 0; i < COUNT_OF(readings); i++)
+        if (bytes_is(theirs->text, readings[i].type)) contents = &readings[i];
+    if (!agree(p, &(struct reading){.command = "PEXPIRETIME", .arguments = ""}, &theirs))
+        return false;
+    if (p->samples &&
+        ask_source(
+            p, (const struct bytes[]){BYTES_LIT("MEMORY"), BYTES_LIT("USAGE"), buf_bytes(&p->key)},
+            3)
+                ->integer > SAMPLE_BYTES_MAX)
+        return true;
+    return contents == NULL || agree(p, contents, &theirs);
+}
+
+/* A key may expire between the two readings, so a difference has to show twice. */
+static void compare_key(struct pair *p, struct bytes key, struct comparison *c)
+{
+    p->key.len = 0;
+    buf_add_bytes(&p->key, key);
+    c->compared++;
+    if (is_equal(p)) return;
+    cli_sleep(0.005);
+    if (!is_equal(p) && c->differing++ == 0)
+        snprintf(c->example, sizeof c->example, "%.*s", BYTES_ARG(buf_bytes(&p->key)));
+}
+
+static bool works(const struct pair *p)
+{
+    return p->source->failure == CLI_OK && sink_is_ok(p->target);
+}
+
+static void compare_all(struct pair *p, struct comparison *c)
+{
+    char cursor[24] = "0";
+    do {
+        const struct resp_value *page = PEER_CALL(p->source, "SCAN", cursor, "COUNT", "1000");
+        struct arena kept = p->source->arena; /* The page outlasts the next replies. */
+        arena_init(&p->source->arena);
+        if (page->count == 2)
+            snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARG(page->items[0].text));
+        for (uint32_t i = 0; page->count == 2 && i < page->items[1].count && works(p); i++)
+            compare_key(p, page->items[1].items[i].text, c);
+        arena_free(&kept);
+    } while (strcmp(cursor, "0") != 0 && works(p));
+}
+
+static void compare_some(struct pair *p, double seconds, struct comparison *c)
+{
+    double end_s = cli_now_s() + seconds;
+    int64_t keys = PEER_CALL(p->source, "DBSIZE")->integer;
+    if (keys <= SAMPLE_KEYS_MAX / 10) compare_all(p, c);
+    for (uint32_t i = 0; keys > SAMPLE_KEYS_MAX / 10 && i < SAMPLE_KEYS_MAX && works(p) &&
+                         (i == 0 || cli_now_s() < end_s);
+         i++) {
+        const struct resp_value *key = PEER_CALL(p->source, "RANDOMKEY");
+        if (!key->null) compare_key(p, key->text, c);
+    }
+}
+
+void compare_keys(struct peer *source, struct sink *target, double seconds, struct comparison *c)
+{
+    struct pair p = {
+        .source = source, .target = target, .samples = seconds > 0, .key.tag = MEM_CONN};
+    uint64_t databases[4];
+    uint32_t count = 0;
+    databases_of(PEER_CALL(source, "INFO", "keyspace")->text, databases);
+    for (size_t i = 0; i < COUNT_OF(databases); i++)
+        count += (uint32_t)__builtin_popcountll(databases[i]);
+    for (; p.db < 256; p.db++) {
+        if (!(databases[p.db / 64] >> p.db % 64 & 1)) continue;
+        (void)peer_expect(
+            source, ask_source(&p, (const struct bytes[]){BYTES_LIT("SELECT"), NUMBER(p.db)}, 2));
+        if (p.samples)
+            compare_some(&p, seconds / count, c);
+        else
+            compare_all(&p, c);
+    }
+    (void)PEER_CALL(source, "SELECT", "0");
+    buf_free(&p.key);
+}

@@ -1,0 +1,15 @@
+/* cli/copy/compare.h: whether the target of an import has what a primary of the source has, by type, expiry and contents. Values are read
+ * by their commands, because two servers may encode one value differently. Nobody writes to the source meanwhile. */
+#ifndef MOON_CLI_COPY_COMPARE_H
+#define MOON_CLI_COPY_COMPARE_H
+
+#include "cli/copy/sink.h"
+
+struct comparison {
+    uint64_t compared, differing;
+    char example[96]; /* the first key that differs */
+};
+/* Adds to *c. With seconds > 0 it looks at random keys for so long, and leaves the contents of large values out; else at all keys. */
+void compare_keys(struct peer *source, struct sink *target, double seconds, struct comparison *c);
+
+#endif

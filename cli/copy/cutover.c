@@ -1,0 +1,174 @@
+/* The end of an import. The source holds its writes until the target has all of them and the two were compared. Then the source refuses
+ * writes for good, so that none goes to the old place unnoticed, and the target expires and evicts by itself again. */
+#include "cli/copy/compare.h"
+#include "cli/copy/import.h"
+#include "cli/copy/replay.h"
+
+#define NEAR_BYTES (1u << 20) /* Writes are held only once the lag is below this. */
+#define APPROACH_S 30.0
+#define CATCH_UP_S 5.0
+#define SAMPLE_S 0.1
+#define PAUSE_MS "30000" /* ends the pause if moonctl dies */
+#define LONG_PAUSE_MS "86400000"
+#define TOO_MANY_REPLICAS "9999"
+
+static bool await_lag(struct import *im, uint64_t bytes, double seconds)
+{
+    for (double end_s = cli_now_s() + seconds; cli_now_s() < end_s && !cli_interrupted;
+         cli_sleep(0.002)) {
+        if (feeds_lag(im) <= bytes) return true;
+        if (bytes > 0) (void)feeds_follow_topology(im);
+    }
+    return false;
+}
+
+static bool tell_all(struct import *im, const char *const *words)
+{
+    bool ok = true;
+    EACH_FEED (f, im) {
+        ok &= peer_try(&f->peer, words)->type == RESP_SIMPLE;
+    }
+    return ok;
+}
+#define TELL_ALL(im, ...) tell_all(im, (const char *const[]){__VA_ARGS__, NULL})
+
+/* Each primary must still own its slots by its own account, and have none that is moving key by key. */
+static bool is_settled(struct import *im)
+{
+    bool settled = true;
+    EACH_FEED (f, im) {
+        settled &= bytes_is(fields_text(PEER_CALL(&f->peer, "INFO", "replication")->text, "role"),
+                            "master");
+        if (!im->from_cluster) break;
+        struct members list = members_read(&f->peer, false);
+        struct bytes ranges = list.self->ranges;
+        struct slot_set own = slot_set_parse(ranges, ' ');
+        settled &= memcmp(&own, &f->follower->slots, sizeof own) == 0 &&
+                   memchr(ranges.data, '[', ranges.len) == NULL;
+        members_free(&list);
+    }
+    return settled;
+}
+
+static double volatile_keys(struct bytes info)
+{
+    struct bytes name, value;
+    double keys = 0;
+    while (fields_next(&info, &name, &value))
+        keys += fields_item(value, "expires");
+    return keys;
+}
+
+/* A key whose time has passed counts until it is deleted, and a snapshot may have left it out. */
+static enum cli_exit verify(struct import *im, bool compares_all, struct buf *said)
+{
+    struct sink *target = sink_open(&im->target);
+    struct comparison c = {.compared = 0};
+    double keys = 0, may_lack = 0,
+           seconds = SAMPLE_S * sizeof(struct feed *) / (double)im->feeds.len;
+    uint64_t refused = im->refused;
+    const char *trouble = NULL;
+    EACH_FEED (f, im) {
+        struct bytes info = PEER_CALL(&f->peer, "INFO", "keyspace")->text;
+        keys += fields_keys(info);
+        may_lack += volatile_keys(info);
+        refused += f->follower->refused;
+        compare_keys(&f->peer, target, compares_all ? 0 : seconds, &c);
+        if (f->peer.failure != CLI_OK) trouble = f->peer.why;
+    }
+    double found = (double)sink_count_keys(target);
+    if (!sink_is_ok(target)) trouble = target->entry.why;
+    buf_addf(said,
+             "the source has %.0f keys and the target %.0f; of %llu that were compared %llu "
+             "differ%s%s\n",
+             keys, found, (unsigned long long)c.compared, (unsigned long long)c.differing,
+             c.differing > 0 ? ", such as " : "", c.example);
+    if (refused > 0)
+        buf_addf(said, "%llu commands were refused by the target, and skipped\n",
+                 (unsigned long long)refused);
+    if (trouble != NULL) buf_addf(said, "%s\n", trouble);
+    sink_close(target);
+    bool fits =
+        found <= keys && found + may_lack + (double)refused >= keys && c.differing <= refused;
+    return trouble != NULL ? CLI_FAILED : fits ? CLI_OK : CLI_UNHEALTHY;
+}
+
+/* Replicas get the setting too, should one be promoted. */
+static bool refuse_writes(struct import *im)
+{
+    struct members list = members_read(&((struct feed **)(void *)im->feeds.data)[0]->peer, false);
+    EACH_MEMBER (m, &list) {
+        if (m->primary_id[0] != 0 && !m->failed)
+            (void)PEER_TRY(member_peer(m), "CONFIG", "SET", "min-replicas-to-write",
+                           TOO_MANY_REPLICAS);
+    }
+    members_free(&list);
+    return TELL_ALL(im, "CONFIG", "SET", "min-replicas-max-lag", "10") &&
+           TELL_ALL(im, "CONFIG", "SET", "min-replicas-to-write", TOO_MANY_REPLICAS);
+}
+
+static enum cli_exit release_target(struct import *im, struct buf *said)
+{
+    feeds_stop(im);
+    bool has_quotas = replay_set_quotas(&im->target);
+    if (!has_quotas) buf_addf(said, "the quotas of workspaces could not be set: use WS QUOTA\n");
+    if (import_set_mode(&im->target, "no")) return has_quotas ? CLI_OK : CLI_FAILED;
+    buf_addf(said, "a node of the target is still in import-mode, and expires nothing: run "
+                   "`moonctl import cutover --force` when it is back\n");
+    return CLI_FAILED;
+}
+
+static enum cli_exit check_in_pause(struct import *im, bool compares_all, struct buf *said)
+{
+    const char *fault = NULL;
+    if (!TELL_ALL(im, "CLIENT", "PAUSE", compares_all ? LONG_PAUSE_MS : PAUSE_MS, "WRITE"))
+        fault = "the source does not take CLIENT PAUSE … WRITE: stop its clients, wait for a lag "
+                "of 0, and use --force";
+    else if (!await_lag(im, 0, CATCH_UP_S))
+        fault = "the target has not caught up within five seconds";
+    else if (!is_settled(im))
+        fault = "slots of the source are moving, or it is a replica, whose primary would go on "
+                "taking writes";
+    if (fault != NULL) buf_addf(said, "%s\n", fault);
+    enum cli_exit code = fault != NULL ? CLI_REFUSED : verify(im, compares_all, said);
+    return code != CLI_OK || await_lag(im, 0, CATCH_UP_S) ? code : CLI_TIMEOUT;
+}
+
+enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *said)
+{
+    if (!await_lag(im, NEAR_BYTES, APPROACH_S)) {
+        buf_addf(said, "the target is still being filled, or lags by more than 1 MB: see `moonctl "
+                       "import status`\n");
+        return CLI_REFUSED;
+    }
+    double paused_s = cli_now_s();
+    enum cli_exit code = check_in_pause(im, compares_all, said);
+    bool refuses = code == CLI_OK && refuse_writes(im);
+    if (code == CLI_OK && !refuses)
+        (void)TELL_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
+    else
+        (void)TELL_ALL(im, "CLIENT", "UNPAUSE");
+    if (code != CLI_OK) {
+        buf_addf(said, "no cutover: the source takes writes again, and is still followed\n");
+        return code;
+    }
+    code = release_target(im, said);
+    buf_addf(said,
+             "cut over; nobody could write for %.0f ms. Send the clients to the target now.\n%s\n",
+             (cli_now_s() - paused_s) * 1000,
+             refuses ? "The source refuses writes until `CONFIG SET min-replicas-to-write 0`."
+                     : "The source holds writes for a day, or until `CLIENT UNPAUSE`.");
+    return code;
+}
+
+enum cli_exit import_break_off(struct import *im, struct buf *said)
+{
+    EACH_FEED (f, im) {
+        if (f->follower->state == FOLLOWER_COPIES)
+            buf_addf(said, "WARNING: the slots %s were being copied, and are incomplete\n",
+                     slot_set_text(&f->follower->slots).text);
+    }
+    buf_addf(said,
+             "the target is on its own now, without a comparison. The source was left as it is.\n");
+    return release_target(im, said);
+}

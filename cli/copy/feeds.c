@@ -1,0 +1,188 @@
+/* One follower for each primary of the source. When a primary is replaced its follower is redirected. When its slots change the follower
+ * is replaced, and copies them again: the streams of two primaries do not say in which order a key left one and reached the other. */
+#include <stdio.h>
+
+#include "cli/copy/import.h"
+
+static void aim(struct feed *f, const struct target *at)
+{
+    if (f->peer.target.port != at->port || strcmp(f->host, at->host) != 0) peer_close(&f->peer);
+    snprintf(f->host, sizeof f->host, "%.255s", at->host);
+    f->peer.target = *at;
+    f->peer.target.host = f->host;
+}
+
+static void start_feed(struct import *im, const struct target *at, const struct slot_set *slots)
+{
+    struct feed *f = mem_zalloc(MEM_CONN, sizeof *f);
+    f->peer = PEER("import");
+    aim(f, at);
+    f->follower = mem_alloc(MEM_CONN, sizeof *f->follower);
+    *f->follower = (struct follower){.to = im->target.target,
+                                     .slots = *slots,
+                                     .from_cluster = im->from_cluster,
+                                     .skips_refused = im->skips_refused};
+    for (size_t i = 0; i < COUNT_OF(slots->bits); i++)
+        f->follower->overwrites |= (slots->bits[i] & im->copied.bits[i]) != 0;
+    slot_set_unite(&im->copied, slots);
+    if (!follower_start(f->follower, at)) mem_die(sizeof *f);
+    buf_add(&im->feeds, &f, sizeof(struct feed *));
+}
+
+static void end_feed(struct import *im, struct feed *f)
+{
+    follower_stop(f->follower);
+    im->refused += f->follower->refused;
+    peer_close(&f->peer);
+    mem_free(MEM_CONN, f->follower, sizeof *f->follower);
+    mem_free(MEM_CONN, f, sizeof *f);
+}
+
+void feeds_stop(struct import *im)
+{
+    EACH_FEED (f, im) {
+        f->follower->stops = true;
+    }
+    EACH_FEED (f, im) {
+        end_feed(im, f);
+    }
+    im->feeds.len = 0;
+}
+
+static bool connect_feed(struct feed *f)
+{
+    peer_forget(&f->peer);
+    if (f->peer.link.fd >= 0 && f->peer.failure == CLI_OK) return true;
+    return peer_connect(&f->peer) &&
+           (!f->follower->from_cluster || PEER_CALL(&f->peer, "READONLY")->type != RESP_NULL);
+}
+
+/* The address that was given, or else any primary that is known. */
+static struct peer *reach_source(struct import *im)
+{
+    peer_forget(&im->source);
+    if (im->source.failure == CLI_OK || peer_connect(&im->source)) return &im->source;
+    EACH_FEED (f, im) {
+        if (connect_feed(f)) return &f->peer;
+    }
+    return NULL;
+}
+
+static struct slot_set slots_of(const struct members *list, const struct member *m)
+{
+    return list->cluster ? slot_set_parse(m->ranges, ' ') : slot_set_all();
+}
+
+static const struct target *address_of(const struct members *list, const struct member *m,
+                                       const struct peer *asked)
+{
+    return m == list->self ? &asked->target : &m->own.target;
+}
+
+static struct member *primary_with(const struct members *list, const struct slot_set *slots)
+{
+    EACH_MEMBER (m, list) {
+        struct slot_set own = slots_of(list, m);
+        if (memcmp(&own, slots, sizeof own) == 0) return m;
+    }
+    return NULL;
+}
+
+static bool follow_members(struct import *im, const struct members *list, const struct peer *asked)
+{
+    struct buf before = im->feeds;
+    struct peer copy = {.target = asked->target}; /* The feed that was asked may end. */
+    bool same = true;
+    snprintf(copy.address, sizeof copy.address, "%s", asked->target.host);
+    copy.target.host = copy.address;
+    struct slot_set *slots = mem_alloc(MEM_CONN, list->count * sizeof *slots);
+    struct member **owners = mem_alloc(MEM_CONN, before.len + 1);
+    size_t count = before.len / sizeof(struct feed *);
+    struct feed **feeds = (void *)before.data;
+    for (size_t i = 0; i < list->count; i++)
+        slots[i] = slots_of(list, &list->all[i]);
+    for (size_t i = 0; i < count; i++)
+        owners[i] = primary_with(list, &feeds[i]->follower->slots);
+    buf_init(&im->feeds, MEM_CONN);
+    for (size_t i = 0; i < count; i++) {
+        same &= owners[i] != NULL;
+        if (owners[i] == NULL) {
+            end_feed(im, feeds[i]);
+            continue;
+        }
+        aim(feeds[i], address_of(list, owners[i], &copy));
+        follower_redirect(feeds[i]->follower, &feeds[i]->peer.target);
+        buf_add(&im->feeds, &feeds[i], sizeof(struct feed *));
+        owners[i]->slots = 0; /* It has its feed. */
+    }
+    EACH_MEMBER (m, list) {
+        same &= m->slots == 0;
+        if (m->slots > 0) start_feed(im, address_of(list, m, &copy), &slots[m - list->all]);
+    }
+    mem_free(MEM_CONN, slots, list->count * sizeof *slots);
+    mem_free(MEM_CONN, owners, before.len + 1);
+    buf_free(&before);
+    return same;
+}
+
+bool feeds_follow_topology(struct import *im)
+{
+    if (!im->from_cluster && im->feeds.len > 0) return true;
+    struct peer *asked = reach_source(im);
+    if (asked == NULL) return false;
+    struct members list = members_read(asked, false);
+    bool known = asked->failure == CLI_OK && (!im->from_cluster || list.self->id[0] != 0);
+    bool same = known && follow_members(im, &list, asked);
+    members_free(&list);
+    return same;
+}
+
+/* In a cluster of Moon master_repl_offset may be that of the group's own replication, so the end of the backlog is taken. */
+uint64_t feeds_lag(struct import *im)
+{
+    uint64_t lag = im->feeds.len > 0 ? 0 : UINT64_MAX;
+    EACH_FEED (f, im) {
+        struct bytes info =
+            connect_feed(f) ? PEER_CALL(&f->peer, "INFO", "replication")->text : BYTES_LIT("");
+        double first = fields_number(info, "repl_backlog_first_byte_offset");
+        f->end =
+            first > 0 ? (uint64_t)(first - 1 + fields_number(info, "repl_backlog_histlen")) : 0;
+        uint64_t applied = f->follower->applied;
+        if (first == 0 || f->follower->state != FOLLOWER_STREAMS) lag = UINT64_MAX;
+        if (lag != UINT64_MAX && f->end > applied) lag += f->end - applied;
+    }
+    return lag;
+}
+
+void feeds_describe(struct import *im, struct buf *out)
+{
+    static const char *const states[] = {"connecting", "copying", "following", "failed"};
+    EACH_FEED (f, im) {
+        struct follower *w = f->follower;
+        uint64_t applied = w->applied;
+        (void)pthread_mutex_lock(&w->lock);
+        buf_addf(out, "%s:%u %s %s %llu %lld %llu %s\n", f->host, f->peer.target.port,
+                 slot_set_text(&w->slots).text, states[w->state], (unsigned long long)w->keys,
+                 w->state != FOLLOWER_STREAMS ? -1
+                 : f->end > applied           ? (long long)(f->end - applied)
+                                              : 0,
+                 (unsigned long long)w->refused, w->why);
+        (void)pthread_mutex_unlock(&w->lock);
+    }
+}
+
+bool import_set_mode(const struct peer *target, const char *value)
+{
+    struct peer p = {.verb = target->verb, .target = target->target, .link.fd = -1};
+    (void)peer_connect(&p);
+    struct members list = members_read(&p, false);
+    bool all = true;
+    EACH_MEMBER (m, &list) {
+        if (!m->failed)
+            all &= PEER_CALL(member_peer(m), "CONFIG", "SET", "import-mode", value)->type ==
+                   RESP_SIMPLE;
+    }
+    members_free(&list);
+    peer_close(&p);
+    return all;
+}

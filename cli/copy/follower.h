@@ -1,0 +1,34 @@
+/* cli/copy/follower.h: a thread that is a replica of one primary of the source, and writes what it gets into the target. After a broken
+ * link it goes on where it was, if the source can; else it copies the slots again, over the old copy. */
+#ifndef MOON_CLI_COPY_FOLLOWER_H
+#define MOON_CLI_COPY_FOLLOWER_H
+
+#include <pthread.h>
+
+#include "cli/copy/sink.h"
+
+enum follower_state { FOLLOWER_CONNECTS, FOLLOWER_COPIES, FOLLOWER_STREAMS, FOLLOWER_FAILED };
+struct follower {
+    /* Fixed when it starts. */
+    struct slot_set slots;
+    bool from_cluster, skips_refused;
+    bool overwrites; /* The target may have keys of these slots. */
+
+    pthread_mutex_t lock; /* of the next five */
+    struct target from, to;
+    char host[256], why[600]; /* `why` is empty while all is well */
+    enum cli_exit failure;
+
+    _Atomic uint32_t state; /* enum follower_state */
+    _Atomic uint64_t keys, refused;
+    _Atomic uint64_t
+        applied; /* the offset in the source's stream up to which the target has answered */
+    atomic_bool stops;
+    pthread_t thread;
+};
+MUST_CHECK bool follower_start(struct follower *f, const struct target *from);
+void follower_redirect(struct follower *f,
+                       const struct target *from); /* if its primary is another one now */
+void follower_stop(struct follower *f);            /* It first sends what it has received. */
+
+#endif

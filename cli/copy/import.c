@@ -1,0 +1,351 @@
+/* moonctl import: follows a live Redis, Valkey or Moon into the target until the cutover. The moonctl that follows listens on a channel of
+ * the target, so `status` and `cutover` reach it from any machine. A request is "number action"; an answer is "number code text", where
+ * the code -1 only confirms the request. */
+#include "cli/copy/import.h"
+
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "cli/output.h"
+#include "shard/base/num.h"
+#include "shard/base/rng.h"
+
+#define USAGE "moonctl import follow|status|cutover [SOURCE] [OPTION…]"
+#define NEXT_USAGE "`moonctl import --help` shows the form."
+#define LOOK_S 0.5
+#define CONFIRM_S 5.0
+#define NEAR_BYTES (1u << 20)
+enum action { FOLLOW, STATUS, CUTOVER };
+
+static const char epilogue[] =
+    "SOURCE is redis[s]://[user@]host[:port] of a Redis, Valkey or Moon, or of any node of such a "
+    "cluster.\n"
+    "Its password is read from MOONCTL_SOURCE_AUTH ([user:]password). The other options name the "
+    "target.\n"
+    "  follow   copies all keys and then every change, until the cutover\n"
+    "  status   shows the lag of each primary; exit 10 unless all are followed\n"
+    "  cutover  holds the source's writes, waits for the rest, compares, and makes the source "
+    "refuse writes\n"
+    "\nexamples:\n"
+    "  moonctl import follow redis://old:6379 -h new\n"
+    "  moonctl import status -h new\n"
+    "  moonctl import cutover -h new\n";
+
+struct import_args {
+    struct import im;
+    const char *words[2];
+    bool forces, compares_all, dry_run, yes;
+};
+
+static void publish(struct peer *target, const char *channel, struct bytes text)
+{
+    struct peer p = {.verb = "import", .target = target->target, .link.fd = -1};
+    if (peer_connect(&p)) PEER_SEND(&p, BYTES_LIT("PUBLISH"), bytes_of(channel), text);
+    (void)peer_read(&p);
+    peer_close(&p);
+}
+
+/* The text of the next message on a subscribed connection; NULL data if none came in time. */
+static struct bytes next_message(struct peer *p, int wait_ms)
+{
+    peer_forget(p);
+    if (p->link.used == p->link.in.len && !peer_receive(p, wait_ms)) cli_sleep(wait_ms / 1000.0);
+    const struct resp_value *push =
+        p->failure == CLI_OK && p->link.used < p->link.in.len ? peer_read(p) : NULL;
+    return push != NULL && push->count == 3 && bytes_is(push->items[0].text, "message")
+               ? push->items[2].text
+               : bytes_view(NULL, 0);
+}
+
+/* ---- follow */
+
+struct address {
+    char host[256];
+    uint32_t port;
+};
+struct following {
+    struct import *im;
+    struct buf members; /* struct address: of the target, should its first address go */
+    bool was_near;
+};
+
+static void answer(struct import *im, struct bytes number, int code, struct bytes text)
+{
+    struct buf message = {.tag = MEM_CONN};
+    buf_addf(&message, "%.*s %d ", BYTES_ARG(number), code);
+    buf_add_bytes(&message, text);
+    publish(&im->target, IMPORT_ANSWERS, buf_bytes(&message));
+    buf_free(&message);
+}
+
+/* Returns whether the import is over. */
+static bool serve(struct import *im, struct bytes request, enum cli_exit *code_out)
+{
+    struct bytes number = fields_cut(&request, ' ');
+    struct buf said = {.tag = MEM_CONN};
+    answer(im, number, -1, BYTES_LIT(""));
+    if (bytes_is(request, "status")) {
+        *code_out = feeds_lag(im) == UINT64_MAX ? CLI_UNHEALTHY : CLI_OK;
+        feeds_describe(im, &said);
+    } else {
+        *code_out = bytes_is(request, "force")
+                        ? import_break_off(im, &said)
+                        : import_cut_over(im, bytes_is(request, "cutover all"), &said);
+        cli_progress_end();
+        printf("%.*s", BYTES_ARG(buf_bytes(&said)));
+    }
+    answer(im, number, (int)*code_out, buf_bytes(&said));
+    buf_free(&said);
+    return im->feeds.len == 0 && !bytes_is(request, "status");
+}
+
+/* Connects again, to any member that answers, and tells the followers which that is. */
+static void listen_on_target(struct following *w)
+{
+    struct peer *p = &w->im->target;
+    const struct address *known = (const void *)w->members.data;
+    for (size_t i = 0; !peer_connect(p) && i < w->members.len / sizeof *known; i++) {
+        p->target.host = cli_keep(bytes_of(known[i].host));
+        p->target.port = known[i].port;
+        p->target.socket = NULL;
+    }
+    struct members list = members_read(p, false);
+    if (p->failure == CLI_OK) w->members.len = 0;
+    EACH_MEMBER (m, &list) {
+        struct address a = {.port = m->own.target.port};
+        if (!list.cluster || p->failure != CLI_OK) break;
+        snprintf(a.host, sizeof a.host, "%s", m->own.target.host);
+        buf_add(&w->members, &a, sizeof a);
+    }
+    members_free(&list);
+    (void)PEER_CALL(p, "SUBSCRIBE", IMPORT_CHANNEL);
+    EACH_FEED (f, w->im) {
+        (void)pthread_mutex_lock(&f->follower->lock);
+        f->follower->to = p->target;
+        (void)pthread_mutex_unlock(&f->follower->lock);
+    }
+}
+
+/* Says each new trouble once. Returns the failure of a follower that has given up. */
+static enum cli_exit tell_troubles(struct import *im, uint64_t *keys_out)
+{
+    enum cli_exit code = CLI_OK;
+    EACH_FEED (f, im) {
+        struct follower *w = f->follower;
+        bool failed = w->state == FOLLOWER_FAILED;
+        *keys_out += w->keys;
+        (void)pthread_mutex_lock(&w->lock);
+        if (w->why[0] != 0 && (failed || strcmp(f->told, w->why) != 0)) cli_progress_end();
+        if (failed)
+            code = cli_fail(w->failure, NULL, "import: %s", w->why);
+        else if (w->why[0] != 0 && strcmp(f->told, w->why) != 0)
+            fprintf(stderr, "%s; trying again\n", w->why);
+        memcpy(f->told, w->why, sizeof f->told);
+        (void)pthread_mutex_unlock(&w->lock);
+    }
+    return code;
+}
+
+/* Returns whether the import is over. */
+static bool look(struct following *w, bool compares_all, enum cli_exit *code_out)
+{
+    struct import *im = w->im;
+    uint64_t keys = 0;
+    if (im->target.failure != CLI_OK) listen_on_target(w);
+    (void)feeds_follow_topology(im);
+    uint64_t lag = feeds_lag(im);
+    *code_out = tell_troubles(im, &keys);
+    if (*code_out != CLI_OK) return true;
+    if (lag == UINT64_MAX)
+        cli_progress("%llu keys copied", (unsigned long long)keys);
+    else
+        cli_progress("following, %llu bytes behind", (unsigned long long)lag);
+    if (lag > NEAR_BYTES || w->was_near) return false;
+    w->was_near = true;
+    cli_progress_end();
+    printf("%llu keys are copied, and changes follow.%s\n", (unsigned long long)keys,
+           im->cuts_over ? "" : " `moonctl import cutover` ends that.");
+    (void)fflush(stdout);
+    if (im->cuts_over)
+        (void)serve(im, compares_all ? BYTES_LIT("0 cutover all") : BYTES_LIT("0 cutover"),
+                    code_out);
+    return im->cuts_over;
+}
+
+static enum cli_exit follow(struct import *im, bool compares_all)
+{
+    struct following w = {.im = im, .members.tag = MEM_CONN};
+    enum cli_exit code = CLI_OK;
+    bool over = false;
+    if (!import_set_mode(&im->target, "yes"))
+        return cli_fail(CLI_REFUSED, NULL,
+                        "import: CONFIG SET import-mode fails on a node of the target");
+    cli_catch_stop();
+    listen_on_target(&w);
+    for (double look_s = 0; !over && !cli_interrupted;) {
+        struct bytes request = look_s == 0 ? bytes_view(NULL, 0) : next_message(&im->target, 20);
+        if (request.data != NULL) over = serve(im, request, &code);
+        if (over || cli_now_s() < look_s) continue;
+        look_s = cli_now_s() + (w.was_near ? LOOK_S : LOOK_S / 5);
+        over = look(&w, compares_all, &code);
+    }
+    cli_progress_end();
+    buf_free(&w.members);
+    if (over && im->feeds.len == 0) return code;
+    feeds_stop(im);
+    return cli_fail(
+        over ? code : CLI_FAILED,
+        "`moonctl import follow … --replace` begins again; `moonctl import cutover --force` lets "
+        "the target go on as it is.",
+        "import: ended without a cutover; the target stays in import-mode, and expires nothing");
+}
+
+/* ---- status and cutover */
+
+/* CLI_NOT_FOUND: nobody follows. */
+static enum cli_exit request(struct peer *p, const char *action, double confirm_s, struct buf *said)
+{
+    char text[64];
+    uint32_t number;
+    int64_t got, code;
+    rng_secret(&number, sizeof number);
+    snprintf(text, sizeof text, "%u %s", number, action);
+    (void)PEER_CALL(p, "SUBSCRIBE", IMPORT_ANSWERS);
+    publish(p, IMPORT_CHANNEL, bytes_of(text));
+    for (double end_s = cli_now_s() + confirm_s; p->failure == CLI_OK && cli_now_s() < end_s;) {
+        struct bytes message = next_message(p, 50);
+        if (!num_parse_i64(fields_cut(&message, ' '), &got) || got != number ||
+            !num_parse_i64(fields_cut(&message, ' '), &code))
+            continue;
+        buf_add_bytes(said, message);
+        if (code >= 0) return (enum cli_exit)code;
+        end_s = strcmp(action, "cutover all") == 0 ? HUGE_VAL : cli_now_s() + 120;
+    }
+    return p->failure != CLI_OK ? peer_check(p) : CLI_NOT_FOUND;
+}
+
+static struct cell take_number(struct bytes *line, bool of_bytes)
+{
+    int64_t n = -1;
+    double value = num_parse_i64(fields_cut(line, ' '), &n) && n >= 0 ? (double)n : (double)NAN;
+    return of_bytes ? AS_BYTES(value) : AS_NUMBER(value);
+}
+
+static void show_status(struct bytes lines)
+{
+    output_begin("import.status");
+    output_table("primaries", "source slots state keys_copied lag_bytes refused trouble");
+    while (lines.len > 0) {
+        struct bytes line = fields_cut(&lines, '\n');
+        struct cell cells[7];
+        for (size_t i = 0; i < 6; i++)
+            cells[i] = i < 3 ? AS_TEXT(fields_cut(&line, ' ')) : take_number(&line, i == 4);
+        cells[6] = AS_TEXT(line);
+        output_row(cells);
+    }
+    output_end();
+}
+
+static enum cli_exit ask_follower(struct import_args *a, enum action action)
+{
+    struct buf said = {.tag = MEM_CONN};
+    const char *word = action == STATUS  ? "status"
+                       : a->forces       ? "force"
+                       : a->compares_all ? "cutover all"
+                                         : "cutover";
+    enum cli_exit code = request(
+        &a->im.target, word,
+        a->im.target.target.timeout_s > 0 ? a->im.target.target.timeout_s / 2 : CONFIRM_S, &said);
+    if (code == CLI_NOT_FOUND && a->forces)
+        code = import_break_off(&a->im, &said);
+    else if (code == CLI_NOT_FOUND)
+        return cli_fail(code, "`moonctl import follow` starts one.",
+                        "import: no moonctl that follows a source into %s answers",
+                        a->im.target.address);
+    if (action == STATUS)
+        show_status(buf_bytes(&said));
+    else
+        fprintf(code == CLI_OK ? stdout : stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
+    buf_free(&said);
+    return code;
+}
+
+/* ---- the verb */
+
+static enum cli_exit open_source(struct import_args *a)
+{
+    struct target *t = &a->im.source.target;
+    const char *url = a->words[1], *at = strrchr(url, '@');
+    if (at != NULL && strstr(url, "://") != NULL &&
+        memchr(strstr(url, "://") + 3, ':', (size_t)(at - strstr(url, "://") - 3)) != NULL)
+        return cli_fail(CLI_USAGE, "Use MOONCTL_SOURCE_AUTH or --source-password-file.",
+                        "import: the source's URL holds a password, which the list of processes "
+                        "shows to everybody");
+    t->url = url;
+    t->auth_variable = "MOONCTL_SOURCE_AUTH";
+    t->timeout_s = a->im.target.target.timeout_s;
+    enum cli_exit code = target_resolve(t);
+    if (code == CLI_OK && t->db != 0)
+        return cli_fail(CLI_USAGE, NULL, "import: all databases are copied, so the URL names none");
+    if (code != CLI_OK || peer_connect(&a->im.source)) return code;
+    if (a->im.source.failure == CLI_AUTH)
+        a->im.source.next_step = "Set MOONCTL_SOURCE_AUTH to [user:]password.";
+    if (a->im.source.failure == CLI_FAILED)
+        a->im.source.next_step =
+            "Is the source running there? With TLS its URL begins with rediss://.";
+    return peer_check(&a->im.source);
+}
+
+static enum cli_exit run(struct import_args *a, enum action action)
+{
+    enum cli_exit code = peer_open(&a->im.target);
+    if (code != CLI_OK || action != FOLLOW) return code == CLI_OK ? ask_follower(a, action) : code;
+    code = open_source(a);
+    if (code == CLI_OK) code = import_survey(&a->im);
+    if (code != CLI_OK || a->dry_run) return code;
+    if (slot_set_count(&a->im.copied) > 0 && !a->yes && !cli_confirm("Replace those keys?"))
+        return CLI_REFUSED;
+    return follow(&a->im, a->compares_all);
+}
+
+enum cli_exit cli_import(int argc, char **argv)
+{
+    static struct import_args a; /* too much for a stack */
+    a.im =
+        (struct import){.source = PEER("import"), .target = PEER("import"), .feeds.tag = MEM_CONN};
+    struct target *from = &a.im.source.target;
+    // clang-format off
+    const struct args_option options[] = {
+        {.name = "replace", .kind = ARGS_FLAG, .target = &a.im.replaces, .help = "follow: the target has keys, which give way to the source's"},
+        {.name = "skip-refused", .kind = ARGS_FLAG, .target = &a.im.skips_refused, .help = "follow: count and skip what Moon cannot take"},
+        {.name = "cutover", .kind = ARGS_FLAG, .target = &a.im.cuts_over, .help = "follow: cut over as soon as the target has caught up"},
+        {.name = "compare-all", .kind = ARGS_FLAG, .target = &a.compares_all, .help = "cutover: compare every key, not a sample, while writes wait"},
+        {.name = "force", .kind = ARGS_FLAG, .target = &a.forces, .help = "cutover: the source is lost; go on with what has arrived"},
+        {.name = "source-password-file", .kind = ARGS_TEXT, .target = &from->password_file, .value = "FILE", .help = "its first line is the source's password"},
+        {.name = "source-cacert", .kind = ARGS_TEXT, .target = &from->ca_file, .value = "FILE", .help = "who signed the source's certificate"},
+        {.name = "source-cert", .kind = ARGS_TEXT, .target = &from->cert_file, .value = "FILE", .help = "client certificate for the source"},
+        {.name = "source-key", .kind = ARGS_TEXT, .target = &from->key_file, .value = "FILE", .help = "its private key"},
+        CONSENT_OPTIONS(&a), PEER_OPTIONS(&a.im.target), OUTPUT_OPTIONS,
+    };
+    // clang-format on
+    struct args args = ARGS(USAGE, options, epilogue);
+    enum cli_exit code;
+    if (!args_read(&args, argc, argv, a.words, COUNT_OF(a.words), &code)) return code;
+    if (a.words[0] != NULL && a.words[1] == NULL && strstr(a.words[0], "://") != NULL) {
+        a.words[1] = a.words[0];
+        a.words[0] = "follow";
+    }
+    int action = args_action(&args, a.words[0]);
+    if (action < 0) return CLI_USAGE;
+    if ((a.words[1] != NULL) != (action == FOLLOW) || (a.dry_run && action != FOLLOW) ||
+        (a.forces && action != CUTOVER))
+        return cli_fail(
+            CLI_USAGE, NEXT_USAGE,
+            "import: follow takes the URL of a source and --dry-run; cutover takes --force");
+    code = run(&a, (enum action)action);
+    peer_close(&a.im.source);
+    peer_close(&a.im.target);
+    buf_free(&a.im.feeds);
+    return code;
+}

@@ -1,0 +1,48 @@
+/* cli/copy/import.h: what the files of `moonctl import` share. All of it is the main thread's. */
+#ifndef MOON_CLI_COPY_IMPORT_H
+#define MOON_CLI_COPY_IMPORT_H
+
+#include "cli/copy/follower.h"
+
+#define IMPORT_CHANNEL "moonctl:import" /* on the target: requests to the moonctl that follows */
+#define IMPORT_ANSWERS "moonctl:import:answers"
+
+struct feed { /* a primary of the source that has slots */
+    struct follower *follower;
+    struct peer peer; /* for questions */
+    char host[256];
+    uint64_t end;   /* of its stream, when it was last asked */
+    char told[600]; /* the follower's last trouble that was printed */
+};
+struct import {
+    struct peer source, target;
+    bool replaces, skips_refused, cuts_over;
+    bool from_cluster, from_moon;
+    struct buf feeds;       /* pointers to struct feed */
+    struct slot_set copied; /* slots of which the target may have keys */
+    uint64_t refused;       /* by followers that have ended */
+};
+#define EACH_FEED(f, im)                                                                           \
+    for (struct feed **at_ = (void *)(im)->feeds.data, *f;                                         \
+         at_ != NULL && (uint8_t *)at_ < (im)->feeds.data + (im)->feeds.len && (f = *at_) != NULL; \
+         at_++)
+
+/* ---- survey.c: prints what will not come along. Refuses a source or a target that cannot work. */
+enum cli_exit import_survey(struct import *im);
+
+/* ---- feeds.c */
+/* Reads the source's topology, and starts, redirects and ends followers. Returns whether none had to be started or ended. */
+bool feeds_follow_topology(struct import *im);
+void feeds_stop(struct import *im);
+/* Bytes of the source's streams that the target lacks. UINT64_MAX: a primary is not being followed at the moment. */
+uint64_t feeds_lag(struct import *im);
+void feeds_describe(struct import *im,
+                    struct buf *out); /* a line for each, by the last feeds_lag() */
+/* Sets import-mode on all members of the target that can be reached. False: not on all. */
+bool import_set_mode(const struct peer *target, const char *value);
+
+/* ---- cutover.c. Both append their report to `said`. After a failure of the first the source takes writes again. */
+enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *said);
+enum cli_exit import_break_off(struct import *im, struct buf *said);
+
+#endif

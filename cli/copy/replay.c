@@ -1,0 +1,334 @@
+#include "cli/copy/replay.h"
+
+#include <pthread.h>
+#include <stdio.h>
+
+#include "cli/backup/store.h"
+#include "cli/copy/definitions.h"
+#include "shard/base/num.h"
+#include "shard/base/xxh3.h"
+
+/* The wrappers of node/replication/psync/translate.h. */
+#define TRY_SCRIPT "redis.pcall(unpack(ARGV))"
+#define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
+#define UNIT_PREFIX "moon-unit:"
+
+#define BORROWED_KEY "{moonctl-import}:%zu"
+
+struct shape { /* where a command has its keys, as the target says */
+    char name[32];
+    size_t len;
+    int64_t first, last, step;
+    bool must_ask;
+};
+struct known_index {
+    uint64_t hash;
+    uint32_t words;
+};
+
+void replay_init(struct replay *r)
+{
+    r->shapes.tag = r->indexes.tag = r->keys.tag = r->args.tag = MEM_CONN;
+}
+
+void replay_free(struct replay *r)
+{
+    buf_free(&r->shapes);
+    buf_free(&r->indexes);
+    buf_free(&r->keys);
+    buf_free(&r->args);
+}
+
+static bool is_wanted(const struct replay *r, struct bytes key)
+{
+    return !r->from_cluster || slot_set_has(&r->slots, slot_of_key(key));
+}
+
+/* ---- units */
+
+/* The unit of an index that FT.ALTER has extended repeats all its words. */
+static void define_index(struct replay *r, const struct unit *u)
+{
+    struct known_index fresh = {.hash = xxh3(u->args[1]) + u->db, .words = u->argc}, *known = NULL;
+    EACH_IN (struct known_index, k, &r->indexes) {
+        if (k->hash == fresh.hash) known = k;
+    }
+    if (!definition_apply(r->sink, u, false) && known != NULL && known->words < u->argc)
+        definition_extend(r->sink, u, known->words);
+    if (known != NULL)
+        *known = fresh;
+    else
+        buf_add(&r->indexes, &fresh, sizeof fresh);
+}
+
+/* Quotas could refuse what the source has taken, so they are set at the end. All followers share the list. */
+static struct {
+    pthread_mutex_t lock;
+    struct buf all; /* struct quotas */
+} deferred = {.lock = PTHREAD_MUTEX_INITIALIZER, .all.tag = MEM_CONN};
+struct quotas {
+    char words[4][40]; /* id, keys, bytes, operations */
+};
+
+static void keep_quotas(const struct unit *u)
+{
+    struct quotas fresh, *place = NULL;
+    for (size_t i = 0; i < 4; i++)
+        snprintf(fresh.words[i], sizeof fresh.words[i], "%.*s", BYTES_ARG(u->args[2 + 2 * i]));
+    (void)pthread_mutex_lock(&deferred.lock);
+    EACH_IN (struct quotas, q, &deferred.all) {
+        if (strcmp(q->words[0], fresh.words[0]) == 0) place = q;
+    }
+    if (place != NULL)
+        *place = fresh;
+    else
+        buf_add(&deferred.all, &fresh, sizeof fresh);
+    (void)pthread_mutex_unlock(&deferred.lock);
+}
+
+bool replay_set_quotas(const struct peer *target)
+{
+    if (deferred.all.len == 0) return true;
+    struct sink *s = sink_open(target);
+    EACH_IN (const struct quotas, q, &deferred.all) {
+        const struct bytes words[] = {
+            BYTES_LIT("WS"),       BYTES_LIT("QUOTA"),    bytes_of(q->words[0]),
+            BYTES_LIT("KEYS"),     bytes_of(q->words[1]), BYTES_LIT("BYTES"),
+            bytes_of(q->words[2]), BYTES_LIT("OPS"),      bytes_of(q->words[3])};
+        (void)definition_call(s, 0, words, COUNT_OF(words));
+    }
+    bool ok = sink_is_ok(s);
+    sink_close(s);
+    return ok;
+}
+
+void replay_unit(struct replay *r, const struct unit *u)
+{
+    if (u->engine == 0 && u->argc > 0 && is_wanted(r, u->args[0])) sink_apply(r->sink, u);
+    if (definition_name(u, (char[40]){0}).data == NULL || !sink_drain(r->sink)) return;
+    if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX)
+        define_index(r, u);
+    else
+        (void)definition_apply(r->sink, u, false);
+    if (u->engine == ENGINE_WORKSPACE) keep_quotas(u);
+}
+
+/* ---- where the keys are */
+
+static const struct shape *shape_of(struct replay *r, struct bytes name)
+{
+    EACH_IN (const struct shape, s, &r->shapes) {
+        if (bytes_equal(bytes_view(s->name, s->len), name)) return s;
+    }
+    struct shape s = {.len = name.len < sizeof s.name ? name.len : sizeof s.name,
+                      .first = 1,
+                      .last = 1,
+                      .step = 1};
+    const struct resp_value *info = SINK_CALL(r->sink, r->sink->lanes, r->sink->lanes->db,
+                                              BYTES_LIT("COMMAND"), BYTES_LIT("INFO"), name);
+    memcpy(s.name, name.data, s.len);
+    if (info->count == 1 &&
+        info->items[0].count >= 6) { /* An unknown command goes where its error comes from. */
+        const struct resp_value *row = info->items[0].items;
+        s.first = row[3].integer;
+        s.last = row[4].integer;
+        s.step = row[5].integer;
+        s.must_ask = s.first <= 0 || s.step <= 0;
+        for (uint32_t i = 0; i < row[2].count; i++)
+            s.must_ask |= bytes_is(row[2].items[i].text, "movablekeys");
+    }
+    if (bytes_is(name, "XGROUP")) { /* It is frequent, and only its subcommands tell their keys. */
+        s.first = s.last = 2;
+        s.step = 1;
+        s.must_ask = false;
+    }
+    buf_add(&r->shapes, &s, sizeof s);
+    return (struct shape *)(void *)(r->shapes.data + r->shapes.len) - 1;
+}
+
+/* The server names the keys but not their places: each is the first such argument that is still free. */
+static void ask_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    const struct bytes head[] = {BYTES_LIT("COMMAND"), BYTES_LIT("GETKEYS")};
+    r->args.len = 0;
+    buf_add(&r->args, head, sizeof head);
+    buf_add(&r->args, argv, argc * sizeof *argv);
+    const struct resp_value *names = sink_call(r->sink, r->sink->lanes, r->sink->lanes->db,
+                                               (const void *)r->args.data, argc + 2);
+    for (uint32_t k = 0; names->type == RESP_ARRAY && k < names->count; k++)
+        for (uint32_t i = 1; i < argc; i++) {
+            bool taken = false;
+            EACH_IN (const uint32_t, at, &r->keys) {
+                taken |= *at == i;
+            }
+            if (taken || !bytes_equal(argv[i], names->items[k].text)) continue;
+            buf_add(&r->keys, &i, sizeof i);
+            break;
+        }
+}
+
+/* Fills r->keys with the numbers of the arguments that are keys. */
+static size_t find_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    const struct shape *s = shape_of(r, argv[0]);
+    int64_t last = s->last < 0 ? argc + s->last : s->last;
+    r->keys.len = 0;
+    if (s->must_ask) ask_keys(r, argv, argc);
+    for (int64_t i = s->first; !s->must_ask && i <= last && i < argc; i += s->step)
+        buf_add(&r->keys, &(uint32_t){(uint32_t)i}, sizeof(uint32_t));
+    return COUNT_IN(uint32_t, &r->keys);
+}
+
+/* ---- keys of several slots, which only a single server can have in one command */
+
+static void copy_key(struct replay *r, struct bytes from, struct bytes to)
+{
+    struct sink *s = r->sink;
+    int64_t expire_ms =
+        SINK_CALL(s, sink_lane(s, from), 0, BYTES_LIT("PEXPIRETIME"), from)->integer;
+    const struct resp_value *value = SINK_CALL(s, sink_lane(s, from), 0, BYTES_LIT("DUMP"), from);
+    const struct bytes restore[] = {BYTES_LIT("RESTORE"),
+                                    to,
+                                    NUMBER(expire_ms > 0 ? expire_ms : 0),
+                                    value->text,
+                                    BYTES_LIT("ABSTTL"),
+                                    BYTES_LIT("REPLACE")};
+    sink_expect(s, value, from);
+    if (value->null)
+        sink_send(s, 0, to, (const struct bytes[]){BYTES_LIT("UNLINK"), to}, 2);
+    else
+        sink_send(s, 0, to, restore, COUNT_OF(restore));
+}
+
+static bool writes_only_first(struct bytes name)
+{
+    return bytes_is(name, "PFMERGE") ||
+           (name.len > 5 && bytes_is(bytes_view(name.data + name.len - 5, 5), "STORE"));
+}
+
+/* The command runs on copies of its keys in one slot, and those are copied back. */
+static void run_on_copies(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    const uint32_t *at = (const void *)r->keys.data;
+    size_t count = COUNT_IN(uint32_t, &r->keys);
+    char(*names)[48] = mem_zalloc(MEM_CONN, count * sizeof *names);
+    r->args.len = 0;
+    buf_add(&r->args, argv, argc * sizeof *argv);
+    struct bytes *words = (void *)r->args.data;
+    for (size_t i = 0; i < count; i++) {
+        size_t same = 0;
+        while (!bytes_equal(argv[at[same]], argv[at[i]]))
+            same++;
+        if (same == i) snprintf(names[i], sizeof names[i], BORROWED_KEY, i);
+        words[at[i]] = bytes_of(names[same]);
+        if (same == i) copy_key(r, argv[at[i]], words[at[i]]);
+    }
+    sink_send(r->sink, 0, words[at[0]], words, argc);
+    for (size_t i = 0; i < count; i++) {
+        if (names[i][0] == 0) continue;
+        if (i == 0 || !writes_only_first(argv[0])) copy_key(r, words[at[i]], argv[at[i]]);
+        sink_send(r->sink, 0, words[at[i]],
+                  (const struct bytes[]){BYTES_LIT("UNLINK"), words[at[i]]}, 2);
+    }
+    mem_free(MEM_CONN, names, count * sizeof *names);
+}
+
+static void send_across(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    bool sets =
+        bytes_is(argv[0], "MSET") ||
+        bytes_is(argv[0], "MSETNX"); /* The latter is in the stream only if it has set them. */
+    if (!sets && !bytes_is(argv[0], "DEL") && !bytes_is(argv[0], "UNLINK")) {
+        run_on_copies(r, argv, argc);
+        return;
+    }
+    for (uint32_t i = 1; i + sets < argc; i += 1u + sets)
+        if (is_wanted(r, argv[i]))
+            sink_send(
+                r->sink, r->db, argv[i],
+                (const struct bytes[]){sets ? BYTES_LIT("SET") : argv[0], argv[i], argv[i + sets]},
+                2u + sets);
+}
+
+static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    struct sink *s = r->sink;
+    if (!r->from_cluster && !s->members.cluster) {
+        sink_send(s, r->db, argv[argc > 1], argv, argc);
+        return;
+    }
+    size_t count = find_keys(r, argv, argc);
+    const uint32_t *at = (const void *)r->keys.data;
+    bool across = false;
+    for (size_t i = 1; i < count && r->db == 0; i++)
+        across |= slot_of_key(argv[at[i]]) != slot_of_key(argv[at[0]]);
+    if (count == 0)
+        sink_send_to(s, s->lanes, r->db, argv, argc);
+    else if (across)
+        send_across(r, argv, argc);
+    else if (is_wanted(r, argv[at[0]]))
+        sink_send(s, r->db, argv[at[0]], argv, argc);
+}
+
+/* ---- commands without keys */
+
+static bool is_of_source(void *replay, uint32_t db, struct bytes key)
+{
+    (void)db;
+    return is_wanted(replay, key);
+}
+
+static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    if (r->from_cluster) {
+        (void)sink_scan(r->sink, BYTES_LIT(""), is_of_source, r);
+        return;
+    }
+    if (r->db != 0 && r->sink->members.cluster && bytes_is(argv[0], "FLUSHDB"))
+        return; /* Nothing was taken from there. */
+    EACH_LANE (l, r->sink) {
+        sink_send_to(r->sink, l, r->sink->members.cluster ? 0 : r->db, argv, argc);
+    }
+}
+
+static bool is_dropped(struct bytes name)
+{
+    static const char *const names[] = {"PING",    "REPLCONF", "MULTI",  "EXEC",
+                                        "PUBLISH", "SPUBLISH", "SCRIPT", "CLUSTER"};
+    for (size_t i = 0; i < COUNT_OF(names); i++)
+        if (bytes_is(name, names[i])) return true;
+    return fields_skip(&name, "FT.") ||
+           fields_skip(&name, "_FT."); /* Moon says its indexes by units. */
+}
+
+static void take_record(struct replay *r, struct bytes record)
+{
+    struct buf args = {.tag = MEM_CONN};
+    struct unit u;
+    if (unit_of_record(record, &args, &u))
+        replay_unit(r, &u);
+    else
+        (void)peer_fail(&r->sink->entry, CLI_FAILED, NULL, "the source sends a malformed record");
+    buf_free(&args);
+}
+
+void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
+{
+    bool is_script = argc > 3 && bytes_is(argv[0], "EVAL");
+    struct bytes second = argv[argc > 1];
+    uint64_t db;
+    if (is_script && bytes_is(second, NOT_MOON_SCRIPT)) return;
+    if (is_script && bytes_is(second, TRY_SCRIPT)) {
+        send_with_keys(r, argv + 3, argc - 3);
+    } else if (bytes_is(argv[0], "PING") && fields_skip(&second, UNIT_PREFIX)) {
+        take_record(r, second);
+    } else if (bytes_is(argv[0], "SELECT") && num_parse_u64(second, &db)) {
+        r->db = (uint32_t)db;
+    } else if (bytes_is(argv[0], "FLUSHALL") || bytes_is(argv[0], "FLUSHDB")) {
+        flush(r, argv, argc);
+    } else if (bytes_is(argv[0], "FUNCTION")) {
+        (void)definition_call(r->sink, 0, argv, argc);
+    } else if (!is_dropped(argv[0])) {
+        send_with_keys(r, argv, argc);
+    }
+}

@@ -1,0 +1,25 @@
+/* cli/copy/replay.h: the commands of a replication stream, sent to a target whose slots lie otherwise. One thread uses a replay;
+ * failures stick to its sink. */
+#ifndef MOON_CLI_COPY_REPLAY_H
+#define MOON_CLI_COPY_REPLAY_H
+
+#include "cli/copy/sink.h"
+
+struct replay {
+    /* Set by the caller. */
+    struct sink *sink;
+    struct slot_set
+        slots; /* of the source. Commands about others belong to a move, and are dropped. */
+    bool from_cluster;
+    uint32_t db;
+
+    struct buf shapes, indexes, keys, args;
+};
+void replay_init(struct replay *r);
+void replay_free(struct replay *r);
+void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc);
+void replay_unit(struct replay *r, const struct unit *u);
+/* When all replays have ended: gives the workspaces the quotas that they have on the source. */
+MUST_CHECK bool replay_set_quotas(const struct peer *target);
+
+#endif

@@ -1,0 +1,169 @@
+"""`moonctl import`: a live Redis, Redis Cluster or Moon is followed into a Moon of another size, until the cutover."""
+import contextlib
+import json
+import os
+import re
+import signal
+import threading
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.contents import contents
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, move_slots, redis_writes
+from moonlib.groups import groups_of, hand_over, in_sync
+from moonlib.resp import ReplyError
+from moonlib.server import free_port, start_moon, start_oracle
+
+QUICK = ["--repl-diskless-sync-delay", "0"]
+
+
+def follow(tmp_path, source, target, *more, env=None):
+    return Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{source.port}", "-p", target.port, *more, env=env)
+
+
+def await_following(run, target):
+    soon(lambda: "changes follow" in run.said() or run.process.poll() is not None)
+    soon(lambda: run.process.poll() is not None or ctl("import", "status", "-p", target.port)[0] == 0)
+    assert run.process.poll() is None
+
+
+def cut_over(run, target, *more):
+    """Returns the milliseconds without writes."""
+    out = done("import", "cutover", "-p", target.port, *more)
+    assert run.process.wait(60) == 0 and " 0 differ" in out, out
+    return int(re.search(r"write for (\d+) ms", out)[1])
+
+
+@contextlib.contextmanager
+def redis_cluster(primaries):
+    with contextlib.ExitStack() as stack:
+        buses = [free_port() for _ in range(primaries)]
+        nodes = [stack.enter_context(start_oracle(args=["--cluster-enabled", "yes", "--cluster-port", bus, *QUICK])) for bus in buses]
+        clients = [stack.enter_context(node.client()) for node in nodes]
+        for i, c in enumerate(clients):
+            c.call("CLUSTER", "ADDSLOTSRANGE", i * 16384 // primaries, (i + 1) * 16384 // primaries - 1)
+            c.call("CLUSTER", "MEET", "127.0.0.1", nodes[0].port, buses[0])
+        soon(lambda: all(b"cluster_state:ok" in c.call("CLUSTER", "INFO") for c in clients))
+        yield nodes
+
+
+class Counter(threading.Thread):
+    """Counts on the source until that refuses."""
+
+    def __init__(self, node):
+        super().__init__(daemon=True)
+        self.node, self.last = node, 0
+
+    def run(self):
+        with self.node.client() as c, contextlib.suppress(ReplyError):
+            while True:
+                self.last = c.call("INCR", "b")
+
+
+def test_a_redis_cluster_of_three_moves_into_four_under_load(tmp_path):
+    with redis_cluster(3) as source, start_cluster(4, shards=2, **OPTIONS) as target:
+        target.wait_ok()
+        for node in source:
+            with node.client() as c:
+                c.call("FUNCTION", "LOAD", LIBRARY)
+                c.call("ACL", "SETUSER", "clerk")
+        counter = Counter(source[0])
+        with Writer(source, redis_writes) as writer, follow(tmp_path, source[1], target.nodes[0]) as run:
+            counter.start()
+            await_following(run, target.nodes[2])
+            with source[2].client() as c:  # a broken link, and a flush of one group
+                c.call("CLIENT", "KILL", "TYPE", "replica")
+                writer.go_on()
+                c.call("FLUSHALL")
+                writer.go_on()
+                soon(lambda: b"sync_partial_ok:1" in c.call("INFO", "stats"))
+            assert len(json.loads(done("import", "status", "-p", target.nodes[0].port, "-o", "json"))["primaries"]) == 3
+            writer.ends = True
+            writer.join()
+            paused_ms = cut_over(run, target.nodes[1])
+            assert "the users clerk" in run.said()
+        counter.join(60)
+        held = everything(target.nodes)
+        assert held == everything(source) and held["0/b"]["value"] == str(counter.last)
+        assert [node.call("CONFIG", "GET", "import-mode")[1] for node in target.nodes] == [b"no"] * 4
+        assert paused_ms < 30000  # It is about 100 on a quiet machine.
+
+
+def test_commands_over_several_slots_reach_a_cluster(tmp_path):
+    with start_oracle(args=[*QUICK, "--requirepass", "pw"]) as source, source.client() as c, start_cluster(3, **OPTIONS) as target:
+        target.wait_ok()
+        c.call("AUTH", "pw")
+        code, _, err = ctl("import", f"redis://127.0.0.1:{source.port}", "-p", target.nodes[0].port)
+        assert code == 4 and "MOONCTL_SOURCE_AUTH" in err
+        with follow(tmp_path, source, target.nodes[0], env={"MOONCTL_SOURCE_AUTH": "pw"}) as run:
+            await_following(run, target.nodes[0])
+            replies = c.pipeline([
+                ("MSET", "a", 1, "b", 2, "c", 3), ("MSETNX", "d", 4, "e", 5), ("DEL", "a", "e"), ("EXPIRE", "b", 100000), ("RENAME", "b", "f"), ("COPY", "f", "g"),
+                ("SADD", "s1", 1, 2), ("SADD", "s2", 2, 3), ("SUNIONSTORE", "s3", "s1", "s2", "s1"), ("SMOVE", "s1", "s2", 1), ("BITOP", "OR", "bits", "c", "d"),
+                ("ZADD", "z", 1, "x"), ("ZUNIONSTORE", "2", 2, "z", "s2", "WEIGHTS", 2, 1), ("RPUSH", "l", 3, 1, 2), ("LMOVE", "l", "m", "LEFT", "LEFT"),
+                ("SORT", "l", "STORE", "sorted"), ("MULTI",), ("INCR", "c"), ("INCR", "d"), ("EXEC",), ("PUBLISH", "news", "x"),
+                ("EVAL", "redis.call('SET', 'from', 'script'); redis.call('INCR', 'c')", 0), ("XADD", "log", "*", "a", 1),
+                ("XGROUP", "CREATE", "log", "g", 0), ("XREADGROUP", "GROUP", "g", "me", "STREAMS", "log", ">"), ("XGROUP", "SETID", "log", "g", "$", "ENTRIESREAD", 1),
+                ("SET", "brief", 1, "PX", 30), ("INCR", "brief")])
+            assert not [reply for reply in replies if isinstance(reply, ReplyError)]
+            soon(lambda: c.call("EXISTS", "brief") == 0)
+            cut_over(run, target.nodes[0], "--compare-all")
+        assert everything(target.nodes) == contents(c)
+        with pytest.raises(ReplyError, match="NOREPLICAS"):
+            c.call("SET", "late", 1)
+
+
+def test_a_cluster_of_moon_is_followed_through_failovers_and_moves(tmp_path):
+    with start_cluster(2, 1, shards=2, **OPTIONS) as source, start_cluster(1, 1, **OPTIONS) as target, Anywhere(source.nodes) as c:
+        groups, theirs = [in_sync(members) for members in groups_of(source)], in_sync(target.nodes)
+        make_engines(c)
+        c.call("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "title", "TEXT")
+        workspace = c.call("WS", "CREATE", "acme", "KEYS", 5)
+        with follow(tmp_path, groups[0][0], theirs[0]) as run:
+            with Writer(source.nodes) as writer:
+                await_following(run, theirs[0])
+                c.call("FT.ALTER", "docs", "SCHEMA", "ADD", "n", "NUMERIC")
+                c.call("FUNCTION", "LOAD", LIBRARY)
+                for change in (lambda: move_slots(groups[0][0], groups[1][0], 0, 3000), lambda: hand_over(groups[1][1]), lambda: hand_over(theirs[1])):
+                    writer.go_on()
+                    change()
+                writer.go_on()
+            cut_over(run, theirs[0], "--compare-all")
+        assert everything(target.nodes) == everything(source.nodes)
+        with Anywhere(target.nodes) as there:
+            for words in (("FT.SEARCH", "docs", "@n:[1 +inf]", "LIMIT", 0, 0), ("WS", "INFO", workspace)):
+                assert there.call(*words) == c.call(*words)
+        assert "NOREPLICAS" in groups[0][0].error("SET", "b", 1) + groups[1][1].error("SET", "b", 1)
+
+
+def test_a_difference_stops_the_cutover_and_a_lost_source_does_not(tmp_path):
+    with start_oracle(args=QUICK) as source, source.client() as c, start_moon(**OPTIONS) as target, target.client() as there:
+        c.pipeline([("SET", "k", 1), ("SELECT", 2), ("SET", "other", 2), ("SELECT", 0)])
+        there.call("SET", "stale", 1)
+        url = f"redis://127.0.0.1:{source.port}"
+        for argv, text in (((url,), "has 1 keys"), ((url, "--replace"), "--yes"), ((f"redis://127.0.0.1:{target.port}", "--replace"), "at once")):
+            code, _, err = ctl("import", *argv, "-p", target.port)
+            assert code == 5 and text in err
+        assert ctl("import", "status", "-p", target.port, "--timeout", "200ms")[0] in (3, 6)
+        with follow(tmp_path, source, target, "--replace", "--yes") as run:
+            await_following(run, target)
+            assert contents(there) == contents(c)
+            there.call("SET", "k", "meddled")
+            code, _, err = ctl("import", "cutover", "-p", target.port)
+            assert code == 10 and "such as k" in err
+            c.pipeline([("SET", "k", 2), ("SET", "timed", 1, "PX", 2000)])
+            soon(lambda: there.call("GET", "k") == b"2")
+            source.signal(signal.SIGKILL)
+            soon(lambda: ctl("import", "status", "-p", target.port)[0] == 10)
+            done("import", "cutover", "--force", "-p", target.port)
+            assert run.process.wait(60) == 0
+        soon(lambda: there.call("DBSIZE") == 1)
+
+
+def test_a_full_target_ends_the_import_and_leaves_the_source_alone(tmp_path):
+    with start_oracle(args=QUICK) as source, source.client() as c, start_moon(args=["--maxmemory", "20mb"]) as target:
+        c.pipeline([("SET", f"k{i}", os.urandom(1 << 20)) for i in range(30)])
+        with follow(tmp_path, source, target, "--cutover") as run:
+            assert run.process.wait(60) == 5 and "OOM" in run.said()
+        assert c.call("SET", "k", 1) == b"OK"
