@@ -34,11 +34,40 @@ static void rlimit(uint64_t *most, int of)
     if (getrlimit(of, &l) == 0 && l.rlim_cur != RLIM_INFINITY) lower(most, l.rlim_cur);
 }
 
+/* The limit of the process's own cgroup, or of one above it: systemd's MemoryMax is not at the root. `path` is shortened. */
+static void read_cgroup(uint64_t *most, const char *mount, char *path, const char *file)
+{
+    char name[512];
+    for (char *end = path + strlen(path); end != NULL; end = strrchr(path, '/')) {
+        *end = 0;
+        if (snprintf(name, sizeof name, "%s%s/%s", mount, path, file) < (int)sizeof name)
+            read_limit(most, name);
+    }
+}
+
+static void read_cgroups(uint64_t *most)
+{
+    char line[400], *path;
+    FILE *f = fopen("/proc/self/cgroup", "re");
+    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
+        line[strcspn(line, "\n")] = 0;
+        if (strncmp(line, "0::", 3) == 0)
+            read_cgroup(most, "/sys/fs/cgroup", line + 3, "memory.max");
+        if ((path = strstr(line, ":memory:")) != NULL)
+            read_cgroup(most, "/sys/fs/cgroup/memory", path + 8, "memory.limit_in_bytes");
+    }
+    if (f != NULL) (void)fclose(f);
+}
+
+uint64_t machine_memory_bytes(void)
+{
+    return (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
 static uint64_t read_memory_bytes(void)
 {
-    uint64_t most = (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
-    read_limit(&most, "/sys/fs/cgroup/memory.max");
-    read_limit(&most, "/sys/fs/cgroup/memory/memory.limit_in_bytes");
+    uint64_t most = machine_memory_bytes();
+    read_cgroups(&most);
     rlimit(&most, RLIMIT_AS);
     rlimit(&most, RLIMIT_DATA);
     return most;

@@ -4,6 +4,7 @@
 
 #include <stdint.h>
 
+uint64_t machine_memory_bytes(void);
 /* The least of machine, container and rlimits, read once a second. Any thread; now_ms: the wall clock. */
 uint64_t process_memory_bytes(int64_t now_ms);
 

@@ -7,6 +7,7 @@
 
 #include "engines/graph/store/valid.h"
 #include "engines/temporal/temporal.h"
+#include "engines/workspace/workspace.h"
 #include "shard/base/clock.h"
 
 #define FIRST_SLICE_US 250u
@@ -81,12 +82,47 @@ static bool finish_on_stack(void *arg, struct gctx *c)
     return graph_check_constraints(c);
 }
 
+static void list_job(struct gjob *j, const struct exec *x)
+{
+    if (j->running.facts.spec != NULL) return;
+    query_facts_init(&j->running.facts, x->spec, x->argv, x->argc, (uint32_t)x->spec->keys.first);
+    j->running.facts.start_ns -= gjob_elapsed_ns(j);
+    running_begin(&j->running);
+}
+
+static bool is_killed(void *job)
+{
+    struct gjob *j = job;
+    if (j->command != NULL && !exec_may_defer(j->command) &&
+        gjob_elapsed_ns(j) > FIRST_SLICE_US * 1000) {
+        list_job(j, j->command);
+        if (!(j->command->access & ACCESS_SCOPED)) running_hold(&j->running, j->command->shard);
+    }
+    return j->running.killed;
+}
+
+static uint64_t lower_limit(uint64_t a_ms, uint64_t b_ms)
+{
+    return a_ms == 0 || (b_ms != 0 && b_ms < a_ms) ? b_ms : a_ms;
+}
+
+/* A workspace cannot raise the limit of a query that holds its shard. */
+static uint64_t time_limit_ms(const struct exec *x, uint64_t asked_ms)
+{
+    uint64_t usual_ms = (uint64_t)graph_settings.timeout_ms;
+    uint64_t ms =
+        lower_limit(asked_ms != 0 ? asked_ms : usual_ms, (uint64_t)graph_settings.timeout_max_ms);
+    if (exec_may_defer(x) || !(x->access & ACCESS_SCOPED)) return ms;
+    struct bytes scope = scope_of(x->argv[x->spec->keys.first]);
+    return lower_limit(lower_limit(ms, usual_ms), running_tenant_limit_ms(x->shard, scope));
+}
+
 static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
 {
     struct gquery_options o = j->request.options;
-    uint64_t max_ms = (uint64_t)graph_settings.timeout_max_ms;
-    if (o.timeout_ms == 0) o.timeout_ms = (uint64_t)graph_settings.timeout_ms;
-    if (max_ms != 0 && (o.timeout_ms == 0 || o.timeout_ms > max_ms)) o.timeout_ms = max_ms;
+    o.timeout_ms = time_limit_ms(x, o.timeout_ms);
+    o.memory = work_memory_for(x->argv[x->spec->keys.first]);
+    o.is_killed = is_killed;
     if (o.timeout_ms != 0) o.timeout_ms = o.timeout_ms > used_ms ? o.timeout_ms - used_ms : 1;
     o.memory_bytes_max = (size_t)graph_settings.query_bytes;
     o.now_us = x->now_ms * 1000;
@@ -95,7 +131,6 @@ static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
     o.finish = finish_on_stack;
     o.arg = j;
     j->query = gquery_new(j->engine->cache, o.no_statement ? BYTES_LIT("") : x->argv[2], &o);
-    gquery_context(j->query)->transient = exec_transient_bytes(x);
     j->state = GQUERY_SUSPENDED;
     j->rows = 0;
     greply_init(&j->out, gquery_context(j->query), x->reply->proto, j->request.compact);
@@ -118,20 +153,20 @@ static void end_transaction(struct gjob *j, bool is_large)
 static void end_attempt(struct gjob *j)
 {
     struct gctx *c = gquery_context(j->query);
-    _Atomic int64_t *transient = c->transient;
-    int64_t reported = (int64_t)c->reported;
-    c->transient = NULL; /* it stays reported until all is freed */
+    int64_t counted = (int64_t)c->fresh_counted;
+    c->fresh_counted = 0; /* They stay work until what was not committed is freed. */
     move_to(j, NULL);
     gquery_free(j->query);
     buf_free(&j->out.wire);
-    if (j->txn != NULL) end_transaction(j, reported > 0);
-    if (reported > 0) *transient -= reported;
+    if (j->txn != NULL) end_transaction(j, counted > 0);
+    budget_count_as_work(-counted);
 }
 
 static void release(struct exec_job *deferred)
 {
     struct gjob *j = (struct gjob *)deferred;
     end_attempt(j);
+    running_end(&j->running);
     if (j->past != NULL) gjob_drop_graph(j->engine, j->past);
     mem_free(MEM_EXEC, j, j->bytes);
 }
@@ -199,13 +234,28 @@ static bool was_overtaken(const struct gjob *j, const struct graph_value *v)
     return j->is_new ? v != NULL : v == NULL || v->graph != j->graph || !graph_can_commit(j->txn);
 }
 
+/* A statement can make much of little. A small change always passes, so that a full workspace can delete. False: replied. */
+static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
+{
+    size_t bytes = gquery_context(j->query)->fresh_bytes, effect = graph_effect(j->txn).len;
+    bool deletes = graph_counter(j->txn, GRAPH_NODES_CREATED) +
+                       graph_counter(j->txn, GRAPH_EDGES_CREATED) +
+                       graph_counter(j->txn, GRAPH_PROPERTIES_SET) ==
+                   0;
+    /* Fresh pages are in part copies of old ones, which the commit frees. The effect says how much is new. */
+    if (bytes > 8 * effect) bytes = 8 * effect;
+    return deletes || bytes < WORK_STEP_BYTES || !(x->access & ACCESS_SCOPED) ||
+           workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
+}
+
 /* NULL: the error was replied. */
 static struct graph_value *commit(struct exec *x, struct gjob *j)
 {
     struct bytes key = x->argv[x->spec->keys.first], effect = graph_effect(j->txn);
     struct engine_key k;
-    if (!exec_job_may_write(x) || !exec_reserve(x, key.len + effect.len) ||
-        !engine_key_open(x, key, &graph_type, &k) || !engine_key_create(x, &k))
+    if (!exec_job_may_write(x) || !fits_quota(x, j, key) ||
+        !exec_reserve(x, key.len + effect.len) || !engine_key_open(x, key, &graph_type, &k) ||
+        !engine_key_create(x, &k))
         return NULL;
     struct graph_value *v = (struct graph_value *)k.value;
     if (j->is_new) {
@@ -239,6 +289,7 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
     uint32_t budget_us = exec_may_defer(x) ? FIRST_SLICE_US : 0;
     struct graph_value past = {.graph = j->past};
     if (j->past != NULL) v = &past;
+    j->command = x;
     if (first_run) j->state = gquery_step(j->query, budget_us);
     if (was_overtaken(j, v)) {
         end_attempt(j);
@@ -250,6 +301,7 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
         if (j->state == GQUERY_SUSPENDED && (first_run || exec_job_on_own_thread(&j->deferred)))
             j->state = gquery_step(j->query, budget_us);
     }
+    j->command = NULL;
     return j->state == GQUERY_DONE || j->state == GQUERY_FAILED;
 }
 
@@ -289,6 +341,7 @@ void gjob_run(struct exec *x, const struct gjob_request *request)
             j->state == GQUERY_PARSED ? &j->engine->queued : &j->engine->running;
         if (j->ring != ring) move_to(j, ring);
         engine_wake(j->engine->host);
+        list_job(j, x);
         exec_defer(x, &j->deferred);
     }
 }
@@ -315,6 +368,7 @@ static void wake_queued(struct engine_state *e)
     uint64_t now = clock_ticks();
     for (struct engine_link *l = e->queued.next; l != &e->queued; l = l->next) {
         struct gjob *j = job_at(l);
+        if (j->running.killed) fail(j, "The query was cancelled by QUERY KILL");
         if (!gquery_check_timeout(j->query, now)) j->state = GQUERY_FAILED;
         if (e->writer_ended || j->state == GQUERY_FAILED) exec_job_wake(&j->deferred);
     }

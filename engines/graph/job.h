@@ -7,6 +7,7 @@
 #include "engines/graph/plan/query.h"
 #include "engines/graph/reply.h"
 #include "shard/exec/job.h"
+#include "shard/exec/running.h"
 
 struct engine_state {
     struct engine_host *host;
@@ -46,7 +47,9 @@ struct gjob {
     struct graph *graph; /* with a reference, from the begin of the transaction */
     struct graph *past;  /* AS_OF: what is read in place of the key, with a reference */
     struct graph_txn *txn;
-    bool writes, is_new; /* is_new: the graph gets its key at the commit */
+    bool writes, is_new;          /* is_new: the graph gets its key at the commit */
+    struct running_query running; /* listed once it takes long */
+    const struct exec *command;   /* while a run of the command advances the job; else NULL */
     struct greply out;
     uint64_t rows, began_ticks;
     size_t bytes;

@@ -171,6 +171,7 @@ static struct linked *linked_new(struct engine_state *e, struct bytes question)
     struct gquery_options options = {.no_statement = true,
                                      .finish = walk_graphs,
                                      .arg = l,
+                                     .memory = work_memory_for(l->scope),
                                      .timeout_ms = (uint64_t)graph_settings.timeout_ms,
                                      .memory_bytes_max = (size_t)graph_settings.query_bytes};
     l->query = gquery_new(e->cache, BYTES_LIT(""), &options);

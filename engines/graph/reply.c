@@ -34,13 +34,7 @@ static bool charge(struct greply *out)
     size_t added = out->wire.len - out->charged;
     out->charged += added;
     c->bytes += added;
-    c->reply_slack = out->wire.cap - out->wire.len;
-    gctx_report_bytes(c, c->bytes);
-    if (c->bytes_max != 0 && c->bytes > c->bytes_max)
-        return gctx_fail(c,
-                         "Query's mem consumption exceeded capacity (%zu bytes): return fewer rows "
-                         "with LIMIT, or raise QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
-                         c->bytes_max);
+    if (!gctx_fits(c, 0, "return fewer rows with LIMIT")) return false;
     return gctx_work(c, 2 + added / 32);
 }
 

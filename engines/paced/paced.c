@@ -20,6 +20,11 @@ void pace(void)
         fiber_suspend(p->fiber);
 }
 
+bool pace_is_cancelled(void)
+{
+    return running != NULL && running->cancelled;
+}
+
 static void fiber_main(void *arg)
 {
     struct paced *p = arg;
@@ -65,6 +70,7 @@ static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t bud
     memcpy(&j, a->question.data, sizeof j);
     if (a->job == NULL && atomic_exchange(&j->taken, true)) return false;
     a->job = j;
+    j->paced.cancelled = a->cancelled;
     return paced_run(&j->paced, j->work, j->arg,
                      clock_mono_ns(&clock_real) + budget_us * UINT64_C(1000));
 }
@@ -77,7 +83,7 @@ static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t 
     (void)parts;
     (void)count;
     j->then(c, j->arg);
-    mem_free(MEM_ENGINE, j, sizeof *j);
+    mem_free(MEM_EXEC, j, sizeof *j);
 }
 
 void paced_call(struct call *c, bool is_long, paced_work *work, paced_then *then, void *arg)
@@ -87,7 +93,7 @@ void paced_call(struct call *c, bool is_long, paced_work *work, paced_then *then
         then(c, arg);
         return;
     }
-    struct job *j = mem_alloc(MEM_ENGINE, sizeof *j);
+    struct job *j = mem_alloc(MEM_EXEC, sizeof *j);
     *j = (struct job){.work = work, .then = then, .arg = arg};
     engine_ask(c, &paced_engine, bytes_view(&j, sizeof j), join, j);
 }

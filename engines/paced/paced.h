@@ -13,7 +13,7 @@ struct paced { /* zeroed at first, and again when the work is done */
     void *arg;
     uint64_t until;
     uint32_t steps;
-    bool done;
+    bool done, cancelled;
 };
 
 /* Runs `work` until that time of the monotonic clock. True: call again, with the same. */
@@ -24,6 +24,8 @@ static inline bool paced_is_running(const struct paced *p)
 }
 /* One small step was done. Outside of paced_run() it does nothing. */
 void pace(void);
+/* True if nobody wants the result any more. The work may then end early. */
+bool pace_is_cancelled(void);
 
 /* For a command that may use engine_ask(): runs `work`, in slices on one shard of this node if it is long, then `then`. By then
  * the client may have gone, as in an engine_join. */

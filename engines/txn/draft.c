@@ -3,7 +3,6 @@
 #include "engines/txn/draft_priv.h"
 
 #include "engines/engines.h"
-#include "shard/db/cold.h"
 
 struct txn_settings txn_settings;
 
@@ -103,8 +102,7 @@ void draft__drop_copy(struct txn_key *k)
 
 void draft__set_copy_bytes(struct txn_key *k, int64_t bytes)
 {
-    const struct db_tier *tier = db_tier(k->overlay->shard->ks);
-    if (tier != NULL) tier->add_copies(bytes - k->bytes);
+    budget_count_as_work(bytes - k->bytes);
     k->bytes = bytes;
 }
 
@@ -134,9 +132,14 @@ bool draft_each_slot(const struct draft *d, bool (*each)(void *ctx, uint16_t slo
 
 /* ---- what is kept for the commit */
 
-bool draft__fits(const struct draft *d, size_t bytes, struct reply *reply)
+bool draft__fits(struct draft *d, size_t bytes, struct reply *reply)
 {
-    if (d->bytes + (int64_t)bytes <= txn_settings.bytes_max) return true;
+    if (d->bytes + (int64_t)bytes <= txn_settings.bytes_max) {
+        if (d->memory.held == 0) d->memory = work_memory_for(scope_bytes(&d->scope));
+        if (work_memory_resize(&d->memory, (size_t)d->bytes + bytes)) return true;
+        reply_error(reply, ERR_BUDGET);
+        return false;
+    }
     reply_errorf(reply,
                  "ERR transaction too large: its changes and its copies of values need more than "
                  "%lld bytes. Split it, or raise txn-max-bytes",
@@ -208,6 +211,7 @@ void draft_discard(struct draft *d)
     EACH_SHARD (i, d->shards)
         inbox_add(&discarded[i], &d->overlay[i]->discarded);
     free_saved(&d->messages);
+    work_memory_release(&d->memory);
     *d = (struct draft){.shard = d->shard, .queues = d->queues, .scope = d->scope};
 }
 

@@ -4,6 +4,7 @@
 #ifndef MOON_TXN_DRAFT_H
 #define MOON_TXN_DRAFT_H
 
+#include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/engine.h"
 #include "shard/exec/shard.h"
@@ -32,6 +33,7 @@ struct draft {
     uint32_t flags;           /* CMD_DENYOOM if the commit may need memory */
     uint32_t documents;       /* written keys that an index covers */
     int64_t keys, bytes;
+    struct work_memory memory;
     struct saved_list {
         struct saved_args *first, *last;
     } messages; /* PUBLISH */

@@ -83,12 +83,12 @@ struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct rep
 /* The committed value; NULL if it is absent or expired. */
 struct record *draft__stored(const struct txn_key *k);
 void draft__drop_copy(struct txn_key *k);
-/* Sets k->bytes. With disk offload, copies must not cause the eviction of keys whose values could go to disk. */
+/* Sets k->bytes. Copies are work in progress: no key is evicted for them. */
 void draft__set_copy_bytes(struct txn_key *k, int64_t bytes);
 struct saved_args *draft__save(struct draft *d, struct saved_list *list, const struct bytes *argv,
                                uint32_t argc);
 /* Is there room for so many more bytes? False: the error was replied. */
-bool draft__fits(const struct draft *d, size_t bytes, struct reply *reply);
+bool draft__fits(struct draft *d, size_t bytes, struct reply *reply);
 /* For "%.*s" in an error. */
 #define SHOWN(text) (int)((text).len < 256 ? (text).len : 256), (const char *)(text).data
 

@@ -4,6 +4,7 @@
 #include "engines/engines.h"
 #include "engines/workspace/units.h"
 #include "engines/workspace/workspace_priv.h"
+#include "shard/base/budget.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
 
@@ -166,6 +167,8 @@ static void define(struct engine_state *e, const struct workspace_definition *de
 {
     struct workspace *ws = workspace__get(e, scope_bytes(&def->scope));
     ws->def = *def;
+    budget_set_quota(scope_bytes(&def->scope),
+                     state == WORKSPACE_ACTIVE ? (uint64_t)def->quota[QUOTA_BYTES] : 0);
     ws->state = state;
     ws->empty_s = 0;
     e->has_inactive |= state != WORKSPACE_ACTIVE;

@@ -2,6 +2,7 @@
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/limits.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/evict.h"
 #include "shard/types/cold.h"
 
 static struct workspace_usage usage_in(const struct workspace *ws, uint32_t db)
@@ -29,6 +30,18 @@ static void set_usage(struct workspace *ws, uint32_t db, struct workspace_usage 
     ws->totals->bytes += now.bytes - was.bytes;
 }
 
+/* A write that computes its result can pass the quota. */
+static bool is_overdrawn(const struct workspace *ws)
+{
+    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
+    return quota > 0 && ws->totals->bytes > quota + quota / 8;
+}
+
+static bool is_scope_overdrawn(const struct shard *s, struct bytes scope)
+{
+    return is_overdrawn(workspace_find(s, scope));
+}
+
 static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int64_t keys,
                       int64_t bytes)
 {
@@ -40,6 +53,8 @@ static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int
     u.bytes += bytes;
     /* A command that changes nothing may still resize a value, of which no engine hears. */
     set_usage(ws, db, u.keys > 0 ? u : (struct workspace_usage){0});
+    if (bytes > 0 && is_overdrawn(ws))
+        shard_note_overdrawn(engine_shard(e->host), scope, is_scope_overdrawn);
 }
 
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes)

@@ -90,6 +90,16 @@ void workspace_count_history(const struct shard *s, struct bytes key, int64_t by
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* on this shard; ws may be NULL */
 
+/* ---- quota.c */
+struct reply;
+enum workspace_quota workspace_exceeded(const struct workspace *ws,
+                                        struct workspace_usage growth); /* QUOTAS: none */
+/* False: the refusal was replied. The second is for a commit that adds so much. */
+bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
+                      struct reply *reply);
+bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                        struct reply *reply);
+
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;

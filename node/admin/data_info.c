@@ -5,7 +5,29 @@
 #include "node/admin/memory.h"
 #include "node/client_evict.h"
 #include "node/config/config.h"
+#include "shard/base/budget.h"
 #include "shard/script/script.h"
+
+static void account_info(struct info_writer *w)
+{
+    struct memory_account account;
+    struct memory_use use = budget_use();
+    memory_account_read(&account);
+    info_u64(w, "used_memory_rss", account.resident);
+    info_human(w, "used_memory_rss_human", account.resident);
+    for (uint32_t i = 0; i < MEMORY_KINDS; i++) {
+        char name[40];
+        (void)snprintf(name, sizeof name, "resident_%s", account.kinds[i].name);
+        info_u64(w, name, account.kinds[i].bytes);
+    }
+    uint64_t resting = memory_budget.maxmemory == 0 ? use.work : memory_budget.resting_work;
+    info_u64(w, "mem_not_counted_for_evict",
+             mem_live_bytes(MEM_JOURNAL) + (use.work > resting ? use.work - resting : 0));
+    info_u64(w, "process_memory_limit", memory_budget.process_bytes);
+    info_u64(w, "work_memory_limit", budget_limit(use));
+    info_i64(w, "work_memory_held", memory_budget.held);
+    info_u64(w, "work_memory_refusals", memory_budget.refusals);
+}
 
 void memory_info(struct info_writer *w, const struct info_sums *t)
 {
@@ -18,8 +40,7 @@ void memory_info(struct info_writer *w, const struct info_sums *t)
     uint64_t data = mem_live_bytes(MEM_DATA), tables = mem_live_bytes(MEM_TABLE);
     info_u64(w, "used_memory", used);
     info_human(w, "used_memory_human", used);
-    info_u64(w, "used_memory_rss", rss);
-    info_human(w, "used_memory_rss_human", rss);
+    account_info(w);
     info_u64(w, "used_memory_peak", most);
     info_human(w, "used_memory_peak_human", most);
     info_fmt(w, "used_memory_peak_perc", "%.2f%%", (double)used * 100 / (double)most);
@@ -32,7 +53,6 @@ void memory_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "used_memory_clients", mem_live_bytes(MEM_CONN) + mem_live_bytes(MEM_REPLY));
     info_u64(w, "used_memory_journal", mem_live_bytes(MEM_JOURNAL));
     info_u64(w, "used_memory_engines", mem_live_bytes(MEM_ENGINE));
-    info_u64(w, "mem_not_counted_for_evict", mem_live_bytes(MEM_JOURNAL));
     info_u64(w, "allocator_allocated", m.allocated_bytes);
     info_u64(w, "allocator_active", m.active_bytes);
     info_u64(w, "allocator_resident", m.resident_bytes);

@@ -228,11 +228,13 @@ static void run_doctor(struct call *c)
     if (u.used >= SMALL_BYTES) look_at_rest(&advice, &u);
     struct buf text;
     buf_init(&text, MEM_NODE);
-    buf_addf(
-        &text,
-        "%.1f MiB are used: data %.1f, tables %.1f, connections %.1f, log %.1f, scripts %.1f.\n",
-        ratio(u.used, MIB), ratio(u.data, MIB), ratio(u.tables, MIB), ratio(u.clients, MIB),
-        ratio(u.log, MIB), ratio(u.scripts, MIB));
+    struct memory_account account;
+    memory_account_read(&account);
+    buf_addf(&text, "%.1f MiB are used. The process holds %.1f MiB:", ratio(u.used, MIB),
+             ratio(account.resident, MIB));
+    for (uint32_t i = 0; i < MEMORY_KINDS; i++)
+        buf_addf(&text, " %s %.1f%s", account.kinds[i].name, ratio(account.kinds[i].bytes, MIB),
+                 i + 1 < MEMORY_KINDS ? "," : ".\n");
     if (advice.len == 0) buf_addf(&text, "Nothing about it needs attention.\n");
     buf_add_bytes(&text, buf_bytes(&advice));
     reply_verbatim(c->reply, "txt", buf_bytes(&text));

@@ -1,9 +1,11 @@
 /* Settings of memory: its limit, what makes room, how it is given back. */
 #include "node/config/rows.h"
 #include "node/node.h"
+#include "shard/base/budget.h"
 #include "shard/offload/stats.h"
 
 static uint64_t maxmemory; /* 0: none */
+static uint64_t work_max;  /* 0: it follows from the limits of memory */
 static bool bg_thread;     /* freed pages go back by threads of the allocator (shard/base/mem.h) */
 
 static const struct policy {
@@ -36,6 +38,8 @@ static void apply_eviction(void)
 static void apply_memory(void)
 {
     atomic_store_explicit(&node.shared.maxmemory, maxmemory, memory_order_relaxed);
+    memory_budget.maxmemory = maxmemory;
+    memory_budget.work_max = work_max;
 }
 
 static void apply_bg_thread(void)
@@ -48,6 +52,7 @@ static void apply_bg_thread(void)
 // clang-format off
 static const struct directive rows[] = {
     SIZE("maxmemory", maxmemory, "0", 0, INT64_MAX, LIVE, .applied = apply_memory),
+    SIZE("maxmemory-work", work_max, "0", 0, INT64_MAX, LIVE, .applied = apply_memory),
     ENUM("maxmemory-policy", policy, policy_names, "noeviction", LIVE, .shared = true, .applied = apply_eviction),
     U32("maxmemory-samples", samples, "5", 1, INT32_MAX, LIVE, .applied = apply_eviction),
     U32("maxmemory-eviction-tenacity", tenacity, "10", 0, 100, LIVE, .applied = apply_eviction),

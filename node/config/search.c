@@ -12,7 +12,7 @@ NAMES(on_timeout, {"fail", 0}, {"return", 1});
 
 // clang-format off
 static const struct directive rows[] = {
-    SETTING("search-timeout", timeout_ms, "0", 0, INT32_MAX),
+    SETTING("search-timeout", timeout_ms, "30000", 0, INT32_MAX),
     CHOICE("search-on-timeout", on_timeout, "fail", TOLD("a query that takes too long is an error")),
     SETTING("search-default-dialect", default_dialect, "2", 1, 4),
     SETTING("search-max-search-results", max_search_results, "1000000", -1, INT64_MAX),

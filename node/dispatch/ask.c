@@ -2,8 +2,11 @@
 #include "node/dispatch/ask.h"
 
 #include "node/dispatch/dispatch.h"
+#include "node/dispatch/dispatch_priv.h"
+#include "shard/base/budget.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/running.h"
 
 struct question {
     const struct engine *engine;
@@ -15,17 +18,20 @@ struct question {
     const struct conn *conn;       /* NULL: closed */
     uint64_t commits;              /* when it was asked */
     bool saw_eof, repeated;
-    _Atomic bool cancelled, overtaken;
+    _Atomic bool overtaken, too_large;
+    struct running_query running; /* `killed` is also set when the client has gone */
     struct asked_part {
         struct question *question;
         struct everywhere *ask;
         /* The next slice runs inside the command's own call, which is timed already. */
         bool in_call;
-    } part[]; /* by shard */
+        struct work_memory memory; /* of its answer */
+    } part[];                      /* by shard */
 };
 
 struct questions {
-    struct question *first; /* under way */
+    struct question *first;         /* under way */
+    const struct question *joining; /* The question that its join asks belongs to the same query. */
 };
 
 static _Atomic uint64_t commits, repeating, releases;
@@ -57,7 +63,7 @@ static void cancel_closed(struct conn *c)
     for (struct question *q = all->first; q != NULL; q = q->next) {
         if (q->conn != c) continue;
         q->conn = NULL;
-        atomic_store_explicit(&q->cancelled, true, memory_order_relaxed);
+        atomic_store_explicit(&q->running.killed, true, memory_order_relaxed);
     }
 }
 
@@ -67,12 +73,26 @@ static void cancel_after_eof(struct worker *w, int64_t now_ms)
     const struct questions *all = part_state(w, questions);
     (void)now_ms;
     for (struct question *q = all->first; q != NULL; q = q->next) {
-        if (q->saw_eof) atomic_store_explicit(&q->cancelled, true, memory_order_relaxed);
+        if (q->saw_eof) atomic_store_explicit(&q->running.killed, true, memory_order_relaxed);
         q->saw_eof = q->conn != NULL && (q->conn->flags & CONN_EOF);
     }
 }
 
-const struct worker_part questions_part = {.state_bytes = sizeof(struct questions),
+static uint64_t running_client(void)
+{
+    const struct worker *w = worker_self();
+    return w->running != NULL ? w->running->id : w->running_for.id;
+}
+
+static bool init(void)
+{
+    running_host = (struct running_host){
+        .client = running_client, .set_busy = busy_set, .listen = busy_listen};
+    return true;
+}
+
+const struct worker_part questions_part = {.init = init,
+                                           .state_bytes = sizeof(struct questions),
                                            .cron = cancel_after_eof,
                                            .conn_closed = cancel_closed};
 
@@ -82,6 +102,11 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     struct asked_part *p = ctx;
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
+    size_t bytes = worker_answer_out(container_of(s, struct worker, shard), p->ask)->len;
+    if (!work_memory_resize(&p->memory, bytes)) {
+        p->question->too_large = true;
+        p->question->running.killed = true;
+    }
     if (!last) return;
     if (p->question->commits != commits) p->question->overtaken = true;
     worker_answer_gated(container_of(s, struct worker, shard), p->ask, shard_gate(s));
@@ -93,15 +118,32 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
     struct question *q = arg;
     bool hides = q->foreign != NULL && db_count_in(w->shard.ks, 0, q->foreign) > 0;
     q->part[w->index] =
-        (struct asked_part){.question = q, .ask = ask, .in_call = w->running != NULL};
+        (struct asked_part){.question = q,
+                            .ask = ask,
+                            .in_call = w->running != NULL,
+                            .memory = work_memory_for(scope_bytes(&q->running.facts.scope))};
     engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), hides ? q->foreign : NULL,
-                        &q->cancelled, worker_answer_out(w, ask), slice_done, &q->part[w->index]);
+                        &q->running.killed, worker_answer_out(w, ask), slice_done,
+                        &q->part[w->index]);
 }
 
 static bool must_repeat(const struct question *q, const struct call *c)
 {
-    return q->overtaken && !q->cancelled && !c->reply->muted &&
+    return q->overtaken && !q->running.killed && !c->reply->muted &&
            strcmp(q->engine->name, "search") == 0;
+}
+
+/* An engine's part that begins with '-' is an error. */
+static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count)
+{
+    struct questions *all = part_state(worker_self(), questions);
+    const struct question *outer = all->joining;
+    struct bytes refusals[SHARDS_MAX];
+    for (uint32_t i = 0; q->too_large && i < count; i++)
+        refusals[i] = BYTES_LIT("-" ERR_BUDGET);
+    all->joining = q;
+    q->join(c, q->arg, q->too_large ? refusals : parts, count);
+    all->joining = outer;
 }
 
 static void join_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
@@ -109,6 +151,8 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     struct question *q = arg;
     assert(count == node.shards);
     assert(*q->link == q && (!q->repeated || repeating > 0));
+    for (uint32_t i = 0; i < count; i++)
+        work_memory_release(&q->part[i].memory);
     if (must_repeat(q, c)) {
         if (!q->repeated) repeating++;
         q->repeated = true;
@@ -120,10 +164,26 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     if (q->repeated && --repeating == 0) releases++;
     *q->link = q->next;
     if (q->next != NULL) q->next->link = q->link;
-    q->join(c, q->arg, parts, count);
+    running_end(&q->running);
+    run_join(q, c, parts, count);
     buf_free(&q->text);
     if (q->foreign != NULL) mem_free(MEM_REPLY, q->foreign, SLOT_COUNT);
     mem_free(MEM_REPLY, q, question_bytes());
+}
+
+static void list_query(struct question *q, const struct call *c)
+{
+    const struct questions *all = part_state(worker_self(), questions);
+    const struct conn *conn = call_conn(c);
+    if (all->joining != NULL && all->joining->running.facts.client == conn->id) {
+        q->running.facts = all->joining->running.facts;
+        if (all->joining->running.killed) q->running.killed = true;
+    } else {
+        const struct cmd_spec *spec = c->spec != NULL ? c->spec : conn->last_spec;
+        query_facts_init(&q->running.facts, spec, c->argv, c->argc, 1);
+        q->running.facts.client = conn->id;
+    }
+    if (q->running.facts.spec != NULL) running_begin(&q->running);
 }
 
 void dispatch_ask_engines(struct call *c, const struct engine *engine, struct bytes question,
@@ -142,7 +202,8 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .link = &all->first,
                            .conn = closed ? NULL : conn,
                            .commits = commits,
-                           .cancelled = closed};
+                           .running.killed = closed};
+    list_query(q, c);
     if (q->next != NULL) q->next->link = &q->next;
     all->first = q;
     buf_init(&q->text, MEM_REPLY);

@@ -9,10 +9,18 @@
 #include "node/dispatch/dispatch_priv.h"
 #include "node/worker.h"
 #include "shard/base/limits.h"
+#include "shard/exec/running.h"
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
 
 #define REQUEST_BYTES_MAX 4096u /* a longer one waits */
+
+static const char *busy_text(void)
+{
+    return running_holds_a_thread() ? "BUSY A query inside MULTI or a script holds the node. QUERY "
+                                      "LIST shows it, and QUERY KILL ends it."
+                                    : script_busy();
+}
 
 static bool is_quiet(const struct conn *c)
 {
@@ -56,10 +64,10 @@ static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *re
     FOR_PARTS(p, conn_refused)
     p->conn_refused(c, spec);
     if (ends) {
-        reply_errorf(reply, "EXECABORT Transaction discarded because of: %s", script_busy());
+        reply_errorf(reply, "EXECABORT Transaction discarded because of: %s", busy_text());
         multi_reset(c);
     } else {
-        reply_error(reply, script_busy());
+        reply_error(reply, busy_text());
     }
 }
 
@@ -69,16 +77,22 @@ bool busy_admits(struct conn *c, const struct request *rq)
         rq->spec->traits & TRAIT_STOPS_NODE ? is_shutdown(rq) : rq->spec->flags & CMD_ALLOW_BUSY;
     if (allowed || (c->flags & CONN_PEER) || c->session.user == ACL_NODE) return true;
     stat_bump(&c->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
-    dispatch_refuse(c, rq, script_busy());
+    dispatch_refuse(c, rq, busy_text());
     return false;
 }
 
+/* Scripts and queries each turn it on and off. */
 void busy_set(bool on)
 {
-    if (on)
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static uint32_t reasons;
+    (void)pthread_mutex_lock(&lock);
+    reasons = on ? reasons + 1 : reasons - 1;
+    if (reasons > 0)
         atomic_fetch_or(&node.role_limits, ROLE_BUSY);
     else
         atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_BUSY);
+    (void)pthread_mutex_unlock(&lock);
 }
 
 static void answer(struct conn *c, const struct resp_request *in, struct reply *reply)

@@ -9,6 +9,7 @@
 #include "node/worker.h"
 
 #define SAME ""
+#define MEMORY_KIND "resident_" /* begins the fields of INFO that add up to the resident size */
 
 static const struct metric {
     const char *field, *name, *redis_name, *help;
@@ -119,6 +120,7 @@ static void add_table(struct buf *out, struct bytes info, bool redis_names)
 
 static bool has_metric(struct bytes field)
 {
+    if (fields_skip(&field, MEMORY_KIND)) return true;
     for (size_t i = 0; i < COUNT_OF(metrics); i++)
         if (bytes_is(field, metrics[i].field)) return true;
     return false;
@@ -138,6 +140,16 @@ static void add_other_fields(struct buf *out, struct bytes info)
         if (fields_text(info, field).len == 0)
             add_labelled(&f, "field", name, number); /* else it comes again */
     }
+}
+
+static void add_memory_kinds(struct buf *out, struct bytes info)
+{
+    struct family f = {out, "moon", "memory_bytes",
+                       .help = "Resident memory by what it is used for."};
+    double bytes;
+    for (struct bytes name, value; fields_next(&info, &name, &value);)
+        if (fields_skip(&name, MEMORY_KIND) && num_parse_double(value, &bytes))
+            add_labelled(&f, "kind", name, bytes);
 }
 
 static void add_replica_lag(struct buf *out, struct bytes info)
@@ -197,6 +209,7 @@ void http__metrics(struct exchange *x)
         struct bytes info = buf_bytes(&text);
         add_table(&x->body, info, false);
         add_readiness(&x->body, info);
+        add_memory_kinds(&x->body, info);
         add_replica_lag(&x->body, info);
         add_durations(&x->body);
         add_other_fields(&x->body, info);

@@ -1,4 +1,5 @@
 /* WS. What changes the catalog runs on every shard as one transaction; what reads it looks at the connection's shard. */
+#include "engines/search/aggregate/cursors.h"
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
@@ -96,6 +97,7 @@ static void run_drop(struct exec *x)
     workspace_put(x, &def, WORKSPACE_DROPPED);
     stat_bump(&x->shard->stats.dirty, 1);
     search_drop_scope(x, scope_bytes(&def.scope));
+    search_end_cursors(scope_bytes(&def.scope));
     temporal_drop_scope(x, scope_bytes(&def.scope));
     (void)workspace_purge(x, ws, DROP_FIRST_BUCKETS); /* bind.c does the rest */
     exec_log_group_end(x);

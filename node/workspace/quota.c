@@ -1,6 +1,7 @@
 /* Keys and bytes are checked where the command runs, which alone knows whether a key is new; operations where it arrives. */
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/job.h"
 #include "shard/types/cold.h"
 
@@ -82,47 +83,14 @@ static int64_t padding_of(struct exec *x)
     return padding > 0 ? padding : 0;
 }
 
-/* QUOTAS: none. */
-static enum workspace_quota exceeded(const struct workspace *ws, struct workspace_usage growth)
+/* Under an eviction policy a full workspace is a cache of its own. Nothing goes for a write that could never fit. */
+static bool evict_own_key(struct exec *x, const struct workspace *ws, struct workspace_usage growth)
 {
     const int64_t *quota = ws->def.quota;
-    if (quota[QUOTA_KEYS] > 0 && growth.keys > 0 &&
-        ws->totals->keys + growth.keys > quota[QUOTA_KEYS])
-        return QUOTA_KEYS;
-    bool has_history = ws->totals->history_bytes > 0; /* it keeps what a write replaces */
-    if (has_history && growth.bytes < 0) growth.bytes = 0;
-    if (quota[QUOTA_BYTES] > 0 && (growth.bytes > 0 || has_history) &&
-        ws->totals->bytes + growth.bytes > quota[QUOTA_BYTES])
-        return QUOTA_BYTES;
-    return QUOTAS;
-}
-
-/* False: the refusal was replied. */
-static bool admits(const struct workspace *ws, struct workspace_usage growth, struct reply *reply)
-{
-    enum workspace_quota quota = exceeded(ws, growth);
-    if (quota == QUOTAS) return true;
-    ws->totals->refusals++;
-    if (quota == QUOTA_BYTES && ws->totals->history_bytes > 0) {
-        reply_errorf(reply,
-                     "ERR workspace quota of %lld bytes exceeded; history takes %lld. Shorten "
-                     "TEMPORAL.RETAIN, delete data, or have it raised with WS QUOTA id BYTES n",
-                     (long long)ws->def.quota[quota], (long long)ws->totals->history_bytes);
+    if ((quota[QUOTA_BYTES] > 0 && growth.bytes > quota[QUOTA_BYTES]) ||
+        (quota[QUOTA_KEYS] > 0 && growth.keys > quota[QUOTA_KEYS]))
         return false;
-    }
-    reply_errorf(reply,
-                 "ERR workspace quota of %lld %s exceeded. Delete data, or have it raised with WS "
-                 "QUOTA id %s n",
-                 (long long)ws->def.quota[quota], quota == QUOTA_KEYS ? "keys" : "bytes",
-                 quota == QUOTA_KEYS ? "KEYS" : "BYTES");
-    return false;
-}
-
-bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
-                        struct reply *reply)
-{
-    const struct workspace *ws = workspace_find(s, scope);
-    return ws == NULL || admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
+    return shard_evict_from(x->shard, scope_bytes(&ws->def.scope));
 }
 
 static bool fits(struct exec *x)
@@ -134,9 +102,15 @@ static bool fits(struct exec *x)
         growth.keys > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
     for (uint32_t i = 1; i < x->argc; i++)
         growth.bytes += (int64_t)x->argv[i].len;
-    if (ws == NULL || exceeded(ws, growth) == QUOTAS) return true; /* even if all keys are new */
+    if (ws == NULL || workspace_exceeded(ws, growth) == QUOTAS)
+        return true; /* even if all keys are new */
+    int64_t asked_bytes = growth.bytes;
     look_at_keys(x, at, &growth);
-    return admits(ws, growth, x->reply);
+    while (workspace_exceeded(ws, growth) != QUOTAS && evict_own_key(x, ws, growth)) {
+        growth.bytes = asked_bytes; /* The key that it writes may be the one that went. */
+        look_at_keys(x, at, &growth);
+    }
+    return workspace_admits(ws, growth, x->reply);
 }
 
 void workspace__run_within_quota(struct exec *x)
@@ -144,7 +118,11 @@ void workspace__run_within_quota(struct exec *x)
     x->spec = commands_by_id(x->spec->id);
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
-    if (is_under_way || fits(x)) x->spec->run(x);
+    if (!is_under_way && !fits(x)) return;
+    struct shard *s = x->shard;
+    shard_note_tenant_write(s, true);
+    x->spec->run(x);
+    shard_note_tenant_write(s, false);
 }
 
 void workspace__run_if_history_fits(struct exec *x)

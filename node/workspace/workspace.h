@@ -2,6 +2,7 @@
 #ifndef MOON_NODE_WORKSPACE_WORKSPACE_H
 #define MOON_NODE_WORKSPACE_WORKSPACE_H
 
+#include "engines/workspace/workspace.h"
 #include "node/worker.h"
 #include "shard/base/scope.h"
 
@@ -15,9 +16,6 @@ struct bytes workspace_scope(const struct conn *c); /* empty: it is not bound */
 
 /* For the rest of the connection's life. */
 const char *workspace_bind(struct conn *c, struct bytes scope);
-/* For a commit that adds so much. False: the refusal was replied. */
-bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
-                        struct reply *reply);
 bool workspace_allows(const struct cmd_spec *spec);
 
 #define WORKSPACE_INFO_SUMS 3 /* the last fields of WS INFO add up over a cluster */

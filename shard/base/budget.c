@@ -1,5 +1,4 @@
-/* The budget for work in progress. The node's total comes from the allocator's counters, so it is right whoever allocates.
- * Workspaces are counted in a fixed table by the hash of their prefix: a counter needs no owner and outlives its workspace, and two
+/* The budget for work in progress. Workspaces are counted in a fixed table by the hash of their prefix: a counter needs no owner and outlives its workspace, and two
  * workspaces that collide only share their half of the budget. */
 #include "shard/base/budget.h"
 
@@ -9,12 +8,11 @@
 #include "shard/base/scope.h"
 
 #define TENANTS 16384u
-#define LIMIT_MIN_BYTES (4u << 20)
+#define LIMIT_MIN_BYTES (8u << 20)
 #define TENANT_MIN_BYTES (16u << 20) /* A smaller quota does not lower a workspace's share. */
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
 
-struct budget budget;
-static _Atomic int64_t lasting_as_work;
+struct budget memory_budget;
 static struct tenant {
     _Atomic int64_t held;
     _Atomic uint64_t quota_bytes, quota_owner;
@@ -32,7 +30,7 @@ static uint64_t higher(uint64_t a, uint64_t b)
 
 struct memory_use budget_use(void)
 {
-    int64_t live[MEM__LIVE_COUNTERS], work = lasting_as_work, lasting = -work;
+    int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work, lasting = -work;
     mem__read_live(live);
     for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
         if (i != MEM_JOURNAL) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
@@ -43,8 +41,9 @@ struct memory_use budget_use(void)
 /* Work gets an eighth of maxmemory on top of it, and whatever the data leave free below it. The process limit works alike. */
 uint64_t budget_limit(struct memory_use use)
 {
-    uint64_t max = budget.maxmemory, process = budget.process_bytes, limit = UINT64_MAX;
-    if (budget.work_max != 0) return budget.work_max;
+    uint64_t max = memory_budget.maxmemory, process = memory_budget.process_bytes,
+             limit = UINT64_MAX;
+    if (memory_budget.work_max != 0) return memory_budget.work_max;
     if (max != 0) limit = max / 8 + (max - lower(use.lasting, max));
     if (process != 0) {
         uint64_t top = process / 100 * 85;
@@ -54,20 +53,20 @@ uint64_t budget_limit(struct memory_use use)
     return higher(limit, LIMIT_MIN_BYTES);
 }
 
-bool budget_has_room(size_t bytes)
+bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
 {
     struct memory_use use = budget_use();
-    return bytes <= PTRDIFF_MAX && use.work + bytes <= budget_limit(use);
+    uint64_t process = memory_budget.process_bytes;
+    bool takes =
+        (bytes <= 2 * use.lasting || (uint64_t)memory_budget.held + bytes <= budget_limit(use)) &&
+        (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15);
+    memory_budget.refusals += !takes;
+    return takes;
 }
 
 void budget_count_as_work(int64_t bytes)
 {
-    if (bytes != 0) lasting_as_work += bytes;
-}
-
-void budget_note_refusal(void)
-{
-    budget.refusals++;
+    if (bytes != 0) memory_budget.lasting_as_work += bytes;
 }
 
 /* ---- workspaces */
@@ -108,6 +107,7 @@ struct work_memory work_memory_for(struct bytes name)
 static void hold(struct work_memory *m, size_t bytes)
 {
     if (m->tenant != 0) tenants[m->tenant % TENANTS].held += (int64_t)bytes - (int64_t)m->held;
+    memory_budget.held += (int64_t)bytes - (int64_t)m->held;
     m->held = bytes;
 }
 
@@ -116,9 +116,9 @@ bool work_memory_keep(struct work_memory *m, size_t bytes)
     if (bytes > m->held) {
         struct memory_use use = budget_use();
         uint64_t limit = budget_limit(use), more = bytes - m->held;
-        if (bytes > PTRDIFF_MAX || use.work + more > limit ||
+        if (bytes > PTRDIFF_MAX || (uint64_t)memory_budget.held + more > limit ||
             (m->tenant != 0 && !tenant_has_room(m->tenant, more, limit))) {
-            budget_note_refusal();
+            memory_budget.refusals++;
             return false;
         }
     }

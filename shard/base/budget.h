@@ -1,8 +1,8 @@
 /* shard/base/budget.h: the node's one budget for work in progress: queries, cursors, transactions, scripts, replies and HTTP
  * bodies. Any thread may call these functions.
  *
- * Memory is either lasting or work, by its tag. maxmemory is about the lasting part, so work never evicts a key. Work has a limit
- * of its own, and a request that would pass it fails. A workspace gets at most half of it. */
+ * Memory is either lasting or work, by its tag. maxmemory is about the lasting part, so work never evicts a key. Each piece of work
+ * says how much it holds, and fails if all of them together would pass the limit. A workspace gets at most half of it. */
 #ifndef MOON_BASE_BUDGET_H
 #define MOON_BASE_BUDGET_H
 
@@ -18,17 +18,23 @@ struct memory_use {
 };
 struct memory_use budget_use(void);
 uint64_t budget_limit(struct memory_use use);
-/* True if all work together may grow by so many bytes. */
-bool budget_has_room(size_t bytes);
+/* May a reply of `bytes` grow into a buffer of `buffer_bytes`? One that is no larger than the data it can be about always may,
+ * while the process has the memory. */
+bool budget_takes_reply(size_t bytes, size_t buffer_bytes);
 /* Counts bytes of a lasting tag as work, or with a negative number as lasting again: uncommitted values. */
 void budget_count_as_work(int64_t bytes);
-void budget_note_refusal(void);
 
 extern struct budget {
     /* The settings maxmemory and maxmemory-work, and what the kernel grants the process. 0: none. */
     _Atomic uint64_t maxmemory, work_max, process_bytes;
+    /* Without a lower maxmemory, writes are refused while so many bytes are allocated. 0: never. */
+    _Atomic uint64_t ceiling;
+    _Atomic int64_t held;            /* by all pieces of work */
+    _Atomic int64_t lasting_as_work; /* budget_count_as_work() */
+    /* Idle connections and scratch buffers are always there. So much of the work counts toward maxmemory: exec/evict.c. */
+    _Atomic uint64_t resting_work;
     _Atomic uint64_t refusals;
-} budget;
+} memory_budget;
 
 /* ---- one piece of work. A zeroed one holds nothing and belongs to no workspace. */
 

@@ -24,8 +24,6 @@ struct db_tier {
     /* Between two units of a log or a snapshot, which no admission holds back. built_bytes: of a value that was made
      * before its key was opened, which db_grown_bytes() does not show. */
     void (*keep_up)(struct db_tier *t, size_t built_bytes);
-    /* So many more bytes of values (or fewer) are private copies, which no eviction frees: excess() leaves them out. */
-    void (*add_copies)(int64_t bytes);
 };
 /* A walk pauses at so many. The more there are, the more of them are neighbours on disk. */
 #define DB_UNSAVED_MAX 32768u

@@ -1,6 +1,7 @@
 /* shard/db/sample.c: some keys to choose from, for eviction. Hashes are keyed, so the keys of a bucket have nothing in common
  * but, perhaps, a hash tag: neighbours serve as well as keys from all over, and cost a cache miss less each. */
 #include "shard/db/db_priv.h"
+#include "shard/db/upkeep.h"
 
 /* Buckets looked at, in all. */
 #define LOOKS_MAX 64u
@@ -83,9 +84,21 @@ void db_sample(const struct keyspace *ks, uint8_t db, bool expiring, uint32_t wa
     if ((expiring ? d->expires : d->keys) == 0) return;
     struct sample s = {
         .db = d, .rng = rng, .each = each, .ctx = ctx, .expiring = expiring, .want = want};
-    uint32_t first = expiring ? (uint32_t)rng_below(rng, SLOT_COUNT) : db__random_slot(d, rng);
+    /* By the number of keys, a slot with many is found. By chance, expiring keys are found beside a slot full of others. */
+    uint32_t first = expiring && rng_below(rng, 2) == 0 ? (uint32_t)rng_below(rng, SLOT_COUNT)
+                                                        : db__random_slot(d, rng);
     take_slots(&s, first, SLOT_COUNT);
     take_slots(&s, 0, first);
+}
+
+void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool expiring,
+                    uint32_t want, struct rng *rng, db_sampled *each, void *ctx)
+{
+    const struct database *d = &ks->db[db];
+    if ((expiring ? d->expires : d->keys) == 0) return;
+    struct sample s = {
+        .db = d, .rng = rng, .each = each, .ctx = ctx, .expiring = expiring, .want = want};
+    take_slots(&s, slot, slot + 1u);
 }
 
 bool db_holds(const struct keyspace *ks, uint8_t db, uint16_t slot, uint64_t hash,

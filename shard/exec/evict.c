@@ -9,9 +9,23 @@
  * the choice is then nearly as good as by a list of all keys, which would cost 16 bytes a key. A pooled key may have been used,
  * moved or deleted since: it is judged again when its turn comes.
  *
+ * Which shard frees: each publishes how useless the keys are that it would evict, its *level*. A shard whose level is clearly below
+ * another's spares its keys and wakes that one, so the node's least useful keys go. Only if the node gets far above its limit
+ * does a sparing shard pay for its own writes.
+ *
+ * What counts: lasting memory (base/budget.h), and a little work, for idle connections and scratch buffers are always there. That
+ * part rises only with a write, so no read evicts a key.
+ *
  * An evicted key is deleted as any other: the log has its DEL, watchers and subscribers are told. */
+#include "shard/exec/evict.h"
+
+#include <math.h>
+
+#include "shard/base/budget.h"
 #include "shard/base/limits.h"
+#include "shard/base/scope.h"
 #include "shard/db/cold.h"
+#include "shard/db/upkeep.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
@@ -24,6 +38,16 @@
 #define PAY_NS_MAX 10000000u
 /* Draws that find nothing better before it is left to the next time: keys are spoken for, or hard to find. */
 #define TRIES_MAX 8u
+
+#define LEVEL_FRESH_NS (100 * UINT64_C(1000000))
+#define LEVEL_SAMPLES 24u
+/* Reads make statistics and entries of the slow log. So much above the limit waits for the next write. */
+#define FORGIVEN_BYTES (256 << 10)
+#define CEILING_LOOK_NS UINT64_C(1000000)
+#define RESTING_BYTES_MAX (1u << 20)
+#define RESTING_SHARD_BYTES_MAX (256u << 10)
+/* Keys drawn to find those of a workspace that is spread over all slots. */
+#define SCOPE_SAMPLES_MAX 2048u
 
 struct candidate {
     struct record *record; /* perhaps freed since: db_holds() */
@@ -45,10 +69,22 @@ struct evict {
     uint32_t databases;    /* those behind have no keys that may go */
     bool drew_kept;        /* a key that is never evicted */
     atomic_bool starved;   /* the last draws found only such keys; other shards read it */
+    bool spares;           /* another shard has less useful keys */
+    _Atomic double level;  /* -INFINITY: it has nothing to give */
+    _Atomic uint64_t level_ns;
+    uint64_t weighed_max; /* maxmemory when it was last looked at */
+    uint64_t ceiling_ns;  /* when the ceiling is looked at next */
+    bool at_ceiling;
+    atomic_bool tenant_writes;
+    struct scope overdrawn;
+    shard_overdrawn *is_overdrawn;
     struct task task;
     uint32_t pooled;
     struct candidate pool[POOL_MAX]; /* the least useful last */
 };
+
+static atomic_bool
+    write_is_unpaid; /* A write took the node above its limit, and it is there still. */
 
 static const struct evict_policy *policy_of(const struct shard *s)
 {
@@ -82,14 +118,37 @@ static bool wake_others(const struct shard *s)
     return any;
 }
 
-static int64_t bytes_over(const struct shard *s)
+static int64_t bytes_over(struct shard *s)
 {
+    struct evict *e = s->evict;
     uint64_t max = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
     if (max == 0) return 0;
-    int64_t used = (int64_t)mem_limited_bytes() -
-                   atomic_load_explicit(&s->shared->freeing, memory_order_relaxed);
-    return used - (int64_t)max;
+    struct memory_use use = budget_use();
+    uint64_t most = RESTING_BYTES_MAX + (uint64_t)s->count * RESTING_SHARD_BYTES_MAX;
+    uint64_t resting = memory_budget.resting_work, now = use.work < most ? use.work : most;
+    bool wrote = db_grown_bytes(s->ks) > e->grown_bytes || e->owed > 0 || max != e->weighed_max;
+    if (now < resting || (wrote && now > resting)) memory_budget.resting_work = resting = now;
+    e->weighed_max = max;
+    int64_t over = (int64_t)(use.lasting + resting) - s->shared->freeing - (int64_t)max;
+    bool is_owed = over > 0 && (wrote || write_is_unpaid);
+    if (is_owed != write_is_unpaid) write_is_unpaid = is_owed;
+    return is_owed || over > FORGIVEN_BYTES ? over : 0;
 }
+
+/* The limit of the container. The counters are read once a millisecond at most. */
+static bool is_at_ceiling(struct shard *s)
+{
+    struct evict *e = s->evict;
+    if (s->reactor.mono_ns >= e->ceiling_ns) {
+        uint64_t ceiling = memory_budget.ceiling;
+        e->ceiling_ns = s->reactor.mono_ns + CEILING_LOOK_NS;
+        e->at_ceiling =
+            ceiling != 0 && (int64_t)mem_live_bytes_all() - s->shared->freeing > (int64_t)ceiling;
+    }
+    return e->at_ceiling;
+}
+
+static void take_share(struct shard *s, int64_t over);
 
 /* A quarter more than it was, for it is to become less. */
 static void take_debt(struct shard *s)
@@ -111,19 +170,22 @@ static void weigh(struct shard *s)
     if (over <= 0 && e->starved) e->starved = false;
     s->pressure = PRESSURE_NONE;
     e->over = 0;
+    if (over <= 0 && e->started && memory_budget.ceiling != 0 && is_at_ceiling(s))
+        s->pressure = PRESSURE_FULL;
     if (over <= 0 || !e->started) return; /* what was there is loaded, whatever the limit is now */
     s->pressure = PRESSURE_FULL;
     if (policy_of(s)->order == EVICT_NOTHING) return;
-    e->over = over / s->count + 1;
     e->weighed_bytes = mem_thread_data_bytes();
     e->deferred = 0;
     e->slice_ns = (uint64_t)policy_of(s)->slice_us * 1000;
     e->databases = databases_with_keys(s);
     if (e->databases == 0) {
+        e->level = -INFINITY;
         if (wake_others(s)) s->pressure = PRESSURE_EVICTS;
         return;
     }
     s->pressure = PRESSURE_EVICTS;
+    take_share(s, over);
 }
 
 static int64_t left_over(const struct evict *e)
@@ -220,6 +282,164 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
     return false;
 }
 
+/* ---- which shard */
+
+/* Higher is less useful. The unit is a second, or with LFU a step of the counter. */
+static double level_of(const struct shard *s, uint64_t disuse, int64_t now_ms)
+{
+    if (policy_of(s)->order != EVICT_SOONEST) return (double)disuse;
+    return ((double)now_ms - (double)(UINT64_MAX - disuse)) / 1000;
+}
+
+static bool is_clearly_below(const struct shard *s, double level, double other)
+{
+    bool counts_uses = policy_of(s)->order == EVICT_LEAST_USED && db_stamps.mode == DB_STAMP_LFU;
+    return other - level > (counts_uses ? 0.5 : 0.5 + fabs(level) / 8);
+}
+
+static bool has_overdrawn(struct shard *s)
+{
+    struct evict *e = s->evict;
+    if (e->overdrawn.len > 0 && !e->is_overdrawn(s, scope_bytes(&e->overdrawn)))
+        e->overdrawn.len = 0;
+    return e->overdrawn.len > 0;
+}
+
+/* A shard that evicts learns its level from its victims. One that does not draws some keys: victims are about the worst fifth. */
+static void measure_level(struct shard *s)
+{
+    struct evict *e = s->evict;
+    struct draw d = {.s = s, .now_ms = reactor_now_ms(&s->reactor), .db = draw_database(s)};
+    e->pooled = 0;
+    for (uint32_t i = 0; i < LEVEL_SAMPLES; i += 4)
+        db_sample(s->ks, d.db, policy_of(s)->expiring, 4, &s->rng, offer, &d);
+    e->level = e->pooled == 0
+                   ? (double)-INFINITY
+                   : level_of(s, e->pool[e->pooled - 1 - e->pooled / 4].disuse, d.now_ms);
+    e->level_ns = s->reactor.mono_ns;
+}
+
+/* Under a random policy every key of the node has the same chance. */
+static int64_t share_by_keys(const struct shard *s, int64_t over)
+{
+    uint64_t own = 0, all = 0;
+    for (uint32_t i = 0; i < s->count; i++) {
+        struct shard *other = atomic_load_explicit(&s->shared->shards[i], memory_order_acquire);
+        uint64_t keys = 0;
+        for (uint32_t db = 0; other != NULL && db < s->databases; db++)
+            keys += evictable(other->ks, db, policy_of(s)->expiring);
+        all += keys;
+        if (other == s) own = keys;
+    }
+    return (int64_t)((double)over * (double)own / (double)(all + 1)) + 1;
+}
+
+/* Sets e->over. A shard that has not told its level lately may have the least useful keys, and is woken to tell. */
+static void take_share(struct shard *s, int64_t over)
+{
+    struct evict *e = s->evict;
+    uint64_t now_ns = s->reactor.mono_ns;
+    int64_t far_over = over - (int64_t)(e->weighed_max / 32);
+    uint32_t givers = 1;
+    e->spares = false;
+    e->over = over + 1;
+    if (s->count == 1) return;
+    if (has_overdrawn(s)) {
+        e->level = INFINITY;
+        e->level_ns = now_ns;
+        return;
+    }
+    bool random = policy_of(s)->order == EVICT_RANDOM;
+    if (random) e->level = 0;
+    if (random) e->level_ns = now_ns;
+    if (now_ns - e->level_ns >= LEVEL_FRESH_NS / 2 || isinf(e->level)) measure_level(s);
+    for (uint32_t i = 0; i < s->count; i++) {
+        struct shard *other = atomic_load_explicit(&s->shared->shards[i], memory_order_acquire);
+        if (other == NULL || other == s || other->evict->starved) continue;
+        e->spares |= far_over > 0 && other->evict->tenant_writes;
+        bool is_stale =
+            other->evict->level_ns + LEVEL_FRESH_NS < now_ns && databases_with_keys(other) > 0;
+        bool is_ahead = is_stale || is_clearly_below(s, e->level, other->evict->level);
+        if (is_ahead) reactor_wake(&other->reactor);
+        e->spares |= is_ahead;
+        givers += !is_clearly_below(s, other->evict->level, e->level) &&
+                  other->evict->level > (double)-INFINITY;
+    }
+    if (!e->spares)
+        e->over = random ? share_by_keys(s, over) : over / givers + 1;
+    else if (far_over < e->owed)
+        e->owed = far_over > 0 ? far_over : 0;
+    if (e->spares) e->over = e->owed;
+}
+
+/* ---- the keys of one workspace */
+
+struct scoped_draw {
+    struct draw d;
+    struct bytes scope;
+    struct candidate best;
+    uint32_t seen, found, ties;
+};
+
+static bool is_held(const struct shard *s, const struct candidate *c);
+
+static void offer_scoped(void *ctx, uint16_t slot, struct record *r)
+{
+    struct scoped_draw *sd = ctx;
+    const struct shard *s = sd->d.s;
+    sd->seen++;
+    if (!scope_holds(sd->scope, record_key(r)) || is_kept(s, sd->d.db, r)) return;
+    struct candidate c = {
+        .record = r, .hash = hash_bytes(record_key(r)), .slot = slot, .db = sd->d.db};
+    c.disuse = policy_of(s)->order == EVICT_RANDOM ? rng_next(&sd->d.s->rng)
+                                                   : disuse_of(s, r, sd->d.now_ms);
+    if (is_held(s, &c)) return;
+    if (sd->found++ == 0 || c.disuse > sd->best.disuse) sd->ties = 0;
+    /* Always the first of equal keys would widen the gaps in the table. */
+    if (sd->ties == 0 ||
+        (c.disuse == sd->best.disuse && rng_below(&sd->d.s->rng, sd->ties + 1) == 0))
+        sd->best = c;
+    sd->ties += c.disuse == sd->best.disuse;
+}
+
+static bool choose_scoped(struct shard *s, struct bytes scope, int64_t now_ms,
+                          struct candidate *out)
+{
+    const struct evict_policy *policy = policy_of(s);
+    struct scoped_draw sd = {.d = {.s = s, .now_ms = now_ms}, .scope = scope};
+    uint32_t want = 2 * policy->samples;
+    for (uint32_t db = 0; db < s->databases; db++) {
+        uint64_t keys = evictable(s->ks, db, policy->expiring);
+        uint32_t enough = sd.found + want;
+        sd.d.db = (uint8_t)db;
+        if (scope_is_tagged(scope)) {
+            db_sample_slot(s->ks, sd.d.db, slot_of_key(scope), policy->expiring, want, &s->rng,
+                           offer_scoped, &sd);
+            continue;
+        }
+        for (sd.seen = 0; sd.found < enough && sd.seen < 4 * keys && sd.seen < SCOPE_SAMPLES_MAX;
+             sd.seen++)
+            db_sample(s->ks, sd.d.db, policy->expiring, want, &s->rng, offer_scoped, &sd);
+    }
+    *out = sd.best;
+    return sd.found > 0;
+}
+
+void shard_note_tenant_write(struct shard *s, bool runs)
+{
+    if (s->origin == NULL)
+        atomic_store_explicit(&s->evict->tenant_writes, runs, memory_order_release);
+}
+
+void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *still)
+{
+    if (s->origin != NULL) return;
+    s->evict->overdrawn = scope_copy(scope);
+    s->evict->is_overdrawn = still;
+    s->evict->level = INFINITY;
+    s->evict->level_ns = s->reactor.mono_ns;
+}
+
 /* ---- away with it */
 
 /* False: the log takes nothing now. */
@@ -257,12 +477,25 @@ static bool evict_some(struct exec *x, uint32_t keys)
     s->evict->drew_kept = false;
     while (keys > 0 && left_over(s->evict) > 0) {
         struct candidate victim;
+        if (has_overdrawn(s)) {
+            if (choose_scoped(s, scope_bytes(&s->evict->overdrawn), x->now_ms, &victim)) {
+                if (!evict_key(x, &victim)) return false;
+                keys--;
+                continue;
+            }
+            s->evict->overdrawn.len = 0;
+        }
         if (!choose(s, x->now_ms, &victim) || is_held(s, &victim)) {
             if (++tries < TRIES_MAX) continue;
             s->evict->starved = s->evict->drew_kept;
             return false;
         }
         if (s->evict->starved) s->evict->starved = false;
+        if (s->count > 1 && policy_of(s)->order != EVICT_RANDOM && !isinf(s->evict->level)) {
+            s->evict->level =
+                s->evict->level * 0.875 + level_of(s, victim.disuse, x->now_ms) * 0.125;
+            s->evict->level_ns = s->reactor.mono_ns;
+        }
         if (!evict_key(x, &victim)) return false;
         keys--;
     }
@@ -292,26 +525,48 @@ static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
     return more;
 }
 
+static bool policy_may_evict(const struct shard *s)
+{
+    return policy_of(s)->order != EVICT_NOTHING && !shard_keeps_keys(s->shared) &&
+           atomic_load_explicit(&s->shared->refusing, memory_order_relaxed) == 0;
+}
+
 static bool may_evict(const struct shard *s)
 {
-    return s->evict->databases > 0 && policy_of(s)->order != EVICT_NOTHING &&
-           !shard_keeps_keys(s->shared) &&
-           atomic_load_explicit(&s->shared->refusing, memory_order_relaxed) == 0;
+    return s->evict->databases > 0 && policy_may_evict(s);
 }
 
 void shard__weigh(struct shard *s)
 {
     weigh(s);
-    if (s->pressure == PRESSURE_EVICTS && may_evict(s))
+    if (s->pressure == PRESSURE_EVICTS && may_evict(s) && s->evict->over > 0)
         task_wake(&s->reactor.tasks, &s->evict->task);
+}
+
+/* What runs as a part of something greater finds the keys that were there when it began. */
+static bool runs_alone(const struct shard *s)
+{
+    return !s->tx.open && s->run.cross == NULL && s->run.wait == NULL;
+}
+
+bool shard_evict_from(struct shard *s, struct bytes scope)
+{
+    struct candidate victim;
+    struct buf none = {.tag = MEM_EXEC};
+    struct reply reply = {.out = &none, .proto = 2, .muted = true};
+    struct exec x;
+    if (s->shared->maxmemory == 0 || s->origin != NULL || s->runs_to_end || !runs_alone(s) ||
+        !policy_may_evict(s))
+        return false;
+    shard__exec_init(s, &x, &reply);
+    return choose_scoped(s, scope, x.now_ms, &victim) && evict_key(&x, &victim);
 }
 
 bool shard_make_room(struct shard *s)
 {
     if (s->runs_to_end) return true;
     if (s->pressure == PRESSURE_FULL) return false;
-    /* What runs as a part of something greater finds the keys that were there when it began. */
-    if (!s->tx.open && s->run.cross == NULL && s->run.wait == NULL && may_evict(s)) {
+    if (runs_alone(s) && may_evict(s) && (!s->evict->spares || s->evict->over > 0)) {
         take_debt(s);
         if (left_over(s->evict) > 0) (void)evict_for(s, s->evict->slice_ns, PAY_NS_MAX);
     }
@@ -322,8 +577,10 @@ static bool evict_run(struct task *t, uint32_t budget_us)
 {
     struct shard *s = container_of(t, struct evict, task)->owner;
     weigh(s); /* by the counters of this thread */
-    return s->pressure == PRESSURE_EVICTS && may_evict(s) &&
-           evict_for(s, (uint64_t)budget_us * 1000, 0);
+    if (s->pressure != PRESSURE_EVICTS || !may_evict(s) || s->evict->over <= 0) return false;
+    /* When its share is freed it weighs again: a shard that it counted on may sleep. */
+    return evict_for(s, (uint64_t)budget_us * 1000, 0) ||
+           (s->count > 1 && left_over(s->evict) <= 0);
 }
 
 /* ---- life */

@@ -27,11 +27,6 @@ bool exec_job_on_own_thread(const struct exec_job *job)
     return reactor_core() == job->shard->index;
 }
 
-_Atomic int64_t *exec_transient_bytes(const struct exec *x)
-{
-    return &x->shard->shared->freeing;
-}
-
 bool exec_job_above_maxmemory(const struct exec_job *job)
 {
     uint64_t max = job->shard->shared->maxmemory;

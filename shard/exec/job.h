@@ -25,9 +25,7 @@ struct exec_job *exec_deferred(const struct exec *x); /* NULL in the first run *
 void exec_job_wake(struct exec_job *job);
 /* False: another thread works on the shard in its place. */
 bool exec_job_on_own_thread(const struct exec_job *job);
-/* Bytes that will be freed anyway, so that no key is evicted for them. A job adds its working memory, and takes it off again. */
-_Atomic int64_t *exec_transient_bytes(const struct exec *x);
-bool exec_job_above_maxmemory(const struct exec_job *job); /* with those bytes */
+bool exec_job_above_maxmemory(const struct exec_job *job); /* with all work in progress */
 /* Before a change in a later run: writes may have been stopped since the first. False: the error was replied. */
 MUST_CHECK bool exec_job_may_write(struct exec *x);
 

@@ -2,6 +2,7 @@
 
 #include <stdlib.h>
 
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -145,6 +146,13 @@ static bool is_one_at_most(const struct reply *r)
 }
 #endif
 
+static COLD void note_failure(struct shard *s, const struct cmd_spec *spec, struct reply *reply,
+                              bool part)
+{
+    if (reply->too_large) reply_refuse_large(reply);
+    if (!part) stat_bump(&s->cmd_stats[spec->id].failed, 1);
+}
+
 HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct reply *reply,
                             bool part)
 {
@@ -160,12 +168,14 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     x->access = rq->access;
     /* May have been set by the command before, in this very pass. */
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
+    reply->may_refuse = spec->flags & CMD_READONLY;
     spec->run(x);
+    reply->may_refuse = false;
+    if (unlikely(reply->errored)) note_failure(s, spec, reply, part);
     assert_slow(is_one_at_most(reply));
     if (unlikely(x->events != NULL)) exec__tell_events(x);
     arena_rewind(&s->scratch, mark);
     if (unlikely(s->waits)) shard__gate(s, spec);
-    if (!part && unlikely(reply->errored)) stat_bump(&s->cmd_stats[spec->id].failed, 1);
     uint64_t now = clock_ticks();
     account(s, rq, now - s->ticks, reply, part);
     s->ticks = now;
@@ -290,7 +300,8 @@ void shard_pass_begin(struct shard *s)
 {
     s->ticks = clock_ticks();
     s->pressure = PRESSURE_NONE;
-    if (unlikely(atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed) != 0))
+    if (unlikely((atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed) |
+                  atomic_load_explicit(&memory_budget.ceiling, memory_order_relaxed)) != 0))
         shard__weigh(s);
     s->lifted = s->tail.track != NULL && unlikely(journal_track_broken(s->tail.shared) != 0);
     init_exec(s, &s->run, NULL);

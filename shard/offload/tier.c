@@ -9,6 +9,7 @@
 
 #include <errno.h>
 
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
 #include "shard/offload/tier_priv.h"
 
@@ -94,7 +95,8 @@ bool tier_is_behind(const struct tier *t)
 static int64_t lasting_bytes(const struct shard_shared *shared)
 {
     static const enum mem_tag tags[] = {MEM_DATA, MEM_TABLE, MEM_ENGINE, MEM_RT};
-    int64_t bytes = -atomic_load(&transient_bytes) - atomic_load(&shared->freeing);
+    int64_t bytes = -atomic_load(&transient_bytes) - atomic_load(&shared->freeing) -
+                    memory_budget.lasting_as_work;
     for (size_t i = 0; i < COUNT_OF(tags); i++)
         bytes += (int64_t)mem_live_bytes(tags[i]);
     return bytes;
@@ -277,8 +279,7 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
                                .save_later = saving__add,
                                .save_step = saving__step,
                                .excess = excess,
-                               .keep_up = keep_up,
-                               .add_copies = tier__add_transient};
+                               .keep_up = keep_up};
     t->shard = s;
     t->task = (struct task){.run = run, .name = "offload"};
     t->tick = (struct timer){.fire = on_tick};

@@ -7,9 +7,12 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
 
 #define HEAD_BYTES_MAX 24u /* type, sign and 19 digits, CRLF */
 #define LATER_BYTES 6u     /* "*NNN\r\n", the header that reply_later() makes room for */
+
+#define ASKS_FROM_BYTES (4u << 20) /* A smaller buffer just grows. */
 
 #define TENS(t) t "0" t "1" t "2" t "3" t "4" t "5" t "6" t "7" t "8" t "9"
 static const char digit_pairs[] = TENS("0") TENS("1") TENS("2") TENS("3") TENS("4") TENS("5")
@@ -18,6 +21,36 @@ static const char digit_pairs[] = TENS("0") TENS("1") TENS("2") TENS("3") TENS("
 static bool dropped(const struct reply *r)
 {
     return unlikely(r->muted) || unlikely(r->out == NULL);
+}
+
+/* False: the reply is too large, and is muted from here on. */
+static COLD bool grow_within_budget(struct reply *r, size_t more)
+{
+    struct buf *out = r->out;
+    size_t need = out->len + more;
+    if (!r->may_refuse || need < ASKS_FROM_BYTES) {
+        (void)buf_grow(out, more);
+        return true;
+    }
+    if (budget_takes_reply(need - r->start, need > 2 * out->cap ? 2 * need : 2 * out->cap) &&
+        buf_try_room(out, more))
+        return true;
+    r->too_large = r->muted = r->errored = true;
+    return false;
+}
+
+HOT_INLINE bool has_room(struct reply *r, size_t more)
+{
+    return !dropped(r) &&
+           (likely(r->out->cap - r->out->len >= more) || grow_within_budget(r, more));
+}
+
+void reply_refuse_large(struct reply *r)
+{
+    assert(r->too_large);
+    r->too_large = r->muted = r->may_refuse = false;
+    r->out->len = r->start;
+    reply_error(r, ERR_BUDGET);
 }
 
 HOT_INLINE uint8_t *put_crlf(uint8_t *at)
@@ -67,7 +100,7 @@ HOT_INLINE void write_literal(struct reply *r, struct bytes wire)
 
 void reply_raw(struct reply *r, struct bytes wire)
 {
-    if (!dropped(r)) buf_add_bytes(r->out, wire);
+    if (has_room(r, wire.len)) buf_add_bytes(r->out, wire);
 }
 
 void reply_ok(struct reply *r)
@@ -82,8 +115,8 @@ void reply_i64(struct reply *r, int64_t v)
 
 void reply_bulk(struct reply *r, struct bytes v)
 {
-    if (dropped(r)) return;
-    uint8_t *start = buf_room(r->out, HEAD_BYTES_MAX + v.len + 2);
+    if (!has_room(r, HEAD_BYTES_MAX + v.len + 2)) return;
+    uint8_t *start = r->out->data + r->out->len;
     uint8_t *at = put_head(start, '$', (int64_t)v.len);
     if (v.len != 0) memcpy(at, v.data, v.len);
     at = put_crlf(at + v.len);
@@ -92,8 +125,8 @@ void reply_bulk(struct reply *r, struct bytes v)
 
 void *reply_bulk_space(struct reply *r, size_t len)
 {
-    if (dropped(r)) return NULL;
-    uint8_t *start = buf_room(r->out, HEAD_BYTES_MAX + len + 2);
+    if (!has_room(r, HEAD_BYTES_MAX + len + 2)) return NULL;
+    uint8_t *start = r->out->data + r->out->len;
     uint8_t *body = put_head(start, '$', (int64_t)len);
     r->out->len += (size_t)(put_crlf(body + len) - start);
     return body;

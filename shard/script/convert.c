@@ -386,7 +386,8 @@ static void write_value(struct writer *w, uint32_t depth)
     /* A table is asked for seven names. */
     w->elements += lua_istable(l, -1) ? TABLE_COSTS : 1;
     if (w->over || w->elements > SCRIPT_REPLY_ELEMENTS_MAX ||
-        w->reply->out->len - w->start > SCRIPT_REPLY_BYTES_MAX) {
+        w->reply->out->len - w->start > SCRIPT_REPLY_BYTES_MAX ||
+        !script__fits_budget(script__of(l), w->reply->out->len - w->start)) {
         w->over = true;
         lua_pop(l, 1);
         return;

@@ -4,6 +4,7 @@
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
 #include "shard/base/slot.h"
+#include "shard/exec/running.h"
 #include "shard/script/library.h"
 #include "shard/script/script_priv.h"
 
@@ -35,6 +36,8 @@ static void on_count(lua_State *l, lua_Debug *unused)
 static const char *why_ended(const struct script *s)
 {
     if (s->loading != NULL) return "FUNCTION LOAD timeout";
+    if (s->run->scope.len > 0)
+        return "Script ended: in a workspace it may not run for longer than busy-reply-threshold";
     return s->run->is_function ? "Script killed by user with FUNCTION KILL."
                                : "Script killed by user with SCRIPT KILL...";
 }
@@ -46,6 +49,8 @@ static bool may_go_on(const struct script *s, struct run *r)
 {
     uint64_t took_ns = now_ns() - r->start_ns;
     if (s->loading != NULL) return took_ns < r->limit_ns;
+    if (took_ns >= r->limit_ns && r->scope.len > 0)
+        return false; /* It must not make the node BUSY. */
     if (took_ns >= r->limit_ns) return !script__is_killed(r);
     return took_ns < STOPPED_NS || !script__is_stopped(r);
 }
@@ -198,7 +203,7 @@ static int run_protected(lua_State *l)
         push_script(l, r);
     int rc = lua_pcall(l, r->is_function ? 2 : 0, 1, 1);
     if (rc == LUA_ERRMEM)
-        reply_error(r->reply, NOT_ENOUGH_MEMORY);
+        reply_error(r->reply, r->over_budget ? ERR_BUDGET : NOT_ENOUGH_MEMORY);
     else if (rc != LUA_OK)
         reply_failure(l, r);
     else
@@ -231,6 +236,7 @@ static void end(struct script *s, struct run *r)
     if (s->inner.cap > SCRIPT_KEEP_BYTES) buf_free(&s->inner);
     if (s->text.cap > SCRIPT_KEEP_BYTES) buf_free(&s->text);
     collect(s);
+    work_memory_release(&s->memory);
 }
 
 static void run(struct script *s, struct run *r)
@@ -245,6 +251,9 @@ static void run(struct script *s, struct run *r)
     s->run = r;
     script__reset_cjson(s);
     uint64_t limit_ms = atomic_load_explicit(&sh->shared->script_ms_max, memory_order_relaxed);
+    if (r->scope.len > 0) limit_ms = running_tenant_limit_ms(sh, r->scope);
+    s->bytes_before = s->bytes;
+    s->memory = work_memory_for(r->scope);
     r->limit_ns = limit_ms > 0 ? limit_ms * 1000000 : UINT64_MAX;
     script__start_clock(s);
     lua_pushcfunction(s->lua, run_protected);
@@ -255,7 +264,9 @@ static void run(struct script *s, struct run *r)
     } else if (unlikely(rc != LUA_OK || r->failed)) {
         r->reply->out->len = start;
         r->reply->errored = false;
-        if (rc == LUA_ERRMEM)
+        if (r->over_budget && (rc == LUA_ERRMEM || rc == LUA_OK))
+            reply_error(r->reply, ERR_BUDGET);
+        else if (rc == LUA_ERRMEM)
             reply_error(r->reply, NOT_ENOUGH_MEMORY);
         else if (rc != LUA_OK)
             reply_errorf(r->reply, "ERR Error running script %.*s, %.100s", (int)r->name.len,

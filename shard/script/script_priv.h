@@ -8,6 +8,7 @@
 #include <lua5.4/lua.h>
 #include <lua5.4/lualib.h>
 
+#include "shard/base/budget.h"
 #include "shard/exec/shard.h"
 #include "shard/script/library.h"
 #include "shard/script/script.h"
@@ -100,7 +101,10 @@ struct script {
     struct run *run;   /* NULL: none is running */
     size_t bytes;      /* that Lua holds */
     size_t bytes_kept; /* of them after the last collection */
-    size_t work;       /* since the clock was read last: script__work() */
+    /* Of the running script: what Lua held when it began, and what it has taken since. */
+    size_t bytes_before;
+    struct work_memory memory;
+    size_t work; /* since the clock was read last: script__work() */
     uint64_t generation;
     uint32_t functions;
     struct function *by_sha[FUNCTION_BUCKETS], *by_text[FUNCTION_BUCKETS];
@@ -134,6 +138,7 @@ struct run {
     bool wrote;     /* a write command was called */
     bool timed_out; /* sticky: whatever it catches, it ends */
     bool failed;
+    bool over_budget;            /* the node refused it memory */
     bool committed;              /* it has done something that cannot be done twice */
     bool again;                  /* it ends without a reply, and its caller runs it again */
     bool own_group;              /* of the log, which this run began */
@@ -203,6 +208,8 @@ int script__on_error(lua_State *l); /* an error becomes a table that says where 
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
 /* The script does; asked again and again from then on. */
 void script__mark_counted(lua_State *l); /* the error at the top */
+/* May the running script hold so many bytes beside those of Lua? */
+bool script__fits_budget(struct script *s, size_t more);
 bool script__is_killed(struct run *r);
 /* Before the first write. False: it has been killed. Otherwise it cannot be killed any more. */
 bool script__may_write(struct run *r);

@@ -12,6 +12,16 @@ size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
 /* ---- memory */
 
+bool script__fits_budget(struct script *s, size_t more)
+{
+    size_t bytes = s->bytes + more;
+    if (s->run == NULL || bytes <= s->bytes_before ||
+        work_memory_resize(&s->memory, bytes - s->bytes_before))
+        return true;
+    s->run->over_budget = true;
+    return false;
+}
+
 static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
 {
     struct script *s = ctx;
@@ -25,7 +35,8 @@ static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
     if (wanted <= old) {
         to = mem_resize(MEM_SCRIPT, p, old, wanted); /* Lua counts on it that this cannot fail */
     } else {
-        if (s->bytes + (wanted - old) > script__bytes_max) return NULL;
+        if (s->bytes + (wanted - old) > script__bytes_max || !script__fits_budget(s, wanted - old))
+            return NULL;
         to = p == NULL ? mem_try_alloc(MEM_SCRIPT, wanted)
                        : mem_try_resize(MEM_SCRIPT, p, old, wanted);
         if (to == NULL) return NULL;
@@ -44,7 +55,8 @@ struct buf *script__text(lua_State *l)
 
 void *script__grow(lua_State *l, struct buf *b, size_t more)
 {
-    if (more > script__bytes_max - b->len || !buf_try_room(b, more))
+    if (more > script__bytes_max - b->len || !script__fits_budget(script__of(l), b->len + more) ||
+        !buf_try_room(b, more))
         luaL_error(l, "not enough memory");
     script__work(l, more / 8);
     return b->data + b->len;

@@ -257,3 +257,17 @@ def test_as_many_hits_as_redis(policy):
         assert int(info(c)["evicted_keys"]) > 1000
     print(f"{policy}: {ours:.3f}, redis-server {theirs:.3f}")
     assert ours > theirs - 0.005
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lfu", "volatile-ttl", "allkeys-lru"])
+def test_the_least_useful_keys_of_the_node_go_whatever_their_shard(policy):
+    with start_moon(shards=4, args=["--maxmemory", "16mb", "--maxmemory-policy", policy, "--lfu-log-factor", 0]) as node, node.client() as c:
+        sessions = [f"session:{i}" for i in range(2000)]
+        c.pipeline([("SET", f"{{pages}}:old:{i}", "p" * 2000, "EX", 1000) for i in range(4000)])
+        if policy == "allkeys-lru":
+            until(lambda: c.call("OBJECT", "IDLETIME", "{pages}:old:3999") >= 3, pause=0.1)
+        c.pipeline([("SET", key, "s" * 500, "EX", 100000) for key in sessions])
+        for start in range(0, 3500, 100):
+            c.call("TOUCH", *sessions)
+            c.pipeline([("SET", f"{{pages}}:{i}", "p" * 2000, "EX", 2000) for i in range(start, start + 100)])
+        assert c.call("DBSIZE") < 9000 and c.call("EXISTS", *sessions) >= 1950

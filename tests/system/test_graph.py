@@ -235,7 +235,7 @@ def test_an_unblocked_statement_answers_an_error(node, c):
 
 
 def test_working_memory_evicts_no_keys():
-    with start_moon(shards=4, args=DEBUG) as node, node.client(timeout=120) as c:
+    with start_moon(shards=4, args=[*DEBUG, "--maxmemory-work", "1gb"]) as node, node.client(timeout=120) as c:
         c.call("GRAPH.CREATE", HERE)
         limit = int(info(c, "used_memory")) + 8 * 10**6
         c.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
@@ -249,7 +249,7 @@ def test_working_memory_evicts_no_keys():
 
 
 def test_a_statement_that_fails_evicts_no_keys():
-    with start_moon(shards=1, args=[*DEBUG, "--graph-query-memory", "20mb"]) as node, node.client(timeout=120) as c:
+    with start_moon(shards=1, args=[*DEBUG, "--graph-query-memory", "20mb", "--maxmemory-work", "1gb"]) as node, node.client(timeout=120) as c:
         c.call("GRAPH.CREATE", HERE)
         c.call("CONFIG", "SET", "maxmemory", int(info(c, "used_memory")) + 4 * 10**6, "maxmemory-policy", "allkeys-lru")
         for end in ("CREATE ({text: text})", "RETURN text"):

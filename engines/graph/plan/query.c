@@ -67,7 +67,8 @@ static bool refuel(struct gctx *c)
     struct gquery *q = container_of(c, struct gquery, c);
     uint64_t now = clock_ticks();
     gquery_check_timeout(q, now);
-    gctx_report_bytes(c, c->bytes);
+    if (q->options.is_killed != NULL && q->options.is_killed(q->options.arg))
+        gctx_fail(c, "The query was cancelled by QUERY KILL");
     if (q->budget_us > 0 && microseconds_between(q->slice_started, now) >= q->budget_us)
         suspend(q, GQUERY_SUSPENDED);
     c->fuel = c->failed ? 0 : WORK_BETWEEN_CLOCKS;
@@ -148,6 +149,7 @@ static void fiber_main(void *arg)
         run_to_end(q);
         q->run.profile = NULL;
         q->options.timeout_ms = 0; /* the work is done */
+        q->options.is_killed = NULL;
         pool_release(&q->c, &q->run.pool);
         pool_release(&q->c, &q->c.scratch);
         q->under_way = false;
@@ -165,6 +167,7 @@ struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
     *q = (struct gquery){
         .c = {.spare = spare,
               .bytes_max = options->memory_bytes_max,
+              .memory = options->memory,
               .fuel = WORK_BETWEEN_CLOCKS,
               .refuel = refuel,
               .now_us = options->now_us,
@@ -211,6 +214,8 @@ void gquery_free(struct gquery *q)
     }
     bool deep = q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX;
     gpool_free(&q->c, &q->c.scratch);
+    work_memory_release(&q->c.memory);
+    budget_count_as_work(-(int64_t)q->c.fresh_counted);
     cache_release_plan(q->plan);
     cache_release_statement(q->statement);
     if (deep || q->cache->idle_count == IDLE_QUERIES_MAX)

@@ -21,6 +21,7 @@ struct gquery_options {
     bool no_indexes, no_optimizer; /* the same rows the slow way */
     uint64_t timeout_ms;           /* since gquery_new(); 0: none */
     size_t memory_bytes_max;       /* 0: no cap */
+    struct work_memory memory;     /* empty; it names the workspace */
     int64_t now_us;
     uint64_t seed;
     /* Takes each row, borrowed for the call; of EXPLAIN and PROFILE each line instead, as one string. It runs on the
@@ -28,6 +29,8 @@ struct gquery_options {
     bool (*row)(void *arg, struct gctx *c, const struct gvalue *values, uint32_t count);
     /* If set, runs on the query's stack after the last row. */
     bool (*finish)(void *arg, struct gctx *c);
+    /* If set, it is asked on the query's stack from time to time. */
+    bool (*is_killed)(void *arg);
     bool no_statement; /* there is no text: only `finish` runs, in slices and under the limits */
     void *arg;
 };

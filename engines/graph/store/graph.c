@@ -327,14 +327,13 @@ bool graph__charge(struct gctx *c)
                    t->created_edges.len + t->unchecked.len;
     c->bytes += bytes - t->charged;
     t->charged = bytes;
-    c->txn_slack = t->heap.fresh_bytes + t->heap.fresh.cap + t->heap.retired.cap + t->effect.cap +
-                   t->created_edges.cap + t->unchecked.cap - bytes;
-    gctx_report_bytes(c, c->bytes);
-    if (c->bytes_max != 0 && c->bytes > c->bytes_max)
-        return gctx_fail(c,
-                         "Query's mem consumption exceeded capacity (%zu bytes): write in smaller "
-                         "batches, or raise QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
-                         c->bytes_max);
+    c->fresh_bytes = t->heap.fresh_bytes;
+    if (c->fresh_bytes >
+        c->fresh_counted + WORK_STEP_BYTES / 4) { /* so that no key is evicted for them */
+        budget_count_as_work((int64_t)(c->fresh_bytes - c->fresh_counted));
+        c->fresh_counted = c->fresh_bytes;
+    }
+    if (!gctx_fits(c, 0, "write in smaller batches")) return false;
     return gctx_work(c, WORK_PER_WRITE);
 }
 

@@ -14,7 +14,6 @@
 #endif
 #define ALLOCATION_BYTES_MAX ((size_t)1 << 40)
 #define SPARE_BLOCKS_MAX 8
-#define REPORT_STEP_BYTES ((size_t)64 << 10)
 
 struct gpool_block {
     struct gpool_block *prev;
@@ -35,33 +34,31 @@ bool gctx_fail(struct gctx *c, const char *fmt, ...)
     return false;
 }
 
-void gctx_report_bytes(struct gctx *c, size_t bytes)
+bool gctx_fits(struct gctx *c, size_t more, const char *advice)
 {
-    bytes += c->reply_slack + c->txn_slack;
-    bytes -= bytes % REPORT_STEP_BYTES;
-    if (bytes == c->reported || c->transient == NULL) return;
-    *c->transient += (int64_t)bytes - (int64_t)c->reported;
-    c->reported = bytes;
+    if (c->bytes_max != 0 && c->bytes + more > c->bytes_max)
+        return gctx_fail(c,
+                         "Query's mem consumption exceeded capacity (%zu bytes): %s, or raise "
+                         "QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
+                         c->bytes_max, advice);
+    return work_memory_resize(&c->memory, c->bytes + more) || gctx_fail(c, "%s", ERR_BUDGET);
 }
 
 void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
 {
+    if (bytes > ALLOCATION_BYTES_MAX) bytes = ALLOCATION_BYTES_MAX;
     size_t used = sizeof(struct gpool_block) + ((bytes + 7) & ~(size_t)7);
     size_t size = used > BLOCK_BYTES ? used : BLOCK_BYTES;
-    struct gpool_block *b = NULL;
-    if (bytes < ALLOCATION_BYTES_MAX && (c->bytes_max == 0 || c->bytes + size <= c->bytes_max)) {
-        bool reuse = size == BLOCK_BYTES && c->spare != NULL;
-        gctx_report_bytes(c, c->bytes + mem_good_size(size)); /* before other shards see it */
-        b = reuse ? c->spare : mem_try_alloc(MEM_EXEC, size);
-        if (reuse) c->spare = b->prev;
-    }
+    if (!gctx_fits(c, size, "ask for less at once")) return NULL;
+    bool reuse = size == BLOCK_BYTES && c->spare != NULL;
+    struct gpool_block *b = reuse                          ? c->spare
+                            : bytes < ALLOCATION_BYTES_MAX ? mem_try_alloc(MEM_EXEC, size)
+                                                           : NULL;
     if (b == NULL) {
-        gctx_fail(c,
-                  "Query's mem consumption exceeded capacity (%zu bytes): ask for less at once, "
-                  "or raise QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
-                  c->bytes_max);
+        gctx_fail(c, "%s", ERR_BUDGET);
         return NULL;
     }
+    if (reuse) c->spare = b->prev;
     *b = (struct gpool_block){.prev = p->head, .bytes = size};
     c->bytes += mem_good_size(size);
     *p = (struct gpool){.head = b, .next = (uint8_t *)b + used, .end = (uint8_t *)b + size};
@@ -93,6 +90,7 @@ bool gpool_drop_block(struct gctx *c, struct gpool *p)
 void gctx_free(struct gctx *c)
 {
     gpool_free(c, &c->scratch);
+    work_memory_release(&c->memory);
     while (c->spare != NULL) {
         struct gpool_block *b = c->spare;
         c->spare = b->prev;

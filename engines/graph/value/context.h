@@ -4,6 +4,7 @@
 #define MOON_GRAPH_CONTEXT_H
 
 #include "shard/base/attr.h"
+#include "shard/base/budget.h"
 #include "shard/base/bytes.h"
 
 #define GRAPH_ERROR_BYTES 400
@@ -23,12 +24,12 @@ struct gctx {
     int64_t fuel;              /* work left until `refuel` is called */
     bool (*refuel)(struct gctx *c);
     struct graph_txn *txn;
-    int64_t now_us;             /* wall clock at the start of the statement */
-    uint64_t random;            /* state of rand() */
-    _Atomic int64_t *transient; /* the node's count of bytes that eviction ignores, or NULL */
-    size_t reported; /* this context's part of it, which its owner takes off in the end */
-    size_t reply_slack, txn_slack; /* unused room in buffers: reported, but not under the cap */
-    struct {                       /* VALID_AT: store/valid.h */
+    int64_t now_us;            /* wall clock at the start of the statement */
+    uint64_t random;           /* state of rand() */
+    struct work_memory memory; /* its owner releases it */
+    /* Of `bytes`, those of uncommitted pages of the graph, and how many of them the budget counts as work. */
+    size_t fresh_bytes, fresh_counted;
+    struct { /* VALID_AT: store/valid.h */
         int64_t at_ms;
         uint32_t from_key, to_key;
         bool on;
@@ -39,8 +40,8 @@ struct gctx {
 
 /* Frees `scratch` and the spare blocks. */
 void gctx_free(struct gctx *c);
-/* Sets its part of `transient`, rounded down, so that small queries never touch the shared count. */
-void gctx_report_bytes(struct gctx *c, size_t bytes);
+/* Is there room for c->bytes and `more`, under its own cap and in the node's budget? `advice` goes into the error. */
+bool gctx_fits(struct gctx *c, size_t more, const char *advice);
 /* Keeps the first error; returns false. The text begins with openCypher's class: "TypeError: …". */
 bool gctx_fail(struct gctx *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 

@@ -4,10 +4,13 @@
 #include <time.h>
 
 #include "engines/search/aggregate/expr.h"
+#include "engines/search/aggregate/guard.h"
 #include "engines/search/index/index.h"
 #include "engines/search/text/words.h"
 #include "shard/base/num.h"
 #include "shard/ds/geo.h"
+
+#define FORMAT_BYTES_MAX (64u << 20)
 
 /* ---- arguments */
 
@@ -52,12 +55,21 @@ OF_NUMBER(run_to_number, x)
 
 /* ---- texts */
 
+/* A text is built in the guard's buffer, which a long jump does not lose. The FILTER of an index has no guard. */
+static struct buf *begin_text(const struct call_args *a, struct buf *own)
+{
+    struct buf *text = guard_of(a->arena) != NULL ? &guard_of(a->arena)->scratch : own;
+    *own = (struct buf){.tag = MEM_EXEC};
+    text->len = 0;
+    return text;
+}
+
 static bool change_case(const struct call_args *a, struct value *out, bool upper)
 {
-    struct buf text = {.tag = MEM_ENGINE};
-    text_change_case(text_of(a, 0), upper, &text);
-    (void)give_text(a, out, text.data, text.len);
-    buf_free(&text);
+    struct buf own, *text = begin_text(a, &own);
+    text_change_case(text_of(a, 0), upper, text);
+    (void)give_text(a, out, text->data, text->len);
+    buf_free(&own);
     return true;
 }
 
@@ -123,28 +135,35 @@ static bool run_contains(const struct call_args *a, struct value *out)
 static bool run_format(const struct call_args *a, struct value *out)
 {
     struct bytes form = text_of(a, 0);
-    struct buf text;
+    size_t most = 0;
+    for (uint32_t i = 0; i < a->count; i++)
+        most += text_of(a, i).len;
+    guard_expect(a->arena, most);
+    if (most > FORMAT_BYTES_MAX) {
+        buf_addf(a->why, "The result of format() would be longer than 64 MiB");
+        return false;
+    }
+    struct buf own, *text = begin_text(a, &own);
     uint32_t next = 1;
     bool ok = true;
-    buf_init(&text, MEM_ENGINE);
     for (size_t i = 0; ok && i < form.len; i++) {
         if (form.data[i] != '%') {
-            buf_add_byte(&text, form.data[i]);
+            buf_add_byte(text, form.data[i]);
             continue;
         }
         uint8_t kind = ++i < form.len ? form.data[i] : 0;
         if (kind == '%')
-            buf_add_byte(&text, '%');
+            buf_add_byte(text, '%');
         else if (kind == 's' && next < a->count)
-            buf_add_bytes(&text, text_of(a, next++));
+            buf_add_bytes(text, text_of(a, next++));
         else
             ok = false;
     }
     if (ok)
-        (void)give_text(a, out, text.data, text.len);
+        (void)give_text(a, out, text->data, text->len);
     else
         buf_addf(a->why, "Invalid format string, or too few arguments for it");
-    buf_free(&text);
+    buf_free(&own);
     return ok;
 }
 

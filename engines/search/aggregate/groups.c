@@ -1,6 +1,7 @@
 /* engines/search/aggregate/groups.c: GROUPBY: a hash table of groups by the bytes of their keys. */
-#include "engines/paced/paced.h"
 #include "engines/search/aggregate/rows.h"
+
+#define WIDE_FROM 1024u
 
 struct group {
     uint64_t hash;
@@ -13,14 +14,13 @@ struct groups {
     struct group **all;
     uint32_t count, cap; /* cap: a power of two, twice as many slots */
     uint32_t *slots;     /* number + 1 */
-    struct buf key;
+    struct buf *key;     /* of the group that is looked for */
 };
 
 struct groups *groups_new(const struct step *s, struct arena *arena)
 {
     struct groups *g = arena_alloc(arena, sizeof *g);
-    *g = (struct groups){.step = s, .arena = arena};
-    buf_init(&g->key, MEM_ENGINE);
+    *g = (struct groups){.step = s, .arena = arena, .key = &guard_of(arena)->scratch};
     return g;
 }
 
@@ -41,7 +41,7 @@ static void grow(struct groups *g)
     g->cap = cap;
     g->slots = arena_alloc(g->arena, 2 * (size_t)cap * sizeof *g->slots);
     memset(g->slots, 0, 2 * (size_t)cap * sizeof *g->slots);
-    for (uint32_t i = 0; i < g->count; i++, pace())
+    for (uint32_t i = 0; i < g->count; i++, guard_step(g->arena))
         enter(g, i);
 }
 
@@ -84,22 +84,33 @@ static void add_to(struct groups *g, struct group *one, const struct value *v)
 static void add_by(struct groups *g, const struct value *v, uint32_t key)
 {
     if (key == g->step->keys_count) {
-        add_to(g, find(g, buf_bytes(&g->key)), v);
+        add_to(g, find(g, buf_bytes(g->key)), v);
         return;
     }
     const struct value *by = &v[g->step->keys[key].column];
     uint32_t items = by->kind == VALUE_ITEMS ? by->count : 1;
-    size_t len = g->key.len;
-    for (uint32_t i = 0; i < items; i++) {
-        g->key.len = len;
-        value_write(by->kind == VALUE_ITEMS ? &by->items[i] : by, &g->key);
+    size_t len = g->key->len;
+    for (uint32_t i = 0; i < items; i++, guard_step(g->arena)) {
+        g->key->len = len;
+        value_write(by->kind == VALUE_ITEMS ? &by->items[i] : by, g->key);
+        guard_expect(g->arena, g->key->len);
         add_by(g, v, key + 1);
     }
 }
 
+bool groups_find_wide(const struct groups *g, const struct value *one)
+{
+    uint64_t combinations = 1;
+    for (uint32_t i = 0; i < g->step->keys_count && combinations <= WIDE_FROM; i++) {
+        const struct value *by = &one[g->step->keys[i].column];
+        if (by->kind == VALUE_ITEMS && by->count > 0) combinations *= by->count;
+    }
+    return combinations > WIDE_FROM;
+}
+
 void groups_add(struct groups *g, struct value *one)
 {
-    g->key.len = 0;
+    g->key->len = 0;
     add_by(g, one, 0);
 }
 
@@ -108,16 +119,17 @@ void groups_add(struct groups *g, struct value *one)
 void groups_write(const struct groups *g, struct buf *out)
 {
     write_u32(out, g->count);
-    for (uint32_t i = 0; i < g->count; i++, pace()) {
+    for (uint32_t i = 0; i < g->count; i++, guard_step(g->arena)) {
         write_bytes(out, g->all[i]->key.len == 0 ? BYTES_LIT("") : g->all[i]->key);
         for (uint32_t r = 0; r < g->step->reducers_count; r++)
             acc_write(&g->all[i]->accs[r], out);
+        guard_expect(g->arena, out->len);
     }
 }
 
 void groups_merge(struct groups *g, struct reader *r)
 {
-    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
+    for (uint32_t left = read_u32(r); left > 0; left--, guard_step(g->arena)) {
         struct group *one = find(g, read_bytes(r));
         for (uint32_t i = 0; i < g->step->reducers_count; i++) {
             const struct reducer *how = &g->step->reducers[i];
@@ -131,7 +143,7 @@ void groups_merge(struct groups *g, struct reader *r)
 void groups_finish(struct groups *g, struct rows *out)
 {
     const struct step *s = g->step;
-    for (uint32_t i = 0; i < g->count; i++, pace()) {
+    for (uint32_t i = 0; i < g->count; i++, guard_step(g->arena)) {
         struct group *one = g->all[i];
         struct reader key = {one->key.data, one->key.data + one->key.len};
         struct value *v = arena_alloc(g->arena, s->columns->count * sizeof *v + 1);
@@ -143,9 +155,4 @@ void groups_finish(struct groups *g, struct rows *out)
                 s->reducers[r].how->finish(&one->accs[r], &s->reducers[r], g->arena);
         rows_add(out, v, g->arena);
     }
-}
-
-void groups_free(struct groups *g)
-{
-    buf_free(&g->key);
 }

@@ -34,7 +34,7 @@ bool steps_take(const struct step *from, const struct step *to, struct value *on
 static bool take_all(const struct step *s, struct rows *rows, struct arena *arena, struct buf *why)
 {
     uint32_t kept = 0;
-    for (uint32_t i = 0; i < rows->count; i++, pace()) {
+    for (uint32_t i = 0; i < rows->count; i++, guard_step(arena)) {
         if (steps_take(s, s->next, rows->v[i], arena, why)) rows->v[kept++] = rows->v[i];
         if (why->len > 0) return false;
     }
@@ -74,7 +74,7 @@ void rows_sort(struct rows *rows, const struct step *s)
 {
     uint64_t room = 2 * (uint64_t)s->count + 64;
     uint32_t cap = room < rows->count ? (uint32_t)room : rows->count, count = 0;
-    struct placed *best = mem_alloc(MEM_ENGINE, cap * sizeof *best + 1);
+    struct placed *best = mem_alloc(MEM_EXEC, cap * sizeof *best + 1);
     const struct value *bar = NULL;
     for (uint32_t i = 0; i < rows->count && s->count > 0; i++, pace()) {
         if (bar == NULL || rows_compare(rows->v[i], bar, s) < 0)
@@ -87,7 +87,7 @@ void rows_sort(struct rows *rows, const struct step *s)
     for (uint32_t i = 0; i < count; i++)
         rows->v[i] = best[i].one;
     rows->count = count;
-    mem_free(MEM_ENGINE, best, cap * sizeof *best + 1);
+    mem_free(MEM_EXEC, best, cap * sizeof *best + 1);
 }
 
 static void limit(struct rows *rows, const struct step *s)
@@ -106,7 +106,6 @@ static void group(struct rows *rows, const struct step *s, struct arena *arena)
         groups_add(g, rows->v[i]);
     *rows = (struct rows){0};
     groups_finish(g, rows);
-    groups_free(g);
 }
 
 bool steps_run(const struct step *from, struct rows *rows, uint64_t *total, struct arena *arena,

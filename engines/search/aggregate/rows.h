@@ -6,6 +6,7 @@
 #define MOON_SEARCH_AGGREGATE_ROWS_H
 
 #include "engines/search/aggregate/expr.h"
+#include "engines/search/aggregate/guard.h"
 #include "engines/search/query/find.h"
 
 /* ---- columns: what a row has at some step */
@@ -115,12 +116,14 @@ int rows_compare(const struct value *a, const struct value *b, const struct step
 /* ---- groups */
 
 struct groups;
+/* It lies in the arena, which must have a guard. */
 struct groups *groups_new(const struct step *s, struct arena *arena);
 void groups_add(struct groups *g, struct value *one);
+/* True if the row has lists whose combinations are too many to be added without a pause. */
+bool groups_find_wide(const struct groups *g, const struct value *one);
 void groups_write(const struct groups *g, struct buf *out);
 void groups_merge(struct groups *g, struct reader *r);
 void groups_finish(struct groups *g, struct rows *out);
-void groups_free(struct groups *g); /* the rest lies in the arena */
 
 /* ---- reducers (reduce.c): a state that two of can become one */
 struct bag { /* values, each once if it is distinct */

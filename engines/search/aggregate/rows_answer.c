@@ -7,6 +7,7 @@
 struct making {
     struct engine_state *e;
     struct index *ix;
+    struct guard guard;
     struct arena arena;
     struct arena row_arena; /* gives back each row that is filtered out or goes into a group */
     struct asked asked;
@@ -14,6 +15,7 @@ struct making {
     struct match *match;
     struct rows rows;
     struct groups *groups;
+    struct rows wide; /* rows for the groups that are added at the end, in slices */
     uint64_t total;
     struct build_wait wait;
     bool needs_hash;
@@ -45,7 +47,9 @@ static struct value take_all(struct making *m, const struct record *r)
 {
     struct taking t = {{.kind = VALUE_ITEMS}, &m->row_arena};
     t.all.items = arena_alloc(t.arena, 2 * document_count_all(r) * sizeof *t.all.items + 1);
+    jmp_buf *exit = guard_suspend(&m->guard);
     document_show_all(r, m->a.find.dialect, take_pair, &t);
+    guard_resume(&m->guard, exit);
     return t.all;
 }
 
@@ -54,10 +58,12 @@ static struct value load(struct making *m, const struct column *c, const struct 
 {
     const struct labels *labels = index_labels(m->ix, c->field);
     struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
+    jmp_buf *exit = guard_suspend(&m->guard);
     if (text.data == NULL && r != NULL)
         text = document_show(c->field != NULL ? m->ix->def : NULL, r,
                              c->field != NULL ? c->field->name : c->path, m->a.find.dialect,
                              &m->row_arena);
+    guard_resume(&m->guard, exit);
     if (text.data == NULL) return (struct value){0};
     if (c->lowers) {
         m->folded.len = 0;
@@ -141,6 +147,35 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     return one;
 }
 
+struct matched {
+    struct making *m;
+    const struct doc *doc;
+    double score, distance;
+};
+
+static void take_row(void *matched)
+{
+    const struct matched *found = matched;
+    struct making *m = found->m;
+    struct arena_mark mark = arena_mark(&m->row_arena);
+    struct value *one = make_row(m, found->doc, found->score, found->distance);
+    if (one == NULL) return;
+    bool taken = m->a.is_raw || steps_take(m->a.steps, m->a.shared, one, &m->row_arena, &m->why);
+    m->total += taken;
+    taken = taken && (m->bar == NULL || rows_compare(one, m->bar, m->sort) < 0);
+    if (taken && (m->groups == NULL || groups_find_wide(m->groups, one))) {
+        rows_add(m->groups == NULL ? &m->rows : &m->wide, one, &m->arena);
+        return;
+    }
+    if (taken) groups_add(m->groups, one);
+    arena_rewind(&m->row_arena, mark);
+}
+
+static void run_guarded(struct making *m, paced_work *work, void *arg)
+{
+    if (!guard_run(&m->guard, work, arg) && m->why.len == 0) buf_addf(&m->why, "%s", m->guard.why);
+}
+
 static void on_match(void *ctx, const struct doc *doc, double score, double distance)
 {
     struct making *m = ctx;
@@ -154,18 +189,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
         match_skip_up_to(m->match, INFINITY);
         return;
     }
-    struct arena_mark mark = arena_mark(&m->row_arena);
-    struct value *one = make_row(m, doc, score, distance);
-    if (one == NULL) return;
-    bool taken = is_raw || steps_take(m->a.steps, shared, one, &m->row_arena, &m->why);
-    m->total += taken;
-    taken = taken && (m->bar == NULL || rows_compare(one, m->bar, m->sort) < 0);
-    if (taken && m->groups == NULL) {
-        rows_add(&m->rows, one, &m->arena);
-        return;
-    }
-    if (taken) groups_add(m->groups, one);
-    arena_rewind(&m->row_arena, mark);
+    run_guarded(m, take_row, &(struct matched){m, doc, score, distance});
 }
 
 /* ---- all of them */
@@ -185,6 +209,8 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     if (!aggregate_read(a, m->asked.argv, m->asked.argc, m->ix->def, &m->arena, &m->why))
         return false;
     m->wait.timeout_ms = a->find.timeout_ms;
+    work_memory_release(&m->guard.memory);
+    m->guard.memory = work_memory_for(m->asked.argv[1]);
     if (!wait_for_index(m->e, m->ix, answer, &m->wait, until, &m->why)) return false;
     const struct step *shared = a->is_raw ? NULL : a->shared;
     if (shared != NULL && shared->kind == STEP_GROUP) m->groups = groups_new(shared, &m->arena);
@@ -198,6 +224,7 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
     match_set_timeout(m->match, a->find.timeout_ms);
+    guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =
         m->sort != NULL && a->steps == shared ? &a->first->v[shared->keys[0].column] : NULL;
     if (by != NULL && column_is_of_hash(by) && is_number(by))
@@ -224,6 +251,8 @@ static void write_rows(void *making)
     buf_add_byte(m->out, '+');
     write_total(m->out, m->total + match_skipped(m->match));
     if (m->groups != NULL) {
+        for (uint32_t i = 0; i < m->wide.count; i++)
+            groups_add(m->groups, m->wide.v[i]);
         groups_write(m->groups, m->out);
         return;
     }
@@ -232,9 +261,16 @@ static void write_rows(void *making)
     if (shared != NULL && shared->kind == STEP_LIMIT && count > shared->offset + shared->count)
         count = shared->offset + shared->count;
     write_u32(m->out, count);
-    for (uint32_t i = 0; i < count; i++, pace())
-        for (uint32_t c = 0; c < width; c++)
+    for (uint32_t i = 0; i < count; i++, guard_step(&m->arena))
+        for (uint32_t c = 0; c < width; c++) {
             value_write(&m->rows.v[i][c], m->out);
+            guard_expect(&m->arena, m->out->len);
+        }
+}
+
+static void write_guarded(void *making)
+{
+    run_guarded(making, write_rows, making);
 }
 
 /* In slices if it is about many. True: call again. */
@@ -254,7 +290,10 @@ static bool make_some(struct making *m, uint64_t until)
     if (prunes && run(m, prune, m->rows.count, until)) return true;
     m->matched = m->matched || !match_step(m->match, until, on_match, m);
     if (m->why.len > 0 || !m->matched) return m->why.len == 0;
-    return run(m, write_rows, m->groups != NULL ? m->total : m->rows.count, until);
+    uint64_t items = m->wide.count > 0   ? UINT64_MAX
+                     : m->groups != NULL ? m->total + m->guard.steps
+                                         : m->rows.count;
+    return run(m, write_guarded, items, until);
 }
 
 static void end(struct making *m, struct buf *out)
@@ -264,12 +303,12 @@ static void end(struct making *m, struct buf *out)
         answer_error(out, (const char *)m->why.data);
     }
     if (m->match != NULL) match_close(m->match);
-    if (m->groups != NULL) groups_free(m->groups);
     buf_free(&m->why);
     buf_free(&m->folded);
     arena_free(&m->arena);
     arena_free(&m->row_arena);
-    mem_free(MEM_ENGINE, m, sizeof *m);
+    guard_free(&m->guard);
+    mem_free(MEM_EXEC, m, sizeof *m);
 }
 
 bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -277,12 +316,12 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
     uint64_t until = slice_until(budget_us);
     struct making *m = a->job;
     if (m == NULL) {
-        a->job = m = mem_zalloc(MEM_ENGINE, sizeof *m);
+        a->job = m = mem_zalloc(MEM_EXEC, sizeof *m);
         m->e = e;
-        arena_init(&m->arena);
-        arena_init(&m->row_arena);
-        buf_init(&m->why, MEM_ENGINE);
-        buf_init(&m->folded, MEM_ENGINE);
+        guard_init(&m->guard, BYTES_LIT(""));
+        m->arena = m->row_arena = (struct arena){.meter = &m->guard.meter};
+        buf_init(&m->why, MEM_EXEC);
+        buf_init(&m->folded, MEM_EXEC);
     }
     if (m->match == NULL && !begin(m, a, until)) {
         if (m->why.len == 0) return true;
@@ -290,6 +329,7 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         return false;
     }
     m->out = a->out;
+    m->paced.cancelled = a->cancelled;
     bool more = make_some(m, until);
     if (more && (paced_is_running(&m->paced) || (!a->cancelled && !match_is_late(m->match))))
         return true;

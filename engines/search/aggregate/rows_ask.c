@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "engines/search/aggregate/cursors.h"
 #include "engines/search/aggregate/rows.h"
 #include "engines/search/query/hybrid.h"
 #include "engines/search/rights.h"
@@ -14,6 +15,7 @@ struct result {
     struct result *next; /* of the cursors */
     uint64_t id;
     int64_t until_ms; /* forgotten then, if nobody reads */
+    struct guard guard;
     struct arena arena;
     uint8_t db;
     struct bytes *argv; /* copies */
@@ -34,7 +36,8 @@ static void result_free(struct result *s)
     buf_free(&s->why);
     if (s->fused != NULL) hits_free(&s->fused->hits);
     arena_free(&s->arena);
-    mem_free(MEM_ENGINE, s, sizeof *s);
+    guard_free(&s->guard);
+    mem_free(MEM_EXEC, s, sizeof *s);
 }
 
 /* ---- cursors: of the node, since any connection may read on. Few, and soon gone. */
@@ -76,17 +79,26 @@ static struct result *take_cursor(uint64_t id, uint8_t db, struct bytes index, b
     return found;
 }
 
-static void drop_old(void)
+void search_sweep_cursors(void)
 {
     struct result *old;
     while ((old = take_cursor(0, 0, BYTES_LIT(""), true)) != NULL)
         result_free(old);
 }
 
+void search_end_cursors(struct bytes scope)
+{
+    (void)pthread_mutex_lock(&cursors.lock);
+    for (struct result *s = cursors.all; s != NULL; s = s->next)
+        if (scope_holds(scope, s->argv[1])) s->until_ms = 0;
+    (void)pthread_mutex_unlock(&cursors.lock);
+    search_sweep_cursors();
+}
+
 static uint32_t count_cursors(uint8_t db, struct bytes index, uint32_t *all_out)
 {
     uint32_t own = 0;
-    drop_old();
+    search_sweep_cursors();
     (void)pthread_mutex_lock(&cursors.lock);
     for (const struct result *s = cursors.all; s != NULL; s = s->next)
         own += s->db == db && bytes_equal(s->argv[1], index);
@@ -191,6 +203,8 @@ static void reply_fused(struct reply *r, const struct result *s, struct value *c
 /* The s->page rows from s->at on, or what is left of them. s is taken. */
 static void reply_page(struct call *c, struct result *s, struct value *const *rows, uint32_t count)
 {
+    c->reply->start = c->reply->out != NULL ? c->reply->out->len : 0;
+    c->reply->may_refuse = true;
     if (s->a.with_cursor) reply_array(c->reply, 2);
     if (!s->a.with_cursor) profile_begin_reply(&s->profile, c->reply);
     if (s->fused != NULL)
@@ -198,6 +212,12 @@ static void reply_page(struct call *c, struct result *s, struct value *const *ro
     else
         reply_rows(c->reply, s, rows, count);
     if (!s->a.with_cursor) profile_end_reply(&s->profile, c->reply);
+    c->reply->may_refuse = false;
+    if (c->reply->too_large) {
+        reply_refuse_large(c->reply);
+        result_free(s);
+        return;
+    }
     s->at += s->page;
     bool stays = s->a.with_cursor && s->at < s->rows.count;
     if (s->a.with_cursor) reply_i64(c->reply, stays ? (int64_t)put_cursor(s) : 0);
@@ -271,7 +291,7 @@ static void ask_late(struct call *c, struct result *s, uint32_t keys)
 {
     const struct columns *all = s->a.first;
     char number[NUM_I64_TEXT_MAX];
-    struct buf question = {.tag = MEM_ENGINE};
+    struct buf question = {.tag = MEM_EXEC};
     struct arena_mark mark = arena_mark(&s->arena);
     struct bytes *argv = arena_alloc(&s->arena, (5 + 3 * (size_t)all->count) * sizeof *argv);
     uint32_t argc = 5;
@@ -305,6 +325,11 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
                      "Too many cursors allocated for index: %u are open; read them to their end or "
                      "use FT.CURSOR DEL",
                      CURSORS_MAX);
+        result_free(s);
+        return;
+    }
+    if (s->id == 0 && s->page < left && !work_memory_keep(&s->guard.memory, s->guard.meter.bytes)) {
+        reply_error(c->reply, ERR_BUDGET);
         result_free(s);
         return;
     }
@@ -366,7 +391,7 @@ static void keep_nearest(struct result *s, uint32_t k)
     s->total = s->rows.count;
 }
 
-static void run(void *result)
+static void join_and_run(void *result)
 {
     struct result *s = result;
     const struct step *from = s->a.shared;
@@ -383,13 +408,19 @@ static void run(void *result)
     }
     if (groups != NULL) {
         groups_finish(groups, &s->rows);
-        groups_free(groups);
         s->total = s->rows.count;
         from = from->next;
     }
     if (s->fused != NULL) add_fused(s);
     if (s->a.is_raw) keep_nearest(s, s->a.query.knn.k > 0 ? s->a.query.knn.k : s->rows.count);
     if (!steps_run(from, &s->rows, &s->total, &s->arena, &s->why)) assert(s->why.len > 0);
+}
+
+static void run(void *result)
+{
+    struct result *s = result;
+    if (!guard_run(&s->guard, join_and_run, s) && s->why.len == 0)
+        buf_addf(&s->why, "%s", s->guard.why);
 }
 
 static void refuse(struct call *c, struct result *s)
@@ -410,6 +441,14 @@ static void ran(struct call *c, void *result)
         reply_some(c, s, s->a.cursor_count);
 }
 
+/* Few rows can make many groups, if they have lists. */
+static bool groups_again(const struct aggregate *a)
+{
+    for (const struct step *s = a->shared; s != NULL; s = s->next)
+        if (s->kind == STEP_GROUP && (s != a->shared || a->is_raw)) return true;
+    return false;
+}
+
 static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
@@ -419,14 +458,24 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
         return;
     }
     profile_note(&s->profile, "Matching time");
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < count; i++)
+        bytes += part[i].len;
+    guard_expect(&s->arena, bytes);
+    if (s->guard.why != NULL) {
+        buf_addf(&s->why, "%s", s->guard.why);
+        refuse(c, s);
+        return;
+    }
+    guard_set_timeout(&s->guard, s->a.find.timeout_ms);
     s->parts = keep_parts(part, count, s->a.with_cursor || s->a.loads_late, &s->arena);
-    paced_call(c, s->parts.are_long, run, ran, s);
+    paced_call(c, s->parts.are_long || groups_again(&s->a), run, ran, s);
 }
 
 static void ask_rows(struct call *c, struct result *s, struct bytes counts)
 {
     struct buf question;
-    buf_init(&question, MEM_ENGINE);
+    buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_ROWS, s->db, s->argv, s->argc);
     write_bytes(&question, counts);
     buf_add_byte(&question, 1); /* it can load late */
@@ -445,7 +494,7 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
         return;
     }
     struct buf counts;
-    buf_init(&counts, MEM_ENGINE);
+    buf_init(&counts, MEM_EXEC);
     match_join_counts(part, count, &counts);
     ask_rows(c, s, buf_bytes(&counts));
     buf_free(&counts);
@@ -467,7 +516,7 @@ static void ask_count(struct call *c, struct result *s)
     if (s->a.find.lenient) argv[argc++] = BYTES_LIT("LENIENT");
     argv[argc++] = BYTES_LIT("DIALECT");
     argv[argc++] = bytes_of(s->a.find.dialect == 1 ? "1" : "2");
-    buf_init(&question, MEM_ENGINE);
+    buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_COUNT, s->db, argv, argc);
     engine_ask(c, &search_engine, buf_bytes(&question), join_count, s);
     buf_free(&question);
@@ -500,9 +549,10 @@ static bool shows_yields(const struct aggregate *a)
 
 static struct result *result_new(const struct call *c, const struct bytes *argv, uint32_t argc)
 {
-    struct result *s = mem_zalloc(MEM_ENGINE, sizeof *s);
-    buf_init(&s->why, MEM_ENGINE);
-    arena_init(&s->arena);
+    struct result *s = mem_zalloc(MEM_EXEC, sizeof *s);
+    buf_init(&s->why, MEM_EXEC);
+    guard_init(&s->guard, argv[1]);
+    s->arena = (struct arena){.meter = &s->guard.meter};
     s->argc = argc;
     s->argv = find_copy_args(argv, &s->argc, &s->arena);
     s->db = c->db;
@@ -560,13 +610,13 @@ static void join_cursor(struct call *c, void *arg, const struct bytes *parts, ui
         result_free(r->result);
     else
         reply_some(c, r->result, r->count);
-    mem_free(MEM_ENGINE, r, sizeof *r);
+    mem_free(MEM_EXEC, r, sizeof *r);
 }
 
 static void read_cursor(struct call *c, struct result *s)
 {
     struct args a = {.v = c->argv, .count = c->argc, .at = 4};
-    struct reading_on *r = mem_alloc(MEM_ENGINE, sizeof *r);
+    struct reading_on *r = mem_alloc(MEM_EXEC, sizeof *r);
     *r = (struct reading_on){.result = s, .count = s->a.cursor_count};
     if (args_word(&a, "COUNT") && !args_u32(&a, FIND_RESULTS_MAX, &r->count))
         r->count = s->a.cursor_count;
@@ -578,7 +628,7 @@ void search__run_cursor(struct call *c)
     uint64_t id;
     bool reads = bytes_is(c->argv[1], "READ"), deletes = bytes_is(c->argv[1], "DEL");
     if (bytes_is(c->argv[1], "GC")) {
-        drop_old();
+        search_sweep_cursors();
         reply_i64(c->reply, 0);
         return;
     }

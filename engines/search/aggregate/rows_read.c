@@ -224,7 +224,7 @@ static bool read_limit(struct parser *p, struct args *a)
 static struct bytes name_reducer(struct parser *p, const struct reduce *how, const struct args *v)
 {
     struct buf name;
-    buf_init(&name, MEM_ENGINE);
+    buf_init(&name, MEM_EXEC);
     buf_addf(&name, "__generated_alias");
     for (const char *c = how->name; *c != 0; c++)
         buf_add_byte(&name, (uint8_t)(*c >= 'A' && *c <= 'Z' ? *c | 0x20 : *c));

@@ -141,25 +141,25 @@ static void join_explain(struct call *c, void *arg, const struct bytes *parts, u
             reply_bulk(c->reply, buf_bytes(text));
     }
     buf_free(text);
-    mem_free(MEM_ENGINE, text, sizeof *text);
+    mem_free(MEM_EXEC, text, sizeof *text);
 }
 
 void search__run_explain(struct call *c)
 {
-    struct buf why, *text = mem_alloc(MEM_ENGINE, sizeof *text);
+    struct buf why, *text = mem_alloc(MEM_EXEC, sizeof *text);
     struct arena arena;
     struct find f;
     struct query q;
     arena_init(&arena);
-    buf_init(&why, MEM_ENGINE);
-    buf_init(text, MEM_ENGINE);
+    buf_init(&why, MEM_EXEC);
+    buf_init(text, MEM_EXEC);
     if (find_read(&f, c->argv, c->argc, &arena, &why) && find_read_query(&f, &q, &arena, &why)) {
         explain(&q, text);
         ask_info(c, c->argv[1], join_explain, text);
     } else {
         buf_add_byte(&why, 0);
         reply_error(c->reply, (const char *)why.data);
-        mem_free(MEM_ENGINE, text, sizeof *text);
+        mem_free(MEM_EXEC, text, sizeof *text);
     }
     buf_free(&why);
     arena_free(&arena);

@@ -24,7 +24,7 @@ struct work { /* of a shard for one question */
 static bool begin(struct work *w, const struct engine_answer *a)
 {
     arena_init(&w->arena);
-    buf_init(&w->why, MEM_ENGINE);
+    buf_init(&w->why, MEM_EXEC);
     question_read(&w->asked, a->question, &w->arena);
     return find_read(&w->find, w->asked.argv, w->asked.argc, &w->arena, &w->why) &&
            find_read_query(&w->find, &w->query, &w->arena, &w->why);
@@ -75,7 +75,7 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     struct counting *c = a->job;
     bool ok = true;
     if (c == NULL) {
-        a->job = c = mem_zalloc(MEM_ENGINE, sizeof *c);
+        a->job = c = mem_zalloc(MEM_EXEC, sizeof *c);
         ok = begin(&c->w, a);
         buf_add_byte(a->out, '+');
     }
@@ -94,7 +94,7 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     else if (match_count(ix, &c->w.query, &c->counts, &c->w.arena, until, a->out))
         return true;
     end(&c->w, a->out);
-    mem_free(MEM_ENGINE, c, sizeof *c);
+    mem_free(MEM_EXEC, c, sizeof *c);
     return false;
 }
 
@@ -267,7 +267,7 @@ static void end_finding(struct finding *f, struct engine_answer *a)
     }
     end(&f->w, a->out);
     buf_free(&f->text);
-    mem_free(MEM_ENGINE, f, sizeof *f);
+    mem_free(MEM_EXEC, f, sizeof *f);
 }
 
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -275,9 +275,9 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     uint64_t until = slice_until(budget_us);
     struct finding *f = a->job;
     if (f == NULL) {
-        a->job = f = mem_zalloc(MEM_ENGINE, sizeof *f);
+        a->job = f = mem_zalloc(MEM_EXEC, sizeof *f);
         f->e = e;
-        buf_init(&f->text, MEM_ENGINE);
+        buf_init(&f->text, MEM_EXEC);
         (void)begin(&f->w, a); /* or `why` */
     }
     if (f->ix == NULL) {
@@ -362,7 +362,7 @@ static void write_returned(struct loading *l, const struct record *r, struct buf
 
 static void write_fields(struct loading *l, const struct record *r, struct buf *out)
 {
-    struct buf fields = {.tag = MEM_ENGINE};
+    struct buf fields = {.tag = MEM_EXEC};
     struct arena_mark mark = arena_mark(&l->w.arena);
     if (l->w.find.with_payloads && has_payloads(l)) write_payload(l, r, &fields);
     if (l->w.find.has_return)
@@ -423,9 +423,9 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     uint64_t until = slice_until(budget_us);
     struct loading *l = a->job;
     if (l == NULL) {
-        a->job = l = mem_zalloc(MEM_ENGINE, sizeof *l);
+        a->job = l = mem_zalloc(MEM_EXEC, sizeof *l);
         l->e = e;
-        buf_init(&l->shown, MEM_ENGINE);
+        buf_init(&l->shown, MEM_EXEC);
         bool ok = begin(&l->w, a);
         assert(ok); /* it found them */
         l->count = read_u32(&l->w.asked.rest);
@@ -447,6 +447,6 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     if (more) return true;
     buf_free(&l->shown);
     end(&l->w, a->out);
-    mem_free(MEM_ENGINE, l, sizeof *l);
+    mem_free(MEM_EXEC, l, sizeof *l);
     return false;
 }

@@ -9,7 +9,7 @@ void asking_free(struct asking *a)
 {
     hits_free(&a->hits);
     arena_free(&a->arena);
-    mem_free(MEM_ENGINE, a, sizeof *a);
+    mem_free(MEM_EXEC, a, sizeof *a);
 }
 
 /* ---- the reply */
@@ -22,7 +22,7 @@ static void reply_sort_key(struct reply *r, const struct asking *a, const struct
         int len = snprintf(number, sizeof number, "#%.17g", one->number);
         reply_bulk(r, bytes_view(number, (size_t)len));
     } else if (a->order.by == BY_TEXT && one->text.data != NULL) {
-        buf_init(&text, MEM_ENGINE);
+        buf_init(&text, MEM_EXEC);
         buf_add_byte(&text, '$');
         buf_add_bytes(&text, one->text);
         reply_bulk(r, buf_bytes(&text));
@@ -217,7 +217,7 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
 static void ask_load(struct call *c, struct asking *a)
 {
     struct buf question;
-    buf_init(&question, MEM_ENGINE);
+    buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_LOAD, a->db, a->argv, a->argc);
     write_u32(&question, a->hits.count);
     for (uint32_t i = 0; i < a->hits.count; i++)
@@ -316,7 +316,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
 static void ask_find(struct call *c, struct asking *a, struct bytes counts)
 {
     struct buf question;
-    buf_init(&question, MEM_ENGINE);
+    buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_FIND, a->db, a->argv, a->argc);
     write_bytes(&question, counts);
     write_u32(&question, a->query.knn.k); /* commands built on a search may have set these two */
@@ -337,7 +337,7 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
     }
     struct buf counts;
     profile_note(&a->profile, "Counting time");
-    buf_init(&counts, MEM_ENGINE);
+    buf_init(&counts, MEM_EXEC);
     match_join_counts(part, count, &counts);
     ask_find(c, a, buf_bytes(&counts));
     buf_free(&counts);
@@ -346,7 +346,7 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
 static void ask_count(struct call *c, struct asking *a)
 {
     struct buf question;
-    buf_init(&question, MEM_ENGINE);
+    buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_COUNT, a->db, a->argv, a->argc);
     engine_ask(c, &search_engine, buf_bytes(&question), join_count, a);
     buf_free(&question);
@@ -364,9 +364,9 @@ static bool fit_limit(struct find *f, struct buf *why)
 
 struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t argc)
 {
-    struct asking *a = mem_zalloc(MEM_ENGINE, sizeof *a);
+    struct asking *a = mem_zalloc(MEM_EXEC, sizeof *a);
     struct buf why;
-    buf_init(&why, MEM_ENGINE);
+    buf_init(&why, MEM_EXEC);
     arena_init(&a->arena);
     a->argc = argc;
     a->argv = find_copy_args(argv, &a->argc, &a->arena);

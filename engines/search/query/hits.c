@@ -63,7 +63,7 @@ void hits_init(struct hits *h, struct order order, uint32_t keep)
 
 void hits_free(struct hits *h)
 {
-    mem_free(MEM_ENGINE, h->v, h->cap * sizeof *h->v);
+    mem_free(MEM_EXEC, h->v, h->cap * sizeof *h->v);
     arena_free(&h->texts[0]);
     arena_free(&h->texts[1]);
 }
@@ -106,7 +106,7 @@ void hits_add(struct hits *h, const struct hit *one)
     if (h->keep == 0 || (h->full && hit_compare(one, &h->worst, &h->order) >= 0)) return;
     if (h->count == h->cap) {
         uint32_t cap = h->cap == 0 ? 16 : h->cap * 2;
-        h->v = mem_resize(MEM_ENGINE, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);
+        h->v = mem_resize(MEM_EXEC, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);
         h->cap = cap;
     }
     h->v[h->count] = *one;

@@ -12,7 +12,7 @@ void hybrid_free(struct hybrid *h)
     for (uint32_t leg = 0; leg < LEGS; leg++)
         hits_free(&h->legs[leg].hits);
     arena_free(&h->arena);
-    mem_free(MEM_ENGINE, h, sizeof *h);
+    mem_free(MEM_EXEC, h, sizeof *h);
 }
 
 /* ---- one order of all */

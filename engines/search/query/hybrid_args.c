@@ -25,7 +25,7 @@ static struct bytes keep(struct hybrid *h, struct buf *text)
 
 static struct hybrid *hybrid_new(const struct call *c, enum spelling spelling, struct args *a)
 {
-    struct hybrid *h = mem_zalloc(MEM_ENGINE, sizeof *h);
+    struct hybrid *h = mem_zalloc(MEM_EXEC, sizeof *h);
     arena_init(&h->arena);
     *a = (struct args){.v = copy_args(c->argv, c->argc, &h->arena), .count = c->argc, .at = 2};
     h->spelling = spelling;
@@ -74,7 +74,7 @@ static struct bytes vector_query(struct hybrid *h, uint32_t leg, struct bytes am
 {
     bool ranged = leg == DENSE && h->radius >= 0;
     struct buf text;
-    buf_init(&text, MEM_ENGINE);
+    buf_init(&text, MEM_EXEC);
     if (!ranged) {
         buf_add_bytes(&text, among);
         buf_addf(&text, "=>[KNN %u ", leg == DENSE ? h->k : h->window);
@@ -154,7 +154,7 @@ static bool read_vector_filter(struct call *c, struct hybrid *h, struct args *a)
         query = counted.count > 0 ? counted.v[0] : BYTES_LIT("*");
     else if (!read_value(c, a, &query))
         return false;
-    buf_init(&text, MEM_ENGINE);
+    buf_init(&text, MEM_EXEC);
     buf_add_byte(&text, '(');
     buf_add_bytes(&text, query);
     buf_add_byte(&text, ')');
@@ -353,7 +353,7 @@ static bool read_search_option(struct call *c, struct hybrid *h, struct args *a)
     }
     if (args_word(a, "FILTER")) {
         struct buf text;
-        buf_init(&text, MEM_ENGINE);
+        buf_init(&text, MEM_EXEC);
         bool ok = read_filter(a, &text, 0, &leaves);
         h->legs[WORDS].filter = h->legs[DENSE].filter = h->legs[SPARSE].filter = keep(h, &text);
         return ok || refuse(c, "ERR FILTER too complex or malformed: up to 16 of TAG @f v and "

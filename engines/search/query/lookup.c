@@ -11,7 +11,7 @@ void lookup_ask(struct call *c, const struct asking *a, enum field_kind kind, st
 {
     const struct bytes names[] = {a->find.index, field};
     struct buf question;
-    buf_init(&question, MEM_ENGINE);
+    buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_LOOKUP, a->db, names, COUNT_OF(names));
     write_u32(&question, kind);
     for (uint32_t i = 0; i < keys.count; i++)
@@ -93,7 +93,7 @@ static void write_next_value(const struct engine_state *e, struct lookup *l, con
     write_u32(out, l->next);
     struct bytes one,
         all = l->kind != NO_FIELD ? document_field(f, r, &l->arena) : bytes_view(NULL, 0);
-    struct buf value = {.tag = MEM_ENGINE};
+    struct buf value = {.tag = MEM_EXEC};
     /* Of several vectors the first counts. Several tags are joined as a hash would have them. */
     while (document_next(f, &all, &one) && (value.len == 0 || f->kind == FIELD_TAG)) {
         if (value.len > 0) buf_add_byte(&value, (uint8_t)f->separator);
@@ -108,7 +108,7 @@ bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t bud
     uint64_t until = slice_until(budget_us);
     struct lookup *l = a->job;
     if (l == NULL) {
-        a->job = l = mem_zalloc(MEM_ENGINE, sizeof *l);
+        a->job = l = mem_zalloc(MEM_EXEC, sizeof *l);
         arena_init(&l->arena);
         question_read(&l->asked, a->question, &l->arena);
         l->kind = (enum field_kind)read_u32(&l->asked.rest);
@@ -121,6 +121,6 @@ bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t bud
         if (++l->next % KEYS_AT_ONCE == 0 && slice_over(until)) return true;
     }
     arena_free(&l->arena);
-    mem_free(MEM_ENGINE, l, sizeof *l);
+    mem_free(MEM_EXEC, l, sizeof *l);
     return false;
 }

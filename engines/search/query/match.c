@@ -803,7 +803,7 @@ static struct buf **new_bufs(uint32_t count, struct arena *arena)
     struct buf **each = arena_alloc(arena, count * sizeof *each + 1);
     for (uint32_t i = 0; i < count; i++) {
         each[i] = arena_alloc(arena, sizeof **each);
-        buf_init(each[i], MEM_ENGINE);
+        buf_init(each[i], MEM_EXEC);
     }
     return each;
 }
@@ -918,16 +918,16 @@ static bool open_nearest(struct match *m, struct buf *why)
         !docs_may_have_expired(&m->ix->docs, index_time_ms(m->host, m->ix)))
         return true;
     m->only_docs = m->ix->docs.end;
-    m->only = mem_zalloc(MEM_ENGINE, (m->only_docs / 64 + 1) * sizeof *m->only);
+    m->only = mem_zalloc(MEM_EXEC, (m->only_docs / 64 + 1) * sizeof *m->only);
     if (m->has_scores)
-        m->only_scores = mem_zalloc(MEM_ENGINE, (m->only_docs + 1) * sizeof *m->only_scores);
+        m->only_scores = mem_zalloc(MEM_EXEC, (m->only_docs + 1) * sizeof *m->only_scores);
     return true;
 }
 
 bool match_open(struct engine_host *host, struct index *ix, struct query *q, struct bytes counts,
                 struct match **out, struct buf *why)
 {
-    struct match *m = mem_zalloc(MEM_ENGINE, sizeof *m);
+    struct match *m = mem_zalloc(MEM_EXEC, sizeof *m);
     m->host = host;
     m->word = WINDOW_WORDS;
     m->ix = ix;
@@ -946,7 +946,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     }
     if (is_ignored(m, q->root)) q->root->kind = NODE_NONE;
     if (m->has_scores || m->sparse != NULL)
-        m->reading.scores = mem_alloc(MEM_ENGINE, WINDOW_DOCS * sizeof *m->reading.scores);
+        m->reading.scores = mem_alloc(MEM_EXEC, WINDOW_DOCS * sizeof *m->reading.scores);
     m->near = m->nears;
     *out = m;
     return true;
@@ -956,9 +956,9 @@ void match_close(struct match *m)
 {
     close_node(m->q->root);
     if (m->search != NULL) field_search_free(m->search);
-    if (m->only != NULL) mem_free(MEM_ENGINE, m->only, (m->only_docs / 64 + 1) * sizeof *m->only);
+    if (m->only != NULL) mem_free(MEM_EXEC, m->only, (m->only_docs / 64 + 1) * sizeof *m->only);
     if (m->only_scores != NULL)
-        mem_free(MEM_ENGINE, m->only_scores, (m->only_docs + 1) * sizeof *m->only_scores);
+        mem_free(MEM_EXEC, m->only_scores, (m->only_docs + 1) * sizeof *m->only_scores);
     arena_free(&m->arena);
     struct reading **link = &m->ix->readings;
     while (*link != &m->reading)
@@ -966,9 +966,9 @@ void match_close(struct match *m)
     *link = m->reading.next;
     docset_free(&m->reading.told);
     if (m->reading.scores != NULL)
-        mem_free(MEM_ENGINE, m->reading.scores, WINDOW_DOCS * sizeof *m->reading.scores);
+        mem_free(MEM_EXEC, m->reading.scores, WINDOW_DOCS * sizeof *m->reading.scores);
     if (m->ix->dropped) engine_wake(m->host); /* it waits to be freed */
-    mem_free(MEM_ENGINE, m, sizeof *m);
+    mem_free(MEM_EXEC, m, sizeof *m);
 }
 
 void match_set_timeout(struct match *m, uint32_t timeout_ms)

@@ -63,7 +63,7 @@ void search__run_profile(struct call *c)
         return;
     }
     uint32_t argc = a.count - a.at + 2;
-    struct bytes *argv = mem_alloc(MEM_ENGINE, argc * sizeof *argv);
+    struct bytes *argv = mem_alloc(MEM_EXEC, argc * sizeof *argv);
     argv[0] = c->argv[0];
     argv[1] = c->argv[1];
     memcpy(argv + 2, a.v + a.at, (argc - 2) * sizeof *argv);
@@ -74,5 +74,5 @@ void search__run_profile(struct call *c)
         search__find(&query, true);
     else
         search__aggregate(&query, true);
-    mem_free(MEM_ENGINE, argv, argc * sizeof *argv);
+    mem_free(MEM_EXEC, argv, argc * sizeof *argv);
 }

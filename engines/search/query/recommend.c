@@ -88,7 +88,7 @@ static void join_examples(struct call *c, void *arg, const struct bytes *parts, 
         return;
     }
     struct buf query;
-    buf_init(&query, MEM_ENGINE);
+    buf_init(&query, MEM_EXEC);
     buf_addf(&query, "*=>[KNN %u @", reply->hits.keep + r->count);
     query_escape(field.name, &query);
     buf_addf(&query, " $" OWN_PARAM "]");

@@ -61,10 +61,10 @@ struct highlighter *show_open(const struct show *s, const struct index *ix, cons
 {
     if ((!s->highlights && !s->summarizes) || ix == NULL || ix->text == NULL || q->words == 0)
         return NULL;
-    struct text_term *terms = mem_alloc(MEM_ENGINE, q->words * sizeof *terms);
+    struct text_term *terms = mem_alloc(MEM_EXEC, q->words * sizeof *terms);
     uint32_t count = words_of(q->root, terms);
     struct highlighter *h = highlighter_new(ix->text, terms, count);
-    mem_free(MEM_ENGINE, terms, q->words * sizeof *terms);
+    mem_free(MEM_EXEC, terms, q->words * sizeof *terms);
     return h;
 }
 

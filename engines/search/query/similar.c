@@ -20,7 +20,7 @@ struct asking *similar_new(struct call *c, uint32_t first, similar_option *own, 
     struct arena arena;
     struct buf why;
     arena_init(&arena);
-    buf_init(&why, MEM_ENGINE);
+    buf_init(&why, MEM_EXEC);
     struct bytes *argv = arena_alloc(&arena, (c->argc + HEAD_ARGS) * sizeof *argv);
     uint32_t argc = HEAD_ARGS;
     argv[0] = c->argv[0];

@@ -132,7 +132,7 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
     bool known = t != NULL && text_is_ignored(t, &exact), includes;
     struct bytes name;
     struct buf like;
-    buf_init(&like, MEM_ENGINE);
+    buf_init(&like, MEM_EXEC);
     while (next_dict(&a, &includes, &name)) {
         const struct dictionary *d = dicts_find(e, q->db, scope_of(q->argv[1]), name);
         if (d == NULL) continue;
@@ -158,10 +158,10 @@ struct spell_job {
 
 static struct spell_job *begin(struct bytes question)
 {
-    struct spell_job *j = mem_zalloc(MEM_ENGINE, sizeof *j);
+    struct spell_job *j = mem_zalloc(MEM_EXEC, sizeof *j);
     struct buf why;
-    buf_init(&why, MEM_ENGINE);
-    buf_init(&j->like, MEM_ENGINE);
+    buf_init(&why, MEM_EXEC);
+    buf_init(&j->like, MEM_EXEC);
     arena_init(&j->s.arena);
     question_read(&j->q, question, &j->s.arena);
     bool ok = read_spelling(&j->s, j->q.argv, j->q.argc, &why);
@@ -174,7 +174,7 @@ static void count_exact(struct text *t, struct bytes word, struct buf *out)
 {
     struct text_term q = {.how = TEXT_EXACT, .text = word};
     struct buf counts;
-    buf_init(&counts, MEM_ENGINE);
+    buf_init(&counts, MEM_EXEC);
     if (t != NULL) text_count(t, &q, &counts);
     write_bytes(out, buf_bytes(&counts));
     buf_free(&counts);
@@ -219,7 +219,7 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
     if (ix == NULL) answer_error(a->out, a->cancelled ? ERR_CANCELLED : "Unknown Index name");
     buf_free(&j->like);
     arena_free(&j->s.arena);
-    mem_free(MEM_ENGINE, j, sizeof *j);
+    mem_free(MEM_EXEC, j, sizeof *j);
     return false;
 }
 
@@ -292,8 +292,8 @@ static bool judge(struct call *c, struct spelling *s, struct bytes word, struct 
     struct buf exact, close;
     struct bytes like = {0};
     bool known = false;
-    buf_init(&exact, MEM_ENGINE);
-    buf_init(&close, MEM_ENGINE);
+    buf_init(&exact, MEM_EXEC);
+    buf_init(&close, MEM_EXEC);
     for (uint32_t i = 0; i < count; i++) {
         known |= *parts[i].at++ != 0;
         like = read_bytes(&parts[i]); /* the same of each */
@@ -338,14 +338,14 @@ static void join_spell(struct call *c, void *arg, const struct bytes *parts, uin
     struct bytes part[ANSWER_PARTS_MAX];
     if (!answers_failed(c, part, parts, count)) reply_wrong(c, s, part, count);
     arena_free(&s->arena);
-    mem_free(MEM_ENGINE, s, sizeof *s);
+    mem_free(MEM_EXEC, s, sizeof *s);
 }
 
 void search__run_spell(struct call *c)
 {
-    struct spelling *s = mem_zalloc(MEM_ENGINE, sizeof *s);
+    struct spelling *s = mem_zalloc(MEM_EXEC, sizeof *s);
     struct buf text;
-    buf_init(&text, MEM_ENGINE);
+    buf_init(&text, MEM_EXEC);
     arena_init(&s->arena);
     if (read_spelling(s, c->argv, c->argc, &text)) {
         question_write(&text, ASK_SPELL, c->db, c->argv, c->argc);
@@ -354,7 +354,7 @@ void search__run_spell(struct call *c)
         buf_add_byte(&text, 0);
         reply_error(c->reply, (const char *)text.data);
         arena_free(&s->arena);
-        mem_free(MEM_ENGINE, s, sizeof *s);
+        mem_free(MEM_EXEC, s, sizeof *s);
     }
     buf_free(&text);
 }

@@ -164,8 +164,8 @@ void search__run_sug_add(struct exec *x)
     if (!read_adding(x, &a) || !read_key(x, &r)) return;
     struct buf member, was;
     struct bytes old;
-    buf_init(&member, MEM_ENGINE);
-    buf_init(&was, MEM_ENGINE);
+    buf_init(&member, MEM_EXEC);
+    buf_init(&was, MEM_EXEC);
     write_key(x->argv[2], &member);
     if (r != NULL && find(r, buf_bytes(&member), &old)) buf_add_bytes(&was, old);
     write_rest(&a, buf_bytes(&was), &member);
@@ -184,7 +184,7 @@ void search__run_sug_del(struct exec *x)
     struct bytes old;
     struct buf key;
     if (!read_key(x, &r)) return;
-    buf_init(&key, MEM_ENGINE);
+    buf_init(&key, MEM_EXEC);
     write_key(x->argv[2], &key);
     bool found = r != NULL && find(r, buf_bytes(&key), &old);
     if (found) {
@@ -382,8 +382,8 @@ void search__run_sug_get(struct exec *x)
         return;
     }
     struct buf typed, found;
-    buf_init(&typed, MEM_ENGINE);
-    buf_init(&found, MEM_ENGINE);
+    buf_init(&typed, MEM_EXEC);
+    buf_init(&found, MEM_EXEC);
     text_fold(x->argv[2], &typed);
     uint32_t count = propose(r, buf_bytes(&typed), g.fuzzy, &found);
     struct proposed *v = (void *)found.data;

@@ -1,0 +1,46 @@
+/* Whether a workspace may grow. Its totals are shared by all shards, so any shard can ask. */
+#include "engines/workspace/workspace.h"
+#include "shard/resp/reply.h"
+
+enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
+{
+    const int64_t *quota = ws->def.quota;
+    if (quota[QUOTA_KEYS] > 0 && growth.keys > 0 &&
+        ws->totals->keys + growth.keys > quota[QUOTA_KEYS])
+        return QUOTA_KEYS;
+    bool has_history = ws->totals->history_bytes > 0; /* it keeps what a write replaces */
+    if (has_history && growth.bytes < 0) growth.bytes = 0;
+    if (quota[QUOTA_BYTES] > 0 && (growth.bytes > 0 || has_history) &&
+        ws->totals->bytes + growth.bytes > quota[QUOTA_BYTES])
+        return QUOTA_BYTES;
+    return QUOTAS;
+}
+
+bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
+                      struct reply *reply)
+{
+    enum workspace_quota quota = workspace_exceeded(ws, growth);
+    if (quota == QUOTAS) return true;
+    ws->totals->refusals++;
+    if (quota == QUOTA_BYTES && ws->totals->history_bytes > 0) {
+        reply_errorf(reply,
+                     "ERR workspace quota of %lld bytes exceeded; history takes %lld. Shorten "
+                     "TEMPORAL.RETAIN, delete data, or have it raised with WS QUOTA id BYTES n",
+                     (long long)ws->def.quota[quota], (long long)ws->totals->history_bytes);
+        return false;
+    }
+    reply_errorf(reply,
+                 "ERR workspace quota of %lld %s exceeded. Delete data, or have it raised with WS "
+                 "QUOTA id %s n",
+                 (long long)ws->def.quota[quota], quota == QUOTA_KEYS ? "keys" : "bytes",
+                 quota == QUOTA_KEYS ? "KEYS" : "BYTES");
+    return false;
+}
+
+bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                        struct reply *reply)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    return ws == NULL ||
+           workspace_admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
+}

@@ -1,0 +1,125 @@
+/* Where the resident memory of the process is, and what the kernel grants it. The account is read on any worker. Worker 0 looks at
+ * the limits once a second, since they can change while the node runs. */
+#include <stdio.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include "engines/engines.h"
+#include "engines/search/aggregate/cursors.h"
+#include "node/admin/memory.h"
+#include "node/conn_memory.h"
+#include "node/worker.h"
+#include "shard/base/budget.h"
+#include "shard/base/log.h"
+#include "shard/exec/engines.h"
+
+struct pages {
+    uint64_t mapped, resident, of_files; /* in bytes */
+};
+
+static struct pages read_pages(void)
+{
+    unsigned long long mapped = 0, resident = 0, of_files = 0,
+                       page = (unsigned long long)sysconf(_SC_PAGESIZE);
+    FILE *f = fopen("/proc/self/statm", "re");
+    if (f == NULL) return (struct pages){0};
+    if (fscanf(f, "%llu %llu %llu", &mapped, &resident, &of_files) != 3)
+        mapped = resident = of_files = 0;
+    (void)fclose(f);
+    return (struct pages){mapped * page, resident * page, of_files * page};
+}
+
+/* Returns up to `wanted` bytes, and takes them off *left. */
+static uint64_t take(uint64_t *left, uint64_t wanted)
+{
+    uint64_t taken = wanted < *left ? wanted : *left;
+    *left -= taken;
+    return taken;
+}
+
+static uint64_t engine_bytes(const char *name)
+{
+    uint64_t bytes = 0;
+    for (const struct engine *const *e = engines; *e != NULL; e++)
+        for (uint32_t i = 0; i < node.shards && strcmp((*e)->name, name) == 0; i++)
+            bytes += (*e)->memory(engine_state_on(&node.workers[i]->shard, *e));
+    return bytes;
+}
+
+/* Buffers are allocated whole and touched bit by bit, so more can be allocated than is resident. The kinds take their bytes in
+ * this order, and the last ones get what is left. */
+void memory_account_read(struct memory_account *out)
+{
+    struct pages pages = read_pages();
+    uint64_t left = pages.resident, of_engines = mem_live_bytes(MEM_ENGINE);
+    uint64_t indexes = take(&of_engines, engine_bytes("search")),
+             history = take(&of_engines, engine_bytes("temporal"));
+    *out = (struct memory_account){
+        pages.resident,
+        {{"program", pages.of_files},
+         {"data", mem_live_bytes(MEM_DATA)},
+         {"tables", mem_live_bytes(MEM_TABLE)},
+         {"indexes", indexes},
+         {"history", history},
+         {"engines", of_engines},
+         {"scripts", mem_live_bytes(MEM_SCRIPT)},
+         {"work", mem_live_bytes(MEM_EXEC)},
+         {"connections", mem_live_bytes(MEM_CONN) + mem_live_bytes(MEM_REPLY)},
+         {"system", mem_live_bytes(MEM_BASE) + mem_live_bytes(MEM_RT) + mem_live_bytes(MEM_NODE) +
+                        mem_live_bytes(MEM_CLUSTER) + mem_live_bytes(MEM_RAFT)},
+         {"wal", mem_live_bytes(MEM_JOURNAL)},
+         {"fragmentation", UINT64_MAX}}};
+    for (uint32_t i = 0; i < MEMORY_KINDS; i++)
+        out->kinds[i].bytes = take(&left, out->kinds[i].bytes);
+}
+
+/* ---- the limits */
+
+/* A limit on address space is also used up by stacks and mappings that are never resident. */
+static uint64_t resident_limit(uint64_t limit, struct pages pages)
+{
+    struct rlimit space;
+    struct mem_stats heap;
+    if (getrlimit(RLIMIT_AS, &space) != 0 || space.rlim_cur != limit) return limit;
+    mem_stats_read(&heap);
+    uint64_t idle = pages.mapped - pages.resident;
+    (void)take(&idle, heap.retained_bytes);
+    return limit - (idle < limit ? idle : limit - 1);
+}
+
+/* Writes stop when seven eighths of a container are resident. The rest is for replies, queries and the kernel. */
+static void look_at_limits(int64_t now_ms)
+{
+    static bool told;
+    struct pages pages = read_pages();
+    uint64_t granted = process_memory_bytes(now_ms), limit = resident_limit(granted, pages),
+             max = node.shared.maxmemory;
+    uint64_t live = mem_live_bytes_all(), ceiling = limit / 8 * 7,
+             waste = pages.resident - pages.of_files;
+    (void)take(&waste, live);
+    (void)take(&ceiling, waste < limit / 2 ? waste : limit / 2);
+    bool applies = granted < machine_memory_bytes() && (max == 0 || max >= limit);
+    memory_budget.process_bytes = limit;
+    memory_budget.ceiling = applies ? ceiling + 1 : 0;
+    if (applies && live > ceiling && !told)
+        log_warning("memory",
+                    "writes are refused: the process is near its limit of %llu MiB. Delete keys, "
+                    "raise the limit, or set maxmemory below it with a policy that evicts",
+                    (unsigned long long)limit >> 20);
+    told = applies && live > ceiling / 8 * 7 && (told || live > ceiling);
+}
+
+static bool init(void)
+{
+    look_at_limits(clock_wall_us(&clock_real) / 1000);
+    return true;
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    if (w->index != 0) return;
+    look_at_limits(now_ms);
+    search_sweep_cursors();
+}
+
+const struct worker_part memory_part = {.init = init, .cron = cron};

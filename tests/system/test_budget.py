@@ -1,0 +1,134 @@
+"""Work in progress has one budget: what passes it fails, evicts nothing and never ends the node. Queries can be seen and killed."""
+import resource
+
+import pytest
+
+from moonlib.admin import start_with_admin
+from moonlib.resp import encode
+from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.watch import used_at_rest
+from moonlib.workspaces import Workspace, refusal
+
+CACHE = ["--maxmemory", "24mb", "--maxmemory-policy", "allkeys-lru"]
+LISTS = [word for name in "abcd" for word in ("APPLY", "split(@tags)", "AS", name)]
+BY_LISTS = ["FT.AGGREGATE", "i", "*", "LOAD", 1, "@tags", *LISTS, *"GROUPBY 4 @a @b @c @d REDUCE COUNT 0 LIMIT 0 1".split()]
+ENDLESS = "UNWIND range(1, 100000) AS x UNWIND range(1, 1000000) AS y RETURN count(x + y)"
+CARELESS = {
+    "groups": BY_LISTS,
+    "groups where it was asked": [*BY_LISTS[:6], "LIMIT", 0, 5, *BY_LISTS[6:]],
+    "texts": ["FT.AGGREGATE", "i", "*", "LOAD", 1, "@tags", *["APPLY", 'format("%s%s%s%s", @tags, @tags, @tags, @tags)', "AS", "tags"] * 12],
+    "columns": ["FT.AGGREGATE", "i", "*", "LOAD", 1, "@body", *[word for i in range(200) for word in ("APPLY", "@body", "AS", f"c{i}")]],
+    "fields": ["FT.SEARCH", "i", "*", "RETURN", 300, *[word for i in range(100) for word in ("body", "AS", f"c{i}")]],
+    "product": ["GRAPH.RO_QUERY", "g", "MATCH (a), (b), (c) RETURN a, b, c"],
+    "graph write": ["GRAPH.QUERY", "g", "UNWIND range(1, 5000000) AS i CREATE (:N {i: i})"],
+    "script": ["EVAL", "local t = {} for i = 1, 1e7 do t[i] = 'text ' .. i end", 0],
+    "reply of a script": ["EVAL", "local t, s = {}, string.rep('x', 1e6) for i = 1, 400 do t[i] = s end return t", 0],
+    "reply": ["HMGET", "doc", *["body"] * 3000],
+    "draws": ["HRANDFIELD", "doc", -3000, "WITHVALUES"],
+}
+
+
+def figures(client, section="everything"):
+    lines = (line.split(":", 1) for line in client.call("INFO", section).decode().splitlines() if ":" in line)
+    return {name: int(value) for name, value in lines if value.isdigit()}
+
+
+def peak_mb(node):
+    with open(f"/proc/{node.pid}/status", encoding="ascii") as file:
+        return next(int(line.split()[1]) for line in file if line.startswith("VmHWM")) >> 10
+
+
+@pytest.fixture(scope="module", name="full", params=[1, 3])
+def fixture_full(request):
+    with start_moon(shards=request.param, args=CACHE) as node, node.client() as c:
+        c.call("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+        c.call("FT.CREATE", "i", "PREFIX", 1, "doc", "SCHEMA", "tags", "TAG")
+        c.call("HSET", "doc", "tags", ",".join(map(str, range(100))), "body", "x" * 1000000)
+        c.call("GRAPH.QUERY", "g", "UNWIND range(1, 1000) AS i CREATE (:N {i: i})")
+        for start in range(0, 30000, 100):
+            c.pipeline([("SET", i, "x" * 1000, "EX", 9999) for i in range(start, start + 100)])
+        used_at_rest(c)
+        assert figures(c)["evicted_keys"] > 0
+        yield node
+
+
+@pytest.mark.parametrize("name", CARELESS)
+def test_careless_work_fails_and_evicts_nothing(full, name):
+    with full.client() as c:
+        before = figures(c)
+        assert refusal(c, *CARELESS[name]).startswith("OOM")
+        until(lambda: figures(c)["work_memory_held"] == 0)
+        assert figures(c)["evicted_keys"] == before["evicted_keys"]
+        assert len(c.call("HGET", "doc", "body")) == 1000000
+
+
+def test_unread_replies_evict_nothing(full):
+    with full.client() as c, full.client() as lazy:
+        before = figures(c)["evicted_keys"]
+        lazy.send(encode(["HGET", "doc", "body"]) * 60)
+        until(lambda: figures(c)["used_memory_clients"] > 20 << 20)
+        assert all(len(lazy.read_raw()) > 1000000 for _ in range(60))
+        assert figures(c)["evicted_keys"] == before
+
+
+def test_transactions_and_cursors_share_the_budget():
+    with start_moon(args=["--maxmemory-work", "2mb"]) as node, node.client() as c, node.client() as other:
+        tenant = Workspace(node)
+        bound = tenant.client()
+        bound.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        bound.pipeline([("HSET", i, "n", i) for i in range(5)])
+        replies = bound.pipeline_raw([("FT.AGGREGATE", "i", "*", "LOAD", 1, "@n", "WITHCURSOR", "COUNT", 1)] * 100)
+        assert replies[0].startswith(b"*") and replies[-1].startswith(b"-OOM")
+        assert 512 << 10 < figures(c)["work_memory_held"] <= 1 << 20
+        other.call("TXN", "BEGIN")
+        other.call("SET", "a", "x" * 300000)
+        assert refusal(other, "SET", "b", "x" * 900000).startswith("OOM")
+        other.call("TXN", "ABORT")
+        c.call("WS", "DROP", tenant.id)
+        assert figures(c)["work_memory_held"] == 0
+
+
+@pytest.mark.parametrize("commands", [
+    [["GRAPH.QUERY", "g", ENDLESS]], [BY_LISTS], [["MULTI"], ["GRAPH.QUERY", "g", ENDLESS], ["EXEC"]],
+    [["EVAL", "return redis.call('GRAPH.QUERY', KEYS[1], ARGV[1])", 1, "g", ENDLESS]]], ids=["graph", "aggregate", "MULTI", "script"])
+def test_a_query_is_seen_and_killed(commands):
+    with start_moon(args=["--busy-reply-threshold", 50]) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "tags", "TAG")
+        c.call("HSET", "doc", "tags", ",".join("a" * 1000))
+        client, tenant = c.call("CLIENT", "ID"), Workspace(node).client()
+        c.send(b"".join(map(encode, commands)))
+        with node.client(resp=3) as admin:
+            (query,) = until(lambda: admin.call("QUERY", "LIST"))
+            assert query[b"client"] == client and query[b"command"] in (b"graph.query", b"ft.aggregate")
+            assert (tenant.call("QUERY", "LIST"), tenant.call("QUERY", "KILL", client)) == ([], 0)
+            assert admin.call("QUERY", "KILL", client) == 1
+            assert b"QUERY KILL" in [c.read_raw() for _ in commands][-1]
+            assert (admin.call("QUERY", "LIST"), admin.call("PING")) == ([], b"PONG")
+
+
+def test_the_kinds_of_memory_add_up_to_the_resident_size():
+    with start_with_admin() as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        c.pipeline([("HSET", i, "t", " ".join(f"w{i}x{j}" for j in range(50))) for i in range(1000)])
+        until(lambda: figures(c)["resident_indexes"] > 2 << 20)
+        info, metrics = figures(c, "memory"), node.admin.metrics()
+        kinds = {name.removeprefix("resident_"): size for name, size in info.items() if name.startswith("resident_")}
+        assert sum(kinds.values()) == info["used_memory_rss"]
+        assert sum(metrics[f'moon_memory_bytes{{kind="{kind}"}}'] for kind in kinds) == metrics["moon_rss_bytes"]
+        assert all(f" {kind} ".encode() in c.call("MEMORY", "DOCTOR") for kind in kinds)
+
+
+def test_without_maxmemory_writes_stop_before_the_limit_of_the_process():
+    with start_moon() as node, node.client() as c:
+        if c.call("INFO", "memory").find(b"mem_allocator:jemalloc") < 0:
+            pytest.skip("a sanitizer needs its address space")
+        with open(f"/proc/{node.pid}/statm", encoding="ascii") as file:
+            limit = int(file.read().split()[0]) * resource.getpagesize() + (100 << 20)
+        resource.prlimit(node.pid, resource.RLIMIT_AS, (limit, limit))
+        until(lambda: figures(c)["process_memory_limit"] <= limit)
+        replies = [r for i in range(200) for r in c.pipeline_raw([("SET", f"{i}:{k}", "x" * 10000) for k in range(100)])]
+        assert replies[5000] == b"+OK\r\n" and b"maxmemory" in replies[-1]
+        assert peak_mb(node) << 20 < figures(c)["process_memory_limit"]
+        c.call("FLUSHALL")
+        until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
