@@ -154,11 +154,7 @@ static void show_false(struct reply *r)
 
 static void show_big_number(struct reply *r)
 {
-    static const char digits[] = "1234567999999999999999999999999999999";
-    if (r->proto > 2)
-        reply_raw(r, BYTES_LIT("(1234567999999999999999999999999999999\r\n"));
-    else
-        reply_bulk_text(r, digits);
+    reply_big_number(r, BYTES_LIT("1234567999999999999999999999999999999"));
 }
 
 static void run_protocol(struct call *c)

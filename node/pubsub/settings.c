@@ -5,20 +5,21 @@
 
 #define EVENTS_ALL                                                                                 \
     (NOTIFY_GENERIC | NOTIFY_STRING | NOTIFY_LIST | NOTIFY_SET | NOTIFY_HASH | NOTIFY_ZSET |       \
-     NOTIFY_EXPIRED | NOTIFY_EVICTED | NOTIFY_STREAM | NOTIFY_MODULE)
+     NOTIFY_EXPIRED | NOTIFY_EVICTED | NOTIFY_STREAM | NOTIFY_MODULE | NOTIFY_ARRAY)
 
 /* In the order in which Redis shows them. */
 static const struct {
     uint8_t letter;
     uint32_t events;
 } letters[] = {
-    {'A', EVENTS_ALL},         {'g', NOTIFY_GENERIC},      {'$', NOTIFY_STRING},
-    {'l', NOTIFY_LIST},        {'s', NOTIFY_SET},          {'h', NOTIFY_HASH},
-    {'z', NOTIFY_ZSET},        {'x', NOTIFY_EXPIRED},      {'e', NOTIFY_EVICTED},
-    {'t', NOTIFY_STREAM},      {'d', NOTIFY_MODULE},       {'n', NOTIFY_NEW},
-    {'o', NOTIFY_OVERWRITTEN}, {'c', NOTIFY_TYPE_CHANGED}, {'K', EVENTS_BY_KEY},
-    {'E', EVENTS_BY_NAME},     {'m', NOTIFY_KEY_MISS},     {'S', FIELDS_BY_KEY},
-    {'T', FIELDS_BY_NAME},     {'I', FIELDS_BY_ITEM},      {'V', FIELDS_BY_EVENT},
+    {'A', EVENTS_ALL},      {'g', NOTIFY_GENERIC},     {'$', NOTIFY_STRING},
+    {'l', NOTIFY_LIST},     {'s', NOTIFY_SET},         {'h', NOTIFY_HASH},
+    {'z', NOTIFY_ZSET},     {'x', NOTIFY_EXPIRED},     {'e', NOTIFY_EVICTED},
+    {'t', NOTIFY_STREAM},   {'d', NOTIFY_MODULE},      {'a', NOTIFY_ARRAY},
+    {'n', NOTIFY_NEW},      {'o', NOTIFY_OVERWRITTEN}, {'c', NOTIFY_TYPE_CHANGED},
+    {'K', EVENTS_BY_KEY},   {'E', EVENTS_BY_NAME},     {'m', NOTIFY_KEY_MISS},
+    {'S', FIELDS_BY_KEY},   {'T', FIELDS_BY_NAME},     {'I', FIELDS_BY_ITEM},
+    {'V', FIELDS_BY_EVENT},
 };
 
 static bool parse_events(struct bytes text, bool apply, const char **error_out)

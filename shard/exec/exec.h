@@ -41,6 +41,7 @@ enum notify_class { /* keyspace events, as notify-keyspace-events letters */
                     NOTIFY_NEW = 1 << 14,
                     NOTIFY_OVERWRITTEN = 1 << 15,
                     NOTIFY_TYPE_CHANGED = 1 << 16,
+                    NOTIFY_ARRAY = 1 << 12,
                     NOTIFY_FIELDS = 1 << 17, /* not a class: events of hashes name the fields */
 };
 

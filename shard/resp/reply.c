@@ -258,6 +258,17 @@ void reply_bool(struct reply *r, bool v)
         write_literal(r, v ? BYTES_LIT(":1\r\n") : BYTES_LIT(":0\r\n"));
 }
 
+void reply_big_number(struct reply *r, struct bytes digits)
+{
+    if (r->proto != 3) {
+        reply_bulk(r, digits);
+        return;
+    }
+    reply_raw(r, BYTES_LIT("("));
+    reply_raw(r, digits);
+    reply_raw(r, BYTES_LIT("\r\n"));
+}
+
 void reply_verbatim(struct reply *r, const char ext[3], struct bytes text)
 {
     if (r->proto != 3) {

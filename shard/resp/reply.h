@@ -41,6 +41,7 @@ void reply_set(struct reply *r, int64_t count);  /* RESP2: array */
 void reply_push(struct reply *r, int64_t count); /* RESP2: array */
 void reply_double(struct reply *r, double v);    /* RESP2: bulk string of num_format_double */
 void reply_bool(struct reply *r, bool v);        /* RESP2: 1 / 0 */
+void reply_big_number(struct reply *r, struct bytes digits);                /* RESP2: bulk */
 void reply_verbatim(struct reply *r, const char ext[3], struct bytes text); /* RESP2: bulk */
 /* Deferred aggregate: reserve the header now, say the count later. `type` one of '*', '%', '~'
  * (count in elements for '*','~', pairs for '%'). Nesting allowed, the innermost is done first. Costs

@@ -11,7 +11,7 @@ ALSO_DRAWN = {"flushdb", "swapdb", "dbsize", "memory|usage"}
 
 KINDS = {"string": "s", "bitmap": "s", "hyperloglog": "p", "hash": "h", "list": "l", "set": "t", "sorted-set": "z", "geo": "g",
          "stream": "x", "vector_set": "v", "graph": "n", "queue": "q", "search": "u",
-         "json": "j"}
+         "json": "j", "array": "y"}
 TAGS = ("{a}", "{b}", "{c}", "{d}")
 LONG_SECONDS, YEAR_2100 = 100_000, 4102444800
 MEMBERS = ("a", "b", "c", "1", "2", "-7", "m" * 70, b"\x00\xff")
@@ -65,6 +65,8 @@ WORDS = {
     "vector": lambda d: d.vector(), "blob": lambda d: d.vector(), "similarity": one_of(0.1), "alpha": one_of(0.5),
     "json path": one_of("$", "$", ".", "$.text", "$.number", "$.list", "$.list[0]", "$..number", "$.*", "$.more.flag", "$.list[?(@ > 1)]"),
     "json value": one_of(*DOCUMENTS, "1", "2.5", '"red"', "null"), "indent": one_of(" "), "newline": one_of("\n"), "space": one_of(" "),
+    "array index": one_of(0, 1, 2, 70, 2 ** 40), "array start": between(0, 3), "array end": between(0, 80), "array string": word,
+    "array pattern": one_of("r.*", "r*"),
     "library-name": one_of("storm", "second"), "library-name-pattern": one_of("*"), "sha1": one_of("0" * 40),
 }
 

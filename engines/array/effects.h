@@ -1,0 +1,28 @@
+/* engines/array/effects.h: the key type, and the effects that change an array (docs/internals/formats/engine-values.md). */
+#ifndef MOON_ARRAY_EFFECTS_H
+#define MOON_ARRAY_EFFECTS_H
+
+#include "engines/array/array.h"
+#include "shard/rdb/form.h"
+
+extern const struct engine_type array_type;
+
+struct array_effect {
+    enum array_effect_kind { ARRAY_SET = 1, ARRAY_DELETE, ARRAY_SEEK } kind;
+    uint64_t index, last; /* DELETE has both */
+    struct bytes text;    /* of SET */
+};
+/* Each appends one. */
+void array_effect_set(struct buf *out, uint64_t index, struct bytes text);
+void array_effect_delete(struct buf *out, uint64_t low, uint64_t high);
+void array_effect_seek(struct buf *out, uint64_t next);
+/* False: `in` is at its end or damaged, and stays as it is. */
+bool array_take_effect(struct bytes *in, struct array_effect *out);
+
+void array_save_before_change(struct array *a, const struct idtree_entry *slice);
+
+/* foreign.c */
+extern const struct rdb_form array_form;
+bool array_as_commands(struct bytes effect, struct engine_commands *to);
+
+#endif
