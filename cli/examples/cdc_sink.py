@@ -1,4 +1,4 @@
-"""Keeps another Moon equal to this one by its change stream. Needs redis-py.
+"""Keeps another Moon equal to this node, or its whole cluster, by its change stream. Needs redis-py.
 
     python cli/examples/cdc_sink.py redis://127.0.0.1:6379 redis://127.0.0.1:6380
 
@@ -13,6 +13,7 @@ import sys
 from typing import Any
 
 import redis
+from redis.crc import key_slot
 
 CURSOR_KEY = "cdc-sink:cursor"
 
@@ -21,19 +22,37 @@ def call(server: Any, *words: Any) -> Any:
     return server.execute_command(*words)
 
 
+def keys_in(target: Any, written: set[bytes], ranges: list[list[int]]) -> list[bytes]:
+    """A flush in a cluster is about the hash slots of one group."""
+    keys, at = set(written), None
+    while at != b"0":
+        at, found = call(target, "SCAN", at or 0, "COUNT", 10000)
+        keys.update(found)
+    return [key for key in keys if any(first <= key_slot(key) <= last for first, last in ranges)]
+
+
+def word(arg: Any) -> bytes:
+    return base64.b64decode(arg["_b64"]) if isinstance(arg, dict) else str(arg).encode()
+
+
 def apply_batch(target: Any, cursor: bytes, events: list[Any]) -> None:
     batch = target.pipeline()
     call(batch, "DEL", CURSOR_KEY)  # or a SWAPDB would carry it away
     db = 0
+    written: set[bytes] = set()
     for event in events:
         change = event["after"]
+        if "slots" in change and "group" in event["source"] and change["command"].startswith("FLUSH"):
+            for key in keys_in(target, written, change["slots"]):
+                call(batch, "DEL", key)
+            continue
         if "slots" in change:
             sys.exit("The source logged this as a replica. Run BGREWRITEAOF there, drop the slot and start again.")
         if event["source"]["db"] != db:
             db = event["source"]["db"]
             call(batch, "SELECT", db)
-        args = [base64.b64decode(arg["_b64"]) if isinstance(arg, dict) else arg for arg in change["args"]]
-        call(batch, change["command"], *args)
+        written.add(word(change["key"]))
+        call(batch, change["command"], *map(word, change["args"]))
     call(batch, "SELECT", 0)
     call(batch, "SET", CURSOR_KEY, cursor)
     batch.execute()
@@ -45,7 +64,8 @@ def first_cursor(source: Any, target: Any, slot: str) -> Any:
         return cursor
     if b"keys=" in call(target, "INFO", "keyspace"):
         sys.exit("The target has keys that this sink did not write. Give it an empty one.")
-    call(source, "CDC.SLOT", "CREATE", slot)
+    is_cluster = b"cluster_enabled:1" in call(source, "INFO", "cluster")
+    call(source, "CDC.SLOT", "CREATE", slot, 0, *["CLUSTER"] * is_cluster)
     return f"@{slot}"
 
 

@@ -2,8 +2,10 @@
  * alone: a replica takes its own, if it is set to. */
 #include "engines/cdc/images.h"
 
+#include "engines/cdc/group.h"
 #include "engines/cdc/json.h"
 #include "engines/engines.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
@@ -186,18 +188,45 @@ static void close_state(struct engine_state *e)
     mem_free(MEM_ENGINE, all, sizeof *all);
 }
 
-/* Images are for readers of the log: replay passes over them, and a checkpoint needs none. */
+void cdc_log_unit(struct shard *s, const struct engine_unit *u)
+{
+    const struct images *all = (void *)engine_state_on(s, &cdc_engine);
+    bool has_room =
+        engine_reserve(all->host, u->argc > 0 ? u->args[1].len + u->args[2].len + BLOCK_BYTES : 0);
+    (void)has_room; /* It waits in memory like all that was appended. */
+    engine_log(all->host, u);
+}
+
+static bool speaks_for_node(const struct engine_state *e)
+{
+    return engine_shard(((const struct images *)(const void *)e)->host)->index == 0;
+}
+
+/* Images and marks of moves are for readers of the log: replay passes over them, and a checkpoint needs none. */
 static enum rc apply(struct engine_state *e, const struct engine_unit *u)
 {
-    (void)e;
-    return u->kind == CDC_IMAGE ? RC_OK : RC_UNSUPPORTED;
+    if (u->kind == CDC_TICK || u->kind == CDC_STATE)
+        return speaks_for_node(e) && u->log == 0 ? cdc_group_apply(u) : RC_OK;
+    return u->kind == CDC_IMAGE || u->kind == CDC_MOVE_BEGINS || u->kind == CDC_MOVE_ENDS
+               ? RC_OK
+               : RC_UNSUPPORTED;
 }
 
 static void restate(const struct engine_state *e, engine_put *put, void *to)
 {
-    (void)e;
-    (void)put;
-    (void)to;
+    if (speaks_for_node(e)) cdc_group_restate(put, to);
+}
+
+static void clear(struct engine_state *e)
+{
+    const struct cdc_tick none = {.time = 0};
+    const uint32_t no_terms = 0;
+    const struct bytes args[] = {bytes_view(&none, sizeof none), BYTES_LIT(""),
+                                 bytes_view(&no_terms, sizeof no_terms)};
+    const struct engine_unit u = {
+        .kind = CDC_STATE, .slot = ENGINE_SLOT_ALL, .args = args, .argc = COUNT_OF(args)};
+    if (speaks_for_node(e) && cdc_group.any_count > 0 && cdc_group_apply(&u) == RC_OK)
+        engine_log(((struct images *)(void *)e)->host, &u);
 }
 
 const struct engine cdc_engine = {.name = "cdc",
@@ -207,4 +236,5 @@ const struct engine cdc_engine = {.name = "cdc",
                                   .before = before,
                                   .on_change = on_change,
                                   .apply = apply,
-                                  .restate = restate};
+                                  .restate = restate,
+                                  .clear = clear};

@@ -1,5 +1,7 @@
 #include "engines/cdc/json.h"
 
+#include <math.h>
+
 #include "shard/base/base64.h"
 #include "shard/base/utf8.h"
 #include "shard/resp/to_json.h"
@@ -33,4 +35,22 @@ void cdc_json_bytes(struct buf *out, struct bytes data)
         base64_encode(out, data);
         JSON_PUT(out, "\"}");
     }
+}
+
+void cdc_json_field(struct buf *out, const char *name, int64_t v)
+{
+    buf_addf(out, ",\"%s\":%lld", name, (long long)v);
+}
+
+void cdc_json_double(struct buf *out, double v)
+{
+    char text[NUM_DOUBLE_TEXT_MAX];
+    struct bytes digits = bytes_view(text, num_format_double(text, v));
+    (isfinite(v) ? buf_add_bytes : cdc_json_bytes)(out, digits);
+}
+
+void cdc_json_close(struct buf *out, char bracket)
+{
+    if (out->data[out->len - 1] == ',') out->len--;
+    buf_add_byte(out, (uint8_t)bracket);
 }

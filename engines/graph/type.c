@@ -96,6 +96,7 @@ const struct engine_type graph_type = {
     .create = create,
     .free_slice = free_slice,
     .apply = apply,
+    .as_json = graph_effect_as_json,
     .save = save,
     .freeze = freeze,
     .work = work,

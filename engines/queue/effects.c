@@ -2,6 +2,7 @@
  * may come in any order, so a snapshot takes an item early when a command is about to change it. */
 #include "engines/queue/effects.h"
 
+#include "engines/cdc/json.h"
 #include "shard/base/assert.h"
 #include "shard/base/codec.h"
 #include "shard/base/xxh3.h"
@@ -171,6 +172,59 @@ static bool take_effect(struct bytes *in, struct effect *e)
     memcpy(&e->fixed, in->data + 1, len);
     *in = bytes_view(in->data + 1 + len, in->len - 1 - len);
     return (e->kind != QUEUE_PUT && e->kind != QUEUE_TRIGGER) || queue_words_next(in, &e->words);
+}
+
+/* ---- for consumers of changes. What only the queue itself needs, such as DEDUP ids, is left out. */
+
+static void begin_json(struct buf *out, const char *what, uint64_t id)
+{
+    buf_addf(out, "{\"op\":\"%s\",\"id\":\"%llu-%llu\"", what,
+             (unsigned long long)(id >> QUEUE_SEQ_BITS),
+             (unsigned long long)(id & ((1u << QUEUE_SEQ_BITS) - 1)));
+}
+
+static void add_json_words(struct buf *out, const char *name, struct bytes words)
+{
+    buf_addf(out, ",\"%s\":[", name);
+    for (struct bytes word; queue_words_next(&words, &word); buf_add_byte(out, ','))
+        cdc_json_bytes(out, word);
+    cdc_json_close(out, ']');
+}
+
+static void add_json(struct buf *out, const struct effect *e)
+{
+    static const char *const states[] = {"delayed", "returned", "leased", "last-lease", "ready"};
+    const struct message_head *m = &e->fixed.message;
+    if (e->kind == QUEUE_PUT || e->kind == QUEUE_MOVE) {
+        begin_json(out, e->kind == QUEUE_PUT ? "push" : "state", m->id);
+        buf_addf(out, ",\"state\":\"%s\"", states[m->state % COUNT_OF(states)]);
+        cdc_json_field(out, "due_ms", m->due_ms);
+        cdc_json_field(out, "deliveries", m->deliveries);
+        if (e->kind == QUEUE_PUT) add_json_words(out, "fields", e->words);
+    } else if (e->kind == QUEUE_REMOVE) {
+        begin_json(out, "remove", e->fixed.id);
+    } else if (e->kind == QUEUE_SETTINGS) {
+        JSON_PUT(out, "{\"op\":\"settings\"");
+        cdc_json_field(out, "maxdelivery", e->fixed.settings.max_deliveries);
+        cdc_json_field(out, "maxlen", e->fixed.settings.max_len);
+        cdc_json_field(out, "lease", e->fixed.settings.lease_ms);
+        cdc_json_field(out, "debounce", e->fixed.settings.debounce_ms);
+        cdc_json_field(out, "dedupwindow", e->fixed.settings.dedup_window_ms);
+    } else if (e->kind == QUEUE_TRIGGER) {
+        JSON_PUT(out, "{\"op\":\"trigger\"");
+        cdc_json_field(out, "debounce", e->fixed.ms);
+        add_json_words(out, "words", e->words);
+    } else {
+        return;
+    }
+    JSON_PUT(out, "},");
+}
+
+bool queue_as_json(struct bytes effects, struct buf *out)
+{
+    for (struct effect e = {.kind = 0}; effects.len > 0; add_json(out, &e))
+        if (!take_effect(&effects, &e)) return false;
+    return true;
 }
 
 /* ---- applying. The bytes may be a client's (RESTORE). */

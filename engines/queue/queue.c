@@ -251,6 +251,7 @@ const struct engine_type queue_type = {
     .create = create,
     .free_slice = free_slice,
     .apply = queue_apply,
+    .as_json = queue_as_json,
     .save = queue_save,
     .freeze = queue_freeze,
     .committed = committed,

@@ -1,6 +1,7 @@
 /* Every effect may be applied twice, as a replica does that ran out of memory in the midst of several. */
 #include "engines/vset/effects.h"
 
+#include "engines/cdc/json.h"
 #include "engines/vset/vset.h"
 
 #include "shard/base/assert.h"
@@ -59,10 +60,8 @@ static bool save(struct engine_value *v, struct engine_cursor *cursor, struct bu
 {
     const struct vset *s = vset_of(v);
     uint64_t *next = &cursor->at[0], *end = &cursor->at[1];
-    if (*next == 0) {
-        if (s->shape.dim != 0) vset_effect_shape(out, &s->shape);
-        *end = s->slots_count;
-    }
+    if ((*next == 0 || out->len == 0) && s->shape.dim != 0) vset_effect_shape(out, &s->shape);
+    if (*next == 0) *end = s->slots_count;
     if (*next == *end) return false;
     struct vset_element *e = vset_at(s, (uint32_t)(*next)++);
     if (e != NULL && (!cursor->frozen || e->epoch != s->epoch)) add_element(out, s, e);
@@ -144,13 +143,17 @@ static bool take_vector(struct bytes *in, const struct vset_shape *shape, struct
     return embedding_is_valid(shape, out);
 }
 
+static bool take_shape(struct bytes *in, struct vset_shape *out)
+{
+    return take_copy(in, out, sizeof *out) && out->dim != 0 && out->dim <= VSET_DIM_MAX &&
+           out->input_dim <= VSET_DIM_MAX && out->quant <= QUANT_BIN && out->m >= VSET_M_MIN &&
+           out->m <= VSET_M_MAX;
+}
+
 static enum rc apply_shape(struct vset *s, struct bytes *in)
 {
     struct vset_shape shape;
-    if (!take_copy(in, &shape, sizeof shape)) return RC_CORRUPT;
-    if (shape.dim == 0 || shape.dim > VSET_DIM_MAX || shape.input_dim > VSET_DIM_MAX ||
-        shape.quant > QUANT_BIN || shape.m < VSET_M_MIN || shape.m > VSET_M_MAX)
-        return RC_CORRUPT;
+    if (!take_shape(in, &shape)) return RC_CORRUPT;
     if (s->shape.dim == 0) s->shape = shape;
     return memcmp(&s->shape, &shape, sizeof shape) == 0 ? RC_OK : RC_CORRUPT;
 }
@@ -187,6 +190,47 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return rc;
 }
 
+/* ---- for consumers of changes */
+
+static bool add_json_vector(struct buf *out, const struct vset_shape *shape, struct bytes *in)
+{
+    struct embedding vector;
+    struct buf aligned = {.tag = MEM_EXEC};
+    if (shape->dim == 0 || !take_vector(in, shape, &vector)) return false;
+    buf_add(&aligned, vector.data, embedding_bytes(shape));
+    vector.data = aligned.data;
+    JSON_PUT(out, ",\"vector\":[");
+    for (uint32_t i = 0; i < shape->dim; i++, buf_add_byte(out, ','))
+        cdc_json_double(out, embedding_at(shape, &vector, i));
+    cdc_json_close(out, ']');
+    buf_free(&aligned);
+    return true;
+}
+
+static bool as_json(struct bytes effect, struct buf *out)
+{
+    static const char *const verbs[] = {
+        [EFFECT_PUT] = "add", [EFFECT_ATTRIBUTES] = "attributes", [EFFECT_REMOVE] = "remove"};
+    struct vset_shape shape = {.dim = 0};
+    struct bytes text;
+    for (uint8_t kind; take_copy(&effect, &kind, 1);) {
+        if (kind == EFFECT_SHAPE && take_shape(&effect, &shape)) continue;
+        if (kind < EFFECT_PUT || kind > EFFECT_REMOVE || !take_text(&effect, &text)) return false;
+        buf_addf(out, "{\"op\":\"%s\",\"element\":", verbs[kind]);
+        cdc_json_bytes(out, text);
+        if (kind != EFFECT_REMOVE) {
+            if (!take_text(&effect, &text)) return false;
+            JSON_PUT(out, ",\"attributes\":");
+            cdc_json_bytes(out, text);
+        }
+        if (kind == EFFECT_PUT && !add_json_vector(out, &shape, &effect)) return false;
+        JSON_PUT(out, "},");
+    }
+    return true;
+}
+
+/* ---- the type */
+
 static uint64_t count_elements(const struct engine_value *v)
 {
     return vset_of(v)->names.count;
@@ -199,6 +243,7 @@ const struct engine_type vset_type = {
     .create = vset_create,
     .free_slice = vset_free_slice,
     .apply = apply,
+    .as_json = as_json,
     .save = save,
     .freeze = freeze,
     .work = vset_work,
@@ -222,7 +267,7 @@ static bool copy_as(struct engine_value *to, const struct vset *from, const stru
                     struct bytes name)
 {
     struct buf effect = {.tag = MEM_EXEC};
-    if (vset_of(to)->names.count == 0) vset_effect_shape(&effect, &from->shape);
+    vset_effect_shape(&effect, &from->shape);
     vset_effect_put(&effect, &from->shape, name, &e->vector, vset_attributes(e));
     enum rc rc = engine_value_apply(to, buf_bytes(&effect));
     buf_free(&effect);

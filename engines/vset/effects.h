@@ -7,7 +7,8 @@
 
 extern const struct engine_type vset_type;
 
-/* Each appends one. The shape comes before all others; empty attributes are none. */
+/* Each appends one. The shape comes before all others, and before every effect with a vector, which cannot be read without
+ * it. Empty attributes are none. */
 void vset_effect_shape(struct buf *out, const struct vset_shape *shape);
 void vset_effect_put(struct buf *out, const struct vset_shape *shape, struct bytes name,
                      const struct embedding *vector, struct bytes attributes);

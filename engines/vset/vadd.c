@@ -140,7 +140,7 @@ void vset__run_vadd(struct exec *x)
     struct bytes kept = old != NULL ? vset_attributes(old) : BYTES_LIT("");
     struct buf effect;
     buf_init(&effect, MEM_EXEC);
-    if (s == NULL) vset_effect_shape(&effect, shape);
+    vset_effect_shape(&effect, shape);
     vset_effect_put(&effect, shape, a.name, &vector, a.attributes != NULL ? *a.attributes : kept);
     /* A writer keeps pace with the index: else searches would have ever more to scan. */
     if (vset__change(x, &k, &effect, "vadd", old == NULL)) vset_index_next(vset_of(k.value));

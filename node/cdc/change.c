@@ -2,8 +2,10 @@
  * the key; here the unit is all there is. Cursors count changes, so a unit must always give the same number of them. */
 #include "node/cdc/change.h"
 
+#include "engines/cdc/group.h"
 #include "engines/cdc/images.h"
 #include "node/commands.h"
+#include "node/replication/group/flow.h"
 #include "shard/base/crc.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
@@ -62,7 +64,8 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
                              .opcode = (uint8_t)u->opcode,
                              .scope = (uint8_t)a->scope,
                              .key_at = key_at,
-                             .joined = u->joined};
+                             .joined = u->joined,
+                             .is_move = a->to->in_move};
     put_words(put_words(put_words(c->words, &a->first_word, 1), words, count), rest, rest_count);
     all->len += size;
     a->u.joined = true;
@@ -301,13 +304,23 @@ static void add_effect(struct adding *a, const struct journal_unit *u)
     a->to->after_entries = u->opcode == OP_XCFGSET && bytes_is(u->args[1], "NODE");
 }
 
+static void add_own_unit(struct adding *a, const struct journal_unit *u)
+{
+    if (u->opcode == CDC_IMAGE) buf_add_bytes(&a->to->image, u->args[0]);
+    if (u->opcode == CDC_MOVE_BEGINS || u->opcode == CDC_MOVE_ENDS)
+        a->to->in_move = u->opcode == CDC_MOVE_BEGINS;
+    a->scope = CHANGE_TICK;
+    if (u->opcode == CDC_TICK && u->argc == 3 && u->args[0].len == sizeof(struct cdc_tick))
+        add(a, 0, u->args, 2, NULL, 0);
+}
+
 enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_unit *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
     if (u->engine == 0 && u->opcode != OP_TX) add_effect(&a, u);
-    if (u->engine == cdc_engine.id) buf_add_bytes(&to->image, u->args[0]);
-    a.scope = CHANGE_NOTHING;
+    if (u->engine == cdc_engine.id) add_own_unit(&a, u);
+    a.scope = flow_marks_copying(u) ? CHANGE_COPYING : CHANGE_NOTHING;
     if (to->count == count) add(&a, 0, NULL, 0, NULL, 0);
     return a.rc;
 }

@@ -17,6 +17,8 @@ enum change_scope {
     CHANGE_KEY,
     CHANGE_DATABASES, /* FLUSHDB, FLUSHALL, SWAPDB */
     CHANGE_FUNCTIONS,
+    CHANGE_TICK,    /* of the group's stream; its words are those of the unit */
+    CHANGE_COPYING, /* The node was copying hash slots from its primary. */
 };
 struct cdc_change {
     size_t size;               /* with its words, and padding */
@@ -26,6 +28,7 @@ struct cdc_change {
     uint16_t log, slot;
     uint8_t db, opcode, scope, key_at;
     bool joined;
+    bool is_move; /* It only takes its hash slot from one group to another. */
     /* Each behind a u32 of its length. First the before-image (empty: none), or of CHANGE_DATABASES a struct cdc_blocks. */
     uint8_t words[];
 };
@@ -48,7 +51,8 @@ struct cdc_changes {
     struct buf all;
     struct buf image; /* for the next effect */
     uint32_t count;
-    uint64_t lsn;       /* of the first one; the others count on from it */
+    uint64_t lsn; /* of the first one; the others count on from it */
+    bool in_move;
     bool after_entries; /* the last effect held packed entries of a stream */
 };
 /* Adds at least one change. RC_UNSUPPORTED, RC_CORRUPT, RC_NOMEM. */

@@ -4,6 +4,9 @@
 #include "engines/cdc/images.h"
 #include "node/acl/acl.h"
 #include "node/cdc/cdc.h"
+#include "node/cdc/coordinator.h"
+#include "node/cdc/ticker.h"
+#include "node/cluster/cluster.h"
 #include "node/persistence/renames.h"
 #include "node/push.h"
 #include "node/replication/group/flow.h"
@@ -27,6 +30,7 @@ struct client {
     uint32_t pend;
     const struct cmd_spec *subscribed; /* by this command; NULL: it has not */
     struct cdc_request stream;         /* limit: the credit */
+    bool advances;                     /* It has subscribed to a slot by its name. */
     struct cdc_job *reading;
     struct timer linger;
     struct buf batches;
@@ -50,11 +54,21 @@ static void on_done(struct worker *w, struct cdc_job *job);
 static struct cdc_job *submit(struct conn *c, const struct cdc_request *rq)
 {
     struct cdc_job *job = mem_alloc(MEM_REPLY, sizeof *job);
-    *job = (struct cdc_job){
-        .rq = *rq, .out.tag = MEM_REPLY, .done = on_done, .conn = c, .home = c->worker->index};
-    job->rq.view.proto = c->session.proto;
+    const struct slotmap *map = c->worker->map;
+    const struct slotmap_node *me = map != NULL ? &map->nodes[c->worker->map_me] : NULL;
+    memset(job, 0, sizeof *job);
+    job->rq = *rq;
+    job->out.tag = MEM_REPLY;
+    job->done = on_done;
+    job->conn = c;
+    job->home = c->worker->index;
+    if (me != NULL && me->group != SLOTMAP_NONE) {
+        job->rq.group = stream_number(&map->groups[me->group].id);
+        job->rq.node = stream_number(&me->info.id);
+    }
+    if (rq->route != CDC_OF_MEMBER) job->rq.view.proto = c->session.proto;
     ++*jobs_of(c->worker);
-    cdc_reader_submit(job);
+    (rq->route == CDC_OF_STREAM ? cdc_coordinate : cdc_reader_submit)(job);
     return job;
 }
 
@@ -67,10 +81,13 @@ static void abandon(struct cdc_job **job)
 }
 
 /* Returns a hash of its text. */
-static uint64_t reply_cursor(struct reply *r, const struct cdc_cursor *cursor)
+static uint64_t reply_cursor(struct reply *r, const struct cdc_request *rq)
 {
     struct buf text = {.tag = MEM_REPLY};
-    cdc_cursor_format(cursor, &text);
+    if (rq->route == CDC_OF_NODE)
+        cdc_cursor_format(&rq->cursor, &text);
+    else
+        stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, &text);
     reply_bulk(r, buf_bytes(&text));
     uint64_t hash = xxh3(buf_bytes(&text));
     buf_free(&text);
@@ -128,6 +145,11 @@ static void push_batch(struct client *k, const struct cdc_job *job, struct reply
 {
     const char *error = job->error != NULL ? job->error : lost_right(k, k->subscribed);
     k->reading = NULL;
+    if (error != NULL &&
+        strncmp(error, "TRYAGAIN", 8) == 0) { /* The subscription outlasts an outage. */
+        read_on(k);
+        return;
+    }
     if (error != NULL) {
         reply_push(r, 2);
         reply_bulk_text(r, "cdc-error");
@@ -137,10 +159,11 @@ static void push_batch(struct client *k, const struct cdc_job *job, struct reply
         return;
     }
     k->stream.cursor = job->rq.cursor;
+    k->stream.stream = job->rq.stream;
     if (job->events > 0 || (job->moved && k->batches.len == 0)) {
         reply_push(r, 2 + (int64_t)job->events);
         reply_bulk_text(r, "cdc");
-        struct batch b = {reply_cursor(r, &job->rq.cursor), job->events, job->out.len};
+        struct batch b = {reply_cursor(r, &job->rq), job->events, job->out.len};
         buf_add(&k->batches, &b, sizeof b);
         k->unacked.events += b.events;
         k->unacked.bytes += b.bytes;
@@ -176,10 +199,10 @@ void cdc_acknowledge(struct call *call, struct bytes cursor)
     if (k == NULL || k->subscribed == NULL) {
         reply_error(call->reply, "ERR this connection has not subscribed: after CDC.READ use "
                                  "CDC.SLOT ADVANCE name cursor");
-    } else if (!cdc_cursor_parse(cursor, &rq.cursor) || !give_credit(k, cursor)) {
+    } else if (!cdc_take_cursor(cursor, &rq) || !give_credit(k, cursor)) {
         reply_error(call->reply, "ERR no unacknowledged batch ends there: give the cursor of the "
                                  "last batch that you have handled");
-    } else if (k->stream.start != CDC_FROM_SLOT) {
+    } else if (!k->advances) {
         reply_ok(call->reply);
     } else {
         memcpy(rq.slot, k->stream.slot, sizeof rq.slot);
@@ -189,10 +212,18 @@ void cdc_acknowledge(struct call *call, struct bytes cursor)
 
 /* ---- commands */
 
+bool cdc_take_cursor(struct bytes text, struct cdc_request *rq)
+{
+    if (cdc_cursor_parse(text, &rq->cursor)) return true;
+    rq->route = CDC_OF_STREAM;
+    return worker_self()->map != NULL &&
+           stream_cursor_parse(text, rq->slot[0] == 0 ? rq->slot : NULL, &rq->stream, &rq->cursor);
+}
+
 void cdc_ask(struct call *call, const struct cdc_request *rq)
 {
     struct conn *c = call_conn(call);
-    const char *error = cdc_reader_start(c->worker);
+    const char *error = rq->route == CDC_OF_STREAM ? NULL : cdc_reader_start(c->worker);
     if (error != NULL) {
         reply_error(call->reply, error);
         return;
@@ -203,6 +234,7 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
         *k = (struct client){.conn = c, .linger.fire = on_linger, .batches.tag = MEM_CONN};
     }
     if (rq->verb == CDC_SUBSCRIBE) k->subscribed = call->spec;
+    if (rq->verb == CDC_SUBSCRIBE) k->advances = rq->start == CDC_FROM_SLOT;
     k->pend = conn_pend(c, 1, NULL);
     k->asked_by = call->spec;
     k->asked = submit(c, rq);
@@ -226,13 +258,19 @@ static void answer(struct client *k, const struct cdc_job *job, struct reply *r)
     if (job->error != NULL) {
         reply_error(r, job->error);
         shard_count_error(&k->conn->worker->shard, r->out->data, r->out->len);
+    } else if (job->rq.route == CDC_OF_MEMBER) {
+        reply_array(r, 4);
+        (void)reply_cursor(r, &job->rq);
+        reply_i64(r, job->has_more);
+        reply_i64(r, (int64_t)job->events);
+        reply_bulk(r, buf_bytes(&job->out));
     } else if (job->rq.verb == CDC_READ) {
         reply_array(r, 1 + (int64_t)job->events);
-        (void)reply_cursor(r, &job->rq.cursor);
+        (void)reply_cursor(r, &job->rq);
     } else if (job->rq.verb != CDC_SLOT_LIST) {
         reply_ok(r);
     }
-    if (job->error == NULL) reply_raw(r, buf_bytes(&job->out));
+    if (job->error == NULL && job->rq.route != CDC_OF_MEMBER) reply_raw(r, buf_bytes(&job->out));
     if (job->rq.verb == CDC_SUBSCRIBE) {
         k->stream = job->rq;
         if (job->error == NULL)
@@ -251,7 +289,7 @@ static void on_done(struct worker *w, struct cdc_job *job)
         struct buf wire = {.tag = MEM_REPLY};
         if (job == k->asked && job->error == NULL && job->rq.block_ms >= 0)
             job->error = lost_right(k, k->asked_by);
-        if (job->events > 0) flow_gate_output(job->conn);
+        if (job->events > 0 && job->rq.route == CDC_OF_NODE) flow_gate_output(job->conn);
         (job == k->asked ? answer : push_batch)(
             k, job, &(struct reply){.out = &wire, .proto = job->rq.view.proto});
         buf_free(&wire);
@@ -304,9 +342,11 @@ void cdc_settings_changed(void)
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (w->index == 0 && !node_loading() && w->shard.journal != NULL &&
-        journal_awaits_holds(node.journal_set))
+    if (w->index != 0 || node_loading()) return;
+    if (w->shard.journal != NULL &&
+        (journal_awaits_holds(node.journal_set) || (w->map != NULL && cdc_group.any_count > 0)))
         (void)cdc_reader_start(w);
+    if (w->map != NULL) cdc_close_idle_links();
 }
 
 static bool owes(const struct worker *w)
@@ -328,3 +368,5 @@ const struct worker_part cdc_part = {.state_bytes = sizeof(uint32_t),
                                      .conn_describe = describe,
                                      .conn_unblock = cdc_unblock,
                                      .release_log = cdc_release_log};
+const struct worker_part cdc_ticker_part = {
+    .cluster_only = true, .pass_end = ticker_pass, .pending = ticker_has_news};

@@ -1,7 +1,9 @@
 #include "node/commands.h"
 
+#include "engines/cdc/group.h"
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
+#include "node/cluster/cluster.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/log_stream.h"
@@ -10,6 +12,7 @@
 
 #define LIMIT_DEFAULT 256
 #define CREDIT_DEFAULT 4096
+#define STREAM_LEVEL 2u /* the feature level from which slots belong to groups */
 #define LIMIT_MAX 10000
 #define DEL_BYTES 64u /* in the log, beside its key */
 #define ERR_CURSOR                                                                                 \
@@ -28,6 +31,20 @@ static const char *parse_name(struct bytes name, struct cdc_request *rq)
     return NULL;
 }
 
+/* Chooses the route to the slot of that name. A group without hash slots may not know the slots of its cluster. */
+static void route_to_slot(struct cdc_request *rq)
+{
+    const struct worker *w = worker_self();
+    if (w->map == NULL || w->map->level < STREAM_LEVEL) return;
+    uint16_t group = w->map->nodes[w->map_me].group;
+    cdc_group_lock();
+    const struct group_slot *s = cdc_group_find(rq->slot);
+    rq->stream.of_cluster = s == NULL || s->of_cluster;
+    if (s != NULL || group == SLOTMAP_NONE || w->map->groups[group].slots_count == 0)
+        rq->route = CDC_OF_STREAM;
+    cdc_group_unlock();
+}
+
 static const char *parse_start(struct bytes text, struct cdc_request *rq)
 {
     if (text.len > 0) text = fields_cut(&text, '\n'); /* it may come from a file */
@@ -37,9 +54,11 @@ static const char *parse_start(struct bytes text, struct cdc_request *rq)
     }
     if (rq->slot[0] == 0 && fields_skip(&text, "@")) {
         rq->start = CDC_FROM_SLOT;
-        return parse_name(text, rq);
+        const char *error = parse_name(text, rq);
+        route_to_slot(rq);
+        return error;
     }
-    return cdc_cursor_parse(text, &rq->cursor) ? NULL : ERR_CURSOR;
+    return cdc_take_cursor(text, rq) ? NULL : ERR_CURSOR;
 }
 
 static bool in_range(struct bytes text, int64_t min, int64_t max, int64_t *out)
@@ -137,15 +156,36 @@ static void run_unsubscribe(struct call *c)
     reply_ok(c->reply);
 }
 
-/* ---- CDC.SLOT verb [name [cursor]] */
+/* ---- CDC.SLOT verb [name [cursor] [CLUSTER]] */
+
+/* A slot belongs to the group, unless it begins at a cursor of this node or is made on a replica. */
+static const char *route_new_slot(struct cdc_request *rq, bool of_cluster)
+{
+    const struct slotmap *map = worker_self()->map;
+    bool at_cursor = rq->start == CDC_FROM_CURSOR,
+         has_groups = map != NULL && map->level >= STREAM_LEVEL;
+    if (of_cluster && map != NULL && !has_groups) return CLUSTER_UNFINISHED_UPGRADE;
+    if (of_cluster && has_groups && at_cursor &&
+        !(rq->route == CDC_OF_STREAM && rq->stream.of_cluster))
+        return "ERR a slot of the cluster begins at 0, at $, or at a cursor of the cluster's "
+               "stream";
+    if (!has_groups || at_cursor || (!of_cluster && role_is_replica())) return NULL;
+    rq->route = CDC_OF_STREAM;
+    rq->stream.of_cluster = of_cluster;
+    return NULL;
+}
 
 static void run_slot(struct call *c, enum cdc_verb verb)
 {
+    bool of_cluster =
+        verb == CDC_SLOT_CREATE && c->argc > 3 && bytes_is(c->argv[c->argc - 1], "CLUSTER");
+    uint32_t argc = c->argc - of_cluster;
     struct cdc_request rq = {
-        .verb = verb, .start = c->argc > 3 ? CDC_FROM_CURSOR : CDC_FROM_ORIGIN, .block_ms = -1};
-    const char *error = c->argc > 2 ? parse_name(c->argv[2], &rq) : NULL;
-    if (error == NULL && c->argc > 3)
-        error = c->argc == 4 ? parse_start(c->argv[3], &rq) : ERR_SYNTAX;
+        .verb = verb, .start = argc > 3 ? CDC_FROM_CURSOR : CDC_FROM_ORIGIN, .block_ms = -1};
+    const char *error = argc > 2 ? parse_name(c->argv[2], &rq) : NULL;
+    if (error == NULL && argc > 3) error = argc == 4 ? parse_start(c->argv[3], &rq) : ERR_SYNTAX;
+    if (error == NULL && verb == CDC_SLOT_CREATE) error = route_new_slot(&rq, of_cluster);
+    if (verb == CDC_SLOT_DROP) route_to_slot(&rq);
     ask_unless(error, c, &rq);
 }
 
@@ -167,6 +207,49 @@ static void run_drop(struct call *c)
 static void run_list(struct call *c)
 {
     run_slot(c, CDC_SLOT_LIST);
+}
+
+/* ---- CDC.PART verb cursor number [limit protocol resp shard db prefix]: member.h */
+
+static bool parse_part_view(const struct call *c, struct cdc_request *rq)
+{
+    int64_t proto, as_resp;
+    if (c->argc != 10 || !in_range(c->argv[4], 1, INT64_MAX, &rq->limit) ||
+        !in_range(c->argv[5], 2, 3, &proto) || !in_range(c->argv[6], 0, 1, &as_resp) ||
+        !in_range(c->argv[7], -1, SHARDS_MAX, &rq->view.shard) ||
+        !in_range(c->argv[8], -1, DATABASES_MAX, &rq->view.db) || c->argv[9].len > CDC_PREFIX_MAX)
+        return false;
+    rq->view.proto = (uint8_t)proto;
+    rq->view.as_resp = as_resp != 0;
+    rq->view.prefix_len = c->argv[9].len;
+    if (c->argv[9].len > 0) memcpy(rq->view.prefix, c->argv[9].data, c->argv[9].len);
+    return true;
+}
+
+static void run_part(struct call *c)
+{
+    static const char *const verbs[] = {
+        [CDC_READ] = "READ",      [CDC_SLOT_CREATE] = "CREATE", [CDC_SLOT_ADVANCE] = "ADVANCE",
+        [CDC_SLOT_DROP] = "DROP", [CDC_PART_FIND] = "FIND",     [CDC_PART_ARRIVAL] = "ARRIVAL"};
+    struct cdc_request rq = {.block_ms = -1, .view.proto = 2};
+    uint16_t user = call_conn(c)->session.user;
+    int64_t number;
+    while (rq.verb < COUNT_OF(verbs) &&
+           (verbs[rq.verb] == NULL || !bytes_is(c->argv[1], verbs[rq.verb])))
+        rq.verb++;
+    if ((user != ACL_PEER && user != ACL_NODE) || rq.verb == COUNT_OF(verbs) ||
+        !cdc_take_cursor(c->argv[2], &rq) || rq.route != CDC_OF_STREAM ||
+        !in_range(c->argv[3], 0, INT64_MAX, &number) ||
+        (rq.verb == CDC_READ && !parse_part_view(c, &rq))) {
+        reply_error(c->reply,
+                    "ERR CDC.PART is for the nodes of a cluster: use CDC.READ and CDC.SLOT");
+        return;
+    }
+    rq.route = CDC_OF_MEMBER;
+    rq.until_tick = rq.verb == CDC_READ ? (uint64_t)number : 0;
+    rq.start = rq.verb == CDC_SLOT_CREATE && number <= CDC_FROM_END ? (enum cdc_start)number
+                                                                    : CDC_FROM_CURSOR;
+    cdc_ask(c, &rq);
 }
 
 /* ---- CDC.APPLY: effects that no other command can repeat */
@@ -289,7 +372,7 @@ static void run_apply(struct exec *x)
 #define FILTERS "[FORMAT <JSON | RESP>] [MATCH prefix] [DB index]"
 static const struct cmd_spec slot_subs[] = {
     {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Moves a slot forward, which releases the log before it.", .syntax = "name cursor"},
-    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0.", .syntax = "name [cursor]"},
+    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0; with CLUSTER that of all groups, as one stream.", .syntax = "name [cursor] [CLUSTER]"},
     {.name = "DROP", .run_conn = run_drop, .arity = 3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Deletes a slot.", .syntax = "name"},
     {.name = "LIST", .run_conn = run_list, .arity = 2, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the slots", .summary = "Returns the slots with their state and lag.", .syntax = ""},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC, .preset = PRESET_ADMIN,
@@ -303,6 +386,8 @@ static const struct cmd_spec rows[] = {
     {.name = "CDC.ACK", .run_conn = run_ack, .arity = 2, ASKS(0), .complexity = "O(N), N the batches", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
      .summary = "Confirms pushed changes, which lets more come.", .syntax = "cursor"},
     {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
+    {.name = "CDC.PART", .run_conn = run_part, .arity = -4, ASKS(CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the changes read, on a thread of its own",
+     .summary = "Asks a member for its group's part in a change stream. Only nodes send it.", .syntax = "verb cursor number [argument [argument ...]]"},
     {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .summary = "Container of commands about cursors that keep the log.", .syntax = ""},
     {.name = "CDC.APPLY", .run = run_apply, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,

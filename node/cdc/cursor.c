@@ -6,6 +6,7 @@
 #include "shard/resp/fields.h"
 
 #define CURSOR_VERSION 1u
+#define STREAM_VERSION 2u
 
 static void put(struct buf *out, uint64_t number)
 {
@@ -118,4 +119,81 @@ bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b)
     if (any_before(a->log, b->log, a->logs)) return true;
     if (a->checkpoint == 0 || any_before(b->log, a->log, a->logs)) return false;
     return b->checkpoint == 0 || any_before(a->snapshot, b->snapshot, a->snapshot_logs);
+}
+
+/* ---- of a stream */
+
+void stream_cursor_format(const char *name, const struct stream_cursor *c,
+                          const struct cdc_cursor *local, struct buf *out)
+{
+    size_t start = out->len;
+    put(out, STREAM_VERSION);
+    put(out, c->of_cluster);
+    put(out, strlen(name));
+    for (; *name != 0; name++)
+        put(out, (uint8_t)*name);
+    put(out, c->count);
+    for (const struct stream_place *p = c->places; p < c->places + c->count; p++) {
+        put(out, p->group);
+        put(out, p->node);
+        put(out, p->tick);
+    }
+    cdc_json_number(out, crc32c(0, out->data + start, out->len - start));
+    if (local == NULL || local->generation == 0) return;
+    buf_add_byte(out, '+');
+    cdc_cursor_format(local, out);
+}
+
+bool stream_cursor_parse(struct bytes text, char *name_out, struct stream_cursor *out,
+                         struct cdc_cursor *local_out)
+{
+    const struct bytes own = fields_cut(&text, '+');
+    struct parser p = {.rest = own, .ok = true};
+    char name[CDC_NAME_MAX + 1] = "";
+    if (take(&p, STREAM_VERSION) != STREAM_VERSION) return false;
+    out->of_cluster = take(&p, 1) != 0;
+    for (uint64_t i = 0, len = take(&p, CDC_NAME_MAX); i < len; i++) {
+        name[i] = (char)take(&p, UINT8_MAX);
+        p.ok &= (uint8_t)name[i] > ' ';
+    }
+    out->count = (uint32_t)take(&p, STREAM_GROUPS_MAX);
+    for (struct stream_place *place = out->places; place < out->places + out->count; place++) {
+        place->group = (uint32_t)take(&p, UINT32_MAX);
+        place->node = (uint32_t)take(&p, UINT32_MAX);
+        place->tick = take(&p, INT64_MAX);
+    }
+    uint32_t crc = crc32c(0, own.data, own.len - p.rest.len);
+    if (take(&p, UINT32_MAX) != crc || !p.ok || p.rest.len > 0 || name[0] == 0) return false;
+    if (name_out != NULL) memcpy(name_out, name, sizeof name);
+    local_out->generation = 0;
+    return text.len == 0 || cdc_cursor_parse(text, local_out);
+}
+
+struct stream_place *stream_cursor_find(struct stream_cursor *c, uint32_t group)
+{
+    for (struct stream_place *p = c->places; p < c->places + c->count; p++)
+        if (p->group == group) return p;
+    return NULL;
+}
+
+struct stream_place *stream_cursor_add(struct stream_cursor *c, uint32_t group)
+{
+    struct stream_place *p = stream_cursor_find(c, group);
+    if (p != NULL || c->count == STREAM_GROUPS_MAX) return p;
+    c->places[c->count] = (struct stream_place){.group = group};
+    return &c->places[c->count++];
+}
+
+struct stream_place *stream_cursor_in_snapshot(struct stream_cursor *c)
+{
+    for (struct stream_place *p = c->places; p < c->places + c->count; p++)
+        if (p->node != 0) return p;
+    return NULL;
+}
+
+uint32_t stream_number(const void *id)
+{
+    const uint8_t *b = id;
+    uint32_t number = (uint32_t)b[0] << 24 | (uint32_t)b[1] << 16 | (uint32_t)b[2] << 8 | b[3];
+    return number != 0 ? number : 1;
 }

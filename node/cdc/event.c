@@ -2,9 +2,12 @@
 
 #include "engines/cdc/json.h"
 #include "node/node.h"
+#include "shard/types/engine_value.h"
 #include "version.h"
 
-#define BLOCKS (SLOT_COUNT / SLOT_BLOCK)
+#define READABLE_BYTES_MAX (8u << 20) /* of an effect; its JSON is many times as long */
+
+static uint16_t flushed[SLOT_COUNT / 2][2]; /* the ranges of an event; too much for the stack */
 
 struct event {
     const struct cdc_change *change;
@@ -13,7 +16,7 @@ struct event {
     struct bytes before;
     const uint8_t *words;
     uint32_t ranges; /* of slots, if a change of databases is not about all */
-    uint16_t range[BLOCKS / 2][2];
+    const struct cdc_view *view;
 };
 
 static struct bytes key_of(const struct cdc_change *c)
@@ -32,30 +35,38 @@ static struct cdc_blocks blocks_of(const struct cdc_view *v, const struct cdc_ch
     return b;
 }
 
+static bool is_owned(const struct cdc_view *v, uint32_t slot)
+{
+    return v->owned == NULL || (v->owned[slot / 64] >> slot % 64 & 1);
+}
+
+/* Fills `flushed` with the hash slots that a change of databases is about, and returns the number of ranges. */
+static uint32_t find_ranges(const struct cdc_view *v, const struct cdc_change *c)
+{
+    struct cdc_blocks b = blocks_of(v, c);
+    uint32_t count = 0;
+    for (uint16_t slot = 0; slot < SLOT_COUNT; slot++) {
+        uint32_t block = slot / SLOT_BLOCK;
+        if (!(b.bits[block / 64] >> block % 64 & 1) || !is_owned(v, slot)) continue;
+        if (count == 0 || flushed[count - 1][1] + 1 != slot) flushed[count++][0] = slot;
+        flushed[count - 1][1] = slot;
+    }
+    return count;
+}
+
+/* Every group has the functions; in a cluster's stream the owner of hash slot 0 speaks for them. */
 static bool passes(const struct cdc_view *v, const struct cdc_change *c)
 {
-    if (c->scope == CHANGE_FUNCTIONS) return v->shard <= 0 && v->db < 0 && v->prefix_len == 0;
+    if (c->scope >= CHANGE_TICK || (c->is_move && v->hides_moves)) return false;
+    if (c->scope == CHANGE_FUNCTIONS)
+        return v->shard <= 0 && v->db < 0 && v->prefix_len == 0 && is_owned(v, 0);
     bool several_dbs = c->opcode == OP_FLUSHALL || c->opcode == OP_SWAPDB || c->opcode == OP_MOVE;
     if (v->db >= 0 && c->db != v->db && !several_dbs) return false;
-    if (c->scope == CHANGE_DATABASES) {
-        struct cdc_blocks b = blocks_of(v, c), none = {{0}};
-        return memcmp(&b, &none, sizeof b) != 0;
-    }
+    if (c->scope == CHANGE_DATABASES) return find_ranges(v, c) > 0;
+    if (v->only_owned_keys && !is_owned(v, c->slot)) return false;
     if (v->shard >= 0 && slot_shard(c->slot, node.shards) != v->shard) return false;
     return v->prefix_len == 0 || (key_of(c).len >= v->prefix_len &&
                                   memcmp(key_of(c).data, v->prefix, v->prefix_len) == 0);
-}
-
-static void find_ranges(struct event *e, struct cdc_blocks b)
-{
-    for (uint32_t block = 0; block < BLOCKS; block++) {
-        uint16_t first = (uint16_t)(block * SLOT_BLOCK);
-        if (!(b.bits[block / 64] >> block % 64 & 1)) continue;
-        if (e->ranges == 0 || e->range[e->ranges - 1][1] + 1 != first)
-            e->range[e->ranges++][0] = first;
-        e->range[e->ranges - 1][1] = (uint16_t)(first + SLOT_BLOCK - 1);
-    }
-    if (e->ranges == 1 && e->range[0][0] == 0 && e->range[0][1] == SLOT_COUNT - 1) e->ranges = 0;
 }
 
 static const char *op_of(const struct event *e)
@@ -77,8 +88,35 @@ static const char *op_of(const struct event *e)
     X("seq", (e)->seq)                                                                             \
     X("total", (e)->total)
 #define SOURCE_FIELDS_COUNT 8
+/* They follow in the stream of a group or a cluster. */
+#define GROUP_FIELDS(X, e) X("group", (e)->view->group) X("tick", (e)->view->tick)
 
 /* ---- JSON */
+
+static const struct engine_type *type_named(struct bytes name)
+{
+    for (uint32_t id = 0; id <= UINT8_MAX; id++)
+        if (engine_type_by_id(id) != NULL && bytes_is(name, engine_type_by_id(id)->name))
+            return engine_type_by_id(id);
+    return NULL;
+}
+
+/* What CDC.APPLY does, for consumers that are no Moon. */
+static void json_changes(struct buf *out, const struct event *e)
+{
+    const uint8_t *at = e->words;
+    if (e->change->argc != 5 || !bytes_is(cdc_next_word(&at), "CDC.APPLY")) return;
+    (void)cdc_next_word(&at);
+    const struct engine_type *type = type_named(cdc_next_word(&at));
+    struct bytes effect = cdc_next_word(&at);
+    size_t len = out->len;
+    if (type == NULL || type->as_json == NULL || effect.len > READABLE_BYTES_MAX) return;
+    JSON_PUT(out, ",\"changes\":[");
+    if (type->as_json(effect, out))
+        cdc_json_close(out, ']');
+    else
+        out->len = len;
+}
 
 static void json_after(struct buf *out, const struct event *e)
 {
@@ -91,12 +129,13 @@ static void json_after(struct buf *out, const struct event *e)
         cdc_json_bytes(out, cdc_next_word(&at));
     }
     for (uint32_t i = 0; i < e->ranges; i++)
-        buf_addf(out, "%s[%u,%u]", i == 0 ? "],\"slots\":[" : ",", e->range[i][0], e->range[i][1]);
+        buf_addf(out, "%s[%u,%u]", i == 0 ? "],\"slots\":[" : ",", flushed[i][0], flushed[i][1]);
     JSON_PUT(out, "],\"key\":");
     if (e->change->scope == CHANGE_KEY)
         cdc_json_bytes(out, key_of(e->change));
     else
         JSON_PUT(out, "null");
+    json_changes(out, e);
     buf_add_byte(out, '}');
 }
 
@@ -118,6 +157,9 @@ static void reply_json(struct reply *r, const struct event *e)
     JSON_PUT(out, ",\"" name "\":");                                                               \
     cdc_json_number(out, value);
     SOURCE_FIELDS(X, e)
+    if (e->view->group != 0) {
+        GROUP_FIELDS(X, e)
+    }
 #undef X
     JSON_PUT(out, "}}\r\n");
     char digits[NUM_I64_TEXT_MAX];
@@ -145,15 +187,18 @@ static void reply_resp(struct reply *r, const struct event *e)
     reply_array(r, e->change->argc);
     for (uint32_t i = 0; i < e->change->argc; i++)
         reply_bulk(r, cdc_next_word(&at));
-    reply_array(r, SOURCE_FIELDS_COUNT);
+    reply_array(r, SOURCE_FIELDS_COUNT + (e->view->group != 0 ? 2 : 0));
 #define X(name, value) reply_i64(r, (int64_t)(value));
     SOURCE_FIELDS(X, e)
+    if (e->view->group != 0) {
+        GROUP_FIELDS(X, e)
+    }
 #undef X
     if (e->ranges > 0) reply_array(r, e->ranges);
     for (uint32_t i = 0; i < e->ranges; i++) {
         reply_array(r, 2);
-        reply_i64(r, e->range[i][0]);
-        reply_i64(r, e->range[i][1]);
+        reply_i64(r, flushed[i][0]);
+        reply_i64(r, flushed[i][1]);
     }
 }
 
@@ -173,9 +218,7 @@ uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const stru
                         struct buf *changes)
 {
     struct reply reply = {.out = out, .proto = view->proto};
-    struct event e; /* not zeroed: the ranges take 1 KiB */
-    e.at = at;
-    e.seq = e.total = 0;
+    struct event e = {.at = at, .view = view};
     for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size) {
         struct cdc_change *c = cdc_change_at(changes, i);
         if (passes(view, c))
@@ -192,7 +235,8 @@ uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const stru
         e.ranges = 0;
         if (e.change->scope == CHANGE_DATABASES) {
             e.before.len = 0;
-            find_ranges(&e, blocks_of(view, e.change));
+            e.ranges = find_ranges(view, e.change);
+            if (flushed[0][0] == 0 && flushed[0][1] == SLOT_COUNT - 1) e.ranges = 0;
         }
         (view->as_resp ? reply_resp : reply_json)(&reply, &e);
     }

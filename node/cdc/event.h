@@ -11,6 +11,11 @@ struct cdc_view {
     int64_t shard, db; /* -1: all */
     bool as_resp;
     uint8_t proto;
+    /* For the stream of a group or a cluster. `owned` is NULL, or has a bit for each hash slot that the group speaks for. */
+    const uint64_t *owned;
+    bool only_owned_keys, hides_moves;
+    uint32_t group;
+    uint64_t tick;
     size_t prefix_len;
     uint8_t prefix[CDC_PREFIX_MAX];
 };

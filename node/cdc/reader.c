@@ -6,7 +6,10 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "engines/cdc/group.h"
 #include "node/cdc/cdc.h"
+#include "node/cdc/intervals.h"
+#include "node/cdc/member.h"
 #include "node/persistence/late_log.h"
 #include "node/persistence/renames.h"
 #include "node/push.h"
@@ -45,6 +48,7 @@ static struct {
     } idle[IDLE_FEEDS];
     struct cdc_cursor last_end; /* where a job last caught up; generation 0: none has */
     uint64_t now_ms, upkeep_ms, active_ms;
+    bool moves_base; /* cdc_member_upkeep() has more to do */
 } reader = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 /* ---- feeds stay open between jobs: the next one mostly comes with the cursor that the last one got */
@@ -65,7 +69,7 @@ static void put_aside(struct cdc_feed *feed)
     *oldest = (struct idle_feed){feed, reader.now_ms};
 }
 
-static enum rc feed_at(const struct cdc_cursor *cursor, struct cdc_feed **out)
+enum rc cdc_reader_feed(const struct cdc_cursor *cursor, struct cdc_feed **out)
 {
     for (struct idle_feed *i = reader.idle; i < reader.idle + IDLE_FEEDS; i++) {
         if (i->feed == NULL || !cdc_cursor_equal(cdc_feed_cursor(i->feed), cursor)) continue;
@@ -78,15 +82,13 @@ static enum rc feed_at(const struct cdc_cursor *cursor, struct cdc_feed **out)
 
 /* ---- one job */
 
-enum progress { JOB_DONE, JOB_WAITS, JOB_GOES_ON };
-
 static enum progress end_with(struct cdc_job *job, const char *error)
 {
     job->error = error;
     return JOB_DONE;
 }
 
-static enum progress fail(struct cdc_job *job, enum rc rc)
+enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
 {
     close_feed(&job->feed);
     if (rc == RC_NOTFOUND) return end_with(job, ERR_CURSOR_TOO_OLD);
@@ -123,11 +125,11 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
 static enum progress run_at_cursor(struct cdc_job *job)
 {
     struct cdc_request *rq = &job->rq;
-    enum rc rc = job->feed != NULL ? RC_OK : feed_at(&rq->cursor, &job->feed);
+    enum rc rc = job->feed != NULL ? RC_OK : cdc_reader_feed(&rq->cursor, &job->feed);
     /* Only reading finds an end that cuts no transaction. */
     bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
-    if (rc != RC_OK && rc != RC_AGAIN) return fail(job, rc);
+    if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
     if (rc == RC_AGAIN && job->moved) reader.last_end = rq->cursor;
     if (seeks)
@@ -140,6 +142,17 @@ static enum progress run_at_cursor(struct cdc_job *job)
     return reader.now_ms >= job->until_ms ? JOB_DONE : JOB_WAITS;
 }
 
+static enum progress list_slots(struct cdc_job *job)
+{
+    struct reply r = {.out = &job->out, .proto = job->rq.view.proto};
+    struct reply_later head = reply_later(&r, '*');
+    (void)cdc_member_upkeep(&reader.log);
+    uint32_t count = cdc_slots_reply(&reader.log, &r);
+    if (job->rq.group != 0) count += cdc_member_list(&job->rq, &r);
+    reply_later_done(&r, head, count);
+    return JOB_DONE;
+}
+
 static enum progress run(struct cdc_job *job)
 {
     struct cdc_request *rq = &job->rq;
@@ -149,13 +162,17 @@ static enum progress run(struct cdc_job *job)
                         shared.set == NULL
                             ? ERR_NO_LOG
                             : "IOERR the file log/SLOTS cannot be read: check its permissions");
+    if (rq->route == CDC_OF_MEMBER) {
+        reader.active_ms = reader.now_ms;
+        return cdc_member_run(log, job, reader.now_ms);
+    }
+    if (rq->verb == CDC_SLOT_ADVANCE && !cdc_slot_exists(rq->slot) &&
+        cdc_lag(log, &rq->cursor, &(uint64_t){0}) && cdc_member_give_up(rq->slot))
+        return end_with(job, cdc_slot_create(log, rq->slot, &rq->cursor));
     if (rq->verb == CDC_SLOT_ADVANCE)
         return end_with(job, cdc_slot_advance(log, rq->slot, &rq->cursor));
     if (rq->verb == CDC_SLOT_DROP) return end_with(job, cdc_slot_drop(log, rq->slot));
-    if (rq->verb == CDC_SLOT_LIST) {
-        cdc_slots_reply(log, &(struct reply){.out = &job->out, .proto = rq->view.proto});
-        return JOB_DONE;
-    }
+    if (rq->verb == CDC_SLOT_LIST) return list_slots(job);
     if (job->feed == NULL && rq->start == CDC_FROM_SLOT)
         job->error = cdc_slot_cursor(rq->slot, &rq->cursor);
     else if (job->feed == NULL && rq->start != CDC_FROM_CURSOR)
@@ -171,6 +188,11 @@ static void arrive(struct worker *w, struct bytes body)
     struct cdc_job *job;
     memcpy(&job, body.data, sizeof(struct cdc_job *));
     job->done(w, job);
+}
+
+void cdc_job_return(struct cdc_job *job)
+{
+    worker_post(job->home, arrive, bytes_view(&job, sizeof(struct cdc_job *)));
 }
 
 /* ---- the thread */
@@ -193,7 +215,11 @@ static void upkeep(void)
             .set = shared.set, .io = node.workers[0]->shard.io, .visible = visible};
         if (reader.log.set != NULL && !cdc_slots_load(&reader.log)) reader.log.set = NULL;
     }
-    if (reader.log.set == NULL || reader.now_ms < reader.upkeep_ms) return;
+    if (reader.log.set == NULL) return;
+    bool is_due = reader.now_ms >= reader.upkeep_ms;
+    if (is_due || reader.moves_base) reader.moves_base = cdc_member_upkeep(&reader.log);
+    if (!is_due) return;
+    if (reader.now_ms > IDLE_FEED_MS) intervals_close(reader.now_ms - IDLE_FEED_MS);
     reader.upkeep_ms = reader.now_ms + UPKEEP_MS;
     cdc_slots_upkeep(&reader.log);
     for (struct idle_feed *i = reader.idle; i < reader.idle + IDLE_FEEDS; i++)
@@ -203,9 +229,9 @@ static void upkeep(void)
 /* Returns how long it may sleep. */
 static uint64_t turn(struct cdc_job *fresh)
 {
-    bool goes_on = false;
     reader.now_ms = mono_ms();
     if (shared.set != NULL) upkeep();
+    bool goes_on = reader.moves_base;
     for (struct cdc_job *job; (job = fresh) != NULL; reader.jobs = job) {
         fresh = job->next;
         job->next = reader.jobs;
@@ -219,7 +245,7 @@ static uint64_t turn(struct cdc_job *fresh)
         }
         *link = job->next;
         if (job->feed != NULL) put_aside(job->feed);
-        worker_post(job->home, arrive, bytes_view(&job, sizeof(struct cdc_job *)));
+        cdc_job_return(job);
     }
     if (goes_on || reader.jobs == NULL) return goes_on ? 0 : UPKEEP_MS;
     return reader.now_ms - reader.active_ms < UPKEEP_MS ? POLL_MIN_MS : POLL_MAX_MS;
@@ -305,6 +331,8 @@ void cdc_release_log(void)
     if (reader.log.set != NULL) cdc_slots_upkeep(&reader.log);
     reader.log.set = NULL;
     reader.last_end.generation = 0;
+    reader.moves_base = false;
+    intervals_close(UINT64_MAX);
     for (struct cdc_job *job = reader.jobs; job != NULL; job = job->next)
         close_feed(&job->feed);
     for (uint32_t i = 0; i < IDLE_FEEDS; i++)

@@ -3,22 +3,22 @@
 
 #include <stdio.h>
 
+#include "node/admin/info.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 #include "shard/resp/fields.h"
 
 #define SLOTS_MAX 256u
-#define ERR_NO_SLOT "ERR no such slot: CDC.SLOT LIST names them, CDC.SLOT CREATE makes one"
 #define ERR_NOT_SAVED "IOERR the slots cannot be saved: see the server's log, then try again"
 
 _Atomic uint64_t cdc_max_lag_bytes;
 
 static struct slot {
-    char name[CDC_NAME_MAX + 1];
+    char name[CDC_NAME_MAX + 2];
     bool broken;
     uint64_t lag_bytes;
     struct cdc_cursor cursor;
-} slots[SLOTS_MAX];
+} slots[2 * SLOTS_MAX + 1]; /* with the hidden ones */
 static uint32_t count;
 static bool unsaved;
 
@@ -27,6 +27,22 @@ static struct slot *find(const char *name)
     for (struct slot *s = slots; s < slots + count; s++)
         if (strcmp(s->name, name) == 0) return s;
     return NULL;
+}
+
+static bool is_hidden(const char *name)
+{
+    return name[0] == CDC_BASE_SLOT[0];
+}
+
+/* The primary decides when the base has to move, by breaking a slot of the group. */
+static bool lags_too_far(const struct slot *s)
+{
+    return s->lag_bytes > cdc_max_lag_bytes && strcmp(s->name, CDC_BASE_SLOT) != 0;
+}
+
+bool cdc_slot_exists(const char *name)
+{
+    return find(name) != NULL;
 }
 
 static void hold_log(const struct cdc_log *log)
@@ -49,7 +65,7 @@ bool cdc_slots_load(const struct cdc_log *log)
     struct buf text = {.tag = MEM_JOURNAL};
     bool ok = journal_slots_read(log->set, log->io, &text) != RC_IO;
     count = 0;
-    for (struct bytes rest = buf_bytes(&text); ok && rest.len > 0 && count < SLOTS_MAX;) {
+    for (struct bytes rest = buf_bytes(&text); ok && rest.len > 0 && count < COUNT_OF(slots);) {
         struct bytes line = fields_cut(&rest, '\n');
         if (line.len == 0) continue;
         struct bytes name = fields_cut(&line, ' ');
@@ -84,8 +100,8 @@ bool cdc_slots_upkeep(const struct cdc_log *log)
     for (struct slot *s = slots; s < slots + count; s++) {
         if (s->broken) continue;
         bool known = cdc_lag(log, &s->cursor, &s->lag_bytes);
-        if (known && s->lag_bytes <= cdc_max_lag_bytes) continue;
-        log_warning("cdc", "slot %s is broken: %s", s->name,
+        if (known && !lags_too_far(s)) continue;
+        log_warning("cdc", "slot %s is broken: %s", s->name + is_hidden(s->name),
                     known ? "it lags by more than cdc-max-lag" : "its log is gone");
         s->broken = unsaved = true;
     }
@@ -111,14 +127,17 @@ const char *cdc_slot_cursor(const char *name, struct cdc_cursor *out)
 const char *cdc_slot_create(const struct cdc_log *log, const char *name,
                             const struct cdc_cursor *at)
 {
-    if (find(name) != NULL)
-        return "BUSYSLOT a slot of that name exists: read from it by @name, or drop it first";
-    if (count == SLOTS_MAX) return "ERR a node has at most 256 slots: drop one first";
+    uint32_t visible = 0;
+    for (const struct slot *other = slots; other < slots + count; other++)
+        visible += !is_hidden(other->name);
+    if (find(name) != NULL) return ERR_BUSY_SLOT;
+    if (count == COUNT_OF(slots) || (visible == SLOTS_MAX && !is_hidden(name)))
+        return "ERR a node has at most 256 slots: drop one first";
     struct slot *s = &slots[count];
     *s = (struct slot){.cursor = *at};
     (void)snprintf(s->name, sizeof s->name, "%s", name);
     if (!cdc_lag(log, at, &s->lag_bytes)) return ERR_CURSOR_TOO_OLD;
-    if (s->lag_bytes > cdc_max_lag_bytes)
+    if (lags_too_far(s))
         return "ERR the log behind that cursor is larger than cdc-max-lag: run BGREWRITEAOF first, "
                "begin at $, or raise the setting";
     count++;
@@ -148,24 +167,77 @@ const char *cdc_slot_drop(const struct cdc_log *log, const char *name)
     return save(log) ? NULL : ERR_NOT_SAVED;
 }
 
-void cdc_slots_reply(const struct cdc_log *log, struct reply *r)
+void cdc_slots_drop_hidden(const struct cdc_log *log, bool (*is_needed)(const char *name))
 {
+    for (uint32_t i = count; i-- > 0;)
+        if (is_hidden(slots[i].name) && !is_needed(slots[i].name))
+            (void)cdc_slot_drop(log, slots[i].name);
+}
+
+/* ---- for people */
+
+void cdc_slot_reply(struct reply *r, const struct slot_facts *f)
+{
+    reply_map(r, f->lag_ms < 0 ? 4 : 6);
+    reply_bulk_text(r, "name");
+    reply_bulk_text(r, f->name);
+    reply_bulk_text(r, "state");
+    reply_bulk_text(r, f->broken ? "broken" : f->in_snapshot ? "snapshot" : "active");
+    reply_bulk_text(r, "lag-bytes");
+    reply_i64(r, f->broken ? 0 : (int64_t)f->lag_bytes);
+    reply_bulk_text(r, "cursor");
+    reply_bulk(r, f->cursor);
+    if (f->lag_ms < 0) return;
+    reply_bulk_text(r, "scope");
+    reply_bulk_text(r, f->scope);
+    reply_bulk_text(r, "lag-ms");
+    reply_i64(r, f->lag_ms);
+}
+
+uint32_t cdc_slots_reply(const struct cdc_log *log, struct reply *r)
+{
+    struct buf cursor = {.tag = MEM_JOURNAL};
+    uint32_t visible = 0;
     cdc_slots_upkeep(log);
-    reply_array(r, count);
     for (const struct slot *s = slots; s < slots + count; s++) {
-        struct buf cursor = {.tag = MEM_JOURNAL};
+        if (is_hidden(s->name)) continue;
+        cursor.len = 0;
         if (!s->broken) cdc_cursor_format(&s->cursor, &cursor);
-        reply_map(r, 4);
-        reply_bulk_text(r, "name");
-        reply_bulk_text(r, s->name);
-        reply_bulk_text(r, "state");
-        reply_bulk_text(r, s->broken                   ? "broken"
-                           : s->cursor.checkpoint != 0 ? "snapshot"
-                                                       : "active");
-        reply_bulk_text(r, "lag-bytes");
-        reply_i64(r, s->broken ? 0 : (int64_t)s->lag_bytes);
-        reply_bulk_text(r, "cursor");
-        reply_bulk(r, buf_bytes(&cursor));
-        buf_free(&cursor);
+        cdc_slot_reply(r, &(struct slot_facts){.name = s->name,
+                                               .broken = s->broken,
+                                               .in_snapshot = s->cursor.checkpoint != 0,
+                                               .lag_bytes = s->lag_bytes,
+                                               .lag_ms = -1,
+                                               .cursor = buf_bytes(&cursor)});
+        visible++;
     }
+    buf_free(&cursor);
+    return visible;
+}
+
+static struct {
+    _Atomic uint64_t slots, broken, lag_bytes, lag_ms;
+} figures;
+
+void cdc_slots_publish(uint32_t slots_count, uint32_t broken, uint64_t lag_bytes, uint64_t lag_ms)
+{
+    for (const struct slot *s = slots; s < slots + count; s++) {
+        slots_count += !is_hidden(s->name);
+        broken += s->broken && !is_hidden(s->name);
+        if (!s->broken && strcmp(s->name, CDC_BASE_SLOT) != 0 && s->lag_bytes > lag_bytes)
+            lag_bytes = s->lag_bytes;
+    }
+    figures.slots = slots_count;
+    figures.broken = broken;
+    figures.lag_bytes = lag_bytes;
+    figures.lag_ms = lag_ms;
+}
+
+void cdc_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    info_u64(w, "cdc_slots", figures.slots);
+    info_u64(w, "cdc_slots_broken", figures.broken);
+    info_u64(w, "cdc_lag_bytes", figures.lag_bytes);
+    info_u64(w, "cdc_lag_ms", figures.lag_ms);
 }

@@ -5,7 +5,10 @@
 #include "node/cdc/feed.h"
 #include "shard/resp/reply.h"
 
-#define CDC_NAME_MAX 64u
+/* Slots whose names begin so are hidden: they hold the log for the slots of the group (member.c). */
+#define CDC_BASE_SLOT "\x01"
+#define ERR_NO_SLOT "ERR no such slot: CDC.SLOT LIST names them, CDC.SLOT CREATE makes one"
+#define ERR_BUSY_SLOT "BUSYSLOT a slot of that name exists: read from it by @name, or drop it first"
 #define ERR_CURSOR_TOO_OLD                                                                         \
     "CURSORTOOOLD this node's log does not have that position any more: empty your copy and read " \
     "again from cursor 0; CDC.SLOT CREATE keeps the log for a consumer"
@@ -21,6 +24,19 @@ const char *cdc_slot_create(const struct cdc_log *log, const char *name,
 const char *cdc_slot_advance(const struct cdc_log *log, const char *name,
                              const struct cdc_cursor *to);
 const char *cdc_slot_drop(const struct cdc_log *log, const char *name);
-void cdc_slots_reply(const struct cdc_log *log, struct reply *r);
+bool cdc_slot_exists(const char *name);
+void cdc_slots_drop_hidden(const struct cdc_log *log, bool (*is_needed)(const char *name));
+
+struct slot_facts {
+    const char *name, *scope;
+    bool broken, in_snapshot;
+    uint64_t lag_bytes;
+    int64_t lag_ms; /* -1: not known */
+    struct bytes cursor;
+};
+void cdc_slot_reply(struct reply *r, const struct slot_facts *f);
+uint32_t cdc_slots_reply(const struct cdc_log *log, struct reply *r); /* returns how many */
+/* For INFO: these figures of the group's slots, together with those of the node's. */
+void cdc_slots_publish(uint32_t slots_count, uint32_t broken, uint64_t lag_bytes, uint64_t lag_ms);
 
 #endif

@@ -5,6 +5,7 @@
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
+#include "node/cluster/links.h"
 #include "node/cluster/watchdog.h"
 #include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
@@ -45,6 +46,15 @@ void cluster__drop_map(void)
     slotmap_release(newest.map);
     newest.map = NULL;
     (void)pthread_mutex_unlock(&newest.lock);
+}
+
+struct slotmap *cluster_hold_map(uint16_t *me_out)
+{
+    (void)pthread_mutex_lock(&newest.lock);
+    struct slotmap *map = newest.map != NULL ? slotmap_hold(newest.map) : NULL;
+    *me_out = newest.me;
+    (void)pthread_mutex_unlock(&newest.lock);
+    return map;
 }
 
 void cluster__tell_worker0(void)

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "cluster/topology/show.h"
+#include "engines/cdc/group.h"
 #include "node/admin/info.h"
 #include "node/cluster/change.h"
 #include "node/cluster/cluster_priv.h"
@@ -441,6 +442,10 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
                      (const char *)c->argv[4].data);
     else if (is_replica(c, &map_of(c)->nodes[peer]))
         reply_error(c->reply, "ERR Target node is not a master");
+    else if (cdc_marks_moves())
+        reply_error(c->reply, "ERR The cluster has a change stream (CDC.SLOT LIST), which cannot "
+                              "follow a move key by key: use "
+                              "CLUSTER MIGRATESLOTS or `moonctl slots move`");
     else if (migrating && refusal != NULL && group_at(c, &map_of(c)->nodes[peer])->slots_count == 0)
         reply_error(c->reply, refusal);
     else

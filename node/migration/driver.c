@@ -5,7 +5,8 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "cluster/bus/bulk.h"
+#include "node/cdc/cdc.h"
+#include "node/cluster/links.h"
 #include "node/migration/export.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
@@ -17,7 +18,6 @@
 #define NAP_NS 1000000
 #define FROZEN_NAP_NS 100000
 #define RETRY_MS 100
-#define DIAL_AGAIN_MS 500u
 #define DIAL_MS 10000u
 #define WINDOW 16u              /* commands that the target has not answered */
 #define LAG_BYTES (64u << 10)   /* so little is left for the freeze … */
@@ -150,68 +150,13 @@ static bool await_replies(struct driver *d, uint32_t left)
     return link_send(&d->link) || fail_link(d);
 }
 
-/* The bus proves who this node is, so no password is needed. It does not tell of a dial that failed. */
-static struct {
-    pthread_mutex_t lock;
-    struct link *link; /* that waits for a connection; else NULL */
-    uint64_t tag;
-} dialled = {.lock = PTHREAD_MUTEX_INITIALIZER, .tag = (uint64_t)MIGRATION_DIAL << 32};
-
-bool migration_take_link(const struct bus_bulk *bulk)
-{
-    (void)pthread_mutex_lock(&dialled.lock);
-    struct link *l = bulk->tag == dialled.tag ? dialled.link : NULL;
-    if (l != NULL) {
-        struct buf unsent = bulk->unsent;
-        l->fd = bulk->fd;
-        l->tls = bulk->tls;
-        buf_add_bytes(&l->out, buf_bytes(&unsent));
-        buf_free(&unsent);
-        dialled.link = NULL;
-    }
-    (void)pthread_mutex_unlock(&dialled.lock);
-    return l != NULL;
-}
-
-/* True: a connection is still awaited. */
-static bool await_link(struct link *l, bool begins, bool ends)
-{
-    (void)pthread_mutex_lock(&dialled.lock);
-    dialled.tag += begins;
-    if (begins || ends) dialled.link = begins ? l : NULL;
-    bool waits = dialled.link != NULL;
-    (void)pthread_mutex_unlock(&dialled.lock);
-    return waits;
-}
-
-static void on_dial(struct loop_post *post, struct loop *l)
-{
-    struct driver *d = container_of(post, struct driver, post);
-    const struct slotmap *map = slot_export.map;
-    const struct slotmap_group *target =
-        &map->groups[slotmap_group_find(map, d->migration->target)];
-    struct topo_id to = map->nodes[target->primary].info.id;
-    if (loop_bus(l) != NULL && bus_find(loop_bus(l), to) != NULL)
-        bus_dial_bulk(loop_bus(l), to, BUS_KIND_PROXY, dialled.tag);
-    (void)sem_post(&d->answered);
-}
-
 static bool dial(struct driver *d)
 {
-    assert(slotmap_group_find(slot_export.map, d->migration->target) != SLOTMAP_NONE);
-    uint64_t until_ms = now_ms() + DIAL_MS, again_ms = 0;
-    for (bool begins = true; await_link(&d->link, begins, false) && now_ms() < until_ms && nap(d);
-         begins = false) {
-        if (now_ms() < again_ms) continue;
-        again_ms = now_ms() + DIAL_AGAIN_MS;
-        d->post = (struct loop_post){.run = on_dial};
-        if (!cluster_post(&d->post)) break;
-        while (sem_wait(&d->answered) != 0) {
-        }
-    }
-    (void)await_link(&d->link, false, true);
-    if (d->link.fd < 0)
-        return fail(d, "", BYTES_LIT("the target cannot be reached at its bus port"));
+    const struct slotmap *map = slot_export.map;
+    uint16_t target = slotmap_group_find(map, d->migration->target);
+    assert(target != SLOTMAP_NONE);
+    if (!cluster_dial(&d->link, map->nodes[map->groups[target].primary].info.id, DIAL_MS))
+        return goes_on(d) && fail(d, "", BYTES_LIT("the target cannot be reached at its bus port"));
     /* What the target has answered must survive its failover. */
     LINK_ADD(&d->link, BYTES_LIT("CLIENT"), BYTES_LIT("DURABILITY"), BYTES_LIT("sync"));
     d->unanswered = 1;
@@ -310,6 +255,17 @@ static bool catch_up(struct driver *d)
     return true;
 }
 
+/* The target's changes of the slots must follow the source's in the cluster's change stream. */
+static bool hand_over_stream(struct driver *d)
+{
+    int32_t count = cdc_hand_over(&d->link, &d->migration->source);
+    if (count < 0)
+        return fail(d, "", BYTES_LIT("the source's replicas do not confirm its change stream"));
+    for (struct resp_value reply; count > 0; count--)
+        if (!exchange(d, &reply) || !accepted(d, &reply)) return false;
+    return true;
+}
+
 /* Workers hold requests for the slots from the moment at which their map says SWITCH. */
 static bool hand_over(struct driver *d)
 {
@@ -324,7 +280,7 @@ static bool hand_over(struct driver *d)
     while (!migration__drained(d->version))
         if (!nap(d) || now_ms() - since_ms > FROZEN_PATIENCE_MS)
             return fail(d, "", BYTES_LIT("a command on the source runs too long"));
-    bool ok = send_lanes(d, &copied) && sync_target(d) && goes_on(d) &&
+    bool ok = send_lanes(d, &copied) && hand_over_stream(d) && sync_target(d) && goes_on(d) &&
               propose(d, TOPO_MIG_COMMIT, &commit);
     slot_export.pause_ms = now_ms() - since_ms;
     return ok;

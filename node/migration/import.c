@@ -1,5 +1,6 @@
 /* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
  * slots at its end purges them. Both go through the log, and so reach the replicas. */
+#include "engines/cdc/group.h"
 #include "engines/engines.h"
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
@@ -44,8 +45,11 @@ static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const stru
                                    .slot = slot,
                                    .log = (uint16_t)s->index,
                                    .logs = (uint16_t)s->count};
+    bool marks = cdc_marks_moves();
     temporal_pause(s, true);
+    if (marks) cdc_mark_move(s, slot, true);
     enum rc rc = is_well_formed(s, &u) ? shard_apply(s, &u, why) : RC_CORRUPT;
+    if (marks) cdc_mark_move(s, slot, false);
     temporal_pause(s, false);
     return rc;
 }

@@ -26,11 +26,6 @@ bool migration_is_migrating(const struct worker *w, uint16_t slot);
 /* Of a command that a script calls: why it may not run, or NULL. */
 const char *migration_refuses_script(struct worker *w, const struct request *rq);
 
-/* The ctl thread: the bus has dialled a migration's target, under a tag whose upper half is this. False: nobody waits
- * for that connection any more. */
-#define MIGRATION_DIAL UINT32_MAX
-struct bus_bulk;
-bool migration_take_link(const struct bus_bulk *bulk);
 /* Whether a record that a client has sent may be run: an effect on a key, or an entry of history. */
 bool migration_is_well_formed(const struct shard *s, const struct journal_unit *u);
 

@@ -3,7 +3,7 @@
 #include <unistd.h>
 
 #include "node/cluster/cluster.h"
-#include "node/migration/migration.h"
+#include "node/cluster/links.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/replication/group/flow.h"
 #include "shard/rt/sock.h"
@@ -51,8 +51,8 @@ static void on_bulk(const struct bus_bulk *bulk)
         flow_take_bulk(bulk);
         return;
     }
-    if (bulk->tag >> 32 == MIGRATION_DIAL) {
-        if (!migration_take_link(bulk)) discard(*bulk);
+    if (bulk->tag >> 32 == CLUSTER_DIAL) {
+        if (!cluster_take_link(bulk)) discard(*bulk);
         return;
     }
     for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)

@@ -78,6 +78,9 @@ struct engine_type {
     /* Optional: says an effect as commands of Redis, for change capture and for a redis-server that replicates this node. It
      * sees no value. False: it has added nothing; then the first gets the effect itself, and the second the whole value. */
     bool (*as_commands)(struct bytes effect, struct engine_commands *to);
+    /* Optional: says an effect to consumers of changes as JSON objects, each followed by a comma (docs/guides/cdc.md). It sees no
+     * value and runs on any thread. False: what it has added is void. */
+    bool (*as_json)(struct bytes effect, struct buf *out);
 
     /* These three are O(1). */
     uint64_t (*len)(const struct engine_value *v); /* elements */

@@ -11,7 +11,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf text = {.tag = MEM_TEST};
     buf_add(&text, data, size);
     buf_addf(&text, "%u", crc32c(0, data, size));
-    if (cdc_cursor_parse(buf_bytes(&text), &first)) {
+    static struct stream_cursor stream;
+    char name[CDC_NAME_MAX + 1];
+    if (stream_cursor_parse(buf_bytes(&text), name, &stream, &first)) {
+        text.len = 0;
+        stream_cursor_format(name, &stream, &first, &text);
+        bool parsed = stream_cursor_parse(buf_bytes(&text), name, &stream, &again);
+        assert(parsed);
+    } else if (cdc_cursor_parse(buf_bytes(&text), &first)) {
         text.len = 0;
         cdc_cursor_format(&first, &text);
         bool parsed = cdc_cursor_parse(buf_bytes(&text), &again);

@@ -7,6 +7,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
+    struct buf json = {.tag = MEM_TEST};
+    (void)graph_type.as_json(bytes_view(data, size), &json);
+    buf_free(&json);
     struct record *r = engine_record_try_new(&graph_type, BYTES_LIT("k"), -1);
     uint64_t empty = value_digest(r);
     if (engine_value_apply(engine_value_of(r), bytes_view(data, size)) != RC_OK)

@@ -9,6 +9,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct message *ready[16];
+    struct buf json = {.tag = MEM_TEST};
+    (void)queue_type.as_json(bytes_view(data, size), &json);
+    buf_free(&json);
     struct record *r = engine_record_try_new(&queue_type, BYTES_LIT("k"), -1);
     enum rc rc = engine_value_apply(engine_value_of(r), bytes_view(data, size));
     assert(rc == RC_OK || rc == RC_CORRUPT);

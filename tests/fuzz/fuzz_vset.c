@@ -20,6 +20,9 @@ static void as_filter(const uint8_t *data, size_t size)
 
 static void as_effects(struct bytes effects)
 {
+    struct buf json = {.tag = MEM_TEST};
+    (void)vset_type.as_json(effects, &json);
+    buf_free(&json);
     struct record *r = engine_record_try_new(&vset_type, BYTES_LIT("k"), -1);
     enum rc rc = engine_value_apply(engine_value_of(r), effects);
     assert(rc == RC_OK || rc == RC_CORRUPT);

@@ -83,6 +83,31 @@ def test_the_example_of_the_manual(c):
     c.call("CDC.SLOT", "DROP", "audit")
 
 
+def test_changes_of_engines_are_readable(c):
+    cursor = end(c)
+    c.call("GRAPH.CREATE", "g")
+    c.call("GRAPH.QUERY", "g", "CREATE (:A {n: 1, l: [1.5, true, 'x'], d: date('2020-01-02')})-[:R]->(:B)")
+    c.call("GRAPH.QUERY", "g", "MATCH (a:A), (b:B) SET a.n = null, a:B DETACH DELETE b")
+    c.call("GRAPH.QUERY", "g", "CREATE INDEX FOR (a:A) ON (a.n)")
+    c.call("MQ", "CREATE", "q")
+    message = c.call("MQ", "PUSH", "q", "f", "v").decode()
+    c.call("MQ", "POP", "q")
+    c.call("MQ", "ACK", "q", message)
+    for name in "ab":
+        c.call("VADD", "v", "VALUES", 2, 0, 2, name, "SETATTR", '{"a":1}')
+    c.call("VREM", "v", "a")
+    changes = [change for event in read_all(c, cursor)[1] for change in event["after"]["changes"]]
+    names = {change["value"]: change.get("key", change.get("label")) for change in changes if change["op"] == "name"}
+    for wanted in (
+        {"op": "create", "node": 0, "labels": [names["A"]], "properties": {str(names["n"]): 1, str(names["l"]): [1.5, True, "x"], str(names["d"]): "2020-01-02"}},
+        {"op": "create", "edge": 0, "source": 0, "target": 1, "type": 0}, {"op": "set", "node": 0, "key": names["n"], "value": None},
+        {"op": "add-label", "node": 0, "label": names["B"]}, {"op": "delete", "node": 1}, {"op": "index", "kind": "range", "present": True},
+        {"op": "push", "id": message, "fields": ["f", "v"]}, {"op": "state", "state": "leased", "deliveries": 1}, {"op": "remove", "id": message},
+        {"op": "add", "element": "b", "vector": [0, 2], "attributes": '{"a":1}'}, {"op": "remove", "element": "a"},
+    ):
+        assert any(wanted.items() <= change.items() for change in changes), (wanted, changes)
+
+
 def test_refusals_say_what_to_do(node, c):
     cursor = end(c).decode()
     for command, wanted in {

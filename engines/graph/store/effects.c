@@ -1,5 +1,7 @@
 /* Changes as bytes (docs/internals/formats/graph.md). They are applied by the same functions that made them. */
+#include "engines/cdc/json.h"
 #include "engines/graph/store/store_priv.h"
+#include "shard/resp/to_json.h"
 
 enum effect {
     EFFECT_NAME = 1,
@@ -234,4 +236,109 @@ enum rc graph_apply(struct graph *g, struct bytes effect)
     graph_collect(g); /* no upkeep runs while a node loads */
     gctx_free(&c);
     return ok ? RC_OK : strncmp(c.error, "OOM", 3) == 0 ? RC_NOMEM : RC_CORRUPT;
+}
+
+/* ---- for consumers of changes. Labels, types and keys stay numbers, as in compact replies. */
+
+static void add_json_value(struct gctx *c, struct buf *out, struct gvalue v)
+{
+    struct gvalue text;
+    if (v.type == GV_LIST || v.type == GV_MAP || v.type == GV_VECTOR) {
+        buf_add_byte(out, v.type == GV_MAP ? '{' : '[');
+        for (uint32_t i = 0; i < v.len; i++, buf_add_byte(out, ',')) {
+            if (v.type == GV_MAP) to_json_text(out, v.entries[i].key);
+            if (v.type == GV_MAP) buf_add_byte(out, ':');
+            add_json_value(c, out,
+                           v.type == GV_MAP    ? v.entries[i].value
+                           : v.type == GV_LIST ? v.items[i]
+                                               : gv_float(v.floats[i]));
+        }
+        cdc_json_close(out, v.type == GV_MAP ? '}' : ']');
+    } else if (v.type == GV_FLOAT) {
+        cdc_json_double(out, v.f);
+    } else if (v.type == GV_NULL || !gv_to_string(c, v, &text)) {
+        JSON_PUT(out, "null");
+    } else {
+        (v.type == GV_BOOL || v.type == GV_INT ? buf_add_bytes : cdc_json_bytes)(out,
+                                                                                 gv_bytes(text));
+    }
+}
+
+static uint32_t take_number(struct gcodec_reader *r)
+{
+    return gcodec_below(r, GRAPH_ANY);
+}
+
+static void add_json_numbers(struct buf *out, const char *name, struct gcodec_reader *r)
+{
+    buf_addf(out, ",\"%s\":[", name);
+    for (uint32_t n = take_number(r); n > 0 && !r->bad; n--)
+        buf_addf(out, "%u,", take_number(r));
+    cdc_json_close(out, ']');
+}
+
+static void add_json_created(struct gctx *c, struct buf *out, struct gcodec_reader *r, bool is_edge)
+{
+    JSON_PUT(out, ",\"properties\":{");
+    for (uint32_t n = take_number(r); n > 0 && !r->bad; n--, buf_add_byte(out, ',')) {
+        buf_addf(out, "\"%u\":", take_number(r));
+        add_json_value(c, out, gcodec_value(c, r));
+    }
+    cdc_json_close(out, '}');
+    if (!is_edge) {
+        add_json_numbers(out, "labels", r);
+        return;
+    }
+    cdc_json_field(out, "source", take_number(r));
+    cdc_json_field(out, "target", take_number(r));
+    cdc_json_field(out, "type", take_number(r));
+}
+
+static void add_json_index(struct gctx *c, struct buf *out, struct gcodec_reader *r)
+{
+    static const char *const kinds[] = {"range", "fulltext", "vector", "unique", "mandatory"};
+    buf_addf(out, ",\"kind\":\"%s\"", kinds[gcodec_below(r, COUNT_OF(kinds))]);
+    add_json_numbers(out, "keys", r);
+    JSON_PUT(out, ",\"options\":");
+    add_json_value(c, out, gcodec_value(c, r));
+    buf_addf(out, ",\"present\":%s", gcodec_below(r, 2) ? "true" : "false");
+}
+
+static void add_json(struct gctx *c, struct buf *out, struct gcodec_reader *r)
+{
+    /* The verb, and what the id is of, by variant. */
+    static const char *const heads[][3][2] = {
+        [EFFECT_NAME] = {{"name", "label"}, {"name", "type"}, {"name", "key"}},
+        [EFFECT_CREATE] = {{"create", "node"}, {"create", "edge"}},
+        [EFFECT_PROPERTY] = {{"set", "node"}, {"set", "edge"}},
+        [EFFECT_LABEL] = {{"remove-label", "node"}, {"add-label", "node"}},
+        [EFFECT_DELETE] = {{"delete", "node"}, {"delete", "edge"}},
+        [EFFECT_INDEX] = {{"index", "label"}, {"index", "type"}},
+    };
+    uint32_t effect = gcodec_below(r, COUNT_OF(heads)),
+             variant = gcodec_below(r, COUNT_OF(heads[0]));
+    r->bad |= heads[effect][variant][0] == NULL;
+    if (r->bad) return;
+    buf_addf(out, "{\"op\":\"%s\"", heads[effect][variant][0]);
+    cdc_json_field(out, heads[effect][variant][1], take_number(r));
+    if (effect == EFFECT_CREATE) add_json_created(c, out, r, variant);
+    if (effect == EFFECT_INDEX) add_json_index(c, out, r);
+    if (effect == EFFECT_LABEL || effect == EFFECT_PROPERTY)
+        cdc_json_field(out, effect == EFFECT_LABEL ? "label" : "key", take_number(r));
+    if (effect == EFFECT_NAME || effect == EFFECT_PROPERTY) {
+        JSON_PUT(out, ",\"value\":");
+        add_json_value(c, out,
+                       effect == EFFECT_NAME ? gv_string(gcodec_bytes(r)) : gcodec_value(c, r));
+    }
+    JSON_PUT(out, "},");
+}
+
+bool graph_effect_as_json(struct bytes effect, struct buf *out)
+{
+    struct gctx c = {.txn = NULL};
+    struct gcodec_reader r = gcodec_reader(effect);
+    for (; !r.bad && r.at != r.end; gpool_free(&c, &c.scratch))
+        add_json(&c, out, &r);
+    gctx_free(&c);
+    return !r.bad;
 }

@@ -59,6 +59,7 @@ uint64_t graph_counter(const struct graph_txn *t, enum graph_counter counter);
 
 /* Whole or not at all. The bytes may be a client's. */
 MUST_CHECK enum rc graph_apply(struct graph *g, struct bytes effect);
+bool graph_effect_as_json(struct bytes effect, struct buf *out);
 /* Appends the effect that makes the next element. The cursor begins as zero. False: there was none. */
 bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out);
 bool graph_check(struct graph *g);

@@ -19,7 +19,8 @@ bool flow_alone[SHARDS_MAX];
 static struct group_orders next_orders; /* under flows.lock */
 static atomic_bool pause_wanted = true; /* the first one recovers the position */
 static bool pause_asked;                /* worker 0's */
-static atomic_bool diverged, damaged;
+static atomic_bool diverged, damaged, following;
+static _Atomic uint64_t office;
 static _Atomic uint64_t
     open_workers; /* bits; the ctl thread starts before some and ends after some */
 
@@ -194,6 +195,7 @@ static void take_orders(struct worker *w)
     flow__primary_obey(&before);
     assert(!flows.leads || o->role != GROUP_REPLICA);
     bool primary = o->role == GROUP_PRIMARY;
+    if (!primary || before.role != GROUP_PRIMARY) office = primary ? o->serial : 0;
     role_set_replica(!primary && !topo_id_is_none(o->primary.node) &&
                      !topo_id_equal(o->primary.node, o->me.node));
     flow__hold_keys(!primary || o->service != GROUP_SERVE || o->too_few);
@@ -219,7 +221,34 @@ static void while_paused(struct worker *w)
     assert(!flows.leads || (flows.stream != 0 && !flows.loading && flows.count == node.shards));
     (void)pthread_mutex_unlock(&flows.lock);
     role_set_limit(ROLE_LINK_DOWN, role_is_replica() && flow_replica.stage != REPLICA_STREAMS);
+    following = flow_replica.stage == REPLICA_STREAMS && !flows.loading;
     memset(flow_alone, 0, sizeof flow_alone);
+}
+
+uint64_t flow_office(void)
+{
+    return office;
+}
+
+bool flow_is_following(void)
+{
+    return following;
+}
+
+void flow_ends(uint64_t *out)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        out[i] = flows.leads ? flow_primary.sources[i].backlog.end : 0;
+}
+
+bool flow_is_committed(const uint64_t *ends)
+{
+    if (flows.orders.role != GROUP_PRIMARY || flows.orders.too_few || !flow__has_lease())
+        return false;
+    for (uint32_t k = 0; flows.leads && k < flow_primary.feeds_count; k++)
+        for (uint32_t i = 0; flow_primary.feeds[k]->awaited && i < node.shards; i++)
+            if (flow_primary.feeds[k]->lanes[i].applied < ends[i]) return false;
+    return true;
 }
 
 static void when_alone(struct worker *w, bool alone)

@@ -37,6 +37,18 @@ size_t flow_gate(struct conn *c, size_t ready);
 /* How often this replica has begun to copy slots of its primary, and whether it is at that now. */
 uint64_t flow_copies(bool *copying_out);
 
+/* ---- for the ticks of the change stream */
+
+/* Any thread: a number that stands for this node's present time as a primary; 0 if it is none. */
+uint64_t flow_office(void);
+bool flow_is_following(
+    void); /* any thread: this replica has a whole copy, and gets its primary's changes */
+void flow_ends(uint64_t *out); /* paused: where the flow of each shard ends */
+/* Worker 0: does every replica that could be promoted have the flows up to there? */
+bool flow_is_committed(const uint64_t *ends);
+/* Is this unit of a replica's log a position that was logged while it copied hash slots? */
+bool flow_marks_copying(const struct journal_unit *u);
+
 /* A checkpoint begins, all shards are paused: the position goes into its log. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 

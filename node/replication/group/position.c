@@ -126,6 +126,16 @@ void flow_restate(struct worker *w, struct journal *checkpoint)
 
 /* ---- out of it */
 
+bool flow_marks_copying(const struct journal_unit *u)
+{
+    struct marker m;
+    if (u->engine != 0 || u->opcode != OP_TX || u->argc != 1 ||
+        u->args[0].len < offsetof(struct marker, offset))
+        return false;
+    memcpy(&m, u->args[0].data, offsetof(struct marker, offset));
+    return m.loading != 0;
+}
+
 static struct replay { /* of one shard */
     struct marker last;
     uint64_t reads;   /* bits: flows of that marker */

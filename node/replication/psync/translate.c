@@ -1,5 +1,6 @@
 #include "node/replication/psync/translate.h"
 
+#include "engines/engines.h"
 #include "node/replication/options.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
@@ -420,6 +421,8 @@ static bool add_effect(struct buf *out, const struct effect *e, enum opcode op)
 bool translate_effect(struct buf *out, const struct effect *e)
 {
     enum opcode op = e->head->engine == 0 ? (enum opcode)e->head->opcode : OP_NONE;
+    if (e->head->engine == ENGINE_ID(cdc))
+        return true; /* It concerns the group's own change stream. */
     /* Every shard has the same effect on all slots, in one transaction: the first speaks for all. */
     if (unlikely(e->head->slot == JOURNAL_SLOT_ALL) && op != OP_SOME && e->shard->index != 0)
         return true;

@@ -1,0 +1,485 @@
+/* The cursor passes from group to group, and each adds its events and renews its own position in it. Groups do not wait for each other,
+ * except where a hash slot has moved: the member stops there until the cursor has passed the move on the other side. */
+#include "node/cdc/coordinator.h"
+
+#include <stdio.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "node/cdc/cdc.h"
+#include "node/cdc/member.h"
+#include "node/cdc/ticker.h"
+#include "node/cluster/cluster.h"
+#include "node/cluster/links.h"
+#include "node/push.h"
+#include "shard/base/cpu.h"
+#include "shard/resp/fields.h"
+#include "shard/rt/sock.h"
+
+#define PATIENCE_MS 10000u /* with a group that has no primary; a failover takes less */
+#define REPLY_MS 8000
+#define DIAL_MS 500u
+#define POLL_MS 10u
+#define IDLE_LINKS 64u
+#define IDLE_LINK_MS 10000u
+#define BATCH_BYTES (4u << 20)
+#define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
+
+static uint64_t mono_ms(void)
+{
+    return clock_mono_ns(&clock_real) / 1000000;
+}
+
+static void nap(uint32_t ms)
+{
+    (void)nanosleep(&(struct timespec){.tv_nsec = (long)ms * 1000000}, NULL);
+}
+
+/* ---- connections, which are kept between requests */
+
+static struct {
+    pthread_mutex_t lock;
+    struct idle_link {
+        struct link *link;
+        struct topo_id node;
+        uint64_t since_ms;
+    } all[IDLE_LINKS];
+} idle = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+static void free_link(struct link *l)
+{
+    if (l == NULL) return;
+    link_close(l);
+    mem_free(MEM_CLUSTER, l, sizeof *l);
+}
+
+void cdc_close_idle_links(void)
+{
+    (void)pthread_mutex_lock(&idle.lock);
+    for (struct idle_link *i = idle.all; i < idle.all + IDLE_LINKS; i++) {
+        if (i->link == NULL || mono_ms() - i->since_ms < IDLE_LINK_MS) continue;
+        free_link(i->link);
+        i->link = NULL;
+    }
+    (void)pthread_mutex_unlock(&idle.lock);
+}
+
+/* With a link, puts it aside; with NULL, takes one to that node if there is one. */
+static struct link *swap_idle(struct topo_id node_id, struct link *l)
+{
+    (void)pthread_mutex_lock(&idle.lock);
+    struct idle_link *i = idle.all;
+    while (i < idle.all + IDLE_LINKS &&
+           (l != NULL ? i->link != NULL : i->link == NULL || !topo_id_equal(i->node, node_id)))
+        i++;
+    struct link *other = i < idle.all + IDLE_LINKS ? i->link : l;
+    if (i < idle.all + IDLE_LINKS) *i = (struct idle_link){l, node_id, mono_ms()};
+    (void)pthread_mutex_unlock(&idle.lock);
+    return other;
+}
+
+static void adopt_own_end(struct worker *w, struct bytes body)
+{
+    int fd;
+    memcpy(&fd, body.data, sizeof fd);
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    struct conn *c = conn__open(w, fd, CONN_UNIX);
+    if (c == NULL) return;
+    c->session.user = ACL_NODE;
+    c->session.authenticated = true;
+}
+
+static struct link *open_link(struct topo_id node_id, bool is_self, uint32_t worker)
+{
+    struct link *l = mem_alloc(MEM_CLUSTER, sizeof *l);
+    int ends[2];
+    link_init(l, REPLY_MS);
+    if (is_self && sock_pair(ends) == 0) {
+        l->fd = ends[1];
+        worker_post(worker, adopt_own_end, bytes_view(ends, sizeof *ends));
+    }
+    if (is_self ? l->fd >= 0 : cluster_dial(l, node_id, DIAL_MS)) return l;
+    free_link(l);
+    return NULL;
+}
+
+/* ---- one member */
+
+struct run {
+    struct cdc_job *job;
+    struct slotmap *map;
+    uint16_t me;
+    struct buf text;
+    char error[300];  /* of the last member that was asked */
+    struct buf owned; /* CREATE: the hash slots of each group */
+    bool has_more;    /* A member has not read to its end. */
+    bool is_held_up;  /* A group could not be read. */
+    uint32_t turn;
+};
+
+static void add_request(struct run *r, struct link *l, const char *verb, uint64_t number)
+{
+    const struct cdc_request *rq = &r->job->rq;
+    const int64_t numbers[] = {(int64_t)number, rq->limit - (int64_t)r->job->events,
+                               rq->view.proto,  rq->view.as_resp,
+                               rq->view.shard,  rq->view.db};
+    char texts[COUNT_OF(numbers)][NUM_I64_TEXT_MAX];
+    struct bytes words[4 + COUNT_OF(numbers)] = {BYTES_LIT("CDC.PART"), bytes_of(verb)};
+    r->text.len = 0;
+    stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, &r->text);
+    words[2] = buf_bytes(&r->text);
+    for (size_t i = 0; i < COUNT_OF(numbers); i++)
+        words[3 + i] = bytes_view(texts[i], num_format_i64(texts[i], numbers[i]));
+    words[COUNT_OF(words) - 1] = bytes_view(rq->view.prefix, rq->view.prefix_len);
+    link_add(l, words, strcmp(verb, "READ") == 0 ? COUNT_OF(words) : 4);
+}
+
+static bool take_reply(struct run *r, const struct resp_value *reply)
+{
+    struct cdc_job *job = r->job;
+    (void)snprintf(r->error, sizeof r->error, "%.*s", (int)reply->text.len,
+                   reply->text.len > 0 ? (const char *)reply->text.data : "");
+    if (reply->count != 4) return false;
+    job->moved |= !bytes_equal(reply->items[0].text, buf_bytes(&r->text));
+    if (!stream_cursor_parse(reply->items[0].text, NULL, &job->rq.stream, &job->rq.cursor))
+        return false;
+    r->has_more |= reply->items[1].integer != 0;
+    job->events += (uint64_t)reply->items[2].integer;
+    buf_add_bytes(job->rq.verb == CDC_SLOT_CREATE ? &r->owned : &job->out, reply->items[3].text);
+    return true;
+}
+
+/* False: r->error says why. A connection that was idle may be dead, so a new one gets a second try. */
+static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
+{
+    struct topo_id id = r->map->nodes[member].info.id;
+    struct resp_value reply;
+    (void)snprintf(r->error, sizeof r->error, ERR_UNREACHED);
+    for (bool was_idle = true; was_idle && !r->map->nodes[member].down;) {
+        struct link *l = swap_idle(id, NULL);
+        was_idle = l != NULL;
+        if (l == NULL && (l = open_link(id, member == r->me, r->job->home)) == NULL) break;
+        add_request(r, l, verb, number);
+        bool answered = link_send(l) && link_read(l, &reply),
+             ok = answered && take_reply(r, &reply);
+        was_idle &= l->failure == LINK_CLOSED;
+        free_link(answered ? swap_idle(id, l) : l);
+        if (answered) return ok;
+    }
+    return false;
+}
+
+static bool says(const struct run *r, const char *word, uint64_t *number_out)
+{
+    struct bytes text = bytes_of(r->error);
+    return bytes_is(fields_cut(&text, ' '), word) &&
+           (number_out == NULL || num_parse_u64(text, number_out));
+}
+
+static bool may_pass(const struct run *r)
+{
+    return says(r, "TRYAGAIN", NULL) || says(r, "LOADING", NULL) || says(r, "BUSY", NULL) ||
+           says(r, "CLUSTERDOWN", NULL);
+}
+
+static void fail(struct run *r, const char *error)
+{
+    if (r->job->error != NULL) return;
+    (void)snprintf(r->job->text, sizeof r->job->text, "%s",
+                   strcmp(error, PART_NO_SLOT) == 0 ? ERR_NO_SLOT : error);
+    r->job->error = r->job->text;
+}
+
+/* A group without hash slots may be away or not know the slot: if it has changes, another group's wait for them. */
+static void take_failure(struct run *r, const struct slotmap_group *g)
+{
+    if (g->slots_count == 0 && r->job->rq.stream.of_cluster &&
+        (may_pass(r) || says(r, PART_NO_SLOT, NULL)))
+        return;
+    if (may_pass(r))
+        r->is_held_up = true;
+    else
+        fail(r, r->error);
+}
+
+static const struct slotmap_group *group_numbered(const struct run *r, uint32_t number)
+{
+    for (uint32_t i = 0; i < r->map->groups_count; i++)
+        if (stream_number(&r->map->groups[i].id) == number) return &r->map->groups[i];
+    return NULL;
+}
+
+static const struct slotmap_group *own_group(const struct run *r)
+{
+    uint16_t group = r->map->nodes[r->me].group;
+    return group != SLOTMAP_NONE ? &r->map->groups[group] : NULL;
+}
+
+static bool is_in_stream(const struct run *r, const struct slotmap_group *g)
+{
+    const struct stream_cursor *c = &r->job->rq.stream;
+    return c->of_cluster ||
+           (c->count > 0 ? stream_number(&g->id) == c->places[0].group : g == own_group(r));
+}
+#define EACH_GROUP_OF(g, r)                                                                        \
+    for (const struct slotmap_group *g = (r)->map->groups;                                         \
+         g < (r)->map->groups + (r)->map->groups_count; g++)
+
+/* SLOTMAP_NONE: it has left the cluster. */
+static uint16_t snapshot_holder(const struct run *r, const struct stream_place *p)
+{
+    for (uint32_t i = 0; i < r->map->nodes_count; i++)
+        if (stream_number(&r->map->nodes[i].info.id) == p->node &&
+            r->map->nodes[i].group != SLOTMAP_NONE &&
+            stream_number(&r->map->groups[r->map->nodes[i].group].id) == p->group)
+            return (uint16_t)i;
+    return SLOTMAP_NONE;
+}
+
+/* ---- reading */
+
+/* Where the slot stands. The own group is asked first, since a slot of that group needs no other. */
+static void find_slot(struct run *r)
+{
+    struct cdc_request *rq = &r->job->rq;
+    rq->stream.count = 0;
+    rq->stream.of_cluster = true;
+    if (own_group(r) != NULL && !ask(r, own_group(r)->primary, "FIND", 0))
+        take_failure(r, own_group(r));
+    EACH_GROUP_OF (g, r) {
+        if (!rq->stream.of_cluster || g == own_group(r) || r->job->error != NULL) continue;
+        if (!ask(r, g->primary, "FIND", 0)) take_failure(r, g);
+        if (!rq->stream.of_cluster) fail(r, PART_NO_SLOT); /* That is another group's own slot. */
+    }
+    if (rq->stream.count == 0 && !r->is_held_up) fail(r, PART_NO_SLOT);
+    if (!r->is_held_up) rq->start = CDC_FROM_CURSOR;
+}
+
+static void read_replicas(struct run *r, const struct slotmap_group *g, uint64_t until_tick)
+{
+    bool all_lack_it = true;
+    for (uint32_t i = 1; i < g->members_count && until_tick != 0; i++) {
+        uint64_t source;
+        if (ask(r, r->map->members[g->first_member + i], "READ", until_tick)) return;
+        all_lack_it &= !may_pass(r) && !says(r, PART_WAITS, &source);
+    }
+    if (all_lack_it && until_tick != 0)
+        fail(r, ERR_CURSOR_TOO_OLD);
+    else
+        r->is_held_up = true;
+}
+
+static void read_group(struct run *r, const struct slotmap_group *g)
+{
+    uint64_t number;
+    bool is_known = stream_cursor_find(&r->job->rq.stream, stream_number(&g->id)) != NULL;
+    if (ask(r, g->primary, "READ", 0)) return;
+    if (says(r, PART_HOLE, &number))
+        read_replicas(r, g, number);
+    else if (says(r, PART_WAITS, &number) && group_numbered(r, (uint32_t)number) == NULL)
+        fail(r, "CURSORTOOOLD a group was removed from the cluster before its changes were read: "
+                "empty your copy and create the slot again");
+    else if (says(r, PART_WAITS, &number))
+        r->is_held_up = true;
+    else if (says(r, PART_NO_SLOT, NULL) && !is_known && g->slots_count > 0)
+        fail(r, "CURSORTOOOLD a group has got hash slots otherwise than by a migration: empty your "
+                "copy and create the slot again");
+    else
+        take_failure(r, g);
+}
+
+static bool is_full(const struct cdc_job *job)
+{
+    return job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES;
+}
+
+/* Snapshots come first, one after the other. Then each round begins with another group, so none starves. */
+static void read_round(struct run *r)
+{
+    struct stream_cursor *c = &r->job->rq.stream;
+    const struct stream_place *snapshot = stream_cursor_in_snapshot(c);
+    uint16_t holder = snapshot != NULL ? snapshot_holder(r, snapshot) : SLOTMAP_NONE;
+    if (snapshot != NULL
+            ? holder == SLOTMAP_NONE
+            : !c->of_cluster && (c->count != 1 || group_numbered(r, c->places[0].group) == NULL)) {
+        fail(r, ERR_CURSOR_TOO_OLD);
+    } else if (snapshot != NULL) {
+        r->has_more = ask(r, holder, "READ", 0);
+        r->is_held_up = !r->has_more && may_pass(r);
+        if (!r->has_more && !r->is_held_up) fail(r, r->error);
+    }
+    r->turn++;
+    for (uint32_t i = 0;
+         snapshot == NULL && i < r->map->groups_count && r->job->error == NULL && !is_full(r->job);
+         i++) {
+        const struct slotmap_group *g = &r->map->groups[(r->turn + i) % r->map->groups_count];
+        if (is_in_stream(r, g)) read_group(r, g);
+    }
+    if (r->job->events > 0) r->job->error = NULL; /* It comes again with the next request. */
+}
+
+/* ---- slots */
+
+static void advance_round(struct run *r)
+{
+    struct stream_cursor *c = &r->job->rq.stream;
+    for (uint32_t i = 0; i < c->count && r->job->error == NULL; i++) {
+        const struct slotmap_group *g = group_numbered(r, c->places[i].group);
+        bool in_snapshot = c->places[i].node != 0;
+        if (g == NULL || (in_snapshot && &c->places[i] != stream_cursor_in_snapshot(c))) continue;
+        uint16_t member = in_snapshot ? snapshot_holder(r, &c->places[i]) : g->primary;
+        if (member != SLOTMAP_NONE && !ask(r, member, "ADVANCE", 0)) take_failure(r, g);
+    }
+}
+
+/* *dropped counts the groups that had it, over all rounds. */
+static void drop_round(struct run *r, uint32_t *dropped)
+{
+    EACH_GROUP_OF (g, r) {
+        if (!is_in_stream(r, g)) continue;
+        if (ask(r, g->primary, "DROP", 0))
+            ++*dropped;
+        else if (!says(r, PART_NO_SLOT, NULL))
+            take_failure(r, g);
+    }
+    if (*dropped == 0 && !r->is_held_up) fail(r, PART_NO_SLOT);
+}
+
+/* The groups begin one after the other. If a hash slot has moved in between, it is in two of them or in none. */
+static bool covers_cluster(const struct run *r)
+{
+    uint64_t all[SLOT_COUNT / 64] = {0}, bits;
+    uint32_t count = 0;
+    for (size_t at = 0; at + sizeof bits <= r->owned.len; at += sizeof bits) {
+        uint64_t *word = &all[at / sizeof bits % COUNT_OF(all)];
+        memcpy(&bits, r->owned.data + at, sizeof bits);
+        if (*word & bits) return false;
+        *word |= bits;
+        count += (uint32_t)__builtin_popcountll(bits);
+    }
+    return count == r->map->slots_count;
+}
+
+static void create_round(struct run *r)
+{
+    struct cdc_request *rq = &r->job->rq;
+    bool at_cursor = rq->start == CDC_FROM_CURSOR;
+    struct buf made = {.tag = MEM_CLUSTER};
+    r->owned.len = 0;
+    if (!at_cursor) rq->stream.count = 0;
+    if (rq->stream.of_cluster && r->map->marks_count > 0)
+        fail(r, "TRYAGAIN a hash slot is being moved key by key: finish that first");
+    EACH_GROUP_OF (g, r) {
+        if (r->job->error != NULL || r->is_held_up || !is_in_stream(r, g) ||
+            (rq->stream.of_cluster && g->slots_count == 0 && !at_cursor))
+            continue;
+        if (at_cursor && g->slots_count == 0 &&
+            stream_cursor_find(&rq->stream, stream_number(&g->id)) == NULL)
+            continue;
+        bool ok = ask(r, g->primary, "CREATE", rq->start);
+        if (ok || may_pass(r)) buf_add(&made, &g->primary, sizeof g->primary);
+        if (!ok) take_failure(r, g);
+    }
+    if (rq->stream.of_cluster && !at_cursor && !covers_cluster(r)) r->is_held_up = true;
+    for (size_t at = 0; (r->job->error != NULL || r->is_held_up) && at < made.len;
+         at += sizeof(uint16_t))
+        (void)ask(r, *(const uint16_t *)(const void *)(made.data + at), "DROP", 0);
+    buf_free(&made);
+}
+
+/* ---- the thread */
+
+static void run_round(struct run *r, uint32_t *dropped)
+{
+    struct cdc_request *rq = &r->job->rq;
+    r->has_more = false;
+    r->map = cluster_hold_map(&r->me);
+    r->is_held_up = r->map == NULL || r->map->unconfirmed;
+    if (!r->is_held_up && rq->start == CDC_FROM_SLOT) find_slot(r);
+    if (!r->is_held_up && r->job->error == NULL) {
+        if (rq->verb == CDC_READ) read_round(r);
+        if (rq->verb == CDC_SLOT_CREATE) create_round(r);
+        if (rq->verb == CDC_SLOT_ADVANCE) advance_round(r);
+        if (rq->verb == CDC_SLOT_DROP) drop_round(r, dropped);
+    }
+    slotmap_release(r->map);
+}
+
+static void *coordinate(void *job_)
+{
+    static _Atomic uint32_t turns;
+    struct cdc_job *job = job_;
+    struct run r = {.job = job, .text.tag = MEM_CLUSTER, .owned.tag = MEM_CLUSTER, .turn = turns++};
+    uint64_t begin_ms = mono_ms(), calm_ms = begin_ms;
+    uint32_t dropped = 0;
+    int64_t block_ms = job->rq.block_ms;
+    cpu_unpin_thread();
+    for (;;) {
+        run_round(&r, &dropped);
+        uint64_t now_ms = mono_ms();
+        bool is_over = block_ms != 0 && (int64_t)(now_ms - begin_ms) >= block_ms,
+             stops = job->hurried || node.stopping;
+        if (job->error != NULL || job->events > 0) break;
+        if (r.has_more || !r.is_held_up) calm_ms = now_ms;
+        if (r.is_held_up && (stops || (is_over && now_ms - calm_ms > PATIENCE_MS)))
+            fail(&r, ERR_UNREACHED);
+        if (job->error != NULL || stops || (is_over && !r.is_held_up && !r.has_more)) break;
+        if (!r.has_more) nap(POLL_MS);
+    }
+    buf_free(&r.text);
+    buf_free(&r.owned);
+    cdc_job_return(job);
+    return NULL;
+}
+
+void cdc_coordinate(struct cdc_job *job)
+{
+    pthread_t thread;
+    if (pthread_create(&thread, NULL, coordinate, job) == 0) {
+        (void)pthread_detach(thread);
+        return;
+    }
+    job->error = "ERR the system lets no further thread begin";
+    cdc_job_return(job);
+}
+
+/* ---- a migration */
+
+static bool await_tick(uint64_t ticket, uint64_t *time_out)
+{
+    enum ticket state = TICKET_WAITS;
+    for (uint64_t until_ms = mono_ms() + REPLY_MS / 2;
+         state == TICKET_WAITS && mono_ms() < until_ms && !node.stopping; nap(1)) {
+        cdc_group_lock();
+        state = ticker_look(ticket);
+        *time_out = ticker_confirmed();
+        cdc_group_unlock();
+    }
+    return state == TICKET_CONFIRMED;
+}
+
+int32_t cdc_hand_over(struct link *to_target, const struct topo_id *own_group_id)
+{
+    static struct stream_cursor at = {.of_cluster = true,
+                                      .count = 1}; /* A node has one migration at a time. */
+    struct buf text = {.tag = MEM_CLUSTER};
+    int32_t count = 0;
+    if (cdc_group.cluster_count == 0) return 0;
+    cdc_group_lock();
+    uint64_t ticket = ticker_note_change(true);
+    cdc_group_unlock();
+    at.places[0].group = stream_number(own_group_id);
+    if (!await_tick(ticket, &at.places[0].tick)) return -1;
+    cdc_group_lock();
+    EACH_GROUP_SLOT (s) {
+        if (!s->of_cluster || s->broken) continue;
+        text.len = 0;
+        stream_cursor_format(s->name, &at, NULL, &text);
+        LINK_ADD(to_target, BYTES_LIT("CDC.PART"), BYTES_LIT("ARRIVAL"), buf_bytes(&text),
+                 BYTES_LIT("0"));
+        count++;
+    }
+    cdc_group_unlock();
+    buf_free(&text);
+    return count;
+}

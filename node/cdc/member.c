@@ -1,0 +1,388 @@
+#include "node/cdc/member.h"
+
+#include <stdio.h>
+
+#include "node/cdc/intervals.h"
+#include "node/cdc/ticker.h"
+#include "node/replication/group/flow.h"
+#include "shard/base/log.h"
+#include "shard/journal/follow.h"
+
+#define PATIENCE_MS 3000u /* for a tick, and for the search of a position */
+#define SLICE_TRANSACTIONS 16384u
+#define BATCH_BYTES (4u << 20)
+#define ERR_NOT_NOW "TRYAGAIN a group has no primary that serves, or its replicas are behind"
+#define ERR_BROKEN                                                                                 \
+    "CURSORTOOOLD the slot is broken, as it lagged by more than cdc-max-lag: drop it, create it "  \
+    "again and begin with an empty copy"
+
+static uint64_t held_bytes;
+
+/* The hidden slot of this node that keeps the snapshot of a slot of the group. */
+struct hidden_name {
+    char text[CDC_NAME_MAX + 2];
+};
+static struct hidden_name hidden_name(const char *name)
+{
+    struct hidden_name n;
+    (void)snprintf(n.text, sizeof n.text, CDC_BASE_SLOT "%.64s", name);
+    return n;
+}
+
+static enum progress end_with(struct cdc_job *job, const char *error)
+{
+    job->error = error;
+    return JOB_DONE;
+}
+
+static enum progress end_with_number(struct cdc_job *job, const char *word, uint64_t number)
+{
+    (void)snprintf(job->text, sizeof job->text, "%s %llu", word, (unsigned long long)number);
+    return end_with(job, job->text);
+}
+
+static enum progress wait_or_fail(struct cdc_job *job, uint64_t now_ms)
+{
+    return now_ms < job->until_ms && !job->hurried && !node.stopping ? JOB_WAITS
+                                                                     : end_with(job, ERR_NOT_NOW);
+}
+
+/* ---- slots. These run under the lock of the group. */
+
+static const char *add_slot(struct cdc_job *job, struct group_slot **out)
+{
+    const struct cdc_request *rq = &job->rq;
+    const struct stream_place *given =
+        rq->start == CDC_FROM_CURSOR ? stream_cursor_find(&job->rq.stream, rq->group) : NULL;
+    if (cdc_group_find(rq->slot) != NULL) return ERR_BUSY_SLOT;
+    if (given != NULL && given->node != 0)
+        return "ERR that cursor lies in a snapshot: create the slot at 0";
+    if (rq->start == CDC_FROM_CURSOR &&
+        (given == NULL || given->tick < cdc_group_oldest() || given->tick > cdc_group.last.time))
+        return ERR_CURSOR_TOO_OLD;
+    struct group_slot *s = *out = cdc_group_add(rq->slot);
+    if (s == NULL) return "ERR a group has at most 256 slots: drop one first";
+    s->of_cluster = rq->stream.of_cluster;
+    s->snapshot_node = rq->start == CDC_FROM_ORIGIN ? rq->node : 0;
+    if (given != NULL) s->born = s->acked = given->tick;
+    job->ticket = ticker_note_change(true);
+    return NULL;
+}
+
+static const char *follow_arrival(struct cdc_job *job)
+{
+    const struct stream_place *source = &job->rq.stream.places[0];
+    struct group_slot *s = cdc_group_find(job->rq.slot);
+    if (s == NULL && (s = cdc_group_add(job->rq.slot)) != NULL) s->of_cluster = true;
+    if (s == NULL || !s->of_cluster)
+        return "ERR the group has a slot of its own with the name of one of the cluster, or too "
+               "many";
+    job->ticket = ticker_note_arrival(source->group, source->tick);
+    return NULL;
+}
+
+static const char *advance(struct cdc_job *job, struct group_slot *s)
+{
+    const struct stream_place *to = stream_cursor_find(&job->rq.stream, job->rq.group);
+    if (s->broken) return ERR_BROKEN;
+    if (to == NULL || to->node != 0 || s->born == 0) return NULL;
+    if (to->tick > cdc_group.last.time) return ERR_CURSOR_TOO_OLD;
+    if (to->tick < s->acked || (to->tick == s->acked && s->snapshot_node == 0))
+        return NULL; /* It is late or repeated. */
+    /* Saving makes a tick, which would be acknowledged in turn, for ever. */
+    if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0) (void)ticker_note_change(false);
+    s->acked = to->tick;
+    s->snapshot_node = 0;
+    return NULL;
+}
+
+static const char *tell_place(struct cdc_job *job, const struct group_slot *s)
+{
+    struct stream_place *p = stream_cursor_add(&job->rq.stream, job->rq.group);
+    if (s->broken) return ERR_BROKEN;
+    if (p == NULL) return "ERR a stream covers at most 256 groups";
+    if (s->born == 0) return ERR_NOT_NOW;
+    job->rq.stream.of_cluster = s->of_cluster;
+    p->tick = s->acked;
+    p->node = s->snapshot_node;
+    if (job->rq.verb == CDC_SLOT_CREATE) buf_add(&job->out, s->owned, sizeof s->owned);
+    return NULL;
+}
+
+static const char *change_slot(struct cdc_job *job)
+{
+    struct cdc_request *rq = &job->rq;
+    struct group_slot *s = cdc_group_find(rq->slot);
+    if (!ticker_leads()) return ERR_NOT_NOW;
+    if (rq->verb == CDC_SLOT_CREATE) return add_slot(job, &s);
+    if (rq->verb == CDC_PART_ARRIVAL) return follow_arrival(job);
+    if (s == NULL || (rq->verb != CDC_PART_FIND && s->of_cluster != rq->stream.of_cluster))
+        return PART_NO_SLOT;
+    if (rq->verb == CDC_SLOT_ADVANCE) return advance(job, s);
+    if (rq->verb == CDC_PART_FIND) return tell_place(job, s);
+    cdc_group_drop(s);
+    job->ticket = ticker_note_change(true);
+    return NULL;
+}
+
+/* ---- the steps of a request about a slot */
+
+static bool is_in_snapshot(const char *hidden)
+{
+    cdc_group_lock();
+    const struct group_slot *s = cdc_group_find(hidden + 1);
+    bool needed = hidden[1] == 0 || (s != NULL && s->snapshot_node != 0 && !s->broken);
+    cdc_group_unlock();
+    return needed;
+}
+
+static const char *hold_snapshot(const struct cdc_log *log, struct cdc_request *rq)
+{
+    if (cdc_slot_exists(rq->slot)) return ERR_BUSY_SLOT;
+    cdc_slots_drop_hidden(log, is_in_snapshot);
+    if (rq->start != CDC_FROM_ORIGIN) return NULL;
+    cdc_origin(log, true, &rq->cursor);
+    const char *error = cdc_slot_create(log, hidden_name(rq->slot).text, &rq->cursor);
+    rq->cursor.generation = 0;
+    return error;
+}
+
+/* The node that holds the snapshot need not be the primary. */
+static bool advances_snapshot(const struct cdc_log *log, struct cdc_job *job)
+{
+    struct cdc_request *rq = &job->rq;
+    const struct stream_place *first = stream_cursor_in_snapshot(&rq->stream);
+    if (rq->verb != CDC_SLOT_ADVANCE || first == NULL || first->group != rq->group) return false;
+    if (rq->cursor.generation != 0 && cdc_slot_exists(hidden_name(rq->slot).text))
+        job->error = cdc_slot_advance(log, hidden_name(rq->slot).text, &rq->cursor);
+    return true;
+}
+
+static enum progress run_about_slot(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms)
+{
+    bool begins = job->ticket == 0;
+    if (advances_snapshot(log, job)) return JOB_DONE;
+    if (begins && job->rq.verb == CDC_SLOT_CREATE &&
+        (job->error = hold_snapshot(log, &job->rq)) != NULL)
+        return JOB_DONE;
+    cdc_group_lock();
+    if (begins) job->error = change_slot(job);
+    enum ticket ticket = job->ticket == 0 ? TICKET_CONFIRMED : ticker_look(job->ticket);
+    const struct group_slot *s = cdc_group_find(job->rq.slot);
+    if (job->error == NULL && job->rq.verb == CDC_SLOT_CREATE && ticket == TICKET_CONFIRMED)
+        job->error = s != NULL ? tell_place(job, s) : ERR_NOT_NOW;
+    cdc_group_unlock();
+    if (begins && job->ticket != 0) (void)cdc_member_upkeep(log);
+    return ticket == TICKET_WAITS  ? wait_or_fail(job, now_ms)
+           : ticket == TICKET_LOST ? end_with(job, ERR_NOT_NOW)
+                                   : JOB_DONE;
+}
+
+/* ---- reading */
+
+static bool is_full(const struct cdc_job *job)
+{
+    return job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES;
+}
+
+/* A long search is broken off, so that the coordinator does not take this node for dead. */
+static enum progress go_on(struct cdc_job *job, uint64_t now_ms)
+{
+    job->has_more = now_ms >= job->until_ms || job->hurried || node.stopping;
+    return job->events > 0 || job->has_more ? JOB_DONE : JOB_GOES_ON;
+}
+
+/* The snapshot of a cluster shows the hash slots that the group had at its end, so a key comes from one group only. */
+static enum progress read_snapshot(struct cdc_job *job, const struct group_slot *slot,
+                                   uint64_t now_ms)
+{
+    struct cdc_request *rq = &job->rq;
+    struct cdc_view view = rq->view;
+    struct cdc_tick tick;
+    struct buf *changes;
+    if (slot->snapshot_node != rq->node) return end_with(job, ERR_CURSOR_TOO_OLD);
+    if (rq->cursor.generation == 0 &&
+        cdc_slot_cursor(hidden_name(rq->slot).text, &rq->cursor) != NULL)
+        return end_with(job, ERR_BROKEN);
+    enum rc rc = job->feed != NULL ? RC_OK : cdc_reader_feed(&rq->cursor, &job->feed);
+    view.owned = slot->of_cluster ? slot->owned : NULL;
+    view.group = rq->group;
+    view.only_owned_keys = slot->of_cluster;
+    for (uint32_t i = 0; rc == RC_OK && i < SLICE_TRANSACTIONS && !is_full(job); i++) {
+        if ((rc = cdc_feed_next(job->feed, &changes)) != RC_OK) break;
+        if (intervals_tick_of(changes, &tick, NULL) && tick.time == slot->born) {
+            *stream_cursor_in_snapshot(&rq->stream) =
+                (struct stream_place){.group = rq->group, .tick = tick.time};
+            rq->cursor.generation = 0;
+            return JOB_DONE;
+        }
+        if (cdc_view_lacks_value(&view, changes)) rc = RC_EXISTS;
+        job->events += cdc_add_events(&job->out, &view, cdc_feed_cursor(job->feed), changes);
+    }
+    if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
+    rq->cursor = *cdc_feed_cursor(job->feed);
+    return rc == RC_AGAIN && job->events == 0 ? wait_or_fail(job, now_ms) : go_on(job, now_ms);
+}
+
+static void add_interval(const struct cdc_log *log, struct cdc_job *job, const struct interval *v)
+{
+    static struct buf copy = {
+        .tag =
+            MEM_JOURNAL}; /* The filters write into it, and other consumers read the interval too. */
+    static struct cdc_cursor at;
+    struct cdc_view view = job->rq.view;
+    view.owned = job->rq.stream.of_cluster ? v->owned : NULL;
+    view.hides_moves = job->rq.stream.of_cluster;
+    view.group = job->rq.group;
+    view.tick = v->end.time;
+    at.identity = journal_identity(log->set);
+    at.generation = v->generation;
+    for (size_t i = 0, len; i < v->transactions.len; i += sizeof len + len) {
+        memcpy(&len, v->transactions.data + i, sizeof len);
+        buf_add(&copy, v->transactions.data + i + sizeof len, len);
+        job->events += cdc_add_events(&job->out, &view, &at, &copy);
+        copy.len = 0;
+    }
+    buf_shrink(&copy, BATCH_BYTES);
+}
+
+static bool must_wait(struct stream_cursor *c, const struct cdc_tick *t)
+{
+    const struct stream_place *source = stream_cursor_find(c, t->after_group);
+    return c->of_cluster && t->after_time != 0 &&
+           (source == NULL || source->node != 0 || source->tick < t->after_time);
+}
+
+/* Reads the intervals that end at or before `limit`. `whole`: there is no confirmed write behind that. */
+static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *job, uint64_t limit,
+                                    bool whole, uint64_t now_ms)
+{
+    struct stream_place *place = stream_cursor_find(&job->rq.stream, job->rq.group);
+    struct interval *v;
+    enum rc rc = place->tick > limit && whole ? RC_NOTFOUND : RC_OK;
+    for (uint32_t i = 0; rc == RC_OK && place->tick < limit && !is_full(job); i++) {
+        rc = i < SLICE_TRANSACTIONS / 64 ? intervals_find(log, place->tick, &v) : RC_CLOSED;
+        if (rc != RC_OK) break;
+        job->has_more = must_wait(&job->rq.stream, &v->end);
+        if (job->has_more)
+            return job->moved ? JOB_DONE : end_with_number(job, PART_WAITS, v->end.after_group);
+        add_interval(log, job, v);
+        place->tick = v->end.time;
+        job->moved = true;
+    }
+    job->has_more = rc == RC_NOTFOUND || job->rq.until_tick != 0;
+    if (rc == RC_NOTFOUND) return job->moved ? JOB_DONE : end_with_number(job, PART_HOLE, limit);
+    if (rc != RC_OK && rc != RC_AGAIN && rc != RC_CLOSED) return cdc_reader_fail(job, rc);
+    if (rc == RC_CLOSED) return go_on(job, now_ms);
+    return job->events > 0 || (rc == RC_OK && whole) ? JOB_DONE : wait_or_fail(job, now_ms);
+}
+
+/* A replica is asked only for what its primary's log lacks, up to a tick that the primary has confirmed. */
+static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms)
+{
+    static struct group_slot slot; /* too much for the stack */
+    struct cdc_request *rq = &job->rq;
+    cdc_group_lock();
+    const struct group_slot *found = cdc_group_find(rq->slot);
+    if (found != NULL) slot = *found;
+    if (job->ticket == 0) job->ticket = ticker_ticket_for_writes();
+    bool leads = ticker_leads(),
+         whole = rq->until_tick != 0 || ticker_look(job->ticket) == TICKET_CONFIRMED;
+    uint64_t limit = rq->until_tick != 0 ? rq->until_tick : ticker_confirmed();
+    cdc_group_unlock();
+    struct stream_place *place = stream_cursor_find(&rq->stream, rq->group);
+    if (!leads &&
+        !(flow_is_following() && (rq->until_tick != 0 || (place != NULL && place->node != 0))))
+        return end_with(job, ERR_NOT_NOW);
+    if (found == NULL || slot.of_cluster != rq->stream.of_cluster)
+        return end_with(job, PART_NO_SLOT);
+    if (slot.broken) return end_with(job, ERR_BROKEN);
+    if (place == NULL && slot.born != 0 &&
+        (place = stream_cursor_add(&rq->stream, rq->group)) != NULL)
+        *place = (struct stream_place){
+            .group = rq->group, .node = slot.snapshot_node, .tick = slot.born};
+    if (place == NULL)
+        return end_with(job,
+                        slot.born == 0 ? ERR_NOT_NOW : "ERR a stream covers at most 256 groups");
+    if (place->node == 0) return read_intervals(log, job, limit, whole, now_ms);
+    job->has_more = true;
+    return place == stream_cursor_in_snapshot(&rq->stream) && place->node == rq->node
+               ? read_snapshot(job, &slot, now_ms)
+               : JOB_DONE;
+}
+
+enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms)
+{
+    if (job->until_ms == 0) job->until_ms = now_ms + PATIENCE_MS;
+    if (cdc_group.any_count > 0 && !cdc_slot_exists(CDC_BASE_SLOT)) (void)cdc_member_upkeep(log);
+    return job->rq.verb == CDC_READ ? run_read(log, job, now_ms) : run_about_slot(log, job, now_ms);
+}
+
+/* ---- upkeep, and the list */
+
+static void break_oldest(void)
+{
+    uint64_t oldest = cdc_group_oldest();
+    EACH_GROUP_SLOT (s) {
+        if (s->broken || s->acked != oldest) continue;
+        log_warning("cdc", "slot %s is broken: it lags by more than cdc-max-lag", s->name);
+        s->broken = true;
+        (void)ticker_note_change(true);
+    }
+}
+
+bool cdc_member_upkeep(const struct cdc_log *log)
+{
+    bool stands, more = intervals_hold(log, &stands, &held_bytes);
+    uint32_t broken = 0;
+    cdc_slots_drop_hidden(log, is_in_snapshot);
+    cdc_group_lock();
+    uint64_t lag_ms = ticker_lag_ms(cdc_group_oldest());
+    if (stands && held_bytes > cdc_max_lag_bytes && lag_ms > 0 &&
+        cdc_group_oldest() == ticker_oldest_needed())
+        break_oldest();
+    EACH_GROUP_SLOT (s) {
+        broken += s->broken;
+    }
+    cdc_slots_publish(cdc_group.slots_count, broken, lag_ms > 0 ? held_bytes : 0, lag_ms);
+    cdc_group_unlock();
+    return more;
+}
+
+bool cdc_member_give_up(const char *name)
+{
+    cdc_group_lock();
+    struct group_slot *s = cdc_group_find(name);
+    bool may = s != NULL && !s->of_cluster && !s->broken && ticker_leads();
+    if (may) cdc_group_drop(s);
+    if (may) (void)ticker_note_change(true);
+    cdc_group_unlock();
+    return may;
+}
+
+uint32_t cdc_member_list(const struct cdc_request *rq, struct reply *r)
+{
+    static struct stream_cursor at;
+    struct buf cursor = {.tag = MEM_JOURNAL};
+    cdc_group_lock();
+    uint32_t count = cdc_group.slots_count;
+    EACH_GROUP_SLOT (s) {
+        at.count = 1;
+        at.places[0] =
+            (struct stream_place){.group = rq->group, .node = s->snapshot_node, .tick = s->acked};
+        cursor.len = 0;
+        if (!s->broken && s->of_cluster) buf_addf(&cursor, "@%s", s->name);
+        if (!s->broken && !s->of_cluster) stream_cursor_format(s->name, &at, NULL, &cursor);
+        uint64_t lag_ms = s->broken ? 0 : ticker_lag_ms(s->acked);
+        cdc_slot_reply(r, &(struct slot_facts){.name = s->name,
+                                               .scope = s->of_cluster ? "cluster" : "group",
+                                               .broken = s->broken,
+                                               .in_snapshot = s->snapshot_node != 0,
+                                               .lag_bytes = lag_ms > 0 ? held_bytes : 0,
+                                               .lag_ms = (int64_t)lag_ms,
+                                               .cursor = buf_bytes(&cursor)});
+    }
+    cdc_group_unlock();
+    buf_free(&cursor);
+    return count;
+}

@@ -1,0 +1,286 @@
+/* A tick is made with all shards paused and no transaction under way, so every change lies wholly before or behind it. A tap on each
+ * shard tells whether anything was written: an idle group makes none. */
+#include "node/cdc/ticker.h"
+
+#include "engines/engines.h"
+#include "node/cluster/cluster.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
+#include "node/replication/group/flow.h"
+#include "shard/exec/tap.h"
+
+#define TICK_MS 20u
+#define CONFIRM_MS 1u
+#define SAVE_MS 1000u
+
+static struct watcher {
+    _Alignas(64) struct shard_tap tap;
+    atomic_bool written;
+} watchers[SHARDS_MAX];
+
+static struct {
+    /* Under the lock of the group. Tickets count the ticks of this process. */
+    uint64_t term; /* 0: this node does not lead */
+    uint64_t made, confirmed, lost, confirmed_time;
+    uint64_t
+        confirmed_oldest; /* the oldest tick that the slots needed, as the last confirmed tick has them */
+    uint64_t written_time;       /* of the last tick that had writes before it */
+    uint64_t calm_from, calm_to; /* the last long time between two such ticks */
+    bool changed, urgent;
+    uint32_t after_group;
+    uint64_t after_time;
+    /* Worker 0's. */
+    struct timer timer;
+    bool asked, tapped;
+    uint64_t office, made_ms, saved_ms;
+    struct {
+        uint64_t ticket, time, oldest, ends[SHARDS_MAX];
+    } awaited, newest;
+    atomic_bool news, active;
+} ticker;
+
+/* ---- for other threads */
+
+bool ticker_leads(void)
+{
+    return flow_office() != 0;
+}
+
+uint64_t ticker_note_change(bool urgent)
+{
+    ticker.changed = true;
+    ticker.urgent |= urgent;
+    if (!atomic_exchange(&ticker.news, true)) reactor_wake(&node.workers[0]->shard.reactor);
+    return ticker.made + 1;
+}
+
+uint64_t ticker_note_arrival(uint32_t group, uint64_t time)
+{
+    ticker.after_group = group;
+    ticker.after_time = time;
+    return ticker_note_change(true);
+}
+
+static bool is_written(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (atomic_load_explicit(&watchers[i].written, memory_order_relaxed)) return true;
+    return false;
+}
+
+uint64_t ticker_ticket_for_writes(void)
+{
+    return ticker.made + (ticker.term == 0 || is_written());
+}
+
+enum ticket ticker_look(uint64_t ticket)
+{
+    return ticket <= ticker.lost        ? TICKET_LOST
+           : ticket <= ticker.confirmed ? TICKET_CONFIRMED
+                                        : TICKET_WAITS;
+}
+
+uint64_t ticker_confirmed(void)
+{
+    return ticker.confirmed_time;
+}
+
+uint64_t ticker_oldest_needed(void)
+{
+    uint64_t oldest = cdc_group_oldest();
+    return oldest != UINT64_MAX && ticker_leads() && ticker.confirmed_oldest < oldest
+               ? ticker.confirmed_oldest
+               : oldest;
+}
+
+uint64_t ticker_lag_ms(uint64_t acked)
+{
+    uint64_t now_us = (uint64_t)clock_wall_us(&clock_real);
+    uint64_t since = acked >= ticker.calm_from && acked < ticker.calm_to ? ticker.calm_to : acked;
+    return acked == 0 || acked >= ticker.written_time ? 0
+           : now_us > since                           ? (now_us - since) / 1000 + 1
+                                                      : 1;
+}
+
+/* ---- a tick */
+
+static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
+                    const struct bytes *args, uint32_t argc)
+{
+    (void)joined, (void)args, (void)argc;
+    if (head->engine == 0)
+        atomic_store_explicit(&container_of(t, struct watcher, tap)->written, true,
+                              memory_order_relaxed);
+}
+
+static void tap_shards(bool on)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        watchers[i].tap.unit = on_unit;
+        watchers[i].written = false;
+        if (on != ticker.tapped)
+            (on ? shard_tap_add : shard_tap_remove)(&node.workers[i]->shard, &watchers[i].tap);
+    }
+    ticker.tapped = on;
+}
+
+static void add_hash_slots(const struct worker *w, struct buf *out)
+{
+    const struct slotmap_group *g = &w->map->groups[w->map->nodes[w->map_me].group];
+    for (uint32_t i = 0; i < g->ranges_count; i++) {
+        const uint16_t range[] = {w->map->ranges[g->first_range + i].first,
+                                  w->map->ranges[g->first_range + i].last};
+        buf_add(out, range, sizeof range);
+    }
+}
+
+static void begin_slot(const struct worker *w, struct group_slot *s, uint64_t time)
+{
+    s->born = s->acked = time;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        s->owned[slot / 64] |= (uint64_t)(w->map->group_of[slot] == w->map->nodes[w->map_me].group)
+                               << slot % 64;
+}
+
+/* Under the lock. */
+static struct cdc_tick next_tick(const struct worker *w, struct buf *state)
+{
+    uint64_t now_us = (uint64_t)clock_wall_us(&clock_real), last = cdc_group.last.time;
+    if (ticker.term == 0 || is_written()) {
+        uint64_t time = now_us > last ? now_us : last + 1;
+        if (ticker.term != 0 && time > ticker.written_time + SAVE_MS * UINT64_C(1000)) {
+            ticker.calm_from = ticker.written_time;
+            ticker.calm_to = time;
+        }
+        ticker.written_time = time;
+    }
+    if (ticker.term == 0) {
+        rng_secret(&ticker.term, sizeof ticker.term);
+        ticker.term |= 1;
+        cdc_group_end_term();
+        ticker.changed = true;
+    }
+    cdc_group.last = (struct cdc_tick){.time = now_us > last ? now_us : last + 1,
+                                       .previous = last,
+                                       .term = ticker.term,
+                                       .after_time = ticker.after_time,
+                                       .after_group = ticker.after_group};
+    EACH_GROUP_SLOT (s) {
+        if (s->born == 0) begin_slot(w, s, cdc_group.last.time);
+    }
+    if (ticker.changed) cdc_group_encode(state);
+    if (ticker.changed) ticker.newest.oldest = cdc_group_oldest();
+    ticker.changed = ticker.urgent = false;
+    ticker.after_time = ticker.after_group = 0;
+    ticker.newest.ticket = ++ticker.made;
+    ticker.newest.time = cdc_group.last.time;
+    tap_shards(cdc_group.slots_count > 0);
+    return cdc_group.last;
+}
+
+static void make_tick(struct worker *w)
+{
+    struct buf ranges = {.tag = MEM_CLUSTER}, state = {.tag = MEM_CLUSTER};
+    uint64_t txid = node.shards > 1 ? node_txid(w) : 0;
+    cdc_group_lock();
+    const struct cdc_tick tick = next_tick(w, &state);
+    cdc_group_unlock();
+    add_hash_slots(w, &ranges);
+    const struct bytes args[] = {bytes_view(&tick, sizeof tick), buf_bytes(&ranges),
+                                 buf_bytes(&state)};
+    worker_runs_for_nobody(w);
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct shard *s = &node.workers[i]->shard;
+        shard_tx_begin(s, txid, txid != 0 ? shards_all() : 0);
+        cdc_log_unit(s, &(struct engine_unit){.kind = CDC_TICK,
+                                              .slot = ENGINE_SLOT_ALL,
+                                              .args = args,
+                                              .argc = i == 0 ? COUNT_OF(args) : 0});
+        shard_tx_end(s);
+    }
+    flow_ends(ticker.newest.ends);
+    ticker.made_ms = reactor_mono_ms(&w->shard.reactor);
+    if (state.len > 0) ticker.saved_ms = ticker.made_ms;
+    buf_free(&ranges);
+    buf_free(&state);
+}
+
+static bool may_tick(const struct worker *w)
+{
+    return flow_may_write(w) && !w->map->unconfirmed &&
+           w->map->nodes[w->map_me].group != SLOTMAP_NONE && node.shared.refusing == 0 &&
+           w->stage == WORKER_RUNS && flow_office() == ticker.office;
+}
+
+static void when_alone(struct worker *w, bool alone)
+{
+    ticker.asked = false;
+    ticker.news = true;
+    if (!alone || !may_tick(w) || !barrier_begin(w)) return;
+    make_tick(w);
+    barrier_end();
+    for (uint32_t i = 1; i < node.shards; i++)
+        reactor_wake(&node.workers[i]->shard.reactor);
+}
+
+/* ---- when */
+
+/* Under the lock. What was asked of a primary that has lost its role fails. */
+static void follow_office(void)
+{
+    uint64_t office = flow_office();
+    if (office == ticker.office) return;
+    if (ticker.office != 0) ticker.confirmed = ticker.lost = ++ticker.made;
+    ticker.office = office;
+    ticker.term = ticker.confirmed_time = ticker.awaited.ticket = ticker.newest.ticket = 0;
+    ticker.confirmed_oldest = ticker.written_time = ticker.after_time = ticker.after_group = 0;
+}
+
+static void confirm(void)
+{
+    while (ticker.newest.ticket > ticker.confirmed) {
+        if (ticker.awaited.ticket <= ticker.confirmed) ticker.awaited = ticker.newest;
+        if (!flow_is_committed(ticker.awaited.ends)) return;
+        ticker.confirmed = ticker.awaited.ticket;
+        ticker.confirmed_time = ticker.awaited.time;
+        ticker.confirmed_oldest = ticker.awaited.oldest;
+    }
+}
+
+static void on_timer(struct timer *t)
+{
+    (void)t;
+    ticker.news = true;
+}
+
+bool ticker_has_news(const struct worker *w)
+{
+    return w->index == 0 && atomic_load_explicit(&ticker.news, memory_order_relaxed);
+}
+
+void ticker_pass(struct worker *w)
+{
+    if (w->index != 0 || likely(!ticker.news && (ticker.active || cdc_group.any_count == 0)))
+        return;
+    uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
+    ticker.news = false;
+    if (node_loading() || w->map == NULL) return;
+    cdc_group_lock();
+    follow_office();
+    confirm();
+    bool has_slots = cdc_group.slots_count > 0, waits = ticker.newest.ticket > ticker.confirmed;
+    bool due =
+        ticker.urgent || (ticker.changed && now_ms >= ticker.saved_ms + SAVE_MS) ||
+        (has_slots && (ticker.term == 0 || (is_written() && now_ms >= ticker.made_ms + TICK_MS)));
+    ticker.active = has_slots || waits || due;
+    cdc_group_unlock();
+    if (due && !ticker.asked && ticker.office != 0 && may_tick(w)) {
+        ticker.asked = true;
+        multishard_when_alone(w, when_alone);
+    }
+    uint64_t next_ms =
+        ticker.made_ms + TICK_MS > now_ms ? ticker.made_ms + TICK_MS - now_ms : TICK_MS;
+    ticker.timer.fire = on_timer;
+    timer_cancel(w->shard.reactor.timers, &ticker.timer);
+    if (ticker.active) reactor_arm(&w->shard.reactor, &ticker.timer, waits ? CONFIRM_MS : next_ms);
+}

@@ -1,0 +1,212 @@
+"""One change stream for a cluster: a consumer's copy stays equal whatever happens to the groups."""
+import json
+import random
+import shutil
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import Node, soon, start_cluster
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Writer, everything, make_engines, move_slots
+from moonlib.groups import groups_of, hand_over, in_sync, serving
+from moonlib.psync import info
+from moonlib.resp import ReplyError, parse, to_python
+from moonlib.server import ROOT, start_moon
+from moonlib.slots import crc16
+
+
+class Consumer(threading.Thread):
+    """Applies the stream to a node of its own. It asks any member, and never drops a repeat: there must be none behind a cursor."""
+
+    def __init__(self, servers, slot="copy"):
+        super().__init__(daemon=True)
+        self.source, self.slot, self.cursor, self.error, self.ends, self.events = Anywhere(servers), slot, f"@{slot}", None, False, 0
+        self.copy = start_moon(args=["--enable-debug-command", "yes"])
+        self.client, self.ticks = self.copy.client(), {}
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.ends = True
+        if self.is_alive():
+            self.join(70)
+        self.source.__exit__()
+        self.copy.stop()
+
+    def apply(self, op, _time, _before, words, source, slots=None):
+        group, tick = source[8:10]
+        assert tick >= self.ticks.get(group, 0) and (tick == 0 or op != b"r")
+        self.ticks[group] = tick
+        if slots is None:
+            self.client.call(*words)
+            return
+        assert words[0].startswith(b"FLUSH")
+        for key in self.client.call("KEYS", "*"):
+            if any(first <= crc16(key) % 16384 <= last for first, last in slots):
+                self.client.call("DEL", key)
+
+    def step(self):
+        self.source.routes.clear()
+        self.cursor, *events = self.source.call("CDC.READ", "*", self.cursor, "LIMIT", 2000, "FORMAT", "RESP")
+        for event in events:
+            self.apply(*event)
+        self.events += len(events)
+        self.source.call("CDC.SLOT", "ADVANCE", self.slot, self.cursor)
+        return events
+
+    def run(self):
+        try:
+            while not self.ends:
+                self.step()
+                time.sleep(0.02)
+        except (ReplyError, AssertionError) as error:
+            self.error = error
+
+    def is_equal_to(self, cluster):
+        self.ends = True
+        if self.is_alive():
+            self.join(70)
+        assert self.error is None, self.error
+        while self.step():
+            pass
+        assert everything([self.copy]) == everything(cluster.nodes)
+
+
+def checkpoint(node):
+    with node.client() as client:
+        done = info(client, "persistence")["aof_rewrites"]
+        soon(lambda: not node.error("BGREWRITEAOF"))
+        soon(lambda: (now := info(client, "persistence"))["aof_rewrites"] != done and now["aof_rewrite_in_progress"] == "0")
+
+
+def fail_over(members):
+    hand_over(in_sync(members)[1])
+    in_sync(members)
+
+
+def kill_primary(members):
+    old = in_sync(members)[0]
+    old.kill()
+    serving(members)
+    old.start()
+    in_sync(members)
+
+
+def move_some(groups, rng):
+    source, target = (serving(group) for group in rng.sample(groups, 2))
+    ranges = [(a, b) for a, b, owner, *_ in source.call("CLUSTER", "SLOTS") if owner[2].decode() == source.id and b - a > 50]
+    if ranges:
+        first, last = rng.choice(ranges)
+        move_slots(source, target, first, (first + last) // 2)
+
+
+def begin(cluster):
+    groups = [in_sync(group) for group in groups_of(cluster)]
+    cluster.wait_ok()
+    with Anywhere(cluster.nodes) as client:
+        make_engines(client)
+        client.call("FUNCTION", "LOAD", LIBRARY)
+    return groups
+
+
+def test_a_copy_stays_equal_through_failovers_moves_restarts_and_a_new_group():
+    with start_cluster(2, 1, shards=2, **OPTIONS) as cluster:
+        groups = begin(cluster)
+        with Writer(cluster.nodes) as writer, Consumer(cluster.nodes) as consumer:
+            checkpoint(groups[0][0])
+            groups[1][1].call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+            consumer.start()
+            for happens in (lambda: fail_over(groups[0]), lambda: move_slots(serving(groups[0]), serving(groups[1]), 0, 4000),
+                            lambda: kill_primary(groups[1]), lambda: move_slots(serving(groups[1]), cluster.add(), 2000, 4000),
+                            lambda: [checkpoint(node) for node in cluster.nodes]):
+                happens()
+                writer.go_on(5)
+            with writer.at_rest():
+                consumer.is_equal_to(cluster)
+
+
+def test_a_consumer_that_was_away_misses_nothing():
+    with start_cluster(2, 1, shards=2, **OPTIONS) as cluster:
+        groups = begin(cluster)
+        with Consumer(cluster.nodes) as consumer:
+            with Writer(cluster.nodes) as writer:
+                groups[0][0].call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+                for happens in (lambda: move_slots(groups[0][0], groups[1][0], 0, 5000), lambda: fail_over(groups[1]),
+                                lambda: move_slots(serving(groups[1]), groups[0][0], 1000, 5000), lambda: kill_primary(groups[0]),
+                                lambda: [checkpoint(node) for node in cluster.nodes]):
+                    happens()
+                    writer.go_on(5)
+            for node in cluster.nodes:
+                node.stop()
+            for node in cluster.nodes:
+                node.start(shards=3)
+            cluster.wait_ok()
+            consumer.is_equal_to(cluster)
+            serving(groups[0]).call("FLUSHALL")
+            consumer.is_equal_to(cluster)
+
+
+def test_slots_of_a_cluster_are_listed_pushed_broken_and_dropped():
+    with start_cluster(2, **OPTIONS) as cluster, Anywhere(cluster.nodes) as client:
+        cluster.wait_ok()
+        a, b = cluster.nodes
+        a.call("CDC.SLOT", "CREATE", "audit", "$", "CLUSTER")
+        assert b.error("CDC.SLOT", "CREATE", "audit", "$", "CLUSTER") and b.error("CDC.READ", "*", "@other") and b.error("CDC.PART", "FIND", "x", 0)
+        for key in "ab":
+            client.call("SET", key, 1)
+        cursor, *events = b.call("CDC.READ", "*", "@audit")
+        events = [json.loads(event) for event in events]
+        assert sorted(event["after"]["key"] for event in events) == ["a", "b"] and len({event["source"]["group"] for event in events}) == 2
+        assert sorted(a.call("CDC.READ", "*", "@audit")[1:]) == sorted(b.call("CDC.READ", "*", "@audit")[1:])
+        assert len(a.call("CDC.READ", "*", "@audit", "MATCH", "b")) == 2 and "invalid cursor" in a.error("CDC.READ", "*", cursor[:-1])
+        soon(lambda: int(info(a.connection, "persistence")["cdc_lag_bytes"]) > 0)
+        assert a.error("CLUSTER", "SETSLOT", 0, "MIGRATING", b.id)
+        with a.client(resp=3) as subscriber:
+            subscriber.call("CDC.SUBSCRIBE", "*", cursor)
+            client.call("SET", "a", 2)
+            while len(push := to_python(parse(subscriber.read_raw()))) == 2:
+                pass
+            assert json.loads(push[2])["after"]["args"] == ["a", "2"]
+        a.call("CDC.SLOT", "ADVANCE", "audit", push[1])
+        assert b.call("CDC.READ", "*", "@audit")[1:] == []
+        soon(lambda: int(info(b.connection, "persistence")["cdc_lag_bytes"]) == 0)
+
+        b.call("CONFIG", "SET", "cdc-max-lag", 100000)
+        soon(lambda: client.call("SET", "a", "x" * 50000) and b"broken" in b.call("CDC.SLOT", "LIST")[0])
+        soon(lambda: "CURSORTOOOLD" in a.error("CDC.READ", "*", "@audit"))
+        a.call("CDC.SLOT", "DROP", "audit")
+        assert a.call("CDC.SLOT", "LIST") == b.call("CDC.SLOT", "LIST") == []
+
+
+def test_the_second_format_is_read(tmp_path):
+    shutil.copytree(Path(ROOT, "tests/fixtures/cdc-v2"), tmp_path / "node")
+    node = Node(str(tmp_path / "node"), appendonly="yes").start()
+    with node.server, Anywhere([node]) as client:
+        for cursor, wanted in (("@s", [["k", "1"], ["k", "2"]]), ((tmp_path / "node/cursor").read_text(), [["k", "2"]])):
+            assert [json.loads(event)["after"]["args"] for event in client.call("CDC.READ", "*", cursor, "BLOCK", 0)[1:]] == wanted
+
+
+@pytest.mark.full
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_copy_is_equal_after_fifty_failovers_and_moves(seed):
+    rng = random.Random(seed)
+    with start_cluster(3, 1, shards=2, **OPTIONS) as cluster:
+        groups = begin(cluster)
+        with Writer(cluster.nodes) as writer, Consumer(cluster.nodes) as consumer:
+            groups[0][0].call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+            consumer.start()
+            for turn in range(50):
+                if turn % 2 == 0:
+                    move_some(groups, rng)
+                else:
+                    rng.choice([fail_over, kill_primary])(rng.choice(groups))
+                if turn % 5 == 0:
+                    checkpoint(rng.choice(cluster.nodes))
+                writer.go_on(2)
+                assert consumer.error is None, (turn, consumer.error)
+            with writer.at_rest():
+                consumer.is_equal_to(cluster)
