@@ -884,6 +884,8 @@ void conn_flush(struct conn *c)
     if (unlikely(c->far_from - c->out_begin < may)) may = (size_t)(c->far_from - c->out_begin);
     if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
+        set_aside(
+            c); /* a fast reader's sends end within the pass, so none is ever seen in flight */
         take_piece(c);
         send(c);
     } else if (may > 0) {

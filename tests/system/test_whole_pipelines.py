@@ -116,6 +116,33 @@ def used_by_clients(c):
     return int(re.search(rb"used_memory_clients:(\d+)", c.call("INFO", "memory"))[1])
 
 
+def discard(s, count):
+    """With MSG_TRUNC the kernel copies nothing, so this reader is faster than the node."""
+    room = bytearray(8 << 20)
+    s.settimeout(None)  # MSG_WAITALL needs a blocking socket
+    while count > 0:
+        taken = s.recv_into(room, min(count, len(room)), socket.MSG_TRUNC | socket.MSG_WAITALL)
+        assert taken > 0
+        count -= taken
+
+
+def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
+    """One buffer would be copied each time it doubles, and would need three times its size meanwhile."""
+    value, count = b"v" * (1 << 20), 200
+    with start_moon(shards=1) as node, node.client() as c:
+        resource.prlimit(node.pid, resource.RLIMIT_DATA, (400 << 20, 400 << 20))
+        c.call("SET", "big", value)
+        socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
+        until(lambda: used_by_clients(c) > 90 << 20)
+        time.sleep(0.9)  # once a second the node lets those go on who have room again: that is to be while they read
+        with ThreadPoolExecutor() as pool:
+            readers = [pool.submit(discard, s, len(bulk(value)) * count) for s in socks]
+            while not all(reader.done() for reader in readers):
+                assert max(map(int, re.findall(rb" rbs=(\d+)", c.call("CLIENT", "LIST")))) < 8 << 20
+            for reader in readers:
+                reader.result()
+
+
 @pytest.mark.parametrize("shards", (1, 2))
 def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards):
     """A quarter of what the process may have. They wait, others go on, and each is served to its end when it reads."""
