@@ -154,8 +154,10 @@ struct worker {
     struct queued *batch;
     uint32_t batch_count;
     uint64_t batch_id;
-    uint64_t read_ticks;        /* clock_ticks() when this pass read the clocks */
-    uint64_t due_ticks;         /* then dispatch_run() sees to the clocks, or to what is borrowed */
+    uint64_t read_ticks; /* clock_ticks() when this pass read the clocks */
+    uint64_t due_ticks;  /* then dispatch_run() sees to the clocks, or to what is borrowed */
+    /* The connection whose request in the batch has begun and not ended. Unlike `running`, it stays set during a wait. */
+    const struct conn *in_turn;
     const struct conn *running; /* whose request runs now; NULL: for_conn's, or nobody's */
     struct for_conn running_for;
     struct arena args;                          /* argv of the batch */

@@ -1,7 +1,7 @@
 /* While a script is over busy-reply-threshold, every client of the node gets BUSY, except for SCRIPT KILL, AUTH, MULTI and their
  * like (CMD_ALLOW_BUSY). Workers that run answer so at admission. The script's thread answers for itself and for the workers whose
- * tokens it has: between two steps of the script it takes new connections, looks into the sockets of those that wait for nothing,
- * and answers there and then. On those workers, connections with requests in flight and those with TLS wait. So do those of other
+ * tokens it has: between two steps of the script it takes new connections, looks into the input and the sockets of those that wait for
+ * nothing, and answers there and then. On those workers, connections with requests in flight and those with TLS wait. So do those of other
  * nodes: some of their commands have no reply, and BUSY to one of them would be taken for the reply to the next. */
 #include <unistd.h>
 
@@ -24,10 +24,34 @@ static const char *busy_text(void)
 
 static bool is_quiet(const struct conn *c)
 {
-    uint32_t busy = CONN_TLS | CONN_CLOSING | CONN_SENDING | CONN_READY | CONN_WAITS |
+    uint32_t busy = CONN_TLS | CONN_CLOSING | CONN_SENDING | CONN_WAITS | CONN_PEER |
                     CONN_CLOSE_AFTER_REPLY | CONN_EOF | CONN_RECV_PAUSED;
-    return c != c->worker->running && !(c->flags & busy) && conn_input(c).len == 0 &&
-           c->pends_count == 0 && conn_output_bytes(c) == 0 && c->session.reply_mode == REPLY_ON;
+    return c != c->worker->running && c != c->worker->in_turn && !(c->flags & busy) &&
+           c->pends_count == 0 && c->session.reply_mode == REPLY_ON;
+}
+
+/* The kernel has all that the held shards have logged, so no reply of this pass can tell of a write that a crash would lose. */
+static bool logs_are_written(void)
+{
+    EACH_SHARD (i, worker_holds(worker_self())) {
+        const struct journal *j = node.workers[i]->shard.journal;
+        if (j != NULL && journal_safe_lsn(j) < journal_lsn(j)) return false;
+    }
+    return true;
+}
+
+/* Sends the replies to requests that ran just before the script, which would leave at the end of the pass. True: none is left. */
+static bool send_earlier_replies(struct conn *c)
+{
+    if (conn_output_bytes(c) == 0) return true;
+    bool gated = c->marks_count > 0 || c->far_from != FAR_NONE || (c->flags & CONN_COMMITS);
+    if (gated || c->pieces != NULL || !logs_are_written()) return false;
+    int64_t sent = sock_try_send(c->stream.fd, c->out.data, c->out.len);
+    if (sent <= 0) return false;
+    buf_consume(&c->out, (size_t)sent);
+    c->out_begin += (uint64_t)sent;
+    c->out_bytes += (uint64_t)sent;
+    return conn_output_bytes(c) == 0;
 }
 
 static bool is_shutdown(const struct request *rq)
@@ -110,15 +134,9 @@ static void answer(struct conn *c, const struct resp_request *in, struct reply *
         refuse(c, rq.spec, reply);
 }
 
-static void hear(struct conn *c, void *unused)
+/* Answers the request at the start of `text`. Returns its length, or 0 if it is not whole yet. */
+static size_t answer_first(struct conn *c, struct bytes text)
 {
-    assert(worker_is_held(c->worker));
-    struct io *io = c->worker->shard.io;
-    uint8_t text[REQUEST_BYTES_MAX];
-    (void)unused;
-    if (!is_quiet(c) || (c->flags & CONN_PEER)) return;
-    int64_t n = io->ops->stream_peek(io, &c->stream, text, sizeof text);
-    if (n <= 0) return;
     struct worker *w = c->worker;
     struct arena_mark mark = arena_mark(&w->args);
     struct resp_parser parser = {.resume_at = 0};
@@ -129,13 +147,45 @@ static void hear(struct conn *c, void *unused)
     struct buf out;
     buf_init(&out, MEM_REPLY);
     struct reply reply = {.out = &out, .proto = c->session.proto};
-    if (resp_parse(&parser, &limits, &w->args, text, (size_t)n, &rq) == RESP_DONE) {
-        if (rq.argc > 0) answer(c, &rq, &reply);
-        io->ops->stream_take(io, &c->stream, text, rq.wire_bytes);
-        sock_try_send(c->stream.fd, out.data, out.len);
-    }
+    bool whole = resp_parse(&parser, &limits, &w->args, text.data, text.len, &rq) == RESP_DONE;
+    if (whole && rq.argc > 0) answer(c, &rq, &reply);
+    sock_try_send(c->stream.fd, out.data, out.len);
     buf_free(&out);
     arena_rewind(&w->args, mark);
+    return whole ? rq.wire_bytes : 0;
+}
+
+/* The request was received before the script began. What the batch holds of c is skipped, and parsed again if it is left. */
+static void hear_input(struct conn *c, struct bytes left)
+{
+    size_t taken = c->flags & CONN_READY ? answer_first(c, left) : 0;
+    if (taken == 0) return;
+    c->consumed += taken;
+    c->skip_batch = c->worker->batch_id;
+    if (c->parsed >= c->consumed) return;
+    c->parsed = c->consumed;
+    c->parser = (struct resp_parser){.resume_at = 0};
+}
+
+static void hear_socket(struct conn *c)
+{
+    struct io *io = c->worker->shard.io;
+    uint8_t text[REQUEST_BYTES_MAX];
+    int64_t n = io->ops->stream_peek(io, &c->stream, text, sizeof text);
+    size_t taken = n > 0 ? answer_first(c, bytes_view(text, (size_t)n)) : 0;
+    if (taken > 0) io->ops->stream_take(io, &c->stream, text, taken);
+}
+
+static void hear(struct conn *c, void *unused)
+{
+    assert(worker_is_held(c->worker));
+    (void)unused;
+    if (!is_quiet(c) || !send_earlier_replies(c)) return;
+    struct bytes in = conn_input(c);
+    if (c->consumed < in.len)
+        hear_input(c, bytes_view(in.data + c->consumed, in.len - c->consumed));
+    else
+        hear_socket(c);
 }
 
 /* A thread that is in the kernel may be receiving from its sockets. Once woken, it waits for its token. */

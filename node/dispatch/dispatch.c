@@ -573,7 +573,11 @@ void dispatch_run(struct worker *w)
         if (n > 1) prefetch__group(w, q, n);
         for (uint32_t i = 0; i < n; i++) {
             if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
-            if (hold_is_wanted(w)) hold_yield(w);
+            if (hold_is_wanted(w)) {
+                w->in_turn = NULL;
+                hold_yield(w);
+            }
+            w->in_turn = q[i].conn;
             if (q[i].conn != NULL)
                 run_queued_conn(w, &q[i]);
             else
@@ -581,7 +585,7 @@ void dispatch_run(struct worker *w)
         }
     }
     /* It may be gone by the next pass. What runs outside of a batch says whose it is. */
-    w->running = NULL;
+    w->running = w->in_turn = NULL;
     borrow__give_back(w);
     assert_slow(!w->hold.on && !w->script.widened);
 }

@@ -304,7 +304,7 @@ def until_busy(*others):
 
 
 def started(c, *words):
-    """Until the script runs, by CPU time: a request that its shard reads together with it is not answered before its end."""
+    """Until the script runs, by CPU time."""
     def cpu_ns():
         return sum(int(path.read_text().split()[0]) for path in pathlib.Path(f"/proc/{c.pid}/task").glob("*/schedstat"))
 
@@ -333,6 +333,26 @@ def test_endless_scripts_are_killed(shards, io):
                     answer(c)
                 assert [other.call("PING") for other in others] == [b"PONG"] * len(others)
                 assert killer.call_raw("SCRIPT", "KILL").startswith(b"-NOTBUSY")
+
+
+@pytest.mark.parametrize("shards, io", [(1, "epoll"), (1, None), (3, None)])
+def test_requests_that_arrive_together_with_an_endless_script_are_answered(shards, io):
+    """The node is stopped while they are sent, so it reads them all in one pass: some before the script, some behind it."""
+    with start_moon(shards=shards, io=io, args=LATE) as node:
+        clients = [node.client() for _ in range(7)]
+        assert [c.call("PING") for c in clients] == [b"PONG"] * 7
+        script, others = clients[3], clients[:3] + clients[4:]
+        until_at_rest(node.pid)
+        node.signal(signal.SIGSTOP)
+        for c in clients:
+            c.send(encode(["EVAL", "while true do end", "0"]) if c is script else encode(["PING"]) * 2)
+        node.signal(signal.SIGCONT)
+        assert all(c.read_raw().startswith((b"+PONG", b"-BUSY")) for c in others for _ in range(2))
+        until_busy(*others)
+        assert others[-1].call("SCRIPT", "KILL") == b"OK"
+        with pytest.raises(ReplyError, match="killed"):
+            answer(script)
+        assert [c.call("ECHO", "next") for c in clients] == [b"next"] * 7
 
 
 @pytest.mark.parametrize("shards", [1, 3])
