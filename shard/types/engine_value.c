@@ -11,7 +11,7 @@ static const struct engine_type *types[ENGINE_TYPE_LAST + 1];
 void engine_type_register(const struct engine_type *type)
 {
     assert(type->id >= ENGINE_TYPE_FIRST);
-    assert(type->id <= ENGINE_TYPE_LAST);
+    assert(type->id <= ENGINE_TYPE_LAST && type->id != VALUE_NONE);
     assert(types[type->id] == NULL || types[type->id] == type);
     assert(strlen(type->dump_name) == 9);
     types[type->id] = type;

@@ -14,7 +14,7 @@
 #include "shard/types/record.h"
 
 #define ENGINE_TYPE_FIRST 6u
-#define ENGINE_TYPE_LAST 14u
+#define ENGINE_TYPE_LAST 31u /* but for VALUE_NONE */
 #define ENGINE_PIECE_BYTES (32u << 10)
 
 struct db_key;

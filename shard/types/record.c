@@ -147,7 +147,7 @@ static struct record *block_try_remake(const struct record *r, struct bytes key,
     struct record *n = block_try_new(key, value_len, out, expire_ms);
     if (n == NULL) return NULL;
     n->kind = r->kind;
-    n->flags |= r->flags & (RECORD_TIMED | RECORD_COLD);
+    n->flags |= r->flags & (RECORD_TIMED | RECORD_COLD | RECORD_TYPE_HIGH);
     memcpy(n->lru, r->lru, sizeof n->lru);
     if (out && r->flags & RECORD_OUT) *record_out(n) = *record_out(r);
     return n;

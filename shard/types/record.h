@@ -23,7 +23,7 @@ enum value_type {
     VALUE_ZSET,
     VALUE_HASH,
     VALUE_STREAM,
-    /* 6 to 14: types of engines (engine_value.h) */
+    /* 6 to 14 and 16 to 31: types of engines (engine_value.h) */
     VALUE_NONE = 15
 };
 enum value_encoding {
@@ -45,7 +45,8 @@ enum {
     RECORD_LONG_KEY = 4,
     RECORD_TIMED =
         8, /* a hash some of whose fields have times: the earliest is record_out.due_ms */
-    RECORD_COLD = 16, /* its value is on disk: cold.h */
+    RECORD_TYPE_HIGH = 16, /* the fifth bit of its type */
+    RECORD_COLD = 32,      /* its value is on disk: cold.h */
 };
 
 struct record {
@@ -71,7 +72,7 @@ static_assert(sizeof(struct record_out) == 16, "as drawn above");
 
 static inline enum value_type record_type(const struct record *r)
 {
-    return (enum value_type)(r->kind & 15);
+    return (enum value_type)((r->kind & 15) | (r->flags & RECORD_TYPE_HIGH));
 }
 static inline enum value_encoding record_encoding(const struct record *r)
 {
@@ -79,7 +80,8 @@ static inline enum value_encoding record_encoding(const struct record *r)
 }
 static inline void record_set_kind(struct record *r, enum value_type t, enum value_encoding e)
 {
-    r->kind = (uint8_t)((unsigned)t | (unsigned)e << 4);
+    r->kind = (uint8_t)(((unsigned)t & 15) | (unsigned)e << 4);
+    r->flags |= (uint8_t)t & RECORD_TYPE_HIGH; /* a record with such a type never gets another */
 }
 static inline bool record_is_cold(const struct record *r)
 {
