@@ -913,7 +913,10 @@ static void on_sent(struct io_stream *s, int32_t err)
         dispatch_resend(c);
     else if ((c->flags & CONN_WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
         conn_unblock(c, CONN_WAIT_OUTPUT);
-    if (conn_output_bytes(c) <= OUT_PAUSE_BYTES) c->output_fits = OUT_PAUSE_BYTES;
+    /* The room that a backlog leaves behind is not filled in one pass, which would put it all into one buffer. */
+    size_t left = conn_output_bytes(c),
+           fits = OUT_PAUSE_BYTES + (left > OUT_PAUSE_BYTES ? left : 0);
+    if (fits < c->output_fits) c->output_fits = fits;
 }
 
 static bool pass_marks(struct conn *c, uint64_t lsn)
