@@ -4,6 +4,7 @@
 #include <math.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/murmur.h"
 #include "shard/ds/hll_priv.h"
 
 #define INDEX_BITS 14u
@@ -80,30 +81,9 @@ enum hll_done hll_raise(struct hll *h, uint32_t index, uint8_t value)
     return raise_dense(h, index, value);
 }
 
-/* MurmurHash2 of 64 bits, by Austin Appleby, with the seed of Redis. */
-static uint64_t hash_of(struct bytes s)
-{
-    const uint64_t m = 0xc6a4a7935bd1e995u;
-    uint64_t h = 0xadc83b19u ^ (s.len * m), word;
-    const uint8_t *p = s.data;
-    size_t left = s.len;
-    for (; left >= sizeof word; p += sizeof word, left -= sizeof word) {
-        memcpy(&word, p, sizeof word);
-        word = le64toh(word) * m;
-        h = (h ^ (word ^ word >> 47) * m) * m;
-    }
-    if (left > 0) {
-        word = 0;
-        memcpy(&word, p, left);
-        h = (h ^ le64toh(word)) * m;
-    }
-    h = (h ^ h >> 47) * m;
-    return h ^ h >> 47;
-}
-
 enum hll_done hll_add(struct hll *h, struct bytes element)
 {
-    uint64_t hash = hash_of(element);
+    uint64_t hash = murmur64(element, 0xadc83b19u);
     uint64_t rest = hash >> INDEX_BITS | UINT64_C(1) << REST_BITS; /* ends somewhere */
     return hll_raise(h, hash & (HLL_REGISTERS - 1), (uint8_t)(__builtin_ctzll(rest) + 1));
 }
