@@ -160,6 +160,8 @@ int64_t engine_now_ms(
     const struct engine_host *host); /* not for `apply`: it must do the same at any time */
 /* A key as it is; expired ones are there until they are deleted. Borrowed until the next change. */
 const struct record *engine_find(const struct engine_host *host, const struct db_key *key);
+/* The same without reading the disk: the record may be cold. */
+const struct record *engine_peek(const struct engine_host *host, const struct db_key *key);
 /* db_scan(), for building up what it keeps of keys that were there before it listened: a few buckets per slice of `work`. */
 uint64_t engine_scan(const struct engine_host *host, uint8_t db, uint64_t cursor,
                      void (*each)(void *ctx, struct record *r), void *ctx);

@@ -180,7 +180,7 @@ static void unblock_one(struct conn *c, void *ctx)
     if (c->id != u->id) return;
     /* A null reply would not tell the client that its query was cancelled. */
     const struct request *blocked = block_request(c);
-    if (blocked != NULL && blocked->spec->spread == SPREAD_JOB) u->by_error = true;
+    if (blocked != NULL && spec_works_in_slices(blocked->spec)) u->by_error = true;
     struct buf text;
     buf_init(&text, MEM_REPLY);
     struct reply reply = {.out = &text, .proto = c->session.proto};

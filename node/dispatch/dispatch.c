@@ -8,6 +8,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
+#include "shard/exec/links.h"
 
 const struct effect_feed *dispatch_feed;
 
@@ -152,6 +153,7 @@ static bool one_shard_of_specs(struct worker *w, struct request *rq, uint32_t *s
 static bool one_shard_of_many(struct worker *w, struct request *rq, uint32_t *shard_out)
 {
     const struct cmd_spec *spec = rq->spec;
+    if (unlikely(links_shards(spec, rq->argv, rq->argc, &w->args) != 0)) return false;
     /* `keys` says all, unless some are found by their number (ZUNIONSTORE names its first only). */
     if (spec->keys.first <= 0 || unlikely(spec->flags & CMD_MOVABLE_KEYS))
         return one_shard_of_specs(w, rq, shard_out);
@@ -168,7 +170,8 @@ HOT_INLINE bool one_shard(struct worker *w, struct request *rq, uint32_t *shard_
 {
     const struct cmd_spec *spec = rq->spec;
     *shard_out = slot_shard(rq->key.slot, w->shard.count);
-    if (likely(spec->keys.first == spec->keys.last && !(spec->flags & CMD_MOVABLE_KEYS)) &&
+    if (likely(spec->keys.first == spec->keys.last &&
+               !(spec->flags & (CMD_MOVABLE_KEYS | CMD_LINKED))) &&
         spec->keys.first > 0)
         return true;
     return one_shard_of_many(w, rq, shard_out);
@@ -176,7 +179,7 @@ HOT_INLINE bool one_shard(struct worker *w, struct request *rq, uint32_t *shard_
 
 uint64_t dispatch__shards_of(struct worker *w, const struct request *rq)
 {
-    uint64_t mask = 0;
+    uint64_t mask = links_shards(rq->spec, rq->argv, rq->argc, &w->args);
     if (reads_any_key(rq)) return UINT64_MAX >> (64 - w->shard.count);
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at);

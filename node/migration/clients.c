@@ -181,7 +181,7 @@ void migration__answer_missing(struct worker *w)
 static bool has_work_under_way(const struct conn *c)
 {
     const struct request *blocked = block_request(c);
-    if (blocked != NULL && blocked->spec->spread == SPREAD_JOB) return true;
+    if (blocked != NULL && spec_works_in_slices(blocked->spec)) return true;
     if (blocked != NULL && !block_shown(c)) {
         migration__of(c->worker)->woken = true; /* no message tells when it begins to wait */
         return true;

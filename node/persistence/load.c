@@ -26,6 +26,7 @@
 #include "node/persistence/renames.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
+#include "shard/exec/links.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/rt/notify.h"
 
@@ -390,6 +391,7 @@ static int run_tool(struct io *io)
 
 static bool init(void)
 {
+    links_need_one_slot = &config.cluster_enabled;
     rename_host =
         (struct rename_host){.may_log_names = renames_may_log_names, .wait = wait_for_other_shards};
     return true;

@@ -5,6 +5,7 @@
 #include "shard/exec/exec.h"
 #include "shard/exec/rename.h"
 #include "shard/exec/shard.h"
+#include "shard/types/engine_value.h"
 #include "shard/types/str.h"
 
 /* ---- DEL UNLINK EXISTS TOUCH TYPE */
@@ -337,7 +338,7 @@ static bool move_here(struct exec *x, struct change *from, struct change *to, bo
 }
 
 /* False: replied, nothing has changed. */
-static bool rename_to(struct exec *x, const struct record *source, const struct record *target)
+static bool rename_record(struct exec *x, const struct record *source, const struct record *target)
 {
     enum value_type was = target == NULL ? VALUE_NONE : record_type(target);
     enum value_type now = record_type(source);
@@ -361,6 +362,19 @@ static bool rename_to(struct exec *x, const struct record *source, const struct 
     exec_notify(x, &from.key, NOTIFY_GENERIC, "rename_from");
     exec_notify(x, &to.key, NOTIFY_GENERIC, "rename_to");
     exec_notify_replaced(x, &to.key, was, now);
+    return true;
+}
+
+/* A value of an engine may name other keys, whose values name its key in turn. */
+static bool rename_to(struct exec *x, const struct record *source, const struct record *target)
+{
+    const struct engine_value *v = record_is_engine(source) ? engine_value_of(source) : NULL;
+    const struct engine_type *linked =
+        v != NULL && v->type->renamed != NULL && !x->replay ? v->type : NULL;
+    const char *refusal = linked != NULL ? linked->may_rename(x, v, x->argv[1]) : NULL;
+    if (refusal != NULL) reply_error(x->reply, refusal);
+    if (refusal != NULL || !rename_record(x, source, target)) return false;
+    if (linked != NULL) linked->renamed(x, x->argv[1], x->argv[2]);
     return true;
 }
 
@@ -647,10 +661,10 @@ static const struct cmd_spec rows[] = {
     {.name = "PTTL", .run = run_pttl, .arity = 2, .flags = CMD_NO_VALUE | CMD_READONLY | CMD_FAST, .acl = ACL_KEYSPACE, ONE_KEY, .preset = PRESET_DATA, .copy = COPIES_NOTHING,
      .key_flags = KEY_RO | KEY_ACCESS, .group = "generic", .since = "2.6.0", .complexity = "O(1)", .tips = "nondeterministic_output",
      .summary = "Returns the milliseconds until a key expires.", .syntax = "key", .history = "2.8.0:Added the -2 reply."},
-    {.name = "RENAME", .run = run_rename, .arity = 3, .flags = CMD_WRITE, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = rename_keys,
+    {.name = "RENAME", .run = run_rename, .arity = 3, .flags = CMD_WRITE | CMD_LINKED, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = rename_keys,
      .group = "generic", .since = "1.0.0", .complexity = "O(1); O(N) between shards, with history or with change capture, N the size of the value", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .summary = "Renames a key, replacing what was under the new name.", .syntax = "key newkey"},
-    {.name = "RENAMENX", .run = run_renamenx, .arity = 3, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = renamenx_keys,
+    {.name = "RENAMENX", .run = run_renamenx, .arity = 3, .flags = CMD_WRITE | CMD_LINKED | CMD_FAST, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = renamenx_keys,
      .group = "generic", .since = "1.0.0", .complexity = "O(1); O(N) between shards, with history or with change capture, N the size of the value", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .summary = "Renames a key unless the new name exists.", .syntax = "key newkey",
      .history = "3.2.0:The command no longer returns an error when source and destination names are the same."},

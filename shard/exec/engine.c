@@ -308,6 +308,11 @@ const struct record *engine_find(const struct engine_host *h, const struct db_ke
     return db_find(h->shard->ks, key);
 }
 
+const struct record *engine_peek(const struct engine_host *h, const struct db_key *key)
+{
+    return db_peek(h->shard->ks, key);
+}
+
 uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
                      void (*each)(void *ctx, struct record *r), void *ctx)
 {

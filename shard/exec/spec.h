@@ -51,6 +51,7 @@ enum cmd_flag {
     CMD_AT_ONCE = 1u << 25,          /* inside MULTI it runs instead of being queued */
     CMD_ONE_IN_MULTI = 1u << 26,     /* replies once for each argument: in MULTI it takes one */
     CMD_WHILE_SUBSCRIBED = 1u << 27, /* a subscribed RESP2 connection may send it */
+    CMD_LINKED = 1u << 28,           /* may use keys that the values of its keys name: links.h */
 };
 enum cmd_acl { /* categories beyond those that follow from flags (@read @write @fast @slow @admin …) */
                ACL_KEYSPACE = 1u << 0,
@@ -196,6 +197,7 @@ enum cmd_rights { /* what ACL requires beyond the command and the keys that it n
     NEEDS_CHANNEL = 1, NEEDS_CHANNELS, NEEDS_PATTERNS, /* argument 1; all arguments; all, as patterns */
     NEEDS_SEARCH, NEEDS_SEARCH_DD,                     /* the keys of the index: engines/search/rights.h */
     NEEDS_CAPTURE, NEEDS_SORT,                         /* to read all keys; the last only for a pattern after BY or GET */
+    NEEDS_SERIES,                                      /* likewise: it finds time series by their labels */
     NEEDS_RETAIN,                                      /* to change all keys */
     NEEDS_GRAPH_WRITE,                                 /* with an option after the key, the right to change that graph */
 };
@@ -251,6 +253,8 @@ struct cmd_spec {
     uint32_t (*find_keys)(const struct bytes *argv, uint32_t argc, uint32_t *positions_out);
     /* Does this call read keys that its arguments do not name? All shards are there then. NULL: never. */
     bool (*any_key)(const struct bytes *argv, uint32_t argc);
+    /* With CMD_LINKED: does this call follow the links? NULL: every call does. */
+    bool (*follows_links)(const struct bytes *argv, uint32_t argc);
     const struct cmd_spec *subs;      /* container: CONFIG, CLIENT, … */
     const struct cmd_spec *container; /* of a subcommand; the registry sets it */
     uint16_t subs_count;
@@ -275,6 +279,12 @@ void spec_apply_preset(struct cmd_spec *spec);
 static inline bool spec_fits_arity(const struct cmd_spec *spec, uint32_t argc)
 {
     return spec->arity >= 0 ? argc == (uint32_t)spec->arity : argc >= (uint32_t)-spec->arity;
+}
+
+/* A job that blocks only waits for its key. */
+static inline bool spec_works_in_slices(const struct cmd_spec *spec)
+{
+    return spec->spread == SPREAD_JOB && !(spec->flags & CMD_BLOCKING);
 }
 
 /* Positions in argv of all keys of a call, in order, by `keys` or by the key specs; 0 if there are none or

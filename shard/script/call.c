@@ -4,6 +4,7 @@
 #include "shard/base/limits.h"
 #include "shard/base/slot.h"
 #include "shard/exec/cross.h"
+#include "shard/exec/links.h"
 #include "shard/script/script_priv.h"
 
 #define NUMBER_TEXT_MAX 40u
@@ -159,6 +160,7 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
         if (n > 0) wanted = UINT64_C(1) << slot_shard(rq->key.slot, count);
         for (uint32_t i = 1; i < n && count > 1; i++)
             wanted |= UINT64_C(1) << slot_shard(slot_of_key(rq->argv[at[i]]), count);
+        wanted |= links_shards(spec, rq->argv, rq->argc, arena);
         if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc))
             wanted = UINT64_MAX >> (64 - count);
     }

@@ -216,7 +216,8 @@ static bool calls_declared(const struct token *all, const struct token *t)
     const struct cmd_spec *spec =
         script__host()->find(bytes_view(t[1].text.data + 1, t[1].text.len - 2));
     if (spec == NULL || spec->subs != NULL || spec->any_key != NULL || spec->find_keys != NULL ||
-        (spec->flags & CMD_MOVABLE_KEYS) || (spec->run != NULL && spec->spread >= SPREAD_EVERY_SUM))
+        (spec->flags & (CMD_MOVABLE_KEYS | CMD_LINKED)) ||
+        (spec->run != NULL && spec->spread >= SPREAD_EVERY_SUM))
         return false;
     t += 2;
     if (spec->keys.first == 0 || spec->run == NULL) return is(t, ",") || is(t, ")");

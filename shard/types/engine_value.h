@@ -72,6 +72,11 @@ struct engine_type {
     /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
 
+    /* Optional, for values that name each other's keys (shard/exec/links.h): the error that refuses a RENAME, or NULL; and what
+     * follows one. Neither is called in replay. */
+    const char *(*may_rename)(struct exec *x, const struct engine_value *v, struct bytes key);
+    void (*renamed)(struct exec *x, struct bytes from, struct bytes to);
+
     /* Optional: how Redis and Valkey store such a value (shard/rdb/form.h). Dumps and DUMP are written in the first form. */
     const struct rdb_form *forms;
     uint8_t forms_count;

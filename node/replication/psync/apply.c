@@ -8,6 +8,7 @@
 #include "node/pubsub/channels.h"
 #include "shard/base/log.h"
 #include "shard/exec/engine_key.h"
+#include "shard/exec/links.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 
@@ -116,6 +117,7 @@ static bool has_one_key(const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     if (spec->keys.first <= 0 || (spec->flags & CMD_MOVABLE_KEYS)) return false;
+    if ((spec->flags & CMD_LINKED) && links_cross_shards) return false;
     return spec->keys.first == spec->keys.last || rq->argc == 2;
 }
 

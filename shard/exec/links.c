@@ -1,0 +1,42 @@
+#include "shard/exec/links.h"
+
+#include "shard/exec/cross.h"
+
+atomic_bool links_cross_shards;
+const bool *links_need_one_slot;
+static _Atomic uint64_t shards_by_slot[SLOT_COUNT];
+
+void links_note(const struct exec *x, uint16_t slot, struct bytes other)
+{
+    uint32_t shard = slot_shard(slot_of_key(other), x->shards);
+    if (shard == slot_shard(slot, x->shards)) return;
+    atomic_fetch_or(&shards_by_slot[slot], UINT64_C(1) << shard);
+    atomic_store(&links_cross_shards, true);
+}
+
+uint64_t links__shards(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                       struct arena *arena)
+{
+    uint64_t shards = 0;
+    if (spec->follows_links != NULL && !spec->follows_links(argv, argc)) return 0;
+    uint32_t *at = arena_alloc(arena, argc * sizeof *at);
+    for (uint32_t n = spec_key_positions(spec, argv, argc, at); n-- > 0;)
+        shards |=
+            atomic_load_explicit(&shards_by_slot[slot_of_key(argv[at[n]])], memory_order_relaxed);
+    return shards;
+}
+
+bool exec_in_txn(const struct exec *x)
+{
+    return x->shard->origin != NULL;
+}
+
+enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other)
+{
+    uint16_t slot = slot_of_key(other);
+    if (exec_in_txn(x)) return LINK_IN_TXN;
+    if (links_need_one_slot != NULL && *links_need_one_slot && slot != slot_of_key(key))
+        return LINK_CROSSES_SLOTS;
+    uint64_t held = x->cross != NULL ? x->cross->mask : UINT64_C(1) << x->shard->index;
+    return held >> slot_shard(slot, x->shards) & 1 ? LINK_REACHED : LINK_NOT_HELD;
+}
