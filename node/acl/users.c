@@ -323,6 +323,8 @@ const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
         return "NOPERM TEMPORAL.RETAIN needs the right to change all keys";
     if (spec->rights == NEEDS_CAPTURE && !may_with(user, spec, rights__may_read_all))
         return "NOPERM change capture needs the right to read all keys";
+    if (spec->rights == NEEDS_SERIES && !may_with(user, spec, rights__may_read_all))
+        return "NOPERM a query by labels needs the right to read all keys: ask for series by key";
     if (spec->rights != NEEDS_SORT || may_with(user, spec, rights__may_read_all)) return NULL;
     return refuse_sort(rq);
 }

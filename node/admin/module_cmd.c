@@ -12,10 +12,12 @@ static const struct {
     const char *name;
     int64_t version;
 } modules[] = {
-    {"search", 21005}, /* FT.* */
-    {"ReJSON", 81000}, /* JSON.* */
-    {"graph", 41603},  /* GRAPH.* */
-    {"vectorset", 1},  /* VADD and its family */
+    {"search", 21005},     /* FT.* */
+    {"ReJSON", 81000},     /* JSON.* */
+    {"bf", 81000},         /* BF.*, CF.*, CMS.*, TOPK.*, TDIGEST.* */
+    {"timeseries", 81000}, /* TS.* */
+    {"graph", 41603},      /* GRAPH.* */
+    {"vectorset", 1},      /* VADD and its family */
 };
 
 static void run_module_list(struct call *c)

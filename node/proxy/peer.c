@@ -145,7 +145,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- the commands */
 
-static struct cmd_spec commands[8];
+static struct cmd_spec commands[9];
 
 static void run_unwatch(struct call *call)
 {
@@ -187,6 +187,7 @@ void peer__init(void)
     commands[5].flags |= CMD_NO_AUTH;
     commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock);
     commands[7] = derive("dbsize", "@DEFINITIONS", 1, run_definitions);
+    commands[8] = derive("ts.mget", "@SERIES", 2, scatter__answer_series);
 }
 
 bool proxy_peer_command(struct conn *c, struct request *rq)

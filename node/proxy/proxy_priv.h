@@ -207,7 +207,7 @@ job_merge replies__first, replies__workspace, replies__sum, replies__by_key, rep
     replies__all_true, replies__keys, replies__scan;
 
 /* ---- scatter.c */
-cmd_run_conn scatter__answer, scatter__answer_clock;
+cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series;
 
 /* ---- what the part calls (client.c) */
 bool proxy_admit(struct conn *c, struct request *rq); /* ADMIT_ROUTE */

@@ -1,7 +1,7 @@
 /* A question of the search engine goes to the shards of all primaries. The engine joins their answers as it joins those of
- * one node, so scores, orders and groups are those of one index over all keys. TEMPORAL.SNAPSHOT_AT asks likewise. */
+ * one node, so scores, orders and groups are those of one index over all keys. TEMPORAL.SNAPSHOT_AT and queries
+ * for time series by their labels ask likewise. */
 #include "engines/engines.h"
-#include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
 
@@ -11,10 +11,16 @@ struct scatter {
     void *arg;
 };
 
-static const struct engine *search(void)
+/* The engines whose questions go to all primaries, each with the command that carries them. */
+enum { SEARCH, CLOCK, SERIES, SCATTERED };
+static const struct {
+    const char *engine, *command;
+} scattered[SCATTERED] = {{"search", "@ASK"}, {"temporal", "@CLOCK"}, {"timeseries", "@SERIES"}};
+
+static const struct engine *engine_of(uint32_t which)
 {
     const struct engine *const *e = engines;
-    while (*e != NULL && strcmp((*e)->name, "search") != 0)
+    while (*e != NULL && strcmp((*e)->name, scattered[which].engine) != 0)
         e++;
     return *e;
 }
@@ -36,15 +42,25 @@ static bool *foreign_for(const struct conn *c)
     return conn_is_peer(c) ? proxy_foreign_slots(c->worker) : NULL;
 }
 
+static void answer(struct call *c, uint32_t which)
+{
+    dispatch_ask_engines(c, engine_of(which), c->argv[1], reply_parts, NULL,
+                         foreign_for(call_conn(c)));
+}
+
 void scatter__answer(struct call *c)
 {
-    dispatch_ask_engines(c, search(), c->argv[1], reply_parts, NULL, foreign_for(call_conn(c)));
+    answer(c, SEARCH);
 }
 
 void scatter__answer_clock(struct call *c)
 {
-    dispatch_ask_engines(c, &temporal_engine, c->argv[1], reply_parts, NULL,
-                         foreign_for(call_conn(c)));
+    answer(c, CLOCK);
+}
+
+void scatter__answer_series(struct call *c)
+{
+    answer(c, SERIES);
 }
 
 /* ---- on the client's node */
@@ -99,13 +115,16 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
 {
     struct conn *conn = call_conn(c);
     struct worker *w = conn->worker;
-    bool clock = engine == &temporal_engine;
-    if (w->map == NULL || (engine != search() && !clock) || (conn->flags & CONN_CLOSING) ||
+    uint32_t which = 0;
+    while (w->map != NULL && which < SCATTERED &&
+           strcmp(engine->name, scattered[which].engine) != 0)
+        which++;
+    if (w->map == NULL || which == SCATTERED || (conn->flags & CONN_CLOSING) ||
         conn_is_peer(conn) || !route__has_other_groups(w)) {
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }
-    const struct bytes argv[] = {bytes_of(clock ? "@CLOCK" : "@ASK"), question};
+    const struct bytes argv[] = {bytes_of(scattered[which].command), question};
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
     *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL), .join = join, .arg = arg};
     job__add_primaries(s->job, argv, COUNT_OF(argv));

@@ -11,7 +11,7 @@ ALSO_DRAWN = {"flushdb", "swapdb", "dbsize", "memory|usage"}
 
 KINDS = {"string": "s", "bitmap": "s", "hyperloglog": "p", "hash": "h", "list": "l", "set": "t", "sorted-set": "z", "geo": "g",
          "stream": "x", "vector_set": "v", "graph": "n", "queue": "q", "search": "u",
-         "json": "j", "array": "y"}
+         "bf": "b", "cf": "k", "cms": "m", "topk": "o", "tdigest": "d", "timeseries": "e", "json": "j", "array": "y"}
 TAGS = ("{a}", "{b}", "{c}", "{d}")
 LONG_SECONDS, YEAR_2100 = 100_000, 4102444800
 MEMBERS = ("a", "b", "c", "1", "2", "-7", "m" * 70, b"\x00\xff")
@@ -63,6 +63,14 @@ WORDS = {
     "vector_set end": one_of("+"), "graph id": between(0, 5), "graph source": between(0, 5), "graph target": between(0, 5),
     "graph start": between(0, 5), "graph field": one_of("embedding"), "label": one_of("Person", "City"), "property": one_of("name", "age"),
     "vector": lambda d: d.vector(), "blob": lambda d: d.vector(), "similarity": one_of(0.1), "alpha": one_of(0.5),
+    "item": one_of(*MEMBERS, *range(40)), "capacity": one_of(8, 30, 20000), "error_rate": one_of(0.01), "bf error": one_of(0.1),
+    "cms error": one_of(0.25), "probability": one_of(0.25), "cms width": one_of(8), "cms depth": one_of(2), "decay": one_of(0.9),
+    "iterator": one_of(0, 1), "tdigest value": one_of(1, 2.5, -7, 1e9), "quantile": one_of(0, 0.5, 1), "low_cut_quantile": one_of(0.1),
+    "high_cut_quantile": one_of(0.9), "timeseries timestamp": between(0, 400), "timeseries value": one_of(1, 2.5, -7, "nan"),
+    "retention": one_of(0, 0, 300), "timeseries size": one_of(48, 4096), "policy": one_of("last", "sum", "block"),
+    "timeseries from": one_of(0, 100), "timeseries to": one_of(150, 400), "aggregator": one_of("sum", "max", "last", "twa", "avg"),
+    "aggregators": one_of("avg", "twa", "p90"), "duration": one_of(10, 70), "stamp": one_of("+", "~"), "reducer": one_of("sum", "median"),
+    "timeseries filter": one_of("Person=1", "City=(1,2.5)"), "timeseries min": one_of(0), "timeseries max": one_of(5),
     "json path": one_of("$", "$", ".", "$.text", "$.number", "$.list", "$.list[0]", "$..number", "$.*", "$.more.flag", "$.list[?(@ > 1)]"),
     "json value": one_of(*DOCUMENTS, "1", "2.5", '"red"', "null"), "indent": one_of(" "), "newline": one_of("\n"), "space": one_of(" "),
     "array index": one_of(0, 1, 2, 70, 2 ** 40), "array start": between(0, 3), "array end": between(0, 80), "array string": word,

@@ -11,10 +11,10 @@ LEFT_OUT = {
 # What fills the keyspace is frequent, what empties it rare.
 WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "ft.dropindex": 0.05, "function|flush": 0.1, "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
            "ws|create": 0.1, "del": 0.5, "unlink": 0.5, "hset": 12, "xadd": 10, "xgroup|create": 4, "xreadgroup": 4, "graph.query": 6,
-           "mq|create": 3, "mq|push": 6, "mq|pop": 3, "rename": 4, "copy": 4, "ft.search": 6, "vadd": 4, "json.set": 6, "geoadd": 3, "zadd": 4,
+           "mq|create": 3, "mq|push": 6, "mq|pop": 3, "rename": 4, "copy": 4, "ft.search": 6, "vadd": 4, "json.set": 6, "ts.add": 6, "ts.createrule": 2, "geoadd": 3, "zadd": 4,
            "sadd": 4, "rpush": 4, "set": 3}
 # Commands whose last useful reply is kept in Draw.heard.
-HEARD = ("DUMP", "MQ POP", "FUNCTION DUMP", "TEMPORAL.SNAPSHOT_AT", "SCRIPT LOAD", "WS CREATE", "FT.AGGREGATE")
+HEARD = ("DUMP", "BF.SCANDUMP", "CF.SCANDUMP", "MQ POP", "FUNCTION DUMP", "TEMPORAL.SNAPSHOT_AT", "SCRIPT LOAD", "WS CREATE", "FT.AGGREGATE")
 
 SCHEMA = ("SCHEMA", "text", "TEXT", "tag", "TAG", "number", "NUMERIC", "SORTABLE",
           "vector", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2")
@@ -45,7 +45,7 @@ def members(d, score=()):
 
 
 def two_keys(d):
-    kind = d.one(*"shltzxxvnq")
+    kind = d.one(*"shltzxxvnqbode")
     return [d.key(kind), d.key(kind)]
 
 
@@ -80,7 +80,14 @@ def near(d):
     return ["PARAMS", 2, "v", d.vector()]
 
 
+def chunk(d, command):
+    return [d.key(), *heard(d, command, (1, ""))]
+
+
 RECIPES = {
+    "bf.loadchunk": lambda d: chunk(d, "BF.SCANDUMP"), "cf.loadchunk": lambda d: chunk(d, "CF.SCANDUMP"),
+    "cms.merge": lambda d: [d.key(), 2, d.key(), d.key()], "ts.deleterule": lambda d: [d.key(), d.key()],
+    "ts.read": lambda d: [d.key(), d.one(0, "+", "$"), *d.one((), ("BLOCK", 2, 2))],
     "hset": document, "sadd": members, "rpush": members, "zadd": lambda d: members(d, [d.word("score")]),
     "rename": two_keys, "copy": lambda d: [*two_keys(d), *d.one((), ("DB", d.word("db"))) * (d.tag is None), "REPLACE"],
     "restore": lambda d: [d.key(), 0, heard(d, "DUMP", ""), "REPLACE"],

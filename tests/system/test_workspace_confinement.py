@@ -17,11 +17,13 @@ KEYS = ["a", "b"]
 SEEDS = {"list": "RPUSH @ 1 2", "set": "SADD @ 1 2", "sorted-set": "ZADD @ 1 1 2 2", "hash": "HSET @ 1 1", "geo": "GEOADD @ 1 1 1",
          "hyperloglog": "PFADD @ 1", "stream": "XADD @ 2-1 f v; XGROUP CREATE @ 1 0", "vector_set": "VADD @ VALUES 1 1 1",
          "graph": "GRAPH.CREATE @; GRAPH.ADDNODE @ L", "search": "FT.SUGADD @ 1 1", "generic": "RPUSH @ 1 2",
+         "bf": "BF.ADD @ 1", "cf": "CF.ADD @ 1", "cms": "CMS.INITBYDIM @ 9 2", "topk": "TOPK.RESERVE @ 2", "tdigest": "TDIGEST.CREATE @",
+         "timeseries": "TS.ADD @ 1 1 LABELS 1 1",
          "json": "JSON.SET @ $ {\"1\":[1]}", "array": "ARSET @ 1 1 2", "queue": "MQ CREATE @; MQ PUSH @ f v"}
-REFUSED_WITH_KEYS = {"migrate", "cdc.apply", "pfdebug", "restore-asking", "debug|object", "debug|digest-value"}
+REFUSED_WITH_KEYS = {"migrate", "backup.apply", "cdc.apply", "pfdebug", "restore-asking", "debug|object", "debug|digest-value"}
 CHANGES_CONNECTION = ("subscribe", "quit", "reset", "hello", "multi", "select", "client|reply", "client|tracking", "wait", "txn")
 BY_CHANCE_OR_CLOCK = ("rand", "spop", "xadd", "xinfo", "memory", "graph.info", "xclaim", "xautoclaim", "vlinks", "vinfo",
-                      "slowlog", "idletime", "mq|p", "mq|info")
+                      "slowlog", "idletime", "mq|p", "mq|info", "ts.incrby", "ts.decrby")
 
 
 @pytest.fixture(scope="module")

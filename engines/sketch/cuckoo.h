@@ -1,0 +1,34 @@
+/* engines/sketch/cuckoo.h: a cuckoo filter, from which items can be deleted. An item is a fingerprint of one byte in one of two
+ * buckets. When neither has room and moving other fingerprints makes none, the filter gets another table, which is a plane.
+ * Hashes and places are those of Redis. */
+#ifndef MOON_SKETCH_CUCKOO_H
+#define MOON_SKETCH_CUCKOO_H
+
+#include "engines/sketch/sketch.h"
+
+#define CUCKOO_TABLES_MAX 32u
+
+/* The head, byte for byte as CF.SCANDUMP gives it. Table i has buckets * expansion^i buckets. */
+struct __attribute__((packed)) cuckoo_head {
+    uint64_t items, buckets, deletes, tables;
+    uint16_t bucket_size, max_moves, expansion;
+};
+
+struct cuckoo {
+    struct sketch sketch;
+    struct cuckoo_head head;
+};
+
+struct __attribute__((packed)) cuckoo_shape { /* the payload of SKETCH_CREATE */
+    uint64_t capacity;
+    uint16_t bucket_size, max_moves, expansion;
+};
+
+uint64_t cuckoo_count(const struct cuckoo *c, struct bytes item);
+/* RC_NOSPACE: the filter is full and cannot grow. `x` is as for sketch_add_plane(). */
+enum rc cuckoo_add(struct cuckoo *c, struct exec *x, struct bytes item);
+bool cuckoo_remove(struct cuckoo *c, struct bytes item);
+/* Moves fingerprints into older tables, and drops the newest tables if that empties them. */
+void cuckoo_compact(struct cuckoo *c);
+
+#endif

@@ -1,0 +1,149 @@
+#include "engines/sketch/edit.h"
+
+#include "engines/workspace/workspace.h"
+#include "shard/exec/shard.h"
+
+#define OP_BYTES_MORE 32u /* the head of an operation and its numbers */
+#define SMALL_BYTES (64u << 10)
+
+bool sketch_refuse(struct exec *x, const char *error)
+{
+    reply_error(x->reply, error);
+    return false;
+}
+
+const char *sketch_error(enum rc rc)
+{
+    if (rc == RC_NOMEM)
+        return "OOM there is no room for a filter or sketch of this size: ask for less, or raise "
+               "maxmemory or the workspace's quota";
+    return rc == RC_TOOBIG
+               ? "ERR a filter or sketch may have 1024 parts of 16 GiB each: ask for less, "
+                 "or spread the items over several keys"
+               : "ERR received bad data";
+}
+
+void sketch_reply_field(struct exec *x, const char *name, uint64_t value)
+{
+    reply_status(x->reply, name);
+    reply_i64(x->reply, (int64_t)value);
+}
+
+/* ---- reading. A value without a head is still being loaded. */
+
+static struct sketch *if_whole(const struct engine_value *v)
+{
+    return v != NULL && sketch_of(v)->has_head ? sketch_of(v) : NULL;
+}
+
+bool sketch_read(struct exec *x, struct bytes key, enum sketch_type type, struct sketch **out)
+{
+    struct engine_value *v;
+    if (!engine_key_read(x, key, &sketch_types[type], &v)) return false;
+    *out = if_whole(v);
+    return true;
+}
+
+struct sketch *sketch_read_existing(struct exec *x, struct bytes key, enum sketch_type type,
+                                    const char *missing)
+{
+    struct sketch *s = NULL;
+    if (sketch_read(x, key, type, &s) && s == NULL) reply_error(x->reply, missing);
+    return s;
+}
+
+struct sketch *sketch_look(struct exec *x, enum sketch_type type)
+{
+    const struct record *r = exec_read(x, x->argv[1]);
+    return r != NULL && record_type(r) == sketch_types[type].id ? if_whole(engine_value_of(r))
+                                                                : NULL;
+}
+
+/* ---- changing */
+
+bool edit_has_room(struct exec *x, uint64_t bytes)
+{
+    if (bytes <= SMALL_BYTES) return true;
+    const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard; /* in a TXN */
+    uint64_t limit = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
+    /* Like any write, it may pass the limit by a little, which eviction or the next refusal makes good. */
+    if (limit != 0 && bytes > limit / 8 && mem_limited_bytes() + bytes > limit) return false;
+    const struct workspace *ws = workspace_find(s, scope_of(x->argv[1]));
+    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
+    return quota == 0 || ws->totals->bytes + (int64_t)bytes <= quota;
+}
+
+bool edit_open(struct edit *e, struct exec *x, enum sketch_type type)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 1; i < x->argc; i++)
+        bytes += OP_BYTES_MORE + x->argv[i].len;
+    if (!exec_reserve(x, bytes) || !engine_key_open(x, x->argv[1], &sketch_types[type], &e->key))
+        return false;
+    e->x = x;
+    e->s = if_whole(e->key.value);
+    /* The operations never outgrow this room, so the buffer is neither grown nor freed. */
+    e->effect = (struct buf){.data = arena_alloc(x->scratch, bytes), .cap = bytes};
+    return true;
+}
+
+bool edit_open_existing(struct edit *e, struct exec *x, enum sketch_type type, const char *missing)
+{
+    return edit_open(e, x, type) && (e->s != NULL || sketch_refuse(x, missing));
+}
+
+void edit_note(struct edit *e, uint8_t op, struct bytes fixed, struct bytes item)
+{
+    assert(e->effect.cap - e->effect.len >= OP_HEAD_BYTES + fixed.len + item.len);
+    op_add(&e->effect, op, fixed, item);
+}
+
+bool edit_build(struct edit *e, uint8_t op, struct bytes payload)
+{
+    if (!engine_key_create(e->x, &e->key)) return false;
+    enum rc rc = sketch_build(sketch_of(e->key.value), e->x, op, payload);
+    if (rc != RC_OK) {
+        engine_key_put_back(e->x, &e->key);
+        return sketch_refuse(e->x, sketch_error(rc));
+    }
+    e->s = sketch_of(e->key.value);
+    edit_note(e, op, payload, NO_BYTES);
+    return true;
+}
+
+bool edit_close(struct edit *e, const char *event)
+{
+    if (e->effect.len > 0) return engine_key_commit(e->x, &e->key, buf_bytes(&e->effect), event);
+    engine_key_put_back(e->x, &e->key);
+    return true;
+}
+
+void edit_create(struct exec *x, enum sketch_type type, struct bytes payload, const char *exists,
+                 const char *event)
+{
+    struct edit e;
+    if (!edit_open(&e, x, type)) return;
+    if (e.s != NULL)
+        reply_error(x->reply, exists);
+    else if (edit_build(&e, SKETCH_CREATE, payload) && edit_close(&e, event))
+        reply_ok(x->reply);
+}
+
+void edit_replace(struct edit *e, struct sketch *fresh, const char *event)
+{
+    struct exec *x = e->x;
+    struct buf effect = {.tag = MEM_EXEC};
+    struct engine_cursor cursor = {.frozen = false};
+    size_t bytes = e->key.type->saved_bytes(&fresh->value);
+    fresh->has_head = true;
+    bool ok = buf_try_room(&effect, bytes) || sketch_refuse(x, sketch_error(RC_NOMEM));
+    while (ok && sketch_save(&fresh->value, &cursor, &effect))
+        continue;
+    if (ok && exec_reserve(x, x->argv[1].len + effect.len) && engine_key_create(x, &e->key)) {
+        sketch_replace(sketch_of(e->key.value), fresh);
+        if (engine_key_commit(x, &e->key, buf_bytes(&effect), event)) reply_ok(x->reply);
+    } else {
+        sketch_free(fresh);
+    }
+    buf_free(&effect);
+}

@@ -1,0 +1,123 @@
+/* engines/sketch/sketch.h: what the five probabilistic key types have in common. All of it runs on the thread of the key's shard.
+ *
+ * A sketch is a small *head* (parameters and counts) and any number of *planes*, which are large arrays of bytes that start as
+ * zeros. This file saves, restores and freezes both, so a kind supplies only its head and its operations. An effect is a row of
+ * operations (ops.h): a head, a piece of a plane, or one such as "add this item" (docs/internals/formats/sketches.md). */
+#ifndef MOON_SKETCH_SKETCH_H
+#define MOON_SKETCH_SKETCH_H
+
+#include "engines/ops/ops.h"
+#include "shard/exec/engine_key.h"
+#include "shard/rdb/form.h"
+
+#define SKETCH_PAGE_BYTES 8192u
+#define SKETCH_PLANE_BYTES_MAX (UINT64_C(16) << 30)
+#define SKETCH_PLANES_MAX 1024u
+
+enum sketch_op {
+    SKETCH_HEAD = 1,
+    SKETCH_PIECE,
+    SKETCH_CREATE,
+    SKETCH_ADD,
+    SKETCH_REMOVE,
+    SKETCH_TIDY
+};
+
+/* Behind the data lies a bit for each page. It is set while the frozen version of the page is not saved. */
+struct plane {
+    uint8_t *data;
+    uint64_t bytes;
+};
+
+struct sketch {
+    struct engine_value value;
+    const struct sketch_kind *kind;
+    bool frozen, head_unsaved;
+    struct ops_resume resume;
+    /* From here to the end of the kind's struct lies the content, which a head replaces. */
+    bool has_head;
+    uint32_t planes_count;
+    struct plane *planes;
+    size_t bytes; /* what sketch_try_resize() has allocated */
+};
+
+struct sketch_kind {
+    size_t size; /* of the kind's struct, which begins with a struct sketch */
+    /* Fills an empty sketch from a SKETCH_HEAD or SKETCH_CREATE. It checks everything, because the bytes may be a client's. */
+    enum rc (*build)(struct sketch *s, struct exec *x, uint8_t op, struct bytes in);
+    void (*add_head)(const struct sketch *s, struct buf *out);
+    /* Performs SKETCH_ADD and the operations after it. After RC_NOMEM the content is as it was. */
+    enum rc (*perform)(struct sketch *s, uint8_t op, struct bytes in);
+    /* Frees what it allocated beside the planes. It may be NULL. */
+    void (*clear)(struct sketch *s);
+    op_wording *word;
+};
+
+enum sketch_type { TYPE_BLOOM, TYPE_CUCKOO, TYPE_COUNTS, TYPE_TOPK, TYPE_TDIGEST, SKETCH_TYPES };
+extern const struct engine_type sketch_types[SKETCH_TYPES];
+extern const struct sketch_kind bloom_kind, cuckoo_kind, counts_kind, topk_kind, tdigest_kind;
+extern const struct rdb_form bloom_form, cuckoo_form, counts_form, topk_form, tdigest_form;
+
+/* ---- sketch.c: memory and planes */
+
+static inline struct sketch *sketch_of(const struct engine_value *v)
+{
+    return (struct sketch *)(uintptr_t)v;
+}
+struct sketch *sketch_new(const struct sketch_kind *kind);
+void sketch_free(struct sketch *s);
+/* As realloc() and free(), and counted. */
+MUST_CHECK void *sketch_try_resize(struct sketch *s, void *p, size_t old_bytes, size_t bytes);
+void sketch_release(struct sketch *s, void *p, size_t bytes);
+/* Appends a plane of zeros. With `x`, a request, it must also fit maxmemory and the workspace's quota. RC_TOOBIG: it is larger than
+ * SKETCH_PLANE_BYTES_MAX, or there are too many. */
+MUST_CHECK enum rc sketch_add_plane(struct sketch *s, struct exec *x, uint64_t bytes);
+void sketch_drop_last_plane(struct sketch *s);
+/* The rest of the plane in which `offset` lies, if all planes are laid end to end. It is empty behind the last one. */
+struct bytes sketch_bytes_at(const struct sketch *s, uint64_t offset);
+MUST_CHECK enum rc sketch_put_piece(struct sketch *s, uint64_t offset, struct bytes piece);
+/* `s` takes the content of `fresh`, which is freed. */
+void sketch_replace(struct sketch *s, struct sketch *fresh);
+
+/* ---- saving.c */
+
+void sketch__save_head_early(struct sketch *s);
+void sketch__save_page_early(struct sketch *s, uint32_t plane, uint64_t page);
+/* Every change of the head comes after this call. */
+static inline void sketch_will_change(struct sketch *s)
+{
+    if (unlikely(s->head_unsaved)) sketch__save_head_early(s);
+}
+/* Returns a byte of a plane that is about to change. Aligned numbers of up to 8 bytes lie in one page with it. */
+static inline uint8_t *sketch_touch(struct sketch *s, uint32_t plane, uint64_t at)
+{
+    if (unlikely(s->frozen)) sketch__save_page_early(s, plane, at / SKETCH_PAGE_BYTES);
+    return s->planes[plane].data + at;
+}
+void sketch_save_all_early(struct sketch *s);
+bool sketch_save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out);
+void sketch_freeze(struct engine_value *v, bool on);
+uint64_t sketch_digest(const struct engine_value *v);
+
+/* ---- sketch.c: operations */
+
+enum rc sketch_build(struct sketch *s, struct exec *x, uint8_t op, struct bytes in);
+/* The arguments of LOADCHUNK for a head or a piece. False: the operation is neither. */
+bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in);
+
+/* ---- for the forms of Redis */
+
+static inline bool sketch_is_whole(const struct engine_value *v)
+{
+    return sketch_of(v)->has_head;
+}
+/* Says why a sketch could not be built of a dump, and returns true for RC_OK. */
+bool sketch_loaded(struct rdb_in *in, enum rc rc);
+/* Reads a text as a new plane. */
+MUST_CHECK bool sketch_load_plane(struct rdb_in *in, struct sketch *s);
+static inline struct bytes sketch_plane(const struct sketch *s, uint32_t plane)
+{
+    return bytes_view(s->planes[plane].data, s->planes[plane].bytes);
+}
+
+#endif

@@ -1,0 +1,46 @@
+/* engines/sketch/tdigest.h: a t-digest (Dunning and Ertl, 2019), which estimates quantiles from centroids: means with a weight.
+ * Centroids are small near both ends and large in the middle. They are kept in order at all times: a new value is inserted as a
+ * centroid of its own, and neighbours are merged when the array is full. So a read changes nothing and sorts nothing. There is no
+ * plane; the centroids are part of the head. */
+#ifndef MOON_SKETCH_TDIGEST_H
+#define MOON_SKETCH_TDIGEST_H
+
+#include "engines/sketch/sketch.h"
+
+#define TDIGEST_COMPRESSION_MAX 100000
+#define TDIGEST_WEIGHT_MAX 0x1p53 /* Up to here a double counts exactly. */
+
+struct centroid {
+    double mean, weight;
+};
+
+struct tdigest_head { /* The payload of SKETCH_CREATE is the compression alone. */
+    uint64_t compression, merges;
+    double min, max;
+};
+
+struct tdigest {
+    struct sketch sketch;
+    struct tdigest_head head;
+    double weight; /* of all centroids */
+    struct centroid *centroids;
+    uint32_t count, room;
+};
+
+static inline uint64_t tdigest_capacity(const struct tdigest *t)
+{
+    return 6 * t->head.compression + 10;
+}
+/* RC_TOOBIG: the digest has TDIGEST_WEIGHT_MAX values. */
+enum rc tdigest_add(struct tdigest *t, double value);
+/* Makes room so that tdigest_add() cannot run out of memory for so many values. */
+enum rc tdigest_prepare(struct tdigest *t, uint64_t values);
+enum rc tdigest_absorb(struct tdigest *t, const struct tdigest *other);
+
+/* These three need a digest that is not empty. Ranks count from 0 to `weight`. */
+double tdigest_value_at(const struct tdigest *t, double rank);
+/* The weight below the value, and half of that which is equal to it. */
+double tdigest_rank_of(const struct tdigest *t, double value);
+double tdigest_mean_between(const struct tdigest *t, double low_rank, double high_rank);
+
+#endif

@@ -1,0 +1,51 @@
+/* engines/sketch/topk.h: the k most frequent items of a stream, by the HeavyKeeper algorithm (Gong et al., 2018). One plane holds
+ * rows of buckets, each a fingerprint with a count. An item that meets another's bucket wears its count down with a chance that
+ * falls as the count rises. The names of the leaders lie in a min-heap, which is part of the head. Hashes are those of Redis. */
+#ifndef MOON_SKETCH_TOPK_H
+#define MOON_SKETCH_TOPK_H
+
+#include "engines/sketch/sketch.h"
+
+#define TOPK_K_MAX 1000000
+#define TOPK_DEPTH_MAX 10000
+#define TOPK_NAME_BYTES_MAX (64u << 10)
+#define TOPK_INCREMENT_MAX 100000
+
+struct __attribute__((packed))
+topk_shape { /* the payload of SKETCH_CREATE, and the start of the head */
+    uint32_t k, width, depth;
+    double decay;
+};
+
+struct topk_leader {
+    uint32_t print, count, len;
+    uint8_t *name; /* NULL if len is 0 */
+};
+
+struct topk {
+    struct sketch sketch;
+    struct topk_shape shape;
+    struct topk_leader *heap;
+};
+
+/* The payload of SKETCH_ADD begins with this. The seed makes replicas draw the same chances. */
+struct topk_increment {
+    uint32_t by, seed;
+};
+
+static inline bool topk_is_taken(const struct topk_leader *l)
+{
+    return l->count > 0 || l->len > 0;
+}
+static inline struct bytes topk_name(const struct topk_leader *l)
+{
+    return bytes_view(l->name, l->len);
+}
+const struct topk_leader *topk_find(const struct topk *t,
+                                    struct bytes item); /* NULL: it is no leader */
+uint32_t topk_estimate(const struct topk *t, struct bytes item);
+/* If an item leaves the list for it, *expelled_out is a copy of its name in `scratch`; both may be NULL. RC_NOMEM: nothing changed. */
+enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment inc,
+                      struct arena *scratch, struct bytes *expelled_out);
+
+#endif

@@ -1,0 +1,185 @@
+#include "engines/timeseries/chunk.h"
+
+#include "shard/base/assert.h"
+
+/* A change of distance that is not 0 has i + 1 one bits, a zero bit, and then widths[i] bits. The last width has no zero bit. */
+static const uint8_t widths[] = {5, 8, 11, 15, 32, 64};
+#define WIDTHS 6u
+
+static uint64_t low_bits(uint64_t word, uint32_t count)
+{
+    return count == 64 ? word : word & ((UINT64_C(1) << count) - 1);
+}
+
+static uint64_t bits_of(double value)
+{
+    uint64_t bits;
+    memcpy(&bits, &value, sizeof bits);
+    return bits;
+}
+
+/* ---- writing. Bits fill a byte from its low end. What lies behind the last bit is set to zero. */
+
+static void put_short(struct coder *c, uint8_t *data, uint64_t bits, uint32_t count)
+{
+    uint32_t shift = c->bits % 8;
+    uint64_t word = (shift > 0 ? low_bits(data[c->bits / 8], shift) : 0) | low_bits(bits, count)
+                                                                               << shift;
+    memcpy(data + c->bits / 8, &word, sizeof word);
+    c->bits += count;
+}
+
+static void put(struct coder *c, uint8_t *data, uint64_t bits, uint32_t count)
+{
+    if (count > 32) put_short(c, data, bits, 32);
+    put_short(c, data, count > 32 ? bits >> 32 : bits, count > 32 ? count - 32 : count);
+}
+
+static void put_time(struct coder *c, uint8_t *data, int64_t time)
+{
+    int64_t distance = time - c->last.time, change = distance - c->distance;
+    c->distance = distance;
+    if (change == 0) {
+        put_short(c, data, 0, 1);
+        return;
+    }
+    uint32_t i = 0;
+    while (i + 1 < WIDTHS && (change < 0 ? ~change : change) >> (widths[i] - 1) != 0)
+        i++;
+    put_short(c, data, (2u << i) - 1, i + 1 < WIDTHS ? i + 2 : WIDTHS);
+    put(c, data, (uint64_t)change, widths[i]);
+}
+
+/* The bits that differ lie in a window, which is that of the last value unless a new one is shorter with its 11 bits. */
+static void put_value(struct coder *c, uint8_t *data, double value)
+{
+    uint64_t differs = bits_of(value) ^ bits_of(c->last.value);
+    if (differs == 0) {
+        put_short(c, data, 0, 1);
+        return;
+    }
+    uint32_t leading = (uint32_t)__builtin_clzll(differs),
+             trailing = (uint32_t)__builtin_ctzll(differs);
+    if (leading > 31) leading = 31;
+    if (leading >= c->leading && trailing >= c->trailing &&
+        leading + trailing < 11u + c->leading + c->trailing) {
+        put_short(c, data, 1, 2);
+    } else {
+        put_short(c, data, 3 | leading << 2 | (63 - leading - trailing) << 7, 13);
+        c->leading = (uint8_t)leading;
+        c->trailing = (uint8_t)trailing;
+    }
+    put(c, data, differs >> c->trailing, 64u - c->leading - c->trailing);
+}
+
+void coder_add(struct coder *c, uint8_t *data, struct sample s)
+{
+    assert(s.time >= 0 && (c->count == 0 || s.time > c->last.time));
+    if (c->raw) {
+        memcpy(data + c->bits / 8, &s, sizeof s);
+        c->bits += 8 * sizeof s;
+    } else if (c->count > 0) {
+        put_time(c, data, s.time);
+        put_value(c, data, s.value);
+    }
+    c->last = s;
+    c->count++;
+}
+
+/* ---- reading. Behind the end lie zeros, and the position tells afterwards that they were read. */
+
+/* The next 57 bits or more. */
+static inline uint64_t peek(const struct decoder *d)
+{
+    size_t at = d->coder.bits / 8;
+    uint64_t word = 0;
+    if (likely(at + sizeof word <= d->data.len))
+        memcpy(&word, d->data.data + at, sizeof word);
+    else if (at < d->data.len)
+        memcpy(&word, d->data.data + at, d->data.len - at);
+    return word >> d->coder.bits % 8;
+}
+
+static inline uint64_t take(struct decoder *d, uint32_t count)
+{
+    uint64_t bits = peek(d);
+    if (count > 56) {
+        d->coder.bits += 32;
+        bits = low_bits(bits, 32) | peek(d) << 32;
+        d->coder.bits -= 32;
+    }
+    d->coder.bits += count;
+    return low_bits(bits, count);
+}
+
+static inline bool take_time(struct decoder *d)
+{
+    struct coder *c = &d->coder;
+    uint32_t ones = (uint32_t)__builtin_ctzll(~peek(d) | 1u << WIDTHS);
+    c->bits += ones + (ones < WIDTHS);
+    if (ones > 0) {
+        uint32_t width = widths[ones - 1];
+        int64_t change = (int64_t)(take(d, width) << (64 - width)) >> (64 - width);
+        if (__builtin_add_overflow(c->distance, change, &c->distance)) return false;
+    }
+    return c->distance > 0 && !__builtin_add_overflow(c->last.time, c->distance, &c->last.time);
+}
+
+static inline bool take_value(struct decoder *d)
+{
+    struct coder *c = &d->coder;
+    uint64_t control = peek(d);
+    c->bits += !(control & 1) ? 1 : control & 2 ? 13 : 2;
+    if (!(control & 1)) return true;
+    if (control & 2) {
+        uint32_t leading = control >> 2 & 31, width = (control >> 7 & 63) + 1;
+        if (leading + width > 64) return false;
+        c->leading = (uint8_t)leading;
+        c->trailing = (uint8_t)(64 - leading - width);
+    }
+    uint64_t bits = bits_of(c->last.value) ^ take(d, 64u - c->leading - c->trailing) << c->trailing;
+    memcpy(&c->last.value, &bits, sizeof bits);
+    return true;
+}
+
+static bool take_raw(struct decoder *d)
+{
+    struct coder *c = &d->coder;
+    int64_t before = c->count > 0 ? c->last.time : -1;
+    if (c->bits / 8 + sizeof c->last > d->data.len) return false;
+    memcpy(&c->last, d->data.data + c->bits / 8, sizeof c->last);
+    c->bits += 8 * sizeof c->last;
+    return c->last.time > before;
+}
+
+struct decoder decoder_new(struct sample first, bool raw, struct bytes data)
+{
+    struct decoder d = {.coder = coder_new(raw), .data = data};
+    d.coder.last = first;
+    if (data.len > UINT32_MAX / 16)
+        d.data.len = UINT32_MAX / 16; /* so that the position cannot wrap */
+    return d;
+}
+
+bool decoder_take(struct decoder *d, struct sample *out, uint32_t count)
+{
+    struct decoder own = *d; /* in registers */
+    for (uint32_t i = 0; i < count; i++, own.coder.count++) {
+        bool ok = own.coder.raw          ? take_raw(&own)
+                  : own.coder.count == 0 ? own.coder.last.time >= 0
+                                         : take_time(&own) && take_value(&own);
+        if (unlikely(!ok)) return false;
+        out[i] = own.coder.last;
+    }
+    *d = own;
+    return coder_bytes(&d->coder) <= d->data.len;
+}
+
+uint32_t chunk_decode(const struct chunk *c, struct sample out[static CHUNK_SAMPLES_MAX])
+{
+    struct decoder d =
+        decoder_new(c->first, c->coder.raw, bytes_view(c->data, coder_bytes(&c->coder)));
+    bool ok = decoder_take(&d, out, c->coder.count);
+    assert(ok);
+    return c->coder.count;
+}

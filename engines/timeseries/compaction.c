@@ -1,0 +1,113 @@
+/* Keeps the open bucket of each rule in step with the samples. This runs wherever an effect is applied, so replicas and a replay get
+ * the same state without its being logged. The samples for the destinations are written by the commands (rules.c). */
+#include <math.h>
+
+#include "engines/timeseries/series.h"
+
+static void summarize(struct cursor *c, const struct rule_state *r, int64_t start,
+                      struct summary *out)
+{
+    uint32_t work = aggregator_work((uint8_t)r->aggregator);
+    int64_t last = bucket_last(r->buckets, start);
+    *out = (struct summary){.count = 0};
+    if (work & WORK_AREA) cursor_draw_edge(c, out, start);
+    for (const struct sample *s = cursor_from(c, start); s != NULL && s->time <= last;
+         s = cursor_next(c))
+        summary_add(out, *s, work);
+}
+
+/* Opens the bucket of the last sample, with all samples that the series has in it. */
+static void reopen(const struct series *s, struct rule_state *r)
+{
+    struct cursor c;
+    const struct sample *last = series_last(s);
+    r->is_open = last != NULL;
+    r->open = last != NULL ? bucket_of(r->buckets, last->time) : 0;
+    cursor_open(&c, s, NULL);
+    summarize(&c, r, r->open, &r->summary);
+}
+
+static void follow_append(struct rule_state *r, struct sample sample, const struct sample *previous)
+{
+    if (!r->is_open || sample.time > bucket_last(r->buckets, r->open)) {
+        bool draws = r->is_open && r->aggregator == AGG_TWA && previous != NULL &&
+                     !isnan(previous->value + sample.value);
+        r->is_open = true;
+        r->open = bucket_of(r->buckets, sample.time);
+        r->summary = (struct summary){.count = 0};
+        if (draws) summary_extend(&r->summary, *previous, sample, r->open);
+    }
+    summary_add(&r->summary, sample, aggregator_work((uint8_t)r->aggregator));
+}
+
+static bool depends_on_order(const struct rule_state *r)
+{
+    return r->aggregator == AGG_FIRST || r->aggregator == AGG_LAST || r->aggregator == AGG_TWA;
+}
+
+/* If the retention has already hidden the start of the bucket, the summary is all that is left of it, and is only adjusted. */
+static void follow_late(const struct series *s, struct rule_state *r, struct sample sample,
+                        const double *replaced)
+{
+    const struct sample *last = series_last(s);
+    int64_t newest = bucket_of(r->buckets, last->time), floor = series_floor(s);
+    bool is_current = r->is_open && r->open == newest, is_whole = floor == 0 || newest >= floor;
+    if (sample.time < newest) {
+        if (is_current && is_whole && r->aggregator == AGG_TWA)
+            reopen(s, r); /* its first edge may have moved */
+    } else if (!is_current || (is_whole && (replaced != NULL || depends_on_order(r)))) {
+        reopen(s, r);
+    } else {
+        if (replaced != NULL) summary_exclude(&r->summary, *replaced);
+        summary_include(&r->summary, sample.value);
+        if (sample.time == last->time && !isnan(sample.value)) r->summary.last = sample.value;
+    }
+}
+
+void rules_follow_put(struct series *s, struct sample sample, const struct sample *previous,
+                      const double *replaced)
+{
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        if (previous == NULL || sample.time > previous->time)
+            follow_append(&s->rules[i].state, sample, previous);
+        else
+            follow_late(s, &s->rules[i].state, sample, replaced);
+    }
+}
+
+void rules_follow_removal(struct series *s, int64_t to)
+{
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        struct rule_state *r = &s->rules[i].state;
+        if (r->is_open && (to >= r->open || r->aggregator == AGG_TWA)) reopen(s, r);
+    }
+}
+
+static bool result_of(const struct rule_state *r, const struct summary *s, int64_t start,
+                      struct sample *out)
+{
+    bool counts_nan = r->aggregator == AGG_COUNT_NAN || r->aggregator == AGG_COUNT_ALL;
+    *out = (struct sample){start > 0 ? start : 0, summary_value(s, (uint8_t)r->aggregator)};
+    return s->count > 0 || (counts_nan && s->nans > 0);
+}
+
+bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out)
+{
+    struct summary s = r->summary;
+    if (!r->is_open) return false;
+    if (next != NULL && s.has_edge && !isnan(next->value) && next->time > s.edge.time)
+        summary_extend(&s, s.edge, *next, bucket_last(r->buckets, r->open) + 1);
+    return result_of(r, &s, r->open, out);
+}
+
+bool rule_recompute(const struct series *s, const struct rule_state *r, int64_t start,
+                    struct sample *out)
+{
+    struct cursor c;
+    struct summary summary;
+    cursor_open(&c, s, NULL);
+    summarize(&c, r, start, &summary);
+    if (r->aggregator == AGG_TWA)
+        cursor_draw_edge(&c, &summary, bucket_last(r->buckets, start) + 1);
+    return result_of(r, &summary, start, out);
+}

@@ -1,0 +1,298 @@
+/* The key type of a time series, and the operations that change one (docs/internals/formats/timeseries.md). Their bytes may be a
+ * client's, so each is checked. An operation that fails changes nothing. */
+#include <math.h>
+
+#include "engines/timeseries/labels.h"
+#include "engines/timeseries/rules.h"
+#include "shard/base/assert.h"
+
+const char *const policy_names[KEEP_SUM + 1] = {NULL,  "block", "last", "first",
+                                                "min", "max",   "sum"};
+
+/* ---- settings and labels */
+
+uint32_t labels_count(struct bytes labels)
+{
+    struct bytes name, value;
+    uint32_t count = 0;
+    for (; labels.len > 0 && count <= SERIES_LABELS_MAX; count++)
+        if (!payload_take_text(&labels, &name) || !payload_take_text(&labels, &value))
+            return UINT32_MAX;
+    return count;
+}
+
+static bool are_sound(const struct series_settings *s)
+{
+    return s->retention >= 0 && s->ignore_time >= 0 && s->ignore_value >= 0 &&
+           s->chunk_size >= CHUNK_SIZE_MIN && s->chunk_size <= CHUNK_SIZE_MAX &&
+           s->policy >= KEEP_BLOCK && s->policy <= KEEP_SUM && s->raw <= 1;
+}
+
+static enum rc remove_hidden(struct series *s)
+{
+    return series_remove(s, 0, series_floor(s) - 1);
+}
+
+static void free_postings(struct series *s)
+{
+    labels_withdraw(s);
+    series_release(s, s->postings, (s->labels_count + 1) * sizeof *s->postings);
+}
+
+static enum rc configure(struct series *s, struct bytes in)
+{
+    struct series_settings settings;
+    if (!payload_take(&in, &settings, sizeof settings) || !are_sound(&settings)) return RC_CORRUPT;
+    uint32_t count = labels_count(in);
+    if (count > SERIES_LABELS_MAX) return RC_CORRUPT;
+    struct posting *postings = series_try_resize(s, NULL, 0, (count + 1) * sizeof *postings);
+    if (postings == NULL || remove_hidden(s) != RC_OK ||
+        series_set_text(s, &s->labels, in) != RC_OK) {
+        series_release(s, postings, (count + 1) * sizeof *postings);
+        return RC_NOMEM;
+    }
+    free_postings(s);
+    s->postings = postings;
+    s->labels_count = count;
+    s->settings = settings;
+    s->made = true;
+    series_trim(s);
+    return RC_OK;
+}
+
+/* ---- samples */
+
+static enum rc put(struct series *s, struct bytes in)
+{
+    struct sample sample, previous = {.time = -1};
+    double old = 0;
+    if (!payload_is(in, &sample, sizeof sample) || sample.time < series_floor(s)) return RC_CORRUPT;
+    if (s->chunks_count > 0) previous = *series_last(s);
+    bool replaces = s->rules_count > 0 && series_find(s, sample.time, &old);
+    enum rc rc = series_put(s, sample);
+    if (rc != RC_OK) return rc;
+    if (s->rules_count > 0)
+        rules_follow_put(s, sample, previous.time >= 0 ? &previous : NULL, replaces ? &old : NULL);
+    series_trim(s);
+    return RC_OK;
+}
+
+static enum rc remove_range(struct series *s, struct bytes in)
+{
+    int64_t range[2];
+    if (!payload_is(in, range, sizeof range) || range[0] < 0) return RC_CORRUPT;
+    enum rc rc = remove_hidden(s);
+    if (rc == RC_OK) rc = series_remove(s, range[0], range[1]);
+    if (rc == RC_OK) rules_follow_removal(s, range[1]);
+    return rc;
+}
+
+static enum rc put_chunk(struct series *s, struct bytes in)
+{
+    struct sample samples[CHUNK_SAMPLES_MAX];
+    struct chunk_head head;
+    if (!payload_take(&in, &head, sizeof head) || head.count == 0 || head.count > CHUNK_SAMPLES_MAX)
+        return RC_CORRUPT;
+    struct decoder d = decoder_new(head.first, head.raw, in);
+    return decoder_take(&d, samples, head.count) ? series_put_run(s, samples, head.count)
+                                                 : RC_CORRUPT;
+}
+
+/* ---- rules */
+
+struct rule *series_rule(const struct series *s, struct bytes destination)
+{
+    for (uint32_t i = 0; i < s->rules_count; i++)
+        if (bytes_equal(s->rules[i].destination, destination)) return &s->rules[i];
+    return NULL;
+}
+
+static bool is_sound_rule(const struct rule_state *r)
+{
+    const struct summary *s = &r->summary;
+    if (r->buckets.duration <= 0 || r->buckets.align < 0 || r->aggregator < AGG_MIN ||
+        r->aggregator >= AGG_PERCENTILE)
+        return false;
+    return r->open > -r->buckets.duration && r->is_open <= 1 && s->begin >= 0 && s->edge.time >= 0;
+}
+
+static enum rc put_rule(struct series *s, struct bytes in)
+{
+    struct rule rule = {.destination.len = 0};
+    if (!payload_take(&in, &rule.state, sizeof rule.state) || !is_sound_rule(&rule.state))
+        return RC_CORRUPT;
+    struct rule *same = series_rule(s, in);
+    if (same != NULL) same->state = rule.state;
+    if (same != NULL) return RC_OK;
+    if (s->rules_count == SERIES_RULES_MAX) return RC_CORRUPT;
+    if (series_set_text(s, &rule.destination, in) != RC_OK) return RC_NOMEM;
+    size_t bytes = s->rules_count * sizeof rule;
+    struct rule *rules = series_try_resize(s, s->rules, bytes, bytes + sizeof rule);
+    if (rules == NULL) {
+        series_release(s, rule.destination.data, rule.destination.len);
+        return RC_NOMEM;
+    }
+    s->rules = rules;
+    rules[s->rules_count++] = rule;
+    return RC_OK;
+}
+
+static void drop_rule(struct series *s, struct rule *r)
+{
+    if (r == NULL) return;
+    series_release(s, r->destination.data, r->destination.len);
+    size_t bytes = --s->rules_count * sizeof *r;
+    memmove(r, r + 1, (size_t)(s->rules + s->rules_count - r) * sizeof *r);
+    if (bytes == 0) mem_free(MEM_ENGINE, s->rules, sizeof *r);
+    s->rules = bytes > 0 ? mem_resize(MEM_ENGINE, s->rules, bytes + sizeof *r, bytes) : NULL;
+    s->bytes -= sizeof *r;
+}
+
+/* A stale rule for the new name goes. */
+static enum rc rename_rule(struct series *s, struct bytes in)
+{
+    struct bytes old;
+    if (!payload_take_text(&in, &old)) return RC_CORRUPT;
+    struct rule *r = series_rule(s, old), *stale = series_rule(s, in);
+    if (r == NULL || r == stale) return RC_OK;
+    enum rc rc = series_set_text(s, &r->destination, in);
+    if (rc == RC_OK) drop_rule(s, stale);
+    return rc;
+}
+
+static enum rc set_source(struct series *s, struct bytes name, bool has_one)
+{
+    enum rc rc = series_set_text(s, &s->source, name);
+    if (rc == RC_OK) s->has_source = has_one;
+    return rc;
+}
+
+enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in)
+{
+    struct series *s = series_of(v);
+    if (s->made == (op == SERIES_CREATE)) return RC_CORRUPT;
+    series_will_change(s, NULL);
+    if (likely(op == SERIES_PUT)) return put(s, in);
+    s->changed_names = true;
+    switch (op) {
+    case SERIES_CREATE:
+    case SERIES_ALTER:
+        return configure(s, in);
+    case SERIES_REMOVE:
+        return remove_range(s, in);
+    case SERIES_CHUNK:
+        return put_chunk(s, in);
+    case SERIES_NEW_RULE:
+    case SERIES_SAVED_RULE:
+        return put_rule(s, in);
+    case SERIES_DROP_RULE:
+        drop_rule(s, series_rule(s, in));
+        return RC_OK;
+    case SERIES_RENAME_RULE:
+        return rename_rule(s, in);
+    case SERIES_SET_SOURCE:
+    case SERIES_SAVED_SOURCE:
+        return set_source(s, in, true);
+    case SERIES_DROP_SOURCE:
+        return set_source(s, NO_BYTES, false);
+    default:
+        return RC_CORRUPT;
+    }
+}
+
+/* ---- the type */
+
+static struct engine_value *create(void)
+{
+    struct series *s = mem_zalloc(MEM_ENGINE, sizeof *s);
+    return &s->value;
+}
+
+static bool free_slice(struct engine_value *v, uint32_t max)
+{
+    struct series *s = series_of(v);
+    labels_withdraw(s);
+    if (!series_free_chunks(s, max)) return false;
+    while (s->rules_count > 0)
+        drop_rule(s, &s->rules[s->rules_count - 1]);
+    free_postings(s);
+    series_release(s, s->chunks, s->chunks_room * sizeof(struct chunk *));
+    series_release(s, s->labels.data, s->labels.len);
+    series_release(s, s->source.data, s->source.len);
+    assert(s->bytes == 0);
+    mem_free(MEM_ENGINE, s, sizeof *s);
+    return true;
+}
+
+static enum rc apply(struct engine_value *v, struct bytes effect)
+{
+    return ops_apply(v, &series_of(v)->resume, effect, series_perform);
+}
+
+/* The copies that a TXN works on are in no index. */
+static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
+{
+    struct series *s = series_of(v);
+    if (likely(!s->changed_names && bytes_equal(s->key, key->name)) || !s->made || exec_in_txn(x))
+        return;
+    s->changed_names = false;
+    labels_publish(s, x, key->name);
+    rules_note_links(s, x, key);
+}
+
+static bool as_commands(struct bytes effect, struct engine_commands *to)
+{
+    return ops_as_commands(effect, to, series_word);
+}
+
+/* Chunks, not samples, because the number of the chunks tells what freeing costs. A series without samples is not empty. */
+static uint64_t count_elements(const struct engine_value *v)
+{
+    return series_of(v)->made + (uint64_t)series_of(v)->chunks_count;
+}
+
+/* Every part takes more in memory than as an operation, so this also bounds what is saved. */
+static size_t count_bytes(const struct engine_value *v)
+{
+    return sizeof(struct series) + series_of(v)->bytes;
+}
+
+static bool check(const struct engine_value *v)
+{
+    const struct series *s = series_of(v);
+    struct sample samples[CHUNK_SAMPLES_MAX];
+    uint64_t total = 0;
+    int64_t last = -1;
+    for (uint32_t i = 0; i < s->chunks_count; i++) {
+        const struct chunk *c = s->chunks[i];
+        uint32_t count = chunk_decode(c, samples);
+        if (count == 0 || c->first.time <= last || samples[0].time != c->first.time ||
+            samples[count - 1].time != c->coder.last.time)
+            return false;
+        last = c->coder.last.time;
+        total += count;
+    }
+    return total == s->samples && labels_count(s->labels) == s->labels_count;
+}
+
+const struct engine_type series_type = {
+    .name = "TSDB-TYPE",
+    .dump_name = "moon-tsdb",
+    .id = 21,
+    .create = create,
+    .free_slice = free_slice,
+    .apply = apply,
+    .save = series_save,
+    .freeze = series_freeze,
+    .committed = committed,
+    .may_rename = rules_may_rename,
+    .renamed = rules_follow_rename,
+    .forms = &series_form,
+    .forms_count = 1,
+    .as_commands = as_commands,
+    .len = count_elements,
+    .bytes = count_bytes,
+    .saved_bytes = count_bytes,
+    .digest = series_digest,
+    .check = check,
+};

@@ -1,0 +1,140 @@
+/* Asks a query by labels of all shards and gathers the answers, on the worker of the client's connection. Answers may come from
+ * other nodes, so they are checked. */
+#include "engines/timeseries/query.h"
+
+#include <stdlib.h>
+
+#include "engines/timeseries/commands.h"
+
+#define ERR_MALFORMED ERR_TSDB "another node gave an answer that this version cannot read"
+
+struct asking {
+    struct buf question;
+    size_t words_end; /* of the question; pairs or samples follow */
+};
+
+struct gathered {
+    struct buf found;
+    struct buf passed_on; /* pairs or samples, for the next round */
+    struct bytes error;
+};
+
+static void gather_op(struct gathered *g, const struct query *q, uint8_t op, struct bytes payload)
+{
+    struct found f;
+    if (op == QUERY_PAIR || op == QUERY_LATEST) {
+        op_add(&g->passed_on, op, NO_BYTES, payload);
+    } else if (op == QUERY_SERIES && payload_take_text(&payload, &f.key) &&
+               payload_take_text(&payload, &f.labels) &&
+               labels_count(f.labels) <= SERIES_LABELS_MAX &&
+               payload.len % row_bytes(row_width(&q->aggregators)) == 0) {
+        f.rows = payload;
+        if (f.rows.len > 0 || !q->without_empty) buf_add(&g->found, &f, sizeof f);
+    } else {
+        g->error = BYTES_LIT(ERR_MALFORMED);
+    }
+}
+
+static void gather_part(struct gathered *g, const struct query *q, struct bytes part)
+{
+    struct bytes payload;
+    uint8_t op;
+    if (!payload_take(&part, &op, 1) || op != 0)
+        g->error = part.len > 0 ? part : BYTES_LIT(ERR_MALFORMED);
+    while (g->error.len == 0 && part.len > 0) {
+        if (op_take(&part, &op, &payload))
+            gather_op(g, q, op, payload);
+        else
+            g->error = BYTES_LIT(ERR_MALFORMED);
+    }
+}
+
+/* A scan may meet a series twice. */
+static void reply_found(struct reply *reply, const struct query *q, const struct buf *found)
+{
+    struct found *all = (void *)found->data;
+    size_t count = found->len / sizeof *all, distinct = 0;
+    if (count > 0) qsort(all, count, sizeof *all, bytes_order);
+    for (size_t i = 0; i < count; i++)
+        if (i == 0 || !bytes_equal(all[i].key, all[distinct - 1].key)) all[distinct++] = all[i];
+    query_reply(reply, q, all, distinct);
+}
+
+static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct asking *a = arg;
+    struct gathered g = {.found.tag = MEM_EXEC, .passed_on.tag = MEM_EXEC};
+    struct arena arena;
+    struct query q;
+    arena_init(&arena);
+    (void)query_of_question(&q, buf_bytes(&a->question), &arena);
+    for (uint32_t i = 0; g.error.len == 0 && i < count; i++)
+        gather_part(&g, &q, parts[i]);
+    uint8_t *round = a->question.data + offsetof(struct query_head, round);
+    bool goes_on = g.error.len == 0 && c->conn != NULL &&
+                   (*round == ROUND_SOURCES || (*round == ROUND_FIRST && g.passed_on.len > 0));
+    if (goes_on) {
+        ++*round;
+        a->question.len = a->words_end;
+        buf_add_bytes(&a->question, buf_bytes(&g.passed_on));
+    } else if (g.error.len > 0) {
+        reply_errorf(c->reply, "%.*s", (int)g.error.len, (const char *)g.error.data);
+    } else {
+        reply_found(c->reply, &q, &g.found);
+    }
+    buf_free(&g.found);
+    buf_free(&g.passed_on);
+    arena_free(&arena);
+    if (goes_on) {
+        engine_ask(c, &timeseries_engine, buf_bytes(&a->question), join, a);
+        return;
+    }
+    buf_free(&a->question);
+    mem_free(MEM_EXEC, a, sizeof *a);
+}
+
+static void ask(struct call *c, enum query_kind kind)
+{
+    const struct query_head head = {.kind = (uint8_t)kind, .round = ROUND_FIRST, .db = c->db};
+    struct arena arena;
+    struct query q;
+    arena_init(&arena);
+    const char *error = query_parse(&q, kind, c->argv + 1, c->argc - 1, &arena);
+    arena_free(&arena);
+    if (error != NULL) {
+        reply_error(c->reply, error);
+        return;
+    }
+    struct asking *a = mem_alloc(MEM_EXEC, sizeof *a);
+    buf_init(&a->question, MEM_EXEC);
+    buf_add(&a->question, &head, sizeof head);
+    for (uint32_t i = 1; i < c->argc; i++)
+        op_add(&a->question, QUERY_WORD, NO_BYTES, c->argv[i]);
+    a->words_end = a->question.len;
+    engine_ask(c, &timeseries_engine, buf_bytes(&a->question), join, a);
+}
+
+void ts_mget(struct call *c)
+{
+    ask(c, QUERY_GET);
+}
+
+void ts_mrange(struct call *c)
+{
+    ask(c, QUERY_RANGE);
+}
+
+void ts_mrevrange(struct call *c)
+{
+    ask(c, QUERY_REVERSE_RANGE);
+}
+
+void ts_queryindex(struct call *c)
+{
+    ask(c, QUERY_KEYS);
+}
+
+void ts_querylabels(struct call *c)
+{
+    ask(c, QUERY_LABELS);
+}

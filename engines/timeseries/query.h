@@ -1,0 +1,60 @@
+/* engines/timeseries/query.h: queries by labels. The client's worker asks every shard of every primary (engine_ask), each answers in
+ * slices for its own series, and the worker joins the answers. Both sides parse the command's words with the same function.
+ *
+ * With LATEST a destination may have its source on another shard. Its shard then names the pair instead of answering; the next round
+ * fetches the open buckets of those sources, and a third asks the question again with them. */
+#ifndef MOON_TIMESERIES_QUERY_H
+#define MOON_TIMESERIES_QUERY_H
+
+#include "engines/timeseries/labels.h"
+#include "engines/timeseries/range.h"
+
+enum query_kind {
+    QUERY_GET,
+    QUERY_RANGE,
+    QUERY_REVERSE_RANGE,
+    QUERY_KEYS,
+    QUERY_LABELS,
+    QUERY_KINDS
+};
+enum query_round { ROUND_FIRST, ROUND_SOURCES, ROUND_AGAIN };
+
+/* A question is this head and then operations (ops.h). An answer is a zero byte and then operations, or '-' and an error. */
+struct query_head {
+    uint8_t kind, round, db;
+};
+enum query_op {
+    QUERY_WORD = 1, /* an argument of the command */
+    QUERY_PAIR,     /* the key of a source as a text, and that of its destination */
+    QUERY_LATEST,   /* a sample, and the key of the destination */
+    QUERY_SERIES,   /* a key and its labels as texts, and rows */
+};
+
+struct query {
+    enum query_kind kind;
+    struct bytes scope; /* of the client's workspace */
+    struct range range;
+    struct aggregators aggregators;
+    struct filter filter;
+    bool with_labels, without_empty;
+    const struct bytes *selected; /* SELECTED_LABELS */
+    uint32_t selected_count;
+    const struct bytes *label; /* of GROUPBY or VALUES; NULL: none */
+    struct aggregator reducer;
+};
+
+/* `words` are the arguments behind the command's name. The query borrows them. It returns NULL or the error. */
+const char *query_parse(struct query *q, enum query_kind kind, const struct bytes *words,
+                        uint32_t count, struct arena *arena);
+/* Parses the words in the operations of a question. */
+const char *query_of_question(struct query *q, struct bytes question, struct arena *arena);
+
+/* ---- query_reply.c */
+
+struct found {
+    struct bytes key, labels, rows; /* The key comes first, for bytes_order(). */
+};
+/* `all` are sorted by key. */
+void query_reply(struct reply *reply, const struct query *q, struct found *all, size_t count);
+
+#endif

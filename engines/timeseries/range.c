@@ -1,0 +1,231 @@
+/* Runs a range query on one series, and replies rows. It costs the samples or buckets that it gives, in either direction. */
+#include "engines/timeseries/range.h"
+
+#include <math.h>
+
+#define EMPTY_BUCKETS_MAX 10000000u
+
+struct rows rows_new(struct bytes key)
+{
+    return (struct rows){.cells.tag = MEM_EXEC, .memory = work_memory_for(key)};
+}
+
+void rows_free(struct rows *rows)
+{
+    buf_free(&rows->cells);
+    work_memory_release(&rows->memory);
+}
+
+/* The reply that is made of the cells takes about twice as much again. */
+bool rows_make_room(struct rows *rows, size_t bytes)
+{
+    if (likely(rows->cells.cap - rows->cells.len >= bytes)) return true;
+    return work_memory_resize(&rows->memory,
+                              rows->held_elsewhere + 4 * (rows->cells.len + bytes)) &&
+           buf_try_room(&rows->cells, bytes < 1024 ? 1024 : bytes);
+}
+
+struct run {
+    const struct range *range;
+    const struct aggregators *aggregators;
+    struct rows *out;
+    int64_t from, to;
+    uint32_t work;
+    bool keeps_values, counts_nan;
+    struct rows values; /* of a bucket, for percentiles */
+    struct cursor cursor;
+};
+
+static bool passes(const struct range *r, const struct sample *s)
+{
+    if (r->by_value && !(s->value >= r->min && s->value <= r->max)) return false;
+    for (uint32_t i = 0; i < r->times_count && r->times[i] <= s->time; i++)
+        if (r->times[i] == s->time) return true;
+    return r->times_count == 0;
+}
+
+/* From `s` on, the next sample in the query's direction that passes the filters and lies in the range. */
+static inline const struct sample *next_passing(struct run *run, const struct sample *s)
+{
+    for (; s != NULL && s->time >= run->from && s->time <= run->to;
+         s = run->range->reverse ? cursor_previous(&run->cursor) : cursor_next(&run->cursor))
+        if (passes(run->range, s)) return s;
+    return NULL;
+}
+
+static const struct sample *seek_passing(struct run *run, int64_t time)
+{
+    return next_passing(run, run->range->reverse ? cursor_until(&run->cursor, time)
+                                                 : cursor_from(&run->cursor, time));
+}
+
+static const char *add_samples(struct run *run)
+{
+    const struct range *r = run->range;
+    const struct sample *s = seek_passing(run, r->reverse ? run->to : run->from);
+    for (uint64_t left = r->limit; s != NULL && left > 0; left--) {
+        if (!rows_make_room(run->out, sizeof *s)) return ERR_BUDGET;
+        buf_add(&run->out->cells, s, sizeof *s);
+        s = next_passing(run,
+                         r->reverse ? cursor_previous(&run->cursor) : cursor_next(&run->cursor));
+    }
+    return NULL;
+}
+
+/* ---- buckets */
+
+/* Of a bucket only the part inside the range counts. */
+static bool summarize(struct run *run, int64_t start, struct summary *out)
+{
+    int64_t last = bucket_last(run->range->buckets, start),
+            from = start > run->from ? start : run->from;
+    int64_t end = last < run->to ? last + 1 : run->to;
+    if (last > run->to) last = run->to;
+    *out = (struct summary){.count = 0};
+    run->values.cells.len = 0;
+    if (run->work & WORK_AREA) cursor_draw_edge(&run->cursor, out, from);
+    for (const struct sample *s = cursor_from(&run->cursor, from); s != NULL && s->time <= last;
+         s = cursor_next(&run->cursor)) {
+        if (!passes(run->range, s)) continue;
+        summary_add(out, *s, run->work);
+        if (!run->keeps_values || isnan(s->value)) continue;
+        if (!rows_make_room(&run->values, sizeof s->value)) return false;
+        buf_add(&run->values.cells, &s->value, sizeof s->value);
+    }
+    if (run->work & WORK_AREA) cursor_draw_edge(&run->cursor, out, end);
+    return true;
+}
+
+static double value_of(struct run *run, const struct aggregator *a, const struct summary *s,
+                       int64_t start)
+{
+    struct sample before;
+    if (a->kind == AGG_PERCENTILE)
+        return percentile_of((double *)(void *)run->values.cells.data, s->count, a->share);
+    if (a->kind == AGG_LAST && s->count == 0 && start > 0 &&
+        cursor_number_until(&run->cursor, start - 1, &before))
+        return before.value;
+    return summary_value(s, a->kind);
+}
+
+static bool add_bucket(struct run *run, int64_t start, const struct summary *s)
+{
+    int64_t time = start > 0 ? start : 0;
+    if (__builtin_add_overflow(time, run->range->stamp_offset, &time)) time = INT64_MAX;
+    if (!rows_make_room(run->out, row_bytes(run->aggregators->count))) return false;
+    buf_add(&run->out->cells, &time, sizeof time);
+    for (uint32_t i = 0; i < run->aggregators->count; i++) {
+        double value = value_of(run, &run->aggregators->list[i], s, start);
+        buf_add(&run->out->cells, &value, sizeof value);
+    }
+    return true;
+}
+
+/* With EMPTY, buckets reach from the first to the last sample of the series, as far as the range goes. False: there are none. */
+static bool span_of_buckets(struct run *run, int64_t *first_out, int64_t *last_out)
+{
+    struct buckets b = run->range->buckets;
+    const struct sample *s = cursor_from(&run->cursor, 0);
+    if (s == NULL) return false;
+    *first_out = bucket_of(b, s->time > run->from ? s->time : run->from);
+    s = cursor_until(&run->cursor, INT64_MAX);
+    *last_out = bucket_of(b, s->time < run->to ? s->time : run->to);
+    return *first_out <= *last_out;
+}
+
+static const char *add_buckets(struct run *run)
+{
+    const struct range *r = run->range;
+    int64_t first, last;
+    if (!span_of_buckets(run, &first, &last)) return NULL;
+    uint64_t steps = ((uint64_t)last - (uint64_t)first) / (uint64_t)r->buckets.duration;
+    if (r->with_empty && steps >= EMPTY_BUCKETS_MAX && r->limit > EMPTY_BUCKETS_MAX)
+        return ERR_TSDB "EMPTY would give more than 10,000,000 buckets: choose longer buckets, a "
+                        "shorter range or a COUNT";
+    int64_t time = r->reverse ? run->to : run->from;
+    for (uint64_t left = r->limit; left > 0;) {
+        const struct sample *s = r->with_empty ? NULL : seek_passing(run, time);
+        if (!r->with_empty && s == NULL) break;
+        int64_t start = bucket_of(r->buckets, s != NULL ? s->time : time);
+        start = start < first ? first : start > last ? last : start;
+        struct summary summary;
+        if (!summarize(run, start, &summary)) return ERR_BUDGET;
+        bool shown = r->with_empty || summary.count > 0 || run->counts_nan;
+        if (shown && !add_bucket(run, start, &summary)) return ERR_BUDGET;
+        left -= shown;
+        if (start == (r->reverse ? first : last)) break;
+        time = r->reverse ? start - 1 : start + r->buckets.duration;
+    }
+    return NULL;
+}
+
+const char *range_run(const struct range *r, const struct aggregators *a, const struct series *s,
+                      const struct sample *latest, struct rows *out)
+{
+    struct run run;
+    memset(&run, 0, offsetof(struct run, cursor));
+    run.range = r;
+    run.aggregators = a;
+    run.out = out;
+    run.from = r->from;
+    run.to = r->to;
+    if (r->times_count > 0 && a->count == 0) {
+        if (r->times[0] > run.from) run.from = r->times[0];
+        if (r->times[r->times_count - 1] < run.to) run.to = r->times[r->times_count - 1];
+    }
+    if (run.from > run.to) return NULL;
+    cursor_open(&run.cursor, s, latest);
+    if (a->count == 0) return add_samples(&run);
+    for (const struct aggregator *each = a->list; each < a->list + a->count; each++) {
+        run.work |= aggregator_work(each->kind);
+        run.keeps_values |= each->kind == AGG_PERCENTILE;
+        run.counts_nan |= each->kind == AGG_COUNT_NAN || each->kind == AGG_COUNT_ALL;
+    }
+    run.values = (struct rows){.cells.tag = MEM_EXEC, .memory.tenant = out->memory.tenant};
+    const char *error = add_buckets(&run);
+    rows_free(&run.values);
+    return error;
+}
+
+/* ---- replies. As in Redis, a value is a simple string in RESP2. */
+
+static char *put_text(char *at, const char *text)
+{
+    while (*text != 0)
+        *at++ = *text++;
+    return at;
+}
+
+static char *put_value(char *at, double value, uint8_t proto)
+{
+    *at++ = proto == 2 ? '+' : ',';
+    if (unlikely(isnan(value)))
+        at = put_text(at, proto == 2 ? "NaN" : "nan");
+    else
+        at += num_format_double(at, value);
+    return put_text(at, "\r\n");
+}
+
+void reply_sample_value(struct reply *reply, double value)
+{
+    char text[NUM_DOUBLE_TEXT_MAX + 4];
+    reply_raw(reply, bytes_view(text, (size_t)(put_value(text, value, reply->proto) - text)));
+}
+
+void reply_rows(struct reply *reply, struct bytes cells, uint32_t width)
+{
+    char text[(2 + RANGE_AGGREGATORS_MAX) * (NUM_DOUBLE_TEXT_MAX + 4)] = "*";
+    char *head_end = put_text(text + 1 + num_format_u64(text + 1, 1 + width), "\r\n:");
+    reply_array(reply, (int64_t)(cells.len / row_bytes(width)));
+    for (size_t row = 0; row + row_bytes(width) <= cells.len; row += row_bytes(width)) {
+        int64_t time;
+        double value;
+        memcpy(&time, cells.data + row, sizeof time);
+        char *at = put_text(head_end + num_format_i64(head_end, time), "\r\n");
+        for (size_t i = 1; i <= width; i++) {
+            memcpy(&value, cells.data + row + 8 * i, sizeof value);
+            at = put_value(at, value, reply->proto);
+        }
+        reply_raw(reply, bytes_view(text, (size_t)(at - text)));
+    }
+}

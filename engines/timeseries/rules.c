@@ -1,0 +1,371 @@
+#include "engines/timeseries/rules.h"
+
+#include "engines/timeseries/commands.h"
+#include "shard/base/scope.h"
+
+#define ERR_NO_MEMORY                                                                              \
+    "OOM out of memory: the allocator refused to store this change of a time series"
+#define WRITES_FOR_A_RULE 5u /* a removal, and the buckets at and beside both of its ends */
+
+/* ---- one key */
+
+struct series *series_peek(struct exec *x, struct bytes key)
+{
+    struct db_key address = exec_key(x, key);
+    const struct record *r = exec_peek(x, &address);
+    struct series *s =
+        r != NULL && record_type(r) == series_type.id ? series_of(engine_value_of(r)) : NULL;
+    return s != NULL && s->made ? s : NULL;
+}
+
+struct series *series_read(struct exec *x, struct bytes key)
+{
+    struct engine_value *v;
+    if (!engine_key_read(x, key, &series_type, &v)) return NULL;
+    if (v != NULL && series_of(v)->made) return series_of(v);
+    reply_error(x->reply, ERR_NO_SERIES);
+    return NULL;
+}
+
+const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct bytes fixed,
+                          struct bytes rest, const char *event)
+{
+    size_t bytes = OP_HEAD_BYTES + fixed.len + rest.len;
+    struct buf effect = {.data = arena_alloc(x->scratch, bytes), .cap = bytes};
+    struct reply muted = {.muted = true}, *reply = x->reply;
+    struct engine_key k;
+    op_add(&effect, op, fixed, rest);
+    x->reply = &muted;
+    bool ok = engine_key_open(x, key, &series_type, &k) && engine_key_create(x, &k);
+    if (ok &&
+        series_perform(k.value, op,
+                       bytes_view(effect.data + OP_HEAD_BYTES, bytes - OP_HEAD_BYTES)) != RC_OK) {
+        engine_key_put_back(x, &k);
+        ok = false;
+    }
+    ok = ok && engine_key_commit(x, &k, buf_bytes(&effect), event);
+    x->reply = reply;
+    return ok ? NULL : ERR_NO_MEMORY;
+}
+
+size_t series_log_bytes(const struct series *s, struct bytes key)
+{
+    size_t bytes = 2 * key.len + 256;
+    for (uint32_t i = 0; s != NULL && i < s->rules_count; i++)
+        bytes += WRITES_FOR_A_RULE * (key.len + s->rules[i].destination.len + 128);
+    return bytes + (s != NULL ? s->source.len : 0);
+}
+
+/* ---- links */
+
+struct bytes linked_key(struct arena *arena, struct bytes own_key, struct bytes name)
+{
+    return scope_add(scope_of(own_key), name, arena);
+}
+
+const struct rule *rule_between(const struct series *source, struct bytes source_key,
+                                const struct series *destination, struct bytes destination_key)
+{
+    if (source == NULL || destination == NULL || source == destination ||
+        !destination->has_source || !bytes_equal(destination->source, scope_strip(source_key)))
+        return NULL;
+    return series_rule(source, scope_strip(destination_key));
+}
+
+static const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes other)
+{
+    switch (links_reach(x, key, other)) {
+    case LINK_REACHED:
+        return NULL;
+    case LINK_IN_TXN:
+        return ERR_TSDB
+            "a TXN cannot follow the compaction rules of this series: use MULTI or a script";
+    case LINK_CROSSES_SLOTS:
+        return ERR_TSDB "a compaction rule of this series joins two slots, which a cluster cannot "
+                        "do: remove it with TS.DELETERULE, "
+                        "and give both keys one {hash tag}";
+    case LINK_NOT_HELD:
+        break;
+    }
+    return "TRYAGAIN a compaction rule was made while this request was under way: send it again";
+}
+
+static const char *refusal_of_destinations(struct exec *x, struct bytes key, const struct series *s)
+{
+    const char *error = NULL;
+    for (uint32_t i = 0; error == NULL && i < s->rules_count; i++)
+        error = refusal_to_reach(x, key, linked_key(x->scratch, key, s->rules[i].destination));
+    return error;
+}
+
+bool rule_seems_alive(struct exec *x, struct bytes key, const struct series *s,
+                      const struct rule *r)
+{
+    struct bytes other = linked_key(x->scratch, key, r->destination);
+    return links_reach(x, key, other) != LINK_REACHED ||
+           rule_between(s, key, series_peek(x, other), other) != NULL;
+}
+
+bool source_seems_alive(struct exec *x, struct bytes key, const struct series *s)
+{
+    if (!s->has_source) return false;
+    struct bytes other = linked_key(x->scratch, key, s->source);
+    return links_reach(x, key, other) != LINK_REACHED ||
+           rule_between(series_peek(x, other), other, s, key) != NULL;
+}
+
+const char *rules_latest(struct exec *x, struct bytes key, const struct series *s,
+                         struct sample *out)
+{
+    out->time = -1;
+    if (!s->has_source) return NULL;
+    struct bytes other = linked_key(x->scratch, key, s->source);
+    const char *error = refusal_to_reach(x, key, other);
+    const struct rule *r =
+        error == NULL ? rule_between(series_peek(x, other), other, s, key) : NULL;
+    if (r != NULL && !rule_result(&r->state, NULL, out)) out->time = -1;
+    return error;
+}
+
+void rules_note_links(const struct series *s, const struct exec *x, const struct db_key *key)
+{
+    struct arena_mark mark = arena_mark(x->scratch);
+    if (s->has_source) links_note(x, key->slot, linked_key(x->scratch, key->name, s->source));
+    for (uint32_t i = 0; i < s->rules_count; i++)
+        links_note(x, key->slot, linked_key(x->scratch, key->name, s->rules[i].destination));
+    arena_rewind(x->scratch, mark);
+}
+
+/* ---- writing to destinations */
+
+struct compaction {
+    struct exec *x;
+    const struct series *source, *destination;
+    const struct rule_state *rule;
+    struct bytes key; /* of the destination */
+    const char *error;
+};
+
+/* False: the rule is stale. */
+static bool begin_compaction(struct compaction *c, struct bytes source_key, uint32_t i)
+{
+    c->rule = &c->source->rules[i].state;
+    c->key = linked_key(c->x->scratch, source_key, c->source->rules[i].destination);
+    c->destination = series_peek(c->x, c->key);
+    return rule_between(c->source, source_key, c->destination, c->key) != NULL;
+}
+
+static void write_to_destination(struct compaction *c, uint8_t op, struct bytes payload)
+{
+    const char *error = series_change(c->x, c->key, op, payload, NO_BYTES,
+                                      op == SERIES_PUT ? "ts.add:dest" : "ts.del");
+    if (error != NULL) c->error = error;
+}
+
+static void write_sample(struct compaction *c, struct sample sample)
+{
+    if (sample.time >= series_floor(c->destination))
+        write_to_destination(c, SERIES_PUT, PAYLOAD(sample));
+}
+
+static bool is_partly_hidden(const struct series *s, int64_t start)
+{
+    return series_floor(s) > 0 && start < series_floor(s);
+}
+
+/* Writes the bucket of a time anew, if it is closed. One that the retention has begun to hide keeps its value. */
+static void rewrite(struct compaction *c, int64_t time)
+{
+    const struct sample *last = series_last(c->source);
+    int64_t start = bucket_of(c->rule->buckets, time);
+    struct sample result;
+    if (last != NULL && start < bucket_of(c->rule->buckets, last->time) &&
+        !is_partly_hidden(c->source, start) && rule_recompute(c->source, c->rule, start, &result))
+        write_sample(c, result);
+}
+
+/* A time-weighted average also depends on the nearest samples outside its bucket. */
+static void rewrite_around(struct compaction *c, int64_t from, int64_t to)
+{
+    struct buckets b = c->rule->buckets;
+    struct cursor cursor;
+    struct sample near;
+    rewrite(c, from);
+    if (bucket_of(b, to) != bucket_of(b, from)) rewrite(c, to);
+    if (c->rule->aggregator != AGG_TWA) return;
+    cursor_open(&cursor, c->source, NULL);
+    if (from > 0 && cursor_number_until(&cursor, from - 1, &near) && near.time < bucket_of(b, from))
+        rewrite(c, near.time);
+    if (to < INT64_MAX && cursor_number_from(&cursor, to + 1, &near) &&
+        bucket_of(b, near.time) > to)
+        rewrite(c, near.time);
+}
+
+const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
+                      struct sample sample, const char *event)
+{
+    if (likely(s->rules_count == 0))
+        return series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
+    struct compaction c = {.x = x, .source = s, .error = refusal_of_destinations(x, key, s)};
+    struct sample closed[SERIES_RULES_MAX];
+    bool appends = s->chunks_count == 0 || sample.time > series_last(s)->time;
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        const struct rule_state *r = &s->rules[i].state;
+        if (!appends || sample.time <= bucket_last(r->buckets, r->open) ||
+            !rule_result(r, &sample, &closed[i]))
+            closed[i].time = -1;
+    }
+    if (c.error == NULL)
+        c.error = series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
+    if (c.error != NULL) return c.error;
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        if ((appends && closed[i].time < 0) || !begin_compaction(&c, key, i)) continue;
+        if (appends)
+            write_sample(&c, closed[i]);
+        else
+            rewrite_around(&c, sample.time, sample.time);
+    }
+    return c.error;
+}
+
+/* The range is that of the samples which go. */
+const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
+                         int64_t to)
+{
+    struct compaction c = {.x = x, .source = s, .error = refusal_of_destinations(x, key, s)};
+    const int64_t range[] = {from, to};
+    for (uint32_t i = 0; c.error == NULL && i < s->rules_count; i++)
+        if (is_partly_hidden(s, bucket_of(s->rules[i].state.buckets, from)) &&
+            begin_compaction(&c, key, i))
+            return ERR_TSDB "Can't delete an event which is older than retention time, in such "
+                            "case no valid way to update the downsample";
+    if (c.error == NULL)
+        c.error = series_change(x, key, SERIES_REMOVE, PAYLOAD(range), NO_BYTES, "ts.del");
+    if (c.error != NULL) return c.error;
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        if (!begin_compaction(&c, key, i)) continue;
+        int64_t start = bucket_of(c.rule->buckets, from);
+        const int64_t buckets[] = {start > 0 ? start : 0, to};
+        if (series_count(c.destination, buckets[0], buckets[1]) > 0)
+            write_to_destination(&c, SERIES_REMOVE, PAYLOAD(buckets));
+        rewrite_around(&c, from, to);
+    }
+    return c.error;
+}
+
+/* ---- RENAME */
+
+const char *rules_may_rename(struct exec *x, const struct engine_value *v, struct bytes key)
+{
+    const struct series *s = series_of(v);
+    const char *error =
+        s->has_source ? refusal_to_reach(x, key, linked_key(x->scratch, key, s->source)) : NULL;
+    return error != NULL ? error : refusal_of_destinations(x, key, s);
+}
+
+/* If memory runs out here, the rule is left stale, which TS.INFO shows. */
+static void relink(struct exec *x, struct bytes other, struct bytes from, struct bytes to,
+                   bool is_source)
+{
+    struct buf old = {.tag = MEM_EXEC};
+    if (is_source) payload_add_text(&old, scope_strip(from));
+    if (exec_try_reserve(x, other.len + from.len + to.len + 256))
+        (void)series_change(x, other, is_source ? SERIES_RENAME_RULE : SERIES_SAVED_SOURCE,
+                            buf_bytes(&old), scope_strip(to), NULL);
+    buf_free(&old);
+}
+
+void rules_follow_rename(struct exec *x, struct bytes from, struct bytes to)
+{
+    const struct series *s = series_peek(x, to);
+    if (s == NULL || !bytes_equal(scope_of(from), scope_of(to))) return;
+    struct bytes other = linked_key(x->scratch, to, s->source);
+    if (s->has_source && rule_between(series_peek(x, other), other, s, from) != NULL)
+        relink(x, other, from, to, true);
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        other = linked_key(x->scratch, to, s->rules[i].destination);
+        if (rule_between(s, from, series_peek(x, other), other) != NULL)
+            relink(x, other, from, to, false);
+    }
+}
+
+/* ---- TS.CREATERULE and TS.DELETERULE */
+
+static const char *parse_rule(struct exec *x, struct rule_state *r)
+{
+    struct aggregator a;
+    if (!bytes_is(x->argv[3], "AGGREGATION") || !num_parse_i64(x->argv[5], &r->buckets.duration) ||
+        (x->argc == 7 && (!num_parse_i64(x->argv[6], &r->buckets.align) || r->buckets.align < 0)))
+        return ERR_TSDB "Couldn't parse AGGREGATION";
+    if (!aggregator_parse(x->argv[4], &a)) return ERR_TSDB "Unknown aggregation type";
+    r->aggregator = a.kind;
+    if (a.kind == AGG_PERCENTILE)
+        return ERR_TSDB "a rule cannot keep percentiles: ask TS.RANGE for them";
+    return r->buckets.duration > 0 ? NULL : ERR_TSDB "bucketDuration must be greater than zero";
+}
+
+static const char *refusal_of_rule(struct exec *x, const struct series *source,
+                                   const struct series *destination)
+{
+    struct bytes from = x->argv[1], to = x->argv[2];
+    if (source == destination)
+        return ERR_TSDB "the source key and destination key should be different";
+    if (!bytes_equal(scope_of(from), scope_of(to)))
+        return ERR_TSDB "both keys of a rule must be in one workspace";
+    if (source_seems_alive(x, from, source))
+        return ERR_TSDB "the source key already has a source rule";
+    if (source_seems_alive(x, to, destination))
+        return ERR_TSDB "the destination key already has a src rule";
+    for (uint32_t i = 0; i < destination->rules_count; i++)
+        if (rule_seems_alive(x, to, destination, &destination->rules[i]))
+            return ERR_TSDB "the destination key already has a dst rule";
+    if (source->rules_count == SERIES_RULES_MAX && series_rule(source, scope_strip(to)) == NULL)
+        return ERR_TSDB "a series may have 100 rules, those for deleted keys included: remove some "
+                        "with TS.DELETERULE";
+    return NULL;
+}
+
+void ts_createrule(struct exec *x)
+{
+    struct rule_state rule = {.is_open = false};
+    struct bytes from = x->argv[1], to = x->argv[2];
+    if (x->argc > 7) {
+        exec_reply_arity(x);
+        return;
+    }
+    const char *error = parse_rule(x, &rule);
+    const struct series *source = error == NULL ? series_read(x, from) : NULL,
+                        *destination = source != NULL ? series_read(x, to) : NULL;
+    if (error == NULL && (destination == NULL || !exec_reserve(x, 2 * (from.len + to.len) + 512)))
+        return;
+    if (error == NULL) error = refusal_of_rule(x, source, destination);
+    exec_log_group_begin(x);
+    if (error == NULL)
+        error = series_change(x, from, SERIES_NEW_RULE, PAYLOAD(rule), scope_strip(to),
+                              "ts.createrule:src");
+    if (error == NULL)
+        error = series_change(x, to, SERIES_SET_SOURCE, NO_BYTES, scope_strip(from),
+                              "ts.createrule:dest");
+    exec_log_group_end(x);
+    ts_reply_done(x, error);
+}
+
+/* Only the source is a key of this command, so that a cluster can remove a rule that joins two slots. */
+void ts_deleterule(struct exec *x)
+{
+    struct bytes from = x->argv[1], name = scope_strip(x->argv[2]),
+                 to = linked_key(x->scratch, from, name);
+    const struct series *source = series_read(x, from);
+    if (source == NULL || !exec_reserve(x, 2 * (from.len + to.len) + 512)) return;
+    const char *error =
+        series_rule(source, name) == NULL ? ERR_TSDB "compaction rule does not exist" : NULL;
+    bool unlinks = error == NULL && links_reach(x, from, to) == LINK_REACHED &&
+                   rule_between(source, from, series_peek(x, to), to) != NULL;
+    exec_log_group_begin(x);
+    if (error == NULL)
+        error = series_change(x, from, SERIES_DROP_RULE, NO_BYTES, name, "ts.deleterule:src");
+    if (error == NULL && unlinks)
+        error = series_change(x, to, SERIES_DROP_SOURCE, NO_BYTES, NO_BYTES, "ts.deleterule:dest");
+    exec_log_group_end(x);
+    ts_reply_done(x, error);
+}

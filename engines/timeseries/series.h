@@ -1,0 +1,190 @@
+/* engines/timeseries/series.h: a time series as a value: chunks of samples, labels, and compaction rules. It is used on the thread
+ * of its key's shard only.
+ *
+ * Samples older than the retention are hidden at once and freed by whole chunks. Where chunks begin is no part of the content, so
+ * whatever could uncover a hidden sample removes them exactly first. */
+#ifndef MOON_TIMESERIES_SERIES_H
+#define MOON_TIMESERIES_SERIES_H
+
+#include "engines/ops/ops.h"
+#include "engines/timeseries/aggregate.h"
+#include "shard/exec/engine_key.h"
+#include "shard/rdb/form.h"
+
+#define SERIES_LABELS_MAX 500u
+#define SERIES_RULES_MAX 100u
+#define CHUNK_SIZE_MIN 48
+#define CHUNK_SIZE_MAX 1048576
+#define ERR_TSDB "ERR TSDB: "
+
+/* What happens to a sample whose time is taken. The numbers are those of Redis's dumps, and are logged. */
+enum duplicate_policy { KEEP_BLOCK = 1, KEEP_LAST, KEEP_FIRST, KEEP_MIN, KEEP_MAX, KEEP_SUM };
+extern const char *const policy_names[KEEP_SUM + 1];
+
+struct series_settings { /* logged as it is */
+    int64_t retention;   /* 0: for ever */
+    int64_t ignore_time;
+    double ignore_value;
+    uint32_t chunk_size;
+    uint16_t policy, raw;
+};
+
+/* A rule writes a sample into its destination whenever a bucket of its source closes. It counts only while the destination names
+ * this series as its source. Names of other keys are kept without the prefix of the workspace. */
+struct rule_state { /* logged as it is */
+    struct buckets buckets;
+    uint32_t aggregator, is_open;
+    int64_t open; /* the start of the newest bucket */
+    struct summary summary;
+};
+struct rule {
+    struct rule_state state;
+    struct bytes destination;
+};
+
+struct posting;
+struct label_index;
+
+struct series {
+    struct engine_value value;
+    struct series_settings settings;
+    bool made; /* False: it is still being loaded. */
+    bool frozen, head_unsaved;
+    bool changed_names; /* Labels or links changed since the last commit. */
+    bool has_source, can_undo;
+    uint32_t epoch;
+    struct chunk **chunks; /* in order; none is empty */
+    uint32_t chunks_count, chunks_room;
+    uint64_t samples;    /* the hidden ones too */
+    struct coder undo;   /* with can_undo: the last chunk before its last sample */
+    struct bytes labels; /* names and values in turn, each a text of ops.h */
+    uint32_t labels_count, rules_count;
+    struct rule *rules;
+    struct bytes source;
+    size_t bytes;
+    struct ops_resume resume;
+    /* labels.c */
+    struct posting *postings;  /* labels_count + 1 */
+    struct label_index *index; /* NULL: it is in none */
+    struct bytes key;
+};
+
+extern const struct engine_type series_type;
+extern const struct rdb_form series_form;
+
+static inline struct series *series_of(const struct engine_value *v)
+{
+    return (struct series *)(uintptr_t)v;
+}
+static inline const struct sample *series_last(const struct series *s) /* NULL: it is empty */
+{
+    return s->chunks_count > 0 ? &s->chunks[s->chunks_count - 1]->coder.last : NULL;
+}
+/* The earliest time that is not hidden. */
+static inline int64_t series_floor(const struct series *s)
+{
+    const struct sample *last = series_last(s);
+    int64_t retention = s->settings.retention;
+    return last != NULL && retention > 0 && last->time > retention ? last->time - retention : 0;
+}
+
+/* ---- series.c: memory and samples. After RC_NOMEM the content is as it was. */
+
+/* As realloc() and free(), and counted. */
+MUST_CHECK void *series_try_resize(struct series *s, void *p, size_t old_bytes, size_t bytes);
+void series_release(struct series *s, const void *p, size_t bytes);
+/* *text, which the series owns, becomes a copy of `to`. */
+MUST_CHECK enum rc series_set_text(struct series *s, struct bytes *text, struct bytes to);
+/* The first chunk that ends at this time or later, or chunks_count. */
+uint32_t series_chunk_at(const struct series *s, int64_t time);
+/* Adds a sample, or replaces the one of that time. It drops no chunk: series_trim() does. */
+MUST_CHECK enum rc series_put(struct series *s, struct sample sample);
+/* Adds samples in rising order into a gap between two chunks. RC_CORRUPT: there is no such gap. */
+MUST_CHECK enum rc series_put_run(struct series *s, const struct sample *samples, uint32_t count);
+MUST_CHECK enum rc series_remove(struct series *s, int64_t from, int64_t to);
+void series_trim(struct series *s);
+/* Frees so many chunks from the end. True: none is left. */
+bool series_free_chunks(struct series *s, uint32_t max);
+
+/* ---- cursor.c: reading samples. A cursor is good until the series changes. */
+
+struct cursor {
+    const struct series *series;
+    const struct sample
+        *extra; /* NULL, or a sample behind all others: the open bucket, for LATEST */
+    int64_t floor;
+    uint32_t chunk; /* whose samples are decoded */
+    uint32_t count, at;
+    struct sample samples[CHUNK_SAMPLES_MAX];
+};
+void cursor_open(struct cursor *c, const struct series *s, const struct sample *extra);
+/* Each returns the sample that it has moved to, until the next move, or NULL: the first at or after a time, the last at or before
+ * it, and the neighbours. After NULL only the first two may be called. */
+const struct sample *cursor_from(struct cursor *c, int64_t time);
+const struct sample *cursor_until(struct cursor *c, int64_t time);
+const struct sample *cursor__next_chunk(struct cursor *c);
+static inline const struct sample *cursor_next(struct cursor *c)
+{
+    return likely(++c->at < c->count) ? &c->samples[c->at] : cursor__next_chunk(c);
+}
+const struct sample *cursor_previous(struct cursor *c);
+/* The nearest sample that is not NaN, at or before a time, or at or after it. False: there is none near. */
+bool cursor_number_until(struct cursor *c, int64_t time, struct sample *out);
+bool cursor_number_from(struct cursor *c, int64_t time, struct sample *out);
+/* For the time-weighted average: begins an empty summary on the line between the samples around `time`, or draws it on to there. */
+void cursor_draw_edge(struct cursor *c, struct summary *s, int64_t time);
+bool series_find(const struct series *s, int64_t time, double *value_out);
+uint64_t series_count(const struct series *s, int64_t from, int64_t to);
+
+/* ---- effects.c */
+
+enum series_op {
+    SERIES_CREATE = 1,  /* settings, labels */
+    SERIES_ALTER,       /* the same */
+    SERIES_PUT,         /* a sample */
+    SERIES_REMOVE,      /* two times */
+    SERIES_CHUNK,       /* struct chunk_head, its bytes */
+    SERIES_NEW_RULE,    /* struct rule_state, the destination */
+    SERIES_SAVED_RULE,  /* the same */
+    SERIES_DROP_RULE,   /* the destination */
+    SERIES_RENAME_RULE, /* the old destination as a text, the new one */
+    SERIES_SET_SOURCE,  /* the source */
+    SERIES_SAVED_SOURCE,
+    SERIES_DROP_SOURCE,
+};
+enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in);
+struct rule *series_rule(const struct series *s, struct bytes destination); /* NULL: none */
+/* Returns the number of labels, or more than SERIES_LABELS_MAX if they are damaged or too many. */
+uint32_t labels_count(struct bytes labels);
+
+/* ---- saving.c */
+
+struct __attribute__((packed)) chunk_head {
+    struct sample first;
+    uint32_t count;
+    uint8_t raw;
+};
+void series__save_early(struct series *s, struct chunk *c);
+/* Call it before a chunk changes or goes, or with NULL before anything else does. */
+static inline void series_will_change(struct series *s, struct chunk *c)
+{
+    if (unlikely(s->frozen)) series__save_early(s, c);
+}
+bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out);
+void series_freeze(struct engine_value *v, bool on);
+uint64_t series_digest(const struct engine_value *v);
+op_wording series_word;
+
+/* ---- compaction.c: the open buckets of rules */
+
+/* `sample` was put. `previous` is the sample that was the last before, if any; `replaced` the value that it took the place of. */
+void rules_follow_put(struct series *s, struct sample sample, const struct sample *previous,
+                      const double *replaced);
+void rules_follow_removal(struct series *s, int64_t to);
+/* What the rule writes for its open bucket if `next` closes it; with NULL, what that has come to so far. False: nothing. */
+bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out);
+/* The same for a closed bucket, from the samples of the series. */
+bool rule_recompute(const struct series *s, const struct rule_state *r, int64_t start,
+                    struct sample *out);
+
+#endif

@@ -1,0 +1,334 @@
+/* The commands that make and change a time series. Errors have the words of Redis, because clients match them. */
+#include <math.h>
+
+#include "engines/timeseries/commands.h"
+#include "engines/timeseries/range.h"
+#include "engines/timeseries/rules.h"
+
+#define ERR_NOT_SERIES ERR_TSDB "the key is not a TSDB key"
+#define ERR_OPTION                                                                                 \
+    ERR_TSDB "unknown option, or one without its value: COMMAND DOCS shows the syntax"
+#define LABELS_BYTES_MAX (16u << 20)
+
+void ts_reply_done(struct exec *x, const char *error)
+{
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        reply_ok(x->reply);
+}
+
+/* ---- options */
+
+struct options {
+    struct series_settings settings;
+    struct bytes labels;
+    uint16_t on_duplicate;    /* 0: the policy of the series */
+    const struct bytes *time; /* of TIMESTAMP */
+};
+
+static const struct options usual = {.settings = {.chunk_size = 4096, .policy = KEEP_BLOCK}};
+
+static const char *take_policy(struct bytes word, uint16_t *out)
+{
+    for (*out = KEEP_BLOCK; *out <= KEEP_SUM; ++*out)
+        if (bytes_is(word, policy_names[*out])) return NULL;
+    return ERR_TSDB "Unknown DUPLICATE_POLICY";
+}
+
+static const char *take_chunk_size(struct bytes word, uint32_t *out)
+{
+    int64_t size;
+    if (!num_parse_i64(word, &size)) return ERR_TSDB "Couldn't parse CHUNK_SIZE";
+    *out = (uint32_t)size;
+    bool fits = size >= CHUNK_SIZE_MIN && size <= CHUNK_SIZE_MAX && size % 8 == 0;
+    return fits ? NULL
+                : ERR_TSDB "CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]";
+}
+
+static const char *take_ignore(const struct bytes *words, struct series_settings *s)
+{
+    if (!num_parse_i64(words[0], &s->ignore_time) || !num_parse_double(words[1], &s->ignore_value))
+        return ERR_TSDB "Couldn't parse IGNORE";
+    return s->ignore_time < 0 || s->ignore_value < 0 ? ERR_TSDB
+               "IGNORE arguments cannot be negative"
+                                                     : NULL;
+}
+
+/* A filter could not name a value that has one of these characters. */
+static bool is_label_value(struct bytes word)
+{
+    for (size_t i = 0; i < word.len; i++)
+        if (word.data[i] == ',' || word.data[i] == '(' || word.data[i] == ')') return false;
+    return true;
+}
+
+static const char *take_labels(struct exec *x, uint32_t first, struct bytes *out)
+{
+    size_t bytes = 1;
+    for (uint32_t i = first; i < x->argc; i++) {
+        if (x->argv[i].len == 0 || ((i - first) % 2 == 1 && !is_label_value(x->argv[i])))
+            return ERR_TSDB "Couldn't parse LABELS";
+        bytes += 4 + x->argv[i].len;
+    }
+    if ((x->argc - first) % 2 != 0) return ERR_TSDB "Couldn't parse LABELS";
+    if (x->argc - first > 2 * SERIES_LABELS_MAX || bytes > LABELS_BYTES_MAX)
+        return ERR_TSDB "a series may have 500 labels, of 16 MiB in all";
+    struct buf labels = {.data = arena_alloc(x->scratch, bytes), .cap = bytes};
+    for (uint32_t i = first; i < x->argc; i++)
+        payload_add_text(&labels, x->argv[i]);
+    *out = buf_bytes(&labels);
+    return NULL;
+}
+
+static const char *take_valued_option(struct bytes name, const struct bytes *value,
+                                      struct options *o)
+{
+    struct series_settings *s = &o->settings;
+    if (bytes_is(name, "RETENTION"))
+        return num_parse_i64(*value, &s->retention) && s->retention >= 0 ? NULL
+                                                                         : ERR_TSDB
+                   "Couldn't parse RETENTION";
+    if (bytes_is(name, "CHUNK_SIZE")) return take_chunk_size(*value, &s->chunk_size);
+    if (bytes_is(name, "DUPLICATE_POLICY")) return take_policy(*value, &s->policy);
+    if (bytes_is(name, "ON_DUPLICATE")) return take_policy(*value, &o->on_duplicate);
+    if (bytes_is(name, "ENCODING")) {
+        s->raw = bytes_is(*value, "UNCOMPRESSED");
+        return s->raw || bytes_is(*value, "COMPRESSED") ? NULL
+                                                        : ERR_TSDB "unknown ENCODING parameter";
+    }
+    o->time = value;
+    return bytes_is(name, "TIMESTAMP") ? NULL : ERR_OPTION;
+}
+
+static const char *take_options(struct exec *x, uint32_t i, struct options *o)
+{
+    const char *error = NULL;
+    while (error == NULL && i < x->argc) {
+        struct bytes name = x->argv[i++];
+        if (bytes_is(name, "LABELS")) return take_labels(x, i, &o->labels);
+        if (bytes_is(name, "UNCOMPRESSED") || bytes_is(name, "COMPRESSED")) {
+            o->settings.raw = bytes_is(name, "UNCOMPRESSED");
+        } else if (bytes_is(name, "IGNORE") && i + 2 <= x->argc) {
+            error = take_ignore(&x->argv[i], &o->settings);
+            i += 2;
+        } else {
+            error = i < x->argc ? take_valued_option(name, &x->argv[i++], o) : ERR_OPTION;
+        }
+    }
+    return error;
+}
+
+/* ---- making and altering */
+
+static bool exists(struct exec *x, struct bytes key)
+{
+    struct db_key address = exec_key(x, key);
+    return exec_peek_type(x, &address) != VALUE_NONE;
+}
+
+static const char *create(struct exec *x, const struct options *o, const char *event)
+{
+    return series_change(x, x->argv[1], SERIES_CREATE, PAYLOAD(o->settings), o->labels, event);
+}
+
+void ts_create(struct exec *x)
+{
+    struct options o = usual;
+    const char *error = take_options(x, 2, &o);
+    if (error == NULL && exists(x, x->argv[1])) error = ERR_TSDB "key already exists";
+    if (error == NULL && !exec_reserve(x, series_log_bytes(NULL, x->argv[1]) + o.labels.len))
+        return;
+    ts_reply_done(x, error != NULL ? error : create(x, &o, "ts.create"));
+}
+
+/* As in Redis, the encoding stays what it is. */
+void ts_alter(struct exec *x)
+{
+    const struct series *s = series_read(x, x->argv[1]);
+    if (s == NULL) return;
+    struct options o = {.settings = s->settings, .labels = s->labels};
+    const char *error = take_options(x, 2, &o);
+    o.settings.raw = s->settings.raw;
+    if (error == NULL && !exec_reserve(x, series_log_bytes(NULL, x->argv[1]) + o.labels.len))
+        return;
+    ts_reply_done(x, error != NULL ? error
+                                   : series_change(x, x->argv[1], SERIES_ALTER, PAYLOAD(o.settings),
+                                                   o.labels, "ts.alter"));
+}
+
+/* ---- adding samples */
+
+static const char *parse_time(const struct exec *x, struct bytes word, int64_t *out)
+{
+    *out = x->now_ms;
+    if (word.len == 1 && word.data[0] == '*') return NULL;
+    if (!num_parse_i64(word, out)) return ERR_TSDB "invalid timestamp";
+    return *out >= 0 ? NULL : ERR_TSDB "invalid timestamp, must be a nonnegative integer";
+}
+
+static const char *parse_sample(const struct exec *x, const struct bytes *words, struct sample *out)
+{
+    if (!num_parse_double(words[1], &out->value))
+        out->value = bytes_is(words[1], "nan") ? (double)NAN : HUGE_VAL;
+    return isinf(out->value) ? ERR_TSDB "invalid value" : parse_time(x, words[0], &out->time);
+}
+
+/* *value becomes what the policy keeps. */
+static const char *resolve_duplicate(uint16_t policy, double old, double *value)
+{
+    if (policy == KEEP_BLOCK)
+        return ERR_TSDB
+            "Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode";
+    if (policy >= KEEP_MIN && !isnan(old) != !isnan(*value))
+        return ERR_TSDB "Error at upsert, NaN and a number have no minimum, maximum or sum";
+    if (policy == KEEP_SUM) *value += old;
+    if (policy == KEEP_FIRST || (policy == KEEP_MIN && old < *value) ||
+        (policy == KEEP_MAX && old > *value))
+        *value = old;
+    return isinf(*value) ? ERR_TSDB "the value would overflow" : NULL;
+}
+
+static bool is_ignored(const struct series *s, struct sample sample)
+{
+    const struct sample *last = series_last(s);
+    return s->settings.policy == KEEP_LAST && !s->has_source && last != NULL &&
+           sample.time >= last->time && sample.time - last->time <= s->settings.ignore_time &&
+           fabs(sample.value - last->value) <= s->settings.ignore_value;
+}
+
+static void add_and_reply(struct exec *x, struct bytes key, const struct series *s,
+                          struct sample sample, uint16_t policy, const char *event)
+{
+    const char *error =
+        sample.time < series_floor(s) ? ERR_TSDB "Timestamp is older than retention" : NULL;
+    double old;
+    if (error == NULL && series_find(s, sample.time, &old))
+        error = resolve_duplicate(policy != 0 ? policy : s->settings.policy, old, &sample.value);
+    if (error == NULL && is_ignored(s, sample))
+        sample.time = series_last(s)->time;
+    else if (error == NULL)
+        error = rules_put(x, key, s, sample, event);
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        reply_i64(x->reply, sample.time);
+}
+
+/* Makes the series if it is missing. Then, and with rules, several units are logged, which belong together. */
+static void add_to_first_key(struct exec *x, const struct series *s, const struct options *o,
+                             struct sample sample, const char *event)
+{
+    bool grouped = s == NULL || s->rules_count > 0;
+    if (!exec_reserve(x, series_log_bytes(s, x->argv[1]) + o->labels.len)) return;
+    if (grouped) exec_log_group_begin(x);
+    const char *error = s == NULL ? create(x, o, NULL) : NULL;
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        add_and_reply(x, x->argv[1], s != NULL ? s : series_peek(x, x->argv[1]), sample,
+                      o->on_duplicate, event);
+    if (grouped) exec_log_group_end(x);
+}
+
+void ts_add(struct exec *x)
+{
+    struct options o = usual;
+    struct sample sample;
+    const struct series *s = series_peek(x, x->argv[1]);
+    const char *error = parse_sample(x, &x->argv[2], &sample);
+    if (error == NULL) error = take_options(x, 4, &o);
+    if (error == NULL && s == NULL && exists(x, x->argv[1])) error = ERR_NOT_SERIES;
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        add_to_first_key(x, s, &o, sample, "ts.add");
+}
+
+void ts_madd(struct exec *x)
+{
+    size_t bytes = 0;
+    if (x->argc % 3 != 1) {
+        exec_reply_arity(x);
+        return;
+    }
+    for (uint32_t i = 1; i < x->argc; i += 3)
+        bytes += series_log_bytes(series_peek(x, x->argv[i]), x->argv[i]);
+    if (!exec_reserve(x, bytes)) return;
+    reply_array(x->reply, x->argc / 3);
+    exec_log_group_begin(x);
+    for (uint32_t i = 1; i < x->argc; i += 3) {
+        struct sample sample;
+        const struct series *s = series_peek(x, x->argv[i]);
+        const char *error = parse_sample(x, &x->argv[i + 1], &sample);
+        if (error != NULL || s == NULL)
+            reply_error(x->reply, error != NULL ? error : ERR_NOT_SERIES);
+        else
+            add_and_reply(x, x->argv[i], s, sample, 0, "ts.add");
+    }
+    exec_log_group_end(x);
+    x->reply->errored = false; /* the command as a whole did not fail */
+}
+
+static const char *increased(const struct series *s, struct sample *sample)
+{
+    const struct sample *last = s != NULL ? series_last(s) : NULL;
+    if (last == NULL) return NULL;
+    if (sample->time < last->time)
+        return ERR_TSDB "timestamp must be equal to or higher than the maximum existing timestamp";
+    sample->value += last->value;
+    return isfinite(sample->value) ? NULL
+                                   : ERR_TSDB "the last value is NaN, or the result would overflow";
+}
+
+static void increase(struct exec *x, double sign, const char *event)
+{
+    struct options o = usual;
+    struct sample sample = {.time = x->now_ms};
+    const struct series *s = series_peek(x, x->argv[1]);
+    const char *error = s == NULL && exists(x, x->argv[1]) ? ERR_WRONGTYPE : take_options(x, 3, &o);
+    if (error == NULL && (!num_parse_double(x->argv[2], &sample.value) || isinf(sample.value)))
+        error = ERR_TSDB "invalid increase/decrease value";
+    if (error == NULL && o.time != NULL) error = parse_time(x, *o.time, &sample.time);
+    sample.value = sign * sample.value + 0.0;
+    o.on_duplicate = KEEP_LAST;
+    if (error == NULL) error = increased(s, &sample);
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        add_to_first_key(x, s, &o, sample, event);
+}
+
+void ts_incrby(struct exec *x)
+{
+    increase(x, 1, "ts.incrby");
+}
+
+void ts_decrby(struct exec *x)
+{
+    increase(x, -1, "ts.decrby");
+}
+
+/* ---- deleting samples */
+
+void ts_del(struct exec *x)
+{
+    struct cursor c;
+    int64_t from, to;
+    const char *error = range_parse_times(x->argv[2], x->argv[3], &from, &to);
+    const struct series *s = error == NULL ? series_read(x, x->argv[1]) : NULL;
+    if (error == NULL && (s == NULL || !exec_reserve(x, series_log_bytes(s, x->argv[1])))) return;
+    uint64_t count = error == NULL ? series_count(s, from, to) : 0;
+    if (count > 0) {
+        cursor_open(&c, s, NULL);
+        from = cursor_from(&c, from)->time;
+        to = cursor_until(&c, to)->time;
+        exec_log_group_begin(x);
+        error = rules_remove(x, x->argv[1], s, from, to);
+        exec_log_group_end(x);
+    }
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        reply_i64(x->reply, (int64_t)count);
+}

@@ -1,0 +1,193 @@
+"""Time series: the replies of Redis, a model of samples and rules in every copy, and queries by labels over shards and nodes."""
+import random
+import statistics
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.pair import has_reply
+from moonlib.psync import assert_equal, follow
+from moonlib.recorded import assert_as_recorded
+from moonlib.resp import ReplyError, encode
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.slots import key_on
+from moonlib.together import until, until_at_rest
+from moonlib.workspaces import Workspace, refusal
+
+DEBUG = ["--enable-debug-command", "yes"]
+SOURCE, DESTINATION, THIRD = (key_on(shard, 3, "series") for shard in range(3))
+RULES = {"sum": sum, "max": max, "last": lambda values: values[-1], "var.p": statistics.pvariance}
+
+
+@pytest.fixture(name="node", scope="module")
+def fixture_node():
+    with start_moon(shards=3, appendonly="yes", args=DEBUG) as node:
+        yield node
+
+
+@pytest.fixture(name="c")
+def fixture_client(node):
+    with node.client(resp=3) as client:
+        client.call("FLUSHALL")
+        yield client
+
+
+def test_recorded_replies_of_redis(c):
+    assert_as_recorded(c, "sketches-redis-8.8/series-before.txt")
+    for key in c.call("KEYS", "*"):
+        c.call("RESTORE", key, 0, c.call("DUMP", key), "REPLACE")
+    assert_as_recorded(c, "sketches-redis-8.8/series-after.txt")
+
+
+class Model:
+    """One series with a rule for each of RULES, all in buckets of 50."""
+
+    def __init__(self, c, seed):
+        self.rng, self.samples = random.Random(seed), {}
+        c.call("TS.CREATE", "k", "DUPLICATE_POLICY", "LAST", "CHUNK_SIZE", self.rng.choice((48, 4096)), "LABELS", "a", 1)
+        for name in RULES:
+            c.pipeline([("TS.CREATE", name, "LABELS", "b", 1), ("TS.CREATERULE", "k", name, "AGGREGATION", name, 50)])
+
+    def change(self):
+        last, kind = max(self.samples, default=0), self.rng.random()
+        if kind < 0.02:
+            start = self.rng.randint(max(last - 300, 0), last)
+            self.samples = {time: value for time, value in self.samples.items() if not start <= time <= start + 70}
+            return "TS.DEL", "k", start, start + 70
+        time = last + self.rng.choice((0, 1, 1, 3, 40)) if kind < 0.9 else self.rng.randint(0, last)
+        self.samples[time] = self.rng.choice((1, self.rng.randint(-99, 99) / 4))
+        return "TS.ADD", "k", time, self.samples[time]
+
+    def run(self, c, count, way):
+        commands = [self.change() for _ in range(count)]
+        if way == "script":
+            commands = [("EVAL", "return redis.call(unpack(ARGV))", 0, *command) for command in commands]
+        replies = c.pipeline([("MULTI",), *commands, ("EXEC",)])[-1] if way == "multi" else c.pipeline(commands)
+        assert not [reply for reply in replies if isinstance(reply, ReplyError)]
+
+    def check(self, c):
+        samples, buckets = sorted(self.samples.items()), {}
+        assert c.call("TS.RANGE", "k", "-", "+") == [list(sample) for sample in samples] == c.call("TS.REVRANGE", "k", "-", "+")[::-1]
+        for time, value in samples:
+            buckets.setdefault(time - time % 50, []).append(value)
+        by_labels = c.call("TS.MRANGE", "-", "+", "LATEST", "FILTER", "b=1")
+        for name, reduce in RULES.items():
+            wanted = [[start, pytest.approx(reduce(values))] for start, values in buckets.items()]
+            assert c.call("TS.RANGE", "k", "-", "+", "AGGREGATION", name, 50) == wanted
+            assert c.call("TS.RANGE", name, "-", "+", "LATEST") == wanted == by_labels[name.encode()][-1]
+
+
+@pytest.mark.parametrize("seed", range(20 if FULL else 2))
+def test_samples_and_rules_equal_their_model_in_every_copy(tmp_path, seed):
+    with start_moon(shards=3, appendonly="yes", folder=str(tmp_path), args=DEBUG) as node, start_moon(shards=2, args=DEBUG) as second:
+        c, replica = node.client(resp=3), second.client()
+        model = Model(c, seed)
+        for turn in range(24):
+            if turn == 8:
+                follow(replica, node.port)
+            if turn % 5 == 0:
+                c.pipeline([("BGREWRITEAOF",)])
+            model.run(c, 100, ("plain", "multi", "script")[turn % 3])
+            if turn % 4 == 0:
+                model.check(c)
+        assert_equal(node.client(), replica)
+        model.check(second.client(resp=3))
+        node.kill()
+    with start_moon(shards=4, appendonly="yes", folder=str(tmp_path)) as node, node.client(resp=3) as c:
+        model.run(c, 200, "plain")
+        model.check(c)
+
+
+def link(c, source=SOURCE, destination=DESTINATION, *options):
+    replies = c.pipeline([("TS.CREATE", source, *options), ("TS.CREATE", destination), ("TS.CREATERULE", source, destination, "AGGREGATION", "sum", 10)])
+    assert replies == [b"OK"] * 3
+
+
+def test_captured_changes_make_the_same_series(node, c):
+    plain = node.client()
+    cursor, commands = plain.call("CDC.READ", "*", "$")[0], []
+    Model(c, 5).run(c, 600, "plain")
+    c.pipeline([("TS.ALTER", "k", "RETENTION", 500, "LABELS"), ("TS.DELETERULE", "k", "max"), ("RENAME", "sum", "total"), ("RENAME", "k", "j"),
+                ("TS.ADD", "j", 10**6, 1), ("SET", "end", 1)])
+    while commands[-1:] != [[b"SET", b"end", b"1"]]:
+        cursor, *events = plain.call("CDC.READ", "*", cursor, "FORMAT", "RESP")
+        commands += [event[3] for event in events]
+    digest = c.call("DEBUG", "DIGEST")
+    assert not [reply for reply in c.pipeline([("FLUSHALL",), *commands]) if isinstance(reply, ReplyError)]
+    assert c.call("DEBUG", "DIGEST") == digest
+
+
+def test_a_rule_outlasts_renames_and_ends_with_a_key(c):
+    link(c)
+    c.pipeline([("TS.ADD", SOURCE, 1, 1), ("RENAME", DESTINATION, THIRD), ("RENAME", SOURCE, DESTINATION), ("COPY", DESTINATION, "copy"),
+                ("TS.ADD", "copy", 2, 50), ("TS.ADD", "copy", 30, 1), ("TS.ADD", DESTINATION, 11, 2)])
+    assert c.call("TS.RANGE", THIRD, "-", "+", "LATEST") == [[0, 1], [10, 2]] and not c.call("TS.INFO", "copy")[b"rules"]
+    c.pipeline([("DEL", THIRD), ("TS.CREATE", THIRD), ("TS.ADD", DESTINATION, 21, 3)])
+    assert c.call("TS.GET", THIRD) == [] and not c.call("TS.INFO", DESTINATION)[b"rules"]
+    assert c.call("TS.CREATERULE", DESTINATION, THIRD, "AGGREGATION", "max", 5) == b"OK"
+
+
+def test_a_retention_shorter_than_the_bucket(c):
+    link(c, SOURCE, DESTINATION, "RETENTION", 2, "DUPLICATE_POLICY", "LAST", "CHUNK_SIZE", 48, "UNCOMPRESSED")
+    c.pipeline([*(("TS.ADD", SOURCE, time, 1) for time in range(10)), ("TS.ADD", SOURCE, 9, 5), ("TS.ADD", SOURCE, 10, 1), ("TS.ALTER", SOURCE, "RETENTION", 0)])
+    assert c.call("TS.RANGE", DESTINATION, "-", "+") == [[0, 14]]
+    assert c.call("TS.RANGE", SOURCE, "-", "+") == [[8, 1], [9, 5], [10, 1]]
+
+
+def test_a_txn_changes_a_series_unless_it_has_rules(c):
+    link(c)
+    assert c.pipeline([("TXN", "BEGIN"), ("TS.ADD", THIRD, 1, 1, "LABELS", "a", 1), ("TXN", "COMMIT"), ("TS.QUERYINDEX", "a=1")])[-1] == [THIRD.encode()]
+    c.call("TXN", "BEGIN")
+    assert "MULTI" in refusal(c, "TS.ADD", SOURCE, 1, 1) and "MULTI" in refusal(c, "RENAME", SOURCE, "other")
+    c.call("TXN", "ABORT")
+
+
+def test_the_index_follows_what_happens_to_keys(node, c):
+    c.pipeline([("TS.CREATE", key, "LABELS", "a", 1) for key in "abcdef"])
+    c.pipeline([("RENAME", "a", "renamed"), ("MOVE", "b", 1), ("PEXPIRE", "c", 1), ("SET", "d", 1), ("TS.ALTER", "e", "LABELS", "a", 2), ("COPY", "f", "copy")])
+    until(lambda: c.call("TS.QUERYINDEX", "a=1") == [b"copy", b"f", b"renamed"])
+    assert c.pipeline([("SWAPDB", 0, 1), ("TS.QUERYINDEX", "a=(1,2)"), ("FLUSHDB",), ("SWAPDB", 0, 1), ("TS.QUERYLABELS", "VALUES", "a")])[1::3] == [[b"b"], [b"1", b"2"]]
+    inside = Workspace(node, "SPREAD").client()
+    link(inside, "x", "y", "LABELS", "a", 1)
+    inside.call("TS.MADD", "x", 1, 1, "x", 11, 1)
+    assert inside.pipeline([("TS.QUERYINDEX", "a=1"), ("TS.GET", "y"), ("TS.DELETERULE", "x", "y")]) == [[b"x"], [0, b"1"], b"OK"]
+    c.call("ACL", "SETUSER", "some", "on", "nopass", "~f*", "+@timeseries")
+    limited = node.client()
+    limited.call("AUTH", "some", "x")
+    assert limited.call("TS.GET", "f") == [] and "all keys" in refusal(limited, "TS.MGET", "FILTER", "a=1")
+
+
+def test_percentiles_nan_and_limits(c):
+    c.pipeline([("TS.ADD", "k", time, value, "LABELS", "a", 1) for time, value in enumerate([*range(100, -1, -1), "nan"])])
+    assert c.call("TS.RANGE", "k", "-", "+", "AGGREGATION", "median,p99.5,p0,count,countNaN,last", 1000) == [[0, 50, 99.5, 0, 101, 1, 0]]
+    c.call("TS.MADD", "k", 2**63 - 1, 1e9 + 1, "k", 2**63 - 2, 1e9 + 3)
+    assert c.call("TS.REVRANGE", "k", "-", "+", "COUNT", 1, "AGGREGATION", "std.p", 2**62) == [[2**62, 1]]
+    assert "10,000,000" in refusal(c, "TS.RANGE", "k", "-", "+", "AGGREGATION", "sum", 1, "EMPTY")
+    assert "500 labels" in refusal(c, "TS.CREATE", "o", "LABELS", *range(1002))
+
+
+@pytest.mark.parametrize("key", [SOURCE, DESTINATION])
+def test_read_waits_for_samples_for_its_time_or_for_the_end_of_the_key(node, c, key):
+    c.call("TS.ADD", key, 1, 1)
+    assert c.call("TS.READ", key, "+", "BLOCK", 20, 5) == [[1, 1]] and c.call("TS.READ", "missing", 0, "BLOCK", 20, 1) == []
+    reader = node.client()
+    for change, wanted in ((("TS.MADD", key, 2, 2, key, 3, 3), b"*2\r\n*2\r\n:2\r\n+2\r\n*2\r\n:3\r\n+3\r\n"), (("DEL", key), b"*0\r\n")):
+        reader.send(encode(["TS.READ", key, "$", "BLOCK", 0, 2]))
+        until_at_rest(node.pid)
+        assert not has_reply(reader)
+        c.call(*change)
+        assert reader.read_raw() == wanted
+
+
+def test_a_cluster_answers_from_any_node():
+    with start_cluster(primaries=2) as cluster:
+        first, second = cluster.primaries
+        for node, tag in ((first, "{b}"), (second, "{a}")):
+            c = node.client()
+            link(c, tag + "s", tag + "d", "LABELS", "kind", "raw")
+            c.pipeline([("TS.ALTER", tag + "d", "LABELS", "kind", "sum"), ("TS.MADD", tag + "s", 1, 1, tag + "s", 12, 2)])
+        for node in first, second:
+            assert node.call("TS.QUERYINDEX", "kind=raw") == [b"{a}s", b"{b}s"]
+            assert node.call("TS.MRANGE", "-", "+", "LATEST", "FILTER", "kind=sum", "GROUPBY", "kind", "REDUCE", "sum") == [
+                [b"kind=sum", [], [[0, b"2"], [10, b"4"]]]]
