@@ -46,6 +46,7 @@ static bool send_earlier_replies(struct conn *c)
     if (conn_output_bytes(c) == 0) return true;
     bool gated = c->marks_count > 0 || c->far_from != FAR_NONE || (c->flags & CONN_COMMITS);
     if (gated || c->pieces != NULL || !logs_are_written()) return false;
+    assert(c->sending.len == 0 && c->held_bytes == 0);
     int64_t sent = sock_try_send(c->stream.fd, c->out.data, c->out.len);
     if (sent <= 0) return false;
     buf_consume(&c->out, (size_t)sent);
@@ -160,6 +161,7 @@ static void hear_input(struct conn *c, struct bytes left)
 {
     size_t taken = c->flags & CONN_READY ? answer_first(c, left) : 0;
     if (taken == 0) return;
+    assert(taken <= left.len && c != c->worker->in_turn);
     c->consumed += taken;
     c->skip_batch = c->worker->batch_id;
     if (c->parsed >= c->consumed) return;
