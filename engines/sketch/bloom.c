@@ -264,4 +264,4 @@ const struct rdb_form bloom_form = {.module = "MBbloom--",
                                     .written = 4,
                                     .load = load,
                                     .save = save,
-                                    .fits = sketch_is_whole};
+                                    .fits = sketch_fits_form};

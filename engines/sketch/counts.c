@@ -134,7 +134,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
 }
 
 const struct rdb_form counts_form = {
-    .module = "CMSk-TYPE", .load = load, .save = save, .fits = sketch_is_whole};
+    .module = "CMSk-TYPE", .load = load, .save = save, .fits = sketch_fits_form};
 
 /* ---- commands */
 

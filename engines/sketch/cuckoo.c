@@ -283,4 +283,4 @@ const struct rdb_form cuckoo_form = {.module = "MBbloomCF",
                                      .written = 4,
                                      .load = load,
                                      .save = save,
-                                     .fits = sketch_is_whole};
+                                     .fits = sketch_fits_form};

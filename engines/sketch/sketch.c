@@ -155,6 +155,15 @@ bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in)
 
 /* ---- dumps of Redis */
 
+/* A plane is one text there, and Moon reads no text that is longer than a string may be. */
+bool sketch_fits_form(const struct engine_value *v)
+{
+    const struct sketch *s = sketch_of(v);
+    for (uint32_t i = 0; i < s->planes_count; i++)
+        if (s->planes[i].bytes > STRING_BYTES_MAX) return false;
+    return s->has_head;
+}
+
 bool sketch_loaded(struct rdb_in *in, enum rc rc)
 {
     if (rc == RC_NOMEM) return rdb_fail(in, rc, "no memory for a filter or sketch");

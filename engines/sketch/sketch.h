@@ -107,10 +107,7 @@ bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in);
 
 /* ---- for the forms of Redis */
 
-static inline bool sketch_is_whole(const struct engine_value *v)
-{
-    return sketch_of(v)->has_head;
-}
+bool sketch_fits_form(const struct engine_value *v);
 /* Says why a sketch could not be built of a dump, and returns true for RC_OK. */
 bool sketch_loaded(struct rdb_in *in, enum rc rc);
 /* Reads a text as a new plane. */

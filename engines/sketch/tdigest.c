@@ -333,4 +333,4 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
 }
 
 const struct rdb_form tdigest_form = {
-    .module = "TDIS-TYPE", .load = load, .save = save, .fits = sketch_is_whole};
+    .module = "TDIS-TYPE", .load = load, .save = save, .fits = sketch_fits_form};

@@ -309,4 +309,4 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
 }
 
 const struct rdb_form topk_form = {
-    .module = "TopK-TYPE", .load = load, .save = save, .fits = sketch_is_whole};
+    .module = "TopK-TYPE", .load = load, .save = save, .fits = sketch_fits_form};

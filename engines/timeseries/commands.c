@@ -39,7 +39,7 @@ static const struct cmd_key_spec named_keys[] = {{.flags = KEY_RO | KEY_ACCESS, 
 #define MANY_RANGES "from to " SAMPLE_OPTIONS LABEL_OPTIONS BUCKETS("aggregators") " [EXCLUDEEMPTY] " FILTER " [GROUPBY label REDUCE reducer]"
 #define NAMED_RANGES "numkeys key [key ...] from to " SAMPLE_OPTIONS BUCKETS("aggregators [aggregators ...]")
 static const struct cmd_spec rows[] = {
-    {.name = "TS.ADD", .run = ts_add, .arity = -4, ADDS(CMD_LINKED | CMD_FAST), OF("1.0.0"), .complexity = "O(R), R the rules",
+    {.name = "TS.ADD", .run = ts_add, .arity = -4, ADDS(CMD_LINKED | CMD_FAST), OF("1.0.0"), .complexity = "O(R), R the rules; a late sample may cost its bucket",
      .summary = "Adds a sample to a time series, and makes the series if it is missing.", .syntax = "key timestamp value " MAKING "[ON_DUPLICATE policy] " IGNORE_AND_LABELS},
     {.name = "TS.ALTER", .run = ts_alter, .arity = -2, ADDS(0), OF("1.0.0"), .complexity = "O(L), L the labels",
      .summary = "Changes the settings or labels of a time series.", .syntax = "key [RETENTION retention] [CHUNK_SIZE size] [DUPLICATE_POLICY policy] " IGNORE_AND_LABELS},

@@ -16,27 +16,33 @@ static void summarize(struct cursor *c, const struct rule_state *r, int64_t star
         summary_add(out, *s, work);
 }
 
-/* Opens the bucket of the last sample, with all samples that the series has in it. */
-static void reopen(const struct series *s, struct rule_state *r)
+int64_t rule_newest(const struct series *s, const struct rule_state *r)
+{
+    return r->is_open ? r->open : bucket_of(r->buckets, series_last(s)->time);
+}
+
+/* Computes the newest bucket from the samples that the series has in it. A bucket that was closed never opens again. */
+static void recompute_newest(const struct series *s, struct rule_state *r)
 {
     struct cursor c;
-    const struct sample *last = series_last(s);
-    r->is_open = last != NULL;
-    r->open = last != NULL ? bucket_of(r->buckets, last->time) : 0;
+    r->open = rule_newest(s, r);
+    r->is_open = true;
     cursor_open(&c, s, NULL);
     summarize(&c, r, r->open, &r->summary);
 }
 
 static void follow_append(struct rule_state *r, struct sample sample, const struct sample *previous)
 {
+    bool draws = r->is_open && r->aggregator == AGG_TWA && previous != NULL &&
+                 !isnan(previous->value + sample.value);
+    if (r->is_open && sample.time < r->open) return; /* the newest samples were deleted */
     if (!r->is_open || sample.time > bucket_last(r->buckets, r->open)) {
-        bool draws = r->is_open && r->aggregator == AGG_TWA && previous != NULL &&
-                     !isnan(previous->value + sample.value);
         r->is_open = true;
         r->open = bucket_of(r->buckets, sample.time);
         r->summary = (struct summary){.count = 0};
-        if (draws) summary_extend(&r->summary, *previous, sample, r->open);
     }
+    if (draws && !r->summary.has_edge && previous->time < r->open)
+        summary_extend(&r->summary, *previous, sample, r->open);
     summary_add(&r->summary, sample, aggregator_work((uint8_t)r->aggregator));
 }
 
@@ -50,13 +56,13 @@ static void follow_late(const struct series *s, struct rule_state *r, struct sam
                         const double *replaced)
 {
     const struct sample *last = series_last(s);
-    int64_t newest = bucket_of(r->buckets, last->time), floor = series_floor(s);
-    bool is_current = r->is_open && r->open == newest, is_whole = floor == 0 || newest >= floor;
+    int64_t newest = rule_newest(s, r);
+    bool is_whole = series_is_whole_from(s, newest);
     if (sample.time < newest) {
-        if (is_current && is_whole && r->aggregator == AGG_TWA)
-            reopen(s, r); /* its first edge may have moved */
-    } else if (!is_current || (is_whole && (replaced != NULL || depends_on_order(r)))) {
-        reopen(s, r);
+        if (r->is_open && is_whole && r->aggregator == AGG_TWA)
+            recompute_newest(s, r); /* its first edge may have moved */
+    } else if (!r->is_open || (is_whole && (replaced != NULL || depends_on_order(r)))) {
+        recompute_newest(s, r);
     } else {
         if (replaced != NULL) summary_exclude(&r->summary, *replaced);
         summary_include(&r->summary, sample.value);
@@ -79,7 +85,9 @@ void rules_follow_removal(struct series *s, int64_t to)
 {
     for (uint32_t i = 0; i < s->rules_count; i++) {
         struct rule_state *r = &s->rules[i].state;
-        if (r->is_open && (to >= r->open || r->aggregator == AGG_TWA)) reopen(s, r);
+        if (r->is_open && (to >= r->open || r->aggregator == AGG_TWA) &&
+            series_is_whole_from(s, r->open))
+            recompute_newest(s, r);
     }
 }
 

@@ -30,6 +30,7 @@ static bool are_sound(const struct series_settings *s)
 
 static enum rc remove_hidden(struct series *s)
 {
+    if (series_floor(s) > s->lost_before) s->lost_before = series_floor(s);
     return series_remove(s, 0, series_floor(s) - 1);
 }
 
@@ -193,6 +194,8 @@ enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in)
     case SERIES_SET_SOURCE:
     case SERIES_SAVED_SOURCE:
         return set_source(s, in, true);
+    case SERIES_LOST_BEFORE:
+        return payload_is(in, &s->lost_before, sizeof s->lost_before) ? RC_OK : RC_CORRUPT;
     case SERIES_DROP_SOURCE:
         return set_source(s, NO_BYTES, false);
     default:

@@ -91,6 +91,7 @@ static bool load_bucket(struct rdb_in *in, struct rule_state *r)
     if (r->aggregator == AGG_COUNT_NAN) s->nans = (uint64_t)b.count;
     if (b.count != 1) s->count = (uint64_t)b.count;
     if (r->aggregator == AGG_FIRST && b.flag) s->count = 0;
+    if (s->min == DBL_MAX && s->max == -DBL_MAX) s->count = 0;
     if (s->count > 0) s->mean = s->sum / (double)s->count;
     s->squares = fmax(b.sum_of_squares - s->sum * s->mean, 0);
     s->has_edge = r->aggregator == AGG_TWA && s->count > 0;
@@ -245,6 +246,21 @@ static bool load_head(struct rdb_in *in, struct rdb_loading l, struct buf *paylo
            (!has_source || perform(in, series_of(l.value), SERIES_SAVED_SOURCE, source));
 }
 
+/* For some aggregators the form does not tell whether the open bucket has a number at all. */
+static void find_empty_buckets(struct series *s)
+{
+    struct cursor c;
+    cursor_open(&c, s, NULL);
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        struct rule_state *r = &s->rules[i].state;
+        if (!r->is_open || r->aggregator > AGG_TWA || !series_is_whole_from(s, r->open)) continue;
+        const struct sample *sample = cursor_from(&c, r->open);
+        while (sample != NULL && isnan(sample->value))
+            sample = cursor_next(&c);
+        if (sample == NULL) r->summary = (struct summary){.count = 0};
+    }
+}
+
 static bool load(struct rdb_in *in, struct rdb_loading l)
 {
     struct buf payload = {.tag = MEM_EXEC}, source = {.tag = MEM_EXEC};
@@ -255,6 +271,7 @@ static bool load(struct rdb_in *in, struct rdb_loading l)
     ok = ok && rdb_module_take_unsigned(in, &left);
     for (; ok && left > 0; left--)
         ok = load_chunk(in, series_of(l.value));
+    if (ok) find_empty_buckets(series_of(l.value));
     buf_free(&payload);
     buf_free(&source);
     return ok;

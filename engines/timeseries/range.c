@@ -3,7 +3,7 @@
 
 #include <math.h>
 
-#define EMPTY_BUCKETS_MAX 10000000u
+#define EMPTY_BUCKETS_MAX 1000000u
 
 struct rows rows_new(struct bytes key)
 {
@@ -33,6 +33,9 @@ struct run {
     uint32_t work;
     bool keeps_values, counts_nan;
     struct rows values; /* of a bucket, for percentiles */
+    /* The numbers around the time that was asked for last. A time of -1: there is none. */
+    bool knows_gap;
+    struct sample before, after;
     struct cursor cursor;
 };
 
@@ -74,6 +77,31 @@ static const char *add_samples(struct run *run)
 
 /* ---- buckets */
 
+static struct sample nearest_number(struct run *run, const struct sample *s, bool backwards)
+{
+    while (s != NULL && (isnan(s->value) || !passes(run->range, s)))
+        s = backwards ? cursor_previous(&run->cursor) : cursor_next(&run->cursor);
+    return s != NULL ? *s : (struct sample){.time = -1};
+}
+
+/* Finds the last number before a time and the first from it on, of those that pass the filters. The buckets of one gap share them. */
+static void find_gap(struct run *run, int64_t time)
+{
+    if (run->knows_gap && run->before.time < time &&
+        (run->after.time < 0 || time <= run->after.time))
+        return;
+    run->knows_gap = true;
+    run->before = nearest_number(run, cursor_until(&run->cursor, time - 1), true);
+    run->after = nearest_number(run, cursor_from(&run->cursor, time), false);
+}
+
+static void draw_edge(struct run *run, struct summary *s, int64_t time)
+{
+    find_gap(run, time);
+    if (run->before.time >= 0 && run->after.time >= 0)
+        summary_extend(s, run->before, run->after, time);
+}
+
 /* Of a bucket only the part inside the range counts. */
 static bool summarize(struct run *run, int64_t start, struct summary *out)
 {
@@ -83,7 +111,7 @@ static bool summarize(struct run *run, int64_t start, struct summary *out)
     if (last > run->to) last = run->to;
     *out = (struct summary){.count = 0};
     run->values.cells.len = 0;
-    if (run->work & WORK_AREA) cursor_draw_edge(&run->cursor, out, from);
+    if (run->work & WORK_AREA) draw_edge(run, out, from);
     for (const struct sample *s = cursor_from(&run->cursor, from); s != NULL && s->time <= last;
          s = cursor_next(&run->cursor)) {
         if (!passes(run->range, s)) continue;
@@ -92,20 +120,18 @@ static bool summarize(struct run *run, int64_t start, struct summary *out)
         if (!rows_make_room(&run->values, sizeof s->value)) return false;
         buf_add(&run->values.cells, &s->value, sizeof s->value);
     }
-    if (run->work & WORK_AREA) cursor_draw_edge(&run->cursor, out, end);
+    if (run->work & WORK_AREA) draw_edge(run, out, end);
     return true;
 }
 
 static double value_of(struct run *run, const struct aggregator *a, const struct summary *s,
                        int64_t start)
 {
-    struct sample before;
     if (a->kind == AGG_PERCENTILE)
         return percentile_of((double *)(void *)run->values.cells.data, s->count, a->share);
-    if (a->kind == AGG_LAST && s->count == 0 && start > 0 &&
-        cursor_number_until(&run->cursor, start - 1, &before))
-        return before.value;
-    return summary_value(s, a->kind);
+    if (a->kind != AGG_LAST || s->count > 0) return summary_value(s, a->kind);
+    find_gap(run, start > 0 ? start : 0);
+    return run->before.time >= 0 ? run->before.value : (double)NAN;
 }
 
 static bool add_bucket(struct run *run, int64_t start, const struct summary *s)
@@ -140,7 +166,7 @@ static const char *add_buckets(struct run *run)
     if (!span_of_buckets(run, &first, &last)) return NULL;
     uint64_t steps = ((uint64_t)last - (uint64_t)first) / (uint64_t)r->buckets.duration;
     if (r->with_empty && steps >= EMPTY_BUCKETS_MAX && r->limit > EMPTY_BUCKETS_MAX)
-        return ERR_TSDB "EMPTY would give more than 10,000,000 buckets: choose longer buckets, a "
+        return ERR_TSDB "EMPTY would give more than 1,000,000 buckets: choose longer buckets, a "
                         "shorter range or a COUNT";
     int64_t time = r->reverse ? run->to : run->from;
     for (uint64_t left = r->limit; left > 0;) {

@@ -1,5 +1,7 @@
 #include "engines/timeseries/rules.h"
 
+#include <math.h>
+
 #include "engines/timeseries/commands.h"
 #include "shard/base/scope.h"
 
@@ -168,20 +170,29 @@ static void write_sample(struct compaction *c, struct sample sample)
         write_to_destination(c, SERIES_PUT, PAYLOAD(sample));
 }
 
-static bool is_partly_hidden(const struct series *s, int64_t start)
+static bool is_closed(const struct compaction *c, int64_t start)
 {
-    return series_floor(s) > 0 && start < series_floor(s);
+    return (c->rule->is_open || c->source->chunks_count > 0) &&
+           start < rule_newest(c->source, c->rule);
 }
 
-/* Writes the bucket of a time anew, if it is closed. One that the retention has begun to hide keeps its value. */
+static void remove_samples(struct compaction *c, int64_t start, int64_t to)
+{
+    const int64_t range[] = {start > 0 ? start : 0, to > 0 ? to : 0};
+    if (series_count(c->destination, range[0], range[1]) > 0)
+        write_to_destination(c, SERIES_REMOVE, PAYLOAD(range));
+}
+
+/* Writes the bucket of a time anew, if it is closed and the source has all of it. */
 static void rewrite(struct compaction *c, int64_t time)
 {
-    const struct sample *last = series_last(c->source);
     int64_t start = bucket_of(c->rule->buckets, time);
     struct sample result;
-    if (last != NULL && start < bucket_of(c->rule->buckets, last->time) &&
-        !is_partly_hidden(c->source, start) && rule_recompute(c->source, c->rule, start, &result))
+    if (!is_closed(c, start) || !series_is_whole_from(c->source, start)) return;
+    if (rule_recompute(c->source, c->rule, start, &result))
         write_sample(c, result);
+    else
+        remove_samples(c, start, start);
 }
 
 /* A time-weighted average also depends on the nearest samples outside its bucket. */
@@ -201,29 +212,71 @@ static void rewrite_around(struct compaction *c, int64_t from, int64_t to)
         rewrite(c, near.time);
 }
 
+/* What a late sample makes of the value that the destination has. False: the aggregator needs the other samples too. */
+static bool combine(uint32_t aggregator, double value, double *result)
+{
+    if (aggregator == AGG_COUNT || aggregator == AGG_COUNT_NAN || aggregator == AGG_COUNT_ALL)
+        *result += aggregator == AGG_COUNT_ALL || (aggregator == AGG_COUNT) == !isnan(value);
+    else if (aggregator == AGG_SUM)
+        *result += isnan(value) ? 0 : value;
+    else if (aggregator == AGG_MIN || aggregator == AGG_MAX)
+        *result = aggregator == AGG_MIN ? fmin(*result, value) : fmax(*result, value);
+    else
+        return false;
+    return true;
+}
+
+/* What a sample means for one destination is decided before the source changes. */
+struct consequence {
+    struct sample sample; /* to be written, unless its time is -1 */
+    bool rewrites;
+};
+
+static const char *foresee(struct compaction *c, struct bytes key, uint32_t i, struct sample sample,
+                           struct consequence *out)
+{
+    const struct series *s = c->source;
+    const struct rule_state *r = c->rule = &s->rules[i].state;
+    bool appends = s->chunks_count == 0 || sample.time > series_last(s)->time;
+    int64_t start = bucket_of(r->buckets, sample.time);
+    struct sample bucket = {.time = start > 0 ? start : 0};
+    double replaced;
+    *out =
+        (struct consequence){.sample.time = -1, .rewrites = !appends && r->aggregator == AGG_TWA};
+    if (!is_closed(c, start)) {
+        if (appends && start > r->open && rule_result(r, &sample, &bucket)) out->sample = bucket;
+        return NULL;
+    }
+    if (!begin_compaction(c, key, i)) return NULL;
+    bool was_written = series_find(c->destination, bucket.time, &bucket.value);
+    out->rewrites = !was_written || series_find(s, sample.time, &replaced) ||
+                    !combine(r->aggregator, sample.value, &bucket.value);
+    if (!out->rewrites) out->sample = bucket;
+    if (!out->rewrites || series_is_whole_from(s, start)) return NULL;
+    return ERR_TSDB "the bucket of this timestamp is partly older than retention, so a compaction "
+                    "rule cannot correct it: "
+                    "keep samples for longer than a bucket and the delay of late ones";
+}
+
 const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
                       struct sample sample, const char *event)
 {
     if (likely(s->rules_count == 0))
         return series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
     struct compaction c = {.x = x, .source = s, .error = refusal_of_destinations(x, key, s)};
-    struct sample closed[SERIES_RULES_MAX];
-    bool appends = s->chunks_count == 0 || sample.time > series_last(s)->time;
-    for (uint32_t i = 0; i < s->rules_count; i++) {
-        const struct rule_state *r = &s->rules[i].state;
-        if (!appends || sample.time <= bucket_last(r->buckets, r->open) ||
-            !rule_result(r, &sample, &closed[i]))
-            closed[i].time = -1;
-    }
+    struct consequence all[SERIES_RULES_MAX];
+    uint32_t count = s->rules_count;
+    for (uint32_t i = 0; c.error == NULL && i < count; i++)
+        c.error = foresee(&c, key, i, sample, &all[i]);
     if (c.error == NULL)
         c.error = series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
     if (c.error != NULL) return c.error;
-    for (uint32_t i = 0; i < s->rules_count; i++) {
-        if ((appends && closed[i].time < 0) || !begin_compaction(&c, key, i)) continue;
-        if (appends)
-            write_sample(&c, closed[i]);
-        else
+    for (uint32_t i = 0; i < count; i++) {
+        if ((all[i].sample.time < 0 && !all[i].rewrites) || !begin_compaction(&c, key, i)) continue;
+        if (all[i].rewrites)
             rewrite_around(&c, sample.time, sample.time);
+        else
+            write_sample(&c, all[i].sample);
     }
     return c.error;
 }
@@ -235,7 +288,7 @@ const char *rules_remove(struct exec *x, struct bytes key, const struct series *
     struct compaction c = {.x = x, .source = s, .error = refusal_of_destinations(x, key, s)};
     const int64_t range[] = {from, to};
     for (uint32_t i = 0; c.error == NULL && i < s->rules_count; i++)
-        if (is_partly_hidden(s, bucket_of(s->rules[i].state.buckets, from)) &&
+        if (!series_is_whole_from(s, bucket_of(s->rules[i].state.buckets, from)) &&
             begin_compaction(&c, key, i))
             return ERR_TSDB "Can't delete an event which is older than retention time, in such "
                             "case no valid way to update the downsample";
@@ -244,10 +297,7 @@ const char *rules_remove(struct exec *x, struct bytes key, const struct series *
     if (c.error != NULL) return c.error;
     for (uint32_t i = 0; i < s->rules_count; i++) {
         if (!begin_compaction(&c, key, i)) continue;
-        int64_t start = bucket_of(c.rule->buckets, from);
-        const int64_t buckets[] = {start > 0 ? start : 0, to};
-        if (series_count(c.destination, buckets[0], buckets[1]) > 0)
-            write_to_destination(&c, SERIES_REMOVE, PAYLOAD(buckets));
+        remove_samples(&c, bucket_of(c.rule->buckets, from), to);
         rewrite_around(&c, from, to);
     }
     return c.error;

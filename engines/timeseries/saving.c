@@ -9,6 +9,7 @@
 static void add_head(const struct series *s, struct buf *out)
 {
     op_add(out, SERIES_CREATE, PAYLOAD(s->settings), s->labels);
+    if (s->lost_before > 0) op_add(out, SERIES_LOST_BEFORE, PAYLOAD(s->lost_before), NO_BYTES);
     if (s->has_source) op_add(out, SERIES_SAVED_SOURCE, NO_BYTES, s->source);
     for (uint32_t i = 0; i < s->rules_count; i++)
         op_add(out, SERIES_SAVED_RULE, PAYLOAD(s->rules[i].state), s->rules[i].destination);

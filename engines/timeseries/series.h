@@ -55,6 +55,8 @@ struct series {
     uint32_t epoch;
     struct chunk **chunks; /* in order; none is empty */
     uint32_t chunks_count, chunks_room;
+    int64_t
+        lost_before; /* The retention has taken samples up to here, although it may be longer now. */
     uint64_t samples;    /* the hidden ones too */
     struct coder undo;   /* with can_undo: the last chunk before its last sample */
     struct bytes labels; /* names and values in turn, each a text of ops.h */
@@ -86,6 +88,13 @@ static inline int64_t series_floor(const struct series *s)
     const struct sample *last = series_last(s);
     int64_t retention = s->settings.retention;
     return last != NULL && retention > 0 && last->time > retention ? last->time - retention : 0;
+}
+
+/* Has the series all samples that it was given from this time on? */
+static inline bool series_is_whole_from(const struct series *s, int64_t time)
+{
+    if (time < 0) time = 0;
+    return time >= series_floor(s) && time >= s->lost_before;
 }
 
 /* ---- series.c: memory and samples. After RC_NOMEM the content is as it was. */
@@ -151,6 +160,7 @@ enum series_op {
     SERIES_SET_SOURCE,  /* the source */
     SERIES_SAVED_SOURCE,
     SERIES_DROP_SOURCE,
+    SERIES_LOST_BEFORE, /* a time */
 };
 enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in);
 struct rule *series_rule(const struct series *s, struct bytes destination); /* NULL: none */
@@ -180,6 +190,8 @@ op_wording series_word;
 /* `sample` was put. `previous` is the sample that was the last before, if any; `replaced` the value that it took the place of. */
 void rules_follow_put(struct series *s, struct sample sample, const struct sample *previous,
                       const double *replaced);
+/* The start of the first bucket that is not closed. The series is not empty, or the rule is open. */
+int64_t rule_newest(const struct series *s, const struct rule_state *r);
 void rules_follow_removal(struct series *s, int64_t to);
 /* What the rule writes for its open bucket if `next` closes it; with NULL, what that has come to so far. False: nothing. */
 bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out);

@@ -1,7 +1,12 @@
 /* DUMP and RESTORE: a value as bytes that Redis reads and writes, too. */
+#include "shard/base/budget.h"
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 #include "shard/rdb/rdb.h"
+#include "shard/types/engine_value.h"
+
+#define GROWTH_MAX 256u /* above what compression gives */
+#define GROWTH_FREE_BYTES (1u << 20)
 
 static void run_dump(struct exec *x)
 {
@@ -121,6 +126,15 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
     reply_ok(x->reply);
 }
 
+/* Admission and quotas go by the size of the request, but a few bytes can describe a sketch of gigabytes. */
+static bool outgrows_limits(const struct exec *x, const struct record *r)
+{
+    uint64_t limit = memory_budget.maxmemory;
+    if (value_bytes(r) < GROWTH_FREE_BYTES + GROWTH_MAX * x->argv[3].len || !record_is_engine(r))
+        return false;
+    return (x->access & ACCESS_SCOPED) || (limit != 0 && mem_limited_bytes() > limit);
+}
+
 static void run_restore(struct exec *x)
 {
     struct restore o = {.idle_s = -1, .frequency = -1, .expire_ms = -1};
@@ -133,6 +147,12 @@ static void run_restore(struct exec *x)
     if (!parse_ttl(x, &o)) return;
     struct record *r = build(x, &o);
     if (r == NULL) return;
+    if (outgrows_limits(x, r)) {
+        exec_free_record(x, r);
+        reply_error(x->reply, "OOM the payload describes a value far larger than itself, for which "
+                              "maxmemory or the workspace has no room");
+        return;
+    }
     if (o.expire_ms == -1 || o.expire_ms > exec_passed_ms(x)) {
         put(x, &o, r);
         return;

@@ -622,7 +622,7 @@ static const struct cmd_spec object_rows[] = {
 };
 
 static const struct cmd_spec rows[] = {
-    {.name = "COPY", .run = run_copy, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = copy_keys,
+    {.name = "COPY", .run = run_copy, .arity = -3, .flags = CMD_WRITE | CMD_LINKED | CMD_DENYOOM, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = copy_keys,
      .group = "generic", .since = "6.2.0", .complexity = "O(N), N the number of elements of the value; O(1) for strings", .preset = PRESET_DATA, .traits = TRAIT_DB_OPTION,
      .summary = "Copies the value of a key to another key.", .syntax = "source destination [DB destination-db] [REPLACE]"},
     {.name = "DEL", .run = run_del, .arity = -2, .flags = CMD_NO_VALUE | CMD_WRITE | CMD_SHRINKS, .acl = ACL_KEYSPACE, ALL_KEYS, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED, .copy = COPIES_NOTHING,

@@ -1,8 +1,10 @@
 """Filters and sketches: the replies and dumps of Redis, their error bounds, and every way by which they are kept or copied."""
+import base64
 import bisect
 import collections
 import random
 import shutil
+import struct
 from pathlib import Path
 
 import pytest
@@ -131,6 +133,15 @@ def test_a_large_filter_is_copied_in_chunks(c, family):
     assert chunks > 2 and len(set(c.call("DEBUG", "DIGEST-VALUE", "k", "copy"))) == 1
 
 
+def crc64(data):
+    crc = 0
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x95AC9329AC4BC9B5 if crc & 1 else 0)
+    return crc
+
+
 def test_a_short_request_cannot_take_all_memory():
     with start_moon(args=["--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru"]) as node, node.client() as c:
         c.call("SET", "stays", 1)
@@ -138,6 +149,10 @@ def test_a_short_request_cannot_take_all_memory():
             assert "no room" in refusal(c, *command)
         assert "16 GiB" in refusal(c, "BF.RESERVE", "k", 1e-9, 10**12)
         assert "no room" in refusal(Workspace(node, "BYTES", 100000).client(), "BF.RESERVE", "k", 0.01, 10**6)
+        head = struct.pack("<BIQQQ", 1, 24, 10**8, 1, 0)
+        module = int.from_bytes(base64.urlsafe_b64decode("moon-cms-AAA"), "big") >> 18 << 10
+        payload = b"\x07\x81" + module.to_bytes(8, "big") + bytes([5, len(head)]) + head + b"\x00\x0b\x00"
+        assert "no room" in refusal(c, "RESTORE", "k", 0, payload + crc64(payload).to_bytes(8, "little"))
         assert c.call("KEYS", "*") == [b"stays"]
 
 

@@ -52,7 +52,7 @@ class Model:
     def change(self):
         last, kind = max(self.samples, default=0), self.rng.random()
         if kind < 0.02:
-            start = self.rng.randint(max(last - 300, 0), last)
+            start = self.rng.randint(max(last - self.rng.choice((60, 300)), 0), last)
             self.samples = {time: value for time, value in self.samples.items() if not start <= time <= start + 70}
             return "TS.DEL", "k", start, start + 70
         time = last + self.rng.choice((0, 1, 1, 3, 40)) if kind < 0.9 else self.rng.randint(0, last)
@@ -135,6 +135,26 @@ def test_a_retention_shorter_than_the_bucket(c):
     assert c.call("TS.RANGE", SOURCE, "-", "+") == [[8, 1], [9, 5], [10, 1]]
 
 
+def test_a_closed_bucket_is_never_made_of_a_part_of_its_samples(c):
+    link(c, SOURCE, DESTINATION, "RETENTION", 15, "DUPLICATE_POLICY", "LAST")
+    c.pipeline([*(("TS.ADD", SOURCE, time, 1) for time in (*range(9), 20)), ("TS.DEL", SOURCE, 20, 20), ("TS.ADD", SOURCE, 9, 1),
+                ("TS.ADD", SOURCE, 21, 1), ("TS.ALTER", SOURCE, "RETENTION", 0)])
+    assert "retention" in refusal(c, "TS.ADD", SOURCE, 8, 7)
+    assert c.call("TS.RANGE", DESTINATION, "-", "+", "LATEST") == [[0, 10], [20, 1]]
+
+
+def test_a_bucket_of_nan_gives_no_sample(c):
+    link(c, SOURCE, DESTINATION, "DUPLICATE_POLICY", "LAST")
+    c.pipeline([("TS.ADD", SOURCE, 1, 5), ("TS.ADD", SOURCE, 11, "nan"), ("TS.ADD", SOURCE, 1, "nan")])
+    c.pipeline([("RESTORE", SOURCE, 0, c.call("DUMP", SOURCE), "REPLACE"), ("TS.ADD", SOURCE, 21, 2)])
+    assert c.call("TS.RANGE", DESTINATION, "-", "+", "LATEST") == [[20, 2]]
+
+
+def test_filtered_samples_are_no_neighbours(c):
+    c.pipeline([("TS.ADD", "k", time, value) for time, value in ((0, 1), (9, 1000), (25, 1))])
+    assert c.call("TS.RANGE", "k", "-", "+", "FILTER_BY_VALUE", 0, 5, "AGGREGATION", "twa,last", 10, "EMPTY") == [[0, 1, 1], [10, 1, 1], [20, 1, 1]]
+
+
 def test_a_txn_changes_a_series_unless_it_has_rules(c):
     link(c)
     assert c.pipeline([("TXN", "BEGIN"), ("TS.ADD", THIRD, 1, 1, "LABELS", "a", 1), ("TXN", "COMMIT"), ("TS.QUERYINDEX", "a=1")])[-1] == [THIRD.encode()]
@@ -163,7 +183,7 @@ def test_percentiles_nan_and_limits(c):
     assert c.call("TS.RANGE", "k", "-", "+", "AGGREGATION", "median,p99.5,p0,count,countNaN,last", 1000) == [[0, 50, 99.5, 0, 101, 1, 0]]
     c.call("TS.MADD", "k", 2**63 - 1, 1e9 + 1, "k", 2**63 - 2, 1e9 + 3)
     assert c.call("TS.REVRANGE", "k", "-", "+", "COUNT", 1, "AGGREGATION", "std.p", 2**62) == [[2**62, 1]]
-    assert "10,000,000" in refusal(c, "TS.RANGE", "k", "-", "+", "AGGREGATION", "sum", 1, "EMPTY")
+    assert "1,000,000" in refusal(c, "TS.RANGE", "k", "-", "+", "AGGREGATION", "sum", 1, "EMPTY")
     assert "500 labels" in refusal(c, "TS.CREATE", "o", "LABELS", *range(1002))
 
 
