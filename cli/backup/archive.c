@@ -266,11 +266,14 @@ static enum cli_exit begin_backup(struct archiver *a, const struct schedule *s)
     return code;
 }
 
-static enum cli_exit turn(struct archiver *a, const struct schedule *s)
+static enum cli_exit turn(struct archiver *a, const struct schedule *s, bool is_last)
 {
     enum outcome outcome = a->name[0] != 0 ? archive(a) : BROKEN;
     if (outcome == FAILED) return CLI_FAILED;
-    bool due = (double)(clock_wall_us(&clock_real) - a->backup_us) >= s->every_s * 1e6;
+    if (is_last && outcome == BROKEN)
+        return cli_fail(CLI_FAILED, "The next run makes a new backup.",
+                        "backup: stopped while the log could not be archived");
+    bool due = !is_last && (double)(clock_wall_us(&clock_real) - a->backup_us) >= s->every_s * 1e6;
     if (outcome == BROKEN && a->name[0] != 0)
         fprintf(stderr, "a primary is another one, or its log does not go on where the archive "
                         "ends: a new backup follows\n");
@@ -300,15 +303,13 @@ enum cli_exit backup_run(struct repository *r, struct peer *node, const struct s
     manifest_init(&a.tips);
     cli_catch_stop();
     enum cli_exit code = resume(&a);
-    if (code == CLI_OK) code = turn(&a, s);
-    bool has_begun = code == CLI_OK;
-    while (has_begun && !cli_interrupted) {
+    if (code == CLI_OK) code = turn(&a, s, false);
+    for (bool stops = code != CLI_OK; !stops;) {
         wait_for(code == CLI_OK ? s->interval_s : retry_s);
-        bool stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
+        stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
         retry_s = code == CLI_OK ? s->interval_s : retry_s < RETRY_S_MAX ? retry_s * 1.25 : retry_s;
         code = code == CLI_OK ? CLI_OK : resume(&a);
-        if (code == CLI_OK) code = connect_any(&a, &given) ? turn(&a, s) : CLI_FAILED;
-        if (stops) break;
+        if (code == CLI_OK) code = connect_any(&a, &given) ? turn(&a, s, stops) : CLI_FAILED;
     }
     manifest_free(&a.tips);
     buf_free(&a.seeds);

@@ -388,10 +388,12 @@ static void report(struct creating *c)
     if (c->manifest.of_cluster)
         printf("%s cluster: %zu groups, %zu of them read from a replica\n",
                c->lost_slots > 0 ? "ONLY A PART of the" : "the whole", c->sources.count, replicas);
-    printf("%llu keys, %.1f MB copied and checked, %.1f MB of them shared with %s\n%s/%s\n",
-           (unsigned long long)manifest_keys(&c->manifest),
-           (double)manifest_bytes(&c->manifest) / 1e6, (double)c->shared_bytes / 1e6,
-           c->shared_bytes > 0 ? c->previous->name : "nothing", c->repository->store.root, c->name);
+    printf("%llu keys, %.1f MB copied and checked", (unsigned long long)manifest_keys(&c->manifest),
+           (double)manifest_bytes(&c->manifest) / 1e6);
+    if (c->shared_bytes > 0)
+        printf(", %.1f MB of them shared with %s", (double)c->shared_bytes / 1e6,
+               c->previous->name);
+    printf("\n%s/%s\n", c->repository->store.root, c->name);
     if (c->lost_slots == 0) sources_note(&c->sources, c->manifest.until_us, 0);
 }
 

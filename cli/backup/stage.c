@@ -192,12 +192,15 @@ enum cli_exit stage_download(struct repository *r, struct backup *b, int64_t at_
 
 /* ---- the scratch node */
 
-static enum cli_exit tell_failure(struct scratch *s)
+static enum cli_exit tell_failure(struct scratch *s, int status)
 {
     const char *text = cli_read_file(s->log);
     bool lacks_key = text != NULL && strstr(text, "encrypt") != NULL;
     s->pid = 0;
     cli_progress_end();
+    if (WIFEXITED(status) && WEXITSTATUS(status) == 127)
+        return cli_fail(CLI_FAILED, "moonctl and moon belong into one folder.",
+                        "restore: cannot run moon");
     return cli_fail(lacks_key ? CLI_REFUSED : CLI_UNHEALTHY,
                     lacks_key ? "Give the file with its key by --key-file." : NULL,
                     "restore: the backup cannot be loaded on this machine: %s",
@@ -222,7 +225,8 @@ enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until
         "--log-discard-after", until, NULL});
     if (s->pid < 0) return CLI_FAILED;
     for (; !cli_interrupted; cli_sleep(0.005)) {
-        if (waitpid(s->pid, NULL, WNOHANG) != 0) return tell_failure(s);
+        int status = 0;
+        if (waitpid(s->pid, &status, WNOHANG) != 0) return tell_failure(s, status);
         if ((s->peer.link.fd < 0 || s->peer.failure != CLI_OK) && !peer_connect(&s->peer)) continue;
         peer_forget(&s->peer);
         struct bytes info = PEER_CALL(&s->peer, "INFO", "persistence")->text;

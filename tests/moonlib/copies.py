@@ -117,10 +117,16 @@ def redis_writes(i):
             ("SET", f"timed:{n}", i, "EX", 100000), ("DEL", f"text:{(i * 7) % 211}")]
 
 
-def moon_writes(i):
+def released_writes(i):
+    """Those that the last release has."""
     n = i % 5
     return [*redis_writes(i), ("GRAPH.QUERY", f"graph:{n}", f"CREATE (:A {{i: {i}}})-[:R]->(:B)"), ("MQ", "PUSH", f"queue:{n}", "i", i),
             ("VADD", f"vectors:{n}", "VALUES", 2, i % 17 + 1, 1, f"e{i % 31}"), ("HSETEX", f"fields:{n}", "EX", 100000, "FIELDS", 1, f"f{i % 9}", i)]
+
+
+def moon_writes(i):
+    n = i % 5
+    return [*released_writes(i), ("JSON.SET", f"json:{n}", "$", "[]", "NX"), ("JSON.ARRAPPEND", f"json:{n}", "$", i), ("ARSET", f"array:{n}", i % 50, i)]
 
 
 def make_engines(client):

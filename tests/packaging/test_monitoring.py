@@ -21,6 +21,7 @@ HEALTHY = {"up": 1, "moon_ready": 1, "moon_start_time_seconds": 1, "moon_aof_las
            "moon_max_clients": 100, "moon_primary_link_up": 1, "moon_replication_lag_bytes": 1000, "moon_cluster_state": 1,
            "moon_tls_certificate_expires_in_seconds": 10**7, "moon_cluster_raft_has_leader": 1, "moon_cluster_nodes_slow": 0,
            "moon_cluster_groups_short": 0, "moon_cluster_groups_in_one_place": 0, "moon_cluster_shape_met": 1,
+           "moon_backup_age_seconds": 3600, "moon_backup_archive_age_seconds": -1, "moon_cdc_slots_broken": 0,
            **{f'moon_command_duration_seconds_bucket le="{edge}"': "0+60x30" for edge in ("0.001", "1", "+Inf")}}
 FAULTS = {
     "MoonDown": {"up": 0}, "MoonNotReady": {"moon_ready": "0 0 0 1 " * 8}, "MoonRestarting": {"moon_start_time_seconds": "1+60x30"},
@@ -31,7 +32,8 @@ FAULTS = {
     "MoonCertificateExpiring": {"moon_tls_certificate_expires_in_seconds": 86400},
     "MoonNoRaftLeader": {"moon_cluster_raft_has_leader": 0}, "MoonNodeSlow": {"moon_cluster_nodes_slow": 1},
     "MoonGroupShort": {"moon_cluster_groups_short": 1}, "MoonCopiesInOnePlace": {"moon_cluster_groups_in_one_place": 1},
-    "MoonShapeNotMet": {"moon_cluster_shape_met": 0},
+    "MoonShapeNotMet": {"moon_cluster_shape_met": 0}, "MoonBackupOld": {"moon_backup_age_seconds": 10**6},
+    "MoonArchiveBehind": {"moon_backup_archive_age_seconds": 3600}, "MoonChangeSlotBroken": {"moon_cdc_slots_broken": 1},
 }
 
 

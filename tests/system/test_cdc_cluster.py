@@ -2,6 +2,8 @@
 import json
 import random
 import shutil
+import subprocess
+import sys
 import threading
 import time
 from pathlib import Path
@@ -9,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import Node, soon, start_cluster
-from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Writer, everything, make_engines, move_slots
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Writer, done, everything, make_engines, move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
 from moonlib.resp import ReplyError, parse, to_python
@@ -112,7 +114,7 @@ def begin(cluster):
     return groups
 
 
-def test_a_copy_stays_equal_through_failovers_moves_restarts_and_a_new_group():
+def test_a_copy_stays_equal_through_failovers_moves_restarts_and_a_new_group(tmp_path):
     with start_cluster(2, 1, shards=2, **OPTIONS) as cluster:
         groups = begin(cluster)
         with Writer(cluster.nodes) as writer, Consumer(cluster.nodes) as consumer:
@@ -124,8 +126,11 @@ def test_a_copy_stays_equal_through_failovers_moves_restarts_and_a_new_group():
                             lambda: [checkpoint(node) for node in cluster.nodes]):
                 happens()
                 writer.go_on(5)
-            with writer.at_rest():
+            with writer.at_rest(), start_moon(**OPTIONS) as restored:
                 consumer.is_equal_to(cluster)
+                done("backup", "create", tmp_path, "-p", cluster.nodes[0].port)
+                done("restore", tmp_path, "-p", restored.port)
+                assert everything([restored]) == everything(cluster.nodes)
 
 
 def test_a_consumer_that_was_away_misses_nothing():
@@ -179,6 +184,24 @@ def test_slots_of_a_cluster_are_listed_pushed_broken_and_dropped():
         soon(lambda: "CURSORTOOOLD" in a.error("CDC.READ", "*", "@audit"))
         a.call("CDC.SLOT", "DROP", "audit")
         assert a.call("CDC.SLOT", "LIST") == b.call("CDC.SLOT", "LIST") == []
+
+
+def test_the_sink_of_the_manual_follows_a_cluster():
+    def sink():
+        urls = [f"redis://127.0.0.1:{node.port}" for node in (cluster.nodes[1], copy)]
+        subprocess.run([sys.executable, Path(ROOT, "cli/examples/cdc_sink.py"), *urls, "--once"], check=True, capture_output=True, timeout=60)
+        return {key: value for key, value in everything([copy]).items() if key != "0/cdc-sink:cursor"}
+
+    with start_cluster(2, **OPTIONS) as cluster, start_moon(**OPTIONS) as copy:
+        begin(cluster)
+        for _ in range(2):
+            with Writer(cluster.nodes):
+                pass
+            assert sink() == everything(cluster.nodes)
+        with Writer(cluster.nodes):
+            pass
+        cluster.nodes[0].call("FLUSHALL")
+        assert sink() == everything(cluster.nodes)
 
 
 def test_the_second_format_is_read(tmp_path):

@@ -13,7 +13,7 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
-from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, moon_writes, move_slots, now
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, moon_writes, move_slots, now, released_writes
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.released import released_binary
 from moonlib.resp import ReplyError
@@ -38,10 +38,10 @@ def await_archive(url, moment, env=None):
     soon(lambda: any(b["until"][:23] > moment[:23] for b in listed(url, env)))
 
 
-def fill(client, rounds=30):
+def fill(client, rounds=30, writes=moon_writes):
     make_engines(client)
     for i in range(rounds):
-        for words in moon_writes(i):
+        for words in writes(i):
             client.call(*words)
 
 
@@ -311,7 +311,7 @@ def increments_and_retention(url, env=None):
         assert ctl("backup", "prune", url, "--keep", "1d", env=env) == (0, "", "")
         done("backup", "prune", url, "--keep-last", 1, env=env)
         assert [b["name"] for b in listed(url, env)] == [os.path.basename(made[-1])]
-        assert "0.0 MB of them shared" in done("backup", "create", url, "-p", node.port, "--full", env=env)
+        assert "shared" not in done("backup", "create", url, "-p", node.port, "--full", env=env)
         done("backup", "verify", url, env=env)
         restore(made[-1], node, "--replace", env=env)
         assert contents(c) == held
@@ -380,7 +380,7 @@ def test_backups_of_the_last_release(tmp_path):
     binary = released_binary()
     with start_moon(shards=2, binary=binary, **OPTIONS) as old, old.client() as c:
         workspace, then = define(c)
-        fill(c)
+        fill(c, writes=released_writes)
         by_old = subprocess.run([binary + "ctl", "backup", "create", tmp_path / "old", "-p", str(old.port)], capture_output=True, text=True, check=True)
         held, history = contents(c), c.call("TEMPORAL.HISTORY", "price:tea")
         made = [by_old.stdout.split()[-1], create(tmp_path / "new", old)]
@@ -405,7 +405,7 @@ def test_the_first_format_is_read():
 def test_a_cluster_is_exported_for_redis(tmp_path):
     with start_cluster(2, **OPTIONS) as source, Anywhere(source.nodes) as c:
         define(c)
-        fill(c)
+        fill(c, writes=released_writes)
         for n in range(5):
             c.call("DEL", f"fields:{n}")
         held = everything(source.nodes)

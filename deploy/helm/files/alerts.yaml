@@ -96,6 +96,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} sees a cluster that does not reach its declared shape. See `moonctl cluster jobs`."
+      - alert: MoonBackupOld
+        expr: moon_backup_age_seconds > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} was last backed up more than two days ago. See whether `moonctl backup` still runs."
+      - alert: MoonArchiveBehind
+        expr: moon_backup_archive_age_seconds > 900 and moon_backup_archive_age_seconds < 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The log of {{ $labels.instance }} is no longer archived. See the output of `moonctl backup run`."
+      - alert: MoonChangeSlotBroken
+        expr: moon_cdc_slots_broken > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a slot whose consumer fell too far behind. See `CDC.SLOT LIST`."
       - alert: MoonCertificateExpiring
         expr: moon_tls_certificate_expires_in_seconds < 14 * 86400
         labels: {severity: warning}
