@@ -35,7 +35,8 @@ KNOWN = {
     "tls-replication": (("yes", "YES"), "certificates are read when the link is made"),
 }
 # Shown only to who asks for them by name.
-HIDDEN = ("cluster-ping-interval", "key-load-delay", "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
+HIDDEN = ("cluster-ping-interval", "key-load-delay", "log-discard-after",
+          "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
           "rdb-key-save-delay", "use-exit-on-panic", "watchdog-period")
 OTHER_PRESETS = {
     "lazyfree-lazy-eviction", "lazyfree-lazy-expire", "lazyfree-lazy-server-del", "lazyfree-lazy-user-del",
