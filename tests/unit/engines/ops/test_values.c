@@ -83,18 +83,14 @@ static void churn(uint32_t kind, struct record *r, uint32_t effects)
 
 struct saving {
     struct value_walk walk;
-    struct record *copy;
-    size_t bytes;
+    struct buf effects;
 };
 
 static void see(struct value_walk *w, void *const *nodes, uint32_t count)
 {
     struct saving *s = container_of(w, struct saving, walk);
-    for (uint32_t i = 0; i < count; i++) {
-        struct bytes effect = value_walk_element(w, nodes[i]).name;
-        s->bytes += effect.len;
-        assert_int_equal(engine_value_apply(engine_value_of(s->copy), effect), RC_OK);
-    }
+    for (uint32_t i = 0; i < count; i++)
+        buf_add_bytes(&s->effects, value_walk_element(w, nodes[i]).name);
 }
 
 static void test_a_walk_shows_the_value_as_it_was(void **state)
@@ -105,17 +101,21 @@ static void test_a_walk_shows_the_value_as_it_was(void **state)
         struct record *r = new_empty(kind);
         for (uint32_t round = 0; round < 8; round++) {
             churn(kind, r, 200);
-            struct saving s = {.walk.see = see, .copy = new_empty(kind)};
+            struct saving s = {.walk.see = see, .effects.tag = MEM_TEST};
+            struct record *copy = new_empty(kind);
             uint64_t digest = value_digest(r);
             size_t promised = type_of(kind)->saved_bytes(engine_value_of(r));
             value_walk_begin(&s.walk, r);
             do
                 churn(kind, r, 1 + round % 2 * 60);
             while (value_walk_step(&s.walk, 1));
-            assert_int_equal(value_digest(s.copy), digest);
+            assert_int_equal(engine_value_apply(engine_value_of(copy), buf_bytes(&s.effects)),
+                             RC_OK);
+            assert_int_equal(value_digest(copy), digest);
             assert_int_not_equal(value_digest(r), digest);
-            assert_true(value_check(r) && value_check(s.copy) && s.bytes <= promised);
-            record_free(s.copy);
+            assert_true(value_check(r) && value_check(copy) && s.effects.len <= promised);
+            record_free(copy);
+            buf_free(&s.effects);
         }
         assert_int_equal(mem_thread_data_bytes() - data, value_bytes(r));
         record_free(r);
