@@ -162,13 +162,17 @@ def test_they_are_counted_once(node):
         commands = int(re.search(rb"total_commands_processed:(\d+)", c.call("INFO", "stats"))[1])
         assert (calls_of(c, b"msetnx")[0], calls_of(c, b"mget")[0]) == (20, 20)
         assert 40 <= commands <= 45
-        c.call("SLOWLOG", "RESET")
-        c.call("CONFIG", "SET", "slowlog-log-slower-than", "0")
-        settle()
-        c.call("MGET", *keys)
-        c.call("CONFIG", "SET", "slowlog-log-slower-than", "10000")
-        entries = [e for e in c.call("SLOWLOG", "GET", "100") if e[3][0] == b"MGET"]
-        assert len(entries) in (1, shards) and all(e[4] != b"" for e in entries)
+
+        def slow_log_entries():
+            c.call("SLOWLOG", "RESET")
+            c.call("CONFIG", "SET", "slowlog-log-slower-than", "0")
+            settle()
+            c.call("MGET", *keys)
+            c.call("CONFIG", "SET", "slowlog-log-slower-than", "10000")
+            entries = [e for e in c.call("SLOWLOG", "GET", "100") if e[3][0] == b"MGET"]
+            assert len(entries) in (1, shards) and all(e[4] != b"" for e in entries)
+            return len(entries)
+        until(lambda: slow_log_entries() == 1)  # If another shard happens to be awake, each logs its own part.
 
 
 def test_a_refusal_leaves_all_shards_as_they_are(node):
