@@ -6,6 +6,7 @@
 #include "node/client_evict.h"
 #include "node/config/config.h"
 #include "shard/base/budget.h"
+#include "shard/exec/compaction.h"
 #include "shard/script/script.h"
 
 static void account_info(struct info_writer *w)
@@ -27,6 +28,20 @@ static void account_info(struct info_writer *w)
     info_u64(w, "work_memory_limit", budget_limit(use));
     info_i64(w, "work_memory_held", memory_budget.held);
     info_u64(w, "work_memory_refusals", memory_budget.refusals);
+}
+
+static struct compaction_stats sum_compaction(void)
+{
+    struct compaction_stats sum = {0};
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct compaction_stats *one = compaction_stats(&node.workers[i]->shard);
+        if (stat_get(&one->percent) > sum.percent) sum.percent = stat_get(&one->percent);
+        sum.hits += stat_get(&one->hits);
+        sum.misses += stat_get(&one->misses);
+        sum.cycles += stat_get(&one->cycles);
+        sum.spent_us += stat_get(&one->spent_us);
+    }
+    return sum;
 }
 
 void memory_info(struct info_writer *w, const struct info_sums *t)
@@ -67,6 +82,7 @@ void memory_info(struct info_writer *w, const struct info_sums *t)
     info_f2(w, "mem_fragmentation_ratio", used > 0 ? (double)rss / (double)used : 0);
     info_i64(w, "mem_fragmentation_bytes", (int64_t)rss - (int64_t)used);
     info_str(w, "mem_allocator", mem_allocator_name());
+    info_u64(w, "active_defrag_running", sum_compaction().percent);
     info_u64(w, "lazyfree_pending_objects", t->s.lazy_pending);
     info_u64(w, "lazyfreed_objects", t->s.lazy_freed);
 }
@@ -80,6 +96,11 @@ void keys_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "evicted_clients", client_evicted_count());
     info_u64(w, "keyspace_hits", t->s.hits);
     info_u64(w, "keyspace_misses", t->s.misses);
+    struct compaction_stats compaction = sum_compaction();
+    info_u64(w, "active_defrag_hits", compaction.hits);
+    info_u64(w, "active_defrag_misses", compaction.misses);
+    info_u64(w, "active_defrag_cycles", compaction.cycles);
+    info_u64(w, "active_defrag_cpu_milliseconds", compaction.spent_us / 1000);
 }
 
 void keyspace_info(struct info_writer *w, const struct info_sums *t)

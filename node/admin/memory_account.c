@@ -11,6 +11,7 @@
 #include "node/worker.h"
 #include "shard/base/budget.h"
 #include "shard/base/log.h"
+#include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
 
 struct pages {
@@ -117,6 +118,7 @@ static bool init(void)
 
 static void cron(struct worker *w, int64_t now_ms)
 {
+    compaction_poll(&w->shard);
     if (w->index != 0) return;
     look_at_limits(now_ms);
     search_sweep_cursors();

@@ -207,8 +207,7 @@ static void look_at_rest(struct buf *out, const struct usage *u)
     if (u->rss > u->used + u->used / 2 && u->rss - u->used > 64 * MIB)
         buf_addf(out,
                  " * The process takes %.1f times what is used: memory is fragmented, or was just "
-                 "freed. If it "
-                 "stays so, restart the node when it suits you.\n",
+                 "freed. With activedefrag yes, keys and values are compacted; indexes are not.\n",
                  ratio(u->rss, u->used));
     if (u->clients > u->used / 4 && u->clients > 10 * MIB)
         buf_addf(out,

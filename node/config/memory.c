@@ -2,6 +2,7 @@
 #include "node/config/rows.h"
 #include "node/node.h"
 #include "shard/base/budget.h"
+#include "shard/exec/compaction.h"
 #include "shard/offload/stats.h"
 
 static uint64_t maxmemory; /* 0: none */
@@ -63,12 +64,12 @@ static const struct directive rows[] = {
     FLAG("lazyfree-lazy-server-del", "yes", NONE),
     FLAG("lazyfree-lazy-user-del", "yes", NONE),
     FLAG("lazyfree-lazy-user-flush", "yes", NONE),
-    FLAG("activedefrag", "no", TOLD(NULL)),
-    BYTES("active-defrag-ignore-bytes", "104857600", 1, INT64_MAX, NONE),
-    NUMBER("active-defrag-threshold-lower", "10", 0, 1000, NONE),
-    NUMBER("active-defrag-threshold-upper", "100", 0, 1000, NONE),
-    NUMBER("active-defrag-cycle-min", "1", 1, 99, NONE),
-    NUMBER("active-defrag-cycle-max", "25", 1, 99, NONE),
+    BOOL("activedefrag", compaction_settings.enabled, "yes", LIVE),
+    SIZE("active-defrag-ignore-bytes", compaction_settings.ignore_bytes, "16777216", 1, INT64_MAX, LIVE),
+    U32("active-defrag-threshold-lower", compaction_settings.threshold_lower, "10", 0, 1000, LIVE),
+    U32("active-defrag-threshold-upper", compaction_settings.threshold_upper, "100", 0, 1000, LIVE),
+    U32("active-defrag-cycle-min", compaction_settings.cycle_min, "1", 1, 99, LIVE),
+    U32("active-defrag-cycle-max", compaction_settings.cycle_max, "25", 1, 99, LIVE),
     NUMBER("active-defrag-max-scan-fields", "1000", 1, INT64_MAX, NONE),
     BOOL("jemalloc-bg-thread", bg_thread, "yes", LIVE, .applied = apply_bg_thread),
 };

@@ -8,7 +8,7 @@
 #include "shard/base/scope.h"
 
 #define TENANTS 16384u
-#define LIMIT_MIN_BYTES (8u << 20)
+#define LIMIT_MIN_BYTES (4u << 20)
 #define TENANT_MIN_BYTES (16u << 20) /* A smaller quota does not lower a workspace's share. */
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
 
@@ -38,13 +38,13 @@ struct memory_use budget_use(void)
                                .work = work > 0 ? (uint64_t)work : 0};
 }
 
-/* Work gets an eighth of maxmemory on top of it, and whatever the data leave free below it. The process limit works alike. */
+/* Work gets a sixteenth of maxmemory on top of it, and whatever the data leave free below it. The process limit works alike. */
 uint64_t budget_limit(struct memory_use use)
 {
     uint64_t max = memory_budget.maxmemory, process = memory_budget.process_bytes,
              limit = UINT64_MAX;
     if (memory_budget.work_max != 0) return memory_budget.work_max;
-    if (max != 0) limit = max / 8 + (max - lower(use.lasting, max));
+    if (max != 0) limit = max / 16 + (max - lower(use.lasting, max));
     if (process != 0) {
         uint64_t top = process / 100 * 85;
         limit =

@@ -22,8 +22,8 @@
 #endif
 
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 #include "shard/base/mem_priv.h"
-#include "shard/base/num.h"
 
 _Thread_local struct mem__thread mem__self;
 
@@ -93,6 +93,16 @@ static void heap_report(void (*write)(void *ctx, const char *text), void *ctx)
 {
     write(ctx, "This build allocates by libc, which keeps no statistics.\n");
 }
+static void *heap_move(void *p, size_t bytes)
+{
+    void *to = malloc(malloc_usable_size(p));
+    (void)bytes;
+    if (to == NULL) return p;
+    memcpy(to, p, malloc_usable_size(p));
+    free(p);
+    return to;
+}
+static void heap_release_sooner(void) {}
 static const char heap_name[] = "libc";
 static bool heap_background(bool on)
 {
@@ -173,6 +183,53 @@ static void heap_purge(void)
 static void heap_report(void (*write)(void *ctx, const char *text), void *ctx)
 {
     malloc_stats_print(write, ctx, NULL);
+}
+#define HEAP_SLAB_BYTES_MAX 14336u /* A larger block has pages of its own. */
+
+/* The answer to experimental.utilization.query. A slab is jemalloc's run of pages, and a bin has all slabs of one size. */
+struct utilization {
+    void *next_slab;
+    size_t free, blocks, slab_bytes, bin_free, bin_blocks;
+};
+/* As Redis decides: a block leaves a slab that is emptier than the others of its bin. */
+static bool lies_badly(void *p)
+{
+    static _Thread_local size_t mib[3], mib_len;
+    struct utilization u;
+    size_t len = sizeof u;
+    if (mib_len == 0) {
+        mib_len = COUNT_OF(mib);
+        (void)mallctlnametomib("experimental.utilization.query", mib, &mib_len);
+    }
+    if (mallctlbymib(mib, mib_len, &u, &len, &p, sizeof p) != 0 || u.free == 0 ||
+        u.bin_free < 2 * u.blocks)
+        return false;
+    if ((uintptr_t)p - (uintptr_t)u.next_slab < u.slab_bytes) return false;
+    return (u.blocks - u.free) * u.bin_blocks * 8 <= (u.bin_blocks - u.bin_free) * u.blocks * 9;
+}
+/* Past the thread's cache, which would hand the freed block out again. */
+static void *heap_move(void *p, size_t bytes)
+{
+    bytes = mem__class_bytes(bytes);
+    void *to =
+        bytes <= HEAP_SLAB_BYTES_MAX && lies_badly(p) ? mallocx(bytes, MALLOCX_TCACHE_NONE) : NULL;
+    if (to == NULL) return p;
+    memcpy(to, p, bytes);
+    sdallocx(p, bytes, MALLOCX_TCACHE_NONE);
+    return to;
+}
+static void heap_release_sooner(void)
+{
+    ssize_t ms = 100;
+    unsigned arenas = 0;
+    size_t len = sizeof arenas;
+    char name[48];
+    (void)mallctl("arenas.dirty_decay_ms", NULL, NULL, &ms, sizeof ms);
+    (void)mallctl("arenas.narenas", &arenas, &len, NULL, 0);
+    for (unsigned i = 0; i < arenas; i++) {
+        (void)snprintf(name, sizeof name, "arena.%u.dirty_decay_ms", i);
+        (void)mallctl(name, NULL, NULL, &ms, sizeof ms);
+    }
 }
 static const char heap_name[] = "jemalloc";
 static bool heap_background(bool on)
@@ -463,22 +520,54 @@ void mem_stats_read(struct mem_stats *out)
     out->mapped_bytes += mapped_bytes;
 }
 
-uint64_t mem_rss_bytes(void)
+/* "size resident shared ...", in pages. */
+static void read_statm(uint64_t bytes_out[static 3])
 {
     char text[128];
     int fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return 0;
-    ssize_t n = read(fd, text, sizeof text);
-    close(fd);
-    if (n <= 0) return 0;
-    /* "size resident shared ...", in pages */
-    const char *from = memchr(text, ' ', (size_t)n);
-    if (from == NULL) return 0;
-    from++;
-    const char *to = memchr(from, ' ', (size_t)(text + n - from));
-    uint64_t pages;
-    if (to == NULL || !num_parse_u64(bytes_view(from, (size_t)(to - from)), &pages)) return 0;
-    return pages * (uint64_t)sysconf(_SC_PAGESIZE);
+    ssize_t n = fd < 0 ? 0 : read(fd, text, sizeof text - 1);
+    if (fd >= 0) close(fd);
+    text[n > 0 ? n : 0] = 0;
+    char *at = text;
+    for (uint32_t i = 0; i < 3; i++)
+        bytes_out[i] = strtoull(at, &at, 10) * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
+uint64_t mem_rss_bytes(void)
+{
+    uint64_t bytes[3];
+    read_statm(bytes);
+    return bytes[1];
+}
+
+/* The buffers of the WAL are touched bit by bit, so they count with half of their size. */
+struct resident mem_resident(void)
+{
+    uint64_t bytes[3];
+    read_statm(bytes);
+    uint64_t own = bytes[1] - bytes[2],
+             live = mem_limited_bytes() + mem_live_bytes(MEM_JOURNAL) / 2;
+#ifdef MOON_SANITIZE
+    own = live + 1;
+#endif
+    return (struct resident){.bytes = own, .wasted = own > live ? own - live : 0};
+}
+
+void mem_release_sooner(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, heap_release_sooner);
+}
+
+_Thread_local struct moved mem_moved;
+
+void *mem_move(void *p, size_t bytes)
+{
+    void *to = heap_move(p, bytes);
+    mem_moved.blocks += to != p;
+    mem_moved.bytes += to != p ? bytes : 0;
+    mem_moved.left_alone += to == p;
+    return to;
 }
 
 const char *mem_allocator_name(void)

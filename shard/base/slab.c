@@ -21,14 +21,20 @@
  * or two, so mass deletion never stalls in one big purge. A chunk without runs is unmapped, except
  * for one.
  *
+ * Compaction (compact.h) counts for each class how full its runs are, and picks the emptiest ones whose blocks fit into the others.
+ * A picked run is `leaving`: it is in no list, so it gets no new blocks, and its own are moved as their owners come by.
+ *
  * A set belongs to one thread at a time (slab_use). Under sanitizers blocks are plain allocations. */
 #include <pthread.h>
+#include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
 #ifdef MOON_SANITIZE
 #include <sanitizer/asan_interface.h> /* without ASan its macros are empty */
 #endif
 
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 #include "shard/base/mem.h"
 #include "shard/base/mem_priv.h"
 
@@ -110,6 +116,34 @@ void slab_delete(struct slab *s)
 
 void slab__purge(void) {}
 
+bool slab_plan_step(void)
+{
+    return false;
+}
+
+bool slab_finish_step(void)
+{
+    return false;
+}
+
+bool slab_sweep_step(void (*each)(void *ctx, void *block, size_t bytes), void *ctx)
+{
+    (void)each;
+    (void)ctx;
+    return false;
+}
+
+bool slab_release_step(void)
+{
+    return false;
+}
+
+static bool is_leaving(const void *p)
+{
+    (void)p;
+    return true;
+}
+
 /* Before each block, poisoned: what the real runs know of a block by its address. */
 struct block_head {
     struct slab *owner;
@@ -154,7 +188,9 @@ struct run {
     struct run *prev, *next; /* the class's list, if listed */
     uint32_t used;           /* blocks out */
     uint16_t class;
-    bool listed;
+    /* A leaving run counts as listed, so that no free puts it back. */
+    bool listed, leaving, swept;
+    bool dirty_tail; /* pages from `fresh` on may be resident from an earlier use */
 };
 static_assert(sizeof(struct run) <= 64, "a descriptor is one cache line");
 
@@ -169,6 +205,13 @@ static_assert(sizeof(struct chunk) <= CHUNK_HEAD_BYTES, "the head is one page");
 static_assert(CHUNK_RUNS == 32, "one bit per run in a u32");
 #define ALL_IDLE UINT32_MAX
 
+#define FILL_LEVELS 16u
+struct class_plan {
+    uint32_t runs
+        [FILL_LEVELS]; /* by how full they are; after the count, how many of them are still to be picked */
+    uint64_t free_blocks;
+};
+
 struct slab {
     struct run *heads[CLASS_COUNT]; /* never NULL: &nothing ends the search */
     struct chunk *chunks;
@@ -176,6 +219,10 @@ struct slab {
     uint32_t used_runs;   /* of a class */
     uint32_t dirty_runs;  /* idle, pages perhaps resident */
     uint32_t idle_chunks; /* chunks whose runs are all idle */
+    enum { PLAN_NONE, PLAN_COUNTS, PLAN_PICKS, PLAN_MADE, PLAN_ENDS } phase;
+    struct chunk *plan_at;           /* the next chunk of that phase */
+    uint32_t sweep_run, sweep_block; /* in that chunk */
+    struct class_plan *plan;         /* by class, while it is being made */
 };
 
 /* Stands for "no run": no blocks, so every allocation from it takes the slow path. */
@@ -250,6 +297,10 @@ static struct chunk *chunk_new(struct slab *s)
 static void chunk_unmap(struct slab *s, struct chunk *c)
 {
     open_unlink(s, c);
+    if (s->plan_at == c) {
+        s->plan_at = c->next;
+        s->sweep_run = s->sweep_block = 0;
+    }
     if (c->prev != NULL)
         c->prev->next = c->next;
     else
@@ -282,7 +333,8 @@ static struct run *run_acquire(struct slab *s, uint32_t class)
     uint32_t index = (uint32_t)__builtin_ctz(c->dirty != 0 ? c->dirty : c->idle);
     if (c->idle == ALL_IDLE) s->idle_chunks--;
     c->idle &= ~(1u << index);
-    if ((c->dirty & (1u << index)) != 0) {
+    bool was_dirty = (c->dirty & (1u << index)) != 0;
+    if (was_dirty) {
         c->dirty &= ~(1u << index);
         s->dirty_runs--;
     }
@@ -295,6 +347,7 @@ static struct run *run_acquire(struct slab *s, uint32_t class)
     *r = (struct run){.fresh = start,
                       .end = start + room / block_bytes * block_bytes,
                       .owner = s,
+                      .dirty_tail = was_dirty,
                       .class = (uint16_t) class};
     s->used_runs++;
     mem__count(MEM__SLAB_RUNS, RUN_BYTES);
@@ -339,7 +392,7 @@ static COLD void run_retire(struct slab *s, struct run *r)
 {
     struct chunk *c = chunk_of(r);
     uint32_t index = (uint32_t)(r - c->runs);
-    list_unlink(s, r);
+    if (!r->leaving) list_unlink(s, r);
     s->used_runs--;
     mem__count(MEM__SLAB_RUNS, -(int64_t)RUN_BYTES);
     if (c->idle != 0) open_unlink(s, c);
@@ -409,6 +462,7 @@ void slab_delete(struct slab *s)
         mem__count(MEM__SLAB_MAPPED, -(int64_t)CHUNK_BYTES);
     }
     mem__count(MEM__SLAB_RUNS, -(int64_t)(s->used_runs * RUN_BYTES));
+    mem_free(MEM_EXEC, s->plan, CLASS_COUNT * sizeof *s->plan);
     mem_free(MEM_BASE, s, sizeof *s);
 }
 
@@ -429,6 +483,175 @@ void slab__purge(void)
         while (c->dirty != 0)
             run_clean(s, c, (uint32_t)__builtin_ctz(c->dirty));
     }
+}
+
+/* ---- compaction */
+
+static struct slab *self_get(void);
+
+static uint32_t blocks_of(const struct chunk *c, uint32_t index)
+{
+    return (uint32_t)(c->runs[index].end - run_start(c, index)) /
+           (c->runs[index].class * STEP_BYTES);
+}
+
+static uint32_t fill_level(const struct chunk *c, uint32_t index)
+{
+    return c->runs[index].used * FILL_LEVELS / (blocks_of(c, index) + 1);
+}
+
+static void count_run(struct slab *s, struct chunk *c, uint32_t index)
+{
+    struct class_plan *plan = &s->plan[c->runs[index].class];
+    if (c->runs[index].leaving) return;
+    plan->runs[fill_level(c, index)]++;
+    plan->free_blocks += blocks_of(c, index) - c->runs[index].used;
+}
+
+/* As many runs can go as the free blocks of the class would fill. Nearly full ones are not worth their moves. */
+static void choose_levels(struct slab *s)
+{
+    for (uint32_t class = 1; class < CLASS_COUNT; class ++) {
+        struct class_plan *plan = &s->plan[class];
+        uint64_t spare = plan->free_blocks / (RUN_BYTES / (class * STEP_BYTES));
+        for (uint32_t level = 0; level < FILL_LEVELS; level++) {
+            if (level == FILL_LEVELS - 1) spare = 0;
+            if (plan->runs[level] > spare) plan->runs[level] = (uint32_t)spare;
+            spare -= plan->runs[level];
+        }
+    }
+}
+
+/* A run that was once full and is now nearly empty goes even if it is the last of its class: a new one touches fewer pages. */
+static void pick_run(struct slab *s, struct chunk *c, uint32_t index)
+{
+    struct run *r = &c->runs[index];
+    uint32_t *wanted = &s->plan[r->class].runs[fill_level(c, index)];
+    size_t touched = (size_t)(r->fresh - run_start(c, index)),
+           live = (size_t)r->used * r->class * STEP_BYTES;
+    if (!r->listed || r->leaving || r->used == 0 ||
+        (*wanted == 0 && touched < 2 * live + 2 * YOUNG_BYTES_MAX))
+        return;
+    if (*wanted > 0) --*wanted;
+    list_unlink(s, r);
+    r->listed = r->leaving = true;
+}
+
+static void keep_run(struct slab *s, struct chunk *c, uint32_t index)
+{
+    struct run *r = &c->runs[index];
+    if (!r->leaving) return;
+    r->listed = r->leaving = r->swept = false;
+    list_link(s, r);
+}
+
+/* False: there is no further chunk. */
+static bool visit_chunk(struct slab *s,
+                        void (*visit)(struct slab *s, struct chunk *c, uint32_t index))
+{
+    struct chunk *c = s->plan_at;
+    if (c == NULL) return false;
+    s->plan_at = c->next;
+    for (uint32_t busy = ~c->idle; busy != 0; busy &= busy - 1)
+        visit(s, c, (uint32_t)__builtin_ctz(busy));
+    return true;
+}
+
+static void drop_plan(struct slab *s)
+{
+    mem_free(MEM_EXEC, s->plan, CLASS_COUNT * sizeof *s->plan);
+    s->plan = NULL;
+}
+
+bool slab_plan_step(void)
+{
+    struct slab *s = self_get();
+    if (s->phase == PLAN_MADE) s->phase = PLAN_NONE;
+    assert(s->phase <= PLAN_PICKS);
+    if (s->phase != PLAN_NONE && visit_chunk(s, s->phase == PLAN_COUNTS ? count_run : pick_run))
+        return true;
+    if (s->phase == PLAN_NONE) s->plan = mem_zalloc(MEM_EXEC, CLASS_COUNT * sizeof *s->plan);
+    if (s->phase == PLAN_COUNTS) choose_levels(s);
+    if (s->phase == PLAN_PICKS) drop_plan(s);
+    s->plan_at = s->chunks;
+    s->sweep_run = s->sweep_block = 0;
+    return ++s->phase != PLAN_MADE;
+}
+
+/* A move may retire the run and unmap its chunk, so each block is found anew. NULL: the run is done. */
+static void *next_to_sweep(struct slab *s, size_t *bytes_out)
+{
+    struct chunk *c = s->plan_at;
+    struct run *r = &c->runs[s->sweep_run];
+    if (!(c->idle >> s->sweep_run & 1) && r->leaving && !r->swept) {
+        *bytes_out = r->class * STEP_BYTES;
+        uint8_t *block = run_start(c, s->sweep_run) + s->sweep_block++ * *bytes_out;
+        if (block < r->fresh) return block;
+        r->swept = true;
+    }
+    s->sweep_block = 0;
+    s->sweep_run = (s->sweep_run + 1) % CHUNK_RUNS;
+    if (s->sweep_run == 0) s->plan_at = c->next;
+    return NULL;
+}
+
+bool slab_sweep_step(void (*each)(void *ctx, void *block, size_t bytes), void *ctx)
+{
+    struct slab *s = self_get();
+    size_t bytes;
+    assert(s->phase == PLAN_MADE);
+    for (uint32_t i = 0; i < 64 && s->plan_at != NULL; i++) {
+        void *block = next_to_sweep(s, &bytes);
+        if (block != NULL) each(ctx, block, bytes);
+    }
+    return s->plan_at != NULL;
+}
+
+bool slab_finish_step(void)
+{
+    struct slab *s = self_get();
+    if (s->phase != PLAN_ENDS) {
+        drop_plan(s);
+        s->phase = PLAN_ENDS;
+        s->plan_at = s->chunks;
+    }
+    if (visit_chunk(s, keep_run)) return true;
+    s->phase = PLAN_NONE;
+    return false;
+}
+
+static bool release_tail(struct run *r)
+{
+    const uintptr_t page = (uintptr_t)getpagesize();
+    if (!r->dirty_tail) return false;
+    r->dirty_tail = false;
+    uintptr_t from = ((uintptr_t)r->fresh + page - 1) & ~(page - 1),
+              to = ((uintptr_t)r->end + page - 1) & ~(page - 1);
+    if (from < to) (void)madvise((void *)from, to - from, MADV_DONTNEED);
+    return true;
+}
+
+bool slab_release_step(void)
+{
+    struct slab *s = self_get();
+    struct chunk *c = s->dirty_runs > 0 ? s->open : NULL;
+    while (c != NULL && c->dirty == 0)
+        c = c->open_next;
+    if (c != NULL) {
+        open_unlink(s, c); /* so that the next step finds it first */
+        open_link(s, c);
+        for (uint32_t i = 0; i < 4 && c->dirty != 0; i++)
+            run_clean(s, c, (uint32_t)__builtin_ctz(c->dirty));
+        return true;
+    }
+    for (uint32_t class = 1; class < CLASS_COUNT; class ++)
+        if (release_tail(s->heads[class])) return true;
+    return false;
+}
+
+static bool is_leaving(const void *p)
+{
+    return chunk_of(p)->runs[run_index(p)].leaving;
 }
 
 /* The head has no block left: drop full runs, then find or make one with room. */
@@ -519,4 +742,26 @@ void slab_free(void *p, size_t bytes)
         mem_free(MEM_DATA, p, bytes);
     else
         block_give(self_get(), p, bytes);
+}
+
+void *slab_move(void *p, size_t bytes)
+{
+    if (bytes > SLAB_BYTES_MAX) return mem_move(p, bytes);
+    void *to = is_leaving(p) ? block_take(self_get(), bytes) : NULL;
+    mem_moved.left_alone += to == NULL;
+    if (to == NULL) return p;
+    memcpy(to, p, bytes);
+    block_give(self_get(), p, bytes);
+    mem_moved.blocks++;
+    mem_moved.bytes += bytes;
+    return to;
+}
+
+bool slab_should_move(const void *p, size_t bytes)
+{
+    bool moves = bytes <= SLAB_BYTES_MAX && is_leaving(p);
+    mem_moved.blocks += moves;
+    mem_moved.bytes += moves ? bytes : 0;
+    mem_moved.left_alone += !moves;
+    return moves;
 }

@@ -13,6 +13,8 @@ struct db_tier {
     struct record *(*copy)(struct db_tier *t, const struct record *r);
     /* Starts to read a cold value, unless that is under way. It stays in memory for a moment. */
     void (*fetch)(struct db_tier *t, const struct db_key *key);
+    /* True if the tier is reading that record, which must not move then. */
+    bool (*reads)(struct db_tier *t, const struct record *r);
     /* The key may be about to change. */
     void (*opened)(struct db_tier *t, const struct db_key *key);
     /* A walk has come to a cold record: some later save_step() passes it to db_walk_save(). True: more to do. */

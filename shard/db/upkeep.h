@@ -2,10 +2,27 @@
 #ifndef MOON_DB_UPKEEP_H
 #define MOON_DB_UPKEEP_H
 
+#include "shard/base/buf.h"
 #include "shard/db/db.h"
+#include "shard/types/compact.h"
 
 /* As db_sample(), from one slot. */
 void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool expiring,
                     uint32_t want, struct rng *rng, db_sampled *each, void *ctx);
+
+/* One lap of compaction over all keys. Zeroed, it stands at the start. */
+struct db_lap {
+    uint32_t db, slot, bucket;
+    struct buf later; /* names of large values of that database, each followed by its length */
+    struct value_cursor cursor; /* in the last of them */
+    /* True if somebody else relies on the place of that record now. May be NULL. */
+    bool (*is_held)(void *ctx, const struct record *r);
+    void *ctx;
+};
+/* Moves the records of one bucket, or a few parts of a large value. False: the lap is over. */
+bool db_compact_step(struct keyspace *ks, struct db_lap *lap);
+/* Moves a slab block if it is the record of a key. It may hold anything else, or nothing. */
+void db_compact_block(struct keyspace *ks, struct db_lap *lap, void *block, size_t bytes);
+void db_lap_free(struct db_lap *lap);
 
 #endif

@@ -14,6 +14,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
+#include "shard/ds/compact.h"
 
 #define LEAF_CAP 71u
 #define LEAF_CAP_FIRST 4u
@@ -746,6 +747,23 @@ bool bptree_try_move(struct bptree *t, double score, const void *item, double ne
     }
     remove_from(t, l, at, &path);
     return true;
+}
+
+uint64_t bptree_compact(struct bptree *t, uint64_t rank)
+{
+    struct path path;
+    uint32_t at;
+    struct leaf *l = descend_rank(t, rank, &path, &at);
+    void **link = &t->root;
+    for (uint32_t level = 0; level < path.depth; level++) {
+        struct inner *n = path.node[level];
+        if (path.index[level] == 0) *link = n = mem_move(n, sizeof *n);
+        link = &n->child[path.index[level]];
+    }
+    *link = l = slab_move(l, slab_good_size(leaf_bytes(l->cap)));
+    if (l->prev != NULL) l->prev->next = l;
+    if (l->next != NULL) l->next->prev = l;
+    return rank - at + l->count;
 }
 
 /* ---- walks */

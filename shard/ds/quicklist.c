@@ -15,6 +15,7 @@
 
 #include "shard/base/hash.h"
 #include "shard/base/mem.h"
+#include "shard/ds/compact.h"
 
 #define GROWN_CHUNKS 4u /* from here on new chunks start at the size that the others have come to */
 
@@ -673,4 +674,19 @@ bool quicklist_check(const struct quicklist *ql)
     }
     if (ql->tail != prev || (ql->root == NULL) != (ql->head == NULL)) return false;
     return count == ql->count && bytes == ql->bytes && chunks == ql->chunks;
+}
+
+uint64_t quicklist_compact(struct quicklist *ql, uint64_t index)
+{
+    uint32_t at;
+    struct ql_chunk *c = quicklist_locate(ql, index, &at), *parent = c->parent;
+    struct ql_chunk **link = parent == NULL      ? &ql->root
+                             : parent->left == c ? &parent->left
+                                                 : &parent->right;
+    *link = c = mem_move(c, block_of(c->cap));
+    *(c->prev != NULL ? &c->prev->next : &ql->head) = c;
+    *(c->next != NULL ? &c->next->prev : &ql->tail) = c;
+    if (c->left != NULL) c->left->parent = c;
+    if (c->right != NULL) c->right->parent = c;
+    return index - at + c->count;
 }

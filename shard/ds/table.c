@@ -23,6 +23,7 @@
 #include "shard/ds/table.h"
 
 #include "shard/base/assert.h"
+#include "shard/ds/compact.h"
 
 #define BUCKET_BYTES sizeof(struct table_bucket)
 #define SEGMENT_BUCKETS (1u << TABLE__SEGMENT_SHIFT)
@@ -557,6 +558,38 @@ void table_bucket_each(const struct table *t, uint32_t home_index,
         uint32_t used = bucket_used(b);
         for (uint32_t e = 0; e < used; e++)
             each(ctx, table__entry_item(b->entry[e]));
+    }
+}
+
+static void move_segment(struct table *t, uint32_t segment)
+{
+    if (!(t->flags & TABLE__SEGMENTED)) {
+        set_root(t,
+                 mem_move((void *)(uintptr_t)t->root, ARRAY_ROOM[table__room(t)] * BUCKET_BYTES));
+        return;
+    }
+    struct table__dir *d = dir_of(t);
+    if (table__room(t) > TABLE__PAGE_SHIFT) {
+        d = d->at[segment >> TABLE__PAGE_SHIFT];
+        segment &= PAGE_SEGMENTS - 1;
+    }
+    d->at[segment] = mem_move(d->at[segment], SEGMENT_SIZE);
+}
+
+void table_compact(struct table *t, uint32_t home_index, void *(*move)(void *ctx, void *item),
+                   void *ctx)
+{
+    assert(home_index < t->buckets);
+    if (home_index % SEGMENT_BUCKETS == 0) move_segment(t, home_index / SEGMENT_BUCKETS);
+    for (struct table_bucket *b = table__bucket(t, home_index); b != NULL; b = table__next(b)) {
+        uint32_t used = bucket_used(b);
+        for (uint32_t e = 0; e < used; e++)
+            __builtin_prefetch(table__entry_item(b->entry[e]));
+        for (uint32_t e = 0; e < used; e++) {
+            void *item = table__entry_item(b->entry[e]), *moved = move(ctx, item);
+            if (moved != item) b->entry[e] = make_entry(b->entry[e] >> 48, moved);
+        }
+        if (table__next(b) != NULL) set_link(b, mem_move(table__next(b), BUCKET_BYTES));
     }
 }
 

@@ -26,6 +26,7 @@
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 #include "shard/db/upkeep.h"
+#include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
@@ -538,6 +539,7 @@ static bool may_evict(const struct shard *s)
 
 void shard__weigh(struct shard *s)
 {
+    if (s->origin == NULL) compaction_poll(s);
     weigh(s);
     if (s->pressure == PRESSURE_EVICTS && may_evict(s) && s->evict->over > 0)
         task_wake(&s->reactor.tasks, &s->evict->task);

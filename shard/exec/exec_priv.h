@@ -71,6 +71,9 @@ void shard__weigh(struct shard *s);
 void shard__evict_init(struct shard *s);
 void shard__evict_start(struct shard *s); /* the data is loaded */
 void shard__evict_fini(struct shard *s);
+void shard__compaction_init(struct shard *s);
+void shard__compaction_start(struct shard *s);
+void shard__compaction_fini(struct shard *s);
 void shard__upkeep_init(struct shard *s);
 void shard__upkeep_fini(struct shard *s);
 /* An internal request (expiry): no spec, replies dropped. */

@@ -124,7 +124,7 @@ static bool log_times(struct chunk *k, const struct record *r, struct value_piec
     k->op = OP_HPEXPIREAT;
     k->argc = 4;
     while (t->more && t->time_ms == time_ms && !chunk_full(k)) {
-        chunk_add(k, t->field, false);
+        chunk_add(k, t->field, in_tmp(t->field, t->it.tmp));
         t->more = hash_times_next(&t->it, &t->field, &t->time_ms);
     }
     k->args[1] = bytes_view(when, num_format_i64(when, time_ms));

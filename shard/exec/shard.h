@@ -112,6 +112,7 @@ static inline bool shard_is_notable(const struct shard_shared *s, const struct r
            reply_bytes >= stat_get(&s->notable.reply_bytes);
 }
 
+struct compaction;
 struct evict;
 struct garbage;
 struct engine;
@@ -179,9 +180,10 @@ struct shard {
     struct shard_error_count errors[CORE_ERRORS_MAX];
     _Atomic uint32_t errors_used; /* their words are there and stay */
     struct shard_log_stats log_stats;
-    struct evict *evict;     /* evict.c */
-    struct garbage *garbage; /* values being freed in slices */
-    struct shard *origin;    /* of a sandbox (engines/txn), which runs no tasks; else NULL */
+    struct compaction *compaction; /* compaction.c */
+    struct evict *evict;           /* evict.c */
+    struct garbage *garbage;       /* values being freed in slices */
+    struct shard *origin;          /* of a sandbox (engines/txn), which runs no tasks; else NULL */
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;

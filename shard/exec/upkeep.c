@@ -155,17 +155,20 @@ void shard__upkeep_init(struct shard *s)
     s->free_task = (struct task){.run = free_run, .name = "free"};
     s->expire_task = (struct task){.run = expire_run, .name = "expire"};
     s->expire_timer = (struct timer){.fire = expire_tick};
+    shard__compaction_init(s);
 }
 
 void shard_start_upkeep(struct shard *s)
 {
     timer_arm(s->reactor.timers, &s->expire_timer, s->reactor.mono_ns / 1000000 + EXPIRE_PERIOD_MS);
     shard__evict_start(s);
+    shard__compaction_start(s);
 }
 
 void shard__upkeep_fini(struct shard *s)
 {
     timer_cancel(s->reactor.timers, &s->expire_timer);
+    shard__compaction_fini(s);
     while (s->garbage != NULL)
         if (free_step(s->garbage)) pop_garbage(s);
 }

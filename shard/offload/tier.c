@@ -251,6 +251,12 @@ static void opened(struct db_tier *plug, const struct db_key *key)
     tier__may_find(t);
 }
 
+static bool reads(struct db_tier *plug, const struct record *r)
+{
+    const struct tier *t = tier__of(plug);
+    return t->spill.record == r || fetch__is_pinned(t, hash_bytes(record_key(r)));
+}
+
 /* Its turn brings a tier_poll() too. */
 static void on_tick(struct timer *timer)
 {
@@ -276,6 +282,7 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
                                .copy = tier__copy_now,
                                .fetch = fetch__in_background,
                                .opened = opened,
+                               .reads = reads,
                                .save_later = saving__add,
                                .save_step = saving__step,
                                .excess = excess,

@@ -253,6 +253,8 @@ static void run(struct script *s, struct run *r)
     uint64_t limit_ms = atomic_load_explicit(&sh->shared->script_ms_max, memory_order_relaxed);
     if (r->scope.len > 0) limit_ms = running_tenant_limit_ms(sh, r->scope);
     s->bytes_before = s->bytes;
+    for (uint32_t i = 0; i < r->argc; i++)
+        s->bytes_before += r->argv[i].len; /* The node has taken its arguments already. */
     s->memory = work_memory_for(r->scope);
     r->limit_ns = limit_ms > 0 ? limit_ms * 1000000 : UINT64_MAX;
     script__start_clock(s);

@@ -1,5 +1,5 @@
-/* Packed: a listpack of field, value, field, value, … in order of insertion. Full: hash_full.c. Fields that have times make a
- * hash full; the earliest time stands in the record, so that whoever finds it sees at once that something is due. */
+/* Packed: a listpack of field, value, field, value, … in order of insertion. Full: hash_full.c. With times: hash_timed.c. The
+ * earliest time stands in the record, so that whoever finds it sees at once that something is due. */
 #include "shard/types/hash.h"
 
 #include "shard/ds/listpack.h"
@@ -7,22 +7,28 @@
 #include "shard/types/packed_priv.h"
 #include "shard/types/value.h"
 
+static void note_due(struct record *r);
+
 /* Turns the packed hash into a full one. */
 static bool convert(struct record **r, uint64_t expected)
 {
     struct bytes blob = record_blob(*r);
-    uint64_t count = lp_count(blob) / 2;
+    uint64_t count = hash_len(*r);
     struct hash_full *h = hash_full_try_new(count > expected ? count : expected);
     if (h == NULL) return false;
     const uint8_t *end = lp_end(blob);
-    for (const uint8_t *p = lp_begin(blob); p < end;) {
+    for (const uint8_t *p = hash_packed_first(*r); p < end;) {
         char tmp_f[NUM_I64_TEXT_MAX], tmp_v[NUM_I64_TEXT_MAX];
         struct bytes field = lp_text(p, tmp_f);
         p = lp_next(p);
         if (!hash_full_try_add(h, field, lp_text(p, tmp_v))) goto out_free;
         p = lp_next(p);
+        if (!hash_is_timed(*r)) continue;
+        if (!hash_full_try_set_time(h, field, hash_timed_read(p))) goto out_free;
+        p = lp_next(p);
     }
     if (!record_try_set_full(r, ENC_HASHTABLE, h)) goto out_free;
+    if (hash_is_timed(*r)) note_due(*r);
     return true;
 out_free:
     hash_full_free(h);
@@ -48,6 +54,7 @@ static const uint8_t *find_packed(const struct record *r, struct bytes field)
     struct bytes blob = record_blob(r);
     struct lp_item item;
     lp_item_text(field, &item);
+    if (hash_is_timed(r)) return hash_timed_find(r, &item);
     return lp_find(lp_begin(blob), lp_end(blob), &item, 2);
 }
 
@@ -58,7 +65,9 @@ struct record *hash_try_new(struct bytes key, int64_t expire_ms)
 
 uint64_t hash_len(const struct record *r)
 {
-    return hash_is_full(r) ? hash_full(r)->fields.count : lp_count(record_blob(r)) / 2;
+    return hash_is_full(r)    ? hash_full(r)->fields.count
+           : hash_is_timed(r) ? lp_count(record_blob(r)) / 3
+                              : lp_count(record_blob(r)) / 2;
 }
 
 bool hash_get(const struct record *r, struct bytes field, char tmp[NUM_I64_TEXT_MAX],
@@ -108,14 +117,41 @@ static enum hash_set_result packed_set(struct record **r, struct bytes field, st
     return hash_full_set(hash_full(*r), field, value, false);
 }
 
+/* It has room for one more field. */
+static enum hash_set_result timed_set(struct record **r, struct bytes field, struct bytes value,
+                                      bool keeps)
+{
+    const int64_t none = -1;
+    const uint8_t *p = find_packed(*r, field);
+    struct lp_item items[3];
+    lp_item_text(field, &items[0]);
+    lp_item_text(value, &items[1]);
+    hash_timed_item(&none, &items[2]);
+    if (p == NULL)
+        return packed_try_put(r, lp_end(record_blob(*r)), 0, items, 3, 3) ? HASH_ADDED : HASH_NOMEM;
+    size_t at = (size_t)(p - record_blob(*r).data);
+    if (!packed_try_put(r, lp_next(p), lp_entry_size(lp_next(p)), &items[1], 1, 0))
+        return HASH_NOMEM;
+    if (!keeps) hash_timed_set(*r, record_blob(*r).data + at, -1);
+    return HASH_UPDATED;
+}
+
+static bool stays_timed(const struct record *r, uint64_t more)
+{
+    return hash_len(r) + more <= HASH_TIMED_FIELDS_MAX &&
+           hash_len(r) + more <= type_limits.hash_listpack_entries;
+}
+
 static enum hash_set_result set(struct record **r, struct bytes field, struct bytes value,
                                 bool keeps)
 {
     uint32_t longest = type_limits.hash_listpack_value;
     if (!hash_is_full(*r)) {
-        if (field.len <= longest && value.len <= longest &&
-            record_blob(*r).len + field.len + value.len <= PACKED_BYTES_MAX)
-            return packed_set(r, field, value);
+        bool fits = field.len <= longest && value.len <= longest &&
+                    record_blob(*r).len + field.len + value.len <= PACKED_BYTES_MAX;
+        if (fits && !hash_is_timed(*r)) return packed_set(r, field, value);
+        if (fits && (stays_timed(*r, 1) || hash_has(*r, field)))
+            return timed_set(r, field, value, keeps);
         if (!convert(r, 0)) return HASH_NOMEM;
     }
     enum hash_set_result done = hash_full_set(hash_full(*r), field, value, keeps);
@@ -138,7 +174,10 @@ bool hash_delete(struct record **r, struct bytes field)
     if (!hash_is_full(*r)) {
         const uint8_t *p = find_packed(*r, field);
         if (p == NULL) return false;
-        packed_cut(r, p, lp_entry_size(p) + lp_entry_size(lp_next(p)), 2);
+        const uint8_t *after = lp_next(lp_next(p));
+        packed_cut(r, p, (size_t)((hash_is_timed(*r) ? lp_next(after) : after) - p),
+                   hash_packed_stride(*r));
+        if (hash_is_timed(*r)) hash_timed_note_due(*r);
         return true;
     }
     bool removed = hash_full_remove(hash_full(*r), field);
@@ -150,7 +189,10 @@ bool hash_delete(struct record **r, struct bytes field)
 
 int64_t hash_time(const struct record *r, struct bytes field)
 {
-    if (!hash_is_full(r)) return find_packed(r, field) != NULL ? -1 : -2;
+    if (!hash_is_full(r)) {
+        const uint8_t *p = find_packed(r, field);
+        return p == NULL ? -2 : hash_is_timed(r) ? hash_timed_read(lp_next(lp_next(p))) : -1;
+    }
     const void *node = hash_full_find(hash_full(r), field);
     return node != NULL ? hash_node_time(node) : -2;
 }
@@ -158,7 +200,12 @@ int64_t hash_time(const struct record *r, struct bytes field)
 bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms)
 {
     if (!hash_is_full(*r)) {
-        if (time_ms == -1) return true;
+        if (time_ms == -1 && !hash_is_timed(*r)) return true;
+        if (hash_is_timed(*r) || stays_timed(*r, 0)) {
+            if (!hash_is_timed(*r) && !hash_timed_try_begin(r)) return false;
+            hash_timed_set(*r, find_packed(*r, field), time_ms);
+            return true;
+        }
         if (!convert(r, 0)) return false;
     }
     bool ok = hash_full_try_set_time(hash_full(*r), field, time_ms);
@@ -168,12 +215,13 @@ bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms)
 
 uint64_t hash_times(const struct record *r)
 {
-    return hash_is_full(r) ? hash_full(r)->due.count : 0;
+    return hash_is_full(r) ? hash_full(r)->due.count : hash_is_timed(r) ? hash_timed_count(r) : 0;
 }
 
 uint64_t hash_drop_due(struct record *r, int64_t now_ms, uint64_t max)
 {
-    if (!(r->flags & RECORD_TIMED)) return 0;
+    if (!hash_is_timed(r)) return 0;
+    if (!hash_is_full(r)) return hash_timed_drop_due(r, now_ms, max);
     struct hash_full *h = hash_full(r);
     uint64_t dropped = 0;
     for (; dropped < max && h->due.count > 0; dropped++) {
@@ -191,13 +239,23 @@ uint64_t hash_drop_due(struct record *r, int64_t now_ms, uint64_t max)
 void hash_times_start(const struct record *r, struct hash_times_iter *it_out)
 {
     *it_out = (struct hash_times_iter){.cursor.leaf = NULL};
-    if (hash_times(r) > 0) bptree_seek(&hash_full(r)->due, 0, 1, &it_out->cursor);
+    if (!hash_is_timed(r)) return;
+    if (hash_is_full(r))
+        bptree_seek(&hash_full(r)->due, 0, 1, &it_out->cursor);
+    else
+        it_out->packed = r;
 }
 
 bool hash_times_next(struct hash_times_iter *it, struct bytes *field_out, int64_t *time_ms_out)
 {
     void *node;
     double time_ms;
+    if (it->packed != NULL) {
+        it->last = hash_timed_next(it->packed, it->last, time_ms_out);
+        if (it->last == NULL) it->packed = NULL;
+        if (it->last != NULL) *field_out = lp_text(it->last, it->tmp);
+        return it->last != NULL;
+    }
     if (!bptree_next(&it->cursor, 1, &time_ms, &node)) return false;
     *field_out = hash_node_field(node);
     *time_ms_out = (int64_t)time_ms;
@@ -210,7 +268,10 @@ void hash_iter_start(const struct record *r, struct hash_iter *it_out)
 {
     it_out->record = r;
     it_out->at = LP_HEAD_BYTES;
-    if (hash_is_full(r)) window_start(&it_out->window, &hash_full(r)->fields);
+    if (hash_is_full(r))
+        window_start(&it_out->window, &hash_full(r)->fields);
+    else if (hash_is_timed(r))
+        it_out->at = (uint64_t)(hash_packed_first(r) - record_blob(r).data);
 }
 
 bool hash_iter_next(struct hash_iter *it, char tmp_f[NUM_I64_TEXT_MAX],
@@ -229,6 +290,7 @@ bool hash_iter_next(struct hash_iter *it, char tmp_f[NUM_I64_TEXT_MAX],
     *field_out = lp_text(p, tmp_f);
     p = lp_next(p);
     *value_out = lp_text(p, tmp_v);
+    if (hash_is_timed(it->record)) p = lp_next(p);
     it->at = (uint64_t)(lp_next(p) - blob.data);
     return true;
 }
@@ -273,7 +335,9 @@ void hash_random(const struct record *r, struct rng *rng, char tmp_f[NUM_I64_TEX
     struct bytes blob = record_blob(r);
     uint32_t count = lp_count(blob);
     assert(count > 0);
-    const uint8_t *p = lp_seek(lp_begin(blob), lp_end(blob), count, rng_below(rng, count / 2) * 2);
+    const uint8_t *p =
+        lp_seek(lp_begin(blob), lp_end(blob), count,
+                hash_is_timed(r) + rng_below(rng, hash_len(r)) * hash_packed_stride(r));
     *field_out = lp_text(p, tmp_f);
     *value_out = lp_text(lp_next(p), tmp_v);
 }

@@ -45,6 +45,9 @@ uint64_t hash_times(const struct record *r); /* how many fields have one */
 uint64_t hash_drop_due(struct record *r, int64_t now_ms, uint64_t max);
 struct hash_times_iter { /* the fields that have times, in that order; invalid after any change */
     struct bptree_cursor cursor;
+    const struct record *packed; /* NULL: the cursor is used */
+    const uint8_t *last;
+    char tmp[NUM_I64_TEXT_MAX]; /* a field that is a number lies here, until the next call */
 };
 void hash_times_start(const struct record *r, struct hash_times_iter *it_out);
 MUST_CHECK bool hash_times_next(struct hash_times_iter *it, struct bytes *field_out,

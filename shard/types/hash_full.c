@@ -8,6 +8,7 @@
  * A value goes to a block of its own when the node would exceed what slabs hold well: overwriting a
  * large value then leaves the node where it is. */
 #include "shard/base/hash.h"
+#include "shard/ds/compact.h"
 #include "shard/types/hash_priv.h"
 #include "shard/types/types_priv.h"
 
@@ -378,7 +379,32 @@ static bool full_check(const void *full)
            table_check(&h->fields, hash_node_field, node_hash) && check_order(h);
 }
 
+static void *move_node(void *full, void *node)
+{
+    struct node_view v;
+    node_view(node, &v);
+    if (v.is.form & NODE_OUT) {
+        void *value = mem_move((void *)(uintptr_t)v.value.data, v.value.len);
+        memcpy(v.value_at, &value, sizeof value);
+    }
+    void *to = slab_should_move(node, v.is.bytes) ? slab_try_alloc(v.is.bytes) : NULL;
+    if (to == NULL) return node;
+    int64_t time_ms = view_time(node, &v);
+    memcpy(to, node, v.is.bytes);
+    bool moved = try_reorder(full, node, time_ms, to, time_ms);
+    assert(moved); /* The time stays. */
+    slab_free(node, v.is.bytes);
+    return to;
+}
+
+static bool full_compact(void **full, uint64_t at[static 2])
+{
+    return full_compact_table(full, sizeof(struct hash_full), at, move_node,
+                              offsetof(struct hash_full, due));
+}
+
 const struct full_ops hash_full_ops = {
+    .compact = full_compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_len,

@@ -1,8 +1,9 @@
-/* shard/types/hash_priv.h: the full encoding of a hash (hash_full.c), used by hash.c and hash_times.c. */
+/* shard/types/hash_priv.h: the full encoding of a hash (hash_full.c), and the packed one with times (hash_timed.c), for hash.c. */
 #ifndef MOON_TYPES_HASH_PRIV_H
 #define MOON_TYPES_HASH_PRIV_H
 
 #include "shard/ds/bptree.h"
+#include "shard/ds/listpack.h"
 #include "shard/ds/table.h"
 #include "shard/types/hash.h"
 #include "shard/types/record.h"
@@ -23,6 +24,37 @@ static inline bool hash_is_full(const struct record *r)
     assert(record_type(r) == VALUE_HASH);
     return record_encoding(r) == ENC_HASHTABLE;
 }
+
+/* ---- packed ones. Those with RECORD_TIMED have a time after each value: hash_timed.c */
+
+#define HASH_TIMED_FIELDS_MAX 64u /* Their order by time is found by searching, so there are few. */
+static inline bool hash_is_timed(const struct record *r)
+{
+    return unlikely(r->flags & RECORD_TIMED);
+}
+static inline uint32_t hash_packed_stride(const struct record *r)
+{
+    return hash_is_timed(r) ? 3 : 2;
+}
+static inline const uint8_t *hash_packed_first(const struct record *r)
+{
+    return hash_is_timed(r) ? lp_next(lp_begin(record_blob(r))) : lp_begin(record_blob(r));
+}
+/* Gives a hash of pairs room for times. The caller sets one next. False: out of memory, nothing changed. */
+MUST_CHECK bool hash_timed_try_begin(struct record **r);
+void hash_timed_item(const int64_t *time_ms, struct lp_item *out); /* borrows the time */
+int64_t hash_timed_read(const uint8_t *entry);
+/* These three leave the record where it is. It has no RECORD_TIMED afterwards if no time is left. */
+void hash_timed_set(struct record *r, const uint8_t *field, int64_t time_ms);
+void hash_timed_note_due(struct record *r);
+uint64_t hash_timed_drop_due(struct record *r, int64_t now_ms, uint64_t max);
+/* The field that follows `after` (NULL: the first) by time and then by name. NULL: there is none. */
+const uint8_t *hash_timed_next(const struct record *r, const uint8_t *after, int64_t *time_ms_out);
+const uint8_t *hash_timed_find(const struct record *r,
+                               const struct lp_item *field); /* NULL: absent */
+uint64_t hash_timed_count(const struct record *r);
+
+/* ---- full ones */
 
 /* An empty one sized for `count` fields. NULL: out of memory. */
 struct hash_full *hash_full_try_new(uint64_t count);

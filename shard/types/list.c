@@ -4,6 +4,7 @@
  * set, to half the limit so that a list at the edge does not change back and forth. */
 #include "shard/types/list.h"
 
+#include "shard/ds/compact.h"
 #include "shard/ds/quicklist.h"
 #include "shard/types/packed_priv.h"
 #include "shard/types/types_priv.h"
@@ -380,7 +381,16 @@ static bool full_check(const void *full)
     return quicklist_check(full);
 }
 
+static bool full_compact(void **full, uint64_t at[static 2])
+{
+    if (at[0] == 0) *full = slab_move(*full, sizeof(struct quicklist));
+    struct quicklist *ql = *full;
+    if (at[0] < ql->count) at[0] = quicklist_compact(ql, at[0]);
+    return at[0] < ql->count;
+}
+
 const struct full_ops list_full_ops = {
+    .compact = full_compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_cost,

@@ -279,6 +279,7 @@ bool record_try_rename(struct record **r, struct bytes key)
         n = record_try_new_blob(key, record_type(old), record_encoding(old), value, expire_ms);
         if (n == NULL) return false;
         memcpy(n->lru, old->lru, sizeof n->lru);
+        n->flags |= old->flags & RECORD_TIMED;
     } else {
         n = block_try_remake(old, key, old->value_len, old->flags & RECORD_OUT, expire_ms);
         if (n == NULL) return false;

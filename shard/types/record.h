@@ -43,8 +43,7 @@ enum {
     RECORD_EXPIRES = 1,
     RECORD_OUT = 2,
     RECORD_LONG_KEY = 4,
-    RECORD_TIMED =
-        8, /* a hash some of whose fields have times: the earliest is record_out.due_ms */
+    RECORD_TIMED = 8, /* a hash some of whose fields have times: record_due_ms() has the earliest */
     RECORD_TYPE_HIGH = 16, /* the fifth bit of its type */
     RECORD_COLD = 32,      /* its value is on disk: cold.h */
 };
@@ -120,12 +119,14 @@ static inline struct record_out *record_out(const struct record *r)
     return (struct record_out *)((uintptr_t)r + record__out_offset(r));
 }
 #define RECORD_TIMES (RECORD_EXPIRES | RECORD_TIMED)
+int64_t record__packed_due_ms(const struct record *r) __attribute__((pure)); /* hash_timed.c */
 /* The first time at which the record, or a field of a hash, is to go; -1: never. */
 static inline int64_t record_due_ms(const struct record *r)
 {
     int64_t ms = record_expire_ms(r);
     if (likely(!(r->flags & RECORD_TIMED))) return ms;
-    int64_t field_ms = record_out(r)->due_ms;
+    int64_t field_ms =
+        record_encoding(r) == ENC_LISTPACK ? record__packed_due_ms(r) : record_out(r)->due_ms;
     return ms == -1 || field_ms < ms ? field_ms : ms;
 }
 static inline bool record_is_due(const struct record *r, int64_t now_ms)

@@ -4,6 +4,7 @@
 #include "shard/types/set.h"
 
 #include "shard/base/hash.h"
+#include "shard/ds/compact.h"
 #include "shard/ds/intset.h"
 #include "shard/types/packed_priv.h"
 #include "shard/types/types_priv.h"
@@ -610,7 +611,19 @@ static bool full_check(const void *full)
     return bytes == s->node_bytes && table_check(&s->members, node_member, node_hash);
 }
 
+static void *move_node(void *full, void *node)
+{
+    (void)full;
+    return slab_move(node, node_size(node_member(node).len));
+}
+
+static bool full_compact(void **full, uint64_t at[static 2])
+{
+    return full_compact_table(full, sizeof(struct set_full), at, move_node, 0);
+}
+
 const struct full_ops set_full_ops = {
+    .compact = full_compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_len,

@@ -1,5 +1,6 @@
 /* Streams as any type: made, copied, checked, and freed in slices. */
 #include "shard/base/assert.h"
+#include "shard/ds/compact.h"
 #include "shard/ds/listpack.h"
 #include "shard/types/stream_priv.h"
 #include "shard/types/types_priv.h"
@@ -157,7 +158,23 @@ static bool full_check(const void *full)
     return bytes == s->bytes && check_order(s);
 }
 
+/* The cursor is the ID from which on blocks are still to be moved. */
+static bool full_compact(void **full, uint64_t at[static 2])
+{
+    if (at[0] == 0 && at[1] == 0) *full = slab_move(*full, sizeof(struct stream));
+    struct stream *s = *full;
+    struct idtree_cursor c = idtree_from(&s->blocks, (struct stream_id){at[0], at[1]});
+    if (c.leaf == NULL) return false;
+    idtree_at(c)->item = slab_move(idtree_at(c)->item, stream__block_bytes(idtree_at(c)->item));
+    idtree_step(&c, false);
+    if (c.leaf == NULL) return false;
+    at[0] = idtree_at(c)->id.ms;
+    at[1] = idtree_at(c)->id.seq;
+    return true;
+}
+
 const struct full_ops stream_full_ops = {
+    .compact = full_compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_cost,

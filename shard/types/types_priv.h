@@ -15,9 +15,15 @@ struct full_ops {
     bool (*free_slice)(void *full, uint32_t max);
     void *(*try_copy)(const void *full); /* NULL: out of memory */
     bool (*check)(const void *full);
+    /* Optional: one step of value_compact(). It may move `full` itself. */
+    bool (*compact)(void **full, uint64_t at[static 2]);
 };
 extern const struct full_ops list_full_ops, hash_full_ops, set_full_ops, zset_full_ops,
     stream_full_ops, engine_full_ops;
+
+/* `compact` for a struct of `bytes` that begins with its table, and has a tree over the same nodes at that offset, or 0. */
+bool full_compact_table(void **full, size_t bytes, uint64_t at[static 2],
+                        void *(*move)(void *full, void *node), size_t tree_offset);
 
 /* Of the type of a full record. Defined in value.c. */
 const struct full_ops *full_ops_of(const struct record *r);

@@ -117,7 +117,9 @@ const char *value_encoding_name(const struct record *r)
     enum value_encoding e = record_encoding(r);
     assert((size_t)e < COUNT_OF(names));
     if (e == ENC_QUICKLIST && !list_is_quick(r)) return names[ENC_LISTPACK];
-    if (e == ENC_HASHTABLE && is_small_with_times(r)) return "listpackex";
+    if ((e == ENC_LISTPACK && (r->flags & RECORD_TIMED)) ||
+        (e == ENC_HASHTABLE && is_small_with_times(r)))
+        return "listpackex";
     return names[e];
 }
 
@@ -132,6 +134,7 @@ uint64_t value_len(const struct record *r)
     if (record_is_full(r)) return full_ops_of(r)->len(full_of(r));
     if (record_type(r) == VALUE_STRING) return str_len(r);
     if (record_encoding(r) == ENC_INTSET) return intset_count(record_blob(r));
+    if (r->flags & RECORD_TIMED) return hash_len(r);
     return lp_count(record_blob(r)) / entries_per_element(record_type(r));
 }
 
@@ -162,8 +165,8 @@ struct record *value_try_copy(const struct record *r, struct bytes key)
             return NULL;
         }
         record_out(copy)->due_ms = record_out(r)->due_ms;
-        copy->flags |= r->flags & RECORD_TIMED;
     }
+    copy->flags |= r->flags & RECORD_TIMED;
     memcpy(copy->lru, r->lru, sizeof copy->lru);
     return copy;
 }
@@ -380,6 +383,8 @@ bool value_check(const struct record *r)
     if (t == VALUE_STRING)
         return record_encoding(r) != ENC_INT || record_blob(r).len == sizeof(int64_t);
     if (record_encoding(r) == ENC_INTSET) return t == VALUE_SET && intset_check(record_blob(r));
+    if (r->flags & RECORD_TIMED)
+        return lp_check(record_blob(r)) && lp_count(record_blob(r)) % 3 == 1 && hash_times(r) > 0;
     if (!lp_check(record_blob(r)) || lp_count(record_blob(r)) % entries_per_element(t) != 0)
         return false;
     return t != VALUE_ZSET || zset_blob_sorted(r);

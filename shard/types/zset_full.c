@@ -4,6 +4,7 @@
  *
  * Scores that are 32-bit integers or exact floats take 4 bytes, so a member of 16 bytes fits a block
  * of 24. The tree keeps its own copy of the score, so that its searches do not come here. */
+#include "shard/ds/compact.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/zset_priv.h"
 
@@ -311,7 +312,27 @@ static uint64_t full_len(const void *full)
     return ((const struct zset_full *)full)->order.count;
 }
 
+static void *move_node(void *full, void *node)
+{
+    size_t size = node_size(*(const uint8_t *)node, node_member(node).len);
+    void *to = slab_should_move(node, size) ? slab_try_alloc(size) : NULL;
+    if (to == NULL) return node;
+    double score = zset_node_score(memcpy(to, node, size));
+    bool moved = bptree_try_move(&((struct zset_full *)full)->order, score, node, score, to,
+                                 zset_node_member);
+    assert(moved); /* The score stays. */
+    slab_free(node, size);
+    return to;
+}
+
+static bool full_compact(void **full, uint64_t at[static 2])
+{
+    return full_compact_table(full, sizeof(struct zset_full), at, move_node,
+                              offsetof(struct zset_full, order));
+}
+
 const struct full_ops zset_full_ops = {
+    .compact = full_compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_len,

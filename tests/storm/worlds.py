@@ -49,6 +49,8 @@ class World(contextlib.ExitStack):
                          "encrypted": draw((False, True)), "threads": ("shuffle", "load", "all")[seed % 3], **chosen}
         self.args = [*DEBUG, "--appendfsync", self.settings["fsync"], "--shard-threads", self.settings["threads"],
                      *(ALL_COLD if self.settings["offload"] else [])]
+        if seed % 2:  # Blocks move all the time.
+            self.args += ["--active-defrag-ignore-bytes", 1, "--active-defrag-threshold-lower", 0, "--active-defrag-cycle-min", 10]
         self.key_file = ["--key-file", folder / "key"] if self.settings["encrypted"] else []
         if self.key_file:
             (folder / "key").write_text(secrets.token_hex(32))

@@ -21,7 +21,7 @@ VALUES = ("", "abc", "-1", "0", "1", "2", "3", "yes", "no", "YES", "999999999999
 # Where Moon answers otherwise, and why. Values: those concerned; None: all.
 RANGE = "a larger value would not be kept: sizes end at 2^63"
 KNOWN = {
-    "activedefrag": (("yes", "YES"), "accepted without effect; Debian's redis-server cannot"),
+    "activedefrag": (("yes", "YES"), "Debian's redis-server cannot"),
     "cluster-announce-ip": (("a b", "1 2"), "it stands in lines of words"),
     "cluster-link-sendbuf-limit": (("99999999999999999999",), RANGE),
     "maxmemory": (("99999999999999999999",), RANGE),
@@ -41,6 +41,7 @@ HIDDEN = ("cluster-ping-interval", "key-load-delay", "log-discard-after",
 OTHER_PRESETS = {
     "lazyfree-lazy-eviction", "lazyfree-lazy-expire", "lazyfree-lazy-server-del", "lazyfree-lazy-user-del",
     "lazyfree-lazy-user-flush", "replica-lazy-flush", "slave-lazy-flush", "repl-backlog-size",  # as Valkey
+    "activedefrag", "active-defrag-ignore-bytes",  # compaction is on, and starts earlier
     "syslog-ident", "dir", "port", "save", "enable-debug-command",  # the harness gives other ones
 }
 
@@ -241,17 +242,17 @@ def test_each_directive_is_read_from_a_file(tmp_path):
 
 def test_what_has_no_effect_is_told_once(tmp_path):
     config = tmp_path / "moon.conf"
-    config.write_text("io-threads 2\nactivedefrag yes\nwal-segment-size 32mb\nrdbcompression no\n"
+    config.write_text("io-threads 2\naof-load-truncated no\nwal-segment-size 32mb\nrdbcompression no\n"
                       "io-threads 4\nsyslog-enabled yes\nsyslog-enabled no\n")
     with start_moon(args=["--config", config]) as node, node.client() as c:
         log = node.log_tail()
-        for name in ("io-threads", "activedefrag", "wal-segment-size"):
+        for name in ("io-threads", "aof-load-truncated", "wal-segment-size"):
             assert log.count(f"'{name}' is accepted but has no effect here") == 1, (name, log)
         assert "rdbcompression" not in log and "syslog" not in log
-        c.call("CONFIG", "SET", "activedefrag", "no", "rdbcompression", "yes")
-        c.call("CONFIG", "SET", "activedefrag", "no")  # as it is
+        c.call("CONFIG", "SET", "aof-load-truncated", "yes", "rdbcompression", "yes")
+        c.call("CONFIG", "SET", "aof-load-truncated", "yes")  # as it is
         time.sleep(0.1)
-        assert node.log_tail().count("CONFIG SET: 'activedefrag' is accepted but has no effect here") == 1
+        assert node.log_tail().count("CONFIG SET: 'aof-load-truncated' is accepted but has no effect here") == 1
         assert "rdbcompression" not in node.log_tail()
 
 
@@ -390,16 +391,16 @@ def test_logs_change_while_it_runs():
         def lines_of(*setting):
             c.call("CONFIG", "SET", *setting)
             before = len(node.log_tail())
-            c.call("CONFIG", "SET", "activedefrag", "yes")
-            c.call("CONFIG", "SET", "activedefrag", "no")
+            c.call("CONFIG", "SET", "aof-load-truncated", "no")
+            c.call("CONFIG", "SET", "aof-load-truncated", "yes")
             time.sleep(0.05)
             return node.log_tail()[before:]
 
         assert "\n{" in "\n" + lines_of("log-format", "json")
         assert "level=" in lines_of("log-format", "logfmt")
-        assert "activedefrag" in lines_of("log-format", "text")
+        assert "aof-load-truncated" in lines_of("log-format", "text")
         assert lines_of("loglevel", "nothing") == ""
-        assert "activedefrag" in lines_of("loglevel", "warning")
+        assert "aof-load-truncated" in lines_of("loglevel", "warning")
 
 
 @pytest.mark.parametrize("shards, io", crossing((1, 3), IOS))
