@@ -5,9 +5,11 @@
 
 #include "engines/search/index/past.h"
 #include "engines/search/version.h"
+#include "engines/workspace/workspace.h"
 #include "shard/base/limits.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
+#include "shard/exec/engines.h"
 
 #define SCAN_BUCKETS 8u /* between two looks at the clock */
 
@@ -159,6 +161,7 @@ void search_left(struct engine_state *e, const struct index *ix)
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) - 1);
     stat_set(&e->docs_count, stat_get(&e->docs_count) - ix->counted_docs);
     e->index_bytes -= ix->counted_bytes;
+    workspace_count_index(engine_shard(e->host), ix->def->name, -(int64_t)ix->counted_bytes);
     engine_wake(e->host);
 }
 
@@ -247,8 +250,10 @@ static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, ui
     bool scanned = ix->scans, more = !search_build(e, ix, until);
     /* A saved graph may wait for the end of the scan. */
     more |= scanned || index_work(ix, budget_us);
-    e->index_bytes -= ix->counted_bytes;
-    e->index_bytes += ix->counted_bytes = index_bytes(ix);
+    int64_t grown = (int64_t)(index_bytes(ix) - ix->counted_bytes);
+    ix->counted_bytes += (uint64_t)grown;
+    e->index_bytes += (uint64_t)grown;
+    workspace_count_index(engine_shard(e->host), ix->def->name, grown);
     return more;
 }
 

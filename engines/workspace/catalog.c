@@ -148,7 +148,10 @@ bool workspaces_sweep(const struct shard *s)
         struct workspace *ws = items_of(&e->workspaces)[i];
         if (ws->state == WORKSPACE_ACTIVE) continue;
         e->has_inactive = true;
-        ws->empty_s = ws->totals->keys > 0 || ws->totals->history_bytes > 0 ? 0 : ws->empty_s + 1;
+        ws->empty_s =
+            ws->totals->keys > 0 || ws->totals->history_bytes > 0 || ws->totals->index_bytes > 0
+                ? 0
+                : ws->empty_s + 1;
         if (ws->empty_s > REMEMBER_DROPPED_S) forget(e, i);
     }
     return e->has_inactive;

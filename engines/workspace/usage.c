@@ -78,6 +78,15 @@ void workspace_count_history(const struct shard *s, struct bytes key, int64_t by
     ws->totals->history_bytes += bytes;
 }
 
+void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes)
+{
+    struct bytes scope = scope_of(name);
+    if (scope.len == 0 || bytes == 0) return;
+    struct workspace *ws = workspace__get(engine_state_on(s, &workspace_engine), scope);
+    ws->totals->bytes += bytes;
+    ws->totals->index_bytes += bytes;
+}
+
 /* ---- many keys at once */
 
 struct transfer {

@@ -29,8 +29,11 @@ struct workspace_totals { /* shared by all shards of the node */
     struct scope scope;
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
-    _Atomic int64_t history_bytes; /* a part of `bytes` */
+    _Atomic int64_t history_bytes, index_bytes; /* parts of `bytes` */
     _Atomic uint64_t ops_until_ns; /* the operations so far have used the quota up to this time */
+    _Atomic int64_t connections;
+    _Atomic uint64_t
+        paid_until_ns; /* its slow commands have used its share of the time up to then */
     /* A flush in slices: how many have begun, whether one runs, whether a shard wants another slice. */
     _Atomic uint32_t flushes;
     _Atomic bool flushing, flush_has_more;
@@ -54,6 +57,8 @@ struct workspace { /* on one shard */
     uint32_t databases;
     uint32_t empty_s; /* not active and without keys for so long */
     uint64_t purge_cursor;
+    uint64_t pass; /* of the event loop, in which it ran so many commands */
+    uint32_t pass_commands;
     struct flush_position {
         uint32_t flush, db; /* of totals->flushes */
         uint64_t cursor;
@@ -87,6 +92,8 @@ bool workspace_token_fits(const struct workspace_definition *def, struct bytes t
 /* ---- usage.c */
 /* The history of a key, which may be in no workspace, has grown or shrunk. */
 void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes);
+/* Likewise the search index of that name. */
+void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* on this shard; ws may be NULL */
 

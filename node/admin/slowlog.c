@@ -179,10 +179,14 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
         inbox_add(&log_of(node.workers[n->of.home])->notes, &n->link); /* its answer wakes it */
 }
 
+static slowlog_listener *_Atomic listener;
+static _Atomic uint64_t listener_ns = UINT64_MAX;
+
 static void on_notable(struct shard *shard, const struct request *rq, uint64_t duration_ns,
                        uint64_t reply_bytes)
 {
     struct worker *w = container_of(shard, struct worker, shard);
+    if (duration_ns >= listener_ns) listener(shard, rq, duration_ns);
     if (w->shard.run.wait != NULL && w->shard.run.wait->waits) return; /* it will run again */
     const uint64_t amounts[SLOWLOG_KINDS] = {duration_ns / 1000, rq->wire_bytes, reply_bytes};
     latency_judge(w, rq->spec, duration_ns / 1000000);
@@ -205,10 +209,18 @@ void slowlog_apply(void)
     uint64_t slow_ns = slowlog_from(SLOWLOG_SLOW), latency_ms = latency_opts.threshold_ms;
     slow_ns = slow_ns > UINT64_MAX / 1000 ? UINT64_MAX : slow_ns * 1000;
     if (latency_ms > 0 && latency_ms < slow_ns / 1000000) slow_ns = latency_ms * 1000000;
+    if (listener_ns < slow_ns) slow_ns = listener_ns;
     if (hotkeys_on()) slow_ns = 0;
     stat_set(&node.shared.notable.ns, slow_ns);
     stat_set(&node.shared.notable.request_bytes, slowlog_from(SLOWLOG_LARGE_REQUEST));
     stat_set(&node.shared.notable.reply_bytes, slowlog_from(SLOWLOG_LARGE_REPLY));
+}
+
+void slowlog_tell_from(uint64_t ns, slowlog_listener *told)
+{
+    listener = told;
+    listener_ns = ns;
+    slowlog_apply();
 }
 
 static bool open_part(struct worker *w)

@@ -11,6 +11,11 @@ extern struct slowlog_opts {
     int64_t from[SLOWLOG_KINDS]; /* microseconds or bytes; -1: none are kept */
     uint32_t max_len[SLOWLOG_KINDS];
 } slowlog_opts;
+/* One listener also hears of every command that took so long, on the thread that ran it. Any thread may set it. */
+struct request;
+struct shard;
+typedef void slowlog_listener(struct shard *s, const struct request *rq, uint64_t ns);
+void slowlog_tell_from(uint64_t ns, slowlog_listener *listener);
 void slowlog_apply(void); /* after a change of from, or of the latency monitor's threshold */
 
 /* ---- slowlog_cmd.c */

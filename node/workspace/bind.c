@@ -2,12 +2,15 @@
 #include <stdio.h>
 
 #include "node/commands.h"
+#include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
 #define PURGE_BUCKETS 64u /* in one slice: about 300 keys */
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 
+static const char too_many[] =
+    "ERR max number of clients reached: this workspace has half of maxclients";
 static _Thread_local char refusal[256];
 
 struct bytes workspace_scope(const struct conn *c)
@@ -27,6 +30,8 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     struct binding *b = c->part[CONN_PART(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
     b->scope = scope_copy(scope);
     c->session.access |= ACCESS_SCOPED;
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, workspace__begin_charging);
     conn_review(c);
     return NULL;
 }
@@ -64,12 +69,37 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
+/* When the node is nearly out of connections, a workspace that has half of them gets no more. False: c is being closed. */
+static bool count_connection(struct conn *c, const struct workspace *ws)
+{
+    int64_t most = config.maxclients;
+    if (ws->totals->connections >= (most + 1) / 2 && (int64_t)node.clients > most - (most + 4) / 5)
+        return false;
+    ws->totals->connections++;
+    workspace__binding(c)->is_counted = true;
+    return true;
+}
+
+/* An index or a dictionary is made on all shards, which must agree. So the quota is judged here, once. */
+static const char *refuse_definition(const struct workspace *ws, const struct request *rq)
+{
+    if (rq->spec->proxy != VIA_CATALOG || !(rq->spec->flags & CMD_DENYOOM) ||
+        workspace_exceeded(ws, (struct workspace_usage){.bytes = rq->wire_bytes}) == QUOTAS)
+        return NULL;
+    ws->totals->refusals++;
+    (void)snprintf(refusal, sizeof refusal,
+                   "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "
+                   "have it raised with WS QUOTA id BYTES n",
+                   (long long)ws->def.quota[QUOTA_BYTES], (long long)ws->totals->index_bytes);
+    return refusal;
+}
+
 /* Rewrites a request of a bound connection, with memory of the batch, or makes c wait. Returns NULL or the error. */
 static const char *rewrite(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct bytes scope = workspace_scope(c);
-    const struct workspace *ws = workspace_active(&w->shard, scope);
+    struct workspace *ws = workspace_active(&w->shard, scope);
     if (ws == NULL) {
         if ((rq->spec->flags & CMD_NO_AUTH) && workspace_allows(rq->spec)) return NULL;
         return node_loading() ? "LOADING Redis is loading the dataset in memory" : GONE;
@@ -80,7 +110,10 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     workspace__binding(c)->waits = false;
     if (!conn_is_peer(c)) { /* else the client's own node has done this */
+        if (!workspace__binding(c)->is_counted && !count_connection(c, ws)) return too_many;
+        if (!workspace__has_turn(c, ws)) return NULL;
         const char *error = confine(rq, scope, &w->args);
+        if (error == NULL) error = refuse_definition(ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
     }
@@ -92,6 +125,7 @@ static bool admit(struct conn *c, struct request *rq)
 {
     const char *error = rewrite(c, rq);
     if (error != NULL) dispatch_refuse(c, rq, error);
+    if (error == too_many) conn_close_after_reply(c);
     return error == NULL && c->skip_batch != c->worker->batch_id;
 }
 
@@ -158,21 +192,34 @@ static bool init(void)
 static bool open_part(struct worker *w)
 {
     struct workspace_worker *p = part_state(w, workspace);
-    *p = (struct workspace_worker){.purge = {.run = purge_slice, .name = "dropped workspaces"},
-                                   .shard = &w->shard,
-                                   .poll.fire = workspace__poll};
+    *p = (struct workspace_worker){
+        .purge = {.run = purge_slice, .name = "dropped workspaces"},
+        .shard = &w->shard,
+        .poll.fire = workspace__poll,
+        .waiting.tag = MEM_CONN,
+        .turns = {.run = workspace__give_turns, .name = "turns of workspaces"},
+        .turn_timer.fire = workspace__on_turn_timer};
     return true;
 }
 
 static void conn_closed(struct conn *c)
 {
     if (!workspace_is_bound(c)) return;
+    const struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
+    if (ws != NULL && workspace__binding(c)->is_counted) ws->totals->connections--;
+    workspace__stop_waiting(c);
     workspace__flush_closed(c);
     mem_free(MEM_CONN, c->part[CONN_PART(workspace)], sizeof(struct binding));
     c->part[CONN_PART(workspace)] = NULL;
 }
 
-const struct worker_part workspace_part = {.state_bytes = sizeof(struct workspace_worker),
+static void close_part(struct worker *w)
+{
+    buf_free(&((struct workspace_worker *)part_state(w, workspace))->waiting);
+}
+
+const struct worker_part workspace_part = {.close = close_part,
+                                           .state_bytes = sizeof(struct workspace_worker),
                                            .open = open_part,
                                            .cron = cron,
                                            .conn_closed = conn_closed,

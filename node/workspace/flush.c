@@ -47,7 +47,7 @@ void workspace__poll(struct timer *t)
     worker_each_conn(worker_self(), poll_conn, worker_self());
 }
 
-static void come_again(struct conn *c)
+void workspace__come_again(struct conn *c)
 {
     c->flags |= CONN_WAIT_ORDER;
     c->skip_batch = c->worker->batch_id;
@@ -56,7 +56,7 @@ static void come_again(struct conn *c)
 void workspace__wait_for_flush(struct conn *c)
 {
     workspace__binding(c)->waits = true;
-    come_again(c);
+    workspace__come_again(c);
     poll_soon(c->worker);
 }
 
@@ -85,7 +85,7 @@ bool workspace__flush_in_slices(struct conn *c, struct request *rq)
     struct worker *w = c->worker;
     if (rq->spec->run != workspace_run_flush) return true;
     if (c->pends_count > 0) { /* writes before it, or the previous slice */
-        come_again(c);
+        workspace__come_again(c);
         return false;
     }
     const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));

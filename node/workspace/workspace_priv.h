@@ -12,6 +12,7 @@ struct binding { /* of a connection */
     uint64_t charged; /* of conn.commands: a request that had to wait is admitted again */
     uint64_t flush;   /* of conn.commands: its flush in slices; 0: none */
     bool waits;       /* for the end of a flush */
+    bool waits_for_turn, is_counted;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
 {
@@ -23,9 +24,23 @@ struct workspace_worker {
     struct shard *shard;
     uint32_t purge_at; /* in the catalog */
     struct timer poll; /* while one of its connections flushes in slices, or waits for that */
+    struct buf
+        waiting; /* pointers to the connections that wait for their turn; NULL: closed since */
+    struct task turns;
+    struct timer turn_timer;
 };
 
+/* ---- share.c */
+extern uint32_t workspace__time_share; /* percent */
+void workspace__begin_charging(void);
+/* False: the request comes again later. */
+bool workspace__has_turn(struct conn *c, struct workspace *ws);
+bool workspace__give_turns(struct task *t, uint32_t budget_us);
+void workspace__on_turn_timer(struct timer *t);
+void workspace__stop_waiting(struct conn *c);
+
 /* ---- flush.c */
+void workspace__come_again(struct conn *c);     /* after conn_unblock(c, CONN_WAIT_ORDER) */
 void workspace__wait_for_flush(struct conn *c); /* the request comes again afterwards */
 void workspace__flush_closed(struct conn *c);
 void workspace__poll(struct timer *t);

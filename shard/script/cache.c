@@ -118,6 +118,14 @@ struct source *script__cache_add(const struct source *like, struct bytes text, b
     return s;
 }
 
+bool script__cache_keeps_for_tenant(size_t len)
+{
+    pthread_mutex_lock(&lock);
+    bool keeps = bytes + size_of(len) <= SCRIPTS_BYTES_MAX / 8;
+    pthread_mutex_unlock(&lock);
+    return keeps;
+}
+
 uint64_t script__cache_generation(void)
 {
     return atomic_load_explicit(&generation, memory_order_acquire);

@@ -445,7 +445,8 @@ static void cmd_load(struct exec *x)
         reply_error(x->reply, NOT_ENOUGH_MEMORY);
         return;
     }
-    const struct function *f = script__function_of_text(s, x->argv[2], true, x->reply);
+    bool keeps = !(x->access & ACCESS_SCOPED) || script__cache_keeps_for_tenant(x->argv[2].len);
+    const struct function *f = script__function_of_text(s, x->argv[2], keeps, x->reply);
     if (f != NULL) reply_bulk(x->reply, bytes_view(f->source->sha, SHA1_TEXT));
 }
 

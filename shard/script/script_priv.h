@@ -59,6 +59,8 @@ struct source {
 };
 /* NULL: unknown. The caller owns a reference: script__source_drop(). */
 struct source *script__cache_find(const char sha[static SHA1_TEXT]);
+/* Workspaces share the cache. Past a part of it, what they load is kept only as long as a script of EVAL. */
+bool script__cache_keeps_for_tenant(size_t len);
 /* Adds it, unless it is there. NULL: no room. The caller owns a reference. */
 struct source *script__cache_add(const struct source *like, struct bytes text, bool keep);
 void script__source_drop(struct source *s);

@@ -1,6 +1,9 @@
 """What one workspace does costs the others neither their keys nor their time."""
+import itertools
+
 import pytest
 
+from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.watch import used_at_rest
@@ -45,3 +48,53 @@ def test_a_workspace_never_makes_the_node_busy():
         many = [("GRAPH.QUERY", "g", endless, "TIMEOUT", 86400000), ("EVAL", "while true do end", 0)] * 100
         replies = c.pipeline([("MULTI",), *many, ("EXEC",)])[-1]
         assert all("timed out" in str(r) for r in replies[::2]) and all("busy-reply" in str(r) for r in replies[1::2])
+
+
+def test_slow_commands_get_their_share_only_beside_a_neighbour():
+    slow = ("EVAL", "for i = 1, 2e6 do end", 0)
+    with start_moon() as node:
+        hog, quiet = Workspace(node).client(), Workspace(node).client()
+        quiet.call("SET", "k", 1)
+        hog.send(encode(slow) * 10 + encode(["SET", "done", 1]))
+        with node.client() as admin:
+            answers = until_counted(lambda: quiet.call("GET", "k") and admin.call("DBSIZE") == 2)
+        assert answers > 10
+        assert [hog.read_raw() for _ in range(11)][-1] == b"+OK\r\n"
+
+
+def until_counted(happens):
+    return next(count for count in itertools.count() if happens())
+
+
+def test_pipelines_of_several_workspaces_keep_their_order():
+    with start_moon(shards=2) as node:
+        clients = [Workspace(node, mode).client() for mode in MODES for _ in range(3)]
+        for c in clients:
+            c.send(b"".join(encode(["INCR", i % 7]) for i in range(7000)))
+        for c in clients:
+            assert [c.read_raw() for _ in range(7000)] == [b":%d\r\n" % (i // 7 + 1) for i in range(7000)]
+
+
+def test_indexes_count_for_their_workspace_and_go_with_it():
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.pipeline([("HSET", i, "t", " ".join(f"w{i}x{j}" for j in range(50))) for i in range(600)])
+        data = tenant.info()["bytes"]
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        until(lambda: tenant.info()["bytes"] > 1 << 20)
+        assert "quota" in refusal(c, "FT.CREATE", "other", "SCHEMA", "t", "TEXT") and "quota" in refusal(c, "HSET", "new", "t", "x")
+        c.call("FT.DROPINDEX", "i")
+        assert tenant.info()["bytes"] == data
+
+
+def test_a_workspace_leaves_connections_and_scripts_to_the_others():
+    with start_moon(args=["--maxclients", 20]) as node:
+        greedy, other = Workspace(node), Workspace(node)
+        held = []
+        while (held.append(greedy.client()), held[-1].call_raw("PING"))[1] == b"+PONG\r\n":
+            assert len(held) < 17
+        assert other.client().call("PING") == b"PONG"
+        for i in range(80):
+            held[0].call("SCRIPT", "LOAD", f"return {i} --" + "x" * 1000000)
+        assert len(other.admin.call("SCRIPT", "LOAD", "return 1 --" + "y" * 1000000)) == 40

@@ -1,0 +1,9 @@
+/* Settings of workspaces. */
+#include "node/config/rows.h"
+#include "node/workspace/workspace_priv.h"
+
+static const struct directive rows[] = {
+    U32("workspace-time-share", workspace__time_share, "20", 1, 100, LIVE),
+};
+
+CONFIG_SUBJECT(workspaces);
