@@ -342,6 +342,7 @@ static void take_share(struct shard *s, int64_t over)
     uint64_t now_ns = s->reactor.mono_ns;
     int64_t far_over = over - (int64_t)(e->weighed_max / 32);
     uint32_t givers = 1;
+    bool tenant_pays = false;
     e->spares = false;
     e->over = over + 1;
     if (s->count == 1) return;
@@ -357,7 +358,8 @@ static void take_share(struct shard *s, int64_t over)
     for (uint32_t i = 0; i < s->count; i++) {
         struct shard *other = atomic_load_explicit(&s->shared->shards[i], memory_order_acquire);
         if (other == NULL || other == s || other->evict->starved) continue;
-        e->spares |= far_over > 0 && other->evict->tenant_writes;
+        tenant_pays |= (far_over > 0 && other->evict->tenant_writes) ||
+                       other->evict->level == (double)INFINITY;
         bool is_stale =
             other->evict->level_ns + LEVEL_FRESH_NS < now_ns && databases_with_keys(other) > 0;
         bool is_ahead = is_stale || is_clearly_below(s, e->level, other->evict->level);
@@ -366,6 +368,8 @@ static void take_share(struct shard *s, int64_t over)
         givers += !is_clearly_below(s, other->evict->level, e->level) &&
                   other->evict->level > (double)-INFINITY;
     }
+    if (tenant_pays) far_over = 0;
+    e->spares |= tenant_pays;
     if (!e->spares)
         e->over = random ? share_by_keys(s, over) : over / givers + 1;
     else if (far_over < e->owed)
