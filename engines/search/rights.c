@@ -1,5 +1,6 @@
 /* The rights that the FT.* commands need. Reading an index needs the right to read its keys. Changing or dropping one, and
- * keeping history through one, needs the right to change them. Dictionaries and settings belong to no index and need all keys. */
+ * keeping history through one, needs the right to change them. Dictionaries, settings and the list of
+ * indexes need the right to read all keys. */
 #include "engines/search/rights.h"
 
 #include "engines/search/search.h"
@@ -61,7 +62,7 @@ bool search_allows(const struct shard *s, const struct request *rq, search_may *
     const struct judge j = {engine_state_on(s, &search_engine), rq->key.db, may, ctx};
     cmd_run *run = rq->spec->run;
     cmd_run_conn *run_conn = rq->spec->run_conn;
-    if (run == search__run_list) return true;
+    if (run == search__run_list) return may(ctx, scope_of(rq->argv[rq->argc - 1]), false);
     if (run == search__run_create) return may_create(&j, rq);
     if (run == search__run_dict_add || run == search__run_dict_del ||
         run == search__run_dict_dump || run_conn == search__run_config)

@@ -9,14 +9,20 @@
 #define PURGE_BUCKETS 64u /* in one slice: about 300 keys */
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 
-static const char too_many[] =
-    "ERR max number of clients reached: this workspace has half of maxclients";
 static _Thread_local char refusal[256];
 
 struct bytes workspace_scope(const struct conn *c)
 {
     const struct binding *b = c != NULL ? c->part[CONN_PART(workspace)] : NULL;
     return b != NULL ? scope_bytes(&b->scope) : BYTES_LIT("");
+}
+
+/* When the node is nearly out of connections, a workspace that has half of them gets no more. */
+static bool has_too_many(const struct workspace *ws)
+{
+    int64_t most = config.maxclients;
+    return ws->totals->connections >= (most + 1) / 2 &&
+           (int64_t)node.clients > most - (most + 4) / 5;
 }
 
 const char *workspace_bind(struct conn *c, struct bytes scope)
@@ -27,7 +33,14 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
         t.monitor || t.change_feed)
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
+    /* Other nodes and the triggers of queues are no clients. */
+    const struct workspace *ws =
+        c->flags & (CONN_PEER | CONN_UNIX) ? NULL : workspace_find(&c->worker->shard, scope);
+    if (ws != NULL && has_too_many(ws))
+        return "ERR max number of clients reached: this workspace has half of maxclients";
     struct binding *b = c->part[CONN_PART(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
+    b->is_counted = ws != NULL;
+    if (ws != NULL) ws->totals->connections++;
     b->scope = scope_copy(scope);
     c->session.access |= ACCESS_SCOPED;
     static pthread_once_t once = PTHREAD_ONCE_INIT;
@@ -69,17 +82,6 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
-/* When the node is nearly out of connections, a workspace that has half of them gets no more. False: c is being closed. */
-static bool count_connection(struct conn *c, const struct workspace *ws)
-{
-    int64_t most = config.maxclients;
-    if (ws->totals->connections >= (most + 1) / 2 && (int64_t)node.clients > most - (most + 4) / 5)
-        return false;
-    ws->totals->connections++;
-    workspace__binding(c)->is_counted = true;
-    return true;
-}
-
 /* An index or a dictionary is made on all shards, which must agree. So the quota is judged here, once. */
 static const char *refuse_definition(const struct workspace *ws, const struct request *rq)
 {
@@ -110,7 +112,6 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     workspace__binding(c)->waits = false;
     if (!conn_is_peer(c)) { /* else the client's own node has done this */
-        if (!workspace__binding(c)->is_counted && !count_connection(c, ws)) return too_many;
         if (!workspace__has_turn(c, ws)) return NULL;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_definition(ws, rq);
@@ -125,7 +126,6 @@ static bool admit(struct conn *c, struct request *rq)
 {
     const char *error = rewrite(c, rq);
     if (error != NULL) dispatch_refuse(c, rq, error);
-    if (error == too_many) conn_close_after_reply(c);
     return error == NULL && c->skip_batch != c->worker->batch_id;
 }
 

@@ -5,6 +5,9 @@
 #include "shard/exec/job.h"
 #include "shard/types/cold.h"
 
+#define OVER_BYTES                                                                                 \
+    4096 /* A value takes more than its arguments, so a full workspace is a little over. */
+#define SPARED_MAX 2048u /* A command with more arguments evicts nothing. */
 #define SECOND_NS UINT64_C(1000000000)
 
 /* A token bucket of one second, kept as the time up to which it is used. */
@@ -83,14 +86,20 @@ static int64_t padding_of(struct exec *x)
     return padding > 0 ? padding : 0;
 }
 
-/* Under an eviction policy a full workspace is a cache of its own. Nothing goes for a write that could never fit. */
+/* Under an eviction policy a full workspace is a cache of its own, but only about what the write needs is evicted. So nothing goes
+ * for a write that could never fit, nor from a workspace that is far above its quota already: its quota was lowered, or it has
+ * built an index. The keys that the command names stay. */
 static bool evict_own_key(struct exec *x, const struct workspace *ws, struct workspace_usage growth)
 {
-    const int64_t *quota = ws->def.quota;
-    if ((quota[QUOTA_BYTES] > 0 && growth.bytes > quota[QUOTA_BYTES]) ||
-        (quota[QUOTA_KEYS] > 0 && growth.keys > quota[QUOTA_KEYS]))
+    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
+    int64_t fixed = ws->totals->index_bytes + ws->totals->history_bytes;
+    if (bytes > 0 &&
+        (growth.bytes + fixed > bytes || ws->totals->bytes > bytes + bytes / 16 + OVER_BYTES))
         return false;
-    return shard_evict_from(x->shard, scope_bytes(&ws->def.scope));
+    if (keys > 0 && (growth.keys > keys || ws->totals->keys > keys + keys / 16 + x->shard->count))
+        return false;
+    return x->argc <= SPARED_MAX &&
+           shard_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
 }
 
 static bool fits(struct exec *x)
@@ -104,12 +113,9 @@ static bool fits(struct exec *x)
         growth.bytes += (int64_t)x->argv[i].len;
     if (ws == NULL || workspace_exceeded(ws, growth) == QUOTAS)
         return true; /* even if all keys are new */
-    int64_t asked_bytes = growth.bytes;
     look_at_keys(x, at, &growth);
-    while (workspace_exceeded(ws, growth) != QUOTAS && evict_own_key(x, ws, growth)) {
-        growth.bytes = asked_bytes; /* The key that it writes may be the one that went. */
-        look_at_keys(x, at, &growth);
-    }
+    while (workspace_exceeded(ws, growth) != QUOTAS && evict_own_key(x, ws, growth))
+        continue;
     return workspace_admits(ws, growth, x->reply);
 }
 

@@ -8,7 +8,8 @@
 #include "shard/base/scope.h"
 
 #define TENANTS 16384u
-#define LIMIT_MIN_BYTES (4u << 20)
+#define LIMIT_MIN_BYTES (8u << 20)
+#define OWN_BYTES (1u << 20)
 #define TENANT_MIN_BYTES (16u << 20) /* A smaller quota does not lower a workspace's share. */
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
 
@@ -111,26 +112,36 @@ static void hold(struct work_memory *m, size_t bytes)
     m->held = bytes;
 }
 
-bool work_memory_keep(struct work_memory *m, size_t bytes)
+/* `most` bounds what all work of the node may hold afterwards. */
+static bool grow(struct work_memory *m, size_t bytes, uint64_t most, uint64_t limit)
 {
-    if (bytes > m->held) {
-        struct memory_use use = budget_use();
-        uint64_t limit = budget_limit(use), more = bytes - m->held;
-        if (bytes > PTRDIFF_MAX || (uint64_t)memory_budget.held + more > limit ||
-            (m->tenant != 0 && !tenant_has_room(m->tenant, more, limit))) {
-            memory_budget.refusals++;
-            return false;
-        }
+    uint64_t more = bytes - m->held;
+    if (bytes > PTRDIFF_MAX || (uint64_t)memory_budget.held + more > most ||
+        (m->tenant != 0 && !tenant_has_room(m->tenant, more, limit))) {
+        memory_budget.refusals++;
+        return false;
     }
     hold(m, bytes);
     return true;
 }
 
-/* Work that shrinks and grows by a little asks only once. */
+/* What may lie idle for long leaves half of the budget to the requests that run. */
+bool work_memory_keep(struct work_memory *m, size_t bytes)
+{
+    uint64_t limit = budget_limit(budget_use());
+    if (bytes <= m->held) hold(m, bytes);
+    return grow(m, bytes, limit / 2, limit);
+}
+
+/* Work that shrinks and grows by a little asks only once. Others cannot take its first megabyte away. */
 bool work_memory_change(struct work_memory *m, size_t bytes)
 {
-    if (bytes < m->held && m->held - bytes < WORK_STEP_BYTES) return true;
-    return work_memory_keep(m, bytes);
+    if (bytes <= m->held) {
+        if (m->held - bytes >= WORK_STEP_BYTES) hold(m, bytes);
+        return true;
+    }
+    uint64_t limit = budget_limit(budget_use());
+    return grow(m, bytes, bytes <= OWN_BYTES ? UINT64_MAX : limit, limit);
 }
 
 void work_memory_release(struct work_memory *m)

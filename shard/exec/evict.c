@@ -383,7 +383,8 @@ struct scoped_draw {
     struct draw d;
     struct bytes scope;
     struct candidate best;
-    uint32_t seen, found, ties;
+    const struct bytes *spared;
+    uint32_t spared_count, seen, found, ties;
 };
 
 static bool is_held(const struct shard *s, const struct candidate *c);
@@ -399,6 +400,8 @@ static void offer_scoped(void *ctx, uint16_t slot, struct record *r)
     c.disuse = policy_of(s)->order == EVICT_RANDOM ? rng_next(&sd->d.s->rng)
                                                    : disuse_of(s, r, sd->d.now_ms);
     if (is_held(s, &c)) return;
+    for (uint32_t i = 0; i < sd->spared_count; i++)
+        if (bytes_equal(sd->spared[i], record_key(r))) return;
     if (sd->found++ == 0 || c.disuse > sd->best.disuse) sd->ties = 0;
     /* Always the first of equal keys would widen the gaps in the table. */
     if (sd->ties == 0 ||
@@ -407,11 +410,13 @@ static void offer_scoped(void *ctx, uint16_t slot, struct record *r)
     sd->ties += c.disuse == sd->best.disuse;
 }
 
-static bool choose_scoped(struct shard *s, struct bytes scope, int64_t now_ms,
+/* The caller sets `scope` and the spared names of `sd`. */
+static bool choose_scoped(struct shard *s, struct scoped_draw sd, int64_t now_ms,
                           struct candidate *out)
 {
     const struct evict_policy *policy = policy_of(s);
-    struct scoped_draw sd = {.d = {.s = s, .now_ms = now_ms}, .scope = scope};
+    struct bytes scope = sd.scope;
+    sd.d = (struct draw){.s = s, .now_ms = now_ms};
     uint32_t want = 2 * policy->samples;
     for (uint32_t db = 0; db < s->databases; db++) {
         uint64_t keys = evictable(s->ks, db, policy->expiring);
@@ -483,7 +488,8 @@ static bool evict_some(struct exec *x, uint32_t keys)
     while (keys > 0 && left_over(s->evict) > 0) {
         struct candidate victim;
         if (has_overdrawn(s)) {
-            if (choose_scoped(s, scope_bytes(&s->evict->overdrawn), x->now_ms, &victim)) {
+            if (choose_scoped(s, (struct scoped_draw){.scope = scope_bytes(&s->evict->overdrawn)},
+                              x->now_ms, &victim)) {
                 if (!evict_key(x, &victim)) return false;
                 keys--;
                 continue;
@@ -555,7 +561,8 @@ static bool runs_alone(const struct shard *s)
     return !s->tx.open && s->run.cross == NULL && s->run.wait == NULL;
 }
 
-bool shard_evict_from(struct shard *s, struct bytes scope)
+bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
+                      uint32_t count)
 {
     struct candidate victim;
     struct buf none = {.tag = MEM_EXEC};
@@ -565,7 +572,8 @@ bool shard_evict_from(struct shard *s, struct bytes scope)
         !policy_may_evict(s))
         return false;
     shard__exec_init(s, &x, &reply);
-    return choose_scoped(s, scope, x.now_ms, &victim) && evict_key(&x, &victim);
+    struct scoped_draw sd = {.scope = scope, .spared = spared, .spared_count = count};
+    return choose_scoped(s, sd, x.now_ms, &victim) && evict_key(&x, &victim);
 }
 
 bool shard_make_room(struct shard *s)

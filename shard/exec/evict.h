@@ -6,8 +6,10 @@
 
 struct shard;
 
-/* Evicts one key that begins with `scope`. False: the policy evicts nothing, no such key was found, or a transaction is running. */
-bool shard_evict_from(struct shard *s, struct bytes scope);
+/* Evicts one key that begins with `scope` and is none of the `spared` names.
+ * False: the policy evicts nothing, no such key was found, or a transaction is running. */
+bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
+                      uint32_t count);
 /* That workspace is over its quota. While `still` says so, its keys are the first to go when the node is full. */
 typedef bool shard_overdrawn(const struct shard *s, struct bytes scope);
 void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *still);

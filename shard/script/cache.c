@@ -121,7 +121,7 @@ struct source *script__cache_add(const struct source *like, struct bytes text, b
 bool script__cache_keeps_for_tenant(size_t len)
 {
     pthread_mutex_lock(&lock);
-    bool keeps = bytes + size_of(len) <= SCRIPTS_BYTES_MAX / 8;
+    bool keeps = bytes + size_of(len) <= SCRIPTS_BYTES_MAX / 2;
     pthread_mutex_unlock(&lock);
     return keeps;
 }

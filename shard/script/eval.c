@@ -37,7 +37,8 @@ static const char *why_ended(const struct script *s)
 {
     if (s->loading != NULL) return "FUNCTION LOAD timeout";
     if (s->run->scope.len > 0)
-        return "Script ended: in a workspace it may not run for longer than busy-reply-threshold";
+        return "Script ended: in a workspace it may not run for longer than busy-reply-threshold. "
+               "What it has written stays";
     return s->run->is_function ? "Script killed by user with FUNCTION KILL."
                                : "Script killed by user with SCRIPT KILL...";
 }

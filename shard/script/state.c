@@ -12,12 +12,17 @@ size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
 /* ---- memory */
 
+/* A script that has written would lose what it took out, so it may pass the budget while its size is in proportion to the data. */
 bool script__fits_budget(struct script *s, size_t more)
 {
     size_t bytes = s->bytes + more;
     if (s->run == NULL || bytes <= s->bytes_before ||
         work_memory_resize(&s->memory, bytes - s->bytes_before))
         return true;
+    if (s->run->wrote && budget_takes_reply(bytes / 4, 2 * more)) {
+        s->bytes_before = bytes > s->memory.held ? bytes - s->memory.held : 0;
+        return true;
+    }
     s->run->over_budget = true;
     return false;
 }

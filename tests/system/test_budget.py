@@ -63,6 +63,13 @@ def test_careless_work_fails_and_evicts_nothing(full, name):
         assert len(c.call("HGET", "doc", "body")) == 1000000
 
 
+def test_a_script_that_has_written_keeps_what_it_took():
+    with start_moon(args=["--maxmemory-work", "1mb"]) as node, node.client() as c:
+        c.call("RPUSH", "q", *[f"{i:0100}" for i in range(40000)])
+        c.call("SET", "other", "x" * 8000000)
+        assert len(c.call("EVAL", "return redis.call('LPOP', KEYS[1], 40000)", 1, "q")) == 40000
+
+
 def test_unread_replies_evict_nothing(full):
     with full.client() as c, full.client() as lazy:
         before = figures(c)["evicted_keys"]

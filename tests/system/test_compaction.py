@@ -65,7 +65,7 @@ def test_small_hashes_with_field_times_are_packed():
 
 
 def test_a_cache_whose_sizes_drift_keeps_near_its_limit():
-    limit, seconds = 128 << 20, float(os.environ.get("MOON_DRIFT_SECONDS", 60 if FULL else 4))
+    limit, seconds = 128 << 20, float(os.environ.get("MOON_DRIFT_SECONDS", "60" if FULL else "4"))
     draw, most, turn = random.Random(1), 0, 0
     careless = [("FT.AGGREGATE", "i", "*", "LOAD", 1, "@tags", *"APPLY split(@tags) AS a APPLY @a AS b APPLY @a AS c GROUPBY 3 @a @b @c".split()),
                 ("GRAPH.RO_QUERY", "g", "MATCH (a), (b), (c) RETURN a, b, c"), ("FT.SEARCH", "i", "@tags:{7}")]

@@ -51,7 +51,7 @@ def test_an_index_is_judged_by_its_prefixes(node):
     for index in ("theirs", "other", "mixed", "wider", "all"):
         for line in ("FT.SEARCH {} *", "FT.AGGREGATE {} *", "FT.INFO {}", "FT.DROPINDEX {}", "FT.ALIASADD a {}", "FT.PROFILE {} SEARCH QUERY *"):
             assert denied(app, line.format(index))
-    assert denied(app, "FT.CREATE new SCHEMA t TEXT") and denied(app, "FT.ALIASUPDATE other mine")
+    assert denied(app, "FT._LIST") and denied(app, "FT.CREATE new SCHEMA t TEXT") and denied(app, "FT.ALIASUPDATE other mine")
     cursor = say(node.root, "FT.AGGREGATE theirs * LOAD 1 t WITHCURSOR COUNT 1")[1]
     assert refusal(app, "FT.CURSOR", "READ", "mine", cursor) == "Cursor not found"
     say(node.root, "GRAPH.QUERY hr:graph CREATE(:N)")

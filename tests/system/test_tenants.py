@@ -40,6 +40,19 @@ def test_one_large_write_costs_no_neighbour_a_key(shards, command):
         assert quiet.call("DBSIZE") == 500
 
 
+def test_a_quota_evicts_neither_named_keys_nor_more_than_a_write_needs():
+    with start_moon(args=CACHE) as node:
+        one = Workspace(node, "KEYS", 1).client()
+        one.call("RPUSH", "a", 1, 2)
+        assert "quota" in refusal(one, "LMOVE", "a", "b", "LEFT", "LEFT") and one.call("LLEN", "a") == 2
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.pipeline([("HSET", i, "t", " ".join(f"w{i}x{j}" for j in range(50))) for i in range(600)])
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        until(lambda: tenant.info()["bytes"] > 1200000)
+        assert "quota" in refusal(c, "SET", "x", "y") and c.call("DBSIZE") == 600
+
+
 def test_a_workspace_never_makes_the_node_busy():
     endless = "UNWIND range(1, 100000) AS x UNWIND range(1, 1000000) AS y RETURN count(x + y)"
     with start_moon(args=["--busy-reply-threshold", 100]) as node:
@@ -91,9 +104,10 @@ def test_indexes_count_for_their_workspace_and_go_with_it():
 def test_a_workspace_leaves_connections_and_scripts_to_the_others():
     with start_moon(args=["--maxclients", 20]) as node:
         greedy, other = Workspace(node), Workspace(node)
-        held = []
-        while (held.append(greedy.client()), held[-1].call_raw("PING"))[1] == b"+PONG\r\n":
+        held = [node.client()]
+        while held[-1].call_raw("WS", "AUTH", greedy.id) == b"+OK\r\n":
             assert len(held) < 17
+            held.append(node.client())
         assert other.client().call("PING") == b"PONG"
         for i in range(80):
             held[0].call("SCRIPT", "LOAD", f"return {i} --" + "x" * 1000000)
