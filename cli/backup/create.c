@@ -77,7 +77,7 @@ struct stand_in {
     bool has_all;
 };
 
-/* WAIT does not tell which replicas have everything, so all must. */
+/* WAIT does not tell which replicas have everything, so all must. It also counts followers by PSYNC, which have a backlog. */
 static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct manifest *theirs)
 {
     char count[16];
@@ -85,6 +85,9 @@ static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct 
         struct stand_in *s = &stand_ins[i];
         struct part *part = manifest_add_part(theirs), *own = manifest_part(&c->manifest, i);
         if (s->source.member == NULL) continue;
+        if (fields_number(PEER_TRY(c->sources.all[i].member->peer, "INFO", "replication")->text,
+                          "repl_backlog_first_byte_offset") > 0)
+            continue;
         snprintf(count, sizeof count, "%u", s->replicas);
         if (PEER_TRY(c->sources.all[i].member->peer, "WAIT", count, REPLICA_WAIT_MS)->integer <
             s->replicas)
@@ -209,19 +212,18 @@ static void tell_progress(const struct creating *c)
                  (double)c->sources.read_bytes / 1e6 / seconds);
 }
 
-/* In a folder the file is checked and linked, so each backup stands alone. In a bucket the manifest names the earlier one. */
+/* The file is checked. In a folder it is linked, so each backup stands alone. In a bucket the manifest names the earlier one. */
 static bool share_file(struct creating *c, const char *from_folder, const char *to_folder,
                        struct segment *s)
 {
     struct store *store = &c->repository->store;
     struct store_path from = segment_path(from_folder, s);
-    uint64_t bytes;
+    if (backup_get_segment(store, from_folder, s, &c->file) != CLI_OK) return false;
     if (store->s3 != NULL) {
         if (s->home[0] == 0)
             snprintf(s->home, sizeof s->home, "%.*s", (int)sizeof s->home - 1, from_folder);
-        return store_size(store, from.text, &bytes) == CLI_OK && bytes == s->bytes;
+        return true;
     }
-    if (backup_get_segment(store, from_folder, s, &c->file) != CLI_OK) return false;
     s->home[0] = 0;
     return store_link(store, from.text, segment_path(to_folder, s).text) == CLI_OK;
 }

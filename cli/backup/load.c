@@ -98,6 +98,10 @@ static void take_unit(struct load *l, struct bytes field, const struct slot_set 
     if (!begins_with(name, l->prefix) ||
         (l->prefix.len > 0 && !l->of_workspace && !(is_rule && u.argc == 3)))
         return;
+    if (l->merges && u.engine == ENGINE_WORKSPACE &&
+        SINK_CALL(l->sink, l->sink->lanes, 0, BYTES_LIT("WS"), BYTES_LIT("INFO"), u.args[2])
+                ->type != RESP_ERROR)
+        return;
     if (first || is_rule) keep_field(&l->fields, field);
     if (first && u.engine == ENGINE_WORKSPACE) (void)definition_apply(l->sink, &u, false);
     l->definitions += first && !(is_rule && u.argc > 3);
@@ -117,7 +121,12 @@ void load_part(struct load *l, struct peer *scratch, const struct slot_set *slot
         if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
             take_unit(l, s.file.value, slots, first);
         if (what != RDB_FUNCTIONS || !first || l->prefix.len > 0) continue;
-        library_load(l->sink, s.file.value);
+        if (l->merges)
+            (void)definition_call(
+                l->sink, 0,
+                (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LOAD"), s.file.value}, 3);
+        else
+            library_load(l->sink, s.file.value);
         l->definitions++;
     }
     snapshot_close(&s);
@@ -192,11 +201,24 @@ static void await_index(struct load *l, const struct unit *u)
     }
 }
 
+/* Returns whether a merge has dealt with the unit, which would otherwise change a definition that the target has. */
+static bool merge_definition(struct load *l, const struct unit *u)
+{
+    if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_ALIAS && u->argc == 3) {
+        (void)definition_call(
+            l->sink, u->db,
+            (const struct bytes[]){BYTES_LIT("FT.ALIASADD"), u->args[1], u->args[2]}, 3);
+        return true;
+    }
+    return u->engine == ENGINE_HISTORY && l->kept_history;
+}
+
 void load_finish(struct load *l)
 {
     struct unit u;
     bool has_rules = false;
     for (size_t at = 0; next_unit(l, &at, &u);) {
+        if (l->merges && merge_definition(l, &u)) continue;
         if (!definition_apply(l->sink, &u, true) && u.engine == ENGINE_SEARCH &&
             u.kind == SEARCH_INDEX)
             fprintf(stderr, "the target keeps its own index %.*s\n", BYTES_ARG(u.args[1]));

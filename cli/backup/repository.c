@@ -17,13 +17,17 @@ enum cli_exit backup_damaged(struct store *s, const char *path, const char *how)
     return CLI_UNHEALTHY;
 }
 
-/* A data directory. Only a backup of several parts has part-1, and that has lost its manifest. */
+/* A data directory. With part-1 or an archive it is a backup that has lost its manifest. */
 static enum cli_exit read_directory(struct store *s, struct backup *b, const char *mark)
 {
     struct buf names = {.tag = MEM_CONN};
     uint64_t bytes;
-    enum cli_exit code = store_size(s, store_path("%s/log/%s", b->name, mark).text, &bytes);
-    if (code == CLI_OK) code = store_list(s, store_path("%s/part-1", b->name).text, &names);
+    bool has_archive =
+        store_list(s, store_path("%s/archive", b->name).text, &names) == CLI_OK && names.len > 0;
+    enum cli_exit code =
+        has_archive ? CLI_OK : store_size(s, store_path("%s/log/%s", b->name, mark).text, &bytes);
+    if (code == CLI_OK && !has_archive)
+        code = store_list(s, store_path("%s/part-1", b->name).text, &names);
     b->kind = names.len > 0 ? BACKUP_DAMAGED : BACKUP_DIRECTORY;
     if (names.len > 0)
         (void)backup_damaged(s, store_path("%s/" MANIFEST_FILE, b->name).text, "it is missing");

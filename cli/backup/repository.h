@@ -32,6 +32,12 @@ void repository_close(struct repository *r);
 struct backup *
 repository_newest(const struct repository *r); /* that has a manifest and is not partial; or NULL */
 
+/* Beside whole backups the directory of one node is partial, too. */
+static inline bool backup_is_partial(const struct repository *r, const struct backup *b)
+{
+    return b->manifest.is_partial || (b->kind == BACKUP_DIRECTORY && repository_newest(r) != NULL);
+}
+
 /* Reads the names of the pieces of its archive. */
 enum cli_exit backup_list_archive(struct repository *r, struct backup *b);
 struct store_name piece_name(uint64_t number, int64_t until_us);

@@ -78,7 +78,7 @@ static enum cli_exit choose(struct restore *r)
         return cli_fail(CLI_NOT_FOUND, NULL, "restore: there is no backup in %s", r->urls[0]);
     struct backup *newest =
         (struct backup *)(void *)(repository->backups.data + repository->backups.len) - 1;
-    while (newest->manifest.is_partial && !repository->named) {
+    while (backup_is_partial(repository, newest) && !repository->named) {
         if (newest-- == (void *)repository->backups.data)
             return cli_fail(CLI_NOT_FOUND, "Name one to restore what it has.",
                             "restore: all backups in %s are partial", r->urls[0]);
@@ -179,22 +179,52 @@ static enum cli_exit find_workspace(struct restore *r, struct peer *scratch)
                     r->workspace);
 }
 
+static bool note_database(void *other_out, uint32_t db, struct bytes key)
+{
+    (void)key;
+    *(bool *)other_out |= db != 0;
+    return false;
+}
+
+/* The keys of the prefix in a part. */
+static uint64_t count_wanted(struct restore *r, struct peer *scratch, bool *other_databases_out)
+{
+    struct sink *part = sink_open(scratch);
+    uint64_t count = sink_scan(part, r->load.prefix, note_database, other_databases_out);
+    sink_close(part);
+    return count;
+}
+
+/* The keys of a prefix go only once the backup has shown that it has some. */
+static void clear_target(struct restore *r, struct peer *scratch)
+{
+    if (!r->replaces || r->live == 0 ||
+        (r->prefix != NULL && count_wanted(r, scratch, &(bool){false}) == 0))
+        return;
+    (void)sink_scan(r->load.sink, r->load.prefix, always, NULL);
+    r->live = 0;
+}
+
 /* The last checks, with the first part loaded; then the target changes. */
 static enum cli_exit begin(struct restore *r, struct peer *scratch)
 {
     struct sink *s = r->load.sink;
     uint64_t databases[4];
     databases_of(PEER_CALL(scratch, "INFO", "keyspace")->text, databases);
-    if (s->members.cluster && r->load.prefix.len == 0 && r->workspace == NULL &&
-        (databases[0] >> 1 | databases[1] | databases[2] | databases[3]) != 0)
+    enum cli_exit code = r->workspace != NULL ? find_workspace(r, scratch) : check_target(r);
+    if (code != CLI_OK) return code;
+    bool other_databases =
+        s->members.cluster && (databases[0] >> 1 | databases[1] | databases[2] | databases[3]) != 0;
+    if (other_databases && r->load.prefix.len > 0) {
+        other_databases = false;
+        (void)count_wanted(r, scratch, &other_databases);
+    }
+    if (other_databases)
         return cli_fail(
             CLI_REFUSED, "Restore into a single node.",
             "restore: the backup has keys outside database 0, the only one of a cluster");
-    enum cli_exit code = r->workspace != NULL ? find_workspace(r, scratch) : check_target(r);
-    if (code != CLI_OK) return code;
     r->has_begun = true;
-    if (r->replaces && r->live > 0) (void)sink_scan(s, r->load.prefix, always, NULL);
-    if (r->replaces) r->live = 0;
+    clear_target(r, scratch);
     load_begin(&r->load);
     return peer_check(&s->entry);
 }
@@ -228,7 +258,9 @@ static void show_plan(const struct restore *r)
                 r->prefix != NULL ? r->prefix : r->workspace);
     else
         fprintf(to, "with   functions, indexes, workspaces and history%s\n",
-                r->data_only ? "" : "; users that the target lacks; settings of the cluster");
+                r->data_only ? ""
+                : r->merges  ? "; users; each only if the target lacks it"
+                             : "; users that the target lacks; settings of the cluster");
     if (r->live > 0)
         fprintf(to, "%s %llu keys of the target\n", r->replaces ? "DELETES" : "keeps ",
                 (unsigned long long)r->live);
@@ -273,6 +305,7 @@ static enum cli_exit load_one(struct restore *r, size_t part, const struct slot_
     struct scratch scratch;
     snprintf(folder, sizeof folder, "%s/%zu", r->work.root, part);
     enum cli_exit code = scratch_start(&scratch, folder, r->at_us);
+    if (code == CLI_OK && r->has_begun) clear_target(r, &scratch.peer);
     if (code == CLI_OK && !r->has_begun) code = begin(r, &scratch.peer);
     if (code == CLI_OK) load_part(&r->load, &scratch.peer, slots);
     cli_progress_end();
@@ -309,13 +342,17 @@ static enum cli_exit finish(struct restore *r)
     const struct manifest *m = &r->backup->manifest;
     struct load *l = &r->load;
     uint32_t users = 0, settings = 0;
+    r->has_begun = !r->replaces || r->live == 0;
+    if (!r->has_begun)
+        return cli_fail(CLI_NOT_FOUND, NULL,
+                        "restore: at that moment the backup has no key with that prefix");
     load_finish(l);
     uint64_t restored = l->sent - l->sink->kept, found = count_target(r),
              may_lack = load_count_volatile(l);
     if (!r->data_only && r->prefix == NULL)
         users = load_users(l->sink, buf_bytes(&m->users),
                            r->workspace != NULL ? r->workspace_id : NULL);
-    if (!r->data_only && l->prefix.len == 0)
+    if (!r->data_only && !r->merges && l->prefix.len == 0)
         settings = load_settings(l->sink, buf_bytes(&m->settings));
     if (!sink_is_ok(l->sink)) return peer_check(&l->sink->entry);
     if (l->kept_history)

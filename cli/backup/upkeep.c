@@ -187,7 +187,7 @@ static const struct backup *first_kept(const struct repository *r, const struct 
     const struct backup *all = (const void *)r->backups.data,
                         *b = all + COUNT_IN(struct backup, &r->backups);
     for (uint32_t count = 0; b > all;) {
-        if ((--b)->kind == BACKUP_DAMAGED || b->manifest.is_partial) continue;
+        if ((--b)->kind == BACKUP_DAMAGED || backup_is_partial(r, b)) continue;
         if (++count >= keep->count &&
             (keep->seconds == 0 || (double)(now_us - b->until_us) >= keep->seconds * 1e6))
             break;

@@ -247,6 +247,23 @@ static void show_status(struct bytes lines)
     output_end();
 }
 
+static bool has_listener(const struct peer *target)
+{
+    struct peer p = {.verb = "import", .target = target->target, .link.fd = -1};
+    bool found = false;
+    (void)peer_connect(&p);
+    struct members list = members_read(&p, false);
+    EACH_MEMBER (m, &list) {
+        if (m->failed) continue;
+        const struct resp_value *count =
+            PEER_TRY(member_peer(m), "PUBSUB", "NUMSUB", IMPORT_CHANNEL);
+        found |= count->count == 2 && count->items[1].integer > 0;
+    }
+    members_free(&list);
+    peer_close(&p);
+    return found;
+}
+
 static enum cli_exit ask_follower(struct import_args *a, enum action action)
 {
     struct buf said = {.tag = MEM_CONN};
@@ -257,6 +274,11 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
     enum cli_exit code = request(
         &a->im.target, word,
         a->im.target.target.timeout_s > 0 ? a->im.target.target.timeout_s / 2 : CONFIRM_S, &said);
+    if (code == CLI_NOT_FOUND && has_listener(&a->im.target))
+        return cli_fail(action == STATUS ? CLI_UNHEALTHY : CLI_REFUSED,
+                        "If the source is lost, kill that moonctl; then `cutover --force`.",
+                        "import: the moonctl that follows does not answer, and may still write: is "
+                        "its source silent?");
     if (code == CLI_NOT_FOUND && a->forces)
         code = import_break_off(&a->im, &said);
     else if (code == CLI_NOT_FOUND)
@@ -317,7 +339,8 @@ enum cli_exit cli_import(int argc, char **argv)
     struct target *from = &a.im.source.target;
     // clang-format off
     const struct args_option options[] = {
-        {.name = "replace", .kind = ARGS_FLAG, .target = &a.im.replaces, .help = "follow: the target has keys, which give way to the source's"},
+        {.name = "replace", .kind = ARGS_FLAG, .target = &a.im.replaces, .help = "follow: the target has the keys of an earlier import, which give way"},
+        {.name = "replace-live", .kind = ARGS_FLAG, .target = &a.im.replaces_live, .help = "follow: the target has keys of its own, which are lost"},
         {.name = "skip-refused", .kind = ARGS_FLAG, .target = &a.im.skips_refused, .help = "follow: count and skip what Moon cannot take"},
         {.name = "cutover", .kind = ARGS_FLAG, .target = &a.im.cuts_over, .help = "follow: cut over as soon as the target has caught up"},
         {.name = "compare-all", .kind = ARGS_FLAG, .target = &a.compares_all, .help = "cutover: compare every key, not a sample, while writes wait"},
@@ -343,6 +366,7 @@ enum cli_exit cli_import(int argc, char **argv)
         return cli_fail(
             CLI_USAGE, NEXT_USAGE,
             "import: follow takes the URL of a source and --dry-run; cutover takes --force");
+    a.im.replaces |= a.im.replaces_live;
     code = run(&a, (enum action)action);
     peer_close(&a.im.source);
     peer_close(&a.im.target);

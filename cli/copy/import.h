@@ -16,7 +16,7 @@ struct feed { /* a primary of the source that has slots */
 };
 struct import {
     struct peer source, target;
-    bool replaces, skips_refused, cuts_over;
+    bool replaces, replaces_live, skips_refused, cuts_over;
     bool from_cluster, from_moon;
     struct buf feeds;       /* pointers to struct feed */
     struct slot_set copied; /* slots of which the target may have keys */

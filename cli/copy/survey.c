@@ -118,6 +118,18 @@ static uint64_t print_left_behind(struct survey *s)
     return keys;
 }
 
+/* A cutover ends import-mode, so the keys of a target that is not in it are nobody's copy. */
+static bool is_a_copy(struct sink *target)
+{
+    bool all = true;
+    EACH_LANE (l, target) {
+        const struct resp_value *mode = SINK_CALL(target, l, 0, BYTES_LIT("CONFIG"),
+                                                  BYTES_LIT("GET"), BYTES_LIT("import-mode"));
+        all &= mode->count == 2 && bytes_is(mode->items[1].text, "yes");
+    }
+    return all;
+}
+
 static enum cli_exit judge(struct survey *s, size_t primaries)
 {
     struct import *im = s->im;
@@ -134,6 +146,12 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
     if (live > 0 && !im->replaces)
         return cli_fail(CLI_REFUSED, "--replace makes it a copy of the source all the same.",
                         "import: the target has %llu keys", (unsigned long long)live);
+    if (live > 0 && !im->replaces_live && !is_a_copy(s->target))
+        return cli_fail(CLI_REFUSED,
+                        "If they are to be lost, give --replace-live, once and by hand.",
+                        "import: the target is not in import-mode, as after a cutover, so its %llu "
+                        "keys may be the only copy",
+                        (unsigned long long)live);
     if (s->other_databases && s->target->members.cluster)
         return cli_fail(
             CLI_REFUSED, "Move those keys, or import into a single node.",

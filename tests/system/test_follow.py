@@ -142,11 +142,11 @@ def test_a_difference_stops_the_cutover_and_a_lost_source_does_not(tmp_path):
         c.pipeline([("SET", "k", 1), ("SELECT", 2), ("SET", "other", 2), ("SELECT", 0)])
         there.call("SET", "stale", 1)
         url = f"redis://127.0.0.1:{source.port}"
-        for argv, text in (((url,), "has 1 keys"), ((url, "--replace"), "--yes"), ((f"redis://127.0.0.1:{target.port}", "--replace"), "at once")):
+        for argv, text in (((url,), "has 1 keys"), ((url, "--replace"), "--replace-live"), ((url, "--replace-live"), "--yes"), ((f"redis://127.0.0.1:{target.port}", "--replace"), "at once")):
             code, _, err = ctl("import", *argv, "-p", target.port)
             assert code == 5 and text in err
         assert ctl("import", "status", "-p", target.port, "--timeout", "200ms")[0] in (3, 6)
-        with follow(tmp_path, source, target, "--replace", "--yes") as run:
+        with follow(tmp_path, source, target, "--replace-live", "--yes") as run:
             await_following(run, target)
             assert contents(there) == contents(c)
             there.call("SET", "k", "meddled")
@@ -167,3 +167,15 @@ def test_a_full_target_ends_the_import_and_leaves_the_source_alone(tmp_path):
         with follow(tmp_path, source, target, "--cutover") as run:
             assert run.process.wait(60) == 5 and "OOM" in run.said()
         assert c.call("SET", "k", 1) == b"OK"
+
+
+def test_the_target_is_safe_from_a_silent_and_from_a_restarted_import(tmp_path):
+    with start_oracle(args=QUICK) as source, start_moon(**OPTIONS) as target, target.client() as c:
+        with follow(tmp_path, source, target) as run:
+            await_following(run, target)
+            run.process.send_signal(signal.SIGSTOP)
+            assert "may still write" in ctl("import", "cutover", "--force", "-p", target.port, "--timeout", 1)[2]
+        soon(lambda: ctl("import", "cutover", "--force", "-p", target.port, "--timeout", 1)[0] == 0)
+        c.call("SET", "order", 1)
+        assert "--replace-live" in ctl("import", f"redis://127.0.0.1:{source.port}", "-p", target.port, "--replace", "--yes")[2]
+        assert c.call("GET", "order") == b"1"

@@ -536,3 +536,27 @@ def test_faults_of_s3_harm_nothing(s3, tmp_path):
         assert s3.request("DELETE", f"backups/faults/{backup['name']}/log/log-00000001-00-{0:020}") == 204
         code, out, _ = ctl("backup", "verify", url, env=s3.env)
         assert code == 10 and "it is missing" in out
+
+
+def test_live_data_and_whole_backups_are_not_given_up(tmp_path):
+    url = tmp_path / "backups"
+    with start_moon(**OPTIONS) as node, node.client() as c, start_cluster(1, **OPTIONS) as cluster:
+        workspace, _ = define(c)
+        c.pipeline([("SELECT", 1), ("SET", "cart:x", 1), ("SELECT", 0)])
+        whole = create(url, node)
+        cluster.wait_ok()
+        live = cluster.nodes[0]
+        for prefix, why in (("cart:", "outside database 0"), ("none:", "no key with that prefix")):
+            live.call("SET", prefix + "live", 1)
+            assert why in ctl("restore", url, "-p", live.port, "--prefix", prefix, "--replace", "--yes")[2] and live.call("EXISTS", prefix + "live")
+        c.call("FUNCTION", "LOAD", "REPLACE", LIBRARY.replace("42", "43"))
+        c.call("WS", "QUOTA", workspace, "KEYS", 54321)
+        done("restore", url, "-p", node.port, "--merge", "--yes")
+        assert c.call("FCALL", "answer", 0) == 43 and "54321" in str(c.call("WS", "INFO", workspace))
+        os.mkdir(tmp_path / "other")
+        start_moon(folder=str(tmp_path / "other"), **OPTIONS).stop()
+        done("backup", "create", url, "--dir", tmp_path / "other", "--keep-last", 1)
+        assert os.path.basename(whole) in done("restore", url, "-p", node.port, "--merge", "--dry-run")
+    os.mkdir(f"{whole}/archive")
+    os.rename(f"{whole}/BACKUP", f"{whole}/archive/1")
+    assert ctl("backup", "verify", url)[0] == 10
