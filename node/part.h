@@ -32,11 +32,12 @@ typedef void part_conn(struct conn *c);
 /* The steps that a client's request passes, in this order, each on the condition given. Exactly one part supplies each step. It
  * returns false if the request goes no further: it was answered or forwarded, or it waits (conn.skip_batch). */
 enum admit_stage {
-    ADMIT_TXN,       /* CONN_TXN; the step admits the request itself, and true runs it as outside */
-    ADMIT_UNKNOWN,   /* the registry has no such command; true: the step has set its spec */
-    ADMIT_ADD_ID,    /* CMD_NEEDS_ID; the arity is checked after this */
-    ADMIT_WORKSPACE, /* ACCESS_SCOPED; later steps see the key names that the workspace gives */
-    ADMIT_RIGHTS,    /* the user is restricted */
+    ADMIT_TXN,     /* CONN_TXN; the step admits the request itself, and true runs it as outside */
+    ADMIT_UNKNOWN, /* the registry has no such command; true: the step has set its spec */
+    ADMIT_ADD_ID,  /* CMD_NEEDS_ID; the arity is checked after this */
+    ADMIT_ADD_FIELDS, /* CMD_NEEDS_FIELDS; likewise */
+    ADMIT_WORKSPACE,  /* ACCESS_SCOPED; later steps see the key names that the workspace gives */
+    ADMIT_RIGHTS,     /* the user is restricted */
     ADMIT_ROUTE,   /* cluster mode; the step calls admit_locally() for a request that stays here */
     ADMIT_ROLE,    /* role_is_limited() */
     ADMIT_OFFLOAD, /* CONN_OFFLOADS */

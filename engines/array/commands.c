@@ -261,7 +261,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(log N) for each value; O(N) if the size changes", .summary = "Inserts elements into an array that is used as a ring.", .syntax = "key size value [value ...]"},
     {.name = "ARSCAN", .run = array__run_scan, .arity = -4, READS(0),
      .complexity = "O(log N + M), M the elements returned", .summary = "Returns the elements in a range of an array, with their indexes.", .syntax = "key start end [LIMIT limit]"},
-    {.name = "ARSEEK", .run = run_seek, .arity = 3, .flags = CMD_WRITE | CMD_FAST, .key_flags = KEY_RW | KEY_UPDATE, OF_ARRAY,
+    {.name = "ARSEEK", .run = run_seek, .arity = 3, .flags = CMD_WRITE | CMD_FAST, .key_flags = KEY_RW | KEY_UPDATE, .temporal = HISTORY_RECORDED, OF_ARRAY,
      .complexity = "O(1)", .summary = "Sets the cursor of an array.", .syntax = "key index"},
     {.name = "ARSET", .run = run_set, .arity = -4, GROWS(CMD_FAST),
      .complexity = "O(log N) for each value", .summary = "Sets elements of an array from an index on.", .syntax = "key index value [value ...]"},

@@ -35,10 +35,17 @@ bool acl_find_user(struct bytes name, uint16_t *user_out);
 
 /* ---- what he may */
 
-enum acl_denied { ACL_OK, ACL_DENIED_COMMAND, ACL_DENIED_KEY, ACL_DENIED_CHANNEL, ACL_DENIED_AUTH };
+enum acl_denied {
+    ACL_OK,
+    ACL_DENIED_COMMAND,
+    ACL_DENIED_DATABASE,
+    ACL_DENIED_KEY,
+    ACL_DENIED_CHANNEL,
+    ACL_DENIED_AUTH
+};
 struct acl_verdict {
     enum acl_denied denied;
-    uint32_t at; /* the argument that names the key or the channel */
+    uint32_t at; /* the argument that names the key, the channel or the database */
 };
 struct acl_verdict acl_check(uint16_t user, const struct request *rq);
 /* Checks the keys that a request uses without naming them: the patterns of SORT, the prefixes of an index in the database

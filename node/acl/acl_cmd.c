@@ -249,6 +249,8 @@ static void reply_rights(struct reply *r, const struct acl_rights *rights)
     reply_printed(r, "commands", rights, rights__print_commands);
     reply_printed(r, "keys", rights, rights__print_keys);
     reply_printed(r, "channels", rights, rights__print_channels);
+    if (!rights__may_all_databases(rights))
+        reply_printed(r, "databases", rights, rights__print_databases);
 }
 
 static void reply_passwords(struct reply *r, const struct acl_user *u)
@@ -268,7 +270,7 @@ static void reply_selectors(struct reply *r, const struct acl_user *u)
         n++;
     reply_array(r, n);
     for (const struct acl_rights *s = u->rights.next; s != NULL; s = s->next) {
-        reply_map(r, 3);
+        reply_map(r, 3 + !rights__may_all_databases(s));
         reply_rights(r, s);
     }
 }
@@ -280,7 +282,7 @@ static void run_getuser(struct call *c)
         reply_null(c->reply);
         return;
     }
-    reply_map(c->reply, 6 + (u->workspace.len > 0));
+    reply_map(c->reply, 6 + (u->workspace.len > 0) + !rights__may_all_databases(&u->rights));
     reply_bulk_text(c->reply, "flags");
     reply_set(c->reply, 2 + u->no_password);
     reply_bulk_text(c->reply, u->on ? "on" : "off");
@@ -410,6 +412,9 @@ static void reply_verdict(struct call *c, const struct acl_user *u, const struct
     buf_addf(&text, "User %s has no permissions to ", u->name);
     if (v.denied == ACL_DENIED_COMMAND) {
         buf_addf(&text, "run the '%s' command", commands_full_name(rq->spec));
+    } else if (v.denied == ACL_DENIED_DATABASE) {
+        buf_addf(&text, "access database%s", v.at > 0 ? " " : "");
+        if (v.at > 0) buf_add_bytes(&text, rq->argv[v.at]);
     } else {
         buf_addf(&text, "access the '");
         buf_add_bytes(&text, rq->argv[v.at]);

@@ -32,6 +32,7 @@ enum { KEY_MAY_READ = 1, KEY_MAY_WRITE = 2, KEY_MAY_ALL = 3 };
 struct acl_rights {
     struct acl_rights *next; /* selectors */
     bool all_keys, all_channels;
+    uint64_t barred_databases[DATABASES_MAX / 64]; /* a bit for each */
     bool from_all; /* the rules about commands begin with all, not with none */
     /* Commands: a bit for each, by its id. First arguments: tag is a command that is allowed only with this one. Rules:
      * as they were said, to be said again. Keys: tag is what may be done with those that match. */
@@ -48,6 +49,9 @@ struct acl_verdict rights__check(const struct acl_rights *r, const struct reques
 bool rights__may_command(const struct acl_rights *r, const struct cmd_spec *spec);
 /* The command, or the command with this first argument. */
 bool rights__may_request(const struct acl_rights *r, const struct request *rq);
+/* The databases that it uses or names. */
+struct acl_verdict rights__check_databases(const struct acl_rights *r, const struct request *rq);
+bool rights__may_all_databases(const struct acl_rights *r);
 bool rights__may_with_some_arguments(const struct acl_rights *r, const struct cmd_spec *spec);
 bool rights__may_read_all(const struct acl_rights *r);
 bool rights__may_write_all(const struct acl_rights *r);
@@ -61,6 +65,12 @@ void rights__print(const struct acl_rights *r, struct buf *out); /* rules that g
 void rights__print_commands(const struct acl_rights *r, struct buf *out);
 void rights__print_keys(const struct acl_rights *r, struct buf *out);
 void rights__print_channels(const struct acl_rights *r, struct buf *out);
+
+/* ---- databases.c: the rules db=, alldbs and resetdbs */
+
+void rights__set_all_databases(struct acl_rights *r, bool allow);
+const char *rights__apply_databases(struct acl_rights *r, struct bytes list);
+void rights__print_databases(const struct acl_rights *r, struct buf *out);
 
 /* ---- user.c */
 

@@ -34,6 +34,7 @@ void refusals_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "acl_access_denied_cmd", denials[ACL_DENIED_COMMAND]);
     info_u64(w, "acl_access_denied_key", denials[ACL_DENIED_KEY]);
     info_u64(w, "acl_access_denied_channel", denials[ACL_DENIED_CHANNEL]);
+    info_u64(w, "acl_access_denied_db", denials[ACL_DENIED_DATABASE]);
 }
 
 void acl_reset_denials(void)
@@ -205,6 +206,7 @@ static void reply_field(struct reply *r, const char *name, struct bytes value)
 static void reply_refusal(struct reply *r, const struct refusal *e, int64_t now_ms)
 {
     static const char *const reasons[] = {[ACL_DENIED_COMMAND] = "command",
+                                          [ACL_DENIED_DATABASE] = "database",
                                           [ACL_DENIED_KEY] = "key",
                                           [ACL_DENIED_CHANNEL] = "channel",
                                           [ACL_DENIED_AUTH] = "auth"};
@@ -245,9 +247,10 @@ const char *acl_why(uint16_t user, struct acl_verdict v, const struct request *r
                     enum acl_context context)
 {
     static _Thread_local char text[256];
-    static const char *const others[] = {[ACL_DENIED_KEY] = "No permissions to access a key",
-                                         [ACL_DENIED_CHANNEL] =
-                                             "No permissions to access a channel"};
+    static const char *const others[] = {
+        [ACL_DENIED_DATABASE] = "No permissions to access database",
+        [ACL_DENIED_KEY] = "No permissions to access a key",
+        [ACL_DENIED_CHANNEL] = "No permissions to access a channel"};
     const char *before = context == ACL_SCRIPT ? "ERR ACL failure in script:" : "NOPERM";
     if (v.denied == ACL_DENIED_COMMAND)
         (void)snprintf(text, sizeof text,
@@ -265,6 +268,7 @@ const char *acl_why_not_any_more(enum acl_denied denied)
     "call. This command is no longer allowed for the following reason: "
     static const char *const texts[] = {
         [ACL_DENIED_COMMAND] = CHANGED "no permission to execute the command or subcommand",
+        [ACL_DENIED_DATABASE] = CHANGED "no permission to access the database",
         [ACL_DENIED_KEY] = CHANGED "no permission to touch the specified keys",
         [ACL_DENIED_CHANNEL] =
             CHANGED "no permission to access one of the channels used as arguments"};

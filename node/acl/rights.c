@@ -222,17 +222,26 @@ const char *rights__apply(struct acl_rights *r, struct bytes rule)
         void (*set)(struct acl_rights *r, bool allow);
         bool allow;
     } words[] = {
-        {"allkeys", set_all_keys, true},         {"~*", set_all_keys, true},
-        {"resetkeys", set_all_keys, false},      {"allchannels", set_all_channels, true},
-        {"&*", set_all_channels, true},          {"resetchannels", set_all_channels, false},
-        {"allcommands", set_all_commands, true}, {"+@all", set_all_commands, true},
-        {"nocommands", set_all_commands, false}, {"-@all", set_all_commands, false},
+        {"allkeys", set_all_keys, true},
+        {"~*", set_all_keys, true},
+        {"resetkeys", set_all_keys, false},
+        {"allchannels", set_all_channels, true},
+        {"&*", set_all_channels, true},
+        {"resetchannels", set_all_channels, false},
+        {"allcommands", set_all_commands, true},
+        {"+@all", set_all_commands, true},
+        {"nocommands", set_all_commands, false},
+        {"-@all", set_all_commands, false},
+        {"alldbs", rights__set_all_databases, true},
+        {"resetdbs", rights__set_all_databases, false},
     };
     for (size_t i = 0; i < COUNT_OF(words); i++) {
         if (!bytes_is(rule, words[i].word)) continue;
         words[i].set(r, words[i].allow);
         return NULL;
     }
+    if (rule.len >= 3 && bytes_is(bytes_view(rule.data, 3), "db="))
+        return rights__apply_databases(r, bytes_view(rule.data + 3, rule.len - 3));
     switch (rule.len > 0 ? rule.data[0] : 0) {
     case '+':
     case '-':
@@ -257,7 +266,7 @@ static bool are_all_keys(const struct acl_rights *r)
 
 bool rights__are_all(const struct acl_rights *r)
 {
-    bool all = are_all_keys(r) && r->all_channels;
+    bool all = are_all_keys(r) && r->all_channels && rights__may_all_databases(r);
     for (uint32_t i = 0; all && i < commands_count(); i++)
         all = has_bit(r, i);
     return all;
@@ -410,8 +419,8 @@ struct acl_verdict rights__check(const struct acl_rights *r, const struct reques
                                  struct arena *arena)
 {
     if (!rights__may_request(r, rq)) return (struct acl_verdict){ACL_DENIED_COMMAND, 0};
-    struct acl_verdict v = {ACL_OK, 0};
-    if (!r->all_keys) {
+    struct acl_verdict v = rights__check_databases(r, rq);
+    if (v.denied == ACL_OK && !r->all_keys) {
         struct arena_mark mark = arena_mark(arena);
         v = check_keys(r, rq, arena_alloc(arena, rq->argc * sizeof(uint32_t)));
         arena_rewind(arena, mark);
@@ -469,5 +478,10 @@ void rights__print(const struct acl_rights *r, struct buf *out)
     start = out->len;
     rights__print_channels(r, out);
     if (out->len > start) buf_add_byte(out, ' ');
+    if (!rights__may_all_databases(r)) {
+        start = out->len;
+        rights__print_databases(r, out);
+        buf_add_bytes(out, out->len > start ? BYTES_LIT(" ") : BYTES_LIT("resetdbs "));
+    }
     rights__print_commands(r, out);
 }

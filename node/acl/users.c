@@ -247,12 +247,14 @@ struct acl_verdict acl_check(uint16_t user, const struct request *rq)
     return worst;
 }
 
-static bool may_with(uint16_t user, const struct cmd_spec *spec,
+static bool may_with(uint16_t user, const struct request *rq,
                      bool (*may)(const struct acl_rights *r))
 {
     const struct acl_user *u = by_id[user];
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next)
-        if (rights__may_command(r, spec) && may(r)) return true;
+        if (rights__may_command(r, rq->spec) && rights__check_databases(r, rq).denied == ACL_OK &&
+            may(r))
+            return true;
     return false;
 }
 
@@ -281,7 +283,7 @@ static const char *refuse_search(uint16_t user, const struct request *rq)
     struct request plain = *rq;
     plain.spec = commands_by_id(rq->spec->id); /* A workspace may have put its own row in place. */
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next)
-        if (rights__may_request(r, rq) &&
+        if (rights__may_request(r, rq) && rights__check_databases(r, rq).denied == ACL_OK &&
             search_allows(&worker_self()->shard, &plain, may_prefix, r))
             return NULL;
     return rq->spec->flags & CMD_WRITE
@@ -291,11 +293,11 @@ static const char *refuse_search(uint16_t user, const struct request *rq)
                  "prefixes must lie within the user's key patterns";
 }
 
-static bool may_change_graph(uint16_t user, struct bytes key)
+static bool may_change_graph(uint16_t user, uint8_t db, struct bytes key)
 {
     const struct cmd_spec *query = commands_by_own_name("GRAPH.QUERY");
     const struct bytes argv[] = {bytes_of(query->name), key, BYTES_LIT("")};
-    const struct request rq = {.spec = query, .argv = argv, .argc = COUNT_OF(argv)};
+    const struct request rq = {.spec = query, .argv = argv, .argc = COUNT_OF(argv), .key.db = db};
     return acl_check(user, &rq).denied == ACL_OK;
 }
 
@@ -317,15 +319,16 @@ const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
     const struct cmd_spec *spec = rq->spec;
     if (spec->rights == NEEDS_SEARCH || spec->rights == NEEDS_SEARCH_DD)
         return refuse_search(user, rq);
-    if (spec->rights == NEEDS_GRAPH_WRITE && rq->argc > 2 && !may_change_graph(user, rq->argv[1]))
+    if (spec->rights == NEEDS_GRAPH_WRITE && rq->argc > 2 &&
+        !may_change_graph(user, rq->key.db, rq->argv[1]))
         return "NOPERM RESET needs the right to run GRAPH.QUERY on that graph";
-    if (spec->rights == NEEDS_RETAIN && !may_with(user, spec, rights__may_write_all))
+    if (spec->rights == NEEDS_RETAIN && !may_with(user, rq, rights__may_write_all))
         return "NOPERM TEMPORAL.RETAIN needs the right to change all keys";
-    if (spec->rights == NEEDS_CAPTURE && !may_with(user, spec, rights__may_read_all))
+    if (spec->rights == NEEDS_CAPTURE && !may_with(user, rq, rights__may_read_all))
         return "NOPERM change capture needs the right to read all keys";
-    if (spec->rights == NEEDS_SERIES && !may_with(user, spec, rights__may_read_all))
+    if (spec->rights == NEEDS_SERIES && !may_with(user, rq, rights__may_read_all))
         return "NOPERM a query by labels needs the right to read all keys: ask for series by key";
-    if (spec->rights != NEEDS_SORT || may_with(user, spec, rights__may_read_all)) return NULL;
+    if (spec->rights != NEEDS_SORT || may_with(user, rq, rights__may_read_all)) return NULL;
     return refuse_sort(rq);
 }
 

@@ -118,8 +118,8 @@ bool admit_locally(struct conn *c, struct request *rq)
 HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
 {
     return rq->spec != NULL && w->map == NULL && spec_fits_arity(rq->spec, rq->argc) &&
-           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && acl_may_all(c->session.user) &&
-           !role_is_limited();
+           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS)) &&
+           acl_may_all(c->session.user) && !role_is_limited();
 }
 
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
@@ -152,6 +152,8 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
             return false;
         }
     }
+    if (unlikely(spec->flags & CMD_NEEDS_FIELDS) && !admit_passes(ADMIT_ADD_FIELDS, c, rq))
+        return false;
     if (unlikely(!spec_fits_arity(rq->spec, rq->argc)) && !was_rewritten(c, rq)) {
         reply_arity(c, spec);
         return false;

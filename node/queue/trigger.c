@@ -223,7 +223,7 @@ void queue_trigger_check_copied(struct queue *q, const struct exec *x)
     if (is_forwarded(user) || !(acl_may_all(user) || is_own)) q->trigger.len = 0;
 }
 
-static const char *refuse_command(uint16_t user, struct bytes key, const struct bytes *argv,
+static const char *refuse_command(uint16_t user, const struct db_key *key, const struct bytes *argv,
                                   uint32_t argc)
 {
     const struct cmd_spec *spec = commands_find(argv[0]);
@@ -241,9 +241,9 @@ static const char *refuse_command(uint16_t user, struct bytes key, const struct 
     if (is_forwarded(user))
         return "ERR a forwarded script has no user for the trigger to run as: send MQ TRIGGER "
                "outside of the script";
-    if (scope_of(key).len > 0)
+    if (scope_of(key->name).len > 0)
         return NULL; /* rights are about prefixed keys: checked when it runs */
-    struct request rq = {.spec = spec, .argv = argv, .argc = argc};
+    struct request rq = {.spec = spec, .argv = argv, .argc = argc, .key.db = key->db};
     struct acl_verdict verdict = acl_check(user, &rq);
     return verdict.denied == ACL_OK ? NULL : acl_why(user, verdict, &rq, ACL_TOPLEVEL);
 }
@@ -271,7 +271,8 @@ static const char *parse_trigger(struct exec *x, struct trigger_args *a)
     memcpy(words + 1, x->argv + 5, argc * sizeof *words);
     *a = (struct trigger_args){
         .words = words, .count = 1 + (uint32_t)argc, .options_at = 5 + (uint32_t)argc};
-    return refuse_command(user, x->argv[2], words + 1, (uint32_t)argc);
+    const struct db_key key = exec_key(x, x->argv[2]);
+    return refuse_command(user, &key, words + 1, (uint32_t)argc);
 }
 
 void queue_run_trigger(struct exec *x)

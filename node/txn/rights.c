@@ -8,7 +8,7 @@
 
 struct head {
     uint16_t command, user;
-    uint32_t argc;
+    uint32_t argc, db;
 };
 
 void txn_rights_note(struct buf *list, const struct conn *c, const struct request *rq)
@@ -21,7 +21,7 @@ void txn_rights_note(struct buf *list, const struct conn *c, const struct reques
     for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, keys); n-- > 0;)
         is_name[keys[n]] = true;
     is_name[1] |= rq->spec->rights == NEEDS_CHANNEL;
-    const struct head head = {rq->spec->id, c->session.user, rq->argc};
+    const struct head head = {rq->spec->id, c->session.user, rq->argc, c->session.db};
     buf_add(list, &head, sizeof head);
     for (uint32_t i = 0; i < rq->argc; i++) {
         uint32_t len =
@@ -46,8 +46,10 @@ const char *txn_rights_recheck(const struct buf *list, const struct conn *c)
             memcpy(&len, list->data + at, sizeof len);
             argv[i] = bytes_view(list->data + at + sizeof len, len);
         }
-        const struct request rq = {
-            .spec = commands_by_id(head.command), .argv = argv, .argc = head.argc};
+        const struct request rq = {.spec = commands_by_id(head.command),
+                                   .argv = argv,
+                                   .argc = head.argc,
+                                   .key.db = (uint8_t)head.db};
         if (!acl_may_all(head.user)) error = authority->recheck(c, head.user, &rq);
         arena_rewind(arena, mark);
     }

@@ -98,7 +98,8 @@ static bool count_member(void *ctx, struct set_member *m, double score)
     return ++c->count != c->limit;
 }
 
-static void run_sintercard(struct exec *x)
+/* A union is counted exactly, also with APPROX. */
+static void count_op(struct exec *x, enum op op)
 {
     int64_t keys, limit = 0;
     if (!exec_arg_range(x, 1, 1, INT64_MAX, "ERR numkeys should be greater than 0", &keys)) return;
@@ -107,18 +108,36 @@ static void run_sintercard(struct exec *x)
         return;
     }
     uint32_t count = (uint32_t)keys;
-    for (uint32_t i = 2 + count; i < x->argc; i += 2) {
-        if (!bytes_is(x->argv[i], "LIMIT") || i + 1 == x->argc) {
+    for (uint32_t i = 2 + count; i < x->argc; i++) {
+        if (op == UNION && bytes_is(x->argv[i], "APPROX")) continue;
+        if (!bytes_is(x->argv[i], "LIMIT") || ++i == x->argc) {
             reply_error(x->reply, ERR_SYNTAX);
             return;
         }
-        if (!exec_arg_range(x, i + 1, 0, INT64_MAX, "ERR LIMIT can't be negative", &limit)) return;
+        if (!exec_arg_range(x, i, 0, INT64_MAX, "ERR LIMIT can't be negative", &limit)) return;
     }
     const struct record **sets = read_sets(x, 2, count);
     if (sets == NULL) return;
     struct counting c = {.limit = (uint64_t)limit};
-    set_inter(sets, count, &(struct set_sink){.take = count_member, .ctx = &c});
-    reply_i64(x->reply, (int64_t)c.count);
+    if (run_op(op, sets, count, &(struct set_sink){.take = count_member, .ctx = &c}))
+        reply_i64(x->reply, (int64_t)c.count);
+    else
+        exec_reply_nomem(x);
+}
+
+static void run_sintercard(struct exec *x)
+{
+    count_op(x, INTER);
+}
+
+static void run_sunioncard(struct exec *x)
+{
+    count_op(x, UNION);
+}
+
+static void run_sdiffcard(struct exec *x)
+{
+    count_op(x, DIFF);
 }
 
 /* ---- stored */
@@ -243,6 +262,12 @@ static const struct cmd_spec rows[] = {
      .summary = "Stores the members of a set that no other of the sets has."},
     {.name = "SINTER", .run = run_sinter, .arity = -2, READS, .since = "1.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Returns the members that all of the sets have."},
+    {.name = "SDIFFCARD", .run = run_sdiffcard, .arity = -3, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, .acl = ACL_SET, .spread = SPREAD_KEY,
+     .key_specs = counted_specs, .key_specs_count = COUNT_OF(counted_specs), .group = "set", .since = "8.10.0", .complexity = "O(N), N the members of all sets", .preset = PRESET_DATA,
+     .summary = "Counts the members that only the first set has, up to a limit.", .syntax = "numkeys key [key ...] [LIMIT limit]"},
+    {.name = "SUNIONCARD", .run = run_sunioncard, .arity = -3, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, .acl = ACL_SET, .spread = SPREAD_KEY,
+     .key_specs = counted_specs, .key_specs_count = COUNT_OF(counted_specs), .group = "set", .since = "8.10.0", .complexity = "O(N), N the members of all sets", .preset = PRESET_DATA,
+     .summary = "Counts the members that any of the sets has, up to a limit.", .syntax = "numkeys key [key ...] [APPROX] [LIMIT limit]"},
     {.name = "SINTERCARD", .run = run_sintercard, .arity = -3, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, .acl = ACL_SET, .spread = SPREAD_KEY,
      .key_specs = counted_specs, .key_specs_count = COUNT_OF(counted_specs), .group = "set", .since = "7.0.0", .complexity = INTER_COST, .preset = PRESET_DATA,
      .summary = "Counts the members that all of the sets have, up to a limit.", .syntax = "numkeys key [key ...] [LIMIT limit]"},

@@ -26,6 +26,12 @@ static struct stream *stream_in(const struct stream_delivery *d)
     return stream_of(d->c.e.record);
 }
 
+/* May it give one more after `given`? */
+static bool has_room(const struct stream_delivery *d, uint64_t given, uint64_t max)
+{
+    return (max == 0 || given < max) && stream_budget_allows(d->budget, d->x->reply);
+}
+
 /* ---- what was not delivered yet */
 
 /* Returns how many; fewer if there is no memory. */
@@ -36,7 +42,7 @@ static uint64_t give_new(struct stream_delivery *d, uint64_t max, bool wide)
     uint64_t n = 0;
     if (!stream_has_after(s, d->group->last)) return 0;
     stream_iter_start(s, stream_id_next(d->group->last), STREAM_ID_MAX, false, &it);
-    while ((max == 0 || n < max) && stream_iter_next(&it)) {
+    while (has_room(d, n, max) && stream_iter_next(&it)) {
         if (!d->noack) {
             struct stream_nack *nack = stream_try_pend(s, d->group, d->consumer, it.id, d->when_ms);
             if (nack == NULL) break;
@@ -44,6 +50,7 @@ static uint64_t give_new(struct stream_delivery *d, uint64_t max, bool wide)
         }
         stream_group_advance(s, d->group, it.id);
         n++;
+        stream_budget_spend(d->budget);
         if (d->x->replay) continue;
         reply_array(d->x->reply, wide ? 4 : 2);
         stream_reply_entry_body(d->x->reply, &it);
@@ -76,13 +83,14 @@ static uint64_t give_idle(struct stream_delivery *d, uint64_t max, int64_t until
     uint64_t count = 0, first_new = d->group->orders;
     struct log_claims log;
     log_claims_begin(&log, d->x, &d->c, d->group, d->when_ms);
-    while (max == 0 || count < max) {
+    while (has_room(d, count, max)) {
         struct stream_nack *n = stream_oldest_pending(s, d->group, until_ms);
         if (n == NULL || n->order >= first_new) break;
         struct stream_nack was = *n;
         if (stream_try_pend(s, d->group, d->consumer, n->id, d->when_ms) == NULL) break;
         stream_nack_again(n);
         count++;
+        stream_budget_spend(d->budget);
         if (d->x->replay) continue;
         reply_claimed(d, &was);
         log_claims_add(&log, n);
@@ -112,9 +120,10 @@ static uint64_t give_again(struct stream_delivery *d, uint64_t max, struct strea
     struct stream *s = stream_in(d);
     uint64_t count = 0;
     struct idtree_cursor at = idtree_from(&d->consumer->pending, stream_id_next(after));
-    for (; at.leaf != NULL && (max == 0 || count < max); idtree_step(&at, false), count++) {
+    for (; at.leaf != NULL && has_room(d, count, max); idtree_step(&at, false), count++) {
         struct stream_nack *n = idtree_at(at)->item;
         stream_reply_entry_of(d->x->reply, s, n->id);
+        stream_budget_spend(d->budget);
         /* Without memory its time stays. */
         if (stream_has(s, n->id) &&
             stream_try_pend(s, d->group, d->consumer, n->id, d->when_ms) != NULL)

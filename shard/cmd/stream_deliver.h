@@ -6,14 +6,32 @@
 #include "shard/exec/exec.h"
 #include "shard/types/stream.h"
 
+/* MAXCOUNT and MAXSIZE: what is left of them for the streams of one reply. The first entry is always given. */
+struct stream_budget {
+    uint64_t entries;
+    size_t until; /* the length of the reply's buffer */
+    bool begun;
+};
+static inline bool stream_budget_allows(const struct stream_budget *b, const struct reply *r)
+{
+    return b == NULL || !b->begun || (b->entries > 0 && (r->muted || r->out->len < b->until));
+}
+static inline void stream_budget_spend(struct stream_budget *b)
+{
+    if (b == NULL) return;
+    b->entries--;
+    b->begun = true;
+}
+
 struct stream_delivery {
     struct exec *x;
     struct change c; /* open */
     struct stream_group *group;
     struct stream_consumer *consumer;
     int64_t when_ms;
-    uint64_t max; /* entries; 0: all */
-    bool noack;   /* they are not pending afterwards */
+    uint64_t max;                 /* entries; 0: all */
+    struct stream_budget *budget; /* NULL: none */
+    bool noack;                   /* they are not pending afterwards */
 };
 /* The next ones; idle_ms not negative: before them those that have been pending as long, each with how long and how
  * often. Replies them as an array, commits and logs. */

@@ -11,8 +11,9 @@
 struct reading {
     uint32_t first, keys; /* argv of the first key; as many IDs stand behind them */
     bool of_group, noack, waits;
-    uint64_t max; /* entries of each stream; 0: all */
-    int64_t idle; /* CLAIM: entries pending as long; -1: none */
+    uint64_t max;                 /* entries of each stream; 0: all */
+    int64_t idle;                 /* CLAIM: entries pending as long; -1: none */
+    struct stream_budget *budget; /* NULL: none */
     struct bytes group, consumer;
     uint32_t from, until; /* keys that are looked at now */
 };
@@ -49,6 +50,25 @@ static const char *read_idle(struct bytes text, struct reading *a)
     return a->idle < 0 ? "ERR min-idle-time must be a positive integer" : NULL;
 }
 
+static const char *read_budget(const struct exec *x, bool of_size, struct bytes text,
+                               struct reading *a)
+{
+    int64_t number;
+    if (!num_parse_i64(text, &number)) return ERR_NOT_INT;
+    if (number <= 0)
+        return of_size ? "ERR MAXSIZE must be a positive integer"
+                       : "ERR MAXCOUNT must be a positive integer";
+    if (a->budget == NULL) {
+        a->budget = arena_alloc(x->scratch, sizeof *a->budget);
+        *a->budget = (struct stream_budget){.entries = UINT64_MAX, .until = SIZE_MAX};
+    }
+    if (!of_size)
+        a->budget->entries = (uint64_t)number;
+    else if (!x->reply->muted)
+        a->budget->until = x->reply->out->len + (size_t)number;
+    return NULL;
+}
+
 #define ONLY_GROUPS(option)                                                                        \
     "ERR The " option " option is only supported by XREADGROUP. You called XREAD instead."
 
@@ -68,6 +88,8 @@ static const char *read_option(const struct exec *x, uint32_t *i, struct reading
         a->max = number < 0 ? 0 : (uint64_t)number;
         return NULL;
     }
+    if (bytes_is(word, "MAXCOUNT") || bytes_is(word, "MAXSIZE"))
+        return read_budget(x, bytes_is(word, "MAXSIZE"), next, a);
     if (bytes_is(word, "GROUP") && *i < x->argc) {
         if (!a->of_group) return ONLY_GROUPS("GROUP");
         a->group = next;
@@ -91,6 +113,8 @@ static bool parse(struct exec *x, struct reading *a)
     if (error == NULL) error = i + 1 < x->argc ? read_streams(x, i, a) : ERR_SYNTAX;
     if (error == NULL && a->of_group && a->group.data == NULL)
         error = "ERR Missing GROUP option for XREADGROUP";
+    if (error == NULL && a->budget != NULL && a->budget->entries < a->max)
+        error = "ERR MAXCOUNT must be greater than or equal to COUNT";
     if (error != NULL) {
         reply_error(x->reply, error);
         return false;
@@ -173,6 +197,28 @@ static void name_stream(struct exec *x, struct bytes key)
     reply_bulk(x->reply, exec_shown(x, key));
 }
 
+static void reply_within_budget(struct exec *x, const struct reading *a, const struct source *s)
+{
+    struct reply_later streams = reply_later(x->reply, x->reply->proto == 3 ? '%' : '*');
+    int64_t served = 0;
+    for (uint32_t i = a->from; i < a->until && stream_budget_allows(a->budget, x->reply); i++) {
+        if (!s[i].serves) continue;
+        name_stream(x, x->argv[a->first + i]);
+        struct reply_later entries = reply_later(x->reply, '*');
+        struct stream_iter it;
+        uint64_t count = 0;
+        stream_iter_start(s[i].stream, stream_id_next(s[i].after), STREAM_ID_MAX, false, &it);
+        while (stream_iter_next(&it)) {
+            stream_reply_entry(x->reply, &it);
+            stream_budget_spend(a->budget);
+            if (++count == a->max || !stream_budget_allows(a->budget, x->reply)) break;
+        }
+        reply_later_done(x->reply, entries, (int64_t)count);
+        served++;
+    }
+    reply_later_done(x->reply, streams, served);
+}
+
 static void run_xread(struct exec *x)
 {
     struct reading a = {.idle = -1};
@@ -182,6 +228,10 @@ static void run_xread(struct exec *x)
     if (!find_sources(x, &a, s, &serving)) return;
     if (serving == 0) {
         wait_for_entries(x, &a, s);
+        return;
+    }
+    if (a.budget != NULL) {
+        reply_within_budget(x, &a, s);
         return;
     }
     begin_reply(x, serving);
@@ -279,8 +329,10 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
                                 .consumer = s->consumer,
                                 .when_ms = x->now_ms,
                                 .max = a->max,
+                                .budget = a->budget,
                                 .noack = a->noack};
     exec_open(x, key, &d.c);
+    if (a->budget != NULL) a->budget->begun = false; /* A stream that is named gives an entry. */
     name_stream(x, key);
     if (s->history)
         stream_deliver_again(&d, s->after);
@@ -307,7 +359,7 @@ static void serve_several(struct exec *x, const struct reading *a, const struct 
 {
     struct reply_later list = reply_later(x->reply, x->reply->proto == 3 ? '%' : '*');
     int64_t served = 0;
-    for (uint32_t i = a->from; i < a->until; i++) {
+    for (uint32_t i = a->from; i < a->until && stream_budget_allows(a->budget, x->reply); i++) {
         if (!has_for_group(x, a, &s[i])) continue;
         serve_group(x, a, &s[i], x->argv[a->first + i]);
         served++;
@@ -379,13 +431,13 @@ static const struct cmd_spec rows[] = {
      .key_specs = read_keys, .key_specs_count = COUNT_OF(read_keys), .since = "5.0.0",
      .complexity = "O(M) for each stream, M the number of entries returned", .preset = PRESET_DATA,
      .summary = "Returns entries after given IDs of several streams; waits until there are some, if asked to.",
-     .syntax = "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"},
+     .syntax = "[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"},
     {.name = "XREADGROUP", .run = run_xreadgroup, .arity = -7, .flags = CMD_WRITE | CMD_BLOCKING | CMD_MOVABLE_KEYS,
      .acl = ACL_STREAM | ACL_BLOCKING, .spread = SPREAD_WAIT_READ, .opcode = OP_XREADGROUP, .group = "stream",
      .key_specs = group_keys, .key_specs_count = COUNT_OF(group_keys), .since = "5.0.0",
      .complexity = "O(M) for each stream, M the number of entries returned", .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .summary = "Returns entries that no consumer of the group was given yet, or those that are pending for this one.",
-     .syntax = "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]"},
+     .syntax = "GROUP group consumer [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]"},
 };
 // clang-format on
 

@@ -132,6 +132,8 @@ uint32_t block_read_place(const struct request *rq)
     return 0;
 }
 
+#define MOVE_TIMEOUT_AT 5u /* BLMOVEM has options behind it */
+
 const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *ms_out)
 {
     *ms_out = 0;
@@ -140,7 +142,17 @@ const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *
         return block_timeout_ms(rq->argv[block_read_place(rq)], now_ms, ms_out);
     /* BLMPOP and BZMPOP: in front */
     uint32_t place = rq->spec->flags & CMD_MOVABLE_KEYS ? 1 : rq->argc - 1;
+    if (rq->spec->spread == SPREAD_WAIT_MOVE && place > MOVE_TIMEOUT_AT) place = MOVE_TIMEOUT_AT;
     return block_timeout(rq->argv[place], now_ms, ms_out);
+}
+
+uint64_t block_move_needs(const struct request *rq)
+{
+    uint64_t count;
+    return rq->argc > MOVE_TIMEOUT_AT + 2 && bytes_is(rq->argv[MOVE_TIMEOUT_AT + 1], "EXACTLY") &&
+                   num_parse_u64(rq->argv[MOVE_TIMEOUT_AT + 2], &count)
+               ? count
+               : 1;
 }
 
 /* ---- one run */

@@ -88,6 +88,8 @@ static inline bool shard_has_ready(const struct shard *s)
 const char *block_timeout(struct bytes text, int64_t now_ms, int64_t *ms_out);
 /* Wherever it stands among the arguments of a request. */
 const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *ms_out);
+/* How many elements a move waits for. */
+uint64_t block_move_needs(const struct request *rq);
 /* Where the milliseconds of BLOCK stand in XREAD and XREADGROUP; 0: there is no such option. */
 uint32_t block_read_place(const struct request *rq);
 

@@ -14,6 +14,7 @@
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/multishard.h"
+#include "shard/types/list.h"
 
 struct kept {                 /* an intent of ours on a key of `at` */
     struct sched_entry entry; /* first */
@@ -235,6 +236,14 @@ static enum served move(struct shard *s, struct wait_key *k, const struct db_key
                         struct waiter_part *p)
 {
     const struct request *rq = &p->waiter->rq;
+    if (block_move_needs(rq) > 1) {
+        if (!has_source(s, k, key->hash)) return KEPT;
+        const struct record *source = exec__peek_outside(&s->run, key);
+        if (source == NULL || list_len(source) < block_move_needs(rq)) {
+            waiters_pass(k, &p->in);
+            return SERVED;
+        }
+    }
     struct db_key to = db_key(key->db, rq->argv[2]);
     uint32_t shard = slot_shard(to.slot, s->count);
     if (shard == s->index) {

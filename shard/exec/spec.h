@@ -52,6 +52,7 @@ enum cmd_flag {
     CMD_ONE_IN_MULTI = 1u << 26,     /* replies once for each argument: in MULTI it takes one */
     CMD_WHILE_SUBSCRIBED = 1u << 27, /* a subscribed RESP2 connection may send it */
     CMD_LINKED = 1u << 28,           /* may use keys that the values of its keys name: links.h */
+    CMD_NEEDS_FIELDS = 1u << 29,     /* gets them from its connection: HIMPORT SET */
 };
 enum cmd_acl { /* categories beyond those that follow from flags (@read @write @fast @slow @admin …) */
                ACL_KEYSPACE = 1u << 0,

@@ -330,6 +330,7 @@ int script__acl_check_cmd(lua_State *l)
     struct arena_mark mark = arena_mark(arena);
     struct request rq = {.argc = (uint32_t)lua_gettop(l)};
     rq.argv = rq.argc > 0 ? read_args(l, rq.argc, arena) : NULL;
+    rq.key.db = s->run != NULL ? s->run->db : 0;
     if (s->run == NULL)
         why = "redis.acl_check_cmd can only be called inside a script invocation";
     else if (rq.argc == 0)

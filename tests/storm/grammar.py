@@ -74,7 +74,7 @@ WORDS = {
     "json path": one_of("$", "$", ".", "$.text", "$.number", "$.list", "$.list[0]", "$..number", "$.*", "$.more.flag", "$.list[?(@ > 1)]"),
     "json value": one_of(*DOCUMENTS, "1", "2.5", '"red"', "null"), "indent": one_of(" "), "newline": one_of("\n"), "space": one_of(" "),
     "array index": one_of(0, 1, 2, 70, 2 ** 40), "array start": between(0, 3), "array end": between(0, 80), "array string": word,
-    "array pattern": one_of("r.*", "r*"),
+    "fieldset-name": one_of("fields"), "array pattern": one_of("r.*", "r*"),
     "library-name": one_of("storm", "second"), "library-name-pattern": one_of("*"), "sha1": one_of("0" * 40),
 }
 

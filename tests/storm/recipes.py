@@ -5,7 +5,7 @@ LEFT_OUT = {
     "clusterscan": "it needs a cluster", "pfselftest": "it takes a second", "pfdebug": "it changes encodings only",
     "script|kill": "no script takes long", "function|kill": "no function takes long", "script|debug": "it is not available",
     "ws|auth": "a client is bound for its life", "ws|drop": "it would end the bound client", "mq|publish": "a client draws it in a TXN",
-    "ft.config": "it is a setting", "graph.config": "it is a setting",
+    "himport|discardall": "most HIMPORT SET would then fail", "ft.config": "it is a setting", "graph.config": "it is a setting",
     **{name: "it changes the connection" for name in ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")},
 }
 # What fills the keyspace is frequent, what empties it rare.
@@ -51,7 +51,7 @@ def two_keys(d):
 
 def streams(d, *ids):
     count = d.one(1, 1, 2)
-    return [*d.one((), ("COUNT", 2), ("BLOCK", 2)), "STREAMS", *(d.key() for _ in range(count)), *(d.one(*ids) for _ in range(count))]
+    return [*d.one((), ("COUNT", 2), ("BLOCK", 2), ("MAXCOUNT", 3), ("MAXSIZE", 90)), "STREAMS", *(d.key() for _ in range(count)), *(d.one(*ids) for _ in range(count))]
 
 
 def leased(d):

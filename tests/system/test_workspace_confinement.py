@@ -21,7 +21,8 @@ SEEDS = {"list": "RPUSH @ 1 2", "set": "SADD @ 1 2", "sorted-set": "ZADD @ 1 1 2
          "timeseries": "TS.ADD @ 1 1 LABELS 1 1",
          "json": "JSON.SET @ $ {\"1\":[1]}", "array": "ARSET @ 1 1 2", "queue": "MQ CREATE @; MQ PUSH @ f v"}
 REFUSED_WITH_KEYS = {"migrate", "backup.apply", "cdc.apply", "pfdebug", "restore-asking", "debug|object", "debug|digest-value"}
-CHANGES_CONNECTION = ("subscribe", "quit", "reset", "hello", "multi", "select", "client|reply", "client|tracking", "wait", "txn")
+CHANGES_CONNECTION = ("subscribe", "quit", "reset", "hello", "multi", "select", "client|reply", "client|tracking", "wait", "txn",
+                      "himport|prepare")
 BY_CHANCE_OR_CLOCK = ("rand", "spop", "xadd", "xinfo", "memory", "graph.info", "xclaim", "xautoclaim", "vlinks", "vinfo",
                       "slowlog", "idletime", "mq|p", "mq|info", "ts.incrby", "ts.decrby")
 
