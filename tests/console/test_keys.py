@@ -40,6 +40,26 @@ def test_json_keeps_its_digits_and_a_concurrent_write_is_not_lost(ui, db):
     assert db.get("json") == b"theirs"
 
 
+def test_a_document_is_created_and_edited_by_path(ui, db):
+    ui.open("browser?match=new")
+    ui.click("New key")
+    ui.click("ReJSON-RL", ui.dialog)
+    ui.submit("Create", {"Name": "new:document", "Value": '{"id":12345678901234567890,"a":[1]}'})
+    expect(ui.main.get_by_label("Value")).to_have_value('{\n  "id": 12345678901234567890,\n  "a": [\n    1\n  ]\n}')
+    ui.fill("Path", "$.a[0]")
+    ui.click("Open")
+    expect(ui.main.get_by_label("Value")).to_have_value("1")
+    ui.fill("Value", '"two"')
+    ui.click("Save")
+    ui.sees("Saved")
+    assert db.eval("return redis.call('JSON.GET', KEYS[1])", 1, "new:document") == b'{"id":12345678901234567890,"a":["two"]}'
+    expect(ui.main.get_by_role("button", name="Save")).to_be_enabled()
+    db.execute_command("JSON.SET", "new:document", "$.a[0]", 3)
+    ui.click("Save")
+    ui.sees("the value has changed")
+    db.delete("new:document")
+
+
 def test_a_long_value_comes_as_a_file(ui, db):
     value = bytes(range(256)) * 12_000
     db.set("long", value)
@@ -57,6 +77,7 @@ def test_a_long_value_comes_as_a_file(ui, db):
     ("zset", {"Member": "a", "Score": "1"}, {"Score": " 2.5\n"}, "ZCOUNT {} 2.5 2.5", 1),
     ("stream", {"Fields and values": 'f "a b"'}, None, "XLEN {}", 1),
     ("vectorset", {"Element": "a", "Vector": "[1, 0.5]"}, {"Attributes": '{"n":1}'}, "VGETATTR {} a", b'{"n":1}'),
+    ("array", {"Index": "18446744073709551614", "Value": "a"}, {"Value": "b"}, "ARGET {} 18446744073709551614", b"b"),
 ])
 def test_create_edit_and_remove(ui, db, kind, first, change, read, expected):
     key = f"new:{kind}"

@@ -11,9 +11,11 @@ import { Table } from "../../ui/Table";
 import { QueuePanel } from "../queues/QueuePanel";
 import { CollectionEditor } from "./CollectionEditor";
 import { COLLECTIONS } from "./collections";
+import { Facts, INFO_COMMANDS } from "./Facts";
+import { JsonEditor } from "./JsonEditor";
 import { ExpiryForm, RenameForm } from "./keyForms";
 import { StringEditor } from "./StringEditor";
-import { describeKeys, ttlTone, TypeBadge } from "./types";
+import { describeKeys, JSON_TYPE, ttlTone, TypeBadge } from "./types";
 
 interface Props {
   name: Bytes;
@@ -66,6 +68,8 @@ function Editor({ type, ...props }: Props & { type: string }) {
   const kind = COLLECTIONS[type];
   if (kind) return <CollectionEditor kind={kind} {...props} />;
   if (type === "string") return <StringEditor {...props} />;
+  if (type === JSON_TYPE) return <JsonEditor {...props} />;
+  if (INFO_COMMANDS[type]) return <Facts name={props.name} command={INFO_COMMANDS[type]} />;
   if (type === "queue") return <QueuePanel {...props} />;
   if (type.startsWith("graph"))
     return (

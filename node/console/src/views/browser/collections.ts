@@ -38,6 +38,9 @@ const IF_UNCHANGED =
 const LIST_SET = `${IF_UNCHANGED} redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])`;
 const LIST_REMOVE = `${LIST_SET} redis.call('LREM', KEYS[1], 1, ARGV[3])`;
 
+const LAST_INDEX = "18446744073709551614";
+const ARRAY_ADD = "if redis.call('ARGET', KEYS[1], ARGV[1]) then return 0 end return redis.call('ARSET', KEYS[1], ARGV[1], ARGV[2])";
+
 async function scanItems(command: string, key: Bytes, cursor: Bytes = "0", pattern = ""): Promise<Page> {
   for (let tries = 1; ; tries++) {
     const [next, found] = list(await call(command, key, cursor, "MATCH", pattern || "*", "COUNT", pattern ? 10 * PAGE : PAGE));
@@ -151,5 +154,18 @@ export const COLLECTIONS: Record<string, Collection> = {
     },
     update: (key, [name], attributes) => [["VSETATTR", key, name, attributes]],
     remove: (key, [name]) => ["VREM", key, name],
+  },
+  array: {
+    noun: "element",
+    lengthCommand: "ARCOUNT",
+    columns: ["Index", "Value"],
+    inputs: ["Index", "Value"],
+    async read(key, cursor = "0") {
+      const found = list(await call("ARSCAN", key, cursor, LAST_INDEX, "LIMIT", PAGE + 1)).map(list);
+      return rangePage(found.map(([index, value]) => [text(index), bytes(value)]));
+    },
+    add: (key, [index, value]) => ["EVAL", ARRAY_ADD, 1, key, index, value],
+    update: (key, [index], value) => [["ARSET", key, index, value]],
+    remove: (key, [index]) => ["ARDEL", key, index],
   },
 };

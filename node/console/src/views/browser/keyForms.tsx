@@ -9,7 +9,7 @@ import { go } from "../../lib/route";
 import { Field, Segments } from "../../ui/basics";
 import { Form } from "../../ui/dialogs";
 import { COLLECTIONS } from "./collections";
-import { TYPES } from "./types";
+import { JSON_TYPE, TYPES } from "./types";
 import { readValues, ValueInput } from "./ValueInput";
 
 const TAKEN = "A key of this name exists already.";
@@ -54,7 +54,8 @@ export function NewKeyForm({ onDone }: { onDone: () => void }) {
   const inputs = kind?.inputs ?? ["Value"];
   async function create(field: (name: string) => string) {
     const [name, values, expire] = [field("name"), readValues(field, inputs), expiryCommand(field("ttl"))];
-    const add = kind ? kind.add(name, values) : ["SETNX", name, values[0]];
+    const whole = type === JSON_TYPE ? ["JSON.SET", name, "$", values[0], "NX"] : ["SETNX", name, values[0]];
+    const add = kind ? kind.add(name, values) : whole;
     if ((await call("EXISTS", name)) || !(await call(...add))) throw new Error(TAKEN);
     if (field("ttl")) await call(...expire(name));
     go(keyHref(name));

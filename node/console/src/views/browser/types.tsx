@@ -5,7 +5,8 @@ import { has, num, type Reply, text } from "../../lib/reply";
 import { color, COLORS } from "../../lib/theme";
 import { COLLECTIONS } from "./collections";
 
-export const TYPES = ["string", ...Object.keys(COLLECTIONS)];
+export const JSON_TYPE = "ReJSON-RL";
+export const TYPES = ["string", ...Object.keys(COLLECTIONS), JSON_TYPE];
 
 /** `ttl` is in milliseconds, and negative for none. `refusal` is the error that TYPE gave. */
 export interface KeyMeta {
