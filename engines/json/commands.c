@@ -61,7 +61,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(log N)", .summary = "Returns the types of the values at a path.", .syntax = "key [path]"},
     {.name = "JSON.DEBUG", .arity = -2, .group = "json", .since = "1.0.0", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .subs = debug_subs, .subs_count = COUNT_OF(debug_subs),
      .complexity = "Depends on subcommand.", .summary = "A container for commands that inspect documents.", .syntax = ""},
-    {.name = "JSON.MGET", .run = json__run_mget, .arity = -3, READS, .keys = {1, -2, 1}, .spread = SPREAD_KEY, OF_JSON("1.0.0"),
+    {.name = "JSON.MGET", .run = json__run_mget, .arity = -3, READS, .keys = {1, -2, 1}, .traits = TRAIT_REPLIES_BY_KEY, .spread = SPREAD_KEY, OF_JSON("1.0.0"),
      .complexity = "O(M), M the size of the reply", .summary = "Returns the values at one path of several documents.", .syntax = "key [key ...] path"},
     {.name = "JSON.MSET", .run = json__run_mset, .arity = -4, GROWS, .keys = {1, -1, 3}, .spread = SPREAD_KEY, OF_JSON("2.6.0"),
      .complexity = "O(M + log N) for each value, M its size", .summary = "Sets values in several documents at once.", .syntax = "key path value [key path value ...]"},

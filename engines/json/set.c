@@ -83,6 +83,8 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
     uint32_t depth = parsed->depth;
     bool only_names = true, ends_with_index = false, fits = true, ok = true;
     struct json_step step;
+    /* Redis Stack keeps a document that JSON.DEL has emptied, and its log goes on from there. */
+    makes_parents |= c->root == NULL && (c->x->access & ACCESS_FOREIGN);
     if (c->root == NULL && s != NULL && !makes_parents) return json__refuse(c->x, ERR_NOT_AT_ROOT);
     if (!c->path.is_static) return json__refuse(c->x, "ERR wrong static path");
     for (json_ref v = c->root; v != NULL && fits; s = s->next, depth++) {

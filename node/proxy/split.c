@@ -7,7 +7,8 @@
 static job_merge *merge_of(const struct cmd_spec *spec)
 {
     if (spec->spread == SPREAD_SUM) return replies__sum;
-    if (spec->spread == SPREAD_GATHER) return replies__by_key;
+    if (spec->spread == SPREAD_GATHER || (spec->traits & TRAIT_REPLIES_BY_KEY))
+        return replies__by_key;
     return spec->spread == SPREAD_ALL_OK ? replies__first : NULL;
 }
 

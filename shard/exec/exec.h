@@ -71,6 +71,7 @@ struct exec_move {
 enum exec_access {
     ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads leave LRU/LFU alone */
     ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: keys are there past their time */
+    ACCESS_FOREIGN = 64, /* from Redis's log or replication stream: it has succeeded there */
     ACCESS_SCOPED = 128, /* WS AUTH: names have a prefix that the client does not see */
 };
 

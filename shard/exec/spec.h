@@ -223,12 +223,13 @@ enum cmd_trait {
     TRAIT_HANDSHAKE = 1u << 16,      /* its arguments may change the user or the protocol */
     TRAIT_BREAKS_REPLIES = 1u << 17, /* ends the rule of one reply for each request */
     TRAIT_MONITORS = 1u << 18,
-    TRAIT_BIT_OFFSET = 1u << 19,    /* pads the string up to the bit in argument 2 */
-    TRAIT_ADDS_KEY = 1u << 20,      /* may create a key, although it lacks CMD_DENYOOM */
-    TRAIT_FROM_NOW = 1u << 21,      /* the times it sets count from the time at which it runs */
-    TRAIT_TTL_OPTIONS = 1u << 22,   /* with EX or PX they do, with ABSTTL they do not */
-    TRAIT_TIME_OPTION = 1u << 23,   /* the option TIME says at what time it ran */
-    TRAIT_REPLIES_LINES = 1u << 24, /* replies its text as an array of lines */
+    TRAIT_BIT_OFFSET = 1u << 19,     /* pads the string up to the bit in argument 2 */
+    TRAIT_ADDS_KEY = 1u << 20,       /* may create a key, although it lacks CMD_DENYOOM */
+    TRAIT_FROM_NOW = 1u << 21,       /* the times it sets count from the time at which it runs */
+    TRAIT_TTL_OPTIONS = 1u << 22,    /* with EX or PX they do, with ABSTTL they do not */
+    TRAIT_TIME_OPTION = 1u << 23,    /* the option TIME says at what time it ran */
+    TRAIT_REPLIES_LINES = 1u << 24,  /* replies its text as an array of lines */
+    TRAIT_REPLIES_BY_KEY = 1u << 30, /* one element for each key, so a proxy may split it as MGET */
 };
 
 struct cmd_spec {

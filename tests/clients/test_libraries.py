@@ -14,6 +14,7 @@ PROGRAMS = {
     "jedis": ("java", "clients.JedisWork"),
     "celery, rq, dramatiq, huey, channels": ("python", "frameworks.py"),
     "redisvl, langchain": ("python", "vector_stores.py"),
+    "langgraph, redis-om, redisvl, langchain: json": ("python", "documents.py"),
     "bullmq, bull, socket.io, rate-limiter-flexible": ("node", "frameworks.mjs"),
     "asynq, redis_rate, redsync": ("go", "bin/frameworks"),
     "redisson, spring-session": ("java", "clients.FrameworksWork"),

@@ -1,4 +1,4 @@
-"""Job queues that know nothing of clusters use one node of three."""
+"""Job queues and other frameworks that know nothing of clusters use one node of three."""
 import os
 
 import pytest
@@ -30,3 +30,10 @@ def test_queue(certs, language, program, word):
     with start_cluster(primaries=3, shards=2, appendonly="yes") as cluster:
         OneAddress(cluster, certs).passes(argv, word=word, cwd=folder, env={**os.environ, "KEY_PREFIX": "{a}"})
         assert any("cmdstat_exec" in node.text("INFO", "commandstats") for node in cluster.nodes[1:])
+
+
+def test_frameworks_that_keep_documents(certs):
+    argv, folder = command("python", "documents.py")
+    with start_cluster(primaries=3, shards=2, appendonly="yes") as cluster:
+        OneAddress(cluster, certs).passes(argv, cwd=folder)
+        assert all("cmdstat_json.set" in node.text("INFO", "commandstats") for node in cluster.nodes)

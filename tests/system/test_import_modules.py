@@ -102,3 +102,8 @@ def test_hashes_that_share_their_names(take):
     for damaged in b"\x1e" + listpack(7, 1, b"ann"), b"\x1d\x01" + names + listpack(9, 1), b"\x1f\x02" + names, b"\x1f\x01\x02\x01n\x01n\x01a\x01b":
         with pytest.raises(ReplyError, match="Bad data format"):
             c.call("RESTORE", "e", 0, damaged + b"\x0f\x00" + bytes(8))
+
+
+def test_a_document_that_redis_stack_has_emptied_is_filled_again(take):
+    c, _ = take(b"REDIS0011" + ENDING, ["""JSON.SET k $ '{"a":1}'""", "JSON.DEL k $.a", "JSON.SET k $.b 2"])
+    assert c.call("JSON.GET", "k") == b'{"b":2}'

@@ -3,6 +3,7 @@ import base64
 import json
 import random
 import shlex
+import shutil
 import struct
 from pathlib import Path
 
@@ -265,6 +266,14 @@ def test_every_version_of_redis_is_read(tmp_path, dump, wanted):
     with start_moon(folder=str(tmp_path)) as node:
         assert node.client().call("JSON.GET", "k") == wanted
         assert b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05" in node.client().call("DUMP", "k")
+
+
+def test_the_first_format_still_opens(tmp_path):
+    shutil.copytree(FIXTURES / "documents-v1", tmp_path / "data")
+    with start_moon(folder=str(tmp_path / "data"), appendonly="yes") as node:
+        assert node.client().pipeline([("JSON.GET", "doc"), ("ARSCAN", "array", 0, 999), ("ARNEXT", "array")]) == [
+            text({"a": [-3, 200, 2.5, 0.12345678901234568, None], "s": "é!", "t": True, "o": {"x": 2 ** 64 - 1, "y": []}}),
+            [[0, b"a"], [2, b"c"], [300, b"long-enough"]], 3]
 
 
 def test_a_redis_without_modules_can_follow():

@@ -179,7 +179,8 @@ static bool run(struct replay *p, const struct resp_request *r)
                          .argc = r->argc,
                          .wire_bytes =
                              (uint32_t)(r->wire_bytes < UINT32_MAX ? r->wire_bytes : UINT32_MAX),
-                         .key = {.db = p->db}};
+                         .key = {.db = p->db},
+                         .access = ACCESS_FOREIGN};
     if (spec->keys.first > 0 && (uint32_t)spec->keys.first < r->argc)
         rq.key = db_key(p->db, r->argv[spec->keys.first]);
     struct reply reply = {.out = &p->said, .proto = 2};

@@ -37,7 +37,8 @@ static enum rc refuse(const struct worker *w, enum rc rc, struct bytes name, str
 
 struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc)
 {
-    struct request rq = {.argv = argv, .argc = argc, .key = {.db = db}, .access = ACCESS_NO_TOUCH};
+    struct request rq = {
+        .argv = argv, .argc = argc, .key = {.db = db}, .access = ACCESS_NO_TOUCH | ACCESS_FOREIGN};
     const struct cmd_spec *spec = commands_find(argv[0]);
     size_t bytes = 0;
     char name[32];
