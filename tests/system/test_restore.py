@@ -75,8 +75,9 @@ def define(client):
 
 def definitions_of(servers, workspace, then):
     with Anywhere(servers) as c:
+        space = c.call("WS", "INFO", workspace)  # From `keys` on it tells the use, which depends on the node that is asked.
         return [c.call("FT.SEARCH", "papers", "first", "LIMIT", 0, 0), c.call("FT.DICTDUMP", "names"), c.call("ACL", "GETUSER", "clerk"),
-                c.call("WS", "INFO", workspace)[:-2], [c.call("TEMPORAL.GET", f"price:{name}", "AS_OF", then) for name in ("tea", "still", "new")],
+                space[:space.index(b"keys")], [c.call("TEMPORAL.GET", f"price:{name}", "AS_OF", then) for name in ("tea", "still", "new")],
                 c.call("TEMPORAL.HISTORY", "price:tea")]
 
 
