@@ -127,11 +127,20 @@ static bool contains_nocase(struct grep *g, struct bytes text, struct bytes part
     return false;
 }
 
+/* What follows a star may be tried at every byte. That is paid in advance. */
+static bool matches_glob(struct grep *g, struct bytes text, struct bytes pattern)
+{
+    const uint8_t *star = pattern.len > 0 ? memchr(pattern.data, '*', pattern.len) : NULL;
+    size_t tried = star != NULL ? pattern.len - (size_t)(star - pattern.data) : 0;
+    g->steps_left -= (int64_t)(tried / 2 * text.len);
+    return g->steps_left >= 0 && glob_match(pattern, text, g->nocase);
+}
+
 static bool holds(struct grep *g, const struct condition *c, struct bytes text)
 {
     g->steps_left += STEPS_PER_BYTE * ((int64_t)text.len + 1);
     if (c->kind == EXACT) return (g->nocase ? bytes_equal_nocase : bytes_equal)(text, c->text);
-    if (c->kind == GLOB) return glob_match(c->text, text, g->nocase);
+    if (c->kind == GLOB) return matches_glob(g, text, c->text);
     if (c->kind == MATCH && g->nocase) return contains_nocase(g, text, c->text);
     if (c->kind == MATCH)
         return c->text.len == 0 || memmem(text.data, text.len, c->text.data, c->text.len) != NULL;

@@ -103,9 +103,13 @@ static bool contains(struct json_search *s, struct json_list l, json_ref v)
     return false;
 }
 
-static bool is_ordered(enum json_operator op, json_ref a, json_ref b)
+static bool is_ordered(struct json_search *s, enum json_operator op, json_ref a, json_ref b)
 {
     int order;
+    if (json_kind(a) == KIND_STRING && json_kind(b) == KIND_STRING) {
+        size_t a_len = json_string_of(a).len, b_len = json_string_of(b).len;
+        if (!json__spend(s, (a_len < b_len ? a_len : b_len) / 8)) return false;
+    }
     if (json_is_number(a) && json_is_number(b))
         order = json_compare_numbers(a, b);
     else if (json_kind(a) != json_kind(b) || json_is_container(a))
@@ -123,7 +127,7 @@ static bool relates(struct json_search *s, enum json_operator op, json_ref a, js
     if (op == DO_SEARCH || op == DO_MATCH)
         return json_kind(a) == KIND_STRING && json_kind(b) == KIND_STRING &&
                json__regex_matches(s, json_string_of(a), json_string_of(b), op == DO_MATCH);
-    if (op != DO_SIZE && op != DO_EMPTY) return is_ordered(op, a, b);
+    if (op != DO_SIZE && op != DO_EMPTY) return is_ordered(s, op, a, b);
     int64_t size = size_of(s, a);
     if (op == DO_SIZE)
         return size >= 0 && json_is_number(b) && trunc(json_number(b)) == (double)size;

@@ -111,6 +111,10 @@ def test_a_pattern_that_backtracks_is_given_up(c):
     c.call("ARSET", "k", 0, "a" * 40 + "!")
     with pytest.raises(ReplyError, match="too many steps"):
         c.call("ARGREP", "k", "-", "+", "RE", "^(a|aa)+$")
+    c.call("ARSET", "k", 0, "a" * 200_000)
+    assert c.call("ARGREP", "k", "-", "+", "GLOB", "*aa*a") == [0]
+    with pytest.raises(ReplyError, match="too many steps"):
+        c.call("ARGREP", "k", "-", "+", "GLOB", "*" + "a" * 2000 + "b")
 
 
 def test_arrays_are_offloaded():

@@ -96,6 +96,8 @@ def test_limits(c):
     assert "too many steps" in refusal(c, "JSON.TYPE", "k", "$" + "..*" * 9 + ".none")
     c.call("JSON.SET", "k", "$", text(["a" * 60 + "b"]))
     assert "too many steps" in refusal(c, "JSON.GET", "k", '$[?@ =~ "^(a|aa)+$"]')
+    c.call("JSON.SET", "o", "$", text({"s": "a" * 10 ** 6, "t": "a" * 10 ** 6, "a": [0] * 20_000}))
+    assert "too many steps" in refusal(c, "JSON.GET", "o", "$.a[?($.s < $.t)]")
     assert "nesting" in refusal(c, "JSON.GET", "k", "$[?" + "(" * 9000)
     assert all(refusal(c, "JSON.SET", "k", "$", bad) for bad in ("1 2", "01", "nul", b'"\xff"', '"\\ud800"', "[1,]", "", "1e999"))
 
