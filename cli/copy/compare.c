@@ -152,3 +152,35 @@ void compare_keys(struct peer *source, struct sink *target, double seconds, stru
     (void)PEER_CALL(source, "SELECT", "0");
     buf_free(&p.key);
 }
+
+/* FUNCTION LIST describes each library, beginning with its name. FT._LIST has only names. */
+static struct bytes name_in(const struct resp_value *entry)
+{
+    return entry->count > 0 ? entry->items[1].text : entry->text;
+}
+
+static void name_surplus(struct pair *p, const struct bytes *words, uint32_t count,
+                         const char *kind, struct buf *said)
+{
+    const struct resp_value *theirs = ask_source(p, words, count);
+    const struct resp_value *ours = sink_call(p->target, p->target->lanes, 0, words, count);
+    for (uint32_t i = 0; theirs->type != RESP_ERROR && i < ours->count; i++) {
+        struct bytes name = name_in(&ours->items[i]);
+        uint32_t at = 0;
+        while (at < theirs->count && !bytes_equal(name_in(&theirs->items[at]), name))
+            at++;
+        if (at == theirs->count)
+            buf_addf(said,
+                     "WARNING: the target has the %s %.*s, which the source lacks: delete it "
+                     "unless it is meant to stay\n",
+                     kind, BYTES_ARG(name));
+    }
+}
+
+void compare_definitions(struct peer *source, struct sink *target, struct buf *said)
+{
+    struct pair p = {.source = source, .target = target};
+    name_surplus(&p, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LIST")}, 2, "library",
+                 said);
+    name_surplus(&p, (const struct bytes[]){BYTES_LIT("FT._LIST")}, 1, "index", said);
+}

@@ -11,5 +11,7 @@ struct comparison {
 };
 /* Adds to *c. With seconds > 0 it looks at random keys for so long, and leaves the contents of large values out; else at all keys. */
 void compare_keys(struct peer *source, struct sink *target, double seconds, struct comparison *c);
+/* Adds a warning for each library and each index of database 0 that only the target has. */
+void compare_definitions(struct peer *source, struct sink *target, struct buf *said);
 
 #endif

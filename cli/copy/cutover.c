@@ -76,6 +76,7 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
         compare_keys(&f->peer, target, compares_all ? 0 : seconds, &c);
         if (f->peer.failure != CLI_OK) trouble = f->peer.why;
     }
+    compare_definitions(&((struct feed **)(void *)im->feeds.data)[0]->peer, target, said);
     double found = (double)sink_count_keys(target);
     if (!sink_is_ok(target)) trouble = target->entry.why;
     buf_addf(said,

@@ -78,8 +78,13 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
     struct unit u;
     if (what == RDB_FUNCTIONS) library_load(s->replay.sink, file->value);
     if (what == RDB_ABOUT && bytes_is(file->key, UNIT_FIELD) &&
-        unit_of_field(file->value, args, &u))
+        unit_of_field(file->value, args, &u)) {
+        /* The source may have made the index anew since the last copy, with other fields. */
+        if (s->f->overwrites && u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX && u.argc >= 2)
+            (void)definition_call(s->replay.sink, u.db,
+                                  (const struct bytes[]){BYTES_LIT("FT.DROPINDEX"), u.args[1]}, 2);
         replay_unit(&s->replay, &u);
+    }
     if (what != RDB_KEY ||
         (s->f->from_cluster && !slot_set_has(&s->f->slots, slot_of_key(file->key))))
         return;

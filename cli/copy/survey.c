@@ -125,7 +125,7 @@ static bool is_a_copy(struct sink *target)
     EACH_LANE (l, target) {
         const struct resp_value *mode = SINK_CALL(target, l, 0, BYTES_LIT("CONFIG"),
                                                   BYTES_LIT("GET"), BYTES_LIT("import-mode"));
-        all &= mode->count == 2 && bytes_is(mode->items[1].text, "yes");
+        all &= mode->count > 0 && bytes_is(mode->items[1].text, "yes");
     }
     return all;
 }

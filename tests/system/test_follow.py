@@ -179,3 +179,17 @@ def test_the_target_is_safe_from_a_silent_and_from_a_restarted_import(tmp_path):
         c.call("SET", "order", 1)
         assert "--replace-live" in ctl("import", f"redis://127.0.0.1:{source.port}", "-p", target.port, "--replace", "--yes")[2]
         assert c.call("GET", "order") == b"1"
+
+
+def test_a_second_copy_brings_definitions_up_to_date(tmp_path):
+    with start_moon(args=QUICK) as source, start_moon() as target, source.client() as c, target.client() as t:
+        c.pipeline([("FUNCTION", "LOAD", LIBRARY), ("FT.CREATE", "ix", "SCHEMA", "old", "TEXT"), ("HSET", "h", "new", "word")])
+        with follow(tmp_path, source, target) as run:
+            await_following(run, target)
+            run.process.kill()
+        c.pipeline([("FUNCTION", "FLUSH"), ("FT.DROPINDEX", "ix"), ("FT.CREATE", "ix", "SCHEMA", "new", "TEXT")])
+        (tmp_path / "import.log").unlink()
+        with follow(tmp_path, source, target, "--replace", "--yes") as run:
+            await_following(run, target)
+            assert "has the library" in done("import", "cutover", "-p", target.port)
+        assert t.call("FT.SEARCH", "ix", "@new:word", "NOCONTENT") == [1, b"h"]
