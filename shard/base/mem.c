@@ -97,7 +97,7 @@ static void *heap_move(void *p, size_t bytes)
 {
     void *to = malloc(malloc_usable_size(p));
     (void)bytes;
-    if (to == NULL) return p;
+    if (to == NULL) return NULL;
     memcpy(to, p, malloc_usable_size(p));
     free(p);
     return to;
@@ -207,13 +207,13 @@ static bool lies_badly(void *p)
     if ((uintptr_t)p - (uintptr_t)u.next_slab < u.slab_bytes) return false;
     return (u.blocks - u.free) * u.bin_blocks * 8 <= (u.bin_blocks - u.bin_free) * u.blocks * 9;
 }
-/* Past the thread's cache, which would hand the freed block out again. */
+/* Past the thread's cache, which would hand the freed block out again. NULL: the block stays. */
 static void *heap_move(void *p, size_t bytes)
 {
     bytes = mem__class_bytes(bytes);
     void *to =
         bytes <= HEAP_SLAB_BYTES_MAX && lies_badly(p) ? mallocx(bytes, MALLOCX_TCACHE_NONE) : NULL;
-    if (to == NULL) return p;
+    if (to == NULL) return NULL;
     memcpy(to, p, bytes);
     sdallocx(p, bytes, MALLOCX_TCACHE_NONE);
     return to;
@@ -564,10 +564,10 @@ _Thread_local struct moved mem_moved;
 void *mem_move(void *p, size_t bytes)
 {
     void *to = heap_move(p, bytes);
-    mem_moved.blocks += to != p;
-    mem_moved.bytes += to != p ? bytes : 0;
-    mem_moved.left_alone += to == p;
-    return to;
+    mem_moved.blocks += to != NULL;
+    mem_moved.bytes += to != NULL ? bytes : 0;
+    mem_moved.left_alone += to == NULL;
+    return to != NULL ? to : p;
 }
 
 const char *mem_allocator_name(void)

@@ -483,7 +483,7 @@ static void scan_packed(struct exec *x, const struct record *r, const struct sca
     struct reply_later later = reply_later(x->reply, '*');
     hash_iter_start(r, &it);
     while (hash_iter_next(&it, tmp_f, tmp_v, &field, &value)) {
-        if (!scan_wants(a, field)) continue;
+        if (!scan_wants(a, field) || hash_is_expired(r, field, x->now_ms)) continue;
         reply_scanned(x, a, field, value);
         replied++;
     }
