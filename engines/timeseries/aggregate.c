@@ -49,7 +49,7 @@ static inline void count_value(struct summary *s, double value, bool spread)
     s->squares += distance * (value - s->mean);
 }
 
-static void draw_to(struct summary *s, struct sample point)
+static inline void draw_to(struct summary *s, struct sample point)
 {
     if (s->has_edge)
         s->area += (s->edge.value + point.value) / 2 * (double)(point.time - s->edge.time);
@@ -59,7 +59,7 @@ static void draw_to(struct summary *s, struct sample point)
     s->edge = point;
 }
 
-void summary_add(struct summary *s, struct sample sample, uint32_t work)
+static inline void add_sample(struct summary *s, struct sample sample, uint32_t work)
 {
     if (unlikely(isnan(sample.value))) {
         s->nans++;
@@ -68,6 +68,22 @@ void summary_add(struct summary *s, struct sample sample, uint32_t work)
     count_value(s, sample.value, work & WORK_SPREAD);
     s->last = sample.value;
     if (work & WORK_AREA) draw_to(s, sample);
+}
+
+void summary_add(struct summary *s, struct sample sample, uint32_t work)
+{
+    add_sample(s, sample, work);
+}
+
+uint32_t summary_add_until(struct summary *s, const struct sample *samples, uint32_t count,
+                           int64_t last, uint32_t work)
+{
+    struct summary own = *s; /* in registers */
+    uint32_t i = 0;
+    for (; i < count && samples[i].time <= last; i++)
+        add_sample(&own, samples[i], work);
+    *s = own;
+    return i;
 }
 
 void summary_include(struct summary *s, double value)

@@ -50,6 +50,9 @@ uint32_t aggregator_work(uint8_t kind);
 
 /* Samples come in the order of their times. */
 void summary_add(struct summary *s, struct sample sample, uint32_t work);
+/* The same for the samples up to a time. It returns their number. */
+uint32_t summary_add_until(struct summary *s, const struct sample *samples, uint32_t count,
+                           int64_t last, uint32_t work);
 /* For a sample out of order, and one that is replaced: the first and last value and the area stay. So do the extremes after a
  * removal. */
 void summary_include(struct summary *s, double value);

@@ -89,18 +89,19 @@ void coder_add(struct coder *c, uint8_t *data, struct sample s)
 /* ---- reading. Behind the end lie zeros, and the position tells afterwards that they were read. */
 
 /* The next 57 bits or more. */
-static inline uint64_t peek(const struct decoder *d)
+HOT_INLINE uint64_t peek(const struct decoder *d)
 {
     size_t at = d->coder.bits / 8;
     uint64_t word = 0;
     if (likely(at + sizeof word <= d->data.len))
         memcpy(&word, d->data.data + at, sizeof word);
-    else if (at < d->data.len)
-        memcpy(&word, d->data.data + at, d->data.len - at);
+    else
+        for (size_t i = d->data.len; i > at; i--)
+            word = word << 8 | d->data.data[i - 1];
     return word >> d->coder.bits % 8;
 }
 
-static inline uint64_t take(struct decoder *d, uint32_t count)
+HOT_INLINE uint64_t take(struct decoder *d, uint32_t count)
 {
     uint64_t bits = peek(d);
     if (count > 56) {
@@ -112,7 +113,7 @@ static inline uint64_t take(struct decoder *d, uint32_t count)
     return low_bits(bits, count);
 }
 
-static inline bool take_time(struct decoder *d)
+HOT_INLINE bool take_time(struct decoder *d)
 {
     struct coder *c = &d->coder;
     uint32_t ones = (uint32_t)__builtin_ctzll(~peek(d) | 1u << WIDTHS);
@@ -125,7 +126,7 @@ static inline bool take_time(struct decoder *d)
     return c->distance > 0 && !__builtin_add_overflow(c->last.time, c->distance, &c->last.time);
 }
 
-static inline bool take_value(struct decoder *d)
+HOT_INLINE bool take_value(struct decoder *d)
 {
     struct coder *c = &d->coder;
     uint64_t control = peek(d);
@@ -142,7 +143,7 @@ static inline bool take_value(struct decoder *d)
     return true;
 }
 
-static bool take_raw(struct decoder *d)
+HOT_INLINE bool take_raw(struct decoder *d)
 {
     struct coder *c = &d->coder;
     int64_t before = c->count > 0 ? c->last.time : -1;

@@ -110,10 +110,16 @@ static bool summarize(struct run *run, int64_t start, struct summary *out)
     int64_t end = last < run->to ? last + 1 : run->to;
     if (last > run->to) last = run->to;
     *out = (struct summary){.count = 0};
+    bool takes_all = !run->range->by_value && run->range->times_count == 0 && !run->keeps_values;
     run->values.cells.len = 0;
     if (run->work & WORK_AREA) draw_edge(run, out, from);
     for (const struct sample *s = cursor_from(&run->cursor, from); s != NULL && s->time <= last;
          s = cursor_next(&run->cursor)) {
+        if (takes_all) {
+            struct cursor *c = &run->cursor;
+            c->at += summary_add_until(out, s, c->count - c->at, last, run->work) - 1;
+            continue;
+        }
         if (!passes(run->range, s)) continue;
         summary_add(out, *s, run->work);
         if (!run->keeps_values || isnan(s->value)) continue;
@@ -151,6 +157,9 @@ static bool add_bucket(struct run *run, int64_t start, const struct summary *s)
 static bool span_of_buckets(struct run *run, int64_t *first_out, int64_t *last_out)
 {
     struct buckets b = run->range->buckets;
+    *first_out = bucket_of(b, run->from);
+    *last_out = bucket_of(b, run->to);
+    if (!run->range->with_empty) return true;
     const struct sample *s = cursor_from(&run->cursor, 0);
     if (s == NULL) return false;
     *first_out = bucket_of(b, s->time > run->from ? s->time : run->from);
