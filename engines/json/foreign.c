@@ -198,6 +198,7 @@ static bool can_be_said(const struct json_edit *e, bool for_moon)
         return false;
     for (struct bytes place = e->place; place.len > 0;)
         if (!name_can_be_said(json_take_step(&place).name, for_moon)) return false;
+    if (e->verb == EDIT_INSERT) return json_kind(e->value) == KIND_ARRAY;
     if (e->verb != EDIT_APPEND || json_kind(e->value) != KIND_OBJECT) return true;
     JSON_EACH (it, e->value)
         if (!name_can_be_said(it.name, for_moon)) return false;
