@@ -173,13 +173,14 @@ enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in)
     struct series *s = series_of(v);
     if (s->made == (op == SERIES_CREATE)) return RC_CORRUPT;
     series_will_change(s, NULL);
-    if (likely(op == SERIES_PUT)) return put(s, in);
+    if (likely(op == SERIES_PUT || op == SERIES_RULED_PUT)) return put(s, in);
     s->changed_names = true;
     switch (op) {
     case SERIES_CREATE:
     case SERIES_ALTER:
         return configure(s, in);
     case SERIES_REMOVE:
+    case SERIES_RULED_REMOVE:
         return remove_range(s, in);
     case SERIES_CHUNK:
         return put_chunk(s, in);

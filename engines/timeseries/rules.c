@@ -36,9 +36,11 @@ const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct b
     struct buf effect = {.data = arena_alloc(x->scratch, bytes), .cap = bytes};
     struct reply muted = {.muted = true}, *reply = x->reply;
     struct engine_key k;
-    op_add(&effect, op, fixed, rest);
     x->reply = &muted;
     bool ok = engine_key_open(x, key, &series_type, &k) && engine_key_create(x, &k);
+    if (ok && series_of(k.value)->rules_count > 0 && (op == SERIES_PUT || op == SERIES_REMOVE))
+        op = op == SERIES_PUT ? SERIES_RULED_PUT : SERIES_RULED_REMOVE;
+    op_add(&effect, op, fixed, rest);
     if (ok &&
         series_perform(k.value, op,
                        bytes_view(effect.data + OP_HEAD_BYTES, bytes - OP_HEAD_BYTES)) != RC_OK) {

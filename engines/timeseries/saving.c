@@ -81,7 +81,8 @@ uint64_t series_digest(const struct engine_value *v)
     return digest;
 }
 
-/* ---- as commands. Whoever runs them compacts by itself, so the samples for a destination only repeat what it has. */
+/* ---- as commands. A redis-server that runs them compacts by itself, and the samples for a destination repeat what it has. Change
+ * capture gets no command that follows a rule: it may tell of the destination first, and the copy would then compact twice. */
 
 static void add_pair(struct wording *w, const char *option, const char *value)
 {
@@ -135,6 +136,9 @@ const char *series_word(struct wording *w, uint8_t op, struct bytes in)
 {
     struct sample sample;
     uint64_t range[2];
+    if (w->to->exact && op > SERIES_REMOVE) return NULL;
+    if (op == SERIES_RULED_PUT) op = SERIES_PUT;
+    if (op == SERIES_RULED_REMOVE) op = SERIES_REMOVE;
     if (op == SERIES_PUT && payload_is(in, &sample, sizeof sample) && !isinf(sample.value)) {
         wording_add_u64(w, (uint64_t)sample.time);
         wording_add_double(w, sample.value);

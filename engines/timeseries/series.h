@@ -161,6 +161,8 @@ enum series_op {
     SERIES_SAVED_SOURCE,
     SERIES_DROP_SOURCE,
     SERIES_LOST_BEFORE, /* a time */
+    SERIES_RULED_PUT,   /* These two are SERIES_PUT and SERIES_REMOVE on a series that has rules. */
+    SERIES_RULED_REMOVE,
 };
 enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in);
 struct rule *series_rule(const struct series *s, struct bytes destination); /* NULL: none */

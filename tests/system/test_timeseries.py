@@ -118,6 +118,19 @@ def test_captured_changes_make_the_same_series(node, c):
     assert c.call("DEBUG", "DIGEST") == digest
 
 
+@pytest.mark.parametrize("source, destination", [(SOURCE, THIRD), (THIRD, SOURCE)])
+def test_a_copy_by_captured_changes_does_not_compact_twice(node, c, source, destination):
+    plain = node.client()
+    cursor, commands = plain.call("CDC.READ", "*", "$")[0], []
+    link(c, source, destination)
+    c.pipeline([*(("TS.ADD", source, time, 1) for time in (1, 11, 2)), ("SET", "end", 1)])
+    while commands[-1:] != [[b"SET", b"end", b"1"]]:
+        cursor, *events = plain.call("CDC.READ", "*", cursor, "FORMAT", "RESP")
+        commands += [event[3] for event in events]
+    c.pipeline([("FLUSHALL",), *commands])
+    assert c.call("TS.RANGE", destination, "-", "+") == [[0, 2]]
+
+
 def test_a_rule_outlasts_renames_and_ends_with_a_key(c):
     link(c)
     c.pipeline([("TS.ADD", SOURCE, 1, 1), ("RENAME", DESTINATION, THIRD), ("RENAME", SOURCE, DESTINATION), ("COPY", DESTINATION, "copy"),
