@@ -130,6 +130,8 @@ void slot_horizons_log(struct history *h);
 
 /* ---- record.c, undo.c */
 struct recording;
+/* Returns the time under which a change by a command of that time is recorded. */
+int64_t history_time_of_change(const struct history *h, int64_t command_ms);
 void recording_add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc);
 /* False: this command needs an image. */
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value);

@@ -41,7 +41,7 @@ static bool lacks_image(const struct chain *c)
 
 /* A transaction has one time on all its shards, which may lie before this shard's last change. Only a clock that was set back,
  * or is behind that of a former primary, is overruled. */
-static int64_t time_of_change(const struct history *h, int64_t command_ms)
+int64_t history_time_of_change(const struct history *h, int64_t command_ms)
 {
     if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;
     int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
@@ -112,8 +112,8 @@ static bool record_undo(struct recording r, const struct record *was)
     uint64_t serial = r.history->serial;
     if (x == NULL || x->spec == NULL || was == NULL || outweighs(r.chain, was)) return false;
     r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
-    r.time_ms =
-        time_of_change(r.history, x->replay ? x->shard->run.now_ms : x->now_ms); /* TXN replays */
+    r.time_ms = history_time_of_change(r.history, x->replay ? x->shard->run.now_ms
+                                                            : x->now_ms); /* TXN replays */
     if (!recording_add_undo(&r, x, was)) return false;
     log_since(&r, serial);
     return true;
@@ -223,7 +223,7 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, int6
     struct history *h = container_of(t, struct history, tap);
     uint32_t op = head->opcode;
     if (!history_may_log(h) || (op >= OP_FUNCTION_LOAD && op <= OP_FUNCTION_FLUSH)) return;
-    struct recording r = {.history = h, .time_ms = time_of_change(h, now_ms)};
+    struct recording r = {.history = h, .time_ms = history_time_of_change(h, now_ms)};
     if (op == OP_FLUSHALL) {
         for (uint32_t db = 0; db < DATABASES_MAX; db++)
             record_database(&r, (uint8_t)db);

@@ -158,8 +158,9 @@ void rules_change(struct exec *x, struct rule like)
     struct history *h = history_of(x->shard);
     like.db = x->key.db;
     const struct rule *old = *rules_find(h, &like);
-    like.horizon_ms =
-        x->now_ms > h->newest_ms ? x->now_ms : h->newest_ms; /* the time of the next write */
+    /* The command has one time on all shards. They must agree on the horizon, because a snapshot
+     * keeps only the latest. */
+    like.horizon_ms = history_time_of_change(h, x->now_ms);
     if (old != NULL) like.horizon_ms = horizon_at(old, x->now_ms);
     rules_set_logged(h, &like);
     rules_advance(h);

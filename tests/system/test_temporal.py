@@ -410,3 +410,18 @@ def test_keys_that_move_one_by_one_get_a_new_horizon():
             one.call("CLUSTER", "SETSLOT", slot, "NODE", target.id)
         soon(lambda: "horizon" in target.error("TEMPORAL.GET", "b", "AS_OF", before))
         assert get(target, "b", mark(target)) == b"old" and get(target, "a", before) is None
+
+
+def test_all_shards_agree_on_the_horizon_of_a_new_rule():
+    """A restart or a full sync keeps the latest horizon, and would hide what a shard with an earlier one had shown."""
+    with start_moon(shards=16, args=["--appendfsync", "always"]) as node:
+        c, other = node.client(), node.client()
+        c.call("TEMPORAL.RETAIN", "s:", DAY)
+        for _ in range(100):
+            other.send(b"TEMPORAL.SNAPSHOT_AT\r\nSET s:1 v\r\n" * 2)
+            c.call("TEMPORAL.RETAIN", "p:", DAY)
+            refusals = c.pipeline([("TEMPORAL.GET", f"p:{i}", "AS_OF", 5) for i in range(64)])
+            assert len({error.text for error in refusals}) == 1
+            c.call("TEMPORAL.RETAIN", "p:", 0)
+            for _ in range(4):
+                other.read_raw()
