@@ -1,4 +1,4 @@
-/* Transactions over several shards, carried between workers. The steps are shard/exec/tx's; here is how they
+/* Transactions over several shards, carried between workers. The steps are in shard/exec/multishard.h; here is how they
  * travel, and what stands behind them.
  *
  *   SCHED   a message in the ring of requests, so in order with the commands that its connection sent before;

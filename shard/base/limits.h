@@ -12,7 +12,7 @@
 #define KEY_BYTES_MAX (512u << 20) /* proto-max-bulk-len of Redis */
 #define STRING_BYTES_MAX (UINT32_MAX - 4096u) /* lengths of blobs are u32 in the record */
 
-/* One pass of a shard (architecture.md §4.2). */
+/* One event-loop iteration of a shard. */
 #define PASS_CONN_BYTES_MAX (64u << 10)
 #define PASS_CONN_COMMANDS_MAX 512u
 #define PASS_COMMANDS_MAX 4096u /* flat request array of one pass */

@@ -1,5 +1,5 @@
 /* shard/ds/table.h: linear-hashing table of pointers, the one hash table of Moon: a slot's keys, the
- * fields of a big hash, the members of big sets and sorted sets (architecture.md §6; Litwin 1980).
+ * fields of a big hash, the members of big sets and sorted sets (Litwin 1980).
  *
  * 64-byte buckets: 7 entries of 48-bit pointer + the low 16 hash bits, 7 tag bytes (hash bits 16–23),
  * one meta byte (overflow link in use, two walk marks, "some key here expires"). One bucket is split

@@ -42,7 +42,7 @@ struct bytes exec_shown(const struct exec *x, struct bytes key)
     return x->access & ACCESS_SCOPED ? scope_strip(key) : key;
 }
 
-/* What a reply shows must be durable before it leaves (architecture.md §4.6): the newest position of
+/* What a reply shows must be durable before it leaves: the newest position of
  * each slot it looked at. */
 static inline void gate_on(struct shard *s, uint16_t slot)
 {

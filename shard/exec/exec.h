@@ -92,7 +92,7 @@ struct exec_part { /* the slots of a log among so many */
 
 struct block_run;
 struct shard; /* exec/shard.h: the shard; commands need only what stands below */
-struct cross; /* exec/span.h */
+struct cross; /* cross.h */
 
 /* What was computed of a request's keys when it was dealt to its shards, in their order. */
 struct exec_known {

@@ -1,6 +1,6 @@
 /* tests/bench/bench_types.c: what the benchmarked collection commands cost below the command: ns of
  * CPU per operation on one big collection with members as redis-benchmark makes them (20 bytes, or 16
- * for the memory targets of performance.md), and bytes per element. */
+ * for memory per key), and bytes per element. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

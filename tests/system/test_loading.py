@@ -131,7 +131,7 @@ def test_commands_are_answered_as_by_redis(data, tmp_path, oracle):
         for command, ours, theirs in asked:
             got, wanted = kind(ours.read_raw()), kind(theirs.read_raw())
             if got.startswith(b"-ERR unknown ") and not wanted.startswith(b"-ERR unknown "):
-                continue  # not there yet: docs/reference/compatibility.md
+                continue  # Moon lacks it
             compared += 1
             assert got == wanted, command
         assert compared > 50

@@ -11,7 +11,7 @@
 #include "shard/base/attr.h"
 
 #define NO_NODE UINT32_MAX
-#define STORE_NODES_MAX (1u << 30) /* two bits beside a number are for marks: beam.h */
+#define STORE_NODES_MAX (1u << 30) /* two bits beside a number are for marks */
 
 enum node_state {
     NODE_FREE,

@@ -1,6 +1,6 @@
 """What the programs of this folder share: a check is a function, and each prints one line.
 
-    python PROGRAM.py PORT TLS_PORT CLUSTER_PORT CERTS [WORD]
+    python PROGRAM PORT TLS_PORT CLUSTER_PORT CERTS [WORD]
 
 CERTS holds ca.pem, client.pem and client.key. Only checks with WORD in their name run, if it is given.
 """

@@ -1,6 +1,6 @@
 /* The argument trees that syntax texts stand for, written as text: one argument is
  * name:type[=TOKEN][?][+][t](children), ? optional, + multiple, t multiple_token. That every row's text can
- * be parsed is seen through COMMAND DOCS (tests/system/test_command.py). */
+ * be parsed is seen through COMMAND DOCS. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -143,7 +143,7 @@ static void test_every_failure_changes_nothing(void **state)
     assert_true(failures > draws_of(2000));
 }
 
-/* What performance.md's memory table counts on. */
+/* The sizes that the memory per key depends on. */
 static void test_sizes(void **state)
 {
     (void)state;
