@@ -23,6 +23,7 @@ struct archiver {
     int64_t backup_us;
     uint64_t pieces;
     struct manifest tips;
+    struct manifest defined; /* the users and settings that this run has archived last */
     struct buf frames, file;
 };
 struct seed {
@@ -75,6 +76,7 @@ static enum cli_exit resume(struct archiver *a)
     size_t count = COUNT_IN(struct store_name, &b->pieces);
     a->pieces = a->file.len = 0;
     manifest_free(&a->tips);
+    manifest_free(&a->defined);
     if (count == 0) {
         manifest_format(&b->manifest, &a->file);
         rest = buf_bytes(&a->file);
@@ -174,6 +176,18 @@ static bool read_part(struct archiver *a, size_t index, int64_t until_us)
     return full;
 }
 
+/* A piece has the users and settings only if they have changed, because there may be thousands. */
+static void format_piece(struct archiver *a, bool full)
+{
+    if (!full) sources_read_definitions(&a->sources, &a->tips);
+    if (bytes_equal(buf_bytes(&a->tips.users), buf_bytes(&a->defined.users)) &&
+        bytes_equal(buf_bytes(&a->tips.settings), buf_bytes(&a->defined.settings)))
+        a->tips.users.len = a->tips.settings.len = 0;
+    manifest_format(&a->tips, &a->file);
+    manifest_take_definitions(&a->defined, &a->tips);
+    buf_add_bytes(&a->file, buf_bytes(&a->frames));
+}
+
 /* A piece that is full does not reach further than the one before it; the next one follows at once. */
 static enum outcome write_pieces(struct archiver *a, const int64_t *until_us)
 {
@@ -189,8 +203,8 @@ static enum outcome write_pieces(struct archiver *a, const int64_t *until_us)
             manifest_part(&a->tips, i)->until_us = until_us[i];
             if (i == 0 || until_us[i] < a->tips.until_us) a->tips.until_us = until_us[i];
         }
-        manifest_format(&a->tips, &a->file);
-        buf_add_bytes(&a->file, buf_bytes(&a->frames));
+        format_piece(a, full);
+        if (sources_failed(&a->sources) != NULL) return FAILED;
         struct store_name name = piece_name(++a->pieces, a->tips.until_us);
         enum cli_exit code = store_put(store, store_path("%s/archive/%s", a->name, name.text).text,
                                        buf_bytes(&a->file));
@@ -301,6 +315,7 @@ enum cli_exit backup_run(struct repository *r, struct peer *node, const struct s
     a.create.token =
         (xxh3(bytes_of(r->store.root)) >> 1) | 1; /* The next run takes the leases over. */
     manifest_init(&a.tips);
+    manifest_init(&a.defined);
     cli_catch_stop();
     enum cli_exit code = resume(&a);
     if (code == CLI_OK) code = turn(&a, s, false);
@@ -312,6 +327,7 @@ enum cli_exit backup_run(struct repository *r, struct peer *node, const struct s
         if (code == CLI_OK) code = connect_any(&a, &given) ? turn(&a, s, stops) : CLI_FAILED;
     }
     manifest_free(&a.tips);
+    manifest_free(&a.defined);
     buf_free(&a.seeds);
     buf_free(&a.frames);
     buf_free(&a.file);

@@ -184,22 +184,15 @@ static bool covers_cluster(const struct creating *c)
     return slot_set_count(&all) + c->lost_slots == assigned;
 }
 
-/* ---- definitions that are not in the WAL */
+/* ---- what is not in the WAL */
 
 static void read_definitions(struct creating *c)
 {
-    struct peer *p = c->sources.node;
     struct manifest *m = &c->manifest;
-    const struct resp_value *users = PEER_CALL(p, "ACL", "LIST");
-    for (uint32_t i = 0; i < users->count; i++)
-        buf_addf(&m->users, "%.*s\n", BYTES_ARG(users->items[i].text));
+    sources_read_definitions(&c->sources, m);
     m->of_cluster = c->sources.members.cluster;
-    if (!m->of_cluster) return;
-    buf_add_bytes(&m->topology, PEER_CALL(p, "CLUSTER", "NODES")->text);
-    const struct resp_value *settings = PEER_CALL(p, "CLUSTER", "DEFINITIONS", "SETTINGS");
-    for (uint32_t i = 0; settings->type == RESP_MAP && i < settings->count; i++)
-        buf_addf(&m->settings, "%.*s %.*s\n", BYTES_ARG(settings->items[2 * i].text),
-                 BYTES_ARG(settings->items[2 * i + 1].text));
+    if (m->of_cluster)
+        buf_add_bytes(&m->topology, PEER_CALL(c->sources.node, "CLUSTER", "NODES")->text);
 }
 
 /* ---- the logs */

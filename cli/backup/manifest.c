@@ -239,3 +239,17 @@ struct store_path segment_path(const char *folder, const struct segment *s)
     journal_segment_name(name, s->generation, (uint16_t)s->log, s->from);
     return store_path("%s/log/%s", s->home[0] != 0 ? s->home : folder, name);
 }
+
+static void take_lines(struct buf *to, struct buf *from)
+{
+    buf_free(to);
+    *to = *from;
+    buf_init(from, MEM_CONN);
+}
+
+void manifest_take_definitions(struct manifest *to, struct manifest *from)
+{
+    if (from->users.len == 0) return; /* A node always has the user "default". */
+    take_lines(&to->users, &from->users);
+    take_lines(&to->settings, &from->settings);
+}

@@ -45,6 +45,9 @@ void manifest_format(const struct manifest *m, struct buf *out);
 /* Takes a manifest off the start of *text. Returns NULL, or what is wrong. */
 const char *manifest_parse(struct bytes *text, struct manifest *out);
 
+/* Moves the users and settings of `from`, if it has any, into `to`. */
+void manifest_take_definitions(struct manifest *to, struct manifest *from);
+
 int64_t manifest_from_us(const struct manifest *m);
 uint64_t manifest_keys(const struct manifest *m);
 uint64_t manifest_bytes(const struct manifest *m);

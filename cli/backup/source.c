@@ -206,3 +206,16 @@ void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us)
         (void)peer_read(p);
     }
 }
+
+void sources_read_definitions(struct sources *list, struct manifest *m)
+{
+    const struct resp_value *users = PEER_CALL(list->node, "ACL", "LIST");
+    m->users.len = m->settings.len = 0;
+    for (uint32_t i = 0; i < users->count; i++)
+        buf_addf(&m->users, "%.*s\n", BYTES_ARG(users->items[i].text));
+    if (!list->members.cluster) return;
+    const struct resp_value *settings = PEER_CALL(list->node, "CLUSTER", "DEFINITIONS", "SETTINGS");
+    for (uint32_t i = 0; settings->type == RESP_MAP && i < settings->count; i++)
+        buf_addf(&m->settings, "%.*s %.*s\n", BYTES_ARG(settings->items[2 * i].text),
+                 BYTES_ARG(settings->items[2 * i + 1].text));
+}

@@ -46,6 +46,8 @@ bool source_read(struct sources *list, struct source *s, const struct log_range 
 bool source_has(struct source *s, const struct segment *segment);
 /* The ranges of a part's manifest, ending where the node's logs did. False: they do not fit the node. */
 MUST_CHECK bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out);
+/* Sets the users and, in a cluster, the settings of *m. The WAL has neither. */
+void sources_read_definitions(struct sources *list, struct manifest *m);
 /* Tells all members that can be reached, for their metrics. 0 leaves a time as it is. */
 void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us);
 

@@ -122,6 +122,8 @@ static enum cli_exit add_archive(struct download *d, int64_t at_us)
          i++) {
         code = backup_get_piece(d->from, d->backup, i, &d->file, &piece, &frames);
         if (code == CLI_OK) code = add_piece(d, &piece, frames);
+        if (code == CLI_OK && piece.until_us <= at_us)
+            manifest_take_definitions(&d->backup->manifest, &piece);
         reached_us = piece.until_us;
         cli_progress("%zu pieces of the archive read", i + 1);
     }

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -209,6 +210,25 @@ def test_a_slot_that_moves_key_by_key_is_whole(tmp_path):
         assert restore(create(tmp_path, one), single)["keys_in_target"] == 2
         code, _, err = ctl("export", "rdb", tmp_path / "dump.rdb", "-p", one.port)
         assert code == 5 and "moving" in err and not glob.glob(f"{tmp_path}/dump*")
+
+
+def test_a_restore_from_the_archive_has_the_users_of_its_moment(tmp_path):
+    url = tmp_path / "backups"
+    with start_moon(**OPTIONS) as node, node.client() as c:
+        c.call("ACL", "SETUSER", "gone", "on", ">pw")
+        with Running(tmp_path / "run.log", "backup", "run", url, "--interval", "100ms", "-p", node.port):
+            await_archive(url, now())
+            before = now()
+            await_archive(url, before)
+            c.pipeline([("ACL", "DELUSER", "gone"), ("ACL", "SETUSER", "new", "on", ">pw")])
+            for _ in range(3):
+                await_archive(url, now())
+    pieces = [Path(path).read_bytes() for path in sorted(glob.glob(f"{url}/*/archive/*"))]
+    assert b"\nacl " not in pieces[-1], "users are written only when they change"
+    for at, users in ((("--at", before), [b"default", b"gone"]), ((), [b"default", b"new"])):
+        with start_moon(**OPTIONS) as target, target.client() as c:
+            restore(url, target, *at)
+            assert c.call("ACL", "USERS") == users
 
 
 def test_a_flush_is_undone(tmp_path):
