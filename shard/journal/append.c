@@ -1,18 +1,21 @@
-/* shard/journal/append.c: the hot side: units into frames, frames into chunks of memory.
+/* shard/journal/append.c: the WAL's hot path, on the shard's thread. It packs records into
+ * frames, and frames into chunks of memory.
  *
  *   oldest chunk          …           newest chunk
  *   │frame│frame│frame│ → │…│ →  │frame│frame│ open frame ⋯ next      limit│
- *         ^written               ^seal_at (frames behind it wait for the end of the pass)
+ *         ^written               ^seal_at (later frames wait for journal_pass())
  *
- * A frame that runs full is closed and the next begun in a new chunk; only when that happens inside a
- * group, or inside a unit larger than a frame, are the two chained. Checksums, hlc and positions
- * are filled in once per frame when the pass ends. When all is written the newest chunk begins again
- * at its start, so that a busy log cycles through memory that is in the cache. */
+ * A full frame is closed and the next one begins in a new chunk. The two are chained only if
+ * this happens inside a record group or inside a record larger than a frame. Checksums,
+ * timestamps and positions are filled in once per frame, at the end of the event-loop iteration.
+ * When everything is written, the newest chunk is reused from its start, so a busy log stays in
+ * the CPU cache. */
 #include "shard/base/assert.h"
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u
-/* A group begins only where this much is left in its frame: its first unit's head is never cut. */
+/* A record group begins only where this much space is left, so that the header of its first
+ * record is never split between frames. */
 #define GROUP_ROOM_MIN (FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES + UNIT_HEAD_BYTES_MAX)
 
 uint64_t journal__lsn(const struct journal *j)
@@ -95,7 +98,7 @@ bool journal__overflows(const struct journal *j)
     return j->chunk != j->oldest && j->chunk->lsn + FRAME_BYTES_MAX > journal__prepared_end(j);
 }
 
-/* The newest chunk has no room left; no frame is open. */
+/* Switches to a new chunk because the newest one is full. No frame may be open. */
 static void chunk_next(struct journal *j)
 {
     assert(j->frame == NULL);
@@ -106,12 +109,12 @@ static void chunk_next(struct journal *j)
         j->spare = c->next;
         j->spare_count--;
     } else {
-        c = mem_alloc(MEM_JOURNAL, sizeof *c); /* an append that was not reserved, or not wholly */
+        c = mem_alloc(MEM_JOURNAL, sizeof *c); /* The append was not fully reserved. */
     }
     full->used = (uint32_t)(j->next - full->data);
     full->next = c;
     chunk_use(j, c, lsn);
-    j->grant = 0; /* the next reservation looks at memory again */
+    j->grant = 0; /* Make the next reservation check the spare chunks again. */
     if (journal__overflows(j) && j->events.on_overflow != NULL)
         j->events.on_overflow(j->events.ctx);
 }
@@ -165,7 +168,7 @@ static void frame_close(struct journal *j, uint8_t flags)
         j->next = j->frame + FRAME_HEAD_BYTES;
     } else if (unlikely(j->cipher != NULL)) {
         flags |= FRAME_ENCRYPTED;
-        j->next += CIPHER_TAG_BYTES; /* which the limit left room for */
+        j->next += CIPHER_TAG_BYTES; /* `limit` left space for the tag. */
         if (j->next > j->limit) j->limit = j->next;
     }
     assert(j->frame >= j->chunk->data && j->next <= j->chunk->data + sizeof j->chunk->data);
@@ -186,8 +189,8 @@ static void frame_close(struct journal *j, uint8_t flags)
     j->bytes += FRAME_HEAD_BYTES + h.length;
 }
 
-/* The durable cut of this log as far as it is known here: without an unfinished cross-shard part it is
- * what is synced. */
+/* Returns this log's component of the durable cut, as far as it is known. Without an unfinished
+ * cross-shard transaction, that is the synced position. */
 static uint64_t known_cut(const struct journal *j)
 {
     if (j->tx_first == UINT64_MAX) return j->synced;
@@ -236,9 +239,10 @@ void journal__append_closed(struct journal *j)
     frame_close(j, FRAME_LAST | FRAME_CLOSED);
 }
 
-/* ---- units */
+/* ---- records */
 
-/* A unit with a txid begins at lsn, in the open frame. It binds its whole group, which may have begun in an earlier frame. */
+/* Notes that a record with a txid begins at `lsn`, in the open frame. The transaction covers the
+ * record's whole group, which may have begun in an earlier frame. */
 static void note_tx(struct journal *j, uint64_t lsn)
 {
     assert(j->frame != NULL && lsn >= j->tx_last);
@@ -246,7 +250,7 @@ static void note_tx(struct journal *j, uint64_t lsn)
     j->tx_last = lsn;
 }
 
-/* Bytes into the open frame and as many further ones of its chain as it takes. */
+/* Copies bytes into the open frame, continuing in chained frames when it is full. */
 static void put(struct journal *j, const uint8_t *data, size_t len)
 {
     while (len > 0) {
@@ -279,16 +283,17 @@ static void put_unit(struct journal *j, const struct journal_head *head, const s
     }
 }
 
-/* The unit may not fit behind what the newest chunk holds. */
+/* Appends a record that may not fit in the rest of the newest chunk. */
 static COLD void append_slow(struct journal *j, const struct journal_head *head,
                              const struct bytes *args, uint32_t argc, size_t size)
 {
     size_t whole = size + varint_len(size);
     size_t room = (size_t)(j->limit - j->next);
     if (!j->group_has_units) {
-        /* Nothing ties it to what stands before: alone in the next frame if it fits there at all. */
+        /* The record is not joined to the previous one, so move it to a new frame if it fits in
+         * one. */
         bool fits_alone = whole + FRAME_HEAD_BYTES + CIPHER_BYTES <= FRAME_BYTES_MAX;
-        bool pinned = j->in_group && j->cipher != NULL; /* see journal_group_begin() */
+        bool pinned = j->in_group && j->cipher != NULL; /* See journal_group_begin(). */
         if (room <= GROUP_ROOM_MIN || (fits_alone && !pinned)) {
             if (j->frame != NULL) frame_close(j, FRAME_LAST);
             chunk_next(j);
@@ -299,7 +304,7 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
         frame_open(j);
     }
     put_unit(j, head, args, argc, size);
-    /* A chain holds nothing behind its group. */
+    /* A chain of frames ends with its record or group; nothing else may follow in it. */
     if (!j->in_group && j->chained) frame_close(j, FRAME_LAST);
 }
 
@@ -329,8 +334,10 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - varint_len(size) - size);
 }
 
-/* No chain may end between the position that the caller reads now and the group's last unit, or the group would count as
- * written too early. Closing an encrypted frame moves the position by its tag, so that happens here or not at all. */
+/* No chain of frames may end between the LSN that the caller reads now and the group's last
+ * record, or the group would count as written too early. Closing an encrypted frame advances the
+ * LSN by the size of its tag, so a nearly full frame is closed here rather than inside the
+ * group. */
 void journal_group_begin(struct journal *j)
 {
     assert(!j->in_group);
@@ -353,7 +360,8 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
 {
     assert(j->written <= journal__lsn(j));
     if (j->refusing) return j->refuse_rc;
-    /* A unit that does not fit behind another takes a chunk of its own, so half of each may be lost. */
+    /* A record that does not fit in the current chunk begins a new one, so up to half of each
+     * chunk may be wasted. */
     size_t chunks = body_bytes / (FRAME_BODY_MAX / 2) + 1;
     while (j->spare_count < chunks) {
         struct journal__chunk *c = mem_try_alloc(MEM_JOURNAL, sizeof *c);

@@ -1,14 +1,16 @@
-/* shard/journal/checkpoint.c: a checkpoint is a generation of its own kind. Its logs are written by the code that writes
- * all logs, but through the ring, as nobody's answer waits for them; they are recovered and replayed as all logs are.
+/* shard/journal/checkpoint.c: writes checkpoints; checkpoint.h says which thread runs each step.
+ * A checkpoint is a special generation. Its logs are written, recovered and replayed by the same
+ * code as all other logs, except that the writes are asynchronous because no reply waits for
+ * them.
  *
- *   generation 4   ──────────────┬───────────────▶      being written, all the while
+ *   generation 4   ──────────────┬───────────────▶      written throughout
  *                                │cut, all shards paused
- *   checkpoint 7                 └ keys as they were there ┘
+ *   checkpoint 7                 └ keys as of the cut ┘
  *
- *   MANIFEST before   3, 4 from its beginning           after   7, 4 from the cut
+ *   MANIFEST before: 3, then all of 4        after: 7, then 4 from the cut
  *
- * The swap of the manifest is the one moment that counts. Files that it does not name are removed after it, or by the next
- * start. */
+ * Replacing the manifest is the commit point. Files that it no longer lists are deleted
+ * afterwards, or at the next startup. */
 #include "shard/journal/checkpoint.h"
 
 #include <errno.h>
@@ -23,7 +25,8 @@
 
 struct journal_checkpoint {
     struct journal_set *set;
-    struct journal__manifest kept; /* the checkpoint, and the open generation from the cut on */
+    /* The next manifest: the checkpoint, then the open generation from the cut on. */
+    struct journal__manifest kept;
     struct journal__generation *keys, *open;
 };
 
@@ -68,11 +71,11 @@ struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const stru
     struct journal *k = journal__new(cp->set, cp->keys, j->log, io, timers, &none);
     k->background = true;
     k->fsync = JOURNAL_NO;
-    k->dir_fd = j->dir_fd; /* j is closed later */
+    k->dir_fd = j->dir_fd; /* Borrowed: `j` outlives the checkpoint. */
     return k;
 }
 
-/* ---- while it is written */
+/* ---- Writing the checkpoint. */
 
 void journal_beside(struct journal *j, const struct journal *k)
 {
@@ -103,7 +106,8 @@ static void leave(struct journal *k, struct journal__segment **list)
     }
 }
 
-/* Files of one size but for the last; for who reads the checkpoint while the node runs. */
+/* Builds the file list of a checkpoint log, for readers in the running node. All files but the
+ * last have the same size. */
 static enum rc note_files(struct journal__log *log, uint32_t segment_bytes)
 {
     uint64_t capacity = journal_file_capacity(segment_bytes);
@@ -118,7 +122,7 @@ static enum rc note_files(struct journal__log *log, uint32_t segment_bytes)
     return RC_OK;
 }
 
-/* Writes what is left, then lets all files go. */
+/* Writes and syncs the remaining data, then closes all files. Returns RC_AGAIN until it is done. */
 static enum rc wind_up(struct journal *k, bool give_up)
 {
     bool whole = (planted(CHECKPOINT_UNSYNCED) ? k->written : k->synced) == journal__lsn(k);
@@ -180,7 +184,7 @@ enum rc journal_checkpoint_close(struct journal_checkpoint *cp, struct journal *
     k->closing = true;
     if (wind_up(k, give_up) == RC_AGAIN) return RC_AGAIN;
     struct journal__log *log = &cp->keys->log[k->log];
-    /* What is given up may be whole as a log: keys are missing. */
+    /* An abandoned checkpoint lacks keys even if its log is well-formed, so it must fail. */
     enum rc rc = k->refusing ? k->refuse_rc : give_up ? RC_CLOSED : RC_OK;
     log->end = log->apply_end = log->frames_end = log->synced = journal__lsn(k);
     log->frames_crc = k->crc;
@@ -189,7 +193,7 @@ enum rc journal_checkpoint_close(struct journal_checkpoint *cp, struct journal *
     return rc;
 }
 
-/* ---- the end: on a thread that may wait */
+/* ---- Committing, on a thread that may block. */
 
 static void path_of(const struct journal_checkpoint *cp, char out[static JOURNAL_PATH_MAX],
                     uint32_t generation, uint32_t log, uint64_t lsn)
@@ -198,7 +202,7 @@ static void path_of(const struct journal_checkpoint *cp, char out[static JOURNAL
                        (struct journal__name){.generation = generation, .log = log, .lsn = lsn});
 }
 
-/* Gives back what was prepared behind the last frame. */
+/* Truncates the last file of log `l` after its last frame, to free preallocated space. */
 static enum rc cut_last(struct journal_checkpoint *cp, struct io *io, uint32_t l, struct buf *why)
 {
     struct journal__log *log = &cp->keys->log[l];
@@ -218,7 +222,7 @@ static enum rc cut_last(struct journal_checkpoint *cp, struct io *io, uint32_t l
     return RC_OK;
 }
 
-/* Room for what take_over() moves, which must not fail. */
+/* Allocates in advance what take_over() needs, because that must not fail. */
 static enum rc make_room(struct journal_set *set)
 {
     journal__lock(set);
@@ -227,7 +231,7 @@ static enum rc make_room(struct journal_set *set)
     return there ? RC_OK : RC_NOMEM;
 }
 
-/* What the manifest on the disk says now, in memory. */
+/* Updates the in-memory manifest to match the one just written to disk. */
 static void take_over(struct journal_checkpoint *cp)
 {
     struct journal_set *set = cp->set;
@@ -281,7 +285,8 @@ enum rc journal_checkpoint_commit(struct journal_checkpoint *cp, struct io *io,
         journal_checkpoint_drop(cp, io);
         return rc;
     }
-    /* If only the sync of the directory failed, a power loss decides between the two: both stay. */
+    /* If only the directory sync failed, either manifest may survive a power loss, so the files
+     * of both are kept. */
     if (rc == RC_OK) {
         take_over(cp);
         out->files_removed = journal__files_remove(set, io, 0);

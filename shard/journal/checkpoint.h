@@ -1,11 +1,12 @@
-/* shard/journal/checkpoint.h: all keys at one moment, as units in logs of their own, one per shard. With the logs from that
- * moment on it is all there is: what is older goes.
+/* shard/journal/checkpoint.h: checkpoints of the WAL. A checkpoint holds all keys as of one
+ * moment, written as WAL records into logs of its own, one per shard. Together with the WAL from
+ * that moment on it restores the node, so older files can be deleted.
  *
- *     journal_checkpoint_begin(set, &cp)                      the leader, while no shard works
- *       k = journal_checkpoint_log(cp, j, …)                  … for each of its logs: it is cut here
- *     journal_append(k, …), journal_checkpoint_write(k, …)    each shard, in its passes
- *     while (journal_checkpoint_close(k, …) == RC_AGAIN) …    each shard, now and then
- *     journal_checkpoint_commit(cp, io, …)                    any thread, blocking: it counts from here on */
+ *   journal_checkpoint_begin(set, &cp)                   one thread, all shards paused
+ *   k = journal_checkpoint_log(cp, j, …)                 the same thread, for each log j
+ *   journal_append(k, …), journal_checkpoint_write(k)    each shard, in its event loop
+ *   journal_checkpoint_close(cp, k, …)                   each shard, until it is not RC_AGAIN
+ *   journal_checkpoint_commit(cp, io, …)                 any thread; blocks; takes effect here */
 #ifndef MOON_JOURNAL_CHECKPOINT_H
 #define MOON_JOURNAL_CHECKPOINT_H
 
@@ -13,64 +14,78 @@
 
 struct journal_checkpoint;
 
-/* One at a time. RC_NOMEM, RC_TOOBIG. */
+/* Begins a checkpoint. Only one may exist at a time. Returns RC_NOMEM, or RC_TOOBIG if the
+ * generation numbers are used up. */
 MUST_CHECK enum rc journal_checkpoint_begin(struct journal_set *set,
                                             struct journal_checkpoint **out);
-/* After journal_pass(j): what j has taken so far is in the checkpoint. Nothing is written yet. */
+/* Creates the checkpoint's log for the shard of `j`. Call it after journal_pass(j): the
+ * checkpoint replaces everything appended to `j` so far. Nothing is written yet. */
 struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const struct journal *j,
                                        struct io *io, struct timer_wheel *timers);
 
-/* Who writes to j waits while k is behind, too: each change may save a key first. NULL: no more. */
+/* Makes journal_behind(j) also apply backpressure while the checkpoint log `k` is behind,
+ * because each write may first have to save a key into `k`. Pass NULL to end this. */
 void journal_beside(struct journal *j, const struct journal *k);
 
-/* All that was appended goes on its way; nothing waits. Returns the bytes that are not with the kernel yet. */
+/* Starts writing everything appended to `k`, without waiting. Returns the number of bytes not
+ * yet handed to the kernel. */
 uint64_t journal_checkpoint_write(struct journal *k, int64_t wall_us);
-/* RC_AGAIN: ask again in some milliseconds. Else k is gone: RC_OK: all of it is on disk; or why not. `give_up`: keys are
- * missing, so it is never RC_OK. */
+/* Finishes the checkpoint log `k`. RC_AGAIN means call again in a few milliseconds. Any other
+ * result frees `k`: RC_OK if all of it is on disk, otherwise the error. Set `give_up` if keys
+ * are missing; the result is then never RC_OK. */
 MUST_CHECK enum rc journal_checkpoint_close(struct journal_checkpoint *cp, struct journal *k,
                                             bool give_up);
-/* Why it can only be given up; RC_OK: it goes on. */
+/* Returns the write error that forces the caller to abandon the checkpoint, or RC_OK. */
 enum rc journal_checkpoint_fault(const struct journal *k);
 
 struct journal_checkpoint_stats {
-    uint64_t bytes;         /* of its logs */
-    uint32_t files_removed; /* what somebody still reads goes with the next one */
+    uint64_t bytes; /* Total size of the checkpoint's logs. */
+    /* Files deleted by the commit. A file that a reader still holds is deleted by a later
+     * checkpoint. */
+    uint32_t files_removed;
 };
-/* After all logs were closed with RC_OK. The manifest is replaced, then what nobody needs any more is removed. On any
- * failure all is as before. Takes cp. */
+/* Commits the checkpoint, after all its logs were closed with RC_OK: replaces the manifest, then
+ * deletes the files that are no longer needed. After a failure the previous state is still
+ * valid. Frees `cp`. */
 MUST_CHECK enum rc journal_checkpoint_commit(struct journal_checkpoint *cp, struct io *io,
                                              struct journal_checkpoint_stats *out, struct buf *why);
-/* Instead. Takes cp. */
+/* Abandons the checkpoint instead of committing it: deletes its files and frees `cp`. */
 void journal_checkpoint_drop(struct journal_checkpoint *cp, struct io *io);
 
-/* The log before a checkpoint stays for so many seconds after its last change, for recovery to a point in time (copy.h). Not
- * while one commits; nor the other, which removes what has become older. Blocking. */
+/* journal_set_keep() retains WAL files that precede a checkpoint for `seconds` after their last
+ * modification, for point-in-time recovery (copy.h). journal_set_prune() deletes the files whose
+ * retention has ended, and blocks. Neither may be called during a checkpoint commit. */
 void journal_set_keep(struct journal_set *set, uint32_t seconds);
 void journal_set_prune(struct journal_set *set, struct io *io);
 
-/* ---- a log that is switched on beside data that is there already: it counts with its first checkpoint, which begins where
- * the log does. Until then the directory holds what it held before. */
+/* ---- Switching the WAL on in a node that already has data. The new WAL becomes valid with its
+ * first checkpoint, which is taken at the position where the WAL begins. Until then a restart
+ * finds the directory's previous contents. */
 
-/* Instead of journal_set_start(). */
+/* Replaces journal_set_start() when the WAL is switched on at run time. */
 MUST_CHECK enum rc journal_set_start_beside(struct journal_set *set, struct buf *why);
-/* As journal_open(), but waits for nothing and cannot fail: what is appended stays in memory until there is a file. dir_fd:
- * journal_dir_open(), taken. On any thread while the shard is paused. */
-int journal_dir_open(const struct journal_set *set); /* or -errno */
+/* journal_open_beside() is like journal_open(), but it neither waits nor fails: records stay in
+ * memory until a segment is ready. It takes ownership of `dir_fd`, which comes from
+ * journal_dir_open(). Any thread may call it while the shard is paused. */
+int journal_dir_open(const struct journal_set *set); /* Returns a descriptor or -errno. */
 struct journal *journal_open_beside(struct journal_set *set, uint32_t log, struct io *io,
                                     struct timer_wheel *timers, const struct journal_events *events,
                                     int dir_fd);
 
-/* ---- and one that is switched off while the node runs. */
+/* ---- Switching the WAL off in a running node. */
 
-/* Nobody appends to j any more, nor reads it. RC_AGAIN: ask again in some milliseconds; RC_OK: all of it is on the disk, or cannot
- * get there, and j is gone. */
+/* Closes a log that is no longer appended to or read. RC_AGAIN means call again in a few
+ * milliseconds. RC_OK means that `j` is freed, and its data is on disk or cannot be written. */
 MUST_CHECK enum rc journal_switch_off(struct journal *j);
-/* After that, for all logs: what they held counts no more, and goes. On a failure it all counts. Blocking. */
+/* Discards the whole WAL and deletes its files, once every log is switched off. If the manifest
+ * cannot be replaced, the WAL stays valid. Blocks. */
 MUST_CHECK enum rc journal_set_drop(struct journal_set *set, struct io *io, struct buf *why);
 
-/* Of the one that the set was opened with; journal_set_bytes() counts it. */
+/* Returns the size of the checkpoint that the set was opened with. journal_set_bytes() includes
+ * it. */
 uint64_t journal_checkpoint_bytes(const struct journal_set *set);
-/* Between journal_set_open() and journal_set_start(): also one of no keys, which is left out then. */
+/* Returns true if the WAL begins with a checkpoint, even one without keys. Call it between
+ * journal_set_open() and journal_set_start(). */
 bool journal_has_checkpoint(const struct journal_set *set);
 
 #endif

@@ -1,9 +1,13 @@
-/* See copy.h. The copy is made without the help of the node that writes, so its files are at any moment what a kill of that node
- * would leave: recovery knows how to read that. Two things are added. Frames later than `until` do not count, so that all logs
- * end at one moment; and what is being written while it is copied may look damaged, so it is copied again before that is
- * believed.
+/* shard/journal/copy.c: copies a WAL without the help of the node that writes it (see copy.h).
+ * It blocks, and runs outside the serving shards.
  *
- * The first copy keeps the manifest of its source under the name SOURCE: where it stands in the history of that log. */
+ * At any moment the source files look as they would after a kill of the node, and recovery can
+ * read that. Copying adds two rules. Frames later than `until_us` are ignored, so that all logs
+ * end at the same moment. And a file that is being written may look damaged, so it is copied
+ * again before damage is reported.
+ *
+ * A copy stores the source's manifest under the name SOURCE, which records its position in the
+ * history of that WAL. */
 #include "shard/journal/copy.h"
 
 #include <errno.h>
@@ -20,13 +24,14 @@
 
 #define PIECE_BYTES (1u << 20)
 #define BLANK_BYTES (64u << 10)
-#define TRIES_MAX 8u /* while checkpoints end */
+/* Attempts when a checkpoint commit or a concurrent write disturbs the copy. */
+#define TRIES_MAX 8u
 
 struct file {
     struct journal__name name;
     int fd;
     uint64_t bytes;
-    bool from_base, is_last; /* of its log, as far as is known */
+    bool from_base, is_last; /* `is_last`: the last known file of its log. */
 };
 struct copying {
     const struct journal_copy *c;
@@ -34,7 +39,7 @@ struct copying {
     struct journal__manifest m;
     char source[JOURNAL_PATH_MAX], target[JOURNAL_PATH_MAX], base[JOURNAL_PATH_MAX],
         previous[JOURNAL_PATH_MAX];
-    struct buf files; /* struct file */
+    struct buf files; /* Array of struct file. */
     uint8_t *piece;
     struct journal_copied out;
     uint64_t total;
@@ -58,7 +63,7 @@ static void close_files(struct copying *k)
     k->files.len = 0;
 }
 
-/* ---- which files */
+/* ---- Choosing the files. */
 
 struct listing {
     struct copying *k;
@@ -75,7 +80,8 @@ static void add_file(void *ctx, const char *text)
     buf_add(&l->k->files, &f, sizeof f);
 }
 
-/* What the source has counts before what the base has. */
+/* Sorts files by generation, log and LSN. At equal positions the source's file comes before the
+ * base's. */
 static int by_place(const void *a, const void *b)
 {
     const struct file *x = a, *y = b;
@@ -91,7 +97,8 @@ static bool same_log(const struct file *a, const struct file *b)
     return a->name.generation == b->name.generation && a->name.log == b->name.log;
 }
 
-/* A backup cuts a log into segments of its own. From the source's first segment on, only the source's count. */
+/* Drops the base's files from the source's first segment on. A backup splits a log at its own
+ * segment boundaries, so the two sets cannot be mixed. */
 static void prefer_source(struct copying *k)
 {
     size_t kept = 0;
@@ -103,7 +110,8 @@ static void prefer_source(struct copying *k)
     k->files.len = kept * sizeof(struct file);
 }
 
-/* Also leaves out what lies wholly before the start of its log. */
+/* Sorts the files and drops the redundant ones, including those entirely before the start of
+ * their log. */
 static void choose_files(struct copying *k)
 {
     if (files_count(k) > 1) qsort(k->files.data, files_count(k), sizeof(struct file), by_place);
@@ -119,7 +127,7 @@ static void choose_files(struct copying *k)
     k->files.len = kept * sizeof(struct file);
 }
 
-/* What is written past the page cache is read past it, too. */
+/* Opens a file. A last segment that is written with O_DIRECT is read with O_DIRECT too. */
 static int open_one(struct copying *k, const char *path, struct file *f)
 {
     struct journal_file_head h;
@@ -147,21 +155,21 @@ static enum rc open_files(struct copying *k)
         struct file *f = file_at(k, i);
         journal__file_path(path, f->from_base ? k->base : k->source, f->name);
         int err = open_one(k, path, f);
-        if (err == -ENOENT) return RC_AGAIN; /* a checkpoint removed it */
+        if (err == -ENOENT) return RC_AGAIN; /* A checkpoint deleted the file. */
         if (err < 0) return journal__error(k->why, err, "cannot read", path);
         k->total += f->bytes;
     }
     return RC_OK;
 }
 
-/* ---- the history it follows */
+/* ---- Checking that the files form one history. */
 
 static enum rc read_manifests(struct copying *k)
 {
     enum rc rc = journal__manifest_read(k->io, k->source, "MANIFEST", &k->m, k->why);
     if (rc == RC_NOTFOUND) buf_addf(k->why, "there is no log in %s", k->c->source);
     if (rc != RC_OK || k->c->base == NULL) return rc;
-    /* The history of the source, behind that of the base. */
+    /* Extend the base's manifest with the source's history. */
     struct journal__manifest base = {0}, past = {0};
     rc = journal__manifest_read(k->io, k->source, "HISTORY", &past, k->why);
     if (rc == RC_NOTFOUND) rc = RC_OK;
@@ -180,7 +188,7 @@ static enum rc read_manifests(struct copying *k)
     return rc;
 }
 
-/* Does each file go on where the one before it ends? */
+/* Verifies that each file begins no later than the previous one ends. */
 static enum rc check_gaps(struct copying *k)
 {
     for (size_t i = 0; i < files_count(k); i++) {
@@ -197,8 +205,9 @@ static enum rc check_gaps(struct copying *k)
     return RC_OK;
 }
 
-/* The moment of the checkpoint it begins with: when its first file was made. One without keys has none: then what named it may be
- * younger, but not older. */
+/* Returns the time of the checkpoint that the WAL begins with, or 0 without one. That is the
+ * creation time of its first files. A checkpoint without keys has no files, so the manifest's
+ * modification time is used, which may be later but is never earlier. */
 static int64_t moment_of(struct copying *k)
 {
     const struct journal__generation *first = &k->m.generations[0];
@@ -234,7 +243,7 @@ static bool unchanged(struct copying *k)
 {
     struct journal__manifest now = {0};
     struct buf a, b, why;
-    if (k->c->base != NULL) return true; /* gaps are looked for */
+    if (k->c->base != NULL) return true; /* check_gaps() covers this case. */
     buf_init(&a, MEM_JOURNAL);
     buf_init(&b, MEM_JOURNAL);
     buf_init(&why, MEM_JOURNAL);
@@ -251,7 +260,7 @@ static bool unchanged(struct copying *k)
     return same;
 }
 
-/* RC_AGAIN: a checkpoint ended meanwhile. */
+/* Selects and opens the files to copy. Returns RC_AGAIN if a checkpoint was committed meanwhile. */
 static enum rc plan(struct copying *k)
 {
     struct listing of_source = {.k = k}, of_base = {.k = k, .of_base = true};
@@ -270,14 +279,14 @@ static enum rc plan(struct copying *k)
     return rc == RC_OK ? check_until(k) : rc;
 }
 
-/* ---- their bytes */
+/* ---- Copying the bytes. */
 
 static bool is_blank(const uint8_t *p, size_t n)
 {
     return p[0] == 0 && memcmp(p, p + 1, n - 1) == 0;
 }
 
-/* Of what is only made ready no block is written. */
+/* Writes the buffer but skips runs of zeros, so that preallocated space stays sparse. */
 static int64_t write_piece(struct copying *k, int fd, uint64_t at, size_t n)
 {
     for (size_t from = 0; from < n; from += BLANK_BYTES) {
@@ -320,7 +329,8 @@ static enum rc copy_file(struct copying *k, const struct file *f)
     return err < 0 ? journal__error(k->why, err, "cannot copy", path) : RC_OK;
 }
 
-/* Of a checkpoint, or full: a file that follows it was needed. */
+/* Returns true if the file could no longer change when the previous copy was made: it belongs to
+ * a checkpoint, or that copy also has the file after it. */
 static bool is_final(const struct copying *k, const struct file *f, size_t i)
 {
     const struct journal__generation *first = &k->m.generations[0];
@@ -331,7 +341,8 @@ static bool is_final(const struct copying *k, const struct file *f, size_t i)
     return access(path, F_OK) == 0;
 }
 
-/* Nodes that were restored from one backup give files the same names: their heads differ, by the time at least. */
+/* Compares the size and the header block of two files. Nodes restored from the same backup use
+ * the same file names, but their headers differ, at least in the creation time. */
 static bool is_same(struct copying *k, const struct file *f, const char *path)
 {
     uint8_t *head = k->piece, *other = k->piece + BLOCK_BYTES;
@@ -367,7 +378,7 @@ static enum rc copy_files(struct copying *k, bool again)
     return rc;
 }
 
-/* ---- the copy as a directory of its own */
+/* ---- Turning the copy into a data directory. */
 
 static void note_entry(void *ctx, const char *name)
 {
@@ -401,7 +412,7 @@ static enum rc write_manifests(struct copying *k)
                : rc;
 }
 
-/* Checks every frame, cuts, and makes it final. */
+/* Runs recovery on the copy: verifies every frame, computes the cut and makes it final. */
 static enum rc settle(struct copying *k, const struct journal_opts *given)
 {
     struct journal_opts opts = *given;

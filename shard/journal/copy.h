@@ -1,33 +1,40 @@
-/* shard/journal/copy.h: the log of a node, also of one that runs, into a directory of its own, as it was at one moment: what
- * backups and recovery to a point in time are made of. Blocking; nothing here runs on a serving shard.
+/* shard/journal/copy.h: copies a node's WAL, as of one moment, into a new directory. Backups and
+ * point-in-time recovery are built on this. It blocks and never runs on a serving shard.
  *
- *   source, running   MANIFEST 7, 4 …            files are opened together, so a checkpoint may remove them meanwhile
- *   target            the same files, checked frame by frame, cut at the greatest cut before `until`
+ * The source node may be running. All its files are opened before any is copied, so a checkpoint
+ * may delete them meanwhile. The copied files are then verified frame by frame and end at the
+ * greatest cut (cut.h) before `until_us`.
  *
- * A copy is a data directory: a node started on it has the keys of that moment, with any number of shards. */
+ * The copy is a data directory: a node started on it, with any number of shards, has the keys of
+ * that moment. */
 #ifndef MOON_JOURNAL_COPY_H
 #define MOON_JOURNAL_COPY_H
 
 #include "shard/journal/journal.h"
 
 struct journal_copy {
-    const char *source,
-        *target; /* data directories; the target is new or empty. NULL: nothing is copied */
-    /* NULL, or an earlier copy of the same log: with the log of the source from then on it is taken to `until`. The source
-     * must have kept its log (journal_set_keep()). */
+    /* Data directories. The target must be new or empty; if it is NULL, nothing is copied. */
+    const char *source, *target;
+    /* An earlier copy of the same WAL, or NULL. It is rolled forward to `until_us` with the
+     * source's WAL, which the source must have retained (journal_set_keep()). */
     const char *base;
-    const char
-        *previous;    /* NULL, or another copy: files that cannot have changed are shared with it */
-    int64_t until_us; /* what was logged later is left out; INT64_MAX: nothing is */
-    void (*watch)(void *ctx, uint64_t done, uint64_t total); /* bytes copied; NULL */
+    /* Another copy, or NULL. Files that cannot have changed since are hard-linked to it. */
+    const char *previous;
+    /* Records logged after this time are left out. INT64_MAX copies everything. */
+    int64_t until_us;
+    /* Optional progress callback, in bytes copied. */
+    void (*watch)(void *ctx, uint64_t done, uint64_t total);
     void *watch_ctx;
 };
 struct journal_copied {
-    int64_t from_us;              /* `until` can be any moment from there on; 0: any at all */
-    uint64_t bytes, shared_bytes; /* of files; of those the ones that `previous` had */
+    /* The earliest time that `until_us` may name, or 0 if there is no such limit. */
+    int64_t from_us;
+    /* Total size of the files, and how much of it was hard-linked to `previous`. */
+    uint64_t bytes, shared_bytes;
 };
-/* RC_NOTFOUND: the source has no log. RC_INVALID: the target is in use, or `until` cannot be reached from there. On a
- * failure the target is left as far as it came. opts: how the copy is opened; dir, until and watch are set here. */
+/* Makes the copy. Returns RC_NOTFOUND if the source has no WAL, and RC_INVALID if the target is
+ * not empty or the WAL does not cover `until_us`. A failure leaves a partial target behind. The
+ * copy is opened with `opts`, except that the directory and the time come from `c`. */
 MUST_CHECK enum rc journal_copy_run(const struct journal_copy *c, const struct journal_opts *opts,
                                     struct io *io, struct journal_copied *out, struct buf *why);
 

@@ -1,7 +1,10 @@
-/* shard/journal/cut.c: drop each transaction that lacks a part, together with all that follows it in
- * the logs that have one, until nothing changes. Every dropped part makes its own transaction one
- * that lacks a part, so the work is a queue: each transaction enters it at most once, each part is
- * passed at most once when its log's end moves down over it. O(n log n), by the sort. */
+/* shard/journal/cut.c: computes the greatest cut (see cut.h). It drops each transaction that
+ * lacks a part, along with everything after it in the logs that do have a part, until nothing
+ * changes.
+ *
+ * Dropping a part makes its transaction incomplete in turn, so the work is a queue. Each
+ * transaction is queued at most once, and each part is visited at most once as its log's end
+ * moves down. The sort makes it O(n log n). */
 #include "shard/journal/cut.h"
 
 #include <stdlib.h>
@@ -10,24 +13,24 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-struct member { /* of a transaction: which part */
+struct member { /* Links a transaction to one of its parts. */
     uint64_t txid;
     uint32_t part;
 };
 struct tx {
-    uint32_t first, count; /* members */
+    uint32_t first, count; /* The transaction's range in `members`. */
     bool dropped;
 };
 struct work {
     const struct journal_part *parts;
     uint64_t *ends;
-    struct member *members; /* by txid */
+    struct member *members; /* Sorted by txid. */
     struct tx *txs;
-    uint32_t *tx_of; /* part → its transaction */
-    uint32_t *queue; /* dropped, and not yet spread to its logs */
+    uint32_t *tx_of; /* For each part, the index of its transaction. */
+    uint32_t *queue; /* Dropped transactions, whose logs must be cut before their parts. */
     uint32_t tx_count, queued;
-    uint32_t low[SHARDS_MAX],
-        high[SHARDS_MAX]; /* parts of a log that are still inside: [low, high) */
+    /* The parts of each log that are still inside the cut: [low, high). */
+    uint32_t low[SHARDS_MAX], high[SHARDS_MAX];
 };
 
 static int by_txid(const void *a, const void *b)
@@ -62,7 +65,7 @@ static void find_ranges(struct work *w, uint32_t logs, uint32_t count)
         bool same = i > 0 && w->parts[i - 1].log == p->log;
         if (same) assert(w->parts[i - 1].lsn <= p->lsn);
         if (!same) {
-            assert(w->high[p->log] == 0); /* each log's parts stand together */
+            assert(w->high[p->log] == 0); /* The parts of each log must be contiguous. */
             w->low[p->log] = i;
         }
         w->high[p->log] = i + 1;

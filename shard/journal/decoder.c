@@ -1,6 +1,7 @@
-/* shard/journal/decoder.c: frames → units, pulled one by one: who applies them may have to wait in between. A chain of
- * frames is gathered until it is whole, what stands in its first frame before its group included, so that every place
- * between two calls is the beginning of a frame. */
+/* shard/journal/decoder.c: decodes frames into WAL records on the caller's thread. The caller
+ * pulls records one by one, so it can wait between them. A chain of frames is buffered until it
+ * is complete, including the records that precede the group in its first frame. Every resume
+ * position is therefore the start of a frame. */
 #include "shard/journal/decoder.h"
 
 #include <inttypes.h>
@@ -10,21 +11,21 @@
 #include "shard/rt/cipher.h"
 
 struct log_decoder {
-    struct log_pos at;    /* of the next frame */
-    struct log_pos whole; /* all before it was given out, or is in `units` */
+    struct log_pos at;    /* Position of the next frame. */
+    struct log_pos whole; /* All records before this position were returned or are in `units`. */
     uint64_t end;
-    struct bytes frames; /* given, not taken */
-    struct buf chain;    /* bodies of frames whose last is still to come */
+    struct bytes frames; /* Frames supplied but not yet decoded. */
+    struct buf chain;    /* Bodies of a chain of frames whose last frame has not arrived. */
     bool chained;
-    struct bytes units; /* of whole groups, not given out */
-    uint64_t units_lsn; /* of units.data[0], as long as it lies in the first frame */
-    uint64_t frame_lsn; /* that frame */
+    struct bytes units; /* Records of complete groups, not yet returned. */
+    uint64_t units_lsn; /* LSN of units.data[0], valid while that is in the chain's first frame. */
+    uint64_t frame_lsn; /* LSN of the chain's first frame. */
     int64_t hlc_us;
     struct journal__args args;
-    uint64_t first_lsn; /* of the first unit of that frame */
+    uint64_t first_lsn; /* LSN of the first record in that frame. */
     struct cipher *cipher;
     struct buf plain;
-    const char *what; /* it is of no use any more */
+    const char *what; /* Set to the reason once the decoder has failed permanently. */
 };
 
 enum rc log_decoder_open(const struct log_pos *from, uint64_t end, struct log_decoder **out)
@@ -58,7 +59,7 @@ void log_decoder_give(struct log_decoder *d, struct bytes frames)
 struct log_pos log_decoder_pos(const struct log_decoder *d)
 {
     struct log_pos at = d->whole;
-    if (at.lsn > d->end) at.lsn = d->end; /* which may lie inside of the last frame */
+    if (at.lsn > d->end) at.lsn = d->end; /* `end` may be inside the last frame. */
     return at;
 }
 
@@ -83,7 +84,8 @@ static enum rc check_frame(struct log_decoder *d, struct journal_frame_head *h)
     return RC_OK;
 }
 
-/* Its units are given out next, those of a whole chain at its last frame, or at the end, behind which they do not count. */
+/* Consumes one frame. The records of a chain become available with its last frame, or with the
+ * frame that reaches `end`. */
 static enum rc take_frame(struct log_decoder *d)
 {
     struct journal_frame_head h;
@@ -115,7 +117,8 @@ static enum rc take_frame(struct log_decoder *d)
     return RC_OK;
 }
 
-/* Is the next unit, and so all behind it, beyond the end? A group has the LSN of its frame if it is the first in it. */
+/* Returns true if the next record, and so every later one, is past the end. A group that is
+ * first in its frame has the frame's LSN. */
 static bool is_beyond(const struct log_decoder *d)
 {
     return (d->units_lsn == d->first_lsn ? d->frame_lsn : d->units_lsn) >= d->end;

@@ -1,6 +1,9 @@
-/* shard/journal/files.c: names of the files of the logs, listing and clearing the directory. A file
- * is log-<generation>-<log>-<offset>, decimal, padded so that a listing sorts; its blocks hold the
- * log from that offset up to the file's end or to where the next file of its log begins. */
+/* shard/journal/files.c: names, lists and deletes the WAL's segment files. These functions
+ * block; they run at startup or on a background thread.
+ *
+ * A file is named log-<generation>-<log>-<lsn>, in zero-padded decimal so that a listing sorts.
+ * It holds the log from that LSN up to the end of the file, or up to where the log's next file
+ * begins. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -44,8 +47,8 @@ void journal__path(char out[static JOURNAL_PATH_MAX], const char *dir, const cha
 {
     int n = snprintf(out, JOURNAL_PATH_MAX, "%s/%s", dir, name);
     assert(n > 0);
-    assert((size_t)n <
-           JOURNAL_PATH_MAX); /* the length of dir was checked when the set was opened */
+    /* The length of `dir` was checked when the set was opened. */
+    assert((size_t)n < JOURNAL_PATH_MAX);
 }
 
 void journal__file_path(char out[static JOURNAL_PATH_MAX], const char *dir,
@@ -57,7 +60,7 @@ void journal__file_path(char out[static JOURNAL_PATH_MAX], const char *dir,
     journal__path(out, dir, text);
 }
 
-/* Padded decimal, so num_parse_u64, which refuses leading zeros, is not for this. */
+/* Parses a zero-padded decimal number. num_parse_u64() would reject the leading zeros. */
 static const char *take_digits(const char *p, uint64_t max, uint64_t *out)
 {
     uint64_t v = 0;
@@ -163,7 +166,7 @@ uint64_t journal__file_end(const struct journal__log *log, uint32_t k)
     return !last && log->files[k + 1].lsn < end ? log->files[k + 1].lsn : end;
 }
 
-/* ---- after recovery */
+/* ---- Cleaning up after recovery. */
 
 static bool is_needed(struct journal_set *set, const struct journal__name *name)
 {
@@ -174,7 +177,8 @@ static bool is_needed(struct journal_set *set, const struct journal__name *name)
     uint32_t k = 0;
     while (k < log->files_count && log->files[k].lsn != name->lsn)
         k++;
-    /* What lies before a checkpoint may have been left when it was removed. */
+    /* A file that ends before the log's start was replaced by a checkpoint, whose cleanup missed
+     * it. */
     return k == log->files_count || journal__file_end(log, k) > log->start;
 }
 
@@ -194,7 +198,8 @@ static int clear_one(struct journal_set *set, const char *text)
     if (!temporary && is_needed(set, &name)) return 0;
     journal__path(path, set->dir, text);
     if (temporary || !set->given_up) return io->ops->file_unlink(io, path);
-    /* Whoever asked for the repair may still want to look at what it gave up. */
+    /* After a repair, rename the file instead: the operator may want to inspect the dropped
+     * data. */
     char aside_name[64];
     char aside[JOURNAL_PATH_MAX];
     (void)snprintf(aside_name, sizeof aside_name, "dropped-%.48s", text);
@@ -202,7 +207,8 @@ static int clear_one(struct journal_set *set, const char *text)
     return io->ops->file_rename(io, path, aside);
 }
 
-/* Names first, then the work: a listing need not bear changes. */
+/* Collects all names before deleting any, because a directory must not change while it is
+ * listed. */
 static int clear_all(struct journal_set *set)
 {
     struct buf names;
@@ -235,7 +241,7 @@ enum rc journal__files_unnamed(struct journal_set *set, struct buf *why)
     return found ? journal__sync_dir(set->io, set->dir, why) : RC_OK;
 }
 
-/* Gives back the room behind the last frame. */
+/* Truncates a log's last file after its last frame, to free preallocated space. */
 static int cut_file(struct journal_set *set, const struct journal__generation *g,
                     uint32_t log_index)
 {
@@ -270,7 +276,7 @@ enum rc journal__files_clean(struct journal_set *set, struct buf *why)
     return journal__sync_dir(set->io, set->dir, why);
 }
 
-/* ---- while the logs are open */
+/* ---- Deleting files while the logs are open. */
 
 static void collect_file(void *ctx, const char *text)
 {
@@ -286,7 +292,7 @@ static int by_place(const void *a, const void *b)
     return (x->lsn > y->lsn) - (x->lsn < y->lsn);
 }
 
-/* Of that log everything below is needed no more. */
+/* Returns the LSN below which the manifest no longer needs the log that this file belongs to. */
 static uint64_t unneeded_below(struct journal_set *set, const struct journal__name *name)
 {
     const struct journal__log *log = journal__find_log(&set->manifest, name);
@@ -313,7 +319,8 @@ uint32_t journal__files_remove(struct journal_set *set, struct io *io, uint32_t 
         if (!goes) continue;
         char path[JOURNAL_PATH_MAX];
         journal__file_path(path, set->dir, name[i]);
-        removed += io->ops->file_unlink(io, path) == 0; /* else it goes with the next start */
+        /* If this fails, the next startup deletes the file. */
+        removed += io->ops->file_unlink(io, path) == 0;
     }
     buf_free(&found);
     return removed;

@@ -1,19 +1,21 @@
-/* shard/journal/flush.c: from memory to the segment, and from there to the disk.
+/* shard/journal/flush.c: writes sealed frames to the current segment and syncs it, on the
+ * shard's thread.
  *
- * A buffered segment is written at the end of the pass, by one system call into the page cache. Of a
- * direct one, one write is in flight at most; what is sealed meanwhile goes with the next. In the file
- * every block ends with a stamp, so a write alternates between pieces of frames, where they lie in
- * memory, and stamps:
+ * A buffered segment is written at the end of the event-loop iteration, with one system call
+ * into the page cache. An O_DIRECT segment has at most one write in flight; frames sealed
+ * meanwhile go into the next write. Every block in the file ends with a stamp, so a write
+ * alternates between frame data, taken in place from memory, and stamps:
  *
  *   │ frames … 4,092 bytes │stamp│ 4,092 bytes │stamp│ rest
  *
- * A direct segment takes whole blocks only: the pieces are copied into `image`, whose first block
- * is the partly filled one that the last write ended with. It may be rewritten because nothing else
- * is in flight, and a torn rewrite leaves its older part as it was.
+ * An O_DIRECT segment takes only whole blocks, so the data is copied into `image`, whose first
+ * block is the partly filled last block of the previous write. Rewriting that block is safe: no
+ * other write is in flight, and a torn rewrite leaves its older bytes intact.
  *
- * Syncs go through the segments in order, so that nothing is missing below `synced_bytes`. A frame may
- * lie in two writes, or two segments, and a group in several frames: what counts as durable is
- * `synced`, the end of the last whole chain, for recovery takes frames and groups whole. */
+ * Segments are synced in order, so there is no hole below `synced_bytes`. A frame may span two
+ * writes or two segments, and a record group may span several frames. Recovery accepts only
+ * complete frames and groups, so the durable LSN is `synced`, the end of the last complete chain
+ * of frames. */
 #include <errno.h>
 #include <inttypes.h>
 
@@ -28,8 +30,8 @@ static void on_synced(struct io_op *op, int32_t result);
 
 enum outcome {
     WRITE_DONE,
-    WRITE_MORE,    /* a part is left, or nothing was written by chance */
-    WRITE_STOPPED, /* no space, or failed for good */
+    WRITE_MORE,    /* The write was short or interrupted; continue it. */
+    WRITE_STOPPED, /* The disk is full, or the log has failed permanently. */
 };
 
 /* ---- faults */
@@ -57,13 +59,13 @@ void journal__resume(struct journal *j)
     if (j->events.on_refuse != NULL) j->events.on_refuse(j->events.ctx, false, RC_OK);
 }
 
-/* ---- segments that are full */
+/* ---- full segments */
 
 static void on_closed(struct io_op *op, int32_t result)
 {
     struct journal__segment *s = container_of(op, struct journal__segment, close_op);
     struct journal__segment **link = &s->j->leaving;
-    (void)result; /* what it held was synced before */
+    (void)result; /* The segment's data was synced before the close. */
     while (*link != s)
         link = &(*link)->next;
     *link = s->next;
@@ -89,7 +91,7 @@ static void retire(struct journal *j)
     s->end_frames = j->written_frames;
     *j->retired_tail = s;
     j->retired_tail = &s->next;
-    /* Also under `no`: a segment leaves only when it is on disk, once per segment. */
+    /* Sync even under `appendfsync no`: a full segment is closed only once it is on disk. */
     journal__sync(j, s->end);
 }
 
@@ -105,7 +107,8 @@ static void close_synced(struct journal *j)
 
 /* ---- syncing */
 
-/* Bytes below lsn are on disk, and so are the chains of frames that end at or below `frames`. */
+/* Records that the bytes below `lsn` are on disk, and with them the complete chains of frames up
+ * to `frames`. */
 static void set_synced(struct journal *j, uint64_t lsn, uint64_t frames)
 {
     assert(lsn >= j->synced_bytes);
@@ -140,7 +143,8 @@ static void on_synced(struct io_op *op, int32_t result)
     j->syncing = false;
     if (j->failed) return;
     if (result < 0) {
-        /* Never tried again: the kernel may have dropped the pages and would now say yes. */
+        /* Never retry a failed sync: the kernel may have dropped the dirty pages and would then
+         * report success. */
         log_warning("journal", "log %u: sync failed: %s", j->log, strerror(-result));
         journal__refuse(j, RC_IO);
         return;
@@ -154,7 +158,7 @@ static void on_synced(struct io_op *op, int32_t result)
 
 /* ---- building a write */
 
-/* The frame that holds the byte before lsn; that byte lies in chunk c. */
+/* Returns the LSN of the frame that holds the byte before `lsn`. That byte is in chunk `c`. */
 static uint64_t frame_of(struct journal *j, const struct journal__chunk *c, uint64_t lsn)
 {
     while (j->frame_end < lsn) {
@@ -182,7 +186,8 @@ static void add_piece(struct journal *j, uint64_t lsn, const void *data, size_t 
     j->iov[j->iov_count++] = (struct iovec){.iov_base = (void *)(uintptr_t)data, .iov_len = len};
 }
 
-/* Takes [written, …) as far as one write and the segment go. Returns where it ends. */
+/* Adds sealed data from `written` on to the write, up to the size limit or the end of the
+ * segment. Returns the end LSN. */
 static uint64_t add_pieces(struct journal *j)
 {
     uint64_t lsn = j->written;
@@ -212,7 +217,7 @@ static uint64_t add_pieces(struct journal *j)
     return lsn;
 }
 
-/* Rounds the image to whole blocks, the rest of the last one zero. */
+/* Pads the O_DIRECT buffer with zeros to a whole number of blocks. */
 static void close_image(struct journal *j, uint64_t from, uint64_t to)
 {
     uint64_t first = (from - j->current->lsn) / BLOCK_LOG_BYTES;
@@ -225,14 +230,14 @@ static void close_image(struct journal *j, uint64_t from, uint64_t to)
     j->write_offset = BLOCK_BYTES + first * BLOCK_BYTES;
 }
 
-/* Builds the next write. False: there is nothing to write, or not now. */
+/* Builds the next write. Returns false if there is nothing to write or writing must wait. */
 static bool build(struct journal *j)
 {
     if (j->writing || j->write_stalled || j->failed || j->written == j->sealed) return false;
     bool waited_for = j->fsync == JOURNAL_ALWAYS && j->written >= j->told_lsn;
-    /* `always` on a buffered segment: write and sync take turns. */
+    /* Under `always` on a buffered segment, writes and syncs alternate. */
     if (waited_for && j->syncing) return false;
-    /* Without one, the segment that is being made comes back to flush when it is ready. */
+    /* If no segment is ready, segment.c calls journal__flush() again when one is. */
     if (j->current == NULL && journal__segment_take(j) == NULL) return false;
     assert(j->written >= j->current->lsn && j->written < j->current->end);
     j->iov_first = 0;
@@ -245,9 +250,9 @@ static bool build(struct journal *j)
     return true;
 }
 
-/* ---- the end of a write */
+/* ---- completing a write */
 
-/* Drops what was written from the front of the iovecs. True: nothing is left. */
+/* Removes the written bytes from the front of the iovecs. Returns true if nothing is left. */
 static bool advance(struct journal *j, size_t bytes)
 {
     if (j->current->direct) bytes -= bytes % BLOCK_BYTES;
@@ -292,18 +297,19 @@ static void write_done(struct journal *j)
     if (j->events.on_written != NULL) j->events.on_written(j->events.ctx);
 }
 
-/* Takes the result of a write. */
+/* Handles the result of a write. */
 static enum outcome after_write(struct journal *j, int64_t result)
 {
     j->writing = false;
     if (j->failed) return WRITE_STOPPED;
     if (result == -EINTR || result == -EAGAIN) return WRITE_MORE;
-    /* A direct write that did not get through one block has got nowhere; a few times may be chance. */
+    /* An O_DIRECT write of less than one block makes no progress. A few are tolerated before the
+     * disk is considered full. */
     bool nowhere =
         result == 0 || (j->current->direct && result > 0 && result < (int64_t)BLOCK_BYTES);
     j->write_nowhere = nowhere ? j->write_nowhere + 1 : 0;
     if (result == -ENOSPC || result == -EDQUOT || j->write_nowhere > NOWHERE_MAX) {
-        j->write_stalled = true; /* tried again each second */
+        j->write_stalled = true; /* The write is retried each second. */
         j->write_nowhere = 0;
         journal__refuse(j, RC_NOSPACE);
         return WRITE_STOPPED;
@@ -319,9 +325,10 @@ static enum outcome after_write(struct journal *j, int64_t result)
     return done ? WRITE_DONE : WRITE_MORE;
 }
 
-/* A write that is not durable happens here and now: replies of this pass leave after it, so that a kill of the
- * process loses none of them. Asked of the ring it would be done by another thread, later. (Also where the
- * segment is direct, from a time when the policy was `always`: then the disk is waited for, not its sync.) */
+/* Writes synchronously, for data that need not be durable yet. The replies of this iteration are
+ * sent afterwards, so a kill of the process loses no acknowledged write; io_uring would do the
+ * write later, on another thread. This also applies to an O_DIRECT segment left from an earlier
+ * `always` policy, where it waits for the disk but not for a sync. */
 static enum outcome write_now(struct journal *j)
 {
     enum outcome o = WRITE_MORE;
@@ -331,7 +338,7 @@ static enum outcome write_now(struct journal *j)
     return o;
 }
 
-/* The write that is built, or what is left of it. True: it is done already. */
+/* Submits the write that was built, or the rest of it. Returns true if it has already completed. */
 static bool submit(struct journal *j)
 {
     assert(!j->writing && !j->write_stalled && j->iov_first < j->iov_count);

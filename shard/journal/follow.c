@@ -1,3 +1,5 @@
+/* shard/journal/follow.c: reads frames from the WAL files of a running node, and decides which
+ * files the holds keep (see follow.h). It blocks, so it runs on background threads. */
 #include "shard/journal/follow.h"
 
 #include <errno.h>
@@ -70,7 +72,8 @@ struct log_follower {
     uint64_t file_end;
     int fd;
     uint8_t *raw;
-    struct buf window; /* log bytes that end at `loaded`; `used` of them were given out */
+    /* Log bytes that end at LSN `loaded`. The first `used` of them were already returned. */
+    struct buf window;
     size_t used;
     uint64_t loaded;
 };
@@ -108,7 +111,8 @@ static void narrow_to_file(void *ctx, const char *text)
     if (name.lsn > f->loaded && name.lsn < f->file_end) f->file_end = name.lsn;
 }
 
-/* A segment that is written past the page cache is read past it too: cached pages could go stale. */
+/* Opens the segment. One that is written with O_DIRECT is read with O_DIRECT too, because cached
+ * pages could be stale. */
 static int open_segment(struct log_follower *f)
 {
     const struct io_ops *ops = f->io->ops;

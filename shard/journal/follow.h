@@ -1,5 +1,6 @@
-/* shard/journal/follow.h: reading the files of all logs from a thread that is no shard's, and keeping them for such readers past
- * checkpoints and restarts. Everything here may block. */
+/* shard/journal/follow.h: lets a background thread (not a shard) read the WAL files while they
+ * are written, and keeps the files for such readers across checkpoints and restarts. Every
+ * function here may block. */
 #ifndef MOON_JOURNAL_FOLLOW_H
 #define MOON_JOURNAL_FOLLOW_H
 
@@ -7,46 +8,51 @@
 #include "shard/journal/decoder.h"
 
 struct log_generation {
-    uint32_t number; /* 0: there is none */
+    uint32_t number; /* 0 if there is no such generation. */
     uint16_t logs;
-    bool follows_gap; /* what was logged right before it is not known */
+    bool follows_gap; /* The changes just before this generation are not available. */
     struct {
-        uint64_t start, end; /* end UINT64_MAX: it is being written */
-        uint32_t chain;      /* at the start */
+        uint64_t start, end; /* `end` is UINT64_MAX while the log is being written. */
+        uint32_t chain;      /* Value of the checksum chain at `start`. */
     } log[SHARDS_MAX];
 };
 uint32_t journal_identity(const struct journal_set *set);
-/* What a restart would replay first: the checkpoint, if there is one, and the generation that goes on from it. */
+/* Describes where a restart would begin: the checkpoint, if any, and the generation that
+ * continues from it. */
 void journal_origin(struct journal_set *set, struct log_generation *checkpoint,
                     struct log_generation *first);
-/* The first one of this number or above that is no checkpoint. */
+/* Describes the first generation numbered `number` or higher that is not a checkpoint. */
 void journal_generation_from(struct journal_set *set, uint32_t number, struct log_generation *out);
 
-/* ---- frames, for a log_decoder */
+/* ---- Reading frames, as input for a log_decoder. */
 struct log_follower;
 struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
                                        const struct log_pos *from);
-/* The next frame, borrowed until the next call. RC_AGAIN: it does not end at or below `until`. RC_NOTFOUND: its file is gone. */
+/* Returns the next frame, borrowed until the next call. RC_AGAIN: the frame does not end at or
+ * below `until`. RC_NOTFOUND: its file was deleted. */
 MUST_CHECK enum rc log_follower_next(struct log_follower *f, uint64_t until,
                                      struct bytes *frame_out);
-/* The same for its head alone, without moving on. RC_CORRUPT: no frame begins there. */
+/* log_follower_peek() reads only the next frame's header and does not advance. It returns
+ * RC_CORRUPT if no frame begins there. */
 struct journal_frame_head;
 MUST_CHECK enum rc log_follower_peek(struct log_follower *f, uint64_t until,
                                      struct journal_frame_head *out);
 void log_follower_close(struct log_follower *f);
 
-/* ---- holds. Their owner describes them in <log>/SLOTS, in its own words. If that file is there at a start, nothing is removed
- * before the first journal_hold(). */
+/* ---- Holds keep WAL files from being deleted. Their owner (change capture) stores them in
+ * <dir>/log/SLOTS, in a format of its own. If that file exists at startup, nothing is deleted
+ * before the first call of journal_hold(). */
 struct log_hold {
-    uint32_t checkpoint; /* 0: none */
-    uint32_t generation; /* from these places on, and all later ones */
+    uint32_t checkpoint; /* Generation number of the checkpoint to keep, or 0. */
+    uint32_t generation; /* Keeps this generation from `lsn` on, and all later generations. */
     uint64_t lsn[SHARDS_MAX];
 };
 void journal_hold(struct journal_set *set, const struct log_hold *holds, size_t count);
 MUST_CHECK enum rc journal_slots_read(struct journal_set *set, struct io *io, struct buf *text_out);
-/* Atomic and durable. An empty text removes the file. */
+/* Replaces the SLOTS file atomically and durably. An empty text removes the file. */
 MUST_CHECK enum rc journal_slots_write(struct journal_set *set, struct io *io,
                                        const struct buf *text, struct buf *why);
-bool journal_awaits_holds(const struct journal_set *set); /* does not block */
+/* Returns true while deletion waits for the first journal_hold(). Does not block. */
+bool journal_awaits_holds(const struct journal_set *set);
 
 #endif

@@ -1,6 +1,7 @@
-/* shard/journal/frame.c: file heads, frame heads, checksums, stamps.
+/* shard/journal/frame.c: encodes and decodes file headers, frame headers, checksums and stamps.
+ * These are pure functions for any thread.
  *
- *   file head block (4,096 bytes)          frame head (64 bytes)
+ *   file header (4,096 bytes)              frame header (64 bytes)
  *   0     magic "MOONLOG\n"                0   magic a7 'M' 'n' 'F'
  *   8     format u32                       4   version u8
  *   12    block bytes u32                  5   flags u8
@@ -22,7 +23,8 @@
 #include "shard/base/crc.h"
 
 static const uint8_t file_magic[8] = {'M', 'O', 'O', 'N', 'L', 'O', 'G', '\n'};
-/* Not ASCII and not zero at its start: a search for it in damaged logs finds little else. */
+/* The first byte is neither ASCII nor zero, so searching a damaged log for the magic gives few
+ * false hits. */
 const uint8_t journal_frame_magic[4] = {0xa7, 'M', 'n', 'F'};
 #define FRAME_VERSION 1u
 #define FRAME_FLAGS_KNOWN (FRAME_FIRST | FRAME_LAST | FRAME_CLOSED | FRAME_ENCRYPTED)
@@ -95,7 +97,8 @@ uint32_t journal_seed(const uint8_t cluster_id[static 16], const uint8_t node_id
 bool journal_stamp_says_written(uint32_t stamp, uint32_t seed, uint64_t from, uint64_t block_end)
 {
     assert(from < block_end);
-    if (stamp == 0) return false; /* a block of zeros; costs one true stamp in 2^32 */
+    /* Treat 0 as an unwritten block. This misjudges one real stamp in 2^32. */
+    if (stamp == 0) return false;
     return (uint64_t)((stamp ^ seed) - (uint32_t)from) < block_end - from;
 }
 

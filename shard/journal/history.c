@@ -1,6 +1,8 @@
-/* shard/journal/history.c: the log that is kept behind a checkpoint, for recovery to a point in time. Its files stay as long as
- * they were changed within the last journal_set_keep() seconds; <log>/HISTORY, a manifest without a checkpoint, says where each
- * of its generations ended, which MANIFEST no longer does. */
+/* shard/journal/history.c: retains the WAL from before a checkpoint, for point-in-time recovery.
+ * A file is kept while its last modification is within the journal_set_keep() time. MANIFEST no
+ * longer lists these generations, so <dir>/log/HISTORY, a manifest without a checkpoint, records
+ * where each one ended. This code blocks; it runs at startup and on the thread that commits
+ * checkpoints. */
 #include <sys/stat.h>
 
 #include "shard/base/assert.h"
@@ -75,7 +77,7 @@ static void extend(struct journal_set *set)
     memcpy(h->cluster_id, set->manifest.cluster_id, sizeof h->cluster_id);
     memcpy(h->node_id, set->manifest.node_id, sizeof h->node_id);
     if (journal__manifest_extend(h, &set->manifest) == RC_OK) return;
-    /* It was not kept all the time. */
+    /* The history has a gap because retention was off for a while, so start it afresh. */
     journal__manifest_free(h);
     if (journal__manifest_extend(h, &set->manifest) != RC_OK) journal__manifest_free(h);
 }
@@ -84,13 +86,14 @@ void journal__history_note(struct journal_set *set)
 {
     journal__lock(set);
     if (is_wanted(set)) extend(set);
-    /* Writes went unlogged before that generation. After a restart only the beginning of HISTORY can say so. */
+    /* Drop the generations from before the WAL was last off. After a restart, only the start of
+     * HISTORY shows where that gap was. */
     while (set->history.count > 0 && set->history.generations[0].number < set->resumed_at)
         journal__manifest_drop(&set->history, 0);
     journal__unlock(set);
 }
 
-/* Those of which nothing is left. */
+/* Drops the oldest generations from the history if they have no files left and are not held. */
 static void drop_gone(struct journal_set *set, struct io *io)
 {
     struct journal__manifest *h = &set->history;

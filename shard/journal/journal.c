@@ -1,4 +1,5 @@
-/* shard/journal/journal.c: one open log: opening, the end of a pass, the tick of a second, closing. */
+/* shard/journal/journal.c: the life cycle of one log, on its shard's thread: opening, the end of
+ * each event-loop iteration, the once-a-second timer, and closing. */
 #include "shard/journal/journal.h"
 
 #include <errno.h>
@@ -12,7 +13,7 @@
 
 #define TICK_MS 1000u
 
-/* ---- the tick: one moment for all logs of a node, so that they sync together */
+/* ---- The timer fires on whole seconds of the clock, so that all logs of a node sync together. */
 
 static void arm_tick(struct journal *j)
 {
@@ -106,8 +107,8 @@ enum rc journal_open(struct journal_set *set, uint32_t log, struct io *io,
         journal__abandon(j);
         return rc;
     }
-    /* The first segment by the same steps as all others, waited for. Without room for it the log refuses writes, and tries
-     * again each second: what is there can be read. */
+    /* Prepare the first segment in the usual way and wait for it. If the disk is full, the log
+     * opens anyway so that data can be read; it refuses writes and retries each second. */
     journal__prepare(j);
     while (j->ready == NULL && !j->refusing)
         (void)io_turn(io, -1);
@@ -138,7 +139,7 @@ struct journal *journal_open_beside(struct journal_set *set, uint32_t log, struc
     return j;
 }
 
-/* ---- a pass */
+/* ---- the end of an event-loop iteration */
 
 void journal_pass(struct journal *j, int64_t wall_us)
 {
@@ -212,7 +213,7 @@ bool journal__is_busy(const struct journal *j)
     return j->writing || j->syncing || j->step_busy || j->leaving != NULL;
 }
 
-/* Until all is on disk, or the disk refuses. */
+/* Blocks until everything is on disk or the disk refuses the data. */
 static void drain(struct journal *j)
 {
     while (true) {
@@ -235,10 +236,11 @@ static void unlink_segment(struct journal *j, const struct journal__segment *s)
     char path[JOURNAL_PATH_MAX];
     struct journal__name name = {.generation = j->generation, .log = j->log, .lsn = s->lsn};
     journal__file_path(path, j->set->dir, name);
-    (void)j->io->ops->file_unlink(j->io, path); /* if it stays, the next start is an unclean one */
+    /* If the file remains, the next startup treats this shutdown as unclean. */
+    (void)j->io->ops->file_unlink(j->io, path);
 }
 
-/* The segment in use shrinks to what is in it, those ahead go. */
+/* Truncates the current segment to its contents and deletes the segments prepared ahead. */
 static void tidy(struct journal *j)
 {
     assert(j->synced == journal__lsn(j) && !journal__is_busy(j));

@@ -1,7 +1,15 @@
-/* shard/journal/journal.h: append-only logs of effects, one per shard, in one directory. Sees opcodes,
- * slots and bytes, never values. Format of every byte: docs/internals/formats/journal.md; design:
- * architecture.md §7 (frames, units, generations, cuts). Nothing here blocks a serving shard: disk
- * operations complete in a later turn of the reactor's io. */
+/* shard/journal/journal.h: the write-ahead log (WAL). It consists of one append-only log of
+ * effects per shard, all in one directory. This module sees opcodes, slots and bytes, never
+ * values.
+ *
+ * A "unit" is a WAL record: one effect. The records of one event-loop iteration (a "pass") are
+ * packed into checksummed frames. An LSN is a byte position in one log. A generation is a set of
+ * logs written together; a new one begins after a crash or when the number of shards changes.
+ * docs/internals/formats/journal.md describes every byte.
+ *
+ * A journal_set (the directory) is opened before the shards run. Each struct journal (one log)
+ * belongs to its shard's thread. Syncs and file creation complete asynchronously in that shard's
+ * event loop. */
 #ifndef MOON_JOURNAL_JOURNAL_H
 #define MOON_JOURNAL_JOURNAL_H
 
@@ -12,59 +20,70 @@
 #include "shard/rt/timer.h"
 
 enum journal_fsync { JOURNAL_ALWAYS, JOURNAL_EVERYSEC, JOURNAL_NO };
-#define JOURNAL_SLOT_ALL 0xFFFFu /* a unit about all slots of its log (FLUSHDB, SWAPDB) */
+/* The slot of a record that affects all slots of its log (FLUSHDB, SWAPDB). */
+#define JOURNAL_SLOT_ALL 0xFFFFu
 
 struct journal_opts {
-    const char *dir; /* the data directory; files live in <dir>/log/ */
-    uint32_t logs;   /* shards of this start */
+    const char *dir; /* The data directory. The WAL is stored in <dir>/log/. */
+    uint32_t logs;   /* Number of shards in this run. */
     enum journal_fsync fsync;
     uint32_t segment_bytes;
-    bool repair; /* cut at damage instead of refusing; final with journal_set_start() */
-    bool beside; /* only to be read, and closed, while this process writes it: takes no lock */
+    /* Cut the WAL at damage instead of failing. journal_set_start() makes the cut final. */
+    bool repair;
+    /* Open only for reading, without the directory lock, which this process may hold already. */
+    bool beside;
     const struct clock *clock;
-    uint64_t
-        epoch; /* of this tenure, in a cluster; 0 alone. Another one than last time opens a generation */
-    /* 0, or (µs since 1970): what was logged later does not count, and is given up by journal_set_start(). For copies. */
+    /* The node's epoch in a cluster, or 0 for a standalone node. A change since the last run
+     * begins a new generation. */
+    uint64_t epoch;
+    /* If not 0, records logged after this time (µs since 1970) are ignored, and
+     * journal_set_start() discards them. Used for copies. */
     int64_t until_us;
-    uint32_t keep_s; /* journal_set_keep() */
-    uint8_t cluster_id[16],
-        node_id[20]; /* zeros: those of the directory; a new one draws its own */
-    /* NULL, or called now and then while the logs are checked: bytes done, and in all. False stops:
-     * journal_set_open() gives RC_CLOSED, and nothing was changed. */
+    uint32_t keep_s; /* Retention in seconds; see journal_set_keep(). */
+    /* All zeros means use the directory's IDs; a new directory picks random ones. */
+    uint8_t cluster_id[16], node_id[20];
+    /* Optional progress callback during validation, with bytes done and total. If it returns
+     * false, journal_set_open() returns RC_CLOSED without having changed anything. */
     bool (*watch)(void *ctx, uint64_t done, uint64_t total);
     void *watch_ctx;
 };
 
-/* ---- the directory: lock, manifest, generations, recovery. Opened before any shard runs. */
+/* ---- The WAL directory: lock, manifest, generations, recovery. It is opened before any shard
+ * runs. */
 struct journal_set;
 
-/* Locks the directory (RC_LOCKED: another process has it), reads the manifest, validates all logs
- * (checksums, chain, stamps) and computes the cut to replay to. Damage: RC_CORRUPT and *why names
- * file, offset and the repair command; a torn tail is cut with a WARN saying how many bytes. */
+/* Locks the directory, reads the manifest, validates all logs (checksums, chain, stamps) and
+ * computes the cut to replay to. RC_LOCKED: another process holds the lock. RC_CORRUPT: a log is
+ * damaged, and *why names the file, the offset and the repair command. A torn tail is cut off,
+ * with a warning that gives its size. */
 MUST_CHECK enum rc journal_set_open(const struct journal_opts *opts, struct io *io,
                                     struct journal_set **out, struct buf *why);
-/* The number of logs that were written last in this directory; 0 if it has none, or that cannot be read. */
+/* Returns the number of logs in the directory's last generation, or 0 if there is no readable
+ * manifest. */
 uint32_t journal_dir_logs(struct io *io, const char *dir);
-/* Closes files and gives the lock back. After journal_close() of every log. */
+/* Closes the files and releases the lock. Call it after journal_close() of every log. */
 void journal_set_close(struct journal_set *set);
 
+/* A decoded WAL record. */
 struct journal_unit {
-    uint64_t lsn;             /* of its frame */
-    uint64_t txid;            /* 0: not part of a cross-shard transaction */
-    uint64_t shards_mask;     /* with txid: the logs that have a part of it */
-    const struct bytes *args; /* borrowed during the call */
+    uint64_t lsn;             /* LSN of the frame in which the record begins. */
+    uint64_t txid;            /* 0 unless the record belongs to a cross-shard transaction. */
+    uint64_t shards_mask;     /* With a txid: the logs that hold a part of the transaction. */
+    const struct bytes *args; /* Borrowed for the duration of the callback. */
     uint32_t argc;
     uint32_t opcode;
-    uint16_t slot; /* or JOURNAL_SLOT_ALL: then slots of `log` among `logs` are meant */
+    /* JOURNAL_SLOT_ALL means all slots that shard `log` owns when there are `logs` shards. */
+    uint16_t slot;
     uint8_t db;
-    uint8_t engine;     /* 0: the keyspace */
-    bool joined;        /* to the unit before it: both are replayed or none */
-    uint16_t log, logs; /* the writer's place in its generation */
-    int64_t wall_ms;    /* hlc of the frame: the time its effects were decided */
+    uint8_t engine;     /* 0 for the keyspace. */
+    bool joined;        /* Replayed atomically with the preceding record. */
+    uint16_t log, logs; /* Index of the record's log, and the number of logs in its generation. */
+    int64_t wall_ms;    /* The frame's timestamp: when its effects were executed. */
 };
-/* Replays, generation by generation and up to the cut, every unit whose slot belongs to shard `shard` of
- * `shards` (units about all slots: every one, the callee picks its slots). Each shard's thread does it for
- * itself, in parallel, with its own io, in steps; reading blocks. apply returns false to stop:
+/* A replay applies, generation by generation and up to the cut, every record whose slot belongs
+ * to shard `shard` of `shards`. Records with JOURNAL_SLOT_ALL are passed on too, and the
+ * callback selects its own slots. All shards replay in parallel, in steps, each on its own
+ * thread with its own io. Reads block. If `apply` returns false, the replay stops with
  * RC_CORRUPT. */
 struct journal_replay;
 struct journal_replay_opts {
@@ -75,55 +94,64 @@ struct journal_replay_opts {
 MUST_CHECK enum rc journal_replay_open(struct journal_set *set, struct io *io,
                                        const struct journal_replay_opts *opts,
                                        struct journal_replay **out);
-/* Goes on until budget_us are over, or to the end (RC_OK and *more_out false). At least a frame is done,
- * so a step may take longer than asked. */
+/* Replays for about budget_us, or to the end (RC_OK with *more_out false). A step handles at
+ * least one frame, so it may exceed the budget. */
 MUST_CHECK enum rc journal_replay_step(struct journal_replay *r, uint32_t budget_us, bool *more_out,
                                        struct buf *why);
-uint64_t journal_replay_done_bytes(const struct journal_replay *r); /* of journal_set_bytes() */
+/* Returns the progress of the replay, out of journal_set_bytes(). */
+uint64_t journal_replay_done_bytes(const struct journal_replay *r);
 void journal_replay_close(struct journal_replay *r);
-/* All of it at once: for tests and tools. */
+/* Runs a whole replay in one call. For tests and tools. */
 MUST_CHECK enum rc journal_set_replay(struct journal_set *set, struct io *io,
                                       const struct journal_replay_opts *opts, struct buf *why);
-/* What a replay reads: all logs up to the cut. */
+/* Returns the number of bytes that a replay reads: all logs up to the cut. */
 uint64_t journal_set_bytes(const struct journal_set *set);
-/* The largest txid of any unit in the logs, 0: there is none. Later ones must be larger: a clean stop and
- * start goes on in the same generation, where one txid may name one transaction only. */
+/* Returns the largest txid in the WAL, or 0. New txids must be larger: after a clean restart the
+ * same generation continues, and txids must be unique within a generation. */
 uint64_t journal_set_txid(const struct journal_set *set);
-/* Before replay: nothing of what was found counts any more; journal_set_start() removes it. */
+/* Discards everything that was found in the directory; journal_set_start() then deletes the
+ * files. Call it before replay. */
 void journal_set_forget(struct journal_set *set);
-/* After replay, before any append: ends the old generation durably and opens the next, unless the
- * last stop was clean with the same number of logs. Blocking. */
+/* Durably ends the old generation and begins the next. The old one continues instead if the last
+ * shutdown was clean and the number of logs, the epoch and the use of encryption are unchanged.
+ * Call it after replay and before any append. Blocks. */
 MUST_CHECK enum rc journal_set_start(struct journal_set *set, struct buf *why);
 
-/* ---- one log: everything below on its shard's thread. */
-struct journal; /* opened on a full disk it refuses writes until there is room */
+/* ---- One log. Everything below runs on the log's shard thread. */
+struct journal; /* A log that is opened on a full disk refuses writes until space is available. */
 struct journal_events {
     void *ctx;
-    void (*on_durable)(void *ctx, uint64_t lsn); /* everything below lsn is on disk */
-    /* NULL, or: journal_safe_lsn() may have risen without that. Inside journal_pass(), journal_close() and
-     * from the io. */
+    /* Called when everything below `lsn` is on disk. */
+    void (*on_durable)(void *ctx, uint64_t lsn);
+    /* Optional. Called when journal_safe_lsn() may have advanced without a call of on_durable:
+     * from journal_pass(), journal_close() or an I/O completion. */
     void (*on_written)(void *ctx);
-    /* NULL, or: what is being appended may not fit the prepared segments, so the end of the pass will not hand all of it to
-     * the kernel. journal_makes_wait() is true from here on. Comes inside journal_append(). */
+    /* Optional. Called from journal_append() when the appended data may not fit the prepared
+     * segments, so that journal_pass() may not hand all of it to the kernel.
+     * journal_makes_wait() is true from then on. */
     void (*on_overflow)(void *ctx);
-    /* This log cannot be written: refuse writes on all shards (MISCONF). rc RC_NOSPACE or RC_IO. `on`
-     * false: writable again (space came back; never after RC_IO). May come inside journal_pass(),
-     * journal_open() and journal_close() as well as from the io and the timers. */
+    /* Called with `on` true when this log cannot be written (RC_NOSPACE or RC_IO); all shards
+     * should then refuse writes with MISCONF. Called with `on` false when space is available
+     * again, but never after RC_IO. The call may come from journal_pass(), journal_open(),
+     * journal_close(), an I/O completion or a timer. */
     void (*on_refuse)(void *ctx, bool on, enum rc rc);
 };
 MUST_CHECK enum rc journal_open(struct journal_set *set, uint32_t log, struct io *io,
                                 struct timer_wheel *timers, const struct journal_events *events,
                                 struct journal **out);
-/* Writes what is left, syncs, and with `clean` ends with a `closed` frame. Blocking; at shutdown. */
+/* Writes and syncs the remaining data at shutdown. With `clean` it adds a FRAME_CLOSED frame.
+ * Blocks. */
 void journal_close(struct journal *j, bool clean);
 
-/* Asked before a change: room for units of body_bytes in all (arguments and heads). RC_NOSPACE, RC_IO:
- * the log refuses writes. RC_NOMEM. Neither size nor a slow disk is a reason to refuse: large units are
- * chained, and writers ask journal_behind() before they begin. After RC_OK the appends of this command cannot fail. Hot: a few ns. */
+/* Reserves memory for records of body_bytes in total (headers and arguments). Call it before
+ * changing data: after RC_OK, the command's appends cannot fail. It returns RC_NOSPACE or RC_IO
+ * if the log refuses writes, or RC_NOMEM. It never refuses because of size (large records span
+ * frames) or a slow disk (see journal_behind()). Hot path: a few ns. */
 MUST_CHECK enum rc journal_reserve(struct journal *j, size_t body_bytes);
 
-/* More than JOURNAL_BEHIND_BYTES wait for the disk: writes that have not begun must wait, since nothing else
- * bounds the log's memory. Never while writes are refused. Hot. */
+/* Backpressure: returns true while more than JOURNAL_BEHIND_BYTES are not yet written. New
+ * writes must then wait, because nothing else bounds the log's memory. A log that refuses writes
+ * is never behind. Hot path. */
 bool journal_behind(const struct journal *j);
 
 struct journal_head {
@@ -131,42 +159,48 @@ struct journal_head {
     uint16_t slot;
     uint8_t db;
     uint8_t engine;
-    uint64_t txid;        /* 0: none */
-    uint64_t shards_mask; /* shards of the transaction, with txid */
+    uint64_t txid;        /* 0 outside a cross-shard transaction. */
+    uint64_t shards_mask; /* With a txid: the shards that take part in the transaction. */
 };
-/* Adds one unit to the pass's frame. Copies the arguments (values over 64 KiB too: the caller may free
- * them at once). Hot: ~11 ns for a SET 16/64. */
+/* Appends one record to the current frame. All arguments are copied, however large, so the
+ * caller may free them at once. Hot path: about 11 ns for a SET with a 16-byte key and a 64-byte
+ * value. */
 void journal_append(struct journal *j, const struct journal_head *head, const struct bytes *args,
                     uint32_t argc);
-/* All units between begin and end are replayed whole or not at all. Nesting is not allowed. */
+/* The records between begin and end form a record group, which is replayed completely or not at
+ * all. Groups cannot nest. */
 void journal_group_begin(struct journal *j);
 void journal_group_end(struct journal *j);
 
-/* End of a pass: closes the frame (if any unit was added) and writes as the policy says. Without
- * `always` the kernel has it when this returns, so that replies sent after it survive a kill of the
- * process (unless journal_makes_wait()). */
+/* Ends an event-loop iteration: closes the current frame, if any, and writes it according to the
+ * fsync policy. Unless journal_makes_wait() is true, the kernel has the data on return, so
+ * writes acknowledged afterwards survive a kill of the process. */
 void journal_pass(struct journal *j, int64_t wall_us);
-/* Position after the newest unit: what a reply of this pass waits for. */
+/* Returns the position after the newest record. Replies of this iteration wait for that LSN. */
 uint64_t journal_lsn(const struct journal *j);
 uint64_t journal_durable_lsn(const struct journal *j);
-/* What the policy promises to keep: under `always` what is durable, else what the kernel has (whole groups). */
+/* Returns the LSN up to which the fsync policy's promise is met: synced data under `always`,
+ * otherwise the complete record groups that were handed to the kernel. */
 uint64_t journal_safe_lsn(const struct journal *j);
-/* Syncs what the kernel has, whatever the policy; on_durable tells. */
+/* Starts a sync of everything handed to the kernel, whatever the policy. on_durable reports
+ * completion. */
 void journal_sync_now(struct journal *j);
 uint64_t journal_generation(const struct journal *j);
-void journal_set_fsync(struct journal *j, enum journal_fsync fsync); /* CONFIG SET, each shard */
-/* Must who tells of this log wait for journal_safe_lsn()? Under `always`; after a change from it, until the
- * write under way then and what gathered behind it are with the kernel; and while no segment is ready beyond the one
- * in use, for a pass may not find room in that. Not once the log has failed. */
+/* Changes the fsync policy. CONFIG SET calls this on each shard. */
+void journal_set_fsync(struct journal *j, enum journal_fsync fsync);
+/* Returns true if replies that depend on this log must wait for journal_safe_lsn(). That is the
+ * case under `always`; while sealed frames are unwritten, as just after a switch away from
+ * `always`; and while the prepared segments may be too small for this iteration. It is false
+ * once the log has failed. */
 bool journal_makes_wait(const struct journal *j);
-/* The published durable cut reaches up to lsn in this log (architecture.md §7): named by the frames that
- * follow. Never asked for while no unit with a txid was appended. */
+/* Records that the published durable cut (track.h) reaches `lsn` in this log. Later frames store
+ * that position. The call is only needed once a record with a txid was appended. */
 void journal_cut_known(struct journal *j, uint64_t lsn);
 struct journal_stats {
     uint64_t lsn, durable_lsn, generation, frames, units, bytes, syncs, segments;
     uint64_t last_sync_us, delayed_syncs;
-    uint64_t gathered_bytes; /* in memory, not yet handed to the kernel */
-    bool direct;             /* the segment being written bypasses the page cache */
+    uint64_t gathered_bytes; /* Bytes in memory, not yet handed to the kernel. */
+    bool direct;             /* The current segment uses O_DIRECT. */
     bool refusing;
     enum rc refuse_rc;
 };

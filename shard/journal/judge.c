@@ -1,21 +1,24 @@
-/* shard/journal/judge.c: the frame at w->lsn cannot be read. Did the disk damage it, or did a crash
- * tear the end of the log off? Damage is what can be proven; three proofs are looked for:
+/* shard/journal/judge.c: decides, during recovery, whether the unreadable frame at w->lsn is
+ * disk damage or the torn tail of a crash. It is damage only if one of these proves that the
+ * frame was once complete:
  *
- *   1. a later valid frame that says "all below X was on disk", with X above the bad frame;
- *   2. a later frame of a clean stop;
- *   3. stamps: every block that the bad frame touches was written whole.
+ *   1. a later valid frame whose `synced` field is above the bad frame;
+ *   2. a later clean-shutdown frame;
+ *   3. stamps that show every block of the bad frame was fully written.
  *
- * The chain is broken at the bad frame, so a later frame is recognised by its head (its own LSN stands
- * in it, its log and generation too) and believed if its checksum follows from that of its
- * predecessor: the one that the frame ending where it begins carries in its head, or, right behind the
- * bad frame, the bad frame's own: as stored, or as computed if the stored one is what was damaged. */
+ * The checksum chain breaks at the bad frame. A later frame is therefore recognized by its
+ * header, which holds its own LSN, log and generation, and is trusted if its checksum follows
+ * from its predecessor's. The predecessor's checksum comes from the header of the frame that
+ * ends where this one begins. For the bad frame itself, both the stored and the recomputed
+ * checksum are tried, since the stored one may be what is damaged. */
 #include "shard/base/assert.h"
 #include "shard/journal/journal_priv.h"
 
-#define PREDECESSORS_MAX                                                                           \
-    16u /* frames seen, not believed; enough for what looks like frames inside one */
+/* How many recent frame headers are remembered as possible predecessors. Several are needed
+ * because data inside a frame may look like a header. */
+#define PREDECESSORS_MAX 16u
 
-#define SECTOR_BYTES 512u /* what a disk writes whole or not at all */
+#define SECTOR_BYTES 512u /* The unit that a disk writes atomically. */
 
 struct predecessor {
     uint64_t end;
@@ -23,15 +26,16 @@ struct predecessor {
 };
 struct search {
     struct journal__walk *w;
-    struct journal__reader r; /* a second one: it also reads behind damaged heads and gaps */
+    /* A second reader, which also reads past damaged file headers and gaps. */
+    struct journal__reader r;
     struct predecessor seen[PREDECESSORS_MAX];
     uint32_t seen_count;
-    uint32_t bad_crc; /* as stored in the bad frame */
+    uint32_t bad_crc; /* The checksum stored in the bad frame. */
     bool has_bad_crc;
     bool believed_any;
-    uint64_t synced; /* highest named by a believed frame */
+    uint64_t synced; /* The highest `synced` field of any trusted frame. */
     bool closed;
-    uint64_t written_end; /* after the last byte that is not zero */
+    uint64_t written_end; /* Position after the last nonzero byte. */
 };
 
 static void remember(struct search *s, uint64_t end, uint32_t crc)
@@ -56,7 +60,7 @@ static bool is_ours(const struct search *s, const struct journal_frame_head *h, 
     return h->lsn == lsn && h->generation == s->w->generation && h->log == s->w->log;
 }
 
-/* What the bad frame still says. */
+/* Takes the stored and the recomputed checksum from the bad frame, as far as it is readable. */
 static void look_at_bad(struct search *s)
 {
     const uint8_t *p = NULL;
@@ -71,7 +75,7 @@ static void look_at_bad(struct search *s)
         remember(s, lsn + bytes, journal_frame_crc(s->w->crc, p, h.length));
 }
 
-/* A head was found at lsn. Returns where to go on. */
+/* Examines a possible frame header at `lsn`. Returns the LSN at which the search continues. */
 static uint64_t look_at_head(struct search *s, uint64_t lsn)
 {
     const uint8_t *p = NULL;
@@ -96,7 +100,8 @@ static bool is_empty_sector(const uint8_t *p)
     return memcmp(p, zeros, sizeof zeros) == 0;
 }
 
-/* Segments that were made ready hold many MB of zeros, over which memmem() is slow. No frame begins with a zero. */
+/* Returns the length of the leading all-zero sectors. Prepared segments hold many MB of zeros,
+ * over which memmem() is slow, and no frame begins with a zero. */
 static size_t empty_prefix(const uint8_t *p, size_t n)
 {
     size_t empty = 0;
@@ -114,7 +119,7 @@ static void note_written(struct search *s, uint64_t lsn, const uint8_t *p, size_
     if (n > 0 && lsn + n > s->written_end) s->written_end = lsn + n;
 }
 
-/* From lsn on, to the end or a gap. Returns where it stopped. */
+/* Searches for frames from `lsn` to the end of the log or to a gap. Returns where it stopped. */
 static uint64_t search_run(struct search *s, uint64_t lsn)
 {
     const size_t magic = sizeof journal_frame_magic;
@@ -145,10 +150,10 @@ static void search_all(struct search *s)
         if (s->r.log->files[k].lsn > lsn) lsn = search_run(s, s->r.log->files[k].lsn);
 }
 
-/* Is this block, from byte `at` on, as it was written last? The stamp says that the write reached its end;
- * but a disk may write the sectors of a block in any order, and a crash leave some of them as they
- * were: zeros, at least from where the write before ended. So a sector that ends in a zero proves
- * nothing, and without proof it is no damage. */
+/* Returns true if the block was provably written in full from byte `at` on. The stamp shows only
+ * that the last sector was written: a disk may write sectors in any order, and a crash may leave
+ * some with their old contents, which are zeros after the end of the previous write. A sector
+ * that ends in a zero therefore proves nothing. */
 static bool written_whole(const uint8_t block[static BLOCK_BYTES], size_t at)
 {
     for (size_t sector = at / SECTOR_BYTES; sector < BLOCK_BYTES / SECTOR_BYTES - 1; sector++)
@@ -156,7 +161,8 @@ static bool written_whole(const uint8_t block[static BLOCK_BYTES], size_t at)
     return true;
 }
 
-/* Every block from the bad frame's first byte to its last one (as far as its head can tell). */
+/* Returns true if every block of the bad frame was written in full. If its header is unreadable,
+ * only the header's blocks are checked. */
 static bool stamped_through(struct search *s)
 {
     const uint8_t *p = NULL;
@@ -183,7 +189,7 @@ static bool stamped_through(struct search *s)
 enum rc journal__judge(struct journal__walk *w, struct journal__verdict *out)
 {
     struct search s = {.w = w, .written_end = w->lsn};
-    s.r = w->r; /* the same log; buffers of its own */
+    s.r = w->r; /* Copy the reader for the same log, then give it its own buffers. */
     s.r.fd = -1;
     s.r.base = 0;
     s.r.len = 0;

@@ -1,7 +1,10 @@
-/* shard/journal/manifest.c: which generations there are, and where each log of an ended one ends. A
- * small text file, <dir>/log/MANIFEST, replaced as a whole: a new file is written beside it, synced,
- * renamed over it, and the directory synced. Exactly these lines, single blanks, one crc32c of all
- * bytes before the last line:
+/* shard/journal/manifest.c: reads and writes <dir>/log/MANIFEST, which lists the generations and
+ * where each log of an ended generation stops. The file I/O blocks, so it never runs on a
+ * serving shard.
+ *
+ * The file is replaced as a whole: a temporary file is written, synced and renamed over it, and
+ * then the directory is synced. It has exactly these lines, with single spaces, and ends with
+ * the crc32c of all bytes before the last line:
  *
  *   moon-log 1
  *   cluster 000102030405060708090a0b0c0d0e0f
@@ -13,8 +16,8 @@
  *   log 0 start 0 11223344
  *   crc 0a1b2c3d
  *
- * With a checkpoint it is format 2, and the first generation says so: `generation 7 epoch 0 logs 2 checkpoint`. Generations
- * whose frames are encrypted make it format 3 and say ` encrypted` behind that. */
+ * Format 2 adds a checkpoint as the first generation: `generation 7 epoch 0 logs 2 checkpoint`.
+ * Format 3 adds the word `encrypted` to the lines of generations whose frames are encrypted. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -94,7 +97,7 @@ static void add_hex(struct buf *out, const char *word, const uint8_t *id, size_t
     buf_add_byte(out, '\n');
 }
 
-/* The first that has what there is. */
+/* Returns the lowest format version that can express this manifest. */
 static uint32_t format_of(const struct journal__manifest *m)
 {
     for (uint32_t i = 0; i < m->count; i++)
@@ -111,7 +114,7 @@ void journal__manifest_format(const struct journal__manifest *m, struct buf *out
     add_hex(out, "node", m->node_id, sizeof m->node_id);
     for (uint32_t i = 0; i < m->count; i++) {
         const struct journal__generation *g = &m->generations[i];
-        assert(g->ended == (i + 1 < m->count)); /* the last one, and only it, still grows */
+        assert(g->ended == (i + 1 < m->count)); /* Exactly the last generation is open. */
         buf_addf(out, "generation %" PRIu32 " epoch %" PRIu64 " logs %u%s%s\n", g->number, g->epoch,
                  g->logs, g->checkpoint ? " checkpoint" : "", g->encrypted ? " encrypted" : "");
         for (uint32_t l = 0; l < g->logs; l++) {
@@ -124,7 +127,7 @@ void journal__manifest_format(const struct journal__manifest *m, struct buf *out
     buf_addf(out, "crc %08" PRIx32 "\n", crc32c(0, out->data + from, out->len - from));
 }
 
-/* ---- reading: each taker moves past what it read and says whether it was there. */
+/* ---- Parsing. Each take_ function consumes its token and returns false if it is not there. */
 
 static bool take_text(struct bytes *in, const char *text)
 {
@@ -189,7 +192,8 @@ static bool take_log(struct bytes *in, uint32_t index, struct journal__generatio
     return take_text(in, "\n");
 }
 
-/* Numbers rise, but for that of a checkpoint: it is of its own time. */
+/* Returns true if generation `number` may come next. Numbers increase, except after a
+ * checkpoint, which is numbered when it is taken. */
 static bool follows(const struct journal__manifest *m, uint64_t number)
 {
     if (m->count == 0) return true;
@@ -221,7 +225,8 @@ static enum rc take_generation(struct bytes *in, uint64_t format, struct journal
     return RC_OK;
 }
 
-/* The last line is "crc ", 8 digits and a newline; its number must be that of all before it. */
+/* Verifies the last line: "crc ", 8 hex digits and a newline, giving the checksum of all
+ * preceding bytes. */
 static bool crc_matches(struct bytes text)
 {
     const size_t line = 13;
@@ -304,7 +309,8 @@ enum rc journal__write_file(struct io *io, const char *path, const struct buf *t
     return rc;
 }
 
-/* ---- room for it on a full disk: a node must be able to start there, and its user to read and to delete */
+/* ---- Reserved space for the manifest. A node must be able to start on a full disk, so that
+ * users can read and delete data. */
 
 #define RESERVE_BYTES (64u << 10)
 

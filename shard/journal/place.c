@@ -1,17 +1,20 @@
+/* shard/journal/place.c: finds one change in the WAL by its LSN and cuts a copy of the WAL there
+ * (see place.h). It blocks, and runs before the node serves. */
 #include "shard/journal/place.h"
 
 #include <inttypes.h>
 
 #include "shard/journal/journal_priv.h"
 
-struct search { /* in one log */
+struct search { /* The state of a search in one log. */
     const struct journal_place *place;
-    uint64_t next; /* the LSN that the next change is shown with */
+    uint64_t next; /* The LSN that change capture reports for the next change. */
     uint64_t end;
     bool found;
 };
 
-/* A transaction over several logs cannot be cut off in one of them alone, so the end moves behind it. */
+/* Looks for the change, and then for the next record group, where the log is to end. A
+ * cross-shard transaction cannot be cut off in one log alone, so the end moves past it. */
 static bool see_unit(void *search, const struct journal_unit_raw *raw,
                      const struct journal_unit *unit, uint64_t group_at)
 {
@@ -25,7 +28,7 @@ static bool see_unit(void *search, const struct journal_unit_raw *raw,
     return true;
 }
 
-/* RC_NOTFOUND: no change of this generation has the LSN. */
+/* Searches log p->log of generation `g`. Returns RC_NOTFOUND if no change in it has the LSN. */
 static enum rc search_log(struct journal_set *set, const struct journal__generation *g,
                           struct journal_place *p)
 {

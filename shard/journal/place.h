@@ -1,6 +1,7 @@
-/* shard/journal/place.h: recovery up to one change of one log, named by its LSN as change capture shows it: the LSN of its frame
- * plus the number of changes before it in that frame. The other logs end at the time of that frame. Both functions block, and
- * work on the directory of a node that does not run. */
+/* shard/journal/place.h: recovery up to one particular change. The change is named by the LSN
+ * that change capture reports: the LSN of its frame plus the number of earlier changes in that
+ * frame. The other logs end at that frame's timestamp. Both functions block, and work on the
+ * directory of a node that is not running. */
 #ifndef MOON_JOURNAL_PLACE_H
 #define MOON_JOURNAL_PLACE_H
 
@@ -8,18 +9,20 @@
 
 #define JOURNAL_ANY UINT32_MAX
 struct journal_place {
-    uint32_t generation, log; /* JOURNAL_ANY if there is only one choice */
+    uint32_t generation, log; /* JOURNAL_ANY searches all of them; the match must then be unique. */
     uint64_t lsn;
     uint32_t (*changes_of)(const struct journal_unit *u);
-    /* Set by journal_place_find(), which also fills in the first two. */
+    /* journal_place_find() sets the fields below, and also `generation` and `log`. */
     int64_t until_us;
-    uint64_t
-        end; /* of what counts in that log, if later changes have the same time; else UINT64_MAX */
+    /* Where the log must be cut if later changes have the same timestamp, otherwise UINT64_MAX. */
+    uint64_t end;
 };
-/* RC_NOTFOUND, RC_INVALID: *why says that no place, or more than one, has this LSN. */
+/* Finds the change. Returns RC_NOTFOUND if no change has this LSN and RC_INVALID if several do;
+ * *why explains it. */
 MUST_CHECK enum rc journal_place_find(const struct journal_opts *opts, struct io *io,
                                       struct journal_place *place, struct buf *why);
-/* Ends the log at the place, in a copy that journal_copy_run() has made up to its time. */
+/* Ends the log at the change. `dir` is a copy that journal_copy_run() made up to
+ * place->until_us. */
 MUST_CHECK enum rc journal_place_cut(const char *dir, struct io *io,
                                      const struct journal_place *place, struct buf *why);
 

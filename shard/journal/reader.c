@@ -1,10 +1,11 @@
-/* shard/journal/reader.c: the bytes of one log in order, whatever file they lie in, stamps left out.
+/* shard/journal/reader.c: reads one log as a stream of bytes across its files, without the block
+ * stamps. It blocks, and is used by recovery and replay.
  *
- *   files    [head|block|block|…]  [head|block|…]        read in pieces of 1 MiB
+ *   files    [header|block|block|…]  [header|block|…]    read in pieces of 1 MiB
  *   window        base ├─────── len ───────┤             contiguous log bytes, moves forward
  *
- * A file ends by its size or where the next one begins; where neither meets, the log has a gap and
- * the view stops. Blocking; for start-up. */
+ * A file's data ends at its size or where the next file begins. If the next file begins later
+ * than that, the log has a gap and reading stops. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -29,7 +30,8 @@ enum rc journal__reader_open(struct journal__reader *r, struct io *io, const cha
     return journal__reader_buffers(r);
 }
 
-/* No larger than a small log needs: a start with many of them opens one reader each. */
+/* The buffers are no larger than the log needs, because a startup may open many small logs, each
+ * with its own reader. */
 enum rc journal__reader_buffers(struct journal__reader *r)
 {
     uint64_t raw = BLOCK_BYTES;
@@ -58,13 +60,13 @@ void journal__reader_close(struct journal__reader *r)
     r->window = NULL;
 }
 
-/* The file that holds lsn, or files_count. */
+/* Returns the index of the file that holds `lsn`, or files_count if there is none. */
 static uint32_t find_file(const struct journal__reader *r, uint64_t lsn)
 {
     const struct journal__log *log = r->log;
     uint32_t low = 0;
     uint32_t high = log->files_count;
-    while (low < high) { /* the first that begins after lsn */
+    while (low < high) { /* Find the first file that begins after `lsn`. */
         uint32_t mid = low + (high - low) / 2;
         if (log->files[mid].lsn <= lsn)
             low = mid + 1;
@@ -94,7 +96,8 @@ static bool read_at(struct journal__reader *r, uint8_t *into, size_t len, uint64
     int64_t n = journal__pread(r->io, r->fd, into, len, offset);
     if (n == (int64_t)len) return true;
     r->rc = n < 0 ? rc_from_errno((int)n)
-                  : RC_IO; /* a file that became shorter cannot be read either */
+                  /* A short read means that the file has shrunk, which is an I/O error too. */
+                  : RC_IO;
     return false;
 }
 
@@ -113,7 +116,7 @@ size_t journal__without_stamps(uint8_t *out, const uint8_t *raw, size_t raw_len,
     return done;
 }
 
-/* Appends up to READ_BYTES of what follows the window. False: nothing does. */
+/* Extends the window by up to READ_BYTES from file k. Returns false if nothing could be added. */
 static bool load(struct journal__reader *r, uint32_t k)
 {
     uint64_t lsn = r->base + r->len;
@@ -175,7 +178,7 @@ void journal__reader_where(const struct journal__reader *r, uint64_t lsn, char *
     uint32_t k = log->files_count;
     while (k > 0 && log->files[k - 1].lsn > lsn)
         k--;
-    /* A place behind the end of all files is told as an offset in the last one. */
+    /* A position past the end of all files is reported as an offset in the last one. */
     uint64_t first = k == 0 ? lsn : log->files[k - 1].lsn;
     struct journal__name name = {.generation = r->generation, .log = r->log_index, .lsn = first};
     journal__file_path(path, r->dir, name);

@@ -1,6 +1,7 @@
-/* shard/journal/recover.c: pass 1 over the logs: every frame of every generation is checked, the last
- * generation's ends are found, and from them the cut up to which pass 2 (journal_set_replay) runs.
- * Nothing is written here: what is cut off becomes final in journal_set_start(). */
+/* shard/journal/recover.c: the first phase of recovery, on the thread that opens the WAL. It
+ * verifies every frame of every generation, finds the ends of the last generation, and computes
+ * the cut up to which replay.c applies records. It writes nothing; journal_set_start() makes the
+ * cut final. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -13,13 +14,13 @@
 #define WHERE_BYTES (JOURNAL_PATH_MAX + 64)
 #define WATCH_STEP_BYTES (1u << 20)
 
-struct tally { /* of one generation */
+struct tally { /* The transaction parts found in one generation. */
     struct journal_part *parts;
     size_t count, cap;
-    uint64_t txid; /* the largest */
+    uint64_t txid; /* The largest txid seen. */
     uint16_t log;
     bool no_memory;
-    bool keeps; /* parts; else only the largest txid is wanted */
+    bool keeps; /* If false, only the largest txid is tracked and no parts are stored. */
 };
 
 static bool tally_room(struct tally *t)
@@ -56,7 +57,7 @@ static bool note_part(void *ctx, const struct journal_unit_raw *raw,
     return true;
 }
 
-/* ---- heads of files */
+/* ---- file headers */
 
 static bool is_whole_of(const struct journal_file_head *h, const struct journal__generation *g,
                         uint32_t log_index, uint64_t lsn)
@@ -74,7 +75,7 @@ static enum rc judge_head(struct journal_set *set, const struct journal__generat
         buf_addf(why, "%s was written by a newer version", path);
         return rc;
     }
-    if (rc != RC_OK) return RC_OK; /* head_ok stays false */
+    if (rc != RC_OK) return RC_OK; /* head_ok stays false. */
     bool ours = memcmp(h.cluster_id, set->manifest.cluster_id, sizeof h.cluster_id) == 0 &&
                 memcmp(h.node_id, set->manifest.node_id, sizeof h.node_id) == 0;
     if (!ours) {
@@ -85,7 +86,7 @@ static enum rc judge_head(struct journal_set *set, const struct journal__generat
     return RC_OK;
 }
 
-/* Is that block of the file zero? Negative: it cannot be read. */
+/* Returns 1 if block `index` of the file is all zeros, 0 if not, or -errno. */
 static int is_blank(struct io *io, int fd, uint8_t *block, uint64_t index)
 {
     int64_t n = journal__pread(io, fd, block, BLOCK_BYTES, index * BLOCK_BYTES);
@@ -95,12 +96,13 @@ static int is_blank(struct io *io, int fd, uint8_t *block, uint64_t index)
     return 1;
 }
 
-/* Bytes of blocks that were written; what was only made ready is zero behind them. For progress alone: a value
- * of many zeros may mislead it. Negative: error. */
+/* Estimates how many bytes of the file were written, by a binary search for the preallocated
+ * zeros. A value with many zeros can mislead it, so the result is used only for progress
+ * reports. Returns -errno on failure. */
 static int64_t written_bytes(struct io *io, int fd, uint8_t *block, uint64_t file_bytes)
 {
     uint64_t low = 1, high = (file_bytes + BLOCK_BYTES - 1) / BLOCK_BYTES, at = 1;
-    while (low < high) { /* the first that is blank */
+    while (low < high) { /* Find the first blank block. */
         int blank = is_blank(io, fd, block, at);
         if (blank < 0) return blank;
         if (blank)
@@ -112,7 +114,7 @@ static int64_t written_bytes(struct io *io, int fd, uint8_t *block, uint64_t fil
     return low > 1 ? (int64_t)(low * BLOCK_BYTES) : 0;
 }
 
-/* `is_full`: a file that follows it was begun. */
+/* Reads a file's size and validates its header. `is_full` means that a later file has data. */
 static enum rc check_file(struct journal_set *set, const struct journal__generation *g,
                           uint32_t log_index, struct journal__file *f, bool is_full, uint8_t *block,
                           struct buf *why)
@@ -180,7 +182,7 @@ static void warn_cut(const struct journal__walk *w, uint64_t bytes, const char *
     log_warning("journal", "%s: %s: %" PRIu64 " bytes cut off", where, reason, bytes);
 }
 
-/* Checked bytes for opts.watch. False: it says stop. */
+/* Reports progress to opts.watch. Returns false if the callback asks to stop. */
 static bool tell(struct journal_set *set, uint64_t bytes)
 {
     set->checked_bytes += bytes;
@@ -190,15 +192,17 @@ static bool tell(struct journal_set *set, uint64_t bytes)
     return set->opts.watch(set->opts.watch_ctx, set->checked_bytes, set->files_bytes);
 }
 
-/* Not of a checkpoint: that is of the moment at which it began, however long it took. */
+/* Returns true if the current frame is later than opts.until_us. Checkpoint frames never are:
+ * they describe the moment the checkpoint began, however long writing it took. */
 static bool is_too_late(const struct journal_set *set, const struct journal__walk *w,
                         const struct journal__generation *g)
 {
     return set->opts.until_us != 0 && !g->checkpoint && w->head.hlc_us > set->opts.until_us;
 }
 
-/* Takes frames as far as they go. RC_CLOSED: opts.watch says stop. RC_NOTFOUND or RC_CORRUPT: w->lsn is where they end and w->what says
- * why; RC_OK: the recorded end is reached, or what is later than opts.until_us. */
+/* Reads frames for as long as they are valid. RC_OK: it reached the recorded end or a frame
+ * later than opts.until_us. RC_NOTFOUND or RC_CORRUPT: the valid frames end at w->lsn, and
+ * w->what says why. RC_CLOSED: opts.watch asked to stop. */
 static enum rc take_frames(struct journal_set *set, struct journal__walk *w,
                            const struct journal__generation *g, struct journal__log *log,
                            struct tally *t)
@@ -213,7 +217,7 @@ static enum rc take_frames(struct journal_set *set, struct journal__walk *w,
             return RC_OK;
         }
         if (rc == RC_OK) rc = journal__walk_units(w, g->logs, note_part, t);
-        if (rc == RC_CLOSED) rc = RC_NOMEM; /* note_part stops for nothing else */
+        if (rc == RC_CLOSED) rc = RC_NOMEM; /* note_part() only stops when it is out of memory. */
         if (rc == RC_OK && !tell(set, w->lsn - before)) return RC_CLOSED;
         if (rc != RC_OK) {
             w->lsn = before;
@@ -227,7 +231,8 @@ static enum rc take_frames(struct journal_set *set, struct journal__walk *w,
     return RC_OK;
 }
 
-/* The frames stopped before a recorded end, or at the open end of the last generation. */
+/* Handles the end of a log's valid frames, which comes before its recorded end or in the open
+ * generation. A torn tail is cut off. Damage is an error unless opts.repair is set. */
 static enum rc judge_end(struct journal_set *set, struct journal__walk *w,
                          struct journal__generation *g, struct journal__log *log, bool nonsense,
                          struct buf *why)
@@ -256,7 +261,8 @@ static enum rc judge_end(struct journal_set *set, struct journal__walk *w,
     return RC_OK;
 }
 
-/* A closing frame is a clean stop only if nothing was begun behind it. */
+/* Returns true if no file or block follows the last frame. Only then does a FRAME_CLOSED frame
+ * count as a clean shutdown. */
 static bool ends_there(const struct journal__log *log)
 {
     if (log->files_count == 0) return false;
@@ -275,7 +281,7 @@ static enum rc recover_log(struct journal_set *set, struct journal__generation *
     if (rc != RC_OK) return rc;
     t->log = (uint16_t)log_index;
     log->apply_end = log->end;
-    log->synced = log->start; /* what lies before is in a checkpoint */
+    log->synced = log->start; /* Everything before `start` is in a checkpoint. */
     rc = take_frames(set, &w, g, log, t);
     if (t->txid > set->txid) set->txid = t->txid;
     if (rc == RC_OK && w.lsn < log->end) {
@@ -329,7 +335,8 @@ static enum rc find_cut(struct journal__generation *g, struct tally *t)
 static enum rc recover_generation(struct journal_set *set, struct journal__generation *g,
                                   struct buf *why)
 {
-    /* The recorded ends of an ended generation are a cut already. */
+    /* The recorded ends of an ended generation already form a cut, so its parts are needed only
+     * if it may be cut further. */
     struct tally t = {.keeps = !g->ended || set->opts.repair || set->opts.until_us != 0};
     enum rc rc = set->opts.watch == NULL ||
                          set->opts.watch(set->opts.watch_ctx, set->checked_bytes, set->files_bytes)
@@ -343,7 +350,7 @@ static enum rc recover_generation(struct journal_set *set, struct journal__gener
     return rc;
 }
 
-/* What follows a repaired generation was decided on data that are gone now. */
+/* Discards the generations after a repaired one, because their effects depend on the lost data. */
 static void give_up_after(struct journal_set *set, uint32_t index)
 {
     struct journal__manifest *m = &set->manifest;
@@ -355,7 +362,8 @@ static void give_up_after(struct journal_set *set, uint32_t index)
     set->given_up = true;
 }
 
-/* Heads of all files first: their sizes tell how much there is to do. */
+/* Checks all file headers before any frame is read. The file sizes give the total for progress
+ * reports. */
 static enum rc check_all_files(struct journal_set *set, struct buf *why)
 {
     const struct journal__manifest *m = &set->manifest;

@@ -1,21 +1,23 @@
-/* shard/journal/replay.c: pass 2: the units of one shard, out of all logs, in slices. Pass 1 (recover.c) has
- * checked every frame and found the cut. */
+/* shard/journal/replay.c: the second phase of recovery, on each shard's thread. It applies that
+ * shard's records from all logs, in time slices. recover.c has already verified every frame and
+ * found the cut. */
 #include "shard/base/assert.h"
 #include "shard/base/planted.h"
 #include "shard/base/slot.h"
 #include "shard/journal/journal_priv.h"
 
-/* Reading the clock for each frame of a log of small ones would cost a tenth of the time. */
+/* The clock is read once per this many bytes. With small frames, reading it for each would take
+ * a tenth of the replay time. */
 #define BYTES_PER_LOOK (16u << 10)
 
 struct journal_replay {
     struct journal_set *set;
     struct io *io;
     struct journal_replay_opts opts;
-    uint32_t generation, log; /* the next to be opened, or the one under way */
+    uint32_t generation, log; /* The log being replayed, or the next one to open. */
     bool walking;
     struct journal__walk walk;
-    uint64_t apply_end; /* of the log under way */
+    uint64_t apply_end; /* Where replay of the current log stops. */
     uint64_t done_bytes;
 };
 
@@ -80,15 +82,16 @@ static void next_log(struct journal_replay *r)
     r->log++;
 }
 
-/* The next log with units of this shard, at its start. False: there is none. */
+/* Opens the next log that may hold records for this shard. Returns false if there is none, or on
+ * an error in *rc_out. */
 static bool open_log(struct journal_replay *r, enum rc *rc_out)
 {
     *rc_out = RC_OK;
     for (; r->generation < r->set->manifest.count; r->generation++, r->log = 0) {
         const struct journal__generation *g = &r->set->manifest.generations[r->generation];
         for (; r->log < g->logs; r->log++) {
-            /* With the same count every slot of a log, and so every unit about all of them, is the
-             * business of the shard of that number only. */
+            /* If the number of shards is unchanged, each log holds only the slots of the shard
+             * with the same number, so the other logs are skipped. */
             if (g->logs == r->opts.shards && r->log != r->opts.shard) {
                 r->done_bytes += g->log[r->log].apply_end - g->log[r->log].start;
                 continue;

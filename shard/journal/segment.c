@@ -1,11 +1,12 @@
-/* shard/journal/segment.c: files made ready before they are needed, one step after the other, each an
- * asynchronous operation:
+/* shard/journal/segment.c: prepares segment files before they are needed. It runs on the shard's
+ * thread as a sequence of asynchronous operations:
  *
- *   open → allocate → head block → zeros (direct only) → sync → sync of the directory → ready
+ *   open → allocate → header → zeros (O_DIRECT only) → sync → sync the directory → ready
  *
- * When a segment is ready its name, size and head survive a crash. For `always` its blocks are zeros on
- * disk (a write then changes no metadata) and it is opened with O_DIRECT; where the file system
- * refuses that, and for the other policies, it is buffered and only allocated. */
+ * The name, size and header of a ready segment survive a crash. Under `appendfsync always` the
+ * file is opened with O_DIRECT and filled with zeros, so that later writes change no metadata.
+ * Under the other policies, or if the file system refuses O_DIRECT, it is buffered and only
+ * allocated. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -15,7 +16,8 @@
 #include "shard/journal/writer_priv.h"
 
 #define ZERO_SLICE_BYTES (256u << 10)
-/* Read only, shared by all threads; never touched, so it costs no memory but the zero page. */
+/* A source of zeros for all threads. It is never written, so it maps only the kernel's zero
+ * page. */
 static uint8_t zeros[ZERO_SLICE_BYTES] __attribute__((aligned(BLOCK_BYTES)));
 
 static void on_step(struct io_op *op, int32_t result);
@@ -23,10 +25,11 @@ static void on_step(struct io_op *op, int32_t result);
 static uint32_t wanted(const struct journal *j)
 {
     if (j->closing) return j->current == NULL && j->written < journal__lsn(j) ? 1 : 0;
-    /* A log that gathers more than the files ahead can take needs more of them. */
+    /* Prepare extra segments if more data is buffered than the usual number can hold. */
     uint64_t capacity = journal_file_capacity(j->set->opts.segment_bytes);
     uint64_t gathered = (journal__lsn(j) - j->written) / capacity;
-    uint32_t ahead = j->background ? 0 : JOURNAL_SEGMENTS_AHEAD; /* small ones stay small */
+    /* A checkpoint prepares nothing ahead, so that a small one uses little disk space. */
+    uint32_t ahead = j->background ? 0 : JOURNAL_SEGMENTS_AHEAD;
     return ahead + (uint32_t)gathered + (j->current == NULL ? 1 : 0);
 }
 
@@ -43,7 +46,7 @@ static void start_open(struct journal *j)
     journal__file_path(j->make_path, j->set->dir, name);
     int flags = O_RDWR | O_CREAT | O_CLOEXEC;
     if (s->direct) flags |= O_DIRECT;
-    if (!j->reopen) flags |= O_EXCL; /* what is there already is somebody's log */
+    if (!j->reopen) flags |= O_EXCL; /* Never overwrite an existing file: it holds log data. */
     j->io->ops->open(j->io, &j->step_op, j->make_path, flags, 0644);
 }
 
@@ -109,8 +112,10 @@ static void start_step(struct journal *j)
     assert(false); /* no step to start */
 }
 
-/* The logs of a node begin with as much space together as one log has, and each grows with what is written to it. The files of a
- * checkpoint all have one size. A start waits for the first file, and writing zeros takes long, so that one is smaller still. */
+/* Returns the size of the next segment. At first a node's logs share the space of one full
+ * segment, and the segments of each log grow with the amount written to it. Checkpoint segments
+ * always have the full size. Startup waits for the first segment and zeroing is slow, so a first
+ * O_DIRECT segment is smaller still. */
 static uint32_t file_bytes(const struct journal *j, uint64_t lsn, bool direct)
 {
     uint32_t full = j->set->opts.segment_bytes, bytes = full;
@@ -126,7 +131,7 @@ void journal__prepare(struct journal *j)
     if (j->step_busy || j->failed || j->make_stalled) return;
     if (j->step != STEP_NONE) {
         if (j->closing && j->ready_count >= wanted(j))
-            return; /* journal_close() removes the half made one */
+            return; /* journal_close() deletes the partly prepared file. */
         start_step(j);
         return;
     }
@@ -162,11 +167,11 @@ static void made(struct journal *j)
     j->ready_count++;
     journal__resume(j);
     journal__flush(j);
-    /* Who had to wait because none was ready. */
+    /* Release the replies that waited because no segment was ready. */
     if (j->current != NULL && j->events.on_written != NULL) j->events.on_written(j->events.ctx);
 }
 
-/* The step went well: on to the next one. */
+/* Moves to the next step after a successful one. */
 static void advance(struct journal *j, int32_t result)
 {
     switch (j->step) {
@@ -198,7 +203,7 @@ static void advance(struct journal *j, int32_t result)
     case STEP_NONE:
         break;
     }
-    assert(false); /* no step was under way */
+    assert(false); /* No step was in flight. */
 }
 
 static bool is_for_lack(int32_t result)
@@ -207,7 +212,7 @@ static bool is_for_lack(int32_t result)
            result == -ENOMEM;
 }
 
-/* The file system cannot do this step, but can do without. */
+/* Works around a file system without fallocate or O_DIRECT. Returns false for any other failure. */
 static bool step_around(struct journal *j, int32_t result)
 {
     bool unknown = result == -EOPNOTSUPP || result == -ENOSYS || result == -EINVAL;
@@ -230,17 +235,18 @@ static bool step_around(struct journal *j, int32_t result)
 
 static void step_failed(struct journal *j, int32_t result)
 {
-    if (result == -EINTR || result == -EAGAIN) return; /* again at once */
+    if (result == -EINTR || result == -EAGAIN) return; /* Retry at once. */
     if (step_around(j, result)) return;
     bool lack = is_for_lack(result);
     if (!lack || !j->make_stalled)
         log_warning("journal", "log %u: cannot prepare %s: %s", j->log, j->make_path,
                     strerror(-result));
     j->make_stalled = lack;
-    /* A kernel whose sync has failed once calls the pages clean that it lost, and says yes the next time. */
+    /* Write the file again after a failed sync: the kernel marks the lost pages clean, so a
+     * second sync would falsely succeed. */
     if (lack && j->step == STEP_SYNC) j->step = STEP_ALLOCATE;
-    /* While a segment is ready or in use the log goes on; it refuses before room for what it promised
-     * runs out. */
+    /* After a lack of resources, the log accepts writes as long as a spare segment is ready. It
+     * refuses them while the current segment still has space for those already accepted. */
     if (!lack)
         journal__refuse(j, RC_IO);
     else if (j->ready == NULL)
@@ -255,7 +261,7 @@ static void on_step(struct io_op *op, int32_t result)
     bool is_write = j->step == STEP_HEAD || j->step == STEP_ZERO;
     if (is_write && result == 0) result = -ENOSPC;
     if (is_write && result > 0 && result < (int32_t)BLOCK_BYTES)
-        result = -EAGAIN; /* not a whole block */
+        result = -EAGAIN; /* Less than one block was written. */
     if (j->step == STEP_OPEN && result >= 0) j->segments++;
     if (result < 0) {
         step_failed(j, result);
@@ -268,7 +274,7 @@ static void on_step(struct io_op *op, int32_t result)
 
 void journal__prepare_again(struct journal *j)
 {
-    /* Stalled until a step goes well: a try is no reason to take writes. */
+    /* make_stalled stays set until a step succeeds, so a mere retry does not re-enable writes. */
     if (j->make_stalled && !j->step_busy && !j->failed) start_step(j);
 }
 

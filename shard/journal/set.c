@@ -1,5 +1,5 @@
-/* shard/journal/set.c: the directory of all logs of a node: lock, recovery, replay, and the opening of
- * a generation. Everything here blocks; nothing here runs on a serving shard. */
+/* shard/journal/set.c: opens a node's WAL directory: takes the lock, runs recovery and begins
+ * the next generation. Everything here blocks, so it never runs on a serving shard. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -118,7 +118,7 @@ enum rc journal_set_open(const struct journal_opts *opts, struct io *io, struct 
     set->lock_fd = -1;
     int err = pthread_mutex_init(&set->mutex, NULL);
     assert(err == 0);
-    /* Both paths live in the set: the caller's string may go. */
+    /* Copy the path, because the caller may free its string. */
     (void)snprintf(set->root, sizeof set->root, "%s", opts->dir);
     (void)snprintf(set->dir, sizeof set->dir, "%s/log", opts->dir);
     set->opts.dir = set->root;
@@ -183,7 +183,8 @@ static bool may_continue(const struct journal_set *set)
     return true;
 }
 
-/* What the file holds from offset `at` to `end`, once more. 0 or -errno. */
+/* Reads the file's bytes in [at, end) and writes them back, to make the pages dirty. Returns 0
+ * or -errno. */
 static int64_t write_again(struct io *io, int fd, uint64_t at, uint64_t end)
 {
     uint8_t *piece = mem_try_alloc(MEM_JOURNAL, PIECE_BYTES);
@@ -198,7 +199,7 @@ static int64_t write_again(struct io *io, int fd, uint64_t at, uint64_t end)
     return n < 0 ? n : 0;
 }
 
-/* File k of that log: the part of it that no frame calls synced. */
+/* Rewrites and syncs the part of file k that no frame header reports as synced. */
 static enum rc sync_file(struct journal_set *set, const struct journal__generation *g,
                          uint32_t log_index, uint32_t k, struct buf *why)
 {
@@ -213,7 +214,7 @@ static enum rc sync_file(struct journal_set *set, const struct journal__generati
         (struct journal__name){.generation = g->number, .log = log_index, .lsn = lsn});
     int fd = set->io->ops->file_open(set->io, path, O_RDWR, 0);
     if (fd < 0) return journal__error(why, fd, "cannot open", path);
-    /* With the stamp behind the last byte. */
+    /* Include the stamp that may follow the last byte. */
     int64_t err = write_again(set->io, fd, journal_file_offset(from),
                               journal_file_offset(to - lsn - 1) + 1 + sizeof(uint32_t));
     if (err == 0) err = set->io->ops->file_sync(set->io, fd);
@@ -221,9 +222,10 @@ static enum rc sync_file(struct journal_set *set, const struct journal__generati
     return err < 0 ? journal__error(why, err, "cannot sync", path) : RC_OK;
 }
 
-/* After a kill the tail was read from the page cache. It counts from now on, so it must be on disk
- * before the end behind it is recorded: else a power loss now would look like damage. It is written again, for if
- * the process ended because a sync had failed the kernel calls those pages clean. */
+/* Makes the tails of the logs durable. After a kill, recovery may have read them from the page
+ * cache. They must be on disk before the manifest records their ends, or a power loss would look
+ * like damage. They are also rewritten, because after a failed sync the kernel considers those
+ * pages clean. */
 static enum rc sync_tails(struct journal_set *set, const struct journal__generation *g,
                           struct buf *why)
 {
@@ -311,5 +313,6 @@ enum rc journal_set_start_beside(struct journal_set *set, struct buf *why)
     for (uint32_t l = 0; l < last->logs; l++)
         last->log[l].end = last->log[l].apply_end;
     set->resumed_at = set->newest + 1;
-    return add_generation(set); /* no manifest names it: checkpoint.c will */
+    /* The generation stays out of the manifest on disk until checkpoint.c commits. */
+    return add_generation(set);
 }

@@ -1,4 +1,6 @@
-/* See ship.h. Leases live in memory only: a reader that comes back after a restart takes its lease again. */
+/* shard/journal/ship.c: leases, reading frames for a backup, and building segments from them.
+ * ship.h says which threads run them. Leases are kept only in memory, so a reader takes its
+ * lease again after a restart. */
 #include "shard/journal/ship.h"
 
 #include <stdio.h>
@@ -188,7 +190,7 @@ bool journal_first_checksum(struct bytes frames, uint32_t *out)
     return true;
 }
 
-/* Lays the frames into zeroed blocks, each of which gets its stamp with its last byte. */
+/* Copies the frames into zeroed blocks, and stamps each block as it is filled. */
 static bool fill_blocks(struct bytes frames, uint32_t seed, uint8_t *file)
 {
     struct journal_frame_head head;

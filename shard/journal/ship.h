@@ -1,55 +1,64 @@
-/* shard/journal/ship.h: shipping a WAL to another machine, for backups. The node describes its logs by the text of their manifest
- * and reads frames; moonctl checks the frames and stores them as segments of its own size. Neither decrypts anything. */
+/* shard/journal/ship.h: shipping a WAL to another machine, for backups. The node describes its
+ * logs by the text of their manifest and reads frames; moonctl verifies the frames and stores
+ * them as segments of its own size. Neither side decrypts anything. Each section below says
+ * which thread may call it. */
 #ifndef MOON_JOURNAL_SHIP_H
 #define MOON_JOURNAL_SHIP_H
 
 #include "shard/journal/follow.h"
 
-struct log_range { /* the frames of one log that begin in [from, to) */
+struct log_range { /* The frames of one log that begin in [from, to). */
     uint32_t generation;
     uint16_t log;
     bool is_checkpoint, is_open;
-    uint32_t chain; /* the checksum before `from` */
+    uint32_t chain; /* Checksum of the frame before `from`. */
     uint64_t from, to;
 };
 
-/* ---- the node. Any thread. */
+/* ---- The node's side. Any thread may call these, except where noted. */
 
-/* Keeps files from checkpoints for so many seconds; 0 ends the lease. `from` NULL keeps what the token has kept so far, and for a
- * new token all that a restart would read. False: there are too many leases. */
+/* Takes or renews a lease, which keeps checkpoints from deleting files for `seconds`; 0 ends the
+ * lease. With `from` NULL, an existing lease keeps its range, and a new one covers all that a
+ * restart would read. Returns false if there are too many leases. */
 MUST_CHECK bool journal_lease(struct journal_set *set, uint64_t token, uint32_t seconds,
                               const struct log_hold *from);
-/* The manifest, and one without a checkpoint that also names the generations which were kept before it. */
+/* Formats the manifest, and a second manifest that omits the checkpoint but includes the
+ * retained generations before it. */
 void journal_outline(struct journal_set *set, struct buf *manifest_out, struct buf *history_out);
-/* Appends frames of the range until `out` has bytes_max, or a frame is younger than until_us. It blocks. RC_NOTFOUND: they are gone. */
+/* Appends frames of the range to `out` until it holds bytes_max or a frame is later than
+ * until_us. Blocks. Returns RC_NOTFOUND if the files were deleted. */
 MUST_CHECK enum rc journal_read_frames(struct journal_set *set, struct io *io,
                                        const struct log_range *range, int64_t until_us,
                                        size_t bytes_max, struct buf *out);
-/* The time of the newest frame. On the shard's thread. */
+/* Returns the timestamp of the newest frame. Call it on the shard's thread. */
 int64_t journal_newest_us(const struct journal *j);
 
-/* ---- the receiver. Pure. */
+/* ---- The receiver's side. These are pure functions. */
 
 struct log_facts {
-    uint32_t identity; /* journal_identity() */
+    uint32_t identity; /* The value of journal_identity() on the node. */
     bool encrypted;
 };
-/* Appends a struct log_range for each log of a manifest; those of the open generation end at UINT64_MAX. False: it is no manifest. */
+/* Appends a struct log_range for each log in a manifest. Those of the open generation end at
+ * UINT64_MAX. Returns false if the manifest is invalid. */
 MUST_CHECK bool journal_ranges(struct bytes manifest, struct buf *ranges_out,
                                struct log_facts *out);
-/* Adds the later generations of `history`. False: that is another log, or it has a gap. */
+/* Adds the later generations of `history` to `manifest`. Returns false if the history belongs to
+ * another WAL or has a gap. */
 MUST_CHECK bool journal_extend(struct buf *manifest, struct bytes history);
 
-struct log_frames { /* what was seen of a run of frames */
+struct log_frames { /* The state of verification after a sequence of frames. */
     uint64_t end, last_lsn;
     uint32_t chain;
-    int64_t first_us; /* 0 before the first frame */
+    int64_t first_us; /* Timestamp of the first frame, or 0 before it. */
 };
-/* Checks that the frames go on at seen->end with seen->chain, and moves past them. */
+/* Verifies that the frames continue at seen->end with checksum seen->chain, and advances `seen`
+ * past them. */
 MUST_CHECK bool journal_check_frames(struct bytes frames, struct log_frames *seen);
-/* The checksum that the first of these frames has in its head. */
+/* Returns the checksum stored in the header of the first frame. */
 MUST_CHECK bool journal_first_checksum(struct bytes frames, uint32_t *out);
-/* Appends the segment that holds these frames of a log of the manifest. False: they do not belong to it. */
+/* Appends to `out` a segment file that holds these frames. Returns false if they do not belong
+ * to a log of the manifest. */
 MUST_CHECK bool journal_make_segment(struct bytes manifest, struct bytes frames, struct buf *out);
 #define JOURNAL_SEGMENT_NAME_BYTES 48u
 void journal_segment_name(char out[static JOURNAL_SEGMENT_NAME_BYTES], uint32_t generation,

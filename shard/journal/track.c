@@ -1,16 +1,19 @@
-/* shard/journal/track.c: parts that the cut has not passed, log by log, and their transactions by txid.
+/* shard/journal/track.c: maintains the cut of a running node (see track.h). Shard threads run
+ * it, under the track's mutex. It stores the parts that the cut has not passed, per log, and
+ * their transactions, by txid.
  *
- * The cut (cut.c) is computed again only when a report makes a transaction whole: without that nothing that
- * was outside can come inside, and of the log that reports only what stands before its first part does. When
- * no transaction lacks a part everything is inside, and nothing needs to be computed at all.
+ * The cut (cut.c) is recomputed only when a report completes a transaction. Otherwise only the
+ * reporting log can advance, and only up to its first stored part. When no transaction lacks a
+ * part, the cut is simply the ends of the logs.
  *
- * Passing is for good. The greatest cut rises with the ends, so what was inside stays inside, and its parts
- * are forgotten: for the rest the logs begin behind it. Transitive waiting comes with the definition: a whole
- * transaction behind half a one in any of its logs is outside too, and so are those behind it.
+ * The greatest cut only grows as the logs do, so parts that it has passed are forgotten. Waiting
+ * is transitive: a complete transaction that follows an incomplete one in any of its logs is
+ * outside the cut too, and so is everything after it.
  *
- * What frames name must be on disk everywhere, while `safe` may be the page cache. A vector that was the cut
- * once is one for ever: so it is remembered (`goal`), and when every log has synced up to its component,
- * that is known to be durable (`known`), and the next is taken. */
+ * The cut that frame headers record must be on disk in all logs, whereas `safe` may only mean
+ * the page cache. A past cut remains a valid cut, so one is saved as `goal`. When every log has
+ * synced up to it, it becomes the durable cut `known`, and the current cut becomes the next
+ * goal. */
 #include "shard/journal/track.h"
 
 #include <pthread.h>
@@ -21,29 +24,29 @@
 #include "shard/base/planted.h"
 
 struct tx {
-    uint64_t txid; /* 0: free */
+    uint64_t txid; /* 0 marks a free table entry. */
     uint64_t needed, present;
 };
-struct parts { /* of a log, by rising lsn */
+struct parts { /* The parts in one log, sorted by LSN. */
     struct journal_part *part;
     uint32_t count, cap;
 };
 struct journal_track {
     struct journal_track_shared shared;
-    pthread_mutex_t mutex; /* guards the rest */
+    pthread_mutex_t mutex; /* Guards all fields below. */
     uint32_t logs;
     uint64_t end[SHARDS_MAX], cut[SHARDS_MAX];
     uint64_t synced[SHARDS_MAX], goal[SHARDS_MAX], known[SHARDS_MAX];
     bool has_goal;
     struct parts parts[SHARDS_MAX];
-    struct tx *tx; /* open addressing by txid, at most half full */
+    struct tx *tx; /* Open-addressing hash table by txid, at most half full. */
     uint32_t tx_cap, tx_count;
-    uint32_t incomplete; /* of them: lack a part */
+    uint32_t incomplete; /* Number of transactions that lack a part. */
     struct journal_part *all;
     uint32_t all_cap;
 };
 
-/* ---- life */
+/* ---- creation and locking */
 
 struct journal_track *journal_track_new(uint32_t logs)
 {
@@ -103,7 +106,8 @@ void journal_track_break(struct journal_track *t, uint32_t log, bool broken)
         atomic_fetch_and_explicit(&t->shared.broken, ~(UINT64_C(1) << log), memory_order_acq_rel);
 }
 
-/* The cut is stored before the watchers are read, and they sign up before they look at it. */
+/* Publishes a log's cut and returns the watchers to wake. No wakeup is lost, because the cut is
+ * stored before the watchers are read, and watchers register before they read the cut. */
 static uint64_t publish(struct journal_track *t, uint32_t log, uint64_t cut)
 {
     struct journal_track_log *p = &t->shared.log[log];
@@ -139,7 +143,8 @@ static void tx_grow(struct journal_track *t)
     mem_free(MEM_JOURNAL, old, old_cap * sizeof *old);
 }
 
-/* Those behind it that its place kept from theirs move up. */
+/* Removes an entry by backward-shift deletion: later entries of the probe sequence move into the
+ * hole. */
 static void tx_remove(struct journal_track *t, struct tx *x)
 {
     assert(t->tx_count > 0 && x->present == 0);
@@ -164,7 +169,7 @@ static void parts_room(struct journal_part **part, uint32_t *cap, uint32_t count
     *cap = grown;
 }
 
-/* True: its transaction lacks nothing now. */
+/* Adds a part. Returns true if that completes its transaction. */
 static bool add_part(struct journal_track *t, const struct journal_part *p)
 {
     assert(p->txid != 0 && p->log < t->logs);
@@ -180,7 +185,7 @@ static bool add_part(struct journal_track *t, const struct journal_part *p)
         t->incomplete++;
     }
     assert(x->needed == p->shards_mask);
-    assert((x->present >> p->log & 1) == 0); /* one part a log */
+    assert((x->present >> p->log & 1) == 0); /* A transaction has at most one part per log. */
     x->present |= UINT64_C(1) << p->log;
     if ((x->needed & ~x->present) != 0) return false;
     t->incomplete--;
@@ -206,7 +211,9 @@ static void forget_passed(struct journal_track *t, uint32_t log)
         struct tx *x = tx_find(t, p->part[passed].txid);
         assert(x->txid != 0);
         x->present &= ~(UINT64_C(1) << log);
-        if (x->present == 0) tx_remove(t, x); /* its other parts passed too: it is a cut */
+        /* By the definition of a cut, the transaction's other parts are passed in the same
+         * round. */
+        if (x->present == 0) tx_remove(t, x);
     }
     p->count -= passed;
     if (passed > 0) memmove(p->part, p->part + passed, p->count * sizeof *p->part);
@@ -226,7 +233,7 @@ static void compute(struct journal_track *t)
     }
     memcpy(t->cut, t->end, sizeof t->cut);
     enum rc rc = journal_cut_greatest(t->cut, t->logs, t->all, count);
-    assert(rc == RC_OK); /* as all of mem_alloc */
+    assert(rc == RC_OK); /* Out of memory is fatal here, as in mem_alloc(). */
     for (uint32_t l = 0; l < t->logs; l++)
         forget_passed(t, l);
 }
@@ -268,7 +275,8 @@ static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
     memcpy(before, t->cut, sizeof before);
     for (uint32_t i = 0; i < count; i++)
         whole |= add_part(t, &part[i]);
-    /* Another policy may promise less for a while, and while a log had no part it published without us. */
+    /* Never move below the published cut. A change of fsync policy can lower the safe LSN for a
+     * while, and a log without parts publishes its cut without reporting here. */
     uint64_t published = atomic_load_explicit(&t->shared.log[log].cut, memory_order_relaxed);
     if (end < published) end = published;
     if (end > t->end[log]) t->end[log] = end;
@@ -283,7 +291,7 @@ static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
     return publish_risen(t, log, before);
 }
 
-/* ---- a log's side */
+/* ---- the tail of one log */
 
 void journal_tail_open(struct journal_tail *t, struct journal_track *track, uint32_t log,
                        uint64_t lsn)
@@ -308,7 +316,8 @@ void journal_tail_part(struct journal_tail *t, uint64_t txid, uint64_t shards_ma
                        uint64_t end)
 {
     assert(shards_mask >> t->log & 1);
-    if (t->track == NULL || (shards_mask & (shards_mask - 1)) == 0) return; /* whole by itself */
+    /* A transaction in a single log is complete by itself. */
+    if (t->track == NULL || (shards_mask & (shards_mask - 1)) == 0) return;
     assert((shards_mask >> (t->track->logs - 1)) >> 1 == 0);
     assert(t->newest <= end && begin <= end);
     parts_room(&t->parts, &t->cap, t->count + 1);
@@ -328,7 +337,7 @@ bool journal_tail_look(struct journal_tail *t)
     return rose;
 }
 
-/* Parts that lie below `safe` leave for the track. */
+/* Moves the parts that begin below `safe` to the track. Returns the shards to wake. */
 static uint64_t report_parts(struct journal_tail *t, uint64_t safe)
 {
     uint32_t n = 0;
@@ -349,7 +358,8 @@ static COLD uint64_t moved_slow(struct journal_tail *t, uint64_t safe, uint64_t 
     if (synced > t->synced) track->synced[t->log] = t->synced = synced;
     take_known(track);
     t->known = track->known[t->log];
-    /* Vectors to come may have our component as it is: it must be told as synced before we fall silent. */
+    /* Keep reporting until our component of the cut is synced. A later goal may include it, and
+     * could never be reached if we stopped reporting before that. */
     if (t->known >= t->newest && track->synced[t->log] >= track->cut[t->log]) t->unsettled = false;
     unlock(track);
     return wake;

@@ -1,15 +1,16 @@
-/* shard/journal/unit.c: one effect in bytes.
+/* shard/journal/unit.c: encodes and decodes one WAL record (a "unit"), which holds one effect.
+ * These are pure functions for any thread.
  *
  *   length varint | flags u8 | opcode varint | slot u16 | [db u8] | [engine u8]
- *   | [txid u64 | shards varint] | { length varint, bytes } for each argument, to the unit's end
+ *   | [txid u64 | shards varint] | { length varint, bytes } for each argument, to the end
  *
- * A SET of 16 and 64 bytes in database 0 costs 7 bytes beyond them. */
+ * A SET with a 16-byte key and a 64-byte value in database 0 has 7 bytes of overhead. */
 #include "shard/journal/record.h"
 
 #include "shard/base/slot.h"
 
 #define UNIT_FLAGS_KNOWN (UNIT_DB | UNIT_ENGINE | UNIT_TX | UNIT_JOINED)
-/* flags, opcode, slot */
+/* The smallest record has only flags, opcode and slot. */
 #define UNIT_SIZE_MIN 4u
 
 size_t journal_unit_size(const struct journal_head *h, const struct bytes *args, uint32_t argc)
@@ -47,7 +48,8 @@ size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool
     return (size_t)(p - out);
 }
 
-/* What follows the opcode. Returns where the arguments begin, NULL if the unit ends before that. */
+/* Decodes the header fields after the opcode. Returns where the arguments begin, or NULL if the
+ * record is too short. */
 static const uint8_t *decode_optional(const uint8_t *p, const uint8_t *end,
                                       struct journal_unit_raw *u)
 {

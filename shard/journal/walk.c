@@ -1,12 +1,14 @@
-/* shard/journal/walk.c: frames in order, each checked against the chain, and the groups of units that
- * they complete.
+/* shard/journal/walk.c: iterates over the frames of a log during recovery and replay, verifies
+ * each against the checksum chain, and yields the record groups that it completes. It blocks on
+ * reads.
  *
- *   frame first+last   all its groups are whole
- *   frame first        its last group goes on in the next frame: kept in `chain` until …
- *   frame (neither)    … more of it …
- *   frame last         … the end of it, and of nothing else
+ *   FRAME_FIRST and FRAME_LAST   all groups in the frame are complete
+ *   FRAME_FIRST only             its last group continues, and is buffered in `chain`
+ *   neither flag                 more of that group
+ *   FRAME_LAST only              the end of that group, and nothing else
  *
- * So a chain is one group (or one unit), and every other group lies in one frame. */
+ * A chain of frames thus carries one group (or one record), and every other group is within one
+ * frame. */
 #include "shard/base/assert.h"
 #include "shard/journal/journal_priv.h"
 #include "shard/rt/cipher.h"
@@ -40,7 +42,8 @@ static enum rc nonsense(struct journal__walk *w, const char *what)
     return RC_CORRUPT;
 }
 
-/* What a valid frame cannot be, unless another program wrote it. */
+/* Returns a description if the header is one that Moon could not have written, despite its valid
+ * checksum. Otherwise returns NULL. */
 static const char *odd_head(const struct journal__walk *w, const struct journal_frame_head *h)
 {
     bool chained = w->chain_at != JOURNAL_LSN_OPEN;
@@ -100,7 +103,7 @@ enum rc journal__walk_frame(struct journal__walk *w)
     return RC_OK;
 }
 
-/* ---- units */
+/* ---- records */
 
 void journal__args_free(struct journal__args *a)
 {
@@ -130,17 +133,17 @@ enum rc journal__args_decode(struct journal__args *a, struct bytes args, uint32_
     return args.len == 0 ? RC_OK : RC_CORRUPT;
 }
 
-struct group_run {                 /* what is the same for all units of a run */
-    uint64_t frame_lsn, units_lsn; /* the frame's, and that of p[0] */
+struct group_run {                 /* The context shared by a sequence of records. */
+    uint64_t frame_lsn, units_lsn; /* LSN of the frame, and of its first record. */
     int64_t hlc_us;
     uint16_t logs;
-    bool one_group; /* a chain: every unit after the first is joined */
+    bool one_group; /* The records come from a chain, so all but the first must be joined. */
     journal__on_unit *each;
     void *ctx;
 };
 
-/* The LSN of a group: of its frame if it is the first thing in it, so that a cut there leaves nothing
- * of the frame. */
+/* Returns the LSN of the group at offset `at`. A group that is first in its frame gets the
+ * frame's LSN, so that a cut there drops the whole frame. */
 static uint64_t group_lsn(const struct group_run *run, size_t at)
 {
     return at == 0 ? run->frame_lsn : run->units_lsn + at;
@@ -169,7 +172,7 @@ static enum rc run_unit(struct journal__walk *w, const struct group_run *run,
     return run->each(run->ctx, raw, &unit, group_at) ? RC_OK : RC_CLOSED;
 }
 
-/* Units in p[0 … n): all of them must end there. */
+/* Passes the records in p[0 … n) to the callback. The last one must end exactly at `n`. */
 static enum rc run_units(struct journal__walk *w, const struct group_run *run, const uint8_t *p,
                          size_t n, uint64_t group_at)
 {
@@ -188,7 +191,7 @@ static enum rc run_units(struct journal__walk *w, const struct group_run *run, c
     return RC_OK;
 }
 
-/* Where the last group of a frame that goes on begins in its body. */
+/* Finds the offset of the last record group in the first frame of a chain. */
 static enum rc last_group(struct journal__walk *w, size_t *out)
 {
     size_t at = 0;
@@ -201,9 +204,9 @@ static enum rc last_group(struct journal__walk *w, size_t *out)
         if (rc == RC_CORRUPT) return nonsense(w, "a unit that is none");
         uint64_t size = 0;
         if (rc == RC_AGAIN) {
-            /* The unit goes on in the next frame; whether it opens a group or is joined stands in its
-             * flags, behind the length. If even those are in the next frame, it is joined: a group
-             * never begins so close to the end of a frame. */
+            /* This record continues in the next frame. Its flags, after the length, say whether
+             * it begins a group. If the flags are in the next frame too, it is joined, because a
+             * group never begins that close to the end of a frame. */
             const uint8_t *flags = varint_get(p, p + n, &size);
             if (flags != NULL && flags < p + n && (*flags & UNIT_JOINED) == 0) group = at;
             break;

@@ -1,24 +1,27 @@
-/* shard/journal/writer_priv.h: one open log, on its shard's thread.
+/* shard/journal/writer_priv.h: the internal state of one open log. Only its shard's thread uses
+ * it.
  *
- *   written ≤ sealed ≤ lsn            append.c: units → frames in chunks of memory, [written, lsn)
- *   synced ≤ synced_bytes ≤ written   flush.c: sealed frames → the segment; syncs
- *   current, ready, retired           segment.c: files prepared ahead; flush.c closes those it filled */
+ *   written ≤ sealed ≤ lsn            append.c packs records into frames in memory
+ *   synced ≤ synced_bytes ≤ written   flush.c writes sealed frames to a segment and syncs
+ *   ready → current → retired         segment.c prepares files; flush.c closes full ones
+ *
+ * A frame is sealed once its header and checksum are final. Memory holds [written, lsn). */
 #ifndef MOON_JOURNAL_WRITER_PRIV_H
 #define MOON_JOURNAL_WRITER_PRIV_H
 
 #include "shard/journal/journal_priv.h"
 #include "shard/rt/cipher.h"
 
-#define WRITE_BLOCKS_MAX 256u /* of one write */
+#define WRITE_BLOCKS_MAX 256u /* Most blocks in one write. */
 #define WRITE_LOG_BYTES_MAX (WRITE_BLOCKS_MAX * BLOCK_LOG_BYTES)
-#define WRITE_IOVECS_MAX                                                                           \
-    640u /* per block a piece and its stamp; frames in several chunks cut pieces */
+/* Each block takes two iovecs, data and stamp, and more where a chunk boundary splits the data. */
+#define WRITE_IOVECS_MAX 640u
 
-/* Frames, one after the other; none lies in two chunks. */
+/* A buffer of consecutive frames. No frame spans two chunks. */
 struct journal__chunk {
     struct journal__chunk *next;
-    uint64_t lsn;  /* of data[0] */
-    uint32_t used; /* kept only once the chunk is not the newest */
+    uint64_t lsn;  /* LSN of data[0]. */
+    uint32_t used; /* Bytes used. Not valid for the newest chunk; see journal__chunk_used(). */
     uint8_t data[FRAME_BYTES_MAX];
 };
 struct journal__segment {
@@ -26,38 +29,41 @@ struct journal__segment {
     struct journal *j;
     int fd;
     bool direct;
-    uint32_t bytes; /* of the file */
+    uint32_t bytes; /* File size. */
     uint64_t lsn, end;
-    uint64_t end_frames; /* the last frame end at or before `end`; known when it is full */
+    /* End of the last complete chain of frames at or before `end`. Set when the segment is full. */
+    uint64_t end_frames;
     struct io_op close_op;
 };
-enum journal__step { /* of preparing a segment; in this order */
-                     STEP_NONE,
-                     STEP_OPEN,
-                     STEP_ALLOCATE,
-                     STEP_HEAD,
-                     STEP_ZERO, /* only prewritten ones */
-                     STEP_SYNC,
-                     STEP_SYNC_DIR,
-                     STEP_CLOSE_TO_REOPEN, /* the file system refuses O_DIRECT */
+/* The steps of preparing a segment, in order. */
+enum journal__step {
+    STEP_NONE,
+    STEP_OPEN,
+    STEP_ALLOCATE,
+    STEP_HEAD,
+    STEP_ZERO, /* Only for O_DIRECT segments. */
+    STEP_SYNC,
+    STEP_SYNC_DIR,
+    STEP_CLOSE_TO_REOPEN, /* Only if the file system refuses O_DIRECT. */
 };
 
 struct journal {
-    /* What an append touches. */
-    uint8_t *next, *limit; /* in the newest chunk */
-    uint8_t *frame;        /* head of the open frame, NULL: none */
-    size_t grant;          /* a reservation up to this is given without a look */
+    /* The fields that an append touches come first. */
+    uint8_t *next, *limit; /* Free space in the newest chunk. */
+    uint8_t *frame;        /* Header of the open frame, or NULL. */
+    size_t grant;          /* Reservations up to this size succeed without further checks. */
     uint32_t frame_units;
     bool in_group, group_has_units;
-    bool chained;          /* the open frame continues a chain */
-    uint64_t chain_lsn;    /* where that chain begins */
-    struct cipher *cipher; /* NULL: frames are not encrypted */
+    bool chained;          /* The open frame continues a chain of frames. */
+    uint64_t chain_lsn;    /* LSN at which that chain begins. */
+    struct cipher *cipher; /* NULL if frames are not encrypted. */
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
-    struct journal__chunk *chunk; /* the newest */
-    uint64_t tx_first;            /* frame of the oldest unit with a txid above the known cut */
-    uint64_t tx_last;             /* the newest such unit */
+    struct journal__chunk *chunk; /* The newest chunk. */
+    /* LSN of the frame with the oldest transaction record above the known cut, or UINT64_MAX. */
+    uint64_t tx_first;
+    uint64_t tx_last; /* LSN of the newest transaction record. */
 
-    struct journal__chunk *oldest; /* holds `written`, or is the newest */
+    struct journal__chunk *oldest; /* The chunk that holds `written`, or else the newest chunk. */
     struct journal__chunk *spare;
     uint32_t spare_count;
     struct journal__chunk *seal_chunk;
@@ -74,47 +80,58 @@ struct journal {
     struct journal_events events;
     struct timer tick;
     enum journal_fsync fsync;
-    uint64_t
-        told_lsn; /* below it another policy than `always` held: replies count on the kernel at the end of the pass */
+    /* Data below this LSN was appended before a switch to `always`. Its replies do not wait for
+     * a sync, so it must still reach the kernel by the end of the iteration. */
+    uint64_t told_lsn;
     uint32_t generation, seed;
     uint64_t epoch;
     uint16_t log, logs;
     bool closing;
-    bool background; /* a checkpoint's: nobody waits for its writes, so the ring does them */
-    const struct journal *beside; /* the checkpoint's log of this shard, while there is one */
-    bool refusing, failed;        /* failed: for good */
+    /* True for a checkpoint's log. No reply waits for its writes, so they are asynchronous. */
+    bool background;
+    /* This shard's checkpoint log, while a checkpoint is being written. */
+    const struct journal *beside;
+    bool refusing, failed; /* `failed` is permanent. */
     enum rc refuse_rc;
 
     /* Writing (flush.c). */
     struct journal__segment *current;
-    uint64_t written, written_frames; /* the latter in whole chains of frames */
-    uint64_t frame_lsn, frame_end;    /* the frame that holds the last byte handed to a write */
-    uint64_t frame_chain_lsn;         /* where its chain begins */
+    /* End of the data written, and end of the last complete chain of frames in it. */
+    uint64_t written, written_frames;
+    /* Bounds of the frame that holds the last byte handed to a write. */
+    uint64_t frame_lsn, frame_end;
+    uint64_t frame_chain_lsn; /* LSN at which that frame's chain begins. */
     bool frame_is_last;
-    bool writing, write_stalled; /* stalled: no space; tried again each second */
+    /* A write stalls when the disk is full, and is retried each second. */
+    bool writing, write_stalled;
     bool write_dsync;
-    uint32_t write_nowhere; /* writes in a row that wrote nothing */
+    uint32_t write_nowhere; /* Consecutive writes that made no progress. */
     struct io_op write_op;
     uint64_t write_to, write_offset;
     uint32_t iov_first, iov_count, stamp_count;
     struct iovec iov[WRITE_IOVECS_MAX];
     uint32_t stamps[WRITE_BLOCKS_MAX + 1];
-    uint8_t *image; /* blocks of a direct write; its first one is the partly filled last one */
+    /* Aligned buffer for O_DIRECT writes. It begins with the partly filled last block of the
+     * previous write. */
+    uint8_t *image;
 
     /* Syncing. */
-    struct journal__segment *retired, **retired_tail; /* full, not yet synced; oldest first */
+    /* Segments that are full but not yet synced, oldest first. */
+    struct journal__segment *retired, **retired_tail;
     struct io_op sync_op;
     bool syncing;
-    uint64_t synced;       /* durable, in whole chains of frames: what others are told */
-    uint64_t synced_bytes; /* ≥ synced */
+    /* End of the last complete chain of frames on disk: the durable LSN that callers see. */
+    uint64_t synced;
+    uint64_t synced_bytes; /* End of the bytes on disk; ≥ synced. */
     uint64_t sync_goal, sync_target, sync_target_frames, sync_started_ns;
 
-    /* Preparing (segment.c). */
+    /* Preparing segments (segment.c). */
     struct journal__segment *ready, **ready_tail;
     uint32_t ready_count;
     struct journal__segment *making;
     enum journal__step step;
-    bool step_busy, make_stalled; /* stalled: no space or descriptor; tried again each second */
+    /* Preparation stalls for lack of space, descriptors or memory, and is retried each second. */
+    bool step_busy, make_stalled;
     bool direct_refused, reopen;
     struct io_op step_op;
     struct iovec step_iov;
@@ -122,58 +139,61 @@ struct journal {
     uint8_t *head_block;
     char make_path[JOURNAL_PATH_MAX];
     int dir_fd;
-    struct journal__segment *leaving; /* their descriptors are being closed */
+    struct journal__segment *leaving; /* Segments whose descriptors are being closed. */
 
-    uint64_t run_lsn; /* Files from here on were made since journal_open(). */
+    uint64_t run_lsn; /* The LSN at journal_open(). Files from here on were created by this run. */
 
     uint64_t frames, units, bytes, syncs, segments, last_sync_us, delayed_syncs;
 };
 
 uint64_t journal__lsn(const struct journal *j);
 
-/* append.c */
+/* ---- Defined in append.c. */
 void journal__chunks_init(struct journal *j, uint64_t lsn, uint32_t crc);
 void journal__chunks_free(struct journal *j);
-/* Everything below `written` is no longer needed. */
+/* Recycles the chunks that hold only data below `written`. */
 void journal__chunks_written(struct journal *j);
-/* Gives back what a large reservation did not use. Not between reserve and append. */
+/* Frees the spare chunks that a large reservation did not use. Do not call it between a
+ * reservation and its appends. */
 void journal__chunks_trim(struct journal *j);
 static inline uint32_t journal__chunk_used(const struct journal *j, const struct journal__chunk *c)
 {
     return c == j->chunk ? (uint32_t)(j->next - c->data) : c->used;
 }
-/* True if the log has grown into a chunk that the prepared segments may not hold. */
+/* Returns true if the log has grown into a chunk that may not fit the prepared segments. */
 bool journal__overflows(const struct journal *j);
-/* Seals what is there, with hlc. */
+/* Closes the open frame, and fills in the timestamp and checksum of all unsealed frames. */
 void journal__seal(struct journal *j, int64_t wall_us);
 void journal__append_closed(struct journal *j);
 
-/* flush.c */
-void journal__flush(
-    struct journal *j); /* starts a write if there is something and none is under way */
+/* ---- Defined in flush.c. */
+/* Starts a write if sealed data is waiting and no write is in flight. */
+void journal__flush(struct journal *j);
 void journal__sync(struct journal *j, uint64_t goal);
-void journal__segment_close(struct journal *j,
-                            struct journal__segment *s); /* asynchronous; frees it */
+/* Closes the segment asynchronously, then frees it. */
+void journal__segment_close(struct journal *j, struct journal__segment *s);
 void journal__refuse(struct journal *j, enum rc rc);
-void journal__write_again(struct journal *j); /* a stalled one */
-void journal__resume(struct journal *j);      /* refuses no more, if nothing is stalled any more */
+void journal__write_again(struct journal *j); /* Retries a stalled write. */
+void journal__resume(struct journal *j);      /* Accepts writes again if nothing is stalled. */
 
-/* segment.c */
-void journal__prepare(struct journal *j);       /* goes on if something is to be prepared */
-void journal__prepare_again(struct journal *j); /* a stalled step */
-/* The position up to which segments are ready to be written. */
+/* ---- Defined in segment.c. */
+void journal__prepare(struct journal *j); /* Starts the next preparation step, if one is needed. */
+void journal__prepare_again(struct journal *j); /* Retries a stalled preparation step. */
+/* Returns the LSN up to which segments are ready to be written. */
 uint64_t journal__prepared_end(const struct journal *j);
-/* The next one becomes current. NULL: none is ready. */
+/* Makes the next ready segment the current one and returns it, or NULL if none is ready. */
 MUST_CHECK struct journal__segment *journal__segment_take(struct journal *j);
 
-/* One for that log of g, as recovery left it; its first segment is still to be prepared. */
+/* Allocates the writer for log `log` of generation `g`, positioned where recovery left it. It
+ * has no segment yet. */
 struct journal *journal__new(struct journal_set *set, const struct journal__generation *g,
                              uint32_t log, struct io *io, struct timer_wheel *timers,
                              const struct journal_events *events);
 bool journal__is_busy(const struct journal *j);
-/* Waits for what is under way, closes and frees; writes nothing. */
+/* Waits for I/O in flight, closes the files and frees `j`, without writing anything more. */
 void journal__discard(struct journal *j);
-/* Frees everything and touches neither files nor io: for tests that simulate the end of a process. */
+/* Frees `j` without touching its files or its io. Tests also use it to simulate a killed
+ * process. */
 void journal__abandon(struct journal *j);
 
 #endif
