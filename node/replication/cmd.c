@@ -1,4 +1,5 @@
-/* The commands of replication. */
+/* node/replication/cmd.c: the command specs of replication, and the handlers of ROLE and CLIENT
+ * IMPORT-SOURCE. They run on the client's worker. */
 #include "node/admin/client.h"
 #include "node/commands.h"
 #include "node/replication/options.h"

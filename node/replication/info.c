@@ -1,4 +1,5 @@
-/* What INFO says about replication, in Redis's fields: Sentinel and operators read them. */
+/* node/replication/info.c: the replication fields of INFO, written on the client's worker. They
+ * use Redis's names, because Sentinel and operators' tools parse them. */
 #include "node/admin/info.h"
 
 #include "node/replication/options.h"

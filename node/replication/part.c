@@ -1,3 +1,5 @@
+/* node/replication/part.c: connects replication to the workers' event loops. Each worker has one
+ * atomic word of wake-up reasons (part.h), which it handles at the end of an iteration. */
 #include "node/replication/part.h"
 
 #include <ctype.h>
@@ -29,7 +31,8 @@ void replication_wake(uint64_t workers, enum replication_wake why)
     }
 }
 
-/* A pop that is served on a replica would be a write of its own. */
+/* Disconnects a client blocked in a write command such as BLPOP, because serving it would make
+ * the replica write on its own. */
 static void release_writer(struct conn *c, void *ctx)
 {
     const struct request *rq = block_request(c);
@@ -43,7 +46,9 @@ static void on_demoted(struct worker *w)
     assert(worker_is_self(w));
     worker_each_conn(w, release_writer, NULL);
     if (w->index != 0 || !config.cluster_enabled) return;
-    backlog_lock(); /* what the cluster replicates to this node is not in its stream */
+    /* Start a new PSYNC stream: changes that arrive by cluster replication are not added to the
+     * old one. */
+    backlog_lock();
     backlog_restart(NULL, backlog.ring.end);
     backlog_unlock();
 }
@@ -53,11 +58,13 @@ static bool pending(const struct worker *w)
     return atomic_load(due_of(w)) != 0;
 }
 
-/* Out of line: a pass without news pays for one test. */
+/* Handles the pending wake-up reasons. It is not inlined, so that an iteration without any costs
+ * only one test. */
 __attribute__((noinline)) static void see_to_due(struct worker *w)
 {
     assert(worker_is_self(w));
-    dispatch_flush_feed(); /* first, so that replicas of this worker get it in this pass */
+    /* Flush first, so that this worker's replicas get the effects in this iteration. */
+    dispatch_flush_feed();
     uint32_t due = atomic_exchange(due_of(w), 0);
     if (due & WAKE_DEMOTED) on_demoted(w);
     if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
@@ -102,7 +109,8 @@ static bool init(void)
     return true;
 }
 
-/* During FAILOVER a write waits before it could be refused, for the failover may be given up. */
+/* During FAILOVER, writes are paused rather than refused, because the failover may still be
+ * aborted. */
 static bool admit(struct conn *c, struct request *rq)
 {
     return (!failover_runs() || pause_admits(c, rq)) && role_admits(c, rq);
@@ -127,7 +135,7 @@ const struct worker_part replication_part = {.state_bytes = sizeof(uint32_t),
                                              .conn_describe = describe,
                                              .kill_primary_link = follow_reconnect};
 
-/* ---- shared */
+/* ---- shared helpers */
 
 bool replication_read_host(struct bytes text, char out[static ROLE_HOST_BYTES])
 {

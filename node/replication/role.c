@@ -1,3 +1,6 @@
+/* node/replication/role.c: the node's role, the refusals that follow from it, and queries across
+ * the registered replication sources (see role.h). The state is atomic, so any worker may read
+ * it. */
 #include "node/replication/role.h"
 
 #include "engines/search/settings.h"
@@ -8,9 +11,9 @@
 #include "node/replication/psync/follow.h"
 #include "shard/base/log.h"
 
-#define SOURCES_MAX 2u /* PSYNC and the cluster */
+#define SOURCES_MAX 2u /* PSYNC and cluster replication. */
 
-static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* then NULL */
+static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* NULL-terminated. */
 
 void role_set_limit(enum role_limit limit, bool on)
 {
@@ -48,7 +51,7 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
     (void)c;
     n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
     n->fresh_data |= !(rq->spec->flags & CMD_STALE);
-    /* A full sync can be called off. */
+    /* REPLICAOF is allowed during a full sync, so that the sync can be cancelled. */
     if (rq->spec->run_conn != follow_run_replicaof || node_loading())
         n->loaded_data |= !(rq->spec->flags & CMD_LOADING);
 }
@@ -82,7 +85,8 @@ bool role_admits(struct conn *c, struct request *rq)
     return error == NULL;
 }
 
-/* A replica may go at any moment, which must not cut a script in half. */
+/* Checks a command called by a script. Once the script has written, nothing is refused: losing a
+ * replica must not stop a script halfway. */
 const char *role_refuses_call(struct worker *w, const struct request *rq, bool wrote)
 {
     (void)w;
@@ -151,7 +155,8 @@ void role_count_replicas(void)
                                           role_good_replicas() < o->min_replicas);
 }
 
-/* Another shard publishes its position before it answers. */
+/* Reads each shard's WAL position into the mark. Another shard publishes its position before it
+ * replies, so the mark covers all acknowledged writes. */
 void role_mark_logs(struct role_mark *out)
 {
     for (uint32_t i = 0; i < node.shards; i++) {

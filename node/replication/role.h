@@ -1,24 +1,27 @@
-/* node/replication/role.h: whether this node is a primary or a replica, and what clients see of that: refusals, ROLE,
- * INFO replication, WAIT and WAITAOF. Shared by PSYNC (this folder) and the cluster's own replication. Any thread, unless
- * a function says otherwise. */
+/* node/replication/role.h: whether this node is a primary or a replica, and how that shows to
+ * clients: refused commands, ROLE, INFO replication, WAIT and WAITAOF. Both kinds of replication
+ * (psync/ and group/) register a role_source here, so these commands work the same for either.
+ * Any thread may call a function unless its comment says otherwise. */
 #ifndef MOON_NODE_REPLICATION_ROLE_H
 #define MOON_NODE_REPLICATION_ROLE_H
 
 #include "node/worker.h"
 
-/* A replica refuses writes with READONLY, releases clients that wait to pop, and neither expires nor evicts: a key past its
- * time reads as absent until the primary deletes it. shard_apply() is not affected. Writes that were admitted before the call
- * still run. */
+/* Sets the node's role, while the workers are paused or the node is loading. A replica refuses
+ * writes with READONLY, releases clients in blocking pops, and neither expires nor evicts keys:
+ * an expired key reads as absent until the primary deletes it. shard_apply() is not affected,
+ * and writes admitted before the call still run. */
 void role_set_replica(bool replica);
 
-/* ---- refusals, by node.role_limits */
+/* ---- Refusing commands according to node.role_limits. */
 
 void role_set_limit(enum role_limit limit, bool on);
 admit_step role_admits;
 call_step role_refuses_call;
-const char *role_script_refusal(bool writes, bool fresh_data); /* before a script with flags */
+/* Returns the error for a script with these needs, or NULL if it may run. */
+const char *role_script_refusal(bool writes, bool fresh_data);
 
-/* ---- what a kind of replication reports */
+/* ---- What each kind of replication reports. */
 
 #define ROLE_HOST_BYTES 256
 enum role_link { ROLE_CONNECT, ROLE_CONNECTING, ROLE_SYNC, ROLE_CONNECTED };
@@ -26,49 +29,60 @@ struct role_primary {
     char host[ROLE_HOST_BYTES];
     uint32_t port;
     enum role_link link;
-    int64_t idle_s, down_s; /* since it was last heard; since the link broke, -1: it was never up */
-    uint64_t sync_bytes;    /* received of the full sync under way */
+    /* Seconds since the primary was last heard, and since the link broke (-1 if it was never
+     * up). */
+    int64_t idle_s, down_s;
+    uint64_t sync_bytes; /* Bytes received in the current full sync. */
 };
 enum role_sync { ROLE_WAITS, ROLE_COPIES, ROLE_ONLINE };
 struct role_replica {
     char host[ROLE_HOST_BYTES];
     uint32_t port;
     enum role_sync state;
-    uint64_t offset; /* acknowledged */
-    int64_t lag_s;   /* since its last acknowledgement */
+    uint64_t offset; /* The offset that the replica has acknowledged. */
+    int64_t lag_s;   /* Seconds since its last acknowledgement. */
 };
-/* Lies behind every write that was answered when it was taken. */
+/* A mark is a position that covers every write acknowledged before the mark was taken. WAIT
+ * waits for it. */
 struct role_mark {
-    uint64_t lsn[SHARDS_MAX];                    /* in the log of each shard; 0: there is none */
-    uint64_t ticket;                             /* in the PSYNC stream */
-    uint64_t flow_stream, flow_ends[SHARDS_MAX]; /* in a cluster group */
+    uint64_t lsn[SHARDS_MAX]; /* Position in each shard's WAL, or 0 without one. */
+    uint64_t ticket;          /* Position in the PSYNC stream. */
+    /* Position in a cluster group's replication stream. */
+    uint64_t flow_stream, flow_ends[SHARDS_MAX];
 };
 typedef void role_visit(void *ctx, const struct role_replica *replica);
-/* Called on any worker, side by side. */
+/* The callbacks of one kind of replication. Several workers may call them concurrently. */
 struct role_source {
-    bool (*primary)(struct role_primary *out); /* false: it follows nobody */
+    /* Describes the primary. Returns false if this source follows none. */
+    bool (*primary)(struct role_primary *out);
     void (*each_replica)(role_visit *visit, void *ctx);
-    uint64_t (*offset)(void); /* of this node, comparable with those of its replicas */
-    /* May be NULL. A client begins to wait: completes the mark, asks replicas to acknowledge. */
+    /* Returns this node's offset, comparable with those of its replicas. */
+    uint64_t (*offset)(void);
+    /* Optional. Called when a client begins to wait: fills in this source's fields of the mark
+     * and asks the replicas to acknowledge. */
     void (*mark)(struct role_mark *mark);
-    /* How many replicas have everything before the mark; durable: on their disks. */
+    /* Returns how many replicas have everything before the mark; with `durable`, on their disks. */
     uint32_t (*count)(const struct role_mark *mark, bool durable);
 };
-void role_add_source(const struct role_source *source); /* once each, from a part's `open` */
-/* A replica has acknowledged more: clients in WAIT look again. One load while none waits. */
+/* Registers a source. Call it once, from a worker_part's `open` hook. */
+void role_add_source(const struct role_source *source);
+/* Wakes the clients in WAIT after a replica has acknowledged more. It costs one atomic load if
+ * no client waits. */
 void role_acknowledged(void);
-/* Applies min-replicas-to-write now; it is done once a second anyway. */
+/* Re-evaluates min-replicas-to-write now. This also happens once a second. */
 void role_count_replicas(void);
 
-/* ---- over all sources */
+/* ---- Queries across all sources. */
 
 bool role_primary(struct role_primary *out);
 void role_each_replica(role_visit *visit, void *ctx);
 uint64_t role_offset(void);
-uint32_t role_good_replicas(void); /* online, and within min-replicas-max-lag */
+/* Counts the replicas that are online and within min-replicas-max-lag. */
+uint32_t role_good_replicas(void);
 void role_mark_logs(struct role_mark *out);
 void role_mark_replicas(struct role_mark *mark);
-bool role_is_durable(const struct role_mark *mark); /* in this node's logs */
+/* Returns true if this node's WAL is synced up to the mark. */
+bool role_is_durable(const struct role_mark *mark);
 uint32_t role_count(const struct role_mark *mark, bool durable);
 
 #endif

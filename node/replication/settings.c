@@ -1,4 +1,5 @@
-/* Settings of replicas and of who they follow. */
+/* node/replication/settings.c: the table of replication settings. The configuration code reads
+ * it at startup and for CONFIG GET and SET. */
 #include "node/config/rows.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
@@ -8,7 +9,7 @@ struct replication_opts replication_opts;
 
 NAMES(diskless_names, {"disabled", LOAD_DISABLED}, {"on-empty-db", LOAD_ON_EMPTY},
       {"swapdb", LOAD_SWAPDB});
-/* Without effect here: only the names count. */
+/* These values are accepted for compatibility and have no effect. */
 NAMES(propagation_names, {"ignore", 0}, {"panic", 0}, {"panic-on-replicas", 0});
 
 static bool parse_replicaof(struct bytes text, bool apply, const char **error_out)

@@ -1,5 +1,6 @@
-/* A client waits for everything that the node had answered when its command came, which includes its own writes: so writes
- * need not note their position in the connection. */
+/* node/replication/wait.c: WAIT and WAITAOF, on the client's worker. A client waits for all
+ * writes that the node had acknowledged when the command arrived. That includes its own writes,
+ * so a write need not record its position in the connection. */
 #include "node/replication/wait.h"
 
 #include "node/config/config.h"
@@ -7,7 +8,8 @@
 #include "node/replication/psync/feed.h"
 #include "node/replication/role.h"
 
-#define DISK_POLL_MS 5u /* logs do not tell other workers when they are synced */
+/* WAITAOF polls, because a shard does not notify other workers when its WAL is synced. */
+#define DISK_POLL_MS 5u
 #define POLL_MS 100u
 
 struct wait {
@@ -15,13 +17,13 @@ struct wait {
     struct conn *conn;
     struct timer timer;
     uint32_t pend;
-    bool durable; /* WAITAOF */
+    bool durable; /* True for WAITAOF. */
     int64_t logs, replicas;
     uint64_t until_ms;
     struct role_mark mark;
 };
 
-static _Atomic uint64_t waiting_workers; /* bits */
+static _Atomic uint64_t waiting_workers; /* Bit mask of the workers that have waiting clients. */
 
 static struct wait **waits_of(const struct worker *w)
 {
@@ -111,7 +113,8 @@ static void on_timer(struct timer *t)
     replication_wake(UINT64_C(1) << x->conn->worker->index, WAKE_WAITERS);
 }
 
-/* Scripts and transactions get the counts of the moment. */
+/* Starts the wait. Inside a script or MULTI it does not block, and replies with the current
+ * counts. */
 static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
 {
     struct conn *c = call_conn(call);
@@ -135,7 +138,8 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
     *x->link = x;
     x->pend = conn_pend(c, 1, NULL);
     c->part[CONN_PART(wait)] = x;
-    c->flags |= CONN_WAIT_ORDER | CONN_WAIT_PAUSE; /* shown as blocked, closed if its client goes */
+    /* These flags show the client as blocked, and let a disconnect be noticed. */
+    c->flags |= CONN_WAIT_ORDER | CONN_WAIT_PAUSE;
     atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
     atomic_fetch_or(&waiting_workers, UINT64_C(1) << w->index);
     replication_wake(UINT64_C(1) << w->index, WAKE_WAITERS);

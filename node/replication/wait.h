@@ -1,4 +1,5 @@
-/* node/replication/wait.h: clients in WAIT and WAITAOF. On their worker. */
+/* node/replication/wait.h: the WAIT and WAITAOF commands. A waiting client is handled by its
+ * connection's worker, which checks it again whenever replicas acknowledge or a timer fires. */
 #ifndef MOON_NODE_REPLICATION_WAIT_H
 #define MOON_NODE_REPLICATION_WAIT_H
 
@@ -10,8 +11,10 @@
 
 void wait_run(struct call *c);
 void wait_run_aof(struct call *c);
-void wait_check(struct worker *w); /* answers those who have what they wait for */
-/* Ends the wait of c with this error, or (empty) as if its time were up. False: c does not wait. */
+/* Replies to this worker's waiting clients whose condition is met. */
+void wait_check(struct worker *w);
+/* Ends the wait of `c` with `error`, or as a timeout if `error` is empty. Returns false if `c`
+ * is not waiting. */
 bool wait_release(struct conn *c, struct bytes error);
 
 #endif

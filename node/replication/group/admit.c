@@ -1,4 +1,6 @@
-/* Which requests about data a member of a group takes: the primary by its orders, a replica by what the client has allowed. */
+/* node/replication/group/admit.c: decides, on the client's worker, which data requests a group
+ * member accepts. A primary goes by its orders. A replica goes by what the client has allowed
+ * with READONLY. */
 #include "node/cluster/group.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
@@ -8,12 +10,13 @@
 #include "node/replication/role.h"
 #include "shard/script/script.h"
 
-#define AFTER_WAIT_MS 1000u /* then the client is sent to the primary */
+/* How long a read waits for its AFTER token before it is redirected to the primary. */
+#define AFTER_WAIT_MS 1000u
 #define NOT_SERVING "CLUSTERDOWN The cluster is down"
 
-struct access { /* of a request; of an EXEC, of all that it runs */
+struct access { /* What a request accesses. For EXEC, this covers all queued commands. */
     bool data, writes, any_slot;
-    uint16_t slot; /* JOURNAL_SLOT_ALL: it names no key */
+    uint16_t slot; /* JOURNAL_SLOT_ALL if the request names no key. */
 };
 
 static uint16_t slot_of(struct worker *w, const struct request *rq)
@@ -105,7 +108,8 @@ bool flow__redirect_blocked(struct conn *c)
 static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
 {
     size_t start;
-    /* The former primary may know of the promotion first, and would send the client straight back. */
+    /* Wait while this node's promotion is due. The old primary may learn of it first and would
+     * redirect the client straight back. */
     if (cluster_group_promotion_due) {
         flow_postpone(c);
         return false;
@@ -143,7 +147,8 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     bool is_copy = flows.stream != 0 && !loading && !flows.leads;
     if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))
         return redirect(c, rq, a->slot);
-    if (a->writes && !role_is_replica()) { /* the map is ahead of the orders */
+    /* The slot map already shows the demotion, but the orders do not yet. */
+    if (a->writes && !role_is_replica()) {
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
@@ -160,7 +165,9 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     return false;
 }
 
-/* Most libraries follow MOVED and pass LOADING on. A primary that has restarted is about to be replaced. */
+/* Admits a request while the node loads. It prefers MOVED to LOADING, because most client
+ * libraries follow MOVED but pass LOADING on as an error. A restarted primary postpones the
+ * request, since it is about to be replaced. */
 static bool loading_admits(struct conn *c, const struct request *rq, const struct access *a,
                            const struct slotmap_group *group)
 {

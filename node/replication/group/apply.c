@@ -1,37 +1,44 @@
-/* A replica applies what it has received. A group of units that concerns one shard is applied by that shard, beside the
- * others; in a cluster that is nearly everything. At any other group (FLUSHALL, an index definition, a script over several
- * slots) the readers stop, and when all have come to it worker 0 applies it on all shards while they are paused. */
+/* node/replication/group/apply.c: applies the received flows on a replica. A record group that
+ * affects one shard, which in a cluster is nearly every group, is applied by that shard's thread
+ * in parallel with the others.
+ *
+ * The readers stop at any other group (FLUSHALL, an index definition, a script over several
+ * slots). When all have reached it, worker 0 pauses the shards and applies it to all of them. */
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 
-#define SLICE_NS 500000u /* of a pass */
-#define BATCH_GROUPS 32u /* prefetched together; between two looks at the clock */
+#define SLICE_NS 500000u /* Time limit for applying in one event-loop iteration. */
+/* Groups in a batch. They are prefetched together, and the clock is read once per batch. */
+#define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
 
-/* Whole groups. Each reader holds the block that it is in; the last to leave one frees it. */
+/* A queue block that holds complete record groups. It counts its remaining readers, and the last
+ * one to leave frees it. */
 struct flow_block {
     struct flow_block *_Atomic next;
     _Atomic uint32_t readers;
     enum flow_type type;
-    uint64_t offset; /* of UNITS */
+    uint64_t offset; /* For FLOW_UNITS blocks: the flow offset of the first byte. */
     struct buf bytes;
 };
-struct reader { /* of one flow, on one shard */
+struct reader { /* One shard's read position in one flow. */
     struct flow_block *block;
     size_t at;
-    bool stands;      /* at a group for worker 0 */
-    uint64_t written; /* applied, and handed to the log; stat_get() */
+    bool stands;      /* The reader has stopped at a group that worker 0 must apply. */
+    uint64_t written; /* The offset applied and handed to the WAL. Other workers use stat_get(). */
 };
-static struct applier { /* of one shard */
+static struct applier { /* The apply state of one shard. */
     _Alignas(64) struct reader readers[SHARDS_MAX];
     uint32_t turn;
-    uint32_t drop_slot; /* a repair first deletes the keys of its slots, from this one on */
+    /* The next slot to check while a repair deletes the old keys of its slots. */
+    uint32_t drop_slot;
     uint64_t drop_cursor;
-    struct buf args; /* struct bytes */
+    struct buf args; /* Scratch array of struct bytes. */
 } appliers[SHARDS_MAX];
 
-static _Atomic uint32_t snapshots_left; /* readers that have not passed the end of theirs */
+/* Readers that have not reached the end of their snapshot. */
+static _Atomic uint32_t snapshots_left;
 static atomic_bool damaged;
 
 /* ---- blocks */
@@ -57,7 +64,8 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
     bool large = in->partial.len > FLOW_BODY_MAX;
     add_block(in, type, in->partial);
     buf_init(&in->partial, MEM_JOURNAL);
-    if (large) add_block(in, FLOW_UNITS, in->partial); /* the newest block stays in memory */
+    /* The newest block cannot be freed, so follow a large one with an empty one. */
+    if (large) add_block(in, FLOW_UNITS, in->partial);
     flow__wake(in->layout.readers & ~(UINT64_C(1) << worker_self()->index));
 }
 
@@ -76,7 +84,7 @@ static void leave_block(struct reader *r, uint32_t flow)
     mem_free(MEM_JOURNAL, b, sizeof *b);
 }
 
-/* Moves on to the next block that holds something. False: none does. */
+/* Advances to the next block with unread data. Returns false if there is none. */
 static bool has_units(struct reader *r, uint32_t flow)
 {
     assert(r->at <= r->block->bytes.len);
@@ -96,7 +104,7 @@ static bool scan(const struct reader *r, size_t at, uint32_t flow, struct flow_g
                            out);
 }
 
-/* ---- units */
+/* ---- records */
 
 static COLD void damage(const char *what, const struct buf *detail)
 {
@@ -133,7 +141,8 @@ static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit
                              .log = (uint16_t)flow,
                              .logs = (uint16_t)flows.count};
     if (unlikely(u.engine != 0 && u.slot == JOURNAL_SLOT_ALL)) {
-        /* A definition, which every flow carries: each shard takes it from one, as its own. */
+        /* Every flow carries a copy of an engine definition. Each shard applies it from just one
+         * flow, as if it were its own record. */
         if (s->index % flows.count != flow) return;
         u.log = (uint16_t)s->index;
         u.logs = (uint16_t)s->count;
@@ -144,7 +153,7 @@ static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit
         damage("a malformed unit", &(struct buf){.len = 0});
 }
 
-/* The snapshot of a repair holds these already. */
+/* Returns true if the repair's snapshot already includes this record's effect. */
 static bool is_superseded(uint32_t flow, const struct journal_unit_raw *u, uint64_t end)
 {
     const struct flow_plan *plan = &flow_replica.plan;
@@ -152,7 +161,8 @@ static bool is_superseded(uint32_t flow, const struct journal_unit_raw *u, uint6
            flow_slots_has(&plan->slots, u->slot);
 }
 
-/* This shard's units of the group at which its reader stands, inside shard_tx_begin(). */
+/* Applies this shard's records of the group at its reader's position. The caller has called
+ * shard_tx_begin(). */
 static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow_group *g)
 {
     struct shard *s = &fw->worker->shard;
@@ -184,7 +194,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
     fw->moved = true;
 }
 
-/* ---- a shard by itself */
+/* ---- groups that one shard applies alone */
 
 static bool is_for_all(const struct reader *r, const struct flow_group *g)
 {
@@ -192,7 +202,8 @@ static bool is_for_all(const struct reader *r, const struct flow_group *g)
            ((g->shards & (g->shards - 1)) != 0 || (g->flows & (g->flows - 1)) != 0);
 }
 
-/* Keys of a stream come in no order, so each costs two or three cache misses: overlap them. */
+/* Prefetches the keys of a batch. They come in random order and cost two or three cache misses
+ * each, which this overlaps. */
 static void prefetch(const struct shard *s, const struct flow_group *groups, uint32_t count)
 {
     struct db_key keys[BATCH_GROUPS];
@@ -228,7 +239,8 @@ static bool load_strings(struct shard *s, struct reader *r)
     return done > 0;
 }
 
-/* False: there was nothing to do. A batch is one group of the own log, so none of its units is told to wait. */
+/* Applies one batch from a flow. Returns false if there was nothing to do. The batch is a single
+ * record group in the local WAL, so shard_apply() never returns RC_AGAIN for it. */
 static bool apply_batch(struct flow_worker *fw, uint32_t flow)
 {
     struct shard *s = &fw->worker->shard;
@@ -269,7 +281,8 @@ static void collect_key(void *names, struct record *r)
     buf_add_bytes(names, key);
 }
 
-/* Deletes one bucket of a slot that is to be repaired. False: all of them are empty. */
+/* Deletes the keys in one hash bucket of a slot that is being repaired. Returns false once all
+ * those slots are empty. */
 static bool drop_keys(struct shard *s)
 {
     struct applier *a = &appliers[s->index];
@@ -359,9 +372,9 @@ struct flow_ack flow__apply_ack(uint32_t flow)
     return ack;
 }
 
-/* ---- all shards, paused */
+/* ---- groups that worker 0 applies in a pause */
 
-/* One transaction of the own logs. */
+/* Runs `work` on every shard, as one cross-shard transaction in the local WAL. */
 static void on_all_shards(struct worker *w, void (*work)(struct flow_worker *fw, uint64_t arg),
                           uint64_t arg)
 {
@@ -392,7 +405,8 @@ static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
     }
 }
 
-/* Do all readers of that flow stand? Then at *out. */
+/* Returns true if all readers of the flow have stopped, and describes the group they stopped at
+ * in *out. */
 static bool stands_at(uint32_t flow, struct flow_group *out)
 {
     const struct reader *r = &appliers[flow % node.shards].readers[flow];
@@ -420,7 +434,8 @@ void flow__apply_paused(struct worker *w)
         on_all_shards(w, apply_parts, groups[i].flows);
         standing &= ~groups[i].flows;
     }
-    /* In a cluster, transactions over several shards exclude each other, so all flows have them in one order. */
+    /* In a cluster, cross-shard transactions run one at a time, so all flows have them in the
+     * same order. A circular wait therefore means that the stream is damaged. */
     if (standing != 0 && awaited == standing)
         damage("transactions that wait for each other", &(struct buf){.len = 0});
 }

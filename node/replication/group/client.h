@@ -1,49 +1,61 @@
-/* node/replication/group/client.h: what replication keeps for a client's connection. On the connection's worker. */
+/* node/replication/group/client.h: the replication state of a client connection, used only on
+ * the connection's worker. Most of it serves the gate, which is a commit wait: it holds a reply
+ * back until the writes that it depends on are committed in the group. */
 #ifndef MOON_NODE_REPLICATION_GROUP_CLIENT_H
 #define MOON_NODE_REPLICATION_GROUP_CLIENT_H
 
 #include "node/replication/group/flow_priv.h"
 
-#define CLIENT_SLOTS_MAX 32u /* noted one by one; more count as all */
+/* Slots tracked individually. Beyond this, replies depend on all slots. */
+#define CLIENT_SLOTS_MAX 32u
 
 struct flow_client {
     struct conn *conn;
-    struct flow_client *next, **link; /* among those who wait; link NULL: it does not */
-    /* What it has asked for. */
+    /* Links in the worker's list of waiting clients. `link` is NULL if it is not waiting. */
+    struct flow_client *next, **link;
+    /* Options set by CLIENT DURABILITY and READONLY. */
     enum topo_mode durability;
-    uint64_t max_lag_ms; /* 0: any */
+    uint64_t max_lag_ms; /* 0 means no limit. */
     struct flow_token *after;
-    /* Its next request waits. */
+    /* The client's next request is postponed. */
     bool held;
-    uint64_t after_ms; /* since when for `after`; 0: not */
-    /* Replies that have not reached the gate depend on these slots, at this level. */
+    uint64_t after_ms; /* When the client began to wait for the `after` token, or 0. */
+    /* The durability level and the slots of the replies that have not reached the commit wait
+     * yet. */
     enum topo_mode level;
     uint32_t slots_count;
     uint16_t slots[CLIENT_SLOTS_MAX];
-    /* Counted as conn.out_begin: output up to open_end may leave, that up to wait_end when `needs` are committed. */
+    /* Output positions, counted like conn.out_begin. Output up to open_end may be sent. Output
+     * up to wait_end has waited since wait_ms for `needs` to be committed. */
     uint64_t open_end, wait_end, wait_ms;
-    uint64_t term; /* in which its commands were admitted */
+    uint64_t term; /* The term (gate.c) in which the client's commands were admitted. */
     enum topo_mode wait_level;
-    uint64_t needs[]; /* by flow */
+    uint64_t needs[]; /* For each flow, the offset that must be committed. */
 };
 struct flow_token {
-    uint64_t group, history; /* group: the first bytes of its id */
+    uint64_t group, history; /* `group` is the first bytes of the group's ID. */
     struct flow_position at;
 };
 
 /* ---- gate.c */
-struct flow_client *flow__client(struct conn *c); /* made at the first call */
-/* The reply to c's next request depends on that slot, or JOURNAL_SLOT_ALL. */
+/* Returns the connection's replication state, creating it on first use. */
+struct flow_client *flow__client(struct conn *c);
+/* Makes the reply to the next request of `c` wait for the commit of `slot`, or of all slots with
+ * JOURNAL_SLOT_ALL. */
 void flow__gate_reply(struct conn *c, uint16_t slot);
-void flow__hold_request(struct conn *c); /* it is parsed again when something has changed */
+/* Postpones the current request. It is parsed again when the state changes. */
+void flow__hold_request(struct conn *c);
 static inline enum topo_mode flow__level(const struct flow_client *fc)
 {
     return fc->durability > flows.orders.mode ? fc->durability : flows.orders.mode;
 }
 
 /* ---- admit.c */
-const char *flow__write_refusal(enum topo_mode level); /* NULL: a write at that level can commit */
-bool flow__redirect_blocked(struct conn *c);           /* false: c does not wait for a key */
+/* Returns the error for a write that cannot commit at this durability level, or NULL. */
+const char *flow__write_refusal(enum topo_mode level);
+/* Releases a client blocked on a key with MOVED or CLUSTERDOWN. Returns false if it is not
+ * blocked. */
+bool flow__redirect_blocked(struct conn *c);
 
 /* ---- client_cmd.c */
 bool flow__token_is_applied(const struct flow_token *t);

@@ -1,4 +1,5 @@
-/* What a client asks of replication: CLIENT DURABILITY, CLIENT TOKEN, and the options of READONLY. */
+/* node/replication/group/client_cmd.c: CLIENT DURABILITY, CLIENT TOKEN and READONLY with its
+ * options. They run on the client's worker and store their settings in struct flow_client. */
 #include <inttypes.h>
 
 #include "node/admin/client.h"
@@ -32,7 +33,8 @@ static void run_durability(struct call *c)
     reply_error(c->reply, "ERR CLIENT DURABILITY takes one of async, sync and sync-fsync");
 }
 
-/* ---- tokens: "group-history-stream-offset-offset…", in decimal */
+/* ---- A token is a replication position as text: "group-history-stream-offset-offset…", in
+ * decimal. */
 
 static uint64_t group_number(void)
 {
@@ -48,7 +50,9 @@ static void run_token(struct call *c)
     buf_addf(&text, "%" PRIu64 "-%" PRIu64 "-%" PRIu64, group_number(), flows.history,
              flows.stream);
     for (uint32_t i = 0; i < flows.count; i++) {
-        uint64_t most = 0; /* on a replica, some shards may have shown more than others */
+        /* Take the highest offset: on a replica, one shard may have served newer data than
+         * another. */
+        uint64_t most = 0;
         for (uint32_t shard = 0; shard < node.shards; shard++) {
             uint64_t applied = stat_get(&flow__worker(shard)->applied[i]);
             if ((flows.readers[i] >> shard & 1) && applied > most) most = applied;
@@ -75,7 +79,8 @@ static bool parse_token(struct bytes text, struct flow_token *out)
     return count >= 3;
 }
 
-/* A later primary began with all that has survived of the earlier ones. */
+/* Returns true if this replica has applied the token's position. A token from an earlier primary
+ * always counts as applied, because a new primary starts with all the writes that survived. */
 bool flow__token_is_applied(const struct flow_token *t)
 {
     if (flows.loading || flows.stream == 0) return false;

@@ -1,5 +1,7 @@
-/* Ties the folder to the node: orders and connections from the ctl thread, the pause in which worker 0 acts on them, the tap,
- * and the steps of a worker's pass. */
+/* node/replication/group/flow.c: connects group replication to the node. It receives orders and
+ * connections from the control thread, and runs the pause in which worker 0 acts on them. On
+ * every worker it taps the shard's effects into its flow and drives the replication steps of
+ * each event-loop iteration. */
 #include "node/replication/group/flow.h"
 
 #include "node/cluster/cluster.h"
@@ -11,18 +13,19 @@
 #include "node/replication/role.h"
 #include "shard/base/log.h"
 
-#define STOP_WAIT_MS 2000u /* a primary that stops waits so long for its replicas */
+#define STOP_WAIT_MS 2000u /* How long a primary waits for its replicas at shutdown. */
 
 struct flow_node flows = {.lock = PTHREAD_MUTEX_INITIALIZER};
 bool flow_alone[SHARDS_MAX];
 
-static struct group_orders next_orders; /* under flows.lock */
-static atomic_bool pause_wanted = true; /* the first one recovers the position */
-static bool pause_asked;                /* worker 0's */
+static struct group_orders next_orders; /* Guarded by flows.lock. */
+static atomic_bool pause_wanted = true; /* Initially true: the first pause recovers the position. */
+static bool pause_asked;                /* Only worker 0 uses this. */
 static atomic_bool diverged, damaged, following;
 static _Atomic uint64_t office;
-static _Atomic uint64_t
-    open_workers; /* bits; the ctl thread starts before some and ends after some */
+/* Bit mask of the workers that can be woken. The control thread may start before a worker and
+ * outlive it. */
+static _Atomic uint64_t open_workers;
 
 void flow__wake(uint64_t workers)
 {
@@ -65,7 +68,7 @@ void flow__diverge(bool is_damaged)
     flow__ask_pause();
 }
 
-/* ---- the ctl thread */
+/* ---- on the control thread */
 
 void flow_obey(const struct group_orders *orders)
 {
@@ -120,7 +123,7 @@ void flow_take_bulk(const struct bus_bulk *bulk)
     flow__wake(UINT64_C(1) << worker);
 }
 
-/* ---- the tap */
+/* ---- the tap, which receives each effect of a shard */
 
 static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
                     const struct bytes *args, uint32_t argc)
@@ -131,9 +134,9 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
     if (!flows.leads) {
         if (likely(fw->applying)) return;
         if (head->engine == 0 && head->opcode == OP_TX)
-            fw->moved = true; /* no effect: a script has read several shards */
+            fw->moved = true; /* OP_TX changes no data; a script has read several shards. */
         else
-            flow__diverge(false); /* a write that was under way when this node was demoted */
+            flow__diverge(false); /* This write was in flight when the node was demoted. */
         return;
     }
     uint32_t flow = fw->worker->shard.index;
@@ -171,7 +174,8 @@ static bool same_term(const struct group_orders *a, const struct group_orders *b
            flow__same_member(a->me, b->me) && flow__same_member(a->primary, b->primary);
 }
 
-/* A replica that finds itself the primary of another group was reset (CLUSTER RESET): its copy is of no use there. */
+/* Drops the data of a replica that has become the primary of another group. That happens after
+ * CLUSTER RESET, and the old group's data does not belong in the new one. */
 static void drop_copy_after_reset(struct worker *w, const struct group_orders *o)
 {
     static struct topo_id replica_in;
@@ -263,7 +267,7 @@ static void when_alone(struct worker *w, bool alone)
     flow__wake(UINT64_MAX);
 }
 
-/* ---- a worker */
+/* ---- on each worker */
 
 static void take_arrivals(struct flow_worker *fw)
 {

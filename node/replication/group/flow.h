@@ -1,57 +1,74 @@
-/* node/replication/group/flow.h: replication inside a cluster group, as the rest of the node sees it. README.md has the overview. */
+/* node/replication/group/flow.h: the interface of replication inside a cluster group. A primary
+ * sends its effects as one replication stream, made of one flow (a byte stream on its own
+ * connection) per shard, and holds replies until the group has committed them. The control
+ * thread decides the roles and issues them as orders; the workers move the data. README.md has
+ * the overview. */
 #ifndef MOON_NODE_REPLICATION_GROUP_FLOW_H
 #define MOON_NODE_REPLICATION_GROUP_FLOW_H
 
 #include "cluster/failover/orders.h"
 #include "node/worker.h"
 
-/* ---- the ctl thread: cluster/failover/orders.h */
+/* ---- Called by the control thread; see cluster/failover/orders.h. */
 void flow_obey(const struct group_orders *orders);
 void flow_set_lease(uint64_t until_ms);
 void flow_report(struct group_report *out);
 struct bus_bulk;
-void flow_take_bulk(const struct bus_bulk *bulk); /* a link between the members of the group */
+/* Takes over a bus connection that will carry a flow. */
+void flow_take_bulk(const struct bus_bulk *bulk);
 
-/* ---- a worker in cluster mode */
+/* ---- Called by workers in cluster mode. */
 
-/* By worker: this node is the only member of its group and serves, so requests need no further look. */
+/* For each worker: true if this node is the only member of its group and is serving, so requests
+ * need no further checks. */
 extern bool flow_alone[SHARDS_MAX];
 bool flow_admits_in_group(struct conn *c, const struct request *rq);
-/* Of a request that the slot map sends to this node's group. False: it was refused, or will be parsed again later. */
+/* Admits a request that the slot map routes to this node's group. Returns false if it was
+ * refused, redirected or postponed. */
 static inline bool flow_admits(const struct worker *w, struct conn *c, const struct request *rq)
 {
     return (flow_alone[w->index] && c->part[CONN_PART(flow)] == NULL) ||
            flow_admits_in_group(c, rq);
 }
-/* The request that is being admitted is parsed again in a moment. */
+/* Postpones the request being admitted. It is parsed again within about a millisecond. */
 void flow_postpone(struct conn *c);
-/* Whether a change that no client has asked for would reach the replicas. The slot map names this node as primary earlier than
- * that after a restart or a promotion, and longer in a handover. Workers are woken when the answer changes. */
+/* Returns true if a background change, one that no client requested, would reach the replicas.
+ * The slot map alone cannot tell: it names this node as primary earlier after a restart or
+ * promotion, and for longer during a handover. Workers are woken when the answer changes. */
 bool flow_may_write(const struct worker *w);
-/* What is added to c's output next may show any write so far: on a primary it waits until those are committed. */
+/* Declares that the next output of `c` may reveal any write so far. On a primary it then waits
+ * until those writes are committed. */
 void flow_gate_output(struct conn *c);
-/* Of a connection with CONN_COMMITS: how many of the first `ready` bytes of c->out may be sent. It is flushed again
- * when more may. */
+/* The commit wait of a connection with CONN_COMMITS. Returns how many of the first `ready` bytes
+ * of c->out may be sent now. The connection is flushed again when more may be sent. */
 size_t flow_gate(struct conn *c, size_t ready);
 
-/* How often this replica has begun to copy slots of its primary, and whether it is at that now. */
+/* Returns how many repairs and full syncs this replica has begun, and in *copying_out whether
+ * one is in progress. */
 uint64_t flow_copies(bool *copying_out);
 
-/* ---- for the ticks of the change stream */
+/* ---- For the ticks of change capture (node/cdc/ticker.h). */
 
-/* Any thread: a number that stands for this node's present time as a primary; 0 if it is none. */
+/* Returns a number that identifies this node's current tenure as primary, or 0 if it is not the
+ * primary. Any thread may call it. */
 uint64_t flow_office(void);
-bool flow_is_following(
-    void); /* any thread: this replica has a whole copy, and gets its primary's changes */
-void flow_ends(uint64_t *out); /* paused: where the flow of each shard ends */
-/* Worker 0: does every replica that could be promoted have the flows up to there? */
+/* Returns true if this replica has a complete copy and receives its primary's changes. Any
+ * thread may call it. */
+bool flow_is_following(void);
+/* Returns the end offset of each shard's flow. The workers must be paused. */
+void flow_ends(uint64_t *out);
+/* Returns true if every replica that could be promoted has applied the flows up to `ends`. Call
+ * it on worker 0. */
 bool flow_is_committed(const uint64_t *ends);
-/* Is this unit of a replica's log a position that was logged while it copied hash slots? */
+/* Returns true if this WAL record is a position marker that a replica logged during a repair or
+ * full sync. */
 bool flow_marks_copying(const struct journal_unit *u);
 
-/* A checkpoint begins, all shards are paused: the position goes into its log. */
+/* Writes the replication position into a checkpoint's log as the checkpoint begins. All shards
+ * are paused. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 
-void flow_reset_client(struct conn *c); /* RESET */
+/* Resets the connection's replication options, for RESET. */
+void flow_reset_client(struct conn *c);
 
 #endif

@@ -1,8 +1,11 @@
-/* node/replication/group/flow_priv.h: what the files of this folder share.
+/* node/replication/group/flow_priv.h: the state and functions shared by the files of this
+ * folder.
  *
- * Threads. Whatever concerns the whole node is changed by worker 0 while the other workers are paused and no transaction is
- * under way ("paused" below), so workers read it as plain fields. The ctl thread reads under flows.lock, which worker 0
- * holds meanwhile. Offsets that move all the time have one writer and are read with stat_get(). */
+ * Only worker 0 changes node-wide state, and only while the other workers are paused and no
+ * transaction is in flight. The comments call that "a pause". Workers can therefore read this
+ * state as plain fields. The control thread reads it under flows.lock, which worker 0 holds
+ * during the change. Offsets that advance continuously have a single writer and are read with
+ * stat_get(). */
 #ifndef MOON_NODE_REPLICATION_GROUP_FLOW_PRIV_H
 #define MOON_NODE_REPLICATION_GROUP_FLOW_PRIV_H
 
@@ -15,19 +18,22 @@
 #define FLOW_TICK_MS 100u
 
 struct flow_node {
-    _Alignas(64) uint64_t slot_offset[SLOT_COUNT]; /* of the last change; by the slot's shard */
-    struct group_orders orders;                    /* that are obeyed; serial 0: none yet */
-    /* The stream of which the data is a copy, or the source. 0: none. */
+    /* For each slot, the offset of its last change. The slot's shard writes it. */
+    _Alignas(64) uint64_t slot_offset[SLOT_COUNT];
+    struct group_orders orders; /* The orders in effect. Serial 0 means none yet. */
+    /* The stream that this node's data follows or produces, or 0. */
     uint64_t stream, history;
-    uint32_t count;                               /* of its flows */
-    uint64_t readers[SHARDS_MAX];                 /* by flow: the shards that hold its slots */
-    bool leads;                                   /* this node writes that stream */
-    bool loading;                                 /* the data is no whole copy of any moment */
-    bool unplaced;                                /* some changes are at FLOW_UNKNOWN */
-    bool started;                                 /* the position was recovered from the log */
-    uint64_t resyncs[FLOW_KINDS], slots_repaired; /* as a replica */
+    uint32_t count; /* Number of flows in the stream. */
+    /* For each flow, a bit mask of the local shards that hold its slots. */
+    uint64_t readers[SHARDS_MAX];
+    bool leads;    /* This node produces the stream, as its primary. */
+    bool loading;  /* The data is not a consistent copy, as during a repair or full sync. */
+    bool unplaced; /* Some changes have the offset FLOW_UNKNOWN. */
+    bool started;  /* The position has been recovered from the WAL. */
+    uint64_t resyncs[FLOW_KINDS], slots_repaired; /* Statistics of this node as a replica. */
     _Alignas(64) pthread_mutex_t lock;
-    _Atomic uint64_t fsync_wanted[SHARDS_MAX]; /* by flow: up to there without delay */
+    /* For each flow, the offset up to which a client wants an immediate sync. */
+    _Atomic uint64_t fsync_wanted[SHARDS_MAX];
 };
 extern struct flow_node flows;
 
@@ -36,24 +42,27 @@ struct flow_worker {
     struct shard_tap tap;
     struct log_listener listener;
     bool tapped, applying, stopped;
-    struct task output; /* after the pass and its write to the log */
+    struct task output; /* Sends data after the event-loop iteration has written the WAL. */
     struct timer tick, retry;
-    /* When `tick` was last armed, by group_clock_ms(). The ctl thread reads it. */
+    /* When `tick` was last armed, by group_clock_ms(). The control thread reads it. */
     uint64_t ticked_ms;
-    uint64_t stop_ms;        /* the node stops, and waits for replicas until then */
-    _Atomic uint64_t obeyed; /* serial of the orders */
-    /* By flow, of those that this shard reads. On a primary that is its own. */
+    uint64_t stop_ms;        /* During shutdown, the deadline of the wait for replicas. */
+    _Atomic uint64_t obeyed; /* Serial of the orders that this worker has adopted. */
+    /* The applied offset of each flow that this shard reads. On a primary, a shard has only its
+     * own flow. */
     uint64_t applied[SHARDS_MAX];
-    uint64_t wide[SHARDS_MAX];    /* as in struct flow_changes */
-    uint64_t durable[SHARDS_MAX]; /* applied, and on this node's disk */
-    bool moved;                   /* `applied`, since the position was last logged */
-    uint64_t tx_units, tx_synced; /* units of transactions over several shards: logged; on disk */
-    struct flow_fsync {           /* `durable` rises to this when the log is on disk up to lsn */
+    uint64_t wide[SHARDS_MAX];    /* See flow_changes.wide. */
+    uint64_t durable[SHARDS_MAX]; /* The offsets that are applied and synced to this node's disk. */
+    bool moved;                   /* `applied` has advanced since the position was last logged. */
+    /* Counts of cross-shard transaction records that are logged, and that are synced. */
+    uint64_t tx_units, tx_synced;
+    /* A pending sync: `durable` advances to these offsets once the WAL is synced up to `lsn`. */
+    struct flow_fsync {
         uint64_t lsn, tx_units, applied[SHARDS_MAX];
         bool asked;
     } fsync;
     _Alignas(64) atomic_bool woken;
-    struct inbox arrivals; /* of connections, from the bus */
+    struct inbox arrivals; /* New connections handed over by the cluster bus. */
 };
 static inline struct flow_worker *flow__worker(uint32_t shard)
 {
@@ -71,7 +80,7 @@ static inline bool flow__same_member(struct topo_member a, struct topo_member b)
 {
     return topo_id_equal(a.node, b.node) && a.incarnation == b.incarnation;
 }
-/* Is it about something other than the keys of one slot? */
+/* Returns true if a record is "wide": it affects something other than the keys of one slot. */
 static inline bool flow__is_wide(uint8_t engine, uint32_t opcode, uint16_t slot)
 {
     return engine != 0 || slot == JOURNAL_SLOT_ALL ||
@@ -79,18 +88,25 @@ static inline bool flow__is_wide(uint8_t engine, uint32_t opcode, uint16_t slot)
 }
 
 /* ---- flow.c */
-void flow__wake(uint64_t workers); /* any thread: they make a pass */
-void flow__ask_pause(void);        /* any thread: the …_paused() functions are called soon */
-void flow__retry(struct flow_worker *fw); /* another pass in a millisecond */
+/* Makes the workers in the mask run an iteration. Any thread may call it. */
+void flow__wake(uint64_t workers);
+/* Requests a pause, in which the …_paused() functions run. Any thread may call it. */
+void flow__ask_pause(void);
+/* Schedules another iteration of this worker in a millisecond. */
+void flow__retry(struct flow_worker *fw);
 void flow__want_output(struct flow_worker *fw);
-void flow__tap_shards(void);     /* paused: while there is a stream, and only then */
-void flow__hold_keys(bool hold); /* against expiry and eviction */
-/* Any worker: the data is no longer what its position says. `damaged`: nor a whole copy of anything. */
+/* Installs the shards' effect taps if there is a stream, and removes them if not. Call it in a
+ * pause. */
+void flow__tap_shards(void);
+void flow__hold_keys(bool hold); /* Suspends or resumes expiry and eviction. */
+/* Reports that the data no longer matches its position. `damaged` means that it is not a
+ * consistent copy either. Any worker may call it. */
 void flow__diverge(bool damaged);
-void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt); /* worker 0 */
+/* Opens connections to the primary for a range of flows. Call it on worker 0. */
+void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt);
 
 /* ---- position.c */
-/* A unit that ends at `offset` of that flow has changed this shard. */
+/* Notes that the record ending at `offset` of `flow` has changed this shard. */
 static inline void flow__note(struct flow_worker *fw, uint32_t flow, const struct journal_head *h,
                               uint64_t offset)
 {
@@ -100,25 +116,30 @@ static inline void flow__note(struct flow_worker *fw, uint32_t flow, const struc
     else
         stat_set(&flows.slot_offset[h->slot], offset);
 }
-uint64_t flow__applied(uint32_t flow); /* by all of its readers */
-uint64_t flow__offset(void);           /* of all flows, summed */
+/* Returns the offset that all shards reading the flow have applied. */
+uint64_t flow__applied(uint32_t flow);
+uint64_t flow__offset(void); /* Returns the sum of the applied offsets of all flows. */
 void flow__changes(struct flow_changes *out);
-/* Paused: from now on the data is at `at`; NULL: nowhere. Logs that. */
+/* Sets the data's position to `at`, or to none if `at` is NULL, and logs it. Call it in a pause. */
 void flow__place(const struct flow_position *at, bool loading);
-void flow__log_positions(void); /* paused */
+void flow__log_positions(void); /* Logs the position on every shard. Call it in a pause. */
 void flow__log_position(struct flow_worker *fw);
 void flow__on_replay(struct shard *s, const struct journal_unit *u);
-void flow__recover(void); /* paused, once */
+/* Adopts the position found during replay. It is called once, in a pause. */
+void flow__recover(void);
 
 /* ---- fsync.c */
-bool flow__fsync_step(struct flow_worker *fw); /* true: fw->durable rose */
+/* Advances the sync state. Returns true if fw->durable advanced. */
+bool flow__fsync_step(struct flow_worker *fw);
 void flow__want_fsync(uint32_t flow, uint64_t offset);
 
 /* ---- gate.c */
 bool flow__has_lease(void);
-void flow__wake_clients(void); /* any thread: what some client waits for may have come */
+/* Makes the workers check their waiting clients again. Any thread may call it. */
+void flow__wake_clients(void);
 void flow__clients_tick(struct worker *w);
-void flow__clients_paused(bool began, bool ended); /* this node's service as a primary */
+/* Called in a pause. The flags say whether this node began or stopped serving as primary. */
+void flow__clients_paused(bool began, bool ended);
 void flow__clients_begin_pass(struct worker *w);
 void flow__clients_stop(struct worker *w);
 void flow__clients_pass(struct worker *w);

@@ -1,5 +1,7 @@
-/* Which offsets are on this node's disk. A shard notes what it has applied and where its log ends, and waits until the log
- * is synced that far: by `appendfsync`, or at once if a client waits for it. */
+/* node/replication/group/fsync.c: tracks, on each shard's thread, which replication offsets are
+ * on this node's disk. A shard notes its applied offsets together with its WAL position, then
+ * waits until the WAL is synced that far. The sync follows `appendfsync`, or starts at once if a
+ * client waits for it. */
 #include "node/replication/group/flow_priv.h"
 
 void flow__want_fsync(uint32_t flow, uint64_t offset)
@@ -12,7 +14,8 @@ void flow__want_fsync(uint32_t flow, uint64_t offset)
         }
 }
 
-/* Recovery drops a transaction that lacks a part in any log, and all that follows it in the others. */
+/* Returns true if all shards have synced their cross-shard transactions. Until then no offset is
+ * durable, because recovery drops an incomplete transaction and everything after it. */
 static bool transactions_are_synced(const struct shard *s)
 {
     bool synced = !s->tail.unfinished;

@@ -1,18 +1,22 @@
-/* Replies of a primary wait here, at the last moment before they are sent, until what they depend on is committed and the
- * lease has been seen to hold. Commands run without waiting, so pipelines and other clients go on meanwhile.
+/* node/replication/group/gate.c: the commit wait ("gate") of a primary, on the client's worker.
+ * Just before replies are sent, they wait here until the writes they depend on are committed and
+ * the lease is seen to be valid. Commands themselves do not wait, so pipelines and other clients
+ * continue meanwhile.
  *
- * The offsets that replies need are read when they reach the gate: after their commands ran, on whatever shard. */
+ * The offsets that replies need are read when they reach the gate, which is after their commands
+ * have run on whichever shard. */
 #include "node/dispatch/block.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/primary.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 
-#define WAIT_MS_MAX 10000u /* without enough replicas; then the connection is closed */
+/* After waiting this long without enough replicas, the connection is closed. */
+#define WAIT_MS_MAX 10000u
 
 static _Atomic uint64_t lease_until_ms;
-static _Atomic uint64_t waiting_workers; /* bits: with clients that wait */
-static uint64_t term;                    /* rises when this node ceases to answer as a primary */
+static _Atomic uint64_t waiting_workers; /* Bit mask of the workers that have waiting clients. */
+static uint64_t term; /* Incremented whenever this node stops serving as primary. */
 static struct gate_worker {
     _Alignas(64) struct flow_client *waiting;
     uint64_t term;
@@ -93,7 +97,7 @@ void flow__hold_request(struct conn *c)
     begin_wait(fc);
 }
 
-/* ---- the gate */
+/* ---- the commit wait */
 
 void flow__gate_reply(struct conn *c, uint16_t slot)
 {
@@ -133,7 +137,7 @@ static void read_needs(struct flow_client *fc)
         if (flows.orders.mode != TOPO_SYNC_FSYNC) flow__want_fsync(i, fc->needs[i]);
 }
 
-/* The output up to `end` has reached the gate. */
+/* Starts the commit wait for the output up to `end`. */
 static void take_replies(struct flow_client *fc, uint64_t end)
 {
     assert_slow(fc->wait_end == fc->open_end && end > fc->open_end);
@@ -168,7 +172,7 @@ size_t flow_gate(struct conn *c, size_t ready)
     while (fc->open_end < end) {
         if (fc->wait_end == fc->open_end) take_replies(fc, end);
         if (!may_leave(fc)) {
-            begin_wait(fc); /* and only then the last look, so that no news is missed */
+            begin_wait(fc); /* Register before the final check, so that no wakeup is lost. */
             if (!may_leave(fc)) return (size_t)(fc->open_end - c->out_begin);
         }
         fc->open_end = fc->wait_end;
@@ -177,7 +181,7 @@ size_t flow_gate(struct conn *c, size_t ready)
     return ready;
 }
 
-/* ---- news */
+/* ---- waking clients */
 
 void flow__wake_clients(void)
 {
@@ -211,7 +215,8 @@ void flow__clients_paused(bool began, bool ended)
     }
 }
 
-/* Nobody knows whether its commands will count, and only a closed connection says that. */
+/* Closes a connection whose replies cannot be committed. Its writes may or may not survive, and
+ * only a closed connection tells the client that the outcome is unknown. */
 static void give_up(struct conn *c)
 {
     log_verbose("flow", "closing client id=%llu addr=%s: its replies cannot be committed",

@@ -1,11 +1,14 @@
+/* node/replication/group/link.c: buffering, TLS and timeouts of one replication connection (see
+ * link.h). It runs on the worker that owns the link. */
 #include "node/replication/group/link.h"
 
 #include <unistd.h>
 
 #include "shard/rt/tls.h"
 
-#define IN_BYTES_MAX (64u << 20) /* far more than arrives between two passes */
-#define SEND_MS_MAX 60000u /* a replica that takes nothing must not hold up checkpoints for ever */
+#define IN_BYTES_MAX (64u << 20) /* Far more than arrives between two event-loop iterations. */
+/* Time limit of one send. A replica that stops reading must not block checkpoints forever. */
+#define SEND_MS_MAX 60000u
 
 static struct flow_link *link_of(struct io_stream *s)
 {
@@ -30,7 +33,8 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct flow_link *l = link_of(s);
     const char *why;
-    l->heard_ms = 0; /* the clock is read after this turn */
+    /* flow_link_next() fills in the time, once the event loop has read the clock. */
+    l->heard_ms = 0;
     if (l->broken != NULL || l->closing) return;
     notify(l);
     if (l->tls == NULL)

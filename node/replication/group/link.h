@@ -1,5 +1,6 @@
-/* node/replication/group/link.h: one connection between a primary and a replica: messages over a socket, with or without TLS. It
- * belongs to the thread of one worker, which polls it in every pass. */
+/* node/replication/group/link.h: a link is one connection between a primary and a replica. It
+ * carries the messages of wire.h over a socket, with or without TLS. It belongs to one worker,
+ * which polls it in every event-loop iteration. */
 #ifndef MOON_NODE_REPLICATION_GROUP_LINK_H
 #define MOON_NODE_REPLICATION_GROUP_LINK_H
 
@@ -13,23 +14,28 @@ struct flow_link {
     struct io_stream stream;
     struct reactor *reactor;
     struct tls *tls;
-    struct buf in, out, wire; /* received; to be sent; with the kernel */
-    size_t taken;             /* of `in` */
+    struct buf in, out, wire; /* Received bytes, bytes queued for sending, and bytes being sent. */
+    size_t taken;             /* Bytes of `in` already parsed. */
     uint64_t heard_ms, send_ms;
     bool paused, closing;
-    const char *broken; /* NULL, or why it is of no use any more */
-    /* Optional, for an owner that reads `in` itself and does not poll: bytes came or left, or it broke. */
+    const char *broken; /* Why the link has failed, or NULL. */
+    /* Optional callback for an owner that reads `in` itself instead of polling. It is called
+     * when bytes arrive or were sent, and when the link fails. */
     void (*notify)(void *owner);
     void *owner;
 };
-/* Takes what `bulk` owns. NULL: it failed, and all is closed. */
+/* Takes over the socket, TLS session and buffer of `bulk`. On failure it closes them and returns
+ * NULL. */
 struct flow_link *flow_link_open(struct reactor *r, const struct bus_bulk *bulk);
-void flow_link_close(struct flow_link *l);                   /* NULL is fine */
-void flow_link_refuse(struct flow_link *l, const char *why); /* says why if it can, and closes */
+void flow_link_close(struct flow_link *l); /* Accepts NULL. */
+/* Sends REFUSE with the reason, if possible, and closes the link. */
+void flow_link_refuse(struct flow_link *l, const char *why);
 
-/* The next message, valid until the next call. False: there is none; see l->broken. */
+/* Returns the next message, valid until the next call. Returns false if there is none; l->broken
+ * then tells whether the link has failed. */
 MUST_CHECK bool flow_link_next(struct flow_link *l, struct flow_message *out);
-void flow_link_pause(struct flow_link *l, bool paused); /* receiving */
+/* Stops or resumes reading from the socket. */
+void flow_link_pause(struct flow_link *l, bool paused);
 
 static inline void flow_link_put(struct flow_link *l, enum flow_type type, const void *body,
                                  size_t len)

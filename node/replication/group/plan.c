@@ -1,14 +1,17 @@
+/* node/replication/group/plan.c: chooses between a partial resync, a repair and a full sync by
+ * comparing per-slot offsets (see plan.h). Worker 0 calls these pure functions. */
 #include "node/replication/group/plan.h"
 
-#define REPAIR_SLOTS_MAX                                                                           \
-    (SLOT_COUNT / 4 * 3) /* beyond it one flush is quicker than deleting keys */
+/* With more slots than this, a full sync is used: one flush is faster than deleting their keys. */
+#define REPAIR_SLOTS_MAX (SLOT_COUNT / 4 * 3)
 
 static bool same_stream(const struct flow_position *a, const struct flow_position *b)
 {
     return a->stream != 0 && a->stream == b->stream && a->flows == b->flows;
 }
 
-/* Adds the slots that changed after `base`. False: something else did too, or c has never reached `base`. */
+/* Adds the slots that changed after `base` to `slots`. Returns false if there was also a change
+ * not confined to one slot, or if `c` has not reached `base`. */
 static bool add_changed(const struct flow_changes *c, const struct flow_position *base,
                         struct flow_slots *slots)
 {
@@ -34,7 +37,7 @@ void flow_plan_have(const struct flow_changes *replica, const struct flow_offer 
         *out = (struct flow_have){.base.stream = 0};
 }
 
-/* Sets start and slots. False: nothing of the replica's data is of use. */
+/* Sets the plan's start and slots. Returns false if none of the replica's data can be reused. */
 static bool find_start(const struct flow_changes *now, const struct flow_changes *fork,
                        const uint64_t *oldest, const struct flow_have *have, struct flow_plan *out)
 {

@@ -1,25 +1,31 @@
-/* node/replication/group/plan.h: what a replica must be sent to become a copy of its primary. Pure.
+/* node/replication/group/plan.h: decides what a replica must be sent to become a copy of its
+ * primary. These are pure functions.
  *
- * Every member knows for each slot the offset of its last change. Two members that agreed at some position still agree on
- * every slot that neither has changed since; the other slots are copied. None: a partial resync. All: a full sync. */
+ * Every member knows the offset of each slot's last change. Two members that agreed at some
+ * position still agree on every slot that neither has changed since, so only the other slots are
+ * copied. That is a repair. If no slot differs, it is a partial resync; if most do, a full sync. */
 #ifndef MOON_NODE_REPLICATION_GROUP_PLAN_H
 #define MOON_NODE_REPLICATION_GROUP_PLAN_H
 
 #include "node/replication/group/wire.h"
 
-#define FLOW_UNKNOWN UINT64_MAX /* the offset of a change that has no place in the stream */
+/* The offset of a change whose position in the stream is not known. */
+#define FLOW_UNKNOWN UINT64_MAX
 
-/* A member's data, in offsets of one stream. An offset of a change may be too high, never too low. */
+/* Describes a member's data by offsets in one stream. The offset of a change may be too high,
+ * but never too low. */
 struct flow_changes {
-    struct flow_position at;   /* everything before it is applied */
-    uint64_t wide[SHARDS_MAX]; /* by flow: the last change that is not about the keys of one slot */
-    const uint64_t *slot;      /* SLOT_COUNT: the last change of each */
+    struct flow_position at; /* Everything before this position is applied. */
+    /* For each flow, the last change that is not confined to the keys of one slot. */
+    uint64_t wide[SHARDS_MAX];
+    const uint64_t *slot; /* The last change of each slot; SLOT_COUNT entries. */
 };
 
-/* The replica's answer to an offer. */
+/* Computes the replica's answer to an OFFER. */
 void flow_plan_have(const struct flow_changes *replica, const struct flow_offer *offer,
                     struct flow_have *out);
-/* The primary's plan, but for its session. `fork`: its data when it became primary. `oldest`: where its backlogs begin. */
+/* Computes the primary's plan, except its session number. `fork` describes the primary's data
+ * when it was promoted, and `oldest` gives the start of each flow's backlog. */
 void flow_plan_make(const struct flow_changes *now, const struct flow_changes *fork,
                     const uint64_t *oldest, const struct flow_have *have, struct flow_plan *out);
 

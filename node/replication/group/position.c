@@ -1,9 +1,13 @@
-/* Where this node's data stands in its stream, and how that survives a restart: after each pass that moved it, a shard
- * appends a marker with its offsets to its own log. Replay gives every change the offset of the next marker; changes
- * behind the last marker have no known place, and their slots are repaired. */
+/* node/replication/group/position.c: tracks this node's position in its replication stream and
+ * preserves it across restarts. After each event-loop iteration that advanced it, a shard's
+ * thread appends a marker with its offsets to its WAL.
+ *
+ * Replay assigns every change the offset of the next marker. Changes after the last marker have
+ * no known offset, so their slots are repaired. */
 #include "node/replication/group/flow_priv.h"
 
-/* The argument of an OP_TX unit, which has no effect. Only the offsets of flows that the shard reads are written. */
+/* A position marker, stored as the argument of an OP_TX record that changes no data. It holds
+ * only the offsets of the flows that the shard reads. */
 struct marker {
     uint64_t stream, history;
     uint32_t flows, loading;
@@ -84,12 +88,12 @@ void flow__place(const struct flow_position *at, bool loading)
     flow__log_positions();
 }
 
-/* ---- into the log */
+/* ---- writing markers to the WAL */
 
 static void append_marker(const struct flow_worker *fw, struct journal *log)
 {
     assert_slow(!flows.unplaced || !flows.leads);
-    struct marker m; /* not zeroed as a whole: most of it is never written */
+    struct marker m; /* Not zeroed, because most of the offsets are never written. */
     uint32_t count = 0;
     m.stream = flows.unplaced ? 0 : flows.stream;
     m.history = flows.history;
@@ -115,7 +119,8 @@ void flow__log_positions(void)
         flow__log_position(flow__worker(shard));
 }
 
-/* The first marker says whether the checkpoint is a whole copy; the second gives its keys their place. */
+/* Writes two markers. The one in the checkpoint says whether it is a consistent copy. The one in
+ * the WAL after it assigns offsets to the checkpoint's keys. */
 void flow_restate(struct worker *w, struct journal *checkpoint)
 {
     assert(workers_are_paused());
@@ -124,7 +129,7 @@ void flow_restate(struct worker *w, struct journal *checkpoint)
     flow__log_position(flow__worker(w->index));
 }
 
-/* ---- out of it */
+/* ---- reading markers from the WAL */
 
 bool flow_marks_copying(const struct journal_unit *u)
 {
@@ -136,13 +141,13 @@ bool flow_marks_copying(const struct journal_unit *u)
     return m.loading != 0;
 }
 
-static struct replay { /* of one shard */
+static struct replay { /* The replay state of one shard. */
     struct marker last;
-    uint64_t reads;   /* bits: flows of that marker */
-    uint64_t loading; /* bits: logs, of `logs`, whose last marker says so */
+    uint64_t reads;   /* Bit mask of the last marker's flows that this shard reads. */
+    uint64_t loading; /* Bit mask of the logs whose last marker has `loading` set. */
     uint16_t logs;
-    struct buf slots; /* uint16_t: changed since the last marker */
-    bool wide;        /* something else was */
+    struct buf slots; /* Array of uint16_t: the slots changed since the last marker. */
+    bool wide;        /* A change not confined to one slot was seen since the last marker. */
 } replays[SHARDS_MAX];
 
 static void enter_stream(struct replay *r, struct flow_worker *fw, const struct marker *m)
@@ -156,7 +161,8 @@ static void enter_stream(struct replay *r, struct flow_worker *fw, const struct 
         if (slot_shard((uint16_t)slot, node.shards) == shard) flows.slot_offset[slot] = 0;
     memset(fw->wide, 0, sizeof fw->wide);
     r->slots.len = 0;
-    r->wide = true; /* nothing is known of what changed before this marker */
+    /* The changes before this marker are unknown, so assume that everything changed. */
+    r->wide = true;
     flow__hold_keys(true);
 }
 

@@ -1,4 +1,6 @@
-/* The primary's members and what they say: handshakes and acknowledgements. */
+/* node/replication/group/primary.c: the primary's list of replicas, their handshakes and their
+ * acknowledgements. Membership and plans change on worker 0 in a pause. Each worker reads the
+ * links of its own flow. */
 #include "node/replication/group/primary.h"
 
 #include "node/persistence/dump.h"
@@ -10,13 +12,14 @@
 
 struct flow_primary flow_primary;
 
-/* The data as it was when this node began to lead. */
+/* The fork point: this node's position and per-slot offsets when it became primary. */
 static uint64_t fork_slots[SLOT_COUNT];
 static struct flow_changes fork_point;
 
 /* ---- members */
 
-/* The lanes' workers close links of other sessions. */
+/* Starts a new session with a replica. Each lane's worker later closes the link of the old
+ * session. */
 static void new_session(struct flow_feed *feed)
 {
     assert(workers_are_paused());
@@ -71,7 +74,7 @@ static void add_member(const struct group_replica *r, bool may_continue)
     feed->awaited = r->awaited;
 }
 
-/* All but the first `kept` replicas of the orders. */
+/* Removes every replica that is not among the first `kept` replicas in the orders. */
 static void remove_members(uint32_t kept)
 {
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
@@ -112,7 +115,8 @@ static void begin_stream(void)
     flows.leads = true;
 }
 
-/* A fenced primary keeps its stream: it may be told to go on, and commands that were under way still end. */
+/* A fenced primary keeps its stream, because it may be ordered to resume and its in-flight
+ * commands still complete. */
 void flow__primary_obey(const struct group_orders *before)
 {
     assert(workers_are_paused() && before->serial < flows.orders.serial);
@@ -194,7 +198,8 @@ void flow__primary_paused(void)
     }
 }
 
-/* In turn, so that a replica whose snapshots keep failing does not shut out the others. */
+/* Starts the snapshot for one waiting replica. Replicas take turns, so that one whose snapshots
+ * keep failing cannot starve the others. */
 static enum rc begin_snapshot(struct worker *w)
 {
     assert(workers_are_paused());
@@ -215,7 +220,7 @@ static enum rc begin_snapshot(struct worker *w)
 
 static void no_snapshot(enum rc rc)
 {
-    (void)rc; /* a replica that still asks is seen in the next pass */
+    (void)rc; /* A replica that still needs a snapshot is retried in the next iteration. */
     saving_over();
 }
 
@@ -223,7 +228,7 @@ static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_sna
 
 /* ---- links */
 
-/* `why` NULL: silently. */
+/* Closes a lane's link. If `why` is NULL, no reason is logged or sent. */
 void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char *why)
 {
     assert(worker_is_self(fw->worker));
@@ -273,7 +278,7 @@ void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct
     lane->linked = true;
 }
 
-/* These return NULL, or why the link is to be closed. */
+/* The message handlers below return NULL, or the reason to close the link. */
 static const char *on_msync(struct flow_feed *feed, const struct flow_msync *m)
 {
     assert(flows.stream != 0 && flows.orders.role == GROUP_PRIMARY);

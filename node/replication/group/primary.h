@@ -1,5 +1,6 @@
-/* node/replication/group/primary.h: the primary's side. A feed is what it knows of one replica; a lane is one flow to one replica, and
- * belongs to the worker of that flow. Threads: flow_priv.h. */
+/* node/replication/group/primary.h: the primary's side of group replication. A feed is the
+ * primary's state for one replica. A lane is one flow to one replica, and belongs to the worker
+ * of that flow. flow_priv.h has the threading rules. */
 #ifndef MOON_NODE_REPLICATION_GROUP_PRIMARY_H
 #define MOON_NODE_REPLICATION_GROUP_PRIMARY_H
 
@@ -8,43 +9,51 @@
 
 enum lane_stage { LANE_NEW, LANE_OFFERED, LANE_ASKED, LANE_STREAMS };
 struct flow_lane {
-    _Alignas(64) struct flow_link *link; /* NULL: none */
+    _Alignas(64) struct flow_link *link; /* NULL while disconnected. */
     enum lane_stage stage;
-    uint64_t session;    /* that the link has joined */
-    uint64_t sent, cut;  /* the snapshot goes between the units before `cut` and the others */
-    uint64_t keep;       /* the backlog is kept from here on; UINT64_MAX: not for this replica */
-    uint64_t keep_bytes; /* so much of it even if that is over the limit */
-    uint64_t since_ms;   /* without a link that streams */
+    uint64_t session; /* The session that the link has joined. */
+    /* The offset sent so far, and the offset at which the snapshot is inserted into the flow. */
+    uint64_t sent, cut;
+    /* The backlog is kept from this offset on for this replica; UINT64_MAX keeps nothing. */
+    uint64_t keep;
+    uint64_t keep_bytes; /* Extra backlog bytes allowed beyond the limit. */
+    uint64_t since_ms;   /* When the session began or the link was lost. */
     uint64_t ping, fsync_told;
-    bool planned, snapshot_due; /* a link may join; SNAPSHOT_END is still to be sent */
+    /* `planned`: a link may still join the session. `snapshot_due`: SNAPSHOT_END is not sent
+     * yet. */
+    bool planned, snapshot_due;
     struct byte_window snapshot;
     uint64_t snapshot_sent;
-    /* Others read these. */
+    /* Other threads read the fields below. */
     _Atomic uint64_t applied, durable, heard_ms;
     atomic_bool linked, online, lacks_log;
 };
 struct flow_feed {
     struct topo_member who;
-    bool member; /* false: it has left, and its lanes close */
+    bool member; /* False once the replica has left the group; its lanes then close. */
     bool awaited;
     uint64_t session;
-    struct flow_lane *lanes; /* by flow */
-    struct flow_have have;   /* worker 0's, as the next */
+    struct flow_lane *lanes; /* One lane per flow. */
+    struct flow_have have;   /* Only worker 0 uses this field and the next. */
     bool needs_snapshot;
-    struct
-    { /* the ctl thread's: it had all that was written at caught_ms, and is yet to reach `ends`, taken at ends_ms */
+    /* The control thread's lag estimate. The replica has everything written up to caught_ms. Its
+     * next target is `ends`, sampled at ends_ms. */
+    struct {
         uint64_t caught_ms, ends_ms, ends[SHARDS_MAX];
     } lag;
 };
-struct flow_source { /* one flow */
+struct flow_source { /* The sending state of one flow. */
     _Alignas(64) struct byte_window backlog;
     struct snap_effects walk;
-    struct flow_lane *walk_for; /* NULL while it walks: given up */
+    /* The lane that gets the snapshot. NULL while `walks` means that it was cancelled. */
+    struct flow_lane *walk_for;
     bool walks;
-    uint64_t walked_ns;             /* when the turn of the walk's last slice began */
-    uint64_t commands, commands_ns; /* the shard's count, and when the walk saw it rise */
-    uint64_t backlog_bytes;         /* stat_get() */
-    /* Every awaited replica has applied so much; they and this node have so much on disk. */
+    uint64_t walked_ns; /* Start of the iteration in which the snapshot last ran a slice. */
+    /* The shard's command count, and when the snapshot last saw it change. */
+    uint64_t commands, commands_ns;
+    uint64_t backlog_bytes; /* Other workers read this with stat_get(). */
+    /* The offset that every awaited replica has applied, and the offset that they and this node
+     * have on disk. */
     _Alignas(64) _Atomic uint64_t committed, committed_durable;
 };
 extern struct flow_primary {
@@ -54,12 +63,14 @@ extern struct flow_primary {
 } flow_primary;
 
 /* ---- primary.c: members and handshakes */
-void flow__primary_obey(const struct group_orders *before); /* paused */
+/* Applies new orders. Call it in a pause. */
+void flow__primary_obey(const struct group_orders *before);
 void flow__primary_paused(void);
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from);
 void flow__primary_pass(struct flow_worker *fw);
 void flow__primary_stop(struct flow_worker *fw);
-bool flow__primary_owes(const struct flow_worker *fw); /* an online replica lacks something */
+/* Returns true if an online replica has not acknowledged all of this worker's flow. */
+bool flow__primary_owes(const struct flow_worker *fw);
 void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char *why);
 static inline bool flow__lane_streams(const struct flow_feed *feed, const struct flow_lane *lane)
 {
@@ -67,11 +78,13 @@ static inline bool flow__lane_streams(const struct flow_feed *feed, const struct
 }
 
 /* ---- send.c: snapshots, sending, commits */
-void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan); /* paused */
+/* Starts the snapshot of a repair or full sync. Call it in a pause. */
+void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan);
 void flow__snapshot_cancel(uint32_t flow, struct flow_lane *lane);
 uint64_t flow__backlog_bytes(void);
 void flow__commit(struct flow_worker *fw);
 bool flow__primary_has_output(const struct flow_worker *fw);
-bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us); /* true: more to do */
+/* Sends pending data and advances the snapshot. Returns true if work remains. */
+bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us);
 
 #endif

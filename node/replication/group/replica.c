@@ -1,5 +1,6 @@
-/* A replica's session with its primary: one link per flow. If any of them fails, all are closed, and the next attempt
- * begins with a handshake on flow 0. */
+/* node/replication/group/replica.c: a replica's session with its primary, which has one link per
+ * flow. Worker 0 runs the handshake and changes the stages; each flow's worker reads its link.
+ * If any link fails, all are closed, and the next attempt begins with a handshake on flow 0. */
 #include "node/replication/group/replica.h"
 
 #include <stdio.h>
@@ -9,22 +10,26 @@
 
 #define RETRY_MS_MIN 25u
 #define RETRY_MS_MAX 800u
-#define DRAIN_MS 1000u /* then the slots that are ahead of the others are left to a repair */
-#define READ_PAUSES_MAX                                                                            \
-    100u /* reads need two or three; other commands must not put off a copy for ever */
+/* Time limit for draining. Data not applied by then is left to the next resync. */
+#define DRAIN_MS 1000u
+/* How many pauses a copy waits for in-flight reads. Reads need two or three; other commands must
+ * not delay the copy forever. */
+#define READ_PAUSES_MAX 100u
 
 struct flow_replica flow_replica;
 
 static struct {
-    uint64_t since_ms; /* of the stage */
-    uint64_t dial_ms;  /* the next time */
+    uint64_t since_ms; /* When the current stage began. */
+    uint64_t dial_ms;  /* Earliest time of the next connection attempt. */
     uint32_t retry_ms;
-    uint32_t read_pauses; /* in which the plan has waited for reads */
+    uint32_t read_pauses; /* Pauses for which the plan has waited for reads. */
     atomic_bool failed;
-    char why[160], logged[160]; /* by the worker that set `failed` */
+    /* The failure reason, written by the worker that set `failed`, and the last one logged. */
+    char why[160], logged[160];
 } session = {.retry_ms = RETRY_MS_MIN};
 
-/* Stages follow in order. A dial may be repeated, and a session that has streamed ends by draining. */
+/* Returns true if the stage transition is legal. Stages follow in order, except that dialing may
+ * repeat and a session may end early. A streaming session ends by draining. */
 static bool may_enter(enum replica_stage from, enum replica_stage to)
 {
     if (to == REPLICA_IDLE) return from != REPLICA_IDLE && from != REPLICA_STREAMS;
@@ -48,9 +53,10 @@ void flow__replica_fail(const char *why)
     flow__ask_pause();
 }
 
-/* ---- paused */
+/* ---- in a pause */
 
-/* A copy begins by dropping keys, which a read that is on its way to its shard would find missing. No new ones are admitted. */
+/* Returns true if the copy must wait for in-flight reads. A copy begins by deleting keys, which
+ * those reads would then miss. No new reads are admitted meanwhile. */
 static bool wait_for_reads(void)
 {
     assert(flow_replica.stage == REPLICA_PLANNED);
@@ -141,7 +147,8 @@ static void close_inlet(struct flow_inlet *in)
     buf_free(&in->partial);
 }
 
-/* Of several dials that are under way, the first to arrive is taken. */
+/* Accepts a new link to the primary. If several dials are in flight, the first to arrive is
+ * used. */
 void flow__replica_accept(struct flow_worker *fw, struct flow_link *link, uint32_t flow,
                           uint64_t attempt)
 {
@@ -183,7 +190,7 @@ static void on_offer(struct flow_inlet *in, const struct flow_offer *offer)
     enter(REPLICA_ASKS);
 }
 
-/* These return NULL, or why the session is to end. */
+/* The message handlers below return NULL, or the reason to end the session. */
 static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 {
     assert(in == &flow_replica.inlets[in->layout.flow] && in->layout.flow < flows.count);
@@ -240,7 +247,8 @@ static void read_inlet(struct flow_worker *fw, struct flow_inlet *in)
     close_inlet(in);
 }
 
-/* A replica whose disk is full would only make its primary take snapshots in vain. */
+/* Connects to the primary when the retry delay is over. A replica whose WAL refuses writes does
+ * not connect, because its primary would take snapshots for nothing. */
 static void dial_if_due(struct flow_worker *fw)
 {
     assert(fw->worker->index == 0);

@@ -1,71 +1,80 @@
-/* node/replication/group/replica.h: the replica's side. Flow i is received by worker i % shards, which queues it in blocks; every shard
- * that holds slots of that flow reads the queue and applies what is its own. Threads: flow_priv.h. */
+/* node/replication/group/replica.h: the replica's side of group replication. Worker i % shards
+ * receives flow i and queues it in blocks. Every shard that holds slots of that flow reads the
+ * queue and applies its own records. flow_priv.h has the threading rules. */
 #ifndef MOON_NODE_REPLICATION_GROUP_REPLICA_H
 #define MOON_NODE_REPLICATION_GROUP_REPLICA_H
 
 #include "node/replication/group/flow_priv.h"
 
-#define FLOW_QUEUE_BYTES (4u << 20) /* with more the flow's socket is not read */
+/* Backpressure: above this queue size, the flow's socket is not read. */
+#define FLOW_QUEUE_BYTES (4u << 20)
 
 enum replica_stage {
     REPLICA_IDLE,
     REPLICA_DIALS,
-    REPLICA_GREETS,  /* MSYNC was sent */
-    REPLICA_ASKS,    /* HAVE was sent */
-    REPLICA_PLANNED, /* the plan has come, and begins in a pause */
+    REPLICA_GREETS,  /* MSYNC was sent. */
+    REPLICA_ASKS,    /* HAVE was sent. */
+    REPLICA_PLANNED, /* The plan has arrived, and takes effect in the next pause. */
     REPLICA_STREAMS,
-    REPLICA_DRAINS, /* the links are closed; what was received is still applied */
+    REPLICA_DRAINS, /* The links are closed, but received data is still being applied. */
 };
 struct flow_block;
-struct flow_inlet { /* one flow, on the worker that receives it */
+struct flow_inlet { /* The receiving state of one flow, owned by the worker that receives it. */
     _Alignas(64) struct flow_link *link;
-    uint64_t attempt; /* of that link */
+    uint64_t attempt; /* The connection attempt that `link` belongs to. */
     struct flow_layout layout;
     struct flow_block *newest;
-    struct buf partial; /* of a block */
-    uint64_t received;  /* offset */
+    struct buf partial; /* The block being received. */
+    uint64_t received;  /* The offset queued so far. */
     bool snapshot_due;
     struct flow_ack told;
-    struct flow_pong pong; /* not reached yet; stamp 0: none */
+    struct flow_pong pong; /* A PONG whose offset is not applied yet. Stamp 0 means none. */
     uint64_t ping_ms;
-    /* Others use these. */
+    /* Other workers use the fields below. */
     _Atomic uint64_t queued_bytes, snapshot_bytes, heard_ms;
-    _Atomic uint64_t fresh_ms; /* all that the primary had written by then is applied */
+    /* Everything that the primary had written by this time is applied. */
+    _Atomic uint64_t fresh_ms;
 };
 extern struct flow_replica {
     struct flow_inlet inlets[SHARDS_MAX];
-    _Atomic uint32_t
-        stage;        /* enum replica_stage; up to PLANNED worker 0 moves it without a pause */
-    uint64_t attempt; /* links of earlier ones are closed */
-    uint64_t down_ms; /* when it last ceased to stream; 0: it never streamed */
+    /* An enum replica_stage. Up to REPLICA_PLANNED, worker 0 advances it without a pause. */
+    _Atomic uint32_t stage;
+    uint64_t attempt; /* Number of the current connection attempt. Older links are closed. */
+    uint64_t down_ms; /* When streaming last stopped, or 0 if it never has. */
     struct flow_plan plan;
 } flow_replica;
-/* A repair or a full sync is about to begin. */
+/* Returns true if a repair or full sync is about to begin. */
 static inline bool flow__copy_is_due(void)
 {
     return flow_replica.stage == REPLICA_PLANNED && flow_replica.plan.kind != FLOW_CONTINUE;
 }
 
 /* ---- replica.c: the session with the primary */
-/* Paused. `leave`: the session is to end. False: it has not yet. */
+/* Advances the session in a pause, or ends it if `leave` is set. Returns true if no session is
+ * active. */
 bool flow__replica_paused(bool leave);
 void flow__replica_accept(struct flow_worker *fw, struct flow_link *link, uint32_t flow,
                           uint64_t attempt);
 void flow__replica_pass(struct flow_worker *fw);
 void flow__replica_output(struct flow_worker *fw, bool durable_rose);
 void flow__replica_stop(struct flow_worker *fw);
-void flow__replica_fail(const char *why); /* any worker: ends the session */
+void flow__replica_fail(const char *why); /* Ends the session. Any worker may call it. */
 
 /* ---- apply.c: the queues */
-void flow__apply_begin(struct worker *w); /* paused: by flow_replica.plan */
-void flow__apply_clear(struct worker *w); /* paused: drops all data */
-void flow__apply_end(void);               /* paused */
-void flow__apply_queue(struct flow_inlet *in, enum flow_type type); /* takes in->partial */
+/* Starts applying according to flow_replica.plan. Call it in a pause. */
+void flow__apply_begin(struct worker *w);
+void flow__apply_clear(struct worker *w); /* Drops all data. Call it in a pause. */
+void flow__apply_end(void);               /* Frees the queues. Call it in a pause. */
+/* Moves in->partial into the queue as a block. */
+void flow__apply_queue(struct flow_inlet *in, enum flow_type type);
 void flow__apply_pass(struct flow_worker *fw);
-void flow__apply_paused(struct worker *w); /* groups over several shards or flows */
-bool flow__apply_loaded(void);             /* every shard is past the snapshot */
-bool flow__apply_drained(void);            /* paused: nothing more can be applied */
-/* After the pass's write to the log: what this shard has applied may be acknowledged. True: there is more of it. */
+/* Applies, in a pause, the record groups that span several shards or flows. */
+void flow__apply_paused(struct worker *w);
+bool flow__apply_loaded(void); /* Returns true once every shard has applied the snapshot. */
+/* Returns true if nothing more can be applied. Call it in a pause. */
+bool flow__apply_drained(void);
+/* Publishes this shard's applied offsets for acknowledgement. Call it after the iteration has
+ * written the WAL. Returns true if they advanced. */
 bool flow__apply_publish(struct flow_worker *fw);
 struct flow_ack flow__apply_ack(uint32_t flow);
 

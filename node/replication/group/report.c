@@ -1,4 +1,5 @@
-/* What others are told of replication: the group's control plane, ROLE, WAIT and INFO. */
+/* node/replication/group/report.c: reports the state of group replication to the control thread
+ * (under flows.lock), and to ROLE, WAIT and INFO (on a worker). */
 #include <stdio.h>
 
 #include "node/admin/info.h"
@@ -28,7 +29,7 @@ static bool has_reached(const struct flow_feed *feed, const uint64_t *ends, bool
     return true;
 }
 
-/* ---- the ctl thread */
+/* ---- on the control thread */
 
 static uint32_t lag_ms(struct flow_feed *feed)
 {
@@ -140,7 +141,8 @@ static void mark_ends(struct role_mark *mark)
     read_ends(mark->flow_ends);
 }
 
-/* A stream that began after the mark begins with all that was there before. */
+/* Counts the replicas that have reached the mark. If the stream began after the mark, its start
+ * already includes the marked writes. */
 static uint32_t count_replicas(const struct role_mark *mark, bool durable)
 {
     uint64_t ends[SHARDS_MAX] = {0};
@@ -164,7 +166,8 @@ void flow__report_open(void)
     role_add_source(&source);
 }
 
-/* The most that a failover can lose: what some in-sync replica has not acknowledged. */
+/* Returns the bytes that some in-sync replica has not acknowledged, which is the most that a
+ * failover could lose. */
 static uint64_t uncommitted_bytes(void)
 {
     uint64_t bytes = 0;

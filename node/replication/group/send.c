@@ -1,22 +1,25 @@
-/* What a primary sends: each worker its own flow to all replicas, from one backlog; and how far that flow is committed. */
+/* node/replication/group/send.c: the primary's output. Each worker sends its own flow to all
+ * replicas from one shared backlog, produces its shard's snapshot, and computes how far the flow
+ * is committed. */
 #include "node/config/config.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 
-#define SEND_BYTES (512u << 10)          /* in one send */
-#define SNAPSHOT_SEND_BYTES (128u << 10) /* gathered before any is sent */
-#define SNAPSHOT_AHEAD_BYTES (2u << 20)  /* then the walk waits for the network */
-#define KEPT_BYTES (256u << 10)          /* of the backlog, though all replicas have them */
-#define ABSENT_MS 60000u /* so long the backlog is kept for a replica without a link */
+#define SEND_BYTES (512u << 10)          /* Size at which one send is full. */
+#define SNAPSHOT_SEND_BYTES (128u << 10) /* Snapshot bytes gathered before they are sent. */
+/* With this much unsent, the snapshot waits for the network. */
+#define SNAPSHOT_AHEAD_BYTES (2u << 20)
+#define KEPT_BYTES (256u << 10) /* Backlog kept even after all replicas have acknowledged it. */
+#define ABSENT_MS 60000u        /* How long the backlog is kept for a disconnected replica. */
 #define HURRY_FACTOR 20u
 
-/* A snapshot beside clients. */
-#define ACTIVE_NS 2000000u /* they count as active so long after a command */
+/* Tuning of a snapshot that runs while clients are active. */
+#define ACTIVE_NS 2000000u /* Clients count as active for this long after a command. */
 #define SHORT_SLICE_US 10u
-#define SHORT_SEND_BYTES (16u << 10) /* in place of both SNAPSHOT_…_BYTES */
-#define STARVED_NS 200000u           /* a walk that has waited so long takes a whole slice */
+#define SHORT_SEND_BYTES (16u << 10) /* Replaces SNAPSHOT_SEND_BYTES and SNAPSHOT_AHEAD_BYTES. */
+#define STARVED_NS 200000u           /* A snapshot that has waited this long gets a full slice. */
 
 static struct flow_source *source_of(const struct flow_worker *fw)
 {
@@ -37,7 +40,7 @@ uint64_t flow__backlog_bytes(void)
     return bytes;
 }
 
-/* ---- snapshots: one at a time, as a `saving` */
+/* ---- Snapshots. Only one runs at a time (node/persistence/saving.h). */
 
 static struct flow_slots walked_slots;
 static _Atomic uint32_t walks_left;
@@ -76,7 +79,8 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         assert(!source->walks && !lane->snapshot_due);
         if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_unit, &lane->snapshot);
         lane->snapshot_due = true;
-        /* Giving up on a backlog that is smaller than the data would only start a longer copy. */
+        /* Let the backlog grow by the size of the data. Dropping the replica sooner would only
+         * start a copy that is larger than the backlog. */
         lane->keep_bytes = db_data_bytes(s->ks);
         source->walk = (struct snap_effects){.shard = s,
                                              .out.unit = save_unit,
@@ -118,9 +122,10 @@ static bool may_walk(const struct flow_source *source)
            (yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_AHEAD_BYTES);
 }
 
-/* Replies leave only after the pass's slice of the walk, and a new request waits for its end. So a pass that ran commands gets
- * no slice, and passes in between get short ones.
- * Under heavy writes slices are long, so that the walk ends before the backlog overflows. */
+/* Returns the time that the snapshot may use in this event-loop iteration. A slice delays both
+ * replies and new requests, so an iteration that ran commands normally gets none, and idle
+ * iterations in between get short ones. Under heavy writes slices are long, so that the snapshot
+ * ends before the backlog overflows. */
 static uint32_t slice_us(struct flow_source *source, uint32_t budget_us)
 {
     const struct shard *s = source->walk.shard;
@@ -145,7 +150,7 @@ static void walk(struct flow_source *source, uint32_t budget_us)
     source->walk_for = NULL;
     if (atomic_fetch_sub(&walks_left, 1) > 1) return;
     saving_over();
-    flow__wake(1); /* the next replica may wait */
+    flow__wake(1); /* Another replica may be waiting for a snapshot. */
 }
 
 /* ---- sending */
@@ -198,7 +203,8 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
                         "the replica is further behind than client-output-buffer-limit allows");
     if (lane->link == NULL || flow_link_busy(lane->link)) return;
     if (lane->ping != 0) {
-        /* A primary that may have been replaced vouches for nothing. */
+        /* Without a lease this primary may have been replaced, so it must not confirm that the
+         * replica is fresh. */
         const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
                                        .offset = backlog->end};
         flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
@@ -223,7 +229,8 @@ bool flow__primary_has_output(const struct flow_worker *fw)
     return may_walk(source_of(fw));
 }
 
-/* The limit is the node's: a flow may use more than its share while the others do not. */
+/* Drops the backlog that no replica needs. The size limit is for the whole node, so a flow may
+ * exceed its share while the others use less. */
 static void trim_backlog(struct flow_worker *fw)
 {
     assert(flows.leads && worker_is_self(fw->worker));

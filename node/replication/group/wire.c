@@ -1,3 +1,5 @@
+/* node/replication/group/wire.c: encodes and validates replication messages, and splits a flow
+ * into record groups (see wire.h). It does no I/O, and any thread may call it. */
 #include "node/replication/group/wire.h"
 
 #include "shard/base/assert.h"
@@ -45,7 +47,8 @@ static bool is_plan(const struct flow_plan *p)
 {
     bool good = p->kind < FLOW_KINDS && p->start.stream != 0 && is_position(&p->start);
     for (uint32_t i = 0; good && i < p->start.flows; i++)
-        good = p->start.offset[i] <= p->cut[i] && p->cut[i] <= INT64_MAX; /* offsets never wrap */
+        /* Offsets must never wrap. */
+        good = p->start.offset[i] <= p->cut[i] && p->cut[i] <= INT64_MAX;
     return good;
 }
 
@@ -58,7 +61,7 @@ static bool copy(void *to, size_t bytes, struct bytes body)
 static bool read_body(struct flow_message *m)
 {
     switch (m->type) {
-    case FLOW_MSYNC: /* of another version only the number is read */
+    case FLOW_MSYNC: /* For another protocol version, only the version number is read. */
         m->msync = (struct flow_msync){.version = FLOW_VERSION};
         if (m->body.len >= sizeof m->msync.version)
             memcpy(&m->msync.version, m->body.data, sizeof m->msync.version);
@@ -106,9 +109,10 @@ enum rc flow_message_take(struct bytes *in, struct flow_message *out, const char
     return RC_OK;
 }
 
-/* ---- groups */
+/* ---- record groups */
 
-/* Block b of slots is in flow b % flows and on shard b % shards, so the two agree modulo the greatest common divisor. */
+/* Slots are assigned in blocks: block b is in flow b % flows and on shard b % shards. A shard
+ * therefore reads a flow if their numbers are equal modulo gcd(flows, shards). */
 struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards)
 {
     assert(flow < flows && flows <= SHARDS_MAX && shards > 0 && shards <= SHARDS_MAX);
@@ -123,7 +127,7 @@ struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards
 
 static bool is_joined(const uint8_t *at, const uint8_t *end)
 {
-    while (at < end && (*at++ & 0x80)) /* its length */
+    while (at < end && (*at++ & 0x80)) /* Skip the record's length varint. */
         continue;
     return at < end && (*at & UNIT_JOINED);
 }

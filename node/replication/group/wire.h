@@ -1,5 +1,6 @@
-/* node/replication/group/wire.h: the messages between a primary and a replica (docs/internals/formats/group-replication.md). Pure. The structs are the bytes:
- * little-endian, without padding. */
+/* node/replication/group/wire.h: the messages between a primary and a replica
+ * (docs/internals/formats/group-replication.md). The structs match the wire format exactly:
+ * little-endian, without padding. The functions do no I/O, and any thread may call them. */
 #ifndef MOON_NODE_REPLICATION_GROUP_WIRE_H
 #define MOON_NODE_REPLICATION_GROUP_WIRE_H
 
@@ -11,7 +12,7 @@
 #define FLOW_VERSION 1u
 #define FLOW_HEAD_BYTES 12u
 #define FLOW_BODY_MAX (256u << 10)
-#define FLOW_BEGIN 1u /* the offset at which every flow begins; 0 means "nothing" */
+#define FLOW_BEGIN 1u /* The first offset of every flow. Offset 0 means "nothing". */
 
 enum flow_type {
     FLOW_MSYNC = 1,
@@ -42,9 +43,9 @@ static inline void flow_slots_add(struct flow_slots *s, uint32_t slot)
 }
 uint32_t flow_slots_count(const struct flow_slots *s);
 
-/* A point in the stream of one primary: a byte offset in each of its flows. */
+/* A position in one primary's stream: a byte offset in each of its flows. */
 struct flow_position {
-    uint64_t stream; /* drawn by the primary; 0: no position */
+    uint64_t stream; /* A random ID chosen by the primary. 0 means no position. */
     uint64_t flows;
     uint64_t offset[SHARDS_MAX];
 };
@@ -55,15 +56,16 @@ struct flow_msync {
 };
 struct flow_offer {
     uint64_t stream;
-    struct flow_position fork; /* where this stream left the one before it */
+    struct flow_position fork; /* The position in the previous stream at which this one began. */
 };
-/* Outside of `differ`, the replica's data is that of `base`. */
+/* The replica's data equals the data at `base`, except for the slots in `differ`. */
 struct flow_have {
     struct flow_position base;
     struct flow_slots differ;
 };
 enum flow_kind { FLOW_CONTINUE, FLOW_REPAIR, FLOW_FULL, FLOW_KINDS };
-/* Each flow carries its units from `start` to `cut`, a snapshot of `slots` as of `cut`, and the units from there on. */
+/* The resync plan. Each flow carries its records from `start` to `cut`, then a snapshot of
+ * `slots` as of `cut`, then the records after `cut`. */
 struct flow_plan {
     uint64_t session, kind;
     struct flow_position start;
@@ -79,8 +81,8 @@ struct flow_pong {
 
 struct flow_message {
     enum flow_type type;
-    bool more;         /* UNITS, SNAPSHOT: the body ends inside a group of units */
-    struct bytes body; /* borrowed from the input */
+    bool more;         /* For UNITS and SNAPSHOT: the body may end inside a record group. */
+    struct bytes body; /* Borrowed from the input. */
     union {
         struct flow_msync msync;
         struct flow_offer offer;
@@ -88,29 +90,32 @@ struct flow_message {
         struct flow_plan plan;
         struct flow_ack ack;
         struct flow_pong pong;
-        uint64_t number; /* JOIN: session; FSYNC: offset; PING: stamp */
+        /* The session of a JOIN, the offset of an FSYNC, or the timestamp of a PING. */
+        uint64_t number;
     };
 };
 void flow_message_put(struct buf *out, enum flow_type type, bool more, struct bytes body);
-/* Takes one message off *in. RC_AGAIN: it is not all there. RC_CORRUPT: *why_out says what is wrong. */
+/* Takes one message off *in. Returns RC_AGAIN if it is incomplete, or RC_CORRUPT with the reason
+ * in *why_out. */
 MUST_CHECK enum rc flow_message_take(struct bytes *in, struct flow_message *out,
                                      const char **why_out);
 
-/* Units that are applied together. */
+/* A record group: records that are applied atomically. */
 struct flow_group {
     size_t bytes;
-    uint64_t shards; /* bits: those of the replica that it concerns */
-    uint64_t txid;   /* 0, or it is a part of a transaction … */
-    uint64_t flows;  /* … over these flows; else its own */
+    uint64_t shards; /* Bit mask of the replica's shards that the group affects. */
+    uint64_t txid;   /* The cross-shard transaction that the group is part of, or 0. */
+    uint64_t flows;  /* Bit mask of the transaction's flows, or just the group's own flow. */
     struct journal_unit_raw first;
 };
-/* Which shards of a replica hold slots of which flow. */
+/* Says which of a replica's shards (`readers`) hold slots of one flow. */
 struct flow_layout {
     uint32_t flow, flows, shards;
     uint64_t readers;
 };
 struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards);
-/* The group with which `units` begin. False: they are no units of that flow. */
+/* Describes the record group at the start of `units`. Returns false if the records are malformed
+ * or belong to another flow. */
 MUST_CHECK bool flow_group_scan(struct bytes units, const struct flow_layout *layout,
                                 struct flow_group *out);
 

@@ -1,3 +1,6 @@
+/* node/replication/psync/apply.c: runs a primary's commands and WAL records on worker 0, with
+ * all shards paused (see apply.h). It accepts only writes and publishes, and counts the rest as
+ * refused. */
 #include "node/replication/psync/apply.h"
 
 #include <stdio.h>
@@ -42,7 +45,8 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
     const struct cmd_spec *spec = commands_find(argv[0]);
     size_t bytes = 0;
     char name[32];
-    if (spec == NULL && argv[0].len < sizeof name) { /* rename-command is for clients only */
+    /* rename-command applies to clients only, so try the original name. */
+    if (spec == NULL && argv[0].len < sizeof name) {
         (void)snprintf(name, sizeof name, "%.*s", (int)argv[0].len, (const char *)argv[0].data);
         spec = commands_by_own_name(name);
     }
@@ -122,7 +126,8 @@ static bool has_one_key(const struct request *rq)
     return spec->keys.first == spec->keys.last || rq->argc == 2;
 }
 
-/* A primary may change data and publish, nothing else. PFCOUNT writes its estimate back. */
+/* Returns true for a command that changes data; apart from publishing, a primary may send
+ * nothing else. CMD_MAY_REPLICATE admits PFCOUNT, which stores its estimate. */
 static bool changes_data(const struct cmd_spec *spec)
 {
     return spec->run != NULL && spec->spread != SPREAD_SCRIPT && !(spec->flags & CMD_ADMIN) &&
@@ -156,7 +161,7 @@ enum rc apply_words(struct worker *w, uint8_t db, const struct bytes *argv, uint
     return apply_request(w, &rq, 0);
 }
 
-/* ---- units of Moon's own */
+/* ---- WAL records sent by a Moon primary */
 
 enum rc apply_unit(struct worker *w, struct journal_unit u)
 {
@@ -184,7 +189,8 @@ enum rc apply_unit(struct worker *w, struct journal_unit u)
     return rc;
 }
 
-/* Replay trusts what it is given: of the keyspace only units about one key pass, with the arguments that their command needs. */
+/* Validates a record, because the replay code trusts its input. A keyspace record must affect a
+ * single key and have the arguments that its command needs. */
 static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
 {
     if (u->engine != 0) return u->slot < SLOT_COUNT || u->slot == JOURNAL_SLOT_ALL;

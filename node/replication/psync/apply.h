@@ -1,19 +1,24 @@
-/* node/replication/psync/apply.h: a primary's commands, run on this node. */
+/* node/replication/psync/apply.h: runs a primary's commands on this replica. Any thread may
+ * prepare a command. Worker 0 then runs it with all shards paused, which preserves the primary's
+ * order. */
 #ifndef MOON_NODE_REPLICATION_PSYNC_APPLY_H
 #define MOON_NODE_REPLICATION_PSYNC_APPLY_H
 
 #include "node/worker.h"
 
-/* Any thread: finds the command (rq.spec NULL: there is none) and hashes its key. */
+/* Looks up the command and hashes its key. The result's `spec` is NULL if the command is unknown
+ * or has the wrong arity. Any thread may call it. */
 struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc);
 
-/* The rest on worker 0, between cross_take_all() and cross_leave_all(). RC_OK, or the reason was logged: RC_INVALID: this node
- * does not have the command, or refuses it, and would do so again; else it lacks memory or a log. */
-bool apply_has_room(void); /* in all logs */
+/* Call the functions below on worker 0, between cross_take_all() and cross_leave_all(). They log
+ * the reason of a failure. RC_INVALID means that this node lacks or refuses the command, and
+ * would do so again. Any other error means that memory or the WAL was unavailable. */
+bool apply_has_room(void); /* Returns true if every shard's WAL can take more writes now. */
 enum rc apply_request(struct worker *w, const struct request *rq, int64_t now_ms);
 enum rc apply_words(struct worker *w, uint8_t db, const struct bytes *argv, uint32_t argc);
 enum rc apply_unit(struct worker *w, struct journal_unit u);
 enum rc apply_encoded_unit(struct worker *w, struct bytes encoded);
-uint64_t apply_refusals(void); /* any thread */
+/* Returns how many of the primary's commands failed. Any thread may call it. */
+uint64_t apply_refusals(void);
 
 #endif

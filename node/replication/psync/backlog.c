@@ -1,3 +1,5 @@
+/* node/replication/psync/backlog.c: the replication IDs and the buffer of recent stream bytes
+ * (see backlog.h). Any thread may use them under the backlog lock. */
 #include "node/replication/psync/backlog.h"
 
 #include "node/replication/options.h"
@@ -5,9 +7,9 @@
 #include "shard/base/log.h"
 
 struct backlog backlog;
-static pthread_mutex_t lock =
-    PTHREAD_ADAPTIVE_MUTEX_INITIALIZER_NP; /* held for a copy: spin first */
-static uint64_t to_wake;                   /* bits of workers */
+/* The lock is held only briefly, so waiters spin before they sleep. */
+static pthread_mutex_t lock = PTHREAD_ADAPTIVE_MUTEX_INITIALIZER_NP;
+static uint64_t to_wake; /* Bit mask of the workers to wake on unlock. */
 static _Thread_local bool locked;
 
 bool backlog_is_locked(void)
@@ -38,7 +40,8 @@ void backlog_wake(const struct replica *r)
     to_wake |= UINT64_C(1) << r->worker;
 }
 
-/* Replicas have no buffers of their own: the ring keeps what the slowest still needs. */
+/* Appends to the stream. Replicas have no output buffers of their own, so the backlog keeps what
+ * the slowest one still needs. */
 void backlog_add(struct bytes b)
 {
     assert(backlog_is_locked());

@@ -1,62 +1,68 @@
-/* node/replication/psync/backlog.h: the PSYNC stream of this node: its IDs, its newest bytes, and the replicas that read them.
- * All of it is under one lock, which the callers of the functions below hold. */
+/* node/replication/psync/backlog.h: this node's PSYNC stream: its replication IDs, its most
+ * recent bytes, and the replicas that read them. Several threads use it, so one lock guards all
+ * of it. Callers of the functions below hold that lock. */
 #ifndef MOON_NODE_REPLICATION_PSYNC_BACKLOG_H
 #define MOON_NODE_REPLICATION_PSYNC_BACKLOG_H
 
 #include "node/replication/role.h"
 #include "shard/ds/byte_window.h"
 
-#define REPL_ID_LEN 40u /* also of the mark that ends a snapshot */
+#define REPL_ID_LEN 40u /* Also the length of the marker that ends a streamed snapshot. */
 
 enum replica_state {
-    REPLICA_WAITS,  /* for a snapshot to begin */
-    REPLICA_COPIES, /* is sent the snapshot */
-    REPLICA_LOADS,  /* has it; the stream follows its first ACK */
+    REPLICA_WAITS,  /* The replica waits for a snapshot to begin. */
+    REPLICA_COPIES, /* The snapshot is being sent. */
+    REPLICA_LOADS,  /* The snapshot was sent; the stream starts after the replica's first ACK. */
     REPLICA_ONLINE,
-    REPLICA_DROPPED, /* its worker closes the connection */
+    REPLICA_DROPPED, /* The replica's worker will close the connection. */
 };
 struct replica {
     struct replica *next;
-    struct conn *conn; /* only its worker follows this */
+    struct conn *conn; /* Only the replica's own worker may dereference this. */
     uint32_t worker;
-    bool listed; /* it has sent SYNC or PSYNC, not only REPLCONF */
+    bool listed; /* The replica has sent SYNC or PSYNC, not just REPLCONF. */
     enum replica_state state;
     char host[ROLE_HOST_BYTES];
     uint32_t port;
-    bool takes_eof, takes_psync2, is_moon, rdb_only, no_keys; /* by REPLCONF */
-    bool old_sync;                                            /* SYNC: never acknowledges */
-    bool told_offset, told_length;                            /* of the snapshot */
-    uint64_t copied;                                          /* bytes of the snapshot */
-    uint64_t sent, acked;                                     /* offsets */
-    int64_t synced;                                           /* on its disk; -1: not said */
+    bool takes_eof, takes_psync2, is_moon, rdb_only, no_keys; /* Options set by REPLCONF. */
+    bool old_sync; /* The replica used SYNC, so it never acknowledges. */
+    /* The reply to PSYNC, and the snapshot's length line, were sent. */
+    bool told_offset, told_length;
+    uint64_t copied;      /* Snapshot bytes sent. */
+    uint64_t sent, acked; /* Stream offsets sent and acknowledged. */
+    int64_t synced;       /* Offset on the replica's disk, or -1 if it has not reported one. */
     int64_t heard_ms, within_limit_ms;
-    uint64_t excused;  /* bytes that it is behind because of its full sync */
-    uint64_t in_bytes; /* of its connection, a second ago */
+    /* Lag in bytes caused by the full sync, which does not count against the output limit. */
+    uint64_t excused;
+    uint64_t in_bytes; /* The connection's input byte count one second ago. */
 };
 
 struct backlog {
-    /* The data is what the stream `id` has built up to ring.end. Up to previous_end it was called previous_id. */
+    /* The node's data is the result of stream `id` up to ring.end. Up to previous_end, the
+     * stream was named previous_id. */
     char id[REPL_ID_LEN + 1], previous_id[REPL_ID_LEN + 1];
-    int64_t previous_end; /* -1: none */
+    int64_t previous_end; /* -1 if there is no previous ID. */
     struct byte_window ring;
-    bool relays; /* the stream is a primary's: this node adds nothing of its own */
-    uint8_t db;  /* selected at its end */
+    bool relays; /* The stream comes from a primary, and this node adds nothing to it. */
+    uint8_t db;  /* The database selected at the end of the stream. */
     struct replica *replicas;
-    int64_t used_ms; /* when it last had a replica or a primary */
+    int64_t used_ms; /* When the backlog was last in use, for repl-backlog-ttl. */
     uint64_t full_syncs, partial_syncs, partial_refusals;
 };
 extern struct backlog backlog;
 
 void backlog_lock(void);
-void backlog_unlock(void);    /* wakes the workers whose replicas have something new */
-bool backlog_is_locked(void); /* by this thread */
+void backlog_unlock(void);    /* Also wakes the workers whose replicas have new data. */
+bool backlog_is_locked(void); /* Returns true if this thread holds the lock. */
 void backlog_set_state(struct replica *r, enum replica_state state);
 void backlog_add(struct bytes b);
 void backlog_wake(const struct replica *r);
 void backlog_drop(struct replica *r, const char *why);
-/* The stream goes on under another ID (NULL: a new one). Replicas reconnect to learn it. */
+/* Continues the stream under `id`, or under a random ID if it is NULL. Replicas are disconnected
+ * so that they learn the new ID. */
 void backlog_rename(const char *id);
-/* Another stream begins (NULL: a new one): all replicas need a full sync. */
+/* Begins a new stream with `id`, or with a random ID if it is NULL. All replicas then need a
+ * full sync. */
 void backlog_restart(const char *id, uint64_t offset);
 
 static inline int64_t replication_now_ms(void)

@@ -1,3 +1,5 @@
+/* node/replication/psync/control.c: worker 0's node-wide PSYNC work (see control.h). When there
+ * is any, it pauses all shards, does one slice and releases them. */
 #include "node/replication/psync/control.h"
 
 #include "node/config/config.h"
@@ -52,7 +54,8 @@ static void free_backlog(void)
     backlog_unlock();
 }
 
-/* A replica holds what its primary holds, whatever its own limits are. */
+/* Runs a slice of the link's job with the memory and string size limits lifted, because a
+ * replica must hold whatever its primary holds. */
 static enum job_result run_job(struct worker *w)
 {
     enum shard_pressure pressure[SHARDS_MAX];
@@ -75,7 +78,7 @@ static enum job_result run_job(struct worker *w)
     return result;
 }
 
-/* Gives the shards back. */
+/* Does the pending work while all shards are paused, then releases them. */
 static void work_on_all(struct worker *w)
 {
     assert(w->index == 0 && workers_are_paused());

@@ -1,12 +1,13 @@
-/* node/replication/psync/control.h: what worker 0 does for the whole node: it begins snapshots, and takes all shards for the jobs of
- * the link to a primary, for FAILOVER, and to free the backlog. */
+/* node/replication/psync/control.h: the node-wide PSYNC work, done by worker 0. It starts
+ * snapshots, and pauses all shards to run jobs of the link to a primary, to advance FAILOVER,
+ * and to free an unused backlog. */
 #ifndef MOON_NODE_REPLICATION_PSYNC_CONTROL_H
 #define MOON_NODE_REPLICATION_PSYNC_CONTROL_H
 
 #include "node/worker.h"
 
-MUST_CHECK bool control_open(void);  /* false: why was logged */
-void control_step(struct worker *w); /* at the end of a pass */
+MUST_CHECK bool control_open(void);  /* Returns false after logging the reason. */
+void control_step(struct worker *w); /* Runs at the end of an event-loop iteration. */
 void control_cron(void);
 
 #endif

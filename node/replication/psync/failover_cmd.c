@@ -1,3 +1,5 @@
+/* node/replication/psync/failover_cmd.c: the FAILOVER command and its phases (see
+ * failover_cmd.h). The state changes only while all shards are paused. */
 #include "node/replication/psync/failover_cmd.h"
 
 #include <strings.h>
@@ -13,14 +15,15 @@
 #include "node/replication/psync/follow.h"
 #include "shard/base/log.h"
 
-#define DRAIN_MS 1000 /* reads may keep the shards' mailboxes busy for ever */
+/* Longest wait for idle shards. Reads could otherwise keep them busy forever. */
+#define DRAIN_MS 1000
 
 enum phase { NONE, WAITS, SWITCHES, REFUSED };
 static _Atomic uint32_t phase;
 static struct plan {
-    char host[ROLE_HOST_BYTES]; /* empty: any replica */
+    char host[ROLE_HOST_BYTES]; /* The target, or empty for any replica. */
     uint32_t port;
-    int64_t begin_ms, timeout_ms; /* the latter 0: none */
+    int64_t begin_ms, timeout_ms; /* timeout_ms is 0 without a timeout. */
     bool force;
 } plan;
 
@@ -35,7 +38,8 @@ const char *failover_state(void)
     return atomic_load(&phase) == WAITS ? "waiting-for-sync" : "failover-in-progress";
 }
 
-/* Phases follow in order, and any of them may end the failover. The plan is changed under the barrier too. */
+/* Moves to the next phase, or to NONE from any phase. The phase and the plan change only under
+ * the barrier. */
 static void set_phase(enum phase next)
 {
     assert(workers_are_paused() && (next == NONE ? phase != NONE : next == phase + 1));
@@ -76,7 +80,8 @@ static void consider(void *ctx, const struct role_replica *r)
     s->target = *r;
 }
 
-/* Writes that were admitted before the pause may be on their way to another shard. */
+/* Returns true if no request is in flight. Writes admitted before the pause may still be on
+ * their way to another shard. */
 static bool are_shards_idle(void)
 {
     assert(workers_are_paused());
@@ -97,8 +102,8 @@ void failover_step(void)
     int64_t waited_ms = replication_now_ms() - plan.begin_ms;
     bool late = plan.timeout_ms > 0 && waited_ms >= plan.timeout_ms;
     feed_mark(&mark);
-    struct search s = {.plan = &plan,
-                       .offset = role_offset()}; /* pings too, or it cannot continue */
+    /* The target needs the whole stream, including PINGs, or a partial resync fails. */
+    struct search s = {.plan = &plan, .offset = role_offset()};
     if (mark.ticket > s.offset) s.offset = mark.ticket;
     if (are_shards_idle() || waited_ms >= DRAIN_MS) role_each_replica(consider, &s);
     if (s.found || (late && plan.force)) {
@@ -134,7 +139,7 @@ const char *failover_accept(struct bytes id)
     return error;
 }
 
-/* ---- the command; each function returns the error, or NULL */
+/* ---- The command. Each helper returns the error, or NULL. */
 
 static const char *read_plan(const struct call *c, struct plan *p)
 {

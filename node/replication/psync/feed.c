@@ -1,3 +1,6 @@
+/* node/replication/psync/feed.c: collects translated effects in a buffer per worker, and orders
+ * them in the backlog (see feed.h). The parts of a cross-shard transaction are held back until
+ * they can be added as one MULTI … EXEC. */
 #include "node/replication/psync/feed.h"
 
 #include "node/config/config.h"
@@ -17,27 +20,31 @@
 
 static struct shard_tap taps[SHARDS_MAX];
 
-/* What a thread has collected. It begins and ends in database 0, so that pieces can be joined in any order. */
+/* The commands that this thread has collected. Each flushed piece begins and ends in database 0,
+ * so that pieces from different threads can be joined in any order. */
 static _Thread_local struct collector {
     struct buf out;
     uint8_t db;
     uint32_t depth, muted;
-    bool in_stream, in_engine;    /* between the two calls of on_value() */
-    size_t group_at;              /* where the open group begins */
-    enum shard_pressure pressure; /* before the part that runs */
+    /* Set between the two calls of on_value() for a stream or an engine value. */
+    bool in_stream, in_engine;
+    size_t group_at; /* Offset in `out` of the open MULTI. */
+    /* The shard's memory pressure before the current transaction part. */
+    enum shard_pressure pressure;
 } mine = {.out = {.tag = MEM_JOURNAL}};
 
-/* A transaction that lacks parts, and what has come behind it. */
+/* An incomplete cross-shard transaction, and the commands held back after it. */
 struct held {
     struct held *next;
     const struct tx *tx;
     uint32_t parts_left;
     struct buf parts, behind;
 };
-static struct { /* under the backlog's lock */
+static struct { /* Guarded by the backlog lock. */
     struct held *first, *last;
-    uint64_t begun, released; /* transactions */
-    uint64_t written, asked;  /* offsets behind the last write, and before the last GETACK */
+    uint64_t begun, released; /* Counts of transactions queued and added to the backlog. */
+    /* The offset after the last write, and the offset that the last GETACK covers. */
+    uint64_t written, asked;
 } order;
 
 /* ---- into the backlog */
@@ -109,8 +116,9 @@ static void release_whole(void)
     }
 }
 
-/* Around each part of a transaction that several threads run. Every shard has flushed when it granted its
- * keys, so the whole takes its place in the stream when the first part ends. */
+/* This and feed_part_end() enclose each shard's part of a transaction that runs on several
+ * threads. Every shard flushed its effects when it granted the key locks, so the whole
+ * transaction can take its place in the stream when its first part ends. */
 static void feed_part_begin(struct shard *s)
 {
     assert(mine.depth == 0);
@@ -118,7 +126,8 @@ static void feed_part_begin(struct shard *s)
     feed__flush();
     mine.depth++;
     mine.group_at = 0;
-    /* A part may stand earlier in the stream than it ran, so it must not evict keys that it does not hold. */
+    /* Turn eviction off. The part may appear in the stream earlier than it ran, so it must not
+     * delete keys that it has not locked. */
     mine.pressure = s->pressure;
     if (s->pressure == PRESSURE_EVICTS) s->pressure = PRESSURE_NONE;
 }
@@ -137,7 +146,7 @@ static void feed_part_end(struct shard *s, const struct tx *tx)
     release_whole();
     backlog_unlock();
     mine.out.len = 0;
-    role_acknowledged(); /* a mark may be settled now */
+    role_acknowledged(); /* A WAIT mark may be resolvable now. */
 }
 
 /* ---- from the shards */
@@ -155,7 +164,8 @@ static struct buf *collect(uint8_t db)
     return &mine.out;
 }
 
-/* Rather a full sync than a replica that differs. */
+/* Forces all replicas into a full sync after an effect could not be translated, rather than let
+ * them diverge. */
 COLD static void give_up_replicas(void)
 {
     backlog_lock();
@@ -163,7 +173,8 @@ COLD static void give_up_replicas(void)
     backlog_unlock();
 }
 
-/* The RESTORE of a whole stream has said all of it but what it knows of producers. */
+/* Returns true if the RESTORE of a whole stream already covers this effect. It covers everything
+ * except the state of idempotent producers. */
 static bool is_restored(const struct journal_head *head, const struct bytes *args)
 {
     return mine.in_stream && head->engine == 0 &&
@@ -180,7 +191,8 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }
 
-/* Groups of several shards that one thread works on nest, and are one transaction. */
+/* Wraps a record group in MULTI … EXEC. When one thread works on several shards, their groups
+ * nest and form one transaction. */
 static void on_group(bool begins)
 {
     assert(begins || mine.depth > 0);
@@ -195,7 +207,8 @@ static void on_group(bool begins)
     }
 }
 
-/* One RESTORE costs a tenth of an XADD for each entry. A TXN and a slot that arrives log a stream without this call. */
+/* Sends a whole stream or engine value as one RESTORE, which costs a tenth of one XADD per
+ * entry. A TXN commit and a slot import log their streams without this callback. */
 static void on_value(const struct db_key *key, const struct record *r, bool begins)
 {
     bool is_stream = record_type(r) == VALUE_STREAM;

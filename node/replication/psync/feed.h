@@ -1,27 +1,33 @@
-/* node/replication/psync/feed.h: the effects of all shards become one stream of commands.
+/* node/replication/psync/feed.h: merges the effects of all shards into one PSYNC stream of
+ * commands.
  *
- * Each thread collects what it does, on whichever shard, and adds that to the backlog before anybody else can build on it:
- * before replies and messages leave, and before it lets go of a shard. So the stream is in an order that clients could have
- * seen, at the cost of one lock a pass. */
+ * Each worker collects the effects that it produces, on whichever shard. It adds them to the
+ * backlog before another thread can depend on them: before it sends replies or messages, and
+ * before it releases a shard. The stream's order is therefore one that clients could have
+ * observed, at the cost of one lock per event-loop iteration. */
 #ifndef MOON_NODE_REPLICATION_PSYNC_FEED_H
 #define MOON_NODE_REPLICATION_PSYNC_FEED_H
 
 #include "node/dispatch/dispatch.h"
 #include "node/replication/role.h"
 
-/* Sets dispatch_feed, while all shards are paused and no transaction is under way. */
+/* Turns the feed (dispatch_feed) on or off. All shards must be paused, with no transaction in
+ * flight. */
 void feed_switch(bool on);
 
-void feed_mute(bool on); /* what this thread does meanwhile is left out */
-void feed_close(void);   /* this thread ends */
+/* While muted, this thread's effects are left out of the stream. Calls nest. */
+void feed_mute(bool on);
+void feed_close(void); /* Frees this thread's buffer before the thread exits. */
 
-void feed_field_times(uint8_t db, const struct record *hash); /* says them again */
+/* Adds commands that set the TTLs of the hash's fields again. */
+void feed_field_times(uint8_t db, const struct record *hash);
 void feed_ping(void);
-/* The node was a replica, and writes the stream itself from here on. Under the barrier. */
+/* Makes a promoted replica produce the stream itself, under a new ID. Call it under the barrier. */
 void feed_take_over(void);
 
-/* Sets mark->ticket to the offset behind all writes so far, and asks replicas to acknowledge it. Behind an unfinished
- * transaction there is no offset yet: then the ticket is above any, until a later feed_settle(). */
+/* feed_mark() sets mark->ticket to the offset after all writes so far, and asks the replicas to
+ * acknowledge it. While a transaction is incomplete that offset is not known; the ticket is then
+ * higher than any offset until feed_settle() resolves it. */
 void feed_mark(struct role_mark *mark);
 void feed_settle(struct role_mark *mark);
 

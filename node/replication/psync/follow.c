@@ -1,3 +1,5 @@
+/* node/replication/psync/follow.c: the REPLICAOF command, the life cycle of the link thread, and
+ * the hand-over of its jobs to worker 0 (see follow.h). */
 #include "node/replication/psync/follow.h"
 
 #include <stdio.h>
@@ -67,7 +69,7 @@ void follow_notify(void)
     (void)pthread_cond_broadcast(&job_over);
 }
 
-/* ---- the thread */
+/* ---- the link thread */
 
 static void *run_thread(void *arg)
 {

@@ -1,5 +1,6 @@
-/* The snapshot of a full sync, straight from the socket. The link's thread only finds where each value ends and checks the
- * sum; the shards build the values, side by side (staging.h). */
+/* node/replication/psync/receive.c: loads the snapshot of a full sync straight from the socket.
+ * The link thread only finds where each value ends and verifies the checksum. The shards build
+ * the values in parallel (staging.h). */
 #include <errno.h>
 #include <unistd.h>
 
@@ -21,19 +22,22 @@
 
 struct receiver {
     struct upstream *u;
-    struct rdb_in in; /* a view of the link's input, where link.used is the start of the value */
+    /* A view of the link's input, in which link.used marks the start of the current value. */
+    struct rdb_in in;
     struct rdb_file file;
     char mark[REPL_ID_LEN];
     struct staging_load load;
     struct staged_batch *batch[SHARDS_MAX];
-    struct buf libraries, units; /* RDB strings, kept for the swap */
-    struct buf commands;         /* likewise: those of RDB_COMMANDS */
+    /* Function libraries and engine records, kept as RDB strings until the swap. */
+    struct buf libraries, units;
+    struct buf commands; /* The commands of RDB_COMMANDS entries, kept until the swap. */
     uint64_t keys;
 };
 
 /* ---- input */
 
-/* An empty line each second tells the primary that this node is still at it. */
+/* Sends an empty line each second, which tells the primary that the load is still going on. It
+ * also checks that the data still fits in memory. */
 static bool keep_alive(struct upstream *u)
 {
     assert(worker_is_self(NULL));
@@ -55,7 +59,8 @@ static bool read_more(struct rdb_in *in, size_t need)
     while (ok && upstream_unread(u).len - kept < need)
         ok = keep_alive(u) && upstream_receive(u);
     uint64_t have = upstream_unread(u).len - kept;
-    if (have > in->size - offset) have = in->size - offset; /* commands follow */
+    /* The bytes after the snapshot are commands. */
+    if (have > in->size - offset) have = in->size - offset;
     in->summed = in->at = upstream_unread(u).data + kept;
     in->end = in->at + have;
     in->end_offset = offset + have;
@@ -68,7 +73,8 @@ static void drop_read(struct receiver *r)
     r->u->link.used = (size_t)(r->in.at - r->u->link.in.data);
 }
 
-/* "$length", or "$EOF:" and the mark that follows the file. */
+/* Reads the snapshot's first line: "$length", or "$EOF:" and the marker that will follow the
+ * data. */
 static bool open_payload(struct receiver *r)
 {
     char line[256];
@@ -190,7 +196,8 @@ static enum rc load_unit(struct worker *w, struct bytes field)
     return rc;
 }
 
-/* One that this node refuses (RC_INVALID) was logged and counted; the keys are worth having without it. */
+/* Calls `load` for each RDB string in `texts`. An item that this node refuses (RC_INVALID) is
+ * logged and counted but does not fail the sync, because the keys are still useful. */
 static bool load_each(struct worker *w, const struct buf *texts,
                       enum rc (*load)(struct worker *w, struct bytes text))
 {
@@ -207,7 +214,8 @@ static bool load_each(struct worker *w, const struct buf *texts,
     return ok;
 }
 
-/* An index that this node refuses was logged and counted, as a library is. */
+/* Runs the commands that recreate the primary's indexes. A refused index is logged and counted
+ * but does not fail the sync. */
 static bool load_commands(struct worker *w, struct bytes commands)
 {
     struct buf argv = {.tag = MEM_NODE};
@@ -244,7 +252,7 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     return JOB_DONE;
 }
 
-/* ---- */
+/* ---- the whole load, on the link thread */
 
 bool upstream_load(struct upstream *u)
 {
@@ -261,7 +269,8 @@ bool upstream_load(struct upstream *u)
     atomic_store(&u->state, ROLE_SYNC);
     bool ok = open_payload(&r) && upstream_call(u, begin, NULL) && take_all(&r);
     if (r.in.rc != RC_OK) (void)upstream_fail(u, "its snapshot is refused: %s", r.in.bad);
-    if (!ok) atomic_store(&r.load.rc, RC_CLOSED); /* the shards only free their batches */
+    /* This makes the shards free their batches without building them. */
+    if (!ok) atomic_store(&r.load.rc, RC_CLOSED);
     for (uint32_t i = 0; i < node.shards; i++)
         if (r.batch[i] != NULL) staging_send(i, r.batch[i]);
     ok = wait_for_shards(&r, 0) && upstream_call(u, finish, &r);

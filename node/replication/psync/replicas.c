@@ -1,3 +1,6 @@
+/* node/replication/psync/replicas.c: SYNC, PSYNC and REPLCONF, sending the stream, and the
+ * timeouts and output limits of replicas. Each replica is served by its connection's worker,
+ * under the backlog lock. */
 #include "node/replication/psync/replicas.h"
 
 #include <stdio.h>
@@ -10,7 +13,8 @@
 #include "node/replication/psync/snapshot.h"
 #include "shard/base/log.h"
 
-#define SEND_BYTES (128u << 10) /* copied at once; a connection holds two such pieces at most */
+/* Bytes copied to a connection at once. It buffers at most two such pieces. */
+#define SEND_BYTES (128u << 10)
 #define REPLICAS_MAX 256u
 
 static struct replica *replica_of(const struct conn *c)
@@ -18,7 +22,7 @@ static struct replica *replica_of(const struct conn *c)
     return c->part[CONN_PART(replication)];
 }
 
-/* Its output has left, so there is room for more. */
+/* Wakes the worker to send more once the connection's output has been written. */
 static void replicas_sent(const struct conn *c)
 {
     replication_wake(UINT64_C(1) << c->worker->index, WAKE_REPLICAS);
@@ -66,7 +70,7 @@ void replicas_forget(struct conn *c)
 
 /* ---- REPLCONF */
 
-/* ACK offset [FACK offset] */
+/* Handles REPLCONF ACK offset [FACK offset]. */
 static void take_ack(const struct call *c, struct replica *r)
 {
     assert(r->listed);
@@ -79,7 +83,7 @@ static void take_ack(const struct call *c, struct replica *r)
         backlog_set_state(r, REPLICA_ONLINE);
         backlog_wake(r);
     }
-    if (r->state == REPLICA_ONLINE && offset <= r->sent) { /* it cannot have more */
+    if (r->state == REPLICA_ONLINE && offset <= r->sent) { /* Ignore an ACK beyond what was sent. */
         if (offset > r->acked) r->acked = offset;
         if (synced > r->synced && (uint64_t)synced <= offset) r->synced = synced;
         r->heard_ms = replication_now_ms();
@@ -89,7 +93,7 @@ static void take_ack(const struct call *c, struct replica *r)
     role_acknowledged();
 }
 
-/* False: replied. */
+/* Applies one REPLCONF option. Returns false after replying with an error. */
 static bool take_option(struct call *c, struct replica *r, struct bytes name, struct bytes value)
 {
     assert(!r->listed);
@@ -136,7 +140,8 @@ void replicas_run_replconf(struct call *c)
 
 /* ---- SYNC and PSYNC */
 
-/* `next`: the first byte that the replica lacks, counted from 1. */
+/* Returns true if a partial resync is possible. `next` is the first byte that the replica lacks,
+ * counted from 1. */
 static bool can_continue(struct bytes id, int64_t next)
 {
     assert(backlog_is_locked());
@@ -202,7 +207,7 @@ void replicas_run_sync(struct call *c)
         backlog.partial_refusals += !r->old_sync && !bytes_is(c->argv[1], "?");
     }
     backlog_unlock();
-    conn->session.reply_mode = REPLY_OFF; /* a reply would land in the stream */
+    conn->session.reply_mode = REPLY_OFF; /* A reply would corrupt the replication stream. */
     conn->session.no_evict = true;
     log_notice("replication", "replica %s:%u: %s", r->host, r->port,
                partial ? "partial resync" : "full sync");
@@ -266,8 +271,9 @@ bool replicas_owed(const struct worker *w)
 
 /* ---- once a second */
 
-/* What the backlog keeps anyway costs nothing, whatever the limit. What piles up during a full sync is excused while memory
- * lasts: dropping the replica for it would only begin another one. */
+/* Returns true if the replica exceeds client-output-buffer-limit. Lag within repl-backlog-size
+ * never counts, since the backlog keeps those bytes anyway. Lag from a full sync does not count
+ * while memory lasts, because dropping the replica would only start another sync. */
 static bool is_over_limit(struct replica *r, int64_t now_ms)
 {
     assert(r->state == REPLICA_DROPPED || r->sent <= backlog.ring.end);
@@ -289,12 +295,12 @@ static void watch(struct replica *r, int64_t now_ms)
     assert(backlog_is_locked() && worker_is_self(r->conn->worker));
     struct conn *c = r->conn;
     bool waits = r->state == REPLICA_WAITS || (r->state == REPLICA_COPIES && !r->told_length);
-    if (waits) { /* an empty line says that the snapshot will come */
+    if (waits) { /* An empty line tells the replica that the snapshot is still coming. */
         buf_add_byte(&c->out, '\n');
         conn__dirty(c);
         backlog_wake(r);
     }
-    /* A replica that loads sends empty lines, too. */
+    /* A replica that is loading the snapshot sends empty lines, which count as heartbeats. */
     bool loads = r->state != REPLICA_COPIES && r->acked == 0 && c->in_bytes != r->in_bytes;
     if (waits || loads || (r->old_sync && r->state == REPLICA_ONLINE)) r->heard_ms = now_ms;
     r->in_bytes = c->in_bytes;

@@ -1,3 +1,6 @@
+/* node/replication/psync/snapshot.c: produces the RDB of a full sync in the form that the
+ * replica can load (see snapshot.h). The shards encode keys, the dump's thread buffers the
+ * result, and the replicas' workers read it. */
 #include "node/replication/psync/snapshot.h"
 
 #include <unistd.h>
@@ -11,21 +14,26 @@
 #include "shard/rdb/form.h"
 #include "shard/snapshot/dump.h"
 
-#define AHEAD_BYTES (8u << 20) /* of the slowest replica */
-#define PLAIN_BELOW 256u       /* packing shorter texts takes longer than sending them */
+/* Backpressure: how far the snapshot may run ahead of the slowest replica. */
+#define AHEAD_BYTES (8u << 20)
+/* Shorter strings are not compressed, because that takes longer than sending them. */
+#define PLAIN_BELOW 256u
 
 enum form {
     FORM_WHOLE,
-    FORM_PORTABLE, /* only what Redis 7 loads, with its modules */
+    FORM_PORTABLE, /* Only what Redis 7 with its modules can load. */
     FORM_NO_KEYS,
 };
-static struct { /* under the backlog's lock; shards read what is set when it begins */
+/* Guarded by the backlog lock. Shards read, without it, the fields set when the snapshot begins. */
+static struct {
     struct byte_window ring;
     bool runs, whole;
-    bool streams; /* it ends with `mark`; else its length comes first, so it is kept until whole */
+    /* If true, `mark` ends the snapshot. If false, its length is sent first, so all of it is
+     * buffered. */
+    bool streams;
     enum form form;
     char mark[REPL_ID_LEN + 1];
-    struct snap_out rdb; /* the format as dumps have it */
+    struct snap_out rdb; /* The standard RDB encoder, which save_piece() wraps. */
     _Atomic uint64_t left_out;
 } snapshot;
 
@@ -55,8 +63,9 @@ static bool wants(uint8_t db, const struct record *r)
     return false;
 }
 
-/* Redis 7.0, Redis 7.4 and Valkey share no RDB type for hashes with times. The hash goes without them, and they follow in the
- * stream: the key has not changed since the snapshot began, so there they precede every change of it. */
+/* Saves a hash without its field TTLs, for which Redis 7.0, Redis 7.4 and Valkey share no RDB
+ * type. The TTLs are sent as commands in the stream. The key has not changed since the snapshot
+ * began, so those commands precede every later change to it. */
 static void save_without_times(struct buf *out, int32_t *db, const struct snap_key *k)
 {
     const struct record *r = k->record;
@@ -89,7 +98,7 @@ static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct
     return more;
 }
 
-/* ---- the sink */
+/* ---- the dump_sink callbacks */
 
 static void on_begin(struct buf *about, struct snap_dump *formats)
 {
@@ -189,7 +198,7 @@ bool snapshot_begin(struct worker *w)
     return !wanted;
 }
 
-/* ---- the readers */
+/* ---- on the replicas' workers */
 
 void snapshot_trim(void)
 {

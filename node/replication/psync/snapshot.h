@@ -1,14 +1,18 @@
-/* node/replication/psync/snapshot.h: the RDB of a full sync, from the walk over the shards (node/persistence/dump.h) to the replicas. Replicas
- * that wait together and want the same form share one. */
+/* node/replication/psync/snapshot.h: delivers the RDB of a full sync to replicas. The dump's
+ * thread (node/persistence/dump.h) fills a buffer, and each replica's worker sends from it.
+ * Replicas that wait at the same time and want the same form share one snapshot. */
 #ifndef MOON_NODE_REPLICATION_PSYNC_SNAPSHOT_H
 #define MOON_NODE_REPLICATION_PSYNC_SNAPSHOT_H
 
 #include "node/replication/psync/backlog.h"
 
-/* On worker 0: begins one if a replica waits. False: one still waits; call again soon. */
+/* Starts a snapshot if a replica is waiting for one. Returns false if one was waiting, in which
+ * case the caller calls again soon. Runs on worker 0. */
 bool snapshot_begin(struct worker *w);
-/* These two under the backlog's lock. Appends about `max` more bytes for r; true: they were the last. */
+/* Appends about `max` more snapshot bytes for `r`, and returns true if they were the last. The
+ * caller holds the backlog lock. */
 bool snapshot_read(struct replica *r, size_t max, struct buf *out);
-void snapshot_trim(void); /* a replica has gone on, or is gone */
+/* Frees the bytes that all replicas have been sent. The caller holds the backlog lock. */
+void snapshot_trim(void);
 
 #endif

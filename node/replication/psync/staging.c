@@ -1,3 +1,5 @@
+/* node/replication/psync/staging.c: builds the keys of a full sync on each shard's thread, and
+ * swaps them in on worker 0 (see staging.h). */
 #include "node/replication/psync/staging.h"
 
 #include <fcntl.h>
@@ -14,7 +16,8 @@
 #include "shard/exec/replay.h"
 #include "shard/rdb/rdb.h"
 
-/* Tells a start that keys from STAGING_FIRST_DB on are left from a load, not from a start with more databases. */
+/* This file tells the next startup that keys in databases from STAGING_FIRST_DB on are left over
+ * from a full sync, and are not user data from a run with more databases. */
 #define CLAIM_FILE "REPLICA"
 #define LOG_WAIT_MS 2u
 
@@ -96,7 +99,8 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
     return rc;
 }
 
-/* RC_NOTFOUND: the batch is done. RC_AGAIN: the log is behind. */
+/* Builds the next few keys of a batch. Returns RC_NOTFOUND when the batch is done, or RC_AGAIN
+ * if WAL backpressure requires a wait. */
 static enum rc build_some(struct shard *s, struct staged_batch *b)
 {
     assert(b->keys_done * sizeof(struct staged_key) <= b->keys.len &&
@@ -169,7 +173,8 @@ void staging_open(struct worker *w)
     x->task = (struct task){.run = build, .name = "full sync"};
     x->timer = (struct timer){.fire = on_timer};
     if (w->index != 0 || access(CLAIM_FILE, F_OK) != 0) return;
-    if (is_in_place()) (void)unlink(CLAIM_FILE); /* clients may use those databases from now on */
+    /* With this many databases, clients use the former staging databases. */
+    if (is_in_place()) (void)unlink(CLAIM_FILE);
     atomic_store(&node.load.stages, !is_in_place());
     atomic_store(&needs_sweep, !is_in_place());
 }
@@ -206,7 +211,8 @@ enum rc staging_drop_old(struct worker *w)
     return rc != RC_OK || is_in_place() ? rc : flush(w, 0, STAGING_FIRST_DB);
 }
 
-/* The new data is taken to be as large as the old. */
+/* Returns true if the old data can be served during the load. The memory check assumes that the
+ * new data is as large as the old. */
 static bool keeps_old_data(void)
 {
     uint64_t old = mem_limited_bytes(), limit = atomic_load(&node.shared.maxmemory);

@@ -1,5 +1,6 @@
-/* The primary's commands. The link's thread cuts what has come into whole transactions, parses them and hashes their keys;
- * worker 0 runs them in slices, in the primary's order, and adds their bytes to this node's backlog. */
+/* node/replication/psync/stream.c: applies the primary's command stream. The link thread splits
+ * the input at transaction boundaries, parses the commands and hashes their keys. Worker 0 runs
+ * them in slices, in the primary's order, and adds their bytes to this node's backlog. */
 #include "node/admin/pause.h"
 #include "node/config/config.h"
 #include "node/persistence/import/import.h"
@@ -9,27 +10,32 @@
 
 #define SLICE_NS 250000u
 #define ACK_EVERY_MS 1000
-#define ACK_SOON_MS 50 /* at first: Redis begins to send only after an ACK that came late enough */
+/* ACK interval during the first second. Redis starts streaming only on an ACK that arrives after
+ * it has finished the snapshot. */
+#define ACK_SOON_MS 50
 
 enum step_kind { STEP_NONE, STEP_REQUEST, STEP_UNIT, STEP_MULTI, STEP_EXEC };
 struct step {
     enum step_kind kind;
-    struct request rq; /* of every kind: key.db is the database selected behind it */
-    int64_t now_ms;    /* 0, so that nothing expires, unless the command counts from now */
-    size_t end;        /* in the unread input */
+    struct request rq; /* For every kind of step, rq.key.db is the database selected after it. */
+    /* The command's clock: 0, so that no key expires, unless it sets a relative time. */
+    int64_t now_ms;
+    size_t end; /* The command's end offset in the unread input. */
 };
 struct stream_reader {
     struct upstream *u;
     struct arena args;
-    /* How far the unread input was scanned; the end of its last command outside of MULTI. */
+    /* Scan state. `scanned` is how far the unread input was scanned, and `whole` is the end of
+     * the last command outside MULTI. */
     struct resp_parser parser;
     size_t scanned, whole;
     bool in_multi;
     struct buf steps;
     size_t done;
-    bool asked; /* for an ACK */
+    bool asked; /* The primary has asked for an ACK. */
     int64_t begin_ms;
-    /* For WAITAOF: `mark` lies behind the offset `marked`; `synced` is on the disk, or -1. */
+    /* For WAITAOF: `mark` is the WAL position that covers stream offset `marked`, and `synced`
+     * is the offset on disk, or -1. */
     struct role_mark mark;
     int64_t marked, synced;
 };
@@ -98,7 +104,7 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     return lost || r->done == count ? JOB_DONE : JOB_MORE;
 }
 
-/* ---- on the link's thread */
+/* ---- on the link thread */
 
 static bool scan(struct stream_reader *r)
 {
@@ -153,7 +159,8 @@ static bool plan_step(struct stream_reader *r, struct resp_request c, struct ste
         if (c.argc == 2 && c.argv[1].len >= sizeof UNIT_PREFIX &&
             memcmp(c.argv[1].data, UNIT_PREFIX, sizeof UNIT_PREFIX - 1) == 0)
             s->kind = STEP_UNIT;
-    } else if (!bytes_is(name, "script")) { /* before Redis 7; the effects of scripts follow */
+        /* Skip SCRIPT, which Redis sends before version 7. The scripts' effects follow anyway. */
+    } else if (!bytes_is(name, "script")) {
         s->kind = STEP_REQUEST;
         s->now_ms = import_time_of(&s->rq);
     }
@@ -170,7 +177,7 @@ static bool apply_whole(struct stream_reader *r)
     for (size_t at = 0; at < r->whole; at += c.wire_bytes) {
         enum resp_result result =
             resp_parse(&parser, &limits, &r->args, in.data + at, r->whole - at, &c);
-        assert(result == RESP_DONE); /* it was scanned */
+        assert(result == RESP_DONE); /* scan() has validated this input. */
         struct step s = {.kind = STEP_NONE, .end = at + c.wire_bytes};
         if (c.argc > 0 && !plan_step(r, c, &s)) return false;
         s.rq.key.db = r->u->db;
@@ -184,7 +191,8 @@ static bool apply_whole(struct stream_reader *r)
     return true;
 }
 
-/* After `appendonly` went off and on the log counts from the start, and may never reach the mark. */
+/* Returns true if the WAL was restarted. After `appendonly` is switched off and on, LSNs begin
+ * again and may never reach the old mark. */
 static bool has_new_log(const struct stream_reader *r)
 {
     struct role_mark now;
@@ -194,7 +202,7 @@ static bool has_new_log(const struct stream_reader *r)
     return false;
 }
 
-/* True: more is on the disk than was known. */
+/* Updates `synced`. Returns true if it advanced. */
 static bool see_disk(struct stream_reader *r)
 {
     assert(r->synced <= r->marked && r->marked <= (int64_t)r->u->offset);

@@ -1,3 +1,6 @@
+/* node/replication/psync/translate.c: translates each kind of effect into commands for Redis 7
+ * (see translate.h). It runs on the thread that produced the effect, so it can read the key's
+ * new value. */
 #include "node/replication/psync/translate.h"
 
 #include "engines/engines.h"
@@ -9,7 +12,7 @@
 #include "shard/rdb/rdb.h"
 #include "shard/types/stream.h"
 
-#define TRY_FIELDS_MAX 1024u /* Lua unpacks a few thousand values at most */
+#define TRY_FIELDS_MAX 1024u /* Lua's unpack() handles only a few thousand values. */
 
 /* ---- writing commands */
 
@@ -24,7 +27,7 @@ static void add_command(struct buf *out, const struct bytes *words, uint32_t cou
         reply_bulk(&r, rest[i]);
 }
 
-/* The words, then `rest`. */
+/* Appends a command made of the variadic words followed by `rest`. */
 #define COMMAND_WITH(out, rest, rest_count, ...)                                                   \
     do {                                                                                           \
         const struct bytes words_[] = {__VA_ARGS__};                                               \
@@ -120,7 +123,8 @@ static void add_for_redis(struct engine_commands *to, const struct bytes *words,
     COMMAND_WITH(container_of(to, struct for_redis, commands)->out, words, count, NOT_MOON);
 }
 
-/* Moon applies the effect itself. Redis gets the commands of its modules, where the type has them. */
+/* Sends an engine's effect. Moon applies the record itself; Redis gets the equivalent module
+ * commands, if the type has any. */
 static bool add_engine_effect(struct buf *out, const struct effect *e)
 {
     const struct engine_type *type = engine_type_by_id(e->args[1].data[0]);
@@ -134,7 +138,8 @@ static bool add_engine_effect(struct buf *out, const struct effect *e)
     return add_for_moon(out, e);
 }
 
-/* Redis may not have the value of an engine: there the command would fail, and leave what the new name held. */
+/* Translates RENAME. Redis may lack an engine's value, in which case RENAME would fail and leave
+ * the destination's old value, so the destination is deleted first. */
 static bool add_rename(struct buf *out, const struct effect *e)
 {
     struct db_key to = db_key(e->head->db, e->args[1]);
@@ -144,7 +149,7 @@ static bool add_rename(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* ---- times of hash fields */
+/* ---- TTLs of hash fields */
 
 void translate_hdel(struct buf *out, struct bytes key, const struct bytes *fields, uint32_t count)
 {
@@ -171,7 +176,8 @@ void translate_field_times(struct buf *out, const struct record *hash)
         add_times(out, record_key(hash), NUMBER(time_ms), &field, 1);
 }
 
-/* key [ms] FIELDS n field …. The form without fields is an expiry, which translate_hdel() has said. */
+/* Translates HPEXPIREAT and HPERSIST, whose arguments are: key [ms] FIELDS n field …. The form
+ * without fields is an expiry, which translate_hdel() has already sent. */
 static bool add_changed_times(struct buf *out, const struct effect *e)
 {
     bool persists = e->head->opcode == OP_HPERSIST;
@@ -186,7 +192,7 @@ static bool add_changed_times(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* key KEEPTTL FIELDS n field value … */
+/* Translates HSETEX, whose arguments are: key KEEPTTL FIELDS n field value … */
 static bool add_hsetex(struct buf *out, const struct effect *e)
 {
     const struct record *hash = record_of(e);
@@ -210,19 +216,21 @@ void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids
         for (uint64_t i = 0; delref && i < s->groups.count; i++)
             COMMAND(out, WORD("XACK"), record_key(r),
                     stream_group_name(stream_names_at(&s->groups, i)), ID(id));
-        if (s->count > 0 && stream_id_compare(id, s->first) > 0) /* ACKED kept an older one */
+        /* ACKED kept an older entry, so XTRIM would not remove this one. */
+        if (s->count > 0 && stream_id_compare(id, s->first) > 0)
             COMMAND(out, WORD("XDEL"), record_key(r), ID(id));
     }
     COMMAND(out, WORD("XTRIM"), record_key(r), WORD("MAXLEN"), NUMBER(s->count));
 }
 
-/* XADD key [[DELREF|ACKED] MAXLEN left] [IDMP producer iid] id field value …; XTRIM ends behind `left`. */
+/* Translates XADD, whose arguments are: key [[DELREF|ACKED] MAXLEN left] [IDMP producer iid] id
+ * field value …. It also translates XTRIM, whose arguments end after `left`. */
 static bool add_xadd(struct buf *out, const struct effect *e)
 {
     struct bytes words[4] = {bytes_of(e->head->opcode == OP_XADD ? "XADD" : "XTRIM"), e->args[0]};
     uint32_t count = 2, i = 1;
     struct journal_head head = *e->head;
-    bool by_groups = false; /* then translate_trimmed() follows */
+    bool by_groups = false; /* If set, translate_trimmed() sends the trim afterwards. */
     if (bytes_is(e->args[i], "DELREF") || bytes_is(e->args[i], "ACKED")) {
         by_groups = stream_of(record_of(e))->groups.count > 0;
         i++;
@@ -245,7 +253,8 @@ static bool add_xadd(struct buf *out, const struct effect *e)
     return add_for_moon(out, &(struct effect){e->shard, &head, args, COUNT_OF(args), false});
 }
 
-/* key CREATE|SETID group last read, key DESTROY group, key CREATECONSUMER|DELCONSUMER group consumer … */
+/* Translates XGROUP, whose arguments are: key CREATE|SETID group last read; key DESTROY group;
+ * or key CREATECONSUMER|DELCONSUMER group consumer … */
 static bool add_xgroup(struct buf *out, const struct effect *e)
 {
     const struct bytes *a = e->args;
@@ -255,7 +264,8 @@ static bool add_xgroup(struct buf *out, const struct effect *e)
                      WORD("ENTRIESREAD"), a[4]);
         return true;
     }
-    /* Only its times tell the holder of released entries (stream_nobody) from a consumer. */
+    /* A time of -1 marks the pseudo-consumer that holds released entries (stream_nobody), which
+     * only Moon has. */
     if (e->argc > 4 && bytes_is(a[4], "-1")) return add_for_moon(out, e);
     COMMAND_WITH(out, a + 3, e->argc > 3, WORD("XGROUP"), a[1], a[0], a[2]);
     return true;
@@ -272,15 +282,16 @@ static void add_entry(void *out, const struct bytes *words, uint32_t count)
     COMMAND_WITH(out, words, count, WORD("XADD"));
 }
 
-/* key NODE …, or the settings and IDs of producers, which Redis 7 does not have. */
+/* Translates XCFGSET. The NODE form becomes XADDs. The other forms hold the settings and IDs of
+ * idempotent producers, which Redis 7 lacks. */
 static bool add_xcfgset(struct buf *out, const struct effect *e)
 {
     if (!bytes_is(e->args[1], "NODE")) return add_for_moon(out, e);
     return log_unpack_block(e->args, add_entry, out) == RC_OK;
 }
 
-/* The effect makes the stream if there is none, which the command does not. It may also lower what groups have read, which
- * Redis 7 does not. */
+/* Translates XSETID. Unlike Redis 7's command, the effect creates a missing stream and may lower
+ * the groups' entries-read counters, so extra commands do both. */
 static bool add_xsetid(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
@@ -295,7 +306,7 @@ static bool add_xsetid(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* Of an effect that begins with key, group and consumer. */
+/* Appends an XCLAIM for an effect whose arguments begin with key, group and consumer. */
 static void add_claim(struct buf *out, const struct effect *e, struct bytes id, struct bytes time,
                       struct bytes deliveries)
 {
@@ -303,17 +314,19 @@ static void add_claim(struct buf *out, const struct effect *e, struct bytes id, 
             time, WORD("RETRYCOUNT"), deliveries, WORD("FORCE"), WORD("JUSTID"));
 }
 
-/* Redis 7 has no XNACK. It gets a consumer without a name, which Moon must not take for a real one. */
+/* Emulates XNACK, which Redis 7 lacks, by claiming the entry for a consumer with an empty name.
+ * A Moon replica skips this, so that it does not create that consumer. */
 static void add_release(struct buf *out, const struct effect *e, const struct bytes *claim)
 {
     COMMAND(out, NOT_MOON, WORD("XCLAIM"), e->args[0], e->args[1], e->args[2], WORD("0"), claim[0],
             WORD("TIME"), claim[1], WORD("RETRYCOUNT"), claim[2], WORD("FORCE"), WORD("JUSTID"));
 }
 
-/* key group consumer time { id delivered deliveries } …
+/* Translates XCLAIM, whose arguments are: key group consumer time { id delivered deliveries } …
  *
- * XCLAIM acknowledges an entry whose message is deleted. While a whole stream is still empty, a placeholder stands in for the
- * message. Later only XNACK logs such a claim, and Redis leaves that entry with its consumer. */
+ * In Redis, claiming an entry whose message is deleted acknowledges it. When a whole stream is
+ * being rebuilt and is still empty, a placeholder message prevents that. Otherwise only XNACK
+ * logs such a claim, and Redis leaves that entry with its consumer. */
 static bool add_xclaim(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
@@ -334,7 +347,9 @@ static bool add_xclaim(struct buf *out, const struct effect *e)
     return all || add_for_moon(out, e);
 }
 
-/* key group consumer time count [NOACK | CLAIM | HISTORY after]: the entries are the newest pending ones of that time. */
+/* Translates XREADGROUP, whose arguments are: key group consumer time count [NOACK | CLAIM |
+ * HISTORY after]. The delivered entries are found as the newest pending entries with that
+ * delivery time. */
 static bool add_xreadgroup(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
@@ -344,7 +359,8 @@ static bool add_xreadgroup(struct buf *out, const struct effect *e)
     uint64_t time_ms, count;
     if (!num_parse_u64(e->args[3], &time_ms) || !num_parse_u64(e->args[4], &count)) return false;
     if (bytes_is(form, "NOACK")) count = 0;
-    if (bytes_is(form, "CLAIM") || count > g->orders) count = g->orders; /* new ones came later */
+    /* With CLAIM, take all entries of that time: new ones were delivered after the claimed ones. */
+    if (bytes_is(form, "CLAIM") || count > g->orders) count = g->orders;
     struct stream_id from = {.ms = time_ms, .seq = g->orders - count};
     for (struct idtree_cursor at = idtree_from(&g->times, from); at.leaf != NULL;
          idtree_step(&at, false)) {
@@ -357,7 +373,8 @@ static bool add_xreadgroup(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* XDELEX and XACKDEL, by what has become of each ID. Any other argument that reads as an ID only restates a fact. */
+/* Translates XDELEX and XACKDEL by sending the resulting state of each ID. Another argument that
+ * happens to parse as an ID is harmless, since its commands only repeat the current state. */
 static bool add_deletions(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
@@ -422,8 +439,8 @@ bool translate_effect(struct buf *out, const struct effect *e)
 {
     enum opcode op = e->head->engine == 0 ? (enum opcode)e->head->opcode : OP_NONE;
     if (e->head->engine == ENGINE_ID(cdc))
-        return true; /* It concerns the group's own change stream. */
-    /* Every shard has the same effect on all slots, in one transaction: the first speaks for all. */
+        return true; /* These records belong to this group's own change capture. */
+    /* Every shard logs the same all-slots effect in one transaction, so only shard 0's is sent. */
     if (unlikely(e->head->slot == JOURNAL_SLOT_ALL) && op != OP_SOME && e->shard->index != 0)
         return true;
     return add_effect(out, e, op);

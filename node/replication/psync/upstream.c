@@ -1,3 +1,5 @@
+/* node/replication/psync/upstream.c: the main loop of the link thread: it connects to the
+ * primary, authenticates, negotiates PSYNC, and retries with backoff (see upstream.h). */
 #include "node/replication/psync/upstream.h"
 
 #include <stdarg.h>
@@ -31,7 +33,7 @@ bool upstream_fail(struct upstream *u, const char *fmt, ...)
     va_start(args, fmt);
     (void)vsnprintf(u->error, sizeof u->error, fmt, args);
     va_end(args);
-    for (char *at = u->error; *at != 0; at++) /* it may quote the peer */
+    for (char *at = u->error; *at != 0; at++) /* Sanitize the text, which may quote the peer. */
         if (*at < ' ' || *at > '~') *at = '?';
     return false;
 }
@@ -74,7 +76,8 @@ bool upstream_line(struct upstream *u, char out[static 256])
     }
 }
 
-/* ---- the handshake: one command at a time, for Redis refuses PSYNC while it owes replies */
+/* ---- The handshake sends one command at a time, because Redis refuses PSYNC while replies are
+ * pending. */
 
 static bool exchange(struct upstream *u, char reply[static 256])
 {
@@ -127,7 +130,8 @@ static bool authenticate(struct upstream *u)
            (reply[0] == '+' || upstream_fail(u, "masterauth is refused: %s", reply + 1));
 }
 
-/* A primary need not know an option. */
+/* Sends one REPLCONF option. An error reply is ignored, because the primary may not know the
+ * option. */
 static bool offer(struct upstream *u, const char *name, const char *value)
 {
     char reply[256];
@@ -139,13 +143,15 @@ static bool introduce(struct upstream *u)
 {
     char port[NUM_I64_TEXT_MAX];
     (void)snprintf(port, sizeof port, "%u", u->opts.announce_port);
+    /* Valkey chooses its RDB format by this version. */
     return offer(u, "listening-port", port) &&
            (u->opts.announce_ip[0] == 0 || offer(u, "ip-address", u->opts.announce_ip)) &&
            offer(u, "capa", "eof") && offer(u, "capa", "psync2") && offer(u, "capa", "moon") &&
-           offer(u, "version", "9.0.0"); /* Valkey chooses its RDB format by it */
+           offer(u, "version", "9.0.0");
 }
 
-/* Writes that a former primary had under way are in its stream by now. */
+/* A job that reads the position to continue from. If this node was a primary, its last in-flight
+ * writes are in the stream by now. */
 static enum job_result take_position(struct worker *w, struct upstream *u, void *arg)
 {
     assert(role_is_replica() && !node.load.syncs);
@@ -191,7 +197,7 @@ static bool ask_psync(struct upstream *u, bool *full_out)
     return upstream_fail(u, "it answers PSYNC with \"%s\"", reply);
 }
 
-/* ---- one connection after the other */
+/* ---- the reconnect loop */
 
 static enum job_result end_failover(struct worker *w, struct upstream *u, void *accepted)
 {
@@ -228,7 +234,7 @@ static enum job_result link_down(struct worker *w, struct upstream *u, void *arg
     return JOB_DONE;
 }
 
-/* True: the link was up. */
+/* Runs one connection from start to end. Returns true if it reached the streaming state. */
 static bool run_connection(struct upstream *u)
 {
     assert(u->error[0] == 0 && atomic_load(&u->state) == ROLE_CONNECT);

@@ -1,5 +1,6 @@
-/* node/replication/psync/upstream.h: the link to a primary, and its thread: handshake (upstream.c), snapshot (receive.c), commands
- * (stream.c). The thread may block; it reconnects until it is cancelled, then frees the struct. */
+/* node/replication/psync/upstream.h: the link to a primary, and the thread that runs it:
+ * handshake (upstream.c), snapshot (receive.c), commands (stream.c). The thread may block. It
+ * reconnects until it is cancelled, and then frees the struct. */
 #ifndef MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 #define MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 
@@ -14,45 +15,47 @@ typedef enum job_result upstream_job(struct worker *w, struct upstream *u, void 
 struct upstream {
     char host[ROLE_HOST_BYTES];
     uint32_t port;
-    atomic_bool cancelled;   /* set under the barrier: it changes nothing from then on */
-    atomic_bool interrupted; /* the connection is to end */
-    /* For INFO. */
-    _Atomic uint32_t state; /* enum role_link */
+    atomic_bool cancelled;   /* Set under the barrier. The link changes no data afterwards. */
+    atomic_bool interrupted; /* Asks the thread to close the current connection. */
+    /* INFO reads these fields. */
+    _Atomic uint32_t state; /* An enum role_link. */
     _Atomic int64_t heard_ms, down_ms;
     _Atomic uint64_t sync_bytes;
-    /* Under the lock of follow.c. */
+    /* The pending job, guarded by the lock in follow.c. */
     upstream_job *job;
     void *job_arg;
-    /* The thread's, and its jobs'. */
+    /* Only the link thread and its jobs use the fields below. */
     struct link link;
     struct replication_opts opts;
     bool failover;
-    char id[REPL_ID_LEN + 1]; /* empty: it has no stream to continue */
+    char id[REPL_ID_LEN + 1]; /* The replication ID, or empty if there is no stream to continue. */
     uint64_t offset;
     uint8_t db;
     int64_t spoke_ms;
     char error[320], logged[320];
 };
 
-/* upstream.c: returns when it is cancelled or the node stops. */
+/* Runs the link until it is cancelled or the node shuts down (upstream.c). */
 void upstream_run(struct upstream *u);
 bool upstream_goes_on(const struct upstream *u);
-/* Why the connection ends; the first reason counts. Always false. */
+/* Records why the connection must end, unless a reason is already set. Always returns false. */
 bool upstream_fail(struct upstream *u, const char *fmt, ...) PRINTF_LIKE(2, 3);
-/* Waits a moment for more bytes; those before link.used are dropped. False: the connection is over. */
+/* Drops the input before link.used and waits briefly for more. Returns false if the connection
+ * has ended. */
 MUST_CHECK bool upstream_receive(struct upstream *u);
-MUST_CHECK bool upstream_line(struct upstream *u,
-                              char out[static 256]); /* the next that is not empty */
+/* Reads the next non-empty line. */
+MUST_CHECK bool upstream_line(struct upstream *u, char out[static 256]);
 static inline struct bytes upstream_unread(const struct upstream *u)
 {
     return bytes_view(u->link.in.data + u->link.used, u->link.in.len - u->link.used);
 }
 
-/* follow.c: has worker 0 run the job until it is done. False: it failed, or was cancelled. */
+/* Has worker 0 run the job, and waits until it is done. Returns false if it failed or was
+ * cancelled (follow.c). */
 MUST_CHECK bool upstream_call(struct upstream *u, upstream_job *job, void *arg);
-/* receive.c: the snapshot that is u->id at u->offset becomes the node's data. */
+/* Receives a snapshot and makes it the node's data, at u->id and u->offset (receive.c). */
 MUST_CHECK bool upstream_load(struct upstream *u);
-/* stream.c: applies commands until the connection is over. */
+/* Applies the primary's commands until the connection ends (stream.c). */
 void upstream_stream(struct upstream *u);
 
 #endif
