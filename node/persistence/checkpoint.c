@@ -1,9 +1,12 @@
-/*
- *   1 all shards are paused (saving.h): each log is cut, each walk begins
- *   2 every shard saves its keys beside its work (snapshot/checkpoint.h); the last one to end starts a thread
- *   3 the thread makes the checkpoint valid and removes what is older (journal_checkpoint_commit): it may wait for the disk
+/* node/persistence/checkpoint.c: runs a checkpoint in three steps.
  *
- * What fails or is cut short by a stop leaves the log as it was. */
+ * 1. Worker 0 pauses all shards (saving.h), notes each log's position and starts each shard's
+ * scan.
+ * 2. Every shard writes its keys while it keeps serving (shard/snapshot/checkpoint.h). The last
+ * one to finish starts a thread.
+ * 3. That thread, which may block on the disk, commits the checkpoint and deletes older files.
+ *
+ * A checkpoint that fails or is interrupted by shutdown leaves the WAL unchanged. */
 #include "node/persistence/checkpoint.h"
 
 #include <unistd.h>
@@ -17,8 +20,9 @@
 #include "shard/script/script.h"
 #include "shard/snapshot/checkpoint.h"
 
-#define PAUSE_MS_MIN 30000 /* after one that failed; twice as long each time … */
-#define PAUSE_DOUBLINGS 7u /* … up to an hour */
+/* Delay after a failed checkpoint. It doubles with each further failure. */
+#define PAUSE_MS_MIN 30000
+#define PAUSE_DOUBLINGS 7u /* This caps the delay at 32 minutes. */
 #define PRUNE_MS 60000
 
 _Atomic uint64_t checkpoint_imported_bytes;
@@ -29,20 +33,20 @@ static void cannot_begin(enum rc rc);
 static const struct saving checkpoint = {.begin = cut_logs, .failed = cannot_begin};
 
 static struct {
-    _Atomic uint32_t left; /* shards */
-    _Atomic uint32_t rc;   /* the first failure */
+    _Atomic uint32_t left; /* Shards that have not finished. */
+    _Atomic uint32_t rc;   /* The first failure. */
     struct journal_checkpoint *cp;
-    uint64_t cut_bytes; /* log_bytes() where it begins */
-    /* Others read what follows. */
+    uint64_t cut_bytes; /* log_bytes() at the start of the checkpoint. */
+    /* Other threads read the fields below. */
     _Atomic int64_t last_ms;
     _Atomic uint64_t count, failures;
-    /* What was logged since the last one is log_bytes() + before - since. */
+    /* The bytes logged since the last checkpoint are log_bytes() + before_bytes - since_bytes. */
     _Atomic uint64_t base_bytes, before_bytes, since_bytes;
     atomic_bool scheduled;
     int64_t not_before_ms;
     atomic_bool prunes;
-    int64_t prune_ms;        /* the next time */
-    _Atomic uint32_t kept_s; /* the retention that the files follow */
+    int64_t prune_ms;        /* When retained files are next pruned. */
+    _Atomic uint32_t kept_s; /* The retention last applied to the files. */
 } run = {.last_ms = -1};
 
 static int64_t mono_ms(void)
@@ -50,7 +54,7 @@ static int64_t mono_ms(void)
     return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
 }
 
-/* Appended since the start. */
+/* Returns the bytes appended to the WAL since it was opened. */
 static uint64_t log_bytes(void)
 {
     uint64_t bytes = 0;
@@ -70,7 +74,7 @@ static void note_end(bool ok)
     saving_over();
 }
 
-/* ---- 3 */
+/* ---- step 3: commit, on a background thread */
 
 static enum rc commit(struct io *io)
 {
@@ -115,7 +119,7 @@ static void *finish(void *arg)
     return NULL;
 }
 
-/* ---- 2 */
+/* ---- step 2: a shard has finished */
 
 static void on_over(struct snap_checkpoint *c, enum rc rc)
 {
@@ -129,14 +133,14 @@ static void on_over(struct snap_checkpoint *c, enum rc rc)
         (void)finish(c->shard->io);
 }
 
-/* ---- 1 */
+/* ---- step 1: begin, with all shards paused */
 
 static struct snap_checkpoint *part_of(const struct worker *w)
 {
     return part_state(w, checkpoint);
 }
 
-/* As FUNCTION LOAD does, in the first log. */
+/* Writes a function library into shard 0's checkpoint log, as FUNCTION LOAD would. */
 static void save_library(void *log, struct bytes text)
 {
     const struct journal_head head = {.opcode = OP_FUNCTION_LOAD};
@@ -196,7 +200,7 @@ const char *checkpoint_ask(struct worker *w, bool *scheduled_out)
     return NULL;
 }
 
-/* ---- by itself */
+/* ---- automatic checkpoints and pruning */
 
 static bool has_grown(void)
 {
@@ -216,7 +220,8 @@ static void *prune(void *io)
     return NULL;
 }
 
-/* Log that was kept long enough goes, at once if less of it is to be kept. */
+/* Starts a thread that deletes WAL files past their retention: once a minute, and at once if
+ * log-retention was lowered. */
 static void prune_if_due(struct worker *w)
 {
     pthread_t thread;
@@ -241,7 +246,8 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
     prune_if_due(w);
     if (config.appendonly && node.journal_set == NULL) late_log_open();
-    if (!atomic_load(&run.prunes)) late_log_end(w); /* that thread uses node.journal_set */
+    /* The WAL must stay open while the prune thread uses node.journal_set. */
+    if (!atomic_load(&run.prunes)) late_log_end(w);
     bool late = late_log_ready();
     if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
     bool scheduled = atomic_load(&run.scheduled);

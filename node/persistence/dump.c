@@ -1,9 +1,12 @@
-/*
- *   1 all shards are paused (saving.h): each walk begins
- *   2 shards append pieces to a queue; a thread writes them to a file beside the last dump
- *   3 when all have come the file is synced and takes the name
+/* node/persistence/dump.c: writes a dump in three steps.
  *
- * A dump that fails, is cancelled or is cut short by a stop leaves the last one as it is. */
+ * 1. Worker 0 pauses all shards (saving.h) and starts each shard's scan.
+ * 2. The shards append encoded pieces to a queue. A background thread writes them to a temporary
+ * file or a sink.
+ * 3. After the last piece, that thread syncs the file and renames it over the previous dump.
+ *
+ * A dump that fails, is cancelled or is interrupted by shutdown leaves the previous one
+ * unchanged. */
 #include "node/persistence/dump.h"
 
 #include <errno.h>
@@ -31,15 +34,15 @@
 #include "shard/snapshot/dump.h"
 #include "shard/snapshot/pieces.h"
 
-#define SYNC_EVERY_BYTES (32u << 20) /* so that the last sync is short */
-#define AGAIN_MS 5000                /* after one that failed, at a save point */
+#define SYNC_EVERY_BYTES (32u << 20) /* Syncing at this interval keeps the final sync short. */
+#define AGAIN_MS 5000                /* Delay before a save point retries a failed dump. */
 #define TICK_MS 5u
 #define LAST_TRIES 3u
 
 struct piece {
     struct piece *next;
     struct snap_piece p;
-    _Atomic uint64_t *waiting; /* counts it */
+    _Atomic uint64_t *waiting; /* The backpressure counter that includes this piece's bytes. */
 };
 struct told {
     struct told *next;
@@ -56,28 +59,31 @@ static const struct saving sending = {.begin = begin_walks, .failed = cannot_sen
 static struct {
     pthread_mutex_t mutex;
     pthread_cond_t came;
-    struct piece *head, **tail; /* under the mutex */
-    const void *key;            /* a large value is being written: only its pieces may come */
-    uint32_t left;              /* shards; likewise */
-    _Atomic uint64_t waiting;   /* bytes in the queue */
+    struct piece *head, **tail; /* The queue, guarded by the mutex. */
+    /* While a large value is being written, only pieces with this key may be taken. */
+    const void *key;
+    uint32_t left;            /* Shards still producing pieces, guarded by the mutex. */
+    _Atomic uint64_t waiting; /* Bytes in the queue. */
     atomic_bool stops;
     struct snap_dump out[SHARDS_MAX];
-    struct buf libraries; /* of functions, and what engines keep beside the keys */
+    /* Encoded function libraries and engine state, written before the keys. */
+    struct buf libraries;
     uint64_t begin_dirty;
-    const struct dump_sink *sink; /* NULL: the file */
+    const struct dump_sink *sink; /* NULL when writing the dump file. */
 
-    /* Others read these. */
-    atomic_bool failed; /* for a reason: not if it was cancelled */
-    atomic_bool whole;  /* the last one is */
+    /* Other threads read the fields below. */
+    atomic_bool failed; /* The last dump failed. Cancelling does not count as failure. */
+    atomic_bool whole;  /* The last dump completed. */
     _Atomic int64_t saved_s, last_ms;
     _Atomic uint64_t saved_dirty, count;
 
     atomic_bool stop_asked, last;
 
-    /* Worker 0's. */
+    /* Only worker 0 uses the fields below. */
     struct told *waiters;
     bool scheduled;
-    uint32_t last_tries; /* of the dump before a stop; above 0 writes are held */
+    /* Attempts at the final dump before shutdown. Writes are paused while this is above 0. */
+    uint32_t last_tries;
     int64_t tried_ms;
     struct timer tick;
 } run = {.mutex = PTHREAD_MUTEX_INITIALIZER, .came = PTHREAD_COND_INITIALIZER, .last_ms = -1};
@@ -95,7 +101,7 @@ static uint64_t dirty(void)
     return sum;
 }
 
-/* ---- 2, shards */
+/* ---- step 2: the queue */
 
 static void push(struct piece *p)
 {
@@ -125,7 +131,7 @@ static void on_over(struct snap_pieces *d)
     push(NULL);
 }
 
-/* The first that may come; NULL: none yet. */
+/* Removes and returns the first piece that may be written next, or NULL if there is none yet. */
 static struct piece *take_piece(void)
 {
     struct piece **link = &run.head;
@@ -139,7 +145,8 @@ static struct piece *take_piece(void)
     return p;
 }
 
-/* NULL: no more will come. (What was begun when the rest was given up stays half: the file is, too.) */
+/* Waits for the next piece. Returns NULL when no more will come. After a cancellation a large
+ * value may be incomplete, which is harmless because the file is discarded. */
 static struct piece *next_piece(void)
 {
     (void)pthread_mutex_lock(&run.mutex);
@@ -154,19 +161,19 @@ static struct piece *next_piece(void)
     return p;
 }
 
-/* ---- 2, the file */
+/* ---- steps 2 and 3: the writer thread */
 
 struct file {
     char path[64];
     struct dump_file out;
-    int fd, err; /* errno of the first failure */
+    int fd, err; /* `err` is the errno of the first failure. */
     uint64_t sum, bytes, synced;
 };
 
 static void fail(struct file *f, int err)
 {
     if (f->err == 0) f->err = err;
-    atomic_store(&run.stops, true); /* what still comes is dropped */
+    atomic_store(&run.stops, true); /* The remaining pieces are discarded. */
 }
 
 static void write_out(struct file *f, struct bytes b, bool sums)
@@ -213,7 +220,7 @@ static void write_all(struct file *f)
     if (err != 0) fail(f, err);
 }
 
-/* True: it has taken the place of the last one. */
+/* Syncs the file and renames it over the previous dump. Returns true on success. */
 static bool publish(struct file *f)
 {
     char name[256];
@@ -274,7 +281,7 @@ static void *write_to_sink(void *arg)
     return NULL;
 }
 
-/* ---- 1 */
+/* ---- step 1: begin, with all shards paused */
 
 static bool is_data(uint8_t db, const struct record *r)
 {
@@ -292,7 +299,8 @@ static enum rc begin_walks(struct worker *leader)
     atomic_store(&run.stops, false);
     buf_init(&run.libraries, MEM_EXEC);
     script_save_libraries(&run.libraries);
-    engines_restate(&leader->shard, dump_unit_write, &run.libraries); /* the same on all shards */
+    /* This state is the same on all shards, so one shard's copy suffices. */
+    engines_restate(&leader->shard, dump_unit_write, &run.libraries);
     int64_t now_ms = reactor_now_ms(&leader->shard.reactor);
     for (uint32_t i = 0; i < node.shards; i++) {
         snap_dump_init(&run.out[i], now_ms);
@@ -303,7 +311,8 @@ static enum rc begin_walks(struct worker *leader)
     if (run.sink != NULL) run.sink->begin(&run.libraries, run.out);
     for (uint32_t i = 0; i < node.shards; i++)
         snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, keeps_expired ? 0 : now_ms);
-    /* Without a thread there is nobody to write, nor to end it. */
+    /* The scans have begun and only this thread can finish the dump, so failing to create it is
+     * fatal. */
     int err = pthread_create(&thread, NULL, run.sink != NULL ? write_to_sink : write_file, NULL);
     assert(err == 0);
     (void)pthread_detach(thread);
@@ -409,7 +418,8 @@ static void after_dump(struct worker *w)
             give_up_stop();
         } else if (dirty() != run.begin_dirty && !role_is_replica() &&
                    run.last_tries++ < LAST_TRIES) {
-            run.scheduled = true; /* a write was on its way to another shard */
+            /* A write was still in flight when the dump began, so dump again. */
+            run.scheduled = true;
             return;
         } else {
             node_stop();
@@ -441,13 +451,13 @@ static bool is_due(const struct worker *w)
     for (char *at = text, *end; *at != 0; at = end) {
         seconds = strtoll(at, &end, 10);
         changes = strtoll(end, &end, 10);
-        if (end == at) return false; /* it was cut */
+        if (end == at) return false; /* The setting's text was truncated. */
         if (f.changes >= (uint64_t)changes && now_s - f.saved_s > seconds) return true;
     }
     return false;
 }
 
-/* ---- before a stop */
+/* ---- the final dump before shutdown */
 
 bool dump_is_due_at_stop(void)
 {
@@ -480,7 +490,8 @@ static void hold_writes(struct worker *w, bool alone)
     pause_writes(true);
     barrier_end();
     run.last_tries = 1;
-    if (saving_now() == &dump) atomic_store(&run.stops, true); /* it began too early */
+    /* Cancel a running dump: it began before writes were paused. */
+    if (saving_now() == &dump) atomic_store(&run.stops, true);
     dump_schedule(w);
 }
 
@@ -496,7 +507,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (atomic_exchange(&run.stop_asked, false)) dump_last(w);
     if (saving_now() != NULL || dump_is_last()) return;
     if (atomic_load(&node.role_limits) & ROLE_LOADING)
-        return; /* a full sync has dropped the keys */
+        return; /* A full sync has dropped the keys, so do not overwrite the last dump. */
     if (is_due(w)) (void)dump_begin(w);
 }
 

@@ -1,51 +1,58 @@
-/* node/persistence/dump.h: all keys as one file of Redis's format, `dbfilename` in the data directory: BGSAVE, SAVE, save points. The
- * shards go on meanwhile. */
+/* node/persistence/dump.h: writes all keys as one RDB file (a "dump"), for SAVE, BGSAVE, save
+ * points and full syncs. The file is `dbfilename` in the data directory. Worker 0 starts a dump,
+ * the shards encode their keys while they keep serving, and a background thread writes the
+ * result. */
 #ifndef MOON_NODE_PERSISTENCE_DUMP_H
 #define MOON_NODE_PERSISTENCE_DUMP_H
 
 #include "node/worker.h"
 
-/* All of it on worker 0. */
+/* Call these functions on worker 0, unless a comment says otherwise. */
 enum dump_begin {
     DUMP_BEGINS,
-    DUMP_RUNS,     /* one does already */
-    DUMP_HINDERED, /* a checkpoint does */
+    DUMP_RUNS,     /* A dump is already running. */
+    DUMP_HINDERED, /* A checkpoint or another snapshot is running. */
 };
 enum dump_begin dump_begin(struct worker *w);
-/* `told` is called when the one that runs is over. */
+/* dump_wait() calls `told` when the running or scheduled dump has finished. */
 typedef void dump_told(struct worker *w, void *ctx, bool ok);
 void dump_wait(struct worker *w, dump_told *told, void *ctx);
-/* Once nothing else is saved. */
+/* Starts a dump as soon as no other snapshot is running. */
 void dump_schedule(struct worker *w);
-/* False: none ran and none was scheduled. */
+/* The result of dump_cancel(). DUMP_NONE means that there was nothing to cancel. */
 enum dump_cancelled { DUMP_NONE, DUMP_CANCELLED, DUMP_UNSCHEDULED };
 enum dump_cancelled dump_cancel(struct worker *w);
 
-/* The same bytes for somebody else than the file. Keys past their time are among them. */
+/* A sink receives the RDB bytes instead of the file. Its dump includes expired keys. */
 struct snap_dump;
 struct dump_sink {
-    /* All shards are paused: it may add fields about the file, and change the format of each shard. */
+    /* Called with all shards paused. It may add auxiliary fields to `about` and change each
+     * shard's encoder. */
     void (*begin)(struct buf *about, struct snap_dump *formats);
-    /* On a thread of their own, which may wait. False: no more is wanted. */
+    /* Called on the dump's thread, and may block. Returning false cancels the dump. */
     bool (*write)(struct bytes b);
-    void (*end)(bool whole); /* also if it could not begin */
+    void (*end)(bool whole); /* Called at the end, even if the dump could not begin. */
 };
-MUST_CHECK bool dump_send(struct worker *w, const struct dump_sink *sink); /* false: hindered */
+/* Starts a dump to `sink`. Returns false if another snapshot is running. */
+MUST_CHECK bool dump_send(struct worker *w, const struct dump_sink *sink);
 
-/* Without a log, and with save points, all keys are saved before the node stops, as redis-server does. Any thread. */
+/* Returns true if a dump must be saved before shutdown. As in Redis, that is when save points
+ * are set and the WAL is off. Any thread may call it. */
 bool dump_is_due_at_stop(void);
-/* Saves them, then the node stops; it goes on if that fails. On worker 0, where dump_wait() may follow. Writes are held meanwhile. */
+/* Pauses writes, saves a final dump and shuts the node down. If the dump fails, the node keeps
+ * running. dump_wait() may follow. */
 void dump_last(struct worker *w);
-/* That is under way: snapshots for replicas have to give way. Any thread. */
+/* Returns true while the final dump is in progress; snapshots for replicas must then stop. Any
+ * thread may call it. */
 bool dump_is_last(void);
 
-struct dump_facts { /* any thread */
+struct dump_facts { /* Statistics for INFO. Any thread may read them. */
     bool runs, failed;
-    int64_t saved_s;             /* when the last one was made, or the node started */
-    int64_t last_ms, current_ms; /* how long; -1: none */
-    uint64_t changes;            /* since then */
+    int64_t saved_s;             /* Time of the last dump, or else of startup. */
+    int64_t last_ms, current_ms; /* Duration of the last and of the running dump, or -1. */
+    uint64_t changes;            /* Changes since saved_s. */
     uint64_t count;
-    uint64_t keys, keys_total; /* of the one that runs */
+    uint64_t keys, keys_total; /* Progress of the running dump. */
 };
 void dump_facts(struct dump_facts *out);
 

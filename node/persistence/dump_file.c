@@ -1,3 +1,5 @@
+/* node/persistence/dump_file.c: block-wise encryption and decryption of RDB files, on the
+ * caller's thread. dump_file.h shows the format. */
 #include "node/persistence/dump_file.h"
 
 #include <errno.h>
@@ -140,7 +142,7 @@ int64_t dump_file_pread(struct dump_file *f, struct io *io, void *into, size_t l
     return (int64_t)n;
 }
 
-/* ---- the tool */
+/* ---- moon --decrypt-dump */
 
 static int64_t copy(struct dump_file *f, struct io *io, int to, const char **why)
 {

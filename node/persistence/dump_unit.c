@@ -1,3 +1,5 @@
+/* node/persistence/dump_unit.c: encodes engine records as auxiliary RDB fields and decodes them,
+ * on any thread. dump_unit.h shows the format. */
 #include "node/persistence/dump_unit.h"
 
 #include "shard/rdb/rdb.h"

@@ -1,9 +1,10 @@
-/* node/persistence/dump_unit.h: what engines keep beside the keys, in a dump: as units of their logs, one in each field about the file that has
- * this name:
+/* node/persistence/dump_unit.h: stores engine state that is not part of any key in an RDB file.
+ * Each of the engine's WAL records becomes one auxiliary field named DUMP_UNIT, which Redis
+ * ignores:
  *
  *   engine u8 | db u8 | kind u32 | count u32 | { length u32, bytes } … | [slot u16]
  *
- * Without a slot they are about all slots. Redis passes over them. */
+ * A record without a slot applies to all slots. Any thread may call these functions. */
 #ifndef MOON_NODE_PERSISTENCE_DUMP_UNIT_H
 #define MOON_NODE_PERSISTENCE_DUMP_UNIT_H
 
@@ -12,8 +13,10 @@
 
 #define DUMP_UNIT "moon-engine"
 
-void dump_unit_write(void *out, uint8_t engine, const struct engine_unit *u); /* as engines_told */
-/* args lie in *args_out, the caller's to free (count of them: u->argc). False: it is no such field. */
+/* Appends one field to the struct buf `out`. It has the signature of engines_told. */
+void dump_unit_write(void *out, uint8_t engine, const struct engine_unit *u);
+/* Decodes a field into *u. The caller frees *args_out, an array of u->argc arguments. Returns
+ * false if the field is malformed. */
 MUST_CHECK bool dump_unit_read(struct bytes field, struct journal_unit *u, struct bytes **args_out);
 
 #endif

@@ -1,4 +1,5 @@
-/* Parts of INFO about what is on the disk. */
+/* node/persistence/info.c: the persistence fields of INFO (loading, RDB and WAL), written on the
+ * client's worker from atomic counters. */
 #include "node/admin/info.h"
 #include "node/config/config.h"
 #include "node/persistence/checkpoint.h"
@@ -53,7 +54,7 @@ static void loading_fields(struct info_writer *w)
     info_i64(w, "loading_rdb_used_mem", 0);
     info_u64(w, "loading_loaded_bytes", done);
     info_f2(w, "loading_loaded_perc", total > 0 ? (double)done * 100 / (double)total : 0);
-    /* Redis's estimate: as much time for each byte as so far. */
+    /* As in Redis, assume that the remaining bytes load at the average rate so far. */
     info_i64(w, "loading_eta_seconds",
              elapsed_s == 0 ? 1 : (int64_t)((uint64_t)elapsed_s * (total - done) / (done + 1)));
 }

@@ -1,3 +1,5 @@
+/* node/persistence/late_log.c: the state machine that switches the WAL on or off at run time
+ * (see late_log.h). Worker 0 drives it, and background threads open and close the directory. */
 #include "node/persistence/late_log.h"
 
 #include <unistd.h>
@@ -15,12 +17,12 @@
 #define AGAIN_MS 30000
 
 static struct {
-    _Atomic uint32_t stage; /* enum stage */
+    _Atomic uint32_t stage; /* An enum stage. */
     struct journal_set *set;
     int dir_fd[SHARDS_MAX];
     uint64_t not_before_ms;
-    struct journal *ending[SHARDS_MAX]; /* each its worker's */
-    bool saved;                         /* all keys, since the log was switched off */
+    struct journal *ending[SHARDS_MAX]; /* Logs being closed. Each belongs to its worker. */
+    bool saved; /* A dump has completed since `appendonly` was switched off. */
 } late;
 enum stage {
     LATE_NONE,
@@ -28,9 +30,9 @@ enum stage {
     LATE_READY,
     LATE_BEGAN,
     LATE_COUNTS,
-    LATE_SAVES, /* switched off: a dump is made */
-    LATE_ENDS,  /* no shard writes any more */
-    LATE_CLOSES /* on a thread */
+    LATE_SAVES, /* Switching off: a dump is being saved. */
+    LATE_ENDS,  /* The shards have stopped logging and are closing their logs. */
+    LATE_CLOSES /* A background thread is closing the directory. */
 };
 
 static uint64_t mono_ms(void)
@@ -111,24 +113,24 @@ void late_log_counts(void)
     if (atomic_load(&late.stage) == LATE_BEGAN) atomic_store(&late.stage, LATE_COUNTS);
 }
 
-/* ---- off */
+/* ---- switching off */
 
 static enum rc take_logs(struct worker *leader);
 static void cannot_end(enum rc rc)
 {
-    (void)rc; /* something still waits for a log: again in a second */
+    (void)rc; /* Replies still wait for the WAL. The next cron run tries again. */
     saving_over();
 }
 static const struct saving ending = {.begin = take_logs, .failed = cannot_end};
 
-/* Does any answer wait for that log? */
+/* Returns true if any reply is waiting for this worker's log. */
 static bool is_waited_for(const struct worker *w)
 {
     const struct shard *s = &w->shard;
     return s->gated || s->tail.unfinished || gate_holds(w) || journal_makes_wait(s->journal);
 }
 
-/* A position of that log, which would be one of the next. */
+/* Clears the LSN that the connection waits for, which would be wrong in a later WAL. */
 static void forget_gate(struct conn *c, void *ctx)
 {
     (void)ctx;
@@ -141,7 +143,8 @@ static enum rc take_logs(struct worker *leader)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = node.workers[i];
         shard_pass_end(&w->shard);
-        worker__set_policy(w, JOURNAL_EVERYSEC); /* else there is always somebody who waits */
+        /* Under `always`, some reply would always be waiting. */
+        worker__set_policy(w, JOURNAL_EVERYSEC);
         if (is_waited_for(w)) return RC_AGAIN;
     }
     for (uint32_t i = 0; i < node.shards; i++) {
@@ -171,7 +174,8 @@ static void on_saved(struct worker *w, void *ctx, bool ok)
     if (!ok) log_warning("journal", "appendonly no: the log goes on until all keys are saved");
 }
 
-/* With save points the next start is to read what they wrote, not an old log. */
+/* Closes the WAL directory, on a background thread. If a dump was saved, the WAL is deleted so
+ * that the next startup loads the dump and not an outdated WAL. */
 static void *close_set(void *io)
 {
     struct buf why;
@@ -206,7 +210,7 @@ void late_log_end(struct worker *w)
     pthread_t thread;
     uint32_t stage = atomic_load(&late.stage);
     if (config.appendonly && stage < LATE_ENDS) {
-        late.saved = false; /* it was switched on again meanwhile */
+        late.saved = false; /* `appendonly` is on again, so an earlier dump no longer counts. */
         return;
     }
     if (stage == LATE_ENDS && all_ended()) {
@@ -223,7 +227,8 @@ void late_log_end(struct worker *w)
         dump_wait(w, on_saved, NULL);
         return;
     }
-    if (!saving_begin(w, &ending)) return; /* something is being saved: again in a second */
+    /* If another snapshot is running, the next cron run tries again. */
+    if (!saving_begin(w, &ending)) return;
 }
 
 void late_log_step(struct worker *w)

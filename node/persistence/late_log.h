@@ -1,28 +1,36 @@
-/* node/persistence/late_log.h: `appendonly` switched while the node runs. On: the log begins in the moment of a checkpoint, with which it
- * counts. Off: with save points all keys are saved first; then the log ends, and what it held goes. On worker 0, but where it says
- * so. */
+/* node/persistence/late_log.h: switches `appendonly` on or off in a running node. The functions
+ * run on worker 0 unless a comment says otherwise.
+ *
+ * When it is switched on, the WAL starts together with a checkpoint, and becomes valid when that
+ * commits. When it is switched off and save points are set, a dump is saved first; then the WAL
+ * is closed and its files are deleted. */
 #ifndef MOON_NODE_PERSISTENCE_LATE_LOG_H
 #define MOON_NODE_PERSISTENCE_LATE_LOG_H
 
 #include <stdbool.h>
 
 struct worker;
-void late_log_open(
-    void); /* now and then: on a thread, unless it is under way or has failed a moment ago */
-bool late_log_ready(
-    void); /* a checkpoint is to begin, or (again) to be made: the log does not count yet */
-void late_log_begin(void);  /* ready, and all shards are paused */
-void late_log_counts(void); /* any thread */
+/* Opens the WAL directory on a background thread, unless that is in progress or failed recently.
+ * It is called periodically. */
+void late_log_open(void);
+/* Returns true if the directory is open and the WAL still needs its first checkpoint. */
+bool late_log_ready(void);
+/* Starts the WAL on all shards. late_log_ready() must be true and all shards paused. */
+void late_log_begin(void);
+/* Marks the WAL valid after its first checkpoint. Any thread may call it. */
+void late_log_counts(void);
 
-void late_log_end(struct worker *w); /* now and then while there is a log and should be none */
-/* Each worker, for itself: goes on with the end of its log. */
+/* Advances the steps of switching the WAL off, if `appendonly` is no. It is called periodically. */
+void late_log_end(struct worker *w);
+/* Continues closing this worker's log. Each worker calls it for itself. */
 void late_log_step(struct worker *w);
 
-bool late_log_busy(
-    const struct worker
-        *w); /* something is under way that a stop waits for; each worker, for itself */
+/* Returns true while shutdown must wait for a switch in progress. Each worker calls it for
+ * itself. */
+bool late_log_busy(const struct worker *w);
 
-/* It was begun, but lacks the keys from before: its first checkpoint is not done. */
+/* Returns true if the WAL has started but lacks the older keys, because its first checkpoint is
+ * not done. */
 bool late_log_is_partial(void);
 
 #endif

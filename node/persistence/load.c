@@ -1,14 +1,16 @@
-/* How a node comes by its data. Main leads, the workers follow; `phase` says how far it is:
+/* node/persistence/load.c: loads the node's data at startup. The main thread advances `phase`,
+ * and the workers follow:
  *
- *           main                                   each worker
- *   CHECKS  checks all logs, finds the cut         turns, answers LOADING
- *   REPLAYS waits                                  replays its slots in slices, turns between them
- *   OPENS   began the next generation, waits       opens its log
- *   IMPORTS, FOLLOWS: import/start.c, if there is data of redis-server to take over
- *   SERVES  …                                      worker 0 accepts, if it does not yet
+ *             main thread                        each worker
+ *   CHECKS    validates the WAL, finds the cut   runs its event loop, answers LOADING
+ *   REPLAYS   waits                              replays its slots in time slices
+ *   OPENS     begins a generation, waits         opens its log
+ *   IMPORTS, FOLLOWS: only when Redis's files are imported (import/start.c)
+ *   SERVES    waits                              worker 0 accepts clients, if it does not yet
  *
- * A stop is seen at every place: nothing of the log is changed before OPENS. A node with little to load
- * accepts nobody before it serves: connections wait in the backlog instead of being told LOADING. */
+ * Shutdown can interrupt any phase, and the WAL is not modified before replay has finished. If
+ * the load is short, no client is accepted until it ends, so connections wait in the listen
+ * backlog instead of getting LOADING. */
 #include "node/persistence/load.h"
 
 #include <stdio.h>
@@ -30,11 +32,12 @@
 #include "shard/journal/checkpoint.h"
 #include "shard/rt/notify.h"
 
-#define QUIET_MS 100  /* loads shorter than this are not shown to clients */
-#define SLICE_US 1000 /* of replay, between two turns */
-#define TELL_MS 1000  /* between two lines about the progress */
-#define TICK_MS 2     /* while a worker waits for key-load-delay */
-/* A service manager ends what is not ready in time (systemd: 90 s). A load that goes on gets more of it. */
+#define QUIET_MS 100  /* Clients are not accepted during a load shorter than this. */
+#define SLICE_US 1000 /* Replay time between two event-loop iterations. */
+#define TELL_MS 1000  /* Interval between progress lines in the server log. */
+#define TICK_MS 2     /* Timer interval while a worker waits for key-load-delay. */
+/* A service manager kills a process that is not ready in time (systemd: 90 s). Each progress
+ * report extends its timeout by this much. */
 #define PATIENCE_US 30000000u
 
 int64_t load_until_us;
@@ -50,7 +53,7 @@ void load_progress(uint64_t *done_out, uint64_t *total_out)
     uint64_t replayed = 0;
     for (uint32_t i = 0; i < node.shards; i++)
         replayed += atomic_load_explicit(&node.workers[i]->replayed_bytes, memory_order_relaxed);
-    if (checked > total) checked = total; /* the latter is found without reading all */
+    if (checked > total) checked = total; /* The total is only an estimate. */
     double share = total > 0 ? (double)checked / (double)total / 2 : 0;
     if (all > 0) share = 0.5 + (double)replayed / (double)all / 2;
     *total_out = total;
@@ -68,7 +71,7 @@ static void tell_progress(const char *doing)
     notify_service("STATUS=Loading: %.0f %% done\nEXTEND_TIMEOUT_USEC=%u", percent, PATIENCE_US);
 }
 
-/* ---- main: signals */
+/* ---- main thread: signals */
 
 static void note_stop(int number)
 {
@@ -77,7 +80,8 @@ static void note_stop(int number)
                    number == SIGINT ? "SIGINT" : "SIGTERM");
 }
 
-/* Waits for the bell, at most wait_ms. */
+/* Waits up to wait_ms for LOAD_BELL, the workers' signal that a phase is done, or for a shutdown
+ * signal. */
 static void wait_bell(const sigset_t *signals, int64_t wait_ms)
 {
     struct timespec t = {.tv_sec = wait_ms / 1000, .tv_nsec = wait_ms % 1000 * 1000000};
@@ -92,7 +96,8 @@ static void enter_phase(enum node_phase phase)
         io_wake(node.workers[i]->shard.io);
 }
 
-/* Until all workers have said that they are through. False: stop, or one failed. */
+/* Waits until all workers have finished the phase. Returns false if one failed or the node is
+ * shutting down. */
 static bool wait_workers(const sigset_t *signals, const char *doing)
 {
     struct node_load *l = &node.load;
@@ -109,7 +114,7 @@ static bool wait_workers(const sigset_t *signals, const char *doing)
     return !atomic_load_explicit(&l->failed, memory_order_acquire);
 }
 
-/* ---- main: the steps */
+/* ---- main thread: the phases */
 
 bool load_watch(void *ctx, uint64_t done, uint64_t total)
 {
@@ -164,7 +169,8 @@ static bool begin_generation(void)
     return rc == RC_OK;
 }
 
-/* `databases` may have been more when the log was written. */
+/* Warns about keys in databases beyond `databases`, which may have been higher when the WAL was
+ * written. */
 static void tell_hidden(uint64_t keys, uint32_t last)
 {
     if (keys == 0) return;
@@ -225,7 +231,8 @@ static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     if (*failed_out || atomic_load(&node.stopping)) return false;
     *failed_out = !import_run(io, signals) && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
-    /* Clients may be answered from here on: a signal stays pending for the stop that saves and hands over. */
+    /* Clients may be served from here on. Leave shutdown signals pending for the normal shutdown
+     * path, which saves data and hands over. */
     sigset_t bell;
     (void)sigemptyset(&bell);
     (void)sigaddset(&bell, LOAD_BELL);
@@ -233,9 +240,9 @@ static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     return !*failed_out && !atomic_load(&node.stopping);
 }
 
-/* ---- a worker */
+/* ---- on each worker */
 
-struct loading { /* of worker 0: accepts when it takes long */
+struct loading { /* Lets worker 0 begin accepting clients if the load takes long. */
     struct worker *worker;
     struct timer quiet;
     bool listens, failed;
@@ -248,7 +255,8 @@ static void accept_clients(struct loading *l)
     l->failed = !l->listens;
 }
 
-/* Nobody is told LOADING while there is nothing to load, however long the first files take. */
+/* Starts accepting clients once QUIET_MS has passed. With no data to load it keeps waiting, so
+ * that slow file creation never causes LOADING replies. */
 static void on_quiet_over(struct timer *t)
 {
     struct loading *l = container_of(t, struct loading, quiet);
@@ -258,7 +266,8 @@ static void on_quiet_over(struct timer *t)
         reactor_arm(&l->worker->shard.reactor, t, QUIET_MS);
 }
 
-/* Turns until main is that far. False: the node stops. */
+/* Runs the event loop until the main thread reaches `phase`. Returns false if the node is
+ * shutting down. */
 static bool await(struct worker *w, enum node_phase phase)
 {
     while (!atomic_load(&node.stopping)) {
@@ -368,7 +377,9 @@ static void follow(struct worker *w, struct loading *l)
     if (!import_follow(w)) return;
     if (!await(w, NODE_SERVES)) return;
     temporal_start(&w->shard);
-    shard_start_upkeep(&w->shard); /* commands of another log may need what expired meanwhile */
+    /* Start expiry only now: until the load ends, later commands may still need keys that have
+     * expired. */
+    shard_start_upkeep(&w->shard);
     accept_clients(l);
     report(!l->failed);
 }
@@ -397,8 +408,9 @@ static bool init(void)
     return true;
 }
 
-/* With other shards a member of a cluster loses its position in its group's stream, which a failover goes by. So that never
- * happens merely because the machine or the default has changed. */
+/* Keeps a cluster member's previous number of shards unless `shards` is set. A different number
+ * loses its position in the group's replication stream, which failover relies on, so a new
+ * machine or default must not change it. */
 static void choose_shards(struct io *io)
 {
     if (config.shards != 0 || !config.cluster_enabled) return;

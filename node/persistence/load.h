@@ -1,5 +1,6 @@
-/* node/persistence/load.h: from the start of the workers to the first command: the logs are checked, then replayed, while
- * the node already answers LOADING and the commands that look at no key. */
+/* node/persistence/load.h: loads the node's data at startup. The main thread validates the WAL,
+ * and then each worker replays its slots. Meanwhile the node answers LOADING, except to commands
+ * that need no data. */
 #ifndef MOON_NODE_PERSISTENCE_LOAD_H
 #define MOON_NODE_PERSISTENCE_LOAD_H
 
@@ -7,29 +8,36 @@
 
 #include "node/worker.h"
 
-/* ---- steps of others, between OPENS and SERVES (import/start.c) */
+/* ---- For extra load phases between NODE_OPENS and NODE_SERVES (import/start.c). */
 
-/* Main: all workers take it. False: a stop, or one failed. */
+/* Makes all workers run a phase, and waits for them. Call it on the main thread. Returns false
+ * if one failed or the node is shutting down. */
 MUST_CHECK bool load_step(enum node_phase phase, const sigset_t *signals, const char *doing);
-/* A worker: waits for it and takes it, if main asks for it. False: the node stops. */
+/* Waits for `phase` on a worker and runs `step`, unless the main thread skips that phase.
+ * Returns false if the node is shutting down. */
 MUST_CHECK bool load_take(struct worker *w, enum node_phase phase, bool (*step)(struct worker *w));
-/* Main, in the midst of work on files: looks for signals, tells how far it is. False: stop. */
+/* load_watch() is the main thread's progress callback while it reads files. It checks for
+ * signals and logs the progress, and returns false if the node is shutting down. */
 struct load_watch {
     const sigset_t *signals;
     uint64_t told_ns;
 };
 bool load_watch(void *ctx, uint64_t done, uint64_t total);
-/* Main: so many keys are there now, from so many bytes of node.load.source. */
+/* Logs how many keys were loaded from `bytes` bytes of node.load.source. Call it on the main
+ * thread. */
 void load_tell(uint64_t bytes);
-/* key-load-delay, as in Redis, for so many keys: for tests of what is slow elsewhere. */
+/* Waits for key-load-delay per key, as Redis does. Tests use it to slow a load down. */
 void load_pause(struct worker *w, uint64_t keys);
 
-/* Was the log asked for, or left on? `appendonly no` is not always followed. */
+/* Returns true if the configuration asks for the WAL. It can be false with the WAL on, because
+ * `appendonly no` in a file is overridden when save points are set. */
 bool log_is_wanted(void);
 
-/* Bytes of log that were looked at, and in all, for INFO: a checked byte is half of one. */
+/* Returns the load's progress in bytes, for INFO. Validation counts as the first half and replay
+ * as the second. */
 void load_progress(uint64_t *done_out, uint64_t *total_out);
-/* Not 0: what was logged later is discarded at the start. moonctl sets it for the scratch node of a restore. */
+/* If not 0, startup discards everything logged after this time. moonctl sets it for the
+ * temporary node of a restore. */
 extern int64_t load_until_us;
 
 #endif

@@ -1,6 +1,6 @@
-/* node/persistence/log_check.c: the log is opened as a start would open it. That alone writes nothing, so a repair is
- * looked at before it is made: opened to be repaired, the journal says what it would lose, and only
- * journal_set_start() makes it so. */
+/* node/persistence/log_check.c: checks a WAL by opening it as startup would, on the main thread.
+ * Opening writes nothing, so a repair can be previewed: in repair mode recovery logs what would
+ * be lost, and only journal_set_start() makes that final. */
 #include "node/persistence/log_check.h"
 
 #include <errno.h>
@@ -12,7 +12,8 @@
 #include "node/persistence/checkpoint.h"
 #include "shard/base/log.h"
 
-/* Unlike a start it creates nothing: a wrong path must not become a directory. */
+/* Changes to the data directory and returns true if it has a WAL. Unlike startup it creates
+ * nothing, so a mistyped path does not become a directory. */
 static bool has_log(void)
 {
     return chdir(config.dir) == 0 && getcwd(node.dir, sizeof node.dir) != NULL &&
@@ -34,7 +35,7 @@ static enum log_check_exit repair(struct io *io)
     struct journal_set *set = NULL;
     struct buf why;
     buf_init(&why, MEM_NODE);
-    enum rc rc = journal_set_open(&opts, io, &set, &why); /* says what is lost */
+    enum rc rc = journal_set_open(&opts, io, &set, &why); /* This logs what the repair loses. */
     if (rc == RC_OK && config.log_repair) rc = journal_set_start(set, &why);
     enum log_check_exit code = rc == RC_OK ? LOG_CHECK_OK : fail(rc, &why);
     if (set != NULL) journal_set_close(set);
@@ -68,7 +69,8 @@ int log_check_run(struct io *io)
         (void)printf("%s: the log is whole\n", node.dir);
     } else if (rc == RC_CORRUPT) {
         (void)printf("%.*s\n", (int)why.len, why.len > 0 ? (const char *)why.data : "");
-        (void)fflush(stdout); /* the journal's own lines follow on the same descriptor */
+        /* Flush first, because recovery's log lines go to the same descriptor. */
+        (void)fflush(stdout);
         code = repair(io);
     } else {
         code = fail(rc, &why);

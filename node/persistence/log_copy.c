@@ -1,3 +1,5 @@
+/* node/persistence/log_copy.c: the --copy-log tool: its arguments, progress output and exit
+ * status (see log_copy.h). It runs on the main thread. */
 #include "node/persistence/log_copy.h"
 
 #include <inttypes.h>
@@ -12,7 +14,8 @@
 #include "node/persistence/notes.h"
 #include "shard/base/time_text.h"
 
-#define TELL_NS UINT64_C(10000000000) /* between two lines; on a terminal one line changes */
+/* Interval between progress lines. On a terminal, one line is redrawn every CHANGE_NS instead. */
+#define TELL_NS UINT64_C(10000000000)
 #define CHANGE_NS UINT64_C(200000000)
 
 struct progress {
@@ -38,7 +41,7 @@ static const char *word(uint32_t i)
     return config.copy_log[i][0] == 0 ? NULL : config.copy_log[i];
 }
 
-/* All files of the source are open at once. */
+/* Raises the descriptor limit, because the copy opens all source files at once. */
 static void raise_limit(void)
 {
     struct rlimit r;
@@ -94,7 +97,7 @@ int log_copy_run(struct io *io)
     struct journal_copied done;
     struct buf why;
     buf_init(&why, MEM_NODE);
-    node.shards = 1; /* whoever starts on the copy has as many as he likes */
+    node.shards = 1; /* Any value works: a node started on the copy may use any number of shards. */
     p.told_ns = p.begun_ns;
     enum rc rc = log_copy_checked(&c, io, &done, &why);
     if (p.terminal && p.told) (void)fputc('\n', stderr);

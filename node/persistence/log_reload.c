@@ -1,5 +1,6 @@
-/* As after a kill: the log is opened beside who writes it, and read by worker 0 while all others are paused. What is wrong
- * with a log is known before anything is forgotten. */
+/* node/persistence/log_reload.c: DEBUG LOADAOF, which rebuilds all keys from the WAL as a
+ * restart after a kill would. Worker 0 opens the live WAL read-only and replays it while the
+ * other workers are paused. The WAL is validated before any key is dropped. */
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
 #include "node/config/config.h"
@@ -16,8 +17,8 @@
 
 #define TRIES_MAX 100000u
 
-static struct {             /* of worker 0 */
-    struct everywhere *ask; /* NULL: none is under way */
+static struct {             /* Only worker 0 uses this. */
+    struct everywhere *ask; /* The running request, or NULL. */
     struct buf *why;
     uint32_t tries;
 } run;
@@ -39,7 +40,8 @@ static enum rc reload_shard(struct shard *s, struct journal_set *set)
     struct slab *own = slab_use(s->slab);
     const struct journal_unit flush = {.opcode = OP_FLUSHALL, .slot = JOURNAL_SLOT_ALL, .logs = 1};
     temporal_reset(s);
-    enum rc rc = shard_run_unit(s, flush) ? replay(s, set) : RC_CORRUPT; /* engines hear of it */
+    /* Run FLUSHALL as a record, so that engines drop their state too. */
+    enum rc rc = shard_run_unit(s, flush) ? replay(s, set) : RC_CORRUPT;
     temporal_start(s);
     (void)slab_use(own);
     return rc;
@@ -50,7 +52,7 @@ static enum rc reload_all(struct worker *w)
     struct journal_opts opts = node_journal_opts(false);
     struct journal_set *set;
     opts.beside = true;
-    shard_pass_end(&w->shard); /* the others have ended theirs */
+    shard_pass_end(&w->shard); /* The paused workers have already written their logs. */
     enum rc rc = journal_set_open(&opts, w->shard.io, &set, run.why);
     if (rc != RC_OK) return rc;
     script_forget_libraries();
@@ -60,7 +62,8 @@ static enum rc reload_all(struct worker *w)
     return rc;
 }
 
-/* Under `always` what is on its way to the disk is in no file yet. */
+/* Returns true if the files hold all records. Under `always`, writes are asynchronous and may
+ * still be in flight. */
 static bool all_written(void)
 {
     for (uint32_t i = 0; i < node.shards; i++) {
@@ -128,7 +131,8 @@ static void log_reload(struct call *c)
     }
     struct checkpoint_facts checkpoints;
     checkpoint_facts(&checkpoints);
-    if (rename_was_handed_over() && checkpoints.count == 0) { /* one thread cannot replay that */
+    /* Renames that cross shards need several threads to replay. */
+    if (rename_was_handed_over() && checkpoints.count == 0) {
         reply_error(
             c->reply,
             "ERR the log has renames from another number of shards: run BGREWRITEAOF first");

@@ -1,4 +1,6 @@
-/* The file has a line "name microseconds" for each note. One that is missing or unreadable means "never". */
+/* node/persistence/notes.c: reads and writes the `notes` file, which has one "name microseconds"
+ * line per note. A missing or unreadable line means "never". Each change starts a short-lived
+ * thread that rewrites the file. */
 #include "node/persistence/notes.h"
 
 #include <stdio.h>

@@ -1,17 +1,19 @@
-/* node/persistence/notes.h: a few times that a node remembers between starts, in the file `notes` of its directory. Any thread. */
+/* node/persistence/notes.h: a few timestamps that survive restarts, kept in the file `notes` in
+ * the data directory. Any thread may use them. */
 #ifndef MOON_NODE_PERSISTENCE_NOTES_H
 #define MOON_NODE_PERSISTENCE_NOTES_H
 
 #include <stdint.h>
 
 enum note {
-    NOTE_COPIED,   /* the data last became a copy of another node's; INT64_MAX while that lasts */
-    NOTE_BACKUP,   /* the moment of the last backup */
-    NOTE_ARCHIVED, /* up to when the WAL is archived */
+    NOTE_COPIED,   /* When the data was last copied from another node; INT64_MAX during the copy. */
+    NOTE_BACKUP,   /* The time of the last backup. */
+    NOTE_ARCHIVED, /* The time up to which the WAL is archived. */
     NOTES
 };
 void notes_load(const char *dir);
-int64_t note_get(enum note which);          /* in µs since 1970; 0: never */
-void note_set(enum note which, int64_t us); /* does not block: a thread writes the file */
+int64_t note_get(enum note which); /* Returns µs since 1970, or 0 for never. */
+/* Does not block: a background thread writes the file. */
+void note_set(enum note which, int64_t us);
 
 #endif

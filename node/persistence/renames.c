@@ -1,3 +1,5 @@
+/* node/persistence/renames.c: the conditions under which a RENAME may be logged without its
+ * value (see renames.h). It runs on the worker that executes the command. */
 #include "node/persistence/renames.h"
 
 #include "cluster/topology/slotmap.h"
@@ -13,7 +15,8 @@ void renames_keep_values(void)
     keeps_values = true;
 }
 
-/* Any node may get the record: as a replica, or with a slot that moves. */
+/* Returns true if every node in the cluster understands the rename record. Any of them may
+ * receive it, as a replica or through a slot migration. */
 static bool all_nodes_read_it(const struct slotmap *m)
 {
     for (uint32_t i = 0; m != NULL && i < m->nodes_count; i++)
@@ -24,13 +27,14 @@ static bool all_nodes_read_it(const struct slotmap *m)
 bool renames_may_log_names(const struct shard *s, const struct db_key *from,
                            const struct db_key *to)
 {
-    /* A TXN runs commands on a shard of its own, and commits each key by itself. */
+    /* A TXN runs its commands on a private shard and commits each key separately. */
     if (s != &node.workers[s->index]->shard || keeps_values) return false;
-    /* Slots of change capture from an earlier run, which their reader has not taken up yet. */
+    /* Change-capture slots from an earlier run exist but are not loaded yet, and may need the
+     * value. */
     if (s->journal != NULL && journal_awaits_holds(node.journal_set)) return false;
     /* The history of a key is rebuilt from that key's effects alone. */
     if (temporal_records(s, from) || temporal_records(s, to)) return false;
-    /* A cluster copies and moves each slot by itself. */
+    /* A cluster copies and moves slots separately, so both keys must be in one slot. */
     return !config.cluster_enabled || (from->slot == to->slot && worker_self()->map != NULL &&
                                        all_nodes_read_it(worker_self()->map));
 }

@@ -1,4 +1,5 @@
-/* SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF, SHUTDOWN. Worker 0 leads what is saved, so it is asked. */
+/* node/persistence/save_cmd.c: SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SHUTDOWN. Worker 0
+ * starts all snapshots, so the client's worker forwards the request to it. */
 #include "node/cluster/handover.h"
 #include "node/commands.h"
 #include "node/config/config.h"
@@ -7,12 +8,12 @@
 
 struct asked {
     struct everywhere *ask;
-    const char *error; /* NULL: `status` */
+    const char *error; /* If NULL, the reply is `status`. */
     const char *status;
     enum { SAVE_NOW, SAVE_SCHEDULE, SAVE_CANCEL } how;
-    /* Of SHUTDOWN: */
+    /* Only SHUTDOWN uses the fields below. */
     bool save, now;
-    uint32_t from; /* the worker of its connection */
+    uint32_t from; /* The worker of the client's connection. */
     struct timer poll;
 };
 
@@ -109,7 +110,7 @@ static void run_bgsave(struct call *c)
     ask(c, begin_bgsave, reply_asked, a);
 }
 
-/* ---- SAVE: others are served meanwhile */
+/* ---- SAVE. Unlike in Redis, other clients are served meanwhile. */
 
 static void on_saved(struct worker *w, void *ctx, bool ok)
 {
@@ -194,7 +195,8 @@ static void begin_shutdown(struct worker *w, struct everywhere *e, void *arg)
     stop_after_handover(&a->poll);
 }
 
-/* No reply: the connection closes when the log is safe. */
+/* Replies only if the final dump failed. On success the connection just closes, once the WAL is
+ * synced. */
 static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asked *a = arg;
@@ -215,7 +217,7 @@ static void run_shutdown(struct call *c)
         reply_error(c->reply, "ERR No shutdown in progress.");
     } else if (a.save || (config.cluster_enabled && !a.now && !node_loading())) {
         handover_shutdowns[a.from]++;
-        /* Only a dump needs worker 0, which a script may hold. */
+        /* Use worker 0 only if a dump is needed, because a script may be keeping it busy. */
         ask_worker(c, a.save ? 0 : a.from, begin_shutdown, reply_if_unsaved, a);
     } else {
         node_stop();

@@ -1,3 +1,5 @@
+/* node/persistence/saving.c: one atomic pointer names the running snapshot. Worker 0 claims it,
+ * waits until no transaction is in flight, and begins the snapshot under the barrier. */
 #include "node/persistence/saving.h"
 
 #include "node/dispatch/barrier.h"

@@ -1,4 +1,5 @@
-/* Settings of the log and of snapshots. */
+/* node/persistence/settings.c: the table of settings for the WAL and RDB files. The
+ * configuration code reads it at startup and for CONFIG GET and SET. */
 #include "node/config/rows.h"
 #include "node/node.h"
 #include "node/persistence/checkpoint.h"
@@ -8,7 +9,7 @@
 
 NAMES(fsync_names, {"everysec", JOURNAL_EVERYSEC}, {"always", JOURNAL_ALWAYS}, {"no", JOURNAL_NO});
 NAMES(cipher_names, {"off", ENCRYPT_OFF}, {"aes-256-gcm", ENCRYPT_AES_256_GCM});
-/* Without effect here: only the names count. */
+/* These values are accepted for compatibility and have no effect. */
 NAMES(sanitize_names, {"no", 0}, {"yes", 0}, {"clients", 0});
 
 static bool check_save(struct bytes text, const char **error_out)
@@ -44,8 +45,9 @@ static bool check_live_dir(struct bytes text, const char **error_out)
     return bytes_equal(text, bytes_of(node.dir)) || bytes_equal(text, bytes_of(config.dir));
 }
 
-/* A redis.conf as it is shipped says `appendonly no` and leaves the data to the save points, which are in force without
- * a line. The log loses less than they do, so it stays. Who switches it off where the node is called means it. */
+/* True if the configuration said `appendonly no`. The stock redis.conf says so and relies on the
+ * default save points. The WAL loses less data than they do, so it stays on if that line comes
+ * from a file. On the command line, `appendonly no` is obeyed. */
 static bool said_no;
 
 static void settle_log(struct buf *why)

@@ -1,5 +1,6 @@
-/* Before anything of it is taken: all checksums, lengths and kinds of values of the files. What is in a value that the file's
- * checksum does not vouch for is found out when it is built. */
+/* node/persistence/import/check.c: validates the checksums, lengths and value types of all files
+ * before anything is imported. It runs on the main thread. The inner structure of a value is
+ * only validated later, when the value is built. */
 #include "node/config/config.h"
 #include "node/persistence/import/import_priv.h"
 #include "shard/base/log.h"
@@ -7,7 +8,7 @@
 
 #define TELL_BYTES (4u << 20)
 
-/* False: stop. */
+/* Reports progress every TELL_BYTES. Returns false if the callback asks to stop. */
 static bool tell(struct import_check *c, const struct import_file *f, uint64_t *told)
 {
     uint64_t at = rdb_offset(&f->in);
@@ -93,7 +94,8 @@ static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, b
                 (unsigned long long)(size - end), (unsigned long long)end);
 }
 
-/* The last file may end anywhere: what is behind its last whole command, or before the EXEC of one, never counted. */
+/* Decides whether a file's truncated end is acceptable. Only the last file may be truncated; an
+ * incomplete command, or a MULTI without its EXEC, is then left out. */
 static enum rc judge_end(const struct import_check *c, const struct import_file *f, enum rc rc,
                          uint64_t end, bool in_multi, struct buf *why)
 {

@@ -1,5 +1,6 @@
-/* Commands of an append-only file run one after the other on worker 0, on the data of all shards, while the others are
- * paused: they may name keys of any. Times were decided when they were written, so nothing expires on the way. */
+/* node/persistence/import/commands.c: runs the commands of an append-only file in order. A
+ * command may name keys on any shard, so worker 0 runs them while the other workers are paused.
+ * Expiry was already decided when the file was written, so no key expires during the import. */
 #include <pthread.h>
 #include <stdio.h>
 
@@ -17,7 +18,7 @@
 
 /* ---- reading */
 
-/* "#TS:…" and other notes of Redis 7. */
+/* Skips Redis 7's annotation lines, such as "#TS:…". */
 static enum rc skip_notes(struct rdb_in *in)
 {
     while (in->rc == RC_OK && rdb_offset(in) < in->size) {
@@ -67,7 +68,7 @@ enum rc import__next_command(struct import_file *f, struct arena *args, struct r
     }
 }
 
-/* ---- what may stand there */
+/* ---- which commands are accepted */
 
 static bool refuse(struct rdb_in *in, uint64_t at, const struct resp_request *r, const char *why)
 {
@@ -76,7 +77,8 @@ static bool refuse(struct rdb_in *in, uint64_t at, const struct resp_request *r,
                        why);
 }
 
-/* They say nothing about data. MULTI and EXEC: the check has seen to their pairs. SCRIPT LOAD: of versions before 7. */
+/* Returns true for commands that change no data and are skipped. check.c has already paired
+ * MULTI and EXEC. Redis before version 7 logs SCRIPT LOAD. */
 static bool is_passed(struct bytes name)
 {
     return bytes_is(name, "multi") || bytes_is(name, "exec") || bytes_is(name, "ping") ||
@@ -136,7 +138,7 @@ struct replay {
     struct worker *worker;
     struct import_file *file;
     struct buf said;
-    uint64_t at; /* where the command begins */
+    uint64_t at; /* File offset of the current command. */
     uint8_t db;
 };
 
@@ -151,7 +153,8 @@ static bool select_db(struct replay *p, const struct resp_request *r)
     return true;
 }
 
-/* From now on: the few commands that say so count from the time at which they are read, as in Redis. */
+/* As in Redis, a command with a relative TTL counts from the time at which it is read. A TIME
+ * option supplies the clock explicitly. */
 int64_t import_time_of(const struct request *rq)
 {
     uint32_t traits = rq->spec != NULL ? rq->spec->traits : 0;
@@ -202,7 +205,7 @@ static bool logs_behind(void)
     return false;
 }
 
-/* For about a millisecond. RC_NOTFOUND: no more. */
+/* Runs commands for about a millisecond. Returns RC_NOTFOUND at the end of the file. */
 static enum rc run_some(struct replay *p)
 {
     struct worker *w = p->worker;
@@ -232,7 +235,8 @@ static enum rc run_file(struct worker *w, const struct import_part *part, uint64
     buf_init(&p.said, MEM_NODE);
     while (rc == RC_OK) {
         rc = run_some(&p);
-        for (uint32_t i = 0; i < node.shards; i++) /* all of them are through so far */
+        /* Worker 0 runs the commands for all shards, so it reports the progress of all. */
+        for (uint32_t i = 0; i < node.shards; i++)
             atomic_store_explicit(&node.workers[i]->replayed_bytes,
                                   *done + rdb_offset(&f.in) - part->from, memory_order_relaxed);
         reactor_turn(&w->shard.reactor, false);
@@ -245,7 +249,8 @@ static enum rc run_file(struct worker *w, const struct import_part *part, uint64
     return rc == RC_NOTFOUND ? RC_OK : rc;
 }
 
-/* An index that Moon cannot have is named, and the keys come without it. */
+/* Runs one index definition. If Moon refuses it, a warning names it and the keys are imported
+ * without it. */
 static void run_definition(struct worker *w, const struct bytes *argv, uint32_t argc, size_t bytes)
 {
     struct buf said = {.tag = MEM_NODE};

@@ -1,3 +1,5 @@
+/* node/persistence/import/file.c: feeds a file to the RDB reader (shard/rdb) through a sliding
+ * buffer, decrypting it if needed. It blocks, on the thread that opened the file. */
 #include <errno.h>
 #include <fcntl.h>
 
@@ -5,7 +7,7 @@
 
 #define WINDOW_BYTES (1u << 20)
 
-/* Moves what is left to the front of a window that holds `need`. */
+/* Moves the `have` unread bytes to the front of a buffer that can hold `need` bytes. */
 static bool make_room(struct import_file *f, size_t need, size_t have)
 {
     size_t cap = need > WINDOW_BYTES ? need : WINDOW_BYTES;

@@ -1,5 +1,7 @@
-/* node/persistence/import/import.h: data of redis-server in the directory of a node that has none of its own: an RDB file, or an
- * append-only file of one or several parts. Read once, into the shards and their logs, before the node serves. */
+/* node/persistence/import/import.h: imports Redis's files from the directory of a node that has
+ * no data of its own: an RDB file, or an append-only file of one or several parts. They are read
+ * once, into the shards and the WAL, before the node serves. The main thread validates the files
+ * and the workers load them. */
 #ifndef MOON_NODE_PERSISTENCE_IMPORT_IMPORT_H
 #define MOON_NODE_PERSISTENCE_IMPORT_IMPORT_H
 
@@ -7,22 +9,27 @@
 
 #include "node/worker.h"
 
-/* ---- calls of load.c */
+/* ---- Called by ../load.c. */
 
-/* Main, the log was checked and not yet replayed: what it holds of an import that was cut off is forgotten. */
+/* Discards the WAL if it holds an interrupted import. The main thread calls it after validation
+ * and before replay. */
 void import_drop_part(struct io *io);
-/* Main, the logs are open. False: why not was logged, or the node stops. */
+/* Runs the import, if there is one, on the main thread once the logs are open. Returns false
+ * after logging an error, or on shutdown. */
 MUST_CHECK bool import_run(struct io *io, const sigset_t *signals);
-/* A worker, meanwhile. False: the node stops. */
+/* Runs a worker's share of import_run(). Returns false on shutdown. */
 MUST_CHECK bool import_follow(struct worker *w);
 
-/* The time at which a command that Redis has logged or replicated is to run; mostly 0, so that no key counts as expired. */
+/* Returns the clock value for a command that Redis has logged or replicated. It is usually 0, so
+ * that no key counts as expired. */
 int64_t import_time_of(const struct request *rq);
 
-/* The row for a command that Redis only logs and replicates, such as FT._CREATEIFNX. NULL: the name is none of them. */
+/* Returns the command spec of a command that Redis only logs and replicates, such as
+ * FT._CREATEIFNX, or NULL. */
 const struct cmd_spec *import_find_internal(struct bytes name);
 
-/* ---- for INFO: files that were read, and that are there but were not; empty: none */
+/* ---- For INFO: the names of the files that were imported, and of those found but ignored.
+ * Either may be empty. */
 const char *import_read_files(void);
 const char *import_unread_files(void);
 

@@ -1,4 +1,5 @@
-/* node/persistence/import/import_priv.h: what is to be read, and a file through a window. */
+/* node/persistence/import/import_priv.h: the import plan, the buffered file reader and the steps
+ * of an import. Each section says which thread runs it. */
 #ifndef MOON_NODE_PERSISTENCE_IMPORT_IMPORT_PRIV_H
 #define MOON_NODE_PERSISTENCE_IMPORT_IMPORT_PRIV_H
 
@@ -8,29 +9,34 @@
 
 #define IMPORT_PATH_MAX 600
 
-/* ---- mark.c: main. CUT: an import did not come to its end, so what the log holds is a part of it. */
+/* ---- mark.c, on the main thread. IMPORT_CUT means that an import was interrupted, so the WAL
+ * holds only part of it. */
 enum import_state { IMPORT_NEVER, IMPORT_CUT, IMPORT_DONE };
 enum import_state import__state(struct io *io);
-/* From here on a start that finds the import cut off begins it anew. */
+/* Records that an import has begun. A startup that finds it unfinished starts it again. */
 MUST_CHECK enum rc import__begin(struct io *io, struct buf *why);
-/* All workers are through: it is on the disk, and will not be read again. */
+/* Syncs the WAL and records that the import is done, so that the files are not read again. All
+ * workers must have finished. */
 MUST_CHECK enum rc import__end(struct io *io, struct buf *why);
 
-/* ---- plan.c: main. Finds the files and looks through all of them; nothing is changed. *found_out false: there are none.
- * RC_CLOSED: stopped. Else *why names file, place and reason. */
-typedef bool import_watch(void *ctx, uint64_t done, uint64_t total); /* false stops */
+/* ---- plan.c, on the main thread. import__look() finds the files and validates them without
+ * changing anything. *found_out is false if there are none. It returns RC_CLOSED if `watch`
+ * stopped it; for other errors *why gives file, offset and reason. */
+/* A progress callback. Returning false stops the validation. */
+typedef bool import_watch(void *ctx, uint64_t done, uint64_t total);
 MUST_CHECK enum rc import__look(struct io *io, import_watch *watch, void *ctx, bool *found_out,
                                 struct buf *why);
-uint64_t import__bytes(void); /* of what was found */
-/* Instead: this node needs none. Says what lies there all the same. */
+uint64_t import__bytes(void); /* Returns the number of bytes to import. */
+/* Replaces import__look() on a node that has data of its own: it only reports the files that it
+ * ignores. */
 void import__pass_over(void);
 
-/* ---- keys.c, commands.c: each worker its keys; then worker 0, while the others turn, the commands of all. RC_CLOSED: the node
- * stops. */
+/* ---- keys.c and commands.c. Each worker builds its own keys; then worker 0 runs all commands.
+ * Both return RC_CLOSED on shutdown. */
 MUST_CHECK enum rc import__keys(struct worker *w, struct buf *why);
 MUST_CHECK enum rc import__commands(struct worker *w, struct buf *why);
 
-/* ---- file.c */
+/* ---- file.c, on any thread. */
 
 struct import_file {
     struct dump_file dump;
@@ -41,52 +47,58 @@ struct import_file {
     uint8_t *data;
     size_t cap;
 };
-/* RC_OK, or *why. `path` is borrowed. From offset `from` to `to`. */
+/* Opens a file for buffered reading, borrowing `path`. On failure *why has the reason. */
 MUST_CHECK enum rc import__open(struct import_file *f, struct io *io, const char *path,
                                 struct buf *why);
 void import__close(struct import_file *f);
-/* The file goes on at this offset, and ends (`to`) as if no more were there. */
+/* Seeks to offset `from`, and treats `to` as the end of the file. */
 void import__go_to(struct import_file *f, uint64_t from, uint64_t to);
-/* What in.rc says, with path and offset. Returns it. */
+/* Writes the reader's error to *why, with path and offset, and returns its code. */
 enum rc import__explain(const struct import_file *f, struct buf *why);
 
-/* A part of the data: keys of an RDB file, or commands. */
+/* A byte range of one file that holds either RDB data or commands. */
 struct import_part {
     char path[IMPORT_PATH_MAX];
     uint64_t from, to;
 };
 struct import_plan {
-    struct import_part keys; /* to 0: none */
+    struct import_part keys; /* keys.to is 0 if there is no RDB data. */
     struct import_part *commands;
     uint32_t count, cap;
-    bool as_of_log; /* what is past its time is still there: commands that follow count on it */
+    /* The source is an append-only file, so expired keys are loaded too: later commands may
+     * depend on them. */
+    bool as_of_log;
     char names[IMPORT_PATH_MAX];
-    struct buf
-        definitions; /* RDB_COMMANDS, which worker 0 has met among the keys and runs after them */
+    /* The RDB_COMMANDS entries (index definitions) that worker 0 finds among the keys and runs
+     * afterwards. */
+    struct buf definitions;
 };
 extern struct import_plan import__plan;
 void import__add_commands(const char *path, uint64_t from, uint64_t to);
 
-/* check.c: through all of a file, told to watch. *end_out: where the keys end, or the last command that counts. */
+/* ---- check.c validates a whole file and reports progress to `watch`. *end_out is the end of
+ * the RDB data, or of the last complete command or transaction. */
 struct import_check {
     struct io *io;
     import_watch *watch;
     void *ctx;
     uint64_t done, total;
-    bool last; /* its end may be cut off */
+    bool last; /* This is the last file, so it may be truncated. */
 };
 MUST_CHECK enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *end_out,
                                       struct buf *why);
 MUST_CHECK enum rc import__check_commands(struct import_check *c, const char *path, uint64_t from,
                                           uint64_t *end_out, struct buf *why);
 
-/* commands.c: the next one of a file. RC_NOTFOUND: its end. RC_AGAIN: the file ends within it. Borrowed until the next. */
+/* Reads the next command of a file, borrowed until the next call (commands.c). Returns
+ * RC_NOTFOUND at the end of the file, or RC_AGAIN if the file ends inside the command. */
 struct resp_request;
 MUST_CHECK enum rc import__next_command(struct import_file *f, struct arena *args,
                                         struct resp_request *out);
 
 struct cmd_spec;
-/* *out NULL: there is nothing to do. False: in->rc, and so on. */
+/* Looks up a command from the file, and sets *out to NULL if it needs no running. Returns false,
+ * with the error in `in`, if it cannot be run. */
 MUST_CHECK bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *r,
                                 const struct cmd_spec **out);
 

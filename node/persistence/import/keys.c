@@ -1,4 +1,6 @@
-/* Each worker reads the whole file and builds the keys of its own slots: the others' cost it a look at their lengths. */
+/* node/persistence/import/keys.c: loads the keys of an RDB file. Each worker reads the whole
+ * file and builds the keys of its own slots. It skips the others, which only takes reading their
+ * lengths. */
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
 #include "node/persistence/dump_unit.h"
@@ -15,10 +17,10 @@ struct build {
     struct rdb_file rdb;
     int64_t now_ms;
     uint64_t turned_ns;
-    uint64_t built, delayed; /* keys */
+    uint64_t built, delayed; /* Keys built so far, and keys already charged with key-load-delay. */
 };
 
-/* The log must be written before it can take more. */
+/* Runs one event-loop iteration, so that the WAL is written and can take more records. */
 static enum rc turn(struct build *b)
 {
     struct shard *s = &b->worker->shard;
@@ -72,7 +74,7 @@ static enum rc take_key(struct build *b)
     return r == NULL ? RC_OK : put(b, &key, r);
 }
 
-/* Libraries are the node's; shard 0 keeps them in its log. */
+/* Loads a function library. Libraries are node-wide, so only shard 0 loads and logs them. */
 static enum rc take_library(struct build *b)
 {
     struct shard *s = &b->worker->shard;
@@ -97,7 +99,8 @@ static enum rc take_library(struct build *b)
     return b->file.in.rc;
 }
 
-/* Each shard that it is about has it, and its log. */
+/* Applies an engine record (../dump_unit.h) to this shard and its WAL, if it concerns this
+ * shard. */
 static enum rc take_unit(struct build *b)
 {
     struct shard *s = &b->worker->shard;

@@ -1,5 +1,6 @@
-/* log/IMPORT, one line: "begun NAME" while the data of redis-server is taken over, then "done NAME". It lies beside the log
- * whose content it tells of, and goes with it. */
+/* node/persistence/import/mark.c: the file log/IMPORT, which the main thread writes. Its one
+ * line is "begun NAME" during an import and "done NAME" afterwards. It describes the WAL's
+ * contents, so it is stored in the WAL's directory and removed with it. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -44,7 +45,7 @@ static enum rc mark(struct io *io, const char *word, struct buf *why)
     return n < 0 ? say(why, MARK, n) : sync_path(io, "log", O_RDONLY | O_DIRECTORY, why);
 }
 
-/* Fills read_files. 0: there is no mark; else its first letter. */
+/* Reads the mark and fills read_files. Returns the mark's first letter, or 0 if there is none. */
 static char read_mark(struct io *io)
 {
     char line[IMPORT_PATH_MAX + 16] = "";
@@ -77,7 +78,7 @@ enum rc import__begin(struct io *io, struct buf *why)
     return node.journal_set == NULL ? RC_OK : mark(io, "begun", why);
 }
 
-/* ---- the end */
+/* ---- finishing */
 
 struct sync {
     struct io *io;
@@ -92,7 +93,7 @@ static void sync_log(void *ctx, const char *name)
     if (s->rc != RC_OK || strncmp(name, "log-", 4) != 0) return;
     (void)snprintf(path, sizeof path, "log/%s", name);
     s->rc = sync_path(s->io, path, O_RDWR, s->why);
-    if (s->rc == RC_NOTFOUND) s->rc = RC_OK; /* prepared ahead, and renamed meanwhile */
+    if (s->rc == RC_NOTFOUND) s->rc = RC_OK; /* The file has disappeared since it was listed. */
 }
 
 enum rc import__end(struct io *io, struct buf *why)

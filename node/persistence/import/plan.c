@@ -1,5 +1,6 @@
-/* Which files there are, and which of them count: as Redis would read them, but that a dump is taken when the log is on and
- * there is no append-only file. */
+/* node/persistence/import/plan.c: finds Redis's files and chooses which to import, on the main
+ * thread. It chooses as Redis does, except that with `appendonly yes` and no append-only file it
+ * falls back to the RDB file. */
 #include <errno.h>
 #include <stdio.h>
 #include <sys/stat.h>
@@ -46,7 +47,8 @@ void import__add_commands(const char *path, uint64_t from, uint64_t to)
     (void)snprintf(part->path, sizeof part->path, "%s", path);
 }
 
-/* ---- a manifest: lines of pairs of words, file NAME seq N type b|i|h; older ones (h) wait for their removal */
+/* ---- The manifest of an append-only file has lines "file NAME seq N type b|i|h". Type h marks
+ * obsolete files, which are ignored. */
 
 struct names {
     char (*path)[IMPORT_PATH_MAX];
@@ -112,7 +114,7 @@ static enum rc read_manifest(struct io *io, const char *dir, const char *manifes
     return rc;
 }
 
-/* ---- the files, one after the other */
+/* ---- validating the files in order */
 
 static enum rc begins_as_rdb(struct io *io, const char *path, bool *out, struct buf *why)
 {
@@ -125,7 +127,8 @@ static enum rc begins_as_rdb(struct io *io, const char *path, bool *out, struct 
     return RC_OK;
 }
 
-/* Keys may stand in the first file only; commands behind them, or alone. */
+/* Validates one file and adds it to the plan. Only the first file may hold RDB data; commands
+ * may follow that data or fill a file of their own. */
 static enum rc look_through(struct import_check *c, const char *path, bool first, bool is_log,
                             struct buf *why)
 {
@@ -156,9 +159,9 @@ static enum rc look_at_all(struct import_check *c, const struct names *n, bool i
     return rc;
 }
 
-/* ---- */
+/* ---- choosing the files */
 
-struct there { /* names as set; empty: there is none */
+struct there { /* The configured file names. A name is empty if that file does not exist. */
     char dump[256], dir[256], single[256], manifest[IMPORT_PATH_MAX];
 };
 
@@ -213,7 +216,7 @@ uint64_t import__bytes(void)
     return bytes;
 }
 
-/* Save points and BGSAVE leave one beside the log. */
+/* Returns true if Moon wrote this RDB file, as save points and BGSAVE do even with the WAL on. */
 static bool is_ours(const char *path)
 {
     char head[256];

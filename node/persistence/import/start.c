@@ -1,10 +1,12 @@
-/* How the load of a node (load.c) takes the data of redis-server in. Main looks through all files first, then:
+/* node/persistence/import/start.c: runs the import as part of the node's load (../load.c). The
+ * main thread validates all files, and then starts two phases:
  *
- *   IMPORTS each worker builds its keys of an RDB file
- *   FOLLOWS worker 0 runs the commands of an append-only file, the others turn
+ *   IMPORTS   each worker builds its keys from the RDB data
+ *   FOLLOWS   worker 0 runs the commands of the append-only file
  *
- * What is built goes into the log as if clients had written it. A mark beside the log says that an import has begun, and
- * that it is done; a start that finds it begun only throws away what is there and begins anew. */
+ * The imported data goes into the WAL as if clients had written it. A mark (mark.c) records that
+ * the import has begun and that it is done. A startup that finds it begun but not done discards
+ * the WAL and starts again. */
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
@@ -19,9 +21,10 @@ static void say(const char *what, enum rc rc, struct buf *why)
                 why->len > 0 ? (const char *)why->data : rc_text(rc));
 }
 
-/* ---- main */
+/* ---- on the main thread */
 
-static bool had_data; /* though the log may hold none now */
+/* The WAL has a checkpoint, so the node has had data of its own, even if it is empty now. */
+static bool had_data;
 
 void import_drop_part(struct io *io)
 {
@@ -70,7 +73,9 @@ bool import_run(struct io *io, const sigset_t *signals)
     bool done = config.appendonly && import__state(io) == IMPORT_DONE;
     if (done || (config.appendonly && (atomic_load(&node.load.units) > 0 || had_data))) {
         import__pass_over();
-        return done || !had_data || mark(io, import__end); /* the next start cannot see it */
+        /* Write the "done" mark, because the next startup may drop an empty checkpoint and would
+         * then import the files. */
+        return done || !had_data || mark(io, import__end);
     }
     if (!look(io, signals, &found)) return false;
     if (!found) return true;
@@ -84,9 +89,10 @@ bool import_run(struct io *io, const sigset_t *signals)
     return true;
 }
 
-/* ---- a worker */
+/* ---- on each worker */
 
-/* What was logged is with the kernel, or on the disk if the policy wants it there. */
+/* Returns true if this worker's records have reached the kernel, or the disk if the fsync policy
+ * requires it. */
 static bool is_written(const struct worker *w)
 {
     const struct journal *j = w->shard.journal;
@@ -102,7 +108,8 @@ static bool write_out(struct worker *w)
     return true;
 }
 
-/* The same of all logs. Each is written by its own thread, between the moments at which all are paused. */
+/* Waits until is_written() holds for all workers. It pauses them only briefly to check, because
+ * each writes its own log. */
 static bool write_all_out(struct worker *w)
 {
     for (;;) {
@@ -123,7 +130,8 @@ static bool take(struct worker *w, enum rc (*part)(struct worker *w, struct buf 
 {
     struct buf why;
     buf_init(&why, MEM_NODE);
-    shard_pass_begin(&w->shard); /* there may have been none, and commands are run */
+    /* Commands need a current clock, and no event-loop iteration may have run yet. */
+    shard_pass_begin(&w->shard);
     enum rc rc = part(w, &why);
     if (rc != RC_OK && rc != RC_CLOSED)
         say("the data of redis-server cannot be taken over", rc, &why);
