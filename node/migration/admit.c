@@ -1,4 +1,5 @@
-/* What becomes of a request while its slot moves: it runs, waits, or gets ASK, TRYAGAIN or MOVED. */
+/* node/migration/admit.c: decides, on the client's worker, what happens to a request while its
+ * slot moves: it runs, waits, or gets ASK, TRYAGAIN or MOVED. */
 #include "node/acl/acl.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
@@ -10,14 +11,14 @@
 #define TRY_AGAIN "TRYAGAIN Multiple keys request during rehashing of slot"
 #define NO_FLUSH "Slots of this node are being migrated: wait, or send CLUSTER CANCELSLOTMIGRATIONS"
 
-struct keys { /* of a request; of an EXEC, of all that it runs */
+struct keys { /* The keys of a request. For EXEC, this covers all queued commands. */
     struct worker *worker;
-    struct buf *names; /* NULL, or gets them all, encoded as arguments of a unit */
+    struct buf *names; /* If not NULL, receives all key names, encoded like WAL record arguments. */
     struct bytes first;
     uint32_t count, missing;
     uint16_t slot;
     bool several, cross_slot;
-    bool flushes, undeclared; /* the latter: it may touch keys that it does not name */
+    bool flushes, undeclared; /* `undeclared`: the request may touch keys that it does not name. */
 };
 
 static void add_key(struct keys *k, struct bytes name)
@@ -63,7 +64,7 @@ static struct keys keys_of(struct conn *c, const struct request *rq, struct buf 
     return k;
 }
 
-/* Counts the missing keys, in c's turn. False: c waits. */
+/* Takes the slot's turn and counts the request's missing keys. Returns false if `c` must wait. */
 static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
 {
     assert(k->count > 0 && !k->cross_slot);
@@ -83,7 +84,7 @@ static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
     return known;
 }
 
-/* With `error`, or if that is NULL with a redirection. */
+/* Replies with `error`, or with a redirection if `error` is NULL. */
 static enum migration_verdict reject(struct conn *c, const struct request *rq, const char *error,
                                      enum route route, uint16_t slot)
 {
@@ -113,13 +114,15 @@ static enum migration_verdict hold(struct conn *c, const struct request *rq)
                               : refuse(c, rq, "TRYAGAIN The slot is changing its owner");
 }
 
-/* The turn lasts until the request has run, so no MIGRATE or DEL comes between the look-up and the run. */
+/* Admits a request for a MIGRATING slot. It holds the slot's turn until it has run, so no
+ * MIGRATE or DEL can come between the key lookup and the command. */
 static enum migration_verdict admit_migrating(struct conn *c, const struct request *rq,
                                               struct keys *k)
 {
     assert(migration__of(c->worker)->map->group_of[k->slot] == migration__of(c->worker)->group);
     if (!migration__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
-    if (c->session.user == ACL_NODE) return MIGRATION_ROUTE; /* MIGRATE's thread, in its turn */
+    /* This is MIGRATE's own thread, whose command already holds the turn. */
+    if (c->session.user == ACL_NODE) return MIGRATION_ROUTE;
     if (!migration__drained(c->worker->map->version)) return hold(c, rq);
     if (rq->spec->traits & TRAIT_SENDS_KEYS)
         return migration__take_turn(c, k->slot, true) ? MIGRATION_ROUTE : MIGRATION_STOPPED;
@@ -145,13 +148,15 @@ static enum migration_verdict admit_importing(struct conn *c, const struct reque
     return k->missing > 0 ? refuse(c, rq, TRY_AGAIN) : MIGRATION_ASKED;
 }
 
-/* A tool takes their answers to mean that a slot is empty for good. */
+/* Returns true for commands that count or list a slot's keys. They must wait for in-flight
+ * requests, because resharding tools take an empty answer as final. */
 static bool counts_keys(const struct request *rq)
 {
     return rq->spec->traits & TRAIT_COUNTS_SLOT;
 }
 
-/* Admitted just before the change of owner, it could reach the slot's shard after the purge has begun. */
+/* Returns true if the request scans a frozen slot. If it ran just before the owner changes, it
+ * could reach the shard after the purge has begun. */
 static bool scans_frozen_slot(const struct migration_worker *s, const struct request *rq)
 {
     return (rq->spec->traits & TRAIT_SCANS_SLOT) &&
@@ -166,7 +171,7 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
     if (migration__is_asking(c) &&
         (c->flags & CONN_MULTI ? !(rq->spec->flags & CMD_AT_ONCE)
                                : (rq->spec->traits & TRAIT_BEGINS_MULTI)))
-        migration_asking(c); /* it covers the whole transaction */
+        migration_asking(c); /* ASKING covers the whole transaction. */
     struct keys k = keys_of(c, rq, NULL);
     if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);
     if (k.undeclared && s->freezes) return hold(c, rq);
@@ -195,7 +200,8 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
     add_keys(NULL, rq, &k);
     if (k.flushes && (s->exports || s->imports)) return NO_FLUSH;
     if (k.count == 0 || k.cross_slot || s->state[k.slot] != SLOT_MIGRATING) return NULL;
-    /* It was in a mailbox when the slot was marked, and no key leaves before it has run. */
+    /* The script was already in flight when the slot was marked, and no key leaves before it has
+     * run. */
     if (w->running == NULL && !migration__drained(s->map->version) &&
         !migration__is_in_turn(k.slot))
         return NULL;
@@ -214,7 +220,7 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
 struct departure {
     const struct migration_worker *before;
     const struct worker *worker;
-    struct buf channels; /* of each: length, name */
+    struct buf channels; /* Each entry is a length followed by the channel name. */
 };
 
 static bool is_elsewhere(const struct worker *w, uint16_t slot)
@@ -228,7 +234,8 @@ static bool has_left(const struct departure *d, uint16_t slot)
     return d->before->map->group_of[slot] == d->before->group && is_elsewhere(d->worker, slot);
 }
 
-/* A client that followed ASK waits here for a slot that will not come after all. */
+/* Returns true if the slot's import was cancelled. A client that followed ASK may be blocked
+ * here on that slot. */
 static bool import_was_abandoned(const struct departure *d, uint16_t slot)
 {
     const struct slotmap *map = d->worker->map;

@@ -1,4 +1,6 @@
-/* What moving slots keep for a connection: ASKING, a request that is held, its turn, and its requests in mailboxes. */
+/* node/migration/clients.c: a connection's migration state, on its worker: the ASKING flag, a
+ * postponed request, its turn in a marked slot, and the drain of its in-flight requests. A turn
+ * is a FIFO lock on one slot, shared by all workers. */
 #include "node/dispatch/block.h"
 #include "node/migration/migration_priv.h"
 #include "shard/journal/record.h"
@@ -8,19 +10,22 @@
 enum turn { TURN_NONE, TURN_QUEUED, TURN_ASKS, TURN_GRANTED, TURN_USED };
 struct migration_client {
     struct conn *conn;
-    struct migration_client *next; /* in migration_worker.clients, if listed */
+    struct migration_client *next; /* Link in migration_worker.clients, while `listed`. */
     bool listed, held, drains, is_migrate;
-    uint64_t asking_for, held_for, missing_for; /* requests, counted as conn.commands */
+    /* The requests that these states apply to, numbered like conn.commands. */
+    uint64_t asking_for, held_for, missing_for;
     uint64_t held_ms;
     uint32_t drain_pend, turn_pend;
     enum turn turn;
-    uint16_t slot; /* from here on under queue_lock */
+    uint16_t slot; /* queue_lock guards this field and those below. */
     struct migration_client *behind;
-    struct buf names; /* to be looked up; emptied with the answer */
+    /* Key names for the slot's worker to look up. It empties them when it answers. */
+    struct buf names;
     uint32_t missing;
 };
 
-/* Of all workers, in the order of arrival. The first one of each slot has the turn. */
+/* The clients of all workers that hold or await a turn, in order of arrival. The first client of
+ * each slot holds the turn. */
 static struct migration_client *queue;
 static pthread_mutex_t queue_lock = PTHREAD_MUTEX_INITIALIZER;
 
@@ -67,7 +72,8 @@ bool migration__hold(struct conn *c)
 
 /* ---- turns */
 
-/* It is the first of its slot, and waits for no look-up. Joins the queue if it is not in it. */
+/* Adds the client to the queue if necessary. Returns true if it is first for its slot and has no
+ * lookup pending. */
 static bool may_go(struct migration_client *sc)
 {
     assert(sc->listed);
@@ -128,7 +134,7 @@ bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
     return sc->turn == TURN_USED;
 }
 
-/* ---- looking for keys on another shard */
+/* ---- looking up keys on another shard */
 
 uint32_t migration__count_missing(struct shard *s, struct bytes names)
 {
@@ -175,18 +181,20 @@ void migration__answer_missing(struct worker *w)
     if (any) migration_wake();
 }
 
-/* ---- requests that were admitted and have not run */
+/* ---- draining requests that were admitted but have not run */
 
-/* A client that waits for a key does not count: only a later request can serve it. */
+/* Returns true if the connection has a request in flight. A client blocked on a key does not
+ * count, because only a later request can serve it. */
 static bool has_work_under_way(const struct conn *c)
 {
     const struct request *blocked = block_request(c);
     if (blocked != NULL && spec_works_in_slices(blocked->spec)) return true;
     if (blocked != NULL && !block_shown(c)) {
-        migration__of(c->worker)->woken = true; /* no message tells when it begins to wait */
+        /* Poll, because no message announces that the request has become blocked. */
+        migration__of(c->worker)->woken = true;
         return true;
     }
-    if (c->flags & CONN_TXN) return true; /* its commit may be on the way to another shard */
+    if (c->flags & CONN_TXN) return true; /* The TXN's commit may be on its way to another shard. */
     return (c->due | c->waits | c->txns | c->gathers_count | c->returned_count) != 0;
 }
 
@@ -199,7 +207,7 @@ void migration__begin_drain(struct conn *c)
     sc->drain_pend = c->pends_head + c->pends_count - 1;
 }
 
-/* True: its request is to be parsed again. */
+/* Updates a client's drain and turn. Returns true if its request should be parsed again. */
 static bool visit(struct migration_client *sc, bool news)
 {
     assert(sc->listed && sc->conn->part[CONN_PART(migration)] == sc);
@@ -209,7 +217,7 @@ static bool visit(struct migration_client *sc, bool news)
         const struct pend *p = conn_pend_at(c, sc->turn_pend);
         if (p == NULL || !(sc->is_migrate || (!p->ran && has_work_under_way(c)))) end_turn(sc);
     } else if (sc->turn == TURN_GRANTED && !(c->flags & CONN_READY)) {
-        end_turn(sc); /* its request went another way */
+        end_turn(sc); /* The retried request did not use the turn. */
     } else if ((sc->turn == TURN_QUEUED || sc->turn == TURN_ASKS) && news && may_go(sc)) {
         sc->turn = TURN_GRANTED;
         return true;
@@ -226,7 +234,7 @@ bool migration__visit_clients(struct worker *w, bool news)
     for (struct migration_client **at = &migration__of(w)->clients; *at != NULL;) {
         struct migration_client *sc = *at;
         if (visit(sc, news)) conn_unblock(sc->conn, CONN_WAIT_PAUSE);
-        if (*at != sc) continue; /* that has closed it */
+        if (*at != sc) continue; /* conn_unblock() has closed the connection. */
         drained &= !sc->drains;
         sc->listed = sc->held || sc->drains || sc->turn != TURN_NONE;
         if (sc->listed)

@@ -1,5 +1,6 @@
-/* The commands of atomic migration, in Valkey's form and in Redis's. They only propose the plan or its abort, and show what
- * the map says. */
+/* node/migration/cmd.c: the commands of atomic slot migration, in both Valkey's and Redis's
+ * syntax. They run on the client's worker, and only propose a plan or an abort to the Raft log,
+ * or show the state in the slot map. */
 #include "node/cluster/change.h"
 #include "node/migration/export.h"
 
@@ -27,7 +28,7 @@ struct selection {
     uint16_t owner;
 };
 
-/* Pairs of slots in argv[3 … end). False: replied. */
+/* Parses the slot ranges in argv[3 … end). Returns false after replying with an error. */
 static bool select_slots(struct call *c, uint32_t end, struct selection *s)
 {
     assert(end <= c->argc);
@@ -134,7 +135,7 @@ static void run_cancel(struct call *c)
         reply_error(c->reply, "ERR No migrations ongoing");
 }
 
-/* ---- showing */
+/* ---- status */
 
 static void put_text(struct reply *r, const char *name, struct bytes text)
 {
@@ -218,14 +219,14 @@ static void show_as_redis(struct call *c, const struct topo_migration *m)
     put_number(r, "write_pause_ms", slot_export.planned == m->planned ? slot_export.pause_ms : 0);
 }
 
-/* `name` NULL: any. */
+/* Returns true if the migration has that ID. A NULL `name` matches any migration. */
 static bool has_name(const struct topo_migration *m, const struct bytes *name)
 {
     struct topo_id id;
     return name == NULL || (topo_id_parse(*name, &id) && topo_id_equal(id, m->id));
 }
 
-/* Those of this group, the newest first. */
+/* Lists this group's migrations, newest first. */
 static void list(struct call *c, const struct bytes *name,
                  void (*show)(struct call *c, const struct topo_migration *m))
 {
@@ -275,8 +276,8 @@ static void run_migration(struct call *c)
 static void run_importslots(struct call *c)
 {
     if (!is_primary(c)) return;
-    call_conn(c)->flags |=
-        CONN_LOCAL; /* a source of feature level 1 sends definitions for this node alone */
+    /* A source at feature level 1 sends definitions that are meant for this node only. */
+    call_conn(c)->flags |= CONN_LOCAL;
     migration__run_import(c);
 }
 

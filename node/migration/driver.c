@@ -1,5 +1,6 @@
-/* The thread that takes a migration through its steps, as a client of the target over the bus. Whatever fails, it proposes the abort; of
- * commit and abort the control log applies only the first. */
+/* node/migration/driver.c: the driver thread, which takes an atomic migration through its steps.
+ * It acts as a client of the target, over the cluster bus. On any failure it proposes an abort;
+ * if both a commit and an abort reach the Raft log, only the first takes effect. */
 #include <poll.h>
 #include <semaphore.h>
 #include <stdio.h>
@@ -19,21 +20,23 @@
 #define FROZEN_NAP_NS 100000
 #define RETRY_MS 100
 #define DIAL_MS 10000u
-#define WINDOW 16u              /* commands that the target has not answered */
-#define LAG_BYTES (64u << 10)   /* so little is left for the freeze … */
-#define CATCH_UP_ROUNDS_MAX 16u /* … unless writes do not let it come to that */
-#define CATCH_UP_SYNCS 3u /* rounds that end with an fsync, which shortens that of the freeze */
+#define WINDOW 16u            /* Most commands in flight to the target. */
+#define LAG_BYTES (64u << 10) /* Catch-up ends once a round sends less than this. */
+/* Catch-up also ends after this many rounds, if writes keep the lag high. */
+#define CATCH_UP_ROUNDS_MAX 16u
+/* The first rounds end with an fsync on the target, which shortens the one during the freeze. */
+#define CATCH_UP_SYNCS 3u
 
 struct driver {
     const struct topo_migration *migration;
     struct topo_hex id;
     struct link link;
     uint32_t unanswered;
-    uint64_t version; /* of the entry of its last step */
-    bool ended;       /* says the topology */
-    bool frozen;      /* clients wait */
+    uint64_t version; /* The map version of the migration's last step. */
+    bool ended;       /* The topology shows the migration as finished. */
+    bool frozen;      /* The slots are frozen, so clients are waiting. */
     char why[TOPOLOGY_NOTE_BYTES_MAX];
-    /* A proposal, while the ctl thread has it. */
+    /* The current proposal, while the control thread handles it. */
     struct loop_post post;
     struct ctl_call call;
     struct ctl *ctl;
@@ -48,7 +51,7 @@ static uint64_t now_ms(void)
     return clock_mono_ns(&clock_real) / 1000000;
 }
 
-/* The first reason stays. Always false. */
+/* Records the failure reason, unless one is already set. Always returns false. */
 static bool fail(struct driver *d, const char *what, struct bytes detail)
 {
     if (d->why[0] == '\0')
@@ -70,7 +73,7 @@ static bool nap(struct driver *d)
     return goes_on(d);
 }
 
-/* ---- the control log */
+/* ---- the Raft log */
 
 static void on_result(struct ctl_call *call, const struct ctl_result *result)
 {
@@ -157,7 +160,7 @@ static bool dial(struct driver *d)
     assert(target != SLOTMAP_NONE);
     if (!cluster_dial(&d->link, map->nodes[map->groups[target].primary].info.id, DIAL_MS))
         return goes_on(d) && fail(d, "", BYTES_LIT("the target cannot be reached at its bus port"));
-    /* What the target has answered must survive its failover. */
+    /* Data that the target acknowledges must survive a failover of the target. */
     LINK_ADD(&d->link, BYTES_LIT("CLIENT"), BYTES_LIT("DURABILITY"), BYTES_LIT("sync"));
     d->unanswered = 1;
     return await_replies(d, 0);
@@ -169,7 +172,8 @@ static void add_import(struct driver *d, const char *verb, struct bytes argument
              bytes_of(verb), argument);
 }
 
-/* Until the target acts by the last step, and has all that was sent on its disk and its in-sync replicas. */
+/* Waits until the target has adopted the migration's last step, and has everything sent so far
+ * on its disk and on its in-sync replicas. */
 static bool sync_target(struct driver *d)
 {
     assert(d->unanswered == 0);
@@ -183,14 +187,15 @@ static bool sync_target(struct driver *d)
     if (!accepted(d, &reply)) return false;
     LINK_ADD(&d->link, BYTES_LIT("WAITAOF"), BYTES_LIT("1"), BYTES_LIT("0"), BYTES_LIT("0"));
     if (!exchange(d, &reply)) return false;
-    if (error_begins(&reply, "ERR WAITAOF cannot be used when numlocal")) return true; /* no log */
+    /* The target has no WAL to sync. */
+    if (error_begins(&reply, "ERR WAITAOF cannot be used when numlocal")) return true;
     return accepted(d, &reply) && ((reply.count == 2 && reply.items[0].integer == 1) ||
                                    fail(d, "", BYTES_LIT("the target has not synced its log")));
 }
 
 /* ---- the data */
 
-/* What is in the queue now, in chunks of whole units. */
+/* Sends the queue's current contents, in chunks of whole records. */
 static bool send_queue(struct driver *d, struct export_lane *lane, struct export_queue *q)
 {
     assert(q == &lane->snapshot || (!lane->walks && lane->snapshot.unsent == 0));
@@ -212,7 +217,7 @@ static bool send_queue(struct driver *d, struct export_lane *lane, struct export
     return true;
 }
 
-/* A shard's changes follow its whole snapshot. */
+/* Sends from all lanes. A shard's changes are sent only after its whole snapshot. */
 static bool send_lanes(struct driver *d, bool *copied_out)
 {
     assert(slot_export.stage == EXPORT_STREAMS);
@@ -239,7 +244,8 @@ static bool copy(struct driver *d)
     }
     for (bool copied = false; !copied;)
         if (!nap(d) || !send_lanes(d, &copied)) return false;
-    return sync_target(d); /* so the freeze does not wait for the bulk to reach the disk */
+    /* Sync now, so that the freeze need not wait for the snapshot to reach the disk. */
+    return sync_target(d);
 }
 
 static bool catch_up(struct driver *d)
@@ -255,7 +261,8 @@ static bool catch_up(struct driver *d)
     return true;
 }
 
-/* The target's changes of the slots must follow the source's in the cluster's change stream. */
+/* Hands change capture over, so that the target's changes to the slots come after the source's
+ * in the cluster's change stream. */
 static bool hand_over_stream(struct driver *d)
 {
     int32_t count = cdc_hand_over(&d->link, &d->migration->source);
@@ -266,7 +273,8 @@ static bool hand_over_stream(struct driver *d)
     return true;
 }
 
-/* Workers hold requests for the slots from the moment at which their map says SWITCH. */
+/* Sends the last changes and commits. The workers hold requests for the slots from the moment
+ * their map shows TOPO_MIG_SWITCH. */
 static bool hand_over(struct driver *d)
 {
     assert(!d->frozen && d->unanswered == 0);

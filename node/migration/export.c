@@ -1,5 +1,6 @@
-/* The workers' side of an export: a snapshot of the slots and a tap for what follows it. Worker 0 starts the driver for any
- * open migration in its map, so one that a restart or a failover has orphaned is ended, too. */
+/* node/migration/export.c: the workers' side of an export. Each takes a snapshot of the moving
+ * slots and taps the effects that follow it. Worker 0 starts the driver thread for any
+ * unfinished migration in its map, so one orphaned by a restart or failover gets aborted. */
 #include "node/migration/export.h"
 
 #include "engines/engines.h"
@@ -9,8 +10,10 @@
 #include "shard/exec/engines.h"
 
 #define WALK_US 300u
-#define SNAPSHOT_AHEAD_BYTES (4u << 20) /* then the walk waits for the network */
-#define CHANGES_BYTES_MAX (1u << 30)    /* of a shard */
+/* Backpressure: with this much unsent, the snapshot waits. */
+#define SNAPSHOT_AHEAD_BYTES (4u << 20)
+/* With more unsent changes on one shard, the migration is aborted. */
+#define CHANGES_BYTES_MAX (1u << 30)
 
 struct slot_export slot_export;
 static _Atomic uint32_t walks_left;
@@ -37,7 +40,8 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
     (void)pthread_mutex_unlock(&lane->lock);
 }
 
-/* Of engines only history moves with its slot; its rules go along to be compared. */
+/* Returns true if the record moves with the slots. Among engine records only key history does;
+ * the history rules are sent too, so that the target can compare them with its own. */
 static bool is_exported(const struct journal_head *head)
 {
     assert_slow(head->slot < SLOT_COUNT || head->slot == JOURNAL_SLOT_ALL);
@@ -103,7 +107,7 @@ static enum rc begin_snapshot(struct worker *w)
 
 static void no_snapshot(enum rc rc)
 {
-    (void)rc; /* the next pass asks again */
+    (void)rc; /* The next iteration tries again. */
     saving_over();
 }
 
@@ -150,7 +154,8 @@ static void start(const struct migration_worker *s)
     struct slot_export *e = &slot_export;
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
     const char *fault = migration__obstacle(s->map, m);
-    if (fault == NULL && !migration__is_ours(s, m->source)) return; /* a target only aborts */
+    /* The target starts a driver only to abort. */
+    if (fault == NULL && !migration__is_ours(s, m->source)) return;
     if (fault == NULL && m->state != TOPO_MIG_PLANNED) fault = "the source was restarted";
     if (fault == NULL && s->map->groups[slotmap_group_find(s->map, m->target)].slots_count == 0) {
         const char *refusal = cluster_refuses_first_slots(worker_self());

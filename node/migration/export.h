@@ -1,5 +1,7 @@
-/* node/migration/export.h: the source of an atomic migration. Shards fill lanes (export.c); a thread sends them to the target and
- * proposes the steps (driver.c). A node runs one export at a time. */
+/* node/migration/export.h: the source's side of an atomic slot migration. Each shard queues a
+ * snapshot of the slots, and their later changes, in its lane (export.c). A driver thread sends
+ * the queues to the target and proposes each step to the Raft log (driver.c). A node runs one
+ * export at a time. */
 #ifndef MOON_NODE_MIGRATION_EXPORT_H
 #define MOON_NODE_MIGRATION_EXPORT_H
 
@@ -10,10 +12,10 @@
 struct export_queue {
     struct byte_window units;
     uint64_t sent;
-    _Atomic uint64_t unsent; /* may be read without the lock */
+    _Atomic uint64_t unsent; /* May be read without the lock. */
 };
-struct export_lane {      /* of one worker */
-    pthread_mutex_t lock; /* of the queues */
+struct export_lane {      /* One worker's share of the export. */
+    pthread_mutex_t lock; /* Guards both queues. */
     struct export_queue snapshot, changes;
     atomic_bool walks, tapped;
     struct snap_effects walk;
@@ -33,16 +35,16 @@ enum export_stage {
 };
 extern struct slot_export {
     /* Set by worker 0 before the thread starts. */
-    struct slotmap *map;                    /* held */
-    const struct topo_migration *migration; /* in it */
+    struct slotmap *map;                    /* The export holds a reference to this map. */
+    const struct topo_migration *migration; /* Points into `map`. */
     uint64_t slots[SLOT_COUNT / 64];
     pthread_t thread;
 
     _Atomic uint32_t stage;
-    const char *_Atomic fault; /* static; it is to be aborted */
+    const char *_Atomic fault; /* If set, the static reason why the migration must be aborted. */
     atomic_bool interrupted;
-    _Atomic uint64_t planned;              /* of the migration that these are about: */
-    _Atomic uint64_t sent_bytes, pause_ms; /* for people */
+    _Atomic uint64_t planned; /* Identifies the migration that the statistics below describe. */
+    _Atomic uint64_t sent_bytes, pause_ms; /* Statistics for the status commands. */
 } slot_export;
 
 void *export__drive(void *unused);

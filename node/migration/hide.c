@@ -1,6 +1,9 @@
-/* Keeps staged keys, and those that wait for their purge, out of DBSIZE, SCAN, KEYS and RANDOMKEY. Workers take a new map one
- * after the other, and a scan may repeat a key but must miss none. So the target shows a slot from the freeze on, and the
- * source hides it only when all requests that were admitted by an older map have run. */
+/* node/migration/hide.c: hides staged keys, and keys waiting to be purged, from DBSIZE, SCAN,
+ * KEYS and RANDOMKEY on each worker's shard.
+ *
+ * Workers adopt a new map at different times, and a scan may repeat a key but must not miss one.
+ * The target therefore shows a slot from the freeze on, and the source hides it only after all
+ * requests admitted under an older map have run. */
 #include "node/migration/migration_priv.h"
 #include "shard/db/hidden.h"
 

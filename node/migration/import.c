@@ -1,5 +1,7 @@
-/* Keys of slots that are not ours: the target of a migration applies the source's effects, and whoever does not own the
- * slots at its end purges them. Both go through the log, and so reach the replicas. */
+/* node/migration/import.c: changes the keys of slots that this group does not own, on each
+ * shard's thread. The target of a migration applies the source's effects. When the migration
+ * ends, the side that does not own the slots purges their keys. Both are logged as ordinary
+ * effects, so they reach the replicas. */
 #include "engines/cdc/group.h"
 #include "engines/engines.h"
 #include "engines/temporal/entry.h"
@@ -13,7 +15,8 @@
 
 #define PURGE_SLICE_NS 300000u
 
-/* Most effects have the arguments of their commands; opcode.def tells the others. */
+/* Checks the argument count. Most effects have the same arguments as their commands; opcode.def
+ * describes the exceptions. */
 static bool has_arguments(const struct shard *s, const struct journal_unit *u)
 {
     if (u->opcode == OP_EFFECT || u->opcode == OP_XGROUP) return u->argc >= 3;
@@ -24,7 +27,7 @@ static bool has_arguments(const struct shard *s, const struct journal_unit *u)
     return spec != NULL && u->argc + 1 >= (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
 }
 
-/* Replay trusts its units, and these come from a client. */
+/* Validates a record. The replay code trusts its input, but these records come from a client. */
 static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
 {
     if (u->argc == 0 || !has_arguments(s, u)) return false;
@@ -34,7 +37,8 @@ static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
     return true;
 }
 
-/* Inside shard_tx_begin(). `args`: of struct bytes. */
+/* Validates and applies one effect. `args` is an array of struct bytes. The caller has called
+ * shard_tx_begin(). */
 static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const struct buf *args,
                      struct buf *why)
 {
@@ -54,7 +58,7 @@ static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const stru
     return rc;
 }
 
-/* An entry of history holds an effect, which will be run too. */
+/* Validates a history entry, including the effect inside it, which will be run too. */
 static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
 {
     struct entry *e = entry_decode(encoded);
@@ -102,7 +106,7 @@ static bool is_expected(const struct journal_unit_raw *u, const uint8_t *states)
            (staged || u->slot == JOURNAL_SLOT_ALL);
 }
 
-/* Every shard reads all units, and applies those of its slots. */
+/* Every shard reads all the records and applies those of its own slots. */
 enum rc migration__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
                                struct buf *why)
 {
@@ -198,7 +202,7 @@ static void publish(struct migration_worker *s)
     migration_wake();
 }
 
-/* A node that restarts or is promoted judges all migrations that the topology remembers. */
+/* After a restart or promotion, this examines all migrations that the topology still lists. */
 void migration__find_stale(struct worker *w)
 {
     assert(worker_is_self(w) && migration__of(w)->map == w->map);
@@ -206,7 +210,8 @@ void migration__find_stale(struct worker *w)
     bool may = s->primary && !s->map->unconfirmed;
     EACH_MIGRATION (m, s->map) {
         bool target = migration__is_ours(s, m->target);
-        bool begins = target && m->state == TOPO_MIG_PLANNED; /* nothing was sent yet */
+        /* Nothing was sent yet, so any keys in these slots are leftovers. */
+        bool begins = target && m->state == TOPO_MIG_PLANNED;
         bool ended = !migration_is_open(m) && (target || migration__is_ours(s, m->source));
         if (m->changed <= s->judged || !(begins || ended)) continue;
         EACH_SLOT (slot, m) {
@@ -261,7 +266,8 @@ void migration__purge(struct worker *w)
         }
         assert(sw->map->group_of[slot] != sw->group && sw->map->group_of[slot] != SLOTMAP_NONE);
         names.len = 0;
-        checkpoint_imported_bytes = 0; /* these may be among them */
+        /* Imported keys may be among those purged, so their bytes must not delay a checkpoint. */
+        checkpoint_imported_bytes = 0;
         if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);
         sw->purge_cursor = db_scan(s->ks, 0, sw->purge_cursor, add_name, &names);
         if (names.len > 0 && apply(s, OP_DEL, slot, &names, &why) != RC_OK) break;

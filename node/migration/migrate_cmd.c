@@ -1,4 +1,5 @@
-/* MIGRATE: a thread of its own is a client of both nodes (migrate_keys.c), so no shard waits for the other one. */
+/* node/migration/migrate_cmd.c: parses MIGRATE on the client's worker and starts a thread for
+ * it. The thread is a client of both nodes (migrate_keys.c), so no shard waits for the target. */
 #include "node/migration/migrate_cmd.h"
 
 #include <pthread.h>
@@ -12,7 +13,7 @@
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
 
-#define AT_ONCE_MAX 16u /* threads of one worker */
+#define AT_ONCE_MAX 16u /* Most MIGRATE threads per worker. */
 #define IDLE_MS_IF_NONE 1000
 
 struct job {
@@ -21,16 +22,17 @@ struct job {
     struct worker *worker;
     struct everywhere *ask;
     pthread_t thread;
-    const char *error; /* instead: it did not begin */
-    size_t bytes;      /* of this block: then arguments, states, and bytes of the arguments */
+    const char *error; /* Set if the job could not start. */
+    /* Size of this allocation, which continues with argv, the key states and the argument bytes. */
+    size_t bytes;
     uint8_t db;
 };
-struct migrate_work { /* of a worker */
+struct migrate_work { /* One worker's MIGRATE jobs. */
     struct inbox done;
     uint32_t count;
 };
 
-/* ---- the thread, and its end */
+/* ---- the thread and its completion */
 
 static void *run(void *arg)
 {
@@ -51,7 +53,7 @@ static void take_done(struct worker *w)
     for (struct inbox_link *link = inbox_take(&work->done); link != NULL;) {
         struct job *j = container_of(link, struct job, done);
         assert(j->worker == w && work->count > 0);
-        link = link->next; /* j may be gone afterwards */
+        link = link->next; /* Advance first, because worker_answer() may free `j`. */
         (void)pthread_join(j->thread, NULL);
         work->count--;
         worker_answer(w, j->ask);
@@ -66,7 +68,7 @@ static bool has_done(const struct worker *w)
 const struct worker_part migrate_part = {
     .state_bytes = sizeof(struct migrate_work), .go_on = take_done, .pending = has_done};
 
-/* ---- the worker of the connection */
+/* ---- on the connection's worker */
 
 static bool connect_here(struct worker *w, struct job *j)
 {
@@ -144,7 +146,7 @@ static uint32_t find_keys(const struct bytes *argv, uint32_t argc, uint32_t *out
     return n;
 }
 
-/* Options from `i` on. False: replied. */
+/* Parses the arguments into *m. Returns false after replying with an error. */
 static bool parse(struct call *c, struct migration *m, const struct bytes *argv)
 {
     const char *error = NULL;
@@ -180,7 +182,8 @@ static bool parse(struct call *c, struct migration *m, const struct bytes *argv)
         return false;
     }
     bool has_port = num_parse_i64(argv[2], &port) && port > 0 && port <= UINT16_MAX;
-    m->port = has_port ? (uint16_t)port : 0; /* which nobody listens on */
+    /* An invalid port becomes 0, so the connection attempt fails. */
+    m->port = has_port ? (uint16_t)port : 0;
     m->host = argv[1];
     m->db = argv[4];
     if (m->timeout_ms <= 0) m->timeout_ms = IDLE_MS_IF_NONE;
@@ -188,7 +191,7 @@ static bool parse(struct call *c, struct migration *m, const struct bytes *argv)
     return true;
 }
 
-/* With copies of the arguments, which the thread reads. */
+/* Allocates a job with its own copy of the arguments, for the thread to read. */
 static struct job *job_new(const struct call *c, struct bytes **argv_out)
 {
     size_t bytes = sizeof(struct job) + c->argc * (sizeof(struct bytes) + 1);

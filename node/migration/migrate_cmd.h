@@ -1,23 +1,26 @@
-/* node/migration/migrate_cmd.h: keys that move to another node, by a thread that is a client of both. */
+/* node/migration/migrate_cmd.h: the state of one MIGRATE command. Each runs on its own thread,
+ * which is a client of both this node and the target, so no shard waits for the network. */
 #ifndef MOON_NODE_MIGRATION_MIGRATE_CMD_H
 #define MOON_NODE_MIGRATION_MIGRATE_CMD_H
 
 #include "shard/link/link.h"
 
-enum migrate_key { KEY_OUT, KEY_IN, KEY_SENT }; /* OUT: not there, or refused by the other node */
+/* KEY_OUT: the key does not exist here, or the target has refused it. */
+enum migrate_key { KEY_OUT, KEY_IN, KEY_SENT };
 
 struct migration {
     struct link here, there;
     const struct bytes *keys;
-    uint8_t *state; /* enum migrate_key, of each */
+    uint8_t *state; /* An enum migrate_key for each key. */
     uint32_t count;
     int64_t timeout_ms;
-    struct bytes host, db, user, password; /* without data: none */
+    struct bytes host, db, user, password; /* `data` is NULL for an option that was not given. */
     uint16_t port;
     bool copy, replace, cluster;
-    struct buf said; /* the reply, a whole one */
+    struct buf said; /* The complete reply, in RESP. */
 };
-/* `here` is connected; the rest but `said` is set. */
+/* Moves the keys and writes the reply to m->said. m->here must be connected and the arguments
+ * set. */
 void migrate_keys(struct migration *m);
 
 #endif

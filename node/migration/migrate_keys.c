@@ -1,8 +1,12 @@
-/* Until they are deleted the keys are served here. So they are watched:
+/* node/migration/migrate_keys.c: the work of MIGRATE, on its own thread. This node keeps serving
+ * the keys until they are deleted, so they are watched:
  *
- *   WATCH, PEXPIRETIME and DUMP of each   →  RESTORE of each there  →  MULTI, DEL of those that were taken, EXEC
+ *   here:   WATCH, PEXPIRETIME and DUMP of each key
+ *   there:  RESTORE of each key
+ *   here:   MULTI, DEL of each restored key, EXEC
  *
- * If one was changed meanwhile EXEC does nothing, and all of them are sent again: no write is lost. */
+ * If a key changed meanwhile, EXEC does nothing and all keys are sent again, so no write is
+ * lost. */
 #include <stdio.h>
 
 #include "node/migration/migrate_cmd.h"
@@ -11,7 +15,7 @@
 
 #define ROUNDS_MAX 100u
 
-/* The first fault is told. Always false. */
+/* Sets the error reply, unless one is already set. Always returns false. */
 static bool fail(struct migration *m, const char *what, struct bytes text)
 {
     struct reply reply = {.out = &m->said, .proto = 2};
@@ -68,7 +72,8 @@ static bool ask_here(struct migration *m)
     return link_send(&m->here) || fail_here(m);
 }
 
-/* The commands for the other node. A key that was sent and is gone since goes there, too. */
+/* Reads the keys and builds the commands for the target. A key that was sent in an earlier round
+ * and has since been deleted here is deleted there too. */
 static bool gather(struct migration *m)
 {
     assert(m->said.len == 0);
@@ -112,7 +117,8 @@ static bool greet(struct migration *m)
     (void)snprintf(host, sizeof host, "%.*s", (int)m->host.len, (const char *)m->host.data);
     if (!link_connect(&m->there, host, m->port))
         return fail(m, "IOERR error or timeout connecting to the client", bytes_view("", 0));
-    struct buf commands = m->there.out; /* they come behind */
+    /* Set the prepared commands aside: AUTH and SELECT go first. */
+    struct buf commands = m->there.out;
     buf_init(&m->there.out, MEM_NODE);
     if (m->user.data != NULL)
         LINK_ADD(&m->there, BYTES_LIT("AUTH"), m->user, m->password);
@@ -137,7 +143,8 @@ static bool send_all(struct migration *m)
         if (m->state[i] == KEY_OUT) continue;
         assert(m->state[i] == KEY_SENT);
         if (!read_there(m, &v)) {
-            for (; i < m->count; i++) /* who knows: they stay */
+            /* The outcome for the remaining keys is unknown, so they stay here. */
+            for (; i < m->count; i++)
                 m->state[i] = KEY_OUT;
             return false;
         }
@@ -146,7 +153,8 @@ static bool send_all(struct migration *m)
     return true;
 }
 
-/* ---- the end: those that were taken go. False: one was changed since it was read, or failed. */
+/* Deletes the keys that the target accepted. Returns false on an error, or if a key changed
+ * after it was read. */
 static bool delete_sent(struct migration *m)
 {
     assert(!m->copy && has_any(m));
@@ -186,7 +194,7 @@ void migrate_keys(struct migration *m)
         bool whole = send_all(m);
         if (m->copy || !has_any(m) || delete_sent(m)) reply_with(m, "OK");
         if (!whole || m->said.len > 0) return;
-        m->replace = true; /* what is there now is ours */
+        m->replace = true; /* The next round must overwrite the copies from this one. */
     }
     (void)fail(m, "ERR the keys change faster than they are sent: they are on both nodes now",
                bytes_view("", 0));

@@ -1,10 +1,12 @@
-/* Each worker derives the states of slots from its map, and tells the others when that map is in full effect. */
+/* node/migration/migration.c: connects slot migration to the workers' event loops. Each worker
+ * derives the slot states from its map, and publishes the map's version once all requests
+ * admitted under older maps have run. */
 #include "node/migration/migration_priv.h"
 
 #include "engines/temporal/temporal.h"
 
 bool migration_moving[SHARDS_MAX];
-static _Atomic uint64_t open_workers; /* bits */
+static _Atomic uint64_t open_workers; /* Bit mask of the workers that can be woken. */
 
 void migration_wake(void)
 {
@@ -110,7 +112,8 @@ static void read_migrations(struct migration_worker *s)
             s->state[slot] = frozen ? SLOT_FROZEN : source ? SLOT_STABLE : SLOT_STAGED;
         }
     }
-    /* Only the source may expire or evict a staged key: its next effect may be about that key. */
+    /* Suspend expiry and eviction during an import: the source's next effect may need any staged
+     * key. */
     if (imported != s->imports) atomic_fetch_add(&node.shared.key_holds, imported ? UINT32_MAX : 1);
 }
 
@@ -160,7 +163,7 @@ static void pass_begin(struct worker *w)
     s->woken = true;
 }
 
-/* ---- the part */
+/* ---- the worker's hooks */
 
 static void go_on(struct worker *w)
 {
@@ -195,7 +198,8 @@ static void cron(struct worker *w, int64_t now_ms)
 {
     assert(worker_is_self(w));
     (void)now_ms;
-    if (migration__of(w)->clients != NULL) migration_wake(); /* some may have waited too long */
+    /* Wake the postponed requests so that they can time out. */
+    if (migration__of(w)->clients != NULL) migration_wake();
     if (migration__of(w)->hides) migration__hide_departed(w);
 }
 

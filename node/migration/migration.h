@@ -1,32 +1,37 @@
-/* node/migration/migration.h: slots that move between groups, as the rest of the node sees them. */
+/* node/migration/migration.h: the interface of slot migration between groups. Each worker
+ * derives the state of every slot from its slot map, and uses it to decide whether a request
+ * runs, waits or is redirected. README.md has the overview. */
 #ifndef MOON_NODE_MIGRATION_MIGRATION_H
 #define MOON_NODE_MIGRATION_MIGRATION_H
 
 #include "node/worker.h"
 
-/* ---- any thread */
-void migration_wake(void); /* all workers begin a pass, and so take the newest map */
+/* ---- On any thread. */
+/* Makes all workers run an event-loop iteration, in which they adopt the newest map. */
+void migration_wake(void);
 
-/* ---- a worker in cluster mode */
+/* ---- On a worker in cluster mode. */
 
-/* By worker: a slot is moving to or from this group, so requests have to pass migration_admit(). */
+/* For each worker: true while a slot is moving to or from this group, so that requests must pass
+ * migration_admit(). */
 extern bool migration_moving[SHARDS_MAX];
 enum migration_verdict {
-    MIGRATION_ROUTE,   /* the slot map decides */
-    MIGRATION_ASKED,   /* it runs here though the slot is not ours yet */
-    MIGRATION_STOPPED, /* it was answered, or will be parsed again later */
+    MIGRATION_ROUTE,   /* Route the request by the slot map as usual. */
+    MIGRATION_ASKED,   /* Run the request here, although this group does not own the slot yet. */
+    MIGRATION_STOPPED, /* The request was answered or postponed. */
 };
 enum migration_verdict migration_admit(struct conn *c, const struct request *rq);
-void migration_asking(struct conn *c); /* ASKING */
-/* The slot is ours and not being handed over: the node itself may change its keys. */
+void migration_asking(struct conn *c); /* Records that the client has sent ASKING. */
+/* Returns true if this group owns the slot and is not handing it over, so background work may
+ * change its keys. */
 bool migration_is_stable(const struct worker *w, uint16_t slot);
-/* By CLUSTER SETSLOT. */
+/* These return true if CLUSTER SETSLOT has marked the slot that way. */
 bool migration_is_importing(const struct worker *w, uint16_t slot);
 bool migration_is_migrating(const struct worker *w, uint16_t slot);
-/* Of a command that a script calls: why it may not run, or NULL. */
+/* Returns why a command called by a script may not run, or NULL. */
 const char *migration_refuses_script(struct worker *w, const struct request *rq);
 
-/* Whether a record that a client has sent may be run: an effect on a key, or an entry of history. */
+/* Validates a WAL record received from a client: an effect on a key, or a history entry. */
 bool migration_is_well_formed(const struct shard *s, const struct journal_unit *u);
 
 #endif

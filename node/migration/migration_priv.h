@@ -1,4 +1,5 @@
-/* node/migration/migration_priv.h: between the files of this folder. */
+/* node/migration/migration_priv.h: each worker's view of the moving slots, and the functions
+ * shared by this folder. They run on that worker unless a comment says otherwise. */
 #ifndef MOON_NODE_MIGRATION_MIGRATION_PRIV_H
 #define MOON_NODE_MIGRATION_MIGRATION_PRIV_H
 
@@ -7,32 +8,38 @@
 
 enum slot_state {
     SLOT_STABLE,
-    SLOT_MIGRATING, /* these two by CLUSTER SETSLOT */
+    SLOT_MIGRATING, /* CLUSTER SETSLOT sets this state and the next. */
     SLOT_IMPORTING,
-    SLOT_STAGED, /* an atomic migration copies it here */
-    SLOT_FROZEN, /* its owner is about to change: requests wait, on both sides */
+    SLOT_STAGED, /* An atomic migration is copying the slot to this group. */
+    SLOT_FROZEN, /* The owner is about to change, so requests wait on both sides. */
 };
 
 struct migration_worker {
-    struct slotmap *map; /* that all below was derived from; held */
-    uint16_t group;      /* ours in it */
+    struct slotmap *map; /* The map that the fields below derive from. A reference is held. */
+    uint16_t group;      /* This node's group in `map`. */
     bool primary;
-    bool exports, imports, freezes;   /* of atomic migrations; freezes: as the source */
-    uint8_t state[SLOT_COUNT];        /* enum slot_state */
-    struct migration_client *clients; /* that wait, have a turn, or are drained */
+    /* This group's role in atomic migrations. `freezes`: it is the source, and the slots are
+     * frozen. */
+    bool exports, imports, freezes;
+    uint8_t state[SLOT_COUNT]; /* An enum slot_state for each slot. */
+    /* Clients that are postponed, queued for a turn or being drained. */
+    struct migration_client *clients;
 
     bool hidden[SLOT_COUNT];
-    bool hides,
-        hide_due; /* the keyspace applies `hidden`; slots that have left are not in it yet */
+    /* `hides`: the keyspace is applying `hidden`. `hide_due`: departed slots are not yet added
+     * to it. */
+    bool hides, hide_due;
 
-    bool stale[SLOT_COUNT]; /* the keys of the slot are to be purged */
-    uint32_t purge_slot;    /* none below it is stale */
+    bool stale[SLOT_COUNT]; /* Slots whose keys must be purged. */
+    uint32_t purge_slot;    /* No slot below this one is stale. */
     uint64_t purge_cursor;
-    uint64_t judged; /* migrations that changed up to this version are in `stale` */
+    uint64_t judged; /* `stale` reflects all migrations that changed up to this map version. */
 
-    /* Versions of maps, for other threads. */
-    _Atomic uint64_t drained; /* all that this worker admitted by older maps has run */
-    _Atomic uint64_t purged;  /* no slot that moves here has old keys on this shard */
+    /* Map versions, published for other threads. */
+    /* All requests that this worker admitted under older maps have run. */
+    _Atomic uint64_t drained;
+    /* As of this version, no incoming slot has leftover keys on this shard. */
+    _Atomic uint64_t purged;
     atomic_bool woken;
 };
 static inline struct migration_worker *migration__of(const struct worker *w)
@@ -53,44 +60,52 @@ static inline bool migration_is_open(const struct topo_migration *m)
 
 /* ---- migration.c */
 bool migration__is_ours(const struct migration_worker *s, struct topo_id group);
-/* The open migration from or to that group, or NULL. */
+/* Returns the unfinished migration from or to that group, or NULL. */
 const struct topo_migration *migration__migration_of(const struct slotmap *map, uint16_t group);
-/* Why an open migration can no longer be committed, or NULL. */
+/* Returns why an unfinished migration can no longer commit, or NULL. */
 const char *migration__obstacle(const struct slotmap *map, const struct topo_migration *m);
-bool migration__drained(uint64_t version); /* on all workers; any thread */
-bool migration__ready(uint64_t version);   /* drained and purged */
+/* Returns true if all workers have drained up to `version`. Any thread may call it. */
+bool migration__drained(uint64_t version);
+/* Returns true if all workers have both drained and purged up to `version`. */
+bool migration__ready(uint64_t version);
 
 /* ---- clients.c */
 bool migration__is_asking(const struct conn *c);
-/* The request is parsed again at the next news. False: it has waited too long. */
+/* Postpones the request until the next wakeup. Returns false if it has waited too long. */
 MUST_CHECK bool migration__hold(struct conn *c);
-/* One request at a time runs in a slot that is marked as migrating. False: c waits for its turn. */
+/* Takes the slot's turn, a FIFO lock that lets one request at a time run in a slot marked by
+ * CLUSTER SETSLOT. Returns false if `c` must wait. */
 MUST_CHECK bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate);
-/* In c's turn: has the worker of the slot count the missing ones of `names`, which are encoded as arguments of a unit.
- * False: c waits for that, and asks again. */
+/* Asks the slot's worker how many of `names` (encoded like WAL record arguments) do not exist.
+ * `c` must hold the turn. Returns false if `c` must wait for the answer and then call again. */
 MUST_CHECK bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out);
 void migration__answer_missing(struct worker *w);
 uint32_t migration__count_missing(struct shard *s, struct bytes names);
-bool migration__is_in_turn(uint16_t slot); /* somebody is; any thread */
+/* Returns true if a client holds or awaits the slot's turn. Any thread may call it. */
+bool migration__is_in_turn(uint16_t slot);
 void migration__begin_drain(struct conn *c);
-/* Ends turns; `news`: and lets those who wait try again. True: the drain is over. */
+/* Ends finished turns and, with `news`, lets waiting clients retry. Returns true if no request
+ * from an older map is still in flight. */
 bool migration__visit_clients(struct worker *w, bool news);
 void migration__client_closed(struct conn *c);
 
-/* ---- admit.c: tells a waiter or subscriber of slots that were served here in `before`, and are not in its worker's map */
+/* ---- admit.c. Redirects a blocked client, and unsubscribes a sharded subscriber, whose slots
+ * were served here in `before` but are not in the worker's new map. */
 void migration__redirect(struct conn *c, const struct migration_worker *before);
 
 /* ---- hide.c */
-void migration__hide_staged(struct worker *w);   /* after a new map */
-void migration__hide_departed(struct worker *w); /* also stops hiding when all is purged */
+void migration__hide_staged(struct worker *w); /* Call it after adopting a new map. */
+/* Hides the slots that have left, and stops hiding once their keys are purged. */
+void migration__hide_departed(struct worker *w);
 
 /* ---- import.c */
-/* `states`: enum slot_state by slot. */
+/* Applies the source's records to this shard. `states` has an enum slot_state for each slot. */
 MUST_CHECK enum rc migration__apply_units(struct shard *s, const uint8_t *states,
                                           struct bytes units, struct buf *why);
 void migration__run_import(struct call *c);
-void migration__find_stale(struct worker *w); /* after a new map */
+/* Finds the slots to purge. Call it after adopting a new map. */
+void migration__find_stale(struct worker *w);
 bool migration__may_purge(const struct worker *w);
-void migration__purge(struct worker *w); /* a slice */
+void migration__purge(struct worker *w); /* Purges keys for one time slice. */
 
 #endif
