@@ -1,7 +1,9 @@
-/* The walk before unpacking, and the copy between protobuf-c's structs and ours.
+/* cluster/wire.c: validates protobuf bytes and copies between protobuf-c's structs and ours.
+ * Runs on any thread.
  *
- * The walk (scan_message) is guided by the same table as the copy. It needs no memory, and its depth is
- * that of the table: WIRE_DEPTH_MAX bounds it even if a table were made that contains itself. */
+ * The validation (scan_message) follows the same table as the copy. It allocates nothing, and
+ * recurses only as deep as the table nests; WIRE_DEPTH_MAX bounds it even for a table that
+ * contains itself. */
 #include "cluster/wire.h"
 
 #include <protobuf-c/protobuf-c.h>
@@ -10,7 +12,7 @@
 #include "shard/base/codec.h"
 #include "shard/base/limits.h"
 
-/* ---- pool */
+/* ---- the memory pool */
 
 struct wire_block {
     struct wire_block *older;
@@ -64,10 +66,10 @@ static void *pool_alloc_for_unpack(void *pool, size_t bytes)
 static void pool_free_for_unpack(void *pool, void *p)
 {
     (void)pool;
-    (void)p; /* with the whole pool */
+    (void)p; /* It is freed with the whole pool. */
 }
 
-/* ---- the walk before unpacking */
+/* ---- validation before unpacking */
 
 struct scan {
     const uint8_t *next, *end;
@@ -109,7 +111,7 @@ static uint64_t value_max(enum wire_kind kind)
     case WIRE_MANY:
         break;
     }
-    return 0; /* counted in bytes, see is_number */
+    return 0; /* The field is length-delimited, not a number; see is_number(). */
 }
 
 static bool is_number(enum wire_kind kind)
@@ -119,7 +121,7 @@ static bool is_number(enum wire_kind kind)
 
 static bool scan_message(struct scan *s, const struct wire_type *type, uint32_t depth);
 
-/* The bytes of one field that is counted in bytes. */
+/* Validates one length-delimited field, including any message nested in it. */
 static bool scan_counted(struct scan *s, const struct wire_field *f, uint32_t depth)
 {
     uint64_t len = 0;
@@ -263,7 +265,7 @@ static enum rc copy_in(const struct wire_type *type, const ProtobufCMessage *mes
 enum rc wire_decode(const struct wire_type *type, struct bytes in, struct wire_pool *pool,
                     void *out, const char **why_out)
 {
-    if (in.len == 0) { /* and perhaps no data at all */
+    if (in.len == 0) { /* The message is empty, and in.data may be NULL. */
         memset(out, 0, type->struct_bytes);
         return RC_OK;
     }
@@ -330,7 +332,8 @@ static void copy_out_bytes(const struct wire_field *f, const uint8_t *from, uint
     else if (!all_zero(from, f->size))
         view = bytes_view(from, f->size);
     ProtobufCBinaryData data = {.len = view.len};
-    memcpy(&data.data, &view.data, sizeof data.data); /* it only reads them */
+    /* Drops const: protobuf-c only reads the data. */
+    memcpy(&data.data, &view.data, sizeof data.data);
     memcpy(to, &data, sizeof data);
 }
 
@@ -397,7 +400,7 @@ enum rc wire_encode(const struct wire_type *type, const void *in, struct buf *ou
     const ProtobufCMessage *message = copy_out(type, in, &pool);
     if (message == NULL) goto out_free;
     bytes = protobuf_c_message_get_packed_size(message);
-    if (bytes > 0) { /* a message of zeros has no bytes, and out perhaps no memory */
+    if (bytes > 0) { /* An all-zero message encodes to nothing, and out->data may be NULL. */
         if (!buf_try_room(out, bytes)) goto out_free;
         out->len += protobuf_c_message_pack(message, out->data + out->len);
     }
@@ -407,7 +410,7 @@ out_free:
     return rc;
 }
 
-/* ---- tables against descriptors */
+/* ---- checking tables against protobuf descriptors */
 
 static bool field_fits(const struct wire_field *f, const ProtobufCFieldDescriptor *d)
 {

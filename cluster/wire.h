@@ -1,10 +1,11 @@
-/* cluster/wire.h: protobuf messages to and from plain C structs, by tables that name the fields of both.
- * This room alone knows protobuf-c; what others see are structs.
+/* cluster/wire.h: converts protobuf messages to and from plain C structs, driven by tables that
+ * pair the fields of the two. Only cluster/ knows protobuf-c; other code sees structs. There is
+ * no shared state, so any thread may call these functions.
  *
- * Nothing is unpacked before a walk over the bytes has found it in order: sizes, nesting, how often a
- * field repeats, values that fit, no field that is not known and no single field twice. So a message has
- * one meaning here and in every other program of its feature level, and costs memory in proportion to
- * what its tables allow, not to what its bytes ask for. */
+ * The bytes are validated before protobuf-c unpacks them: sizes, nesting depth, repeat counts,
+ * value ranges, no unknown field, and no singular field twice. A message therefore means the
+ * same to every program of its feature level, and the tables, not the sender, bound the memory
+ * that decoding takes. */
 #ifndef MOON_CLUSTER_WIRE_H
 #define MOON_CLUSTER_WIRE_H
 
@@ -13,20 +14,23 @@
 
 struct ProtobufCMessageDescriptor;
 
+/* How a field is stored. Each note reads: C type <- protobuf type. */
 enum wire_kind {
-    WIRE_U8,    /* uint8_t  <- uint32 */
-    WIRE_U16,   /* uint16_t <- uint32 */
-    WIRE_U32,   /* uint32_t <- uint32 */
-    WIRE_U64,   /* uint64_t <- uint64 */
-    WIRE_BOOL,  /* bool     <- bool */
-    WIRE_FIXED, /* an array or struct of `size` bytes <- bytes: as many, or none for all zeros */
+    WIRE_U8,   /* uint8_t  <- uint32 */
+    WIRE_U16,  /* uint16_t <- uint32 */
+    WIRE_U32,  /* uint32_t <- uint32 */
+    WIRE_U64,  /* uint64_t <- uint64 */
+    WIRE_BOOL, /* bool     <- bool */
+    /* An array or struct of `size` bytes <- bytes of that length; empty means all zeros. */
+    WIRE_FIXED,
     WIRE_BYTES, /* struct bytes <- bytes */
-    WIRE_ONE,   /* a struct inside <- a message; absent: all zeros */
+    WIRE_ONE,   /* An embedded struct <- a message; an absent message gives all zeros. */
     WIRE_MANY,  /* a pointer and a uint32_t count <- repeated messages, at most `max` */
 };
 
 struct wire_field {
-    const char *name; /* of the message's field, in rising order of their numbers */
+    /* The field's name in the .proto file. A table lists its fields by ascending field number. */
+    const char *name;
     enum wire_kind kind;
     uint16_t offset, count_offset;
     uint32_t size, max;
@@ -39,27 +43,31 @@ struct wire_type {
     uint32_t fields_count, struct_bytes;
 };
 
-/* Memory of what was decoded: freed at once. Small messages need no allocation. */
+/* An arena for decoded data, which is freed all at once. Small messages fit in `first` and need
+ * no allocation. */
 struct wire_block;
 struct wire_pool {
     struct wire_block *blocks;
     uint8_t *next, *end;
-    bool failed; /* an allocation did */
+    bool failed; /* An allocation has failed. */
     _Alignas(16) uint8_t first[2048];
 };
-void wire_pool_init(struct wire_pool *p); /* p stays where it is */
+/* The pool points into itself, so it must not be moved afterwards. */
+void wire_pool_init(struct wire_pool *p);
 void wire_pool_free(struct wire_pool *p);
-/* 16-byte aligned, uninitialised; NULL: out of memory. */
+/* Returns uninitialised memory aligned to 16 bytes, or NULL if out of memory. */
 MUST_CHECK void *wire_pool_alloc(struct wire_pool *p, size_t bytes);
 
-/* Into `out` (type->struct_bytes); pointers in it live as long as the pool. RC_INVALID: not such a
- * message, *why_out says why (static text). RC_NOMEM. */
+/* Decodes `in` into `out`, which has type->struct_bytes. Pointers in `out` are valid as long as
+ * the pool. Returns RC_INVALID for a malformed message, with a static text in *why_out, or
+ * RC_NOMEM. */
 MUST_CHECK enum rc wire_decode(const struct wire_type *type, struct bytes in,
                                struct wire_pool *pool, void *out, const char **why_out);
-/* Appends the one encoding of a struct. RC_NOMEM: nothing was appended. */
+/* Appends the canonical encoding of the struct `in`. On RC_NOMEM nothing was appended. */
 MUST_CHECK enum rc wire_encode(const struct wire_type *type, const void *in, struct buf *out);
 
-/* Whether a table fits its descriptor: for tests. NULL, or the name of the first field that does not. */
+/* For tests: checks a table against its protobuf descriptor. Returns NULL if they match,
+ * otherwise the name of the first field that differs. */
 const char *wire_type_check(const struct wire_type *type);
 
 #endif

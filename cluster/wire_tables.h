@@ -1,11 +1,12 @@
-/* cluster/wire_tables.h: how tables of cluster/wire.h are written. Included by the files that hold some, and
- * by no others: the names are short. */
+/* cluster/wire_tables.h: macros for writing the field tables of cluster/wire.h. Their names are
+ * short, so only files that define such tables include this header. */
 #ifndef MOON_CLUSTER_WIRE_TABLES_H
 #define MOON_CLUSTER_WIRE_TABLES_H
 
 #include "cluster/wire.h"
 
-/* Whether a member has the width that a table says is checked where it is named. */
+/* Both macros give the offset of a member. They fail to compile if the member (SIZED) or the
+ * struct it points to (POINTS) does not have the size that the table states. */
 #define SIZED(type, member, bytes)                                                                 \
     ((uint16_t)(offsetof(struct type, member) +                                                    \
                 0 * sizeof(char[sizeof(((struct type *)0)->member) == (bytes) ? 1 : -1])))

@@ -1,4 +1,5 @@
-/* Names and values of the agent's items. Jobs take turns in a fixed number of items, so nothing has to delete old ones. */
+/* cluster/agent/items.c: names, validates and decodes the agent's catalog items, on the control
+ * thread. Jobs reuse a fixed number of items as a ring, so old ones never need to be deleted. */
 #include "cluster/agent/items.h"
 
 #include <stdio.h>

@@ -1,6 +1,8 @@
-/* The planner's rules for nodes, most urgent first; plan_slots.c has those for slots. One principle covers them: a copy is
- * added before another is taken away. The only exception is an exchange of replicas between two groups, for which no spare
- * exists. */
+/* cluster/agent/plan.c: the planner's rules for nodes, most urgent first; plan_slots.c has those
+ * for slots. They are pure, and the control thread runs them.
+ *
+ * One principle covers the rules: a copy of the data is added before another is taken away. The
+ * only exception is swapping replicas between two groups when there is no spare node. */
 #include "cluster/agent/plan.h"
 
 #include "shard/base/assert.h"
@@ -13,7 +15,8 @@ static struct agent_step node_step(enum agent_action action, struct agent_node *
     return (struct agent_step){.action = action, .node = n, .group = g, .reason = reason};
 }
 
-/* The shape comes from cluster-initial-replicas alone. Whatever the operator has added by hand is then left as it is. */
+/* Returns true if the shape comes only from cluster-initial-replicas. The agent then just
+ * replaces lost nodes, and leaves alone whatever the operator has added by hand. */
 static bool only_repairs(const struct agent_view *v)
 {
     return v->has_shape && v->shape.primaries == 0;
@@ -34,7 +37,7 @@ static bool is_alone_and_idle(const struct agent_node *n)
     return is_idle(n->group) && (n->group == NULL || n->group->members == 1);
 }
 
-/* Whether the topology lets a replica go. */
+/* Returns true if the topology would allow this node to leave its group as a replica. */
 static bool may_leave(const struct agent_node *n)
 {
     assert(n->group != NULL);
@@ -50,7 +53,8 @@ static bool can_hold(const struct agent_node *n, const struct agent_group *g)
            g->bytes_per_slot * g->slots <= (double)n->vitals->memory_max_bytes;
 }
 
-/* With the members of g that stay, apart from n itself and `without`. */
+/* Returns the placement penalty between n and the staying members of g, other than n itself and
+ * `without`. */
 static int64_t overlap(const struct agent_node *n, const struct agent_group *g,
                        const struct agent_node *without)
 {
@@ -61,7 +65,8 @@ static int64_t overlap(const struct agent_node *n, const struct agent_group *g,
     return sum;
 }
 
-/* All members are where the data is, so any replica can go without a loss. */
+/* Returns true if the group is wanted and all its staying members are in sync, so that any
+ * replica can go without loss. */
 static bool is_calm(const struct agent_group *g)
 {
     return g->wanted && g->primary->fit && g->synced == g->staying;
@@ -75,7 +80,8 @@ static bool may_forget(const struct agent_view *v, const struct agent_node *n)
     if (is_alone_and_idle(n)) return n->successor != NULL || !only_repairs(v);
     if (!may_leave(n)) return false;
     if (!g->wanted) return g->slots == 0 && (n->successor != NULL || !only_repairs(v));
-    /* A node that is only silent may come back, and with it a copy. */
+    /* A node that is merely silent may come back with its copy, so it is forgotten only once its
+     * replacement is in sync. */
     return (n->successor != NULL ? g->staying : g->synced) >= agent_copies(v);
 }
 
@@ -107,7 +113,8 @@ static bool is_surplus(const struct agent_view *v, const struct agent_node *n)
            may_leave(n);
 }
 
-/* The spare or surplus replica that spreads the copies best. Among equals, a node gets the place of its former self. */
+/* Returns the spare node or surplus replica that spreads the copies of g best, or NULL. Among
+ * equals it prefers the successor of one of the group's members. */
 static struct agent_node *best_newcomer(const struct agent_view *v, const struct agent_group *g)
 {
     struct agent_node *best = NULL;
@@ -132,13 +139,15 @@ static bool has_free_node(const struct agent_view *v)
     return false;
 }
 
-/* Groups that serve come first, and among them those with the fewest copies. */
+/* Ranks a group for getting a replica; lower goes first. Groups with slots come first, and among
+ * them those with the fewest copies. */
 static uint32_t patience(const struct agent_group *g)
 {
     return (g->slots == 0 ? 2 * TOPOLOGY_MEMBERS_MAX : 0) + g->members - g->lost;
 }
 
-/* A group that is drained needs enough copies to take writes, and to give its slots away. */
+/* Returns true if the group needs another replica. Even a group that is being drained needs
+ * enough copies to accept writes and to give its slots away. */
 static bool lacks_replica(const struct agent_view *v, const struct agent_group *g)
 {
     return g->wanted ? g->staying < agent_copies(v)
@@ -163,7 +172,7 @@ static struct agent_step fill_groups(const struct agent_view *v)
     return step;
 }
 
-/* ---- nodes that leave or are too many */
+/* ---- leaving and surplus nodes */
 
 static struct agent_node *heir_of(const struct agent_group *g)
 {
@@ -254,7 +263,8 @@ struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_gro
         step.reason = "the group has no slots, and is to release its replicas";
     } else if (v->shape.mode != 0) {
         step.mode = v->shape.mode;
-        /* A group that is drained must not come to need more copies than the targets of its slots have. */
+        /* A group that is being drained must not start to require more in-sync copies than the
+         * groups that receive its slots. */
         if (g->wanted || v->shape.min_in_sync < g->min_isr) step.min_isr = v->shape.min_in_sync;
     } else if (g->slots == 0 && g->wanted) {
         EACH_GROUP (other, v) {
@@ -286,14 +296,15 @@ static struct agent_step set_modes(const struct agent_view *v)
     return NOTHING;
 }
 
-/* ---- copies in one place. Each step begins an exchange that the rules above complete, and that lowers the overlap. */
+/* ---- copies that share a zone or machine. Each step here begins a swap that lowers the
+ * overlap, and the rules above complete it. */
 
 static bool is_settled(const struct agent_view *v, const struct agent_group *g)
 {
     return is_calm(g) && !g->moving && g->members == agent_copies(v) && g->staying == g->members;
 }
 
-/* What is gained if `in` takes the place of `out` in the group of `out`. */
+/* Returns by how much the overlap in the group of `out` falls if `in` replaces `out`. */
 static int64_t gain(const struct agent_node *out, const struct agent_node *in)
 {
     return overlap(out, out->group, NULL) - overlap(in, out->group, out);
@@ -318,7 +329,8 @@ static struct agent_step improve_place(const struct agent_view *v, struct agent_
     return NOTHING;
 }
 
-/* A spare would fill the gap that an exchange leaves, in place of the replica that is meant to. */
+/* Returns true if there is a spare node. Replicas are then not swapped between groups, because
+ * the spare would fill the gap instead of the intended replica. */
 static bool has_spare(const struct agent_view *v)
 {
     EACH_NODE (n, v) {

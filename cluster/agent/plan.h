@@ -1,5 +1,6 @@
-/* cluster/agent/plan.h: the next step towards the declared shape. The planner is pure and remembers nothing, so every leader
- * goes on where the last one stopped, and every node can show what will happen. */
+/* cluster/agent/plan.h: the planner, which computes the next step towards the declared shape. It
+ * is pure and keeps no state, so a new leader continues where the last one stopped, and any node
+ * can show what will happen. The control thread calls it. */
 #ifndef MOON_CLUSTER_AGENT_PLAN_H
 #define MOON_CLUSTER_AGENT_PLAN_H
 
@@ -9,30 +10,31 @@
 struct agent_step {
     enum agent_action action;
     struct agent_node *node;
-    struct agent_group *group;  /* that is changed, or that gets the slots */
-    struct agent_group *source; /* of the slots */
+    struct agent_group *group;  /* The group that is changed or that receives the slots. */
+    struct agent_group *source; /* The group that gives up the slots. */
     uint32_t slots, min_isr;
     uint8_t mode;
-    const char *reason; /* a static clause, such as "its group lacks a replica" */
+    const char *reason; /* A static clause, such as "the group lacks a replica". */
 };
 
 struct agent_step agent_plan(const struct agent_view *v);
-/* The part of the plan that concerns slots. */
+/* Computes the next step from the rules for slots alone. */
 struct agent_step agent_plan_slots(const struct agent_view *v);
-/* The mode that a group should have; a step of AGENT_WAIT if it has it. */
+/* Returns the step that gives a group the mode it should have, or AGENT_WAIT if it already has
+ * it. */
 struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_group *g);
 bool agent_mode_is_possible(const struct agent_step *step);
 
 /* ---- step.c */
 
-/* Appends a sentence for people. */
+/* Appends a sentence that describes the step to an operator. */
 void agent_step_describe(const struct agent_step *step, struct buf *out);
-/* Changes the view as if the step had ended well, to show the steps after it. */
+/* Changes the view as if the step had succeeded, so that the following steps can be shown. */
 void agent_step_assume(struct agent_view *v, const struct agent_step *step);
 
-/* The entry that carries a step out. */
+/* The Raft entry that carries out a step. */
 struct agent_entry {
-    uint32_t type; /* 0: the step is no single entry */
+    uint32_t type; /* 0 if the step is not carried out by a single entry. */
     union {
         struct topo_replica_add add;
         struct topo_replica_remove remove;
@@ -43,7 +45,7 @@ struct agent_entry {
     } body;
     struct topo_range ranges[TOPOLOGY_RANGES_MAX];
 };
-/* `fresh` names a new group or migration. */
+/* Builds the entry for a step. `fresh` is the id to use for a new group or migration. */
 void agent_step_entry(const struct agent_view *v, const struct agent_step *step,
                       struct topo_id fresh, struct agent_entry *out);
 

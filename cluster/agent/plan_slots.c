@@ -1,25 +1,29 @@
-/* The planner's rules for slots. Groups first get an even share of them. Then slots go from a group whose bytes or load
- * stand out to the lightest one.
+/* cluster/agent/plan_slots.c: the planner's rules for slots. They are pure, and the control
+ * thread runs them. Groups first get an even share of the slots. Then slots move from a group
+ * whose data size or load stands out to the lightest group.
  *
- * The planner knows only the average of a group's slots. One large slot could therefore wander for ever, so a group that has
- * taken load rests for an hour, and no group goes below half of its share. */
+ * The planner knows only the average over a group's slots, so one large slot could be passed
+ * around for ever. To prevent that, a group that has taken load gives none away for an hour, and
+ * no group goes below half of its share. */
 #include "cluster/agent/plan.h"
 
 #define MOVE_SLOTS_MAX 2048u
 #define LOAD_SLOTS_MAX 512u
-#define GROUPS_PER_MOVE 8u          /* one more migration may run for so many groups */
-#define BYTES_THAT_COUNT (64 << 20) /* in the average group */
-#define LOAD_THAT_COUNTS 30         /* percent of a CPU, in the average group */
-#define OUTSTANDING 0.25 /* of the average weight, between the heaviest group and the lightest */
+#define GROUPS_PER_MOVE 8u          /* Each this many groups allow one more concurrent migration. */
+#define BYTES_THAT_COUNT (64 << 20) /* Data size counts if the average group has this much. */
+#define LOAD_THAT_COUNTS 30 /* Load counts if the average group uses this percentage of a CPU. */
+/* Load moves if the heaviest and lightest group differ by this part of the average weight. */
+#define OUTSTANDING 0.25
 #define NOTICEABLE 0.05
 
 #define NOTHING ((struct agent_step){.action = AGENT_WAIT})
 
-/* Weights of all groups add up to 1. Bytes and load count only if there is enough of them. */
+/* The factors that turn slots, bytes and load into a group's weight. The weights of all groups
+ * add up to 1. Bytes and load count only above their thresholds. */
 struct scales {
     double per_slot, per_byte, per_load;
     double average;
-    uint32_t share; /* of slots, rounded down */
+    uint32_t share; /* The even share of slots per group, rounded down. */
     bool by_data;
 };
 
@@ -73,8 +77,9 @@ static bool is_ready(const struct agent_group *g)
            g->synced == g->staying && g->isr >= g->min_isr;
 }
 
-/* Slots go to a group that has all its copies and its mode. But the nodes that a group lacks may be those of the group that
- * is drained, which are free only afterwards; and slots without an owner cannot wait. */
+/* Returns true if g may receive slots from `source`. Normally it must have all its copies and
+ * its mode. There are two exceptions: unowned slots cannot wait, and the nodes that g lacks may
+ * be those of a source that is being drained, which are free only afterwards. */
 static bool can_take(const struct agent_view *v, struct agent_group *g,
                      const struct agent_group *source)
 {
@@ -83,7 +88,8 @@ static bool can_take(const struct agent_view *v, struct agent_group *g,
            (g->synced >= agent_copies(v) && agent_wanted_mode(v, g).action == AGENT_WAIT);
 }
 
-/* Slots get the declared mode or keep theirs, so the target may need the mode of the source first. */
+/* Returns the step that raises the target's mode to that of the source, or AGENT_WAIT if none is
+ * needed. Moved slots must either get the declared mode or keep their durability. */
 static struct agent_step raise_mode(const struct agent_view *v, const struct agent_group *source,
                                     struct agent_group *target)
 {
@@ -97,7 +103,7 @@ static struct agent_step raise_mode(const struct agent_view *v, const struct age
                                .reason = "the slots that it will get have this mode"};
 }
 
-/* How many slots of the source every member of the target has room for. */
+/* Returns how many of the source's slots fit into the free memory of every member of the target. */
 static uint32_t slots_that_fit(const struct agent_view *v, const struct agent_group *source,
                                struct agent_group *target)
 {
@@ -111,7 +117,7 @@ static uint32_t slots_that_fit(const struct agent_view *v, const struct agent_gr
     return count;
 }
 
-/* Among the groups with fewer slots than `below`. NULL: there is none. */
+/* Returns the lightest group that can receive slots and has fewer than `below`, or NULL. */
 static struct agent_group *lightest_target(const struct agent_view *v, const struct scales *s,
                                            const struct agent_group *source, uint32_t below)
 {
@@ -168,12 +174,12 @@ static struct agent_step drain(const struct agent_view *v, const struct scales *
     uint32_t ceiling = (SLOT_COUNT + v->wanted - 1) / v->wanted;
     struct agent_group *target = lightest_target(v, s, source, ceiling);
     if (target != NULL) return move(v, source, target, ceiling - target->slots, reason);
-    /* The groups below their share have no room, so others take more than theirs. */
+    /* The groups below their share cannot take any, so others take more than their share. */
     target = all_are_ready(v) ? lightest_target(v, s, source, SLOT_COUNT) : NULL;
     return target != NULL ? move(v, source, target, LOAD_SLOTS_MAX, reason) : NOTHING;
 }
 
-/* The number of slots after which the two weigh the same. */
+/* Returns how many slots must move for the two groups to weigh the same. */
 static uint32_t slots_to_level(const struct scales *s, const struct agent_group *source,
                                const struct agent_group *target)
 {
@@ -183,7 +189,7 @@ static uint32_t slots_to_level(const struct scales *s, const struct agent_group 
 static struct agent_step even_out(const struct agent_view *v, const struct scales *s,
                                   struct agent_group *source)
 {
-    /* A difference of a hundredth is not worth a migration. */
+    /* A shortfall of up to 1% is not worth a migration. */
     struct agent_group *target = lightest_target(v, s, source, s->share - s->share / 100);
     if (target == NULL || source->slots <= s->share) return NOTHING;
     uint32_t count = least(source->slots - s->share, s->share - target->slots);
@@ -206,12 +212,12 @@ static struct agent_step shed_load(const struct agent_view *v, const struct scal
                            LOAD_SLOTS_MAX);
     struct agent_step step = move(v, source, target, count, "the source has far more data or load");
     if (step.action != AGENT_MOVE_SLOTS)
-        return NOTHING; /* load alone is no reason to change a mode */
+        return NOTHING; /* Load alone is no reason to change a group's mode. */
     step.action = AGENT_MOVE_LOAD;
     return step;
 }
 
-/* Among the wanted groups with more slots than `above`. NULL: there is none. */
+/* Returns the heaviest wanted group that can give slots and has more than `above`, or NULL. */
 static struct agent_group *heaviest_source(const struct agent_view *v, const struct scales *s,
                                            uint32_t above)
 {

@@ -1,4 +1,5 @@
-/* What a step of the planner means: in words, for the view, and as an entry of the Raft log. */
+/* cluster/agent/step.c: translates a step of the planner into a sentence, into a change of the
+ * view, and into a Raft entry. The functions are pure; the control thread calls them. */
 #include "cluster/agent/plan.h"
 
 #include "cluster/topology/topology_priv.h"
@@ -95,7 +96,8 @@ void agent_step_assume(struct agent_view *v, const struct agent_step *s)
     case AGENT_FORGET:
     case AGENT_LEAVE:
         change_group(s->node, NULL);
-        s->node->alive = s->node->fit = s->node->gone = false; /* no rule looks at such a node */
+        /* Every rule ignores a node in this state. */
+        s->node->alive = s->node->fit = s->node->gone = false;
         break;
     case AGENT_ADD_REPLICA:
         change_group(s->node, s->group);
@@ -127,7 +129,8 @@ void agent_step_assume(struct agent_view *v, const struct agent_step *s)
 
 /* ---- entries */
 
-/* The last `count` slots of an owner, or the first ones without any (NULL). Returns the number of ranges. */
+/* Picks the last `count` slots of `owner`, or the first `count` unowned slots if `owner` is
+ * NULL. Returns the number of ranges. */
 static uint32_t pick_slots(const struct topology *t, const struct topo_group *owner, uint32_t count,
                            struct topo_range *ranges)
 {

@@ -1,11 +1,13 @@
-/* The survey reads the planner's view but does not plan, so that every node can run it all the time. */
+/* cluster/agent/survey.c: lists the problems of a cluster, on the control thread. The survey
+ * reads the planner's view but does not plan, so it is cheap enough for every node to run all
+ * the time. */
 #include "cluster/agent/survey.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 
-#define FAILURES_TOLD 3u /* of one job */
+#define FAILURES_TOLD 3u /* A job is reported once it has failed this often. */
 
 struct survey {
     const struct agent_view *view;
@@ -13,7 +15,7 @@ struct survey {
     struct buf *lines;
 };
 
-/* `about` is NULL for the cluster as a whole. */
+/* Appends the line for one problem. `about` is NULL if it concerns the whole cluster. */
 PRINTF_LIKE(4, 5)
 static void tell(struct survey *s, const struct agent_node *about, const char *kind,
                  const char *format, ...)
@@ -48,7 +50,8 @@ static void survey_node(struct survey *s, const struct agent_node *n)
              v->blocked_percent, v->delay_ms);
 }
 
-/* The zone or machine that all copies of a group share, if the cluster has another. */
+/* Returns a phrase if all copies of the group share a machine or zone although the cluster has
+ * another one, and otherwise NULL. */
 static const char *shared_place(const struct agent_view *v, const struct agent_group *g)
 {
     bool zone = v->several_zones, machine = v->several_machines;
@@ -67,7 +70,8 @@ static void survey_copies(struct survey *s, const struct agent_group *g)
     EACH_MEMBER_OF (m, g) {
         copies += m->in_sync && !m->topo->down && m->successor == NULL;
     }
-    /* A cluster that was made by hand is held only to having some replica where it was given one. */
+    /* Without a declared shape, a group that has replicas is only expected to have one of them
+     * in sync. */
     uint32_t wanted = v->has_shape ? agent_copies(v) : g->members > 1 ? 2 : 1;
     if (copies < s->counts.copies_min) s->counts.copies_min = copies;
     if (copies >= wanted) return;

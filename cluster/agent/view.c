@@ -1,5 +1,6 @@
-/* Builds the planner's view, and decides which groups the shape wants. That choice is not stored, so it is made in a way
- * that the planner's own steps confirm: a group that is being drained or filled keeps its fate under any leader. */
+/* cluster/agent/view.c: builds the planner's view and decides which groups the shape wants, on
+ * the control thread. That choice is not stored. Instead the ranking is such that the planner's
+ * own steps reinforce it, so a group that is being drained or filled stays so under any leader. */
 #include "cluster/agent/view.h"
 
 #include <stdio.h>
@@ -8,10 +9,12 @@
 #include "cluster/topology/topology_priv.h"
 
 #define SUCCESSION_MS                                                                              \
-    2000u /* of silence, before a newer node of the same name counts as the successor */
+/* A node must be silent this long before a newer one with its name counts as its successor. */
+2000u
 #define REST_US (UINT64_C(3600) * 1000000)
 
-struct agent_address agent_address_of(const struct topo_node_info *info)
+    struct agent_address
+    agent_address_of(const struct topo_node_info *info)
 {
     struct agent_address a;
     struct bytes host = info->hostname.len > 0 ? info->hostname : info->ip;
@@ -71,7 +74,8 @@ bool agent_same_name(const struct topo_node_info *a, const struct topo_node_info
     return a->hostname.len > 0 || (a->ip.len > 0 && bytes_equal(a->ip, b->ip));
 }
 
-/* A name that several running nodes share, such as that of a load balancer, identifies none of them. */
+/* Returns the newer live node with the same host and port as a silent one, or NULL. If several
+ * live nodes share the name, as behind a load balancer, it identifies none of them. */
 static struct agent_node *find_successor(const struct agent_view *v,
                                          const struct agent_node *silent)
 {
@@ -122,7 +126,7 @@ static void describe_group(struct agent_view *v, struct agent_group *g,
         n->standing = m->standing;
         n->in_sync = m->standing == TOPO_IN_SYNC && m->incarnation == n->topo->info.incarnation;
     }
-    /* Figures by slot stay right while the vitals lag behind a move. */
+    /* Per-slot figures stay accurate even while the vitals lag behind a slot move. */
     const struct node_vitals *vitals = g->primary->vitals;
     if (vitals != NULL && vitals->slots > 0) {
         g->bytes_per_slot = (double)vitals->data_bytes / vitals->slots;
@@ -171,7 +175,7 @@ static int by_rank(const void *a, const void *b)
     return x->group < y->group ? -1 : 1;
 }
 
-/* A higher rank is wanted first. 0: the group cannot serve. */
+/* Ranks a group; higher ranks are wanted first. 0 means that the group cannot serve. */
 static uint64_t rank_of(const struct agent_view *v, const struct agent_group *g)
 {
     const struct agent_node *p = g->primary;
@@ -181,12 +185,13 @@ static uint64_t rank_of(const struct agent_view *v, const struct agent_group *g)
         return UINT64_C(1) << 40 | (uint64_t)whole << 32 | (whole ? intact : 0) << 16 | g->slots;
     }
     if (p == NULL || !p->fit || !agent_stays(p)) return 0;
-    /* Keys without slots are left over from another time, and would appear again. */
+    /* Keys on a node without slots are stale leftovers, which would reappear if it got slots. */
     if (g->members == 1 && !g->moving && p->vitals->keys > 0) return 0;
     return (uint64_t)g->moving << 16 | g->staying;
 }
 
-/* A new group is begun only if it can get all its replicas, after the groups that serve have got theirs. */
+/* Returns how many groups the nodes suffice for. A new group counts only if it can get all its
+ * replicas after the groups with slots have got theirs. */
 static uint32_t groups_possible(const struct agent_view *v)
 {
     int64_t free_nodes = 0, copies = agent_copies(v);

@@ -1,5 +1,5 @@
-/* cluster/agent/view.h: the cluster as the planner sees it, built from the topology and from what is known of each node.
- * These functions are pure. */
+/* cluster/agent/view.h: the planner's view of the cluster, built from the topology and from each
+ * node's liveness and vitals. The functions are pure; the control thread calls them. */
 #ifndef MOON_CLUSTER_AGENT_VIEW_H
 #define MOON_CLUSTER_AGENT_VIEW_H
 
@@ -10,46 +10,48 @@ struct agent_group;
 
 struct agent_node {
     const struct topo_node *topo;
-    const struct node_vitals *vitals; /* of its present incarnation; NULL: not known */
+    const struct node_vitals *vitals; /* The vitals of its current incarnation, or NULL. */
     struct place place;
-    struct agent_group *group;    /* NULL: none */
-    struct agent_node *successor; /* a newer node under the name of this silent one; NULL: none */
-    uint8_t standing;             /* enum topo_standing, as the topology has it */
-    bool in_sync;                 /* in its present incarnation */
+    struct agent_group *group; /* NULL if it is in no group. */
+    /* If this node is silent: a newer node with the same host and port, or NULL. */
+    struct agent_node *successor;
+    uint8_t standing; /* Its enum topo_standing in the topology. */
+    bool in_sync;     /* It is in sync in its current incarnation. */
     bool alive;
-    bool fit;  /* it is alive, has loaded its data, and reports no fault */
-    bool gone; /* it has a successor, or has been silent for replace-after */
+    bool fit;  /* It is alive, has loaded its data, and reports no fault. */
+    bool gone; /* It has a successor, or is down and either leaving or silent for replace-after. */
     bool leaving, witness;
-    uint64_t room_bytes;     /* below nine tenths of its maxmemory */
-    struct agent_node *next; /* member of its group */
+    uint64_t room_bytes;     /* The memory that it has free below 90% of its maxmemory. */
+    struct agent_node *next; /* The next member of its group. */
 };
 
 struct agent_group {
     struct topo_id id;
-    struct agent_node *primary; /* NULL: the group has ended */
+    struct agent_node *primary; /* NULL if the group has been dissolved. */
     uint32_t slots, min_isr;
     uint8_t mode;
-    double bytes_per_slot, load_per_slot; /* the load is in percent of a CPU */
-    bool moving;                          /* slots are on their way to or from it */
-    bool rests;                           /* it has lately taken load from another group */
-    /* agent_view_count() derives the rest. */
+    double bytes_per_slot, load_per_slot; /* The load is in percent of one CPU. */
+    bool moving;                          /* Slots are migrating to or from it. */
+    bool rests; /* It has taken load from another group within the last hour. */
+    /* agent_view_count() derives the remaining fields. */
     struct agent_node *first;
     uint32_t members, leaving, lost;
-    uint32_t staying,
-        synced; /* members that neither leave nor are gone; those of them that are alive and in sync */
+    /* `staying` counts the members for which agent_stays() holds, and `synced` those of them
+     * that are alive and in sync. */
+    uint32_t staying, synced;
     uint32_t isr;
-    bool wanted; /* it is one of the groups that the shape asks for */
+    bool wanted; /* It is one of the groups that the shape asks for. */
 };
 
 struct agent_view {
     const struct topology *topology;
-    /* Without a shape item, this is the shape that most of the cluster has. */
+    /* The declared shape. Without one, `replicas` is the most common count in the cluster. */
     struct agent_shape shape;
     bool has_shape;
-    struct agent_node *nodes; /* in the order of the topology */
+    struct agent_node *nodes; /* In the same order as in the topology. */
     struct agent_group *groups;
     uint32_t nodes_count, groups_count, groups_room;
-    uint32_t serving, wanted; /* groups with slots; groups that are wanted */
+    uint32_t serving, wanted; /* How many groups own slots, and how many are wanted. */
     uint32_t unowned_slots;
     bool several_zones, several_machines;
 };
@@ -62,17 +64,18 @@ struct agent_view {
 struct agent_senses {
     struct sighting (*look)(void *ctx, struct topo_id node);
     void *ctx;
-    uint64_t now_us;                 /* of the wall clock */
-    const struct agent_shape *shape; /* to try in place of the declared one; NULL: none */
+    uint64_t now_us;                 /* The wall-clock time. */
+    const struct agent_shape *shape; /* A shape to try instead of the declared one, or NULL. */
 };
 
 /* The view points into the topology and the vitals, and must be freed before either changes. */
 void agent_view_build(struct agent_view *v, const struct topology *t,
                       const struct agent_senses *senses);
 void agent_view_free(struct agent_view *v);
-/* Derives the counts again, after the view was changed. */
+/* Recomputes the derived fields after the view was changed. */
 void agent_view_count(struct agent_view *v);
-struct agent_node *agent_view_node(const struct agent_view *v, struct topo_id id); /* NULL: none */
+/* Returns NULL for an unknown id. */
+struct agent_node *agent_view_node(const struct agent_view *v, struct topo_id id);
 
 static inline bool agent_stays(const struct agent_node *n)
 {
@@ -83,7 +86,7 @@ static inline uint32_t agent_copies(const struct agent_view *v)
     return v->shape.replicas + 1;
 }
 
-/* For people: the host name or IP address, and the port. */
+/* A node's address for messages: its host name or IP address, and its port. */
 struct agent_address {
     char text[280];
 };

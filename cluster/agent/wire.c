@@ -1,4 +1,5 @@
-/* The tables between agent.proto and the structs of items.h. */
+/* cluster/agent/wire.c: the tables that map the messages of agent.proto to the structs of
+ * items.h. */
 #include "cluster/agent/items.h"
 
 #include "cluster/agent/agent.pb-c.h"

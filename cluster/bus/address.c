@@ -1,4 +1,5 @@
-/* Addresses of nodes, and whether plain text may go there. */
+/* cluster/bus/address.c: parses and formats bus addresses, and decides whether plain text is
+ * allowed on them. The functions are pure. */
 #include "cluster/bus/bus_priv.h"
 
 #include <stdio.h>
@@ -37,10 +38,10 @@ bool bus__address_split(const char *address, char *ip_out, size_t ip_bytes, uint
 
 static const char *bind_name(const char *bind)
 {
-    return bind[0] == '-' ? bind + 1 : bind; /* "-": may be missing */
+    return bind[0] == '-' ? bind + 1 : bind; /* A leading "-" marks an optional address. */
 }
 
-/* The bind that reaches farthest; NULL: none. */
+/* Returns the bind address with the widest scope, or NULL if there is none. */
 static const char *widest(const char *const *binds, uint32_t count, enum sock_scope *scope_out)
 {
     const char *found = NULL;
@@ -48,7 +49,8 @@ static const char *widest(const char *const *binds, uint32_t count, enum sock_sc
     for (uint32_t i = 0; i < count; i++) {
         const char *bind = bind_name(binds[i]);
         enum sock_scope scope = sock_scope_of(bind);
-        if (scope == SOCK_NO_ADDRESS) scope = SOCK_PUBLIC; /* a name: who knows */
+        /* A host name could resolve to anything. */
+        if (scope == SOCK_NO_ADDRESS) scope = SOCK_PUBLIC;
         if (scope <= *scope_out) continue;
         *scope_out = scope;
         found = bind;

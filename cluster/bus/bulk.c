@@ -1,5 +1,7 @@
-/* A socket changes threads by a duplicate of its descriptor, once the bus's io has let go of the original. No byte is lost
- * on the way: the acceptor's HELLO_OK is sent by the new owner, and the dialler says nothing before it has that. */
+/* cluster/bus/bulk.c: hands bulk connections over from the control thread to other threads. The
+ * socket moves as a duplicate descriptor, after the bus's event loop has released the original.
+ * No byte is lost on the way: the new owner sends the acceptor's HELLO_OK, and the dialler sends
+ * nothing until it has received that. */
 #include "cluster/bus/bulk.h"
 
 #include <fcntl.h>

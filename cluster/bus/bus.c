@@ -1,12 +1,15 @@
-/* Peers, dialling and time.
+/* cluster/bus/bus.c: manages the peers of the bus: dialling, accepting, admission and timers.
+ * Runs on the control thread.
  *
- * Two nodes that dial each other make two links. The node with the larger id decides alone which of them
- * stays, the one that came up last: the others retire, and close when what is under way on them has arrived;
- * the smaller one writes to the newest it has. So they never close both, whatever each saw first; and a link whose other end has lost it
- * is replaced at once, for nobody dials who has a link. The larger one dials first, too.
+ * Two nodes that dial each other create two links. The node with the larger id dials first, and
+ * it alone decides which link stays: the one that came up last. The others retire, which means
+ * that they close after a delay in which messages in flight can arrive. The node with the
+ * smaller id sends on its newest link. So the two never close both links, whichever each saw
+ * first. A link that the other end has lost is replaced at once, because a node dials only when
+ * it has no link.
  *
- * Whoever has not said its hello is a stranger. When there are too many, the oldest goes: a crowd that says
- * nothing cannot keep out those who do. */
+ * A stranger is a connection that has not completed its hello. When there are too many, the
+ * oldest is closed, so a flood of silent connections cannot lock out real nodes. */
 #include "cluster/bus/bus_priv.h"
 
 #include <errno.h>
@@ -19,14 +22,15 @@
 #include "shard/rt/sock.h"
 
 #define BACKLOG 128
-#define PORT_WAIT_MS 1000u /* for a process that was killed: sock_listen_tcp_wait() */
-#define YIELD_MS 100u      /* the node with the smaller id lets the other one dial first */
-#define STEADY_MS 1000u    /* a link that lived so long was a good one: dialling starts anew */
+#define PORT_WAIT_MS 1000u /* How long to wait for a killed predecessor to release the port. */
+#define YIELD_MS 100u      /* The node with the smaller id waits this long before it dials. */
+#define STEADY_MS 1000u    /* A link that lasted this long resets the redial back-off. */
 #define SEED_RETRY_MS 1000u
-#define LINKS_PER_PEER_MAX 3u /* beside the newest: some retire, or wait to be retired */
-#define RETIRE_MS 500u        /* so long a link that was replaced may still deliver */
+/* Links to one peer besides the newest, which retire or are about to. */
+#define LINKS_PER_PEER_MAX 3u
+#define RETIRE_MS 500u /* A replaced link may still deliver messages for this long. */
 
-/* ---- refusals: counted all, told few */
+/* ---- refusals: all are counted, but the log lines are rate-limited */
 
 const char *bus_refusal_name(enum bus_refusal r)
 {
@@ -77,7 +81,7 @@ static void quiet_tick(struct bus *b)
 
 /* ---- peers, sorted by id */
 
-/* Where it is, or would be. */
+/* Returns the index where the peer is, or would be inserted. */
 static uint32_t peer_index(const struct bus *b, struct topo_id id)
 {
     uint32_t from = 0;
@@ -186,10 +190,10 @@ void bus_peer_remove(struct bus *b, struct topo_id id)
     struct bus_peer *p = peer_find(b, id);
     if (p == NULL) return;
     want(b, p, false);
-    p->close = true; /* the next tick */
+    p->close = true; /* The next tick closes its links. */
 }
 
-/* ---- telling */
+/* ---- reporting link changes */
 
 static void tell(struct bus *b, struct bus_peer *p, bool up)
 {
@@ -201,12 +205,12 @@ static void tell(struct bus *b, struct bus_peer *p, bool up)
     if (b->opts.events.on_link != NULL) b->opts.events.on_link(b->opts.events.ctx, &p->node, up);
 }
 
-/* ---- hellos and what follows */
+/* ---- admitting a node after its hello */
 
 struct naming {
     struct bytes id, pattern;
     bool fits;
-    char first[80]; /* for the log */
+    char first[80]; /* The first name in the certificate, for the server log. */
 };
 
 static bool name_fits(void *ctx, struct bytes name)
@@ -271,13 +275,13 @@ enum bus_refusal bus__judge(struct bus_link *l, const char **why_out)
     return judge_guest(l, p, why_out);
 }
 
-/* What becomes of another link of a peer, now that `l` is up. */
+/* Closes or retires an older link to the same peer, now that `l` is up. */
 static void replace(struct bus_link *old, const struct bus_link *l, bool we_decide_it)
 {
     struct bus *b = l->bus;
-    if (!old->up) return; /* a dial: when it comes up, it is the newest */
+    if (!old->up) return; /* It is still dialling; if it comes up, it will be the newest. */
     if (old->talk.node.incarnation != l->talk.node.incarnation) {
-        bus__link_end(old); /* of a former life */
+        bus__link_end(old); /* It leads to a previous incarnation. */
     } else if (we_decide_it && old->retire_at_ms == 0) {
         b->stats.duplicates++;
         old->retire_at_ms = b->now_ms + RETIRE_MS;
@@ -349,7 +353,7 @@ static uint32_t retry_after(struct bus *b, uint32_t *wait_ms)
     return *wait_ms / 2 + (uint32_t)rng_below(&b->rng, *wait_ms / 2 + 1);
 }
 
-/* Another link of it that is up; the newest. */
+/* Returns the peer's newest link that is up and not about to close, or NULL. */
 static struct bus_link *other_link(const struct bus *b, const struct bus_peer *p)
 {
     for (struct bus_link *l = b->newest; l != NULL; l = l->older)
@@ -388,7 +392,8 @@ void bus__link_over(struct bus_link *l)
     if (p->link != NULL) return;
     if (b->now_ms - l->up_ms >= STEADY_MS) p->retry_ms = 0;
     p->retry_at_ms = b->now_ms + retry_after(b, &p->retry_ms);
-    tell(b, p, false); /* guests are forgotten by the next tick: it may ask for one here */
+    /* A guest is freed only by the next tick, since the callback may add it as a peer. */
+    tell(b, p, false);
 }
 
 /* ---- accepting */
@@ -404,11 +409,12 @@ static uint32_t count_strangers(const struct bus *b, struct bus_link **oldest_ou
     return count;
 }
 
-/* Whether a node that we want has that address: those do not stand in line with strangers. */
+/* Returns true if an added peer has the IP address of `name`. Such connections are exempt from
+ * the limit on accepts per tick. */
 static bool is_of_peer(const struct bus *b, const char *name)
 {
     const char *colon = strrchr(name, ':');
-    size_t len = colon != NULL ? (size_t)(colon - name) + 1 : 0; /* with the colon */
+    size_t len = colon != NULL ? (size_t)(colon - name) + 1 : 0; /* Includes the colon. */
     for (uint32_t i = 0; len > 0 && i < b->peers_count; i++) {
         const struct bus_peer *p = b->peers[i];
         if (p->wanted && strncmp(p->address, name, len) == 0) return true;
@@ -416,7 +422,7 @@ static bool is_of_peer(const struct bus *b, const char *name)
     return false;
 }
 
-/* NULL: it may come in. */
+/* Returns why an incoming connection is refused, or NULL to accept it. */
 static const char *not_accepted(struct bus *b, int fd, const char *name, enum bus_refusal *refusal)
 {
     *refusal = BUS_REFUSED_TLS;
@@ -483,13 +489,13 @@ static bool may_dial(const struct bus *b, const char *address)
             sock_scope_of(ip) == SOCK_LOOPBACK);
 }
 
-/* NULL: it did not even begin. */
+/* Starts connecting. Returns NULL if that fails at once. */
 static struct bus_link *dial(struct bus *b, const char *address, struct topo_id expected, bool meet)
 {
     char ip[64];
     uint16_t port = 0;
     bool parsed = bus__address_split(address, ip, sizeof ip, &port);
-    assert(parsed); /* looked at when it was given */
+    assert(parsed); /* The address was validated when it was added. */
     b->stats.dialled++;
     if (!may_dial(b, address)) {
         bus__refused(b, BUS_REFUSED_TLS, address, why_not_plain);
@@ -550,9 +556,10 @@ static void seeds_tick(struct bus *b)
     }
 }
 
-/* ---- time */
+/* ---- timers */
 
-/* A process that was stopped finds that all have been silent: they get as long again. */
+/* After this process was paused, every link would look silent. This moves their timers forward
+ * by the length of the pause. */
 static void forgive(struct bus *b, uint64_t now_ms)
 {
     uint64_t gap = now_ms - b->now_ms;
@@ -569,7 +576,7 @@ static void links_tick(struct bus *b)
 {
     struct bus_link *newer = NULL;
     for (struct bus_link *l = b->oldest; l != NULL; l = newer) {
-        newer = l->newer; /* ending one may tell, and nobody who is told ends others */
+        newer = l->newer; /* Closing a link may run callbacks, but those never close other links. */
         bus__link_tick(l);
     }
 }
@@ -597,7 +604,7 @@ void bus_tick(struct bus *b, uint64_t now_ms)
     quiet_tick(b);
 }
 
-/* ---- the other calls */
+/* ---- sending, settings and statistics */
 
 enum rc bus_send(struct bus *b, struct topo_id to, uint16_t channel, uint8_t type,
                  struct bytes body)
@@ -689,7 +696,7 @@ uint16_t bus_port(const struct bus *b)
     return b->port;
 }
 
-/* ---- begin and end */
+/* ---- opening and closing */
 
 static void set_default(uint32_t *value, uint32_t otherwise)
 {
@@ -708,7 +715,7 @@ static bool copy_text(char *into, size_t bytes, const char *text)
 static enum rc set_opts(struct bus *b, const struct bus_opts *opts, char *why_out, size_t why_bytes)
 {
     b->opts = *opts;
-    b->opts.binds = NULL; /* not ours after this call */
+    b->opts.binds = NULL; /* These are borrowed only for bus_open(). */
     b->opts.announce = b->opts.tls_name_pattern = NULL;
     b->now_ms = opts->now_ms;
     b->self = (struct bus_self){.cluster = opts->cluster,

@@ -1,7 +1,9 @@
-/* cluster/bus/bus_priv.h: what bus.c (peers, dialling, time) and link.c (one connection) share.
+/* cluster/bus/bus_priv.h: the state shared by bus.c (peers, dialling, timers) and link.c (one
+ * connection). Only the control thread uses it.
  *
- * Links are ended (bus__link_end) only inside io_turn() and bus_tick(), and freed by their on_gone: so a call
- * of ours, which only marks, may come from any callback. */
+ * Links are closed (bus__link_end) only inside io_turn() and bus_tick(), and freed by their
+ * on_gone callback. The public functions merely mark a link for closing, so they are safe to
+ * call from any callback. */
 #ifndef MOON_CLUSTER_BUS_BUS_PRIV_H
 #define MOON_CLUSTER_BUS_BUS_PRIV_H
 
@@ -22,7 +24,7 @@ struct bus_item {
 };
 struct bus_lane {
     struct bus_item *head, **tail;
-    size_t done; /* bytes of head that are in frames already */
+    size_t done; /* Bytes of the first message that have already been put into frames. */
     size_t bytes;
     uint32_t messages;
 };
@@ -31,39 +33,41 @@ struct bus_peer;
 struct bus_link {
     struct io_stream stream;
     struct bus *bus;
-    struct bus_link *older, *newer; /* of all that are not ended */
-    struct bus_peer *peer; /* we dial it, or it has said its hello; NULL: a stranger, a seed */
+    struct bus_link *older, *newer; /* The list of all open links. */
+    struct bus_peer *peer; /* Set if we dial a known peer, and after the hello; otherwise NULL. */
     struct bus_talk talk;
-    struct tls *tls; /* NULL: plain text */
-    struct buf out;  /* frames that wait for a send to end, or for TLS */
-    struct buf wire; /* the send under way */
+    struct tls *tls; /* NULL for plain text. */
+    struct buf out;  /* Frames that wait for the current send or the TLS handshake. */
+    struct buf wire; /* The bytes of the send in flight. */
     struct bus_lane lanes[LANES];
-    uint32_t turn; /* LANE_RAFT or LANE_META */
+    uint32_t turn; /* The lane that gets the next frame: LANE_RAFT or LANE_META. */
     bool sending, up, ended;
-    bool goodbye; /* refused: ends when what is in `out` has been sent */
-    bool broken;  /* ended by the next tick */
-    uint64_t
-        retire_at_ms; /* 0: no; another link took over, this one sends and hears what is under way */
+    bool goodbye; /* The link was refused, and closes once `out` has been sent. */
+    bool broken;  /* The next tick closes the link. */
+    /* If not 0, another link has replaced this one, which closes at this time. Until then it
+     * delivers what is in flight. */
+    uint64_t retire_at_ms;
     bool accepted;
-    int bulk_fd; /* -1, or it is given away when it is gone */
+    int bulk_fd; /* The socket to hand over once the link is gone, or -1. */
     uint64_t bulk_tag;
     uint64_t begun_ms, up_ms, send_ms;
     struct bus_ping ping;
-    size_t counted;      /* of its half received messages, in bus.assembly */
-    char name[64];       /* of the other end's socket */
-    char local_name[64]; /* of ours */
+    size_t counted; /* This link's share of bus.assembly, the bytes of partly received messages. */
+    char name[64];  /* The remote socket address. */
+    char local_name[64]; /* The local socket address. */
 };
 
-/* A node that we want, or that has a link. */
+/* A node that was added as a peer or that has a link. */
 struct bus_peer {
     struct topo_id id;
-    bool wanted, told; /* told: on_link said up */
-    bool close;        /* marked by a call; the next tick ends its links */
+    /* `wanted`: added by bus_peer_add(). `told`: on_link() has reported it as up. */
+    bool wanted, told;
+    bool close; /* The peer was removed; the next tick closes its links. */
     char address[RAFT_ADDRESS_BYTES_MAX];
-    struct bus_link *link; /* that is written to */
-    struct bus_link *dial; /* until its hello is done */
-    struct bus_node node;  /* as told */
-    uint64_t incarnation;  /* the latest life that was seen */
+    struct bus_link *link; /* The link used for sending. */
+    struct bus_link *dial; /* Our outgoing link, until its hello completes. */
+    struct bus_node node;  /* The node as it was reported to on_link(). */
+    uint64_t incarnation;  /* The latest incarnation seen. */
     uint64_t retry_at_ms;
     uint32_t retry_ms;
 };
@@ -79,13 +83,13 @@ struct bus_listener {
     struct io_listener io;
     struct bus *bus;
 };
-struct bus_quiet { /* how many lines about one kind of refusal */
+struct bus_quiet { /* Rate-limits the log lines about one kind of refusal. */
     uint64_t since_ms;
     uint32_t lines, silenced;
 };
 
 struct bus {
-    struct bus_opts opts; /* pointers in it: only those that are borrowed for ever */
+    struct bus_opts opts; /* Pointers that were borrowed only for bus_open() are NULL here. */
     struct bus_self self;
     char pattern[256];
     uint64_t now_ms;
@@ -96,11 +100,11 @@ struct bus {
     struct bus_link *oldest, *newest;
     uint32_t live, dying;
     bool closing, lazy_pings;
-    struct bus_peer **peers; /* sorted by id */
+    struct bus_peer **peers; /* Sorted by id. */
     uint32_t peers_count, peers_cap, guests;
     struct bus_seed seeds[BUS_SEEDS_MAX];
     uint32_t seeds_count;
-    uint32_t accepts; /* in this tick, of strangers */
+    uint32_t accepts; /* Connections accepted from unknown addresses in this tick. */
     size_t assembly, queued_bytes;
     uint64_t queued_messages;
     bus_bulk_taker *bulk_taker;
@@ -110,12 +114,14 @@ struct bus {
 
 /* ---- link.c */
 
-/* Takes fd. `expected`: none for who connects to us, and for a seed. NULL: it could not be. */
+/* Opens a link, which takes over fd. `expected` is the node that must answer; it is all zeros
+ * for an incoming connection or a seed. Returns NULL on failure, and the caller then closes fd. */
 MUST_CHECK struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled,
                                            struct topo_id expected, bool meet);
-/* Closes it; its peer hears. Nothing of it is used afterwards. */
+/* Closes the link and updates its peer. The link must not be used afterwards. */
 void bus__link_end(struct bus_link *l);
-/* Counts, logs, and ends it: at once, or when the rejection has been sent. */
+/* Counts and logs a refusal and closes the link: at once if it is up, otherwise after the
+ * rejection has been sent. */
 void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *why);
 void bus__link_tick(struct bus_link *l);
 MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t type,
@@ -125,10 +131,11 @@ MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t 
 
 void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, const char *why);
 enum bus_refusal bus__judge(struct bus_link *l, const char **why_out);
-/* If a seed is dialled by that link, on_meet hears that it has failed. */
+/* If the link was dialled for a seed, reports the failure to on_meet(). */
 void bus__seed_failed(struct bus_link *l, const char *why);
 void bus__link_up(struct bus_link *l);
-void bus__link_over(struct bus_link *l); /* l has ended, is in no list any more */
+/* Called after `l` was closed and taken off the list of links. */
+void bus__link_over(struct bus_link *l);
 const struct bus_peer *bus__peer(const struct bus *b, struct topo_id id);
 
 /* ---- bulk.c */
@@ -138,7 +145,7 @@ void bus__bulk_gone(struct bus_link *l);
 
 /* ---- address.c */
 
-/* "ip:port" into its parts. False: it is none. */
+/* Splits "ip:port". Returns false if the text is not such an address. */
 MUST_CHECK bool bus__address_split(const char *address, char *ip_out, size_t ip_bytes,
                                    uint16_t *port_out);
 

@@ -1,10 +1,12 @@
-/* A frame is 16 bytes of head and its body; all numbers little endian:
+/* cluster/bus/frame.c: writes and parses frames, on the control thread. A frame is a 16-byte
+ * header and a body, with all numbers little-endian:
  *
  *   0  u16 magic    2  u8 version    3  u8 type    4  u16 flags    6  u16 channel
  *   8  u32 length of the body       12  u32 crc32c of bytes 0 to 11 and the body
  *
- * The head is judged as soon as it is there, before its body is waited for: a length over the limit costs
- * 16 bytes. Frames that arrive whole are read where they lie; `held` takes what has only begun. */
+ * The header is validated as soon as it has arrived, so an oversized frame is refused without
+ * buffering its body. A frame that arrives whole is parsed in place; only an incomplete one is
+ * copied to `held`. */
 #include "cluster/bus/frame.h"
 
 #include "shard/base/assert.h"
@@ -12,7 +14,7 @@
 #include "shard/base/crc.h"
 
 #define CRC_AT 12u
-#define HELD_KEEP_BYTES 4096u /* of a buffer that is empty */
+#define HELD_KEEP_BYTES 4096u /* An emptied buffer keeps this much capacity. */
 
 /* ---- writing */
 
@@ -159,9 +161,10 @@ static enum bus_refusal take_frame(struct bus_reader *r, const struct bus_head *
     return BUS_REFUSALS;
 }
 
-/* ---- reading: bytes as they come */
+/* ---- reading: splitting the byte stream into frames */
 
-/* Bytes of the frame that starts at p, of which n are there; 0 and no refusal: not even its head is. */
+/* Sets *out to the size of the frame at p, of which n bytes have arrived, or to 0 if its header
+ * is still incomplete. */
 static enum bus_refusal frame_bytes(const struct bus_reader *r, const uint8_t *p, size_t n,
                                     struct bus_head *head, size_t *out, const char **why_out)
 {
@@ -185,7 +188,7 @@ static enum bus_refusal read_frame(struct bus_reader *r, const struct bus_head *
     return take_frame(r, head, body, events, go_on, why_out);
 }
 
-/* Adds to `held` until it is a whole head, or a whole frame. */
+/* Moves bytes from `in` to `held` until that has `want` bytes or `in` is empty. */
 static void held_add(struct bus_reader *r, struct bytes *in, size_t want)
 {
     size_t more = want - r->held.len < in->len ? want - r->held.len : in->len;
@@ -209,7 +212,7 @@ enum bus_refusal bus_reader_feed(struct bus_reader *r, struct bytes in,
         enum bus_refusal refusal = frame_bytes(r, p, n, &head, &whole, why_out);
         if (refusal != BUS_REFUSALS) return refusal;
         if (!held && (whole == 0 || whole > n)) {
-            held_add(r, &in, n); /* all of it */
+            held_add(r, &in, n); /* Keep the whole incomplete frame. */
             return BUS_REFUSALS;
         }
         if (held && whole > n) {
@@ -217,7 +220,7 @@ enum bus_refusal bus_reader_feed(struct bus_reader *r, struct bytes in,
             p = r->held.data;
             n = r->held.len;
         }
-        if (whole == 0 || whole > n) return BUS_REFUSALS; /* and in is empty */
+        if (whole == 0 || whole > n) return BUS_REFUSALS; /* `in` is used up. */
         refusal = read_frame(r, &head, p, events, &go_on, why_out);
         if (refusal != BUS_REFUSALS || !go_on) return refusal;
         if (held) {

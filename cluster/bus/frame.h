@@ -1,51 +1,59 @@
-/* cluster/bus/frame.h: frames and fragments of the bus, pure: bytes in, messages out. Bytes on the wire:
- * docs/internals/formats/bus.md. */
+/* cluster/bus/frame.h: encodes and decodes the frames of the bus, and splits long messages into
+ * fragments. It does no I/O; the control thread feeds it. docs/internals/formats/bus.md
+ * describes the format. */
 #ifndef MOON_CLUSTER_BUS_FRAME_H
 #define MOON_CLUSTER_BUS_FRAME_H
 
 #include "cluster/bus/bus.h"
 
-#define BUS_MAGIC 0x4d62u     /* "bM" on the wire */
-#define BUS_VERSION_HELLO 1u  /* of all frames until the hello is done, for ever */
-#define BUS_FLAG_MORE 1u      /* another fragment of this message follows */
-#define BUS_FLAG_CONTINUED 2u /* not its first one */
+#define BUS_MAGIC 0x4d62u /* "bM" on the wire. */
+/* The version of frames until the hello completes. It never changes. */
+#define BUS_VERSION_HELLO 1u
+#define BUS_FLAG_MORE 1u      /* Another fragment of this message follows. */
+#define BUS_FLAG_CONTINUED 2u /* This is not the first fragment of its message. */
 
 struct bus_head {
     uint8_t version, type;
     uint16_t flags, channel;
-    uint32_t length; /* of the body */
+    uint32_t length; /* The length of the body. */
 };
-/* Appends one frame. The body fits one (≤ BUS_BODY_BYTES_MAX). */
+/* Appends one frame. The body must be at most BUS_BODY_BYTES_MAX. */
 void bus_frame_put(struct buf *out, const struct bus_head *head, struct bytes body);
-/* Appends the next fragment of a message, from `*done` on, which moves. True: that was the last. */
+/* Appends the fragment of `message` that starts at *done, and advances *done. Returns true if it
+ * was the last one. */
 bool bus_fragment_put(struct buf *out, uint8_t version, uint16_t channel, uint8_t type,
                       struct bytes message, size_t *done);
 
-/* One direction of a link, receiving. Holds at most one frame. */
+/* The receiving side of a link. It buffers at most one incomplete frame, plus the fragments
+ * received so far. */
 struct bus_reader {
-    struct buf held;        /* a frame that has begun */
-    uint32_t body_max;      /* grows when the hello is done */
-    uint8_t version;        /* that frames have to have */
-    uint64_t assembled;     /* bytes held by half received messages of this link */
-    struct buf parts[2];    /* of RAFT and META */
-    uint8_t parts_type[2];  /* 0: none has begun */
-    uint64_t frames, bytes; /* whole ones, until now */
+    struct buf held;        /* The start of an incomplete frame. */
+    uint32_t body_max;      /* The size limit of a body; it is raised after the hello. */
+    uint8_t version;        /* The version that frames must have. */
+    uint64_t assembled;     /* Bytes held in `parts`. */
+    struct buf parts[2];    /* The partly received messages of BUS_RAFT and BUS_META. */
+    uint8_t parts_type[2];  /* Their types; 0 if no message has begun. */
+    uint64_t frames, bytes; /* Complete frames and bytes received so far. */
 };
 struct bus_reader_events {
-    /* A message, whole. Borrowed for the call. False: stop, whoever reads has closed the reader. */
+    /* Delivers a complete message, borrowed for the call. Returning false stops the reading; the
+     * callback may have freed the reader. */
     bool (*message)(void *ctx, uint16_t channel, uint8_t type, struct bytes body);
-    /* May `more` bytes be held for half received messages? (The sum over all links is the caller's.) */
+    /* Asks whether `more` bytes may be buffered for partly received messages. The caller keeps
+     * the total over all links. */
     bool (*hold)(void *ctx, size_t more);
-    /* A fragment of a channel that is not known: ignored. */
+    /* Reports that a fragment on an unknown channel was ignored. */
     void (*ignored)(void *ctx);
     void *ctx;
 };
 void bus_reader_init(struct bus_reader *r);
 void bus_reader_free(struct bus_reader *r);
-/* The hello is done: frames of `version`, up to their full length. */
+/* Call after the hello. The reader then expects frames of `version` and allows their full
+ * length. */
 void bus_reader_grow(struct bus_reader *r, uint8_t version);
-/* BUS_REFUSALS: all is well, or a callback said stop. Else why the link is to be closed, *why_out in words
- * (static). */
+/* Consumes received bytes. Returns BUS_REFUSALS if there was no error, also when a callback
+ * stopped the reading. Any other value means that the link must be closed, and *why_out gets a
+ * static text. */
 enum bus_refusal bus_reader_feed(struct bus_reader *r, struct bytes in,
                                  const struct bus_reader_events *events, const char **why_out);
 

@@ -1,16 +1,17 @@
-/* The talk of two nodes on one link:
+/* cluster/bus/hello.c: the handshake of two nodes on one link. Runs on the control thread.
  *
- *   acceptor                                    dialler
- *      -- CHALLENGE { nonce A, versions } ------->
- *      <- HELLO { answer A, nonce B, who } -------   judged: who is it
- *      -- HELLO_OK { answer B, version, who } --->   judged: who is it
- *      (or HELLO_REJECT, and the end)
+ *   acceptor                                        dialler
+ *      -- CHALLENGE { nonce A, versions } ----------->
+ *      <- HELLO { answer A, nonce B, identity } ------   the acceptor validates it
+ *      -- HELLO_OK { answer B, version, identity } -->   the dialler validates it
+ *      (or HELLO_REJECT, which ends the link)
  *
- * A hello that was recorded on another connection answers another nonce: that is how a replay is known,
- * in both directions. With a secret, an answer is an HMAC of the nonce. A hello answers under several
- * keys, and HELLO_OK under the first of them that the acceptor has too.
- * Without TLS neither is a proof against somebody who sits between the two; that is why
- * plain text stays on the loopback interface unless it is asked for. */
+ * A hello recorded on another connection answers a different nonce, which exposes a replay in
+ * either direction. With a secret, an answer is an HMAC of the nonce. A hello carries answers
+ * for several keys, and HELLO_OK uses the acceptor's first key that matches one of them.
+ *
+ * Without TLS this does not stop a man in the middle, so plain text is limited to loopback
+ * unless the operator asks for it. */
 #include "cluster/bus/hello.h"
 
 #include <stdio.h>
@@ -30,7 +31,8 @@ struct bus_secret bus_secret_of(struct bytes password)
     return secret;
 }
 
-/* Type and sender are part of it, so that nobody can hand a node its own answer. */
+/* Computes the answer to a nonce. The HMAC covers the message type and the sender, so that a
+ * node's own answer cannot be reflected back to it. */
 static struct bus_nonce answer_to(const struct bus_secret *secret, struct bus_nonce nonce,
                                   uint8_t type, struct topo_id sender)
 {
@@ -48,8 +50,8 @@ struct answers {
     uint32_t count;
 };
 
-/* Our first key under which one of them is right, or NULL. A nonce is good for one try, so the time that this takes
- * tells nothing. */
+/* Returns our first key for which one of the answers is right, or NULL. The comparison need not
+ * take constant time, because each nonce allows only one attempt. */
 static const struct bus_secret *key_of(const struct bus_talk *t, const struct answers *a,
                                        uint8_t type)
 {
@@ -80,7 +82,7 @@ static bool take_answers(struct answers *a, const struct bus_hello *h)
     return true;
 }
 
-/* ---- messages out */
+/* ---- outgoing messages */
 
 static void put_message(struct buf *out, uint8_t type, const struct wire_type *wire,
                         const void *message)
@@ -88,8 +90,8 @@ static void put_message(struct buf *out, uint8_t type, const struct wire_type *w
     struct buf body;
     buf_init(&body, MEM_CLUSTER);
     enum rc rc = wire_encode(wire, message, &body);
-    /* A few hundred bytes. Without memory even for these the frame stays out, and the hello's limit of
-     * time ends the link. */
+    /* The message is only a few hundred bytes. If even that cannot be allocated, no frame is
+     * sent and the hello timeout closes the link. */
     if (rc == RC_OK) {
         assert(body.len <= BUS_HELLO_BYTES_MAX);
         bus_frame_put(out, &(struct bus_head){.version = BUS_VERSION_HELLO, .type = type},
@@ -151,7 +153,7 @@ static void put_reject(struct buf *out, enum bus_refusal refusal, const char *wh
     put_message(out, BUS_HELLO_REJECT, &bus_hello_reject_wire, &reject);
 }
 
-/* ---- begin and end */
+/* ---- starting and freeing a handshake */
 
 static void talk_init(struct bus_talk *t, const struct bus_self *self, struct bus_nonce nonce)
 {
@@ -184,9 +186,9 @@ void bus_talk_free(struct bus_talk *t)
     bus_reader_free(&t->reader);
 }
 
-/* ---- judging */
+/* ---- validating the other node */
 
-/* One call of bus_talk_feed(). */
+/* The state of one call of bus_talk_feed(). */
 struct feed {
     struct bus_talk *t;
     struct buf *out;
@@ -202,7 +204,7 @@ static bool refuse(struct feed *f, enum bus_refusal refusal, const char *why)
     return false;
 }
 
-/* The other end is told why, by a HelloReject. */
+/* Like refuse(), but also sends the reason to the other end in a HelloReject. */
 static bool reject(struct feed *f, enum bus_refusal refusal, const char *why)
 {
     put_reject(f->out, refusal, why);
@@ -214,7 +216,7 @@ static bool same(const void *a, const void *b, size_t n)
     return memcmp(a, b, n) == 0;
 }
 
-/* The highest that both speak; 0: none. */
+/* Returns the highest protocol version that both sides speak, or 0 if there is none. */
 static uint32_t version_of_both(const struct bus_self *self, uint32_t min, uint32_t max)
 {
     uint32_t version = max < self->version_max ? max : self->version_max;
@@ -278,7 +280,7 @@ static void go_up(struct feed *f)
     f->events->up(f->events->ctx, f->t);
 }
 
-/* ---- messages in */
+/* ---- incoming messages */
 
 static bool unreadable(struct feed *f)
 {
@@ -349,7 +351,7 @@ static bool on_hello(struct feed *f, struct bytes body)
     struct bus_hello h;
     struct answers answers;
     const char *why = NULL;
-    wire_pool_init(&pool); /* h.address lies in it */
+    wire_pool_init(&pool); /* h.address points into the pool. */
     bool good =
         t->phase == BUS_WAITS_HELLO && wire_decode(&bus_hello_wire, body, &pool, &h, &why) == RC_OK;
     if (good) {
@@ -419,7 +421,8 @@ static bool on_hello_reject(struct feed *f, struct bytes body)
     char text[129] = "";
     for (size_t i = 0; good && i < r.text.len && i < sizeof text - 1; i++) {
         uint8_t c = r.text.data[i];
-        text[i] = (char)(c >= ' ' && c < 0x7f ? c : '?'); /* it goes into our log */
+        /* Sanitise the text, since it goes into our server log. */
+        text[i] = (char)(c >= ' ' && c < 0x7f ? c : '?');
         text[i + 1] = '\0';
     }
     wire_pool_free(&pool);
@@ -477,7 +480,7 @@ static void on_ignored(void *ctx)
 enum bus_refusal bus_talk_feed(struct bus_talk *t, struct bytes in, struct buf *out,
                                const struct bus_talk_events *events, const char **why_out)
 {
-    if (t->phase == BUS_OVER) return BUS_REFUSALS; /* what comes now is nobody's */
+    if (t->phase == BUS_OVER) return BUS_REFUSALS; /* Discard any further input. */
     struct feed f = {.t = t, .out = out, .events = events, .refusal = BUS_REFUSALS};
     const struct bus_reader_events reading = {
         .message = on_message, .hold = on_hold, .ignored = on_ignored, .ctx = &f};

@@ -1,16 +1,17 @@
-/* cluster/bus/hello.h: how a link begins, pure: messages as structs and their bytes, and the state machine
- * that two nodes run until they know each other. Messages and their order: docs/internals/formats/bus.md. */
+/* cluster/bus/hello.h: the handshake that opens a link: its messages, and the state machine (a
+ * "talk") that both nodes run until each has authenticated the other. It does no I/O; the
+ * control thread feeds it. docs/internals/formats/bus.md describes the messages and their order. */
 #ifndef MOON_CLUSTER_BUS_HELLO_H
 #define MOON_CLUSTER_BUS_HELLO_H
 
 #include "cluster/bus/frame.h"
 
-#define BUS_VERSION_MIN 1u /* that this program speaks */
-#define BUS_VERSION_MAX 2u /* 2: a hello has further proofs */
+#define BUS_VERSION_MIN 1u /* The oldest protocol version that this program speaks. */
+#define BUS_VERSION_MAX 2u /* Version 2 lets a hello carry proofs for several keys. */
 #define BUS_NONCE_BYTES 16u
 #define BUS_KIND_CONTROL 0u
 
-/* Types of BUS_LINK. */
+/* The message types of the BUS_LINK channel. */
 enum bus_link_type {
     BUS_CHALLENGE = 1,
     BUS_HELLO = 2,
@@ -19,7 +20,7 @@ enum bus_link_type {
     BUS_PING = 5,
     BUS_PONG = 6,
 };
-/* Reasons of a HelloReject: on the wire. */
+/* The reasons in a HelloReject. These numbers are part of the protocol. */
 enum bus_reject {
     BUS_REJECT_OTHER = 0,
     BUS_REJECT_CLUSTER = 1,
@@ -62,43 +63,44 @@ struct bus_hello_reject {
 extern const struct wire_type bus_challenge_wire, bus_hello_wire, bus_hello_ok_wire,
     bus_hello_reject_wire;
 
-/* What this node says of itself. */
+/* This node's side of the handshake. */
 struct bus_self {
     struct topo_cluster_id cluster;
     struct topo_id node;
     uint64_t incarnation, meta_version;
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint32_t version_min, version_max;
-    struct bus_keys keys; /* count 0 is read as one that is not set */
-    bool takes_bulk;      /* bulk.h */
+    struct bus_keys keys; /* A count of 0 is treated as one key that is not set. */
+    bool takes_bulk;      /* Bulk connections (bulk.h) are accepted. */
 };
 
 enum bus_phase {
-    BUS_WAITS_CHALLENGE, /* we dialled */
-    BUS_WAITS_HELLO,     /* they dialled */
-    BUS_WAITS_OK,        /* we dialled, and said who we are */
+    BUS_WAITS_CHALLENGE, /* We dialled. */
+    BUS_WAITS_HELLO,     /* The other node dialled. */
+    BUS_WAITS_OK,        /* We dialled and have sent our hello. */
     BUS_UP,
-    BUS_OVER, /* refused: what was written may still be sent */
+    BUS_OVER, /* Refused or handed over; pending output may still be sent. */
 };
-/* One link's talk. */
+/* The protocol state of one link. */
 struct bus_talk {
-    const struct bus_self *self; /* borrowed */
+    const struct bus_self *self; /* Borrowed. */
     enum bus_phase phase;
     bool dialled, meet;
     bool pong_owed;
     uint32_t kind;
-    struct topo_id expected; /* who should answer; none: anybody */
-    struct bus_nonce nonce;  /* ours */
-    struct bus_node node;    /* the other end: from its hello on */
+    struct topo_id expected; /* The node that must answer; all zeros accepts any. */
+    struct bus_nonce nonce;  /* Our nonce. */
+    struct bus_node node;    /* The other end, valid once it has identified itself. */
     struct bus_reader reader;
-    char why[200]; /* of a refusal */
+    char why[200]; /* The text of a refusal. */
 };
 struct bus_talk_events {
-    /* The other end has said who it is, in t->node; what can be said without knowing other links is
-     * judged already. BUS_REFUSALS: it is welcome; else *why_out (static, or in t->why) says why not. */
+    /* Decides whether to accept the node in t->node, which has passed all checks that need no
+     * knowledge of other links. Returns BUS_REFUSALS to accept it. Otherwise it sets *why_out to
+     * a static text or to t->why. */
     enum bus_refusal (*judge)(void *ctx, struct bus_talk *t, const char **why_out);
-    void (*up)(void *ctx, struct bus_talk *t); /* messages may flow */
-    /* False: unknown type. */
+    void (*up)(void *ctx, struct bus_talk *t); /* The handshake has completed. */
+    /* Delivers a message. Returns false for an unknown type. */
     bool (*message)(void *ctx, struct bus_talk *t, uint16_t channel, uint8_t type,
                     struct bytes body);
     bool (*hold)(void *ctx, size_t more);
@@ -106,14 +108,17 @@ struct bus_talk_events {
     void *ctx;
 };
 
-/* `expected`: who should answer what we dial; none: whoever does. `meet`: of any cluster, if judge() says. */
+/* These start the handshake on an accepted or a dialled connection. `expected` is the node that
+ * must answer, or all zeros for any. With `meet` it may be of another cluster, if judge()
+ * agrees. */
 void bus_talk_accept(struct bus_talk *t, const struct bus_self *self, struct bus_nonce nonce,
                      struct buf *out);
 void bus_talk_dial(struct bus_talk *t, const struct bus_self *self, struct bus_nonce nonce,
                    struct topo_id expected, bool meet);
 void bus_talk_free(struct bus_talk *t);
-/* Plain bytes as they come; answers are appended to `out`. BUS_REFUSALS: go on. Else the talk is over and
- * *why_out says why, for the log; what is in `out` should still be sent. */
+/* Consumes decrypted bytes and appends any answers to `out`. Returns BUS_REFUSALS to continue.
+ * Any other value ends the handshake, with the reason for the server log in *why_out; `out`
+ * should still be sent. */
 enum bus_refusal bus_talk_feed(struct bus_talk *t, struct bytes in, struct buf *out,
                                const struct bus_talk_events *events, const char **why_out);
 void bus_ping_put(struct buf *out, const struct bus_talk *t);

@@ -1,10 +1,12 @@
-/* One connection: socket ↔ TLS ↔ talk, and what waits to be sent.
+/* cluster/bus/link.c: one bus connection: the socket, TLS, the handshake and the send queues.
+ * Runs on the control thread.
  *
  *   on_data → tls_receive → bus_talk_feed → message, up, refusal
- *   bus_send → lane → (pump) frames in `out` → tls_send → `wire` → io_stream_send → on_sent → pump …
+ *   bus_send → lane → (pump) frames in `out` → tls_send → `wire` → io_stream_send → on_sent → pump
  *
- * One send is under way; while it is, everything else waits in the lanes, where urgent messages overtake:
- * pump() takes all of them, then a frame of RAFT and one of META in turn, until BUS_SEND_BYTES are full. */
+ * One send is in flight at a time. Meanwhile messages wait in three queues, the lanes, so that
+ * urgent ones can overtake. pump() first takes the urgent messages and then alternates between
+ * frames of RAFT and META, until it has BUS_SEND_BYTES. */
 #include "cluster/bus/bus_priv.h"
 
 #include <stdio.h>
@@ -13,7 +15,7 @@
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
-#define KEEP_BYTES (16u << 10) /* of an empty buffer */
+#define KEEP_BYTES (16u << 10) /* An emptied buffer keeps this much capacity. */
 
 static struct bus_link *link_of(struct io_stream *s)
 {
@@ -51,7 +53,7 @@ static void lanes_drop(struct bus_link *l)
     }
 }
 
-/* Its next frame into `out`. False: it is empty. */
+/* Appends the lane's next frame to `out`. Returns false if the lane is empty. */
 static bool lane_frame(struct bus_link *l, struct bus_lane *lane)
 {
     const struct bus_item *item = lane->head;
@@ -71,7 +73,7 @@ static void fill(struct bus_link *l)
     bool more = true;
     while (l->lanes[LANE_URGENT].head != NULL && l->out.len < BUS_SEND_BYTES)
         (void)lane_frame(l, &l->lanes[LANE_URGENT]);
-    /* A long frame alone may fill it: whose turn it is must be remembered. */
+    /* One long frame can fill a send, so l->turn carries the alternation over to the next. */
     while (more && l->out.len < BUS_SEND_BYTES) {
         uint32_t lane = l->turn;
         l->turn = lane == LANE_RAFT ? LANE_META : LANE_RAFT;
@@ -81,7 +83,7 @@ static void fill(struct bus_link *l)
 
 /* ---- sending */
 
-/* `out` into `wire`, sealed if there is TLS. */
+/* Moves `out` to `wire`, encrypting it if the link uses TLS. */
 static void seal(struct bus_link *l)
 {
     if (l->tls == NULL) {
@@ -97,7 +99,7 @@ static void seal(struct bus_link *l)
         l->out.len = 0;
         buf_shrink(&l->out, KEEP_BYTES);
     }
-    if (rc != RC_OK) l->broken = true; /* what is in wire, an alert, may still go */
+    if (rc != RC_OK) l->broken = true; /* A TLS alert in `wire` may still be sent. */
 }
 
 static void pump(struct bus_link *l)
@@ -171,7 +173,7 @@ static bool on_message(void *ctx, struct bus_talk *t, uint16_t channel, uint8_t 
 {
     struct bus_link *l = ctx;
     const struct bus_events *events = &l->bus->opts.events;
-    /* A link whose closing is only marked says nothing more. */
+    /* A link that is marked for closing delivers no more messages. */
     if (l->broken || l->peer->close) return true;
     l->bus->stats.messages_in++;
     return events->on_message(events->ctx, &t->node, channel, type, body);
@@ -262,7 +264,7 @@ static void on_gone(struct io_stream *s)
     mem_free(MEM_CLUSTER, l, sizeof *l);
 }
 
-/* ---- begin and end */
+/* ---- opening and closing */
 
 static const struct io_stream_events stream_events = {
     .on_data = on_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
@@ -324,7 +326,7 @@ struct bus_link *bus__link_open(struct bus *b, int fd, bool dialled, struct topo
     else
         bus_talk_accept(&l->talk, &b->self, nonce, &l->out);
     list_add(l);
-    pump(l); /* the challenge; or TLS begins */
+    pump(l); /* Sends the challenge, or starts the TLS handshake. */
     return l;
 out_free:
     tls_free(l->tls);
@@ -355,11 +357,11 @@ void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *
     char of_tls[256];
     (void)snprintf(of_tls, sizeof of_tls, "TLS: %s; both nodes need certificates of one CA", why);
     bus__seed_failed(l, refusal == BUS_REFUSED_TLS ? of_tls : why);
-    l->goodbye = true; /* hello_ms bounds how long that takes */
+    l->goodbye = true; /* The hello timeout bounds the wait for the send. */
     pump(l);
 }
 
-/* ---- time */
+/* ---- timers */
 
 static void up_tick(struct bus_link *l)
 {

@@ -1,5 +1,5 @@
-/* cluster/bus/ping.h: when a link is pinged, and when it is closed for silence. No socket or clock here, so the
- * simulator's bus follows the same rule. */
+/* cluster/bus/ping.h: decides when a link is pinged and when it is closed for silence. Runs on
+ * the control thread. It uses no socket or clock, so the simulator's bus follows the same rule. */
 #ifndef MOON_CLUSTER_BUS_PING_H
 #define MOON_CLUSTER_BUS_PING_H
 
@@ -7,14 +7,15 @@
 
 #define BUS_PING_MS 500u
 #define BUS_SILENCE_MS 3000u
-#define BUS_KEEPALIVE_S 300u /* of TCP, so that firewalls keep idle links */
+#define BUS_KEEPALIVE_S 300u /* TCP keepalive, so that firewalls do not drop idle links. */
 
-/* With lazy pings an idle link costs nothing: silence counts only from the first message that we send into it. */
+/* With lazy pings an idle link costs nothing: its silence counts only from the first message
+ * that we send on it. */
 void bus_set_lazy_pings(struct bus *b, bool lazy);
 
 struct bus_ping {
     uint64_t heard_ms, asked_ms;
-    bool has_sent; /* a message, since the other end was last heard */
+    bool has_sent; /* We have sent a message since we last heard from the other end. */
 };
 enum bus_ping_action { BUS_PING_IDLE, BUS_PING_WAIT, BUS_PING_SEND, BUS_PING_CLOSE };
 
@@ -24,7 +25,7 @@ static inline void bus_ping_heard(struct bus_ping *p, uint64_t now_ms)
     p->has_sent = false;
 }
 
-/* Who sends the ping sets asked_ms. */
+/* Returns what to do with the link now. A caller that sends the ping must set asked_ms. */
 static inline enum bus_ping_action bus_ping_tick(struct bus_ping *p, const struct bus_opts *o,
                                                  bool lazy, uint64_t now_ms)
 {
@@ -34,7 +35,7 @@ static inline enum bus_ping_action bus_ping_tick(struct bus_ping *p, const struc
     }
     uint64_t silent_ms = now_ms - p->heard_ms;
     if (silent_ms >= o->silence_ms) return BUS_PING_CLOSE;
-    /* A lazy ping waits longer than the second between two statuses. */
+    /* A lazy ping waits longer than the one-second interval between status messages. */
     bool due = silent_ms >= (lazy ? o->silence_ms / 2 : o->ping_ms);
     return due && now_ms - p->asked_ms >= o->ping_ms ? BUS_PING_SEND : BUS_PING_WAIT;
 }

@@ -1,5 +1,5 @@
-/* The tables between bus.proto and the structs of hello.h; a unit test holds each against its
- * descriptor. */
+/* cluster/bus/wire.c: the tables that map the messages of bus.proto to the structs of hello.h. A
+ * unit test checks each table against its protobuf descriptor. */
 #include "cluster/bus/hello.h"
 
 #include "cluster/bus/bus.pb-c.h"

@@ -1,9 +1,11 @@
+/* cluster/control/backlog.c: keeps recently applied entries as encoded messages in one buffer,
+ * with an index by version. Runs on the control thread. */
 #include "cluster/control/backlog.h"
 
 #include <stdlib.h>
 
-#define BACKLOG_BYTES (1u << 20)   /* some 10,000 entries of failovers */
-#define MESSAGE_BYTES (256u << 10) /* a longer entry goes alone */
+#define BACKLOG_BYTES (1u << 20)   /* Holds about 10,000 failover entries. */
+#define MESSAGE_BYTES (256u << 10) /* The size limit of a message; a larger entry is sent alone. */
 
 struct start {
     uint64_t after;
@@ -20,7 +22,7 @@ static size_t count_of(const struct delta_backlog *b)
     return b->starts.len / sizeof(struct start);
 }
 
-/* At count_of(): of the entry that will come next. */
+/* Returns where entry i starts. For i == count_of(b), returns where the next entry will start. */
 static struct start start_at(const struct delta_backlog *b, size_t i)
 {
     return i < count_of(b) ? first_start(b)[i] : (struct start){b->version, b->bytes.len};
@@ -42,7 +44,8 @@ void delta_backlog_clear(struct delta_backlog *b)
 
 void delta_backlog_add(struct delta_backlog *b, const struct ctl_delta *delta)
 {
-    if (delta->after != b->version) delta_backlog_clear(b); /* a snapshot came in between */
+    /* There is a gap, for example after a snapshot was installed. */
+    if (delta->after != b->version) delta_backlog_clear(b);
     struct start start = {delta->after, b->bytes.len};
     struct meta_deltas one = {.deltas = delta, .deltas_count = 1};
     if (wire_encode(&meta_deltas_wire, &one, &b->bytes) != RC_OK) return;

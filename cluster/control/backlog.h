@@ -1,22 +1,26 @@
-/* cluster/control/backlog.h: the entries that a voter applied last, encoded for observers. An observer that missed some gets
- * them from here, which is far cheaper than a snapshot. */
+/* cluster/control/backlog.h: the Raft entries that a voter applied most recently, encoded for
+ * observers (nodes without a vote). An observer that missed some gets them from here, which is
+ * far cheaper than a snapshot. Only the control thread uses it. */
 #ifndef MOON_CLUSTER_CONTROL_BACKLOG_H
 #define MOON_CLUSTER_CONTROL_BACKLOG_H
 
 #include "cluster/control/meta.h"
 
 struct delta_backlog {
-    struct buf bytes;  /* one Deltas message per entry: any run of them is a Deltas message too */
-    struct buf starts; /* where each begins, and the version that it follows */
-    uint64_t version;  /* after the last entry */
+    /* One Deltas message per entry. Consecutive ones form a valid Deltas message too. */
+    struct buf bytes;
+    /* For each entry, its offset in `bytes` and the topology version before it. */
+    struct buf starts;
+    uint64_t version; /* The topology version after the last entry. */
 };
 
 void delta_backlog_init(struct delta_backlog *b);
-void delta_backlog_clear(struct delta_backlog *b); /* frees its memory; it stays usable */
+void delta_backlog_clear(struct delta_backlog *b); /* Frees its memory; the backlog stays usable. */
 void delta_backlog_add(struct delta_backlog *b, const struct ctl_delta *delta);
-/* One message of the entries that follow *version, which moves past them. Empty: the backlog has none that does. */
+/* Returns one Deltas message with entries that follow *version, and advances *version past them.
+ * The result is empty if the backlog has no entry that directly follows *version. */
 struct bytes delta_backlog_read(const struct delta_backlog *b, uint64_t *version);
-/* Drops old entries if there are too many. */
+/* Drops the oldest entries if the backlog has outgrown its size limit. */
 void delta_backlog_trim(struct delta_backlog *b);
 
 #endif

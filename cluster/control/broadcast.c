@@ -1,10 +1,12 @@
+/* cluster/control/broadcast.c: keeps a queue of outgoing batches with one cursor per link, and
+ * reassembles incoming batches from their pieces. Runs on the control thread. */
 #include "cluster/control/broadcast.h"
 
 #include "cluster/control/loop_priv.h"
 #include "shard/base/log.h"
 
-#define PIECE_BYTES (60u << 10) /* one frame */
-#define QUEUED_MAX 16u          /* messages on a link */
+#define PIECE_BYTES (60u << 10) /* A piece fits in one frame. */
+#define QUEUED_MAX 16u          /* A link is fed only while fewer messages are queued on it. */
 #define BATCH_BYTES_MAX (1u << 30)
 #define LOG_EVERY_MS 10000u
 
@@ -12,12 +14,13 @@ struct broadcast_batch {
     struct broadcast_batch *next;
     struct buf bytes;
     bool own_group_only;
-    uint32_t readers; /* links that are at this batch */
+    uint32_t readers; /* How many links have their cursor at this batch. */
 };
 struct broadcast_link {
     struct broadcast_link *next;
     struct topo_id node;
-    struct broadcast_batch *batch; /* that is sent next; NULL: all were */
+    /* The batch being sent on this link; NULL if all have been sent. */
+    struct broadcast_batch *batch;
     size_t offset;
     struct buf arriving;
 };
@@ -53,7 +56,7 @@ void broadcast_link(struct broadcast *b, struct topo_id node, bool up)
     }
 }
 
-/* ---- out */
+/* ---- sending */
 
 static size_t cost_of(const struct broadcast_batch *batch)
 {
@@ -122,13 +125,13 @@ void broadcast_send(struct broadcast *b, struct loop *l)
     }
 }
 
-/* ---- in */
+/* ---- receiving */
 
 static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
                        void (*arrives)(struct buf batch))
 {
     if (piece->offset != k->arriving.len)
-        buf_free(&k->arriving); /* the rest of that one was lost */
+        buf_free(&k->arriving); /* A piece was lost, so discard the partial batch. */
     if (piece->offset != k->arriving.len || piece->total > BATCH_BYTES_MAX) return;
     buf_add_bytes(&k->arriving, piece->data);
     if (k->arriving.len < piece->total) return;

@@ -1,6 +1,7 @@
-/* The machine behind the log, the calls that change it, and its life. A call is kept until its answer is
- * known: with Raft it may be proposed many times, to one leader after the other, always as the same
- * request, which the log applies once. */
+/* cluster/control/ctl.c: applies Raft entries to the topology and tracks this node's proposals,
+ * on the ctl's thread. A call stays pending until its result is known. It may be proposed many
+ * times, to one leader after another, but always as the same request, so the log applies it
+ * once. */
 #include "cluster/control/ctl_priv.h"
 
 #include <stdio.h>
@@ -10,13 +11,15 @@
 #include "shard/base/log.h"
 
 #define PATIENCE_MS 5000u
-#define ANSWER_MS 1000u      /* then it is sent again */
-#define UPDATE_REST_MS 1000u /* between attempts to say what this node says of itself */
+#define ANSWER_MS 1000u /* A forwarded proposal is resent after this long. */
+/* The pause between attempts to register this node's incarnation and addresses. */
+#define UPDATE_REST_MS 1000u
 
-/* ---- the machine */
+/* ---- the state machine */
 
-/* The one that has a group; of several (a CLUSTER RESET HARD that a power loss cut short) the others were
- * not, or are not any more, in use. */
+/* Returns this node's id in the topology of a node that is alone. If a power loss interrupted
+ * CLUSTER RESET HARD, the topology can list several ids; the one in use is the one that has a
+ * group. */
 struct topo_id ctl__find_me(const struct ctl *c)
 {
     const struct topology *t = c->t;
@@ -31,18 +34,20 @@ void ctl__show_map(struct ctl *c)
 {
     struct slotmap *map;
     if (c->starting || c->opts.on_map == NULL || c->shown == slotmap_changed(c->t)) return;
-    if (ctl_is_forgotten(c)) return; /* clients that still ask it get the last map */
+    if (ctl_is_forgotten(c)) return; /* Clients of a forgotten node keep getting its last map. */
     if (slotmap_build(c->t, &map) != RC_OK) {
         log_warning("cluster", "no memory for a new slot map: the old one stays for now");
-        return; /* the next tick tries again */
+        return; /* The next tick tries again. */
     }
-    if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c); /* CLUSTER RESET HARD */
+    /* CLUSTER RESET HARD has changed this node's id. */
+    if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c);
     map->unconfirmed = ctl_life(c) == 0;
     c->shown = slotmap_changed(c->t);
     c->opts.on_map(c->opts.ctx, map, slotmap_node_find(map, c->me));
 }
 
-/* An entry that this node cannot apply leaves it behind for good: it may not go on as if. */
+/* Stops the ctl after an entry that it cannot apply. Skipping the entry would make this node's
+ * topology differ from the others for ever. */
 static uint32_t cannot_apply(struct ctl *c, uint64_t index, enum rc rc)
 {
     log_warning("cluster", "entry %llu of the control log cannot be applied: %s",
@@ -80,7 +85,7 @@ static void save(void *ctx, struct buf *out)
 {
     struct ctl *c = ctx;
     enum rc rc = topology_snapshot(c->applied, out);
-    assert(rc == RC_OK); /* buffers grow or the process ends */
+    assert(rc == RC_OK); /* Running out of memory here is fatal. */
 }
 
 static enum rc restore(void *ctx, uint64_t index, struct bytes saved)
@@ -128,7 +133,7 @@ void ctl__call_ends(struct ctl *c, struct ctl_call *call, enum ctl_outcome outco
     buf_free(&call->entry);
     struct ctl_result result = {.outcome = outcome, .value = value, .text = text};
     if (c->batching) ctl__show_map(c);
-    call->done(call, &result); /* may free it */
+    call->done(call, &result); /* The callback may free the call. */
 }
 
 static void call_fails(struct ctl *c, struct ctl_call *call, const char *why)
@@ -136,7 +141,7 @@ static void call_fails(struct ctl *c, struct ctl_call *call, const char *why)
     ctl__call_ends(c, call, CTL_UNKNOWN, 0, ctl_failure(c) != NULL ? ctl_failure(c) : why);
 }
 
-/* Its entry is applied here, or was when it was proposed before. */
+/* Ends a call whose entry has been applied on this node, now or under an earlier attempt. */
 static void call_applied(struct ctl *c, struct ctl_call *call, uint64_t index, uint32_t code)
 {
     const struct topology_result *kept = ctl__result_at(c, index);
@@ -170,7 +175,8 @@ static void on_done(struct rl_call *log_call, const struct rl_result *r)
     if (ctl_failure(c) != NULL || ctl_is_alone(c) || c->ending)
         call_fails(c, call, "the node stops");
     else
-        call->place = CALL_WAITS; /* the same request again: applied once */
+        /* Retrying is safe: the log applies the same request only once. */
+        call->place = CALL_WAITS;
 }
 
 uint64_t ctl__done_below(const struct ctl *c)
@@ -178,7 +184,8 @@ uint64_t ctl__done_below(const struct ctl *c)
     return c->first != NULL ? c->first->counter : c->counter + 1;
 }
 
-/* RC_OK: it is under way, or waits for who leads. */
+/* Proposes the call locally if this node leads, and otherwise forwards it to the leader. RC_OK
+ * means that it is in flight or waits for a leader. */
 static enum rc call_try(struct ctl *c, struct ctl_call *call)
 {
     uint64_t leader = leader_of(c);
@@ -211,7 +218,7 @@ static void call_add(struct ctl *c, struct ctl_call *call)
     c->calls++;
 }
 
-/* Undone: the newest. */
+/* Undoes call_add() for the newest call. */
 static void call_take_back(struct ctl *c, struct ctl_call *call)
 {
     struct ctl_call *before = NULL;
@@ -278,12 +285,12 @@ static void call_look(struct ctl *c, struct ctl_call *call)
 void ctl__look_at_calls(struct ctl *c)
 {
     for (struct ctl_call *call = c->first, *next; call != NULL; call = next) {
-        next = call->next; /* a call that ends may add others, behind all; never takes them away */
+        next = call->next; /* Ending a call may append new calls, but never removes other ones. */
         call_look(c, call);
     }
 }
 
-/* ---- what this node says of itself */
+/* ---- registering this node's incarnation and addresses */
 
 static struct bytes copy_text(char *to, size_t room, struct bytes text)
 {
@@ -298,7 +305,8 @@ void ctl_set_self(struct ctl *c, const struct ctl_self *self)
     copy.ip = copy_text(c->ip, sizeof c->ip, self->ip);
     copy.hostname = copy_text(c->hostname, sizeof c->hostname, self->hostname);
     copy.zone = copy_text(c->zone, sizeof c->zone, self->zone);
-    /* The setting takes any text, the topology only words. */
+    /* The zone setting accepts any text, but the topology allows only printable ASCII without
+     * spaces or commas. */
     for (size_t i = 0; i < copy.zone.len; i++)
         if (c->zone[i] <= ' ' || c->zone[i] > '~' || c->zone[i] == ',') c->zone[i] = '_';
     c->self = copy;
@@ -365,12 +373,13 @@ static void look_at_self(struct ctl *c)
     if (c->now_ms < c->update_at_ms) return;
     struct topo_node_update update = {
         .node = ctl__info(c, c->is_member ? c->life : node->info.incarnation)};
-    if (topology__info_fault(&update.node) != NULL) return; /* the settings refuse such words */
+    /* The settings normally reject such values. */
+    if (topology__info_fault(&update.node) != NULL) return;
     c->update.done = update_done;
     c->updating = ctl_propose(c, &c->update, TOPO_NODE_UPDATE, &update, &why);
 }
 
-/* ---- life */
+/* ---- life cycle */
 
 struct ctl *ctl__new(const struct ctl_opts *opts)
 {
@@ -426,7 +435,7 @@ void ctl__close_log(struct ctl *c)
     c->log = NULL;
     while (c->first != NULL)
         ctl__call_ends(c, c->first, CTL_UNKNOWN, 0, "the node stops");
-    assert(c->remote == NULL); /* the log told all */
+    assert(c->remote == NULL); /* Closing the log has completed every forwarded proposal. */
     c->ending = false;
 }
 

@@ -1,9 +1,12 @@
-/* cluster/control/ctl.h: a node's end of the control log: feeds the topology with what the log applies, proposes
- * changes of it, and hands out a slot map whenever one has changed. Which driver writes the log is hidden
- * behind the same calls: that of a node alone (raftlog/solo.h), or Raft (raftlog/raftlog.h), where a
- * proposal goes to whoever leads and is repeated under the same name until its answer is known.
+/* cluster/control/ctl.h: a node's interface to the Raft log. A ctl applies committed entries to
+ * the topology, proposes changes, and publishes a new slot map when the topology has changed.
  *
- * All calls and callbacks on one thread, the one that turns `io`. */
+ * The same calls hide two drivers. A standalone node writes the log by itself (raftlog/solo.h).
+ * In cluster mode Raft does (raftlog/raftlog.h): a proposal is forwarded to the leader and
+ * retried under the same request id until its result is known.
+ *
+ * All calls and callbacks happen on the thread that runs the event loop of `io`: the control
+ * thread in cluster mode, otherwise worker 0. */
 #ifndef MOON_CLUSTER_CONTROL_CTL_H
 #define MOON_CLUSTER_CONTROL_CTL_H
 
@@ -13,143 +16,166 @@
 
 struct ctl;
 
-/* What this node says of itself; borrowed for the call. */
+/* The addresses and flags that this node announces. The strings are borrowed for the call. */
 struct ctl_self {
     struct bytes ip, hostname, zone;
     uint16_t port, tls_port, bus_port;
-    uint32_t flags; /* TOPO_NODE_… */
+    uint32_t flags; /* TOPO_NODE_* bits. */
 };
-/* A committed entry, and the version of the topology that it follows. */
+/* A committed entry at Raft index `index`. It applies to the topology of version `after`. */
 struct ctl_delta {
     uint64_t after, index;
     struct bytes entry;
 };
-/* The way to other members. Messages are borrowed for the call; they may be lost, repeated, reordered. */
+/* The transport to other members. Messages are borrowed for the call, and may be lost,
+ * duplicated or reordered. */
 struct ctl_net {
-    /* `address`: as the members' list of the log has it; "": not known. */
+    /* Sends to the Raft id `to`. `address` is its address in the Raft membership, or "" if
+     * unknown. */
     void (*send)(void *ctx, uint64_t to, const char *address, uint16_t channel, uint8_t type,
                  struct bytes body);
-    void (*on_apply)(void *ctx, const struct ctl_delta *delta); /* may be NULL */
-    uint64_t (*leader)(
-        void *ctx); /* where changes go; NULL: to the leader that the own log knows */
+    /* Called after each entry is applied. May be NULL. */
+    void (*on_apply)(void *ctx, const struct ctl_delta *delta);
+    /* Returns the Raft id to forward proposals to. If NULL, the leader known to the local Raft
+     * log is used. */
+    uint64_t (*leader)(void *ctx);
     void *ctx;
 };
 struct ctl_opts {
     struct io *io;
-    const char *dir; /* absolute; borrowed for the life of the log */
+    const char *dir; /* An absolute path, borrowed for as long as the ctl is open. */
     const struct clock *clock;
     struct ctl_self self;
-    /* Of a node that starts for the first time. */
+    /* The ids that the node takes if this is its first start. */
     struct topo_cluster_id new_cluster;
     struct topo_id new_node, new_group;
-    /* A new slot map, with a reference for the callee. The first at the end of ctl_open_…(). NULL: none is
+    /* Receives each new slot map with a reference, which the callee must release, and this
+     * node's index in it. The first call comes at the end of ctl_open_*(). NULL if no maps are
      * wanted. */
     void (*on_map)(void *ctx, struct slotmap *map, uint16_t me);
     void *ctx;
-    /* Of a member. */
+    /* The remaining fields matter only with the Raft driver. */
     struct ctl_net net;
-    uint64_t now_ms;      /* as in ctl_tick() */
-    uint64_t seed;        /* of election timeouts */
-    uint32_t patience_ms; /* 0: 5,000. So long a change waits for a leader */
+    uint64_t now_ms;      /* The same clock as in ctl_tick(). */
+    uint64_t seed;        /* Seeds the election timeouts. */
+    uint32_t patience_ms; /* How long a proposal waits for a leader; 0 means 5,000. */
 };
 
-/* Blocking: reads what is there, makes this node a cluster of one if it is none yet. Errors as
- * solo_open(); why_out names file and offset. */
+/* Opens the log of a standalone node, blocking until it is read. On the first start it makes
+ * this node a cluster of one. Fails like solo_open(); why_out names the file and offset. */
 MUST_CHECK enum rc ctl_open_solo(const struct ctl_opts *opts, struct ctl **out, char *why_out,
                                  size_t why_bytes);
-/* The same with Raft and this node as its only voter; a log that a node alone wrote goes on. A node that has met
- * others goes on as their member, with the last topology that it knew. */
+/* Like ctl_open_solo(), but with Raft and this node as the only voter; the log of a standalone
+ * node is continued. A node that has already joined others resumes as their member, with the
+ * last topology that it knew. */
 MUST_CHECK enum rc ctl_open_voter(const struct ctl_opts *opts, struct ctl **out, char *why_out,
                                   size_t why_bytes);
-/* One of the voters `first`, the same list at each of them, with `id`; later starts go by the log. It makes no
- * cluster: that is proposed by one of them. opts: new_cluster is the same for all, new_node its own. */
+/* Opens the log as the voter `id` of a fixed initial membership `first`, which must be the same
+ * on every voter; later starts take the membership from the log. It does not create the cluster:
+ * one of the voters must propose that. opts->new_cluster must be the same on all voters, and
+ * opts->new_node unique. */
 MUST_CHECK enum rc ctl_open_member(const struct ctl_opts *opts, uint64_t id,
                                    const struct rl_members *first, struct ctl **out, char *why_out,
                                    size_t why_bytes);
-/* Waits for what is under way on the disk; calls that are open end as CTL_UNKNOWN. */
+/* Waits for disk I/O in flight and closes the log. Pending calls end with CTL_UNKNOWN. */
 void ctl_close(struct ctl *c);
-/* After a round of ctl_propose(), not from a callback: else what was proposed waits for the next tick. */
+/* Starts the proposals made since the last call, which would otherwise wait for the next tick.
+ * Do not call it from a callback. */
 void ctl_run(struct ctl *c);
-/* With Raft every 25 ms or so, monotonic; of a node alone about once a second. */
+/* Drives the timers from a monotonic clock. Call it about every 25 ms with Raft, and about once
+ * a second on a standalone node. */
 void ctl_tick(struct ctl *c, uint64_t now_ms);
-/* What a node says of itself is proposed if the topology says otherwise. Copied. */
+/* Copies what this node announces. If the topology differs from it, a later tick proposes an
+ * update. */
 void ctl_set_self(struct ctl *c, const struct ctl_self *self);
-/* A message of another member, by the raft id that its link stands for. False: no such message. */
+/* Handles a message from another member; `from` is the Raft id of the link's peer. Returns false
+ * if the message is not for the ctl. */
 MUST_CHECK bool ctl_receive(struct ctl *c, uint64_t now_ms, uint64_t from, uint16_t channel,
                             uint8_t type, struct bytes body);
 
-/* ---- changes: a call is embedded in what waits for it and kept until `done` */
+/* ---- proposals. The caller embeds a ctl_call in its own state and keeps it until `done` runs. */
 
 enum ctl_outcome {
     CTL_APPLIED,
-    CTL_REFUSED, /* a precondition failed; result.text says which */
-    CTL_UNKNOWN, /* it may happen or have happened: the log has stopped, or nobody leads; text says why */
+    CTL_REFUSED, /* A precondition failed; result.text says which. */
+    /* The change may or may not take effect, because the log has stopped or there is no leader.
+     * result.text says why. */
+    CTL_UNKNOWN,
 };
 struct ctl_result {
     enum ctl_outcome outcome;
-    uint64_t value;   /* as topology_result.value */
-    const char *text; /* for people, "" if applied; for the call */
+    uint64_t value;   /* See topology_result.value. */
+    const char *text; /* The reason, or "" if applied. Valid only during the callback. */
 };
-#define CTL_TEXT_BYTES 240u /* as topology_result.text */
+#define CTL_TEXT_BYTES 240u /* The size of topology_result.text. */
 struct ctl_call {
-    /* When the entry is on the disk and applied here, and its map was handed out. */
+    /* Called once with the outcome. An applied entry is by then durable and applied on this
+     * node, and its slot map is published. */
     void (*done)(struct ctl_call *call, const struct ctl_result *result);
-    /* ctl's: */
+    /* The remaining fields are private to the ctl. */
     struct ctl *ctl;
     struct ctl_call *next;
     uint64_t counter, sent_to, sent_ms, until_ms, index;
-    uint32_t place; /* enum call_place */
+    uint32_t place; /* An enum call_place. */
     struct buf entry;
     struct rl_call log_call;
     struct ctl_result result;
     char text[CTL_TEXT_BYTES];
 };
-/* Proposes an entry of that type. False: nothing happens, `done` does not come, why_out says why (static,
- * or as long as the log lives). */
+/* Proposes an entry of this type. On false, nothing was proposed and `done` will not be called;
+ * *why_out is then a text that stays valid while the log is open. */
 MUST_CHECK bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type, const void *body,
                             const char **why_out);
 
-/* Texts of changes that did not happen. */
+/* Error texts for proposals that failed. */
 #define CTL_FORGOTTEN "this node was removed from its cluster: send it CLUSTER RESET"
 #define CTL_JOINING "this node is joining a cluster: try again in a moment"
 #define CTL_NO_QUORUM "nobody leads the control log: most of its voters cannot be reached"
 
-/* ---- what is committed, as other nodes tell it */
-MUST_CHECK bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas,
-                                    uint32_t count); /* false: earlier ones are missing */
+/* ---- committed state received from other nodes */
+/* Applies committed entries. Returns false if it could not apply all, usually because earlier
+ * ones are missing. */
+MUST_CHECK bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas, uint32_t count);
 void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
 
-/* ---- changing clusters. Those with why_out turn io until they are done: not from a callback. */
+/* ---- changing clusters. The functions with why_out run the event loop until they finish, so do
+ * not call them from a callback. */
 
-/* The address of this node while ctl_self has none. */
+/* Sets the IP address that this node announces if ctl_self has none. */
 void ctl_set_found_ip(struct ctl *c, const char *ip);
-/* Refuses proposals with that text; NULL: takes them again. */
+/* Makes new proposals fail with the text `why`. NULL allows them again. */
 void ctl_freeze(struct ctl *c, const char *why);
-/* No change of this node is under way, and the topology has its present addresses. */
+/* Returns true if no proposal of this node is pending and the topology has its current
+ * incarnation and addresses. */
 bool ctl_is_idle(const struct ctl *c);
-/* Whether it has met others. A node must be made a member before it takes in another one. */
+/* A node is a member once it has a member file, that is, once it has met other nodes. It must
+ * become a member before it takes in another node. */
 bool ctl_is_member(const struct ctl *c);
 MUST_CHECK enum rc ctl_become_member(struct ctl *c, char *why_out, size_t why_bytes);
-/* Gives up its own log for the cluster of that snapshot, which has absorbed this node. */
+/* Discards this node's log and joins the cluster of `snapshot`, which must already have absorbed
+ * this node. */
 MUST_CHECK enum rc ctl_join(struct ctl *c, struct bytes snapshot, char *why_out, size_t why_bytes);
-/* Gives up its log and becomes the only node, without slots, of a new cluster. */
+/* Discards this node's log and makes it the only node, without slots, of a new cluster. */
 MUST_CHECK enum rc ctl_leave(struct ctl *c, struct topo_id as_node, char *why_out,
                              size_t why_bytes);
-/* Gives up its log, and keeps its topology under another cluster id. It `founds` the new log as its only voter, or waits
- * for that one. */
+/* Discards this node's log but keeps its topology, under a new cluster id. With `founds` it
+ * starts the new log as its only voter; otherwise it waits for the node that does. */
 MUST_CHECK enum rc ctl_recover(struct ctl *c, struct topo_cluster_id cluster, bool founds,
                                char *why_out, size_t why_bytes);
-/* For changes of voters. NULL: there is no Raft. */
+/* Returns the Raft log, for changing the voters, or NULL with the standalone driver. */
 struct rl *ctl_raft(struct ctl *c);
 
-/* ---- reading, between callbacks */
+/* ---- reading the state, between callbacks */
 const struct topology *ctl_topology(const struct ctl *c);
 struct topo_id ctl_me(const struct ctl *c);
-const char *ctl_failure(const struct ctl *c);  /* NULL: the log can be written */
-bool ctl_is_alone(const struct ctl *c);        /* solo */
-uint64_t ctl_incarnation(const struct ctl *c); /* of this start: rising */
-/* The incarnation under which the topology knows this process. 0: it does not, because the node was restarted
- * and has not reached a majority yet, or was forgotten: the topology may be out of date, or lack this node. */
+/* Returns why the log has stopped, or NULL if it can be written. */
+const char *ctl_failure(const struct ctl *c);
+bool ctl_is_alone(const struct ctl *c); /* True with the standalone driver. */
+/* The incarnation of this process, which is higher at every start. */
+uint64_t ctl_incarnation(const struct ctl *c);
+/* Returns the incarnation under which the topology lists this process, or 0 if it does not. That
+ * happens when the node has restarted and not yet reached a majority, so its topology may be
+ * stale, or when the node was forgotten. */
 uint64_t ctl_life(const struct ctl *c);
 bool ctl_is_forgotten(const struct ctl *c);
 void ctl_status(const struct ctl *c, struct rl_status *out);

@@ -1,10 +1,13 @@
-/* The topology as a node learns it without its own Raft log: from its member file at a start, or from other nodes. Only
- * committed states are ever copied, so whichever is newer, the copy or what the log has applied, is the one in use. */
+/* cluster/control/ctl_copy.c: keeps a copy of the topology that does not come from the local
+ * Raft log, but from the member file at startup or from other nodes. Only committed states are
+ * copied, so the node safely uses whichever is newer: the copy or what its log has applied. Runs
+ * on the ctl's thread. */
 #include "cluster/control/ctl_priv.h"
 #include "shard/base/log.h"
 
 #define SAVE_REST_MS 100u
-#define SAVE_REST_MS_PER_NODE 5u /* of a large cluster: the file grows with it */
+/* A large cluster has a large member file, so it is saved less often. */
+#define SAVE_REST_MS_PER_NODE 5u
 #define SAVE_RETRY_MS 10000u
 
 void ctl__set_copy(struct ctl *c, struct topology *copy)
@@ -61,7 +64,8 @@ enum rc ctl__clone(const struct topology *t, struct topology **out)
     return rc;
 }
 
-/* What the log has applied stays as it is: the log may go on from there if this node votes again. */
+/* Clones the topology so that observed entries can be applied to the clone. c->applied must stay
+ * unchanged, because the local log continues from it if this node becomes a voter again. */
 static bool make_copy(struct ctl *c)
 {
     struct topology *t;

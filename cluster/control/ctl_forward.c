@@ -1,10 +1,11 @@
-/* Changes on their way to who leads. A member sends a call of its own to the leader and sends it again until
- * it is answered; the leader proposes it in the member's name, so however often it comes it is applied
- * once, and answers with where it is and what became of it. */
+/* cluster/control/ctl_forward.c: forwards proposals to the Raft leader, on the control thread. A
+ * member resends its proposal until it is answered. The leader proposes it under the member's
+ * request id, so it is applied once however often it arrives, and answers with its Raft index
+ * and its result. */
 #include "cluster/bus/bus.h"
 #include "cluster/control/ctl_priv.h"
 
-/* At the leader: a proposal of another member. */
+/* On the leader: a proposal that another member has forwarded. */
 struct ctl_remote {
     struct rl_call log_call;
     struct ctl *ctl;
@@ -23,7 +24,7 @@ static void send_message(struct ctl *c, uint64_t to, uint8_t type, const struct 
     buf_free(&body);
 }
 
-/* ---- who asks */
+/* ---- the proposer's side */
 
 void ctl__forward(struct ctl *c, struct ctl_call *call, uint64_t leader)
 {
@@ -45,7 +46,8 @@ static struct ctl_call *find_call(struct ctl *c, const struct meta_result *m)
     return NULL;
 }
 
-/* An answer is true whoever else was asked since: the log is one. */
+/* Handles an answer. It is valid even if the proposal has since been sent to another leader,
+ * because all leaders share one log. */
 static void take_result(struct ctl *c, const struct meta_result *m)
 {
     struct ctl_call *call = find_call(c, m);
@@ -55,17 +57,17 @@ static void take_result(struct ctl *c, const struct meta_result *m)
         return;
     }
     if (m->outcome != META_APPLIED)
-        return; /* asked again after a while, or when somebody else leads */
+        return; /* The proposal is resent after a timeout, or when the leader changes. */
     size_t len = m->text.len < sizeof call->text ? m->text.len : sizeof call->text - 1;
     if (len > 0) memcpy(call->text, m->text.data, len);
     call->text[len] = '\0';
     call->result.outcome = m->verdict == TOPOLOGY_APPLIED ? CTL_APPLIED : CTL_REFUSED;
     call->result.value = m->value;
     call->index = m->index;
-    call->place = CALL_KNOWN; /* until it is applied here */
+    call->place = CALL_KNOWN; /* The call ends once the entry is applied here too. */
 }
 
-/* ---- who leads */
+/* ---- the leader's side */
 
 static void answer(struct ctl *c, uint64_t to, struct meta_result *m)
 {
@@ -124,9 +126,10 @@ static void take_proposal(struct ctl *c, uint64_t from, const struct meta_propos
     answer(c, from, &no);
 }
 
-/* ---- */
+/* ---- receiving messages */
 
-/* Where nodes come and go, observers propose too: the owner of the links has checked that the sender is a node. */
+/* With dynamic membership observers may propose too, and loop.c has already checked that the
+ * sender is in the topology. With fixed voters, the sender must be in the Raft membership. */
 static bool may_propose(const struct ctl *c, uint64_t id)
 {
     struct rl_status s;

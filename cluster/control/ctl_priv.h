@@ -1,5 +1,7 @@
-/* cluster/control/ctl_priv.h: the inside of ctl: ctl.c (machine, calls, life), ctl_start.c (opening; joining and leaving), ctl_copy.c,
- * ctl_solo.c and ctl_raft.c (the drivers), ctl_forward.c (changes on their way to who leads). */
+/* cluster/control/ctl_priv.h: the internals of the ctl, shared by ctl.c (applying entries,
+ * proposals), ctl_start.c (opening, joining and leaving), ctl_copy.c (topology from other
+ * nodes), ctl_solo.c and ctl_raft.c (the drivers) and ctl_forward.c (forwarding to the leader).
+ * Only the ctl's thread uses them. */
 #ifndef MOON_CLUSTER_CONTROL_CTL_PRIV_H
 #define MOON_CLUSTER_CONTROL_CTL_PRIV_H
 
@@ -9,7 +11,7 @@
 #include "cluster/control/meta.h"
 #include "cluster/topology/topology_priv.h"
 
-/* What a driver of the log gives; raftlog.h has the words. */
+/* The operations of a log driver. raftlog/raftlog.h documents their rl_*() counterparts. */
 struct ctl_driver {
     enum rc (*propose)(void *log, struct rl_call *call, const struct rl_request *request,
                        struct bytes payload);
@@ -18,19 +20,20 @@ struct ctl_driver {
     const char *(*failure)(const void *log);
     uint64_t (*leader)(const void *log);
     void (*status)(const void *log, struct rl_status *out);
-    void (*run)(void *log); /* NULL: there is nothing to start */
-    void (*receive)(void *log, uint64_t now_ms, struct bytes message); /* NULL: alone */
+    void (*run)(void *log); /* NULL if proposals start by themselves. */
+    /* NULL for the standalone driver. */
+    void (*receive)(void *log, uint64_t now_ms, struct bytes message);
 };
 
 enum call_place {
-    CALL_WAITS,  /* for a leader, or for room */
-    CALL_IN_LOG, /* log_call is under way: this member leads */
-    CALL_SENT,   /* to sent_to */
-    CALL_KNOWN,  /* answered; `index` is not applied here yet */
+    CALL_WAITS,  /* Waits for a leader, or for space in the log's queue. */
+    CALL_IN_LOG, /* This node is the leader, and log_call is in flight. */
+    CALL_SENT,   /* Forwarded to the leader `sent_to`. */
+    CALL_KNOWN,  /* The leader has answered, but entry `index` is not yet applied here. */
 };
 
-/* Answers of entries that were applied last: Raft applies batches before it tells who proposed them. More
- * than are in flight at once. */
+/* How many results of recently applied entries are kept. Raft applies a whole batch before it
+ * notifies the proposers, so this must exceed the number of entries in flight. */
 #define CTL_KEPT 512u
 static_assert(CTL_KEPT >= 2 * RAFT_BATCH_ENTRIES_MAX,
               "a batch, and what follows it in the same turn");
@@ -40,47 +43,49 @@ struct ctl_kept {
     uint64_t index;
     struct topology_result result;
 };
-/* Calls open at once: fewer than a proposer may have unresolved. */
+/* The limit on pending calls, which is below Raft's limit on unresolved requests per proposer. */
 #define CTL_CALLS_MAX (RAFT_SESSION_WINDOW - 1)
 
 struct ctl {
     const struct ctl_driver *driver;
-    void *log; /* NULL: between two logs, or the next one could not be opened */
+    void *log; /* NULL while the node changes logs, or if the new one could not be opened. */
     int lock_fd;
     struct ctl_opts opts;
-    struct topology *applied; /* what the log has built */
-    struct topology *t;       /* the same, or a copy that is newer */
-    bool is_member;           /* it has a member file */
+    struct topology *applied; /* The topology built by the local Raft log. */
+    struct topology *t;       /* The topology in use: `applied`, or a newer copy of it. */
+    bool is_member;           /* The node has a member file. */
     struct member_file file;
-    uint64_t saved, save_at_ms; /* version in that file; not saved again before */
-    uint64_t life;      /* of a member: the incarnation that the topology should have of it */
-    const char *frozen; /* why no change is taken for now */
+    /* The topology version in the member file, and the earliest time of the next save. */
+    uint64_t saved, save_at_ms;
+    uint64_t life;      /* For a member: the incarnation that the topology should list for it. */
+    const char *frozen; /* Why proposals are refused for now, or NULL. */
     char found_ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
     struct topo_id me;
     uint64_t raft_id, incarnation, counter, now_ms;
-    struct ctl_call *first, *last; /* not done, oldest first */
+    struct ctl_call *first, *last; /* The pending calls, oldest first. */
     uint32_t calls;
-    struct ctl_kept *kept; /* CTL_KEPT of them, by index */
-    bool starting;         /* no map before there is a cluster of one */
+    struct ctl_kept *kept; /* A ring of CTL_KEPT results, indexed by Raft index. */
+    bool starting;         /* The log is being opened; no slot map is published yet. */
     bool ending;
-    bool recovers, founds; /* inside ctl_recover() */
-    bool batching;         /* one slot map is built after all entries of this message */
-    uint64_t shown;        /* map version that was handed out */
-    const char *stop;      /* an entry could not be applied */
+    bool recovers, founds; /* Set only during ctl_recover(). */
+    /* Build one slot map after all entries of the current message, not one per entry. */
+    bool batching;
+    uint64_t shown;   /* slotmap_changed() of the last published map. */
+    const char *stop; /* Why an entry could not be applied, or NULL. */
     struct ctl_self self;
     char ip[TOPOLOGY_ADDRESS_BYTES_MAX + 1], hostname[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
     char zone[TOPOLOGY_ADDRESS_BYTES_MAX + 1];
     struct ctl_call update;
     bool updating;
-    uint64_t update_at_ms;     /* not before */
-    struct ctl_remote *remote; /* proposals of other members, under way */
+    uint64_t update_at_ms;     /* The earliest time to retry `update`. */
+    struct ctl_remote *remote; /* Forwarded proposals of other members that are in flight. */
 };
 
 /* ---- ctl.c */
 struct ctl *ctl__new(const struct ctl_opts *opts);
 struct rl_machine ctl__machine(struct ctl *c);
-const struct topology_result *ctl__result_at(const struct ctl *c,
-                                             uint64_t index); /* NULL: not kept */
+/* Returns the result of the entry at `index`, or NULL if it is no longer kept. */
+const struct topology_result *ctl__result_at(const struct ctl *c, uint64_t index);
 void ctl__call_ends(struct ctl *c, struct ctl_call *call, enum ctl_outcome outcome, uint64_t value,
                     const char *text);
 void ctl__show_map(struct ctl *c);
@@ -89,21 +94,23 @@ struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation);
 bool ctl__says(const struct ctl *c, const struct topo_node_info *old);
 struct topo_id ctl__find_me(const struct ctl *c);
 void ctl__look_at_calls(struct ctl *c);
-void ctl__close_log(struct ctl *c); /* ends all calls */
+void ctl__close_log(struct ctl *c); /* Also ends all pending calls. */
 
-/* ---- ctl_copy.c; the setters take the topology */
-void ctl__set_copy(struct ctl *c, struct topology *copy); /* NULL: none */
+/* ---- ctl_copy.c. The setters take ownership of the topology. */
+void ctl__set_copy(struct ctl *c, struct topology *copy); /* NULL switches back to c->applied. */
 void ctl__set_applied(struct ctl *c, struct topology *applied);
 void ctl__use_newest(struct ctl *c);
-enum rc ctl__restore(struct bytes snapshot, struct topology **out); /* logs why not */
+/* Writes the reason for a failure to the server log. */
+enum rc ctl__restore(struct bytes snapshot, struct topology **out);
 enum rc ctl__clone(const struct topology *t, struct topology **out);
 struct member ctl__member(const struct ctl *c);
-void ctl__save_copy(struct ctl *c); /* if it has changed */
+void ctl__save_copy(struct ctl *c); /* Saves the member file if the topology has changed. */
 
-/* ---- ctl_start.c: with either driver, while it starts */
+/* ---- ctl_start.c. ctl__settle() makes a starting node a complete cluster of one, with either
+ * driver. */
 enum rc ctl__settle(struct ctl *c, char *why, size_t why_bytes);
 
-/* ---- the drivers: reads what is there. The directory is locked. */
+/* ---- the drivers. Each opens the log in the directory, which the caller has locked. */
 enum rc ctl__solo_open(struct ctl *c, char *why, size_t why_bytes);
 enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *first, char *why,
                        size_t why_bytes);

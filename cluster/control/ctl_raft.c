@@ -1,4 +1,5 @@
-/* The driver of a Raft member. */
+/* cluster/control/ctl_raft.c: the ctl's driver for cluster mode, a thin adapter to
+ * raftlog/raftlog.h. Runs on the control thread. */
 #include <stdio.h>
 
 #include "cluster/bus/bus.h"
@@ -6,7 +7,8 @@
 #include "shard/base/clock.h"
 #include "shard/base/log.h"
 
-#define LONE_SEGMENT_BYTES (256u << 10) /* as of a node alone: it may have a small disk */
+/* As small as the segments of a standalone node, which may have a small disk. */
+#define LONE_SEGMENT_BYTES (256u << 10)
 
 static enum rc propose(void *log, struct rl_call *call, const struct rl_request *request,
                        struct bytes payload)
@@ -71,8 +73,9 @@ static void send(void *ctx, uint64_t to, const char *address, struct bytes messa
     if (net->send != NULL) net->send(net->ctx, to, address, BUS_RAFT, BUS_RAFT_MESSAGE, message);
 }
 
-/* Higher than that of any earlier start. The clock may have gone back, and peers remember starts that the log has not
- * recorded, so the number has a file of its own. A node must start on a full disk too. */
+/* Returns an incarnation higher than that of any earlier start. The clock may have gone back,
+ * and peers remember starts that the Raft log never recorded, so the number is also kept in a
+ * file. Failing to save it is only a warning, because a node must start on a full disk too. */
 static uint64_t new_incarnation(const struct ctl *c)
 {
     uint64_t next = (uint64_t)clock_wall_us(c->opts.clock);
@@ -87,7 +90,8 @@ static uint64_t new_incarnation(const struct ctl *c)
     return next;
 }
 
-/* The log of a recovery begins with a snapshot of the topology that this node has. */
+/* Starts the new Raft log of a recovery, with this node as the only voter and its topology as
+ * the first snapshot. */
 static enum rc found_log(const struct ctl *c, const struct rl_opts *opts, char *why,
                          size_t why_bytes)
 {
@@ -118,7 +122,7 @@ enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *firs
     memcpy(opts.cluster_id, c->opts.new_cluster.bytes, sizeof opts.cluster_id);
     memcpy(opts.node_id, c->opts.new_node.bytes, sizeof opts.node_id);
     enum rc rc = first != NULL ? rl_bootstrap(&opts, first, NULL, why, why_bytes) : RC_OK;
-    if (rc == RC_EXISTS) rc = RC_OK; /* a later start */
+    if (rc == RC_EXISTS) rc = RC_OK; /* An earlier start has bootstrapped the log. */
     if (c->founds) rc = found_log(c, &opts, why, why_bytes);
     if (rc != RC_OK) return rc;
     uint64_t claimed = new_incarnation(c);

@@ -1,4 +1,6 @@
-/* The driver of a node alone. */
+/* cluster/control/ctl_solo.c: the ctl's driver for a standalone node, a thin adapter to
+ * raftlog/solo.h. It runs on worker 0, and on the control thread while a cluster of one is being
+ * created. */
 #include "cluster/control/ctl_priv.h"
 #include "raftlog/solo.h"
 
@@ -78,7 +80,8 @@ enum rc ctl__solo_open(struct ctl *c, char *why, size_t why_bytes)
     c->log = log;
     c->raft_id = s.id;
     c->incarnation = s.incarnation;
-    /* The files were begun, and power was lost before the first entry: they have the ids. */
+    /* Take the ids from the log's files, which have them even if power was lost before the first
+     * entry. */
     memcpy(c->opts.new_cluster.bytes, s.cluster_id, sizeof s.cluster_id);
     memcpy(c->opts.new_node.bytes, s.node_id, sizeof s.node_id);
     return RC_OK;

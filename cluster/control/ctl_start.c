@@ -1,9 +1,10 @@
-/* How a control log is opened: alone, as the only voter, or as one of several. A node that is alone makes
- * itself a cluster of one at its first start, before anything is served; so does an only voter, by the
- * same way, and gives the log to Raft then.
+/* cluster/control/ctl_start.c: opens the Raft log, on the ctl's thread: standalone, as the only
+ * voter, or as one of several members. At its first start a standalone node makes itself a
+ * cluster of one before it serves anything. An only voter does the same and then hands the log
+ * to Raft.
  *
- * A node changes clusters by replacing its member file and then doing what a start would do with that file, so a crash
- * at any step leaves it in one cluster or the other. */
+ * A node changes clusters by replacing its member file and then doing what a start would do with
+ * that file. A crash at any step therefore leaves it in either the old cluster or the new one. */
 #include "cluster/control/ctl_priv.h"
 
 #include <stdio.h>
@@ -11,7 +12,7 @@
 #include "shard/base/rng.h"
 #include "shard/rt/io.h"
 
-/* ---- a cluster of one */
+/* ---- creating a cluster of one */
 
 struct waiting {
     struct ctl_call call;
@@ -74,7 +75,8 @@ static enum rc settle_node(struct ctl *c, char *why, size_t why_bytes)
         return propose_now(c, TOPO_NODE_JOIN, &join, why, why_bytes);
     }
     if (rc != RC_OK || ctl__says(c, &node->info)) return rc;
-    /* The same incarnation: alone nobody mistakes one life for another (docs/adr/0008). */
+    /* A node that is alone keeps its incarnation, since no peer could confuse one run with
+     * another (docs/adr/0008). */
     struct topo_node_update update = {.node = ctl__info(c, node->info.incarnation)};
     return propose_now(c, TOPO_NODE_UPDATE, &update, why, why_bytes);
 }
@@ -107,7 +109,8 @@ static enum rc open_alone(struct ctl *c, char *why, size_t why_bytes)
     return ctl__settle(c, why, why_bytes);
 }
 
-/* A lone voter leads at once; what it has is applied when an entry of its new term is on the disk. */
+/* Waits until the only voter has applied its log. It becomes leader at once, and applies the old
+ * entries when an entry of its new term is durable. */
 static enum rc wait_until_ready(struct ctl *c, char *why, size_t why_bytes)
 {
     struct rl_status s;
@@ -131,7 +134,7 @@ static enum rc close_and_clear(struct ctl *c)
     return RC_OK;
 }
 
-/* The same log again, read by Raft. */
+/* Closes the log and reopens the same files with the Raft driver. */
 static enum rc change_driver(struct ctl *c, char *why, size_t why_bytes)
 {
     enum rc rc = close_and_clear(c);
@@ -146,7 +149,8 @@ static enum rc disk_result(const struct ctl *c, int err, char *why, size_t why_b
     return RC_IO;
 }
 
-/* Sets the ids under which the log is opened; the log of a former cluster is erased. */
+/* Sets the ids under which the log is opened, and erases a log that belongs to a previous
+ * cluster. */
 static enum rc take_identity(struct ctl *c, const struct member *m, char *why, size_t why_bytes)
 {
     struct ctl_opts *o = &c->opts;
@@ -158,7 +162,7 @@ static enum rc take_identity(struct ctl *c, const struct member *m, char *why, s
     return disk_result(c, has_log ? rl_erase(o->io, o->dir) : 0, why, why_bytes);
 }
 
-/* Takes m->topology. */
+/* Opens the log as the member that `m` describes. Takes ownership of m->topology. */
 static enum rc open_as_member(struct ctl *c, const struct member *m, char *why, size_t why_bytes)
 {
     ctl__set_copy(c, m->topology);
@@ -186,7 +190,8 @@ static enum rc open_after_leaving(struct ctl *c, const struct member *m, char *w
     return rc == RC_OK ? disk_result(c, member_file_remove(&c->file), why, why_bytes) : rc;
 }
 
-/* By what the directory holds. A node that is no member has the driver of a node alone afterwards. */
+/* Opens the log according to the member file in the directory, if there is one. A node that is
+ * not a member ends up with the standalone driver. */
 static enum rc open_found(struct ctl *c, bool cluster_mode, char *why, size_t why_bytes)
 {
     struct member m;
@@ -196,12 +201,13 @@ static enum rc open_found(struct ctl *c, bool cluster_mode, char *why, size_t wh
     if (m.raft_id == 0) return open_after_leaving(c, &m, why, why_bytes);
     if (cluster_mode) {
         rc = open_as_member(c, &m, why, why_bytes);
-        c->life = c->incarnation; /* which the cluster has yet to hear of */
+        c->life = c->incarnation; /* The cluster has yet to register this incarnation. */
         return rc;
     }
     uint32_t nodes = topology_nodes(m.topology);
     topology_free(m.topology);
-    if (nodes == 1) return open_after_leaving(c, &m, why, why_bytes); /* all others have left */
+    /* All other nodes have left the cluster. */
+    if (nodes == 1) return open_after_leaving(c, &m, why, why_bytes);
     (void)snprintf(
         why, why_bytes,
         "%s: this node is one of the %u nodes of a cluster: start it with cluster-enabled yes",
@@ -272,7 +278,8 @@ enum rc ctl_become_member(struct ctl *c, char *why_out, size_t why_bytes)
     return rc;
 }
 
-/* Takes m->topology. */
+/* Commits the member file `m` and reopens the log according to it. Takes ownership of
+ * m->topology. */
 static enum rc change_cluster(struct ctl *c, const struct member *m, char *why, size_t why_bytes)
 {
     enum rc rc = disk_result(c, member_file_commit(&c->file, m), why, why_bytes);

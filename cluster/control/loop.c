@@ -1,5 +1,9 @@
-/* A turn: completions and messages → posts → timers → what they proposed begins. A message goes to membership, to the
- * control log or to a part; from a node of another cluster only those of a meeting are taken. */
+/* cluster/control/loop.c: the event loop of the control thread. Each iteration handles I/O
+ * completions and messages, then posts, then timers, and finally starts the proposals that these
+ * made.
+ *
+ * A message is dispatched to membership, to a part or to the Raft log. From a node of another
+ * cluster, only the messages of CLUSTER MEET are accepted. */
 #include "cluster/control/loop_priv.h"
 
 #include <sched.h>
@@ -12,7 +16,7 @@
 #include "shard/base/rng.h"
 
 #define TICK_MS 25u
-#define CHORE_REST_MS 500u /* after one that failed */
+#define CHORE_REST_MS 500u /* The pause after a chore has failed. */
 
 #define EACH_PART(l, callback, ...)                                                                \
     for (uint32_t part_ = 0; part_ < (l)->opts.parts_count; part_++)                               \
@@ -32,12 +36,13 @@ const struct topo_group *loop__own_group(struct loop *l)
 {
     const struct topo_group *g = topology_group_find(loop__topology(l), l->group);
     if (g != NULL && topology__member(g, ctl_me(l->ctl)) != NULL) return g;
-    g = topology_group_of(loop__topology(l), ctl_me(l->ctl)); /* walks all groups */
+    /* This is slow: it walks all groups. */
+    g = topology_group_of(loop__topology(l), ctl_me(l->ctl));
     if (g != NULL) l->group = g->id;
     return g;
 }
 
-/* ---- out. What is lost is counted by the bus and sent again by who needs an answer. */
+/* ---- sending. The bus counts lost messages; a sender that needs an answer resends. */
 
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
                 const void *message)
@@ -87,13 +92,13 @@ bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const voi
     return chore->busy;
 }
 
-/* ---- in */
+/* ---- receiving */
 
 enum sender { OURS = 1, FOREIGN = 2 };
 static const struct handling {
     uint16_t channel;
     uint8_t type, senders;
-    const struct wire_type *table; /* NULL: the body as it is */
+    const struct wire_type *table; /* If NULL, the handler gets the raw body. */
     loop_handler *handle;
 } handlings[] = {
     {BUS_HEALTH, HEALTH_STATUS, OURS, &meta_status_wire, health__on_status},
@@ -127,7 +132,8 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
 {
     struct loop *l = ctx;
     bool ours = loop__is_ours(l, from);
-    /* The link of a meeting stays for as long as it is used; that of a forgotten node does not. */
+    /* A message from another cluster keeps its link alive for a CLUSTER MEET. A message from a
+     * forgotten node of this cluster does not. */
     struct peer *p = ours ? peers__find(l, from->id) : peers__note(l, from->id);
     if (p == NULL || (!ours && !l->data_loaded)) return false;
     for (const struct handling *h = handlings;
@@ -160,7 +166,9 @@ static void on_link(void *ctx, const struct bus_node *node, bool up)
     EACH_PART(l, on_link, l, node, up);
 }
 
-/* A node of this cluster that is not known here has joined since our version, or was forgotten before it. */
+/* Decides whether the bus accepts a link. An unknown node of this cluster has either joined
+ * after our topology version or been forgotten before it, so it is accepted only if its version
+ * is newer than ours. */
 static bool admit(void *ctx, const struct bus_node *node)
 {
     const struct loop *l = ctx;
@@ -178,7 +186,8 @@ static const char *veto(void *ctx, const struct bus_node *node)
     const struct bus_node *running = bus_find(l->bus, node->id);
     bool same_place = node->address[0] != '\0' && strcmp(running->address, node->address) == 0;
     if (running->incarnation == node->incarnation || same_place) return NULL;
-    health__send_status(l, p); /* an idle link to a dead process ends only when it is used */
+    /* Probe the old link: an idle link to a dead process fails only when it is used. */
+    health__send_status(l, p);
     return "another process runs with the same node id: was a data directory copied?";
 }
 
@@ -199,7 +208,8 @@ static void send_gossip(void *ctx, struct topo_id to, uint8_t type, struct bytes
     if (peers__is_linked(l, to)) (void)bus_send(l->bus, to, BUS_HEALTH, type, body);
 }
 
-/* Again whenever the node changes clusters, and with them its incarnation and perhaps its id. */
+/* Starts gossip afresh. This is repeated whenever the node changes clusters, because its
+ * incarnation and perhaps its id change too. */
 static void begin_gossip(struct loop *l)
 {
     struct gossip_opts opts = {
@@ -213,7 +223,7 @@ void loop__before_change(struct loop *l)
 {
     l->changing = true;
     peers__drop_all(l);
-    bus_tick(l->bus, l->now_ms); /* ends their links */
+    bus_tick(l->bus, l->now_ms); /* This closes the links of the dropped peers. */
     observe__end_pull(l);
     delta_backlog_clear(&l->backlog);
     l->pushed_version = 0;
@@ -241,7 +251,7 @@ void membership_configure(struct loop *l, const struct membership_settings *sett
     l->settings = *settings;
 }
 
-/* ---- life */
+/* ---- life cycle */
 
 static uint64_t read_clock(const struct loop *l)
 {
@@ -274,7 +284,7 @@ static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
     o.now_ms = l->now_ms;
     o.cluster = topology_cluster_id(ctl_topology(l->ctl));
     if (all_zero(o.cluster))
-        o.cluster = l->opts.ctl.new_cluster; /* its first entry is on its way */
+        o.cluster = l->opts.ctl.new_cluster; /* The CLUSTER_INIT entry has not been applied yet. */
     o.node = ctl_me(l->ctl);
     o.incarnation = ctl_incarnation(l->ctl);
     o.meta_version = topology_version(ctl_topology(l->ctl));
@@ -328,7 +338,7 @@ static void run_posts(struct loop *l)
     while (link != NULL) {
         struct loop_post *post = container_of(link, struct loop_post, link);
         link = link->next;
-        post->run(post, l); /* may free it */
+        post->run(post, l); /* The callback may free the post. */
     }
 }
 
@@ -420,7 +430,7 @@ uint64_t loop_now_ms(const struct loop *l)
     return l->now_ms;
 }
 
-/* ---- any thread */
+/* ---- callable from any thread */
 
 void loop_stop(struct loop *l)
 {

@@ -1,6 +1,8 @@
-/* cluster/control/loop.h: what the ctl thread of a node does: its own io, the control log with Raft's driver, and, if
- * there are others, the bus. Its owner lends it a thread: everything here is of the thread that called
- * loop_open(), but loop_post() and loop_stop(), which any thread may call. */
+/* cluster/control/loop.h: the event loop of the control thread. It owns an io instance, the Raft
+ * log and the cluster bus, and runs membership and the features that register a loop_part.
+ *
+ * The owner provides the thread. Only the thread that called loop_open() may use the loop,
+ * except for loop_post() and loop_stop(), which any thread may call. */
 #ifndef MOON_CLUSTER_CONTROL_LOOP_H
 #define MOON_CLUSTER_CONTROL_LOOP_H
 
@@ -11,56 +13,64 @@
 
 struct loop;
 
-/* A feature that runs on the loop's thread. Any callback may be NULL. They hear only of nodes of this cluster. */
+/* A part is a module that runs on the control thread. Any callback may be NULL. The callbacks
+ * report only nodes of this cluster. */
 struct loop_part {
     void (*open)(struct loop *l);
-    void (*tick)(struct loop *l); /* every 25 ms */
-    void (*on_topology)(
-        struct loop *l); /* it has changed; after MEET or RESET it is another cluster's */
-    void (*on_turn)(struct loop *l); /* after the messages and posts of each turn */
-    /* False: not a message of this part. */
+    void (*tick)(struct loop *l); /* Called every 25 ms. */
+    /* Called when the topology has changed. After CLUSTER MEET or RESET it may be that of
+     * another cluster. */
+    void (*on_topology)(struct loop *l);
+    /* Called in every event-loop iteration, after its messages and posts. */
+    void (*on_turn)(struct loop *l);
+    /* Returns false if the message is not for this part. */
     bool (*on_message)(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body);
     void (*on_link)(struct loop *l, const struct bus_node *node, bool up);
-    void (*close)(struct loop *l); /* bus and ctl are gone, all calls have ended */
+    /* Called last: the bus and the ctl are closed, and all calls have ended. */
+    void (*close)(struct loop *l);
 };
 
 struct loop_opts {
     enum io_kind io;
-    struct ctl_opts ctl; /* net and now_ms are the loop's; so are io and seed, unless set */
-    /* Fixed voters, each with the address "<node id>@<ip:port of its bus>"; NULL: as cluster/membership/membership.h keeps them. */
+    /* The loop fills in net and now_ms, and also io and seed if they are not set. */
+    struct ctl_opts ctl;
+    /* A fixed set of voters, each with the address "<node id>@<ip:port of its bus>". If NULL,
+     * cluster/membership/membership.h manages the voters. */
     const struct rl_members *members;
-    uint64_t id; /* of this node among them */
-    /* For membership, of the node's data: whether there is any; its replication offset, 0 for a replica without data. */
+    uint64_t id; /* This node's Raft id in `members`. */
+    /* Membership asks these about the node's data: whether it has any keys, and its replication
+     * offset (0 for a replica without data). */
     bool (*has_keys)(void);
     uint64_t (*offset)(void);
-    /* Its pointers are borrowed for good. io, now_ms, cluster, node, incarnation and events are the loop's. */
+    /* Its pointers are borrowed until loop_close(). The loop fills in io, now_ms, cluster, node,
+     * incarnation and events. */
     struct bus_opts bus;
-    const struct loop_part *const *parts; /* borrowed */
+    const struct loop_part *const *parts; /* Borrowed until loop_close(). */
     uint32_t parts_count;
-    /* Once per turn, after everything else; may be NULL. */
+    /* Called at the end of every event-loop iteration. May be NULL. */
     void (*on_turn)(void *ctx, struct loop *l);
     void *ctx;
 };
 
-/* Blocking. Errors as ctl_open_…() and bus_open(). */
+/* Opens the Raft log and the bus, blocking. Fails like ctl_open_*() and bus_open(). */
 MUST_CHECK enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out,
                              size_t why_bytes);
-void loop_run(struct loop *l); /* until loop_stop() */
+void loop_run(struct loop *l); /* Returns after loop_stop(). */
 void loop_close(struct loop *l);
 
 struct ctl *loop_ctl(struct loop *l);
-struct bus *loop_bus(struct loop *l); /* NULL: the loop is closing */
+struct bus *loop_bus(struct loop *l); /* Returns NULL while the loop is closing. */
 uint64_t loop_now_ms(const struct loop *l);
-/* The next turn begins by then at the latest. */
+/* Makes the next event-loop iteration begin within `ms`. */
 void loop_wake_in(struct loop *l, uint32_t ms);
-/* The node that leads the control log, as far as is known here; none: nobody. */
+/* Returns the Raft leader as far as this node knows, or all zeros if there is none. */
 struct topo_id loop_leader(const struct loop *l);
 
-/* ---- any thread; loop_stop() once, when nobody posts any more */
+/* ---- callable from any thread. Call loop_stop() once, after the last loop_post(). */
 void loop_stop(struct loop *l);
-/* Runs on the loop's thread, in the order of posting by one thread. What was posted and not run when the loop
- * stops is run by loop_close(). */
+/* A post is a callback that another thread queues for the control thread. The posts of one
+ * thread run in order. loop_close() runs those that are still queued. */
 struct loop_post {
     struct inbox_link link;
     void (*run)(struct loop_post *post, struct loop *l);

@@ -1,4 +1,6 @@
-/* cluster/control/loop_priv.h: the inside of the loop, shared by the files that make up membership. */
+/* cluster/control/loop_priv.h: the state of the control thread's event loop, shared with the
+ * files of cluster/membership. Only the control thread uses it, except for the fields behind
+ * loop_post() and loop_stop(). */
 #ifndef MOON_CLUSTER_CONTROL_LOOP_PRIV_H
 #define MOON_CLUSTER_CONTROL_LOOP_PRIV_H
 
@@ -8,34 +10,38 @@
 #include "cluster/membership/membership.h"
 #include "cluster/topology/topology_priv.h"
 
-#define LOOP_REPEAT_MS 200u   /* a message that is not answered is sent again */
-#define LOOP_VERDICTS_MAX 64u /* nodes that the leader marks as down or up at once */
+#define LOOP_REPEAT_MS 200u   /* An unanswered message is resent after this long. */
+#define LOOP_VERDICTS_MAX 64u /* The leader marks at most this many nodes down or up at once. */
 #define LOOP_WHY_CHANGING "this node is changing clusters"
 #define LOOP_WHY_STRAY_KEYS                                                                        \
     "a node that has keys but no slots cannot join a cluster: empty it first"
 #define LOOP_WHY_BYTES 400u
 
-/* Another node: one of the topology, or one that has a link. */
+/* Another node that is in the topology or has a link to this one. */
 struct peer {
     struct topo_id id;
-    bool listed;              /* in the topology */
-    uint64_t number, raft_id; /* the same, unless its status says otherwise; 0: not known */
-    uint64_t dial_at_ms;      /* when the bus is given its address; 0: done */
-    uint64_t drop_at_ms;      /* of one that is not listed */
-    uint64_t heard_ms;        /* its last status, or since when it is watched */
+    bool listed; /* It is in the topology. */
+    /* Its number in the topology and its Raft id. They are equal unless its status message says
+     * otherwise; 0 if unknown. */
+    uint64_t number, raft_id;
+    uint64_t dial_at_ms; /* When to give its address to the bus; 0 once that is done. */
+    uint64_t drop_at_ms; /* When to drop the peer if it is not in the topology. */
+    uint64_t heard_ms;   /* When its last status came, or when this node began to watch it. */
     bool has_status, log_failed;
-    bool owes_status;     /* none has come since its link came up */
-    uint32_t address_crc; /* of its address in the topology */
+    bool owes_status;     /* It has sent no status since its link came up. */
+    uint32_t address_crc; /* A checksum of its address in the topology, to detect changes. */
     uint64_t offset;
-    struct buf suspects;        /* struct meta_name, by rising ids */
-    struct buf snapshot;        /* that it is pulling */
-    uint64_t retiring_until_ms; /* at the leader: it is to lose its vote */
-    bool replica;               /* valid while loop.roles.stable */
+    struct buf suspects; /* The nodes that it suspects: struct meta_name, sorted by id. */
+    struct buf snapshot; /* The topology snapshot that it is pulling from this node. */
+    /* On the leader: until this time the peer counts as retiring, which means that it should
+     * lose its vote. */
+    uint64_t retiring_until_ms;
+    bool replica; /* It is a replica. Valid only while loop.roles.stable is set. */
 };
 
-/* Who leads and votes, as the leader last said. */
+/* The Raft leader and the voters, as the leader last reported them. */
 struct quorum {
-    struct topo_id leader; /* none: not known */
+    struct topo_id leader; /* All zeros if the leader is unknown. */
     uint64_t term, heard_ms;
     struct meta_name voters[RAFT_MEMBERS_MAX];
     uint32_t voters_count;
@@ -44,12 +50,13 @@ struct quorum {
 
 /* The nodes with which this one exchanges statuses. */
 struct watched {
-    uint32_t count; /* WATCH_ALL, or of ids */
+    uint32_t count; /* The number of `ids`, or WATCH_ALL. */
     struct topo_id ids[RAFT_MEMBERS_MAX + TOPOLOGY_MEMBERS_MAX];
 };
 #define WATCH_ALL UINT32_MAX
 
-/* A change that the loop proposes by itself, one at a time. A failure needs no handling: the next tick sees the same need. */
+/* A proposal that the loop makes on its own initiative, one at a time. A failure needs no
+ * handling, because a later tick finds the same need and proposes again. */
 struct chore {
     struct ctl_call call;
     struct loop *loop;
@@ -58,18 +65,18 @@ struct chore {
 };
 
 struct pull {
-    struct topo_id from; /* none: no pull is under way */
+    struct topo_id from; /* The node being pulled from; all zeros if no pull is in flight. */
     uint64_t asked_ms;
     struct buf snapshot;
-    /* A newer version that a peer has, and since when. */
+    /* A peer that has a newer topology, its version, and when this node learned of it. */
     struct topo_id ahead;
     uint64_t ahead_version, ahead_ms;
 };
 
 struct joining {
-    struct topo_id host; /* none: this node is not joining */
+    struct topo_id host; /* The node whose cluster this one is joining; all zeros if none. */
     uint64_t until_ms, send_at_ms;
-    struct buf snapshot; /* of the host's topology, once it is here */
+    struct buf snapshot; /* The host's topology, once it has arrived. */
 };
 
 struct seed {
@@ -82,7 +89,7 @@ struct seeds {
     struct seed at[MEMBERSHIP_SEEDS_MAX];
     uint32_t count;
     bool complete;
-    bool off; /* after CLUSTER RESET, until the next start */
+    bool off; /* Seeds are ignored from CLUSTER RESET until the next start. */
     bool meeting;
     struct membership_call call;
     uint64_t rest_until_ms, log_at_ms;
@@ -96,37 +103,42 @@ struct loop {
     struct membership_settings settings;
     uint64_t now_ms, tick_at_ms, wake_at_ms, version;
     bool is_open, data_loaded;
-    bool changing; /* clusters: no link is taken */
+    bool changing; /* The node is changing clusters and refuses all links. */
     struct inbox posts;
-    atomic_bool stop, stop_told; /* the latter: loop_stop() touches nothing more */
+    /* `stop` asks the loop to end. `stop_told` means that loop_stop() no longer touches the
+     * loop, so it may be freed. */
+    atomic_bool stop, stop_told;
 
-    struct topology_list peers; /* by rising ids */
-    bool peers_pending;         /* some are yet to be dialled or dropped */
+    struct topology_list peers; /* Sorted by id. */
+    bool peers_pending;         /* Some peers have yet to be dialled or dropped. */
     bool knows_ip;
-    struct gossip *gossip; /* NULL: the voters are fixed */
+    struct gossip *gossip; /* NULL if the voters are fixed. */
     struct quorum quorum;
-    uint64_t quorum_changed_ms; /* at the leader */
+    uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
     uint64_t status_at_ms, health_tick_ms;
     struct watched watched;
-    bool statuses_owed; /* by some peer */
-    bool had_data;      /* the offset in its last status was not 0 */
-    bool data_is_news;  /* that has changed, and not all nodes were told */
-    uint32_t rotation;  /* counts the statuses sent to nodes that are not watched */
+    bool statuses_owed; /* Some peer still owes a status. */
+    bool had_data;      /* This node's last status had a nonzero replication offset. */
+    bool data_is_news;  /* had_data has changed, and not all nodes have been notified. */
+    uint32_t rotation;  /* Picks the next unwatched node to get a status. */
     struct chore verdicts[LOOP_VERDICTS_MAX], forming;
-    uint32_t verdicts_count; /* of the last round */
-    struct topo_id group;    /* in which this node was last found */
-    uint64_t in_group_ms;    /* when this node last was in one */
+    uint32_t verdicts_count; /* How many verdicts the last round proposed. */
+    struct topo_id group;    /* Caches the id of this node's group. */
+    uint64_t in_group_ms;    /* When this node was last a member of a group. */
     struct pull pull;
     struct delta_backlog backlog;
-    uint64_t pushed_version, push_at_ms; /* what observers were sent; no more is before then */
+    /* The version last pushed to observers, and the earliest time of the next push. */
+    uint64_t pushed_version, push_at_ms;
     struct rl_call voter_change;
     bool voter_changing;
-    uint32_t heir_turn; /* a leader that gives way asks the voters in turn */
+    uint32_t heir_turn; /* Picks the next voter to offer the leadership to, round-robin. */
     struct {
         uint64_t map_version, since_ms;
-        bool stable, replica;   /* replica: this node */
-    } roles;                    /* for the choice of voters */
-    uint64_t retiring_until_ms; /* as in struct peer, of this node */
+        /* `stable` means that the roles have been unchanged for long enough to count; `replica`
+         * is this node's role. */
+        bool stable, replica;
+    } roles;                    /* Primary and replica roles, for choosing voters. */
+    uint64_t retiring_until_ms; /* Like peer.retiring_until_ms, for this node. */
     struct meeting *meetings;
     struct admission *admissions;
     struct joining joining;
@@ -148,19 +160,21 @@ static inline bool loop__leads(const struct loop *l)
 }
 
 /* ---- loop.c */
-void loop__turn(struct loop *l);                          /* one round of loop_run() */
-const struct topo_group *loop__own_group(struct loop *l); /* NULL: none */
+void loop__turn(struct loop *l); /* Runs one event-loop iteration. */
+/* Returns NULL if this node is in no group. */
+const struct topo_group *loop__own_group(struct loop *l);
 bool loop__is_ours(const struct loop *l, const struct bus_node *node);
-/* On the META channel; table NULL: an empty message. */
+/* Sends a message on the META channel. If `table` is NULL, the message has no body. */
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
                 const void *message);
-bool loop__propose(struct loop *l, struct chore *chore, uint32_t type,
-                   const void *body); /* false: not now */
-/* Around ctl_join() and ctl_leave(), from a tick. */
+/* Returns false if the chore cannot be proposed now. */
+bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const void *body);
+/* Call these before and after ctl_join(), ctl_leave() or ctl_recover(), and not from a bus
+ * callback. */
 void loop__before_change(struct loop *l);
 void loop__after_change(struct loop *l);
 
-/* A decoded message, by its type. */
+/* A decoded message. The message type selects the member. */
 union meta_message {
     struct bytes text;
     struct meta_deltas deltas;
@@ -176,8 +190,10 @@ typedef void loop_handler(struct loop *l, struct peer *from, const union meta_me
 /* ---- peers.c */
 struct peer *peers__find(const struct loop *l, struct topo_id id);
 struct peer *peers__by_raft_id(const struct loop *l, uint64_t raft_id);
-struct peer *peers__note(struct loop *l, struct topo_id id);    /* it has a link; NULL: no memory */
-bool peers__is_linked(const struct loop *l, struct topo_id id); /* as a node of this cluster */
+/* Finds or adds the peer for a linked node. Returns NULL if out of memory. */
+struct peer *peers__note(struct loop *l, struct topo_id id);
+/* True if the node has a link and belongs to this cluster. */
+bool peers__is_linked(const struct loop *l, struct topo_id id);
 void peers__take_fixed(struct loop *l, const struct rl_members *members);
 void peers__take_topology(struct loop *l, bool dial_now);
 void peers__learn_ip(struct loop *l, struct topo_id by_link_with);
@@ -187,7 +203,8 @@ void peers__drop_all(struct loop *l);
 /* ---- health.c */
 loop_handler health__on_status, health__on_ask;
 void health__on_link(struct loop *l, struct peer *p);
-void health__send_status(struct loop *l, const struct peer *to); /* NULL: to all that are watched */
+/* If `to` is NULL, sends to all watched nodes. */
+void health__send_status(struct loop *l, const struct peer *to);
 void health__take_own_log(struct loop *l);
 bool health__is_alive(const struct loop *l, const struct peer *p);
 struct place health__place(const struct loop *l, struct topo_id node);
@@ -197,7 +214,7 @@ void health__tick(struct loop *l);
 /* ---- observe.c */
 loop_handler observe__on_deltas, observe__on_pull, observe__on_piece;
 void observe__on_apply(void *loop, const struct ctl_delta *delta);
-void observe__push(struct loop *l); /* what is due */
+void observe__push(struct loop *l); /* Pushes new entries to observers, if a push is due. */
 void observe__note_version(struct loop *l, const struct peer *p, uint64_t version);
 void observe__pull(struct loop *l, struct topo_id from);
 void observe__end_pull(struct loop *l);
@@ -205,7 +222,8 @@ void observe__tick(struct loop *l);
 
 /* ---- voters.c */
 loop_handler voters__on_retire;
-void voters__retire(struct loop *l, struct topo_id node); /* to be repeated until it has no vote */
+/* Asks the leader to take away the node's vote. Repeat the call until the vote is gone. */
+void voters__retire(struct loop *l, struct topo_id node);
 void voters__tick(struct loop *l);
 
 /* ---- meet.c */
@@ -221,11 +239,11 @@ void meet__cancel(struct loop *l, const char *why);
 loop_handler join__on_invite, join__on_join, join__on_welcome, join__on_refuse;
 void join__begin(struct loop *l, struct topo_id host);
 void join__tick(struct loop *l);
-void join__close(struct loop *l); /* when all calls of ctl have ended */
+void join__close(struct loop *l); /* Call after all ctl calls have ended. */
 
 /* ---- leave.c */
 void leave__tick(struct loop *l);
-void leave__close(struct loop *l); /* when all calls of ctl have ended */
+void leave__close(struct loop *l); /* Call after all ctl calls have ended. */
 
 /* ---- seeds.c */
 void seeds__on_dialled(struct loop *l, const char *address, const struct bus_node *node,

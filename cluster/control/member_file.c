@@ -1,3 +1,5 @@
+/* cluster/control/member_file.c: reads and replaces the files `member` and `incarnation`, on the
+ * ctl's thread. Each is written to a temporary file, synced and renamed. */
 #include "cluster/control/member_file.h"
 
 #include <errno.h>
@@ -10,7 +12,7 @@
 #define FORMAT 1u
 static const char magic[8] = {'M', 'O', 'O', 'N', 'M', 'E', 'M', 'B'};
 
-/* A snapshot of the topology follows, which has a checksum of its own. */
+/* The header of the member file. A topology snapshot with its own checksum follows it. */
 struct header {
     char magic[8];
     uint32_t format, zero;
@@ -146,7 +148,7 @@ int member_file_remove(struct member_file *f)
 int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnation)
 {
     struct member_file f = {.io = io, .dir = dir, .fd = -1};
-    uint64_t last[2] = {0}; /* the number, and its complement as a check */
+    uint64_t last[2] = {0}; /* The incarnation, and its complement as a check. */
     (void)snprintf(f.path, sizeof f.path, "%s/incarnation", dir);
     (void)snprintf(f.temporary, sizeof f.temporary, "%s/incarnation.new", dir);
     buf_init(&f.bytes, MEM_CLUSTER);

@@ -1,6 +1,9 @@
-/* cluster/control/member_file.h: `member`, beside the control log of a node that has met others: who the node is, and the last
- * topology that it knew. With it a restarted node finds its peers before anybody leads. Replacing the file is also the
- * commit point of joining and leaving a cluster. Bytes: docs/internals/formats/raftlog.md. */
+/* cluster/control/member_file.h: the file `member`, which is stored next to the Raft log of a
+ * node that has met other nodes. It holds the node's identity and the last topology that it
+ * knew, so a restarted node can find its peers before there is a leader. Replacing the file is
+ * also the commit point for joining or leaving a cluster.
+ *
+ * Only the ctl's thread uses it. docs/internals/formats/raftlog.md describes the format. */
 #ifndef MOON_CLUSTER_CONTROL_MEMBER_FILE_H
 #define MOON_CLUSTER_CONTROL_MEMBER_FILE_H
 
@@ -11,10 +14,11 @@
 #include "shard/rt/io.h"
 
 struct member {
-    uint64_t raft_id; /* 0: the node is leaving its cluster, to be the only node of `cluster` */
+    /* 0 means that the node is leaving its cluster to become the only node of `cluster`. */
+    uint64_t raft_id;
     struct topo_cluster_id cluster;
     struct topo_id node;
-    struct topology *topology; /* NULL if raft_id is 0 */
+    struct topology *topology; /* NULL if raft_id is 0. */
 };
 
 struct member_file {
@@ -22,7 +26,7 @@ struct member_file {
     const char *dir;
     char path[PATH_MAX], temporary[PATH_MAX];
     bool busy;
-    int error; /* of the last save: 0 or -errno */
+    int error; /* The result of the last save: 0 or -errno. */
     int fd;
     struct io_op op;
     struct iovec iov;
@@ -30,17 +34,20 @@ struct member_file {
 };
 
 void member_file_init(struct member_file *f, struct io *io, const char *dir);
-/* Blocking. RC_NOTFOUND: there is none. Other errors: why_out says what is wrong. The caller frees out->topology. */
+/* Reads the file, blocking. Returns RC_NOTFOUND if there is none; why_out explains other errors.
+ * The caller frees out->topology. */
 MUST_CHECK enum rc member_file_read(const struct member_file *f, struct member *out, char *why_out,
                                     size_t why_bytes);
-/* Replaces the file in the background; not while it is busy. A power loss may bring the former file back. */
+/* Replaces the file in the background. Do not call it while f->busy. The directory is not
+ * synced, so a power loss may bring back the previous file. */
 void member_file_save(struct member_file *f, const struct member *m);
-/* Replaces it durably, turning io meanwhile. 0 or -errno. */
+/* Replaces the file durably, running the event loop until that is done. Returns 0 or -errno. */
 MUST_CHECK int member_file_commit(struct member_file *f, const struct member *m);
-void member_file_wait(struct member_file *f); /* turns io until it is not busy */
+void member_file_wait(struct member_file *f); /* Runs the event loop until no save is in flight. */
 MUST_CHECK int member_file_remove(struct member_file *f);
 
-/* Raises *incarnation above all that were claimed in this directory, and stores it durably, turning io meanwhile. 0 or -errno. */
+/* Raises *incarnation above every incarnation claimed in this directory before, and stores it
+ * durably, running the event loop meanwhile. Returns 0 or -errno. */
 MUST_CHECK int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnation);
 
 #endif

@@ -1,4 +1,6 @@
-/* cluster/control/meta.h: the messages of meta.proto as structs. Their numbers are on the wire: docs/internals/formats/bus.md. */
+/* cluster/control/meta.h: the messages of meta.proto as structs. Control threads exchange them
+ * on the META and HEALTH channels of the bus. The type numbers are part of the protocol; see
+ * docs/internals/formats/bus.md. */
 #ifndef MOON_CLUSTER_CONTROL_META_H
 #define MOON_CLUSTER_CONTROL_META_H
 
@@ -10,28 +12,31 @@ enum meta_message_type {
     META_DELTAS = 3,
     META_PULL = 4,
     META_PIECE = 5,
-    META_ASK_OFFER = 6, /* empty */
+    META_ASK_OFFER = 6, /* No body. Asks for a META_OFFER. */
     META_OFFER = 7,
-    META_INVITE = 8,       /* empty: join me */
-    META_JOIN = 9,         /* the body of an ABSORB entry */
-    META_WELCOME = 10,     /* empty: you are in my topology, pull it */
-    META_REFUSE = 11,      /* a text */
-    META_RETIRE = 12,      /* Name, to the leader: that node is about to be forgotten */
-    META_BROADCAST = 13,   /* Piece */
-    META_ASK_APPLIED = 40, /* node/catalog/log.c */
+    META_INVITE = 8, /* No body. Asks the receiver to join the sender's cluster. */
+    META_JOIN = 9,   /* The body of an ABSORB entry. */
+    /* No body. The receiver is now in the sender's topology and should pull it. */
+    META_WELCOME = 10,
+    META_REFUSE = 11,      /* The reason, as text. */
+    META_RETIRE = 12,      /* A Name, sent to the leader: that node should lose its vote. */
+    META_BROADCAST = 13,   /* A Piece of a batch of published messages. */
+    META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
     META_HAS_APPLIED = 41,
-    META_SENTINEL = 42, /* empty: clients ask me as a sentinel */
+    META_SENTINEL = 42, /* No body. Clients are using the sender as a sentinel. */
 };
 enum health_message_type {
     HEALTH_STATUS = 1,
-    HEALTH_ASK = 2, /* empty: send me your status */
+    HEALTH_ASK = 2, /* No body. Asks the receiver for its status. */
 };
 
 struct meta_propose {
-    uint64_t incarnation, counter, done_below; /* the node is whoever sent it */
+    /* The request id, whose node is the sender. The sender has the results of all counters below
+     * done_below. */
+    uint64_t incarnation, counter, done_below;
     struct bytes entry;
 };
-/* Numbers on the wire. */
+/* These numbers are part of the protocol. */
 enum meta_outcome { META_APPLIED = 1, META_NOT_LEADER = 2, META_UNKNOWN = 3, META_STALE = 4 };
 struct meta_result {
     uint64_t incarnation, counter;
@@ -60,7 +65,7 @@ struct meta_offer {
 struct meta_name {
     struct topo_id node;
 };
-#define META_SUSPECTS_MAX 2048u /* a status fits one frame */
+#define META_SUSPECTS_MAX 2048u /* With this limit a status fits in one frame. */
 struct meta_status {
     uint64_t raft_id, version, offset, term;
     const struct meta_name *suspects, *voters;

@@ -1,4 +1,5 @@
-/* The tables between meta.proto and the structs of meta.h. */
+/* cluster/control/meta_wire.c: the tables that map the messages of meta.proto to the structs of
+ * meta.h. */
 #include "cluster/control/meta.h"
 
 #include "cluster/control/meta.pb-c.h"

@@ -1,18 +1,20 @@
-/* What every member of a group does at a step: it reads its place from the topology, lets primary.c or
- * replica.c decide, and passes on what has changed. Decisions are made anew from the state at each step, so
- * whatever was lost or refused is simply done again. */
+/* cluster/failover/failover.c: the step that every member of a group runs, on the control
+ * thread. It reads its role from the topology, lets primary.c or replica.c decide, and passes on
+ * what has changed. Each step decides afresh from the current state, so anything that was lost
+ * or refused is simply done again. */
 #include "cluster/failover/failover_priv.h"
 
 #include <inttypes.h>
 
 #include "shard/base/log.h"
 
-#define PAUSE_TENTHS 4u    /* between two steps: this node stood still */
-#define PROBE_TENTHS 3u    /* between two probes of the control log */
-#define HOLD_TENTHS 20u    /* commands are held so long, then refused */
-#define REQUEST_TENTHS 50u /* a CLUSTER FAILOVER is given up */
-#define BEAT_MS_MAX 100u   /* others may still have a shorter lease time, and expect beats by it */
-#define RETRY_MS 100u      /* between two proposals of one type */
+#define PAUSE_TENTHS 4u    /* A longer gap between two steps means that this process was paused. */
+#define PROBE_TENTHS 3u    /* The interval between probes of the Raft log. */
+#define HOLD_TENTHS 20u    /* Commands are held back this long, then refused. */
+#define REQUEST_TENTHS 50u /* A CLUSTER FAILOVER fails after this long. */
+/* The longest heartbeat interval, since other members may still use a shorter lease time. */
+#define BEAT_MS_MAX 100u
+#define RETRY_MS 100u /* The shortest time between two proposals of the same type. */
 
 #ifdef MOON_TEST
 uint32_t group_guards_off;
@@ -72,7 +74,8 @@ static struct topo_member present_life(const struct group *g, struct topo_id nod
     return (struct topo_member){node, n != NULL ? n->info.incarnation : 0};
 }
 
-/* What was heard from a node counts no more when it has restarted. */
+/* Brings the peers in line with the topology. What was heard from a node is discarded when it
+ * has restarted. */
 static void update_peers(struct group *g)
 {
     struct tenure *t = &g->tenure;
@@ -93,7 +96,7 @@ static void update_peers(struct group *g)
     assert(t->peers_count + 1 == g->topo->members_count);
 }
 
-/* ---- beats */
+/* ---- heartbeats */
 
 static void count_lost(struct group *g, struct group_position other)
 {
@@ -122,7 +125,8 @@ static void send_beats(struct group *g)
     bool due = news || quiet_ms >= tenths(g, 1) || quiet_ms >= BEAT_MS_MAX;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         struct peer *p = &g->tenure.peers[i];
-        /* The primary's beat is answered at once; so is a replica that has not yet heard of it. */
+        /* A replica answers the primary's heartbeat at once. The primary does the same for a
+         * replica that has not granted it a lease yet. */
         bool answer = g->orders.role == GROUP_PRIMARY
                           ? p->granted_ms == 0
                           : b->stamp_ms != sent->stamp_ms && same_life(p->who, g->orders.primary);
@@ -133,7 +137,7 @@ static void send_beats(struct group *g)
     if (due) g->sent_ms = g->in.now_ms;
 }
 
-/* ---- the control log */
+/* ---- the Raft log */
 
 bool group__propose(struct group *g, uint32_t type, const void *body)
 {
@@ -160,7 +164,8 @@ static bool log_answered_within(const struct group *g, uint64_t ms)
 
 bool group__log_answers(struct group *g)
 {
-    /* The probe is an entry that is always refused (epochs only rise): it needs a majority and changes nothing. */
+    /* The probe is an entry that is always refused, because epochs only rise. It needs a
+     * majority but changes nothing. */
     struct topo_group_epoch probe = {.group = g->topo->id, .epoch = 0};
     if (!log_answered_within(g, tenths(g, PROBE_TENTHS)))
         (void)group__propose(g, TOPO_GROUP_EPOCH, &probe);
@@ -189,7 +194,8 @@ static bool same_orders(const struct group_orders *a, const struct group_orders 
     return true;
 }
 
-/* Clients are spared the errors of a short interruption, and told of a long one. */
+/* Turns a long GROUP_HOLD into GROUP_REFUSE. Clients thus see no error for a short interruption,
+ * but do not hang in a long one. */
 static void limit_hold(struct group *g)
 {
     uint64_t *since = &g->tenure.unserved_ms;
@@ -256,7 +262,9 @@ static void begin_tenure(struct group *g)
     const struct tenure *old = &g->tenure;
     uint64_t opens_ms = 0;
     if (old->bound && same_life(g->next.primary, g->in.me)) {
-        /* The former primary needed no lease of this member; the one of the control log ends now. */
+        /* If this member was not in sync, the previous primary relied on a lease from the Raft
+         * log rather than from it. That lease can no longer be renewed; wait until it has
+         * expired. */
         if (!old->was_in_sync && guard(ELIGIBLE_WAITS))
             opens_ms = g->in.now_ms + grace_ms(later(g->primary_lease_ms, tenths(g, 10)));
         g->promoted_at = g->in.report->position;
@@ -304,7 +312,8 @@ static const struct topo_group *find_group(const struct group *g)
 {
     const struct topo_group *last = topology_group_find(g->in.topology, g->orders.group);
     if (last != NULL && find_member(last, g->in.me.node) != NULL) return last;
-    return topology_group_of(g->in.topology, g->in.me.node); /* walks all groups */
+    /* This is slow: it walks all groups. */
+    return topology_group_of(g->in.topology, g->in.me.node);
 }
 
 bool group_step(struct group *g, const struct group_inputs *in)
@@ -326,8 +335,9 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);
-    /* After a restart the data plane finds its position with the first orders. An earlier beat would say that this member has
-     * no data, and one with less would be promoted. */
+    /* After a restart, the data plane finds its position only once it has the first orders. A
+     * heartbeat before that would claim that this member has no data, and a member with less
+     * could be promoted. */
     bool has_reported = in->report->intact || in->report->serial != 0;
     if (active && has_reported) send_beats(g);
     return g->hurry;

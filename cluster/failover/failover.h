@@ -1,9 +1,12 @@
-/* cluster/failover/failover.h: one member's part in keeping its group (a primary and its replicas) served: beats, leases, the
- * in-sync set, promotion. How it works for users: docs/operating/failover.md; why it is safe: docs/adr/0019-replicas-promote-themselves.md.
+/* cluster/failover/failover.h: the failover protocol as one member of a group (a primary and its
+ * replicas) runs it: heartbeats, leases, the in-sync set and promotion.
+ * docs/operating/failover.md describes it for users, and
+ * docs/adr/0019-replicas-promote-themselves.md explains why it is safe.
  *
- * A state machine without clock, socket or disk, so that the node and the simulator run the same code. In: the
- * topology, beats, the data plane's report, the time. Out: beats, proposals to the control log, and orders for the
- * data plane (orders.h). One thread. */
+ * It is a state machine without a clock, socket or disk, so the node and the simulator run the
+ * same code. Its inputs are the topology, heartbeats, the data plane's report and the time. Its
+ * outputs are heartbeats, proposals to the Raft log, and orders for the data plane (orders.h).
+ * Runs on the control thread. */
 #ifndef MOON_CLUSTER_FAILOVER_FAILOVER_H
 #define MOON_CLUSTER_FAILOVER_FAILOVER_H
 
@@ -13,7 +16,8 @@
 #define GROUP_LEASE_MS_MIN 200u
 #define GROUP_LEASE_MS_MAX 600000u
 
-/* The only message of BUS_GROUP; failover.proto explains its fields. */
+/* A beat is a heartbeat, the only message on the BUS_GROUP channel. failover.proto explains its
+ * fields. */
 #define GROUP_BEAT 1u
 struct group_beat {
     struct topo_id group;
@@ -25,11 +29,12 @@ struct group_beat {
 void group_beat_encode(const struct group_beat *beat, struct buf *out);
 MUST_CHECK bool group_beat_decode(struct bytes body, struct group_beat *out);
 
-/* Called from within group_step() only. */
+/* These callbacks are called only from within group_step(). */
 struct group_outputs {
-    /* Beats may be lost, repeated and reordered. */
+    /* Sends a heartbeat, which may be lost, duplicated or reordered. */
     void (*send)(void *ctx, struct topo_id to, const struct group_beat *beat);
-    /* One at a time, each answered by group_proposed(). False: it was not taken, and no answer comes. */
+    /* Proposes a Raft entry. There is one proposal at a time, and the owner answers each with
+     * group_proposed(). Returns false if the proposal was not accepted; no answer follows then. */
     bool (*propose)(void *ctx, uint32_t type, const void *body);
     void (*obey)(void *ctx, const struct group_orders *orders);
     void (*set_lease)(void *ctx, uint64_t until_ms);
@@ -37,59 +42,68 @@ struct group_outputs {
 };
 
 struct group_settings {
-    uint32_t lease_ms; /* all other times of the protocol are multiples of it */
-    /* async: so long restarted members wait for others that may have more data. */
+    /* The lease time. Most other timeouts of the protocol are derived from it. */
+    uint32_t lease_ms;
+    /* In async mode, how long a restarted member waits for others that may have more data. */
     uint64_t restart_wait_ms;
-    bool no_failover; /* as a replica it is promoted on request only */
+    bool no_failover; /* As a replica, this node is promoted only on request. */
 };
 
 struct group_inputs {
-    uint64_t now_ms; /* above 0; read after the last group_receive() */
+    uint64_t now_ms; /* Above 0, and read after the last group_receive(). */
     const struct topology *topology;
-    struct topo_member me; /* it does nothing until the topology knows this incarnation */
+    struct topo_member me; /* The member is inactive until the topology lists this incarnation. */
     struct group_settings settings;
-    const struct group_report *report; /* fetched after now_ms was read */
-    bool stopping; /* the node is about to stop: a primary hands over, a replica does not stand */
+    const struct group_report *report; /* Must be fetched after now_ms was read. */
+    /* The node is about to stop: a primary hands over, and a replica does not run for promotion. */
+    bool stopping;
 };
 
 struct group;
 struct group *group_new(const struct group_outputs *outputs);
 void group_free(struct group *g);
 
-/* Does all that is due. To be called after any of the calls below, after the topology has changed, and every 25 ms
- * or so. True: clients wait for the data plane's next report, so call again within a millisecond. */
+/* Does everything that is due. Call it after group_receive(), group_proposed() or
+ * group_request(), after a change of the topology, and about every 25 ms. Returns true if
+ * clients are waiting on the data plane's next report; call again within a millisecond then. */
 bool group_step(struct group *g, const struct group_inputs *in);
 void group_receive(struct group *g, struct topo_id from, const struct group_beat *beat);
-/* `decided`: the entry was applied or refused, and this node's topology has come as far. Else it may still be. */
+/* Reports the end of a proposal. `decided` means that the entry was applied or refused and that
+ * this node's topology includes it. Otherwise it may still be applied later. */
 void group_proposed(struct group *g, bool decided);
 
 /* ---- CLUSTER FAILOVER */
 
 enum group_request {
     GROUP_NO_REQUEST,
-    GROUP_HANDOVER, /* the primary holds its clients until this member has everything */
-    GROUP_FORCE,    /* without the primary's help: waits for its lease to end */
-    GROUP_TAKEOVER, /* the same, even if this member lacks acknowledged writes */
+    GROUP_HANDOVER, /* The primary pauses its clients until this member has every write. */
+    GROUP_FORCE,    /* Without the primary's help: this member waits for the lease to expire. */
+    GROUP_TAKEOVER, /* Like GROUP_FORCE, even if this member lacks acknowledged writes. */
 };
-/* This member tries to become primary, until it is or group_status.request_error says why not. */
+/* Makes this member try to become primary, until it succeeds or group_status.request_error says
+ * why it cannot. */
 void group_request(struct group *g, enum group_request request);
 
-/* ---- for people; as of the last step */
+/* ---- status, as of the last step */
 
 struct group_status {
     const struct group_orders *orders;
-    const char *state; /* a word: the table in docs/operating/failover.md */
+    const char *state; /* One of the state names listed in docs/operating/failover.md. */
     uint64_t lease_until_ms;
-    struct topo_id successor; /* of a primary, if it had to stop now; none: no replica is fit */
-    bool promotion_due;       /* this member has proposed itself, less than a lease ago */
+    /* On a primary: the replica that would take over if it stopped now; all zeros if none is
+     * fit. */
+    struct topo_id successor;
+    bool promotion_due; /* This member proposed its own promotion less than a lease time ago. */
     bool request_pending;
-    const char *request_error; /* of the last request; NULL: none */
-    /* The most that another member is known to have had beyond this one, when it was last promoted. */
+    const char *request_error; /* Why the last CLUSTER FAILOVER failed, or NULL. */
+    /* How many bytes another member is known to have been ahead of this one, at most, when this
+     * one was last promoted. */
     uint64_t lost_bytes;
 };
 struct group_status group_status(const struct group *g);
 
-/* ---- the rules that safety rests on. The simulator turns each off, and must then find a violation. */
+/* ---- the rules that safety rests on. The simulator turns each one off and must then find a
+ * violation. */
 
 // clang-format off
 #define GROUP_GUARDS(X) \
@@ -117,7 +131,7 @@ enum group_guard {
         GROUP_GUARD_COUNT,
 };
 #ifdef MOON_TEST
-extern uint32_t group_guards_off; /* a bit each */
+extern uint32_t group_guards_off; /* One bit per enum group_guard. */
 #endif
 
 #endif

@@ -1,4 +1,8 @@
-/* cluster/failover/failover_priv.h: between failover.c (what every member does), primary.c and replica.c. */
+/* cluster/failover/failover_priv.h: the state shared by failover.c (what every member does),
+ * primary.c and replica.c. Only the control thread uses it.
+ *
+ * In these files a member "stands" when it runs for promotion. A proposal is "bound" while its
+ * entry may still be applied, which only a new epoch of the group can rule out. */
 #ifndef MOON_CLUSTER_FAILOVER_FAILOVER_PRIV_H
 #define MOON_CLUSTER_FAILOVER_FAILOVER_PRIV_H
 
@@ -12,63 +16,68 @@
 
 extern const struct wire_type group_beat_wire;
 
-/* Numbers of the next two are on the wire. */
+/* The numbers of enum beat_flag and enum claim are part of the protocol. */
 enum beat_flag {
     BEAT_DISK_FAILED = 1,
     BEAT_DOES_NOT_STAND = 2,
-    BEAT_RESIGNS = 4, /* the primary cannot do its work: whoever is in sync may take over */
+    BEAT_RESIGNS = 4, /* The primary cannot serve; any in-sync replica may take over. */
     BEAT_ASKS_HANDOVER = 8,
-    BEAT_STOPS = 16, /* the replica waits to be taken out of the in-sync set, and then ends */
+    /* The replica is shutting down, and waits to be taken out of the in-sync set. */
+    BEAT_STOPS = 16,
 };
-/* What a member can offer as the next primary; higher is better. */
+/* How good a member's data is for promotion; higher is better. */
 enum claim {
     CLAIM_NONE = 0,
-    CLAIM_EMPTY = 1,     /* the primary, restarted without a log */
-    CLAIM_BEHIND = 2,    /* a whole copy, but commits went on without it */
-    CLAIM_ON_DISK = 3,   /* was in sync or eligible, and has restarted from its log */
-    CLAIM_IN_MEMORY = 4, /* is in sync or eligible */
+    CLAIM_EMPTY = 1,     /* The former primary, restarted without a WAL. */
+    CLAIM_BEHIND = 2,    /* It has a complete copy, but commits went on without it. */
+    CLAIM_ON_DISK = 3,   /* It was in sync or eligible, and has restarted from its WAL. */
+    CLAIM_IN_MEMORY = 4, /* It is in sync or eligible. */
 };
 
-/* Another member, in the incarnation that the topology has for its node. */
+/* Another member of the group, in the incarnation that the topology lists for it. */
 struct peer {
     struct topo_member who;
-    struct group_beat beat; /* its last of this history */
+    struct group_beat beat; /* Its last heartbeat in the group's current history. */
     bool beat_is_new;
-    uint64_t heard_ms; /* 0: never */
-    /* At the primary: */
-    uint64_t granted_ms, lease_until_ms; /* begin and end of its newest lease */
-    uint64_t synced_ms;                  /* it has all that was written before */
-    /* The part of the time since synced_ms in which the primary itself was stalled. */
+    uint64_t heard_ms; /* When its last heartbeat came; 0 if none has. */
+    /* Only the primary uses the remaining fields. */
+    /* The start and end of the newest lease that it granted. */
+    uint64_t granted_ms, lease_until_ms;
+    uint64_t synced_ms; /* It has everything that was written before this time. */
+    /* How much of the time since synced_ms the primary itself was stalled. */
     uint64_t excused_ms;
-    uint64_t stops_ms; /* since when its beats say BEAT_STOPS; 0: they do not */
+    uint64_t stops_ms; /* Since when its heartbeats have BEAT_STOPS; 0 if they do not. */
 };
 
 /* A change that the primary prepares with one replica: its entry into the in-sync set, or a handover. */
 struct attempt {
     enum {
         ATTEMPT_NONE,
-        ATTEMPT_ORDERED,  /* the data plane has new orders */
-        ATTEMPT_CATCH_UP, /* it obeys them since obeyed_ms: the replica needs what came before */
-        ATTEMPT_BOUND,    /* the entry may be applied at any time, until the group leaves `epoch` */
+        ATTEMPT_ORDERED, /* The data plane has been given new orders. */
+        /* The orders are in force since obeyed_ms, and the replica must get all earlier writes. */
+        ATTEMPT_CATCH_UP,
+        ATTEMPT_BOUND, /* The entry may be applied at any time until the group leaves `epoch`. */
     } stage;
     struct topo_member with;
     uint64_t began_ms, obeyed_ms, epoch;
 };
 
-/* All that is forgotten when the group gets another primary. */
+/* The state that belongs to one primary's term of office. It is reset when the group gets
+ * another primary. */
 struct tenure {
     uint64_t began_ms;
-    uint64_t unserved_ms; /* since when commands are held; 0: they are not */
+    uint64_t unserved_ms; /* Since when commands are held back; 0 if they are not. */
     uint32_t peers_count;
     struct peer peers[TOPOLOGY_MEMBERS_MAX];
-    /* Of the primary: */
-    uint64_t opens_ms; /* before it, the former primary may still have a lease */
-    bool opened;       /* all that it had at its promotion is committed */
+    /* These fields are used on the primary. */
+    uint64_t opens_ms; /* Until this time the previous primary may still hold a lease. */
+    bool opened;       /* Everything that it had at its promotion is committed, so it may serve. */
     struct attempt join, handover;
-    struct topo_id successor; /* see group_status */
-    /* Of the others: */
-    uint64_t gone_ms; /* since when the primary counts as gone; 0: it does not */
-    bool bound; /* its promotion may be applied at any time, until the group leaves bound_epoch */
+    struct topo_id successor; /* See group_status.successor. */
+    /* These fields are used on the other members. */
+    uint64_t gone_ms; /* Since when the primary counts as gone; 0 if it does not. */
+    /* This member's promotion may be applied at any time until the group leaves bound_epoch. */
+    bool bound;
     uint64_t bound_epoch, bound_ms;
     enum topo_cause cause;
     bool was_in_sync;
@@ -76,30 +85,34 @@ struct tenure {
 
 struct group {
     struct group_outputs out;
-    /* Of the step under way: */
+    /* The fields from here to `hurry` belong to the current step. */
     struct group_inputs in;
-    uint64_t step_ms; /* since the step before */
+    uint64_t step_ms; /* The time since the previous step. */
     const struct topo_group *topo;
     struct group_orders next;
     struct group_beat beat;
     uint64_t next_lease_ms;
     bool hurry;
 
-    struct group_orders orders; /* as last given, and so the next two */
+    /* The orders last given. The next two fields are the lease last set and the heartbeat last
+     * sent. */
+    struct group_orders orders;
     uint64_t lease_until_ms;
     struct group_beat sent;
     uint64_t sent_ms;
     const char *state;
     uint64_t started_ms;
-    uint64_t awake_ms;         /* end of this node's last pause: silence before it says nothing */
-    uint64_t promised_ms;      /* until then a primary may rely on a lease of this member */
-    uint32_t primary_lease_ms; /* the length last asked for */
+    /* When this process last resumed from a pause. Silence before then proves nothing. */
+    uint64_t awake_ms;
+    /* Until this time a primary may rely on a lease granted by this member. */
+    uint64_t promised_ms;
+    uint32_t primary_lease_ms; /* The lease time that the primary last asked for. */
     struct tenure tenure;
     struct {
         bool busy, answered;
         uint32_t type;
         uint64_t asked_ms;
-        /* Of the last proposal that was decided: when it was made, and when the answer came. */
+        /* When the last decided proposal was made, and when its answer came. */
         uint64_t confirmed_ms, answered_ms;
     } log;
     struct {
@@ -111,12 +124,12 @@ struct group {
     struct group_position promoted_at;
 };
 
-/* So many tenths of a lease: the unit of all times here. */
+/* Returns n tenths of the lease time, the unit of the protocol's timeouts. */
 static inline uint64_t tenths(const struct group *g, uint32_t n)
 {
     return (uint64_t)g->in.settings.lease_ms * n / 10;
 }
-#define SUSPECT_TENTHS 6u /* of silence, after which a member counts as gone */
+#define SUSPECT_TENTHS 6u /* A member that is silent for this long counts as gone. */
 
 static inline uint64_t later(uint64_t a, uint64_t b)
 {
@@ -128,28 +141,34 @@ static inline bool same_life(struct topo_member a, struct topo_member b)
     return a.incarnation == b.incarnation && topo_id_equal(a.node, b.node);
 }
 
-/* How long to wait for the certain end of a lease that another node's clock measures. */
+/* Returns how long to wait to be sure that a lease measured by another node's clock has expired. */
 static inline uint64_t grace_ms(uint64_t lease_ms)
 {
     return lease_ms + (guard(CLOCK_MARGIN) ? lease_ms / 10 + 2 : 0);
 }
 
-/* failover.c */
+/* ---- failover.c */
 const struct topo_group_member *group__member(const struct group *g, struct topo_id node);
-struct peer *group__peer(struct group *g, struct topo_id node); /* NULL: none */
-/* Time since then, as far as this node was awake and the primary the same. */
+/* Returns NULL if there is no such peer. */
+struct peer *group__peer(struct group *g, struct topo_id node);
+/* Returns the time since then_ms, counting only from this node's last pause and the last change
+ * of primary. */
 uint64_t group__since(const struct group *g, uint64_t then_ms);
 bool group__hears(const struct group *g, const struct peer *p);
-bool group__obeyed(const struct group *g); /* the data plane follows the orders last given */
-/* False: not now; the caller comes to the same conclusion at a later step. */
+/* True if the data plane follows the orders last given. */
+bool group__obeyed(const struct group *g);
+/* Proposes an entry. Returns false if that is not possible now; a later step will see the same
+ * need and try again. */
 bool group__propose(struct group *g, uint32_t type, const void *body);
-/* Whether the control log has decided something for this node lately. While it is asked, it keeps finding out. */
+/* Returns true if the Raft log has recently decided a proposal of this node. As long as this is
+ * called, it keeps sending probes to find out. */
 bool group__log_answers(struct group *g);
 
-/* Each fills next, next_lease_ms, beat and state. */
+/* The step of the primary and of every other member. Each fills in g->next, next_lease_ms, beat
+ * and state. */
 void group__lead(struct group *g);
 void group__follow(struct group *g);
-/* Why a request has not made this member primary so far. */
+/* Returns the error reply for a CLUSTER FAILOVER that has not made this member primary. */
 const char *group__request_obstacle(struct group *g);
 
 #endif

@@ -1,6 +1,10 @@
-/* cluster/failover/orders.h: all that passes between the control plane of a group (cluster/failover/failover.h: who is primary,
- * who is in sync, leases) and its data plane (streams, acknowledgements, gates of replies). Orders go down, whole,
- * whenever one of them changes; a report is fetched at every turn of the ctl thread. Both are plain values. */
+/* cluster/failover/orders.h: the interface between a group's control plane
+ * (cluster/failover/failover.h: the primary, the in-sync set, leases) and its data plane
+ * (replication streams, acknowledgements, commit waits).
+ *
+ * The control thread hands the data plane a complete set of orders whenever any of them changes,
+ * and fetches a report in every event-loop iteration. Both are plain values that are copied
+ * between threads. */
 #ifndef MOON_CLUSTER_FAILOVER_ORDERS_H
 #define MOON_CLUSTER_FAILOVER_ORDERS_H
 
@@ -8,78 +12,91 @@
 #include "shard/base/boot_clock.h"
 #include "shard/base/limits.h"
 
-/* The clock of leases in a real node. */
+/* The clock that a real node, as opposed to the simulator, uses for leases. */
 static inline uint64_t group_clock_ms(void)
 {
     return clock_boot_ms();
 }
 
-/* A reply that depends on data leaves a primary only if, after its command ran, the clock was read below the end of
- * the lease; else it waits for a longer lease. The lease is passed beside the orders, as it changes ten times a
- * second. This one is that of a primary whom nobody can replace: no clock needs to be read. */
+/* A primary sends a reply that depends on data only if its lease was still valid after the
+ * command ran; otherwise the reply waits until the lease is extended. The lease is passed
+ * separately from the orders, because it changes ten times a second.
+ *
+ * This value is the lease of a primary that no member could replace, which need not read the
+ * clock. */
 #define GROUP_LEASE_FOREVER UINT64_MAX
 
 enum group_role {
-    /* Follows nobody, feeds nobody, keeps its data as it is: a node that has just started, a replica that stands
-     * for promotion, or one whose primary is gone. */
+    /* The node neither receives nor sends a replication stream, and keeps its data as it is. It
+     * has just started, is running for promotion, or has lost its primary. */
     GROUP_FENCED,
-    GROUP_REPLICA, /* follows `primary`, in that incarnation and `history` only */
-    GROUP_PRIMARY, /* first applies all that it has ever acknowledged as a replica */
+    GROUP_REPLICA, /* Replicates from `primary`, only in that incarnation and `history`. */
+    GROUP_PRIMARY, /* Before it serves, it applies everything that it acknowledged as a replica. */
 };
 
-/* What becomes of commands on data, reads too, that the slot map sends to this node as their primary. */
+/* How the node treats data commands, including reads, for the slots of which it is the primary. */
 enum group_service {
     GROUP_SERVE,
-    GROUP_HOLD,   /* none begins: they wait, and are routed anew afterwards */
-    GROUP_REFUSE, /* CLUSTERDOWN; connections whose replies still wait at a gate are closed */
+    GROUP_HOLD, /* New commands wait, and are routed again afterwards. */
+    /* Commands get CLUSTERDOWN. Connections with replies in a commit wait are closed. */
+    GROUP_REFUSE,
 };
 
 struct group_orders {
-    uint64_t serial; /* rises with every change */
+    uint64_t serial; /* Rises with every change of the orders. */
     enum group_role role;
     enum group_service service;
     struct topo_id group;
-    uint64_t epoch;   /* also moves with slots and the in-sync set: streams outlive it */
-    uint64_t history; /* moves with every promotion: streams of another one are refused */
+    /* Also changes with the slots and the in-sync set; replication streams survive that. */
+    uint64_t epoch;
+    uint64_t history; /* Changes with every promotion; streams of another history are refused. */
     enum topo_mode mode;
     struct topo_member me, primary;
-    /* Of a primary. Fewer are in sync than the group asks for: writes get NOREPLICAS, and commits stand still. */
+    /* On a primary: fewer members are in sync than the group requires, so writes get NOREPLICAS
+     * and nothing commits. */
     bool too_few;
-    /* Of a primary: all other members. Acknowledgements count only from the incarnation named here. */
+    /* On a primary: all other members. Acknowledgements count only from the incarnation named
+     * here. */
     uint32_t replicas_count;
     struct group_replica {
         struct topo_member who;
-        bool awaited; /* commits wait for it: it is in the in-sync set, or about to be */
+        /* Commits wait for it, because it is in the in-sync set or about to enter it. */
+        bool awaited;
     } replicas[TOPOLOGY_MEMBERS_MAX];
 };
 
-/* How much a member has; compared between members, `history` first. All zero: not known. */
+/* How much data a member has. Positions are compared by `history` first; all zeros means
+ * unknown. */
 struct group_position {
-    uint64_t history; /* in which its newest data was written */
-    uint64_t offset;  /* bytes of that history, all logs summed */
+    uint64_t history; /* The history in which its newest data was written. */
+    uint64_t offset;  /* Bytes of that history, summed over the WALs of all shards. */
 };
 
 #define GROUP_NO_STREAM UINT32_MAX
 
 struct group_report {
-    /* Of the newest orders that every shard obeys; under GROUP_HOLD, with no command still under way. */
+    /* The serial of the newest orders that every shard follows. Under GROUP_HOLD it is reported
+     * only when no command is still in flight. */
     uint64_t serial;
-    /* Its data is a whole copy of some moment. False while the node loads, and from the first change by a full
-     * sync or a repair to the last, across a restart too. */
+    /* The data is a complete copy as of some moment. It is false while the node loads, and from
+     * the first change of a full sync or repair to the last, even across a restart. */
     bool intact;
-    bool persistent;  /* what it has comes back after a restart: appendonly yes */
-    bool disk_failed; /* its log takes no writes */
+    bool persistent;  /* Its data survives a restart (appendonly yes). */
+    bool disk_failed; /* Its WAL cannot be written. */
     /* A shard has not returned to its event loop for a while, so it neither sends writes nor reads acknowledgements. */
     bool stalled;
     /* A shard or its disk has made no progress for so long that another member should serve. */
     bool hangs;
     struct group_position position;
-    /* Of a primary, in any order; a member that is not listed has no stream. */
+    /* On a primary: the progress of the replicas, in any order. A member that is not listed has
+     * no replication stream. */
     uint32_t replicas_count;
     struct group_progress {
         struct topo_member who;
-        /* It has acknowledged (sync-fsync: as durable) all that any shard here had written `lag_ms` ago. May be too
-         * high, never too low. 0: it has everything. GROUP_NO_STREAM: a stream is down, or in a full sync or repair. */
+        /* The replica has acknowledged (with sync-fsync: as durable) everything that any shard
+         * here had written `lag_ms` ago. The value may be too high, but never too low. 0 means
+         * that it has everything, and GROUP_NO_STREAM that a stream is down or in a full sync or
+         * repair. */
         uint32_t lag_ms;
     } replicas[TOPOLOGY_MEMBERS_MAX];
 };

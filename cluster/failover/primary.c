@@ -1,22 +1,29 @@
-/* The primary of a group. One rule covers all of this file: whoever the control log could promote, now or by an
- * entry that is on its way, has every committed write and has promised not to stand for as long as this node
- * answers. So a member is awaited before its entry into the in-sync set is proposed, and until its removal is
- * applied. */
+/* cluster/failover/primary.c: what the primary of a group does in each step, on the control
+ * thread.
+ *
+ * One invariant governs this file: any member that the Raft log could promote, now or through an
+ * entry in flight, has every committed write, and has promised not to run for promotion while
+ * this node serves. Therefore commits wait for a member from before its entry into the in-sync
+ * set is proposed until its removal is applied. */
 #include "cluster/failover/failover_priv.h"
 
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 
-#define NEAR_TENTHS 3u        /* of lag: a replica is worth waiting for */
-#define LAG_TENTHS_SYNC 10u   /* of lag: it leaves the in-sync set, as clients wait for it */
-#define LAG_TENTHS_ASYNC 100u /* the same where nobody waits */
-#define ATTEMPT_TENTHS 10u    /* a join or a handover is given up */
-#define TAKE_OVER_TENTHS 20u  /* a replica that stands has been promoted by then */
-#define RESIGN_TENTHS 10u     /* without a lease: another member may do better */
-/* If a whole cluster is stopped, the primary knows by then that it stops too, and its replicas stay in sync. */
+#define NEAR_TENTHS 3u /* A replica that lags less than this is worth waiting for. */
+/* In the sync modes, where clients wait for it, a replica that lags this much leaves the in-sync
+ * set. */
+#define LAG_TENTHS_SYNC 10u
+#define LAG_TENTHS_ASYNC 100u /* The lag limit in async mode, where no client waits. */
+#define ATTEMPT_TENTHS 10u    /* A join or handover is abandoned after this long. */
+#define TAKE_OVER_TENTHS 20u  /* A replica that runs for promotion needs at most this long. */
+/* A primary that cannot serve for this long resigns, since another member may do better. */
+#define RESIGN_TENTHS 10u
+/* The delay before a stopping replica is taken out of the in-sync set. If the whole cluster is
+ * being stopped, the primary knows by then that it stops too, and its replicas stay in sync. */
 #define FAREWELL_MS 200u
 
-/* ---- what is known of the replicas */
+/* ---- tracking the replicas */
 
 static void take_farewells(struct group *g)
 {
@@ -53,7 +60,8 @@ static void take_progress(struct group *g)
     }
 }
 
-/* A replica cannot keep up with a primary that hangs. To expel it for that would leave no member to promote. */
+/* Discounts the lag that builds up while the primary itself is stalled. Expelling replicas for
+ * that would leave no member to promote. */
 static void excuse_own_stall(struct group *g)
 {
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
@@ -78,19 +86,21 @@ static bool is_near(const struct group *g, const struct peer *p)
            (p->beat.flags & (BEAT_DISK_FAILED | BEAT_STOPS)) == 0;
 }
 
-/* ---- out of the in-sync set */
+/* ---- removing replicas from the in-sync set */
 
-/* NULL: it may stay. */
+/* Returns why the replica must leave the in-sync set, or NULL if it may stay. */
 static const char *reason_to_expel(const struct group *g, const struct peer *p)
 {
     assert(is_in_sync(g, p));
     uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
     if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
     if ((p->beat.flags & BEAT_DISK_FAILED) != 0) return "cannot write to its disk";
-    /* Its vote may be needed for this entry, so it is proposed before the replica is gone. */
+    /* The entry may need the stopping replica's Raft vote, so it is proposed before the replica
+     * exits. */
     if (p->stops_ms != 0 && g->in.now_ms - p->stops_ms >= FAREWELL_MS && !g->in.stopping)
         return "stops";
-    /* One that stands grants nothing; to expel it would undo CLUSTER FAILOVER FORCE. */
+    /* A replica that runs for promotion grants no lease. It gets extra time, because expelling
+     * it would undo CLUSTER FAILOVER FORCE. */
     bool stands = group__hears(g, p) && p->beat.stamp_ms == 0;
     uint32_t extra = stands ? TAKE_OVER_TENTHS : 0;
     if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
@@ -101,8 +111,9 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     return NULL;
 }
 
-/* Those who have just fallen silent may be enough to go on, while the rest is not. If so they get the time to: out
- * of the set, their new primary would have to wait one more lease. */
+/* Returns true if the replicas that have just fallen silent are enough to serve on their own,
+ * while the rest of the group is not. They then get time to take over. If they were expelled
+ * first, their new primary would have to wait one more lease time. */
 static bool others_may_take_over(const struct group *g)
 {
     uint32_t silent = 0;
@@ -141,9 +152,10 @@ static void shrink(struct group *g)
                     topo_id_hex(out[i].node).text, why[i]);
 }
 
-/* ---- attempts: a join, a handover */
+/* ---- attempts: adding a replica to the in-sync set (a join), and handing over to one */
 
-/* Not without a majority of the control log: an attempt that is bound could never be ended. */
+/* Begins an attempt, but only if the Raft log answers. Without a majority, an attempt whose
+ * entry was proposed could never be ended. */
 static void attempt_begin(struct group *g, struct attempt *a, const struct peer *p)
 {
     assert(g->tenure.join.stage == ATTEMPT_NONE && g->tenure.handover.stage == ATTEMPT_NONE);
@@ -158,7 +170,8 @@ static bool attempt_is_late(const struct group *g, const struct attempt *a)
     return g->in.now_ms - a->began_ms > tenths(g, ATTEMPT_TENTHS);
 }
 
-/* Only a new epoch makes sure that an entry of the old one is never applied. */
+/* Ends an attempt whose entry may still be applied. Only a new epoch rules that out, so this
+ * proposes one when the attempt is overdue. */
 static void attempt_settle(struct group *g, struct attempt *a)
 {
     assert(a->stage == ATTEMPT_BOUND);
@@ -169,7 +182,8 @@ static void attempt_settle(struct group *g, struct attempt *a)
         (void)group__propose(g, TOPO_GROUP_EPOCH, &next);
 }
 
-/* True: the replica has all that was written before the data plane obeyed. */
+/* Advances an attempt. Returns true once the replica has everything that was written before the
+ * data plane followed the new orders. */
 static bool attempt_advance(struct group *g, struct attempt *a)
 {
     if (a->stage == ATTEMPT_BOUND) attempt_settle(g, a);
@@ -184,7 +198,8 @@ static bool attempt_advance(struct group *g, struct attempt *a)
         if (group__obeyed(g)) a->stage = ATTEMPT_CATCH_UP;
         return false;
     }
-    /* A step later: the clock of that one was read before its report. */
+    /* This is taken one step after the report that confirmed the orders, because that step read
+     * its clock before the report. */
     if (a->obeyed_ms == 0) a->obeyed_ms = g->in.now_ms;
     return p->synced_ms > a->obeyed_ms || !guard(CATCH_UP);
 }
@@ -226,7 +241,8 @@ static void grow(struct group *g)
     }
 }
 
-/* No client is left waiting for a reply that this node could no longer give. */
+/* Returns true if every write up to written_ms is committed, so that no client is left waiting
+ * for a reply that this node could not send after a handover. */
 static bool all_is_committed(const struct group *g, uint64_t written_ms)
 {
     assert(written_ms != 0 && written_ms <= g->in.now_ms);
@@ -237,7 +253,7 @@ static bool all_is_committed(const struct group *g, uint64_t written_ms)
     return true;
 }
 
-/* Of the in-sync replicas that are willing, the one that lags least. */
+/* Returns the in-sync replica that lags least among those willing to be promoted, or all zeros. */
 static struct topo_id best_successor(const struct group *g)
 {
     const struct peer *best = NULL;
@@ -261,7 +277,7 @@ static void hand_over(struct group *g)
                    topo_id_hex(a->with.node).text);
     }
     if (a->stage == ATTEMPT_BOUND) g->beat.successor = a->with.node;
-    /* Clients get their turn between two attempts. */
+    /* Serve clients between two attempts. */
     if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
     for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
         const struct peer *p = &g->tenure.peers[i];
@@ -306,8 +322,9 @@ static void list_replicas(struct group *g)
         any_eligible |= group__member(g, p->who.node)->standing == TOPO_ELIGIBLE;
     }
     if (!any_eligible || !guard(LOG_LEASE)) return;
-    /* They can be promoted though they grant nothing. But none was before the last entry of ours, and
-     * whoever is later waits a lease. */
+    /* An eligible member grants no lease but can be promoted. None had been promoted when our
+     * last entry was decided, and one that is promoted later waits a full lease time, so that
+     * entry gives us a lease. */
     (void)group__log_answers(g);
     shorten_lease(g, g->log.confirmed_ms == 0 ? 0 : g->log.confirmed_ms + tenths(g, 10));
 }
@@ -341,8 +358,8 @@ void group__lead(struct group *g)
     take_progress(g);
     excuse_own_stall(g);
     if (g->in.now_ms >= t->opens_ms) {
-        /* With too few, another member could be promoted without the newest writes that this one
-         * got as a replica: nobody may read them yet. */
+        /* While too few members are in sync, another one could be promoted without the newest
+         * writes that this one received as a replica. No client may read those writes yet. */
         t->opened |= !g->next.too_few;
         shrink(g);
         grow(g);

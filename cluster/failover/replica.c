@@ -1,19 +1,23 @@
-/* Every member that is not the primary, a restarted primary too: it grants leases, and stands for promotion when
- * the primary is gone. A candidate checks that the control log answers, stops granting, waits for its last lease to
- * end, fences its data plane, and proposes itself. Of several candidates the log takes the first; the ranking here
- * only sees to it that the best comes first. */
+/* cluster/failover/replica.c: what every member other than the serving primary does in each
+ * step, on the control thread. That includes a primary that has restarted. The member grants
+ * leases, and runs for promotion when the primary is gone.
+ *
+ * A candidate checks that the Raft log answers, stops granting leases, waits for its last one to
+ * expire, fences its data plane, and proposes itself. Of several candidates the Raft log accepts
+ * the first; the ranking here only makes it likely that the best one is first. */
 #include "cluster/failover/failover_priv.h"
 
 #include "shard/base/log.h"
 
-#define RANK_TENTHS 10u /* head start of each better candidate */
+#define RANK_TENTHS 10u /* A candidate waits this long for each better one. */
 
 static const struct topo_group_member *self(const struct group *g)
 {
     return group__member(g, g->in.me.node);
 }
 
-/* NULL: the process that was made primary has ended: its node has registered another incarnation. */
+/* Returns the primary, or NULL if the process that was made primary has ended, which shows in
+ * its node having registered a new incarnation. */
 static struct peer *primary_of(struct group *g)
 {
     struct peer *p = group__peer(g, g->next.primary.node);
@@ -25,7 +29,7 @@ static bool is_primary_node(const struct group *g, struct topo_id node)
     return topo_id_equal(g->topo->primary, node);
 }
 
-/* ---- who should be next */
+/* ---- ranking the candidates */
 
 static bool is_known(struct group_position at)
 {
@@ -48,7 +52,8 @@ static bool is_better(const struct group *g, const struct peer *p)
 {
     struct group_position theirs = p->beat.position, ours = g->beat.position;
     if (p->beat.claim != g->beat.claim) return p->beat.claim > g->beat.claim;
-    /* A primary that restarts with another number of shards has all its data, and no position. */
+    /* A primary that restarts with a different number of shards has all its data but no
+     * position. */
     if (is_primary_node(g, p->who.node) && !is_known(theirs)) return true;
     if (is_primary_node(g, g->in.me.node) && !is_known(ours)) return false;
     if (theirs.history != ours.history) return theirs.history > ours.history;
@@ -60,7 +65,8 @@ static bool is_better(const struct group *g, const struct peer *p)
 static uint32_t better_candidates(const struct group *g)
 {
     assert(g->beat.claim != CLAIM_NONE);
-    /* Even one that does not stand is waited for, if it may be the only one with the data. */
+    /* A better member that is unwilling to be promoted still counts if it may be the only one
+     * with the data. */
     bool all_count = g->beat.claim == CLAIM_EMPTY ||
                      (g->topo->mode == TOPO_SYNC && g->beat.claim != CLAIM_IN_MEMORY);
     uint32_t count = 0;
@@ -72,7 +78,8 @@ static uint32_t better_candidates(const struct group *g)
     return count;
 }
 
-/* All that could have a better claim have told theirs. */
+/* Returns true if every member that could have a better claim has reported its claim in this
+ * epoch. */
 static bool rivals_are_back(const struct group *g)
 {
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
@@ -84,7 +91,8 @@ static bool rivals_are_back(const struct group *g)
     return true;
 }
 
-/* For a member that does not have all acknowledged writes in memory; the table in docs/operating/failover.md. */
+/* Decides whether a member that does not have all acknowledged writes in memory may be promoted.
+ * docs/operating/failover.md has these rules as a table. */
 static bool may_recover(struct group *g)
 {
     assert(g->tenure.gone_ms != 0 && g->beat.claim != CLAIM_IN_MEMORY);
@@ -93,7 +101,8 @@ static bool may_recover(struct group *g)
     if (g->beat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return true;
     if (better_candidates(g) > 0) return false;
     if (g->beat.claim < CLAIM_ON_DISK) {
-        /* A primary that is only silent needs no lease of this member, and may be serving. */
+        /* A primary that is merely silent needs no lease from this member, and may still be
+         * serving. */
         if (g->topo->mode != TOPO_ASYNC || primary_of(g) != NULL) return false;
     }
     if (g->topo->mode == TOPO_SYNC_FSYNC || rivals_are_back(g)) return true;
@@ -101,7 +110,7 @@ static bool may_recover(struct group *g)
     return g->in.now_ms - g->tenure.gone_ms >= g->in.settings.restart_wait_ms;
 }
 
-/* ---- whether to stand */
+/* ---- deciding whether to run for promotion */
 
 static bool primary_is_gone(struct group *g)
 {
@@ -118,7 +127,8 @@ static bool is_successor(struct group *g)
            topo_id_equal(p->beat.successor, g->in.me.node);
 }
 
-/* An eligible member that could not serve either would only take the place from one that can, again and again. */
+/* Returns true if this member reaches enough others to meet min_isr. An eligible member that
+ * could not serve would only keep displacing one that can. */
 static bool could_serve(const struct group *g)
 {
     uint32_t reached = 1;
@@ -159,18 +169,19 @@ const char *group__request_obstacle(struct group *g)
                   "GROUP INFO says that it is";
 }
 
-/* ---- standing */
+/* ---- running for promotion */
 
 static bool leases_have_ended(struct group *g, enum topo_cause cause)
 {
     if (cause == TOPO_PLANNED || cause == TOPO_RESTART || !guard(PROMISE)) return true;
-    /* An earlier process of this node may have granted one just before it ended. */
+    /* A previous process of this node may have granted a lease just before it ended. */
     if (cause == TOPO_RECOVER && g->in.now_ms - g->started_ms < grace_ms(tenths(g, 10)))
         return false;
     return primary_of(g) == NULL || g->in.now_ms >= g->promised_ms;
 }
 
-/* All others leave the in-sync set: they may have writes that this member lacks, and come back once repaired. */
+/* Proposes this member's promotion. All other members leave the in-sync set, because they may
+ * have writes that this one lacks. They return once they are repaired. */
 static bool propose_promotion(struct group *g, enum topo_cause cause)
 {
     assert(g->orders.role == GROUP_FENCED && g->next.role == GROUP_FENCED);
@@ -204,7 +215,7 @@ static void stand(struct group *g, enum topo_cause cause)
     g->state = "standing";
     if (!leases_have_ended(g, cause)) return;
     g->next.role = GROUP_FENCED;
-    /* Until the data plane is fenced, a full sync could begin and empty it. */
+    /* Wait until the data plane is fenced; before that, a full sync could begin and empty it. */
     g->hurry = g->orders.role != GROUP_FENCED || !group__obeyed(g);
     if (g->hurry || !propose_promotion(g, cause)) return;
     t->bound = true;
@@ -220,7 +231,7 @@ static void stand(struct group *g, enum topo_cause cause)
                     topo_id_hex(g->topo->primary).text);
 }
 
-/* ---- following */
+/* ---- following the primary */
 
 static void grant(struct group *g, const struct peer *primary)
 {
@@ -241,7 +252,7 @@ void group__follow(struct group *g)
     const struct peer *primary = primary_of(g);
     g->beat.claim = own_claim(g);
     if (!is_primary_node(g, g->in.me.node)) {
-        g->next.service = GROUP_SERVE; /* the slot map sends clients elsewhere */
+        g->next.service = GROUP_SERVE; /* The slot map redirects clients to the primary. */
         if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.report->hangs ||
             g->in.stopping)
             g->beat.flags |= BEAT_DOES_NOT_STAND;
@@ -257,12 +268,14 @@ void group__follow(struct group *g)
         (void)propose_promotion(g, t->cause);
         return;
     }
-    /* Back in the in-sync set, a node that stops would only make the primary wait for it. */
+    /* A stopping node that is out of the in-sync set stops replicating. If it re-entered the
+     * set, the primary would only have to wait for it. */
     bool stays_out = g->in.stopping && self(g)->standing != TOPO_IN_SYNC;
     if (primary != NULL && !stays_out) g->next.role = GROUP_REPLICA;
     g->state = t->gone_ms != 0 ? "primary-gone" : "following";
     enum topo_cause cause = cause_to_stand(g);
-    /* Without a majority nobody can be promoted: to withhold leases would stop the group for nothing. */
+    /* Without a Raft majority no member can be promoted, so withholding leases would stop the
+     * group for nothing. */
     if (cause != NO_CAUSE && (primary == NULL || cause == TOPO_PLANNED || group__log_answers(g))) {
         stand(g, cause);
         return;

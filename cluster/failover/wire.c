@@ -1,4 +1,5 @@
-/* The table between failover.proto and struct group_beat. */
+/* cluster/failover/wire.c: the table that maps failover.proto to struct group_beat, and the
+ * functions that encode and decode a heartbeat. */
 #include "cluster/failover/failover_priv.h"
 
 #include "cluster/failover/failover.pb-c.h"
@@ -22,7 +23,8 @@ WIRE_TABLE(group__, group_beat, beat,
 void group_beat_encode(const struct group_beat *beat, struct buf *out)
 {
     enum rc rc = wire_encode(&group_beat_wire, beat, out);
-    (void)rc; /* nothing was appended: an empty beat names no group, and is ignored */
+    /* On failure nothing was appended. An empty heartbeat names no group and is ignored. */
+    (void)rc;
 }
 
 bool group_beat_decode(struct bytes body, struct group_beat *out)

@@ -1,36 +1,38 @@
-/* Each node pulls the changes of four others once a second: those of its predecessor in the order of ids, which keeps all
- * nodes connected, and those of three random ones, which keep the paths short.
+/* cluster/gossip/gossip.c: the gossip protocol, on the control thread. Once a second each node
+ * pulls the changes of four others, its sources. One is its predecessor in the order of ids,
+ * which keeps all nodes connected. Three are random, which keeps the paths short.
  *
- * A pull is also a probe. If a source stays silent, the other sources try to reach it. If they fail too, its record is marked
- * as suspected and spreads like any change; a node that lives refutes that with a new version. */
+ * A pull is also a probe. If a source stays silent, the other sources try to reach it. If they
+ * fail too, its record is marked as suspected and spreads like any change. A live node refutes
+ * that by publishing a new version. */
 #include "cluster/gossip/gossip_priv.h"
 
 #include "shard/base/rng.h"
 
 #define SOURCES 4u
-#define ROUND_MS 250u        /* one source is asked in each round */
-#define RELAY_AFTER_MS 1500u /* of silence */
+#define ROUND_MS 250u        /* One source is asked in each round. */
+#define RELAY_AFTER_MS 1500u /* After this much silence, probe through the other sources. */
 #define SUSPECT_AFTER_MS 3000u
-#define PAUSE_MS 1000u    /* between two rounds: this process stood still */
-#define NEWS_GAP_MS 1000u /* between two versions of the own vitals */
-#define ROUTINE_MS_PER_NODE                                                                        \
-    100u /* so all nodes together publish ten routine versions a second at most */
+#define PAUSE_MS 1000u    /* A longer gap between rounds means that this process was paused. */
+#define NEWS_GAP_MS 1000u /* The shortest time between two versions of this node's vitals. */
+/* This limits all nodes together to ten routine versions a second. */
+#define ROUTINE_MS_PER_NODE 100u
 #define SWEEP_MS 60000u
 
 struct source {
-    struct topo_id node; /* none: the place is free */
+    struct topo_id node; /* All zeros if this entry is unused. */
     uint64_t table, cursor;
-    uint64_t told;      /* the version of the own vitals that it was sent */
-    uint64_t silent_ms; /* since when it owes an answer; 0: it does not */
-    uint32_t among;     /* the size of the cluster when it was picked */
-    bool relayed;       /* only others reach it */
+    uint64_t told;      /* The version of this node's vitals that the source was last sent. */
+    uint64_t silent_ms; /* When the oldest unanswered pull was sent; 0 if there is none. */
+    uint32_t among;     /* The size of the cluster when the source was picked. */
+    bool relayed;       /* It answers only through other nodes. */
 };
 
 struct gossip {
     struct gossip_opts opts;
     struct rng rng;
     struct vitals_table table;
-    struct source sources[SOURCES]; /* the predecessor comes first */
+    struct source sources[SOURCES]; /* sources[0] is the predecessor. */
     uint32_t round;
     uint64_t round_ms, published_ms, swept_ms;
 };
@@ -70,14 +72,14 @@ static void send_message(struct gossip *g, struct topo_id to, uint8_t type, cons
     buf_free(&body);
 }
 
-/* ---- the own vitals */
+/* ---- this node's vitals */
 
 static uint64_t distance(uint64_t a, uint64_t b)
 {
     return a > b ? a - b : b - a;
 }
 
-/* By more than a twentieth, and by more than `noise`. */
+/* Returns true if b differs from a by more than 5% and by more than `noise`. */
 static bool differs(uint64_t a, uint64_t b, uint64_t noise)
 {
     return distance(a, b) > noise && distance(a, b) > a / 20;
@@ -148,7 +150,8 @@ static bool is_suspected(const struct gossip *g, struct topo_id node)
     return v != NULL && v->suspected;
 }
 
-/* A suspected predecessor is still asked: after a partition, that is how the two sides find each other. */
+/* Makes the nearest preceding node that takes part the first source. A suspected one is still
+ * asked, because that is how the two sides of a partition find each other again. */
 static void choose_predecessor(struct gossip *g, const struct topology *t)
 {
     bool found;
@@ -164,7 +167,8 @@ static void choose_predecessor(struct gossip *g, const struct topology *t)
     g->sources[0] = (struct source){.node = best};
 }
 
-/* A new source sends its whole table, so a source is kept until it fails or the cluster has doubled. */
+/* Picks a random source for `s` if it needs one. A new source sends its whole table, so a source
+ * is kept until it fails or the cluster has doubled. */
 static void choose_at_random(struct gossip *g, const struct topology *t, struct source *s)
 {
     uint32_t count = topology_nodes(t);

@@ -1,62 +1,66 @@
-/* cluster/gossip/gossip.h: spreads what needs no consensus, the vitals of each node and suspicions, to all nodes.
- * Why it works as it does: docs/adr/0050-gossip-is-pulled.md.
+/* cluster/gossip/gossip.h: spreads information that needs no consensus to all nodes: each node's
+ * vitals (its load, memory and health figures) and suspicions that a node has failed. Each node
+ * pulls changes from a few others; docs/adr/0050-gossip-is-pulled.md explains why.
  *
- * It has no clock or socket of its own, so the simulator runs the same code. All calls come from the control thread. */
+ * It has no clock or socket of its own, so the simulator runs the same code. All calls come from
+ * the control thread. */
 #ifndef MOON_CLUSTER_GOSSIP_GOSSIP_H
 #define MOON_CLUSTER_GOSSIP_GOSSIP_H
 
 #include "cluster/topology/topology.h"
 
-#define GOSSIP_LEVEL 2u /* the feature level of programs that take part */
+#define GOSSIP_LEVEL 2u /* Only programs of this feature level or later take part. */
 #define VITALS_MACHINE_BYTES_MAX 63u
-#define VITALS_SLOW_PERCENT                                                                        \
-    50u /* a node that is blocked for this share of the time counts as slow */
+/* A node that is blocked for this share of the time counts as slow. */
+#define VITALS_SLOW_PERCENT 50u
 
-/* These numbers are on the wire. */
+/* These numbers are part of the protocol. */
 enum vitals_flag {
     VITALS_SHARD_HANGS = 1,
     VITALS_DISK_HANGS = 2,
     VITALS_DISK_FAILED = 4,
-    VITALS_PERSISTENT = 8, /* appendonly yes */
+    VITALS_PERSISTENT = 8, /* The node has appendonly yes. */
     VITALS_LOADING = 16,
 };
 #define VITALS_SICK (VITALS_SHARD_HANGS | VITALS_DISK_HANGS | VITALS_DISK_FAILED)
 
 struct node_vitals {
-    /* Gossip itself fills in these four. */
+    /* Gossip itself fills in node, incarnation, counter and suspected. */
     struct topo_id node;
     uint64_t incarnation, counter;
     bool suspected;
-    struct bytes machine; /* cluster-machine; empty: not set */
+    struct bytes machine; /* The setting cluster-machine; empty if it is not set. */
     uint32_t flags;
-    uint32_t cpu_percent; /* of one CPU */
+    uint32_t cpu_percent; /* 100 means one CPU fully used. */
     uint32_t ops_per_s, blocked_percent, delay_ms;
-    uint32_t slots; /* that its group owned when the figures below were taken */
+    uint32_t slots; /* How many slots its group owned when the figures below were taken. */
     uint64_t keys, data_bytes, memory_bytes, memory_max_bytes, disk_free_bytes;
-    uint64_t offset; /* of replication */
+    uint64_t offset; /* The replication offset. */
 };
 
 struct gossip_opts {
     struct topo_member me;
     uint64_t seed;
-    /* Messages may be lost. `type` belongs to the HEALTH channel. */
+    /* Sends a message of `type` on the HEALTH channel. It may be lost. */
     void (*send)(void *ctx, struct topo_id to, uint8_t type, struct bytes body);
     void *ctx;
 };
 
 struct gossip;
 struct gossip *gossip_new(const struct gossip_opts *opts);
-void gossip_free(struct gossip *g); /* NULL is fine */
+void gossip_free(struct gossip *g); /* Accepts NULL. */
 
-/* Offers this node's present vitals. They are published if they are news; small changes wait longer in a larger cluster. */
+/* Offers this node's current vitals. They are published only if they have changed, and small
+ * changes wait longer in a larger cluster. */
 void gossip_offer(struct gossip *g, const struct topology *t, uint64_t now_ms,
                   struct node_vitals vitals);
-void gossip_tick(struct gossip *g, const struct topology *t,
-                 uint64_t now_ms); /* every 25 ms or so */
-/* False: it is no message of gossip. */
+/* Call about every 25 ms. */
+void gossip_tick(struct gossip *g, const struct topology *t, uint64_t now_ms);
+/* Handles a message. Returns false if it is not a valid gossip message. */
 bool gossip_receive(struct gossip *g, uint64_t now_ms, struct topo_id from, uint8_t type,
                     struct bytes body);
-/* NULL: nothing was heard of that node. The result is valid until the next call above. */
+/* Returns a node's latest vitals, or NULL if none have arrived. The result is valid until the
+ * next gossip_offer(), gossip_tick() or gossip_receive(). */
 const struct node_vitals *gossip_vitals(const struct gossip *g, struct topo_id node);
 
 #endif

@@ -1,14 +1,15 @@
-/* cluster/gossip/gossip_priv.h: what table.c (the newest vitals of each node) and gossip.c (who is asked) share. */
+/* cluster/gossip/gossip_priv.h: the types shared by table.c, which stores the newest vitals of
+ * each node, and gossip.c, which exchanges them. Only the control thread uses them. */
 #ifndef MOON_CLUSTER_GOSSIP_GOSSIP_PRIV_H
 #define MOON_CLUSTER_GOSSIP_GOSSIP_PRIV_H
 
 #include "cluster/gossip/gossip.h"
 #include "cluster/topology/topology_priv.h"
 
-/* These numbers are on the wire, after those of enum health_message_type. */
+/* These numbers are part of the protocol, and continue those of enum health_message_type. */
 enum gossip_message { GOSSIP_PULL = 3, GOSSIP_NEWS = 4, GOSSIP_PROBE = 5 };
 
-#define EXCHANGE_VITALS_MAX 200u /* a message fits one frame */
+#define EXCHANGE_VITALS_MAX 200u /* With this limit a message fits in one frame. */
 struct gossip_exchange {
     uint64_t table, cursor;
     bool more;
@@ -22,7 +23,8 @@ struct gossip_probe {
 };
 extern const struct wire_type node_vitals_wire, gossip_exchange_wire, gossip_probe_wire;
 
-/* Records are sorted by node, and also chained in the order of their last change, which the numbers count. */
+/* The records are sorted by node id and also linked in the order of their last change. `changes`
+ * counts all changes and so numbers them. */
 struct vitals_table {
     struct topology_list records;
     struct vitals_record *newest;
@@ -30,12 +32,14 @@ struct vitals_table {
 };
 
 const struct node_vitals *vitals__find(const struct vitals_table *table, struct topo_id node);
-/* Keeps a copy if it is newer than what the table has. */
+/* Stores a copy of the vitals if they are newer than the table's record of that node. */
 void vitals__merge(struct vitals_table *table, const struct node_vitals *vitals, uint64_t now_ms);
-/* Puts the changes after answer->cursor into `room`, which holds EXCHANGE_VITALS_MAX, and completes the answer. */
+/* Fills in `answer` with the records that changed after answer->cursor. They are copied to
+ * `room`, which has space for EXCHANGE_VITALS_MAX. */
 void vitals__changes(const struct vitals_table *table, struct node_vitals *room,
                      struct gossip_exchange *answer);
-/* Drops the records that are older than that and of no node of the topology. NULL: all. */
+/* Drops the records that last changed before `before_ms` and whose node is not in the topology.
+ * If `t` is NULL, it drops all records. */
 void vitals__sweep(struct vitals_table *table, const struct topology *t, uint64_t before_ms);
 
 #endif

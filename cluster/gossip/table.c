@@ -1,5 +1,6 @@
-/* The newest vitals of each node. Every change takes the next number, so "what has changed since N" costs as much as
- * there are changes, and an idle cluster exchanges empty answers. */
+/* cluster/gossip/table.c: stores the newest vitals of each node, on the control thread. Every
+ * change gets the next sequence number, so listing the changes since N costs time in proportion
+ * to their count, and an idle cluster exchanges empty answers. */
 #include "cluster/gossip/gossip_priv.h"
 
 /* Gossip may be ahead of the topology, so the table also takes nodes that are not members yet. */
@@ -41,7 +42,8 @@ static void chain(struct vitals_table *table, struct vitals_record *r)
     table->newest = r;
 }
 
-/* A suspicion beats the version that it is about, and no later one. */
+/* Returns true if a supersedes b. A suspicion overrides the version that it is about, but not a
+ * later one. */
 static bool is_newer(const struct node_vitals *a, const struct node_vitals *b)
 {
     if (a->incarnation != b->incarnation) return a->incarnation > b->incarnation;

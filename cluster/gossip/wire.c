@@ -1,4 +1,5 @@
-/* The tables between gossip.proto and the structs of gossip.h and gossip_priv.h. */
+/* cluster/gossip/wire.c: the tables that map the messages of gossip.proto to the structs of
+ * gossip.h and gossip_priv.h. */
 #include "cluster/gossip/gossip_priv.h"
 
 #include "cluster/gossip/gossip.pb-c.h"

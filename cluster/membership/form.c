@@ -1,6 +1,12 @@
-/* Groups that come about without a command. By `cluster-initial-nodes` the leader deals slots and replicas to the first
- * nodes, one entry at a time; an item of the topology says that this has begun or is over, so another leader completes
- * it and it never happens twice. And an empty node whose group has ended makes itself the primary of an empty one. */
+/* cluster/membership/form.c: creates groups without a command from an operator. Runs on the
+ * control thread.
+ *
+ * With `cluster-initial-nodes`, the leader distributes slots and replicas among the first nodes,
+ * one entry at a time. A topology item records whether this has begun or is over, so a new
+ * leader completes it and it never happens twice.
+ *
+ * Also, a node without keys whose group was deleted makes itself the primary of a new, empty
+ * group. */
 #include <stdlib.h>
 
 #include "cluster/control/loop_priv.h"
@@ -10,7 +16,8 @@
 #define MARK BYTES_LIT("initial-layout")
 #define BEGUN "begun"
 #define OVER "over"
-#define NO_GROUP_MS 1000u /* a replica that is being forgotten has none for a moment */
+/* Wait this long, because a replica that is being forgotten is briefly in no group. */
+#define NO_GROUP_MS 1000u
 
 static bool mark(struct loop *l, const char *value)
 {
@@ -29,7 +36,8 @@ static int by_number(const void *a, const void *b)
     return x->node->number < y->node->number ? -1 : 1;
 }
 
-/* Of a node at `place` with the others of the group of seat i. Seat i is in group i % primaries. */
+/* Returns the overlap penalty that a node at `place` would have in seat i, against the rest of
+ * that seat's group. Seat i is in group i % primaries. */
 static uint32_t overlap_at(const struct seat *seats, uint32_t count, uint32_t primaries, uint32_t i,
                            struct place place)
 {
@@ -39,8 +47,8 @@ static uint32_t overlap_at(const struct seat *seats, uint32_t count, uint32_t pr
     return sum;
 }
 
-/* Nodes change seats for as long as that lowers the overlap of the groups. Later seats are tried first, so the oldest
- * nodes stay primaries where they can. */
+/* Swaps nodes between seats as long as that lowers the overlap within groups. Later seats are
+ * tried first, so the oldest nodes stay primaries where possible. */
 static void spread(struct seat *seats, uint32_t count, uint32_t primaries)
 {
     for (bool better = true; better;) {
@@ -63,7 +71,9 @@ static void spread(struct seat *seats, uint32_t count, uint32_t primaries)
     }
 }
 
-/* A node that is listed may not have completed its joining, for which it needs its own group. Its vitals name its machine. */
+/* Returns true if the node can be given a role. Being in the topology is not enough: it needs
+ * its own group until it has finished joining, which its link shows. Its vitals must have
+ * arrived too, because they name its machine. */
 static bool is_ready(const struct loop *l, const struct topo_node *node)
 {
     if (!loop__is_me(l, node->info.id) && !peers__is_linked(l, node->info.id)) return false;
@@ -71,7 +81,8 @@ static bool is_ready(const struct loop *l, const struct topo_node *node)
            gossip_vitals(l->gossip, node->info.id) != NULL;
 }
 
-/* Replicas come first: the cluster serves only when all is in place. False: nothing is left to do. */
+/* Proposes the next entry of the initial layout. Replicas are added before slots, so the cluster
+ * serves only when everything is in place. Returns false if nothing is left to do. */
 static bool deal_next(struct loop *l, struct seat *seats, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
@@ -82,7 +93,7 @@ static bool deal_next(struct loop *l, struct seat *seats, uint32_t count)
     spread(seats, count, primaries);
     for (uint32_t i = count; i-- > 0;) {
         const struct topo_group *g = topology_group_of(t, seats[i % primaries].node->info.id);
-        if (g == NULL) return true; /* it will have one soon */
+        if (g == NULL) return true; /* The node will create its group soon. */
         if (i >= primaries) {
             if (topology_group_of(t, seats[i].node->info.id) == g) continue;
             struct topo_replica_add add = {.group = g->id, .node = seats[i].node->info.id};

@@ -1,8 +1,12 @@
-/* Nodes that watch each other exchange statuses. From them a node learns who is alive, who leads and votes, and whether
- * it is behind. The leader marks a node as down when it and most witnesses that it hears suspect it.
+/* cluster/membership/health.c: failure detection, on the control thread. Nodes that watch each
+ * other exchange status messages. From these a node learns which peers are alive, which nodes
+ * lead and vote, and whether its topology is behind. The leader marks a node as down when it and
+ * a majority of the live witnesses suspect that node.
  *
- * In a small cluster all nodes watch each other and all are witnesses. In a large one only the voters are witnesses and
- * watch everybody; any other node watches the voters and its own group, and takes the leader's word for the rest. */
+ * A witness, in this file, is a node whose suspicions count. In a small cluster all nodes are
+ * witnesses and watch each other. In a large one only the voters are witnesses and watch every
+ * node. The others watch the voters and their own group, and rely on the leader's verdict for
+ * the rest. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -10,8 +14,9 @@
 
 #define STATUS_MS 250u
 #define STATUS_MS_LARGE 1000u
-#define LOG_HANGS_MS 10000u /* a voter whose disk takes so long is replaced */
-#define MISSED_MAX 6u /* periods without a status, after which a node does not count as alive */
+#define LOG_HANGS_MS 10000u /* A voter whose disk stalls for this long is replaced. */
+/* A node no longer counts as alive after this many periods without a status. */
+#define MISSED_MAX 6u
 
 static bool is_large(const struct loop *l)
 {
@@ -34,7 +39,7 @@ static bool is_marked_down(const struct loop *l, const struct peer *p)
     return node != NULL && node->down;
 }
 
-/* ---- who watches whom */
+/* ---- which nodes are watched */
 
 static bool is_witness(const struct loop *l, struct topo_id node)
 {
@@ -61,7 +66,8 @@ static struct watched nodes_to_watch(struct loop *l)
     return w;
 }
 
-/* A node that was not watched owed no status: its silence counts from now. */
+/* Recomputes the set of watched nodes. A newly watched node was not expected to send statuses,
+ * so its silence counts from now. */
 static void update_watched(struct loop *l)
 {
     struct watched w = nodes_to_watch(l);
@@ -76,7 +82,7 @@ static void update_watched(struct loop *l)
     l->status_at_ms = l->now_ms;
 }
 
-/* ---- who is alive */
+/* ---- liveness */
 
 bool health__is_alive(const struct loop *l, const struct peer *p)
 {
@@ -86,7 +92,8 @@ bool health__is_alive(const struct loop *l, const struct peer *p)
 
 static bool is_suspected(const struct loop *l, const struct peer *p)
 {
-    /* A new witness must not vouch for a failed node that it has never heard. */
+    /* A new witness must not vouch for a node that is marked down and that it has never heard
+     * from. */
     bool overdue = l->now_ms - p->heard_ms >= l->settings.node_timeout_ms ||
                    (!p->has_status && is_large(l) && is_marked_down(l, p));
     return p->listed && overdue && is_watched(&l->watched, p->id) && !health__is_alive(l, p);
@@ -97,7 +104,8 @@ static int compare_names(const void *a, const void *b)
     return memcmp(a, b, sizeof(struct meta_name));
 }
 
-/* Of the witnesses that are alive, how many suspect that one. */
+/* Returns how many live witnesses suspect `node`. *alive_out gets the number of live witnesses.
+ * This node counts in neither. */
 static uint32_t count_reports(const struct loop *l, struct topo_id node, uint32_t *alive_out)
 {
     uint32_t reports = 0;
@@ -115,7 +123,7 @@ static uint32_t count_reports(const struct loop *l, struct topo_id node, uint32_
     return reports;
 }
 
-/* ---- who leads and votes */
+/* ---- the leader and the voters */
 
 bool health__votes(const struct loop *l, struct topo_id node)
 {
@@ -180,7 +188,7 @@ static void take_quorum(struct loop *l, const struct peer *from, const struct me
         q->voters[i] = s->voters[i];
 }
 
-/* ---- the status */
+/* ---- status messages */
 
 void health__on_status(struct loop *l, struct peer *from, const union meta_message *m)
 {
@@ -228,7 +236,8 @@ static void encode_status(struct loop *l, bool with_suspects, struct buf *out)
     buf_free(&suspects);
 }
 
-/* Suspects go only from witness to witness. Each of the two forms is encoded once. */
+/* Sends this node's status to the linked nodes in `to`. The list of suspects goes only from
+ * witness to witness. Each of the two forms is encoded only once. */
 static void send_status(struct loop *l, const struct watched *to)
 {
     struct buf plain, full;
@@ -263,8 +272,10 @@ void health__on_ask(struct loop *l, struct peer *from, const union meta_message 
     health__send_status(l, from);
 }
 
-/* A node that is not watched sends one status when its link comes up, and not even that if it never saw the link down.
- * And one that does not hear the leader knows of no new witness, so a witness asks whoever is late. */
+/* In a large cluster, asks for statuses that would not come by themselves. An unwatched node
+ * sends just one when its link comes up, and none if it never saw the link go down. A node that
+ * is cut off from the leader does not know of new witnesses, so a witness also asks every node
+ * that is late. */
 static void ask_for_statuses(struct loop *l)
 {
     bool witness = is_witness(l, ctl_me(l->ctl));
@@ -279,8 +290,9 @@ static void ask_for_statuses(struct loop *l)
     }
 }
 
-/* One more node in turn, so that every link is tried now and then and no offset stays old for ever. Each node begins
- * behind its own place, or all would write to the same one. */
+/* Sends a status to one more node, round-robin, so that every link is used now and then and no
+ * replication offset stays stale for ever. Each node starts at its own position in the list, so
+ * that they do not all pick the same receiver. */
 static void send_status_in_turn(struct loop *l)
 {
     bool found;
@@ -290,7 +302,8 @@ static void send_status_in_turn(struct loop *l)
     if (!is_watched(&l->watched, p->id)) health__send_status(l, p);
 }
 
-/* CLUSTER SLOTS lists a replica only if it has data, so all nodes are told when that changes. */
+/* Sends the periodic statuses. CLUSTER SLOTS lists a replica only if it has data, so all nodes
+ * are notified when this node gains or loses its data. */
 static void send_statuses(struct loop *l)
 {
     bool to_all = l->data_is_news;
@@ -305,7 +318,7 @@ static bool should_be_down(const struct loop *l, const struct topo_node *node)
 {
     const struct peer *p = peers__find(l, node->info.id);
     if (p == NULL || health__is_alive(l, p)) return false;
-    /* A new witness needs time to report; until then it would seem to hear everybody. */
+    /* A new witness needs time to report. Until then it would appear to suspect no node. */
     bool witnesses_are_new = is_large(l) && l->now_ms - l->quorum_changed_ms < 2 * period_ms(l);
     if (witnesses_are_new || !is_suspected(l, p)) return node->down;
     uint32_t alive, reports = count_reports(l, p->id, &alive);
@@ -329,7 +342,8 @@ static void judge_nodes(struct loop *l)
     }
 }
 
-/* While this process was stopped the others were not silent: it did not listen. */
+/* Discounts the time during which this process was paused. The peers were not silent then; this
+ * node was not listening. */
 static void discount_pause(struct loop *l)
 {
     uint64_t since_ms = l->health_tick_ms, gap = l->now_ms - since_ms;
@@ -386,7 +400,8 @@ struct cluster_peer membership_peer(const struct loop *l, struct topo_id node)
     uint32_t alive;
     int64_t heard_ms = clock_wall_us(l->opts.ctl.clock) / 1000 - (int64_t)(l->now_ms - p->heard_ms);
     bool silent = !health__is_alive(l, p);
-    bool stale_link = silent && !is_watched(&l->watched, node); /* idle, to a failed node */
+    /* An idle link to a failed node still looks open. */
+    bool stale_link = silent && !is_watched(&l->watched, node);
     return (struct cluster_peer){.ping_ms = silent ? heard_ms : 0,
                                  .pong_ms = p->has_status ? heard_ms : 0,
                                  .connected = peers__is_linked(l, node) && !stale_link,
@@ -399,7 +414,8 @@ void membership_control(const struct loop *l, struct cluster_control *out)
 {
     struct rl_status s;
     ctl_status(l->ctl, &s);
-    /* The log of a node that lost its vote while it was away still says that it has one. */
+    /* Prefer the leader's list of voters: a node that lost its vote while it was away still has
+     * one in its own log. */
     bool told = l->quorum.voters_count > 0, votes = told && health__votes(l, ctl_me(l->ctl));
     for (uint32_t i = 0; i < s.members.count && !told; i++)
         if (s.members.at[i].id == s.id) votes = s.members.at[i].role == RL_VOTER;

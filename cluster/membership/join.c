@@ -1,12 +1,14 @@
-/* A node that is alone joins the cluster of a host:
+/* cluster/membership/join.c: the protocol by which a node that is alone (the joiner) enters the
+ * cluster of another node (the host). Both sides run on the control thread.
  *
  *   joiner                               host
  *     -- JOIN { node, group, slots } -->   proposes ABSORB
  *     <- WELCOME, or REFUSE ------------
- *     -- PULL / <- PIECE ---------------   the topology, which now has the joiner
- *   gives up its own log, and dials all nodes as one of them
+ *     -- PULL / <- PIECE ---------------   sends the topology, which now lists the joiner
+ *   discards its own Raft log, and dials all nodes as a member
  *
- * A joiner that crashes half way is still alone, and listed in the cluster; another MEET completes it. */
+ * A joiner that crashes halfway is still alone, although the cluster lists it. Another CLUSTER
+ * MEET completes the join. */
 #include <stdio.h>
 
 #include "cluster/control/loop_priv.h"
@@ -26,7 +28,7 @@ void join__begin(struct loop *l, struct topo_id host)
     buf_init(&l->joining.snapshot, MEM_CLUSTER);
 }
 
-/* why NULL: nothing was refused. */
+/* Ends the attempt to join. If `why` is not NULL, the CLUSTER MEET fails with that text. */
 static void end_joining(struct loop *l, const char *why)
 {
     if (why != NULL) meet__refused(l, l->joining.host, why);
@@ -54,12 +56,13 @@ void join__on_refuse(struct loop *l, struct peer *from, const union meta_message
     char why[LOOP_WHY_BYTES] = "";
     for (size_t i = 0; i < m->text.len && i < sizeof why - 1; i++) {
         uint8_t c = m->text.data[i];
-        why[i] = (char)(c >= ' ' && c < 0x7f ? c : '?'); /* it goes into the log and into a reply */
+        /* Sanitise the text, since it goes into the server log and into a reply. */
+        why[i] = (char)(c >= ' ' && c < 0x7f ? c : '?');
     }
     if (topo_id_equal(from->id, l->joining.host))
         end_joining(l, why);
     else
-        meet__refused(l, from->id, why); /* it declines an invitation */
+        meet__refused(l, from->id, why); /* The peer has declined our invitation. */
 }
 
 static void send_join(struct loop *l)
@@ -67,8 +70,8 @@ static void send_join(struct loop *l)
     struct topo_range *ranges = mem_alloc(MEM_CLUSTER, TOPOLOGY_RANGES_MAX * sizeof *ranges);
     struct topo_absorb join;
     bool alone = topology_absorb_body(loop__topology(l), ranges, &join);
-    join.node.incarnation =
-        ctl_incarnation(l->ctl); /* later than any that the cluster has forgotten */
+    /* This incarnation is later than any under which the cluster may have forgotten the node. */
+    join.node.incarnation = ctl_incarnation(l->ctl);
     ctl_freeze(l->ctl, CTL_JOINING);
     l->joining.send_at_ms = l->now_ms + LOOP_REPEAT_MS;
     if (alone) loop__send(l, l->joining.host, META_JOIN, &topo_absorb_wire, &join);
@@ -99,7 +102,7 @@ static void joiner_tick(struct loop *l)
     else if (l->now_ms >= j->until_ms)
         end_joining(l, "it has stopped answering");
     else if (bus_find(l->bus, j->host) == NULL)
-        end_joining(l, NULL); /* the meeting dials again, and begins anew */
+        end_joining(l, NULL); /* The link is gone; meet.c redials and starts over. */
     else if (l->now_ms >= j->send_at_ms && ctl_is_idle(l->ctl))
         send_join(l);
 }
@@ -142,7 +145,7 @@ void join__on_join(struct loop *l, struct peer *from, const union meta_message *
         admit(l, &m->join);
     else if (group != NULL && topo_id_equal(group->id, m->join.group))
         loop__send(l, from->id, META_WELCOME, NULL, NULL);
-    else /* It may have been a voter, and has lost its votes. */
+    else /* The node may have been a voter, and its reset erased its Raft log and votes. */
         refuse(l, from->id,
                "the cluster still lists the joining node from before its reset: CLUSTER FORGET it "
                "first");
@@ -189,7 +192,8 @@ static void free_admissions(struct loop *l, bool all)
     }
 }
 
-/* After ctl_tick(), which proposes the host's own address: the joiner finds that in its first topology. */
+/* Must run after ctl_tick(), which proposes the host's own address, so that the joiner finds
+ * that address in its first topology. */
 void join__tick(struct loop *l)
 {
     if (!topo_id_is_none(l->joining.host)) joiner_tick(l);

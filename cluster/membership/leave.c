@@ -1,5 +1,7 @@
-/* CLUSTER FORGET and RESET. A node is removed in steps, each chosen by what the topology says now: its vote, its slots,
- * its place in its group, the node. A reset removes the node itself in this way and then gives up its log. */
+/* cluster/membership/leave.c: CLUSTER FORGET and RESET, on the control thread. A node is removed
+ * in steps, each chosen from the current topology: first its vote, then its slots, its group
+ * membership, and the node itself. A reset removes this node in the same way and then discards
+ * its Raft log. */
 #include <stdio.h>
 
 #include "cluster/control/loop_priv.h"
@@ -14,7 +16,7 @@ struct removal {
     struct membership_call *caller;
     struct topo_id node;
     bool is_reset, new_id;
-    uint64_t begun_ms, leader_ms; /* the latter: when somebody was last known to lead */
+    uint64_t begun_ms, leader_ms; /* When the removal began, and when a leader was last known. */
     struct ctl_call call;
     bool proposing;
     char error[CTL_TEXT_BYTES];
@@ -33,7 +35,8 @@ void membership_forget(struct loop *l, struct membership_call *call, struct topo
 {
     const struct topology *t = loop__topology(l);
     char error[64];
-    /* Tools send the command to every node, and take an error of the second one for a failure. */
+    /* Forgetting an already forgotten node succeeds. Tools send the command to every node, and
+     * would treat an error from the second node as a failure. */
     if (topology_node_find(t, node) != NULL || topology_forgot(t, node)) {
         add(l, (struct removal){.caller = call, .node = node});
         return;
@@ -86,7 +89,8 @@ static void release_slots(struct loop *l, struct removal *r, const struct topo_g
     mem_free(MEM_CLUSTER, ranges, TOPOLOGY_RANGES_MAX * sizeof *ranges);
 }
 
-/* Slots are taken only from a primary that has failed and that nobody could succeed. */
+/* Returns why a primary cannot be forgotten, or NULL. Slots are taken away only from a primary
+ * that is down and has no replica to succeed it. */
 static const char *why_needed(const struct topo_node *node, const struct topo_group *g)
 {
     if (g->members_count > 1)
@@ -136,7 +140,7 @@ static void start_afresh(struct loop *l, struct removal *r)
     if (rc != RC_OK && r->error[0] == '\0') fail(r, rc_text(rc));
 }
 
-/* True: it is over. */
+/* Advances a removal by one step. Returns true when it has ended. */
 static bool go_on(struct loop *l, struct removal *r)
 {
     const struct topology *t = loop__topology(l);
@@ -148,7 +152,7 @@ static bool go_on(struct loop *l, struct removal *r)
         return !r->proposing;
     }
     if (node == NULL)
-        r->error[0] = '\0'; /* whoever did it */
+        r->error[0] = '\0'; /* The node is gone, even if another request removed it. */
     else if (no_leader)
         fail(r, CTL_NO_QUORUM);
     else if (l->now_ms - r->begun_ms >= REMOVAL_MS)

@@ -1,27 +1,33 @@
-/* CLUSTER MEET: dial, ask the other node what it is, and decide who joins whom (join.c). Only a node that is alone
- * ever joins, so two clusters are never merged. The question is repeated until both are in one cluster:
- * lost messages and meetings that cross need no other handling. */
+/* cluster/membership/meet.c: CLUSTER MEET, on the control thread. The node dials the address,
+ * asks the other node for its offer (its cluster size and whether it has keys), and decides
+ * which of the two joins the other; join.c does the rest.
+ *
+ * Only a node that is alone ever joins, so two clusters are never merged. The request is
+ * repeated until both nodes are in one cluster, so lost messages and simultaneous meetings need
+ * no other handling. */
 #include <stdio.h>
 
 #include "cluster/control/loop_priv.h"
 #include "shard/base/log.h"
 
-#define NO_ANSWER_MS 1000u /* then the caller does not wait any longer */
-#define REJECTIONS_MAX 3u  /* one may be due to a former link that is just closing */
-#define MEETING_MS 15000u  /* at least */
+/* Without an answer for this long, the caller gets OK and the meeting continues. */
+#define NO_ANSWER_MS 1000u
+#define REJECTIONS_MAX 3u /* One rejection may be caused by an old link that is just closing. */
+/* A meeting is tried for this long, or for the node timeout if that is longer. */
+#define MEETING_MS 15000u
 
 struct meeting {
     struct meeting *next;
-    struct membership_call *call; /* NULL: answered */
+    struct membership_call *call; /* NULL once the caller has been answered. */
     struct bus_address address;
-    struct topo_id node; /* none: nobody has answered yet */
+    struct topo_id node; /* The node at that address; all zeros until it answers. */
     uint64_t begun_ms, send_at_ms;
-    uint32_t rejections; /* of links, in a row */
+    uint32_t rejections; /* Consecutive rejected dials. */
     bool dialling, is_self, refused;
-    char why[LOOP_WHY_BYTES]; /* of a refusal, or of the last dial that failed */
+    char why[LOOP_WHY_BYTES]; /* The reason for the refusal, or for the last failed dial. */
 };
 
-/* ---- who joins whom */
+/* ---- deciding which node joins */
 
 static struct meta_offer own_offer(const struct loop *l)
 {
@@ -31,13 +37,16 @@ static struct meta_offer own_offer(const struct loop *l)
                                .seeds = seeds__others(l)};
 }
 
-/* A node without keys joins rather than one with keys, so that a cluster keeps the identity of its data. */
+/* Ranks a node for joining: the higher rank joins, and 0 cannot. A node without keys joins in
+ * preference to one with keys, so that the data keeps its cluster id. */
 static uint32_t readiness(struct meta_offer offer)
 {
     return offer.nodes > 1 ? 0 : offer.has_keys ? 1 : 2;
 }
 
-/* It brings its slots along, which the host checks against its own. Keys without any slot would belong to nobody. */
+/* Returns true if this node may join another cluster. It must be alone. It brings its slots,
+ * which the host checks against its own; if it has keys but no slots, those keys would be
+ * orphaned. */
 bool meet__can_join(struct loop *l)
 {
     const struct topo_group *own = loop__own_group(l);
@@ -65,7 +74,8 @@ void meet__on_offer(struct loop *l, struct peer *from, const union meta_message 
     seeds__on_offer(l, from->id, &m->offer);
     if (!is_meeting(l, from->id) || !topo_id_is_none(l->joining.host)) return;
     struct meta_offer ours = own_offer(l), theirs = m->offer;
-    /* If both can, the ids decide: nodes that meet each other at the same time never wait in a circle. */
+    /* If both rank equally, the higher id joins, so nodes that meet at the same time never wait
+     * for each other in a cycle. */
     uint32_t mine = meet__can_join(l) ? readiness(ours) : 0, other = readiness(theirs);
     if (mine > other ||
         (mine > 0 && mine == other && topo_id_compare(ctl_me(l->ctl), from->id) > 0))
@@ -137,7 +147,7 @@ static void answer(struct meeting *m, const char *why)
     m->call = NULL;
 }
 
-/* True: it is over, and was answered. */
+/* Returns true if the meeting is over. Its caller has then been answered. */
 static bool has_ended(const struct loop *l, struct meeting *m)
 {
     const struct peer *p = peers__find(l, m->node);

@@ -1,5 +1,9 @@
-/* cluster/membership/membership.h: nodes that come, fail and go. All on the loop's thread. Why it works as it does:
- * docs/adr/0016-membership.md. */
+/* cluster/membership/membership.h: adds nodes to the cluster, detects their failures, removes
+ * them, and chooses the Raft voters. Everything here runs on the control thread.
+ *
+ * Nodes keep a link to each other and exchange status messages. Only a few of them vote; the
+ * others are observers, to which the leader pushes committed entries.
+ * docs/adr/0016-membership.md gives the reasons. */
 #ifndef MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
 #define MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
 
@@ -8,50 +12,60 @@
 #include "cluster/topology/show.h"
 
 struct membership_settings {
-    uint64_t node_timeout_ms;  /* a node that is silent for so long has failed */
-    uint64_t voter_timeout_ms; /* a voter that is silent for so long is replaced */
-    /* When so many nodes have met and no slot has an owner, slots and replicas are dealt out, once. 0: never. */
+    uint64_t node_timeout_ms;  /* A node that is silent for this long is suspected. */
+    uint64_t voter_timeout_ms; /* A voter that is silent for this long is replaced. */
+    /* Once initial_nodes nodes have met and no slot has an owner, the leader distributes slots
+     * and replicas among them, one time only. 0 disables this. */
     uint32_t initial_nodes, initial_replicas;
 };
 void membership_configure(struct loop *l, const struct membership_settings *settings);
-/* Whether cluster-initial-nodes has made the layout, and with how many replicas of each primary. */
+/* Returns true if cluster-initial-nodes is set and the initial layout is finished. *replicas_out
+ * gets the configured number of replicas per primary. */
 bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out);
-/* Until then nobody knows whether the node has keys: it joins nobody and takes nobody in. */
+/* Reports that the node has loaded its data. Until then it is unknown whether it has keys, so it
+ * neither joins a cluster nor takes in another node. */
 void membership_data_loaded(struct loop *l);
 
-/* Embedded in what waits for it. `done` comes once, perhaps at once; `error` is NULL if all went well. */
+/* The caller embeds this in its own state. `done` is called exactly once, possibly before the
+ * request returns, with a NULL `error` on success. */
 struct membership_call {
     void (*done)(struct membership_call *call, const char *error);
 };
-/* This node joins the cluster at that bus address, or the node there joins this one. If nobody answers, the call
- * ends well after a second and the node keeps trying until the node timeout, as Redis does. */
+/* CLUSTER MEET: this node joins the cluster at that bus address, or the node there joins this
+ * one. If the address does not answer, the call succeeds after a second and the node keeps
+ * trying in the background for at least the node timeout, as Redis does. */
 void membership_meet(struct loop *l, struct membership_call *call, const char *address);
 void membership_forget(struct loop *l, struct membership_call *call, struct topo_id node);
-/* Has itself forgotten, if a majority can be reached, and becomes a cluster of one. */
+/* CLUSTER RESET: removes this node from its cluster, if a majority can be reached, and makes it
+ * a cluster of one. */
 void membership_reset(struct loop *l, struct membership_call *call, bool new_id);
 
-/* One round of `cluster-join`: a node alone asks these addresses and joins; a member looks for lost peers there.
- * complete: every name could be resolved. */
+/* membership_try_seeds() runs one round of `cluster-join`. A node that is alone asks these
+ * addresses and joins a cluster; a member looks there for peers that it has lost. `complete`
+ * means that every seed name was resolved. */
 #define MEMBERSHIP_SEEDS_MAX 32u
 void membership_try_seeds(struct loop *l, const struct bus_address *seeds, uint32_t count,
                           bool complete);
 
-/* The majority is lost for good: the node goes on with the topology that it has, under a new cluster id (recover.c).
- * One survivor founds the new Raft log, and the others follow with the id that it has drawn. False: why_out says why not. */
+/* These recover from a permanently lost majority: the node keeps its topology, under a new
+ * cluster id (recover.c). One survivor founds the new Raft log and picks the id, and the others
+ * follow with that id. On false, why_out has the reason. */
 MUST_CHECK bool membership_found_anew(struct loop *l, char *why_out, size_t why_bytes);
 MUST_CHECK bool membership_follow_anew(struct loop *l, struct topo_cluster_id cluster,
                                        char *why_out, size_t why_bytes);
 
-/* Gossip spreads this node's vitals, if they are news. */
+/* Offers this node's vitals to gossip, which spreads them if they have changed enough. */
 void membership_offer_vitals(struct loop *l, const struct node_vitals *vitals);
-/* What is known of a node beside the topology. The vitals are valid until the end of the callback. */
+/* Returns what this node knows of another node apart from the topology. The vitals are valid
+ * until the current callback returns. */
 struct sighting membership_sighting(const struct loop *l, struct topo_id node);
 
-/* What this node sees of another one, and of the control log. */
+/* Returns what this node observes of another node, for CLUSTER NODES. */
 struct cluster_peer membership_peer(const struct loop *l, struct topo_id node);
-bool membership_reaches_majority(const struct loop *l); /* it has links to most voters */
-/* For a node that is about to stop. False: the Raft majority needs its vote, which the leader is moving to another node;
- * ask again. */
+/* True if this node has links to a majority of the voters, counting itself. */
+bool membership_reaches_majority(const struct loop *l);
+/* For a node that is about to stop. Returns false if the Raft majority still needs its vote. It
+ * has then asked the leader to move the vote to another node, and the caller should ask again. */
 bool membership_can_spare_vote(struct loop *l);
 void membership_control(const struct loop *l, struct cluster_control *out);
 

@@ -1,13 +1,19 @@
-/* How nodes without a vote follow the topology: the leader pushes them the entries that it applies. A node that has
- * missed one, or stays behind a peer, pulls from that peer: entries of its backlog if it has them, else a snapshot. */
+/* cluster/membership/observe.c: keeps the topology current on observers, the nodes without a
+ * vote. Runs on the control thread.
+ *
+ * The leader pushes the entries that it applies. A node that has missed one, or stays behind a
+ * peer, pulls from that peer, which sends entries from its backlog if it has them and otherwise
+ * a snapshot. */
 #include "cluster/control/loop_priv.h"
 
 #define PIECE_BYTES (256u << 10)
-#define BEHIND_MS 200u /* entries that are on their way arrive sooner */
+#define BEHIND_MS 200u /* Wait this long before pulling, since entries in flight arrive sooner. */
 #define PULL_TIMEOUT_MS 2000u
-#define PUSHES_PER_MS 40u /* in a large cluster: entries are gathered to stay below this rate */
+/* In a large cluster, entries are batched to keep the messages below this rate. */
+#define PUSHES_PER_MS 40u
 
-/* False: the backlog has nothing that follows this version. */
+/* Sends all backlog entries after `version`. Returns false if the backlog has none that directly
+ * follows it. */
 static bool send_backlog(struct loop *l, struct topo_id to, uint64_t version)
 {
     do {
@@ -40,7 +46,7 @@ void observe__on_apply(void *loop, const struct ctl_delta *delta)
     struct loop *l = loop;
     if (!l->is_open || l->bus == NULL) return;
     if (delta->index < topology_version(loop__topology(l)))
-        return; /* the log is read again after a start */
+        return; /* The Raft log is being replayed after a start. */
     if (delta->after != l->backlog.version) l->pushed_version = delta->after;
     delta_backlog_add(&l->backlog, delta);
     if (!cluster_is_large(loop__topology(l))) observe__push(l);
@@ -54,7 +60,7 @@ void observe__on_deltas(struct loop *l, struct peer *from, const union meta_mess
         observe__end_pull(l);
 }
 
-/* ---- the node that pulls */
+/* ---- the pulling side */
 
 static void ask(struct loop *l)
 {
@@ -119,13 +125,14 @@ void observe__tick(struct loop *l)
     if (is_behind(l) && l->now_ms - pull->ahead_ms >= BEHIND_MS) observe__pull(l, pull->ahead);
 }
 
-/* ---- the node that is asked */
+/* ---- the serving side */
 
 void observe__on_pull(struct loop *l, struct peer *from, const union meta_message *m)
 {
     struct buf *snapshot = &from->snapshot;
     uint64_t offset = m->pull.offset;
-    if (!from->listed && !peers__is_linked(l, from->id)) return; /* a stranger */
+    /* The node is neither in the topology nor of this cluster. */
+    if (!from->listed && !peers__is_linked(l, from->id)) return;
     if (m->pull.version != 0 && send_backlog(l, from->id, m->pull.version)) return;
     if (offset == 0) {
         snapshot->len = 0;

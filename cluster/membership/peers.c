@@ -1,15 +1,19 @@
-/* The other nodes, and who of them has a link: every node of the topology is dialled; a link with any other node is
- * closed after a short while. */
+/* cluster/membership/peers.c: keeps the list of peers and their bus links in line with the
+ * topology, on the control thread. Every node of the topology is dialled, and a link with any
+ * other node is closed after a short while. */
 #include "cluster/control/loop_priv.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
-#define NEWCOMER_MS                                                                                \
-    2000u /* a node that joins dials first: until then it would refuse us as another cluster */
-#define GUEST_MS 3000u /* enough for a forgotten node to hear that it is */
+#define NEWCOMER_MS /* Long enough for a forgotten node to learn that it was forgotten. */
+/* The delay before dialling a new node. Until it has finished joining it would reject us as
+     * another cluster, so it gets time to dial first. */
+2000u
+#define GUEST_MS 3000u
 
-static int compare_peer(const void *key, const void *element)
+    static int
+    compare_peer(const void *key, const void *element)
 {
     const struct peer *p = element;
     return topo_id_compare(*(const struct topo_id *)key, p->id);
@@ -110,7 +114,7 @@ static void unlist(const struct loop *l, struct peer *p)
     p->listed = false;
 }
 
-/* Nodes and peers are both sorted by id: one pass merges them. */
+/* Updates the peers from the topology. Both lists are sorted by id, so one pass merges them. */
 void peers__take_topology(struct loop *l, bool dial_now)
 {
     const struct topology *t = loop__topology(l);
@@ -135,7 +139,8 @@ static void dial(struct loop *l, struct peer *p)
     const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
     p->dial_at_ms = 0;
     if (node == NULL) return;
-    /* An address that is a name is refused here: the owner of the loop resolves it and tells the bus. */
+    /* The bus refuses a host name. node/cluster/discover.c resolves it and gives the bus the
+     * address. */
     enum rc rc =
         bus_peer_add(l->bus, p->id, bus_address_of(node->info.ip, node->info.bus_port).text);
     (void)rc;
@@ -157,9 +162,10 @@ void peers__tick(struct loop *l)
     }
 }
 
-/* ---- the address of this node, if none is announced */
+/* ---- finding this node's IP address, if none is configured */
 
-/* Our end of the link if the bus listens there, else the address that it listens on which reaches farthest. */
+/* Returns the local address of the link if the bus listens on it. Otherwise returns the bind
+ * address with the widest scope. */
 static const char *reachable_ip(const struct bus_opts *bus, const char *local_ip)
 {
     const char *best = "";
@@ -177,6 +183,6 @@ void peers__learn_ip(struct loop *l, struct topo_id by_link_with)
     if (l->knows_ip || node == NULL || node->local_ip[0] == '\0') return;
     const char *ip = reachable_ip(&l->opts.bus, node->local_ip);
     ctl_set_found_ip(l->ctl, ip);
-    l->knows_ip =
-        sock_scope_of(ip) != SOCK_LOOPBACK; /* a link with another machine may tell a better one */
+    /* After a loopback address, a link to another machine may still reveal a better one. */
+    l->knows_ip = sock_scope_of(ip) != SOCK_LOOPBACK;
 }

@@ -1,5 +1,6 @@
-/* cluster/membership/place.h: what is known of a node beside the topology, and where it runs, for keeping copies and
- * votes apart. */
+/* cluster/membership/place.h: what is known of a node apart from the topology, and its place
+ * (zone and machine). Places are used to spread data copies and Raft votes over failure domains.
+ * The functions are pure. */
 #ifndef MOON_CLUSTER_MEMBERSHIP_PLACE_H
 #define MOON_CLUSTER_MEMBERSHIP_PLACE_H
 
@@ -8,16 +9,18 @@
 
 struct sighting {
     bool alive;
-    uint64_t silent_ms;               /* 0 for a node that this one does not watch */
-    const struct node_vitals *vitals; /* NULL: none have come */
+    /* How long it has been silent; 0 if it is alive or this node does not watch it. */
+    uint64_t silent_ms;
+    const struct node_vitals *vitals; /* NULL if none have arrived. */
 };
 
-/* Checksums of the names; 0: not known. */
+/* Checksums of the zone name and the machine name; 0 if unknown. */
 struct place {
     uint32_t zone, machine;
 };
 
-/* A node that names no machine, or whose vitals are not known (NULL), is located by its IP address. */
+/* Returns a node's place. Its IP address stands for the machine if it names none or `vitals` is
+ * NULL. */
 static inline struct place place_of(const struct topo_node_info *info,
                                     const struct node_vitals *vitals)
 {
@@ -27,7 +30,8 @@ static inline struct place place_of(const struct topo_node_info *info,
                               machine.len > 0 ? crc32c(1, machine.data, machine.len) | 1 : 0};
 }
 
-/* How bad it is that two copies are at these places. A shared zone weighs more than any number of shared machines. */
+/* Returns the penalty for having two copies at these places. A shared zone costs more than any
+ * number of shared machines. */
 static inline uint32_t place_overlap(struct place a, struct place b)
 {
     return (a.zone != 0 && a.zone == b.zone ? 1024u : 0u) +

@@ -1,8 +1,10 @@
-/* CLUSTER RECOVER, on the control thread. The survivors of a lost majority keep their ids, their slots and their data, and
- * replace only the Raft log. A new cluster id keeps the lost nodes out, should they come back with the old log.
+/* cluster/membership/recover.c: CLUSTER RECOVER, on the control thread. The survivors of a lost
+ * majority keep their ids, their slots and their data, and replace only the Raft log. A new
+ * cluster id keeps the lost nodes out, should they come back with the old log.
  *
- * All survivors have a prefix of the same history, so a follower simply catches up with the founder. That is wrong only for
- * a node that knows more than the founder did. The new id holds the founder's version, so that such a node can refuse. */
+ * All survivors have a prefix of the same history, so a follower simply catches up with the
+ * founder. That would be wrong for a node that knows more than the founder did. The new id
+ * contains the founder's topology version, so that such a node can refuse. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -10,7 +12,7 @@
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 
-#define VERSION_AT 10u /* the bytes of the id from here on */
+#define VERSION_AT 10u /* The cluster id holds the founder's version from this byte on. */
 
 static uint64_t version_in(struct topo_cluster_id id)
 {

@@ -1,6 +1,10 @@
-/* `cluster-join`. A node that is alone asks all seeds what they are. If one is in a cluster, it meets that one. A new
- * cluster is founded only when every seed has answered that it is alone, and then all meet the same seed: so nodes that
- * start together make one cluster, and a node that lost its disk founds no second one while the first is out of reach. */
+/* cluster/membership/seeds.c: joins a cluster through the seed addresses of `cluster-join`, on
+ * the control thread.
+ *
+ * A node that is alone asks every seed for its offer, and meets a seed that is already in a
+ * cluster. A new cluster is founded only when every seed has answered that it is alone, and then
+ * all nodes meet the same seed. So nodes that start together form one cluster, and a node that
+ * lost its disk does not found a second one while the first is unreachable. */
 #include "cluster/control/loop_priv.h"
 #include "shard/base/log.h"
 
@@ -30,9 +34,11 @@ static struct seed *find(struct seeds *s, const char *address)
     return NULL;
 }
 
-/* ---- whom to meet */
+/* ---- choosing the seed to meet */
 
-/* A seed that knows fewer seeds (its DNS answer is older) may be founding a cluster with those: it goes first. */
+/* Returns a seed to wait for before founding a cluster, or NULL. That is one that has not
+ * answered, or one that knows fewer seeds (its DNS answer is older) and may be founding a
+ * cluster with those. */
 static const struct seed *awaited(const struct loop *l)
 {
     uint32_t others = seeds__others(l);

@@ -1,3 +1,6 @@
+/* cluster/membership/voter_plan.c: plans the Raft voters: one, three or five by cluster size,
+ * spread over zones and machines, and mostly replicas. It is pure, and the leader's control
+ * thread calls it. */
 #include "cluster/membership/voter_plan.h"
 
 #include <stddef.h>
@@ -5,8 +8,9 @@
 #include "shard/base/limits.h"
 
 struct census {
-    uint32_t wanted, voters, staying,
-        alive; /* voters: that should be, that are, that do not retire, that are alive */
+    /* How many voters there should be, how many there are, how many are not retiring, and how
+     * many are alive. */
+    uint32_t wanted, voters, staying, alive;
     uint32_t candidates, voting_replicas;
     const struct voter_node *voter[RAFT_MEMBERS_MAX];
     const struct voter_node *candidate, *learner;
@@ -20,7 +24,8 @@ static uint32_t voters_beside(const struct census *c, const struct voter_node *n
     return count;
 }
 
-/* One in a zone, then on a machine, with few voters; then one that is on its way in already; then the oldest. */
+/* Ranks a candidate; lower is better. The best shares its zone, then its machine, with the
+ * fewest voters. Among equals a learner wins, and is_better() then prefers the oldest node. */
 static uint32_t cost_of(const struct census *c, const struct voter_node *n)
 {
     return 2 * voters_beside(c, n) + (n->role != VOTER_LEARNER);
@@ -67,7 +72,8 @@ static struct voter_step step(const struct census *c, enum voter_action action,
         .action = action, .raft_id = n->raft_id, .some_failed = c->alive < c->voters};
 }
 
-/* A dead voter goes before its successor comes: the other order would raise the majority that is needed. */
+/* Returns a dead voter to remove, or NULL. It is removed before its successor is added, because
+ * the other order would raise the majority that is needed. */
 static const struct voter_node *dead_voter_to_remove(const struct census *c)
 {
     for (uint32_t i = 1; i < c->voters; i++) {
@@ -78,7 +84,8 @@ static const struct voter_node *dead_voter_to_remove(const struct census *c)
     return NULL;
 }
 
-/* The first to lose its vote is in the place with the most voters; then it is a primary. */
+/* Ranks a voter for losing its vote; higher goes first. That is the one that shares its place
+ * with the most voters, and among equals a primary. */
 static uint32_t demotion_rank(const struct census *c, const struct voter_node *n)
 {
     return 2 * voters_beside(c, n) + !n->replica;
@@ -100,12 +107,13 @@ static bool all_well(const struct census *c)
     return c->alive == c->voters && c->staying == c->voters && c->voters == c->wanted;
 }
 
-/* Also for an exchange that spreads the votes better: the voter that is then too many goes next. */
+/* Returns true if the best candidate should get a vote, because voters are missing or because it
+ * spreads the votes better. In the second case a later step demotes the surplus voter. */
 static bool needs_candidate(const struct census *c)
 {
     if (c->candidate == NULL) return false;
     if (c->voters == 1 && c->staying == 1 && c->candidates == 1)
-        return false; /* two are less available than one */
+        return false; /* Two voters are less available than one. */
     if (c->staying != c->wanted) return c->staying < c->wanted;
     const struct voter_node *crowded = live_follower(c, false);
     return all_well(c) && crowded != NULL &&
@@ -113,7 +121,7 @@ static bool needs_candidate(const struct census *c)
                voters_beside(c, crowded);
 }
 
-/* Whether n could take the vote of a primary, with the votes spread no worse than now. */
+/* Returns true if n could take over the vote of a primary without spreading the votes worse. */
 static bool can_replace_primary(const struct census *c, const struct voter_node *n)
 {
     for (uint32_t i = 1; i < c->voters; i++) {
@@ -125,7 +133,8 @@ static bool can_replace_primary(const struct census *c, const struct voter_node 
     return false;
 }
 
-/* Replicas should hold the majority: a failover needs it just when primaries are lost. */
+/* Returns a replica that should get a vote, or NULL. Replicas should hold the majority, because
+ * a failover needs it exactly when primaries are lost. */
 static const struct voter_node *replica_to_add(const struct census *c,
                                                const struct voter_node *nodes, uint32_t count)
 {
@@ -148,7 +157,8 @@ struct voter_step voter_plan(const struct voter_node *nodes, uint32_t count)
     if (c.learner != NULL) return step(&c, VOTER_REMOVE, c.learner);
     const struct voter_node *stays = live_follower(&c, false);
     if (nodes[0].retiring && stays != NULL) return step(&c, VOTER_TRANSFER, stays);
-    /* A live voter becomes a learner first: so it hears that it has no vote, and starts no elections. */
+    /* A live voter becomes a learner before it is removed, so that it learns that it has no vote
+     * and starts no elections. */
     n = live_follower(&c, true);
     if (n == NULL && c.staying > c.wanted) n = stays;
     bool majority_stays = 2 * (c.alive - 1) > c.voters - 1;

@@ -1,17 +1,20 @@
-/* cluster/membership/voter_plan.h: the next step towards the voters that a cluster should have. Pure. */
+/* cluster/membership/voter_plan.h: computes the next step towards the set of Raft voters that
+ * the cluster should have. It is a pure function, which the leader's control thread calls. */
 #ifndef MOON_CLUSTER_MEMBERSHIP_VOTER_PLAN_H
 #define MOON_CLUSTER_MEMBERSHIP_VOTER_PLAN_H
 
 #include "cluster/membership/place.h"
 
-enum voter_role { VOTER_OUTSIDE, VOTER_LEARNER, VOTER_VOTES }; /* in Raft's configuration */
+/* A node's role in the Raft configuration. */
+enum voter_role { VOTER_OUTSIDE, VOTER_LEARNER, VOTER_VOTES };
 struct voter_node {
     uint64_t raft_id;
     struct place place;
     enum voter_role role;
     bool alive;
-    bool failed;   /* not alive for so long that it is to be replaced */
-    bool retiring; /* forgotten, or about to be */
+    /* It has been silent for the voter timeout, or its log has failed, so it should be replaced. */
+    bool failed;
+    bool retiring; /* It has been forgotten, or should give up its vote. */
     bool replica;
 };
 
@@ -26,10 +29,10 @@ enum voter_action {
 struct voter_step {
     enum voter_action action;
     uint64_t raft_id;
-    bool some_failed; /* a voter is not alive */
+    bool some_failed; /* At least one voter is not alive. */
 };
 
-/* nodes[0] is the leader. */
+/* Returns the next step. nodes[0] must be the leader. */
 struct voter_step voter_plan(const struct voter_node *nodes, uint32_t count);
 
 #endif

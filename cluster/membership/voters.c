@@ -1,10 +1,11 @@
-/* The leader keeps the voters at one, three or five: it describes the nodes to voter_plan() and takes the step that
- * comes back, one at a time. Nothing is remembered between steps, so any later leader goes on from where it was. */
+/* cluster/membership/voters.c: keeps the number of Raft voters at one, three or five, on the
+ * leader's control thread. It describes the nodes to voter_plan() and carries out the step that
+ * comes back, one at a time. No plan is stored between steps, so a new leader simply continues. */
 #include "cluster/control/loop_priv.h"
 #include "cluster/membership/voter_plan.h"
 #include "shard/base/log.h"
 
-#define RETIRING_MS 2000u /* after the last request: whoever asked has given up, or is done */
+#define RETIRING_MS 2000u /* A request to retire expires after this long unless it is repeated. */
 #define LEADER_DISK_WAIT_MS 1500u
 
 static void mark_retiring(struct loop *l, struct topo_id node)
@@ -33,7 +34,9 @@ bool membership_can_spare_vote(struct loop *l)
         const struct peer *p = l->peers.at[i];
         if (p->listed && health__is_alive(l, p)) (*(health__votes(l, p->id) ? &voters : &others))++;
     }
-    bool retires = l->now_ms < l->retiring_until_ms; /* a pair's vote is then on its way */
+    /* If this node is already retiring and the only other live node is a voter, the vote is
+     * still being handed over. */
+    bool retires = l->now_ms < l->retiring_until_ms;
     if (2 * voters > l->quorum.voters_count || (others == 0 && !(retires && voters > 0)))
         return true;
     voters__retire(l, ctl_me(l->ctl));
@@ -45,7 +48,8 @@ static bool is_replica_in(const struct topo_group *g, struct topo_id node)
     return g != NULL && !topo_id_equal(g->primary, node);
 }
 
-/* A node is silent but not marked as down. New voters would count its silence from the start. */
+/* Returns true if a node is silent but not yet marked down. New voters would restart the count
+ * of its silence and so delay the verdict. */
 static bool awaits_verdict(const struct loop *l)
 {
     for (uint32_t i = 0; i < l->peers.count; i++) {
@@ -56,8 +60,8 @@ static bool awaits_verdict(const struct loop *l)
     return false;
 }
 
-/* Roles count only when the slot map has not changed for the voter timeout, so that no vote moves for their sake in the
- * middle of failovers or of a rolling restart. */
+/* Records which nodes are replicas. Roles count only after the slot map has been unchanged for
+ * the voter timeout, so that they move no votes during failovers or a rolling restart. */
 static void update_roles(struct loop *l)
 {
     const struct topology *t = loop__topology(l);
@@ -149,7 +153,8 @@ static void take_step(struct loop *l, struct voter_step step)
         log_notice("cluster", "node %s %s the control log", node.text, actions[step.action].words);
 }
 
-/* A leader whose disk hangs keeps sending heartbeats, so the followers would never replace it. */
+/* Transfers the leadership to a healthy voter. A leader whose disk hangs keeps sending
+ * heartbeats, so the followers would never replace it. */
 static void give_way(struct loop *l)
 {
     for (uint32_t i = 0; i < l->quorum.voters_count; i++) {

@@ -1,5 +1,5 @@
-/* Every relation between the parts of a topology. Restoring a snapshot ends with it, tests call it after
- * every entry. */
+/* cluster/topology/check.c: checks every invariant of a topology, on the caller's thread.
+ * Restoring a snapshot ends with this check, and tests run it after every entry. */
 #include "cluster/topology/topology_priv.h"
 
 static bool wrong(struct buf *why, const char *what, struct topo_id id)
@@ -42,7 +42,7 @@ static bool check_member(const struct topology *t, const struct topo_group *g, u
     return true;
 }
 
-/* `seen`: nodes that other groups have, by their place. */
+/* `seen` flags, by node index, the nodes that were already found in a group. */
 static bool check_group(const struct topology *t, const struct topo_group *g, bool *seen,
                         struct buf *why)
 {
@@ -126,7 +126,8 @@ static bool check_marks(const struct topology *t, struct buf *why)
     return text == NULL;
 }
 
-/* `moving`: a bit for each slot of the open migrations so far. */
+/* Checks an open migration. `moving` has a bit for each slot of the open migrations checked so
+ * far. */
 static bool check_open(const struct topology *t, const struct topo_migration *m, uint64_t *moving,
                        struct buf *why)
 {

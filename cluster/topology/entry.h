@@ -1,16 +1,18 @@
-/* cluster/topology/entry.h: entries of the control log as structs, and their bytes. What each one asks
- * for before it is applied, and what it then does, stands in docs/internals/formats/topology.md; its texts of
- * refusal in the file that applies it (nodes.c, _groups.c, _slots.c, _items.c).
+/* cluster/topology/entry.h: the entries of the Raft log as structs, and their encoding. Any
+ * thread may use them. docs/internals/formats/topology.md gives the preconditions and the effect
+ * of each entry type; the refusal texts are in the file that applies it (nodes.c, groups.c,
+ * slots.c or items.c).
  *
- * Numbers here are written to disks and to other nodes: never reused, never changed. */
+ * The numbers in this file are stored on disk and sent to other nodes. Never change or reuse
+ * one. */
 #ifndef MOON_CLUSTER_TOPOLOGY_ENTRY_H
 #define MOON_CLUSTER_TOPOLOGY_ENTRY_H
 
 #include "cluster/wire.h"
 #include "shard/base/slot.h"
 
-/* Of a node, a group (the shard id of CLUSTER NODES) or a migration; 40 hex digits for people. All
- * zeros: none. */
+/* The id of a node, a group (Redis's "shard id") or a migration, shown as 40 hex digits. All
+ * zeros means "none". */
 #define TOPO_ID_BYTES 20u
 struct topo_id {
     uint8_t bytes[TOPO_ID_BYTES];
@@ -20,7 +22,7 @@ struct topo_hex {
     char text[TOPO_HEX_BYTES];
 };
 struct topo_hex topo_id_hex(struct topo_id id);
-/* 40 hex digits, either case. */
+/* Parses exactly 40 hex digits, in either case. */
 MUST_CHECK bool topo_id_parse(struct bytes text, struct topo_id *out);
 static inline int topo_id_compare(struct topo_id a, struct topo_id b)
 {
@@ -45,10 +47,10 @@ static inline bool topo_cluster_equal(struct topo_cluster_id a, struct topo_clus
 }
 
 struct topo_range {
-    uint16_t first, last; /* last included */
+    uint16_t first, last; /* Slot numbers; `last` is inclusive. */
 };
 
-/* One life of a node: a restarted process is a new incarnation. */
+/* One incarnation of a node. A cluster member gets a higher incarnation each time it restarts. */
 struct topo_member {
     struct topo_id node;
     uint64_t incarnation;
@@ -58,16 +60,16 @@ struct topo_node_info {
     struct topo_id id;
     uint64_t incarnation;
     struct bytes ip, hostname, az;
-    uint16_t port, tls_port, bus_port; /* 0: none */
-    uint32_t level;                    /* newest feature level its program knows */
-    uint32_t flags;                    /* TOPO_NODE_… */
+    uint16_t port, tls_port, bus_port; /* 0 if the node has no such port. */
+    uint32_t level;                    /* The newest feature level that its program supports. */
+    uint32_t flags;                    /* TOPO_NODE_* bits. */
 };
 #define TOPO_NODE_NOFAILOVER 1u
-#define TOPO_NODE_READS_RENAME 2u /* its program knows that record of the WAL */
-#define TOPO_NODE_WITNESS 4u      /* it only votes, and is given no data */
+#define TOPO_NODE_READS_RENAME 2u /* Its program can read the WAL's rename record. */
+#define TOPO_NODE_WITNESS 4u      /* The node only votes and is given no data. */
 
 enum topo_mode { TOPO_ASYNC = 1, TOPO_SYNC = 2, TOPO_SYNC_FSYNC = 3 };
-const char *topo_mode_name(uint8_t mode); /* "async", "sync" or "sync-fsync" */
+const char *topo_mode_name(uint8_t mode); /* Returns "async", "sync" or "sync-fsync". */
 enum topo_cause { TOPO_FAILOVER = 1, TOPO_PLANNED = 2, TOPO_RESTART = 3, TOPO_RECOVER = 4 };
 enum topo_mark { TOPO_STABLE = 1, TOPO_MIGRATING = 2, TOPO_IMPORTING = 3 };
 enum topo_mig_state {
@@ -84,18 +86,18 @@ enum topo_catalog {
     TOPO_CATALOG_WS = 2,
     TOPO_CATALOG_TEMPORAL = 3,
     TOPO_CATALOG_CDC = 4,
-    /* From feature level 2 on: */
+    /* The following kinds need feature level 2. */
     TOPO_CATALOG_AGENT = 5,
-    TOPO_CATALOG_DEFINITION = 6, /* what node/catalog keeps; changed by DEFINE */
+    TOPO_CATALOG_DEFINITION = 6, /* Owned by node/catalog; changed by DEFINE entries. */
     TOPO_CATALOG_KINDS
 };
-/* The feature level that a kind of catalog entry came with. */
+/* Returns the feature level that introduced this kind of catalog item. */
 static inline uint32_t topo_catalog_level(uint32_t kind)
 {
     return kind > TOPO_CATALOG_CDC && kind < TOPO_CATALOG_KINDS ? 2 : 1;
 }
 
-/* X(number, name, struct of the body, feature level it came with) */
+/* All entry types: X(number, name, struct of the body, feature level that introduced it). */
 #define TOPOLOGY_ENTRIES(X)                                                                        \
     X(1, CLUSTER_INIT, topo_cluster_init, 1)                                                       \
     X(2, NODE_JOIN, topo_node_join, 1)                                                             \
@@ -134,7 +136,7 @@ static inline uint32_t topo_catalog_level(uint32_t kind)
 enum topology_entry_type { TOPOLOGY_ENTRIES(X) TOPO_TYPE_COUNT };
 #undef X
 
-/* ---- bodies, in the order of their types */
+/* ---- entry bodies, in the order of their type numbers */
 
 struct topo_cluster_init {
     struct topo_cluster_id cluster_id;
@@ -156,7 +158,7 @@ struct topo_node_forget {
 };
 struct topo_absorb {
     struct topo_node_info node;
-    struct topo_id group; /* none: the node has none */
+    struct topo_id group; /* All zeros if the node is in no group. */
     uint8_t mode;
     uint32_t min_isr;
     uint64_t epoch, history;
@@ -184,7 +186,7 @@ struct topo_group_mode {
 struct topo_group_epoch {
     struct topo_id group;
     uint64_t epoch;
-    bool initial; /* CLUSTER SET-CONFIG-EPOCH; else BUMPEPOCH */
+    bool initial; /* True for CLUSTER SET-CONFIG-EPOCH, false for CLUSTER BUMPEPOCH. */
 };
 struct topo_replica_add {
     struct topo_id group, node;
@@ -198,7 +200,7 @@ struct topo_isr_shrink {
     const struct topo_member *out;
     uint32_t out_count;
     struct topo_member by;
-    bool by_leader; /* of the control log, after the primary's lease has run out */
+    bool by_leader; /* The Raft leader asks for this, not the primary, whose lease has expired. */
 };
 struct topo_isr_grow {
     struct topo_id group;
@@ -212,18 +214,20 @@ struct topo_promote {
     uint64_t epoch;
     struct topo_member to;
     uint8_t cause;
-    const struct topo_member *drop; /* out of the in-sync set at the same time */
+    const struct topo_member *drop; /* Members that leave the in-sync set with this promotion. */
     uint32_t drop_count;
-    const struct topo_member *fenced; /* evidence: who has stopped to acknowledge that epoch */
+    /* Members that have promised to acknowledge no more writes of `epoch`. */
+    const struct topo_member *fenced;
     uint32_t fenced_count;
-    bool log_intact;   /* evidence for TOPO_RESTART */
-    struct bytes note; /* evidence for TOPO_RECOVER: who decided */
+    bool log_intact;   /* For TOPO_RESTART: the new primary states that its WAL is complete. */
+    struct bytes note; /* For TOPO_RECOVER: names who accepted the loss of data. */
 };
 struct topo_slot_assign {
     const struct topo_range *ranges;
     uint32_t ranges_count;
-    struct topo_id group;        /* none: they become unowned */
-    struct topo_id expect_owner; /* none: they must be unowned */
+    struct topo_id group; /* The new owner; all zeros makes the slots unowned. */
+    /* The expected current owner; all zeros means that the slots must be unowned. */
+    struct topo_id expect_owner;
 };
 struct topo_slot_mark {
     uint16_t slot;
@@ -266,12 +270,13 @@ struct topo_item_drop {
     uint64_t expect_version;
 };
 struct topo_definition {
-    struct bytes name, value; /* no value: it is dropped, if it is there */
+    struct bytes name, value; /* An empty value deletes the definition, if it exists. */
 };
-/* Changes several definitions at once, if no other DEFINE was applied since the proposer looked. */
+/* Changes several definitions atomically. It is refused if another DEFINE was applied after the
+ * proposer read the generation. */
 struct topo_define {
-    uint64_t expect_generation;          /* topology_generation() */
-    const struct topo_definition *items; /* by rising names */
+    uint64_t expect_generation;          /* topology_generation() as the proposer read it. */
+    const struct topo_definition *items; /* Sorted by name. */
     uint32_t items_count;
 };
 struct topo_reserve_ids {
@@ -280,27 +285,31 @@ struct topo_reserve_ids {
 
 /* ---- entries */
 
-/* Names one proposal of one life of a node; a retry carries the same. No node: not a request. */
+/* Identifies one proposal of one incarnation of a node. A retry carries the same values, so that
+ * it is applied only once. If `node` is all zeros, the entry is not deduplicated this way. */
 struct topo_request {
     struct topo_id node;
     uint64_t incarnation;
-    uint64_t counter; /* from 1 up; at most 64 may be in flight */
+    uint64_t counter; /* Counts from 1; at most 64 may be in flight. */
 };
 
 struct topology_entry {
-    uint32_t level; /* 0 when encoding: the level that its type and body need */
-    uint32_t type;  /* enum topology_entry_type, or one that is not known here */
-    uint64_t hlc;   /* the proposer's clock: apply knows no other time */
+    /* The feature level of the entry. When encoding, 0 means the lowest level that its type and
+     * body need. */
+    uint32_t level;
+    uint32_t type; /* An enum topology_entry_type, or a type unknown to this program. */
+    uint64_t hlc;  /* The proposer's clock. Applying an entry reads no other time. */
     struct topo_request request;
-    struct bytes body; /* bytes of the struct of that type */
+    struct bytes body; /* The encoded body struct of `type`. */
 };
 
-/* Appends the bytes of an entry whose body is `body`, the struct of entry->type (entry->body is not
- * read). RC_NOMEM; RC_TOOBIG: more than WIRE_MESSAGE_BYTES_MAX. Nothing is appended then. */
+/* Appends the encoding of an entry. `body` points to the body struct of entry->type; entry->body
+ * is ignored. Returns RC_NOMEM, or RC_TOOBIG above WIRE_MESSAGE_BYTES_MAX; nothing is appended
+ * in either case. */
 MUST_CHECK enum rc topology_entry_encode(const struct topology_entry *entry, const void *body,
                                          struct buf *out);
 
-/* Name of a type for people, "?" if it is not known. */
+/* Returns the name of an entry type for messages, or "?" if the type is unknown. */
 const char *topology_entry_name(uint32_t type);
 
 #endif

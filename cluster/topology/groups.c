@@ -1,14 +1,19 @@
-/* Groups: a primary and its replicas, who of them is in sync, and who leads.
+/* cluster/topology/groups.c: applies the entries about groups: their members, the in-sync set,
+ * and the choice of the primary. Runs on the thread that owns the topology.
  *
- * A member's standing is one of three. In the in-sync set (ISR): commits wait for it. Eligible: it left the
- * set while too few were left to commit anything without it, so it still has all that was acknowledged and
- * may be promoted. Outside: may not. Only the standing under a node's present incarnation counts; a
- * restarted member keeps its place under the old one until somebody says otherwise. */
+ * A member has one of three standings:
+ * - In the in-sync set (ISR): commits wait for it.
+ * - Eligible: it left the set when too few remained to commit anything, so it still has every
+ *   acknowledged write and may be promoted.
+ * - Outside: it may be promoted only by an operator who accepts the loss of data.
+ *
+ * A standing is valid only for the incarnation that earned it. A restarted member stays listed
+ * under its old incarnation until an entry changes that. */
 #include "cluster/topology/topology_priv.h"
 
 #include <inttypes.h>
 
-/* ---- blocks */
+/* ---- allocation, lookup and validation */
 
 struct topo_group *topology__group_new(const struct topo_group *like, uint32_t members_room)
 {
@@ -169,7 +174,7 @@ const char *topology__mode_fault(uint8_t mode, uint32_t min_isr)
     return NULL;
 }
 
-/* ---- what handlers share. They return NULL or false when the entry has been refused. */
+/* ---- checks shared by the handlers. When one returns NULL or false, it has refused the entry. */
 
 static struct topo_group *known_group(struct change *c, struct topo_id id)
 {
@@ -187,7 +192,7 @@ static struct topo_group *group_at_epoch(struct change *c, struct topo_id id, ui
     return NULL;
 }
 
-/* The node in that incarnation, which must be its present one. */
+/* Checks that the node exists and that `who` names its current incarnation. */
 static bool is_present(struct change *c, struct topo_member who)
 {
     const struct topo_node *n = topology__node(c->t, who.node);
@@ -201,7 +206,7 @@ static bool is_present(struct change *c, struct topo_member who)
     return false;
 }
 
-/* Whether `by` is the primary, in the life in which it was made so. */
+/* Checks that `by` is the group's primary and has not restarted since it became primary. */
 static bool is_by_primary(struct change *c, const struct topo_group *g, struct topo_member by)
 {
     const struct topo_group_member *m = topology__member(g, by.node);
@@ -212,8 +217,9 @@ static bool is_by_primary(struct change *c, const struct topo_group *g, struct t
     return false;
 }
 
-/* A member leaves the in-sync set. `left`: how many stay. Too few to commit anything: whoever leaves
- * then has all that was ever acknowledged. */
+/* Takes a member out of the in-sync set, in which `left` members remain. If those are too few to
+ * commit anything, the leaving member keeps having every acknowledged write, so it becomes
+ * eligible. */
 static void leave_isr(const struct topo_group *g, struct topo_group_member *m, uint32_t left)
 {
     if (m->standing != TOPO_IN_SYNC) return;
@@ -221,7 +227,8 @@ static void leave_isr(const struct topo_group *g, struct topo_group_member *m, u
     if (m->standing == TOPO_OUTSIDE) m->incarnation = 0;
 }
 
-/* Enough in sync: commits go on without those who were eligible. True: there were some. */
+/* Once enough members are in sync, commits resume without the eligible members, so these lose
+ * their standing. Returns true if there were any. */
 static bool settle_eligible(struct topo_group *g)
 {
     bool any = false;
@@ -248,7 +255,8 @@ static struct topo_member life_of(const struct topo_group_member *m)
     return (struct topo_member){.node = m->node, .incarnation = m->incarnation};
 }
 
-/* All of `list` are in the in-sync set in that life, each once. */
+/* Checks that `list` has no duplicates, and that each node in it is in the in-sync set under the
+ * incarnation given. */
 static bool all_in_isr(struct change *c, const struct topo_group *g, const struct topo_member *list,
                        uint32_t count)
 {
@@ -319,11 +327,12 @@ enum rc topology__apply_GROUP_MODE(struct change *c, const void *body)
                                 topo_id_hex(g->id).text, topo_group_isr(g), b->min_isr);
     g->mode = b->mode;
     g->min_isr = b->min_isr;
-    if (settle_eligible(g)) g->epoch++; /* a promotion of one of them may be on its way */
+    /* The new epoch invalidates any promotion of a formerly eligible member that is in flight. */
+    if (settle_eligible(g)) g->epoch++;
     return RC_OK;
 }
 
-/* The first two texts are Redis's, for CLUSTER SET-CONFIG-EPOCH. */
+/* The first two refusal texts are Redis's, for CLUSTER SET-CONFIG-EPOCH. */
 enum rc topology__apply_GROUP_EPOCH(struct change *c, const void *body)
 {
     const struct topo_group_epoch *b = body;
@@ -344,7 +353,7 @@ enum rc topology__apply_GROUP_EPOCH(struct change *c, const void *body)
 
 /* ---- replicas */
 
-/* Whether a member may leave its group for good. The first member's text is Redis's. */
+/* Checks whether a member may leave its group permanently. The first refusal text is Redis's. */
 static bool may_leave(struct change *c, const struct topo_group *g, struct topo_id node)
 {
     const struct topo_group_member *m = topology__member(g, node);
@@ -365,7 +374,8 @@ static bool may_leave(struct change *c, const struct topo_group *g, struct topo_
     return why == NULL;
 }
 
-/* After may_leave. A group without members ends. */
+/* Removes a member that may_leave() has approved. A primary is then the only member, so its
+ * group is deleted. */
 static void leave_group(struct topology *t, struct topo_group *g, struct topo_id node)
 {
     if (topo_id_equal(g->primary, node)) {
@@ -373,7 +383,7 @@ static void leave_group(struct topology *t, struct topo_group *g, struct topo_id
         return;
     }
     if (topology__member(g, node)->standing == TOPO_IN_SYNC)
-        g->epoch++; /* commits wait for fewer */
+        g->epoch++; /* Commits now wait for fewer members. */
     topology__member_remove(g, node);
 }
 
@@ -435,7 +445,8 @@ enum rc topology__apply_ISR_SHRINK(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* Members in their present life who are not in sync in it. */
+/* Checks that each node to be added is a member, is named by its current incarnation, and is not
+ * already in sync under that incarnation. */
 static bool all_may_enter(struct change *c, const struct topo_group *g,
                           const struct topo_isr_grow *b)
 {
@@ -477,7 +488,8 @@ enum rc topology__apply_ISR_GROW(struct change *c, const void *body)
 
 /* ---- promotion */
 
-/* Failover and planned: in sync or eligible in its present life, and itself fenced. */
+/* Validates a failover or planned promotion. The candidate must be in sync or eligible in its
+ * current incarnation, and must have fenced itself. Returns NULL or the reason for refusing. */
 static const char *fault_of_failover(const struct topo_group_member *m,
                                      const struct topo_promote *b)
 {
@@ -488,8 +500,10 @@ static const char *fault_of_failover(const struct topo_group_member *m,
     return NULL;
 }
 
-/* All who might have led were restarted: the first that comes back with its log whole. Without an fsync
- * before each acknowledgement only a member that nobody was in sync with may. */
+/* Validates a promotion after every possible primary has restarted. With sync-fsync, the first
+ * to return with a complete WAL may lead. In other modes a restart can lose acknowledged writes,
+ * so the candidate must be the only member that is in sync or eligible. Returns NULL or the
+ * reason for refusing. */
 static const char *fault_of_restart(const struct topology *t, const struct topo_group *g,
                                     const struct topo_group_member *m, const struct topo_promote *b)
 {
@@ -517,12 +531,12 @@ static const char *promote_fault(const struct topology *t, const struct topo_gro
         return fault_of_failover(m, b);
     case TOPO_RESTART:
         return fault_of_restart(t, g, m, b);
-    default: /* TOPO_RECOVER: somebody decided what may be lost */
+    default: /* TOPO_RECOVER: an operator has accepted the loss of data. */
         return NULL;
     }
 }
 
-/* Who stays in the in-sync set under the new primary `m`. */
+/* Updates the standing of every member for the promotion of `m`. */
 static void settle_isr(struct topo_group *g, struct topo_group_member *m,
                        const struct topo_promote *b)
 {

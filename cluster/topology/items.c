@@ -1,10 +1,11 @@
-/* What all nodes share by name: settings of the cluster, users, function libraries, the catalog; and
- * numbers handed out once. */
+/* cluster/topology/items.c: applies the entries about items, the named values that all nodes
+ * share: cluster settings, users, function libraries and the catalog. It also reserves unique
+ * numbers. Runs on the thread that owns the topology. */
 #include "cluster/topology/topology_priv.h"
 
 #include <inttypes.h>
 
-/* ---- blocks */
+/* ---- allocation and lookup */
 
 struct topo_item *topology__item_new(const struct topo_item *like)
 {
@@ -48,7 +49,8 @@ static const char *section_name(uint8_t section)
     return names[section];
 }
 
-/* A name for a text: what cannot be printed is '?', what is long is cut. */
+/* A name made safe for an error message: unprintable bytes become '?', and a long name is
+ * truncated. */
 struct shown {
     char text[72];
 };
@@ -104,7 +106,8 @@ static bool refuse_full(struct change *c, const struct topo_item *put, const str
     return false;
 }
 
-/* Puts `item` in the place of `key`; NULL only removes what is there. The list has room. */
+/* Stores `item` under `key` and frees any previous item. A NULL item only removes. The caller
+ * has reserved space in the list. */
 static void replace(struct topology *t, const struct topo_item *key, struct topo_item *item)
 {
     bool found = false;
@@ -209,7 +212,8 @@ enum rc topology__apply_CATALOG_DROP(struct change *c, const void *body)
 
 /* ---- several definitions at once */
 
-/* Item i of a DEFINE; the one behind its last is the generation. */
+/* Returns item i of a DEFINE. Index items_count gives the extra item that records the
+ * generation. */
 static struct topo_item defined(const struct change *c, const struct topo_define *b, uint32_t i)
 {
     bool own = i < b->items_count;
@@ -284,7 +288,7 @@ enum rc topology__apply_DEFINE(struct change *c, const void *body)
     return ok ? RC_OK : RC_NOMEM;
 }
 
-/* ---- numbers */
+/* ---- reserving unique numbers */
 
 enum rc topology__apply_RESERVE(struct change *c, const void *body)
 {

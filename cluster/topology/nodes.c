@@ -1,9 +1,11 @@
-/* Nodes: joining, new lives, addresses, health, leaving; and taking in another cluster of one. */
+/* cluster/topology/nodes.c: applies the entries about nodes: joining, restarts, addresses,
+ * health, removal, and absorbing a single-node cluster. Runs on the thread that owns the
+ * topology. */
 #include "cluster/topology/topology_priv.h"
 
 #include <inttypes.h>
 
-/* ---- blocks */
+/* ---- allocation and lookup */
 
 static size_t node_bytes(const struct topo_node *n)
 {
@@ -53,9 +55,10 @@ struct topo_node *topology__node(const struct topology *t, struct topo_id id)
     return found ? t->nodes.at[place] : NULL;
 }
 
-/* ---- what may be said about a node */
+/* ---- validation */
 
-/* Addresses and labels are shown in lines with spaces and commas between fields. */
+/* Addresses and labels appear in CLUSTER NODES, whose fields are separated by spaces and commas,
+ * so they may contain neither. */
 static bool is_plain(struct bytes text)
 {
     if (text.len > TOPOLOGY_ADDRESS_BYTES_MAX) return false;
@@ -105,7 +108,8 @@ static void insert_node(struct topology *t, struct topo_node *n)
     topology__list_insert(&t->nodes, place, n);
 }
 
-/* Another block for a known node; what is remembered of its requests stays. */
+/* Replaces a known node with a copy that has the new information. Its number and its record of
+ * past requests are kept. */
 static enum rc replace_node(struct change *c, const struct topo_node *old,
                             const struct topo_node_info *info)
 {
@@ -142,7 +146,7 @@ enum rc topology__apply_NODE_JOIN(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* NULL: refused. */
+/* Returns the node, or refuses the entry and returns NULL. */
 static struct topo_node *known_node(struct change *c, struct topo_id id)
 {
     struct topo_node *n = topology__node(c->t, id);
@@ -178,7 +182,7 @@ enum rc topology__apply_NODE_HEALTH(struct change *c, const void *body)
 
 /* ---- forget */
 
-/* The group of the node needs it. */
+/* Refuses the entry, and returns true, if the node's group cannot do without it. */
 static bool refuse_needed(struct change *c, const struct topo_group *g, struct topo_id node)
 {
     const char *why = NULL;
@@ -312,7 +316,8 @@ bool topology_absorb_body(const struct topology *t, struct topo_range *ranges,
                           struct topo_absorb *out)
 {
     if (t->nodes.count != 1) return false;
-    assert(t->groups.count <= 1); /* each has a member, and nothing can be under way between two */
+    /* Every group has a member, so a single node means at most one group and no migration. */
+    assert(t->groups.count <= 1);
     const struct topo_node *n = t->nodes.at[0];
     *out = (struct topo_absorb){.node = n->info, .ranges = ranges, .from_cluster = t->cluster_id};
     if (t->groups.count == 0) return true;

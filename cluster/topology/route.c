@@ -1,3 +1,5 @@
+/* cluster/topology/route.c: checks a request's slots against the slot map, and writes the MOVED,
+ * ASK, CROSSSLOT and CLUSTERDOWN errors. Runs on the workers. */
 #include "cluster/topology/route.h"
 
 #include "shard/base/assert.h"

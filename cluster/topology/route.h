@@ -1,5 +1,6 @@
-/* cluster/topology/route.h: whether a request may run on this node, by a slot map. Pure; order of errors and texts as
- * in Redis. */
+/* cluster/topology/route.h: decides from a slot map whether a request may run on this node. The
+ * functions are pure and run on the workers. The errors, and the order in which they are
+ * checked, are those of Redis. */
 #ifndef MOON_CLUSTER_TOPOLOGY_ROUTE_H
 #define MOON_CLUSTER_TOPOLOGY_ROUTE_H
 
@@ -8,22 +9,23 @@
 
 enum route {
     ROUTE_HERE,
-    ROUTE_UNSERVED,   /* nobody owns the slot */
-    ROUTE_CROSSSLOT,  /* keys of several slots */
-    ROUTE_DOWN,       /* not all slots are served */
-    ROUTE_DOWN_WRITE, /* … and this is a write: reads are allowed */
-    ROUTE_MOVED,      /* another node is the primary of the slot */
-    ROUTE_ASK,        /* the slot is marked as migrating, and the keys have left */
+    ROUTE_UNSERVED,   /* No group owns the slot. */
+    ROUTE_CROSSSLOT,  /* The keys are in different slots. */
+    ROUTE_DOWN,       /* The cluster is down: slots are unserved, or the map is unconfirmed. */
+    ROUTE_DOWN_WRITE, /* The cluster is down and allows reads, but this is a write. */
+    ROUTE_MOVED,      /* The slot belongs to another node. */
+    ROUTE_ASK,        /* The slot is marked as migrating, and the keys are no longer here. */
 };
 struct route_rules {
     bool full_coverage;   /* cluster-require-full-coverage */
     bool reads_when_down; /* cluster-allow-reads-when-down */
 };
 
-/* Of a request whose first key has this slot, and the others slots[1…]. `me`: node of the map. */
+/* Routes a request whose keys hash to slots[0] to slots[count - 1]. `me` is this node's index in
+ * the map. */
 enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_rules *rules,
                        const uint16_t *slots, uint32_t count, bool writes);
-/* The error for anything but ROUTE_HERE. */
+/* Writes the error reply for any route other than ROUTE_HERE. */
 void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
                  struct cluster_client client, struct reply *r);
 

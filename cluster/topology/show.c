@@ -1,3 +1,5 @@
+/* cluster/topology/show.c: formats CLUSTER NODES, REPLICAS, SLOTS, SHARDS, INFO and the smaller
+ * replies from a slot map, as Redis does. Runs on any thread that holds the map. */
 #include "cluster/topology/show.h"
 
 #include "shard/base/assert.h"
@@ -5,7 +7,7 @@
 
 #include <inttypes.h>
 
-/* ---- a node as others see it */
+/* ---- helpers that describe a node */
 
 static const struct slotmap_group *group_of(const struct cluster_view *v, uint16_t node)
 {
@@ -64,7 +66,8 @@ static void add_slots(const struct cluster_view *v, const struct slotmap_group *
     }
 }
 
-/* Marks name groups; the line names the node that leads each. */
+/* Appends a migrating or importing mark. A mark names a group, so the line shows that group's
+ * primary. */
 static void add_mark(const struct cluster_view *v, uint16_t slot, const char *arrow,
                      struct topo_id group, struct buf *b)
 {
@@ -75,7 +78,7 @@ static void add_mark(const struct cluster_view *v, uint16_t slot, const char *ar
     buf_addf(b, "]");
 }
 
-/* Only on the line of the node itself, as Redis does. */
+/* Appends the marks of group g. As in Redis, they appear only on the "myself" line. */
 static void add_marks(const struct cluster_view *v, const struct slotmap_group *g, struct buf *b)
 {
     for (uint32_t i = 0; i < v->map->marks_count; i++) {
@@ -157,7 +160,8 @@ static struct bytes hostname_or_question(const struct topo_node_info *info)
     return info->hostname.len > 0 ? info->hostname : BYTES_LIT("?");
 }
 
-/* Endpoint, port, id, and whatever else is known of where it is. */
+/* Writes one node of a CLUSTER SLOTS reply: its endpoint, port and id, and a map of its other
+ * addresses. */
 static void reply_place(const struct cluster_view *v, uint16_t node, struct reply *r)
 {
     const struct topo_node_info *info = &v->map->nodes[node].info;
@@ -399,7 +403,7 @@ void cluster_show_info(const struct cluster_view *v, struct reply *r)
     buf_free(&b);
 }
 
-/* ---- the small ones */
+/* ---- MYID, MYSHARDID, LINKS, KEYSLOT */
 
 void cluster_show_myid(const struct cluster_view *v, struct reply *r)
 {

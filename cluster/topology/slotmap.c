@@ -1,5 +1,6 @@
-/* A slot map is one block: the struct, its arrays, its strings. It is made in two walks over the topology:
- * one that counts, one that fills. */
+/* cluster/topology/slotmap.c: builds slot maps, on the thread that owns the topology. A map is
+ * one allocation that holds the struct, its arrays and its strings. One walk over the topology
+ * computes the size, and a second fills it in. */
 #include "cluster/topology/slotmap.h"
 
 #include "shard/base/assert.h"
@@ -36,7 +37,7 @@ static struct sizes sizes_of(const struct topology *t)
     return s;
 }
 
-/* Where arrays go, one behind the other, the widest first. */
+/* Carves the next array out of the allocation, keeping 8-byte alignment. */
 static void *take(uint8_t **at, size_t bytes)
 {
     void *p = *at;
@@ -56,7 +57,8 @@ struct filler {
     uint16_t *rising;
     struct topo_slot_marks *marks;
     uint8_t *text;
-    uint16_t by_handle[TOPOLOGY_GROUPS_MAX]; /* of a topology's group → its index here */
+    /* Maps the handle of a topology group to its index in the map. */
+    uint16_t by_handle[TOPOLOGY_GROUPS_MAX];
 };
 
 static struct bytes copy_text(struct filler *f, struct bytes from)
@@ -103,7 +105,8 @@ static void fill_groups(struct filler *f)
     }
 }
 
-/* Ranges in rising order, counted per group; then each to its group's part, in the same order. */
+/* Fills in the slot owners and the ranges. The first loop counts each group's ranges; the last
+ * stores each range in its group's section of the array, in slot order. */
 static void fill_ranges(struct filler *f)
 {
     const struct topo_group *owner = NULL;
@@ -163,10 +166,11 @@ enum rc slotmap_build(const struct topology *t, struct slotmap **out)
 {
     struct sizes s = sizes_of(t);
     struct filler f;
+    /* The last term allows for the alignment padding that take() adds. */
     size_t bytes = sizeof *f.m + s.nodes * sizeof *f.nodes + s.groups * sizeof *f.groups +
                    s.members * sizeof *f.members +
                    s.ranges * (sizeof *f.ranges + sizeof *f.rising) + s.marks * sizeof *f.marks +
-                   s.text + s.migration_bytes + sizeof(uint64_t) * 7; /* to be aligned */
+                   s.text + s.migration_bytes + sizeof(uint64_t) * 7;
     f.t = t;
     f.m = mem_try_alloc(MEM_CLUSTER, bytes);
     if (f.m == NULL) return RC_NOMEM;
@@ -218,7 +222,7 @@ void slotmap_release(struct slotmap *m)
     if (before == 1) mem_free(MEM_CLUSTER, m, m->bytes);
 }
 
-/* ---- finding: both arrays rise */
+/* ---- lookup by id, with binary search */
 
 uint16_t slotmap_node_find(const struct slotmap *m, struct topo_id id)
 {

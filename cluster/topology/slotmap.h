@@ -1,6 +1,9 @@
-/* cluster/topology/slotmap.h: what routing and CLUSTER commands need of a topology, at one version: immutable, one
- * block, counted. The thread that applies entries builds one when topology_map_version() has moved and
- * hands it to every core; a core keeps it until the next comes. Reading needs no lock and no call. */
+/* cluster/topology/slotmap.h: an immutable view of one topology version, with what routing and
+ * the CLUSTER commands need. It is a single reference-counted allocation.
+ *
+ * The thread that applies Raft entries builds a new map whenever slotmap_changed() advances, and
+ * hands it to every worker. A worker keeps its map until the next one arrives, and reads it
+ * without a lock. */
 #ifndef MOON_CLUSTER_TOPOLOGY_SLOTMAP_H
 #define MOON_CLUSTER_TOPOLOGY_SLOTMAP_H
 
@@ -8,20 +11,21 @@
 
 #include "cluster/topology/topology.h"
 
-#define SLOTMAP_NONE 0xffffu /* an index of nothing */
+#define SLOTMAP_NONE 0xffffu /* An index that refers to no node or group. */
 
 struct slotmap_node {
-    struct topo_node_info info; /* strings inside the map's block */
+    struct topo_node_info info; /* Its strings are inside the map's allocation. */
     bool down;
-    uint16_t group; /* SLOTMAP_NONE: a member of none */
+    uint16_t group; /* The index of its group, or SLOTMAP_NONE. */
 };
 
-/* Members stand in slotmap.members, ranges in slotmap.ranges, both from `first` on. */
+/* A group. Its members are in slotmap.members from first_member on, and its slot ranges are in
+ * slotmap.ranges from first_range on. */
 struct slotmap_group {
     struct topo_id id;
     uint64_t epoch;
     uint8_t mode;
-    uint16_t primary; /* node */
+    uint16_t primary; /* An index into slotmap.nodes. */
     uint16_t first_member, members_count;
     uint16_t first_range, ranges_count, slots_count;
 };
@@ -31,34 +35,41 @@ struct slotmap {
     size_t bytes;
     uint64_t version, map_version;
     struct topo_cluster_id cluster_id;
-    uint32_t level;                /* the cluster's feature level */
-    uint16_t group_of[SLOT_COUNT]; /* SLOTMAP_NONE: unowned */
+    uint32_t level; /* The cluster's feature level. */
+    /* The index of the group that owns each slot, or SLOTMAP_NONE. */
+    uint16_t group_of[SLOT_COUNT];
     uint32_t nodes_count, groups_count, ranges_count, marks_count, migrations_count;
-    uint32_t slots_count; /* owned ones */
-    uint32_t slots_up;    /* … whose primary is not down */
-    bool unconfirmed;     /* what a restarted node knew before: it may not serve by it */
-    uint64_t epoch;       /* the largest of all groups */
-    const struct slotmap_node *nodes;   /* rising ids */
-    const struct slotmap_group *groups; /* rising ids */
-    const uint16_t *members;            /* nodes; the primary first, then rising */
-    const struct topo_range *ranges;    /* those of group 0, rising, then of group 1 … */
-    const uint16_t *rising;             /* all ranges in rising order: indexes of ranges */
+    uint32_t slots_count; /* How many slots have an owner. */
+    uint32_t slots_up;    /* How many slots have an owner whose primary is not down. */
+    /* The node has restarted and the cluster has not confirmed its new incarnation. The map may
+     * be stale, so the node must not serve by it. */
+    bool unconfirmed;
+    uint64_t epoch;                     /* The largest epoch of any group. */
+    const struct slotmap_node *nodes;   /* Sorted by id. */
+    const struct slotmap_group *groups; /* Sorted by id. */
+    /* Node indexes, group by group: the primary first, then the replicas in ascending order. */
+    const uint16_t *members;
+    /* The slot ranges of group 0 in ascending order, then those of group 1, and so on. */
+    const struct topo_range *ranges;
+    const uint16_t *rising; /* Indexes into `ranges` that list all ranges in slot order. */
     const struct topo_slot_marks *marks;
-    const struct topo_migration *migrations; /* open and recent ones, without positions */
+    /* Open and recently finished migrations. Their `position` is left empty. */
+    const struct topo_migration *migrations;
 };
 
-/* The last entry that changed what a map shows, steps of migrations included. */
+/* Returns the Raft index of the last entry that changed anything a map shows, including the
+ * steps of migrations. */
 uint64_t slotmap_changed(const struct topology *t);
-/* With one reference. RC_NOMEM. */
+/* Builds a map and gives the caller its only reference. May return RC_NOMEM. */
 MUST_CHECK enum rc slotmap_build(const struct topology *t, struct slotmap **out);
-/* Both from any thread. */
+/* Any thread may take or release a reference. */
 struct slotmap *slotmap_hold(struct slotmap *m);
-void slotmap_release(struct slotmap *m); /* NULL is fine */
+void slotmap_release(struct slotmap *m); /* Accepts NULL. */
 
-/* Indexes, or SLOTMAP_NONE. */
+/* These return the index of the node or group with this id, or SLOTMAP_NONE. */
 uint16_t slotmap_node_find(const struct slotmap *m, struct topo_id id);
 uint16_t slotmap_group_find(const struct slotmap *m, struct topo_id id);
-/* NULL: unowned. */
+/* Returns the group that owns the slot, or NULL if it is unowned. */
 static inline const struct slotmap_group *slotmap_owner(const struct slotmap *m, uint16_t slot)
 {
     uint16_t group = m->group_of[slot];

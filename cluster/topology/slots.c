@@ -1,4 +1,6 @@
-/* Slots: who owns them, the marks of a migration by hand, and migrations as one committed change. */
+/* cluster/topology/slots.c: applies the entries about slots: ownership, the marks of a manual
+ * migration (CLUSTER SETSLOT), and managed migrations, whose slots change owner in one committed
+ * entry. Runs on the thread that owns the topology. */
 #include "cluster/topology/topology_priv.h"
 
 #include <inttypes.h>
@@ -84,14 +86,15 @@ static void clear_marks(struct topology *t, struct topo_range range)
     t->marks_count -= behind - first;
 }
 
-/* ---- migrations as blocks */
+/* ---- allocation and lookup of migrations */
 
 static size_t migration_bytes(const struct topo_migration *m)
 {
     return sizeof *m + m->ranges_count * sizeof *m->ranges + TOPOLOGY_NOTE_BYTES_MAX;
 }
 
-/* Room behind the ranges for a position or a reason: a finished migration has only one of them. */
+/* Returns the space after the ranges. It holds the position of a completed migration or the
+ * reason of an aborted one, never both. */
 static uint8_t *migration_note(struct topo_migration *m)
 {
     return (uint8_t *)(m + 1) + m->ranges_count * sizeof *m->ranges;
@@ -137,7 +140,7 @@ uint32_t topology__migration_place(const struct topology *t, struct topo_id id, 
     return topology__list_find(&t->migrations, &id, compare_migration, found_out);
 }
 
-/* Both rise. */
+/* Returns true if two sorted lists of ranges share a slot. */
 static bool overlap(const struct topo_range *a, uint32_t a_count, const struct topo_range *b,
                     uint32_t b_count)
 {
@@ -168,7 +171,8 @@ static bool refuse_migrating(struct change *c, const struct topo_range *ranges, 
 
 /* ---- assign */
 
-/* "busy" and "unassigned" as Redis says it, for CLUSTER ADDSLOTS and DELSLOTS. */
+/* Refuses the entry if the slot does not have the expected owner. The "busy" and "unassigned"
+ * texts are Redis's, for CLUSTER ADDSLOTS and DELSLOTS. */
 static bool refuse_owner(struct change *c, const struct topo_slot_assign *b, uint32_t slot)
 {
     const struct topo_group *owner = topology__owner(c->t, (uint16_t)slot);
@@ -184,7 +188,8 @@ static bool refuse_owner(struct change *c, const struct topo_slot_assign *b, uin
         topology__refuse(c, "slot %u is owned by group %s", slot, topo_id_hex(owner->id).text));
 }
 
-/* A slot that nobody owned changes no epoch: there is nobody to be fenced (docs/adr/0004). */
+/* Raises the epochs of the groups that lose and gain slots. It is not called for slots that had
+ * no owner, because there is no previous owner to fence (docs/adr/0005). */
 static void bump_epochs(struct topo_group *source, struct topo_group *target)
 {
     source->epoch++;
@@ -219,9 +224,10 @@ enum rc topology__apply_SLOT_ASSIGN(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- marks by hand */
+/* ---- marks set by CLUSTER SETSLOT */
 
-/* Texts as Redis's CLUSTER SETSLOT, where it has them. */
+/* Checks the preconditions of a mark. The refusal texts are those of Redis's CLUSTER SETSLOT,
+ * where it has one. */
 static bool refuse_mark(struct change *c, const struct topo_slot_mark *b,
                         const struct topo_slot_marks *old)
 {
@@ -287,7 +293,8 @@ enum rc topology__apply_SLOT_MARK(struct change *c, const void *body)
 
 /* ---- migrations */
 
-/* Migrations under way: all, and those with that source or that target, whichever are more. */
+/* Returns the number of open migrations. *of_these_out gets the number that leave `source` or
+ * the number that go to `target`, whichever is larger. */
 static uint32_t open_migrations(const struct topology *t, struct topo_id source,
                                 struct topo_id target, uint32_t *of_these_out)
 {
@@ -396,7 +403,7 @@ static const char *state_name(uint8_t state)
     return state < COUNT_OF(names) ? names[state] : "?";
 }
 
-/* NULL: refused. */
+/* Returns the open migration with this id, or refuses the entry and returns NULL. */
 static struct topo_migration *open_migration(struct change *c, struct topo_id id)
 {
     bool found = false;
@@ -419,7 +426,8 @@ static void move_on(struct change *c, struct topo_migration *m, uint8_t state)
     m->changed_hlc = c->entry->hlc;
 }
 
-/* Of the finished ones the one that ended first goes when there are too many. */
+/* Drops the migration that finished first, if more than TOPOLOGY_MIGRATIONS_KEPT finished ones
+ * are kept. */
 static void drop_oldest(struct topology *t)
 {
     uint32_t finished = 0;
@@ -500,7 +508,8 @@ uint32_t topology__run_end(const struct topology *t, uint32_t slot)
 {
     enum { STRIDE = 64 };
     const uint16_t *h = t->slot_handle;
-    /* Handles that equal their successors are all one. */
+    /* Comparing the table with itself shifted by one shows that a whole stride has the same
+     * handle. */
     while (slot + STRIDE < SLOT_COUNT && memcmp(h + slot, h + slot + 1, STRIDE * sizeof *h) == 0)
         slot += STRIDE;
     while (slot + 1 < SLOT_COUNT && h[slot + 1] == h[slot])

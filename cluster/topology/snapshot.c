@@ -1,10 +1,11 @@
-/* A topology as bytes and back; its hash; and the relations between its parts, which restoring checks.
+/* cluster/topology/snapshot.c: serialises a topology, restores it, and computes its hash. Runs
+ * on the thread that owns the topology. The layout is:
  *
  *     MOONTOPO  format u32  zeros u32  { type u8, length u32, message }*  crc32c u32
  *
- * Records stand in the order of their types, those of one type in the order of their keys, so a state has
- * one snapshot. Restoring takes no other bytes: what was read is written again, into a checksum only, and
- * must give that of the input. docs/internals/formats/topology.md has every field. */
+ * Records are ordered by type, and within a type by key, so a state has exactly one snapshot.
+ * Restoring accepts no other encoding: it hashes the state that it has read and compares that
+ * with the hash of the input. docs/internals/formats/topology.md describes every field. */
 #include "cluster/topology/topology_priv.h"
 
 #include "shard/base/codec.h"
@@ -30,12 +31,14 @@ enum record_type {
 
 /* ---- writing */
 
-/* The ranges of each group as a chain, so that a snapshot walks the slots once and not once per group. A range is named
- * by its first slot; SLOT_COUNT ends a chain. */
+/* Links the slot ranges of each group into a list, so that a snapshot walks the slots once
+ * instead of once per group. A range is identified by its first slot, and SLOT_COUNT ends a
+ * list. */
 struct range_index {
-    uint16_t first[TOPOLOGY_GROUPS_MAX], last[TOPOLOGY_GROUPS_MAX]; /* by handle */
+    /* The first and last range of each group, indexed by handle. */
+    uint16_t first[TOPOLOGY_GROUPS_MAX], last[TOPOLOGY_GROUPS_MAX];
     uint16_t next[SLOT_COUNT];
-    struct topo_range ranges[TOPOLOGY_RANGES_MAX]; /* room for those of one group */
+    struct topo_range ranges[TOPOLOGY_RANGES_MAX]; /* Scratch space for the ranges of one group. */
 };
 
 static void index_ranges(struct range_index *index, const struct topology *t)
@@ -54,9 +57,9 @@ static void index_ranges(struct range_index *index, const struct topology *t)
     }
 }
 
-/* Bytes on their way into a buffer, a checksum, or both. */
+/* Checksums the bytes of a snapshot and optionally appends them to a buffer. */
 struct writer {
-    struct buf *out; /* NULL: the checksum is all that is wanted */
+    struct buf *out; /* NULL if only the checksum is wanted. */
     struct buf record;
     uint64_t crc64;
     uint32_t crc32c;
@@ -170,7 +173,7 @@ enum rc topology_hash(const struct topology *t, uint64_t *out)
     return rc;
 }
 
-/* ---- reading: one function for each type of record, all failing by fault() */
+/* ---- reading: one function for each record type; fault() reports corruption */
 
 struct reader {
     struct topology *t;
@@ -338,7 +341,7 @@ static enum rc read_end(struct reader *r, const void *body)
 {
     const struct snap_end *e = body;
     r->ended = true;
-    /* Counted already, but not by its writer. */
+    /* r->records already includes the end record, which the writer did not count. */
     return e->records == r->records - 1 ? RC_OK : fault(r->why, "another number of records");
 }
 
@@ -412,7 +415,8 @@ static enum rc check_frame(struct bytes in, struct buf *why)
     return RC_OK;
 }
 
-/* The one encoding: what was read must give what it was read from. */
+/* Rejects a non-canonical snapshot: the restored state must serialise to the bytes that it was
+ * read from. */
 static enum rc check_same(const struct topology *t, struct bytes in, struct buf *why)
 {
     uint64_t hash = 0;

@@ -1,5 +1,6 @@
-/* A topology as a whole: its entries' way in (envelope, level, repetition, body, handler), its lists, and
- * what others read of it. */
+/* cluster/topology/topology.c: the life cycle of a topology and the path that every entry takes:
+ * decode the envelope, check the feature level, detect a duplicate, decode the body, call the
+ * handler. It also has the id and list helpers. Runs on the thread that owns the topology. */
 #include "cluster/topology/topology_priv.h"
 
 #include <stdarg.h>
@@ -90,13 +91,13 @@ uint32_t topology__list_find(const struct topology_list *l, const void *key,
     return low;
 }
 
-/* ---- birth and death */
+/* ---- creating and freeing */
 
 enum rc topology_new(struct topology **out)
 {
     struct topology *t = mem_try_zalloc(MEM_CLUSTER, sizeof *t);
     if (t == NULL) return RC_NOMEM;
-    t->level = 1; /* until the first entry says otherwise */
+    t->level = 1; /* CLUSTER_INIT sets the real level. */
     t->next_node_number = 1;
     t->next_coordinator = 1;
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
@@ -130,7 +131,7 @@ void topology_free(struct topology *t)
     mem_free(MEM_CLUSTER, t, sizeof *t);
 }
 
-/* ---- types of entries */
+/* ---- entry types */
 
 #define X(number, name_, struct_, level_)                                                          \
     [number] = {.name = #name_,                                                                    \
@@ -230,11 +231,12 @@ static enum rc verdict(struct change *c, enum topology_verdict v, const char *fm
     return rc;
 }
 
-/* ---- requests: applied once however often they are proposed */
+/* ---- deduplication: a request is applied once, however often it is proposed */
 
 #define WINDOW 64u
 
-/* True: the result says what became of it; nothing is to be applied. */
+/* Returns true if the request is a duplicate or stale and must not be applied. The result is
+ * then filled in. */
 static bool request_is_old(struct change *c)
 {
     const struct topo_request *r = &c->entry->request;
@@ -257,7 +259,8 @@ static bool request_is_old(struct change *c)
     return true;
 }
 
-/* Refusals are remembered too: the proposer may have seen that answer. */
+/* Records that a request was processed. Refusals are recorded too: the proposer may have seen
+ * the refusal, so a retry must not succeed. */
 static void request_done(struct change *c)
 {
     const struct topo_request *r = &c->entry->request;
@@ -290,7 +293,7 @@ static bool changes_nodes(uint32_t type)
     return type < TOPO_GROUP_CREATE && type != TOPO_NODE_HEALTH;
 }
 
-/* The body, once everything around it is in order. */
+/* Decodes the body of an entry whose envelope has passed all checks, and calls its handler. */
 static enum rc apply_body(struct change *c, const struct topology_handler *h,
                           struct wire_pool *pool)
 {
@@ -307,7 +310,7 @@ static enum rc apply_body(struct change *c, const struct topology_handler *h,
     return h->apply(c, body);
 }
 
-/* An entry whose envelope could be read. */
+/* Checks and applies an entry whose envelope has been decoded. */
 static enum rc apply_entry(struct change *c, struct wire_pool *pool)
 {
     const struct topology_entry *e = c->entry;
@@ -357,7 +360,7 @@ enum rc topology_apply(struct topology *t, uint64_t index, struct bytes bytes,
     return rc;
 }
 
-/* ---- the first entry, and those about the whole cluster */
+/* ---- entries about the whole cluster */
 
 enum rc topology__apply_CLUSTER_INIT(struct change *c, const void *body)
 {

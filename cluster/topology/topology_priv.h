@@ -1,11 +1,14 @@
-/* cluster/topology/topology_priv.h: the parts of a topology, for the files that apply entries to them.
+/* cluster/topology/topology_priv.h: the data structures of a topology, shared by the files that
+ * apply entries to it. Only the thread that owns the topology uses them.
  *
- * Every handler has three parts in this order: it looks (preconditions; a refusal leaves nothing behind),
- * it takes the memory that the change needs (RC_NOMEM leaves nothing behind), it changes (cannot fail).
+ * Every handler works in three phases, so that a failure leaves nothing half done. It checks the
+ * preconditions, allocates the memory that the change needs, and only then makes the change,
+ * which cannot fail.
  *
- * Nodes, migrations and items are one block each, strings behind the struct; what changes in them is
- * replaced by a new block. Groups keep their address and are changed in place. Slots name their group by a
- * handle, a small number that only this process uses: 32 KiB for all slots. */
+ * A node, migration or item is one allocation, with its strings after the struct; changing a
+ * string of a node or item replaces the allocation. Groups keep their address and are changed in
+ * place. The slot table refers to groups by 16-bit handles that are local to this process, so it
+ * takes 32 KiB. */
 #ifndef MOON_CLUSTER_TOPOLOGY_TOPOLOGY_PRIV_H
 #define MOON_CLUSTER_TOPOLOGY_TOPOLOGY_PRIV_H
 
@@ -13,19 +16,22 @@
 #include "shard/base/assert.h"
 #include "shard/base/limits.h"
 
-/* Pointers in order, room taken before it is needed. */
+/* An array of pointers, usually sorted. Its capacity (`room`) is reserved before an insertion,
+ * so that inserting cannot fail. */
 struct topology_list {
     void **at;
     uint32_t count, room;
 };
-MUST_CHECK bool topology__list_room(struct topology_list *l); /* for one more */
+/* Reserves space for one more element. */
+MUST_CHECK bool topology__list_room(struct topology_list *l);
 void topology__list_insert(struct topology_list *l, uint32_t index, void *p);
 void topology__list_remove(struct topology_list *l, uint32_t index);
-/* Where `key` is or would be; *found_out says which. compare(key, element). */
+/* Returns the index where `key` is, or where it would be inserted; *found_out tells which. The
+ * callback is called as compare(key, element). */
 uint32_t topology__list_find(const struct topology_list *l, const void *key,
                              int (*compare)(const void *key, const void *element), bool *found_out);
 
-#define NO_HANDLE 0xffffu /* of an unowned slot */
+#define NO_HANDLE 0xffffu /* The handle of an unowned slot. */
 static_assert(TOPOLOGY_GROUPS_MAX < NO_HANDLE, "a handle is 16 bits");
 
 struct topology {
@@ -33,20 +39,23 @@ struct topology {
     struct topo_cluster_id cluster_id;
     uint32_t level;
     uint64_t version, map_version, hlc;
-    uint64_t nodes_version; /* no node has come, gone or moved since; not in snapshots */
+    /* The Raft index of the last entry that may have added, removed or updated a node. It is not
+     * stored in snapshots. */
+    uint64_t nodes_version;
     uint64_t next_node_number, next_coordinator;
     uint64_t section_version[TOPO_SECTIONS];
     struct topology_list nodes, groups, migrations, items;
-    struct topology_list handles; /* handle → group; NULL: free */
+    struct topology_list handles; /* Maps a handle to its group; NULL for a free handle. */
     uint16_t slot_handle[SLOT_COUNT];
     struct topo_slot_marks *marks;
     uint32_t marks_count, marks_room;
-    struct topo_member forgotten[TOPOLOGY_FORGOTTEN_KEPT]; /* oldest first */
+    /* The most recently forgotten nodes, oldest first. */
+    struct topo_member forgotten[TOPOLOGY_FORGOTTEN_KEPT];
     uint32_t forgotten_count;
     uint64_t items_bytes;
 };
 
-/* One entry on its way in. */
+/* The context of the entry that is being applied. */
 struct change {
     struct topology *t;
     uint64_t index;
@@ -54,23 +63,25 @@ struct change {
     struct topology_result *result;
 };
 
-/* Ends a handler: the entry is refused, or is none. Both return RC_OK: the log has its result. */
+/* A handler returns one of these to reject its entry: as refused if a precondition failed, or as
+ * unreadable if it is malformed. Both return RC_OK, because a rejection is a valid result. */
 enum rc topology__refuse(struct change *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 enum rc topology__unreadable(struct change *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
-/* For functions named refuse_…, which are true when they refused: return refused(topology__refuse(…)). */
+/* For the refuse_*() functions, which return true if they refused the entry. They write: return
+ * refused(topology__refuse(...)). */
 static inline bool refused(enum rc rc)
 {
     return rc == RC_OK;
 }
 
-/* The row of each type: how its body is read, who applies it. */
+/* Describes an entry type: how its body is decoded, and which function applies it. */
 struct topology_handler {
     const char *name;
     uint32_t level;
     const struct wire_type *body;
     enum rc (*apply)(struct change *c, const void *body);
 };
-/* NULL: not known. */
+/* Returns NULL for an unknown type. */
 const struct topology_handler *topology__handler(uint32_t type);
 
 #define X(number, name, body, level)                                                               \
@@ -80,7 +91,7 @@ TOPOLOGY_ENTRIES(X)
 
 /* ---- wire.c */
 
-/* All bodies' tables, by the name of their struct. */
+/* Declares the wire table of each body and snapshot record, named after its struct. */
 #define X(body) extern const struct wire_type body##_wire;
 #define TOPOLOGY_BODIES(X)                                                                         \
     X(topo_cluster_init)                                                                           \
@@ -133,7 +144,7 @@ struct snap_head {
     uint64_t config_version, acl_version, function_version, catalog_version;
 };
 struct snap_group {
-    struct topo_group group; /* what the snapshot has of it */
+    struct topo_group group; /* Only the fields listed in wire.c are stored. */
     const struct topo_range *slots;
     uint32_t slots_count;
 };
@@ -143,12 +154,13 @@ struct snap_end {
 
 /* ---- nodes.c */
 
-/* A block of its own with copies of the strings. NULL: out of memory. */
+/* Allocates a copy of a node, including its strings. Returns NULL if out of memory. */
 struct topo_node *topology__node_new(const struct topo_node *like);
 void topology__node_free(struct topo_node *n);
 uint32_t topology__node_place(const struct topology *t, struct topo_id id, bool *found_out);
-struct topo_node *topology__node(const struct topology *t, struct topo_id id); /* NULL: unknown */
-/* NULL, or what is wrong with it (static text). */
+/* Returns NULL for an unknown id. */
+struct topo_node *topology__node(const struct topology *t, struct topo_id id);
+/* Validates a node's information. Returns NULL, or a static text that says what is wrong. */
 const char *topology__info_fault(const struct topo_node_info *info);
 
 /* ---- groups.c */
@@ -159,25 +171,29 @@ uint32_t topology__group_place(const struct topology *t, struct topo_id id, bool
 struct topo_group *topology__group(const struct topology *t, struct topo_id id);
 struct topo_group *topology__group_having(const struct topology *t, struct topo_id node);
 struct topo_group_member *topology__member(const struct topo_group *g, struct topo_id node);
-/* Room in the lists for one more group and its handle. */
+/* Reserves space for one more group and its handle. */
 MUST_CHECK bool topology__group_room(struct topology *t);
-void topology__group_insert(struct topology *t, struct topo_group *g); /* after _room */
-void topology__group_remove(struct topology *t, struct topo_group *g); /* frees it */
-/* What refers to a group so that it may not go: NULL, or a text. */
+/* Call topology__group_room() first. */
+void topology__group_insert(struct topology *t, struct topo_group *g);
+void topology__group_remove(struct topology *t, struct topo_group *g); /* Also frees the group. */
+/* Returns why the group cannot be removed (a migration or a slot mark refers to it), or NULL. */
 const char *topology__group_use(const struct topology *t, const struct topo_group *g);
 MUST_CHECK bool topology__member_room(struct topo_group *g);
-void topology__member_insert(struct topo_group *g, struct topo_group_member m); /* after _room */
+/* Call topology__member_room() first. */
+void topology__member_insert(struct topo_group *g, struct topo_group_member m);
 void topology__member_remove(struct topo_group *g, struct topo_id node);
-/* NULL, or what is wrong with them. */
+/* Validates a group's mode and min_isr. Returns NULL, or a text that says what is wrong. */
 const char *topology__mode_fault(uint8_t mode, uint32_t min_isr);
 
 /* ---- slots.c */
 
 struct topo_group *topology__owner(const struct topology *t, uint16_t slot);
-/* Behind the last of the slots from this one on that have its owner, or likewise none. */
+/* Returns the first slot after `slot` that has a different owner, or SLOT_COUNT. Unowned slots
+ * count as having the same owner. */
 uint32_t topology__run_end(const struct topology *t, uint32_t slot);
 void topology__give(struct topology *t, struct topo_range range, struct topo_group *g);
-/* NULL, or what is wrong: ranges rise, inside the slots, at least one. */
+/* Checks that there is at least one range, and that the ranges ascend and hold only valid slots.
+ * Returns NULL, or a text that says what is wrong. */
 const char *topology__ranges_fault(const struct topo_range *ranges, uint32_t count);
 struct topo_migration *topology__migration_new(const struct topo_migration *like);
 void topology__migration_free(struct topo_migration *m);
@@ -186,7 +202,7 @@ static inline bool topology__migration_open(const struct topo_migration *m)
 {
     return m->state < TOPO_MIG_DONE;
 }
-/* Where the marks of a slot are or would be. */
+/* Returns the index in t->marks where the slot's marks are, or would be inserted. */
 uint32_t topology__mark_place(const struct topology *t, uint16_t slot, bool *found_out);
 MUST_CHECK bool topology__mark_room(struct topology *t);
 void topology__mark_insert(struct topology *t, uint32_t place, struct topo_slot_marks m);

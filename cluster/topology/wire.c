@@ -1,5 +1,6 @@
-/* The tables between topology.proto and the structs of entry.h, topology.h and
- * topology_priv.h; a unit test holds each against its descriptor. */
+/* cluster/topology/wire.c: the tables that map the messages of topology.proto to the structs of
+ * entry.h, topology.h and topology_priv.h. A unit test checks each table against its protobuf
+ * descriptor. */
 #include "cluster/topology/topology_priv.h"
 
 #include "cluster/topology/topology.pb-c.h"
