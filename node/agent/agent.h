@@ -1,4 +1,6 @@
-/* node/agent/agent.h: what the files of this folder share. All of it runs on the control thread. */
+/* node/agent/agent.h: the functions shared by the files of the agent, which keeps the cluster in
+ * its declared shape by carrying out the planner's steps (cluster/agent/plan.h). They run on the
+ * control thread unless noted otherwise. */
 #ifndef MOON_NODE_AGENT_AGENT_H
 #define MOON_NODE_AGENT_AGENT_H
 
@@ -17,39 +19,43 @@ static inline bool agent_leads(struct loop *l)
 }
 
 /* ---- vitals.c */
-/* The cluster as this node sees it. `shape` is tried in place of the declared one, unless it is NULL. */
+/* Builds the planner's view of the cluster as this node sees it. If `shape` is not NULL, it
+ * replaces the declared shape. */
 void agent_look(struct loop *l, const struct agent_shape *shape, struct agent_view *out);
 
-/* ---- shape.c. The functions that return a text return NULL, or the error. */
-/* UINT32_MAX: not given. */
+/* ---- shape.c. The functions that return a string return NULL on success, or the error. */
+/* The options of a shape as they were given. UINT32_MAX marks one that was omitted. */
 struct shape_change {
     uint32_t primaries, replicas, mode, min_in_sync, replace_after_s;
     bool any;
 };
-const char *agent_parse_shape(const struct bytes *words, uint32_t count,
-                              struct shape_change *out); /* on any thread */
-/* What is not given stays as it is declared, or else as the cluster is now. */
+/* Parses the options. Any thread may call it. */
+const char *agent_parse_shape(const struct bytes *words, uint32_t count, struct shape_change *out);
+/* Computes the shape after a change. An omitted option keeps its declared value, or else the
+ * cluster's current one. */
 const char *agent_change_shape(const struct shape_change *change, struct loop *l,
                                struct agent_shape *out);
-/* The setting cluster-shape has not been compared with the cluster yet. */
+/* Returns true if the setting cluster-shape is set and has not been applied or rejected yet. */
 bool agent_shape_is_pending(struct loop *l);
 
-/* ---- jobs.c. As ctl_propose(), for an item of the agent. */
+/* ---- jobs.c. The first three functions propose a change of an agent item, and return like
+ * ctl_propose(). */
 MUST_CHECK bool agent_put(struct loop *l, struct ctl_call *call, const char *name,
                           struct bytes value, const char **why_out);
 MUST_CHECK bool agent_put_shape(struct loop *l, struct ctl_call *call,
                                 const struct agent_shape *shape, const char **why_out);
 MUST_CHECK bool agent_drop(struct loop *l, struct ctl_call *call, struct bytes name,
                            const char **why_out);
-/* Whether a step of the present plan is what that job is for. */
+/* Returns true if `job` is the record of this step of the current plan. */
 bool agent_job_is_for(const struct topology *t, const struct agent_job *job,
                       const struct agent_step *step);
 
-/* ---- events.c. Appends the kept events, oldest first, as lines: milliseconds since 1970, a tab, a sentence. */
+/* ---- events.c. Appends the stored events, oldest first. Each line has the Unix time in
+ * milliseconds, a tab and a sentence. */
 void agent_events(struct loop *l, struct buf *out);
 
-/* ---- reports.c. Each appends a table: a line of column names, and a line for each row, with tabs between the cells.
- * The name of a column of integers begins with '#'. */
+/* ---- reports.c. Each function appends a tab-separated table whose first line has the column
+ * names. The name of an integer column begins with '#'. */
 void agent_report_shape(struct loop *l, struct buf *out);
 void agent_report_plan(struct loop *l, const struct agent_shape *shape, struct buf *out);
 void agent_report_jobs(struct loop *l, struct buf *out);

@@ -1,5 +1,6 @@
-/* CLUSTER AGENT, VITALS, EVENTS and RECOVER. A command is parsed on the worker of its connection and goes by way of worker 0
- * to the control thread, which answers with OK, an error or a table. */
+/* node/agent/cmd.c: CLUSTER AGENT, VITALS, EVENTS and RECOVER. A command is parsed on the
+ * connection's worker and travels through worker 0 to the control thread, which answers with OK,
+ * an error or a table. */
 #include "node/agent/agent.h"
 #include "node/commands.h"
 #include "shard/resp/fields.h"
@@ -11,10 +12,11 @@ struct agent_command {
     struct cluster_answer answer;
     struct everywhere *ask;
     struct ctl_call call;
-    /* Exactly one of these two is set. `change` calls finish(). */
+    /* Exactly one of `report` and `change` is set. `change` must see to it that finish() is
+     * called. */
     void (*report)(struct loop *l, struct buf *out);
     void (*change)(struct agent_command *a, struct loop *l);
-    bool one_row; /* the reply is a map, not an array of them */
+    bool one_row; /* The reply is a single map, not an array of maps. */
     struct shape_change shape;
     struct topo_id node;
     struct topo_cluster_id cluster;
@@ -134,7 +136,7 @@ static void arrives(struct loop_post *post, struct loop *l)
     }
 }
 
-/* ---- there and back */
+/* ---- to the control thread and back */
 
 static void answered(struct cluster_answer *answer, struct worker *w)
 {
@@ -220,7 +222,7 @@ static void send_to_ctl(struct call *c, struct agent_command command)
 
 /* ---- arguments */
 
-/* NULL, or the error. */
+/* Parses CLUSTER AGENT. Returns NULL or the error. */
 static const char *parse_agent(const struct call *c, struct agent_command *a)
 {
     static const char usage[] = "ERR Try CLUSTER AGENT SHAPE, PLAN, JOBS, PROBLEMS, PAUSE, RESUME, "
@@ -266,7 +268,7 @@ static void run_events(struct call *c)
     send_to_ctl(c, (struct agent_command){.report = agent_report_events});
 }
 
-/* The id has the form of a node id, but fewer digits. */
+/* Parses a cluster id, which is written like a node id but has only 32 hex digits. */
 static bool parse_cluster_id(struct bytes text, struct topo_cluster_id *out)
 {
     char padded[2 * TOPO_ID_BYTES];

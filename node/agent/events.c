@@ -1,6 +1,8 @@
-/* The events of the cluster, on the control thread. Every node compares the cluster with what it saw last, and writes the
- * differences to its server log. The leader also stores them in the Raft log, where they outlast restarts. The other nodes
- * hold theirs until they see a later batch there, so a new leader adds what happened while nobody led. */
+/* node/agent/events.c: records the events of the cluster, on the control thread. Every node
+ * compares the cluster with what it saw last, and writes the differences to its server log. The
+ * leader also stores them in the Raft log, where they survive restarts. The other nodes keep
+ * theirs until they see a later batch there, so a new leader can add what happened while there
+ * was no leader. */
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -13,9 +15,9 @@
 #define COMPARE_MS 100u
 #define STORE_MS 1000u
 #define BATCHES_KEPT 128u
-#define PENDING_BYTES_MAX 16384u /* further events of one batch are only in the server logs */
+#define PENDING_BYTES_MAX 16384u /* Further events of one batch appear only in the server logs. */
 
-/* Both begin with the id by which they are sorted. */
+/* seen_node and seen_group both begin with the id by which they are sorted. */
 struct seen_node {
     struct topo_id id;
     uint64_t incarnation;
@@ -35,7 +37,8 @@ struct seen {
 };
 
 static struct seen last;
-static bool was_whole; /* a cluster that is still being made is not down */
+/* All slots were served at some time. Until then the cluster is being formed, not down. */
+static bool was_whole;
 static struct buf pending = {.tag = MEM_CLUSTER};
 static uint64_t compared_ms, stored_ms, batch_version;
 static struct ctl_call store_call;
@@ -160,7 +163,8 @@ static void compare(struct loop *l)
 {
     struct seen now = look(l);
     const struct seen_group *groups = (const void *)now.groups.data;
-    /* A node that is alone has nothing to tell, and one that has just joined has seen nothing happen. */
+    /* A node that is alone has nothing to report, and one that has just changed clusters has
+     * nothing to compare with. */
     bool comparable = topo_cluster_equal(now.cluster, last.cluster) &&
                       now.nodes.len + last.nodes.len > 2 * sizeof(struct seen_node);
     if (comparable) compare_nodes(&now);
@@ -186,7 +190,7 @@ static struct agent_name batch_name(uint32_t index)
     return name;
 }
 
-/* NULL: there is none. */
+/* Returns the newest stored batch of events, or NULL. *index_out gets its position in the ring. */
 static const struct topo_item *newest_batch(const struct topology *t, uint32_t *index_out)
 {
     const struct topo_item *newest = NULL;

@@ -1,6 +1,7 @@
-/* The agent, on the control thread. The leader of the Raft log asks the planner for a step, records it as a job, and then
- * carries it out. A step is done when the planner no longer asks for it; until then it is tried again. Two kinds of job are
- * for another node, which finds them in its topology. */
+/* node/agent/jobs.c: carries out the planner's steps, on the control thread. The Raft leader
+ * asks the planner for a step, records it as a job, and then carries it out. A step is done when
+ * the planner no longer asks for it; until then it is retried. Two kinds of job, AGENT_PROMOTE
+ * and AGENT_LEAVE, are done by the node that they name, which finds them in its topology. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -8,21 +9,22 @@
 #include "node/cluster/group.h"
 #include "shard/base/log.h"
 
-#define IDLE_MS 250u /* between two plans that ask for nothing */
+#define IDLE_MS 250u /* The pause between two plans while there is nothing to do. */
 #define IDLE_MS_PER_NODE 2u
-#define RETRY_MS 2000u /* after the first failure, and so much more after each further one */
+#define RETRY_MS 2000u /* The delay before a retry grows by this much with each failure. */
 #define RETRY_MS_MAX 60000u
-#define NODE_JOB_MS 8000u /* by then a node has done its job, or has given up */
+#define NODE_JOB_MS 8000u /* By this time a node has done its job or given up. */
 
 static struct {
     struct ctl_call call;
     bool proposing, forgetting, leaving;
     struct membership_call forget, leave;
     uint64_t plan_at_ms;
-    /* The job that this node has last carried out: the version of its item, when, and how that ended. */
+    /* The job that this node carried out last: the version of its item, the time, and its error
+     * if any. */
     uint64_t tried_version, tried_ms;
     char error[CTL_TEXT_BYTES];
-    uint64_t obeyed_version; /* of the last job that was for this node */
+    uint64_t obeyed_version; /* The version of the last job that named this node. */
     uint64_t swept_version;
 } agent;
 
@@ -41,7 +43,8 @@ bool agent_drop(struct loop *l, struct ctl_call *call, struct bytes name, const 
     return ctl_propose(loop_ctl(l), call, TOPO_CATALOG_DROP, &drop, why_out);
 }
 
-/* A shape is a change of the one that this node knows, so it is refused if another change has come first. */
+/* Proposes a shape. It was derived from the shape that this node knows, so the entry is refused
+ * if another change came first. */
 bool agent_put_shape(struct loop *l, struct ctl_call *call, const struct agent_shape *shape,
                      const char **why_out)
 {
@@ -74,7 +77,7 @@ static void proposed(struct ctl_call *call, const struct ctl_result *result)
         note_error(result->text);
 }
 
-/* ---- the leader */
+/* ---- on the leader */
 
 static void forgotten(struct membership_call *call, const char *error)
 {
@@ -152,7 +155,8 @@ static void carry_out(struct loop *l, const struct agent_view *v, const struct a
     mem_free(MEM_CLUSTER, entry, sizeof *entry);
 }
 
-/* The job was carried out, and the planner still asks for it. */
+/* Records a failure and so retries a job, after a delay. The job was carried out, but the
+ * planner still asks for it. */
 static void try_again(struct loop *l, const struct agent_step *step, const struct agent_job *job)
 {
     const struct topo_migration *move = topology_migration_find(agent_topology(l), job->migration);
@@ -184,7 +188,8 @@ static void advance(struct loop *l, const struct agent_view *v, const struct age
     wire_pool_free(&pool);
 }
 
-/* Drops the mark of a node that has left. False: there is none. */
+/* Proposes dropping the "leave" item of a node that has left. Returns false if there is no such
+ * item. */
 static bool drop_stale_mark(struct loop *l)
 {
     const struct topology *t = agent_topology(l);
@@ -243,7 +248,8 @@ static void left(struct membership_call *call, const char *error)
     if (error != NULL) log_warning("agent", "this node cannot leave the cluster: %s", error);
 }
 
-/* The job may be old, so its reason is checked again. A reset would give up any slots that this node has. */
+/* Does a job that names this node. The job may be old, so its preconditions are checked again;
+ * in particular, a reset would give up any slots that this node has. */
 static void obey(struct loop *l, const struct agent_job *job)
 {
     const struct topology *t = agent_topology(l);

@@ -1,14 +1,17 @@
-/* The tables that CLUSTER AGENT, VITALS, EVENTS and RECOVER answer with, made on the control thread. Any node can make them,
- * since it has the topology and the vitals of all. */
+/* node/agent/reports.c: builds the tables that CLUSTER AGENT, VITALS, EVENTS and RECOVER reply
+ * with, on the control thread. Any node can build them, since each has the topology and the
+ * vitals of all nodes. */
 #include <inttypes.h>
 
 #include "cluster/agent/survey.h"
 #include "node/agent/agent.h"
 
 #define STEPS_SHOWN 200u
-#define STEPS_WORK_MAX 20000u /* steps times nodes: heartbeats wait while a plan is made */
+/* Limits steps times nodes, because heartbeats wait while a plan is computed. */
+#define STEPS_WORK_MAX 20000u
 
-/* Another node has written it, so it could hold the separators of the table. */
+/* Appends a cell with its control characters replaced. The text comes from another node and
+ * could contain the table's separators. */
 static void add_cell(struct buf *out, struct bytes text, char end)
 {
     for (size_t i = 0; i < text.len; i++)
@@ -50,7 +53,8 @@ static void report_open_migration(const struct agent_view *v, const struct topo_
     step.group->slots += step.slots;
 }
 
-/* What a node will do by itself is shown as a step, and the plan goes on from there. */
+/* If the node is still starting or catching up, shows that as a step of waiting and updates the
+ * view as if it had finished. */
 static void report_wait(struct agent_node *n, struct buf *out)
 {
     static const struct node_vitals started = {.flags = VITALS_PERSISTENT};
@@ -90,7 +94,8 @@ void agent_report_plan(struct loop *l, const struct agent_shape *shape, struct b
     agent_view_free(&v);
 }
 
-/* `next` is the planner's next step for the newest job, and NULL for the others. */
+/* Returns the state of a job as a word. `next` is the planner's next step if this is the newest
+ * job, and NULL otherwise. */
 static const char *state_of(const struct topology *t, const struct agent_job *job,
                             const struct agent_step *next)
 {

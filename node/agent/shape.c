@@ -1,5 +1,5 @@
-/* A shape in words, as CLUSTER AGENT SHAPE and the setting cluster-shape give it. The setting is applied on the control thread,
- * once in the life of a process. */
+/* node/agent/shape.c: parses a shape as CLUSTER AGENT SHAPE and the setting cluster-shape give
+ * it. The control thread applies the setting at most once per process. */
 #include "node/agent/agent.h"
 #include "node/commands.h"
 #include "node/config/rows.h"
@@ -105,8 +105,9 @@ bool agent_shape_is_pending(struct loop *l)
     return configured.any && !applied && topology_level(agent_topology(l)) >= AGENT_LEVEL;
 }
 
-/* A setting may be older than the declared shape, so it never makes a cluster smaller. A new node whose setting asks for more
- * nodes is one of them. */
+/* Decides whether to apply cluster-shape. The setting may be older than the declared shape, so
+ * it never shrinks a cluster. It overrides a declared shape only on a new node whose setting
+ * asks for more nodes, since that node was added to grow the cluster. */
 static bool takes_effect(struct loop *l)
 {
     struct agent_view v;
@@ -133,7 +134,8 @@ static void proposed(struct ctl_call *done, const struct ctl_result *result)
     if (applied) log_notice("agent", "the cluster has the shape of cluster-shape now: %s", setting);
 }
 
-/* A node that is still to join must not give all slots to itself. */
+/* Returns true once the node has joined its cluster. A node that has yet to join must not apply
+ * the shape, or it would give all slots to itself. */
 static bool is_in_its_cluster(struct loop *l)
 {
     uint32_t replicas;

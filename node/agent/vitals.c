@@ -1,4 +1,5 @@
-/* On the control thread, a few times a second: takes this node's vitals for gossip, and surveys the cluster for CLUSTER INFO. */
+/* node/agent/vitals.c: samples this node's vitals for gossip, and surveys the cluster for
+ * CLUSTER INFO. Runs on the control thread a few times a second. */
 #include <sys/resource.h>
 #include <sys/statvfs.h>
 
@@ -7,7 +8,8 @@
 #include "node/cluster/watchdog.h"
 
 #define SAMPLE_MS 250u
-#define LOAD_WINDOW_MS 15000.0 /* slots move because of this figure, so a burst must not count */
+/* CPU load is averaged over this time, so that a burst moves no slots. */
+#define LOAD_WINDOW_MS 15000.0
 
 static uint64_t sampled_ms, surveyed_ms, cpu_us;
 static double cpu_percent;

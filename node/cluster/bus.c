@@ -1,6 +1,7 @@
-/* From directives to the options of the bus. Its TLS is that of tls-cert-file and its kin, and whether it
- * speaks TLS is tls-cluster's to say: left alone, it does if there are certificates, and without any it stays
- * on the loopback interface. */
+/* node/cluster/bus.c: turns settings into the options of the cluster bus, on worker 0. The bus
+ * uses the same certificate files as the client port (tls-cert-file and so on). tls-cluster
+ * decides whether it uses TLS; if that is not set, it does when there are certificates, and is
+ * otherwise limited to loopback. */
 #include "node/cluster/bus.h"
 
 #include <stdio.h>
@@ -11,12 +12,12 @@
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
-static char bind_texts[CONFIG_BIND_MAX]
-                      [64]; /* copies: the ctl thread reads them, and CONFIG SET may change bind */
+/* Copies, because the control thread reads them while CONFIG SET may change `bind`. */
+static char bind_texts[CONFIG_BIND_MAX][64];
 static const char *binds[CONFIG_BIND_MAX];
 static struct bus_address announce;
-static struct tls_context *tls; /* the bus has it: the ctl thread's while that runs */
-static bool speaks_tls;         /* worker 0's */
+static struct tls_context *tls; /* Used by the bus; the control thread owns it while it runs. */
+static bool speaks_tls;         /* Set by worker 0 before the control thread starts. */
 
 uint16_t cluster_bus_port(void)
 {
@@ -24,7 +25,7 @@ uint16_t cluster_bus_port(void)
     return (uint16_t)(cluster_opts.port != 0 ? cluster_opts.port : port + 10000);
 }
 
-/* "no" that somebody wrote is another one than the preset: it was asked for. */
+/* Distinguishes an explicit `tls-cluster no`, which allows plain text, from the default. */
 static enum bus_tls_wish wish(void)
 {
     if (tls_opts.cluster) return BUS_TLS_YES;
@@ -41,7 +42,8 @@ static uint32_t take_binds(void)
     return count;
 }
 
-/* Where others can dial this node, if that can be known: an address that names one place. */
+/* Works out the bus address to announce. It stays empty unless there is a specific numeric
+ * address. */
 static void take_announce(uint32_t binds_count)
 {
     const char *ip = cluster_opts.announce_ip;
@@ -87,7 +89,7 @@ bool cluster_bus_speaks_tls(void)
     return speaks_tls;
 }
 
-/* ---- certificates that change while it runs: read by worker 0, taken by the ctl thread */
+/* ---- reloading certificates: worker 0 reads them, and the control thread installs them */
 
 struct tls_post {
     struct loop_post post;

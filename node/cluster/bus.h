@@ -1,16 +1,19 @@
-/* node/cluster/bus.h: the settings of the cluster bus. */
+/* node/cluster/bus.h: derives the options of the cluster bus from the node's settings, and
+ * reloads its certificates. Worker 0 calls these functions unless noted otherwise. */
 #ifndef MOON_NODE_CLUSTER_BUS_H
 #define MOON_NODE_CLUSTER_BUS_H
 
 #include "cluster/bus/bus.h"
 
-/* Where it listens, and how it speaks, by the settings as they are now; pointers live until
- * cluster_bus_free(). Blocking: reads certificates. False: why_out says what has to be changed. */
+/* Fills in where the bus listens and whether it uses TLS, from the current settings. It blocks
+ * to read the certificates. The pointers in *out are valid until cluster_bus_free(). On false,
+ * why_out says what must be changed. */
 MUST_CHECK bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes);
-void cluster_bus_free(void); /* when the bus is closed */
-/* Then certificates tell who may have a link. Otherwise node/catalog gives the bus its keys. Any thread. */
+void cluster_bus_free(void); /* Call after the bus has been closed. */
+/* Returns true if the bus uses TLS, so that certificates decide which nodes may link. Otherwise
+ * node/catalog gives the bus its keys. Any thread may call it. */
 bool cluster_bus_speaks_tls(void);
-/* Worker 0, about once a second: reads the TLS files again if a setting has changed. */
+/* Reloads the TLS files if a TLS setting has changed. Worker 0 calls it about once a second. */
 void cluster_bus_cron(void);
 uint16_t cluster_bus_port(void);
 

@@ -1,3 +1,6 @@
+/* node/cluster/change.c: carries a cluster change from the connection's worker through worker 0
+ * to the control thread, which proposes it or starts a MEET, FORGET or RESET, and carries the
+ * result back. */
 #include "node/cluster/change.h"
 
 #include <stdio.h>
@@ -18,7 +21,7 @@ struct running {
     struct loop *loop;
     struct running *behind_reset;
     bool has_log, failed;
-    char text[600]; /* of the reply */
+    char text[600]; /* The text of the reply. */
 };
 
 static void set_error(struct running *r, const char *error)
@@ -28,7 +31,7 @@ static void set_error(struct running *r, const char *error)
                    strcmp(error, CTL_NO_QUORUM) == 0 ? "NOQUORUM" : "ERR", error);
 }
 
-/* ---- on the ctl thread */
+/* ---- on the control thread */
 
 static void finish(struct running *r, const char *error)
 {
@@ -36,7 +39,9 @@ static void finish(struct running *r, const char *error)
     cluster_answer(&r->answer);
 }
 
-/* Tools tell several nodes of one slot's new owner, and the map of this one may have been behind. NULL: no error. */
+/* Returns the error for a refused entry, or NULL if the slot already is as the client wanted.
+ * Tools announce a slot's new owner to several nodes, and this node's map may have been behind
+ * when it made the entry. */
 static const char *judge_refusal(const struct cluster_change *change, const struct topology *t,
                                  const char *text)
 {
@@ -100,8 +105,9 @@ static void begin_entry(struct running *r, struct ctl *ctl)
     buf_free(&refusal);
 }
 
-/* MULTI sends its commands here without waiting. CLUSTER SET-CONFIG-EPOCH behind a reset is meant for the group
- * that the reset makes. */
+/* The CLUSTER RESET in flight. EXEC sends its commands here without waiting for each, and a
+ * CLUSTER SET-CONFIG-EPOCH after a reset is meant for the group that the reset creates, so it
+ * must wait. */
 static struct running *resetting;
 
 static void begin_first_epoch(struct running *r)

@@ -1,5 +1,6 @@
-/* node/cluster/change.h: a command that changes the cluster. It goes by way of worker 0 to the ctl thread; its reply comes
- * when the change is committed and applied here, and from then on every worker routes by it. */
+/* node/cluster/change.h: runs a command that changes the cluster. The change travels from the
+ * connection's worker through worker 0 to the control thread. The reply is sent once the change
+ * is committed and applied on this node, and from then on every worker routes by it. */
 #ifndef MOON_NODE_CLUSTER_CHANGE_H
 #define MOON_NODE_CLUSTER_CHANGE_H
 
@@ -9,12 +10,12 @@
 enum change_kind { CHANGE_ENTRY, CHANGE_MEET, CHANGE_FORGET, CHANGE_RESET };
 struct cluster_change {
     enum change_kind kind;
-    uint32_t type; /* of an entry */
+    uint32_t type; /* The entry type, for CHANGE_ENTRY. */
     union {
         struct topo_slot_assign assign;
         struct topo_slot_mark mark;
         struct topo_mig_plan plan;
-        struct topo_mig_abort abort; /* with a static reason */
+        struct topo_mig_abort abort; /* Its reason must be a static string. */
         struct topo_group_epoch epoch;
         struct topo_replica_add replica;
         struct topo_feature_level level;
@@ -22,12 +23,15 @@ struct cluster_change {
         struct topo_id forget;
         bool reset_id;
     };
-    const char *status;     /* the reply; NULL: OK */
-    bool as_bulk, as_count; /* instead: the status as a bulk string; the number 1 */
-    bool sets_owner;        /* SETSLOT NODE: no error if the slot turns out to have that owner */
+    const char *status; /* The reply on success; NULL means OK. */
+    /* Reply with `status` as a bulk string, or with the integer 1, instead. */
+    bool as_bulk, as_count;
+    /* For SETSLOT NODE: a refusal is no error if the slot already has the requested owner. */
+    bool sets_owner;
 };
 
-/* Replies later. All that `change` points to is copied. */
+/* Starts the change and replies to the client later. It copies the slot ranges and status that
+ * `change` points to. */
 void cluster_change(struct call *c, const struct cluster_change *change);
 
 #endif

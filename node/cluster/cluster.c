@@ -1,3 +1,6 @@
+/* node/cluster/cluster.c: distributes slot maps to the workers, and checks requests against
+ * them. The control thread publishes a map and raises a version; each worker compares that
+ * version once per event-loop iteration and takes a reference to the new map. */
 #include "node/cluster/cluster.h"
 
 #include <stdio.h>
@@ -14,14 +17,14 @@
 
 _Atomic uint64_t cluster_map_version;
 
-/* The newest map. Locked for the time of a copy. */
+/* The newest slot map. The lock is held only to swap it or take a reference. */
 static struct {
     pthread_mutex_t lock;
     struct slotmap *map;
     uint16_t me;
 } newest = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-/* ---- maps */
+/* ---- slot maps */
 
 void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
 {
@@ -61,7 +64,7 @@ void cluster__tell_worker0(void)
 {
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
     struct io *io = node.workers[0]->shard.io;
-    io->ops->wake(io); /* a pass begins, and looks at the version */
+    io->ops->wake(io); /* The next event-loop iteration sees the new version. */
 }
 
 static void take_map(struct worker *w)
@@ -72,8 +75,7 @@ static void take_map(struct worker *w)
     w->map = newest.map != NULL ? slotmap_hold(newest.map) : NULL;
     w->map_me = newest.me;
     (void)pthread_mutex_unlock(&newest.lock);
-    if (w->index == 0)
-        cluster__take_answers(w); /* which came with that version or an earlier one */
+    if (w->index == 0) cluster__take_answers(w); /* Answers raise the same version as maps do. */
 }
 
 void cluster__begin_pass(struct worker *w)
@@ -123,7 +125,7 @@ bool cluster_settings_fit(void)
     return false;
 }
 
-/* ---- data that was there before */
+/* ---- data loaded at startup */
 
 bool cluster_data_fits(void)
 {
@@ -156,7 +158,8 @@ struct route_rules cluster_rules(void)
                                 .reads_when_down = cluster_opts.reads_when_down};
 }
 
-/* COPY's DB, which Redis refuses after its other arguments were found right. */
+/* Returns true for a COPY whose DB option names a database other than 0. Invalid arguments give
+ * false, because Redis reports those errors first. */
 static bool copies_elsewhere(const struct request *rq)
 {
     bool elsewhere = false;
@@ -171,7 +174,7 @@ static bool copies_elsewhere(const struct request *rq)
     return elsewhere;
 }
 
-/* There is database 0 only. */
+/* Returns the error for a command that needs a database other than 0, or NULL. */
 static const char *refused_database(const struct request *rq)
 {
     if (rq->spec->opcode == OP_SWAPDB) return "ERR SWAPDB is not allowed in cluster mode";
@@ -208,19 +211,20 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     uint16_t *slots = arena_alloc(&w->args, rq->argc * sizeof *slots);
     uint32_t n = spec_key_positions(spec, rq->argv, rq->argc, at);
-    /* ZUNIONSTORE and its like: the destination comes last, as in Redis. */
+    /* For ZUNIONSTORE and similar commands, check the destination key last, as Redis does. */
     uint32_t turn =
         spec->keys.first == 1 && spec->key_specs_count == 2 && spec->key_specs[1].keynum;
     for (uint32_t i = 0; i < n; i++)
         slots[i] = slot_of_key(rq->argv[at[(i + turn) % n]]);
-    /* Without keys it runs anywhere. */
+    /* A request without keys may run on any node. */
     enum route r = n == 0 ? ROUTE_HERE : route_slots(w->map, w->map_me, &rules, slots, n, writes);
     if (n > 0) *slot_out = slots[0];
     arena_rewind(&w->args, mark);
     return r;
 }
 
-/* Of a command inside a script or an EXEC, which migration_admit() has let in as a whole. */
+/* Routes a command inside a script or EXEC. migration_admit() has admitted that as a whole, so a
+ * slot that is being imported counts as local. */
 static enum route route_inside(struct worker *w, const struct request *rq, uint16_t *slot_out)
 {
     enum route r = route(w, rq, slot_out);
@@ -233,8 +237,9 @@ struct cluster_client cluster_client_of(const struct conn *c)
                                    .tls = (c->flags & CONN_TLS) != 0};
 }
 
-/* A node that has restarted hears from the control log in a moment, and can then serve or redirect. The group
- * limits the wait, as that of a primary without a lease. */
+/* Returns true if the request should wait instead of getting CLUSTERDOWN. A restarted node is
+ * confirmed by the Raft log within moments, and can then serve or redirect. The wait is limited
+ * like that of a primary without a lease. */
 static bool awaits_confirmation(const struct worker *w, enum route r)
 {
     return w->map->unconfirmed && (r == ROUTE_DOWN || r == ROUTE_DOWN_WRITE) &&
@@ -295,7 +300,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
 {
     struct worker *w = c->worker;
     uint16_t own = *slot;
-    /* It may have been queued before CLUSTER ENABLE. */
+    /* The command may have been queued before CLUSTER ENABLE. */
     const char *refusal = (rq->spec->flags & CMD_WRITE) != 0 ? refused_database(rq) : NULL;
     if (refusal != NULL) {
         reply_error(reply, refusal);

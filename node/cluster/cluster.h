@@ -1,6 +1,9 @@
-/* node/cluster/cluster.h: this node in its cluster: the control log, a slot map on every worker, and what is asked of
- * a request before it runs. In cluster mode the log is Raft's, on a thread of its own (cluster/control/loop.h). In a
- * node without cluster mode worker 0 keeps it alone and nothing else happens: no worker has a map. */
+/* node/cluster/cluster.h: connects the control plane (cluster/) to this process. It opens the
+ * Raft log, gives every worker a slot map, and checks each request against that map before it
+ * runs.
+ *
+ * In cluster mode the Raft log runs on the control thread (cluster/control/loop.h). Without
+ * cluster mode, worker 0 keeps the log by itself and no worker has a slot map. */
 #ifndef MOON_NODE_CLUSTER_CLUSTER_H
 #define MOON_NODE_CLUSTER_CLUSTER_H
 
@@ -13,22 +16,22 @@
 #define CLUSTER_SEEDS_MAX 32u
 struct cluster_seed {
     char host[256];
-    uint16_t bus_port; /* 0: as this node's */
+    uint16_t bus_port; /* 0 means the same bus port as this node. */
 };
 
 enum cluster_mode { CLUSTER_MODE_REDIRECT, CLUSTER_MODE_PROXY };
-/* Settings; cluster-enabled itself is config.cluster_enabled. */
+/* The cluster settings, except for cluster-enabled, which is config.cluster_enabled. */
 struct cluster_opts {
-    uint32_t mode; /* enum cluster_mode */
+    uint32_t mode; /* An enum cluster_mode. */
     bool full_coverage, reads_when_down, proxy_splits_multi;
-    uint32_t port; /* of the bus; 0: 10,000 above the clients' */
+    uint32_t port; /* The bus port; 0 means the client port plus 10,000. */
     char bus_bind[CONFIG_BIND_MAX][64];
-    uint32_t bus_bind_count;                       /* 0: as bind */
-    char announce_ip[256], announce_hostname[264]; /* rows bound them at 255 */
-    char zone[256], machine[256];                  /* where the node runs; empty: not known */
+    uint32_t bus_bind_count; /* 0 means that the bus uses the `bind` setting. */
+    char announce_ip[256], announce_hostname[264]; /* The settings limit both to 255 characters. */
+    char zone[256], machine[256];                  /* Where the node runs; empty if unknown. */
     bool witness;
     uint32_t announce_port, announce_tls_port, announce_bus_port;
-    uint32_t endpoint; /* enum cluster_endpoint */
+    uint32_t endpoint; /* An enum cluster_endpoint. */
     int64_t node_timeout_ms;
     uint32_t voter_timeout_ms, initial_nodes, initial_replicas;
     struct cluster_seed seeds[CLUSTER_SEEDS_MAX];
@@ -36,64 +39,80 @@ struct cluster_opts {
 };
 extern struct cluster_opts cluster_opts;
 
-/* What node/catalog tells of this node; any thread reads it. */
+/* The state of cluster-wide definitions on this node. node/catalog writes it, and any thread may
+ * read it. */
 extern struct cluster_definitions {
-    atomic_bool pending;      /* it lacks definitions of the cluster, and is not ready */
-    _Atomic uint32_t awaited; /* members that have not started with a new password yet */
-    _Atomic uint32_t aside;   /* definitions that lost a merge */
-    const char
-        *_Atomic admission; /* what a node needs to join: "anybody", "password", "certificate" */
+    atomic_bool pending;      /* The node still lacks some of them, and is not ready. */
+    _Atomic uint32_t awaited; /* How many members have yet to restart with a new password. */
+    _Atomic uint32_t aside;   /* How many definitions were set aside in a merge. */
+    /* What a node needs in order to join: "anybody", "password" or "certificate". */
+    const char *_Atomic admission;
 } cluster_definitions;
 #define CLUSTER_UNFINISHED_UPGRADE                                                                 \
     "ERR This needs the upgrade of the cluster to be finished: moonctl cluster upgrade finish"
-/* At feature level 1 nothing brings a primary without slots the indexes, functions and workspaces that this node has.
- * Returns the error for a move of slots to such a one, or NULL. */
+/* Returns the error for moving slots to a primary that has none yet, or NULL if that is allowed.
+ * At feature level 1, nothing would give such a primary the indexes, functions and workspaces
+ * that this node has. */
 const char *cluster_refuses_first_slots(const struct worker *w);
 
-/* ---- worker 0 */
-/* To the ctl thread; and what it made of it back to worker 0, whose `run` it is. False: the node stops. */
+/* ---- on worker 0 */
+/* cluster_post() queues work for the control thread, and returns false if the node is stopping.
+ * The control thread sends the result back with cluster_answer(), whose `run` is then called on
+ * worker 0. */
 MUST_CHECK bool cluster_post(struct loop_post *post);
 struct cluster_answer {
     struct inbox_link link;
     void (*run)(struct cluster_answer *answer, struct worker *w);
 };
 void cluster_answer(struct cluster_answer *answer);
-/* After the data was loaded, before it is served: slots that have keys and no owner become this node's, as in
- * Redis. Turns the worker. False: why was logged. */
+/* Takes ownership of the slots that have keys but no owner, as Redis does. Call it after the
+ * data is loaded and before it is served; it runs the worker's event loop while it waits. On
+ * false it has logged the reason. */
 bool cluster_claim_slots(struct worker *w);
 
-/* ---- main, at the start. False: why was logged. */
+/* ---- on the main thread, at startup. Validates the cluster settings; on false it has logged
+ * the reason. */
 bool cluster_settings_fit(void);
-/* ---- main, when all shards have their data and nobody changes it: what cluster mode cannot serve. */
-bool cluster_data_fits(void); /* false: why was logged */
+/* ---- on the main thread, once all shards have loaded their data and before it changes */
+/* Checks that cluster mode can serve the data. On false it has logged the reason. */
+bool cluster_data_fits(void);
 
-/* ---- any worker */
-/* Rises with each new map. */
+/* ---- on any worker */
+/* Rises with each new slot map, and with each answer for worker 0. */
 extern _Atomic uint64_t cluster_map_version;
-/* In cluster mode (w->map): false: the request may not run here, `reply` says why; or it waits
- * (c->skip_batch). */
+/* Checks a request in cluster mode (w->map is set). Returns false if it may not run now: either
+ * `reply` has the error or redirection, or the request was postponed (c->skip_batch). */
 bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply);
-/* A command of a script: in cluster mode there is database 0 only. NULL: it may run; else the error. */
+/* Checks a command that a script calls against the limits of cluster mode, such as having only
+ * database 0. Returns the error, or NULL if it may run. */
 const char *cluster_refuses(const struct request *rq);
-/* The same of requests that run together: *slot is that of all keys so far, SLOTMAP_NONE at first. */
+/* Checks the next command of an EXEC, whose keys must all be in one slot of this node. *slot is
+ * the slot of the keys so far, initially SLOTMAP_NONE. On false, `reply` has the error. */
 bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_t *slot,
                          struct reply *reply);
-/* The same of a command that a script calls: why not, in Redis's words, or NULL. *slot as above; slot NULL: any. */
+/* Checks that the keys of a command that a script calls belong to this node. Returns Redis's
+ * error text, or NULL. *slot is the slot of the script's keys so far; if `slot` is NULL, several
+ * slots are allowed. */
 const char *cluster_refuses_script(const struct request *rq, uint16_t *slot);
-bool cluster_is_on(struct call *c); /* false: replied */
-/* Keys of database 0 on all shards. */
+/* Without cluster mode, replies with an error and returns false. */
+bool cluster_is_on(struct call *c);
+/* Returns the number of keys in database 0, summed over all shards. */
 uint64_t cluster_keys(void);
-void cluster_self(struct ctl_self *out);           /* by the settings */
-void cluster_control(struct cluster_control *out); /* of the control log, as last told */
+void cluster_self(struct ctl_self *out); /* Fills in what this node announces, from the settings. */
+/* Copies the control thread's latest report on the Raft log. */
+void cluster_control(struct cluster_control *out);
 struct route_rules cluster_rules(void);
-/* In cluster mode: the worker's map with what this node sees of the others, for a client that came by TLS or not. */
+/* In cluster mode: combines the worker's slot map with what this node observes of the others.
+ * `tls` says whether the client is connected over TLS. Free it with cluster_view_close(). */
 struct cluster_view cluster_view_open(const struct worker *w, bool tls);
 void cluster_view_close(const struct cluster_view *v);
-struct cluster_client cluster_client_of(const struct conn *c); /* for route_reply() */
-/* Any thread: the replication offset that other nodes show of this one. 0: a replica without data. */
+/* Describes the client for route_reply(). */
+struct cluster_client cluster_client_of(const struct conn *c);
+/* The replication offset that this node reports to others; 0 marks a replica without data. Any
+ * thread may set or read it. */
 void cluster_set_offset(uint64_t offset);
 uint64_t cluster_offset(void);
-/* On the control thread: what CLUSTER INFO shows of the agent's survey. */
+/* Stores the agent's survey for CLUSTER INFO. Called on the control thread. */
 void cluster_set_health(struct cluster_health surveyed);
 
 #endif

@@ -1,21 +1,25 @@
-/* node/cluster/cluster_priv.h: between the files of this folder. */
+/* node/cluster/cluster_priv.h: functions shared by the files of this folder. They run on the
+ * workers unless noted otherwise. */
 #ifndef MOON_NODE_CLUSTER_CLUSTER_PRIV_H
 #define MOON_NODE_CLUSTER_CLUSTER_PRIV_H
 
 #include "node/cluster/cluster.h"
 
 void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me);
-void cluster__drop_map(void); /* which no worker has taken yet */
+void cluster__drop_map(void); /* Releases the newest slot map, which no worker has taken yet. */
 void cluster__show_links(struct reply *r);
 void cluster__reply_usage(struct call *c);
-void cluster__tell_worker0(void); /* any thread: it looks at its answers */
+/* Wakes worker 0 to handle its answers. Any thread may call it. */
+void cluster__tell_worker0(void);
 void cluster__take_answers(struct worker *w);
-void cluster__begin_pass(struct worker *w); /* takes a new map */
-/* For CLUSTER ENABLE, on worker 0. The log that a node without cluster mode keeps; NULL: there is none. */
+/* Takes the newest slot map at the start of an event-loop iteration. */
+void cluster__begin_pass(struct worker *w);
+/* For CLUSTER ENABLE, on worker 0. Returns the Raft log of a node without cluster mode, or NULL. */
 struct ctl *cluster__solo(void);
-/* False: why_out says why, the log stays with the worker, and cluster mode is off again. */
+/* Moves the Raft log from worker 0 to a new control thread. On false, why_out has the reason,
+ * the log stays with the worker, and cluster mode is off again. */
 MUST_CHECK bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_bytes);
-/* At the start: turns cluster mode on if CLUSTER ENABLE once did. */
+/* At startup, turns cluster mode on if CLUSTER ENABLE was run on this data directory. */
 void cluster__follow_mark(struct io *io);
 
 #endif

@@ -1,5 +1,7 @@
-/* CLUSTER, READONLY, READWRITE, ASKING. What only tells is made from the worker's slot map (cluster/topology/show.h); what
- * changes something is checked against it in Redis's order and then handed to change.h. */
+/* node/cluster/cmd.c: the CLUSTER subcommands of Redis, and READWRITE. They run on the
+ * connection's worker. Read-only ones are answered from the worker's slot map
+ * (cluster/topology/show.h). Changes are checked against that map, in Redis's order of errors,
+ * and then passed to cluster_change(). */
 #include <stdio.h>
 
 #include "cluster/topology/show.h"
@@ -14,7 +16,7 @@
 #include "node/text.h"
 #include "shard/rt/sock.h"
 
-#define SHOWN_BYTES 128 /* of an argument, in an error */
+#define SHOWN_BYTES 128 /* An error quotes at most this much of an argument. */
 
 static int shown_len(struct bytes b)
 {
@@ -31,8 +33,9 @@ static const struct slotmap_node *me_of(const struct call *c)
     return &map_of(c)->nodes[call_conn(c)->worker->map_me];
 }
 
-static const struct slotmap_group
-    no_group; /* of a replica that was forgotten, or whose primary was reset */
+/* Stands in for the group of a node that has none, such as a replica that was forgotten or whose
+ * primary was reset. */
+static const struct slotmap_group no_group;
 
 static const struct slotmap_group *group_at(const struct call *c, const struct slotmap_node *n)
 {
@@ -49,7 +52,7 @@ static bool is_replica(const struct call *c, const struct slotmap_node *n)
     return n->group != SLOTMAP_NONE && &map_of(c)->nodes[group_at(c, n)->primary] != n;
 }
 
-/* False: replied. */
+/* Without cluster mode, replies with an error and returns false. */
 static bool is_on(struct call *c)
 {
     if (map_of(c) != NULL) return true;
@@ -57,7 +60,7 @@ static bool is_on(struct call *c)
     return false;
 }
 
-/* ---- what only tells */
+/* ---- read-only subcommands */
 
 static struct cluster_view open_view(const struct call *c)
 {
@@ -112,14 +115,14 @@ static void run_keyslot(struct call *c)
     if (is_on(c)) cluster_show_keyslot(c->argv[2], c->reply);
 }
 
-/* SLOTMAP_NONE: not known. */
+/* Returns the index of the node with this id, or SLOTMAP_NONE. */
 static uint16_t find_node(const struct call *c, struct bytes text)
 {
     struct topo_id id;
     return topo_id_parse(text, &id) ? slotmap_node_find(map_of(c), id) : SLOTMAP_NONE;
 }
 
-/* False: replied. */
+/* If the node is unknown, replies with an error and returns false. */
 static bool known_node(struct call *c, struct bytes text)
 {
     if (find_node(c, text) != SLOTMAP_NONE) return true;
@@ -143,12 +146,12 @@ static void run_replicas(struct call *c)
     cluster_view_close(&v);
 }
 
-/* ---- keys of a slot: asked of the worker that has it, as these replies are its alone to make */
+/* ---- the keys of a slot. The worker that has the slot builds the reply. */
 
 struct slot_query {
     uint16_t slot;
-    bool names;    /* GETKEYSINSLOT */
-    uint64_t most; /* … so many */
+    bool names;    /* True for GETKEYSINSLOT, false for COUNTKEYSINSLOT. */
+    uint64_t most; /* The most names to return. */
 };
 
 struct slot_names {
@@ -207,7 +210,7 @@ static void run_getkeysinslot(struct call *c)
         ask_slot(c, q);
 }
 
-/* ---- slots by number */
+/* ---- ADDSLOTS, DELSLOTS and FLUSHSLOTS */
 
 struct slot_set {
     uint64_t bits[SLOT_COUNT / 64];
@@ -234,7 +237,8 @@ static bool parse_slot(struct call *c, uint32_t i, uint16_t *out)
     return false;
 }
 
-/* False: replied, in Redis's order: each slot's owner, then whether it was named before. */
+/* Adds a range to `set`. Like Redis, it checks first each slot's owner and then whether the slot
+ * was named twice. On false it has replied with an error. */
 static bool take_range(struct call *c, bool del, uint16_t first, uint16_t last,
                        struct slot_set *set)
 {
@@ -253,7 +257,8 @@ static bool take_range(struct call *c, bool del, uint16_t first, uint16_t last,
     return true;
 }
 
-/* From and to: groups, or none. */
+/* Proposes moving the slots from group `from` to group `to`. An all-zero id stands for
+ * "unowned". */
 static void assign(struct call *c, const struct slot_set *set, struct topo_id from,
                    struct topo_id to)
 {
@@ -268,7 +273,8 @@ static void assign(struct call *c, const struct slot_set *set, struct topo_id fr
     mem_free(MEM_CLUSTER, ranges, TOPOLOGY_RANGES_MAX * sizeof *ranges);
 }
 
-/* In Redis DELSLOTS changes what one node believes; here it changes the cluster. So it takes no slot from a node that serves it. */
+/* Makes the slots unowned. In Redis, DELSLOTS changes one node's view, but here it changes the
+ * whole cluster, so it refuses to take a slot from another node that is serving it. */
 static void delete_slots(struct call *c, const struct slot_set *set)
 {
     uint16_t slot = 0;
@@ -310,8 +316,10 @@ static bool holds_keys(const struct call *c, uint16_t slot)
 static void set_slot_node(struct call *c, uint16_t slot, const struct slotmap_node *to);
 static cmd_run_conn run_addslots, run_delslots;
 
-/* `redis-cli --cluster fix` claims a slot by DELSLOTS and ADDSLOTS in one MULTI, which is one change of owner here. Then it
- * sends DELSLOTS to the other nodes that have keys of the slot, to correct their view. False: this is neither. */
+/* Handles two patterns of `redis-cli --cluster fix`, and returns false for anything else. The
+ * tool claims a slot with DELSLOTS and ADDSLOTS in one MULTI, which becomes a single change of
+ * owner. It then sends DELSLOTS to other nodes that have keys of the slot, to correct their
+ * view, which needs no action here. */
 static bool settles_owner(struct call *c, bool del, uint16_t slot)
 {
     struct request other;
@@ -385,7 +393,8 @@ static void run_delslotsrange(struct call *c)
     change_ranges(c, true);
 }
 
-/* All slots of this node; none: false. */
+/* Collects the slots of this node's group. Returns false if there are none or this node is a
+ * replica. */
 static bool own_slots(const struct call *c, struct slot_set *set)
 {
     *set = (struct slot_set){{0}};
@@ -453,8 +462,9 @@ static void set_slot_peer(struct call *c, uint16_t slot, bool migrating)
                   group_at(c, &map_of(c)->nodes[peer])->id);
 }
 
-/* Only the two ends of a move may take a slot from a live owner. Tools tell all nodes, whose maps may be behind: for the
- * others the entry expects the new owner, and so merely confirms it. */
+/* CLUSTER SETSLOT NODE. Only the two ends of a move may take a slot from a live owner. Tools
+ * send the command to all nodes, whose maps may be behind; on the other nodes the entry expects
+ * the new owner, and so merely confirms it. */
 static void set_slot_node(struct call *c, uint16_t slot, const struct slotmap_node *to)
 {
     const struct slotmap_group *owner = slotmap_owner(map_of(c), slot), *next = group_at(c, to);
@@ -524,7 +534,8 @@ static void run_set_config_epoch(struct call *c)
         reply_error(c->reply, ERR_NOT_INT);
     else if (epoch < 0)
         reply_errorf(c->reply, "ERR Invalid config epoch specified: %lld", (long long)epoch);
-    else if (group_of(c)->epoch != 0 && !call_conn(c)->in_exec) /* there a reset may come first */
+    /* Inside EXEC, an earlier CLUSTER RESET may be about to clear the epoch. */
+    else if (group_of(c)->epoch != 0 && !call_conn(c)->in_exec)
         reply_error(c->reply, "ERR Node config epoch is already non-zero");
     else if (epoch == 0)
         reply_ok(c->reply);
@@ -538,7 +549,8 @@ static void run_bumpepoch(struct call *c)
     uint64_t epoch = group_of(c)->epoch;
     char still[32];
     (void)snprintf(still, sizeof still, "STILL %llu", (unsigned long long)epoch);
-    /* A claim earlier in this EXEC is not in the map yet, and raises the epoch by one. */
+    /* A slot claimed earlier in this EXEC is not in the map yet, and will raise the epoch by
+     * one. */
     bool may_have_claimed = call_conn(c)->in_exec && map_of(c)->nodes_count > 1;
     if (epoch == 0 || epoch < map_of(c)->epoch)
         set_epoch(c, map_of(c)->epoch + 1 + may_have_claimed, false);
@@ -562,15 +574,15 @@ static void run_reset(struct call *c)
     } else if (hard || map_of(c)->nodes_count > 1) {
         cluster_change(c, &(struct cluster_change){.kind = CHANGE_RESET, .reset_id = hard});
     } else {
-        run_flushslots(c); /* there is nobody to forget */
+        run_flushslots(c); /* The node is alone, so only its slots need to go. */
     }
 }
 
-/* ---- what needs other nodes */
+/* ---- SAVECONFIG, MEET, FORGET and REPLICATE */
 
 static void run_saveconfig(struct call *c)
 {
-    if (is_on(c)) reply_ok(c->reply); /* what was answered is on the disk */
+    if (is_on(c)) reply_ok(c->reply); /* Every acknowledged change is already on disk. */
 }
 
 static void meet(struct call *c, int64_t port, int64_t bus_port)
@@ -650,7 +662,7 @@ void cluster__reply_usage(struct call *c)
     reply_usage(c);
 }
 
-/* ---- the session */
+/* ---- READWRITE and HELP */
 
 static void run_readwrite(struct call *c)
 {

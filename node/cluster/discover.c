@@ -1,6 +1,7 @@
-/* Finds nodes by name: the seeds of `cluster-join`, and nodes without a link that announce a name. DNS may take seconds,
- * so each round of look-ups has a thread of its own, and the ctl thread takes the result in a later tick. A node that has
- * links to all of its cluster looks nothing up. */
+/* node/cluster/discover.c: finds nodes through DNS: the seeds of `cluster-join`, and nodes
+ * without a link that announce a host name. A look-up may take seconds, so each round runs on a
+ * thread of its own, and the control thread picks up the result in a later tick. A node that has
+ * links to its whole cluster looks nothing up. */
 #include <stdio.h>
 
 #include "cluster/membership/membership.h"
@@ -8,7 +9,7 @@
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
-#define EAGER_ROUNDS 40u /* after the start */
+#define EAGER_ROUNDS 40u /* This many rounds after startup come every EAGER_MS. */
 #define EAGER_MS 250u
 #define ROUND_MS 1000u
 #define LOG_EVERY_MS 30000u
@@ -16,23 +17,25 @@
 
 struct lookup {
     struct cluster_seed name;
-    struct topo_id node; /* none: a seed */
-    bool is_address;     /* the node has no other */
+    struct topo_id node; /* All zeros for a seed. */
+    bool is_address;     /* The node announces this name in place of an IP address. */
     struct bus_address found[MEMBERSHIP_SEEDS_MAX];
     uint32_t count;
 };
 enum round_state { IDLE, RESOLVING, RESOLVED };
 static struct {
-    _Atomic enum round_state state; /* while RESOLVING the look-ups are the other thread's */
+    /* While this is RESOLVING, the resolver thread owns the look-ups. */
+    _Atomic enum round_state state;
     struct lookup at[CLUSTER_SEEDS_MAX + NODES_PER_ROUND];
     uint32_t count;
     uint32_t rounds, next_node;
     uint64_t next_ms, log_at_ms;
 } lookups;
 
-/* ---- the thread of a round */
+/* ---- on the resolver thread */
 
-/* Of too many addresses the smallest are kept: every node then has the same ones, in whatever order DNS gave them. */
+/* Inserts an address in sorted order. If there are too many, the smallest are kept, so every
+ * node ends up with the same ones in whatever order DNS returned them. */
 static void add_found(void *ctx, const char *ip)
 {
     struct lookup *k = ctx;
@@ -54,9 +57,9 @@ static void *resolve_all(void *arg)
     return arg;
 }
 
-/* ---- the ctl thread */
+/* ---- on the control thread */
 
-/* True: some node has no link. */
+/* Adds look-ups for the nodes that need one. Returns true if some node has no link. */
 static bool add_lost_nodes(struct loop *l)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));
@@ -100,14 +103,15 @@ static void begin_round(struct loop *l)
         atomic_store(&lookups.state, IDLE);
 }
 
-/* A host name may be meant for clients and lead elsewhere: it is tried beside the node's address, not in its place. */
+/* Dials a resolved address. An announced host name may be meant for clients and lead elsewhere,
+ * so it is tried in addition to the node's IP address, not instead of it. */
 static void dial_node(struct loop *l, const struct lookup *k)
 {
     if (k->count == 0 || topology_node_find(ctl_topology(loop_ctl(l)), k->node) == NULL) return;
     const char *address = k->found[lookups.rounds % k->count].text;
     enum rc rc = k->is_address ? bus_peer_add(loop_bus(l), k->node, address)
                                : bus_meet(loop_bus(l), address, 0);
-    (void)rc; /* the next round tries again */
+    (void)rc; /* The next round tries again. */
 }
 
 static uint32_t add_seeds(const struct lookup *k, struct bus_address *seeds, uint32_t count)

@@ -1,9 +1,11 @@
-/* A mode belongs to a group, but clients rely on it for their keys. So a group without slots takes on the mode of the first
- * ones that it gets, and a group that serves others in a weaker mode gets none. */
+/* node/cluster/durability.c: checks the durability mode of a slot move, on the control thread.
+ * The mode belongs to a group, but clients rely on it for their keys. So a group without slots
+ * takes on the mode of the first slots that it gets, and a group that already serves slots in a
+ * weaker mode is refused. */
 #include "node/cluster/durability.h"
 
 struct move {
-    /* `from` is NULL for slots without an owner; `to` is NULL if no slots arrive anywhere. */
+    /* `from` is NULL for unowned slots; `to` is NULL if the change gives slots to no group. */
     const struct topo_group *from, *to;
 };
 
@@ -20,7 +22,7 @@ static struct move move_of(const struct topology *t, const struct cluster_change
     return (struct move){topology_owner(t, c->mark.slot), topology_group_find(t, to)};
 }
 
-/* Slots without an owner get the mode that all others have at least. */
+/* Returns the weakest mode of any group with slots. That is the mode that unowned slots need. */
 static uint8_t weakest_mode(const struct topology *t)
 {
     uint8_t mode = 0;
@@ -35,7 +37,8 @@ static struct topo_group_mode needed_mode(const struct topology *t, const struct
                                           struct move m)
 {
     uint8_t mode = m.from != NULL ? m.from->mode : weakest_mode(t);
-    /* An assignment ends a move that was checked when it began, or rescues the slots of a group that is down. */
+    /* SLOT_ASSIGN does not carry over min_isr: it either ends a move that was checked when it
+     * began, or rescues the slots of a group that is down. */
     uint32_t least = m.from != NULL && c->type != TOPO_SLOT_ASSIGN ? m.from->min_isr : 1;
     return (struct topo_group_mode){.group = m.to->id,
                                     .mode = mode > m.to->mode ? mode : m.to->mode,
@@ -56,7 +59,8 @@ enum durability_verdict durability_check(const struct topology *t,
         return DURABILITY_REFUSED;
     }
     if (need.mode == m.to->mode && need.min_isr == m.to->min_isr) return DURABILITY_KEPT;
-    /* Only the target knows whether it has a log. It checks that when an atomic migration reaches it. */
+    /* Only the target knows whether it has a WAL. For a managed migration it checks that itself
+     * when the migration reaches it. */
     bool may_lack_log = needs_log && !is_target && change->type != TOPO_MIG_PLAN;
     bool lacks_members = topo_group_isr(m.to) < need.min_isr;
     if (m.to->slots_count == 0 && !may_lack_log && !lacks_members) return DURABILITY_RAISE;

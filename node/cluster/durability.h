@@ -1,4 +1,5 @@
-/* node/cluster/durability.h: slots keep their durability when they change their group. */
+/* node/cluster/durability.h: makes sure that slots keep their durability mode when they move to
+ * another group. The check is pure and runs on the control thread. */
 #ifndef MOON_NODE_CLUSTER_DURABILITY_H
 #define MOON_NODE_CLUSTER_DURABILITY_H
 
@@ -11,12 +12,13 @@
 
 enum durability_verdict {
     DURABILITY_KEPT,
-    /* The target has no slots yet, and has to take on the mode in *raise_out first. */
+    /* The target has no slots yet, and must first take on the mode in *raise_out. */
     DURABILITY_RAISE,
-    /* `why` has the error. */
+    /* The move is refused, and `why` has the error. */
     DURABILITY_REFUSED,
 };
-/* Judges an entry that is about to be proposed by the node `me`. `has_log`: that node runs with appendonly yes. */
+/* Checks an entry that the node `me` is about to propose. `has_log` means that this node has a
+ * WAL (appendonly yes). */
 enum durability_verdict durability_check(const struct topology *t,
                                          const struct cluster_change *change, struct topo_id me,
                                          bool has_log, struct topo_group_mode *raise_out,

@@ -1,8 +1,10 @@
-/* CLUSTER ENABLE turns a running node into a cluster of one that owns all slots, so that others can join it. It runs on worker 0.
+/* node/cluster/enable.c: CLUSTER ENABLE turns a running node into a cluster of one that owns all
+ * slots, so that others can join it. It runs on worker 0.
  *
- * The node first takes the slots in the Raft log that it keeps anyway. Then, with all shards paused, that log goes to the control
- * thread and the features of cluster mode are opened. Each worker takes its first slot map when it next begins an iteration of its
- * event loop, and routes by it from then on. A file in the data directory makes later starts use cluster mode too. */
+ * The node first takes the slots in the Raft log that it keeps anyway. Then, with all shards
+ * paused, that log moves to the control thread and the modules of cluster mode are opened. Each
+ * worker takes its first slot map at its next event-loop iteration, and routes by it from then
+ * on. A marker file in the data directory makes later starts use cluster mode too. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -34,7 +36,8 @@ static struct mark_path mark_path(void)
     return path;
 }
 
-/* The clients of such a node know nothing of clusters, so it forwards their requests unless it is told otherwise. */
+/* Switches the settings to cluster mode. The node's existing clients know nothing of clusters,
+ * so it proxies their requests unless cluster-mode was set explicitly. */
 static void switch_settings(void)
 {
     config.cluster_enabled = true;
@@ -55,7 +58,7 @@ void cluster__follow_mark(struct io *io)
     switch_settings();
 }
 
-/* 0 or -errno. */
+/* Creates the marker file durably. Returns 0 or -errno. */
 static int write_mark(struct io *io)
 {
     int fd = io->ops->file_open(io, mark_path().text, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
@@ -69,7 +72,7 @@ static void note_database(struct conn *c, void *found)
     *(bool *)found |= c->session.db != 0;
 }
 
-/* With all shards paused. NULL: nothing stands in the way. */
+/* Returns why cluster mode cannot be enabled, or NULL. All shards must be paused. */
 static const char *obstacle(void)
 {
     bool other_database = false;
@@ -97,7 +100,7 @@ static void finish(const char *error)
     worker_answer(node.workers[0], e->ask);
 }
 
-/* With all shards paused. NULL: it is done. */
+/* Switches to cluster mode. Returns NULL or the error. All shards must be paused. */
 static const char *enable(struct worker *w, char *why, size_t why_bytes)
 {
     struct io *io = w->shard.io;
@@ -139,7 +142,8 @@ static void slots_taken(struct ctl_call *call, const struct ctl_result *result)
         finish(result->text);
 }
 
-/* An earlier attempt, or an earlier life in cluster mode, may have left the node some of them. */
+/* Proposes that this node take all unowned slots. It may already own some, from an earlier
+ * attempt or an earlier run in cluster mode. */
 static void take_slots(struct worker *w, struct ctl *solo)
 {
     const struct topology *t = ctl_topology(solo);

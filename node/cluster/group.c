@@ -1,4 +1,5 @@
-/* The state machine of the group takes one step at the end of every turn of the ctl thread. */
+/* node/cluster/group.c: steps the failover state machine at the end of every event-loop
+ * iteration of the control thread. It gathers the machine's inputs and carries out its outputs. */
 #include "node/cluster/group.h"
 
 #include "node/cluster/handover.h"
@@ -14,7 +15,7 @@ _Atomic uint64_t cluster_group_lost_bytes;
 static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct group_settings settings;
 
-/* The ctl thread's. */
+/* These belong to the control thread. */
 static struct group *group;
 static struct ctl_call proposal;
 static struct group_wait *waits;
@@ -114,7 +115,8 @@ static void turn(struct loop *l)
 {
     const struct ctl *ctl = loop_ctl(l);
     struct group_report report;
-    has_loaded |= !node_loading(); /* a later load is a full sync, which the report tells of */
+    /* Only the initial load counts here. A later one is a full sync, which the report covers. */
+    has_loaded |= !node_loading();
     if (!has_loaded) {
         uint64_t hold_ms = (uint64_t)cluster_group_settings_copy().lease_ms * LOADING_HOLD_LEASES;
         cluster_group_refusing = group_clock_ms() - opened_ms > hold_ms;
@@ -127,7 +129,7 @@ static void turn(struct loop *l)
                               .report = &report,
                               .stopping = handover__is_stopping()};
     flow_report(&report);
-    /* Without its control log a node can neither be promoted nor change the in-sync set. */
+    /* Without its Raft log, a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
     report.hangs = watchdog_report().shard_hangs || watchdog_report().disk_hangs;
     bool hurry = group_step(group, &in);

@@ -1,5 +1,6 @@
-/* CLUSTER FAILOVER and CLUSTER GROUP. Each goes by way of worker 0 to the ctl thread, which owns the group's state,
- * and is answered when what it asked for has happened. */
+/* node/cluster/group_cmd.c: CLUSTER FAILOVER and CLUSTER GROUP. Each command travels through
+ * worker 0 to the control thread, which owns the group's state, and is answered when what it
+ * asked for has happened. */
 #include <inttypes.h>
 
 #include "node/cluster/cluster_priv.h"
@@ -20,12 +21,13 @@ struct group_command {
     struct ctl_call call;
     enum group_request request;
     struct topo_group_mode mode;
-    struct buf error, text; /* both empty: OK */
+    struct buf error, text; /* If both are empty, the reply is OK. */
 };
 
-/* ---- there and back */
+/* ---- to the control thread and back */
 
-/* error NULL: none. True, for group_wait.is_over. */
+/* Sends the answer, with `error` unless that is NULL. It always returns true, so that an is_over
+ * callback can return its result. */
 static bool finish(struct group_command *g, const char *error)
 {
     if (error != NULL) buf_addf(&g->error, "%s", error);
@@ -117,7 +119,8 @@ static void run_failover(struct call *c)
         send_to_ctl(c, &g);
 }
 
-/* ---- CLUSTER GROUP MODE: on the primary, so that every write after the reply has the new mode */
+/* ---- CLUSTER GROUP MODE. It must run on the primary, so that every write after the reply uses
+ * the new mode. */
 
 static bool mode_is_over(struct group_wait *wait, const struct group_inputs *in)
 {
@@ -152,7 +155,7 @@ static void mode_arrives(struct loop_post *post, struct loop *l)
     (void)finish(g, why);
 }
 
-/* NULL, or the error. */
+/* Parses the arguments. Returns NULL or the error. */
 static const char *parse_mode(const struct call *c, struct topo_group_mode *out)
 {
     int64_t least = 1;

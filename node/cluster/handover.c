@@ -1,23 +1,27 @@
-/* The group does the handover (group_inputs.stopping); this file decides how long the stop waits for it. Whoever
- * stops the node polls and checks the deadline itself, so a ctl thread that hangs cannot hold the node. */
+/* node/cluster/handover.c: decides how long a shutdown waits for the handover, which the
+ * failover state machine performs (group_inputs.stopping). The thread that stops the node polls
+ * and checks the deadline itself, so a hung control thread cannot block the shutdown. */
 #include "node/cluster/handover.h"
 
 #include "cluster/membership/membership.h"
 #include "node/cluster/group.h"
 #include "shard/base/log.h"
 
-/* If a whole cluster is stopped, the replicas have said so by then, and all nodes keep their roles. */
+/* A primary waits this long before it hands over. If the whole cluster is being stopped, its
+ * replicas have said so by then, and all nodes keep their roles. */
 #define HEAD_START_MS 60u
 #define WAIT_LEASES 3u
-#define WAIT_MS_MAX 8000u /* Docker kills after ten seconds */
-/* Clients learn of the new primary from MOVED; some libraries learn nothing from a closed connection. */
+#define WAIT_MS_MAX 8000u /* Docker kills a container after ten seconds. */
+/* How long a former primary keeps redirecting clients. They learn of the new primary from MOVED;
+ * some libraries learn nothing from a closed connection. */
 #define REDIRECT_MS 1000u
 
 uint32_t handover_shutdowns[SHARDS_MAX];
 
-static _Atomic uint64_t began_ms; /* 0: the node is not stopping */
+static _Atomic uint64_t began_ms; /* 0 if the node is not stopping. */
 static _Atomic uint64_t deadline_ms;
-static _Atomic uint64_t primary_ms; /* when it was last seen as primary since */
+/* When it was last seen as primary during this shutdown, or 0. */
+static _Atomic uint64_t primary_ms;
 static atomic_bool done;
 
 void handover_begin(void)
@@ -49,7 +53,7 @@ bool handover__is_stopping(void)
            group_clock_ms() - since_ms >= HEAD_START_MS;
 }
 
-/* NULL: a handover may still succeed. */
+/* Returns why a handover cannot succeed, or NULL if it still may. */
 static const char *obstacle(struct loop *l, const struct group_status *s)
 {
     if (!membership_peer(l, s->successor).connected) return "no in-sync replica can take over";
@@ -57,8 +61,9 @@ static const char *obstacle(struct loop *l, const struct group_status *s)
     return NULL;
 }
 
-/* A replica that ended while in sync could take the Raft majority along, and its primary would then wait for a lease
- * that nobody can waive. */
+/* Returns true if this replica should wait until its primary has taken it out of the in-sync
+ * set. If it exited while in sync, the Raft majority might be lost with it, and the primary
+ * would then wait for its lease with no way to remove it. */
 static bool primary_needs_lease(struct loop *l, const struct group_orders *o)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));

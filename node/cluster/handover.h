@@ -1,4 +1,5 @@
-/* node/cluster/handover.h: before a primary stops, an in-sync replica takes its place. */
+/* node/cluster/handover.h: delays the shutdown of a primary until an in-sync replica has taken
+ * its place. The thread that stops the node polls, while the control thread does the handover. */
 #ifndef MOON_NODE_CLUSTER_HANDOVER_H
 #define MOON_NODE_CLUSTER_HANDOVER_H
 
@@ -9,16 +10,18 @@
 
 #define HANDOVER_POLL_MS 5
 
-/* ---- any thread */
+/* ---- on any thread */
 void handover_begin(void);
-/* The node may stop: it has handed over, has nobody to hand over to, or has tried long enough. */
+/* Returns true if the node may stop: it has handed over, has no replica to hand over to, or has
+ * tried long enough. */
 bool handover_is_over(void);
-void handover_cancel(void); /* the node goes on after all */
+void handover_cancel(void); /* The node keeps running after all. */
 
-/* ---- each worker its own: SHUTDOWN commands among w->outstanding. A handover waits for all other requests. */
+/* The number of SHUTDOWN commands among each worker's w->outstanding requests; a handover waits
+ * only for the others. Each worker uses its own element. */
 extern uint32_t handover_shutdowns[SHARDS_MAX];
 
-/* ---- the ctl thread, around each step of the group */
+/* ---- on the control thread, before and after each step of the group */
 struct loop;
 bool handover__is_stopping(void);
 void handover__after_step(struct loop *l);

@@ -1,4 +1,6 @@
-/* The bus does not tell of a dial that failed, so the caller dials again now and then until its time is over. */
+/* node/cluster/links.c: opens connections to other members for threads that may block. The
+ * caller posts a dial to the control thread and polls until the connection is handed to it. The
+ * bus does not report a failed dial, so the caller repeats it until its timeout. */
 #include "node/cluster/links.h"
 
 #include <time.h>

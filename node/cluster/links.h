@@ -1,20 +1,25 @@
-/* node/cluster/links.h: a connection to another member over its bus port, for a thread that may block. The bus proves who this node
- * is, so the connection needs no password, and may run every command. */
+/* node/cluster/links.h: lets a thread that may block open a RESP connection to another member
+ * through its bus port. The bus authenticates this node, so the connection needs no password and
+ * may run every command. */
 #ifndef MOON_NODE_CLUSTER_LINKS_H
 #define MOON_NODE_CLUSTER_LINKS_H
 
 #include "cluster/topology/topology.h"
 #include "shard/link/link.h"
 
-/* Gives an initialised link its connection. False: none came in time, or the link was interrupted. */
+/* Connects an initialised link to the node, blocking for up to wait_ms. Returns false on timeout
+ * or if the link was interrupted. */
 MUST_CHECK bool cluster_dial(struct link *l, struct topo_id node_id, uint32_t wait_ms);
 
-/* The ctl thread: the bus has dialled under a tag whose upper half is this. False: nobody waits for that connection any more. */
+/* CLUSTER_DIAL is the upper half of the tags that cluster_dial() uses. The control thread passes
+ * such a connection to cluster_take_link(), which returns false if no thread waits for it any
+ * more. */
 #define CLUSTER_DIAL UINT32_MAX
 struct bus_bulk;
 bool cluster_take_link(const struct bus_bulk *bulk);
 
-/* Any thread: the newest slot map, held, and this node's place in it; or NULL. */
+/* Returns the newest slot map with a reference for the caller, or NULL. *me_out gets this node's
+ * index in it. Any thread may call it. */
 struct slotmap *cluster_hold_map(uint16_t *me_out);
 
 #endif

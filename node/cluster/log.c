@@ -1,7 +1,10 @@
-/* The control log of this node. Without cluster mode worker 0 keeps it: nothing but what the node says of
- * itself is ever proposed. In cluster mode it is the ctl thread's, which no client can keep from its work; a
- * change goes there as a post and its answer comes back to worker 0, which is told by the same number that
- * tells of a new map: the path of requests looks at nothing else. */
+/* node/cluster/log.c: opens and runs this node's Raft log. Without cluster mode, worker 0 keeps
+ * it and little more than the node's own addresses is ever proposed. In cluster mode it belongs
+ * to the control thread, which no client can stall.
+ *
+ * A change goes to the control thread as a post, and its answer comes back to worker 0. Answers
+ * are signalled through the same counter as new slot maps, so the request path checks only that
+ * one. */
 #include "node/cluster/cluster.h"
 
 #include <semaphore.h>
@@ -21,17 +24,17 @@
 #define CTL_NICE (-5)
 
 static char dir[sizeof node.dir + 8];
-static struct ctl *solo; /* worker 0's */
+static struct ctl *solo; /* The log without cluster mode; worker 0 owns it. */
 static struct {
     pthread_t thread;
-    struct loop *loop; /* NULL: no cluster mode, or the node stops */
+    struct loop *loop; /* NULL without cluster mode, and once the node stops. */
     sem_t started;
     enum rc rc;
     char why[768];
 } control;
 static struct inbox answers;
 
-/* ---- the ctl thread */
+/* ---- on the control thread */
 
 static bool has_keys(void)
 {
@@ -55,7 +58,8 @@ static const struct loop_part *const loop_parts[] = {
 #undef LOOP_PART
 };
 
-/* Not the CPU of the shard that started it, and before shards when all are busy. Neither is a must. */
+/* Lets this thread run on any CPU of the process, not just that of the shard that created it,
+ * and raises its priority above the shards. Either may fail without harm. */
 static void take_place(void)
 {
     cpu_set_t usable;
@@ -116,7 +120,7 @@ static enum rc open_thread(char *why, size_t why_bytes)
     return control.rc;
 }
 
-/* ---- worker 0 */
+/* ---- on worker 0 */
 
 static enum rc open_solo(struct worker *w, char *why, size_t why_bytes)
 {
@@ -125,7 +129,7 @@ static enum rc open_solo(struct worker *w, char *why, size_t why_bytes)
     return ctl_open_solo(&opts, &solo, why, why_bytes);
 }
 
-/* Blocking, before anybody is served. */
+/* Opens the Raft log. It blocks, and runs before any client is served. */
 static bool open_part(struct worker *w)
 {
     if (w->index != 0) return true;
@@ -173,11 +177,11 @@ void cluster__take_answers(struct worker *w)
     while (link != NULL) {
         struct cluster_answer *a = container_of(link, struct cluster_answer, link);
         link = link->next;
-        a->run(a, w); /* may free it */
+        a->run(a, w); /* The callback may free the answer. */
     }
 }
 
-/* ---- what this node says of itself: settings are worker 0's to read */
+/* ---- passing settings to the control thread; only worker 0 may read them */
 
 struct self_post {
     struct loop_post post;
@@ -224,7 +228,7 @@ static void cron(struct worker *w, int64_t now_ms)
     loop_post(control.loop, &p->post);
 }
 
-/* ---- data that was there before */
+/* ---- claiming the slots of data loaded at startup */
 
 struct claim {
     struct loop_post post;
@@ -320,7 +324,7 @@ bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_byt
         return true;
     }
     cluster_bus_free();
-    config.cluster_enabled = false; /* so that no slot map is handed out */
+    config.cluster_enabled = false; /* Keeps slot maps from being handed out. */
     cluster__drop_map();
     if (open_solo(w, why, sizeof why) != RC_OK)
         log_warning("cluster", "cannot open the control log again: %s", why);
@@ -329,7 +333,9 @@ bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_byt
 
 #define RESTORED_MARK "log/RESTORED"
 
-/* moonctl marks a log that it has restored. A member with newer data would soon replace it by its own. */
+/* Returns false if the WAL was restored from a backup (moonctl leaves a marker file) and the
+ * node's group has other members. A member with newer data would soon overwrite the restored
+ * data. */
 static bool may_serve_restored_log(const struct worker *w)
 {
     uint16_t group = w->map != NULL ? w->map->nodes[w->map_me].group : SLOTMAP_NONE;
@@ -353,7 +359,7 @@ bool cluster_claim_slots(struct worker *w)
     if (config.cluster_enabled) cluster__begin_pass(w);
     if (!may_serve_restored_log(w)) return false;
     if (!config.cluster_enabled) return true;
-    /* Among others a node takes nothing by itself: its map may be old. */
+    /* A node with peers claims nothing by itself, because its map may be stale. */
     bool alone = w->map->nodes_count == 1 && w->map->groups_count == 1;
     if (alone && !claim_slots(w)) return false;
     loop_post(control.loop, &loaded);
@@ -365,7 +371,7 @@ static bool in_cluster(void)
     return config.cluster_enabled;
 }
 
-/* Its map is w->map: asked for each request. */
+/* Connects scripts to the cluster checks and validates the settings. */
 static bool init(void)
 {
     script_host.in_cluster = in_cluster;
@@ -382,7 +388,7 @@ static const char *admit_call(struct worker *w, const struct request *rq, bool w
     return cluster_refuses(rq);
 }
 
-/* Another SIGTERM or SIGINT ends the wait. */
+/* Waits for the handover before a shutdown. Another SIGTERM or SIGINT ends the wait. */
 static bool hand_over(const sigset_t *signals, const char *signal_name)
 {
     const struct timespec moment = {.tv_nsec = HANDOVER_POLL_MS * 1000000L};

@@ -1,11 +1,11 @@
-/* What the ctl thread sees of the control log, the other nodes and its links, copied to where the workers can read it
- * for CLUSTER INFO, NODES and LINKS. */
+/* node/cluster/report.c: publishes what the control thread sees of the Raft log, the other nodes
+ * and its links. The workers read a copy under a mutex, for CLUSTER INFO, NODES and LINKS. */
 #include "cluster/control/large.h"
 #include "cluster/membership/membership.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 
-#define REPORT_MS 100u /* how old it may be */
+#define REPORT_MS 100u /* The report is refreshed at least this often. */
 
 struct seen {
     struct topo_id node;
@@ -14,8 +14,8 @@ struct seen {
 struct report {
     struct cluster_control control;
     struct cluster_messages messages;
-    struct buf nodes; /* struct seen, by rising ids */
-    struct buf links; /* struct cluster_link */
+    struct buf nodes; /* An array of struct seen, sorted by node id. */
+    struct buf links; /* An array of struct cluster_link. */
 };
 static struct report newest = {.control.raft_role = "none", .messages.type = "bus"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -32,7 +32,7 @@ uint64_t cluster_offset(void)
     return atomic_load_explicit(&own_offset, memory_order_relaxed);
 }
 
-/* ---- the ctl thread */
+/* ---- on the control thread */
 
 static uint64_t reported_ms;
 static struct cluster_health health;
@@ -90,7 +90,8 @@ static void tick(struct loop *l)
     if (loop_now_ms(l) - reported_ms >= REPORT_MS) report(l);
 }
 
-/* A report walks all nodes. In a large cluster, where hundreds of links change at once, it waits for its tick. */
+/* Refreshes the report at once in a small cluster. A report walks all nodes, so in a large
+ * cluster, where hundreds of links change together, it waits for the next tick. */
 static void on_change(struct loop *l)
 {
     if (!cluster_is_large(ctl_topology(loop_ctl(l)))) report(l);
@@ -115,7 +116,7 @@ const struct loop_part cluster_report_part = {.open = report,
                                               .on_link = on_link,
                                               .close = close_part};
 
-/* ---- any worker */
+/* ---- on any worker */
 
 void cluster_control(struct cluster_control *out)
 {

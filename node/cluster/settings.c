@@ -1,4 +1,5 @@
-/* Settings of cluster mode and of the cluster bus. */
+/* node/cluster/settings.c: the settings of cluster mode and of the cluster bus. They are parsed
+ * at startup and by CONFIG SET. */
 #include <ctype.h>
 
 #include "node/cluster/cluster.h"
@@ -23,7 +24,8 @@ static void print_bus_bind(struct buf *out)
                             cluster_opts.bus_bind_count);
 }
 
-/* Other nodes and clients find it in lines of words and commas. */
+/* An announced address appears in CLUSTER NODES, whose fields are separated by spaces and
+ * commas. */
 static bool check_announced(struct bytes text, const char **error_out)
 {
     *error_out = "Addresses may not contain spaces, commas or control characters";
@@ -42,17 +44,19 @@ static bool check_hostname(struct bytes text, const char **error_out)
     return true;
 }
 
-/* The setting takes any text, as it did while it had no effect. Its first 255 bytes count. */
+/* Copies the first 255 bytes of availability-zone. For compatibility the setting accepts any
+ * text. */
 static void take_zone(void)
 {
     config_text("availability-zone", cluster_opts.zone);
 }
 
-/* ---- cluster-join: host[:port][@bus-port], with blanks or commas between them */
+/* ---- cluster-join: seeds of the form host[:port][@bus-port], separated by blanks or commas */
 
 static char seeds_text[CLUSTER_SEEDS_MAX * 272];
 
-/* Takes `mark` and the port behind it off the end of a seed. False: what stands there is no port. */
+/* Cuts the separator at `mark`, if not NULL, and the port after it off the end of a seed.
+ * Returns false if that is not a valid port. */
 static bool take_port(struct bytes *seed, const uint8_t *mark, uint64_t *port_out)
 {
     if (mark == NULL) return true;

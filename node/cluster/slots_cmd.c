@@ -1,4 +1,6 @@
-/* What the slots of this node hold: CLUSTERSCAN, CLUSTER SLOT-STATS. Every worker tells of its own slots. */
+/* node/cluster/slots_cmd.c: CLUSTERSCAN and CLUSTER SLOT-STATS, which report what this node's
+ * slots hold. Every worker answers for its own slots, and the connection's worker merges the
+ * answers. */
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +17,7 @@ static const struct slotmap *map_of(const struct call *c)
     return call_conn(c)->worker->map;
 }
 
-/* False: replied. */
+/* Without cluster mode, replies with an error and returns false. */
 static bool is_on(struct call *c)
 {
     if (map_of(c) != NULL) return true;
@@ -40,8 +42,10 @@ static bool parse_slot(struct call *c, uint32_t i, uint16_t *out)
     return false;
 }
 
-/* ---- CLUSTERSCAN: a cursor is fingerprint-{tag}-place. The tag hashes to the slot, so that clients find its node; the place is
- * one of the slot's table, good for the process whose fingerprint it bears: others begin the slot anew. */
+/* ---- CLUSTERSCAN. A cursor has the form fingerprint-{tag}-position. The tag hashes to the
+ * slot, so that clients route the command to the right node. The position in the slot's hash
+ * table is valid only in the process with that fingerprint; any other process starts the slot
+ * over. */
 
 #define TAG_LEN 3u
 #define CURSOR_MAX 64u
@@ -63,25 +67,25 @@ static void find_tags(void)
 
 static uint32_t fingerprint(void)
 {
-    return (uint32_t)hash_bytes(
-        BYTES_LIT("clusterscan")); /* the key of the hash is the process's */
+    /* The hash key is random for each process. */
+    return (uint32_t)hash_bytes(BYTES_LIT("clusterscan"));
 }
 
 struct slot_scan {
-    uint64_t at; /* as db_scan() has it */
+    uint64_t at; /* The cursor for db_scan(). */
     uint16_t slot;
-    bool alone;           /* SLOT: the end of it is the end */
-    enum value_type type; /* VALUE_NONE: any */
+    bool alone;           /* The SLOT option was given, so the scan ends with this slot. */
+    enum value_type type; /* VALUE_NONE matches any type. */
     uint64_t count;
     size_t pattern_len;
     bool matches;
     uint8_t pattern[];
 };
 
-struct found { /* by one worker */
+struct found { /* The header of one worker's answer. */
     uint64_t at;
-    int64_t keys;  /* their names follow */
-    uint32_t next; /* slot with keys behind that one */
+    int64_t keys;  /* How many key names follow the header. */
+    uint32_t next; /* This worker's next slot that has keys. */
 };
 
 struct scan_walk {
@@ -123,14 +127,16 @@ static void scan_part(const struct worker *w, const struct slot_scan *s, struct 
     bool more = db_slot_count(w->shard.ks, 0, s->slot) > 0;
     while (more && steps-- > 0 && k.seen < s->count) {
         at = db_scan(w->shard.ks, 0, at, scan_record, &k);
-        more = (at & UINT32_MAX) != 0; /* else it is at the next slot */
+        /* A position of 0 means that db_scan() has reached the next slot. */
+        more = (at & UINT32_MAX) != 0;
     }
     f.at = more ? at & UINT32_MAX : 0;
     f.keys = k.keys;
     memcpy(out->data, &f, sizeof f);
 }
 
-/* Names are data: who reads them waits for the log as GET does. */
+/* Answers for one worker. Key names are data, so the reply waits for the WAL commit just as that
+ * of GET does. */
 static void begin_scan(struct worker *w, struct everywhere *ask, void *arg)
 {
     const struct slot_scan *s = arg;
@@ -149,7 +155,7 @@ static void reply_cursor(struct reply *r, uint32_t mark, uint32_t slot, uint64_t
     reply_bulk(r, bytes_view(text, (size_t)n));
 }
 
-/* The next slot that is to be looked at: one with keys, or one that another node has. */
+/* Returns the next slot to scan: `with_keys`, or an earlier slot that belongs to another node. */
 static uint32_t next_slot(const struct call *c, uint32_t slot, uint32_t with_keys)
 {
     do
@@ -200,7 +206,7 @@ static bool parse_type(struct call *c, struct bytes name, enum value_type *out)
     return false;
 }
 
-/* False: replied. */
+/* Parses the options. On false it has replied with an error. */
 static bool parse_scan(struct call *c, struct scan_options *o)
 {
     *o = (struct scan_options){.count = 10, .type = VALUE_NONE, .pattern = BYTES_LIT("*")};
@@ -226,7 +232,7 @@ static bool parse_scan(struct call *c, struct scan_options *o)
     return true;
 }
 
-/* fingerprint-{tag}-place. */
+/* Extracts the position from a cursor. It is 0 if the fingerprint is not this process's. */
 static bool parse_cursor(struct bytes text, uint64_t *at_out)
 {
     char mark[16];
@@ -347,7 +353,7 @@ static void stats_join(struct call *c, void *arg, const struct bytes *parts, uin
     mem_free(MEM_EXEC, q, sizeof *q);
 }
 
-/* "SLOTSRANGE first last". NULL, or the error. */
+/* Parses "SLOTSRANGE first last". Returns NULL or the error. */
 static const char *parse_range(struct call *c, struct stats_query *q, char text[128])
 {
     uint64_t from, to;
@@ -362,7 +368,8 @@ static const char *parse_range(struct call *c, struct stats_query *q, char text[
     return text;
 }
 
-/* "ORDERBY key-count [LIMIT n] [ASC | DESC]": the other numbers of Valkey are not counted. */
+/* Parses "ORDERBY key-count [LIMIT n] [ASC | DESC]". Valkey's other metrics are not collected.
+ * Returns NULL or the error. */
 static const char *parse_order(struct call *c, struct stats_query *q)
 {
     bool limited = false, directed = false;
@@ -410,7 +417,7 @@ static void run_slot_stats(struct call *c)
     worker_everywhere(c, stats_part, stats_join, q);
 }
 
-/* ---- the rows */
+/* ---- command specs */
 
 // clang-format off
 static const struct cmd_spec subs[] = {

@@ -1,5 +1,6 @@
-/* CLUSTER UPGRADE shows and raises the feature level of the cluster. It runs on the worker of the connection and
- * reads that worker's slot map; the rise itself is an entry of the Raft log, which checks all nodes once more. */
+/* node/cluster/upgrade_cmd.c: CLUSTER UPGRADE shows and raises the feature level of the cluster.
+ * It runs on the connection's worker and reads that worker's slot map. Raising the level is a
+ * Raft entry, which checks all nodes once more. */
 #include "engines/engines.h"
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
@@ -8,7 +9,7 @@
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 
-#define NAMED_MAX 8u /* nodes in one error */
+#define NAMED_MAX 8u /* An error names at most this many nodes. */
 
 static void note_definition(void *found, uint8_t engine, const struct engine_unit *u)
 {
@@ -51,7 +52,7 @@ static void reply_node(struct reply *r, const struct slotmap_node *n)
     buf_free(&address);
 }
 
-/* The newest level that any node knows is the one that an upgrade leads to. */
+/* Returns the newest level that any node supports, which is the target of an upgrade. */
 static uint32_t newest_level(const struct slotmap *map)
 {
     uint32_t newest = TOPOLOGY_LEVEL;
@@ -94,7 +95,8 @@ static bool refuse_older_nodes(struct reply *r, const struct slotmap *map, uint3
     return count > 0;
 }
 
-/* It would miss the cluster secret, and its definitions could not be compared. */
+/* Refuses to finish the upgrade while a node is down. That node would miss the cluster secret,
+ * and its definitions could not be compared. */
 static bool refuse_failed_node(struct reply *r, const struct slotmap *map)
 {
     for (const struct slotmap_node *n = map->nodes; n < map->nodes + map->nodes_count; n++) {

@@ -1,34 +1,38 @@
-/* Ten times a second the control thread wakes each shard with a probe. The shard answers at the start of its next
- * event-loop iteration and reports how far its WAL is on disk. The watchdog adds up waiting time tick by tick, so a pause
- * of the whole process counts against no shard.
+/* node/cluster/watchdog.c: detects shards and disks that hang. Ten times a second the control
+ * thread wakes each shard with a probe. The shard answers at the start of its next event-loop
+ * iteration and reports how much of its WAL is on disk. The watchdog adds up waiting time tick
+ * by tick, so a pause of the whole process counts against no shard.
  *
- * A failover in the middle of a long script would discard its work, and the client would run it again on the next primary.
- * So a shard that computes gets cluster-node-timeout, as in Redis, and so does a slow sync for which no client waits. */
+ * A failover in the middle of a long script would discard its work, and the client would run it
+ * again on the next primary. So a shard that is computing gets cluster-node-timeout, as in
+ * Redis, and so does a slow fsync that no client waits for. */
 #include "node/cluster/watchdog.h"
 
 #include "node/cluster/group.h"
 #include "shard/base/log.h"
 
 #define PROBE_MS 100u
-#define TICK_MS_MAX 100u /* a longer gap between two ticks was a pause of the control thread */
-#define BLOCKED_MS 50u   /* a shorter wait is ordinary load */
-#define WINDOW_MS 10000u /* of the figures in the report */
+#define TICK_MS_MAX 100u /* A longer gap between two ticks was a pause of the control thread. */
+#define BLOCKED_MS 50u   /* A shorter wait is ordinary load. */
+#define WINDOW_MS 10000u /* The period that the figures of the report cover. */
 #define HANG_LEASES 3u
-#define COMPUTING_PERCENT 10u /* of a CPU */
+/* A shard that uses more than this percentage of a CPU is computing. */
+#define COMPUTING_PERCENT 10u
 
-/* What a shard and the control thread share. The shard writes the positions before it clears `asked`. */
+/* The state shared by a shard and the control thread. The shard writes the positions before it
+ * clears `asked`. */
 static struct probe {
     _Alignas(64) atomic_bool asked;
     _Atomic uint64_t durable_lsn, safe_lsn;
     atomic_bool owes_sync, holds_clients;
 } probes[SHARDS_MAX];
 
-/* The time for which a position has not moved although it should. */
+/* Measures how long a WAL position has not advanced although it should. */
 struct standstill {
     uint64_t position, ms;
 };
 
-/* The rest belongs to the control thread. */
+/* The remaining variables belong to the control thread. */
 static struct watched_shard {
     uint64_t waited_ms, cpu_ns_before;
     struct standstill sync, clients;
@@ -87,7 +91,8 @@ static bool disk_hangs(uint32_t shard, struct limits limits, uint64_t step_ms)
            sync_ms > (commits_wait ? limits.short_ms : limits.long_ms);
 }
 
-/* Whether the thread of a shard that does not answer has been computing since the wait became notable. */
+/* Returns true if a shard that does not answer has been using the CPU since its wait passed
+ * BLOCKED_MS. */
 static bool computes(uint32_t shard)
 {
     struct watched_shard *s = &shards[shard];
@@ -132,7 +137,8 @@ static void watch_shards(uint64_t now_ms, uint64_t step_ms)
         struct watched_shard *s = &shards[i];
         if (probes[i].asked) {
             s->waited_ms += step_ms;
-            any_disk_hangs |= report.disk_hangs; /* its positions are out of date */
+            /* The shard's WAL positions are stale, so keep the last verdict. */
+            any_disk_hangs |= report.disk_hangs;
         } else {
             s->waited_ms = s->cpu_ns_before = 0;
             any_disk_hangs |= disk_hangs(i, limits, step_ms);

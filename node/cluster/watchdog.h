@@ -1,5 +1,5 @@
-/* node/cluster/watchdog.h: the control thread watches the shards and their disks, because a node that still sends
- * heartbeats may serve nobody. */
+/* node/cluster/watchdog.h: the control thread watches the shards and their disks, because a node
+ * whose shards hang would otherwise keep sending heartbeats while it serves no client. */
 #ifndef MOON_NODE_CLUSTER_WATCHDOG_H
 #define MOON_NODE_CLUSTER_WATCHDOG_H
 
@@ -10,13 +10,14 @@ struct watchdog_report {
     bool shard_hangs, disk_hangs;
     /* The share of the last ten seconds or so in which a request would have waited for some shard. */
     uint32_t blocked_percent;
-    /* The longest such wait of the last ten to twenty seconds. */
+    /* The longest that a request would have waited for a shard in the last ten to twenty
+     * seconds. */
     uint32_t delay_ms;
 };
 
-/* On the control thread. */
+/* Returns the latest findings. Called on the control thread. */
 struct watchdog_report watchdog_report(void);
-/* On a worker, at the start of each event-loop iteration. */
+/* Answers the watchdog's probe. Each worker calls it at the start of an event-loop iteration. */
 void watchdog_answer(struct worker *w);
 
 #endif
