@@ -1,4 +1,6 @@
-/* ACL. Who changes users pauses the other workers; then each looks whose connections have lost what they are about. */
+/* node/acl/acl_cmd.c: the ACL command, on the connection's worker. A subcommand that changes
+ * users pauses the other workers. Afterwards every worker reviews its connections, and closes or
+ * unblocks those that have lost a right that they are using. */
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
 #include "node/config/config.h"
@@ -12,15 +14,16 @@
 
 #define GENPASS_BITS_MAX 4096
 
-/* ---- after a change */
+/* ---- reviewing connections after a change */
 
 struct review {
-    uint64_t asker;                         /* still gets its reply */
-    int64_t reply;                          /* -1: OK */
-    bool (*is_asker)(const struct conn *c); /* instead of the id */
+    /* The connection that made the change, which gets its reply before it is closed. */
+    uint64_t asker;
+    int64_t reply;                          /* The integer reply, or -1 for OK. */
+    bool (*is_asker)(const struct conn *c); /* If set, it is used instead of `asker`. */
 };
 
-/* What it waits with would not be allowed any more. */
+/* Unblocks the connection with an error if its blocked request is no longer allowed. */
 static void stop_waiting(struct conn *c, const struct request *rq)
 {
     struct shard *shard = &c->worker->shard;
@@ -49,7 +52,7 @@ static void judge_channel(void *ctx, struct bytes name)
     l->unduly |= !acl_may_channel(l->user, name, l->by_pattern);
 }
 
-/* It has subscribed to a channel that it may hear no more. */
+/* Returns true if the connection is subscribed to a channel that its user may no longer use. */
 static bool listens_unduly(const struct conn *c)
 {
     struct listening l = {.user = c->session.user};
@@ -76,7 +79,7 @@ static bool has_lost_its_right(const struct conn *c, const struct acl_user *u)
                  block_request(c) != NULL;
     if (!waits) return false;
     if (!scope_holds(scope_bytes(&u->workspace), workspace_scope(c))) return true;
-    /* The request is on another node, and cannot be judged again. */
+    /* The blocked request is on another node and cannot be checked again. */
     if (t.blocks_elsewhere && c->active_ms <= u->rights_changed_ms) return true;
     return (t.monitor && !may_command(u, "MONITOR")) ||
            (t.channels > 0 && !may_command(u, "SUBSCRIBE")) ||
@@ -121,7 +124,7 @@ static void review_join(struct call *c, void *arg, const struct bytes *parts, ui
     mem_free(MEM_EXEC, review, sizeof *review);
 }
 
-/* The reply comes when all connections were looked at. */
+/* Reviews the connections of all workers and then replies. */
 static void review_and_reply(struct call *c, int64_t reply)
 {
     struct review *review = mem_alloc(MEM_EXEC, sizeof *review);
@@ -380,7 +383,7 @@ static void run_genpass(struct call *c)
     }
 }
 
-/* NULL: replied why there is none. */
+/* Finds the command for ACL DRYRUN and checks its arity. On NULL it has replied with an error. */
 static const struct cmd_spec *spec_to_try(struct call *c, const struct bytes *argv, uint32_t argc)
 {
     const struct cmd_spec *s = commands_find_call(argv, argc);

@@ -1,10 +1,12 @@
-/* The part of acl/: the rights of a request that a client sends, that MULTI has queued, or that a script calls. */
+/* node/acl/admit.c: the ACL hooks of the workers. They check the rights of a request that a
+ * client sends, that MULTI has queued, or that a script calls. */
 #include "engines/search/rights.h"
 #include "node/acl/acl_priv.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
 
-/* Returns NULL or the error, which is good until the next call. c is NULL for a script whose client is on another worker. */
+/* Returns NULL if the request is allowed, or else the error, which is valid until the next call.
+ * `c` is NULL for a script whose client is on another worker. */
 static const char *forbids(const struct conn *c, uint16_t user, const struct request *rq,
                            enum acl_context context)
 {
@@ -19,11 +21,13 @@ static const char *forbids_sent(struct conn *c, const struct request *rq)
 {
     if (!c->session.authenticated)
         return rq->spec->flags & CMD_NO_AUTH ? NULL : "NOAUTH Authentication required.";
-    c->last_spec = rq->spec; /* ACL LOG shows it */
+    c->last_spec = rq->spec; /* ACL LOG shows the client's last command. */
     return forbids(c, c->session.user, rq, c->flags & CONN_MULTI ? ACL_MULTI : ACL_TOPLEVEL);
 }
 
-/* A user with the rule workspace=id is bound by the first request, which then comes again. False: not now. */
+/* Returns true if the connection is already in its user's workspace (the rule workspace=id).
+ * Otherwise it binds the connection and has the request dispatched again, or refuses the
+ * request. */
 static bool is_in_own_workspace(struct conn *c, const struct request *rq)
 {
     struct bytes scope = acl_workspace(c->session.user);
@@ -38,7 +42,7 @@ static bool is_in_own_workspace(struct conn *c, const struct request *rq)
 
 static bool is_allowed(struct conn *c, struct request *rq)
 {
-    /* The default user may have lost its password since. */
+    /* The default user may have become passwordless since the connection was opened. */
     if (!c->session.authenticated) acl_begin_session(&c->session);
     if (!is_in_own_workspace(c, rq)) return false;
     rq->key.db = c->session.db;

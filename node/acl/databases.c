@@ -1,4 +1,5 @@
-/* Which databases a user or a selector may use. The rules are Valkey's. */
+/* node/acl/databases.c: the rules that say which databases a user or selector may use. They are
+ * Valkey's. The checks run on any worker. */
 #include "node/acl/acl_priv.h"
 #include "shard/base/num.h"
 #include "shard/exec/shard.h"
@@ -42,7 +43,7 @@ void rights__print_databases(const struct acl_rights *r, struct buf *out)
         if (!is_barred(r, db)) buf_addf(out, "%s%u", out->len == start ? "db=" : ",", db);
 }
 
-/* ---- what a request needs */
+/* ---- the databases that a request needs */
 
 static bool uses_all(const struct cmd_spec *s)
 {
@@ -64,7 +65,7 @@ static bool names_database(const struct request *rq, uint32_t at)
            ((s->traits & TRAIT_DB_OPTION) && at > 3 && bytes_is(rq->argv[at - 1], "DB"));
 }
 
-/* A word that is no database is left to the command, which refuses it. */
+/* An argument that is not a valid database number is left for the command to refuse. */
 struct acl_verdict rights__check_databases(const struct acl_rights *r, const struct request *rq)
 {
     if (rights__may_all_databases(r)) return (struct acl_verdict){ACL_OK, 0};

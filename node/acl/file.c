@@ -1,4 +1,6 @@
-/* Where users come from at the start, and where they are written to: lines "user …", of the configuration or of aclfile. */
+/* node/acl/file.c: loads and saves users as "user ..." lines, in the configuration or in
+ * aclfile. It runs on the main thread at startup, and on a worker for ACL SAVE, ACL LOAD and
+ * CONFIG REWRITE. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -13,16 +15,18 @@
 
 #define FILE_BYTES_MAX (64u << 20)
 #define WORDS_MAX                                                                                  \
-    (USER_RULES_MAX + 3u) /* of a line: "user", the name, the rules; one more is too many */
+/* A line has "user", the name and the rules. One more word detects a line that is too long. */
+(USER_RULES_MAX + 3u)
 
-struct acl_opts acl_opts;
+    struct acl_opts acl_opts;
 _Atomic uint32_t acl_file_uses;
-/* Until the start: lines of the configuration, as lists of words, the first where it stands; and the users they made. */
+/* Used during startup. `taken` has the "user" lines of the configuration, each a list of words
+ * preceded by its location. `lines` has the users made from them. */
 static struct buf *taken;
 static uint32_t taken_count;
 static struct acl_users lines;
 
-/* ---- the default user, as requirepass alone has him */
+/* ---- the default user as requirepass alone defines it */
 
 static void set_password(struct acl_user *u)
 {
@@ -45,7 +49,8 @@ static struct acl_user *new_default(void)
     return u;
 }
 
-/* Nobody opens the node by a line that he overlooked: a password that is set is asked for. */
+/* If requirepass is set, it overrides `nopass` for the default user, so that an overlooked line
+ * cannot leave the node open. */
 void acl__complete(struct acl_users *all)
 {
     struct acl_user *u = users__find(all, BYTES_LIT("default"));
@@ -67,7 +72,7 @@ void acl_password_changed(void)
 
 /* ---- lines */
 
-/* The words behind "user". */
+/* Adds a user from the words after "user". On false, *why has the error. */
 static bool take_user(struct acl_users *to, const struct bytes *words, uint32_t n,
                       const char *where, struct buf *why)
 {
@@ -101,7 +106,7 @@ void acl_take_line(const struct bytes *words, int n, const char *where)
         list__add(line, 0, words[i]);
 }
 
-/* words: room for WORDS_MAX. */
+/* Parses one configuration line. `words` is scratch space for WORDS_MAX elements. */
 static void judge_line(const struct buf *line, struct bytes *words, struct buf *why)
 {
     const struct acl_item *i;
@@ -160,7 +165,7 @@ static uint32_t split(struct bytes line, struct bytes *words)
     return n;
 }
 
-/* words: room for WORDS_MAX. */
+/* Parses one line of aclfile. `words` is scratch space for WORDS_MAX elements. */
 static void take_file_line(struct acl_users *to, struct bytes line, uint32_t number,
                            struct bytes *words, struct buf *why)
 {
@@ -216,7 +221,8 @@ bool acl__write_file(struct buf *why)
         user__print(acl__users.at[i], &text);
         buf_add_byte(&text, '\n');
     }
-    int fd = open(acl_opts.file, O_WRONLY | O_CREAT | O_CLOEXEC, 0600); /* if it was removed */
+    /* Create the file first, in case it was removed. */
+    int fd = open(acl_opts.file, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     bool ok = fd >= 0 && close(fd) == 0 && config_replace_file(acl_opts.file, buf_bytes(&text));
     acl_file_uses += ok;
     if (!ok) buf_addf(why, "There was an error trying to save the ACLs: %s", strerror(errno));
@@ -224,9 +230,10 @@ bool acl__write_file(struct buf *why)
     return ok;
 }
 
-/* ---- the start */
+/* ---- startup */
 
-/* Other threads write it, and the directory of a file is synced: its path is absolute. */
+/* Makes the path of aclfile absolute, because other threads write the file and sync its
+ * directory. Returns false if the path is too long. */
 static bool find_file(void)
 {
     char path[sizeof acl_opts.file];
@@ -280,7 +287,8 @@ void acl_write_lines(struct buf *out)
     if (acl_opts.file[0] != 0) return;
     for (uint32_t i = 0; i < acl__users.count; i++) {
         const struct acl_user *u = acl__users.at[i];
-        if (u->id == ACL_DEFAULT && is_as_new(u)) continue; /* requirepass says the same */
+        /* requirepass already describes this user. */
+        if (u->id == ACL_DEFAULT && is_as_new(u)) continue;
         user__print(u, out);
         buf_add_byte(out, '\n');
     }

@@ -1,3 +1,5 @@
+/* node/acl/list.c: a list of tagged strings packed into one buffer, for the patterns, rules and
+ * passwords of a user. It has no state of its own and runs on any thread. */
 #include "node/acl/acl_priv.h"
 
 static size_t item_bytes(size_t len)

@@ -1,4 +1,6 @@
-/* ACL LOG: what was refused lately, and why; one log for the node. It is written on refusals only, under a mutex. */
+/* node/acl/log.c: ACL LOG and the error texts of denials. The node has one log, which all
+ * workers share under a mutex. It is written only on a denial, so allowed requests never take
+ * the lock. */
 #include <pthread.h>
 #include <stdio.h>
 
@@ -9,8 +11,8 @@
 #include "node/push.h"
 #include "shard/base/log.h"
 
-#define SAME_MS 60000     /* within this time the same refusal counts in one entry … */
-#define SAME_LOOKED_AT 10 /* … if it is one of these newest */
+#define SAME_MS 60000     /* Identical denials within this time share one entry. */
+#define SAME_LOOKED_AT 10 /* Only this many of the newest entries are compared. */
 #define OBJECT_BYTES_MAX 1024u
 
 struct refusal {
@@ -43,7 +45,7 @@ void acl_reset_denials(void)
         atomic_store_explicit(&denials[i], 0, memory_order_relaxed);
 }
 
-/* ---- under the mutex */
+/* ---- these functions need the mutex */
 
 static void free_from(struct refusal **link)
 {
@@ -66,7 +68,7 @@ static bool is_same(const struct refusal *a, const struct refusal *b)
            bytes_equal(buf_bytes(&a->object), buf_bytes(&b->object));
 }
 
-/* Takes out an earlier one like r; NULL: there is none. */
+/* Unlinks and returns a recent entry for the same denial as r, or returns NULL. */
 static struct refusal *take_same(const struct refusal *r)
 {
     struct refusal **link = &newest;
@@ -79,7 +81,7 @@ static struct refusal *take_same(const struct refusal *r)
     return NULL;
 }
 
-/* Takes r. Returns the number of its entry. */
+/* Adds r to the log, which takes ownership. Returns the id of its entry. */
 static uint64_t keep(struct refusal *r)
 {
     struct refusal *same = take_same(r);
@@ -104,9 +106,9 @@ static uint64_t keep(struct refusal *r)
     return id;
 }
 
-/* ---- */
+/* ---- recording denials */
 
-/* Text of client and user may be none of NUL. */
+/* Records a denial and returns the id of its entry. The strings need not be NUL-terminated. */
 static uint64_t add(struct acl_verdict v, enum acl_context context, struct bytes user,
                     struct bytes object, struct bytes client)
 {
@@ -129,7 +131,8 @@ static uint64_t add(struct acl_verdict v, enum acl_context context, struct bytes
     return id;
 }
 
-/* A script on another shard was refused: its connection's worker knows the client. */
+/* A message about a denial in a script on another shard. Only the connection's worker can
+ * describe the client, so it completes the entry. */
 struct far_note {
     uint64_t entry, conn_id;
     uint32_t conn_index;
@@ -241,7 +244,7 @@ void acl__reply_log(struct reply *r, int64_t count_max)
     (void)pthread_mutex_unlock(&mutex);
 }
 
-/* ---- what is said to who asked */
+/* ---- error replies */
 
 const char *acl_why(uint16_t user, struct acl_verdict v, const struct request *rq,
                     enum acl_context context)

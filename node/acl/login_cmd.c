@@ -1,4 +1,4 @@
-/* AUTH and HELLO. */
+/* node/acl/login_cmd.c: AUTH and HELLO, which run on the connection's worker. */
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
 #include "node/commands.h"
@@ -48,7 +48,7 @@ struct hello {
     struct bytes user, password, name;
 };
 
-/* False: replied why not. */
+/* Parses the protocol version. On false it has replied with an error. */
 static bool read_proto(struct call *c, struct hello *h)
 {
     h->proto = call_conn(c)->session.proto;
@@ -62,7 +62,7 @@ static bool read_proto(struct call *c, struct hello *h)
     return false;
 }
 
-/* Likewise. */
+/* Parses all arguments of HELLO. On false it has replied with an error. */
 static bool read_hello(struct call *c, struct hello *h)
 {
     *h = (struct hello){.auth = false};

@@ -1,4 +1,6 @@
-/* Rules about commands, keys and channels, as ACL SETUSER and files have them: how they are taken, judged by, and written. */
+/* node/acl/rights.c: parses, checks and prints the rules about commands, keys and channels, as
+ * ACL SETUSER and ACL files have them. The checks run on any worker. Commands are a bitmap, so
+ * checking one takes constant time; key and channel patterns are tried in turn. */
 #include <ctype.h>
 
 #include "node/acl/acl_priv.h"
@@ -9,12 +11,14 @@
 
 #define SYNTAX "Syntax error"
 #define UNKNOWN "Unknown command or category name in ACL"
-#define TOO_LATE(what, list, undo)                                                                 \
-    "Adding a pattern after the * pattern (or the '" what "' flag) is not valid and does not "     \
-    "have any effect. Try '" undo "' to start with an empty list of " list
-#define RULE_BYTES_MAX 1024u /* of one about a command */
+#define TOO_LATE(what, list, undo) /* The longest rule about a command. */
+"Adding a pattern after the * pattern (or the '" what "' flag) is not valid and does not "
+                                                      "have any effect. Try '" undo
+                                                      "' to start with an empty list of " list
+#define RULE_BYTES_MAX 1024u
 
-void rights__init(struct acl_rights *r)
+    void
+    rights__init(struct acl_rights *r)
 {
     *r = (struct acl_rights){.next = NULL};
     for (uint32_t i = 0; i < RIGHTS_LISTS; i++)
@@ -81,7 +85,8 @@ static void set_all_commands(struct acl_rights *r, bool allow)
     r->list[RIGHTS_RULES].len = r->list[RIGHTS_FIRST_ARGS].len = 0;
 }
 
-/* A category of a container is one of all its subcommands. */
+/* Allows or denies every command of a category. The category of a container command covers all
+ * its subcommands. */
 static const char *set_category(struct acl_rights *r, struct bytes name, bool allow)
 {
     uint64_t bit = acl_category_bit(name);
@@ -91,7 +96,7 @@ static const char *set_category(struct acl_rights *r, struct bytes name, bool al
     return NULL;
 }
 
-/* By the names that they have in Redis, whatever rename-command made of them. */
+/* Finds a command by its original name, regardless of rename-command. */
 static const struct cmd_spec *find_command(struct bytes name)
 {
     for (uint32_t i = 0; i < commands_count(); i++) {
@@ -101,7 +106,7 @@ static const struct cmd_spec *find_command(struct bytes name)
     return NULL;
 }
 
-/* "select|0": that command with that first argument only. */
+/* Handles a rule such as "select|0", which allows a command only with that first argument. */
 static const char *add_first_arg(struct acl_rights *r, struct bytes name)
 {
     size_t bar = name.len;
@@ -111,7 +116,8 @@ static const char *add_first_arg(struct acl_rights *r, struct bytes name)
     if (s == NULL) return UNKNOWN;
     if (s->id >= commands_top_count()) return "Allowing first-arg of a subcommand is not supported";
     if (bar == name.len) return SYNTAX;
-    /* DEBUG has no subcommands in Redis, so that files may name some that are not here. */
+    /* DEBUG is exempt: it has no subcommands in Redis, so ACL files may name ones that Moon
+     * lacks. */
     if (s->subs_count > 0 && !(s->flags & CMD_PROTECTED)) return UNKNOWN;
     struct bytes arg = bytes_view(name.data + bar, name.len - bar);
     if (list__find(&r->list[RIGHTS_FIRST_ARGS], s->id, arg) == NULL)
@@ -119,7 +125,8 @@ static const char *add_first_arg(struct acl_rights *r, struct bytes name)
     return NULL;
 }
 
-/* What it says anew, or more of, goes out: "+config" those about "config" and "config|get". */
+/* Records a command rule and drops the earlier ones that it supersedes. For example, "+config"
+ * replaces the rules about "config" and "config|get". */
 static void note_rule(struct acl_rights *r, struct bytes rule)
 {
     struct buf *rules = &r->list[RIGHTS_RULES];
@@ -176,7 +183,7 @@ static void set_all_channels(struct acl_rights *r, bool allow)
     r->list[RIGHTS_CHANNELS].len = 0;
 }
 
-/* "~pattern", or "%R~pattern", "%W~pattern", "%RW~pattern". */
+/* Applies "~pattern", "%R~pattern", "%W~pattern" or "%RW~pattern". */
 static const char *apply_key(struct acl_rights *r, struct bytes rule)
 {
     uint32_t may = rule.data[0] == '~' ? KEY_MAY_ALL : 0;
@@ -256,9 +263,10 @@ const char *rights__apply(struct acl_rights *r, struct bytes rule)
     }
 }
 
-/* ---- what they allow */
+/* ---- checks */
 
-/* "%RW~*" gives the same as "~*", but others may be added to it. */
+/* "%RW~*" also allows all keys, but unlike "~*" it does not set all_keys, so further patterns
+ * may be added. */
 static bool are_all_keys(const struct acl_rights *r)
 {
     return r->all_keys || list__find(&r->list[RIGHTS_KEYS], KEY_MAY_ALL, BYTES_LIT("*")) != NULL;
@@ -274,8 +282,8 @@ bool rights__are_all(const struct acl_rights *r)
 
 bool rights__may_command(const struct acl_rights *r, const struct cmd_spec *spec)
 {
-    return has_bit(r, spec->id) ||
-           (spec->flags & CMD_NO_AUTH); /* how else would he become another */
+    /* AUTH and HELLO are always allowed, or a client could not switch users. */
+    return has_bit(r, spec->id) || (spec->flags & CMD_NO_AUTH);
 }
 
 static bool may_first_arg(const struct acl_rights *r, const struct request *rq)
@@ -300,7 +308,8 @@ bool rights__may_with_some_arguments(const struct acl_rights *r, const struct cm
     return rights__may_command(r, spec);
 }
 
-/* What must be allowed about a key: to see that it is there takes either. */
+/* Returns the KEY_MAY_* bits needed for a key with these key-spec flags. A check for existence
+ * needs none, so any matching pattern allows it. */
 static uint32_t needs(const struct cmd_spec *spec, uint32_t flags)
 {
     uint32_t may = 0;
@@ -350,7 +359,8 @@ static struct acl_verdict check_keys(const struct acl_rights *r, const struct re
     return v;
 }
 
-/* The text is compared, not matched: "?" and "[^a]*" match the key "*" too. */
+/* Returns true if the rights cover all keys. It looks for the literal pattern "*", because "?"
+ * or "[^a]*" would also match the key "*". */
 static bool may_all_keys(const struct acl_rights *r, uint32_t need)
 {
     const struct acl_item *i;
@@ -372,7 +382,8 @@ static bool ends_in_wildcard(struct bytes pattern)
     return is_wildcard;
 }
 
-/* Such a pattern that matches the prefix matches whatever follows it. */
+/* A pattern that ends in a wildcard and matches the prefix also matches every key with that
+ * prefix. */
 bool rights__may_prefix(const struct acl_rights *r, struct bytes prefix, uint32_t need)
 {
     const struct acl_item *i;
@@ -430,7 +441,7 @@ struct acl_verdict rights__check(const struct acl_rights *r, const struct reques
     return v;
 }
 
-/* ---- written, so that they can be read again whatever new users may */
+/* ---- printing. The output recreates the same rights whatever the defaults for new users are. */
 
 void rights__print_commands(const struct acl_rights *r, struct buf *out)
 {
@@ -448,7 +459,8 @@ void rights__print_keys(const struct acl_rights *r, struct buf *out)
         [KEY_MAY_READ] = "%R~", [KEY_MAY_WRITE] = "%W~", [KEY_MAY_ALL] = "~"};
     const struct acl_item *i;
     if (are_all_keys(r)) {
-        buf_add_bytes(out, BYTES_LIT("~*")); /* with others behind it could not be read again */
+        /* Omit other patterns, which would be an error after "~*". */
+        buf_add_bytes(out, BYTES_LIT("~*"));
         return;
     }
     for (size_t at = 0, n = 0; (i = list__next(&r->list[RIGHTS_KEYS], &at)) != NULL;) {

@@ -1,4 +1,4 @@
-/* Settings of users. */
+/* node/acl/settings.c: the settings about users. They are parsed at startup and by CONFIG SET. */
 #include "node/acl/acl.h"
 #include "node/config/rows.h"
 

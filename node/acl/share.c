@@ -1,5 +1,6 @@
-/* Users as words, for the catalog of a cluster (node/catalog): the name, the user's own rules with blanks between
- * them, and then one word for each selector. All of it runs on worker 0, or before the workers do. */
+/* node/acl/share.c: converts users to and from the lists of words that node/catalog stores: the
+ * name, the user's own rules joined by blanks, and then one word for each selector. Runs on
+ * worker 0, or before the workers start. */
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
 
@@ -19,7 +20,8 @@ static void tell(const struct acl_user *u, acl_told *told, void *ctx)
     uint32_t count = 1;
     words[0] = user_name(u);
     for (const size_t *end = (const void *)ends.data; parts-- > 0; from = *end++) {
-        /* A selector that was sent to every node is there once. */
+        /* Skip duplicate selectors, which arise when a tool sends the same ACL SETUSER to every
+         * node. */
         uint32_t same = 1;
         words[count] = bytes_view(text.data + from, *end - from);
         while (!bytes_equal(words[same], words[count]))
@@ -38,7 +40,7 @@ static void tell_all(const struct acl_users *all, acl_told *told, void *ctx)
         tell(all->at[i], told, ctx);
 }
 
-/* NULL: *why has the reason. */
+/* Builds a user from its words. On NULL, *why has the reason. */
 static struct acl_user *user_of(const struct bytes *words, uint32_t count, struct buf *why)
 {
     const char *error = user__refuse_name(words[0]);

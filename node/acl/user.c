@@ -1,4 +1,6 @@
-/* One user: rules that are about himself, and those that his rights or one of his selectors take. */
+/* node/acl/user.c: one user: its flags, passwords and selectors, and the parsing and printing of
+ * its rules. Rules about commands, keys and channels go to rights.c. A worker edits a private
+ * copy of a user, which then replaces the one in force. */
 #include "node/acl/acl_priv.h"
 #include "shard/resp/fields.h"
 
@@ -70,7 +72,7 @@ static bool is_hash(struct bytes text)
     return text.len == SHA256_TEXT;
 }
 
-/* ">text", "#hash": one more; "<text", "!hash": one less. */
+/* Adds a password (">text" or "#hash") or removes one ("<text" or "!hash"). */
 static const char *apply_password(struct acl_user *u, struct bytes rule)
 {
     char sum[SHA256_TEXT];
@@ -94,7 +96,8 @@ static const char *apply_password(struct acl_user *u, struct bytes rule)
     return NULL;
 }
 
-/* Looks at all, and at all of each: how long it takes tells nothing. */
+/* The comparison covers every byte of every stored hash, so its timing reveals nothing about
+ * them. */
 bool user__may_log_in(const struct acl_user *u, struct bytes password)
 {
     char sum[SHA256_TEXT];
@@ -118,7 +121,7 @@ bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum)
 
 /* ---- rules */
 
-/* "(~key +get)": its words are rules about rights. */
+/* Adds a selector, such as "(~key +get)", whose words are rules for rights__apply(). */
 static const char *apply_selector(struct acl_user *u, struct bytes rule)
 {
     struct acl_rights *r = add_selector(u);
@@ -159,7 +162,7 @@ const char *user__apply(struct acl_user *u, struct bytes rule)
     } else if (bytes_is(rule, "sanitize-payload") || bytes_is(rule, "skip-sanitize-payload")) {
         u->skip_sanitize = bytes_is(rule, "skip-sanitize-payload");
     } else if (bytes_is(rule, "alldbs")) {
-        /* Valkey writes it; there are no others yet */
+        /* Accepted because Valkey writes it. It changes nothing here. */
     } else if (bytes_is(rule, "noworkspace")) {
         u->workspace.len = 0;
     } else if (fields_skip(&rule, "workspace=")) {
@@ -175,7 +178,7 @@ const char *user__apply(struct acl_user *u, struct bytes rule)
     return NULL;
 }
 
-/* How many words from the first on are one selector; 0: its end is missing. */
+/* Returns how many words make up the selector that starts at words[0], or 0 if it is not closed. */
 static uint32_t selector_words(const struct bytes *words, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
@@ -202,7 +205,8 @@ static uint32_t count_rules(const struct acl_user *u)
     while (list__next(&u->passwords, &at) != NULL)
         n++;
     for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
-        n += 6 + rights__count(r); /* "resetchannels" and the like */
+        /* Allow for the fixed words that printing adds, such as "resetchannels". */
+        n += 6 + rights__count(r);
     return n;
 }
 
@@ -237,7 +241,7 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
     return why_out->len == said;
 }
 
-/* ---- written */
+/* ---- printing */
 
 void user__print_own(const struct acl_user *u, struct buf *out)
 {

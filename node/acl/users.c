@@ -1,4 +1,5 @@
-/* All users, by name and by number, and whose connection is whose. */
+/* node/acl/users.c: the users in force, indexed by name and by id, with authentication and the
+ * permission checks. Any worker reads them; they change only while the other workers are paused. */
 #include "engines/search/rights.h"
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
@@ -7,14 +8,15 @@
 #include "node/worker.h"
 #include "node/workspace/workspace.h"
 
-#define USERS_COUNT_MAX (ACL_USERS_MAX - 2) /* nobody and the node are none */
+/* Two ids are reserved, for unauthenticated clients and for the node itself. */
+#define USERS_COUNT_MAX (ACL_USERS_MAX - 2)
 
 static struct acl_user *by_id[ACL_USERS_MAX];
 struct acl_users acl__users;
 
 /* ---- a set of users */
 
-/* Where name is, or would be. */
+/* Returns the index where `name` is, or would be inserted. */
 static uint32_t place_of(const struct acl_users *all, struct bytes name, bool *found_out)
 {
     uint32_t low = 0, high = all->count;
@@ -67,14 +69,15 @@ void users__free(struct acl_users *all)
     *all = (struct acl_users){.at = NULL};
 }
 
-/* ---- those in force */
+/* ---- the users in force */
 
 const struct acl_user *users__by_id(uint16_t id)
 {
     return by_id[id];
 }
 
-/* Requests of a deleted user may be under way on other shards: the numbers of others come first. */
+/* Picks an id for a new user. Ids are reused as late as possible, because requests of a deleted
+ * user may still be in flight on other shards. */
 static uint16_t new_id(struct bytes name)
 {
     static uint32_t last = ACL_PEER;
@@ -144,7 +147,7 @@ void acl__replace(struct acl_users *with)
         if (users__find(with, user_name(acl__users.at[i])) == NULL)
             (void)acl__remove(user_name(acl__users.at[i]));
     for (uint32_t i = 0; i < with->count; i++)
-        (void)acl__put(with->at[i]); /* no more than `with` may hold */
+        (void)acl__put(with->at[i]); /* This cannot fail, because `with` has the same size limit. */
     with->count = 0;
     users__free(with);
 }
@@ -231,7 +234,7 @@ bool acl_log_in_by_hash(struct conn *c, struct bytes name, const char *hash)
     return false;
 }
 
-/* ---- questions */
+/* ---- permission checks */
 
 struct acl_verdict acl_check(uint16_t user, const struct request *rq)
 {
@@ -241,7 +244,7 @@ struct acl_verdict acl_check(uint16_t user, const struct request *rq)
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next) {
         struct acl_verdict v = rights__check(r, rq, &worker_self()->args);
         if (v.denied == ACL_OK) return v;
-        /* The one that came furthest says what is missing. */
+        /* Report the denial of the selector that got furthest. */
         if (v.denied > worst.denied || (v.denied == worst.denied && v.at > worst.at)) worst = v;
     }
     return worst;
@@ -281,7 +284,8 @@ static const char *refuse_search(uint16_t user, const struct request *rq)
 {
     const struct acl_user *u = by_id[user];
     struct request plain = *rq;
-    plain.spec = commands_by_id(rq->spec->id); /* A workspace may have put its own row in place. */
+    /* A workspace may have substituted its own command spec. */
+    plain.spec = commands_by_id(rq->spec->id);
     for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL; r = r->next)
         if (rights__may_request(r, rq) && rights__check_databases(r, rq).denied == ACL_OK &&
             search_allows(&worker_self()->shard, &plain, may_prefix, r))

@@ -1,4 +1,4 @@
-/* TIME, LOLWUT. */
+/* node/admin/admin_cmd.c: TIME and LOLWUT, which run on the connection's worker. */
 #include "node/commands.h"
 #include "node/text.h"
 #include "node/worker.h"

@@ -1,9 +1,10 @@
-/* Categories of commands. Most follow from flags or from the row's group, so that a row says a thing once. */
+/* node/admin/categories.c: the table of command categories, for any thread. Most of a command's
+ * categories are derived from its flags and group, so that its spec states each fact once. */
 #include "node/admin/categories.h"
 
 #include "shard/base/attr.h"
 
-/* Those that flags alone decide; the others have the bits of enum cmd_acl. */
+/* The categories that are derived from flags alone. The others use the bits of enum cmd_acl. */
 enum derived_category {
     CATEGORY_READ = 1u << 24,
     CATEGORY_WRITE = 1u << 25,
@@ -11,7 +12,8 @@ enum derived_category {
     CATEGORY_SLOW = 1u << 27,
 };
 
-/* A family's category holds the commands whose `group` is `group`. A new family takes the next number. */
+/* Defines the category of a command family, which holds the commands whose spec has this
+ * `group`. A new family takes the next number. */
 #define FAMILY(number, name, group)                                                                \
     {                                                                                              \
         (uint64_t)1 << (32 + (number)), "@" name, group                                            \
@@ -66,7 +68,7 @@ uint64_t acl_categories_of(const struct cmd_spec *s)
 {
     uint64_t all = s->acl | category_of_group(s->group);
     if (s->flags & CMD_WRITE) all |= CATEGORY_WRITE;
-    /* Scripts that only read may still run for long: @read is not the place to allow them. */
+    /* A read-only script may still run for long, so @read does not include scripts. */
     if ((s->flags & CMD_READONLY) && !(all & ACL_SCRIPTING)) all |= CATEGORY_READ;
     if (s->flags & CMD_ADMIN) all |= ACL_ADMIN | ACL_DANGEROUS;
     if (s->flags & CMD_PUBSUB) all |= ACL_PUBSUB;

@@ -1,4 +1,5 @@
-/* node/admin/categories.h: the categories of commands, which COMMAND shows and ACL rules name. */
+/* node/admin/categories.h: the categories of commands, which COMMAND shows and ACL rules name.
+ * They are constant, so any thread may use them. */
 #ifndef MOON_NODE_ADMIN_CATEGORIES_H
 #define MOON_NODE_ADMIN_CATEGORIES_H
 
@@ -6,13 +7,14 @@
 
 struct acl_category {
     uint64_t bit;
-    const char *name;  /* "@read" */
-    const char *group; /* all rows of this group belong to it; NULL: none */
+    const char *name;  /* The name with its "@", such as "@read". */
+    const char *group; /* Every command of this group belongs to the category. May be NULL. */
 };
 extern const struct acl_category acl_categories[];
 extern const uint32_t acl_categories_count;
-uint64_t acl_category_bit(struct bytes name); /* without @; 0: there is none */
-/* Those of a command: of its row, and what follows from its flags. */
+/* Looks up a category by its name without the "@". Returns 0 if there is none. */
+uint64_t acl_category_bit(struct bytes name);
+/* Returns a command's categories: those of its spec, and those implied by its flags and group. */
 uint64_t acl_categories_of(const struct cmd_spec *s);
 
 #endif

@@ -1,4 +1,6 @@
-/* Commands about the connection itself: PING, SELECT …, and CLIENT, whose words about others are in clients.c. */
+/* node/admin/client_cmd.c: commands about the connection itself, such as PING, SELECT and
+ * CLIENT. They run on the connection's worker. The CLIENT subcommands about other connections
+ * are in clients.c. */
 #include <limits.h>
 
 #include "node/admin/client.h"
@@ -14,8 +16,9 @@ static void run_ping(struct call *c)
 {
     if (c->argc > 2) {
         reply_error(c->reply, "ERR wrong number of arguments for 'ping' command");
+        /* A RESP2 subscriber gets the reply in the form of a message. */
     } else if (c->reply->proto == 2 && (call_conn(c)->flags & CONN_INSPECTED) &&
-               conn_traits(call_conn(c)).subscriber) { /* in the form of a message */
+               conn_traits(call_conn(c)).subscriber) {
         reply_array(c->reply, 2);
         reply_bulk_text(c->reply, "pong");
         reply_bulk(c->reply, c->argc == 2 ? c->argv[1] : BYTES_LIT(""));
@@ -82,16 +85,16 @@ static void run_reset(struct call *c)
     set_text(&s->name, bytes_view("", 0));
     s->db = 0;
     s->proto = 2;
-    s->access &= ACCESS_SCOPED; /* it stays in its workspace */
+    s->access &= ACCESS_SCOPED; /* The connection stays in its workspace. */
     s->no_evict = s->readonly = false;
     s->reply_mode = REPLY_ON;
     c->reply->proto = 2;
     reply_status(c->reply, "RESET");
 }
 
-/* ---- CLIENT: itself */
+/* ---- CLIENT subcommands about this connection */
 
-/* Names are printable without spaces, so that CLIENT LIST stays one word per field. */
+/* A name must be printable and have no spaces, so that each field of CLIENT LIST stays one word. */
 static bool is_name(struct bytes v)
 {
     for (size_t i = 0; i < v.len; i++)
@@ -187,7 +190,7 @@ static void run_no_touch(struct call *c)
     client_set_access(c, ACCESS_NO_TOUCH);
 }
 
-/* What it can do is noted; others than these are for later versions. */
+/* Records the client's capabilities. Unknown ones are ignored, for forward compatibility. */
 static void run_capa(struct call *c)
 {
     for (uint32_t i = 2; i < c->argc; i++)
@@ -220,7 +223,7 @@ static void run_info(struct call *c)
     buf_free(&line);
 }
 
-/* Valkey's. */
+/* The syntax of the filters that come from Valkey. */
 #define MORE_FILTERS                                                                               \
     "[IP ip] [NAME name] [FLAGS flags] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capa] "     \
     "[NOT-ID client-id [client-id ...]] [NOT-TYPE type] [NOT-USER username] [NOT-ADDR ip:port] "   \

@@ -1,5 +1,6 @@
-/* Each condition may be given, and once more with NOT- in front; of one that comes again the last counts. IDs are as many as the
- * request has arguments, so they are sorted: many connections times many IDs would hold up a pass. */
+/* node/admin/client_filter.c: parses and evaluates client filters. Most conditions also have a
+ * NOT- form, and if one is repeated the last counts. A request can list many IDs, so they are
+ * sorted; a linear search for each connection could stall the worker's event loop. */
 #include "node/admin/client_filter.h"
 
 #include <stdlib.h>
@@ -23,11 +24,11 @@ enum text {
 enum number { NUMBER_CLASS, NUMBER_USER, NUMBER_DB, NUMBER_REDIRECTED, NUMBERS };
 
 struct client_filter {
-    char *text[SIDES][TEXTS]; /* NULL: any */
+    char *text[SIDES][TEXTS]; /* NULL matches anything. */
     bool has_number[SIDES][NUMBERS];
     int64_t number[SIDES][NUMBERS];
-    int64_t max_age_s, idle_s; /* at least; 0: any */
-    uint64_t not_me;           /* 0: me, too */
+    int64_t max_age_s, idle_s; /* The minimum age and idle time; 0 matches anything. */
+    uint64_t not_me;           /* The id of the caller if it is to be skipped, or 0. */
     bool has_ids[SIDES], kills;
     uint32_t ids_count[SIDES], ids_cap;
     uint64_t *ids[SIDES];
@@ -53,7 +54,7 @@ void client_filter_free(struct client_filter *f)
     mem_free(MEM_EXEC, f, sizeof *f);
 }
 
-/* ---- does it take c? */
+/* ---- matching a connection */
 
 static int by_number(const void *a, const void *b)
 {
@@ -73,7 +74,8 @@ static bool same_text(const char *text, const char *of)
     return strcmp(text, of == NULL ? "" : of) == 0;
 }
 
-/* "127.0.0.1:6379", "[::1]:6379": the part in front of the last colon is the address. */
+/* Compares a host with the part of `peer` before its last colon, as in "127.0.0.1:6379" or
+ * "[::1]:6379". */
 static bool same_host(const char *host, const char *peer)
 {
     const char *end = strrchr(peer, ':');
@@ -85,7 +87,7 @@ static bool same_host(const char *host, const char *peer)
     return strlen(host) == len && memcmp(host, peer, len) == 0;
 }
 
-/* All of these. */
+/* Returns true if the connection has all of these flags. */
 static bool has_flags(const char *flags, const struct conn *c)
 {
     char has[CLIENT_FLAGS_MAX];
@@ -158,7 +160,7 @@ bool client_filter_takes(const struct client_filter *f, const struct conn *c)
     return holds_side(f, IS, c) && holds_side(f, IS_NOT, c);
 }
 
-/* ---- reading one: each function replies its error and returns false */
+/* ---- parsing one condition. On an error each function replies and returns false. */
 
 static int shown(struct bytes text)
 {
@@ -243,7 +245,8 @@ static bool read_letters(struct call *c, struct bytes text, const char *known, c
     return true;
 }
 
-/* As many as follow; *i goes behind the last one. LIST takes any number, KILL only what may be one. */
+/* Parses the ids that follow and advances *i past them. CLIENT LIST accepts any integer, and
+ * CLIENT KILL only positive ones. */
 static bool read_ids(struct call *c, struct client_filter *f, int side, uint32_t *i)
 {
     int64_t id;
@@ -253,14 +256,14 @@ static bool read_ids(struct call *c, struct client_filter *f, int side, uint32_t
         if (f->kills && id < 1) break;
         f->ids[side][f->ids_count[side]++] = (uint64_t)id;
     }
-    bool more = *i + 1 < c->argc; /* another condition */
+    bool more = *i + 1 < c->argc; /* Another condition follows. */
     if (*i > first && (f->kills || *i == c->argc || more)) return true;
     reply_error(c->reply,
                 f->kills ? "ERR client-id should be greater than 0" : "ERR Invalid client ID");
     return false;
 }
 
-/* ---- reading all */
+/* ---- parsing a whole filter */
 
 static const struct {
     const char *word;

@@ -1,11 +1,12 @@
-/* CLIENT LIST, KILL and UNBLOCK: about the connections of all workers. */
+/* node/admin/clients.c: CLIENT LIST, KILL and UNBLOCK. Every worker handles its own connections,
+ * and the caller's worker merges the results. */
 #include "node/admin/client.h"
 #include "node/admin/client_filter.h"
 #include "node/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 
-/* ---- a line of LIST */
+/* ---- one line of CLIENT LIST */
 
 void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
 {
@@ -63,12 +64,12 @@ void client_print(const struct conn *c, struct buf *out)
              (unsigned long long)c->commands);
 }
 
-/* ---- LIST and KILL: over all workers */
+/* ---- LIST and KILL */
 
 struct visit {
     const struct client_filter *filter;
     struct buf *out;
-    uint64_t me; /* who kills */
+    uint64_t me; /* The id of the connection that sent CLIENT KILL. */
     int64_t killed;
 };
 
@@ -106,7 +107,7 @@ void client_run_list(struct call *c)
 struct killing {
     struct client_filter *filter;
     uint64_t me;
-    bool one; /* old form: an error if nobody has that address */
+    bool one; /* The old form with one address, which fails if no connection matches. */
 };
 
 static void kill_one(struct conn *c, void *ctx)
@@ -115,7 +116,7 @@ static void kill_one(struct conn *c, void *ctx)
     if (!client_filter_takes(v->filter, c)) return;
     v->killed++;
     if (c->id == v->me)
-        conn_close_after_reply(c); /* it still gets its reply */
+        conn_close_after_reply(c); /* The caller still gets its reply. */
     else
         conn_close_now(c);
 }
@@ -151,7 +152,7 @@ void client_run_kill(struct call *c)
     bool one = c->argc == 3;
     if (c->argc == 4 && bytes_is(c->argv[2], "type") &&
         (bytes_is(c->argv[3], "master") || bytes_is(c->argv[3], "primary"))) {
-        int64_t killed = 0; /* the link to the primary is no connection here */
+        int64_t killed = 0; /* The link to the primary is not a client connection in Moon. */
         FOR_PARTS(p, kill_primary_link)
         killed += p->kill_primary_link();
         reply_i64(c->reply, killed);

@@ -1,6 +1,6 @@
-/* COMMAND: what the registry's rows say about themselves, in the shapes of Redis 7. Whatever can follow from
- * a row does (categories from flags, key specifications from key positions), so that a row says a thing
- * once. DOCS is in command_docs.c. */
+/* node/admin/command_cmd.c: COMMAND, which reports the command specs in the formats of Redis 7.
+ * It runs on the connection's worker. Categories are derived from flags and key specifications
+ * from key positions, so that a spec states each fact once. COMMAND DOCS is in command_docs.c. */
 #include "node/admin/categories.h"
 #include "node/admin/command_docs.h"
 #include "node/commands.h"
@@ -12,7 +12,8 @@ struct bit_name {
     const char *name;
 };
 
-/* In the order in which Redis 7 lists them; CMD_MAY_REPLICATE and CMD_PROTECTED it keeps to itself. */
+/* The flags in the order that Redis 7 lists them. Like Redis, this omits CMD_MAY_REPLICATE and
+ * CMD_PROTECTED. */
 static const struct bit_name flag_names[] = {
     {CMD_WRITE, "write"},
     {CMD_READONLY, "readonly"},
@@ -68,7 +69,7 @@ static void reply_categories(struct reply *r, const struct cmd_spec *s)
 
 /* ---- key specifications */
 
-/* Keys that no rule finds (SORT's patterns). */
+/* Returns true for keys whose positions cannot be described, such as the patterns of SORT. */
 static bool is_unknown(const struct cmd_key_spec *k)
 {
     return k->begin_keyword == NULL && k->begin_index == 0;
@@ -86,7 +87,8 @@ static void reply_text_field(struct reply *r, const char *name, const char *text
     reply_bulk_text(r, text);
 }
 
-/* "begin_search" or "find_keys": {type, spec: {…}}; the caller writes the pairs of spec. */
+/* Begins the "begin_search" or "find_keys" map, {type, spec: {...}}. The caller writes the
+ * `pairs` entries of spec. */
 static void reply_search(struct reply *r, const char *which, const char *type, int64_t pairs)
 {
     reply_bulk_text(r, which);
@@ -176,7 +178,8 @@ static void reply_info_head(struct reply *r, const struct cmd_spec *s)
 static void reply_info(struct reply *r, const struct cmd_spec *s)
 {
     reply_info_head(r, s);
-    if (s->subs_count == 0) { /* an empty set, but an array of entries: so does Redis */
+    /* Like Redis, reply with a set if there are no subcommands and an array otherwise. */
+    if (s->subs_count == 0) {
         reply_set(r, 0);
         return;
     }
@@ -234,7 +237,8 @@ static void run_docs(struct call *c)
 
 enum list_filter { LIST_ALL, LIST_NONE, LIST_ACLCAT, LIST_PATTERN };
 
-/* False: a syntax error. Modules do not exist here, so none of their commands do. */
+/* Parses FILTERBY, returning false on a syntax error. Moon loads no modules, so MODULE matches
+ * nothing. */
 static bool parse_filter(const struct call *c, enum list_filter *out)
 {
     *out = LIST_ALL;
@@ -273,7 +277,8 @@ static void run_list(struct call *c)
 
 /* ---- COMMAND GETKEYS, GETKEYSANDFLAGS */
 
-/* The row of the call in argv; NULL: replied why its keys cannot be told. */
+/* Returns the spec of the command in argv. If its keys cannot be determined, it replies with an
+ * error and returns NULL. */
 static const struct cmd_spec *spec_of_call(struct call *c, const struct bytes *argv, uint32_t argc)
 {
     const struct cmd_spec *s = commands_find_call(argv, argc);
@@ -296,7 +301,8 @@ static void reply_key(struct call *c, struct bytes key, uint32_t flags, bool wit
     if (with_flags) reply_bits(c->reply, flags, key_flag_names, COUNT_OF(key_flag_names));
 }
 
-/* Of a command that finds them itself. */
+/* Replies with the keys of a command that has its own find_keys function, and returns their
+ * number. */
 static uint32_t reply_found_keys(struct call *c, const struct cmd_spec *s, bool with_flags,
                                  uint32_t *positions)
 {
@@ -306,7 +312,7 @@ static uint32_t reply_found_keys(struct call *c, const struct cmd_spec *s, bool 
     return count;
 }
 
-/* Replies the keys one specification finds; returns how many. */
+/* Replies with the keys that one key specification finds, and returns their number. */
 static uint32_t reply_keys_of(struct call *c, const struct cmd_spec *s,
                               const struct cmd_key_spec *k, bool with_flags, uint32_t *positions)
 {

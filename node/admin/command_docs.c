@@ -1,5 +1,6 @@
-/* COMMAND DOCS: a map from names to what their rows say. redis-cli (7 and newer) asks for all of it at its
- * start and makes its hints of it. */
+/* node/admin/command_docs.c: writes the reply of COMMAND DOCS, a map from command names to their
+ * documentation, on the connection's worker. redis-cli 7 and later fetches all of it at startup
+ * to build its hints. */
 #include "node/admin/command_docs.h"
 
 #include "node/admin/command_syntax.h"
@@ -9,7 +10,8 @@
 struct writer {
     struct reply *reply;
     struct arena *scratch;
-    uint32_t keys, key_specs; /* key arguments so far, specifications of the command */
+    /* The key arguments written so far, and the command's number of key specifications. */
+    uint32_t keys, key_specs;
 };
 
 static void field(struct reply *r, const char *name, const char *text)
@@ -26,7 +28,7 @@ static int64_t count_lines(const char *text)
     return n;
 }
 
-/* "6.2.0:Added …\n7.0.0:…" as pairs. */
+/* Writes a history string such as "6.2.0:Added ...\n7.0.0:..." as (version, text) pairs. */
 static void reply_history(struct reply *r, const char *history)
 {
     reply_bulk_text(r, "history");
@@ -60,7 +62,8 @@ static void reply_arg(struct writer *w, const struct syntax_arg *a)
     bool parent = a->type == SYNTAX_ONEOF || a->type == SYNTAX_BLOCK;
     bool key = a->type == SYNTAX_KEY, token = a->token.len > 0;
     bool flags = a->optional || a->multiple;
-    reply_map(r, 3 + key + token + flags); /* name, type, display_text or arguments, … */
+    /* The three fixed fields are name, type, and either display_text or arguments. */
+    reply_map(r, 3 + key + token + flags);
     reply_bulk_text(r, "name");
     reply_bulk(r, a->name);
     field(r, "type", syntax_type_name(a->type));
@@ -92,8 +95,8 @@ static void reply_args(struct writer *w, const struct syntax_arg *parent)
 
 /* ---- commands */
 
-/* NULL: none, or a syntax text that cannot be parsed; tests/compat/test_command.py sees to it that
- * there is none of those. */
+/* Returns the command's argument tree, or NULL if it has no arguments or its syntax cannot be
+ * parsed. tests/compat/test_command.py checks that every syntax can be. */
 static const struct syntax_arg *parse_args(struct writer *w, const struct cmd_spec *s)
 {
     w->keys = 0;
@@ -102,7 +105,8 @@ static const struct syntax_arg *parse_args(struct writer *w, const struct cmd_sp
     return args != NULL && args->children_count > 0 ? args : NULL;
 }
 
-/* These two fields are Moon's. They come last, for clients that read the others by position. */
+/* Writes Moon's own fields, secrets_from and plain_names. They come last, for clients that read
+ * the others by position. */
 static void reply_secrets(struct reply *r, const struct cmd_secrets *secrets)
 {
     reply_bulk_text(r, "secrets_from");
@@ -113,7 +117,8 @@ static void reply_secrets(struct reply *r, const struct cmd_secrets *secrets)
     reply_later_done(r, names, secrets->plain_names(r));
 }
 
-/* `taken`: rename-command has given its name to another command, so any argument may be a secret. */
+/* Writes the entry of one command. `taken` means that rename-command has given its name to
+ * another command, so any argument may be a secret. */
 static void reply_docs(struct writer *w, const struct cmd_spec *s, bool taken)
 {
     struct reply *r = w->reply;
@@ -133,7 +138,8 @@ static void reply_docs(struct writer *w, const struct cmd_spec *s, bool taken)
     if (subs) reply_bulk_text(r, "subcommands");
     if (subs) reply_map(r, s->subs_count);
     for (uint32_t i = 0; i < s->subs_count; i++)
-        reply_docs(w, &s->subs[i], taken); /* one level: subcommands have none */
+        /* Subcommands have no subcommands, so this recurses only once. */
+        reply_docs(w, &s->subs[i], taken);
     reply_secrets(r, secrets);
 }
 

@@ -1,4 +1,5 @@
-/* Parts of INFO about commands and errors, by name. */
+/* node/admin/command_stats.c: the Commandstats and Errorstats sections of INFO. The calling
+ * thread sums the counters of all shards in place. */
 #include <stdio.h>
 
 #include "node/admin/info.h"

@@ -1,19 +1,20 @@
-/* A recursive-descent parser. A sequence gathers its items in a list; a token stays open while plain items
- * follow it and is closed, taking them, by the next token, by a bracket that opens something else, or by
- * the end. So "EX seconds" becomes an argument with a token, "LIMIT offset count" a block with one, and a
- * token alone a pure token. */
+/* node/admin/command_syntax.c: a recursive-descent parser for syntax strings, which any thread
+ * may run. A sequence collects its items in a list. A token stays open while plain items follow
+ * it, and takes them as its arguments when the next token, an optional item or the end closes
+ * it. So "EX seconds" becomes an argument with a token, "LIMIT offset count" a block with a
+ * token, and a token alone a pure token. */
 #include "node/admin/command_syntax.h"
 
 #include "shard/base/assert.h"
 
-#define ITEMS_MAX 32u      /* of one sequence or choice; the longest row has 12 */
-#define DEPTH_MAX 8u       /* of brackets; the deepest row has 4 */
-#define NAME_BYTES_MAX 64u /* a joined name is cut there */
+#define ITEMS_MAX 32u      /* The most items in one sequence or choice. */
+#define DEPTH_MAX 8u       /* The deepest nesting of brackets. */
+#define NAME_BYTES_MAX 64u /* A joined name is truncated to this length. */
 
 struct list {
     struct syntax_arg *items[ITEMS_MAX];
     uint32_t count;
-    bool open; /* a token waits for its arguments: items from `from` on */
+    bool open; /* `token` is collecting its arguments, the items from index `from` on. */
     struct bytes token;
     uint32_t from;
 };
@@ -72,7 +73,8 @@ static const struct word_type word_types[] = {
     {"client-id", SYNTAX_INTEGER},
     {"version", SYNTAX_INTEGER},
     {"numreplicas", SYNTAX_INTEGER},
-    {"weight", SYNTAX_INTEGER}, /* so says Redis, which takes doubles, too */
+    /* Redis documents it as an integer, although it accepts doubles too. */
+    {"weight", SYNTAX_INTEGER},
     {"score", SYNTAX_DOUBLE},
     {"timeout", SYNTAX_DOUBLE},
     {"longitude", SYNTAX_DOUBLE},
@@ -107,7 +109,7 @@ static void skip_spaces(struct parser *p)
     p->at += strspn(p->at, " ");
 }
 
-/* Takes the character if it is the next. */
+/* Consumes the character if it comes next. */
 static bool take(struct parser *p, char c)
 {
     skip_spaces(p);
@@ -124,7 +126,7 @@ static bool take_ellipsis(struct parser *p)
     return true;
 }
 
-/* Empty at a bracket, a bar, an ellipsis and the end. */
+/* Consumes a word. The result is empty at a bracket, a bar, an ellipsis or the end. */
 static struct bytes take_word(struct parser *p)
 {
     skip_spaces(p);
@@ -160,7 +162,8 @@ static void push(struct parser *p, struct list *l, struct syntax_arg *a)
         l->items[l->count++] = a;
 }
 
-/* The names of the children, as Redis names what has no better name: "field_value". */
+/* Joins the names of the items, as in "field_value". Redis does the same for a block without a
+ * better name. */
 static struct bytes joined_name(struct parser *p, struct syntax_arg *const *items, uint32_t count)
 {
     uint8_t *to = arena_alloc(p->arena, NAME_BYTES_MAX);
@@ -175,7 +178,8 @@ static struct bytes joined_name(struct parser *p, struct syntax_arg *const *item
     return bytes_view(to, len);
 }
 
-/* What a choice decides, told by a token that can be chosen. */
+/* Names a choice after a well-known token in it, for example "condition" for NX, or else joins
+ * the names of its items. */
 static struct bytes choice_name(struct parser *p, struct syntax_arg *const *items, uint32_t count)
 {
     static const struct {
@@ -204,7 +208,7 @@ static struct syntax_arg *group(struct parser *p, enum syntax_type type, struct 
     return g;
 }
 
-/* The open token takes what came after it. */
+/* Closes the open token, which takes the items after it as its arguments. */
 static void close_token(struct parser *p, struct list *l)
 {
     if (!l->open) return;
@@ -222,7 +226,7 @@ static void close_token(struct parser *p, struct list *l)
     push(p, l, a);
 }
 
-/* The items of a closed list as one argument. */
+/* Turns the items of a closed list into one argument. */
 static struct syntax_arg *as_one(struct parser *p, const struct list *l)
 {
     if (l->count == 0) {
@@ -233,7 +237,8 @@ static struct syntax_arg *as_one(struct parser *p, const struct list *l)
     return group(p, SYNTAX_BLOCK, joined_name(p, l->items, l->count), l->items, l->count);
 }
 
-/* "key [key ...]": if the last items are those of `again`, they come several times; else false. */
+/* Handles "key [key ...]". If the last items of `l` equal those of `again`, it marks them as
+ * repeatable and returns true. */
 static bool repeat_last(struct parser *p, struct list *l, const struct list *again)
 {
     if (again->items[0]->token.len > 0) close_token(p, l);
@@ -257,8 +262,8 @@ static bool repeat_last(struct parser *p, struct list *l, const struct list *aga
 
 static void parse_sequence(struct parser *p, struct list *l);
 
-/* Choices up to the closing bracket, which is taken. *repeats_out: an ellipsis stood before it, then
- * *first_out are the items that repeat. */
+/* Parses alternatives up to and including the closing bracket. *first_out gets the items of the
+ * first one, and *repeats_out is set if an ellipsis follows them. */
 static struct syntax_arg *parse_choice(struct parser *p, char closing, struct list *first_out,
                                        bool *repeats_out)
 {
@@ -276,7 +281,7 @@ static struct syntax_arg *parse_choice(struct parser *p, char closing, struct li
     return group(p, SYNTAX_ONEOF, choice_name(p, choices, count), choices, count);
 }
 
-/* After '['. */
+/* Parses an optional item; the '[' has been consumed. */
 static void parse_optional(struct parser *p, struct list *l)
 {
     struct list inner;

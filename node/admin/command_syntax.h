@@ -1,16 +1,22 @@
-/* node/admin/command_syntax.h: the argument tree of COMMAND DOCS, read from a row's syntax text.
+/* node/admin/command_syntax.h: parses the syntax string of a command spec into the argument tree
+ * of COMMAND DOCS. Any thread may call it.
  *
  *     SET: "key value [NX | XX] [EX seconds | PX milliseconds]"
  *
  *     syntax    := sequence
- *     sequence  := item*                        a token (a word without small letters) takes the plain
- *     item      := word | '<' choice '>'        items after it: "EX seconds", "LIMIT offset count"
- *                | '[' choice ']'               optional
- *                | '[' sequence '...' ']'       repeats the items before it if they are the same:
- *     choice    := sequence ('|' sequence)*     "key [key ...]"; else optional and repeated
+ *     sequence  := item*
+ *     item      := word
+ *                | '<' choice '>'
+ *                | '[' choice ']'            optional
+ *                | '[' sequence '...' ']'    repeated
+ *     choice    := sequence ('|' sequence)*
  *
- * Types come from names ("seconds" is an integer): Redis's tables have one name for one meaning, and so do
- * the rows here. */
+ * A token is a word without lowercase letters. It takes the plain items after it as its
+ * arguments, as in "LIMIT offset count". A repeated sequence that equals the items before it
+ * makes those repeatable, as in "key [key ...]"; otherwise it is optional and repeatable.
+ *
+ * An argument's type follows from its name ("seconds" is an integer). That works because the
+ * command specs, like Redis's tables, use each name with one meaning. */
 #ifndef MOON_NODE_ADMIN_COMMAND_SYNTAX_H
 #define MOON_NODE_ADMIN_COMMAND_SYNTAX_H
 
@@ -31,18 +37,19 @@ enum syntax_type {
 };
 struct syntax_arg {
     enum syntax_type type;
-    struct bytes name, token;           /* token.len 0: none */
-    bool optional, multiple;            /* may be absent; may come several times */
-    bool multiple_token;                /* … each time with its token */
-    struct syntax_arg *const *children; /* of SYNTAX_ONEOF and SYNTAX_BLOCK */
+    struct bytes name, token;           /* `token` is empty if there is none. */
+    bool optional, multiple;            /* The argument may be omitted, or may be repeated. */
+    bool multiple_token;                /* Each repetition includes the token. */
+    struct syntax_arg *const *children; /* Only for SYNTAX_ONEOF and SYNTAX_BLOCK. */
     uint32_t children_count;
 };
 
-/* A block whose children are the arguments; NULL if the text does not follow the grammar. `has_keys`:
- * names like "source" may mean keys. Borrows text; what is new lies in the arena. Any thread. */
+/* Returns a block whose children are the arguments, or NULL if the text does not follow the
+ * grammar. With `has_keys`, names such as "source" are typed as keys. The result points into
+ * `text` and is otherwise allocated from the arena. */
 MUST_CHECK const struct syntax_arg *syntax_parse(const char *text, bool has_keys,
                                                  struct arena *arena);
-/* "pure-token", as Redis writes it. */
+/* Returns Redis's name of the type, such as "pure-token". */
 const char *syntax_type_name(enum syntax_type type);
 
 #endif

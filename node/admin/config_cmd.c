@@ -1,4 +1,5 @@
-/* CONFIG GET, SET, REWRITE, RESETSTAT, HELP. */
+/* node/admin/config_cmd.c: CONFIG GET, SET, REWRITE and RESETSTAT, on the connection's worker.
+ * Workers read settings as plain fields, so SET pauses the others while it changes them. */
 #include "node/admin/config_cmd.h"
 
 #include <stdio.h>
@@ -13,7 +14,7 @@
 #include "shard/base/glob.h"
 #include "shard/base/log.h"
 
-/* ---- GET: several patterns, the union, in the table's order */
+/* ---- GET replies with every setting that matches any pattern, in table order */
 
 static bool is_pattern(struct bytes text)
 {
@@ -22,8 +23,8 @@ static bool is_pattern(struct bytes text)
     return false;
 }
 
-/* What the reply calls d: its name, or as it was spelled where it was asked for by name. False: not asked
- * for. */
+/* Returns true if any pattern asks for `name`. *shown_out gets the name for the reply, which
+ * keeps the client's spelling if it was asked for literally. */
 static bool is_asked(const struct directive *d, const char *name, const struct bytes *patterns,
                      uint32_t n, struct bytes *shown_out)
 {
@@ -64,7 +65,7 @@ static void run_get(struct call *c)
     reply_later_done(c->reply, map, pairs);
 }
 
-/* ---- SET: all or nothing. First the names of all pairs, then their values, as in Redis. */
+/* ---- SET is all or nothing. As in Redis, it checks all names first and then all values. */
 
 static bool is_secret_value(const struct bytes *argv, uint32_t i)
 {
@@ -134,7 +135,8 @@ static bool check_pairs(struct call *c)
         if (ok && d->check_live != NULL) ok = d->check_live(c->argv[i + 1], &error);
         if (ok) continue;
         bool alias = d->alias != NULL && bytes_is(c->argv[i], d->alias);
-        reply_failed(c, bytes_of(alias ? d->alias : d->name), error); /* not as it was spelled */
+        /* The error uses the canonical spelling, not the client's. */
+        reply_failed(c, bytes_of(alias ? d->alias : d->name), error);
         return false;
     }
     return true;
@@ -159,15 +161,15 @@ static void apply_pair(const struct directive *d, struct bytes value)
     const char *error = NULL;
     if (d->mode == MODE_KEPT && !config__is_value(d, value)) warn_without_effect(d);
     bool ok = config__set(d, value, true, &error);
-    assert(ok); /* the same text was checked before */
+    assert(ok); /* check_pairs() has accepted the same text. */
 }
 
-/* The other workers read settings as plain fields: they are paused while some change. False: the node
- * stops. */
+/* Pauses the other workers, which read settings as plain fields. Returns false if the node is
+ * stopping. */
 static bool set_begin(struct worker *w)
 {
     if (!barrier_begin(w)) return false;
-    config_lock(); /* free, or soon: a worker that holds it reaches its next pass */
+    config_lock(); /* This cannot deadlock: a worker releases the lock before it pauses. */
     return true;
 }
 
@@ -184,8 +186,8 @@ static void set_fsync_part(struct worker *w, void *arg, struct buf *out)
     if (w->shard.journal != NULL) worker_policy_changed(w);
 }
 
-/* ---- SET port, bind, tls-…: worker 0 has the listeners, and reads certificates. It tries; what else was set follows if
- * it could. */
+/* ---- SET of port, bind or tls-*. Worker 0 owns the listeners and reads the certificates, so it
+ * tries these first. The other settings of the command are applied only if it succeeds. */
 
 static bool is_tls(const struct directive *d)
 {
@@ -200,7 +202,8 @@ bool config_needs_listeners(const struct directive *d)
 
 struct relisten {
     uint32_t pairs;
-    struct buf text[]; /* name and value of each pair: argv is gone when the answer comes */
+    /* A copy of each name and value, because argv is gone when worker 0 answers. */
+    struct buf text[];
 };
 
 static const struct directive *pair_of(const struct relisten *r, uint32_t i)
@@ -232,10 +235,12 @@ static void listen_as_before(struct worker *w, const struct config *before)
 
 enum { CANNOT_SECURE = 1, CANNOT_LISTEN };
 
-/* 0: done. Who waits to be accepted is lost when listeners close: new certificates need no new ones. */
+/* Applies the listener settings, and rolls them back on failure. Returns 0 or a CANNOT_* code.
+ * Closing a listener drops its pending connections, so it is reopened only if an address has
+ * changed. */
 static uint8_t try_to_listen(struct worker *w, const struct relisten *r)
 {
-    static struct config before; /* worker 0's */
+    static struct config before; /* Only worker 0 uses these. */
     static struct tls_opts tls_before;
     before = config;
     tls_before = tls_opts;
@@ -248,7 +253,7 @@ static uint8_t try_to_listen(struct worker *w, const struct relisten *r)
         listen_as_before(w, &before);
         (void)secure_load();
     } else if (failed != 0) {
-        config = before; /* its listeners are open still */
+        config = before; /* The old listeners are still open. */
     }
     return failed;
 }
@@ -321,7 +326,8 @@ static bool changes(struct call *c, bool (*is_kind)(const struct directive *d))
     return false;
 }
 
-/* Files may have changed while their names have not. */
+/* Returns true if worker 0 must apply the command. Any TLS setting counts even if its value is
+ * the same, because the files may have changed. */
 static bool asks_for_listeners(struct call *c)
 {
     for (uint32_t i = 2; i < c->argc; i += 2)
@@ -356,7 +362,7 @@ static void set_pairs(struct call *c)
         reply_ok(c->reply);
 }
 
-/* What is for a whole cluster does not come here: node/catalog takes it. */
+/* Handles CONFIG SET for this node. Cluster-wide changes go to node/catalog instead. */
 static void run_set(struct call *c)
 {
     struct call pairs = *c;
@@ -402,7 +408,7 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     struct ops_sample *o = &w->ops;
     o->commands = o->in_bytes = o->out_bytes = 0;
     o->at_ms = reactor_now_ms(&w->shard.reactor);
-    stat_set(&o->commands_per_s, 0); /* INFO reads them on other threads */
+    stat_set(&o->commands_per_s, 0); /* INFO reads these on other threads. */
     stat_set(&o->in_per_s, 0);
     stat_set(&o->out_per_s, 0);
 }

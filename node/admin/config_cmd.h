@@ -1,4 +1,5 @@
-/* node/admin/config_cmd.h: what the catalog of a cluster uses of CONFIG SET. */
+/* node/admin/config_cmd.h: the checks of CONFIG SET that node/catalog also uses for cluster-wide
+ * settings. They run on the connection's worker. */
 #ifndef MOON_NODE_ADMIN_CONFIG_CMD_H
 #define MOON_NODE_ADMIN_CONFIG_CMD_H
 
@@ -7,9 +8,9 @@
 struct call;
 struct directive;
 
-/* Checks the names and values of a call of CONFIG SET, on the worker of its connection. False: replied. */
+/* Checks the names and values of a CONFIG SET. On false it has replied with an error. */
 bool config_check_pairs(struct call *c);
-/* Setting it opens ports or reads certificates. */
+/* Returns true if changing the setting opens ports or reads certificates. */
 bool config_needs_listeners(const struct directive *d);
 
 #endif

@@ -1,4 +1,5 @@
-/* Parts of INFO about memory and keys. */
+/* node/admin/data_info.c: the parts of INFO about memory and keys. The calling thread reads the
+ * figures of all shards in place. */
 #include <stdio.h>
 
 #include "node/admin/info.h"

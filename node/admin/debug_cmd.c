@@ -1,4 +1,5 @@
-/* What DEBUG says and does about the whole node; the subcommands about one shard or key are in shard/cmd/debug.c. */
+/* node/admin/debug_cmd.c: the DEBUG subcommands about the whole node, which start on the
+ * connection's worker. Those about one shard or key are in shard/cmd/debug.c. */
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -8,7 +9,7 @@
 #include "shard/db/cold.h"
 #include "shard/types/value.h"
 
-/* ---- DIGEST: a sum over all keys, so their order does not matter */
+/* ---- DIGEST adds up a hash of each key, so the order of the keys does not matter */
 
 static uint64_t mix(uint64_t h, uint64_t v)
 {
@@ -26,10 +27,10 @@ static void digest_record(void *ctx, struct record *r)
 {
     struct digest *d = ctx;
     struct bytes key = record_key(r);
-    /* Not the hash of tables, which has another key in each process. */
+    /* The hash function of the tables will not do, because its seed differs between processes. */
     uint64_t h = mix(mix(d->db + 1u, key.len), crc64(0, key.data, key.len));
-    d->sum +=
-        mix(mix(h, value_digest(r)), record_expire_ms(r) != -1); /* that it expires, not when */
+    /* Include whether the key has a TTL, but not its value. */
+    d->sum += mix(mix(h, value_digest(r)), record_expire_ms(r) != -1);
 }
 
 static void digest_key(void *ctx, struct record *r)
@@ -69,7 +70,7 @@ static void run_digest(struct call *c)
     worker_everywhere(c, digest_part, digest_join, NULL);
 }
 
-/* ---- PROTOCOL: one reply of each type, for those who write clients */
+/* ---- PROTOCOL replies with a sample of any RESP type, for testing client libraries */
 
 static void reply_numbers(struct reply *r)
 {

@@ -1,5 +1,7 @@
-/* HIMPORT: a connection names lists of fields once, and then sends hashes as values alone. HIMPORT SET gets the list in place of
- * its name when it is admitted, so it needs no connection wherever it runs: on another shard or node, or at EXEC. */
+/* node/admin/himport.c: HIMPORT, with which a connection names a list of fields (a fieldset)
+ * once and then sends hashes as values only. At admission, on the connection's worker, HIMPORT
+ * SET has the name replaced by the list itself. It then needs no connection state wherever it
+ * runs: on another shard or node, or at EXEC. */
 #include "node/commands.h"
 #include "node/worker.h"
 #include "shard/exec/exec.h"
@@ -7,9 +9,11 @@
 
 #define FIELDSETS_MAX 4096u
 #define FIELDSETS_BYTES_MAX (16u << 20)
-#define LIST_MARK BYTES_LIT("\xff fields ") /* then each field: a u32 and so many bytes */
+/* Begins an encoded field list. Each field follows as a u32 length and its bytes. */
+#define LIST_MARK BYTES_LIT("\xff fields ")
 
-/* ---- texts in a row. A connection has one row: a name, its list, the next name … */
+/* ---- a "row" is a buffer of length-prefixed strings. A connection's row alternates between
+ * names and field lists. */
 
 static void add_text(struct buf *row, struct bytes text)
 {
@@ -145,7 +149,8 @@ static bool add_fields(struct conn *c, struct request *rq)
     return true;
 }
 
-/* NULL: replied. */
+/* Builds the hash from a field list and the command's values. On NULL it has replied with an
+ * error. */
 static struct record *make_hash(struct exec *x, struct bytes list)
 {
     struct bytes field;

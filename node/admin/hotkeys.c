@@ -1,8 +1,10 @@
-/* Each worker keeps candidates for the hottest keys of its shard in a table of small sets: a key that is not there takes from the
- * weakest one of its set, until that one is gone (as frequent items are found by majority). So memory is bounded, a key
- * that makes up a good part of all work is found, and what is told of it is at most what it took.
+/* node/admin/hotkeys.c: HOTKEYS. Each worker keeps candidates for the hottest keys of its shard
+ * in a set-associative table. A key that is not in its set subtracts its weight from the
+ * lightest candidate there, and replaces it once it outweighs it, much as in the Misra-Gries
+ * algorithm. So memory is bounded, a key with a large share of the work is found, and a reported
+ * weight never exceeds the true one.
  *
- * A session begins and ends on all workers alike; each keeps a copy of what was asked for. */
+ * A session starts and stops on all workers, and each keeps a copy of its options. */
 #include "node/admin/hotkeys.h"
 
 #include <stdlib.h>
@@ -23,31 +25,32 @@ static const char *const metric_names[METRICS] = {"CPU", "NET"};
 
 struct session_opts {
     bool of[METRICS];
-    int64_t count, sample, seconds; /* seconds 0: until it is stopped */
-    bool by_slot;                   /* of these slots only */
+    int64_t count, sample, seconds; /* `seconds` is 0 for a session that runs until HOTKEYS STOP. */
+    bool by_slot;                   /* Only the keys in `slots` are tracked. */
     uint64_t slots[SLOT_COUNT / 64];
-    int64_t begin_ms; /* wall clock */
+    int64_t begin_ms; /* Wall-clock time. */
 };
 struct candidate {
     uint64_t hash, weight;
-    uint8_t *name; /* NULL: free */
+    uint8_t *name; /* NULL if this entry is free. */
     size_t len;
 };
-struct totals { /* microseconds, in nanoseconds; bytes */
+struct totals { /* CPU time in nanoseconds, and traffic in bytes. */
     uint64_t all[METRICS], selected[METRICS], sampled[METRICS];
 };
-struct hotkeys { /* of a worker */
+struct hotkeys { /* The state of one worker. */
     struct session_opts opts;
     bool runs;
     struct totals sum;
-    struct candidate *found[METRICS]; /* SETS × WAYS; NULL: not asked for */
+    /* SETS * WAYS candidates, or NULL if that metric was not requested. */
+    struct candidate *found[METRICS];
 };
 
-static atomic_bool running;       /* a session collects */
-static atomic_bool kept;          /* what the last one found is there */
-static _Atomic int64_t until_ms;  /* it ends by itself */
-static _Atomic int64_t ended_ms;  /* 0: it runs */
-static struct rusage usage_begin; /* written while nothing runs */
+static atomic_bool running;       /* A session is collecting. */
+static atomic_bool kept;          /* The results of the last session are available. */
+static _Atomic int64_t until_ms;  /* When the session ends by itself. */
+static _Atomic int64_t ended_ms;  /* When the session ended; 0 while it runs. */
+static struct rusage usage_begin; /* Written only while no session runs. */
 
 static int64_t wall_ms(void)
 {
@@ -92,7 +95,7 @@ static void weigh(struct candidate *found, struct bytes name, uint64_t hash, uin
         weakest->weight -= weight;
 }
 
-/* What a command took is dealt to its keys in equal parts. */
+/* Divides a command's cost equally among its keys. */
 static void note_keys(struct worker *w, struct hotkeys *h, const struct request *rq,
                       const uint64_t took[METRICS])
 {
@@ -163,7 +166,8 @@ static void begin_join(struct call *c, void *arg, const struct bytes *parts, uin
     mem_free(MEM_EXEC, arg, sizeof(struct session_opts));
 }
 
-/* Each: why it is wrong; NULL: it is not. *i goes behind what was read. */
+/* This and the following parsers return NULL or the error, and advance *i past what they have
+ * read. */
 static const char *read_metrics(const struct call *c, uint32_t *i, struct session_opts *o)
 {
     int64_t count, given = 0;
@@ -294,7 +298,8 @@ static void run_reset(struct call *c)
     worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
 }
 
-/* ---- GET: a part is the totals, then for each metric {weight, len, name} of its heaviest keys */
+/* ---- GET. Each worker answers with its totals and then, for each metric, its heaviest keys as
+ * {weight, len, name}. */
 
 struct head {
     uint64_t weight;

@@ -1,4 +1,5 @@
-/* INFO: sums over the shards, then the parts of the sections asked for. */
+/* node/admin/info.c: INFO, on the connection's worker. It sums the counters of all shards in
+ * place, without pausing them, and then calls the parts of the requested sections. */
 #include "node/admin/info.h"
 
 #include "node/commands.h"
@@ -26,10 +27,11 @@ static void add_log(struct info_sums *t, const struct shard_log_stats *one)
 
 static void sum_up(struct info_sums *t)
 {
-    struct worker *self = worker_self(); /* NULL: not on a worker's thread */
+    struct worker *self = worker_self(); /* NULL if this thread is not a worker. */
     *t = (struct info_sums){.ops = 0};
     if (self != NULL && self->shard.journal != NULL)
-        shard_show_log(&self->shard); /* what this connection wrote is in it */
+        /* Publish this shard's WAL figures, so that they include this connection's writes. */
+        shard_show_log(&self->shard);
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct worker *w = node.workers[i];
         const struct shard_stats *s = &w->shard.stats;

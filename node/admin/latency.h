@@ -1,5 +1,6 @@
-/* node/admin/latency.h: what LATENCY and INFO latencystats show: histograms of all commands, and the latency monitor, which
- * keeps when something took longer than its threshold. */
+/* node/admin/latency.h: the data behind LATENCY and INFO latencystats: a histogram for each
+ * command, and the latency monitor, which records events that exceed its threshold. Each worker
+ * records its own. */
 #ifndef MOON_NODE_ADMIN_LATENCY_H
 #define MOON_NODE_ADMIN_LATENCY_H
 
@@ -9,18 +10,19 @@
 #define LATENCY_PERCENTILES_MAX 16
 extern struct latency_opts {
     bool tracking;
-    uint64_t threshold_ms;                      /* of the monitor; 0: it is off */
-    double percentile[LATENCY_PERCENTILES_MAX]; /* of INFO latencystats */
+    uint64_t threshold_ms;                      /* The monitor's threshold; 0 turns it off. */
+    double percentile[LATENCY_PERCENTILES_MAX]; /* The percentiles that INFO latencystats shows. */
     uint32_t percentile_count;
 } latency_opts;
 
 struct worker;
 struct call;
 struct cmd_spec;
-/* A command took this long: noted if the monitor wants to hear of it. On the worker's thread. */
+/* Records a command's duration if it reaches the monitor's threshold. Call it on the thread that
+ * ran the command on w's shard. */
 void latency_judge(struct worker *w, const struct cmd_spec *spec, uint64_t ms);
 
-/* ---- latency_events.c, for the rows of latency_cmd.c */
+/* ---- latency_events.c: handlers for the command specs in latency_cmd.c */
 void latency_run_doctor(struct call *c);
 void latency_run_graph(struct call *c);
 void latency_run_history(struct call *c);

@@ -1,4 +1,6 @@
-/* LATENCY: the rows, and HISTOGRAM, which shows what each shard counts of its commands anyway. */
+/* node/admin/latency_cmd.c: the command specs of LATENCY, and LATENCY HISTOGRAM and INFO
+ * latencystats. Both merge the per-command histograms that every shard keeps anyway, on the
+ * connection's worker. */
 #include "node/admin/latency.h"
 
 #include <stdio.h>
@@ -9,13 +11,14 @@
 
 struct latency_opts latency_opts;
 
-/* Edges of the shown buckets: below 1024 ns, 2048 ns, … The names are those Redis shows, which rounds its
- * own buckets' upper ends to microseconds: 1, 2, 4, 8, 16, 33, 66, 132 … */
+/* The upper edges of the reported buckets are 1024 ns, 2048 ns and so on. Their labels are those
+ * of Redis, which rounds its own edges to microseconds: 1, 2, 4, 8, 16, 33, 66, 132 ... */
 #define EDGE_NS(k) ((uint64_t)1024 << (k))
 #define EDGE_NAME(k) ((int64_t)((((uint64_t)1032 << (k)) - 1) / 1000))
-#define EDGES_MAX 30u /* 2^40 ns: far above the last bucket of stat_histogram, 2^35 */
+#define EDGES_MAX 30u /* Reaches 2^39 ns, far above stat_histogram's last bucket at 2^35. */
 
-/* The commands asked for, in that order, each once. Parts and join go through it in step. */
+/* The requested commands, in order and without duplicates. The workers and the merge walk this
+ * list in the same order. */
 struct wanted {
     uint32_t count, cap;
     uint16_t ids[];
@@ -26,7 +29,7 @@ static size_t wanted_bytes(uint32_t cap)
     return sizeof(struct wanted) + (size_t)cap * sizeof(uint16_t);
 }
 
-/* `seen` by id: names may come again, thousands of times. */
+/* Adds a command unless `seen` has its id. A request may repeat a name thousands of times. */
 static void want(struct wanted *w, bool *seen, const struct cmd_spec *s)
 {
     if (seen[s->id]) return;
@@ -43,7 +46,7 @@ static void want_named(struct wanted *w, bool *seen, struct bytes name)
         want(w, seen, &s->subs[i]);
 }
 
-/* Parts are {id, histogram} of the wanted commands that ran. */
+/* Each worker answers with {id, histogram} for the requested commands that have run. */
 static void histogram_part(struct worker *w, void *arg, struct buf *out)
 {
     const struct wanted *wanted = arg;
@@ -55,7 +58,7 @@ static void histogram_part(struct worker *w, void *arg, struct buf *out)
     }
 }
 
-/* Adds the part's histogram if it is the one of this command, and goes on to its next. */
+/* If a worker's next histogram belongs to command `id`, adds it to `sum` and advances past it. */
 static void merge_one(struct stat_histogram *sum, struct bytes *part, uint16_t id)
 {
     uint16_t part_id;
@@ -81,7 +84,8 @@ static void reply_histogram(struct reply *r, const char *name, const struct stat
     uint64_t before = 0;
     for (uint32_t k = 0; k < EDGES_MAX && before < h->count; k++) {
         uint64_t below = stat_count_below(h, EDGE_NS(k));
-        if (below == before) continue; /* as Redis: only where the count rises */
+        /* Like Redis, list only the buckets where the count rises. */
+        if (below == before) continue;
         reply_i64(r, EDGE_NAME(k));
         reply_i64(r, (int64_t)below);
         before = below;
@@ -99,7 +103,8 @@ static void histogram_join(struct call *c, void *arg, const struct bytes *parts,
     struct reply_later map = reply_later(c->reply, '%');
     int64_t shown = 0;
     for (uint32_t i = 0; i < wanted->count; i++) {
-        if (sum.count > 0) stat_clear(&sum); /* most commands never ran */
+        /* Clear only when needed, since most commands have never run. */
+        if (sum.count > 0) stat_clear(&sum);
         for (uint32_t s = 0; s < count; s++)
             merge_one(&sum, &rest[s], wanted->ids[i]);
         if (sum.count == 0) continue;
@@ -132,7 +137,8 @@ void latencystats_info(struct info_writer *w, const struct info_sums *t)
     (void)t;
     struct stat_histogram sum = {.count = 0};
     for (uint32_t id = 0; id < commands_count() && latency_opts.tracking; id++) {
-        if (sum.count > 0) stat_clear(&sum); /* most commands never ran */
+        /* Clear only when needed, since most commands have never run. */
+        if (sum.count > 0) stat_clear(&sum);
         for (uint32_t i = 0; i < node.shards; i++) {
             const struct stat_histogram *h = shard_latency(&node.workers[i]->shard.cmd_stats[id]);
             if (h != NULL && stat_get(&h->count) > 0) stat_merge(&sum, h);

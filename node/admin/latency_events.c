@@ -1,6 +1,7 @@
-/* The latency monitor: what took at least latency-monitor-threshold, by seconds. Each worker keeps the newest of what ran on it;
- * LATENCY joins them. The event `event-loop` is the CPU time of one iteration apart from its slow commands: background work, or
- * many short commands. */
+/* node/admin/latency_events.c: the latency monitor, which records events that take at least
+ * latency-monitor-threshold, with one sample per second. Each worker keeps its newest samples,
+ * and LATENCY merges them. The event `event-loop` is the CPU time of one event-loop iteration
+ * apart from its slow commands: background work, or many short commands. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -15,14 +16,14 @@ static const char *const names[EVENTS] = {"command", "fast-command", "event-loop
 #define SAMPLES 160u
 struct sample {
     int64_t at_s;
-    uint64_t ms; /* the longest of that second */
+    uint64_t ms; /* The longest duration in that second. */
 };
 struct series {
-    struct sample at[SAMPLES]; /* a ring */
-    uint64_t next;             /* of all samples there were */
-    uint64_t ms_max;           /* of all times */
+    struct sample at[SAMPLES]; /* A ring buffer. */
+    uint64_t next;             /* The number of samples ever added. */
+    uint64_t ms_max;           /* The all-time maximum. */
 };
-struct latency_events { /* of a worker */
+struct latency_events { /* The state of one worker. */
     struct series of[EVENTS];
 };
 
@@ -32,7 +33,8 @@ static struct series *series_of(const struct worker *w, enum event e)
     return &events->of[e];
 }
 
-/* Commands on borrowed or paused shards take the time of the thread that runs them, so this is the thread's. */
+/* The time that slow commands took in the current event-loop iteration. It is per thread,
+ * because a command on a borrowed or paused shard uses the time of the thread that runs it. */
 static _Thread_local struct {
     uint64_t turn, ms;
 } slow_commands;
@@ -82,10 +84,10 @@ static bool open_part(struct worker *w)
 const struct worker_part latency_part = {.state_bytes = sizeof(struct latency_events),
                                          .open = open_part};
 
-/* ---- joining: a part is the series of all events of a worker */
+/* ---- merging. Each worker answers with a copy of its series of all events. */
 
 struct joined {
-    struct sample at[SAMPLES]; /* the oldest first */
+    struct sample at[SAMPLES]; /* Oldest first. */
     uint32_t count;
     uint64_t ms_max;
 };
@@ -103,7 +105,8 @@ static int by_time(const void *a, const void *b)
     return (x->at_s > y->at_s) - (x->at_s < y->at_s);
 }
 
-/* One sample a second, though several workers may have one. */
+/* Merges sorted samples of the same second, which come from different workers, keeping the
+ * longest. */
 static uint32_t merge_seconds(struct sample *all, uint32_t count)
 {
     uint32_t n = 0;
@@ -165,7 +168,7 @@ void latency_run_latest(struct call *c)
     worker_everywhere(c, copy_part, latest_join, NULL);
 }
 
-/* EVENTS: there is none of that name. */
+/* Returns the event with this name, or EVENTS if there is none. */
 static enum event find_event(struct bytes name)
 {
     enum event e = 0;
@@ -174,7 +177,7 @@ static enum event find_event(struct bytes name)
     return e;
 }
 
-/* Which event the join is about travels as a pointer to it. */
+/* A pointer into this array tells the merge function which event was asked for. */
 static const enum event ids[EVENTS] = {EVENT_COMMAND, EVENT_FAST_COMMAND, EVENT_LOOP};
 
 static void history_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
@@ -198,10 +201,10 @@ void latency_run_history(struct call *c)
         worker_everywhere(c, copy_part, history_join, (void *)(uintptr_t)&ids[e]);
 }
 
-/* ---- GRAPH: a column for each sample, and below it how long ago that was */
+/* ---- GRAPH draws a column for each sample, with its age below it */
 
 #define GRAPH_ROWS 4u
-#define GRAPH_STEPS (GRAPH_ROWS * 3) /* each row has three heights */
+#define GRAPH_STEPS (GRAPH_ROWS * 3) /* Each row can show three heights. */
 
 #define AGE_BYTES 24
 
@@ -330,7 +333,7 @@ void latency_run_doctor(struct call *c)
     worker_everywhere(c, copy_part, doctor_join, NULL);
 }
 
-/* ---- RESET: parts say which events had samples */
+/* ---- RESET. Each worker answers which of the events had samples. */
 
 struct reset {
     bool of[EVENTS];

@@ -1,15 +1,17 @@
-/* node/admin/memory.h: what MEMORY and INFO say alike. */
+/* node/admin/memory.h: the memory figures that MEMORY and INFO share. Any worker may read them. */
 #ifndef MOON_NODE_ADMIN_MEMORY_H
 #define MOON_NODE_ADMIN_MEMORY_H
 
 #include <stdint.h>
 
-/* All shards are there, and no data yet. */
+/* Returns the memory used once the shards were set up, before any data was loaded. */
 uint64_t memory_at_start(void);
-/* The most that was used whenever somebody asked, `used` included. */
+/* Returns the highest `used` ever passed to this function. The peak is thus sampled only when it
+ * is asked for. */
 uint64_t memory_peak(uint64_t used);
 
-/* The one account of INFO, MEMORY DOCTOR, the metrics and the console. The kinds add up to `resident`. */
+/* The breakdown of resident memory that INFO, MEMORY DOCTOR, the metrics and the console all
+ * show. The kinds add up to `resident`. */
 #define MEMORY_KINDS 12u
 struct memory_account {
     uint64_t resident;

@@ -1,5 +1,6 @@
-/* Where the resident memory of the process is, and what the kernel grants it. The account is read on any worker. Worker 0 looks at
- * the limits once a second, since they can change while the node runs. */
+/* node/admin/memory_account.c: breaks down the resident memory of the process, and tracks how
+ * much the kernel allows it. Any worker may read the breakdown. Worker 0 checks the limits once
+ * a second, since they can change while the node runs. */
 #include <stdio.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -15,7 +16,8 @@
 #include "shard/exec/engines.h"
 
 struct pages {
-    uint64_t mapped, resident, of_files; /* in bytes */
+    /* All in bytes; `of_files` is the resident memory that is backed by files. */
+    uint64_t mapped, resident, of_files;
 };
 
 static struct pages read_pages(void)
@@ -30,7 +32,7 @@ static struct pages read_pages(void)
     return (struct pages){mapped * page, resident * page, of_files * page};
 }
 
-/* Returns up to `wanted` bytes, and takes them off *left. */
+/* Subtracts up to `wanted` bytes from *left, and returns how many it took. */
 static uint64_t take(uint64_t *left, uint64_t wanted)
 {
     uint64_t taken = wanted < *left ? wanted : *left;
@@ -47,8 +49,9 @@ static uint64_t engine_bytes(const char *name)
     return bytes;
 }
 
-/* Buffers are allocated whole and touched bit by bit, so more can be allocated than is resident. The kinds take their bytes in
- * this order, and the last ones get what is left. */
+/* A large buffer becomes resident only as it is touched, so more may be allocated than is
+ * resident. The kinds therefore take their bytes in the order below, and the last ones get what
+ * is left. */
 void memory_account_read(struct memory_account *out)
 {
     struct pages pages = read_pages();
@@ -76,7 +79,8 @@ void memory_account_read(struct memory_account *out)
 
 /* ---- the limits */
 
-/* A limit on address space is also used up by stacks and mappings that are never resident. */
+/* Converts the process's limit into one on resident memory. If it is an address-space limit,
+ * stacks and mappings that are never resident use up part of it. */
 static uint64_t resident_limit(uint64_t limit, struct pages pages)
 {
     struct rlimit space;
@@ -88,7 +92,8 @@ static uint64_t resident_limit(uint64_t limit, struct pages pages)
     return limit - (idle < limit ? idle : limit - 1);
 }
 
-/* Writes stop when seven eighths of a container are resident. The rest is for replies, queries and the kernel. */
+/* Sets the ceiling at which writes are refused: when seven eighths of the container's memory are
+ * resident. The rest is for replies, queries and the kernel. */
 static void look_at_limits(int64_t now_ms)
 {
     static bool told;

@@ -1,4 +1,5 @@
-/* MEMORY: what a key takes, what the node takes, and whether that should worry anybody. */
+/* node/admin/memory_cmd.c: the MEMORY command, which reports what a key and the node use, and
+ * gives advice. USAGE runs on the key's shard, and the others on the connection's worker. */
 #include <stdio.h>
 
 #include "node/admin/memory.h"
@@ -8,7 +9,7 @@
 #include "shard/types/engine_value.h"
 
 #define MIB (UINT64_C(1) << 20)
-/* What a key takes of its table, on the average: 7 in a bucket of 64 bytes, at the usual load. */
+/* A key's average share of its hash table, with 7 keys per 64-byte bucket at the usual load. */
 #define TABLE_BYTES_PER_KEY 16u
 
 static _Atomic uint64_t peak;
@@ -26,9 +27,9 @@ uint64_t memory_peak(uint64_t used)
     return used > most ? used : most;
 }
 
-/* ---- a key */
+/* ---- USAGE */
 
-/* SAMPLES is read, and changes nothing: every value knows its size. */
+/* SAMPLES is validated but ignored, because every value knows its exact size. */
 static bool usage_options(struct exec *x)
 {
     for (uint32_t i = 3; i < x->argc; i += 2) {
@@ -55,13 +56,14 @@ static void run_usage(struct exec *x)
         reply_null(x->reply);
         return;
     }
-    /* A value of an engine may have grown in the background since it was last counted. */
+    /* Ask an engine's value for its size, since it may have grown in the background since it was
+     * last counted. */
     const struct engine_value *v = record_is_engine(r) ? engine_value_of(r) : NULL;
     size_t bytes = v != NULL ? record_block_bytes(r) + v->type->bytes(v) : value_bytes(r);
     reply_i64(x->reply, (int64_t)(bytes + TABLE_BYTES_PER_KEY));
 }
 
-/* ---- the node */
+/* ---- STATS */
 
 struct usage {
     struct mem_stats heap;
@@ -104,7 +106,7 @@ static void number(struct reply *r, const char *name, uint64_t value)
     reply_i64(r, (int64_t)value);
 }
 
-/* How much more `a` is than `b`. */
+/* Writes the ratio of `a` to `b`, and their difference. */
 static void excess(struct reply *r, const char *ratio_name, const char *bytes_name, uint64_t a,
                    uint64_t b)
 {
@@ -114,12 +116,14 @@ static void excess(struct reply *r, const char *ratio_name, const char *bytes_na
     reply_i64(r, (int64_t)a - (int64_t)b);
 }
 
-/* Tables are counted for all databases together: each has its share by its keys. Returns how many have some. */
+/* Writes an entry for each database that has keys, and returns their number. Table memory is
+ * counted only for all databases together, so it is apportioned by key count. */
 static uint32_t reply_databases(struct reply *r, const struct usage *u)
 {
     uint32_t count = 0;
     for (uint32_t db = 0; db < config.databases; db++) {
-        uint64_t keys = keys_of(db); /* other shards go on */
+        /* Other shards keep running, so this may exceed the total read earlier. */
+        uint64_t keys = keys_of(db);
         if (keys == 0) continue;
         char name[16];
         (void)snprintf(name, sizeof name, "db.%u", db);
@@ -155,7 +159,7 @@ static void run_stats(struct call *c)
     number(r, "peak.allocated", u.most);
     number(r, "total.allocated", u.used);
     number(r, "startup.allocated", node.start_bytes);
-    number(r, "replication.backlog", 0); /* there is no replication */
+    number(r, "replication.backlog", 0); /* The replication backlog is not reported here. */
     number(r, "clients.slaves", 0);
     number(r, "clients.normal", u.clients);
     number(r, "cluster.links", u.links);
@@ -174,9 +178,10 @@ static void run_stats(struct call *c)
     reply_later_done(r, map, 15 + 11 + databases);
 }
 
-/* ---- advice */
+/* ---- DOCTOR */
 
-#define SMALL_BYTES (5 * MIB) /* below it the node itself is most of it */
+/* Below this, the node's own overhead dominates and ratios mean little. */
+#define SMALL_BYTES (5 * MIB)
 
 static void look_at_limit(struct buf *out, const struct usage *u)
 {

@@ -1,4 +1,5 @@
-/* MODULE, as a node answers that loads none. */
+/* node/admin/module_cmd.c: the MODULE command, on the connection's worker. Moon cannot load
+ * modules. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -6,8 +7,8 @@
 #include "node/commands.h"
 #include "node/worker.h"
 
-/* None can be loaded. What is built in and clients look for here, since Redis has it as a module, is named with the version
- * whose commands it speaks. */
+/* The built-in engines that are modules in Redis, where clients look for them in MODULE LIST.
+ * Each is listed with the version whose commands Moon implements. */
 static const struct {
     const char *name;
     int64_t version;
@@ -17,7 +18,7 @@ static const struct {
     {"bf", 81000},         /* BF.*, CF.*, CMS.*, TOPK.*, TDIGEST.* */
     {"timeseries", 81000}, /* TS.* */
     {"graph", 41603},      /* GRAPH.* */
-    {"vectorset", 1},      /* VADD and its family */
+    {"vectorset", 1},      /* VADD and the other vector set commands. */
 };
 
 static void run_module_list(struct call *c)

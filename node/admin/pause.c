@@ -1,16 +1,19 @@
-/* The pause is one for the node; each worker has a timer for its end. A connection that waits has a non-NULL part pointer. */
+/* node/admin/pause.c: implements CLIENT PAUSE. The state is shared by the whole node, and each
+ * worker has a timer for its end. A waiting connection is marked by a non-NULL pointer in this
+ * module's slot of conn.part. */
 #include "node/admin/pause.h"
 
 #include "node/dispatch/dispatch.h"
 #include "node/push.h"
 #include "shard/script/script.h"
 
-static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* who changes the three below */
-static _Atomic uint64_t until_ms;                        /* monotonic; 0: there is none */
-static atomic_bool all;                                  /* reads wait, too */
-static _Atomic uint32_t writes_held;                     /* calls of pause_writes() */
+/* Serialises changes of until_ms and `all`. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static _Atomic uint64_t until_ms;    /* The end of the pause on the monotonic clock, or 0. */
+static atomic_bool all;              /* Reads wait too. */
+static _Atomic uint32_t writes_held; /* The number of pause_writes() pauses in force. */
 
-struct pausing { /* of a worker */
+struct pausing { /* The state of one worker. */
     struct timer timer;
     struct worker *worker;
 };
@@ -26,7 +29,7 @@ bool pause_on(void)
            atomic_load_explicit(&writes_held, memory_order_relaxed) != 0;
 }
 
-/* ---- who waits */
+/* ---- holding back connections */
 
 static void look_at(struct conn *c, const struct request *rq, void *writes)
 {
@@ -72,7 +75,7 @@ static void let_go(struct conn *c, void *unused)
     conn_unblock(c, CONN_WAIT_PAUSE);
 }
 
-/* ---- begin and end */
+/* ---- starting and ending a pause */
 
 static void change(uint64_t end_ms, bool holds_all)
 {
@@ -133,7 +136,7 @@ static void look_part(struct worker *w, void *arg, struct buf *out)
     pause_look(w);
 }
 
-/* Of two pauses the longer and the stricter counts. */
+/* Starts a pause. If one is already in force, the later end and the stricter mode win. */
 static void begin(uint64_t end_ms, bool holds_all)
 {
     (void)pthread_mutex_lock(&lock);
@@ -163,7 +166,8 @@ void pause_run(struct call *c)
         reply_error(c->reply, "ERR timeout is out of range");
     } else {
         uint64_t now_ms = clock_mono_ns(w->shard.reactor.clock) / 1000000;
-        begin(now_ms + 1 + (uint64_t)ms, !writes); /* not a moment less */
+        /* Add 1 ms so that rounding never shortens the pause. */
+        begin(now_ms + 1 + (uint64_t)ms, !writes);
         worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
     }
 }
@@ -176,7 +180,7 @@ void pause_end(struct call *c)
     worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
 }
 
-/* ---- the part */
+/* ---- the worker hooks */
 
 static bool open_part(struct worker *w)
 {

@@ -1,4 +1,5 @@
-/* Parts of INFO about the process, its threads and its clients. */
+/* node/admin/server_info.c: the parts of INFO about the process, its threads and its clients.
+ * The calling thread reads the figures of all workers in place. */
 #include <stdio.h>
 #include <sys/resource.h>
 #include <sys/utsname.h>
@@ -123,7 +124,8 @@ void clients_info(struct info_writer *w, const struct info_sums *t)
     info_i64(w, "cluster_connections", 0);
     info_u64(w, "maxclients", config.maxclients);
     int32_t blocked = atomic_load_explicit(&node.blocked, memory_order_relaxed);
-    info_i64(w, "blocked_clients", blocked > 0 ? blocked : 0); /* may be ahead of itself */
+    /* Several threads update the counter, so it can briefly be negative. */
+    info_i64(w, "blocked_clients", blocked > 0 ? blocked : 0);
 }
 
 void timeouts_info(struct info_writer *w, const struct info_sums *t)

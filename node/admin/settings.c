@@ -1,10 +1,12 @@
-/* Settings of the slow log and of latencies. */
+/* node/admin/settings.c: the settings of the slow log and of latency tracking. They are parsed
+ * at startup and by CONFIG SET. */
 #include "node/admin/latency.h"
 #include "node/admin/slowlog.h"
 #include "node/config/rows.h"
 #include "shard/base/num.h"
 
-#define SLOWLOG_LEN_MAX (1u << 20) /* per shard; a larger value is shown, and counts as this */
+/* The limit per shard. CONFIG GET shows a larger value as given, but it is treated as this. */
+#define SLOWLOG_LEN_MAX (1u << 20)
 
 static void apply_slowlog_len(void)
 {

@@ -1,9 +1,10 @@
-/* An entry is kept as the wire will show it, its arguments already cut: it is written once and read as it
- * is. Ids count up over all workers, so that joining is a merge by id. Every worker keeps as many entries of a kind as
- * its whole log may show: they might all be the newest.
+/* node/admin/slowlog.c: records notable commands, on the workers. An entry is stored as its RESP
+ * reply, with the arguments already truncated, so reading it is a plain copy. Ids increase
+ * across all workers, so their logs are merged by id. Every worker keeps as many entries as the
+ * whole log may show, since it might have all the newest ones.
  *
- * What ran on another shard than its connection's comes home as a note, before the answer: only there address and name
- * are known. */
+ * A command that ran on another shard is sent to its connection's worker as a note, ahead of the
+ * reply, because only that worker knows the client's address and name. */
 #include "node/admin/slowlog.h"
 
 #include <stdio.h>
@@ -13,17 +14,18 @@
 #include "node/commands.h"
 #include "node/text.h"
 
-#define ARGS_MAX 32u /* Redis's: what is more is counted in the last one */
+#define ARGS_MAX 32u /* As in Redis, the last shown argument says how many more there were. */
 #define ARG_BYTES_MAX 128u
 
 struct entry {
     struct entry *newer, *older;
     uint64_t id;
-    size_t len; /* of wire */
+    size_t len; /* The length of `wire`. */
     uint8_t wire[];
 };
-struct slowlog {        /* of a worker */
-    struct inbox notes; /* of what other shards ran for its connections */
+struct slowlog { /* The state of one worker. */
+    /* Notes from other shards that ran commands for this worker's connections. */
+    struct inbox notes;
     struct entries {
         struct entry *newest, *oldest;
         uint32_t count;
@@ -37,7 +39,7 @@ static struct slowlog *log_of(const struct worker *w)
     return part_state(w, slowlog);
 }
 
-/* ---- keeping */
+/* ---- recording */
 
 static void drop_oldest(struct entries *log)
 {
@@ -83,13 +85,14 @@ static void add_args(struct reply *r, const struct request *rq)
     reply_bulk(r, bytes_view(more, (size_t)len));
 }
 
-/* A command worth an entry, wherever it ran; allocated with the arguments as they will be shown. */
+/* A command to be logged, on its way to the connection's worker. `args` has its arguments in
+ * RESP. */
 struct slow_note {
     struct inbox_link link;
     struct for_conn of;
     enum slowlog_kind kind;
     int64_t at_s;
-    uint64_t amount; /* microseconds or bytes */
+    uint64_t amount; /* Microseconds or bytes, depending on `kind`. */
     size_t len;
     uint8_t args[];
 };
@@ -98,7 +101,8 @@ static struct slow_note *note_new(const struct request *rq, enum slowlog_kind ki
 {
     struct buf args;
     buf_init(&args, MEM_NODE);
-    struct reply r = {.out = &args, .proto = 2}; /* the same bytes in both protocols */
+    /* These types are encoded alike in RESP2 and RESP3. */
+    struct reply r = {.out = &args, .proto = 2};
     add_args(&r, rq);
     struct slow_note *n = mem_alloc(MEM_NODE, sizeof *n + args.len);
     *n = (struct slow_note){.kind = kind,
@@ -110,7 +114,7 @@ static struct slow_note *note_new(const struct request *rq, enum slowlog_kind ki
     return n;
 }
 
-/* `c` NULL: it is gone, or nobody's. */
+/* Encodes an entry. `c` is NULL if the connection is closed or the command had none. */
 static void write_entry(struct buf *out, uint64_t id, const struct conn *c,
                         const struct slow_note *n)
 {
@@ -124,7 +128,7 @@ static void write_entry(struct buf *out, uint64_t id, const struct conn *c,
     reply_bulk_text(&r, c != NULL && c->session.name != NULL ? c->session.name : "");
 }
 
-/* Takes n. */
+/* Turns a note into a log entry and frees the note. */
 static void keep_note(struct worker *w, const struct conn *c, struct slow_note *n)
 {
     struct entries *log = &log_of(w)->of[n->kind];
@@ -155,7 +159,8 @@ static const struct conn *conn_of(const struct worker *w, const struct for_conn 
     return c != NULL && c->id == of->id ? c : NULL;
 }
 
-/* Before the answers are taken: those behind which an answer came are here then. */
+/* Logs the notes from other shards. This runs before the worker handles their answers, so a
+ * command is logged by the time its reply is sent. */
 static void take_notes(struct worker *w)
 {
     struct inbox_link *link = inbox_take(&log_of(w)->notes);
@@ -176,7 +181,8 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
     else if (n->of.home == w->index)
         keep_note(w, conn_of(w, &n->of), n);
     else
-        inbox_add(&log_of(node.workers[n->of.home])->notes, &n->link); /* its answer wakes it */
+        /* No wake-up is needed, since the command's answer wakes that worker. */
+        inbox_add(&log_of(node.workers[n->of.home])->notes, &n->link);
 }
 
 static slowlog_listener *_Atomic listener;
@@ -187,7 +193,8 @@ static void on_notable(struct shard *shard, const struct request *rq, uint64_t d
 {
     struct worker *w = container_of(shard, struct worker, shard);
     if (duration_ns >= listener_ns) listener(shard, rq, duration_ns);
-    if (w->shard.run.wait != NULL && w->shard.run.wait->waits) return; /* it will run again */
+    /* The command is blocked and will run again. */
+    if (w->shard.run.wait != NULL && w->shard.run.wait->waits) return;
     const uint64_t amounts[SLOWLOG_KINDS] = {duration_ns / 1000, rq->wire_bytes, reply_bytes};
     latency_judge(w, rq->spec, duration_ns / 1000000);
     if (unlikely(hotkeys_on())) hotkeys_note(w, rq, duration_ns, reply_bytes);
@@ -203,7 +210,8 @@ static uint64_t slowlog_from(enum slowlog_kind kind)
     return slowlog_opts.from[kind] < 0 ? UINT64_MAX : (uint64_t)slowlog_opts.from[kind];
 }
 
-/* The lowest threshold of all who want to hear of slow commands. */
+/* Publishes the thresholds for the shards. The one for time is the lowest that any consumer
+ * needs. */
 void slowlog_apply(void)
 {
     uint64_t slow_ns = slowlog_from(SLOWLOG_SLOW), latency_ms = latency_opts.threshold_ms;

@@ -1,5 +1,6 @@
-/* node/admin/slowlog.h: the logs of notable commands: slow ones, those with a large request, those with a large reply. Each worker
- * keeps the newest ones of its connections, SLOWLOG and COMMANDLOG gather them. Secrets are not kept. On the worker's thread. */
+/* node/admin/slowlog.h: the logs of notable commands: slow ones, those with a large request, and
+ * those with a large reply. Each worker keeps the newest entries of its own connections, and
+ * SLOWLOG and COMMANDLOG merge them. Secret arguments are redacted. */
 #ifndef MOON_NODE_ADMIN_SLOWLOG_H
 #define MOON_NODE_ADMIN_SLOWLOG_H
 
@@ -8,24 +9,27 @@
 enum slowlog_kind { SLOWLOG_SLOW, SLOWLOG_LARGE_REQUEST, SLOWLOG_LARGE_REPLY, SLOWLOG_KINDS };
 
 extern struct slowlog_opts {
-    int64_t from[SLOWLOG_KINDS]; /* microseconds or bytes; -1: none are kept */
+    /* The threshold in microseconds or bytes; -1 turns that log off. */
+    int64_t from[SLOWLOG_KINDS];
     uint32_t max_len[SLOWLOG_KINDS];
 } slowlog_opts;
-/* One listener also hears of every command that took so long, on the thread that ran it. Any thread may set it. */
+/* slowlog_tell_from() sets the one listener that is also called for every command that takes at
+ * least `ns`, on the thread that ran it. Any thread may set it. */
 struct request;
 struct shard;
 typedef void slowlog_listener(struct shard *s, const struct request *rq, uint64_t ns);
 void slowlog_tell_from(uint64_t ns, slowlog_listener *listener);
-void slowlog_apply(void); /* after a change of from, or of the latency monitor's threshold */
+void slowlog_apply(void); /* Call after changing `from` or the latency monitor's threshold. */
 
-/* ---- slowlog_cmd.c */
+/* ---- for slowlog_cmd.c, on the thread of worker w */
 
-struct slowlog_head { /* before each entry's wire */
+struct slowlog_head { /* Precedes the RESP bytes of each entry that slowlog_copy() appends. */
     uint64_t id;
     size_t len;
 };
+/* Appends up to count_max entries, newest first. */
 void slowlog_copy(const struct worker *w, enum slowlog_kind kind, uint64_t count_max,
-                  struct buf *out); /* the newest first */
+                  struct buf *out);
 uint32_t slowlog_count(const struct worker *w, enum slowlog_kind kind);
 void slowlog_clear(struct worker *w, enum slowlog_kind kind);
 

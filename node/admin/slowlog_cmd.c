@@ -1,10 +1,11 @@
-/* SLOWLOG, and COMMANDLOG, which tells of all three kinds: the workers' entries as one list. */
+/* node/admin/slowlog_cmd.c: SLOWLOG, and COMMANDLOG, which covers all three kinds of log. Every
+ * worker answers with its entries, and the connection's worker merges them. */
 #include "node/admin/slowlog.h"
 #include "node/commands.h"
 
 #define GET_DEFAULT 10
 
-/* ---- GET: parts are {head, wire} of entries */
+/* ---- GET. Each worker answers with a struct slowlog_head and the RESP bytes for each entry. */
 
 struct get {
     enum slowlog_kind kind;
@@ -24,7 +25,8 @@ static struct slowlog_head read_head(struct bytes part)
     return head;
 }
 
-/* The part whose first entry is the newest of all; count if none has one left. */
+/* Returns the index of the answer whose first entry is the newest, or `count` if all are used
+ * up. */
 static uint32_t find_newest(const struct bytes *parts, uint32_t count)
 {
     uint32_t best = count;
@@ -59,7 +61,7 @@ static void get_join(struct call *c, void *arg, const struct bytes *parts, uint3
     mem_free(MEM_EXEC, get, sizeof *get);
 }
 
-/* -1: all of them. */
+/* Replies with up to `count` entries, or all if it is -1. */
 static void get(struct call *c, enum slowlog_kind kind, int64_t count)
 {
     struct get *get = mem_alloc(MEM_EXEC, sizeof *get);
@@ -75,7 +77,7 @@ static bool read_count(struct call *c, int64_t *out)
     return false;
 }
 
-/* ---- LEN, RESET: their argument is a kind */
+/* ---- LEN and RESET. The workers get a pointer into `kinds` as their argument. */
 
 static const enum slowlog_kind kinds[SLOWLOG_KINDS] = {SLOWLOG_SLOW, SLOWLOG_LARGE_REQUEST,
                                                        SLOWLOG_LARGE_REPLY};

@@ -1,21 +1,28 @@
-/* node/catalog/catalog.h: what the rest of the node asks of the catalog, on the worker of a connection. */
+/* node/catalog/catalog.h: the catalog keeps the definitions of a cluster (users, settings,
+ * functions, indexes, workspaces and so on) in the Raft log, so that every node has the same
+ * ones. This header is its interface to dispatch, which calls it on the connection's worker. */
 #ifndef MOON_NODE_CATALOG_CATALOG_H
 #define MOON_NODE_CATALOG_CATALOG_H
 
 #include "node/worker.h"
 
-/* Does the request define something, in a cluster that keeps its definitions in the Raft log? */
+/* Returns true if the request changes a definition and the cluster keeps its definitions in the
+ * Raft log. */
 bool catalog_takes(const struct conn *c, const struct request *rq);
-/* Gives such a request the row that sends it there. It then needs no slot and no primary. */
+/* Replaces the command spec of such a request with one that sends it to the catalog. The request
+ * then needs no slot and no primary. */
 void catalog_take(struct request *rq);
 
-/* A definition that MULTI has queued takes effect when the transaction has run. So little may be queued behind it. */
+/* Says which commands MULTI may queue after a definition. The definition takes effect only after
+ * the transaction has run, so commands that would depend on it are refused. */
 enum catalog_followers { FOLLOWERS_ANY, FOLLOWERS_WRITES, FOLLOWERS_DEFINITIONS };
 enum catalog_followers catalog_followers_of(const struct request *rq);
-/* Of a request that is no definition. NULL: it may be queued; else the error. */
+/* Checks a request, not itself a definition, that is to be queued after one. Returns NULL or the
+ * error. */
 const char *catalog_refuses_follower(enum catalog_followers allowed, const struct request *rq);
 
-/* ADMIT_UNKNOWN: true if rq is the catalog's own "@APPLY command …", which then has become that command. */
+/* The ADMIT_UNKNOWN hook. If rq is an "@APPLY command ..." from the catalog's own connection, it
+ * turns rq into that command and returns true. */
 bool catalog_own_command(struct conn *c, struct request *rq);
 
 #endif

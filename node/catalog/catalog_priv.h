@@ -1,5 +1,8 @@
-/* node/catalog/catalog_priv.h: what the files of this folder share. All of it is worker 0's unless a comment says
- * otherwise. */
+/* node/catalog/catalog_priv.h: the functions and state shared by the files of the catalog. They
+ * belong to worker 0 unless a comment says otherwise.
+ *
+ * The generation is the Raft index of the last change of any definition. A change is planned
+ * against one generation and commits only if that is still current. */
 #ifndef MOON_NODE_CATALOG_CATALOG_PRIV_H
 #define MOON_NODE_CATALOG_CATALOG_PRIV_H
 
@@ -7,23 +10,26 @@
 #include "node/catalog/defs.h"
 #include "node/cluster/cluster.h"
 
-#define CATALOG_LEVEL 2u /* the feature level from which definitions are in the Raft log */
+#define CATALOG_LEVEL 2u /* From this feature level on, definitions are kept in the Raft log. */
 
 /* ---- part.c */
 
-/* What the Raft log says. NULL: this node is in no cluster. */
+/* The definitions according to the Raft log, or NULL outside cluster mode. */
 extern struct defs *catalog__wanted;
-void catalog__wake(void); /* any thread: worker 0 looks at everything in its next pass */
+/* Makes worker 0 run the catalog in its next event-loop iteration. Any thread may call it. */
+void catalog__wake(void);
 void catalog__wake_in(uint32_t ms);
 uint64_t catalog__now_ms(void);
-/* Users or settings have changed: every worker looks at its connections and its WAL. */
+/* Makes every worker recheck its connections and its WAL policy after users or settings have
+ * changed. The other workers must be paused. */
 void catalog__begin_review(void);
 
 /* ---- requests.c */
 
-void requests__init(void); /* the main thread, at the start */
+void requests__init(void); /* Called on the main thread at startup. */
 
-/* ---- plan.c: a plan turns a request and the present definitions into changes and a reply */
+/* ---- plan.c. A planner reads a request and the current definitions (`base`), and produces a
+ * list of changes (`edit`) and a reply. */
 
 struct plan {
     const struct bytes *argv;
@@ -31,9 +37,9 @@ struct plan {
     struct shard *shard;
     const struct defs *base;
     struct defs *edit;
-    struct reply *reply; /* an error ends the change */
+    struct reply *reply; /* An error reply cancels the change. */
     struct buf *excused;
-    bool destroys; /* keys are deleted, so every primary has to take part */
+    bool destroys; /* The change deletes keys, so every primary must take part. */
 };
 typedef void planner(struct plan *p);
 const struct def *plan__find(const struct plan *p, enum def_kind kind, struct bytes name);
@@ -42,11 +48,12 @@ void plan__put(struct plan *p, enum def_kind kind, const struct bytes *words, ui
 void plan__bury(struct plan *p, const struct def_key *key, struct bytes name, bool documents);
 void plan__drop(struct plan *p, const struct def *d);
 void plan__prune_tombstones(struct plan *p);
-/* Tools send one command to every node. Was `d`, which may be NULL, made by way of another node, and is this the
- * first time that this node is asked for it? Then it is no error that the work is done already. */
+/* Tools send the same command to every node, and it must not fail because an earlier copy has
+ * already done the work. Returns true if `d` was written through another node and this is the
+ * first time that this node is asked for it. `d` may be NULL. */
 bool plan__excuses(struct plan *p, const struct def *d);
 void plan__note_committed(uint64_t generation, struct bytes excused);
-/* Calls `word` with each word of the command that makes `d`. */
+/* Calls `word` with each argument of the command that would create `d`. */
 void def_say_command(const struct def *d, void (*word)(void *ctx, struct bytes text), void *ctx);
 const char *def_kind_name(enum def_kind kind);
 
@@ -60,47 +67,56 @@ planner indexes__create, indexes__alter, indexes__drop, indexes__alias_add, inde
 planner tenants__create, tenants__quota, tenants__drop, tenants__retain;
 planner secret__rotate, secret__draw;
 void users__edit(struct plan *p, struct bytes name, const struct bytes *rules, uint32_t count);
-void indexes__remove(struct plan *p, const struct def *index); /* with its aliases and synonyms */
+/* Also removes its aliases and synonyms. */
+void indexes__remove(struct plan *p, const struct def *index);
 struct bytes synonym_member(struct bytes group, struct bytes word, struct arena *arena);
 struct engine_unit;
 struct def *tenants__def_of(const struct engine_unit *workspace);
 struct library;
 struct def *functions__def_of(const struct library *l);
-/* A function of `library` that another library in the list has, or NULL. */
+/* Returns the name of a function of `library` that another library in the list also has, or
+ * NULL. */
 const struct bytes *functions__clash(const struct defs *list, const struct def *library);
-/* On the worker of the connection. */
+/* These two run on the connection's worker. */
 bool settings__are_shared(const struct request *rq);
-bool settings__check(struct call *c); /* false: replied */
+bool settings__check(struct call *c); /* On false it has replied with an error. */
 
 /* ---- change.c: the queue of changes */
 
 struct change_kind {
     planner *plan;
-    planner *then; /* runs on this node when the change has taken effect; may be NULL */
-    bool is_data;  /* primaries write it to their WAL; otherwise each node applies it by itself */
+    planner *then; /* Runs on this node after the change has taken effect. May be NULL. */
+    /* Primaries apply the change through their WAL. Otherwise every node applies it directly. */
+    bool is_data;
     bool only_reads;
 };
-void change__send(struct call *c, const struct change_kind *kind); /* on the connection's worker */
-/* A change of the node's own, which goes before those of clients. One at a time: false if there is one. */
+/* Called on the connection's worker. */
+void change__send(struct call *c, const struct change_kind *kind);
+/* Queues a change of the node's own, ahead of those of clients. There is one at a time; returns
+ * false if another is pending. */
 bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok));
 void change__go_on(void);
-bool change__is_awaited(const struct conn *c); /* on the connection's worker */
+/* Returns true if the connection waits for a change. Called on its worker. */
+bool change__is_awaited(const struct conn *c);
 
-/* ---- log.c: the ctl thread */
+/* ---- log.c, the catalog's side on the control thread */
 
-struct defs *log__newest(void); /* any thread; a reference, or NULL */
+/* Returns a reference to the newest list, or NULL. Any thread may call it. */
+struct defs *log__newest(void);
 struct proposal {
     struct topo_cluster_id cluster;
     struct topo_define entry;
     bool confirms, is_data, destroys;
-    /* The answer. It has come when `ended` is set. */
+    /* The result, which is valid once `ended` is set. */
     enum { PROPOSAL_APPLIED, PROPOSAL_AGAIN, PROPOSAL_FAILED } outcome;
     uint64_t generation;
     char error[400];
     atomic_bool ended;
 };
-MUST_CHECK bool log__propose(struct proposal *p); /* one at a time. False: the node stops */
-/* The generations that this node has dealt with. */
+/* Sends one proposal at a time to the control thread. Returns false if the node is stopping. */
+MUST_CHECK bool log__propose(struct proposal *p);
+/* The generations up to which this node has applied users and settings (`node`) and the other
+ * definitions (`data`). */
 struct progress {
     struct topo_cluster_id cluster;
     uint64_t node, data;
@@ -109,49 +125,56 @@ struct progress {
 void log__tell_progress(const struct progress *progress);
 void log__set_keys(const struct bus_keys *keys);
 
-/* ---- users.c, settings.c, data.c: bringing this node to what the log says */
+/* ---- users.c, settings.c, data.c: applying the definitions of the Raft log on this node */
 
 void users__list(struct defs *out);
-void users__start(void); /* before anybody is served */
-/* These two return true when all of catalog__wanted is in force. */
+void users__start(void); /* Called before any client is served. */
+/* These two return true once the users, or the settings, of catalog__wanted are in force. */
 bool users__go_on(struct worker *w);
 bool settings__go_on(struct worker *w);
-void users__doubt(void); /* they may have changed in another way */
+/* Drops the cached list of users, which may have changed by other means. */
+void users__doubt(void);
 void users__close(void);
 void settings__close(void);
 
 bool data__is_due(const struct worker *w);
 void data__go_on(struct worker *w);
-/* Sets the fields about data. Returns NULL, or why this node cannot apply it. */
+/* Fills in the data fields of `progress`. Returns why this node cannot apply those definitions,
+ * or NULL. */
 const char *data__progress(struct progress *progress);
-bool data__takes_commands(void); /* any thread */
+/* True while "@APPLY" commands are expected. Any thread may call it. */
+bool data__takes_commands(void);
 void data__close(void);
-/* listing.c: the indexes, libraries and so on of this node. */
+/* listing.c: adds this node's indexes, libraries, workspaces and so on to `out`. */
 void listing__add(const struct shard *s, struct defs *out);
-/* commands.c: the commands that lead from `have` to `want`. */
+/* commands.c: a batch of commands that turns the definitions `have` into `want`. */
 struct commands {
     struct buf wire;
     uint32_t count;
-    bool incomplete; /* they have further effects, so the result has to be listed again */
+    /* The commands do not reach `want` yet, so the node's definitions must be listed again
+     * afterwards. */
+    bool incomplete;
 };
 void commands__between(const struct defs *have, const struct defs *want, struct commands *out);
 
-/* ---- rotation.c: the password of the user default, changed by a rolling restart */
+/* ---- rotation.c: changing the default user's password with a rolling restart */
 
 #define DEFAULT_USER BYTES_LIT("default")
-/* Takes the next password hash off a user's rules. */
+/* Advances *rules past its next password hash, which goes to *hash_out. Returns false if there
+ * is none. */
 bool user_next_hash(struct bytes *rules, struct bytes *hash_out);
-bool user_has_hash(const struct def *user, struct bytes hash); /* the user may be NULL */
-/* True: `own`, as this node's configuration has it, was put with the former passwords beside its own. */
+bool user_has_hash(const struct def *user, struct bytes hash); /* `user` may be NULL. */
+/* Starts a rotation if `own`, the default user from this node's configuration, has a new
+ * password. Returns true if it did; the user then has both the new and the previous passwords. */
 bool rotation__begin(struct plan *p, const struct def *own, bool joins);
 void rotation__go_on(void);
 void users__put_edited(struct plan *p, const struct def *user, const struct bytes *rules,
                        uint32_t count);
 bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash);
 
-/* ---- merge.c: what this node has and the log does not know */
+/* ---- merge.c: definitions that this node has and the Raft log lacks */
 
-/* `first`: the node has not compared its definitions with this cluster's before. */
+/* `first` means that the node has never merged its definitions with this cluster's. */
 void merge__kind(struct plan *p, const struct defs *own, enum def_kind kind, bool first);
 void merge__data(struct plan *p, const struct defs *own, bool first);
 void merge__log_aside(const struct defs *before, const struct defs *now);
@@ -159,15 +182,18 @@ void merge__log_aside(const struct defs *before, const struct defs *now);
 /* ---- memory.c: what this node remembers between starts */
 
 enum merged { MERGED_USERS = 1, MERGED_DATA = 2 };
-void memory__init(void); /* the main thread, at the start */
+void memory__init(void); /* Called on the main thread at startup. */
 void memory__open(void);
 bool memory__has_merged(enum merged what);
 void memory__set_merged(enum merged what);
-/* The users that this node's files define otherwise than when it last read or wrote them. Never NULL. */
+/* Returns the users that have been edited in this node's files since it last read or wrote them.
+ * Never NULL. */
 const struct defs *memory__edited_users(void);
-const struct def *memory__configured_default(void); /* as at the start */
+/* Returns the default user as it was configured at startup. */
+const struct def *memory__configured_default(void);
 void memory__users_are_taken(void);
-/* Does this node's file have a later word on that setting than the log? */
+/* Returns true if this node's configuration file changed the setting after the Raft log last
+ * did. */
 bool memory__overrides(const struct def *setting);
 void memory__follow_saves(void);
 void memory__close(void);

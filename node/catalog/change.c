@@ -1,33 +1,38 @@
-/* The way of a change, on worker 0, one at a time: it is planned against the present definitions, and proposed on the
- * condition that they have not changed. If they have, it is planned again. Its reply leaves when the nodes have
- * applied it. */
+/* node/catalog/change.c: the queue of definition changes, which worker 0 runs one at a time. A
+ * change is planned against the current definitions and proposed on the condition that they have
+ * not changed. If they have, it is planned again. The reply is sent once the reachable nodes
+ * have applied it. */
 #include "node/catalog/catalog_priv.h"
 #include "node/dispatch/dispatch.h"
 
-#define PATIENCE_MS 10000u /* for its turn, here and against other nodes */
+/* How long a change may wait for its turn, in this queue and against other nodes. */
+#define PATIENCE_MS 10000u
 #define AGAIN_MS 5u
 #define ENTRY_BYTES (TOPOLOGY_VALUE_BYTES_MAX + (32u << 10))
 #define ITEM_OVERHEAD_BYTES 16u
-/* Tenants define indexes and dictionaries. They must leave room for users, settings and the cluster's own items. */
+/* Tenants can define indexes and dictionaries, so these limits reserve capacity for users,
+ * settings and the cluster's own items. */
 #define DATA_COUNT_MAX (TOPOLOGY_ITEMS_MAX - 8192u)
 #define DATA_BYTES_MAX (TOPOLOGY_ITEMS_BYTES_MAX / 4 * 3)
 
 struct pending {
     struct pending *next;
     const struct change_kind *kind;
-    struct everywhere *ask; /* NULL: the node's own */
-    void (*done)(bool ok);  /* of such a one */
-    struct def *request;    /* a copy of its words */
+    struct everywhere *ask; /* The client's request; NULL for a change of the node's own. */
+    void (*done)(bool ok);  /* The callback for a change of the node's own. */
+    struct def *request;    /* A copy of the command's arguments. */
     uint8_t proto;
     uint64_t until_ms, planned_at;
     struct buf reply, excused;
-    struct defs *edit; /* NULL: it is not planned */
-    uint32_t unsent; /* a large edit takes several entries; tombstones, which sort last, go first */
+    struct defs *edit; /* NULL until the change is planned. */
+    /* How many items of `edit` are still to be proposed. A large edit takes several entries,
+     * starting from the end so that tombstones go first. */
+    uint32_t unsent;
     bool destroys;
 };
 
 static struct pending *first, **tail = &first;
-static struct pending *running; /* it is in no queue */
+static struct pending *running; /* The current change, which has been taken off the queue. */
 static bool has_own, is_proposed;
 static struct proposal proposal;
 static struct buf items = {.tag = MEM_CLUSTER};
@@ -126,7 +131,8 @@ static void plan(struct pending *c)
     if (fault != NULL) set_error(c, fault);
 }
 
-/* Between the entries of a large change, another one has changed what it is about. */
+/* Returns true if, between the entries of a large change, another change wrote one of its
+ * remaining keys. */
 static bool was_overtaken(const struct pending *c)
 {
     for (uint32_t i = 0; i < c->unsent; i++) {
@@ -163,7 +169,8 @@ static void propose(struct pending *c)
     if (!is_proposed) set_error(c, STOPS_ERROR);
 }
 
-/* False: it has to wait a moment. */
+/* Plans the change if necessary and proposes its next entry. Returns false if it must wait a
+ * moment. */
 static bool advance(struct pending *c)
 {
     bool begun = c->edit != NULL && c->unsent < c->edit->count;
@@ -186,7 +193,7 @@ static bool advance(struct pending *c)
     return true;
 }
 
-/* False: as above. */
+/* Handles the result of a proposal. Returns false if the change must wait a moment. */
 static bool take_answer(struct pending *c)
 {
     struct progress progress;
@@ -236,13 +243,13 @@ void change__go_on(void)
         struct defs *newest = log__newest();
         bool current = newest == catalog__wanted;
         defs_release(newest);
-        if (!current) { /* the part takes the result of the entry first */
+        if (!current) { /* part.c must first take the list that includes this entry. */
             catalog__wake();
             return;
         }
         goes_on = take_answer(running);
     }
-    /* One step a pass, for a long queue must not hold the shard. */
+    /* Take one step per event-loop iteration, so that a long queue does not stall the shard. */
     if (goes_on && running == NULL) running = take_first();
     if (running == NULL) return;
     if (goes_on) goes_on = advance(running);
@@ -255,7 +262,7 @@ void change__go_on(void)
     catalog__wake_in(AGAIN_MS);
 }
 
-/* ---- arriving */
+/* ---- queueing changes */
 
 bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok))
 {
@@ -287,9 +294,10 @@ static void reads(struct worker *w, struct everywhere *ask, void *arg)
     worker_answer(w, ask);
 }
 
-/* ---- the worker of the connection */
+/* ---- on the connection's worker */
 
-/* The part's pointer in a connection counts its changes. */
+/* Counts a connection's pending changes. The count is stored in the catalog's pointer slot of
+ * the connection. */
 static void count_changes(struct conn *c, intptr_t more)
 {
     c->part[CONN_PART(catalog)] = (void *)((intptr_t)c->part[CONN_PART(catalog)] + more);

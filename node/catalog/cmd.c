@@ -1,11 +1,12 @@
-/* CLUSTER DEFINITIONS and CLUSTER ROTATESECRET. They begin on the worker of the connection; the functions that take a
- * plan run on worker 0. */
+/* node/catalog/cmd.c: CLUSTER DEFINITIONS and CLUSTER ROTATESECRET. They begin on the
+ * connection's worker; the functions that take a `struct plan` run on worker 0. */
 #include "node/catalog/catalog_priv.h"
 #include "shard/base/sha256.h"
 
-/* ---- LOCAL: what `moonctl cluster upgrade finish` compares */
+/* ---- LOCAL: the fingerprints that `moonctl cluster upgrade finish` compares between nodes */
 
-/* Of an index all its bytes, so that one which FT.ALTER has extended can be told. */
+/* Writes the kind, name and digest of a definition. An index is sent in full instead, so that
+ * the reader can recognise one that FT.ALTER has extended. */
 static void reply_fingerprint(struct reply *r, const struct def *d)
 {
     char digest[SHA256_TEXT];
@@ -27,7 +28,7 @@ static void list_local(struct plan *p)
     for (uint32_t i = 0; i < own->count; i++) {
         enum def_kind kind = def_kind(own->at[i]);
         if (kind == DEF_WORDS || kind == DEF_SYNONYMS || kind == DEF_RULE)
-            continue; /* they always merge */
+            continue; /* These kinds always merge without conflict. */
         reply_fingerprint(p->reply, own->at[i]);
         count++;
     }

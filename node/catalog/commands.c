@@ -1,6 +1,8 @@
-/* The commands that lead a primary from the definitions that it has to those of the log; pure. First goes what is
- * dropped, then comes what is made, each after what it depends on. An index, library, workspace or retention rule is
- * dropped only if the log has its tombstone. */
+/* node/catalog/commands.c: computes the commands that take a primary from the definitions it has
+ * to those of the Raft log. It is pure, and worker 0 calls it.
+ *
+ * Drops come first and then creations, both in dependency order. An index, library, workspace or
+ * retention rule is dropped only if the Raft log has its tombstone. */
 #include "node/catalog/catalog_priv.h"
 #include "shard/base/scope.h"
 #include "shard/rdb/rdb.h"
@@ -9,9 +11,9 @@
 struct writer {
     const struct defs *want;
     struct commands *out;
-    struct buf words; /* of the command that is being written */
+    struct buf words; /* The arguments of the command being written. */
     uint32_t count;
-    struct buf libraries; /* a payload of FUNCTION RESTORE */
+    struct buf libraries; /* The payload for FUNCTION RESTORE. */
 };
 
 static void word(void *writer, struct bytes text)
@@ -41,7 +43,7 @@ static void words(struct writer *w, const struct bytes *all, size_t count)
           1 + sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 #define COMMAND(w, name, ...) (BEGIN(w, name, __VA_ARGS__), end_command(w))
 
-/* The members of `bucket` that `other` lacks. */
+/* Writes `command` with the members of `bucket` that `other` lacks, if there are any. */
 static void change_words(struct writer *w, const char *command, const struct def *bucket,
                          const struct def *other)
 {
@@ -53,15 +55,16 @@ static void change_words(struct writer *w, const char *command, const struct def
     if (w->count > 0) end_command(w);
 }
 
-/* ---- what goes; `want` is NULL or other than `have` */
+/* ---- dropping. In these functions `want` is NULL or differs from `have`. */
 
 static void rebuild_index(struct writer *w, struct bytes name)
 {
     COMMAND(w, "FT.DROPINDEX", name);
-    w->out->incomplete = true; /* its aliases and synonyms go with it */
+    w->out->incomplete = true; /* Its aliases and synonyms are dropped with it. */
 }
 
-/* No command removes a synonym. The index was dropped and made again, and this node has missed that. */
+/* Rebuilds the index if it has a synonym too many, since no command removes one. This happens
+ * when the index was dropped and recreated and this node missed that. */
 static void drop_synonyms(struct writer *w, const struct def *have, const struct def *want)
 {
     if (w->out->incomplete || defs_find(w->want, def_key(DEF_INDEX, have->words[0])) == NULL)
@@ -89,7 +92,7 @@ static void drop(struct writer *w, const struct def *have, const struct def *wan
         COMMAND(w, "WS", BYTES_LIT("DROP"), scope_id(name, id));
 }
 
-/* ---- what comes; `have` is NULL or other than `want` */
+/* ---- creating. In these functions `have` is NULL or differs from `want`. */
 
 static void add_synonyms(struct writer *w, const struct def *have, const struct def *want)
 {
@@ -103,7 +106,8 @@ static void add_synonyms(struct writer *w, const struct def *have, const struct 
     }
 }
 
-/* WS QUOTA also lets a workspace that was throttled go on at once. */
+/* Returns true if WS QUOTA can make the change. That is preferred because it also lets a
+ * throttled workspace continue at once. */
 static bool differs_in_quotas_only(const struct def *have, const struct def *want)
 {
     enum { QUOTAS_FROM = 4, QUOTAS_TO = 10 };
@@ -136,7 +140,8 @@ static void make(struct writer *w, const struct def *have, const struct def *wan
     if (w->count > 0) end_command(w);
 }
 
-/* All at once, for a function may have moved from one library to another. */
+/* Loads all changed libraries in one command, because a function may have moved from one library
+ * to another. */
 static void restore_libraries(struct writer *w)
 {
     if (w->libraries.len == 0) return;

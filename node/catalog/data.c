@@ -1,9 +1,12 @@
-/* How a primary follows the log's indexes, libraries, workspaces and retention rules; worker 0. They belong to the
- * data: the WAL orders them among the writes, and replicas, backups and dumps get them from there. So the primary
- * runs the ordinary commands, on a connection to itself.
+/* node/catalog/data.c: applies the indexes, libraries, workspaces and retention rules of the
+ * Raft log on a primary. Runs on worker 0.
  *
- * It lists what it has when it becomes primary, and after anything went wrong. Otherwise it compares the list of the
- * log with the one that it reached last. */
+ * These definitions belong to the data: the WAL orders them among the writes, and replicas,
+ * backups and dumps get them from there. So the primary runs the ordinary commands, on a
+ * connection to itself.
+ *
+ * It lists its own definitions when it becomes primary and after any failure. Otherwise it
+ * compares the Raft log's list with the one that it applied last. */
 #include <stdio.h>
 #include <unistd.h>
 
@@ -15,7 +18,8 @@
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"
 
-#define ROUNDS_AT_ONCE 3u /* then it has failed, and is tried once a second */
+/* After this many failed rounds the node reports a failure and retries once a second. */
+#define ROUNDS_AT_ONCE 3u
 #define RETRY_MS 900u
 
 enum role { ROLE_WAITS, ROLE_IS_LOADING, ROLE_FOLLOWS, ROLE_APPLIES };
@@ -23,17 +27,17 @@ enum role { ROLE_WAITS, ROLE_IS_LOADING, ROLE_FOLLOWS, ROLE_APPLIES };
 static struct {
     enum role role;
     struct topo_cluster_id cluster;
-    struct defs *have; /* NULL: it has to be listed */
+    struct defs *have; /* The node's current definitions; NULL if they must be listed again. */
     enum { MERGE_DONE, MERGE_DUE, MERGE_RUNS } merge;
-    uint64_t reached; /* the generation */
-    uint32_t rounds;  /* in a row that did not reach their target */
+    uint64_t reached; /* The generation that has been applied. */
+    uint32_t rounds;  /* Consecutive rounds that did not reach their target. */
     uint64_t retry_at_ms;
     char error[200];
-    /* A round of commands. */
+    /* The remaining fields describe the round of commands in flight. */
     struct flow_link *link;
     struct defs *target;
     uint32_t replies_due;
-    bool is_exact; /* the target is reached when they have run */
+    bool is_exact; /* The node will match `target` once the commands have run. */
 } data;
 static atomic_bool takes_commands;
 
@@ -84,7 +88,8 @@ static struct flow_link *connect_to_self(struct worker *w)
     c->session.user = ACL_NODE;
     c->session.authenticated = true;
     c->flags |= CONN_LOCAL;
-    flow__client(c)->durability = TOPO_SYNC; /* so a reply means that the replicas have it */
+    /* A reply then means that the replicas have the change too. */
+    flow__client(c)->durability = TOPO_SYNC;
     struct flow_link *link = flow_link_open(&w->shard.reactor, &(struct bus_bulk){.fd = ends[1]});
     if (link != NULL) link->notify = on_link;
     return link;
@@ -173,7 +178,7 @@ static void begin_round(struct worker *w)
     buf_free(&commands.wire);
 }
 
-/* ---- what this node brings to the log */
+/* ---- merging this node's definitions into the Raft log */
 
 static void plan_merge(struct plan *p)
 {
@@ -201,7 +206,7 @@ static void list_own(struct worker *w)
     if (data.merge == MERGE_DONE) memory__set_merged(MERGED_DATA);
 }
 
-/* ---- each step */
+/* ---- the step that part.c runs */
 
 static void take_role(const struct worker *w)
 {
@@ -227,7 +232,7 @@ void data__go_on(struct worker *w)
         return;
     if (!memory__has_merged(MERGED_USERS)) return;
     if (data.role == ROLE_FOLLOWS)
-        memory__set_merged(MERGED_DATA); /* its primary speaks for the group */
+        memory__set_merged(MERGED_DATA); /* The primary merges on behalf of the whole group. */
     if (data.role != ROLE_APPLIES || data.link != NULL || catalog__now_ms() < data.retry_at_ms)
         return;
     if (data.have == NULL) list_own(w);
@@ -239,7 +244,8 @@ const char *data__progress(struct progress *progress)
 {
     bool fails = data.rounds >= ROUNDS_AT_ONCE;
     progress->data_failed = fails || data.role == ROLE_IS_LOADING;
-    /* Nobody waits for a node that will not apply it soon. */
+    /* A replica, or a node that is loading or failing, reports the newest generation so that no
+     * client waits for it. */
     progress->data = progress->data_failed || data.role == ROLE_FOLLOWS
                          ? catalog__wanted->generation
                          : data.reached;

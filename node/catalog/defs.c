@@ -1,4 +1,5 @@
-/* Definitions and their lists; any thread. A value is its words, each behind its length in four bytes. */
+/* node/catalog/defs.c: builds, decodes and searches definitions and their lists. Any thread may
+ * call it. A value is a sequence of words, each preceded by a four-byte length. */
 #include "node/catalog/defs.h"
 
 #include <stdio.h>
@@ -8,7 +9,8 @@
 #include "shard/base/crc.h"
 #include "shard/base/sha256.h"
 
-#define DIGEST_DIGITS 32u /* of a name in its key, so that names of any length and bytes fit */
+/* A key has this many hex digits of the name's hash, so that any name fits. */
+#define DIGEST_DIGITS 32u
 
 /* ---- keys */
 
@@ -179,7 +181,8 @@ void defs_seal(struct defs *list)
     list->count = kept;
 }
 
-/* The first place whose key, cut to the length of the prefix, is not below it; with `beyond`, is above it. */
+/* Returns the first index whose key, truncated to the length of `prefix`, is not below it, or
+ * with `beyond` is above it. */
 static uint32_t place_of(const struct defs *list, struct bytes prefix, bool beyond)
 {
     uint32_t low = 0, high = list->count;
@@ -251,7 +254,8 @@ bool def_set_has(const struct def *bucket, struct bytes member)
            bsearch(&member, bucket->words + 1, bucket->count - 1, sizeof member, compare_words);
 }
 
-/* Appends the words of `old` with, or without, the rising members. Returns how many that changed. */
+/* Appends the words of the bucket `old` with the sorted members from m to end added or removed.
+ * Returns how many were actually added or removed. */
 static uint32_t merge_bucket(struct buf *words, const struct def *old, const struct member *m,
                              const struct member *end, bool adds)
 {

@@ -1,5 +1,6 @@
-/* The plans of FUNCTION LOAD, DELETE, FLUSH and RESTORE; worker 0. A library is compiled here once, to learn the names
- * of its functions. They are stored with it, so later plans find clashes without compiling the others. */
+/* node/catalog/functions.c: the planners of FUNCTION LOAD, DELETE, FLUSH and RESTORE, on worker
+ * 0. A library is compiled once here to learn the names of its functions. They are stored with
+ * it, so later plans find name clashes without compiling the other libraries. */
 #include "node/catalog/catalog_priv.h"
 #include "shard/script/library.h"
 
@@ -25,7 +26,8 @@ static const struct bytes *common_function(const struct def *a, const struct def
     return NULL;
 }
 
-/* Those of `list` that `replaced` has too are left out; it may be NULL. */
+/* Returns a function name that `library` shares with another library of `list`, or NULL.
+ * Libraries that are in `replaced`, which may be NULL, are ignored. */
 static const struct bytes *clash(const struct defs *list, const struct defs *replaced,
                                  const struct def *library)
 {
@@ -49,7 +51,7 @@ static void add_library(void *list, const struct library *l)
     defs_add(list, functions__def_of(l));
 }
 
-/* False: replied. */
+/* Checks that the library may be stored. On false it has replied with an error. */
 static bool may_put(struct plan *p, const struct defs *new, const struct def *library,
                     enum library_policy policy)
 {
@@ -90,7 +92,8 @@ static void put_all(struct plan *p, const struct defs *new, enum library_policy 
             "OOM the libraries of this node take all the memory that is set aside for them");
 }
 
-/* The libraries that the command brings, or NULL after an error. The caller releases them. */
+/* Plans storing the command's libraries and returns them, or NULL after an error. The caller
+ * releases the list. */
 static struct defs *plan_libraries(struct plan *p)
 {
     struct defs *new = defs_new();
@@ -121,7 +124,7 @@ void functions__restore(struct plan *p)
 
 void functions__flush(struct plan *p)
 {
-    functions__restore(p); /* it is read as a payload without libraries */
+    functions__restore(p); /* FLUSH is parsed as a RESTORE without libraries. */
 }
 
 void functions__delete(struct plan *p)

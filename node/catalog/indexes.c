@@ -1,11 +1,12 @@
-/* The plans of the commands that define indexes, aliases, synonyms and dictionaries; worker 0. Their replies are those
- * of engines/search/index, whose commands then carry the change out on each primary. */
+/* node/catalog/indexes.c: the planners of the commands that define indexes, aliases, synonyms
+ * and dictionaries, on worker 0. They give the same replies as engines/search/index, whose
+ * commands later carry out the change on each primary. */
 #include "engines/search/index/past.h"
 #include "engines/search/text/words.h"
 #include "engines/search/units.h"
 #include "node/catalog/catalog_priv.h"
 
-/* By its name or by an alias. */
+/* Finds an index by its name or an alias. */
 static const struct def *look(const struct plan *p, struct bytes name)
 {
     const struct def *alias = plan__find(p, DEF_ALIAS, name);

@@ -1,5 +1,6 @@
-/* The indexes, libraries, workspaces and so on that this node has, as definitions; worker 0. Every shard has all of
- * them, and its engines say them as they do for a checkpoint. */
+/* node/catalog/listing.c: lists this node's indexes, libraries, workspaces and so on as
+ * definitions, on worker 0. Every shard has all of them, so it asks its own engines to restate
+ * them as they do for a checkpoint. */
 #include "engines/engines.h"
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
@@ -11,7 +12,7 @@
 struct listing {
     struct defs *out;
     struct arena *arena;
-    /* A set comes in many units, one behind the other. */
+    /* The set being collected. A set arrives in many consecutive engine records. */
     enum def_kind kind;
     struct bytes set;
     struct buf members;
@@ -61,12 +62,12 @@ static void add_search_unit(struct listing *l, uint32_t kind, const struct bytes
 static void add_unit(void *listing, uint8_t engine, const struct engine_unit *u)
 {
     struct listing *l = listing;
-    if (u->db != 0) return; /* from a time outside of a cluster; nothing reaches it here */
+    if (u->db != 0) return; /* It dates from before cluster mode and cannot be reached now. */
     if (engine == ENGINE_ID(search) && u->argc >= 2)
         add_search_unit(l, u->kind, u->args + 1, u->argc - 1);
     if (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_UNIT_DEFINE)
         defs_add(l->out, tenants__def_of(u));
-    /* A rule with a fourth word belongs to an index, and comes with it. */
+    /* A rule with a fourth argument belongs to an index and is created with it. */
     if (engine == ENGINE_ID(temporal) && u->kind == TEMPORAL_RULE && u->argc == 3)
         add_words(l, DEF_RULE, u->args, 2);
 }

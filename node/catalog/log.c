@@ -1,6 +1,7 @@
-/* The catalog on the ctl thread. It copies the definitions out of the topology for worker 0, proposes worker 0's
- * changes, and asks the other nodes whether they have applied one, so that a client who has its reply finds the
- * definition on whichever node it asks next. */
+/* node/catalog/log.c: the catalog's side on the control thread. It copies the definitions out of
+ * the topology for worker 0, and proposes worker 0's changes. It then asks the other nodes
+ * whether they have applied a change, so that a client that has its reply finds the definition
+ * on whichever node it asks next. */
 #include <stdio.h>
 
 #include "cluster/control/meta.h"
@@ -8,13 +9,14 @@
 #include "node/cluster/bus.h"
 
 #define ASK_AGAIN_MS 250u
-#define CONFIRM_MS 3000u         /* then a silent node applies the change when it can */
-#define CONFIRM_DELETE_MS 60000u /* deleting keys takes its time */
+#define CONFIRM_MS 3000u /* The reply stops waiting for a silent node after this long. */
+/* The same limit for a change that deletes keys, which takes longer. */
+#define CONFIRM_DELETE_MS 60000u
 
 /* ---- the definitions */
 
 static pthread_mutex_t newest_lock = PTHREAD_MUTEX_INITIALIZER;
-static struct defs *newest; /* only the ctl thread writes it */
+static struct defs *newest; /* Only the control thread writes it. */
 
 struct defs *log__newest(void)
 {
@@ -33,7 +35,8 @@ static void set_newest(struct defs *list)
     defs_release(old);
 }
 
-/* What has not changed is shared with the list before. */
+/* Copies the topology's definitions into `list`. Unchanged ones are shared with the previous
+ * list. */
 static void copy_items(const struct topology *t, const struct defs *old, struct defs *list)
 {
     uint32_t at = 0, end = topology_items_from(t, TOPO_CATALOG, TOPO_CATALOG_DEFINITION + 1);
@@ -69,7 +72,7 @@ static void publish(struct loop *l)
     catalog__wake();
 }
 
-/* ---- who has applied a generation */
+/* ---- answering whether this node has applied a generation */
 
 struct question {
     struct topo_id node;
@@ -77,19 +80,22 @@ struct question {
     bool is_data;
 };
 enum {
+    /* A message is a generation and a flag: is_data in a question, "failed" in an answer. */
     MESSAGE_BYTES = 9
-}; /* the generation; then is_data in a question, and "failed" in an answer */
+};
 
 static struct progress own;
-static struct buf questions = {.tag = MEM_CLUSTER}; /* of other nodes: struct question */
+/* The unanswered questions of other nodes, as struct question. */
+static struct buf questions = {.tag = MEM_CLUSTER};
 static struct {
-    struct proposal *proposal; /* NULL: none is under way */
+    struct proposal *proposal; /* NULL if no proposal is in flight. */
     struct loop_post post;
     struct ctl_call call;
     struct loop *loop;
-    struct buf awaited;           /* struct topo_id */
-    struct topo_id missing;       /* a primary that has not deleted its keys */
-    uint64_t until_ms, ask_at_ms; /* 0: the entry is not applied yet */
+    struct buf awaited;     /* The nodes that have yet to confirm, as struct topo_id. */
+    struct topo_id missing; /* A primary that has not confirmed deleting its keys. */
+    /* The deadline for confirmations (0 until the entry is applied), and when to ask again. */
+    uint64_t until_ms, ask_at_ms;
 } run = {.awaited.tag = MEM_CLUSTER};
 
 static bool has_applied(uint64_t generation, bool is_data)
@@ -119,7 +125,7 @@ static void answer_questions(struct loop *l)
     questions.len = kept * sizeof *all;
 }
 
-/* A node has one question open at a time. */
+/* Stores a question. It replaces any earlier one from the same node. */
 static void take_question(struct question q)
 {
     struct question *all = (void *)questions.data;
@@ -131,7 +137,7 @@ static void take_question(struct question q)
     buf_add(&questions, &q, sizeof q);
 }
 
-/* ---- a proposal */
+/* ---- proposing a change and waiting for confirmations */
 
 static void end_proposal(void)
 {
@@ -224,7 +230,8 @@ static void fail(const char *why, bool may_happen)
     end_proposal();
 }
 
-/* True: it was planned against other definitions, and has ended. */
+/* If the proposal was planned against outdated definitions, ends it with PROPOSAL_AGAIN and
+ * returns true. */
 static bool is_outdated(struct loop *l)
 {
     struct proposal *p = run.proposal;
@@ -274,7 +281,7 @@ static bool refuse_unreachable(struct loop *l)
     return false;
 }
 
-static struct proposal *posted; /* on its way from worker 0 */
+static struct proposal *posted; /* The proposal that worker 0 has posted. */
 
 static void proposal_arrives(struct loop_post *post, struct loop *l)
 {
@@ -298,7 +305,7 @@ bool log__propose(struct proposal *p)
     return cluster_post(&run.post);
 }
 
-/* ---- news from worker 0 */
+/* ---- updates from worker 0 */
 
 struct news {
     struct loop_post post;
@@ -336,9 +343,11 @@ void log__set_keys(const struct bus_keys *keys)
     post_news(&(struct news){.has_keys = true, .keys = *keys});
 }
 
-/* ---- the loop's part */
+/* ---- the hooks of the control thread */
 
-/* Worker 0 waits meanwhile. Its users are still those of the files, so they count only if there is no secret. */
+/* Publishes the first list and sets the keys of the bus, while worker 0 waits. The users are
+ * still those of the configuration files, so their passwords count only if there is no cluster
+ * secret. */
 static void open_part(struct loop *l)
 {
     struct bus_keys keys;

@@ -1,9 +1,11 @@
-/* What this node remembers between starts, in the file `definitions` of its directory; worker 0. That is the cluster
- * with which it has merged its definitions, and a digest of what its files said about each user and setting.
+/* node/catalog/memory.c: what this node remembers between starts, in the file `definitions` of
+ * its data directory. Runs on worker 0. The file names the cluster with which the node has
+ * merged its definitions, and has a digest of each user and setting in its configuration.
  *
- * So a start can tell a file that is merely old from one that somebody has edited. An old file gives way to the log.
- * An edited user is a change of the cluster, and an edited setting holds on this node until the cluster sets it anew.
- * The file may be lost: the node then merges again, as one that has just joined. */
+ * At startup this distinguishes a configuration that is merely old from one that was edited. An
+ * old one yields to the Raft log. An edited user changes the whole cluster, and an edited
+ * setting holds on this node until the cluster sets it again. If the file is lost, the node
+ * merges again as if it had just joined. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -21,15 +23,17 @@
 #define FILE_BYTES_MAX (64u << 20)
 
 static char path[sizeof node.dir + 16];
-static struct def_key cluster; /* a digest of its lasting name */
-static uint64_t merged;        /* enum merged */
-/* By the key of a user or setting: a digest, and for a setting the generation at which the file changed. */
+static struct def_key cluster; /* A digest of the cluster's permanent name. */
+static uint64_t merged;        /* Bits of enum merged. */
+/* For each user and setting of the configuration: its digest, and for a setting the generation
+ * at which it changed. */
 static struct defs *said;
-static struct defs *at_start,
-    *edited; /* what the files said at the start; the users among it that are new */
+/* The configuration at startup, and the users in it that were edited. */
+static struct defs *at_start, *edited;
 static uint32_t rewrites_seen, saves_seen;
 
-/* The cluster's id changes when it is recovered, and its definitions do not. len 0: it has none yet. */
+/* Returns a digest of the cluster's permanent name, or an empty key if it has none yet. The
+ * cluster id will not do, because CLUSTER RECOVER changes it but keeps the definitions. */
 static struct def_key cluster_now(void)
 {
     struct def_range secret = defs_of(catalog__wanted, DEF_SECRET);
@@ -37,7 +41,7 @@ static struct def_key cluster_now(void)
                                   : (struct def_key){0};
 }
 
-/* ---- the file: a line for the cluster, then "key digest generation" */
+/* ---- the file: a header, a line for the cluster, then lines of "key digest generation" */
 
 static void read_file(void)
 {
@@ -76,7 +80,7 @@ static void write_file(void)
     buf_free(&text);
 }
 
-/* ---- what files say */
+/* ---- digests of the configuration */
 
 static void add_user(void *list, const struct bytes *words, uint32_t count)
 {
@@ -106,7 +110,8 @@ static bool was_said(const struct def *d)
     return old != NULL && bytes_equal(old->words[0], bytes_view(digest, sizeof digest));
 }
 
-/* Takes what `files` says under that prefix of keys. What has changed has done so at `generation`. */
+/* Records the definitions in `files` whose keys have this prefix, and marks those that differ as
+ * changed at `generation`. Returns true if anything changed. */
 static bool remember(const struct defs *files, struct bytes prefix, uint64_t generation)
 {
     struct defs *now = defs_new();
@@ -135,11 +140,13 @@ static bool remember(const struct defs *files, struct bytes prefix, uint64_t gen
 void memory__init(void)
 {
     (void)snprintf(path, sizeof path, "%s/definitions", node.dir);
-    /* Outside of a cluster definitions change without the log. */
+    /* Outside cluster mode definitions change without the Raft log, so the file would go stale. */
     if (!config.cluster_enabled) (void)unlink(path);
 }
 
-/* A node that has lost its password by mistake must not open the whole cluster, nor remove its users. */
+/* Collects the users that were edited in the configuration. An unconfigured default user and a
+ * missing user do not count: a node that lost its configuration by mistake must not open the
+ * cluster or delete its users. */
 static void find_edited_users(void)
 {
     EACH_DEF(user, defs_of(at_start, DEF_USER))
@@ -205,7 +212,8 @@ bool memory__overrides(const struct def *setting)
            num_parse_u64(own->words[1], &changed_at) && changed_at >= setting->version;
 }
 
-/* CONFIG REWRITE and ACL SAVE change the files, and that is nobody's edit. */
+/* Updates the digests after CONFIG REWRITE or ACL SAVE, so that the next start does not mistake
+ * those writes for edits. */
 void memory__follow_saves(void)
 {
     uint32_t rewrites = config_rewrites, saves = acl_file_uses;
@@ -217,7 +225,8 @@ void memory__follow_saves(void)
     bool has_users = acl_each_user_as_saved(add_user, files, &why);
     add_settings(files);
     defs_seal(files);
-    /* A rewrite has no users where there is an aclfile, but it has requirepass. */
+    /* With an aclfile, CONFIG REWRITE writes no users, but its requirepass affects the default
+     * user. */
     bool changed = has_users && remember(files, all_users ? USERS : key_bytes(&first_user), 0);
     if (rewrites != rewrites_seen)
         changed |= remember(files, SETTINGS, catalog__wanted->generation);
@@ -228,7 +237,7 @@ void memory__follow_saves(void)
     defs_release(files);
 }
 
-/* ---- the cluster */
+/* ---- the merge state */
 
 bool memory__has_merged(enum merged what)
 {
@@ -240,7 +249,7 @@ void memory__set_merged(enum merged what)
 {
     if (memory__has_merged(what) || cluster_now().len == 0) return;
     if (!memory__has_merged(MERGED_USERS | MERGED_DATA)) {
-        /* The generations of another cluster mean nothing here. */
+        /* The stored generations belong to another cluster, so reset them. */
         merged = 0;
         cluster = cluster_now();
         for (uint32_t i = 0; i < said->count; i++) {

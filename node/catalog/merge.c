@@ -1,7 +1,11 @@
-/* What a node has and the log does not know; plans on worker 0. That is so when a cluster is founded or upgraded, and
- * when a node joins with definitions of its own. What the log lacks is added. Sets of words are united, and of two
- * indexes or retention rules the one that includes the other stays. In any other conflict the log stays as it is, and
- * this node's version is set aside in the log, where CLUSTER DEFINITIONS ASIDE shows it. Nothing is forgotten. */
+/* node/catalog/merge.c: merges definitions that a node has and the Raft log lacks. These
+ * planners run on worker 0 when a cluster is founded or upgraded, and when a node joins with
+ * definitions of its own.
+ *
+ * A missing definition is added, and sets of words are united. Of two indexes or retention
+ * rules, the one that includes the other wins. In any other conflict the Raft log's version
+ * stays, and this node's version is set aside in the log, where CLUSTER DEFINITIONS ASIDE shows
+ * it. */
 #include "engines/workspace/workspace.h"
 #include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
@@ -20,7 +24,8 @@ static void set_aside(struct plan *p, const struct def *own)
     buf_free(&words);
 }
 
-/* Does `a` do all that `b` does? */
+/* Returns true if `a` covers `b`: an index with further fields, or a retention that is at least
+ * as long. */
 static bool includes(const struct def *a, const struct def *b)
 {
     int64_t a_ms, b_ms;
@@ -29,7 +34,7 @@ static bool includes(const struct def *a, const struct def *b)
            num_parse_i64(def_word(b, 1), &b_ms) && a_ms >= b_ms;
 }
 
-/* Will the log have that index after this plan? */
+/* Returns true if the Raft log will have this node's index of that name after the merge. */
 static bool has_index(const struct plan *p, struct bytes name)
 {
     return plan__find(p, DEF_INDEX, name) != NULL ||
@@ -37,7 +42,8 @@ static bool has_index(const struct plan *p, struct bytes name)
             plan__find(p, DEF_ALIAS, name) == NULL);
 }
 
-/* It cannot stand beside what the log has under other keys. */
+/* Returns true if the definition conflicts with one that has a different key, for example an
+ * alias with the name of an index. */
 static bool collides(const struct plan *p, const struct def *own)
 {
     if (def_kind(own) == DEF_LIBRARY) return functions__clash(p->base, own) != NULL;
@@ -46,7 +52,8 @@ static bool collides(const struct plan *p, const struct def *own)
            (plan__find(p, DEF_INDEX, own->words[0]) != NULL || !has_index(p, def_word(own, 1)));
 }
 
-/* A default user whom nobody has configured, or whose requirepass the cluster has or had. */
+/* Returns true if `own` is not worth setting aside: it is a default user that is unconfigured,
+ * or has only a requirepass that the cluster has or once had. */
 static bool says_nothing_new(const struct plan *p, const struct def *own, const struct def *theirs)
 {
     struct bytes rules = def_word(own, 1), hash;
@@ -73,7 +80,7 @@ static void merge_one(struct plan *p, const struct def *own, bool first)
         plan__put(p, def_kind(own), own->words, own->count);
     } else if (theirs == NULL || !includes(theirs, own)) {
         if (!says_nothing_new(p, own, theirs)) set_aside(p, own);
-        /* The tombstone lets this node remove it. No key is deleted on account of a merge. */
+        /* The tombstone lets this node remove its definition. A merge never deletes keys. */
         if (theirs == NULL && def_kind(own) != DEF_ALIAS)
             plan__bury(p, &own->key, own->words[0], false);
     }
@@ -87,7 +94,8 @@ void merge__kind(struct plan *p, const struct defs *own, enum def_kind kind, boo
     }
 }
 
-/* Dropping it would delete the keys that this node has brought, so the workspace comes back instead. */
+/* Merges workspaces. If the cluster has dropped one in which this node has keys, it is
+ * recreated, because dropping it here would delete those keys. */
 static void merge_workspaces(struct plan *p, const struct defs *own, bool first)
 {
     const struct worker *w = worker_self();
@@ -118,7 +126,9 @@ void merge__data(struct plan *p, const struct defs *own, bool first)
     merge__kind(p, own, DEF_RULE, first);
     merge__kind(p, own, DEF_INDEX, first);
     if (!first)
-        return; /* the rest has no tombstones, so later on its absence means that it was removed */
+        /* The other kinds have no tombstones, so after the first merge a missing one means that
+         * it was removed. */
+        return;
     merge__kind(p, own, DEF_ALIAS, true);
     unite(p, own, DEF_WORDS);
     unite(p, own, DEF_SYNONYMS);

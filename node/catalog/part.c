@@ -1,6 +1,7 @@
-/* The catalog as a part of the workers. Worker 0 takes each new list of definitions, brings the node to it, runs the
- * queue of changes, and tells the ctl thread how far it is. The other workers only look at their connections when
- * users have changed. */
+/* node/catalog/part.c: hooks the catalog into the workers. Worker 0 takes each new list of
+ * definitions, applies it, runs the queue of changes, and reports its progress to the control
+ * thread. The other workers only recheck their connections when users or settings have changed,
+ * which is called a review. */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
 
@@ -10,11 +11,12 @@ struct catalog_worker {
 
 struct defs *catalog__wanted;
 static atomic_bool has_news;
-static _Atomic uint32_t reviews, reviewers; /* how many have begun; workers that owe the last one */
+/* How many reviews have begun, and how many workers have yet to do the last one. */
+static _Atomic uint32_t reviews, reviewers;
 static struct timer alarm_timer;
 static uint64_t alarm_at_ms;
 static struct progress told;
-static bool has_caught_up; /* once, in this cluster */
+static bool has_caught_up; /* The node has been fully up to date at least once in this cluster. */
 
 void catalog__wake(void)
 {
@@ -42,12 +44,13 @@ void catalog__wake_in(uint32_t ms)
     reactor_arm(r, &alarm_timer, ms);
 }
 
-/* ---- every worker */
+/* ---- on every worker */
 
 void catalog__begin_review(void)
 {
     assert(workers_are_paused());
-    /* No connection moves meanwhile: it could go to a worker that has looked already. */
+    /* Keep connections from moving between workers, or one could reach a worker that has already
+     * reviewed. */
     if (atomic_exchange(&reviewers, node.shards) == 0) atomic_fetch_add(&node.asking, 1);
     reviews++;
     for (uint32_t i = 0; i < node.shards; i++)
@@ -71,7 +74,7 @@ static void review(struct worker *w)
     catalog__wake();
 }
 
-/* ---- worker 0 */
+/* ---- on worker 0 */
 
 static void take_newest(void)
 {
@@ -137,7 +140,8 @@ static bool pending(const struct worker *w)
     return owes_review(w) || has_work(w);
 }
 
-/* The keys of the bus follow settings too, and what has failed is tried again. */
+/* Wakes the catalog once a second, to retry failures and because the keys of the bus also depend
+ * on settings. */
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;

@@ -1,5 +1,6 @@
-/* What all planners use; worker 0. A planner only reads the definitions and fills a list of changes, so it may run
- * again when another node's change was committed first. */
+/* node/catalog/plan.c: the helpers of all planners, on worker 0. A planner only reads the
+ * definitions and fills in a list of changes, so it can run again if another node's change
+ * commits first. */
 #include <stdlib.h>
 
 #include "node/catalog/catalog_priv.h"
@@ -7,7 +8,7 @@
 #include "shard/resp/fields.h"
 
 #define TOMBSTONES_MAX 8192u
-#define TOMBSTONES_PRUNED 512u /* at once */
+#define TOMBSTONES_PRUNED 512u /* This many of the oldest tombstones are dropped at a time. */
 #define ANSWERED_KEPT 1024u
 
 const struct def *plan__find(const struct plan *p, enum def_kind kind, struct bytes name)
@@ -25,7 +26,8 @@ void plan__put(struct plan *p, enum def_kind kind, const struct bytes *words, ui
     struct def *d = def_new(def_key(kind, words[0]), words, count);
     const struct def *old = defs_find(p->base, d->key), *tombstone = plan__tombstone(p, d->key);
     if (tombstone != NULL) defs_add(p->edit, def_new(tombstone->key, NULL, 0));
-    /* A setting that is said again ends the overrides of single nodes. */
+    /* A setting is rewritten even with the same value, because that ends the overrides on single
+     * nodes. */
     if (kind != DEF_SETTING && def_same(d, old)) {
         (void)plan__excuses(p, old);
         def_release(d);
@@ -69,7 +71,8 @@ void plan__prune_tombstones(struct plan *p)
 
 /* ---- commands that tools send to every node */
 
-/* The generations that this node has made, and checksums of the definitions that it has excused. */
+/* A ring of the generations that this node has committed, and of checksums of the definitions
+ * that it has excused. */
 static uint64_t answered[ANSWERED_KEPT];
 static uint32_t answered_count;
 
@@ -90,12 +93,12 @@ void plan__note_committed(uint64_t generation, struct bytes excused)
         memcpy(&answered[answered_count++ % ANSWERED_KEPT], excused.data + at, sizeof *answered);
 }
 
-/* ---- for people, and for this node's own connection */
+/* ---- definitions as commands, for operators and for the catalog's own connection */
 
 static const struct form {
     enum def_kind kind;
     const char *name, *command;
-    uint32_t from, to; /* the words that follow the command */
+    uint32_t from, to; /* The range of the definition's words that are the command's arguments. */
 } forms[] = {
     {DEF_ALIAS, "alias", "FT.ALIASUPDATE", 0, 2},
     {DEF_WORDS, "dictionary", "FT.DICTADD", 0, UINT32_MAX},

@@ -1,6 +1,7 @@
-/* Which requests go to the catalog; on the worker of the connection. Such a request gets a copy of its command's row
- * whose function sends it to worker 0. The same commands come back by the catalog's own connection to take effect,
- * and then get a copy that `maxmemory` does not refuse, since the cluster has decided. */
+/* node/catalog/requests.c: decides which requests go to the catalog, on the connection's worker.
+ * Such a request gets a copy of its command spec whose handler sends it to worker 0. The same
+ * commands later come back on the catalog's own connection to take effect. They then get a copy
+ * that `maxmemory` does not refuse, since the cluster has already decided. */
 #include "node/catalog/catalog_priv.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
@@ -38,7 +39,7 @@ static const struct rule {
     {"temporal.retain", NULL, DATA(tenants__retain), false},
 };
 static struct cmd_spec sent[COUNT_OF(rules)], applied[COUNT_OF(rules)];
-static uint8_t *rule_of; /* by the id of a command: its place in the rules, plus 1 */
+static uint8_t *rule_of; /* Indexed by command id: the command's index in `rules` plus 1, or 0. */
 
 static const struct rule *rule_for(const struct cmd_spec *spec)
 {
@@ -123,12 +124,13 @@ void requests__init(void)
     rule_of = mem_zalloc(MEM_NODE, commands_count());
     for (uint32_t i = 0; i < COUNT_OF(rules); i++) {
         const struct cmd_spec *spec = commands_by_own_name(rules[i].command);
-        if (spec == NULL) continue; /* a program without that engine */
+        if (spec == NULL) continue; /* The program was built without that engine. */
         if (rules[i].sub != NULL) spec = commands_find_sub(spec, bytes_of(rules[i].sub));
         rule_of[spec->id] = (uint8_t)(i + 1);
         sent[i] = applied[i] = *spec;
         applied[i].flags &= ~(uint32_t)CMD_DENYOOM;
-        /* A replica takes it too, and CLIENT PAUSE WRITE still holds it. */
+        /* Drop CMD_WRITE so that a replica accepts it too. CMD_MAY_REPLICATE keeps it subject to
+         * CLIENT PAUSE WRITE. */
         if (spec->flags & CMD_WRITE) sent[i].flags |= CMD_MAY_REPLICATE;
         sent[i].flags &= ~(uint32_t)(CMD_WRITE | CMD_DENYOOM);
         sent[i].spread = SPREAD_CONN;

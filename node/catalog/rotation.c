@@ -1,7 +1,10 @@
-/* A password that is rotated by a rolling restart; plans on worker 0. When a node starts with another password for the
- * user default, that one is added, and the former ones stay valid until every other member has started with it too.
- * So clients and probes of both generations work meanwhile. The log holds the new hash, the old ones, and the members
- * that are awaited. */
+/* node/catalog/rotation.c: rotates the default user's password during a rolling restart. These
+ * planners run on worker 0.
+ *
+ * When a node starts with a new password, that password is added, and the previous ones stay
+ * valid until every other member has started with it too. So clients and probes work with either
+ * one meanwhile. The Raft log holds the new hash, the old ones, and the members that have yet to
+ * restart. */
 #include "node/catalog/catalog_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/sha256.h"
@@ -26,7 +29,7 @@ bool user_has_hash(const struct def *user, struct bytes hash)
     return false;
 }
 
-/* The hashes of `user` that `other` lacks, each as " #hash". */
+/* Appends each password hash that `user` has and `other` lacks, as " #hash". */
 static void add_missing(struct buf *out, const struct def *user, const struct def *other)
 {
     struct bytes rules = def_word(user, 1), hash;
@@ -35,7 +38,7 @@ static void add_missing(struct buf *out, const struct def *user, const struct de
             buf_addf(out, " #%.*s", (int)hash.len, (const char *)hash.data);
 }
 
-/* Puts `user` with, or without, these hashes. */
+/* Stores `user` with these hashes added (sign '#') or removed (sign '!'). */
 static void put_with(struct plan *p, const struct def *user, struct bytes hashes, char sign)
 {
     struct arena *arena = &worker_self()->args;
@@ -76,7 +79,7 @@ bool rotation__begin(struct plan *p, const struct def *own, bool joins)
     if (!bytes_equal(own->words[0], DEFAULT_USER) || now == NULL ||
         !user_next_hash(&rules, &hash) || worker_self()->map->nodes_count == 1)
         return false;
-    /* A node without a past may bring a new password, but none that was retired. */
+    /* A joining node may bring a new password, but not one that was retired. */
     if (joins && (user_has_hash(now, hash) || users__was_password(p, DEFAULT_USER, hash)))
         return false;
     struct buf old = {.tag = MEM_CLUSTER};
@@ -95,7 +98,7 @@ bool rotation__begin(struct plan *p, const struct def *own, bool joins)
     return rotates;
 }
 
-/* Appends the members that are still awaited. */
+/* Appends the ids of the members that have yet to restart with the new password. */
 static void list_awaited(const struct def *rotation, struct buf *out)
 {
     const struct worker *w = worker_self();
@@ -133,7 +136,7 @@ static void plan_step(struct plan *p)
 
 static void step_done(bool ok)
 {
-    (void)ok; /* the next second tries again */
+    (void)ok; /* A failed step is retried later. */
 }
 
 void rotation__go_on(void)
@@ -145,7 +148,7 @@ void rotation__go_on(void)
     struct buf awaited = {.tag = MEM_CLUSTER};
     cluster_definitions.awaited =
         rotation != NULL ? (uint32_t)(def_word(rotation, AWAITED).len / sizeof(struct topo_id)) : 0;
-    /* A map that is older than the rotation may lack a member that is awaited. */
+    /* A slot map older than the rotation may lack a member that is awaited. */
     if (rotation == NULL || !catalog__wanted->confirmed || map->unconfirmed ||
         !topo_cluster_equal(map->cluster_id, catalog__wanted->cluster) ||
         catalog__now_ms() < step_at_ms)

@@ -1,6 +1,10 @@
-/* The keys by which nodes prove themselves on a bus without TLS; worker 0. Members have the cluster secret, which is
- * in the log, so no password matters to them. A node that wants to join shows that it has a password of a user who
- * may run CLUSTER MEET, or the same masterauth. If such a user needs no password, anybody may join. */
+/* node/catalog/secret.c: chooses the keys with which nodes authenticate on a bus without TLS.
+ * Runs on worker 0.
+ *
+ * Members use the cluster secret, which is in the Raft log, so password changes do not affect
+ * them. A joining node proves that it has the password of a user who may run CLUSTER MEET, or
+ * the same masterauth. If such a user needs no password and there is no masterauth, any node may
+ * join. */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
 #include "node/cluster/bus.h"
@@ -43,7 +47,7 @@ static void add_key(struct bus_keys *keys, struct bus_secret key)
 
 struct admins {
     struct bus_keys keys;
-    char password_hash[SHA256_TEXT]; /* of requirepass */
+    char password_hash[SHA256_TEXT]; /* The hash of requirepass. */
     bool is_open, has_password;
 };
 
@@ -72,7 +76,7 @@ static void add_all(const struct defs *list, struct bus_keys *out)
     char hash[SHA256_TEXT];
     sha256_text(password, admins.password_hash);
     acl_each_admin_password(add_admin, &admins);
-    /* First comes the one key that a program of feature level 1 has. */
+    /* The first key is the only one that a program of feature level 1 has. */
     if (shared.len > 0)
         add_key(out, bus_secret_of(shared));
     else if (list->level < CATALOG_LEVEL || (password.len > 0 && admins.has_password))

@@ -1,5 +1,6 @@
-/* Settings of the whole cluster: the plan of CONFIG SET, and how worker 0 follows the log. A setting is set on a node
- * once for each time that it is said in the log, so a later CONFIG SET … LOCAL overrides it there. */
+/* node/catalog/settings.c: cluster-wide settings: the planner of CONFIG SET, and the code that
+ * applies settings from the Raft log on worker 0. A node applies each write of a setting only
+ * once, so a later CONFIG SET ... LOCAL overrides it there. */
 #include "node/admin/config_cmd.h"
 #include "node/catalog/catalog_priv.h"
 #include "node/config/config_priv.h"
@@ -21,7 +22,7 @@ static bool goes_to_log(const struct plan *p, const struct directive *d)
     return !is_password(d) && (d->shared || ends_with(p->argv, p->argc, "cluster"));
 }
 
-/* ---- on the worker of the connection */
+/* ---- on the connection's worker */
 
 bool settings__are_shared(const struct request *rq)
 {
@@ -34,7 +35,8 @@ bool settings__are_shared(const struct request *rq)
     return false;
 }
 
-/* It names the node's place, is a secret, or cannot simply be set. */
+/* Returns true if a setting cannot be cluster-wide, because it names the node's address, is a
+ * secret, or cannot be set freely at run time. */
 static bool is_of_one_node(const struct directive *d)
 {
     return config_needs_listeners(d) || d->sensitive || d->guarded || d->denied_loading ||
@@ -64,9 +66,10 @@ bool settings__check(struct call *c)
     return true;
 }
 
-/* ---- plans */
+/* ---- planners */
 
-/* The log gets its hash only, as a password of the user default. */
+/* Plans a change of requirepass. The Raft log gets only its hash, as the default user's
+ * password. */
 static void plan_password(struct plan *p, struct bytes password)
 {
     struct buf rule = {.tag = MEM_CLUSTER};
@@ -114,7 +117,7 @@ static void resume_others(void)
     barrier_end();
 }
 
-/* The pairs of the command that are this node's alone. */
+/* Applies the settings of the CONFIG SET that concern only this node. */
 void settings__set_rest(struct plan *p)
 {
     bool paused = false;
@@ -148,7 +151,7 @@ void settings__list(struct plan *p)
     }
 }
 
-/* ---- following the log */
+/* ---- applying the settings of the Raft log */
 
 static struct defs *have;
 

@@ -1,4 +1,5 @@
-/* The plans of WS CREATE, QUOTA and DROP, and of TEMPORAL.RETAIN; worker 0. */
+/* node/catalog/tenants.c: the planners of WS CREATE, QUOTA and DROP, and of TEMPORAL.RETAIN.
+ * They run on worker 0. */
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/units.h"
 #include "engines/workspace/workspace.h"
@@ -35,7 +36,7 @@ void tenants__create(struct plan *p)
     reply_bulk(p->reply, scope_id(scope_bytes(&def.scope), id));
 }
 
-/* NULL: replied. */
+/* Finds and parses the workspace that the command names. On NULL it has replied with an error. */
 static const struct def *named(struct plan *p, struct workspace_definition *def_out)
 {
     struct scope scope;

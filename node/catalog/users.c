@@ -1,5 +1,6 @@
-/* Users: the plans of ACL SETUSER, DELUSER and LOAD, and how worker 0 brings the users in force to those of the log.
- * Every node does that by itself, replicas too, while its other workers are paused. */
+/* node/catalog/users.c: the planners of ACL SETUSER, DELUSER and LOAD, and the code that applies
+ * the users of the Raft log. Runs on worker 0. Every node, including a replica, applies users by
+ * itself, while its other workers are paused. */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
 #include "node/dispatch/barrier.h"
@@ -23,7 +24,8 @@ static void reply_why(struct plan *p, const struct buf *why)
 
 /* ---- SETUSER */
 
-/* A removed password gets a tombstone. That tells it from a mistyped one, and keeps an old file from bringing it back. */
+/* Returns the key for the tombstone of a removed password. The tombstone distinguishes it from a
+ * mistyped one, and keeps an old file from bringing it back. */
 static struct def_key password_key(struct bytes name, const char hash[static SHA256_TEXT])
 {
     struct buf both = {.tag = MEM_CLUSTER};
@@ -34,7 +36,7 @@ static struct def_key password_key(struct bytes name, const char hash[static SHA
     return key;
 }
 
-/* False: the rule does not remove a password. */
+/* If the rule removes a password, stores that password's hash and returns true. */
 static bool removed_hash(struct bytes rule, char hash[static SHA256_TEXT])
 {
     if (rule.len > 0 && rule.data[0] == '<')
@@ -51,7 +53,8 @@ bool users__was_password(const struct plan *p, struct bytes name, struct bytes h
     return plan__tombstone(p, password_key(name, (const char *)hash.data)) != NULL;
 }
 
-/* Returns the rule, or an empty one if its work is done already. */
+/* Returns the rule, or an empty one if it removes a password that was just removed through
+ * another node. */
 static struct bytes take_rule(struct plan *p, const struct def *user, struct bytes rule)
 {
     char hash[SHA256_TEXT];
@@ -72,7 +75,8 @@ static void put_user(void *plan, const struct bytes *words, uint32_t count)
         if (user_has_hash(user, hash)) continue;
         struct def_key key = password_key(words[0], (const char *)hash.data);
         plan__bury(p, &key, words[0], false);
-        if (rotation != NULL) plan__drop(p, rotation); /* somebody has taken it in hand */
+        /* Removing a password explicitly ends the rotation. */
+        if (rotation != NULL) plan__drop(p, rotation);
     }
     plan__put(p, DEF_USER, words, count);
     def_release(user);
@@ -159,7 +163,7 @@ void users__loaded(struct plan *p)
     memory__follow_saves();
 }
 
-/* ---- what this node brings to the log */
+/* ---- merging this node's users into the Raft log */
 
 static struct topo_cluster_id merging_into;
 
@@ -195,9 +199,9 @@ static void own_done(bool ok)
     catalog__wake();
 }
 
-/* ---- the users in force */
+/* ---- applying the users of the Raft log */
 
-static struct defs *have; /* NULL: they have to be listed */
+static struct defs *have; /* The users in force; NULL if they must be listed again. */
 
 void users__doubt(void)
 {
@@ -210,7 +214,8 @@ void users__close(void)
     users__doubt();
 }
 
-/* Those that this node's file has just changed stay as it says, until the log has them. False: there is no other. */
+/* Finds the next user to change, or returns false. It skips users that were just edited in this
+ * node's configuration, which stay as edited until the Raft log has them. */
 static bool next_change(struct def_range *was, struct def_range *is, const struct def **old,
                         const struct def **user)
 {
@@ -230,7 +235,7 @@ static void put_in_force(const struct def *user)
     buf_free(&why);
 }
 
-/* `w` is NULL before the workers run. */
+/* Brings the users in line with the Raft log. `w` is NULL before the workers run. */
 static bool follow_log(struct worker *w)
 {
     if (have == NULL) {
