@@ -8,7 +8,7 @@
 #include "node/worker.h"
 #include "node/workspace/workspace.h"
 
-/* Two ids are reserved, for unauthenticated clients and for the node itself. */
+/* Some ids are reserved and belong to no user; see node/session.h. */
 #define USERS_COUNT_MAX (ACL_USERS_MAX - 2)
 
 static struct acl_user *by_id[ACL_USERS_MAX];

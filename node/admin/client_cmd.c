@@ -16,9 +16,9 @@ static void run_ping(struct call *c)
 {
     if (c->argc > 2) {
         reply_error(c->reply, "ERR wrong number of arguments for 'ping' command");
-        /* A RESP2 subscriber gets the reply in the form of a message. */
     } else if (c->reply->proto == 2 && (call_conn(c)->flags & CONN_INSPECTED) &&
                conn_traits(call_conn(c)).subscriber) {
+        /* A RESP2 subscriber gets the reply in the form of a message. */
         reply_array(c->reply, 2);
         reply_bulk_text(c->reply, "pong");
         reply_bulk(c->reply, c->argc == 2 ? c->argv[1] : BYTES_LIT(""));
