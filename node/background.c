@@ -1,3 +1,4 @@
+/* Daemonizes the process, on the main thread. A pipe tells the parent whether the child started. */
 #include "node/background.h"
 
 #include <errno.h>
@@ -7,16 +8,17 @@
 #include <string.h>
 #include <unistd.h>
 
-static int caller = -1; /* pipe to the process that was called */
+static int caller = -1; /* Write end of the pipe to the parent process. */
 
-/* Ends with the status of the start: a byte, or the end of the new process. */
+/* Runs in the parent. Exits with 0 when the child writes a byte, or with 1 if the child dies
+ * first. */
 static void wait_for_start(int from)
 {
     char byte;
     ssize_t n;
     sigset_t none;
     (void)sigemptyset(&none);
-    (void)sigprocmask(SIG_SETMASK, &none, NULL); /* Ctrl-C ends the waiting */
+    (void)sigprocmask(SIG_SETMASK, &none, NULL); /* Lets Ctrl-C end the wait. */
     do
         n = read(from, &byte, 1);
     while (n < 0 && errno == EINTR);
@@ -48,7 +50,7 @@ void background_started(void)
         (void)dup2(null, fd);
     if (null > 2) (void)close(null);
     ssize_t n = write(caller, "", 1);
-    (void)n; /* nobody waits any more */
+    (void)n; /* The write fails only if the parent is gone. */
     (void)close(caller);
     caller = -1;
 }

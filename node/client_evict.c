@@ -1,17 +1,19 @@
-/* Each worker looks at the end of its passes, and once a second. Over the limit it closes its largest connections, unless
- * another worker has a larger one: then that one is woken to do it. Those that CLIENT NO-EVICT spares do not count. */
+/* Enforces maxmemory-clients. Each worker checks at the end of its loop iterations and once a
+ * second. Over the limit it closes its largest connections, unless another worker has a larger
+ * one; then it wakes that worker to do it. Connections with CLIENT NO-EVICT do not count. */
 #include "node/client_evict.h"
 
 #include "node/worker.h"
 #include "shard/base/log.h"
 
-#define LOOK_NS (10 * UINT64_C(1000000)) /* between two looks at all connections */
+#define LOOK_NS (10 * UINT64_C(1000000)) /* Minimum time between two scans of all connections. */
 
 struct client_evict_opts client_evict_opts;
 static _Atomic uint64_t evicted;
 
-struct client_evict { /* of a worker */
-    /* Of its connections that may be closed; others read them with stat_get(). */
+struct client_evict { /* Per-worker state. */
+    /* Total and largest memory use of this worker's evictable connections. Other threads read
+     * them with stat_get(). */
     uint64_t sum, largest;
     struct conn *largest_conn;
     uint64_t looked_ns;
@@ -27,7 +29,7 @@ uint64_t client_evicted_count(void)
     return atomic_load_explicit(&evicted, memory_order_relaxed);
 }
 
-/* Less would leave nobody to correct it. */
+/* A lower limit would also close the connection that tries to correct the setting. */
 #define LIMIT_BYTES_MIN (128u << 10)
 
 static uint64_t limit_bytes(void)
@@ -59,7 +61,7 @@ static void find_largest(struct worker *w)
     stat_set(&state_of(w)->sum, found.sum);
 }
 
-/* True: another worker has a larger one, and was woken. */
+/* If another worker has a larger connection than w, wakes that worker and returns true. */
 static bool is_others(struct worker *w)
 {
     struct worker *most = w;

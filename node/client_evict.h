@@ -1,13 +1,15 @@
-/* node/client_evict.h: maxmemory-clients: connections that use the most memory are closed when all of them use too much. */
+/* node/client_evict.h: the maxmemory-clients setting. When all connections together exceed it,
+ * each worker closes the ones that use the most memory. */
 #ifndef MOON_NODE_CLIENT_EVICT_H
 #define MOON_NODE_CLIENT_EVICT_H
 
 #include <stdint.h>
 
 extern struct client_evict_opts {
-    int64_t limit; /* bytes; below 0: percent of maxmemory; 0: none */
+    int64_t limit; /* In bytes. A negative value is a percentage of maxmemory; 0 means no limit. */
 } client_evict_opts;
 
-uint64_t client_evicted_count(void); /* any thread */
+/* Returns the number of connections closed so far. Any thread may call it. */
+uint64_t client_evicted_count(void);
 
 #endif

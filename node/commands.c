@@ -1,5 +1,6 @@
-/* The registry: rows of all tables copied side by side (ids are places in it), and a sparse hash table over
- * the names of the top-level ones: a look-up is one multiplication chain and, for 19 names of 20, one comparison. */
+/* The command registry. The specs of all tables are copied into one array, and a command's id is
+ * its index there. A sparse hash table covers the top-level names: a lookup costs two
+ * multiplications and, for 19 names in 20, one comparison. */
 #include "node/commands.h"
 
 #include <ctype.h>
@@ -11,7 +12,7 @@
 #include "shard/exec/exec.h"
 #include "shard/exec/shard.h"
 
-#define PLACES 4096u /* about ten per name: few have to take the next one */
+#define PLACES 4096u /* Hash table size: about ten entries per name, so collisions are rare. */
 #define NAME_MAX_BYTES 24u
 
 static const struct cmd_table *const tables[] = {
@@ -20,15 +21,17 @@ static const struct cmd_table *const tables[] = {
 #include "shard/cmd/families.def"
 #undef X
 };
-static const struct cmd_table *all[COUNT_OF(tables) + ENGINE_ID_MAX]; /* and those of engines */
+/* `tables` plus the tables of the engines. */
+static const struct cmd_table *all[COUNT_OF(tables) + ENGINE_ID_MAX];
 static uint32_t all_count;
 static struct cmd_spec *rows;
 static char (*full_names)[2 * NAME_MAX_BYTES];
-static uint32_t rows_count, top_count; /* top-level rows first, then all subcommands */
+/* In `rows`, all top-level commands come before the subcommands. */
+static uint32_t rows_count, top_count;
 static const struct cmd_spec *opcode_rows[256];
 
-/* The first and the last 8 bytes of a name, which overlap or hold less if it is short: all of it up to 16
- * bytes, and enough for the hash beyond. */
+/* The first and last 8 bytes of a name. For a short name they overlap or hold fewer bytes. They
+ * cover a name of up to 16 bytes completely, and are enough to hash a longer one. */
 struct ends {
     uint64_t first, last;
 };
@@ -48,15 +51,15 @@ static inline struct ends ends_of(const uint8_t *name, size_t len)
     return e;
 }
 
-/* By hash, or in the next free place, with the ends of the name in both cases: clients send one or the other, and the row
- * itself need not be looked at. */
+/* The hash table, with linear probing. Each entry holds the ends of the name in lower and in
+ * upper case. Clients send one or the other, so a lookup rarely has to read the spec. */
 static struct place {
-    const struct cmd_spec *spec; /* NULL: free */
+    const struct cmd_spec *spec; /* NULL if the entry is free. */
     struct ends lower, upper;
-    size_t len; /* 0: renamed */
+    size_t len; /* 0 if the command was renamed. */
 } places[PLACES];
 
-#define FOLD 0x2020202020202020u /* letters differ from their capitals by this bit only */
+#define FOLD 0x2020202020202020u /* A letter differs from its capital only in this bit. */
 
 static inline uint32_t place_of(struct ends e, size_t len)
 {
@@ -72,10 +75,10 @@ static inline bool place_holds(const struct place *p, struct bytes name, struct 
                 (e.first == p->upper.first && e.last == p->upper.last);
     if (likely(same) && name.len <= 16) return true;
     if (((e.first ^ p->lower.first) & ~FOLD) != 0) return false;
-    return bytes_is(name, p->spec->name); /* long, or letters of both cases */
+    return bytes_is(name, p->spec->name); /* The name is long or in mixed case. */
 }
 
-/* The place that holds the name, else the free one that would. */
+/* Returns the table entry that holds the name, or else the free entry where it would go. */
 static inline struct place *place_by(struct bytes name)
 {
     struct ends e = ends_of(name.data, name.len);
@@ -106,7 +109,7 @@ static void fill_places(void)
     for (uint32_t i = 0; i < top_count; i++) {
         const char *name = rows[i].name;
         struct place *place = place_by(bytes_of(name));
-        assert(place->spec == NULL); /* else two families have a command of this name */
+        assert(place->spec == NULL); /* Fails if two families define the same command name. */
         *place = (struct place){.spec = &rows[i],
                                 .lower = ends_in_case(name, false),
                                 .upper = ends_in_case(name, true),
@@ -114,7 +117,8 @@ static void fill_places(void)
     }
 }
 
-/* ---- rename-command: names that clients and scripts know instead. The log and COMMAND keep to the own ones. */
+/* ---- rename-command: other names for clients and scripts. The WAL and COMMAND keep the
+ * original names. */
 
 struct other_name {
     struct other_name *next;
@@ -123,7 +127,7 @@ struct other_name {
     uint8_t text[];
 };
 static struct other_name *other_names;
-static bool *nameless; /* by id */
+static bool *nameless; /* By command id: rename-command has disabled it. */
 static uint32_t nameless_top;
 
 COLD static struct other_name **find_other(struct bytes name)
@@ -289,7 +293,7 @@ static void join_tables(void)
     }
 }
 
-/* A row without arity adds its subcommands to the container of its name, which is another family's. */
+/* A spec with arity 0 only adds subcommands to another family's container of the same name. */
 static bool adds_only(const struct cmd_spec *row)
 {
     return row->arity == 0;
@@ -359,7 +363,7 @@ static void name_rows(void)
     }
 }
 
-/* Two families that took the same number do not compile. */
+/* This struct fails to compile if two families use the same opcode number. */
 struct opcodes_taken {
 #define X(number, name) char by_##number;
 #include "shard/exec/opcode.def"
@@ -371,7 +375,8 @@ static void map_opcodes(void)
 #define X(number, name) opcode_rows[number] = commands_find(BYTES_LIT(#name));
 #include "shard/exec/opcode.def"
 #undef X
-    for (uint32_t i = top_count; i < rows_count; i++) /* those of subcommands stand in their rows */
+    /* Subcommands name their opcodes in their own specs. */
+    for (uint32_t i = top_count; i < rows_count; i++)
         if (rows[i].opcode != OP_NONE) opcode_rows[rows[i].opcode] = &rows[i];
 }
 

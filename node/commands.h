@@ -1,5 +1,6 @@
-/* node/commands.h: the registry: all command tables joined, found by a hash table over the name in any
- * case. Filled once at start; read by every thread. COMMAND and its subcommands answer from it. */
+/* node/commands.h: the command registry. It joins the command specs of all families and engines,
+ * and finds them by name through a case-insensitive hash table. The main thread fills it at
+ * startup, and every thread reads it afterwards. COMMAND and its subcommands answer from it. */
 #ifndef MOON_NODE_COMMANDS_H
 #define MOON_NODE_COMMANDS_H
 
@@ -7,37 +8,41 @@
 
 struct request;
 
-/* Copies and numbers all rows (subcommands too), builds the hash. */
+/* Copies and numbers all command specs, including subcommands, and builds the hash table. */
 void commands_init(void);
-/* Top-level command or NULL. A few ns. */
+/* Returns the top-level command of that name, or NULL. It takes a few nanoseconds. */
 const struct cmd_spec *commands_find(struct bytes name);
-/* Subcommand of a container or NULL. */
+/* Returns the subcommand of a container command such as CONFIG, or NULL. */
 const struct cmd_spec *commands_find_sub(const struct cmd_spec *container, struct bytes name);
-/* The row of a whole call, subcommand included, or NULL. */
+/* Returns the spec for a call, resolving the subcommand if it has one, or NULL. */
 const struct cmd_spec *commands_find_call(const struct bytes *argv, uint32_t argc);
-/* Must logs hide argument i of this call? */
+/* True if argument i is a secret, such as a password, that logs must not show. */
 bool commands_is_secret(const struct request *rq, uint32_t i);
-/* By the name commands_full_name() gives, any case: "get", "config|get". */
+/* Finds a command by its full name in any case: "get", "config|get". */
 const struct cmd_spec *commands_find_full(struct bytes name);
-/* Dense ids 0 … count-1, subcommands included: they come after the top-level commands. */
+/* Command ids run from 0 to commands_count() - 1. Subcommands follow the top-level commands. */
 uint32_t commands_count(void);
 uint32_t commands_top_count(void);
 const struct cmd_spec *commands_by_id(uint32_t id);
-/* "get", "config|set": as statistics and errors name it. */
+/* Returns the name that statistics and error messages use: "get", "config|set". */
 const char *commands_full_name(const struct cmd_spec *spec);
-/* rename-command, after commands_init(): clients and scripts find the command by `to` only; empty: not at all.
- * NULL: done; else why not, and the names are to be given anew. */
+/* Implements rename-command; call it after commands_init(). Clients and scripts then find the
+ * command only as `to`, or not at all if `to` is empty. Returns NULL on success. Otherwise it
+ * returns the reason, and the caller must start over with commands_own_names(). */
 const char *commands_rename(struct bytes from, struct bytes to);
-void commands_own_names(void); /* as if none had been renamed */
+void commands_own_names(void); /* Undoes all renames. */
 bool commands_has_name(const struct cmd_spec *spec);
-uint32_t commands_named_count(void); /* of the top-level ones */
-/* Whatever clients call it. Slow. */
+/* Counts top-level commands that rename-command has not disabled. */
+uint32_t commands_named_count(void);
+/* Finds a command by its original name, ignoring renames. This is a linear search. */
 const struct cmd_spec *commands_by_own_name(const char *name);
-/* Row that replays an opcode; array of commands_opcodes() entries, NULL where there is none. */
+/* Returns an array of commands_opcodes() entries that maps each WAL opcode to the command that
+ * replays it. Unused opcodes map to NULL. */
 const struct cmd_spec *const *commands_by_opcode(void);
 uint32_t commands_opcodes(void);
 
-/* The tables that run on the connection's worker. Those of data commands: shard/cmd/cmd.h. */
+/* Declares the tables of commands that run on the connection's worker. The tables of data
+ * commands are in shard/cmd/cmd.h. */
 #define X(table) extern const struct cmd_table table;
 #include "node/families.def"
 #undef X

@@ -1,6 +1,7 @@
-/* A connection's bytes: received views are parsed in place; what is left over is copied once. Replies are
- * appended to `out`, or to `held` while an earlier answer of another shard is outstanding; one send per
- * connection and pass, buffers swapped, not copied, while it is in flight. */
+/* Input and output of a connection, on its worker. Input is parsed in place in the receive
+ * buffer, and leftovers are copied once. Replies are appended to `out`, or to `held` while an
+ * earlier answer from another shard is outstanding. There is one send per connection and loop
+ * iteration, for which the buffers are swapped rather than copied. */
 #include "node/conn.h"
 
 #include <stdio.h>
@@ -17,18 +18,21 @@
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"
 
-#define IN_PAUSE_BYTES                                                                             \
-    (4 * PASS_CONN_BYTES_MAX)       /* a connection that may not be parsed stops reading here */
-#define IDLE_KEEP_BYTES 512         /* buffers above this are given back after a quiet second */
-#define HELD_TIDY_BYTES (64u << 10) /* moved together when most of it has left */
+/* Reading from the socket pauses when this much input is waiting to run. */
+#define IN_PAUSE_BYTES (4 * PASS_CONN_BYTES_MAX)
+#define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
+/* A larger `held` buffer is compacted once most of it has been sent. */
+#define HELD_TIDY_BYTES (64u << 10)
 #define PIECE_BYTES_MIN (256u << 10)
-#define WRITE_BATCH_BYTES_MAX (16u << 10) /* a client has enough to do with more */
-#define WRITE_BATCH_NS_MAX 200000u        /* some passes of a busy shard */
+/* Output of this size is sent without waiting for further answers. */
+#define WRITE_BATCH_BYTES_MAX (16u << 10)
+/* Longest wait for further answers before a send: a few iterations of a busy shard. */
+#define WRITE_BATCH_NS_MAX 200000u
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 const struct authority *authority;
 
-/* ---- life */
+/* ---- opening and closing */
 
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len);
 static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len);
@@ -183,7 +187,7 @@ static void free_text(char *text)
     if (text != NULL) mem_free(MEM_CONN, text, strlen(text) + 1);
 }
 
-/* The next piece to be sent. */
+/* Moves the oldest queued chunk of output into c->sending. */
 static void take_piece(struct conn *c)
 {
     struct out_piece *p = c->pieces;
@@ -214,7 +218,7 @@ static void on_gone(struct io_stream *s)
     mem_free(MEM_CONN, c, sizeof *c);
 }
 
-/* Takes c out of a singly linked list threaded through `next`. */
+/* Removes c from a singly linked list that is threaded through `next`. */
 #define UNLINK(list_head, c, next)                                                                 \
     do {                                                                                           \
         struct conn **link_ = &(list_head);                                                        \
@@ -232,7 +236,8 @@ void conn_close_now(struct conn *c)
     if (c->leaves) UNLINK(w->leaving, c, leaving_next);
     if (c->is_gathered) UNLINK(w->txn.gathered, c, gathered_next);
     if (c->flags & CONN_WAIT_ROOM) dispatch_leave_room(w, c);
-    /* The ready list and the batch may be under way: they skip what is closing; settle unlinks it. */
+    /* The ready list or the batch may be in use. Both skip a closing connection, and settle() in
+     * worker.c unlinks it. */
     c->flags = (c->flags & (CONN_READY | CONN_UNIX)) | CONN_CLOSING;
     for (uint32_t i = 0; i < c->pends_count; i++) {
         struct pend *p = &c->pends[(c->pends_head + i) & (c->pends_cap - 1)];
@@ -283,13 +288,15 @@ static bool is_blocked(const struct conn *c)
     return c->flags & (CONN_WAITS | CONN_CLOSE_AFTER_REPLY);
 }
 
-/* Who waits for a key may have much to write before it reads, or gives itself one on another connection. */
+/* A client in a blocking command is still read from. It may write much before it reads, or plan
+ * to unblock itself from another connection. */
 static bool is_read_on(const struct conn *c)
 {
     return unlikely(c->flags & CONN_WAIT_KEYS) && !conn__memory_is_short(c);
 }
 
-/* A request larger than the bound is read to its end: nothing of it can run before. */
+/* Pauses reading if much input is waiting. A single larger request is read to its end, since
+ * none of it can run before that. */
 static void pause_if_long(struct conn *c)
 {
     size_t waiting = c->in.len - c->in_done;
@@ -345,16 +352,16 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         }
         buf_add(&c->in, data, len);
         pause_if_long(c);
-        /* Bytes known to be useless yet: a large bulk is coming in pieces. */
+        /* A large bulk string is still arriving, so parsing would be futile. */
         if (c->consumed == 0 && c->in.len - c->in_done < c->parser.bytes_wanted) return;
     }
     conn__ready(c);
-    /* Blocked: settle must still move the view before the turn's buffers go back. */
+    /* A paused connection is not settled, so copy its input before the receive buffer is reused. */
     if (!(c->flags & CONN_READY)) copy_chunk(c);
 }
 
-/* A worker that opens its log turns its io several times without a pass, and each turn reuses the receive buffers. So until
- * the node serves, no request is parsed in place. */
+/* A worker that opens its WAL polls for I/O several times without running requests, and each
+ * poll reuses the receive buffers. So input is always copied until the node serves. */
 static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     on_data(s, data, len);
@@ -372,13 +379,13 @@ void conn__hear(struct conn *c, struct bytes text)
     on_data(&c->stream, text.data, text.len);
 }
 
-/* The peer sends no more. What it sent before is still run and answered, as Redis answers what it read
- * before the end; then the connection closes. */
+/* After EOF, the requests already received still run and are answered, as in Redis. Then the
+ * connection closes. */
 void conn__close_if_drained(struct conn *c)
 {
     if (block_outlasts_eof(c)) return;
     if ((c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE)) || conn_traits(c).blocks_elsewhere)
-        conn_close_now(c); /* nobody is there to be given what comes */
+        conn_close_now(c); /* A blocked client that has left must not be served an element. */
     else if (!(c->flags & (CONN_READY | CONN_WAITS)))
         conn_close_after_reply(c);
 }
@@ -436,7 +443,8 @@ __attribute__((flatten)) static inline void prepare(struct worker *w, struct con
         db_prefetch_slot(w->shard.ks, &rq->key);
 }
 
-/* The parser's text is good until its next error, which another connection of this batch may make. */
+/* Copies the parser's error text, which another connection's error in this batch would
+ * overwrite. */
 static const char *keep_text(struct arena *arena, const char *text)
 {
     size_t bytes = strlen(text) + 1;
@@ -450,7 +458,8 @@ bool conn__fill(struct worker *w, struct conn *c)
         .bulk_max = c->session.authenticated ? (int64_t)config.proto_max_bulk_len : BULK_UNAUTH_MAX,
         .authenticated = c->session.authenticated,
     };
-    /* Stalled in an earlier batch of this pass, and free again: first what was not run, from the next pass on. */
+    /* The connection stalled in an earlier batch of this iteration. Its skipped requests must
+     * run first, in the next iteration. */
     if (unlikely(c->parsed != c->consumed)) return true;
     if (unlikely(c->steps || c->unran > 0)) dispatch_begin_step(c);
     for (;;) {
@@ -468,8 +477,8 @@ bool conn__fill(struct worker *w, struct conn *c)
             c->drained = true;
             return true;
         case RESP_BAD:
-            queue(w, c)->bad =
-                keep_text(&w->args, c->parser.error); /* closes when its turn comes */
+            /* The connection closes when the batch reaches this entry. */
+            queue(w, c)->bad = keep_text(&w->args, c->parser.error);
             c->drained = true;
             return true;
         case RESP_DONE:
@@ -482,12 +491,13 @@ bool conn__fill(struct worker *w, struct conn *c)
         struct queued *q = queue(w, c);
         if (request.argc > 0) prepare(w, c, q, &request);
         if (unlikely(c->steps) && request.argc > 0 && dispatch_ends_step(w, c, &q->rq)) return true;
-        /* Limits may change with this very command. */
+        /* This command may authenticate, which changes the parser's limits for the next one. */
         if (unlikely(!c->session.authenticated)) return true;
     }
 }
 
-/* What is left is moved once for as many bytes as were run: of a hundred megabytes each pass takes a few. */
+/* Drops consumed input. The remainder is moved only once as many bytes have been consumed, so a
+ * backlog of 100 MB is not copied in every iteration. */
 static void consume(struct conn *c)
 {
     c->in_done += c->consumed;
@@ -578,14 +588,14 @@ static struct pend *push_pend(struct conn *c)
     return p;
 }
 
-/* Something that c has been told, or will be, is not safe in this shard's log. */
+/* True if a reply of c depends on something that is not yet safe in this shard's WAL. */
 static inline bool is_gated(const struct conn *c)
 {
     const struct shard *shard = &c->worker->shard;
     return unlikely(shard->waits) && c->gate_lsn > shard_released(shard);
 }
 
-/* What was written to `held` from start on leaves when all before it have. */
+/* Queues the bytes written to `held` from `start` on, behind all earlier replies. */
 static void hold_back(struct conn *c, size_t start)
 {
     struct pend *last = &c->pends[(c->pends_head + c->pends_count - 1) & (c->pends_cap - 1)];
@@ -609,7 +619,7 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
         bool drop = c->session.reply_mode == REPLY_OFF || c->session.reply_mode == REPLY_SKIP_THIS;
         if (c->session.reply_mode == REPLY_SKIP_NEXT) {
             c->session.reply_mode = REPLY_SKIP_THIS;
-            drop = true; /* CLIENT REPLY SKIP itself is silent */
+            drop = true; /* CLIENT REPLY SKIP itself has no reply. */
         } else if (c->session.reply_mode == REPLY_SKIP_THIS) {
             c->session.reply_mode = REPLY_ON;
         }
@@ -624,7 +634,8 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
     hold_back(c, start);
 }
 
-/* Answers that are under way, or wait for such, may be older: it comes behind them. Who waits for a key is told at once. */
+/* Replies in flight may be older than the push, so it queues behind them. A client in a blocking
+ * command gets it at once. */
 void conn_push_here(struct conn *c, struct bytes wire)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
@@ -640,7 +651,7 @@ void conn_push_here(struct conn *c, struct bytes wire)
 uint32_t conn_pend(struct conn *c, uint32_t parts, struct merge *merge)
 {
     struct pend *p = push_pend(c);
-    c->pends_shard = PENDS_MIXED; /* unless the caller knows better */
+    c->pends_shard = PENDS_MIXED; /* The caller may overwrite this with a single shard. */
     c->unran++;
     p->parts_left = parts;
     p->merge = merge;
@@ -673,12 +684,14 @@ static void has_run(struct conn *c, struct pend *p)
 void conn_ran(struct conn *c, uint32_t number)
 {
     struct pend *p = conn_pend_at(c, number);
-    if (p == NULL || p->merge != NULL || p->join != NULL) return; /* one of several */
+    /* A combined reply needs more than this one shard's part to have run. */
+    if (p == NULL || p->merge != NULL || p->join != NULL) return;
     has_run(c, p);
     if (c->unran == 0 && c->waits_runs) conn_unblock(c, CONN_WAIT_ORDER);
 }
 
-/* Its answer is in out, and so is all that only waited for it. */
+/* Pops the first placeholder, whose reply is already in `out`, and moves the ready replies
+ * behind it to `out`. */
 static void leave_head(struct conn *c)
 {
     c->pends_head++;
@@ -692,7 +705,7 @@ static void leave_head(struct conn *c)
         c->pends_count--;
     }
     c->held.len = 0;
-    /* A muted answer left nothing to send that would lead to the close. */
+    /* A muted reply leaves nothing to send, so trigger the flush that closes the connection. */
     if (unlikely(c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (c->flags & CONN_WAIT_ORDER) conn_unblock(c, CONN_WAIT_ORDER);
 }
@@ -742,7 +755,7 @@ void conn__dirty(struct conn *c)
     c->worker->dirty = c;
 }
 
-/* All that was owed is with the kernel. */
+/* Closes c once the kernel has all of its output. */
 static void end(struct conn *c)
 {
     if ((c->flags & CONN_TLS) && c->worker->stage != WORKER_STOPS && secure_say_goodbye(c)) return;
@@ -765,18 +778,21 @@ static bool is_over(const struct conn *c, enum client_class class, size_t bytes,
     return now - *since_ms > (int64_t)config.output_limit[class].soft_seconds * 1000;
 }
 
-/* What was pushed and what was asked for have limits of their own. So have replicas (replicas.c). */
+/* Push messages and replies have separate limits. Replicas are exempt from the limit on replies,
+ * because replication applies its own. */
 static bool over_output_limit(struct conn *c)
 {
     size_t bytes = conn_output_bytes(c);
-    if (c->pushed > bytes) c->pushed = bytes; /* the others have left */
+    /* Any pushes beyond the unsent output have already been sent. */
+    if (c->pushed > bytes) c->pushed = bytes;
     if (unlikely(c->pushed > 0) && is_over(c, CLIENT_PUBSUB, c->pushed, &c->pushed_since_ms))
         return true;
     return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) &&
            !conn_traits(c).replica;
 }
 
-/* A connection is dealt again when it is answered: it is in use then, and about to be at rest. */
+/* Makes c a candidate for moving to another worker. This happens when it gets a reply, because
+ * it is then in use and about to be idle. */
 COLD static void offer(struct conn *c)
 {
     struct worker *w = c->worker;
@@ -818,7 +834,8 @@ static void send_prefix(struct conn *c, size_t len)
     send(c);
 }
 
-/* What waits for the log stays where its marks are. */
+/* Moves a large `out` buffer to the queue of chunks. Gated output stays in `out`, where its
+ * marks refer to it. */
 static void set_aside(struct conn *c)
 {
     if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0 || c->far_from != FAR_NONE)
@@ -836,7 +853,7 @@ static void set_aside(struct conn *c)
     buf_init(&c->out, MEM_CONN);
 }
 
-/* Of a pipeline that always has an answer under way held would never become empty. */
+/* Compacts `held`. It would never empty for a pipeline that always has an answer in flight. */
 static void tidy_held(struct conn *c)
 {
     struct buf held;
@@ -852,7 +869,8 @@ static void tidy_held(struct conn *c)
     c->held = held;
 }
 
-/* Other shards will answer it soon: one send for all, as if they were one; but who asks without end gets answers, too. */
+/* True if the send should wait for answers that other shards will deliver soon, so that one send
+ * carries them all. The wait is bounded, so an endless pipeline still gets replies. */
 static bool is_answered_soon(struct conn *c)
 {
     if (c->due == 0 || c->out.len >= WRITE_BATCH_BYTES_MAX || c->pushed > 0 ||
@@ -884,8 +902,9 @@ void conn_flush(struct conn *c)
     if (unlikely(c->far_from - c->out_begin < may)) may = (size_t)(c->far_from - c->out_begin);
     if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
-        set_aside(
-            c); /* a fast reader's sends end within the pass, so none is ever seen in flight */
+        /* A fast reader's sends finish within the iteration, so the CONN_SENDING case above
+         * never splits its output. */
+        set_aside(c);
         take_piece(c);
         send(c);
     } else if (may > 0) {
@@ -913,7 +932,8 @@ static void on_sent(struct io_stream *s, int32_t err)
         dispatch_resend(c);
     else if ((c->flags & CONN_WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
         conn_unblock(c, CONN_WAIT_OUTPUT);
-    /* The room that a backlog leaves behind is not filled in one pass, which would put it all into one buffer. */
+    /* Lower the allowance as a backlog drains. Otherwise one iteration could refill all of it
+     * into a single buffer. */
     size_t left = conn_output_bytes(c),
            fits = OUT_PAUSE_BYTES + (left > OUT_PAUSE_BYTES ? left : 0);
     if (fits < c->output_fits) c->output_fits = fits;
@@ -948,7 +968,8 @@ void conn__durable(struct worker *w, uint64_t lsn)
     }
 }
 
-/* Whole replies, one error for each; pushes among them are no replies. */
+/* Appends one OUTCOME_UNKNOWN error to `out` for each reply in `replies`. Push messages are
+ * copied unchanged. */
 static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, struct buf *out)
 {
     static const char text[] = OUTCOME_UNKNOWN;
@@ -965,7 +986,7 @@ static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, stru
     }
 }
 
-/* Marks lie between whole replies. */
+/* Gate marks fall between whole replies, so the output can be split at one. */
 void conn__fail_output(struct conn *c)
 {
     uint64_t from = c->marks_count > 0 && c->open_end < c->far_from ? c->open_end : c->far_from;
@@ -984,7 +1005,8 @@ void conn__fail_output(struct conn *c)
     conn__dirty(c);
 }
 
-/* And those that wait in order behind another shard's: later nothing would know that they were gated. */
+/* Fails the gated replies that are held behind another shard's answer. Later, nothing would show
+ * that they had been gated. */
 static void fail_pends(struct conn *c, void *unused)
 {
     (void)unused;
@@ -1017,7 +1039,7 @@ void conn__fail_gated(struct worker *w)
 
 /* ---- once a second */
 
-/* A deep pipeline once made them long. */
+/* Frees the empty rings, which a deep pipeline may have made large. */
 static void shrink_rings(struct conn *c)
 {
     if (c->pends_count == 0 && c->pends_cap > 0) {
@@ -1032,7 +1054,8 @@ static void shrink_rings(struct conn *c)
     }
 }
 
-/* Others may have read their replies meanwhile. */
+/* Resumes a connection that waited for memory. Other clients may have read their replies
+ * meanwhile. */
 static void try_again(struct conn *c)
 {
     if (!conn_takes_output(c)) return;
@@ -1042,7 +1065,7 @@ static void try_again(struct conn *c)
         conn_unblock(c, CONN_WAIT_OUTPUT);
 }
 
-/* It is silent because it waits for the node, so `timeout` does not apply. */
+/* True if the client is silent because it waits for the node, so that `timeout` does not apply. */
 static bool waits_for_node(const struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
@@ -1069,7 +1092,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
-    if (conn_output_bytes(c) > 0) conn__dirty(c); /* soft limits */
+    if (conn_output_bytes(c) > 0) conn__dirty(c); /* The flush checks the soft output limits. */
     if (idle_ms < 1000) return;
     if (c->in.len == 0) buf_shrink(&c->in, IDLE_KEEP_BYTES);
     if (c->out.len == 0) buf_shrink(&c->out, IDLE_KEEP_BYTES);

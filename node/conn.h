@@ -1,4 +1,12 @@
-/* node/conn.h: a client's connection: input, order of replies, output. It may move to another worker while it is at rest. */
+/* node/conn.h: a client connection: its input, the order of its replies, and its output.
+ *
+ * A connection belongs to one worker, and only the thread that holds that worker's run token
+ * touches it. It may move to another worker while it is idle.
+ *
+ * Requests may finish out of order, because other shards run some of them. Each such request
+ * gets a placeholder (struct pend), and later replies queue behind it. A reply may also be
+ * gated. A gate is a commit wait: the reply stays in the output buffer until the WAL is safe up
+ * to the position that the reply depends on. */
 #ifndef MOON_NODE_CONN_H
 #define MOON_NODE_CONN_H
 
@@ -18,68 +26,84 @@ struct gather;
 struct far_mark;
 struct tls;
 
-/* One place in the order of replies. While an answer of another shard is outstanding, every later reply
- * of the connection waits behind it in `held`. */
+/* A placeholder in the connection's ordered queue of replies. While another shard's answer is
+ * outstanding, every later reply waits behind it in conn.held. */
 struct pend {
-    size_t off, len;     /* in conn.held, when ready */
-    uint32_t parts_left; /* 0: ready */
-    bool ran;            /* what answers has run, and waits for its log */
-    bool muted;          /* CLIENT REPLY OFF or SKIP was in force: the answer is dropped */
-    bool gated; /* ready, and when it was put here the own log was not safe up to conn.gate_lsn */
-    struct merge *merge;   /* several shards answer: how they become one reply; NULL: one answer */
-    struct gather *gather; /* reads of several shards (gather.c) */
-    struct join *join;     /* of an EXEC: its data commands, then what this shard says (multi.c) */
-    struct returned *returned; /* requests that other shards gave back (answer.c) */
+    size_t off, len;     /* Where the reply is in conn.held, once it is ready. */
+    uint32_t parts_left; /* Answers still outstanding; 0 when the reply is ready. */
+    bool ran;   /* The request has run, although its answer may still be waiting for the WAL. */
+    bool muted; /* CLIENT REPLY OFF or SKIP was in force, so the answer is dropped. */
+    /* When the reply was stored, this shard's WAL was not yet safe up to conn.gate_lsn. */
+    bool gated;
+    /* Combines the answers of several shards into one reply. NULL if one shard answers. */
+    struct merge *merge;
+    /* The optimistic multi-shard read that produces this reply (dispatch/gather.c). */
+    struct gather *gather;
+    /* Assembles the reply of an EXEC that includes connection commands (dispatch/multi.c). */
+    struct join *join;
+    /* Requests that other shards sent back without running them (dispatch/answer.c). */
+    struct returned *returned;
 };
-/* Output up to `end` (counted in bytes since the connection began) waits for the log to reach lsn. */
+/* Output up to `end` may be sent once the WAL is safe up to `lsn`. `end` counts bytes from the
+ * start of the connection. */
 struct gate_mark {
     uint64_t end, lsn;
 };
 
-/* Output that waits behind a send that takes long: in pieces, for one buffer would be copied as it grows. */
+/* A chunk of output queued behind a slow send. A single buffer would be copied each time it
+ * grew. */
 struct out_piece {
     struct out_piece *next;
     struct buf bytes;
 };
 
 enum conn_flag {
-    CONN_CLOSE_AFTER_REPLY = 1 << 0, /* QUIT, protocol error: send what is there, then close */
-    CONN_CLOSING = 1 << 1,           /* stream_close was called; waiting for on_gone */
-    CONN_WAIT_ORDER = 1 << 2,        /* not parsed until all earlier replies are there */
-    CONN_WAIT_ROOM = 1 << 3,         /* a mailbox was full or the disk is behind: see room_for */
-    CONN_WAIT_OUTPUT = 1 << 4, /* memory takes no more output, or requests were given back: not
-                                * parsed */
-    CONN_RECV_PAUSED = 1 << 5, /* io_stream_pause in force */
-    CONN_READY = 1 << 6,       /* in the worker's ready list */
-    CONN_DIRTY = 1 << 7,       /* in the worker's dirty list */
-    CONN_GATED = 1 << 8,       /* in the worker's gated list */
-    CONN_EOF = 1 << 9,         /* the peer will send no more */
+    /* After QUIT or a protocol error: send the remaining output, then close. */
+    CONN_CLOSE_AFTER_REPLY = 1 << 0,
+    CONN_CLOSING = 1 << 1,    /* The connection is closed; it is freed in on_gone(). */
+    CONN_WAIT_ORDER = 1 << 2, /* Parsing is paused until all earlier replies are ready. */
+    CONN_WAIT_ROOM = 1 << 3,  /* Backpressure from a full mailbox or a lagging WAL; see room_for. */
+    /* Parsing is paused: there is no memory for more output, or requests were sent back. */
+    CONN_WAIT_OUTPUT = 1 << 4,
+    CONN_RECV_PAUSED = 1 << 5, /* Receiving is paused by io_stream_pause(). */
+    CONN_READY = 1 << 6,       /* On the worker's ready list: it has input to parse. */
+    CONN_DIRTY = 1 << 7,       /* On the worker's dirty list: it has output to send. */
+    CONN_GATED = 1 << 8,       /* On the worker's gated list: output waits for the WAL. */
+    CONN_EOF = 1 << 9,         /* The client has closed its sending side. */
     CONN_UNIX = 1 << 10,
-    CONN_SENDING = 1 << 11,    /* `sending` is with the kernel */
-    CONN_UNHEARD = 1 << 12,    /* input was dropped, or will be, because the connection ends */
-    CONN_FIN = 1 << 13,        /* at a stop: all was sent, and the end of it */
-    CONN_MULTI = 1 << 14,      /* between MULTI and its end: commands are queued (multi.c) */
-    CONN_RAN = 1 << 15,        /* of a batch that stops here the last request did run */
-    CONN_TXN = 1 << 27,        /* between TXN BEGIN and its end (transaction/) */
-    CONN_WAIT_KEYS = 1 << 16,  /* in a blocking command (block.c): not parsed */
-    CONN_INSPECTED = 1 << 17,  /* its requests pass the last steps of admission: conn_review() */
-    CONN_WAIT_PAUSE = 1 << 18, /* CLIENT PAUSE (admin/pause.h): not parsed */
-    CONN_TLS = 1 << 19,        /* secure.h */
-    CONN_PEER = 1 << 20,       /* another node speaks for a client on it (proxy/) */
-    CONN_LOCAL = 1 << 21,      /* none of its requests is forwarded to another node */
-    CONN_LOADED = 1 << 22,     /* CONN_OFFLOADS, and the values of its whole batch were seen to */
-    CONN_COMMITS = 1 << 24,    /* its replies may wait for replicas or the lease: conn.may_send */
-    CONN_OFFLOADS = 1 << 28,   /* its requests may meet cold values: offload/offload.h */
-    CONN_WAIT_DISK = 1 << 29,  /* for such values, or for memory: not parsed */
+    CONN_SENDING = 1 << 11, /* The kernel is sending the `sending` buffer. */
+    CONN_UNHEARD = 1 << 12, /* Input was or will be discarded, because the connection is closing. */
+    CONN_FIN = 1 << 13,     /* During shutdown: all output and the FIN were sent. */
+    CONN_MULTI = 1 << 14,   /* Inside MULTI: commands are queued (dispatch/multi.c). */
+    /* The request that set skip_batch did run, so it must not be parsed again. */
+    CONN_RAN = 1 << 15,
+    CONN_TXN = 1 << 27,       /* Inside TXN BEGIN (txn/txn.c). */
+    CONN_WAIT_KEYS = 1 << 16, /* Parsing is paused by a blocking command (dispatch/block.c). */
+    /* Requests go through the optional last steps of admission; see conn_review(). */
+    CONN_INSPECTED = 1 << 17,
+    CONN_WAIT_PAUSE = 1 << 18, /* Parsing is paused by CLIENT PAUSE (admin/pause.h). */
+    CONN_TLS = 1 << 19,        /* The connection uses TLS (secure.h). */
+    CONN_PEER = 1 << 20,       /* Another node forwards a client's requests over it (proxy/). */
+    CONN_LOCAL = 1 << 21,      /* Its requests are never forwarded to another node. */
+    /* With CONN_OFFLOADS: the values for all its requests in this batch are loaded. */
+    CONN_LOADED = 1 << 22,
+    /* Replies may have to wait for replicas or for the lease; see conn.may_send. */
+    CONN_COMMITS = 1 << 24,
+    /* Its requests may need values that are on disk (offload/offload.h). */
+    CONN_OFFLOADS = 1 << 28,
+    /* Parsing is paused until offloaded values are loaded or memory is freed. */
+    CONN_WAIT_DISK = 1 << 29,
 };
-/* What is under way for a connection: requests of one shard (its number), or … */
+/* Describes a connection's requests in flight. A value below PENDS_NONE is the index of the one
+ * shard that runs them all. */
 enum pends_kind {
     PENDS_NONE = 252,
-    PENDS_TOGETHER = 253, /* writes over several, not sent yet (write_batch.c) */
-    PENDS_GATHERS = 254,  /* reads over several (gather.c) */
+    /* Writes to several shards that are about to be batched (dispatch/write_batch.c). */
+    PENDS_TOGETHER = 253,
+    PENDS_GATHERS = 254, /* Optimistic multi-shard reads (dispatch/gather.c). */
     PENDS_MIXED = 255,
 };
-/* Any of them: nothing of its input is parsed. */
+/* The connection's input is not parsed while any of these flags is set. */
 #define CONN_WAITS                                                                                 \
     (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_OUTPUT | CONN_WAIT_KEYS | CONN_WAIT_PAUSE |      \
      CONN_WAIT_DISK)
@@ -87,92 +111,108 @@ enum pends_kind {
 #define FAR_NONE UINT64_MAX
 
 struct conn {
-    struct io_stream stream; /* first: callbacks cast back */
+    struct io_stream stream; /* Must be first: I/O callbacks cast it back to the connection. */
     struct worker *worker;
-    uint32_t index; /* in the worker's table */
+    uint32_t index; /* Index in worker.conns. */
     uint32_t flags;
-    uint64_t id; /* CLIENT ID: unique in the process */
+    uint64_t id; /* The CLIENT ID, unique in the process. */
     struct session session;
-    /* Input: either a view into the receive buffer of this turn, or (left-overs, pieces) `in`. */
+    /* Input is either `chunk`, a view into this loop iteration's receive buffer, or `in`, which
+     * collects leftovers and requests that arrive in pieces. */
     struct buf in;
-    size_t
-        in_done; /* of `in`, from its begin: run in earlier passes, and not moved out of the way yet */
+    /* Bytes at the start of `in` that earlier iterations have run but not yet removed. */
+    size_t in_done;
     const uint8_t *chunk;
     size_t chunk_len;
-    size_t consumed; /* bytes of the input that are done */
-    size_t parsed;   /* … that are in the batch */
+    size_t consumed; /* Bytes of input whose requests have run or been dispatched. */
+    size_t parsed;   /* Bytes of input whose requests have been put into a batch. */
     struct resp_parser parser;
-    /* Output. */
+    /* Replies are appended to `out`. The kernel sends from `sending`. */
     struct buf out, sending;
-    struct out_piece *pieces, **pieces_tail; /* between the two */
+    struct out_piece *pieces, **pieces_tail; /* Output queued after `sending` and before `out`. */
     size_t pieces_bytes;
-    uint64_t write_batch_ns; /* output waits for other shards' answers since; 0: it does not */
-    uint64_t out_begin;      /* stream position of out.data[0] */
+    /* When output began to wait for other shards' answers, to share one send; otherwise 0. */
+    uint64_t write_batch_ns;
+    uint64_t out_begin; /* Offset of out.data[0] in the connection's output stream. */
     struct gate_mark *marks;
     uint32_t marks_head, marks_count, marks_cap;
-    uint64_t gate_lsn; /* newest position any reply so far depends on */
-    uint64_t open_end; /* with marks: output up to here may leave */
-    /* Output from this position on waits for the logs of other shards (dispatch/gate.c); FAR_NONE: none does. */
+    uint64_t gate_lsn; /* The highest WAL position that any reply so far depends on. */
+    /* While there are gate marks, output may be sent up to this stream offset. */
+    uint64_t open_end;
+    /* Output from this stream offset on waits for the WALs of other shards (dispatch/gate.c).
+     * FAR_NONE if no output does. */
     uint64_t far_from;
     struct far_mark *far_marks, *far_newest;
     struct conn *far_next;
-    int64_t soft_since_ms;   /* output over the soft limit since; 0: it is not */
-    size_t output_fits;      /* so much the memory took when it was looked at last */
-    size_t pushed;           /* bytes of pushes that have not left, at most (push.h) */
-    int64_t pushed_since_ms; /* they are over their soft limit */
-    /* Order. */
-    struct pend *pends; /* ring of pends_cap (power of two) */
+    int64_t soft_since_ms;   /* When the output exceeded its soft limit; 0 while it is below. */
+    size_t output_fits;      /* How much output may accumulate before memory is checked again. */
+    size_t pushed;           /* Upper bound on the unsent bytes of push messages (push.h). */
+    int64_t pushed_since_ms; /* When the push messages exceeded their soft limit. */
+    /* The queue of reply placeholders: a ring of pends_cap entries, a power of two. */
+    struct pend *pends;
     uint32_t pends_head, pends_count, pends_cap;
     struct buf held;
-    size_t held_bytes;   /* of it, what has not moved to out */
-    uint8_t pends_shard; /* all requests under way are on this one, or PENDS_MIXED */
-    bool steps;          /* parsed in steps (dispatch.c) */
-    uint8_t step_kind;   /* enum pends_kind of what it asks */
-    /* What other shards do for it (answer.c). */
-    uint32_t due; /* requests under way there */
-    /* Transactions over several shards (multishard.c); commands of its own shard that wait for some (wait.c). */
+    size_t held_bytes;   /* Bytes in `held` that have not yet moved to `out`. */
+    uint8_t pends_shard; /* The shard that runs all requests in flight, or PENDS_MIXED. */
+    bool steps; /* Input is parsed in steps, for `pipeline-order strict` (dispatch/dispatch.c). */
+    uint8_t step_kind; /* The enum pends_kind of the current step. */
+    uint32_t due;      /* Requests in flight on other shards (dispatch/answer.c). */
+    /* `txns` counts multi-shard transactions and reads in flight, and `txns_global` those that
+     * lock all keys. `multishard_window` limits `txns` (dispatch/multishard.c). `waits` counts
+     * commands that wait for key locks on this shard (dispatch/wait.c). */
     uint32_t txns, txns_global, multishard_window, waits;
-    uint64_t
-        alone_refused; /* of `commands`: the one that found no memory to have everything to itself */
-    struct gather *gathers, **gathers_tail; /* of the former, reads without intents (gather.c) */
+    /* The value of `commands` for the request that found no memory to lock all keys. */
+    uint64_t alone_refused;
+    /* Optimistic multi-shard reads in flight, oldest first (dispatch/gather.c). */
+    struct gather *gathers, **gathers_tail;
     uint32_t gathers_count;
-    uint32_t unran;  /* of the pends, those of which nobody told yet that they have run */
-    bool waits_runs; /* CONN_WAIT_ORDER is for these, not for the answers */
-    bool redoing;    /* one of them comes again, as the transaction at redo_pend */
+    uint32_t unran; /* Placeholders whose requests are not yet known to have run. */
+    /* CONN_WAIT_ORDER ends when `unran` reaches 0, without waiting for the answers. */
+    bool waits_runs;
+    /* An optimistic read is being retried as a transaction, for placeholder redo_pend. */
+    bool redoing;
     uint32_t redo_pend;
     bool is_gathered;
     struct conn *gathered_next;
-    uint32_t
-        returned_count; /* given back, to be sent again in this order before anything is parsed */
+    /* Requests that were sent back. They are resent in order before more input is parsed. */
+    uint32_t returned_count;
     uint32_t round;
-    size_t far_last;     /* size of the last counted answer */
-    uint64_t *far_bytes; /* counted answers by shard; NULL: none so far */
+    size_t far_last;     /* Size of the last large answer from another shard. */
+    uint64_t *far_bytes; /* Bytes of large answers received, by shard. NULL until the first one. */
     struct conn *ready_next, *dirty_next, *gated_next, *room_next;
-    uint8_t room_for;          /* CONN_WAIT_ROOM: as backpressure__wait() was told */
-    struct conn *touched_next; /* had input in this pass: settled at its end */
-    uint64_t
-        skip_batch; /* the rest of its requests in this batch are not run: parsed again later */
-    uint32_t pass_bytes, pass_commands; /* taken in this pass (admission) */
-    bool drained;                       /* all that can be parsed of the input is in the batch */
-    /* Moving (dispatch/balance.c): worker.deal when it was dealt last; whether it is in worker.leaving, and since when it is on its
-     * way to which worker. Other connections send to a pinned one by its place. */
+    uint8_t room_for; /* With CONN_WAIT_ROOM: the `wanted` argument of backpressure__wait(). */
+    /* Links the connections whose input is settled at the end of this loop iteration. */
+    struct conn *touched_next;
+    /* If this equals worker.batch_id, the connection's remaining requests in the batch are
+     * skipped and parsed again later. */
+    uint64_t skip_batch;
+    /* Input parsed in this loop iteration, which is capped for fairness. */
+    uint32_t pass_bytes, pass_commands;
+    bool drained; /* Every complete request of the input is in the batch. */
+    /* State for moving to another worker (dispatch/balance.c). `deal` is worker.deal as of the
+     * last assignment. `leaves` is set while the connection is on worker.leaving, and the
+     * leaves_* fields say where it goes and since when. A pinned connection never moves, because
+     * other connections address it by worker and index. */
     uint32_t deal;
     bool leaves, pinned;
     uint8_t leaves_for, leaves_passes;
     uint64_t leaves_since_ns;
     struct conn *leaving_next;
-    /* Facts for CLIENT LIST and limits. */
+    /* Used by CLIENT LIST and by timeouts. */
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
-    void *part[CONN_PARTS_COUNT]; /* part.h */
+    void *part[CONN_PARTS_COUNT]; /* Per-connection state of the modules (part.h). */
     /* With CONN_COMMITS: returns how many of the first `ready` bytes of `out` may be sent now. */
     size_t (*may_send)(struct conn *c, size_t ready);
-    void (*on_sent)(const struct conn *c); /* may be NULL */
-    bool inspected_for_now; /* CONN_INSPECTED has a reason that ends without notice */
-    bool in_exec; /* a command of the EXEC at exec_pend runs, the one at exec_element (multi.c) */
+    void (*on_sent)(const struct conn *c); /* Called after each completed send. May be NULL. */
+    /* CONN_INSPECTED is set for a temporary reason, so each request checks it again. */
+    bool inspected_for_now;
+    /* EXEC is running a connection command: element exec_element of the reply at placeholder
+     * exec_pend (dispatch/multi.c). */
+    bool in_exec;
     uint32_t exec_pend, exec_element;
     uint64_t commands, in_bytes, out_bytes;
-    uint64_t monitored; /* of `commands`: the last one that MONITOR told of */
+    uint64_t monitored; /* The value of `commands` for the last request that MONITOR reported. */
     char peer[64], local[64];
 };
 
@@ -181,7 +221,7 @@ static inline struct conn *call_conn(const struct call *c)
     return c->conn;
 }
 
-/* What the features have made of a connection. Each part fills in its own fields. */
+/* Describes how features use a connection. Each module fills in its own fields. */
 struct conn_traits {
     const char *user;
     bool monitor, replica, change_feed, blocks_elsewhere;
@@ -189,70 +229,84 @@ struct conn_traits {
     uint64_t tracking_target;
     bool subscriber;
     uint32_t channels, patterns, shard_channels;
-    bool all_inspected; /* every connection is, for now: by MONITOR or a pause */
+    /* MONITOR or CLIENT PAUSE is active, so every connection needs CONN_INSPECTED. */
+    bool all_inspected;
 };
-struct conn_traits conn_traits(const struct conn *c); /* too slow for the path of a plain request */
-/* Sets or clears CONN_INSPECTED. Call it when c begins or ends subscriptions or tracking, or enters a workspace. */
+/* Asks every module, which is too slow for the path of a plain request. */
+struct conn_traits conn_traits(const struct conn *c);
+/* Sets or clears CONN_INSPECTED. Call it when c starts or stops subscriptions or tracking, or
+ * enters a workspace. */
 void conn_review(struct conn *c);
-/* Call it when a part begins to report all_inspected. The end is noticed at each connection's next request. */
+/* Sets CONN_INSPECTED on all of w's connections. Call it when a module starts to report
+ * all_inspected. Each connection clears the flag at its first request after that has ended. */
 void conn_inspect_all(struct worker *w);
 
 static inline bool conn_is_peer(const struct conn *c)
 {
     return c->flags & CONN_PEER;
 }
-/* The client is on this machine. Its socket does not tell: the admin port passes on those of others. */
+/* True if the client is on this machine. It checks c->peer rather than the socket, because the
+ * admin port relays remote clients over local sockets. */
 bool conn_is_local(const struct conn *c);
-/* Closes as soon as what was written so far has been sent. */
+/* Closes the connection once the output written so far has been sent. */
 void conn_close_after_reply(struct conn *c);
-/* Closes at once, unsent output is lost. The memory lives until the kernel lets go. */
+/* Closes the connection at once and discards unsent output. The struct stays valid until the
+ * kernel has finished with its buffers. */
 void conn_close_now(struct conn *c);
-/* Bytes of output not yet taken by the kernel, held replies included. */
+/* Returns the bytes of output that the kernel has not yet taken, including held replies. */
 static inline size_t conn_output_bytes(const struct conn *c)
 {
     return c->out.len + c->sending.len + c->pieces_bytes + c->held_bytes;
 }
-/* Clients write whole pipelines before they read, so output is bounded by client-output-buffer-limit and by memory alone: may c
- * have more? Asked for each request, looked at for each megabyte. */
-bool conn__look_at_memory(struct conn *c); /* conn_memory.c */
+/* True if c may accumulate more output. Clients write whole pipelines before they read, so only
+ * client-output-buffer-limit and available memory bound the output. conn_takes_output() runs for
+ * each request, and checks memory once per megabyte of output. */
+bool conn__look_at_memory(struct conn *c); /* Defined in conn_memory.c. */
 bool conn__memory_is_short(const struct conn *c);
 static inline bool conn_takes_output(struct conn *c)
 {
     return likely(conn_output_bytes(c) <= c->output_fits) || conn__look_at_memory(c);
 }
-/* What was received and is not consumed. */
+/* Returns the received input, without what earlier loop iterations consumed. */
 static inline struct bytes conn_input(const struct conn *c)
 {
     if (c->chunk != NULL) return bytes_view(c->chunk, c->chunk_len);
     return bytes_view(c->in.data + c->in_done, c->in.len - c->in_done);
 }
-int64_t multi_queued(const struct conn *c);   /* -1: not in MULTI */
-uint32_t multi_watched(const struct conn *c); /* keys that it has asked WATCH for */
+int64_t multi_queued(const struct conn *c);   /* Commands queued in MULTI, or -1 outside MULTI. */
+uint32_t multi_watched(const struct conn *c); /* Number of keys passed to WATCH. */
 size_t multi_bytes(const struct conn *c);
 size_t conn_memory_bytes(const struct conn *c);
 
 /* ---- for worker.c and dispatch/ */
-struct conn *conn__open(struct worker *w, int fd, uint32_t kind); /* 0, CONN_UNIX or CONN_TLS */
-/* Right after conn__open() of a plain socket: c goes on with a TLS session that is ready, and owns it. */
+/* Creates a connection for a socket. `kind` is 0, CONN_UNIX or CONN_TLS. */
+struct conn *conn__open(struct worker *w, int fd, uint32_t kind);
+/* Gives c an established TLS session, which c then owns. Call it right after conn__open() of a
+ * plain socket. */
 void conn__adopt_tls(struct conn *c, struct tls *tls);
-/* c is at rest, and its stream is detached. The caller has the tokens of both workers. */
+/* Moves c to another worker. c must be idle with its stream detached, and the caller must hold
+ * the run tokens of both workers. */
 void conn__move(struct conn *c, struct worker *to);
-/* What secure.c has opened: text, good for the call, and the end of it. */
+/* secure.c delivers decrypted input and the end of input through these two functions. `text` is
+ * valid only during the call. */
 void conn__hear(struct conn *c, struct bytes text);
 void conn__hear_end(struct conn *c);
-void conn__ready(struct conn *c); /* has input that may be parsed */
-void conn__dirty(struct conn *c); /* has output to be sent at the end of the pass */
-/* Puts requests of c into the batch; false: the batch is full (c has more). */
+void conn__ready(struct conn *c); /* Queues c for parsing, unless it is paused or closing. */
+/* Queues c's output to be sent at the end of the loop iteration. */
+void conn__dirty(struct conn *c);
+/* Parses requests of c into the batch. Returns false if the batch filled up first. */
 bool conn__fill(struct worker *w, struct conn *c);
-/* End of pass: what was not consumed moves to c->in; views of this turn end. */
+/* Ends the loop iteration for c. Unconsumed input is copied to c->in, because the receive buffer
+ * is about to be reused. */
 void conn__settle(struct conn *c);
-/* After conn__settle(): stops reading from a peer that sends faster than its requests run, so that what
- * waits in memory stays bounded, or reads again. */
+/* Applies backpressure to the socket; call it after conn__settle(). It stops reading from a
+ * client that sends faster than its requests run, and resumes once the backlog has shrunk. */
 void conn__throttle(struct conn *c);
-/* After the end of its input: closes once nothing of it is left to be run. */
+/* After EOF from the client: closes c once none of its requests is left to run. */
 void conn__close_if_drained(struct conn *c);
-void conn_flush(struct conn *c); /* starts a send of what may leave */
-/* Where the next reply of c goes, in order; the reply writer is then finished with conn_reply_end. */
+void conn_flush(struct conn *c); /* Starts sending the output that is allowed to leave. */
+/* Returns a writer for c's next reply, placed so that replies stay in order. Finish it with
+ * conn_reply_end(). */
 static inline struct reply conn__reply_begin(struct conn *c, size_t *start_out)
 {
     struct buf *to = likely(c->pends_count == 0) ? &c->out : &c->held;
@@ -260,30 +314,35 @@ static inline struct reply conn__reply_begin(struct conn *c, size_t *start_out)
     return (struct reply){.out = to, .proto = c->session.proto};
 }
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start);
-/* A place in the order for an answer to come; returns its number. */
+/* Adds a placeholder for a reply that arrives later, and returns its number. */
 uint32_t conn_pend(struct conn *c, uint32_t parts, struct merge *merge);
-struct pend *conn_pend_at(struct conn *c, uint32_t number); /* NULL: gone */
-/* The answer of a place: moves everything that is in order now to out. */
+/* Returns NULL if that placeholder has left the queue. */
+struct pend *conn_pend_at(struct conn *c, uint32_t number);
+/* Fills a placeholder with its reply, and moves all replies that are now in order to `out`. */
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire);
-/* What will answer that place has run; the answer waits for a log. */
+/* Notes that a placeholder's request has run, while its answer still waits for a WAL. */
 void conn_ran(struct conn *c, uint32_t number);
-/* The answer of a place that is the next to leave may be written to out where it is, from `start` on. */
+/* If conn_is_next() is true, the placeholder heads the queue and its reply may be written
+ * directly to `out`. Then call conn_answered() with the offset at which the reply starts. */
 bool conn_is_next(struct conn *c, uint32_t number);
 void conn_answered(struct conn *c, size_t start);
-/* The log's durable position moved. */
+/* Releases the gated output of w's connections that waited for WAL positions up to lsn. */
 void conn__durable(struct worker *w, uint64_t lsn);
-/* What waits for the log will not become durable: each such reply becomes OUTCOME_UNKNOWN. */
+/* The reply that replaces a gated reply whose WAL records will not become durable.
+ * conn__fail_gated() makes this replacement on all of w's connections. */
 #define OUTCOME_UNKNOWN                                                                            \
     "-IOERR the log failed while this was being written: its outcome is unknown\r\n"
 void conn__fail_gated(struct worker *w);
-void conn__fail_output(
-    struct conn *c); /* the same for one connection, whichever log it waits for */
-void conn__cron(struct conn *c, int64_t now_ms); /* timeouts, buffers of idle connections */
-/* Reads again after WAIT_ROOM or WAIT_ORDER. */
+/* Replaces c's gated replies with OUTCOME_UNKNOWN, whichever WAL they wait for. */
+void conn__fail_output(struct conn *c);
+/* Applies timeouts and shrinks idle buffers, once a second. */
+void conn__cron(struct conn *c, int64_t now_ms);
+/* Clears one of the CONN_WAITS flags, and resumes parsing if no other is set. */
 void conn_unblock(struct conn *c, uint32_t flag);
 
 /* ---- stop.c */
-/* All that is owed to c is with the kernel, and the node stops: FIN when it is time, and the end. */
+/* During shutdown, once the kernel has all of c's output: sends the FIN, provided that the WALs
+ * are already closed. */
 void stop__farewell(struct conn *c);
 
 #endif

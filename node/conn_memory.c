@@ -1,6 +1,7 @@
-/* How much of the memory connections may have together. Clients write whole pipelines before they read a reply, so what
- * they did not read is kept, as Redis keeps it, while there is memory for it: a quarter of what the process may have. Over
- * that, who has more than a little unread is not run until others have read, or it is closed (client-write-timeout-ms). */
+/* Bounds the memory of all connections together, checked by each worker. Clients write whole
+ * pipelines before they read, so unread replies are kept, as in Redis, up to a quarter of the
+ * process's memory. Beyond that, a client with much unread output is paused until others have
+ * read theirs, or is closed after client-write-timeout-ms. */
 #include "node/conn_memory.h"
 
 #include <stdio.h>
@@ -18,7 +19,7 @@ static void lower(uint64_t *most, uint64_t to)
     if (to < *most) *most = to;
 }
 
-/* Of the container; "max", or a huge number: none. */
+/* Applies the limit in a cgroup file. "max" or a huge number means no limit. */
 static void read_limit(uint64_t *most, const char *path)
 {
     unsigned long long bytes;
@@ -34,7 +35,8 @@ static void rlimit(uint64_t *most, int of)
     if (getrlimit(of, &l) == 0 && l.rlim_cur != RLIM_INFINITY) lower(most, l.rlim_cur);
 }
 
-/* The limit of the process's own cgroup, or of one above it: systemd's MemoryMax is not at the root. `path` is shortened. */
+/* Applies the limits of the process's cgroup and of all its ancestors, since systemd's MemoryMax
+ * is not at the root. Modifies `path`. */
 static void read_cgroup(uint64_t *most, const char *mount, char *path, const char *file)
 {
     char name[512];
@@ -73,7 +75,7 @@ static uint64_t read_memory_bytes(void)
     return most;
 }
 
-/* Limits may be changed while the process runs. */
+/* The limits are reread because they can change while the process runs. */
 uint64_t process_memory_bytes(int64_t now_ms)
 {
     static _Thread_local uint64_t most;

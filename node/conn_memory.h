@@ -1,11 +1,12 @@
-/* node/conn_memory.h: how much memory the process may have. */
+/* node/conn_memory.h: how much memory the process may use. Any thread may call these functions. */
 #ifndef MOON_NODE_CONN_MEMORY_H
 #define MOON_NODE_CONN_MEMORY_H
 
 #include <stdint.h>
 
 uint64_t machine_memory_bytes(void);
-/* The least of machine, container and rlimits, read once a second. Any thread; now_ms: the wall clock. */
+/* Returns the smallest of physical memory, the cgroup limit and the rlimits. The value is cached
+ * for a second; now_ms is the wall clock. */
 uint64_t process_memory_bytes(int64_t now_ms);
 
 #endif

@@ -1,5 +1,6 @@
-/* Listeners: TCP addresses and the Unix socket. Worker 0 accepts and deals the connections to the active workers in turn,
- * so that a few connections spread evenly (SO_REUSEPORT would deal by hash). */
+/* Listeners for the TCP addresses and the Unix socket. Worker 0 accepts connections and assigns
+ * them to the active workers round robin. That spreads even a few connections evenly, which
+ * SO_REUSEPORT's hashing would not. */
 #include <grp.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,12 +14,12 @@
 struct door {
     struct io_listener listener;
     int fd;
-    uint32_t kind; /* of its connections: 0, CONN_UNIX or CONN_TLS */
+    uint32_t kind; /* Kind of its connections: 0, CONN_UNIX or CONN_TLS. */
     bool accepts;
 };
 static struct door doors[4 * CONFIG_BIND_MAX + 1];
 static uint32_t doors_count;
-static bool accepting; /* worker 0 */
+static bool accepting; /* Worker 0 has started to accept. */
 static uint32_t next_worker;
 
 static const char max_clients_error[] = "-ERR max number of clients reached\r\n";
@@ -31,7 +32,8 @@ static const char protected_error[] = "-DENIED Moon is running in protected mode
                                       "addresses to listen on with 'bind' and set 'protected-mode "
                                       "no' if your network is trusted.\r\n";
 
-/* Best effort: the peer is being turned away. Who expects TLS could not read it. */
+/* Sends the error if possible, and closes the socket. A TLS client gets no text, since it could
+ * not read it. */
 static void refuse(const struct door *d, int fd, const char *text, size_t len)
 {
     ssize_t ignored = d->kind == CONN_TLS ? 0 : write(fd, text, len);
@@ -39,7 +41,7 @@ static void refuse(const struct door *d, int fd, const char *text, size_t len)
     (void)close(fd);
 }
 
-/* False: it was turned away. */
+/* Applies maxclients and protected mode. Returns false if the socket was refused and closed. */
 static bool admits(const struct door *d, int fd)
 {
     struct worker *w = worker_self();
@@ -73,7 +75,8 @@ void listen_take_dealt(struct worker *of)
     }
 }
 
-/* Clients of a proxy port cannot move later, so they are spread whatever the load is. */
+/* Picks the worker for a new connection. Clients of a proxy port cannot move later, so with such
+ * a port all usable workers get connections, whatever the load. */
 static struct worker *next_in_turn(void)
 {
     uint32_t count = atomic_load_explicit(&node.active, memory_order_relaxed);
@@ -98,7 +101,8 @@ static void on_accept(struct io_listener *l, int fd)
     reactor_wake(&to->shard.reactor);
 }
 
-/* While a script holds this thread those who come stay here: they want to end it, and others may be waiting for this shard. */
+/* While a script occupies this thread, new connections stay here. They may want to kill the
+ * script, and other workers may be stuck waiting for this shard. */
 void listen_take_now(void)
 {
     for (uint32_t i = 0; i < doors_count; i++) {
@@ -109,13 +113,13 @@ void listen_take_now(void)
     }
 }
 
-/* At the start: how long the listener of a node that was killed just before may be left. */
+/* At startup, wait this long for the listener of a just-killed node to go away. */
 #define BIND_WAIT_MS 2000u
 
 static bool bind_tcp(const char *address, uint32_t port, uint32_t kind, uint32_t wait_ms)
 {
     if (port == 0) return true;
-    /* "-::*": no error if the address is not there (Redis). */
+    /* As in Redis, a leading '-' ("-::*") makes the address optional. */
     bool optional = address[0] == '-';
     int fd =
         sock_listen_tcp_wait(address + optional, (uint16_t)port, (int)config.tcp_backlog, wait_ms);
@@ -184,8 +188,8 @@ bool listen__open(struct worker *w)
 static void close_doors(struct worker *w, bool tcp_only)
 {
     uint32_t kept = 0;
-    while (kept < doors_count && tcp_only &&
-           doors[kept].kind == CONN_UNIX) /* bound first: it stays there */
+    /* The Unix socket was bound first, and stays open. */
+    while (kept < doors_count && tcp_only && doors[kept].kind == CONN_UNIX)
         kept++;
     for (uint32_t i = kept; i < doors_count; i++)
         if (doors[i].accepts)
@@ -201,7 +205,7 @@ void listen__close(struct worker *w)
     if (config.unixsocket[0] != 0) (void)unlink(config.unixsocket);
 }
 
-/* The new addresses may cover the old ones, so those are given up first. */
+/* The new addresses may overlap the old ones, so the old listeners close first. */
 bool listen_again(struct worker *w)
 {
     close_doors(w, true);

@@ -1,5 +1,6 @@
-/* The process: settings → sockets → shards → data (load.c); the reverse at the end. The main thread itself
- * only checks the logs and waits for signals. */
+/* The main thread. It reads the settings, binds the sockets, starts the shards and loads the
+ * data (persistence/load.c), and undoes these steps in reverse at shutdown. In between it only
+ * waits for signals. */
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -44,22 +45,24 @@ static int fail_config(struct buf *why)
     return 1;
 }
 
-/* Whether the shards keep to CPUs of their own, and to which. A node that does not fill the machine all the time leaves that to
- * the kernel: the second one on it would else get the same CPUs while others idle. */
+/* Decides whether to pin the shards to CPUs, and to which. A node that does not always use the
+ * whole machine leaves placement to the kernel. Otherwise a second node would pick the same CPUs
+ * while others idle. */
 static bool choose_cpus(cpu_set_t *cpus)
 {
     bool asked = config.server_cpulist[0] != 0;
     bool fills = config.threads == THREADS_ALL && node.shards == (uint32_t)CPU_COUNT(cpus);
     if (!asked && (node.shards == 1 || !fills)) return false;
     if (asked && !cpu_parse_list(config.server_cpulist, cpus))
-        return false; /* never: it was checked */
+        return false; /* Unreachable: the setting was validated. */
     if (cpu_may_choose()) return true;
     if (asked)
         log_warning("start", "server-cpulist: a filter of system calls forbids to choose CPUs");
     return false;
 }
 
-/* Shard i of n gets every n-th CPU from the i-th on; shards beyond the CPUs share them all. */
+/* Shard i of n gets every n-th CPU, starting at the i-th. With more shards than CPUs, all shards
+ * share all CPUs. */
 static void pin(pthread_t thread, uint32_t index, const cpu_set_t *cpus)
 {
     cpu_set_t own = *cpus;
@@ -120,7 +123,8 @@ static void write_pid_file(void)
     (void)fclose(f);
 }
 
-/* Rings cost locked memory: the first shards may have one and the last ones not. */
+/* io_uring needs locked memory, so the first shards may get a ring while the last fall back to
+ * epoll. */
 static void name_io(void)
 {
     uint32_t epolls = 0;
@@ -132,7 +136,8 @@ static void name_io(void)
         log_warning("start", "%u of %u shards use epoll: %s", epolls, node.shards, why);
 }
 
-/* Starts the threads; false: why was logged, all have ended. */
+/* Starts the worker threads. On failure the reason has been logged, all threads have ended, and
+ * it returns false. */
 static bool start_shards(cpu_set_t *cpus)
 {
     static struct worker_start starts[SHARDS_MAX];
@@ -151,7 +156,7 @@ static bool start_shards(cpu_set_t *cpus)
             .worker = node.workers[i], .made = &made, .checked = &checked, .go = &go};
         if (pthread_create(&node.workers[i]->thread, NULL, worker_main, &starts[i]) != 0) {
             log_warning("start", "cannot create thread %u of %u", i, node.shards);
-            exit(1); /* the barriers count on all */
+            exit(1); /* The started threads would wait at the barrier forever. */
         }
         if (pinned) pin(node.workers[i]->thread, i, cpus);
     }
@@ -171,7 +176,8 @@ static void stop_shards(void)
     join_all();
 }
 
-/* Settings are not read again (CONFIG SET changes them), the log file is looked for at once. */
+/* Handles SIGHUP, which only reopens the server log. Settings are changed with CONFIG SET
+ * instead. */
 static void reload(void)
 {
     notify_service("RELOADING=1\nMONOTONIC_USEC=%llu",
@@ -193,11 +199,13 @@ static void wait_for_stop(const sigset_t *signals)
     bool saves = false;
     for (;;) {
         int signal_number = sigtimedwait(signals, NULL, &look);
-        if (saves) /* a service manager would end it meanwhile */
+        if (saves) /* Keep the service manager from killing the process while it saves. */
             notify_service("STATUS=Saving all keys\nEXTEND_TIMEOUT_USEC=%u", SAVE_PATIENCE_US);
         if (signal_number == SIGHUP) reload();
         if (signal_number != SIGINT && signal_number != SIGTERM) {
-            log_follow(); /* also when nobody logs: a file deleted after a rotation holds its space */
+            /* Check even when nothing is logged: an open log file that was rotated and deleted
+             * still uses disk space. */
+            log_follow();
             continue;
         }
         const char *name = signal_number == SIGINT ? "SIGINT" : "SIGTERM";
@@ -226,7 +234,7 @@ static sigset_t block_signals(void)
 
 static void log_ready(void)
 {
-    config_lock(); /* clients may be setting them already */
+    config_lock(); /* Clients may already be running CONFIG SET. */
     log_notice("start", "%u shard%s, %s, %s; data in %s", node.shards, node.shards == 1 ? "" : "s",
                node.io_name,
                !config.appendonly                       ? "appendonly no"
@@ -257,7 +265,7 @@ static void init_node(cpu_set_t *usable)
     commands_init();
 }
 
-/* Only in builds for tests. */
+/* In test builds, enables the deliberate bugs that MOON_PLANT names. */
 static bool plant_mistakes(void)
 {
 #ifdef MOON_TEST
@@ -291,7 +299,8 @@ static bool bind_ports(void)
     return true;
 }
 
-/* Runs from the start of the workers to their end. False: the data could not be loaded. */
+/* Loads the data, serves until shutdown and stops the workers. Returns false if the data could
+ * not be loaded. */
 static bool serve(struct io *io, const sigset_t *signals)
 {
     bool loaded = true, failed = false;
@@ -320,7 +329,8 @@ int main(int argc, char **argv)
     struct buf why;
     buf_init(&why, MEM_NODE);
     if (!config_load(argc, argv, &why) || !load_keys(&why)) return fail_config(&why);
-    if (!config.check_log && !enter_dir()) return 1; /* a relative logfile lies there, too */
+    /* Change directory first, because a relative logfile path is relative to it. */
+    if (!config.check_log && !enter_dir()) return 1;
     if (!log_open(config.logfile, config.loglevel, config.log_format)) {
         (void)fprintf(stderr, "moon: cannot open the log file %s: %s\n", config.logfile,
                       strerror(errno));

@@ -1,5 +1,6 @@
-/* node/node.h: the process: its settings, its workers (one per shard), its command registry. One struct
- * node per process, filled by main.c, alive until exit. */
+/* node/node.h: state of the whole process, shared by all threads: its workers (one per shard),
+ * its startup progress and its role. There is one struct node. main.c fills it in, and it lives
+ * until exit. */
 #ifndef MOON_NODE_NODE_H
 #define MOON_NODE_NODE_H
 
@@ -12,37 +13,42 @@
 
 struct worker;
 
-/* How far the start is: load.c. */
+/* The phases of startup, in order (persistence/load.c). */
 enum node_phase {
     NODE_CHECKS,
     NODE_REPLAYS,
     NODE_OPENS,
-    NODE_IMPORTS, /* keys of redis-server's files; then commands */
+    /* Imports keys from redis-server's files. NODE_FOLLOWS then replays their commands. */
+    NODE_IMPORTS,
     NODE_FOLLOWS,
     NODE_SERVES
 };
-/* Reasons to refuse requests (replication/role.h). They are one word, so a primary without any pays for one test. */
+/* Reasons to refuse requests (replication/role.h). They share one word, so a primary with none
+ * of them pays for a single test. */
 enum role_limit {
-    ROLE_STARTING = 1 << 0,     /* node_loading() may be true */
-    ROLE_REPLICA = 1 << 1,      /* by role_set_replica() */
-    ROLE_LOADING = 1 << 2,      /* a full sync replaces the data: LOADING */
-    ROLE_LINK_DOWN = 1 << 3,    /* MASTERDOWN, under `replica-serve-stale-data no` */
-    ROLE_FEW_REPLICAS = 1 << 4, /* NOREPLICAS, by role_count_replicas() */
-    ROLE_BUSY = 1 << 5,         /* a script is over busy-reply-threshold: BUSY */
+    ROLE_STARTING = 1 << 0,     /* node_loading() may be true. */
+    ROLE_REPLICA = 1 << 1,      /* Set by role_set_replica(). */
+    ROLE_LOADING = 1 << 2,      /* A full sync is replacing the data, so clients get LOADING. */
+    ROLE_LINK_DOWN = 1 << 3,    /* Clients get MASTERDOWN under `replica-serve-stale-data no`. */
+    ROLE_FEW_REPLICAS = 1 << 4, /* Writes get NOREPLICAS; set by role_count_replicas(). */
+    /* A script or query has exceeded busy-reply-threshold, so clients get BUSY. */
+    ROLE_BUSY = 1 << 5,
 };
-/* Signals of main's waits: the two that stop, and this one, by which workers ring. */
+/* Workers send this signal to wake the main thread while the data loads. */
 #define LOAD_BELL SIGUSR1
 #define STAGING_FIRST_DB (DATABASES_MAX / 2)
 struct node_load {
-    _Atomic uint32_t phase;        /* enum node_phase */
-    _Atomic uint32_t workers_done; /* with the phase */
-    atomic_bool failed;            /* a worker could not */
+    _Atomic uint32_t phase;        /* An enum node_phase. */
+    _Atomic uint32_t workers_done; /* Workers that have finished the current phase. */
+    atomic_bool failed;            /* A worker failed to load its data. */
     int64_t start_wall_us;
-    _Atomic uint64_t file_bytes, checked_bytes; /* main checks the logs */
-    _Atomic uint64_t replay_bytes;              /* what each worker reads of them */
-    _Atomic uint64_t units;                     /* that the logs held */
-    const char *source;                         /* main: what is read now */
-    /* A full sync is being loaded; it uses the databases from STAGING_FIRST_DB on (replication/psync/staging.h). */
+    /* Progress of the main thread's check of the WAL files. */
+    _Atomic uint64_t file_bytes, checked_bytes;
+    _Atomic uint64_t replay_bytes; /* Bytes of WAL that each worker has to read. */
+    _Atomic uint64_t units;        /* Number of WAL records found. */
+    const char *source;            /* Names what is being read now. Main thread only. */
+    /* A full sync is being loaded. It is staged in the databases from STAGING_FIRST_DB on
+     * (replication/psync/staging.h). */
     atomic_bool syncs, stages;
 };
 
@@ -50,31 +56,35 @@ struct node {
     struct shard_shared shared;
     struct worker *workers[SHARDS_MAX];
     uint32_t shards;
-    struct journal_set *journal_set; /* NULL: appendonly no */
-    struct journal_track *track;     /* the cut over all logs; NULL: one shard, or no log */
+    struct journal_set *journal_set; /* The WALs of all shards. NULL under `appendonly no`. */
+    /* Tracks the cut over all WALs. NULL with one shard or without a WAL. */
+    struct journal_track *track;
     int64_t start_wall_us;
-    uint64_t start_bytes; /* memory in use before any data */
+    uint64_t start_bytes; /* Memory in use before any data was loaded. */
     char run_id[41];
-    char executable[256], config_file[256]; /* config_file empty: none */
-    char dir[256];                          /* data directory, absolute */
+    char executable[256], config_file[256]; /* config_file is empty if there is none. */
+    char dir[256];                          /* Absolute path of the data directory. */
     _Atomic uint64_t next_client_id;
-    _Atomic uint32_t clients; /* connected, all shards */
-    _Atomic int32_t blocked;  /* of them, in a blocking command */
-    atomic_bool cron_paused;  /* DEBUG PAUSE-CRON */
+    _Atomic uint32_t clients; /* Connected clients on all workers. */
+    _Atomic int32_t blocked;  /* Clients that wait in a blocking command. */
+    atomic_bool cron_paused;  /* Set by DEBUG PAUSE-CRON. */
     struct node_load load;
-    /* Clients are dealt to so many workers, from the first on (dispatch/balance.c). */
+    /* Connections are spread over the first `active` workers (dispatch/balance.c). */
     _Atomic uint32_t active;
-    uint32_t cpus; /* that the process may use */
-    /* The questions to all workers that are in flight. No connection moves meanwhile, or it could be missed. */
+    uint32_t cpus; /* Number of CPUs that the process may use. */
+    /* Number of worker_everywhere() calls in flight. No connection moves meanwhile, because such
+     * a call could miss it. */
     _Alignas(64) _Atomic uint32_t asking;
-    _Alignas(64) _Atomic uint64_t monitors; /* bits: workers with a client in MONITOR */
-    _Alignas(64) _Atomic uint64_t
-        tickets; /* every transaction over several shards takes one: multishard.c */
-    _Alignas(64) _Atomic uint32_t role_limits; /* enum role_limit */
+    _Alignas(64) _Atomic uint64_t monitors; /* Mask of the workers that have a client in MONITOR. */
+    /* Issues the tickets that order multi-shard transactions (dispatch/multishard.c). */
+    _Alignas(64) _Atomic uint64_t tickets;
+    _Alignas(64) _Atomic uint32_t role_limits; /* Bits of enum role_limit. */
     _Alignas(64) atomic_bool stopping;
-    _Atomic uint32_t stop_quiet, stop_logs; /* workers that have taken that step: stop.c */
-    const char *io_name;                    /* of the shards: "io_uring", "epoll" or both */
-    const char *_Atomic why_epoll;          /* static text; NULL: no shard had to take it */
+    /* Workers that have finished their requests, and that have closed their WALs (stop.c). */
+    _Atomic uint32_t stop_quiet, stop_logs;
+    const char *io_name; /* The I/O backend of the shards: "io_uring", "epoll" or both. */
+    /* Why a shard fell back to epoll, as static text. NULL if none did. */
+    const char *_Atomic why_epoll;
 };
 extern struct node node;
 
@@ -88,13 +98,14 @@ static inline uint64_t shards_all(void)
     return UINT64_MAX >> (64 - node.shards);
 }
 
-/* Asks the process to stop (SHUTDOWN, SIGTERM). Any thread. */
+/* Asks the process to shut down, for SHUTDOWN or SIGTERM. Any thread may call it. */
 void node_stop(void);
-/* Ends the process at once, for a thread of it never will. What was answered is kept, what is under way is lost as a whole. */
+/* Exits now: a thread is stuck, so a clean shutdown would hang. Acknowledged writes survive, and
+ * the stuck thread's unfinished work is lost as a whole. */
 COLD void node_abandon(const char *why) __attribute__((noreturn));
-/* Sends a signal to the main thread, which waits for some. */
+/* Sends a signal to the main thread, which spends its time waiting for signals. */
 void node_ring(int signal_number);
-/* The data is not all there yet. Any thread. */
+/* True while the data is still loading. Any thread may call it. */
 static inline bool node_loading(void)
 {
     return atomic_load_explicit(&node.load.phase, memory_order_relaxed) != NODE_SERVES;

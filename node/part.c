@@ -1,4 +1,5 @@
-/* The list of parts, and for the steps of a pass the functions of those who have them. */
+/* The list of modules (part.h). At startup the main thread collects their frequent hooks into
+ * part_steps, so the event loop calls only those that exist. */
 #include "node/part.h"
 
 #include "node/config/config.h"
@@ -31,13 +32,13 @@ void part_join(const struct worker_part *part)
     all_parts[parts_count++] = part;
 }
 
-/* Appends what p has of a step. */
+/* Appends module p's hook to the list of that name, if p has the hook. */
 #define LIST(step)                                                                                 \
     do {                                                                                           \
         if (p->step != NULL) part_steps.step[n.step++] = p->step;                                  \
     } while (0)
 
-/* Takes the admission steps that p has. */
+/* Installs the admission steps that module p supplies. */
 #define TAKE(steps)                                                                                \
     for (size_t stage = 0; stage < COUNT_OF(p->steps); stage++) {                                  \
         assert(p->steps[stage] == NULL || part_steps.steps[stage] == NULL);                        \

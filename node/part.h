@@ -1,12 +1,16 @@
-/* node/part.h: parts: how the core of the node calls features without including them. A part is a table of
- * hooks, and states on each worker and connection that nobody else looks into, joined by one line in parts.def:
+/* node/part.h: how the core of the node calls features without including their headers.
  *
- *   struct pubsub { … };                                            // pubsub.c
- *   const struct worker_part pubsub_part = {.state_bytes = sizeof(struct pubsub), .conn_closed = leave_channels};
+ * A part is a module: a table of hooks, plus private state on each worker and connection. One
+ * line in parts.def registers it:
+ *
+ *   struct pubsub { … };
+ *   const struct worker_part pubsub_part = {.state_bytes = sizeof(struct pubsub),
+ *                                           .conn_closed = leave_channels};
  *   … struct pubsub *p = part_state(w, pubsub); …
  *
- * A step costs an indirect call for those who have it, once per pass. What must cost less, or belongs between two other
- * steps, is a callback that the feature sets only while it is needed (conn.may_send, dispatch_feed). */
+ * A pass is one iteration of a worker's event loop. Each pass hook costs one indirect call per
+ * iteration. A hook that must be cheaper, or must run at some other point, is a callback that
+ * the feature sets only while it needs it (conn.may_send, dispatch_feed). */
 #ifndef MOON_NODE_PART_H
 #define MOON_NODE_PART_H
 
@@ -29,28 +33,33 @@ typedef void part_step(struct worker *w);
 typedef bool part_asks(const struct worker *w);
 typedef void part_conn(struct conn *c);
 
-/* The steps that a client's request passes, in this order, each on the condition given. Exactly one part supplies each step. It
- * returns false if the request goes no further: it was answered or forwarded, or it waits (conn.skip_batch). */
+/* The admission steps of a client's request, in order. Each runs only on the condition given,
+ * and exactly one module supplies it. A step returns false if the request goes no further,
+ * because it was answered, was forwarded, or has to wait (conn.skip_batch). */
 enum admit_stage {
-    ADMIT_TXN,     /* CONN_TXN; the step admits the request itself, and true runs it as outside */
-    ADMIT_UNKNOWN, /* the registry has no such command; true: the step has set its spec */
-    ADMIT_ADD_ID,  /* CMD_NEEDS_ID; the arity is checked after this */
-    ADMIT_ADD_FIELDS, /* CMD_NEEDS_FIELDS; likewise */
-    ADMIT_WORKSPACE,  /* ACCESS_SCOPED; later steps see the key names that the workspace gives */
-    ADMIT_RIGHTS,     /* the user is restricted */
-    ADMIT_ROUTE,   /* cluster mode; the step calls admit_locally() for a request that stays here */
-    ADMIT_ROLE,    /* role_is_limited() */
-    ADMIT_OFFLOAD, /* CONN_OFFLOADS */
-    ADMIT_SUBSCRIBED, /* CONN_INSPECTED, from here to ADMIT_MONITOR */
+    /* With CONN_TXN. The step does all admission itself; true runs the request as outside a TXN. */
+    ADMIT_TXN,
+    /* If the registry has no such command. True means that the step has set the spec. */
+    ADMIT_UNKNOWN,
+    ADMIT_ADD_ID,     /* With CMD_NEEDS_ID, before the arity is checked. */
+    ADMIT_ADD_FIELDS, /* With CMD_NEEDS_FIELDS, before the arity is checked. */
+    ADMIT_WORKSPACE,  /* With ACCESS_SCOPED. Later steps see key names with the workspace prefix. */
+    ADMIT_RIGHTS,     /* If the user has ACL restrictions. */
+    /* In cluster mode. The step calls admit_locally() for a request that this node serves. */
+    ADMIT_ROUTE,
+    ADMIT_ROLE,       /* If role_is_limited(). */
+    ADMIT_OFFLOAD,    /* With CONN_OFFLOADS. */
+    ADMIT_SUBSCRIBED, /* This step and those up to ADMIT_MONITOR run with CONN_INSPECTED. */
     ADMIT_PAUSE,
     ADMIT_PUSHES,
     ADMIT_TRACKING,
     ADMIT_MONITOR,
-    ADMIT_SLICES, /* the request is about to run on every shard */
+    ADMIT_SLICES, /* If the request is about to run on every shard. */
     ADMIT_STAGES
 };
 typedef bool admit_step(struct conn *c, struct request *rq);
-/* The same for a command that a script calls; commands of an EXEC pass CALL_TRACKING only. A step returns NULL or the error. */
+/* The admission steps of a command that a script calls. Commands inside EXEC go through
+ * CALL_TRACKING only. A step returns NULL, or the error that refuses the command. */
 enum call_stage {
     CALL_RIGHTS,
     CALL_DATABASE,
@@ -62,65 +71,90 @@ enum call_stage {
 };
 typedef const char *call_step(struct worker *w, const struct request *rq, bool script_wrote);
 
-/* Hooks run on the worker's thread unless their comment says otherwise. A hook that is NULL is not called. */
+/* The hooks of a module. They run on the worker's thread unless their comment says otherwise.
+ * Any hook may be NULL. */
 struct worker_part {
-    /* Of its state on each worker: zeroed, in cache lines of its own, there as long as the worker is. */
+    /* Size of the module's state on each worker. The state is zeroed, has its own cache lines,
+     * and lives as long as the worker. */
     size_t state_bytes;
-    bool
-        cluster_only; /* outside of cluster mode the steps of a pass and conn_closed are left out, and cost nothing */
-    const bool *only_if; /* likewise if this setting, which is fixed at the start, is off */
+    /* Outside cluster mode, the pass hooks and conn_closed are skipped at no cost. */
+    bool cluster_only;
+    /* The pass hooks and conn_closed are skipped if this setting is off. It must not change
+     * after startup. */
+    const bool *only_if;
 
-    /* The process, on the main thread and in this order. False: the reason was logged, and the node does not start. */
-    int (*run_tool)(
-        struct io *io); /* returns the exit status, or -1 if the command line asks for none */
-    void (*choose_shards)(
-        struct io *io); /* may change node.shards and cluster mode, by what the directory holds */
-    bool (*init)(void), (*bind)(void); /* before and after the clients' ports are bound */
-    void (*start)(void);               /* the workers run */
-    /* Brings the data while each worker runs load_shard(). False: a stop was asked for, or *failed_out is set. */
+    /* The hooks down to `stop` run on the main thread, in this order. If `init` or `bind`
+     * returns false, it has logged the reason and the node does not start. */
+    /* Runs a tool instead of the server and returns the exit status, or -1 if the command line
+     * asks for none. */
+    int (*run_tool)(struct io *io);
+    /* May change node.shards and cluster mode to match the data directory. */
+    void (*choose_shards)(struct io *io);
+    bool (*init)(void), (*bind)(void); /* Called before and after the client ports are bound. */
+    void (*start)(void);               /* Called once the workers are running. */
+    /* Loads the data while each worker runs load_shard(). Returns false if a shutdown was
+     * requested or if it has set *failed_out. */
     bool (*load)(struct io *io, const sigset_t *signals, bool *failed_out);
     part_step *load_shard;
-    /* SIGTERM or SIGINT has come. True: the node goes on until the part calls node_stop(). */
+    /* Called on SIGTERM or SIGINT. True keeps the node running until the module calls
+     * node_stop(). */
     bool (*before_stop)(const sigset_t *signals, const char *signal_name);
-    void (*stop)(void); /* the workers still run */
+    void (*stop)(void); /* Called at shutdown, while the workers still run. */
 
-    /* The shard is there, its data is not. False: why was logged, and the node does not start. */
+    /* Called when the shard exists but has no data yet. False means that the reason was logged
+     * and the node does not start. */
     bool (*open)(struct worker *w);
 
-    /* Cluster mode is switched on while the node runs, with all shards paused. It is called for each worker. */
+    /* Called for each worker, with all shards paused, when cluster mode is switched on at run
+     * time. */
     part_step *enter_cluster;
 
-    /* A pass: before anything is taken in; when answers are in, for what waited for them or for room, before new requests run;
-     * when all requests ran, before the log's frame, messages and replies leave. */
+    /* The hooks of one loop iteration. pass_begin runs before any message is read. go_on runs
+     * after answers are read and before new requests, to resume work that waited for answers or
+     * mailbox space. pass_end runs after all requests, before the WAL is written and messages
+     * and replies are sent. */
     part_step *pass_begin, *go_on, *pass_end;
-    /* Is there something for a pass to do? If nobody says so the thread may sleep, and whoever brings news wakes it. */
+    /* True if the module has work for another iteration. If no module has, the thread may sleep,
+     * so code that hands it work must wake it. */
     part_asks *pending;
-    void (*cron)(struct worker *w, int64_t now_ms); /* once a second */
+    void (*cron)(struct worker *w, int64_t now_ms); /* Called once a second. */
 
     admit_step *admit[ADMIT_STAGES];
     call_step *admit_call[CALL_STAGES];
-    /* Checks the next queued command at EXEC in cluster mode. *slot is that of the keys so far. False: it has replied. */
+    /* In cluster mode, checks the next queued command at EXEC. *slot is the slot of the keys so
+     * far. Returns false after replying an error. */
     bool (*admit_exec)(const struct conn *c, const struct request *rq, uint16_t *slot,
                        struct reply *reply);
 
-    part_conn *conn_opened, *conn_reset; /* the latter is the command RESET */
-    void (*conn_describe)(const struct conn *c, struct conn_traits *t); /* sets the part's fields */
-    /* A request was answered BUSY without being admitted. spec is NULL for an unknown command. */
+    part_conn *conn_opened, *conn_reset; /* conn_reset is called for the RESET command. */
+    /* Fills in the module's own fields of *t. */
+    void (*conn_describe)(const struct conn *c, struct conn_traits *t);
+    /* Called when a request was answered BUSY without going through admission. spec is NULL for
+     * an unknown command. */
     void (*conn_refused)(struct conn *c, const struct cmd_spec *spec);
-    /* CLIENT UNBLOCK; an empty error ends the wait as a timeout does. False: c does not wait in this part. */
+    /* Implements CLIENT UNBLOCK. An empty error ends the wait as a timeout would. Returns false
+     * if c is not blocked in this module. */
     bool (*conn_unblock)(struct conn *c, struct bytes error);
-    bool (*kill_primary_link)(void); /* CLIENT KILL TYPE master; false: there is none */
-    part_conn *conn_closed;          /* c answers nobody any more, its memory is there still */
-    /* c is at rest, and the part has state in c->part. True: that state is valid on any worker, or was freed. NULL: c stays. */
+    /* Implements CLIENT KILL TYPE master. Returns false if there is no such link. */
+    bool (*kill_primary_link)(void);
+    /* Called when c closes. It takes no more replies, but its memory is still valid. */
+    part_conn *conn_closed;
+    /* Called before an idle connection moves, if the module has state in c->part. Returns true
+     * if that state is valid on any worker or has been freed. Without this hook, such a
+     * connection never moves. */
     bool (*conn_may_move)(struct conn *c);
-    size_t (*conn_bytes)(const struct conn *c); /* beside struct conn, for CLIENT LIST and limits */
+    /* Returns the module's memory for c, for CLIENT LIST and memory limits. */
+    size_t (*conn_bytes)(const struct conn *c);
 
-    /* A checkpoint begins, with all shards paused: the part may write its state into it. */
+    /* Called at the start of a checkpoint, with all shards paused. The module may write its
+     * state into the checkpoint. */
     void (*checkpoint)(struct worker *w, struct journal *checkpoint);
-    void (*release_log)(void); /* the directory of the WAL is about to be closed */
+    void (*release_log)(void); /* Called just before the WAL directory is closed. */
 
-    /* The end (stop.c). Is something under way that must be over before the logs are closed? Then the log is, and whoever sees
-     * its connection end may start the next node on this directory; then no connection is left. */
+    /* The shutdown hooks, in order (stop.c). `owes` is true while the module has work in flight
+     * that must finish before the WALs close. `close_files` runs after the WAL has closed and
+     * before clients are disconnected, since a client may then start a new node on this
+     * directory. `close` runs when no connection is left. */
     part_asks *owes;
     part_step *close_files, *close;
 };
@@ -141,22 +175,26 @@ enum conn_part_id {
 #undef PART_OF_CONN
     CONN_PARTS_COUNT
 };
-/* A `void *`, which the part gives its type. */
+/* Returns a module's state on worker w as a `void *`. */
 #define part_state(w, name) ((w)->part[PART_##name])
 #define CONN_PART(name) CONN_PART_##name
 
-/* Programs for tests bring parts along that are in no list. Before the first worker is made. */
+/* Registers a module that is not in parts.def, for test programs. Call part_join() before the
+ * first worker is created. */
 #define PARTS_BESIDE_MAX 2u
 void part_join(const struct worker_part *part);
 
 /* ---- for the callers of hooks */
 #define PART_STEPS_MAX (PARTS_COUNT + PARTS_BESIDE_MAX + 1u)
-extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* then NULL */
-/* Runs the next statement for each part p that has the hook. It looks at all parts: frequent hooks are in part_steps. */
+extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. */
+/* Runs the next statement for each module p that has the hook. It scans all modules, so frequent
+ * hooks use part_steps instead. */
 #define FOR_PARTS(p, hook)                                                                         \
     for (const struct worker_part *const *at_ = all_parts, *p; (p = *at_) != NULL; at_++)          \
         if (p->hook != NULL)
-extern struct part_steps { /* only those who have the step; then NULL */
+/* The frequent hooks, collected from all modules. The per-iteration lists and conn_closed are
+ * NULL-terminated. */
+extern struct part_steps {
     part_step *pass_begin[PART_STEPS_MAX], *go_on[PART_STEPS_MAX], *pass_end[PART_STEPS_MAX];
     part_asks *pending[PART_STEPS_MAX];
     part_conn *conn_closed[PART_STEPS_MAX];
@@ -174,13 +212,13 @@ static inline bool parts_pending(const struct worker *w)
         if ((*asks)(w)) return true;
     return false;
 }
-bool parts_init(void);             /* false: why was logged */
-void parts_make(struct worker *w); /* their states; by the main thread */
-bool parts_open(struct worker *w); /* false: why was logged */
+bool parts_init(void);             /* Runs the `init` hooks. A failure has been logged. */
+void parts_make(struct worker *w); /* Allocates the modules' states. Main thread only. */
+bool parts_open(struct worker *w); /* Runs the `open` hooks. A failure has been logged. */
 bool parts_let_move(struct conn *c);
 void parts_enter_cluster(void);
 bool parts_owe(const struct worker *w);
 void parts_close_files(struct worker *w);
-void parts_close(struct worker *w); /* the last one first */
+void parts_close(struct worker *w); /* Runs the `close` hooks in reverse order. */
 
 #endif

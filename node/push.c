@@ -1,6 +1,8 @@
-/* A push is a block on the heap that travels from list to list: made (during the pass) → held, if the log has to come first →
- * ready → the inbox of the worker it is for. It leaves after the answers of the same pass were published, and is delivered after
- * all answers that were there when it was taken in: so no answer from before it comes behind it. */
+/* Carries push messages between workers. A push is a heap block that moves from list to list:
+ * `made` during the loop iteration, held if the WAL must come first, `ready`, and then the inbox
+ * of the target worker. It leaves after the answers of the same iteration are published. It is
+ * delivered after all answers that had arrived when it was taken in. So it never overtakes an
+ * earlier answer. */
 #include "node/push.h"
 
 #include "node/dispatch/dispatch.h"
@@ -16,7 +18,7 @@ struct push {
 
 _Atomic uint64_t push_channels;
 
-/* ---- where it is made */
+/* ---- creating pushes */
 
 static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t len)
 {
@@ -66,7 +68,7 @@ void conn_push(struct worker *w, const struct for_conn *to, struct bytes wire)
     if (wire.len > 0) memcpy(p->body + sizeof *to, wire.data, wire.len);
 }
 
-/* ---- leaving */
+/* ---- sending */
 
 void push_let_go(struct worker *w, struct push *list)
 {
@@ -77,7 +79,8 @@ void push_let_go(struct worker *w, struct push *list)
     w->owes_publish = true;
 }
 
-/* A worker gets its pushes all at once: it joins those of one command into one message (CLIENT TRACKING BCAST). */
+/* Each worker gets its pushes in one batch, so that it can merge those of one command into one
+ * message (CLIENT TRACKING BCAST). */
 static void send_ready(struct push_work *work)
 {
     struct inbox_link *first[SHARDS_MAX], *last[SHARDS_MAX];
@@ -110,7 +113,7 @@ void push_publish(struct worker *w)
     w->owes_publish = false;
 }
 
-/* ---- where it is for */
+/* ---- delivery on the target worker */
 
 static void take_in(struct worker *w)
 {
@@ -121,7 +124,7 @@ static void take_in(struct worker *w)
         w->pushes_behind = false;
 }
 
-/* Its maker may go on. */
+/* Credits a delivered push to its sender, and wakes the sender if that ends its backpressure. */
 static void count_off(const struct push *p)
 {
     struct worker *from = node.workers[p->from];
@@ -144,7 +147,7 @@ static void deliver(struct worker *w)
     }
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool open_part(struct worker *w)
 {

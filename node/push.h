@@ -1,20 +1,24 @@
-/* node/push.h: telling connections what they did not ask for at this moment: pub/sub, notifications, client tracking, MONITOR.
+/* node/push.h: push messages, which a connection receives without a request: pub/sub, keyspace
+ * notifications, client tracking and MONITOR.
  *
- *   conn_push(w, &of, wire)         // one connection of any worker
- *   worker_tell(w, to, hear, body)  // once per worker, which knows its connections: hear() calls conn_push_here() for each
+ *   conn_push(w, &to, wire)         // to one connection on any worker
+ *   worker_tell(w, to, hear, body)  // once per worker; hear() calls conn_push_here()
  *
- * w is the worker on whose shard, or for whose connection, it happened; the caller is its thread, or works in its place (token,
- * barrier). Nothing is ever refused, and nobody is blocked:
+ * w is the worker on whose shard or connection the event happened, and the caller must hold w's
+ * run token. A push is never refused and never blocks the caller.
  *
- * Bounds. Until they are delivered pushes count on w; over PUSH_AHEAD_BYTES it lets no further writes (or PUBLISH) begin, as when
- * the disk is behind. Delivered ones count on the connection that does not read: output limits of class pubsub.
+ * Bounds. Undelivered pushes count against w. Above PUSH_AHEAD_BYTES, w starts no further write
+ * or PUBLISH, just as when its WAL lags. Delivered pushes count against the receiving
+ * connection, under the output limits of class pubsub.
  *
- * Order. A connection gets the pushes of one worker in their order, always between two replies. What it was answered before the
- * push was made leaves before it, and so do replies that are under way when it arrives: a client that caches never stores a value
- * after it heard that it changed. A push that its own command made comes after the reply of that command, perhaps after later ones.
+ * Order. A connection gets the pushes of one worker in order, always between two replies.
+ * Replies made before the push leave first, and so do replies in flight when it arrives. So a
+ * caching client never stores a value after its invalidation. A push caused by the connection's
+ * own command follows that command's reply, and possibly later replies.
  *
- * The log. A push leaves its worker after the pass, when the reply of the command that made it may leave: under `appendfsync
- * always` both wait for the disk. If the log fails it is delivered all the same: memory did change. */
+ * Durability. A push leaves its worker at the end of the loop iteration, when the reply of its
+ * command may leave. Under `appendfsync always` both wait for the disk. If the WAL fails, the
+ * push is still delivered, because the data in memory did change. */
 #ifndef MOON_NODE_PUSH_H
 #define MOON_NODE_PUSH_H
 
@@ -22,40 +26,48 @@
 
 #define PUSH_AHEAD_BYTES (4u << 20)
 
-/* wire: whole messages as the connection's protocol has them; copied. Dropped if the connection is gone. */
+/* Sends a copy of `wire`, whole messages in the connection's protocol. They are dropped if the
+ * connection has closed. */
 void conn_push(struct worker *w, const struct for_conn *to, struct bytes wire);
-/* hear() runs on the thread of worker `to`, between two commands. body is copied. */
+/* worker_tell() runs hear() on the thread of worker `to`, between two commands, with a copy of
+ * body. */
 typedef void push_hear(struct worker *w, struct bytes body);
 void worker_tell(struct worker *w, uint32_t to, push_hear *hear, struct bytes body);
-/* The same from a thread that is no worker: at once, whatever the log has. */
+/* Like worker_tell(), for a thread that is not a worker. It sends at once, without waiting for
+ * any WAL. */
 void worker_post(uint32_t to, push_hear *hear, struct bytes body);
-/* On c's own thread, between two commands: in hear() and in part steps of a pass. */
+/* Appends a push to c's output. Call it on c's own thread between two commands: in hear() or in
+ * a module's pass hook. */
 void conn_push_here(struct conn *c, struct bytes wire);
 
-/* How many channels and patterns have subscribers on this node. pubsub/ counts them. */
+/* The number of channels and patterns that have subscribers on this node. pubsub/ maintains it. */
 extern _Atomic uint64_t push_channels;
 
-/* ---- dispatch/: the end of a pass, and the log */
+/* ---- for dispatch/, at the end of a loop iteration */
 struct push;
-struct push_work {                  /* of a worker */
-    struct push *made, **made_tail; /* by what ran in this pass */
-    struct push *ready,
-        **ready_tail;           /* these may leave, behind the answers that are published now */
-    struct inbox in;            /* from any worker */
-    struct inbox_link *arrived; /* taken from there before the answers were */
-    _Atomic size_t ahead;       /* bytes that are not delivered yet */
+struct push_work {                  /* The push queues of one worker. */
+    struct push *made, **made_tail; /* Pushes created in this loop iteration. */
+    /* Pushes that may leave, right after this iteration's answers are published. */
+    struct push *ready, **ready_tail;
+    struct inbox in; /* Incoming pushes from any thread. */
+    /* Pushes taken from `in` before the answers were read, to be delivered after them. */
+    struct inbox_link *arrived;
+    _Atomic size_t ahead; /* Bytes created here and not yet delivered. */
 };
 static inline struct push_work *push_work(const struct worker *w)
 {
     return part_state(w, push);
 }
-static inline bool push_waits(const struct worker *w) /* something was made, or may leave */
+/* True if w has pushes that push_publish() has to handle. */
+static inline bool push_waits(const struct worker *w)
 {
     const struct push_work *work = push_work(w);
     return unlikely(work->made != NULL) || unlikely(work->ready != NULL);
 }
-/* The log's frame is written and answers are visible: what may be told leaves, the rest is held with them. */
+/* Sends the pushes that may leave, and holds the rest until the WAL is safe. Call it after the
+ * WAL write and after the answers are published. */
 void push_publish(struct worker *w);
-void push_let_go(struct worker *w, struct push *list); /* it was held */
+/* Releases pushes that were held for the WAL. */
+void push_let_go(struct worker *w, struct push *list);
 
 #endif

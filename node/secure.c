@@ -1,8 +1,9 @@
-/* TLS of clients. All that a thread does for a handshake (a signature takes as long as hundreds of GETs) it does in steps
- * between passes, few in each: whoever is connected already does not notice a crowd that comes in.
+/* TLS for client connections, on each connection's worker. A handshake signature costs as much
+ * as hundreds of GETs. So handshakes run in steps, a few per loop iteration, and a burst of new
+ * clients does not stall the existing ones.
  *
- *   network → secure_hear → [early → step, until it is ready] → plain text → conn__hear → parsed as ever
- *   c->sending → secure_send → sealed piece by piece into `wire` → network → secure_go_on → the next piece … */
+ *   in:   socket → secure_hear → [`early` → step(), during the handshake] → conn__hear
+ *   out:  c->sending → secure_send → `wire`, a piece at a time → socket → secure_go_on */
 #include "node/secure.h"
 
 #include "node/config/config.h"
@@ -11,29 +12,29 @@
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
 
-#define PIECE_BYTES (64u << 10)   /* sealed at once */
-#define STEPS_US_MAX 1000u        /* for handshakes, in a pass */
-#define SESSION_BYTES (24u << 10) /* what OpenSSL has for one, about */
+#define PIECE_BYTES (64u << 10)   /* Plaintext encrypted at a time. */
+#define STEPS_US_MAX 1000u        /* Time for handshakes in one loop iteration. */
+#define SESSION_BYTES (24u << 10) /* Approximate memory that OpenSSL uses per connection. */
 #define KEEP_BYTES 512u
-#define COMPLAIN_MS 1000 /* lines about handshakes that failed, at most one in this time */
+#define COMPLAIN_MS 1000 /* Minimum time between two server-log lines about TLS failures. */
 
-struct secure { /* of a connection */
+struct secure { /* TLS state of one connection. */
     struct conn *conn;
     struct tls *tls;
-    struct buf wire;  /* what the kernel sends */
-    size_t sealed;    /* of c->sending */
-    struct buf early; /* received, waits for its step */
-    uint32_t heard;   /* bytes before it was ready */
+    struct buf wire;  /* Ciphertext that the kernel is sending. */
+    size_t sealed;    /* Bytes of c->sending that are already encrypted. */
+    struct buf early; /* Received bytes that wait for the next handshake step. */
+    uint32_t heard;   /* Bytes received during the handshake. */
     bool ready, over, waits;
-    bool ended;                   /* there is no more behind `early` */
-    struct secure *next_step;     /* of those with something in `early` */
-    struct secure *older, *newer; /* of those that are not ready */
+    bool ended;                   /* EOF follows the bytes in `early`. */
+    struct secure *next_step;     /* Links the connections that have bytes in `early`. */
+    struct secure *older, *newer; /* Links the connections that are still in the handshake. */
 };
-struct secures {                      /* of a worker */
-    struct secure *step, **step_tail; /* in turn */
+struct secures {                      /* TLS state of one worker. */
+    struct secure *step, **step_tail; /* Queue of connections that wait for a handshake step. */
     struct secure *oldest, *newest;
     int64_t complained_ms;
-    uint64_t silent; /* complaints since */
+    uint64_t silent; /* Failures not logged since complained_ms. */
 };
 
 static struct secure *secure_of(const struct conn *c)
@@ -47,7 +48,7 @@ static struct secures *secures_of(const struct conn *c)
 
 /* ---- certificates */
 
-static struct tls_context *context; /* written while all but one are paused */
+static struct tls_context *context; /* Written only while the other workers are paused. */
 
 static struct tls_context *read_context(char *why_out, size_t why_bytes)
 {
@@ -86,7 +87,7 @@ bool secure_seconds_left(int64_t *out)
     return true;
 }
 
-/* ---- who is not ready yet */
+/* ---- connections in the handshake */
 
 static void join_waiting(struct secure *s)
 {
@@ -161,9 +162,9 @@ void secure_free(struct conn *c)
     mem_free(MEM_CONN, s, sizeof *s);
 }
 
-/* ---- out */
+/* ---- output */
 
-/* Sends what is in `wire`. False: nothing is. */
+/* Starts sending `wire`. Returns false if it is empty. */
 static bool send_wire(struct conn *c, struct secure *s)
 {
     struct io *io = c->worker->shard.io;
@@ -173,7 +174,8 @@ static bool send_wire(struct conn *c, struct secure *s)
     return true;
 }
 
-/* Sends the next piece of c->sending, and what the protocol itself has to say. False: there is neither. */
+/* Encrypts and sends the next piece of c->sending, along with any pending TLS protocol messages.
+ * Returns false if there was nothing to send. */
 static bool seal(struct conn *c, struct secure *s)
 {
     const char *why = NULL;
@@ -217,9 +219,10 @@ bool secure_say_goodbye(struct conn *c)
     return says;
 }
 
-/* ---- in */
+/* ---- input */
 
-/* A crowd that does not know how to talk is one line a second. */
+/* Logs a TLS failure, at most once a second, so that many bad clients cannot flood the server
+ * log. */
 static void complain(struct conn *c, const char *why)
 {
     struct secures *all = secures_of(c);
@@ -241,7 +244,8 @@ static bool on_plain(void *ctx, struct bytes text)
     return !(c->flags & CONN_CLOSING);
 }
 
-/* Its certificate says who it is; if nobody has that name it is who it would be without. */
+/* Logs the client in under a name from its certificate. If there is no such user, the session
+ * stays unchanged and the next name is tried. */
 static bool take_user(void *ctx, struct bytes name)
 {
     struct conn *c = ctx;
@@ -267,7 +271,8 @@ static void close_waiting(struct conn *c, struct secure *s, const char *why)
         return;
     }
     s->wire.len = 0;
-    enum rc rc = tls_send(s->tls, bytes_view(NULL, 0), &s->wire, &same); /* an alert */
+    /* Produces the TLS alert. */
+    enum rc rc = tls_send(s->tls, bytes_view(NULL, 0), &s->wire, &same);
     s->over = true;
     if (rc != RC_NOMEM && send_wire(c, s))
         conn_close_after_reply(c);
@@ -288,7 +293,8 @@ static void receive(struct conn *c, struct secure *s, struct bytes sealed)
     if (!s->ready && tls_ready(s->tls)) {
         s->ready = true;
         leave_waiting(s);
-        find_user(c, s->tls); /* nothing that came with it has run */
+        /* Requests that arrived with the end of the handshake have not run yet. */
+        find_user(c, s->tls);
     }
     if (!(c->flags & CONN_SENDING)) (void)seal(c, s);
     if (rc == RC_CLOSED) conn__hear_end(c);
@@ -296,7 +302,7 @@ static void receive(struct conn *c, struct secure *s, struct bytes sealed)
 
 /* ---- the handshake */
 
-#define TLS_HANDSHAKE 22 /* its first byte */
+#define TLS_HANDSHAKE 22 /* First byte of a TLS handshake record. */
 #define SPEAK_TLS                                                                                  \
     "-ERR This port speaks TLS. Connect with TLS (redis-cli --tls), or to the port without it\r\n"
 
@@ -343,7 +349,8 @@ void secure_hear(struct conn *c, struct bytes sealed)
     }
     buf_add_bytes(&s->early, sealed);
     s->heard += (uint32_t)sealed.len;
-    if (s->early.len > HANDSHAKE_BYTES_MAX) pause_input(c); /* requests that came with its end */
+    /* Pause rather than close: the excess may be requests that follow the handshake. */
+    if (s->early.len > HANDSHAKE_BYTES_MAX) pause_input(c);
 }
 
 bool secure_hear_end(struct conn *c)
@@ -366,7 +373,7 @@ static void step(struct secure *s)
     if (s->ended && !(c->flags & CONN_CLOSING)) conn__hear_end(c);
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool open_part(struct worker *w)
 {

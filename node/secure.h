@@ -1,33 +1,38 @@
-/* node/secure.h: connections that speak TLS (tls-port): what lies between the bytes of the network and those that conn.c
- * parses and writes. Certificates are read at the start and by CONFIG SET; connections that are there keep theirs. */
+/* node/secure.h: TLS for client connections (tls-port). This layer sits between the socket and
+ * the plaintext that conn.c parses and writes, and runs on the connection's worker. Certificates
+ * are read at startup and by CONFIG SET; existing connections keep the old ones. */
 #ifndef MOON_NODE_SECURE_H
 #define MOON_NODE_SECURE_H
 
 #include "node/conn.h"
 
-/* A client has so long to show who it is, and may say so much before it has. */
+/* A client must finish its handshake within this time and this many bytes. */
 #define HANDSHAKE_MS_MAX 10000
-#define HANDSHAKE_BYTES_MAX                                                                        \
-    (160u << 10) /* what OpenSSL takes for the first message, and a chain of certificates */
+/* Enough for the largest first message that OpenSSL accepts, plus a certificate chain. */
+#define HANDSHAKE_BYTES_MAX (160u << 10)
 
-/* Reads the certificates anew, if there is a tls-port. While the other workers are paused, or before there are any.
- * False: why was logged, and the old ones stay. */
+/* Reloads the certificates if a TLS port is configured. Call it while the other workers are
+ * paused, or before they start. On failure it logs the reason, keeps the old certificates and
+ * returns false. */
 bool secure_load(void);
-bool secure_seconds_left(int64_t *out); /* until the certificate expires; false: there is none */
+/* Gets the time until the certificate expires. Returns false if there is none. */
+bool secure_seconds_left(int64_t *out);
 
-/* ---- conn.c, for connections with CONN_TLS */
+/* ---- for conn.c, on connections with CONN_TLS */
 
-void secure_open(struct conn *c); /* closes it if there is no memory */
+void secure_open(struct conn *c); /* Starts the handshake. Closes c if memory runs out. */
 void secure_adopt(struct conn *c, struct tls *tls);
 void secure_hear(struct conn *c, struct bytes sealed);
-/* The network has no more. True: what came before is still to be opened, then c hears of its end. */
+/* Handles EOF on the socket. Returns true if earlier input still has to be decrypted;
+ * conn__hear_end() is then called later. */
 bool secure_hear_end(struct conn *c);
-/* c->sending is to leave. */
+/* Encrypts and starts sending c->sending. */
 void secure_send(struct conn *c);
-/* A send is over. True: there was more, and it is under way. */
+/* Call it when a send completes. Returns true if it has started to send the next piece. */
 bool secure_go_on(struct conn *c);
-/* All has left, and c is to be closed. True: that is being said first. */
+/* Call it before closing c, once all output is sent. Returns true if it is sending close_notify
+ * first. */
 bool secure_say_goodbye(struct conn *c);
-void secure_free(struct conn *c); /* the kernel has nothing of it any more */
+void secure_free(struct conn *c); /* Call it once the kernel has finished with c's buffers. */
 
 #endif

@@ -1,4 +1,5 @@
-/* node/session.h: what a client said about itself and chose: lives in its connection. */
+/* node/session.h: a client's identity and per-connection options. The session is a field of
+ * struct conn, and belongs to the connection's worker. */
 #ifndef MOON_NODE_SESSION_H
 #define MOON_NODE_SESSION_H
 
@@ -7,14 +8,16 @@
 
 #include "shard/base/bytes.h"
 
-/* Users go by number: session.user. A number is given anew only when all others were. */
+/* Users are identified by number (session.user). A number is reused only after all others have
+ * been used. */
 #define ACL_USERS_MAX 65536u
-#define ACL_NOBODY 0u /* has not said who he is */
+#define ACL_NOBODY 0u /* A client that has not authenticated. */
 #define ACL_DEFAULT 1u
-#define ACL_NODE 2u /* this node, on a connection to itself: what was asked of it was allowed */
-#define ACL_PEER 3u /* another node, for a client whose rights it has checked */
+/* This node on a connection to itself. The original request was already authorized. */
+#define ACL_NODE 2u
+#define ACL_PEER 3u /* Another node that forwards for a client whose rights it has checked. */
 
-/* By user: it has no restrictions, so none of its requests is checked. Written by acl/. */
+/* True for each user without restrictions, whose requests skip the ACL check. acl/ writes it. */
 extern bool acl_free[ACL_USERS_MAX];
 static inline bool acl_may_all(uint16_t user)
 {
@@ -25,32 +28,37 @@ enum reply_mode { REPLY_ON, REPLY_OFF, REPLY_SKIP_NEXT, REPLY_SKIP_THIS };
 
 struct session {
     uint8_t db;
-    uint8_t proto;      /* 2 or 3 */
-    uint16_t user;      /* whose rights it has (acl/acl.h) */
-    bool authenticated; /* it has a user */
-    uint8_t access;     /* enum exec_access */
+    uint8_t proto;      /* RESP version: 2 or 3. */
+    uint16_t user;      /* The ACL user (acl/acl.h). */
+    bool authenticated; /* The connection has a user. */
+    uint8_t access;     /* Bits of enum exec_access. */
     bool no_evict;
-    bool readonly;        /* READONLY: may be answered by a replica */
-    bool takes_redirects; /* CLIENT CAPA redirect */
-    uint8_t reply_mode;   /* enum reply_mode */
-    char *name;           /* NULL: none. CLIENT SETNAME; owned (MEM_CONN, strlen + 1 bytes) */
+    bool readonly;        /* Set by READONLY: a replica may answer reads. */
+    bool takes_redirects; /* Set by CLIENT CAPA redirect. */
+    uint8_t reply_mode;   /* An enum reply_mode. */
+    /* Set by CLIENT SETNAME, or NULL. The session owns it (MEM_CONN, strlen + 1 bytes). */
+    char *name;
     char *lib_name, *lib_ver;
 };
 
 struct conn;
 struct request;
-/* What the lower floors ask about users. acl/ supplies it at the start. */
+/* The ACL functions that lower layers need. acl/ sets this pointer at startup. */
 extern const struct authority {
-    bool (*default_is_open)(void); /* a client that does not log in is the default user */
+    /* True if a client that does not log in becomes the default user. */
+    bool (*default_is_open)(void);
     bool (*find_user)(struct bytes name, uint16_t *user_out);
-    /* Logs in by a certificate's name. False: there is no such user, or it is off. */
+    /* Logs in as the user that a certificate names. Returns false if that user is unknown or
+     * disabled. */
     bool (*become)(struct session *s, struct bytes name);
-    bool (*allows)(const struct conn *c, const struct request *rq); /* a refusal is not logged */
-    /* At EXEC: checks a queued command again. Returns NULL or the error, a static text. */
+    /* Checks a request against the ACL without recording a denial in the ACL log. */
+    bool (*allows)(const struct conn *c, const struct request *rq);
+    /* Checks a queued command again at EXEC. Returns NULL, or the error as static text. */
     const char *(*recheck)(const struct conn *c, uint16_t user, const struct request *rq);
-    /* May the user read the key `scope` + `name`? With name.data NULL: all keys that begin with `scope`. */
+    /* True if the user may read the key `scope` + `name`. If name.data is NULL, it checks all
+     * keys that begin with `scope`. */
     bool (*may_read)(uint16_t user, struct bytes scope, struct bytes name);
-    void (*reset_denials)(void); /* CONFIG RESETSTAT */
+    void (*reset_denials)(void); /* Called by CONFIG RESETSTAT. */
 } * authority;
 
 #endif

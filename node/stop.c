@@ -1,14 +1,17 @@
-/* The end of a worker. All workers take the same steps; counters in `node` tell when the last has taken one:
+/* Shutdown of a worker. All workers take the same steps on their own threads, and counters in
+ * `node` show when the last one has finished a step:
  *
- *   1 no new requests   listeners closed, connections not parsed any more
- *   2 answers           what shards asked each other is answered; replies leave as ever
- *   3 logs              each is written to its end and closed, the last one gives the directory back
- *   4 farewell          what is owed is sent, then FIN; a peer that still talks is heard out for a moment
+ *   1 stop input        Close the listeners and stop parsing.
+ *   2 finish requests   Answer the requests in flight between shards, and send replies.
+ *   3 close the WALs    Flush and close each WAL. The last worker releases the directory.
+ *   4 disconnect        Send the remaining output and a FIN, and drain input for a moment.
  *
- * So a reply was sent for all that ran, all that was acknowledged is on disk, and whoever sees the end of its
- * connection may start the next node on the same directory. Step 4 is bounded: a peer that does not read
- * cannot hold the node, and the server log says how many replies it did not get. Without FIN and the wait, close() would answer unread input by a reset, and replies
- * that are still on their way would be lost with it. */
+ * So every request that ran gets its reply, every acknowledged write is on disk, and a client
+ * that sees its connection end may start a new node on the same directory.
+ *
+ * Step 4 has a time limit, so a client that does not read cannot delay the exit. The server log
+ * reports how many replies it missed. Without the FIN and the wait, close() would answer unread
+ * input with a TCP reset, which discards replies still in transit. */
 #include <time.h>
 #include <unistd.h>
 
@@ -22,11 +25,12 @@
 #include "shard/rt/sock.h"
 
 #define TICK_MS 5
-#define LAST_TURNS 10 /* closes reach the kernel */
+#define LAST_TURNS 10 /* Final I/O polls, so that the closes reach the kernel. */
 
-struct ending { /* one worker's; lives on its stack */
+struct ending { /* Shutdown state of one worker, on its stack. */
     struct worker *worker;
-    struct timer tick; /* sleeps are short: the counters ring no bell */
+    /* Keeps sleeps short, because a change of the shared counters wakes no thread. */
+    struct timer tick;
 };
 
 static void on_tick(struct timer *t)
@@ -39,11 +43,11 @@ static void on_tick(struct timer *t)
 
 struct patience {
     uint64_t since_ms;
-    /* The output that clients had not received at that time. */
+    /* The output that clients had not yet received at since_ms. */
     size_t owed_bytes;
 };
 
-/* The part of c->sending that the kernel has taken. With TLS it is not known. */
+/* Returns how much of c->sending the kernel has taken. With TLS that is unknown, so it is 0. */
 static size_t sent_bytes(const struct conn *c)
 {
     bool known = (c->flags & (CONN_SENDING | CONN_TLS)) == CONN_SENDING;
@@ -57,7 +61,7 @@ static void add_owed(struct conn *c, void *ctx)
     if (unsent > 0 || (c->flags & CONN_FIN)) *bytes += unsent + sock_unreceived_bytes(c->stream.fd);
 }
 
-/* True once no client of this worker has taken anything for STOP_SEND_MS. */
+/* True once no client of this worker has received anything for STOP_SEND_MS. */
 static bool has_run_out(struct worker *w, struct patience *p)
 {
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
@@ -72,20 +76,20 @@ struct unanswered {
     uint64_t replies, kernel_bytes;
 };
 
-/* Counts the replies that end behind the first `sent` bytes. */
+/* Counts the replies that end after the first `sent` bytes. */
 static uint64_t count_replies(const uint8_t *data, size_t len, size_t sent)
 {
     uint64_t count = 0;
     for (size_t at = 0; at < len;) {
         int64_t one = resp_value_skip(data + at, len - at);
-        if (one <= 0) return count + 1; /* nested too deeply to be skipped */
+        if (one <= 0) return count + 1; /* The reply is nested too deeply to parse. */
         count += data[at] != '>' && at + (size_t)one > sent;
         at += (size_t)one;
     }
     return count;
 }
 
-/* Requests that were given back have not run, so they do not count. */
+/* Counts c's unsent replies. Requests that were sent back have not run, so they do not count. */
 static uint64_t unsent_replies(struct conn *c)
 {
     uint64_t count = count_replies(c->sending.data, c->sending.len, sent_bytes(c)) +
@@ -126,18 +130,19 @@ static void report(const struct worker *w, const struct unanswered *u)
                 (unsigned long long)u->kernel_bytes);
 }
 
-/* ---- 1 */
+/* ---- step 1: stop input */
 
 static void hush(struct conn *c, void *ctx)
 {
     (void)ctx;
     if (c->in.len > 0) c->flags |= CONN_UNHEARD;
-    (void)block_let_go(c, bytes_view(NULL, 0)); /* else its answer is owed */
+    /* Ends a blocking command, unless its answer is already on the way. */
+    (void)block_let_go(c, bytes_view(NULL, 0));
     c->flags &= ~(uint32_t)(CONN_WAIT_ORDER | CONN_WAIT_OUTPUT);
     conn_close_after_reply(c);
 }
 
-/* ---- 2 */
+/* ---- step 2: finish requests */
 
 static bool all_have(_Atomic uint32_t *counter)
 {
@@ -151,14 +156,16 @@ static bool log_refuses(const struct worker *w)
     return s.refusing;
 }
 
-/* After the bound: shards that still wait would run what comes later without a log. */
+/* Called after shutdown-timeout. Shards that are still waiting would otherwise run later writes
+ * without a WAL. */
 static void refuse_writes(void)
 {
     atomic_store_explicit(&node.shared.refuse_rc, RC_CLOSED, memory_order_relaxed);
     atomic_fetch_add_explicit(&node.shared.refusing, 1, memory_order_relaxed);
 }
 
-/* Requests that were given back were read but not run, and run only if their client takes answers. */
+/* Gives up on a client that has stopped reading while it has requests that were sent back. Those
+ * would run only once it takes more replies. */
 static void drop_if_returned(struct conn *c, void *ctx)
 {
     if (c->returned_count > 0 && (c->flags & CONN_SENDING)) give_up_on(c, ctx);
@@ -179,8 +186,9 @@ static void finish_answers(struct worker *w)
     struct patience patience = {.since_ms = begin_ms};
     bool done = false;
     while (!all_have(&node.stop_quiet)) {
-        if (log_refuses(w)) worker__fail_gated(w); /* it may take long to come back */
-        /* Not parsed, a connection asks for nothing more: once 0, always 0. */
+        /* A failing WAL may take long to recover, so do not wait for it. */
+        if (log_refuses(w)) worker__fail_gated(w);
+        /* Connections are no longer parsed, so these counts stay at 0 once they reach it. */
         if (w->returned > 0 && has_run_out(w, &patience)) drop_returned(w);
         bool alone = w->outstanding == 0 && !parts_owe(w);
         if (!done && alone && w->returned == 0) {
@@ -200,9 +208,10 @@ static void finish_answers(struct worker *w)
     }
 }
 
-/* ---- 3 */
+/* ---- step 3: close the WALs */
 
-/* All logs are at their end: what still waits for a part of another shard has it, or the disk refused. */
+/* Settles the replies that wait for other shards' WALs. All WALs are closed now, so each
+ * transaction is either complete or has lost a part to a disk error. */
 static void finish_parts(struct worker *w)
 {
     (void)shard_look_at_cut(&w->shard);
@@ -219,7 +228,7 @@ static void close_log(struct worker *w)
         journal_close(w->shard.journal, true);
         w->shard.journal = NULL;
         shard_set_gated(&w->shard, false);
-        /* Nothing else is held, unless the disk refused. */
+        /* Without an unfinished transaction, a reply can still be gated only after a disk error. */
         if (!w->shard.tail.unfinished) worker__fail_gated(w);
     }
     parts_close_files(w);
@@ -237,7 +246,7 @@ static void close_log(struct worker *w)
     finish_parts(w);
 }
 
-/* ---- 4 */
+/* ---- step 4: disconnect */
 
 void stop__farewell(struct conn *c)
 {
@@ -245,7 +254,7 @@ void stop__farewell(struct conn *c)
     c->flags |= CONN_FIN;
     sock_end_output(c->stream.fd);
     if (!(c->flags & CONN_RECV_PAUSED)) return;
-    c->flags &= ~(uint32_t)CONN_RECV_PAUSED; /* what it still says is read and dropped */
+    c->flags &= ~(uint32_t)CONN_RECV_PAUSED; /* Further input is read and discarded. */
     c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
 }
 
@@ -255,7 +264,8 @@ static void leave(struct conn *c, void *ctx)
     conn__dirty(c);
 }
 
-/* While the peer may still send, closing would answer it by a reset, which discards what it has not received. */
+/* Closes c when that is safe. Closing while the client still sends would cause a TCP reset,
+ * which discards the replies it has not received. */
 static void close_if_over(struct conn *c, void *ctx)
 {
     const bool *lingers = ctx;
@@ -300,9 +310,9 @@ void worker__stop(struct worker *w)
     timer_cancel(w->shard.reactor.timers, &e.tick);
 }
 
-/* ---- or all at once */
+/* ---- exit without a clean shutdown */
 
-#define OTHERS_MS 1000 /* for the other shards to write their logs to the end */
+#define OTHERS_MS 1000 /* Time that the other shards get to flush their WALs. */
 
 void node_abandon(const char *why)
 {
@@ -313,6 +323,6 @@ void node_abandon(const char *why)
         (void)nanosleep(&moment, NULL);
     log_warning("stop", "%s: the process ends with it, and its changes are lost", why);
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);
-    sync(); /* the logs are with the kernel, which may not outlive us for long */
+    sync(); /* The WALs are only in the page cache, and the machine may be shutting down too. */
     _exit(0);
 }

@@ -1,3 +1,4 @@
+/* Reply helpers that several of the node's commands share. They run on the calling worker. */
 #include "node/text.h"
 
 void reply_text_lines(struct reply *r, const char *const *lines, size_t count)

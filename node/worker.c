@@ -1,5 +1,5 @@
-/* One thread of the node: start (own io, own shard), the pass, the second's
- * upkeep of its connections, the end. */
+/* A worker's thread: startup of its I/O and shard, the event loop, reactions to WAL events, and
+ * upkeep of its connections once a second. Shutdown is in stop.c. */
 #include "node/worker.h"
 
 #include <stdlib.h>
@@ -37,7 +37,7 @@ void worker_adopt(struct worker *w, int fd, uint32_t kind)
         (void)conn__open(w, fd, kind);
         return;
     }
-    (void)close(fd); /* it was on its way here when the stop began */
+    (void)close(fd); /* The socket was accepted just before shutdown began. */
     atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
 }
 
@@ -55,9 +55,10 @@ void worker_each_conn(struct worker *w, void (*fn)(struct conn *c, void *ctx), v
         if (w->conns[i] != NULL) fn(w->conns[i], ctx);
 }
 
-/* ---- the pass (docs/internals/life-of-a-command.md) */
+/* ---- one iteration of the event loop (docs/internals/life-of-a-command.md) */
 
-/* In the order of their turns: who had none in this pass comes first in the next. */
+/* Connections to settle, in the order in which they were served. Those not reached in this
+ * iteration go first in the next. */
 struct touched {
     struct conn *head, **tail;
 };
@@ -69,8 +70,8 @@ static void touch(struct touched *t, struct conn *c)
     t->tail = &c->touched_next;
 }
 
-/* Takes requests of the ready connections, each its fair share, until the batch is full. Connections
- * that have no more to give now move to the touched list. */
+/* Parses a fair share of requests from each ready connection until the batch is full.
+ * Connections that have had their share move to the touched list. */
 static void fill_batch(struct worker *w, struct touched *touched)
 {
     while (w->ready_head != NULL) {
@@ -82,7 +83,8 @@ static void fill_batch(struct worker *w, struct touched *touched)
     }
 }
 
-/* Views end with the pass: what is left over is kept; who has more, or was closed, is seen to. */
+/* Ends the iteration for each connection: saves its leftover input, requeues it if it has more,
+ * and finishes closing it if it was closed. */
 static void settle(struct worker *w, struct conn *touched)
 {
     while (touched != NULL) {
@@ -111,8 +113,9 @@ static void run_batches(struct worker *w, struct touched *touched)
         w->batch_id++;
         struct arena_mark mark = arena_mark(&w->args);
         dispatch_take_requests(w);
-        multishard_take_posts(
-            w); /* after: who sent a request may have seen other parts of a transaction */
+        /* Posts come after requests: the sender of a request may already have seen other parts
+         * of a transaction, so the part here must run first. */
+        multishard_take_posts(w);
         fill_batch(w, touched);
         if (block_noted(w)) block_take(w);
         if (w->batch_count > 0) dispatch_run(w);
@@ -131,7 +134,7 @@ static void flush_dirty(struct worker *w)
     }
 }
 
-/* ---- the cut */
+/* ---- the cut over all WALs */
 
 static void wake_shards(uint64_t shards)
 {
@@ -155,7 +158,7 @@ void worker_look_at_cut(struct worker *w)
 void worker__log_moved(struct worker *w)
 {
     struct shard *s = &w->shard;
-    /* Those whose tokens we hold are looked at when they are given back. */
+    /* Shards whose tokens we hold need no wakeup. Their cut is checked when they are returned. */
     wake_shards(shard_log_moved(s) & ~worker_holds(self));
     if (unlikely(s->gated) && !journal_makes_wait(s->journal)) shard_set_gated(s, false);
     release(w);
@@ -175,8 +178,9 @@ void worker_policy_changed(struct worker *w)
     worker__set_policy(w, config.appendfsync);
 }
 
-/* Begin of a pass: what other shards told of the cut, or that a log cannot be written. What waits for that
- * one fails once; while it lasts nothing new waits (shard_gate). */
+/* At the start of an iteration, checks whether the cut has advanced or some WAL has failed. On a
+ * failure, the replies that wait for the cut fail once, and no new reply waits for it until the
+ * WAL recovers (shard_gate()). */
 static void look_at_cut(struct worker *w)
 {
     struct shard *s = &w->shard;
@@ -186,7 +190,8 @@ static void look_at_cut(struct worker *w)
     worker_look_at_cut(w);
 }
 
-/* A key that is set behind a command that took long lives as long as its client wants. A tick is a nanosecond, or less. */
+/* The clocks are reread after this many ticks, so that a TTL set after a slow command does not
+ * count from a stale time. A tick is a nanosecond or less. */
 #define CLOCK_TICKS_MAX (UINT64_C(1) << 20)
 
 static void clocks_are_read(struct worker *w)
@@ -228,7 +233,8 @@ static void pass(void *ctx)
     begin_pass(w);
     look_at_cut(w);
     if (shard_has_ready(&w->shard))
-        shard_serve_waiters(&w->shard); /* others worked here, or the log was full */
+        /* Another thread made keys ready here, or the WAL was full earlier. */
+        shard_serve_waiters(&w->shard);
     parts_run(part_steps.pass_begin, w);
     dispatch_take_answers(w);
     dispatch_retry_room(w);
@@ -237,9 +243,10 @@ static void pass(void *ctx)
     run_batches(w, &touched);
     block_end_batches(w);
     parts_run(part_steps.pass_end, w);
-    /* What stayed in the ready list was not reached in time: its views end too. */
+    /* Connections still on the ready list ran out of time. Their input must be settled too. */
     for (struct conn *c = w->ready_head; c != NULL; c = c->ready_next)
-        touch(c->pass_commands > 0 ? &touched : &unreached, c); /* cut short: it had its turn */
+        /* A connection that was cut short has had its turn, and goes to the back. */
+        touch(c->pass_commands > 0 ? &touched : &unreached, c);
     w->ready_head = NULL;
     w->ready_tail = &w->ready_head;
     settle(w, unreached.head);
@@ -263,7 +270,7 @@ static bool expecting(void *ctx)
     return w->outstanding > 0 || w->shard.tail.unfinished;
 }
 
-/* ---- the log's events */
+/* ---- WAL events */
 
 static void on_durable(void *ctx, uint64_t lsn)
 {
@@ -276,11 +283,13 @@ static void on_written(void *ctx)
     struct worker *w = ctx;
     struct shard *s = &w->shard;
     if (unlikely(!s->gated && w->stage == WORKER_RUNS && journal_makes_wait(s->journal)))
-        shard_set_gated(s, true); /* the next pass may not find room */
+        /* The WAL may have no space for the next iteration, so replies start to wait for it. */
+        shard_set_gated(s, true);
     worker__log_moved(w);
 }
 
-/* Comes in the middle of a command: its reply, and all later ones, wait until the kernel has their effects. */
+/* Called in the middle of a command whose WAL records exceed the prepared space. Its reply and
+ * all later ones wait until the kernel has their effects. */
 static void on_overflow(void *ctx)
 {
     struct worker *w = ctx;
@@ -291,7 +300,8 @@ void worker__fail_gated(struct worker *w)
 {
     dispatch_fail_gated(w);
     conn__fail_gated(w);
-    io_wake(w->shard.io); /* they leave in the next turn, which need not be near */
+    /* The errors are sent in the next iteration, so make sure that one comes soon. */
+    io_wake(w->shard.io);
 }
 
 void worker__give_up_gates(struct worker *w)
@@ -300,7 +310,8 @@ void worker__give_up_gates(struct worker *w)
     worker__fail_gated(w);
 }
 
-/* Transactions with a part in this log may never become whole: others must not wait for them. */
+/* Tells all workers that w's WAL has failed or recovered. Transactions with a part in a failed
+ * WAL may never complete, so other shards must not wait for them. */
 static void break_log(struct worker *w, bool broken)
 {
     if (node.track == NULL) return;
@@ -309,7 +320,8 @@ static void break_log(struct worker *w, bool broken)
         if (i != w->index) reactor_wake(&node.workers[i]->shard.reactor);
 }
 
-/* A log that lacks space may fail for good later: it counts once. */
+/* Called when the WAL starts or stops refusing writes. A WAL that is out of space may later fail
+ * permanently, but it counts only once in `refusing`. */
 static void on_refuse(void *ctx, bool on, enum rc rc)
 {
     struct worker *w = ctx;
@@ -317,13 +329,14 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
     if (on && rc == RC_IO) worker__give_up_gates(w);
     w->refuses = on;
     if (!on) {
-        /* In this order, and the other way round below: who lets a write in has gates. */
+        /* Restore the commit waits before admitting writes again. The failure path below uses
+         * the opposite order, so that an admitted write always has its commit wait. */
         break_log(w, false);
         atomic_fetch_sub_explicit(&node.shared.refusing, 1, memory_order_release);
         log_notice("journal", "log %u is writable again", w->index);
         return;
     }
-    /* The reason that is there for good is the one to tell. */
+    /* Keep RC_IO: a temporary error must not replace a permanent one. */
     if (atomic_load_explicit(&node.shared.refuse_rc, memory_order_relaxed) != RC_IO)
         atomic_store_explicit(&node.shared.refuse_rc, (uint32_t)rc, memory_order_relaxed);
     if (first) atomic_fetch_add_explicit(&node.shared.refusing, 1, memory_order_release);
@@ -380,7 +393,7 @@ static void cron(struct timer *t)
     p->cron(w, now_ms);
 }
 
-/* ---- life */
+/* ---- startup */
 
 struct worker *worker_new(uint32_t index)
 {
@@ -406,7 +419,8 @@ void worker_link(struct worker *a, struct worker *b)
     a->peers[b->index].answers_in = b->peers[a->index].answers_out = answers;
 }
 
-/* For measurements (tests/bench/growth.py), not for operators: hence no directive. */
+/* Enables CPU sampling for tests/bench/growth.py. It is not meant for operators, so it has no
+ * setting. */
 static void measure_passes(struct reactor *r)
 {
     const char *text = getenv("MOON_PASS_CPU_EVERY");
@@ -458,8 +472,8 @@ static struct journal_events events_for(struct worker *w)
 static void take_log(struct worker *w, struct journal *j)
 {
     uint64_t txids = journal_set_txid(node.journal_set) >> 6;
-    journal_set_fsync(j,
-                      config.appendfsync); /* it may have been set since the directory was opened */
+    /* The setting may have changed since the directory was opened. */
+    journal_set_fsync(j, config.appendfsync);
     if (txids > w->txids) w->txids = txids;
     w->behind_lsn = 0;
     shard_set_journal(&w->shard, j, config.appendfsync == JOURNAL_ALWAYS);

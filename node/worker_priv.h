@@ -1,4 +1,5 @@
-/* node/worker_priv.h: how main.c starts workers, and the listeners of worker 0. */
+/* node/worker_priv.h: how the main thread starts workers, how a worker opens and closes its WAL,
+ * and the listeners of worker 0. */
 #ifndef MOON_NODE_WORKER_PRIV_H
 #define MOON_NODE_WORKER_PRIV_H
 
@@ -9,31 +10,36 @@
 struct worker_start {
     struct worker *worker;
     pthread_barrier_t *made, *checked;
-    const bool *go; /* set by main between the two: false ends the thread */
+    /* The main thread sets it between the two barriers. False ends the worker's thread. */
+    const bool *go;
     bool ok;
 };
 struct worker *worker_new(uint32_t index);
-void worker_link(struct worker *a, struct worker *b); /* rings from a to b and for b's answers */
+/* Creates the rings for a's requests to b and for b's answers. */
+void worker_link(struct worker *a, struct worker *b);
 void *worker_main(void *worker_start);
-void worker__stop(struct worker *w);     /* stop.c */
-bool worker__open_log(struct worker *w); /* false: logged why */
-/* The same while the node serves and w is paused; dir_fd: journal_dir_open(). */
+void worker__stop(struct worker *w);     /* Runs the shutdown sequence (stop.c). */
+bool worker__open_log(struct worker *w); /* Opens the worker's WAL. A failure has been logged. */
+/* Opens w's WAL while the node is serving and w is paused. dir_fd comes from journal_dir_open(). */
 void worker__begin_log(struct worker *w, int dir_fd);
-/* As worker_policy_changed(), whatever the setting is. */
+/* Like worker_policy_changed(), but with an explicit fsync policy instead of the setting. */
 void worker__set_policy(struct worker *w, enum journal_fsync fsync);
-/* The end of its log moved: replies that need not wait any more leave. */
+/* Call it when more of w's WAL is written or synced. Releases the replies that waited for that. */
 void worker__log_moved(struct worker *w);
-/* What waits for the log will not become durable, or nobody waits until it does. Nobody is told it is:
- * replies and answers to peers become errors that say so. */
+/* Turns all replies and answers that wait for w's WAL into OUTCOME_UNKNOWN errors. Call it when
+ * the WAL will not become durable, or when the node cannot wait for it. */
 void worker__fail_gated(struct worker *w);
-/* The log failed for good: that, and from here on reads answer from memory, which INFO calls newer than the
- * disk. */
+/* Handles a permanent WAL failure: calls worker__fail_gated() and stops gating. Reads then
+ * answer from memory, which INFO reports as newer than the disk. */
 void worker__give_up_gates(struct worker *w);
 
-/* Listeners, on worker 0: accepts and deals connections out round robin. False: logged why. */
+/* Starts accepting on worker 0, which assigns connections round robin. A failure has been
+ * logged. */
 bool listen__open(struct worker *w);
-void listen__close(struct worker *w); /* also if they were only bound */
-/* Sockets are bound before the shards start, so that a taken port is told at once. */
+/* Closes the listeners, including those that were only bound. */
+void listen__close(struct worker *w);
+/* Binds the sockets. This happens before the shards start, so that a port in use is reported at
+ * once. */
 bool listen__bind(void);
 
 #endif
