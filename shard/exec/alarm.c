@@ -1,3 +1,5 @@
+/* An alarm is a job with a timer on the shard's event loop. When the timer fires, it marks the
+ * job's key as ready, so the command runs again. */
 #include "shard/exec/alarm.h"
 
 #include "shard/exec/shard.h"
@@ -13,7 +15,8 @@ static void ring(struct timer *t)
     struct alarm *a = container_of(t, struct alarm, timer);
     a->rang = true;
     exec_job_wake(&a->job);
-    io_wake(a->job.shard->io); /* A pass serves it, and none may come for long. */
+    /* Waiters are served in a loop iteration, so make sure that one comes soon. */
+    io_wake(a->job.shard->io);
 }
 
 static void release(struct exec_job *job)

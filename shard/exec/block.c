@@ -1,3 +1,5 @@
+/* Running and registering blocking commands, and parsing their timeouts, on the thread that
+ * holds the shard. serve.c runs them again when their keys are ready. */
 #include "shard/exec/block.h"
 
 #include <math.h>
@@ -7,7 +9,7 @@
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/job.h"
 
-/* ---- what the command calls */
+/* ---- called by the commands */
 
 bool exec_wait(struct exec *x, enum value_type type, uint32_t first, uint32_t count)
 {
@@ -101,7 +103,7 @@ const char *block_timeout(struct bytes text, int64_t now_ms, int64_t *ms_out)
     return NULL;
 }
 
-/* The same of XREAD BLOCK, in milliseconds. */
+/* Like block_timeout(), for the milliseconds of XREAD BLOCK. */
 static const char *block_timeout_ms(struct bytes text, int64_t now_ms, int64_t *ms_out)
 {
     int64_t ms;
@@ -120,27 +122,28 @@ const char *exec_refuses_wait_ms(const struct exec *x, struct bytes text)
 
 uint32_t block_read_place(const struct request *rq)
 {
-    /* Options follow a key that has a fixed place (MQ POP). */
+    /* If the key has a fixed position, as in MQ POP, the options follow it. */
     for (uint32_t i = (uint32_t)rq->spec->keys.first + 1; i + 1 < rq->argc; i++) {
         if (bytes_is(rq->argv[i], "STREAMS")) break;
         if (bytes_is(rq->argv[i], "BLOCK")) return i + 1;
         if (bytes_is(rq->argv[i], "GROUP"))
-            i += 2; /* they may be called anything */
+            i += 2; /* Skip the group and consumer names, which may look like options. */
         else if (bytes_is(rq->argv[i], "COUNT") || bytes_is(rq->argv[i], "CLAIM"))
             i++;
     }
     return 0;
 }
 
-#define MOVE_TIMEOUT_AT 5u /* BLMOVEM has options behind it */
+/* Position of a blocking move's timeout. BLMOVEM has options after it. */
+#define MOVE_TIMEOUT_AT 5u
 
 const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *ms_out)
 {
     *ms_out = 0;
-    if (rq->spec->spread == SPREAD_JOB) return NULL; /* it minds its own time */
+    if (rq->spec->spread == SPREAD_JOB) return NULL; /* A job handles its own timeout. */
     if (rq->spec->spread == SPREAD_WAIT_READ)
         return block_timeout_ms(rq->argv[block_read_place(rq)], now_ms, ms_out);
-    /* BLMPOP and BZMPOP: in front */
+    /* BLMPOP and BZMPOP have the timeout first; the others have it last. */
     uint32_t place = rq->spec->flags & CMD_MOVABLE_KEYS ? 1 : rq->argc - 1;
     if (rq->spec->spread == SPREAD_WAIT_MOVE && place > MOVE_TIMEOUT_AT) place = MOVE_TIMEOUT_AT;
     return block_timeout(rq->argv[place], now_ms, ms_out);
@@ -157,7 +160,8 @@ uint64_t block_move_needs(const struct request *rq)
 
 /* ---- one run */
 
-/* An error, or a null, came without a claim: it is one all the same. */
+/* A command that replied an error or a null did not call exec_claim(), but its reply needs the
+ * claim too. */
 void exec__close_run(struct exec *x, struct block_run *run)
 {
     if (!run->waits) run->lost = !exec_claim(x);
@@ -212,5 +216,6 @@ void shard_unwait(struct shard *s, struct waiter_part *p)
         job->release(job);
     }
     waiters_drop(&s->waiters, &p->in);
-    if (unlikely(s->serving.keys != NULL)) shard__serve_again(s); /* it may have been its turn */
+    /* A locked key may have been waiting to serve this client. */
+    if (unlikely(s->serving.keys != NULL)) shard__serve_again(s);
 }

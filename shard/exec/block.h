@@ -1,9 +1,13 @@
-/* shard/exec/block.h: commands that wait for a key (BLPOP, BZPOPMIN …), as a shard sees them.
+/* shard/exec/block.h: blocking commands (BLPOP, BZPOPMIN, …) as a shard sees them. These
+ * functions run on the thread that holds the shard's run token.
  *
- * Such a command is run like any other. If there is nothing for it, it says so by exec_wait() and replies nothing:
- * its keys are then registered on this shard, and when one of them holds a value it is run again, with that key
- * alone. It may wait on several shards at once, and its client may be let go by time, by CLIENT UNBLOCK or by
- * closing: `taken` tells who answers it. Whoever sets it does, and nobody else changes anything for it. */
+ * A blocking command runs like any other. If there is nothing for it, it calls exec_wait() and
+ * does not reply. Its keys are then registered on this shard. When one of them gets a value, the
+ * command runs again with that key alone.
+ *
+ * It may wait on several shards at once, and a timeout, CLIENT UNBLOCK or a disconnect may end
+ * the wait at any time. The atomic flag `taken` settles these races. Only the thread that sets
+ * it may answer the client or change data for it. */
 #ifndef MOON_EXEC_BLOCK_H
 #define MOON_EXEC_BLOCK_H
 
@@ -11,15 +15,15 @@
 
 #include "shard/exec/shard.h"
 
-/* A blocking command, shared by the shards of its keys and the shard of its connection. */
+/* A blocked command, shared by the shards of its keys and by its connection's worker. */
 struct waiter {
     atomic_bool taken;
     uint8_t proto;
-    struct request rq;    /* its arguments live as long as it */
-    struct bytes kept;    /* exec_keep(): likewise; block_kept_free() */
-    struct exec_job *job; /* exec_defer(): released when it is registered no more */
+    struct request rq;    /* Its arguments live as long as the waiter. */
+    struct bytes kept;    /* Saved by exec_keep(). Freed with the waiter, by block_kept_free(). */
+    struct exec_job *job; /* Set by exec_defer(). Released when the waiter is unregistered. */
 };
-/* Its place in the registry of one shard. */
+/* A waiter's registration on one shard. */
 struct waiter_part {
     struct waiting in;
     struct waiter *waiter;
@@ -29,44 +33,51 @@ static inline bool waiter_is_taken(const struct waiter *w)
 {
     return atomic_load_explicit(&w->taken, memory_order_acquire);
 }
-/* True: the caller, and nobody else, answers it. */
+/* Claims the waiter. True means that the caller, and no other thread, answers it. */
 static inline bool waiter_take(struct waiter *w)
 {
     return !atomic_exchange_explicit(&w->taken, true, memory_order_acq_rel);
 }
 
-/* One run of a command that may wait. While exec.wait names it; else the command must not (EXEC). */
+/* One run of a command that may block. exec.wait points to it during the run. If exec.wait is
+ * NULL, as inside EXEC, the command must not block. */
 struct block_run {
-    struct waiter *waiter; /* NULL: nobody else can know of it yet */
-    uint32_t from, until;  /* in argv: only these keys are looked at; until 0: all */
-    bool claimed;          /* the run answers */
-    bool lost;             /* somebody else does: what was replied is void */
-    bool waits;            /* nothing was there: for these keys, of this type */
-    bool waits_any;        /* or for them to go */
-    bool drained;          /* nothing is there for others who wait for this type, either */
+    struct waiter *waiter; /* NULL in a first run that no other thread knows of yet. */
+    /* Only the keys in argv[from, until) are tried. If `until` is 0, all are. */
+    uint32_t from, until;
+    bool claimed; /* This run has claimed the waiter and answers it. */
+    bool lost;    /* Another thread answers the waiter, so this run's reply is discarded. */
+    /* Nothing was there: wait until one of `count` keys from argv[first] holds `type`. */
+    bool waits;
+    bool waits_any; /* Also run again when such a key is deleted or changes its type. */
+    bool drained;   /* There is nothing for the key's other waiters of this type either. */
     enum value_type type;
     uint32_t first, count;
-    struct bytes kept;    /* if there is no waiter yet: to be its */
-    struct exec_job *job; /* the waiter's from shard_wait() on */
+    struct bytes kept;    /* Data from exec_keep(), to be handed to the waiter once there is one. */
+    struct exec_job *job; /* The job from exec_defer(). shard_wait() hands it to the waiter. */
 };
 void block_kept_free(struct bytes *kept);
 
-/* Runs it as shard_run() does, here, with those keys; then run->waits, or run->lost, or reply holds the answer and
- * the caller is the one to give it. */
+/* Runs a blocking command like shard_run(), on the keys that `run` selects. Afterwards
+ * run->waits or run->lost is set, or else `reply` holds the answer and the caller must deliver
+ * it. */
 void shard_run_waiter(struct shard *s, const struct request *rq, struct block_run *run,
                       struct reply *reply);
-/* The same while it may change keys of all shards (cross.h). */
+/* cross_run_waiter() is shard_run_waiter() for a command on several held shards (cross.h). */
 struct cross;
 void cross_run_waiter(struct cross *s, const struct request *rq, struct block_run *run,
                       struct reply *reply);
-/* Registers what a run said it waits for. False: no memory; it is not registered at all. */
+/* Registers the keys that a run waits for. If memory runs out, it registers none and returns
+ * false. */
 MUST_CHECK bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq,
                            const struct block_run *run);
 void shard_unwait(struct shard *s, struct waiter_part *p);
-/* Serves those who wait for keys that became ready: after each command that was run on this shard, or after the
- * last one of EXEC. Each one is told by c->on_served. A key that cannot be served in this step is kept from everybody
- * else (serve.c) and seen to by shard_serve_kept(): when shard_serves_later(), on the thread of the shard, which also
- * holds the shards that shard_serves_apart() names (serves_cross). */
+/* Serves the waiters of keys that have become ready, and reports each through s->on_served. Call
+ * it after each command, or after the last command of an EXEC.
+ *
+ * A key that cannot be served yet is locked against other commands (serve.c). When
+ * shard_serves_later() is true, the shard's own thread calls shard_serve_kept() for such keys,
+ * while it also holds the shards that shard_serves_apart() returns (see serves_cross). */
 void shard_serve_waiters(struct shard *s);
 void shard_serve_kept(struct shard *s);
 uint64_t shard_serves_apart(const struct shard *s);
@@ -75,22 +86,25 @@ static inline bool shard_serves_later(const struct shard *s)
     return unlikely(s->serving.keys != NULL) &&
            atomic_load_explicit(&s->serving.due, memory_order_seq_cst);
 }
-/* tx_ops.serve: the shard that is to be woken, unless it is the caller's. */
+/* Implements tx_ops.serve: notes that a lock for serving waiters was granted. Returns the shard
+ * that serves them, which the caller must wake unless it is its own. */
 struct shard *shard_kept(struct sched_entry *e);
-/* Keys of this shard that another one kept and needs no more (c->serving.let_go). */
+/* Releases the locks on this shard's keys that other shards took to serve waiters and no longer
+ * need (s->serving.let_go). */
 void shard_let_go(struct shard *s);
 static inline bool shard_has_ready(const struct shard *s)
 {
     return unlikely(s->waiters.ready_head != NULL);
 }
 
-/* The timeout of a blocking command in seconds: NULL and the milliseconds (0: none), or the error. */
+/* Parses a blocking command's timeout in seconds into *ms_out, where 0 means none. Returns NULL,
+ * or the error text. */
 const char *block_timeout(struct bytes text, int64_t now_ms, int64_t *ms_out);
-/* Wherever it stands among the arguments of a request. */
+/* Like block_timeout(), but finds the timeout among the request's arguments. */
 const char *block_timeout_of(const struct request *rq, int64_t now_ms, int64_t *ms_out);
-/* How many elements a move waits for. */
+/* Returns how many elements a blocking move waits for. */
 uint64_t block_move_needs(const struct request *rq);
-/* Where the milliseconds of BLOCK stand in XREAD and XREADGROUP; 0: there is no such option. */
+/* Returns the argv index of BLOCK's value in XREAD or XREADGROUP, or 0 without that option. */
 uint32_t block_read_place(const struct request *rq);
 
 #endif

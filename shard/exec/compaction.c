@@ -1,11 +1,15 @@
-/* A cycle picks the slab runs that are to be emptied. A sweep moves the records in them, which hold their own keys and so can be
- * found in the table; each run is free right after. A lap over all keys then moves the blobs and the parts of collections.
- * At last the pages go back. The cycle runs on the shard's thread in short slices, and rests between them so that it takes only its share of the time.
+/* Memory compaction. A cycle first picks the slab runs to empty. A sweep then moves the records
+ * out of them, which frees each run at once; a record contains its key, so its table entry can
+ * be found. Next, a lap over all keys moves blobs and the nodes of collections. Finally the free
+ * pages go back to the kernel. The cycle runs on the shard's thread in short slices, and rests
+ * between them to stay within its share of the time.
  *
- * What starts it is the node's resident memory that holds nothing. Near maxmemory less of that is put up with, and the share rises;
- * if writes still outrun it, they pay for it.
- * Some waste is out of its reach, as that of search indexes. So after a cycle that moved little the shard waits longer and longer,
- * until the waste grows. */
+ * A cycle starts when too much of the node's resident memory is unused. Near maxmemory the
+ * threshold is lower and the share is higher. If writes still outrun compaction, they pay for it
+ * with longer slices.
+ *
+ * Some waste is out of reach, such as that of search indexes. So after cycles that moved little,
+ * the shard backs off exponentially until the waste grows. */
 #include "shard/exec/compaction.h"
 
 #include "shard/base/compact.h"
@@ -15,9 +19,10 @@
 
 #define MS_NS UINT64_C(1000000)
 #define SLICE_NS 300000u
-#define STEPS_AT_ONCE 8u /* between two looks at the clock */
+#define STEPS_AT_ONCE 8u /* Steps between two readings of the clock. */
 #define LOOK_NS (20 * MS_NS)
-#define LAP_TURN_NS (5 * MS_NS) /* Far behind, the lap takes turns with new plans. */
+/* When compaction is far behind, it interrupts the lap this often to plan again. */
+#define LAP_TURN_NS (5 * MS_NS)
 #define WAIT_MAX_MS 300000u
 #define PAID_NS_PER_BYTE 16u
 #define PAID_BYTES_MAX (UINT64_C(1) << 20)
@@ -32,12 +37,13 @@ struct compaction {
     struct task task;
     struct timer timer;
     enum phase phase;
-    int64_t grown_bytes; /* db_grown_bytes() at the last slice */
+    int64_t grown_bytes; /* db_grown_bytes() at the last slice. */
     bool has_rested;
-    uint64_t lap_ns; /* spent on the lap since the last sweep */
+    uint64_t lap_ns; /* Time spent on the lap since the last sweep. */
     struct db_lap lap;
     uint64_t look_ns, wait_ms, wait_until_ns, owed_ns;
-    uint64_t moved_bytes, waste_left; /* of this cycle; after the last one that moved little */
+    /* Bytes moved in this cycle, and the waste that remained after the last one. */
+    uint64_t moved_bytes, waste_left;
     struct compaction_stats stats;
 };
 
@@ -46,9 +52,9 @@ const struct compaction_stats *compaction_stats(const struct shard *s)
     return &s->compaction->stats;
 }
 
-/* ---- how urgent it is */
+/* ---- urgency */
 
-/* One thread asks the kernel for all. */
+/* Returns the node's resident memory. The reading is cached and shared by all shards. */
 static struct resident resident_now(uint64_t now_ns)
 {
     static _Atomic uint64_t read_ns, bytes, wasted;
@@ -70,14 +76,15 @@ static uint32_t percent_between(double value, double low, double high)
                : c->cycle_min + (uint32_t)(part * (c->cycle_max - c->cycle_min));
 }
 
-/* Then a slice is longer by what the last pass has written, and none is followed by a rest. */
+/* True if writes have to pay for compaction. Each slice then grows with the bytes written since
+ * the last one, and no rest follows it. */
 static bool is_far_behind(const struct shard *s, struct resident r)
 {
     uint64_t max = s->shared->maxmemory;
     return max > 0 && r.bytes > max + max / 16 && r.wasted > max / 16 && r.wasted > 4u << 20;
 }
 
-/* The share of the time that is due, or 0. */
+/* Returns the percentage of time that compaction should get, or 0. */
 static uint32_t urgency(const struct shard *s, struct resident r)
 {
     const struct compaction_settings *c = &compaction_settings;
@@ -92,7 +99,7 @@ static uint32_t urgency(const struct shard *s, struct resident r)
     return percent > near_limit ? percent : near_limit;
 }
 
-/* A transaction over several shards has locked the key. */
+/* True if a multi-shard transaction has locked the key. */
 static bool is_locked(void *shard, const struct record *r)
 {
     const struct shard *s = shard;
@@ -166,7 +173,7 @@ static void step(struct compaction *c)
     }
 }
 
-/* Returns how long it took. */
+/* Runs one slice and returns its duration in nanoseconds. */
 static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
 {
     const struct clock *clock = c->shard->reactor.clock;
@@ -188,7 +195,8 @@ static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
     return spent_ns;
 }
 
-/* A thread that lost its CPU in a slice does not rest longer for that. */
+/* The compaction task. The rest after a slice is capped, so a thread that was preempted during
+ * the slice does not rest longer for it. */
 static bool run(struct task *t, uint32_t budget_us)
 {
     struct compaction *c = container_of(t, struct compaction, task);

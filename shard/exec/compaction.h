@@ -1,4 +1,5 @@
-/* shard/exec/compaction.h: when and how fast a shard compacts its memory. Redis calls this active defragmentation. */
+/* shard/exec/compaction.h: when and how fast a shard compacts its memory. Redis calls this
+ * active defragmentation. It runs as a background task of the shard. */
 #ifndef MOON_EXEC_COMPACTION_H
 #define MOON_EXEC_COMPACTION_H
 
@@ -7,20 +8,22 @@
 
 struct shard;
 
-extern struct
-    compaction_settings { /* activedefrag and active-defrag-*; changed between passes only */
+/* The settings activedefrag and active-defrag-*. They change only while the workers are paused. */
+extern struct compaction_settings {
     bool enabled;
     uint64_t ignore_bytes;
-    uint32_t threshold_lower, threshold_upper, cycle_min, cycle_max; /* percent */
+    uint32_t threshold_lower, threshold_upper, cycle_min, cycle_max; /* All in percent. */
 } compaction_settings;
 
-struct compaction_stats { /* stat_get() from any thread */
-    uint64_t percent;     /* of its time that the running cycle may take; 0: none runs */
+struct compaction_stats { /* Any thread may read these with stat_get(). */
+    /* Share of the thread's time that the current cycle may use; 0 if none runs. */
+    uint64_t percent;
     uint64_t hits, misses, cycles, spent_us;
 };
 const struct compaction_stats *compaction_stats(const struct shard *s);
 
-/* Starts a cycle if one is due. On the thread that works on s: once a second, and in each pass of a node with maxmemory. */
+/* Starts a cycle if one is due. The thread that holds the shard calls it once a second, and in
+ * every loop iteration if maxmemory is set. */
 void compaction_poll(struct shard *s);
 
 #endif

@@ -1,10 +1,12 @@
-/* While a command runs, x->shard and x->ks are those of the key it looked at last, and the thread's slab is that
- * of this shard: what is made or freed then belongs there. Commands open a key, change it and commit before they
- * open another, so this needs no care of theirs but in two cases: a value made before its key is opened
- * (exec_build_for), and a record that would move to another shard (RENAME copies it). Logs are named by the
- * slot of the key told, so units may come in any order.
+/* Runs a command on several shards whose run tokens one thread holds. The tokens also order what
+ * other threads see.
  *
- * The run tokens order what other threads see of it. */
+ * During the command, x->shard, x->ks and the thread's slab allocator follow the key last
+ * accessed, so memory is allocated and freed on that key's shard. Commands commit one key before
+ * they open the next, so they need to take care in only two cases. One is a value built before
+ * its key is opened (exec_build_for()). The other is a record that would move to another shard,
+ * which RENAME copies instead. Each WAL record goes to the shard of its key's slot, so records
+ * may be logged in any order. */
 #include "shard/exec/cross.h"
 
 #include "shard/exec/block.h"
@@ -51,8 +53,8 @@ enum rc exec__reserve_cross(struct exec *x, size_t bytes)
     return RC_OK;
 }
 
-/* Who was paused goes on with a pass that may have begun before: nothing that was seen here is earlier there, nor a transaction
- * that is granted there only then. */
+/* Advances a shard's clock. A paused thread resumes an iteration that may have begun earlier.
+ * Its later commands and transactions must not see a time before that of this command. */
 static void raise_time(struct shard *s, int64_t now_ms)
 {
     if (reactor_now_ms(&s->reactor) < now_ms) s->reactor.wall_us = now_ms * 1000;
@@ -69,7 +71,7 @@ void cross_begin(struct cross *s)
     EACH_OF (sh, s, s->held & ~bit_of(s->home)) {
         raise_time(sh, sh->run.now_ms);
         shard_pass_begin(sh);
-        /* No shard's time goes back by what ran here. */
+        /* Take the latest time of all, so that no shard's time goes backwards. */
         if (sh->run.now_ms > s->others_ms) s->others_ms = sh->run.now_ms;
     }
     if (!s->inside) s->home_ms = s->others_ms;
@@ -158,7 +160,7 @@ static uint64_t have_logged(const struct cross *s, uint64_t shards)
     return logged;
 }
 
-/* A crash or a failover could still take away something that can be read on this shard. */
+/* True if a crash or a failover could still lose something that can be read on this shard. */
 static bool may_lose(const struct shard *sh)
 {
     if (sh->taps.first != NULL) return true;
@@ -166,7 +168,8 @@ static bool may_lose(const struct shard *sh)
            (sh->tail.unfinished || journal_safe_lsn(sh->journal) < journal_lsn(sh->journal));
 }
 
-/* Each part gets a marker that names the transaction, which binds the whole of its group. */
+/* Ends a script's transaction. Each participating shard gets a marker with the transaction's id,
+ * which covers its whole atomic group. */
 static void end_open(struct cross *s)
 {
     uint64_t open = s->mask | bit_of(s->home), parts = have_logged(s, open);
@@ -186,7 +189,7 @@ static void end_open(struct cross *s)
     s->open_txid = 0;
 }
 
-/* If no shard has logged anything there is no transaction: no part of it is marked anywhere. */
+/* If no shard logged anything, the transaction is cancelled and no marker is written. */
 void cross_tx_end(struct cross *s)
 {
     s->in_tx = false;
@@ -209,7 +212,7 @@ void cross_run(struct cross *s, const struct request *rq, struct reply *reply)
         stat_bump(&s->home->cmd_stats[rq->spec->id].rejected, 1);
         return;
     }
-    /* What it says of time counts from that of its key. */
+    /* In a script, the command must start with the time of its first key's shard. */
     if (s->inside && rq->spec->keys.first > 0) exec__switch_shard(&s->home->run, rq->key.slot);
     shard_run(s->home, rq, reply);
     go_home(s);
@@ -221,9 +224,10 @@ void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, str
     struct shard *sh = s->shard[shard];
     struct exec *x = &s->home->run;
     bool own = sh->runs_to_end;
-    x->cross = NULL; /* sh may be home */
+    x->cross = NULL; /* Run as a single-shard command, even if sh is the home shard. */
     sh->run.now_ms = time_on(s, sh);
-    sh->runs_to_end = s->home->runs_to_end; /* the home shard has decided for all */
+    /* The home shard has admitted the transaction for all shards. */
+    sh->runs_to_end = s->home->runs_to_end;
     (void)slab_use(sh->slab);
     if (part)
         shard_run_part(sh, rq, reply);
@@ -234,11 +238,11 @@ void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, str
     x->cross = s;
 }
 
-/* On its own, as its thread would. */
+/* Serves the waiters of one shard as its own thread would. */
 static void serve_on(struct cross *s, struct shard *sh, void (*serve)(struct shard *sh))
 {
     struct exec *x = &s->home->run;
-    x->cross = NULL; /* c may be home */
+    x->cross = NULL; /* Run as single-shard commands, even if sh is the home shard. */
     sh->run.now_ms = time_on(s, sh);
     sh->serves_cross = s;
     (void)slab_use(sh->slab);
@@ -256,7 +260,8 @@ void cross_serve(struct cross *s)
         EACH_OF (sh, s, s->held) {
             if (!shard_has_ready(sh)) continue;
             serve_on(s, sh, shard_serve_waiters);
-            again |= !shard_has_ready(sh); /* else its log takes nothing */
+            /* If keys are still ready, the shard's WAL refuses writes and a retry is futile. */
+            again |= !shard_has_ready(sh);
         }
     }
 }

@@ -1,57 +1,68 @@
-/* shard/exec/cross.h: commands over keys of several shards. One thread holds the run tokens of those shards
- * (node/dispatch/hold.h) and runs the command on their keyspaces and logs in place, by the same code as on one shard: exec finds
- * the shard of a key by its slot (exec.c). */
+/* shard/exec/cross.h: commands whose keys are on several shards. One thread holds the run tokens
+ * of those shards (node/dispatch/hold.h) and runs the command directly on their keyspaces and
+ * WALs. The command's code is the same as on one shard, because exec.c finds each key's shard by
+ * its slot. */
 #ifndef MOON_EXEC_CROSS_H
 #define MOON_EXEC_CROSS_H
 
 #include "shard/exec/shard.h"
 
 struct cross {
-    struct shard *
-        home; /* of the thread that works here: its scratch, random numbers and statistics are used */
-    struct shard *shard[SHARDS_MAX]; /* all of the node */
+    /* The shard that the command runs from. It supplies scratch memory, random numbers and
+     * statistics. */
+    struct shard *home;
+    struct shard *shard[SHARDS_MAX]; /* All shards of the node, by index. */
     uint32_t count;
-    uint64_t mask; /* shards whose keys are named: they have a part of what is logged */
-    /* The shards that the thread holds: those of the mask, home, and those that were only looked at before. */
+    /* The shards of the command's keys. Each gets a part of the transaction in its WAL. */
+    uint64_t mask;
+    /* The shards that the command may access: `mask`, the home shard, and any that were in
+     * `mask` earlier. */
     uint64_t held;
-    /* The shards that a script has taken since it began. Each keeps the time at which it was taken. */
+    /* The shards that a script has taken since it began. Each keeps the time at which it was
+     * taken. */
     uint64_t added;
     /* All shards are held, and every key lock belongs to this command. */
     bool alone;
     bool in_tx;
-    bool inside; /* of a script that runs on home; until cross_end() */
-    /* Something that leaves by way of home, a reply or a message, must wait for the whole transaction. */
+    /* The hold began in the middle of a script on the home shard. cross_end() clears it. */
+    bool inside;
+    /* A reply or message that leaves through the home shard must wait for the whole transaction. */
     bool binds_home;
-    /* The number of a transaction whose shards are settled at its end; else 0. */
+    /* The id of a transaction whose shards are known only at its end, or 0. */
     uint64_t open_txid;
     int64_t home_ms, others_ms;
 };
 
-/* home, shard, count, mask, alone and inside are filled in. One time is taken for all shards; but inside of a script its own
- * shard, on which nobody else has looked at anything since it began, stays at that time. */
+/* Begins a cross-shard run. The caller has set home, shard, count, mask, alone and inside. All
+ * shards get one common current time. The exception is the home shard of a running script, which
+ * keeps the time at which the script began; no other command has seen that shard since. */
 void cross_begin(struct cross *s);
 void cross_end(struct cross *s);
-/* Before a write: each shard of the mask evicts as it would before a write of its own. */
+/* Call it before a write. Each shard in the mask evicts as it would before a write of its own. */
 void cross_make_room(struct cross *s);
-/* Room in all logs concerned; see shard_admit(). False: the error was replied. */
+/* Like shard_admit(), but reserves space in the WALs of all shards in the mask. Returns false
+ * after replying an error. */
 MUST_CHECK bool cross_admit(struct cross *s, uint32_t flags, size_t log_bytes, struct reply *reply);
-/* What is logged between the two is replayed whole or not at all. */
+/* Everything logged between these two calls is replayed atomically. */
 void cross_tx_begin(struct cross *s, uint64_t txid);
 void cross_tx_end(struct cross *s);
-/* The same for scripts, whose shards are not known beforehand. At the end only these shards get a part: those that have logged
- * something, and those whose data may have been read before it was safe. It takes over a group that home has open. */
+/* Like cross_tx_begin(), for scripts, whose shards are not known in advance. At the end, a shard
+ * gets a part only if it logged something, or if its data may have been read before it was
+ * durable. An atomic group that is open on the home shard joins the transaction. */
 void cross_tx_begin_open(struct cross *s, uint64_t txid);
-/* A script goes on with these shards too, which the thread holds. */
+/* Adds shards to a running script. The thread must already hold them. */
 void cross_add(struct cross *s, uint64_t shards);
-/* Runs and counts a command, unsplit, whatever its spread. */
+/* Runs and counts a command without splitting it by shard, whatever its spread. */
 void cross_run(struct cross *s, const struct request *rq, struct reply *reply);
-/* The same on the data of one shard alone: commands about all its keys. `part`: another one counts the call. */
+/* Like cross_run(), but on one shard's data, for commands about all keys. With `part`, the call
+ * is counted on another shard. */
 void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, struct reply *reply,
                   bool part);
 
-/* Those who wait for keys that became ready on a held shard are served, before any thread goes on. */
+/* Serves the waiters of keys that became ready on held shards. Call it before releasing them. */
 void cross_serve(struct cross *s);
-/* Keys of that shard that were kept until the shards of their targets are held. */
+/* Serves the blocking moves on shard `sh` that were postponed until their destinations' shards
+ * were held. */
 void cross_serve_kept(struct cross *s, struct shard *sh);
 
 #endif

@@ -1,8 +1,9 @@
-/* The engines of a shard: who listens is told, their units are logged and read back, their work runs in slices. Each
- * has a host, which is all it knows of the shard.
+/* Connects the engines to a shard: notifies those that listen, logs and replays their WAL
+ * records, and runs their work in slices. Each engine has a host, which is all that it knows of
+ * the shard. This runs on the thread that holds the shard.
  *
- * While commands span shards one thread works on several (cross.c): x->shard is then the shard of the key, so its
- * engines are those that are told. */
+ * In a cross-shard command (cross.c), x->shard is the shard of the current key, so that shard's
+ * engines are notified. */
 #include "shard/exec/engines.h"
 
 #include <stdio.h>
@@ -13,7 +14,7 @@
 #include "shard/exec/shard.h"
 #include "shard/types/cold.h"
 
-#define ANSWER_SLICE_US 50u /* the first one, before others have their turn */
+#define ANSWER_SLICE_US 50u /* The first slice of a query, which runs at once. */
 
 struct engine_host {
     struct shard *shard;
@@ -25,10 +26,10 @@ struct engine_host {
 
 struct answering;
 struct engines {
-    struct task answers; /* one task for all questions under way, each its slice */
+    struct task answers; /* One task for all queries in flight, which take turns at slices. */
     struct answering *asked, **asked_tail;
-    struct task upkeep;       /* of the values in `queue`, a slice each in turn */
-    struct engine_link queue; /* the head of a ring */
+    struct task upkeep;       /* The task that gives each value in `queue` a slice in turn. */
+    struct engine_link queue; /* Head of a circular list of values with pending work. */
     uint32_t count;
     struct engine_host host[];
 };
@@ -71,7 +72,7 @@ void engine__committed(const struct exec *x, const struct change *c)
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }
 
-/* ---- life */
+/* ---- opening and closing */
 
 static bool run_work(struct task *t, uint32_t budget_us)
 {
@@ -139,7 +140,7 @@ struct engine_state *engine_state_on(const struct shard *s, const struct engine 
 struct engine_state *engine_state_of(const struct exec *x, const struct engine *engine)
 {
     const struct engine_host *h = find_host(x->shard, engine);
-    assert(h != NULL); /* its commands come with it */
+    assert(h != NULL); /* An engine's commands are registered only together with the engine. */
     return h->state;
 }
 
@@ -148,7 +149,7 @@ struct shard *engine_shard(const struct engine_host *h)
     return h->shard;
 }
 
-/* ---- telling those who listen */
+/* ---- notifying the engines that listen */
 
 bool engine_needs_no_value(const struct engine_state *e, const struct db_key *key)
 {
@@ -221,14 +222,15 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
         told.why = m->from->db == m->to->db ? ENGINE_RENAMED : ENGINE_MOVED;
         told.other = told.record == NULL ? m->to : m->from;
     }
-    /* A key that was made and taken back inside of one command was never there. */
+    /* A key that one command created and removed again is not reported. */
     if (told.record != NULL || before->type != VALUE_NONE) tell_change(x->shard, &told);
-    /* The open key may be changed and committed again. */
+    /* The open key may be changed and committed again, so update its `before` state. */
     before->type = told.record != NULL ? record_type(told.record) : VALUE_NONE;
     before->expire_ms = told.record != NULL ? record_expire_ms(told.record) : -1;
 }
 
-/* Bits of the slots that a replayed unit about all slots means here. NULL: all. */
+/* Returns a bitmap of the slots that a replayed record about all slots covers here, or NULL if
+ * it covers all. */
 static const uint64_t *slots_meant(const struct exec *x)
 {
     if (!x->replay || exec__means_all(x)) return NULL;
@@ -241,7 +243,7 @@ static const uint64_t *slots_meant(const struct exec *x)
 
 void engine__flushed(struct exec *x, uint8_t db, int32_t with)
 {
-    if (with >= 0 && with < db) return; /* told from the other side */
+    if (with >= 0 && with < db) return; /* A swap is reported once, for its lower database. */
     const uint64_t *slots = slots_meant(x);
     for (uint32_t i = 0; i < x->shard->engines->count; i++) {
         const struct engine_host *h = &x->shard->engines->host[i];
@@ -290,7 +292,7 @@ bool engines_keep(const struct shard *s, uint8_t db, struct bytes name)
     return false;
 }
 
-/* ---- what an engine asks of its host */
+/* ---- services of the host */
 
 void engine_wake(struct engine_host *h)
 {
@@ -432,7 +434,7 @@ void engines_clear(struct shard *s)
     }
 }
 
-/* ---- questions to all shards */
+/* ---- queries to all shards */
 
 struct answering {
     struct answering *next;
@@ -444,13 +446,13 @@ struct answering {
     void *ctx;
 };
 
-/* True: more to do. */
+/* Runs one slice of a query. Returns true if there is more to do. */
 static bool answer_slice(struct answering *a, uint32_t budget_us)
 {
     a->answer.cancelled = atomic_load_explicit(a->cancelled, memory_order_relaxed);
     uint64_t begin_ticks = clock_ticks();
     bool more = a->host->engine->answer(a->host->state, &a->answer, budget_us);
-    a->shard->ticks = clock_ticks(); /* the next command of this pass is not blamed for it */
+    a->shard->ticks = clock_ticks(); /* Do not charge this time to the next command. */
     a->done(a->shard, a->ctx, a->shard->ticks - begin_ticks, !more);
     return more;
 }
@@ -520,7 +522,7 @@ bool engines_check(const struct shard *s, struct buf *why_out)
 
 void engines_write_info(const struct shard *const *shards, uint32_t count, struct info_writer *w)
 {
-    const struct engines *all = shards[0]->engines; /* the same on every shard */
+    const struct engines *all = shards[0]->engines; /* Every shard has the same engines. */
     const struct engine_state *states[SHARDS_MAX];
     for (uint32_t i = 0; all != NULL && i < all->count; i++) {
         const struct engine *e = all->host[i].engine;

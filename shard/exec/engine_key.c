@@ -1,3 +1,5 @@
+/* Commands on keys of engine types, on the thread that holds the shard. Every change is an
+ * OP_EFFECT record, which replay passes to the type's apply(). */
 #include "shard/exec/engine_key.h"
 
 #include "shard/exec/exec_priv.h"
@@ -97,7 +99,7 @@ void engine_key_upkeep(struct shard *s, const struct db_key *key, cmd_run *chang
     arena_rewind(x.scratch, mark);
 }
 
-/* ---- the log */
+/* ---- replaying and logging */
 
 static void run_effect(struct exec *x)
 {

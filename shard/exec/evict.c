@@ -1,22 +1,28 @@
-/* Eviction: above maxmemory, the keys that the policy thinks least of make room for new ones.
+/* Eviction: above maxmemory, the keys that the policy values least make room for new ones. It
+ * runs on the thread that holds the shard.
  *
- * All shards share one limit. Each looks at the begin of a pass how far above it the node is, and frees its share of
- * that: some before each write that needs memory, and the rest as a task. Both are bounded (slice_us); what is left is left to
- * the next pass. But what was written above the limit is owed: a write pays for what those before it took, or a thousand small
- * keys would not make room for a large one in time.
+ * When. All shards share one limit. At the start of a loop iteration each shard checks how far
+ * the node is above it, and frees its share: some before each write that needs memory, and the
+ * rest in a task. Both are bounded by slice_us. But bytes written above the limit become a debt,
+ * which later writes pay even beyond that bound. Otherwise evicting small keys could not keep up
+ * with writing large ones.
  *
- * Which key goes: some are drawn (db_sample()), and the least useful ones of all draws are kept in a pool, as Redis does:
- * the choice is then nearly as good as by a list of all keys, which would cost 16 bytes a key. A pooled key may have been used,
- * moved or deleted since: it is judged again when its turn comes.
+ * Which key. Keys are sampled (db_sample()), and the least useful ones are kept in a pool, as in
+ * Redis. That is nearly as good as a list of all keys, which would cost 16 bytes per key. A
+ * pooled key may since have been used, moved or deleted, so it is checked again before it is
+ * evicted.
  *
- * Which shard frees: each publishes how useless the keys are that it would evict, its *level*. A shard whose level is clearly below
- * another's spares its keys and wakes that one, so the node's least useful keys go. Only if the node gets far above its limit
- * does a sparing shard pay for its own writes.
+ * Which shard. Each shard publishes its level: how useless the keys are that it would evict. A
+ * shard whose level is clearly below another's spares its own keys and wakes that shard, so the
+ * node's least useful keys go first. A sparing shard pays for its own writes only if the node
+ * gets far above its limit.
  *
- * What counts: lasting memory (base/budget.h), and a little work, for idle connections and scratch buffers are always there. That
- * part rises only with a write, so no read evicts a key.
+ * What counts. The limit applies to lasting memory (shard/base/budget.h) plus a little working
+ * memory, since idle connections and scratch buffers always exist. That allowance rises only on
+ * a write, so a read never evicts a key.
  *
- * An evicted key is deleted as any other: the log has its DEL, watchers and subscribers are told. */
+ * An evicted key is deleted like any other: a DEL is logged, and watchers and subscribers are
+ * notified. */
 #include "shard/exec/evict.h"
 
 #include <math.h>
@@ -33,27 +39,28 @@
 #include "shard/types/cold.h"
 
 #define POOL_MAX 16u
-/* Between two looks at the clock. */
+/* Keys evicted between two readings of the clock. */
 #define KEYS_PER_STEP 8u
-/* The most that one write pays, whatever is owed. */
+/* The longest time that one write spends on eviction, whatever the debt. */
 #define PAY_NS_MAX 10000000u
-/* Draws that find nothing better before it is left to the next time: keys are spoken for, or hard to find. */
+/* Give up for now after this many failed samplings, when keys are locked or hard to find. */
 #define TRIES_MAX 8u
 
 #define LEVEL_FRESH_NS (100 * UINT64_C(1000000))
 #define LEVEL_SAMPLES 24u
-/* Reads make statistics and entries of the slow log. So much above the limit waits for the next write. */
+/* Reads allocate too, for statistics and the slow log. An excess of up to this size waits for
+ * the next write. */
 #define FORGIVEN_BYTES (256 << 10)
 #define CEILING_LOOK_NS UINT64_C(1000000)
 #define RESTING_BYTES_MAX (1u << 20)
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
-/* Keys drawn to find those of a workspace that is spread over all slots. */
+/* Most keys sampled to find those of a workspace that is spread over all slots. */
 #define SCOPE_SAMPLES_MAX 2048u
 
 struct candidate {
-    struct record *record; /* perhaps freed since: db_holds() */
+    struct record *record; /* It may have been freed since; check with db_holds(). */
     uint64_t hash;
-    uint64_t disuse; /* when it was drawn */
+    uint64_t disuse; /* The key's score when it was sampled. Higher means less useful. */
     uint16_t slot;
     uint8_t db;
 };
@@ -61,31 +68,32 @@ struct candidate {
 struct evict {
     struct shard *owner;
     bool started;
-    int64_t over;          /* bytes that this shard is to free, at weighed_bytes */
-    int64_t weighed_bytes; /* of the thread's data */
-    int64_t deferred;      /* of it, freed in slices later */
-    uint64_t slice_ns;     /* left in this pass */
-    int64_t grown_bytes;   /* db_grown_bytes(), when it was last looked at */
-    int64_t owed;          /* bytes */
-    uint32_t databases;    /* those behind have no keys that may go */
-    bool drew_kept;        /* a key that is never evicted */
-    atomic_bool starved;   /* the last draws found only such keys; other shards read it */
-    bool spares;           /* another shard has less useful keys */
-    _Atomic double level;  /* -INFINITY: it has nothing to give */
+    int64_t over;          /* Bytes that this shard had to free when weighed_bytes was taken. */
+    int64_t weighed_bytes; /* mem_thread_data_bytes() when `over` was computed. */
+    int64_t deferred;      /* Bytes evicted since then that will be freed in slices later. */
+    uint64_t slice_ns;     /* Eviction time left for writes in this loop iteration. */
+    int64_t grown_bytes;   /* db_grown_bytes() at the last check. */
+    int64_t owed;          /* The debt: bytes written above the limit and not yet evicted. */
+    uint32_t databases;    /* Databases from this number on have no evictable keys. */
+    bool drew_kept;        /* A sample included a key that is never evicted. */
+    /* The last samples found only keys that are never evicted. Other shards read it. */
+    atomic_bool starved;
+    bool spares;          /* Another shard has less useful keys. */
+    _Atomic double level; /* -INFINITY if the shard has nothing to evict. */
     _Atomic uint64_t level_ns;
-    uint64_t weighed_max; /* maxmemory when it was last looked at */
-    uint64_t ceiling_ns;  /* when the ceiling is looked at next */
+    uint64_t weighed_max; /* maxmemory at the last check. */
+    uint64_t ceiling_ns;  /* When the container's memory limit is checked next. */
     bool at_ceiling;
     atomic_bool tenant_writes;
     struct scope overdrawn;
     shard_overdrawn *is_overdrawn;
     struct task task;
     uint32_t pooled;
-    struct candidate pool[POOL_MAX]; /* the least useful last */
+    struct candidate pool[POOL_MAX]; /* Sorted with the least useful key last. */
 };
 
-static atomic_bool
-    write_is_unpaid; /* A write took the node above its limit, and it is there still. */
+/* A write took the node above its limit, and it is still there. */
+static atomic_bool write_is_unpaid;
 
 static const struct evict_policy *policy_of(const struct shard *s)
 {
@@ -97,7 +105,7 @@ static uint64_t evictable(const struct keyspace *ks, uint32_t db, bool expiring)
     return expiring ? db_count_expires(ks, (uint8_t)db) : db_count(ks, (uint8_t)db);
 }
 
-/* ---- is there need, and can anything go */
+/* ---- whether to evict */
 
 static uint32_t databases_with_keys(const struct shard *s)
 {
@@ -106,7 +114,8 @@ static uint32_t databases_with_keys(const struct shard *s)
     return 0;
 }
 
-/* This one has nothing to give: the others may sleep. */
+/* Wakes the other shards that have evictable keys, when this one has none. Returns true if one
+ * of them can evict. */
 static bool wake_others(const struct shard *s)
 {
     bool any = false;
@@ -136,7 +145,8 @@ static int64_t bytes_over(struct shard *s)
     return is_owed || over > FORGIVEN_BYTES ? over : 0;
 }
 
-/* The limit of the container. The counters are read once a millisecond at most. */
+/* True if memory use exceeds the ceiling derived from the container's limit. The counters are
+ * read at most once a millisecond. */
 static bool is_at_ceiling(struct shard *s)
 {
     struct evict *e = s->evict;
@@ -151,7 +161,8 @@ static bool is_at_ceiling(struct shard *s)
 
 static void take_share(struct shard *s, int64_t over);
 
-/* A quarter more than it was, for it is to become less. */
+/* Adds the bytes written since the last call to the debt, plus a quarter so that the excess
+ * shrinks. */
 static void take_debt(struct shard *s)
 {
     struct evict *e = s->evict;
@@ -173,7 +184,8 @@ static void weigh(struct shard *s)
     e->over = 0;
     if (over <= 0 && e->started && memory_budget.ceiling != 0 && is_at_ceiling(s))
         s->pressure = PRESSURE_FULL;
-    if (over <= 0 || !e->started) return; /* what was there is loaded, whatever the limit is now */
+    /* Existing data is loaded in full, whatever the limit is now. */
+    if (over <= 0 || !e->started) return;
     s->pressure = PRESSURE_FULL;
     if (policy_of(s)->order == EVICT_NOTHING) return;
     e->weighed_bytes = mem_thread_data_bytes();
@@ -248,7 +260,7 @@ static void offer(void *ctx, uint16_t slot, struct record *r)
                                      .db = d->db};
 }
 
-/* A database by the number of its keys that may go. */
+/* Picks a random database, weighted by its number of evictable keys. */
 static uint8_t draw_database(struct shard *s)
 {
     bool expiring = policy_of(s)->expiring;
@@ -263,7 +275,7 @@ static uint8_t draw_database(struct shard *s)
     return (uint8_t)db;
 }
 
-/* False: none was found now. */
+/* Picks the next key to evict. Returns false if this sample found none. */
 static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
 {
     const struct evict_policy *policy = policy_of(s);
@@ -276,7 +288,8 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
         *out = e->pool[--e->pooled];
         const struct record *r = out->record;
         if (!db_holds(s->ks, out->db, out->slot, out->hash, r)) continue;
-        if (is_kept(s, out->db, r)) continue; /* it took the place of the one that was drawn */
+        /* Another key has reused the address of the sampled one. */
+        if (is_kept(s, out->db, r)) continue;
         if (policy->expiring && !(r->flags & RECORD_EXPIRES)) continue;
         if (policy->order == EVICT_RANDOM || disuse_of(s, r, now_ms) >= out->disuse) return true;
     }
@@ -285,7 +298,8 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
 
 /* ---- which shard */
 
-/* Higher is less useful. The unit is a second, or with LFU a step of the counter. */
+/* Converts a key's score into a level, where higher means less useful. The unit is a second, or
+ * one step of the counter under LFU. */
 static double level_of(const struct shard *s, uint64_t disuse, int64_t now_ms)
 {
     if (policy_of(s)->order != EVICT_SOONEST) return (double)disuse;
@@ -306,7 +320,8 @@ static bool has_overdrawn(struct shard *s)
     return e->overdrawn.len > 0;
 }
 
-/* A shard that evicts learns its level from its victims. One that does not draws some keys: victims are about the worst fifth. */
+/* Estimates the level by sampling, for a shard that has not evicted lately. Victims are roughly
+ * the worst fifth of the keys. An evicting shard learns its level from its victims instead. */
 static void measure_level(struct shard *s)
 {
     struct evict *e = s->evict;
@@ -320,7 +335,8 @@ static void measure_level(struct shard *s)
     e->level_ns = s->reactor.mono_ns;
 }
 
-/* Under a random policy every key of the node has the same chance. */
+/* Returns this shard's share under a random policy, so that every key of the node has the same
+ * chance. */
 static int64_t share_by_keys(const struct shard *s, int64_t over)
 {
     uint64_t own = 0, all = 0;
@@ -335,7 +351,8 @@ static int64_t share_by_keys(const struct shard *s, int64_t over)
     return (int64_t)((double)over * (double)own / (double)(all + 1)) + 1;
 }
 
-/* Sets e->over. A shard that has not told its level lately may have the least useful keys, and is woken to tell. */
+/* Sets e->over to this shard's share. A shard with a stale level may have the least useful keys,
+ * so it is woken to update it. */
 static void take_share(struct shard *s, int64_t over)
 {
     struct evict *e = s->evict;
@@ -403,14 +420,14 @@ static void offer_scoped(void *ctx, uint16_t slot, struct record *r)
     for (uint32_t i = 0; i < sd->spared_count; i++)
         if (bytes_equal(sd->spared[i], record_key(r))) return;
     if (sd->found++ == 0 || c.disuse > sd->best.disuse) sd->ties = 0;
-    /* Always the first of equal keys would widen the gaps in the table. */
+    /* Break ties at random. Always taking the first would widen the gaps in the table. */
     if (sd->ties == 0 ||
         (c.disuse == sd->best.disuse && rng_below(&sd->d.s->rng, sd->ties + 1) == 0))
         sd->best = c;
     sd->ties += c.disuse == sd->best.disuse;
 }
 
-/* The caller sets `scope` and the spared names of `sd`. */
+/* Picks a workspace's key to evict. The caller sets `scope` and the spared names of `sd`. */
 static bool choose_scoped(struct shard *s, struct scoped_draw sd, int64_t now_ms,
                           struct candidate *out)
 {
@@ -450,9 +467,9 @@ void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *
     s->evict->level_ns = s->reactor.mono_ns;
 }
 
-/* ---- away with it */
+/* ---- evicting */
 
-/* False: the log takes nothing now. */
+/* Returns false if the WAL has no space for the DEL. */
 static bool evict_key(struct exec *x, const struct candidate *victim)
 {
     struct shard *s = x->shard;
@@ -462,9 +479,10 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
         .key = {.name = name, .hash = hash_bytes(name), .slot = victim->slot, .db = victim->db}};
     db_open_key(s->ks, &c.key, &c.e);
     assert(c.e.record == victim->record);
-    /* The disk space of a cold value counts: another value can go there. */
+    /* An offloaded value's disk space counts as freed, since another value can move there. */
     int64_t bytes = (int64_t)value_stored_bytes(c.e.record), before = mem_thread_data_bytes();
-    exec_log(x, &c, OP_DEL, &name, 1); /* before the delete: the name lies in the record */
+    /* Log before deleting, because `name` points into the record. */
+    exec_log(x, &c, OP_DEL, &name, 1);
     exec_delete(x, &c, NOTIFY_EVICTED, "evicted");
     if (mem_thread_data_bytes() > before - bytes / 2) s->evict->deferred += bytes;
     s->evict->owed -= bytes;
@@ -473,13 +491,13 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
     return true;
 }
 
-/* Keys that a transaction over several shards has spoken for stay until it is over. */
+/* True if a multi-shard transaction has locked the key, which must then stay. */
 static bool is_held(const struct shard *s, const struct candidate *c)
 {
     return !sched_is_empty(&s->sched) && sched_holds(&s->sched, c->hash);
 }
 
-/* Up to `keys`. False: there is nothing more to do now. */
+/* Evicts up to `keys` keys. Returns false if there is nothing more to do now. */
 static bool evict_some(struct exec *x, uint32_t keys)
 {
     struct shard *s = x->shard;
@@ -513,7 +531,8 @@ static bool evict_some(struct exec *x, uint32_t keys)
     return left_over(s->evict) > 0;
 }
 
-/* Until this shard's share is freed or the time is up; longer while something is owed. */
+/* Evicts until this shard's share is freed or budget_ns is spent. While there is debt it goes on
+ * for up to owed_ns. */
 static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
 {
     struct buf none;
@@ -522,7 +541,7 @@ static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
     struct exec x;
     shard__exec_init(s, &x, &reply);
     struct arena_mark mark = arena_mark(&s->scratch);
-    struct slab *slab = slab_use(s->slab); /* of another thread's shard, perhaps */
+    struct slab *slab = slab_use(s->slab); /* This thread may have borrowed the shard. */
     uint64_t gate_lsn = s->gate_lsn, start_ns = clock_mono_ns(s->reactor.clock), spent_ns = 0;
     bool more = true;
     while (more && (spent_ns < budget_ns || (s->evict->owed > 0 && spent_ns < owed_ns))) {
@@ -555,7 +574,8 @@ void shard__weigh(struct shard *s)
         task_wake(&s->reactor.tasks, &s->evict->task);
 }
 
-/* What runs as a part of something greater finds the keys that were there when it began. */
+/* False inside a transaction, a cross-shard run or a blocking command. Eviction must not remove
+ * keys in the middle of those. */
 static bool runs_alone(const struct shard *s)
 {
     return !s->tx.open && s->run.cross == NULL && s->run.wait == NULL;
@@ -590,14 +610,17 @@ bool shard_make_room(struct shard *s)
 static bool evict_run(struct task *t, uint32_t budget_us)
 {
     struct shard *s = container_of(t, struct evict, task)->owner;
-    weigh(s); /* by the counters of this thread */
+    /* Weigh again, because the byte counters are per thread and a borrower may have weighed
+     * last. */
+    weigh(s);
     if (s->pressure != PRESSURE_EVICTS || !may_evict(s) || s->evict->over <= 0) return false;
-    /* When its share is freed it weighs again: a shard that it counted on may sleep. */
+    /* After freeing its share the task runs again, because a shard that it counted on may be
+     * asleep. */
     return evict_for(s, (uint64_t)budget_us * 1000, 0) ||
            (s->count > 1 && left_over(s->evict) <= 0);
 }
 
-/* ---- life */
+/* ---- opening and closing */
 
 void shard__evict_init(struct shard *s)
 {

@@ -1,4 +1,5 @@
-/* shard/exec/evict.h: eviction by workspace. These functions run on the thread that works on the shard. */
+/* shard/exec/evict.h: eviction by workspace. These functions run on the thread that holds the
+ * shard's run token. */
 #ifndef MOON_EXEC_EVICT_H
 #define MOON_EXEC_EVICT_H
 
@@ -6,15 +7,17 @@
 
 struct shard;
 
-/* Evicts one key that begins with `scope` and is none of the `spared` names.
- * False: the policy evicts nothing, no such key was found, or a transaction is running. */
+/* Evicts one key that begins with `scope` and is not among the `spared` names. Returns false if
+ * the policy evicts nothing, no such key was found, or a transaction is running. */
 bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
                       uint32_t count);
-/* That workspace is over its quota. While `still` says so, its keys are the first to go when the node is full. */
+/* shard_note_overdrawn() records that a workspace is over its quota. As long as `still` returns
+ * true, its keys are the first to be evicted when the node is full. */
 typedef bool shard_overdrawn(const struct shard *s, struct bytes scope);
 void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *still);
 
-/* Around a write of a workspace with a quota. It may turn out to be overdrawn, so other shards evict nothing for a large one yet. */
+/* Brackets a write of a workspace that has a quota. The write may overdraw the quota, so other
+ * shards do not evict their keys to make room for it yet. */
 void shard_note_tenant_write(struct shard *s, bool runs);
 
 #endif

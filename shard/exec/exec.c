@@ -1,3 +1,5 @@
+/* The API of data commands (exec.h): key lookup with lazy expiry, commits, keyspace events, WAL
+ * records and argument parsing. It runs on the thread that holds the shard. */
 #include "shard/exec/exec.h"
 
 #include <limits.h>
@@ -12,11 +14,11 @@
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
-/* A value of up to this many elements is freed at once; more goes to the free task. 64 elements are a
- * few µs, well inside a command's share of a pass. */
+/* A value of up to this many elements is freed at once, which takes a few microseconds. Larger
+ * ones go to the background task. */
 #define FREE_AT_ONCE_MAX 64
 
-/* The key by which the request came here: its hash is known. */
+/* True if `name` is the key by which the request was routed, so that its hash is known. */
 static inline bool is_routed(const struct exec *x, struct bytes name)
 {
     return name.data == x->key.name.data && name.len == x->key.name.len;
@@ -42,8 +44,8 @@ struct bytes exec_shown(const struct exec *x, struct bytes key)
     return x->access & ACCESS_SCOPED ? scope_strip(key) : key;
 }
 
-/* What a reply shows must be durable before it leaves: the newest position of
- * each slot it looked at. */
+/* A reply may show only durable data, so it waits for the last write to each slot that the
+ * command accessed. */
 static inline void gate_on(struct shard *s, uint16_t slot)
 {
     if (unlikely(s->gated) && s->slot_lsn[slot] > s->gate_lsn) s->gate_lsn = s->slot_lsn[slot];
@@ -54,14 +56,15 @@ static inline struct shard *shard_of_slot(const struct exec *x, uint16_t slot)
     return likely(x->cross == NULL) ? x->shard : exec__core_of(x, slot);
 }
 
-/* ---- events: collected, with copies of the names, which may go with their records */
+/* ---- keyspace events. They are collected with copies of the names, which may be freed with
+ * their records. */
 
 void exec_name_fields(struct exec *x, const struct bytes *first, uint32_t count, uint32_t step)
 {
     x->fields = (struct exec_fields){.first = first, .count = count, .step = step};
 }
 
-/* They may lie in the record, too. */
+/* Copies the field names, which may point into the record. */
 static struct exec_fields copy_fields(struct exec *x, const struct exec_fields *from)
 {
     struct bytes *all = arena_alloc(x->scratch, from->count * sizeof *all);
@@ -77,7 +80,7 @@ static struct exec_fields copy_fields(struct exec *x, const struct exec_fields *
 COLD static void note_event(struct exec *x, const struct db_key *key, enum notify_class cls,
                             const char *event)
 {
-    if (x->replay & REPLAY_UNLOGGED) return; /* at a start nothing is news */
+    if (x->replay & REPLAY_UNLOGGED) return; /* Recovery reports no events. */
     struct exec_event *e = arena_alloc(x->scratch, sizeof *e + key->name.len);
     *e = (struct exec_event){
         .shard = shard_of_slot(x, key->slot), .key = *key, .cls = cls, .name = event};
@@ -107,7 +110,7 @@ void exec__tell_events(struct exec *x)
     }
 }
 
-/* What follows is about a key of that slot. */
+/* In a cross-shard command, switches x to the shard of that slot. */
 static inline void switch_shard(struct exec *x, uint16_t slot)
 {
     if (unlikely(x->cross != NULL)) exec__switch_shard(x, slot);
@@ -135,15 +138,16 @@ bool exec_try_reserve(struct exec *x, size_t bytes)
     return shard__reserve(x->shard, x->shard, bytes) == RC_OK;
 }
 
-/* Keys that a transaction over several shards has spoken for stay until it is over: its parts run at one time,
- * which may be before this one. So do all while clients are paused. They merely read as absent. */
+/* True if an expired key must not be deleted now, and only reads as absent. A key locked by a
+ * multi-shard transaction stays, because that transaction may run at an earlier time than this
+ * command. All keys stay while clients are paused, and on a replica. */
 static inline bool must_stay(const struct exec *x, uint64_t hash)
 {
     return (!sched_is_empty(&x->shard->sched) && sched_holds(&x->shard->sched, hash)) ||
            shard_keeps_keys(x->shard->shared);
 }
 
-/* Something about the open record is due: the whole, or fields of a hash. It may be gone then. */
+/* Expires the open key, or the expired fields of its hash. The key may be gone afterwards. */
 static void see_to_due(struct exec *x, struct change *c)
 {
     if (record_expired(c->e.record, x->now_ms))
@@ -152,8 +156,9 @@ static void see_to_due(struct exec *x, struct change *c)
         exec__expire_fields(x, c, UINT64_MAX);
 }
 
-/* What was found is due. If the log has no room now, or the key must stay, nothing is deleted: an expired key merely reads
- * as absent; readers of a hash ask hash_is_expired(). */
+/* Handles a record that has expired or has expired fields. Nothing is deleted if the WAL has no
+ * space or the key must stay. An expired key then only reads as absent, and readers of a hash
+ * check hash_is_expired(). */
 COLD static struct record *find_due(struct exec *x, const struct db_key *key, struct record *r)
 {
     if (x->access & ACCESS_EXPIRED) return r;
@@ -169,12 +174,14 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
 void exec__expire_open(struct exec *x, struct change *c)
 {
     struct bytes name = c->key.name;
-    exec_log(x, c, OP_DEL, &name, 1); /* before the delete: the name may lie in the record */
+    /* Log before deleting, because `name` may point into the record. */
+    exec_log(x, c, OP_DEL, &name, 1);
     exec_delete(x, c, NOTIFY_EXPIRED, "expired");
     stat_bump(&x->shard->stats.expired, 1);
 }
 
-/* The log names the time and how many, not the fields: the order in which they go is the same everywhere. */
+/* Collects the names of the expiring fields for events and taps. The WAL records only a time and
+ * a count, because fields expire in the same order everywhere. */
 static void name_due_fields(struct exec *x, const struct record *r, uint64_t max)
 {
     struct hash_times_iter it;
@@ -202,18 +209,21 @@ void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
     stat_bump(&x->shard->stats.expired_fields, dropped);
     struct bytes args[3] = {c->key.name, bytes_view(when, num_format_i64(when, x->now_ms)),
                             bytes_view(many, num_format_u64(many, dropped))};
-    exec_log(x, c, OP_HPEXPIREAT, args, 3); /* before the commit: the name may lie in the record */
-    (void)exec_commit(x, c, NOTIFY_HASH, "hexpired"); /* it was there: cannot fail */
+    /* Log before committing, because the name may point into the record. */
+    exec_log(x, c, OP_HPEXPIREAT, args, 3);
+    /* It cannot fail, because the key already exists. */
+    (void)exec_commit(x, c, NOTIFY_HASH, "hexpired");
 }
 
-/* Dispatch has the values of a request read before it runs. One that is cold all the same is read here, which blocks. */
+/* True if the command needs a value that is on disk. Dispatch normally loads values before a
+ * request runs. If one is still cold, it is read here, which blocks the shard. */
 static bool must_load(const struct exec *x, const struct record *r)
 {
     return r != NULL && record_is_cold(r) &&
            (x->spec == NULL || spec_reads_values(x->spec, x->argv, x->argc));
 }
 
-/* One test for the common record, which has no expiry and is in memory. */
+/* The common record, in memory and without a TTL, passes with a single flag test. */
 static inline bool is_due_or_cold(const struct record *r, int64_t now_ms)
 {
     return r != NULL && unlikely(r->flags & (RECORD_TIMES | RECORD_COLD)) &&
@@ -227,7 +237,7 @@ COLD static struct record *find_due_or_cold(struct exec *x, const struct db_key 
     return must_load(x, r) ? db_find(x->ks, key) : r;
 }
 
-/* The record may be cold. */
+/* Finds a key without loading its value from disk, so the record may be cold. */
 static struct record *find_key(struct exec *x, const struct db_key *key)
 {
     switch_shard(x, key->slot);
@@ -317,7 +327,7 @@ void exec_keys_begin(struct exec_keys *k, uint32_t first, uint32_t step)
     k->known = k->at = 0;
 }
 
-/* Their slots were asked for. */
+/* Prefetches buckets and records. The caller has prefetched the keys' slots. */
 static void load_keys(const struct keyspace *const *ks, const struct db_key *key, uint32_t n,
                       bool writes)
 {
@@ -368,7 +378,7 @@ static void keys_ahead(const struct exec *x, struct exec_keys *k)
         if (!loaded) db_prefetch_slot(of[k->known], key);
         k->known++;
     }
-    if (k->known > 1 && !loaded) /* a lone key came loaded */
+    if (k->known > 1 && !loaded) /* A single key was prefetched by dispatch. */
         load_keys(of, k->ahead, k->known, x->spec->flags & CMD_WRITE);
 }
 
@@ -387,7 +397,7 @@ bool exec_keys_next(struct exec *x, struct exec_keys *k)
 COLD static void open_due_or_cold(struct exec *x, struct change *c)
 {
     if (record_is_due(c->e.record, x->now_ms) && !(x->access & ACCESS_EXPIRED)) {
-        /* The request's own reservation has room for this small unit: see EXEC_RESERVE_SLACK. */
+        /* The request's own reservation covers this small WAL record; see EXEC_RESERVE_SLACK. */
         see_to_due(x, c);
         db_open_key(x->ks, &c->key, &c->e);
     }
@@ -437,7 +447,8 @@ __attribute__((noinline)) static void tell_listeners(struct exec *x, struct chan
     if (s->engines_listen != 0) engine__changed(x, c, why, was);
 }
 
-/* `was`: deleted, still whole. */
+/* Stamps the key and notifies watchers, waiters and engines. `was` is the deleted record, still
+ * intact, or NULL. */
 static inline void note_change(struct exec *x, struct change *c, enum engine_why why,
                                const struct record *was, bool is_there)
 {
@@ -458,7 +469,8 @@ bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const 
     assert(r != NULL);
     assert_slow(is_on_shard(x, c->key.slot));
     if (record_type(r) != VALUE_STRING) {
-        if (unlikely(record_type(r) >= VALUE_STREAM)) { /* these may be empty */
+        /* Streams and engine values may be empty. */
+        if (unlikely(record_type(r) >= VALUE_STREAM)) {
             if (record_is_engine(r)) engine__committed(x, c);
         } else if (unlikely(!record_is_cold(r) && value_len(r) == 0)) {
             tell(x, &c->key, cls, event);
@@ -511,7 +523,7 @@ void exec_put_back(struct exec *x, struct change *c)
     if (c->e.was != NULL) {
         assert(r != NULL);
         bool ok = db_commit(x->ks, &c->key, &c->e);
-        assert(ok); /* only inserts allocate */
+        assert(ok); /* Only inserts allocate. */
         if (!(x->access & ACCESS_NO_TOUCH) && !x->replay) db_touch_read(r, x->now_ms, x->rng);
     } else if (r != NULL) {
         record_free(r);
@@ -535,14 +547,15 @@ void exec_delete(struct exec *x, struct change *c, enum notify_class cls, const 
     struct record *r = c->e.record;
     assert(r != NULL);
     assert_slow(is_on_shard(x, c->key.slot));
-    tell(x, &c->key, cls,
-         event); /* now: callers may have named the key by the record's own bytes */
+    /* Notify first: the key's name may point into the record that is about to be freed. */
+    tell(x, &c->key, cls, event);
     if (c->e.was != NULL) {
-        note_change(x, c, why_deleted(cls), r, false);           /* likewise */
-        db_move_bytes(x->ks, &c->key, -(int64_t)value_bytes(r)); /* freed after the commit */
+        note_change(x, c, why_deleted(cls), r, false);
+        /* The value is freed only after the commit. */
+        db_move_bytes(x->ks, &c->key, -(int64_t)value_bytes(r));
         c->e.record = NULL;
         bool ok = db_commit(x->ks, &c->key, &c->e);
-        assert(ok); /* only inserts allocate */
+        assert(ok); /* Only inserts allocate. */
     }
     c->e.record = NULL;
     exec_free_record(x, r);
@@ -577,9 +590,10 @@ void exec_free_replaced(struct exec *x, const struct change *c, struct record *r
     exec_free_record(x, r);
 }
 
-/* ---- the log */
+/* ---- the WAL */
 
-/* The reply waits for it, and so does whoever looks at its slots later. */
+/* Makes the reply wait for the record just logged. Later commands that access its slot wait for
+ * it too. */
 COLD static void gate_unit(struct shard *s, uint16_t slot)
 {
     s->gate_lsn = journal_lsn(s->journal);
@@ -606,7 +620,7 @@ __attribute__((noinline)) static void log_tapped(const struct exec *x, struct sh
     if (s->journal != NULL && s->gated) gate_unit(s, head->slot);
 }
 
-/* x NULL: a unit of an engine. */
+/* Appends a record to the WAL and the taps. x is NULL for an engine's own record. */
 HOT_INLINE void log_unit(const struct exec *x, struct shard *s, struct journal_head head,
                          const struct bytes *args, uint32_t argc)
 {
@@ -681,7 +695,8 @@ static enum rc reserve(struct exec *x, size_t bytes)
     return x->replay & REPLAY_UNLOGGED ? RC_OK : shard__reserve(x->shard, x->shard, bytes);
 }
 
-/* A command that fails late may have begun to reply (SET … GET): the error takes the place of that. */
+/* Discards a partial reply, so that an error can replace it. SET … GET, for example, replies
+ * before it can fail. */
 static void drop_reply(struct exec *x)
 {
     struct reply *r = x->reply;

@@ -1,15 +1,19 @@
-/* shard/exec/exec.h: what a data command sees. It runs to its end on the shard that owns its keys, on
- * that shard's thread. Order inside a command: check arguments and types first (replying the error and
- * returning), then change and tell. Room in the log was asked for before run() is entered (by the size
- * of the request): only a command whose effect may be larger asks again with exec_reserve().
+/* shard/exec/exec.h: the API of a data command: find keys, change them, log the effects, reply.
  *
- * A change:   struct change c;
- *             if (!exec_open_as(x, key, VALUE_HASH, &c)) return;           // WRONGTYPE was replied
- *             … hash_set(&c.e.record, field, value) …                      // the record may move
- *             exec_commit(x, &c, NOTIFY_HASH, "hset");                     // table, counters, event
- *             exec_log_same(x, &c);                                        // or exec_log(x, &c, OP_…, args, n)
+ * A command runs to completion on the thread that holds its keys' shard. It first checks
+ * arguments and types, replying any error, and only then changes data and notifies. WAL space is
+ * reserved before run() is called, from the size of the request. Only a command whose effects
+ * may be larger has to call exec_reserve().
  *
- * Replay runs the same functions: then x->replay is set (enum exec_replay), replies are muted and x->now_ms is 0. */
+ *   struct change c;
+ *   if (!exec_open_as(x, key, VALUE_HASH, &c)) return;   // WRONGTYPE was replied
+ *   … hash_set(&c.e.record, field, value) …              // the record may move
+ *   exec_commit(x, &c, NOTIFY_HASH, "hset");             // table, counters, event
+ *   exec_log_same(x, &c);                                // or exec_log(x, &c, OP_…, args, n)
+ *
+ * An effect is the deterministic form of a change, stored as a WAL record (a "unit" in
+ * identifiers). Replay runs the same functions with x->replay set, replies muted and x->now_ms
+ * 0. */
 #ifndef MOON_EXEC_EXEC_H
 #define MOON_EXEC_EXEC_H
 
@@ -26,7 +30,7 @@ enum opcode {
 #undef X
 };
 
-enum notify_class { /* keyspace events, as notify-keyspace-events letters */
+enum notify_class { /* Classes of keyspace events, one per letter of notify-keyspace-events. */
                     NOTIFY_GENERIC = 1 << 2,
                     NOTIFY_STRING = 1 << 3,
                     NOTIFY_LIST = 1 << 4,
@@ -37,103 +41,112 @@ enum notify_class { /* keyspace events, as notify-keyspace-events letters */
                     NOTIFY_EVICTED = 1 << 9,
                     NOTIFY_STREAM = 1 << 10,
                     NOTIFY_KEY_MISS = 1 << 11,
-                    NOTIFY_MODULE = 1 << 13, /* key types of engines */
+                    NOTIFY_MODULE = 1 << 13, /* Events on key types of engines. */
                     NOTIFY_NEW = 1 << 14,
                     NOTIFY_OVERWRITTEN = 1 << 15,
                     NOTIFY_TYPE_CHANGED = 1 << 16,
                     NOTIFY_ARRAY = 1 << 12,
-                    NOTIFY_FIELDS = 1 << 17, /* not a class: events of hashes name the fields */
+                    NOTIFY_FIELDS = 1 << 17, /* Not a class: hash events also name their fields. */
 };
 
-struct exec_fields { /* every step-th from the first on; borrowed */
+/* A borrowed list of hash fields: `count` names, `step` apart, starting at `first`. */
+struct exec_fields {
     const struct bytes *first;
     uint32_t count, step;
 };
 
-/* A keyspace event, told when its command has run and logged all it does. Others may hear of it when the reply of that
- * command could leave: at the end of the pass at the earliest, and not while shard_released() is below lsn. */
+/* A keyspace event. It is reported after its command has run and logged all its effects. Clients
+ * may see it only when that command's reply could leave: not before the end of the loop
+ * iteration, and not while shard_released() is below lsn. */
 struct exec_event {
     struct exec_event *next;
-    struct shard *shard; /* the key's */
-    struct db_key key;   /* borrowed for the call, as all of it */
+    struct shard *shard; /* The shard that owns the key. */
+    struct db_key key;   /* Like the whole event, it is valid only during the callback. */
     enum notify_class cls;
     const char *name;
-    struct exec_fields fields; /* that it is about; count 0: they are not named */
-    uint64_t lsn;              /* newest position of that shard's log; 0: it has none */
+    struct exec_fields fields; /* The hash fields concerned; count is 0 if they are not named. */
+    uint64_t lsn;              /* The latest position of that shard's WAL, or 0 without a WAL. */
 };
 
-/* A value that gets another key: engines are told of both. */
+/* A value that moves to another key. Engines are notified of both keys. */
 struct exec_move {
     const struct db_key *from, *to;
 };
 
-/* How a client has asked to meet keys. */
+/* Per-client options for key access. */
 enum exec_access {
-    ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads leave LRU/LFU alone */
-    ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: keys are there past their time */
-    ACCESS_FOREIGN = 64, /* from Redis's log or replication stream: it has succeeded there */
-    ACCESS_SCOPED = 128, /* WS AUTH: names have a prefix that the client does not see */
+    ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads do not update LRU/LFU. */
+    ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: expired keys remain visible. */
+    /* The command comes from Redis's AOF or replication stream, where it succeeded. */
+    ACCESS_FOREIGN = 64,
+    ACCESS_SCOPED = 128, /* WS AUTH: key names carry a prefix that the client does not see. */
 };
 
-/* How the run of a unit of a log differs from that of a request. At a start all of it is so; a shard that serves
- * meanwhile (shard_apply) has a log of its own, tasks and a clock, and sets REPLAY_UNIT alone. */
+/* How replaying a WAL record differs from running a request. Recovery at startup sets all these
+ * flags. A serving replica (shard_apply()) has its own WAL, tasks and clock, and sets only
+ * REPLAY_UNIT. */
 enum exec_replay {
-    /* Times were decided where it was logged: now_ms is 0, nothing is expired, no deadline is in the past. About all
-     * slots: those of the log it stood in. */
+    /* Times were decided when the record was logged: now_ms is 0, no key is expired, and no
+     * deadline is in the past. A record about all slots means the slots of the WAL that it came
+     * from. */
     REPLAY_UNIT = 1 << 0,
-    REPLAY_UNLOGGED = 1 << 1,  /* it stands in this log */
-    REPLAY_UNSTAMPED = 1 << 2, /* what it builds counts as never used */
-    REPLAY_FREES = 1 << 3,     /* memory is given back at once: nobody waits, and no task runs */
+    REPLAY_UNLOGGED = 1 << 1,  /* The record is already in this node's WAL, so nothing is logged. */
+    REPLAY_UNSTAMPED = 1 << 2, /* The keys that it creates count as never used, for LRU/LFU. */
+    REPLAY_FREES = 1 << 3, /* Memory is freed at once, since no client waits and no task runs. */
     REPLAY_AT_START = REPLAY_UNIT | REPLAY_UNLOGGED | REPLAY_UNSTAMPED | REPLAY_FREES,
 };
-struct exec_part { /* the slots of a log among so many */
+struct exec_part { /* The slots of WAL number `log` on a node with `logs` shards. */
     uint16_t log, logs;
 };
 
 struct block_run;
-struct shard; /* exec/shard.h: the shard; commands need only what stands below */
-struct cross; /* cross.h */
+struct shard; /* Defined in shard.h. Commands need only this header. */
+struct cross; /* Defined in cross.h. */
 
-/* What was computed of a request's keys when it was dealt to its shards, in their order. */
+/* Hashes and slots of a request's keys, in argument order, as computed when it was split by
+ * shard. */
 struct exec_known {
     const uint64_t *hashes;
     const uint16_t *slots;
-    bool loaded; /* exec_load() was called for them, a moment ago */
+    bool loaded; /* exec_load() has just prefetched these keys. */
 };
 
 struct exec {
     struct shard *shard;
     struct keyspace *ks;
     const struct cmd_spec *spec;
-    const struct bytes *argv; /* borrowed for the run */
+    const struct bytes *argv; /* Valid only while the command runs. */
     uint32_t argc;
     struct reply *reply;
-    struct arena *scratch; /* rewound after the command */
+    struct arena *scratch; /* Reset after the command. */
     struct rng *rng;
-    int64_t now_ms;    /* wall clock, as the worker last read it in this pass; 0 in replay */
-    struct db_key key; /* of the first key: hash and slot computed when the request was routed */
+    int64_t now_ms;    /* The wall clock as the worker last read it. It is 0 during replay. */
+    struct db_key key; /* The first key, with the hash and slot that routing computed. */
     uint32_t shard_index, shards;
     uint16_t databases;
-    uint64_t string_bytes_max; /* proto-max-bulk-len: the longest string a command may make */
-    uint8_t replay;            /* enum exec_replay; 0: a request */
-    uint16_t replay_log,
-        replay_logs; /* in replay: whose unit it is; a unit about all slots means those of
-                                       * replay_log among replay_logs */
-    /* … and of these only those that lay in each of these logs, too. */
+    /* proto-max-bulk-len: the longest string that a command may create. */
+    uint64_t string_bytes_max;
+    uint8_t replay; /* Bits of enum exec_replay; 0 for a client's request. */
+    /* During replay, the record came from WAL number replay_log of replay_logs. A record about
+     * all slots means that WAL's slots. */
+    uint16_t replay_log, replay_logs;
+    /* Narrows a record about all slots to those slots that are also in each of these WALs. */
     const struct exec_part *parts;
     uint32_t parts_count;
-    bool in_script;                 /* redis.call */
-    uint8_t access;                 /* enum exec_access */
-    struct block_run *wait;         /* the command may wait, and how (block.h); NULL: it must not */
-    const struct exec_known *known; /* of all keys; NULL: not computed */
-    struct cross
-        *cross; /* keys lie on several shards: shard and ks are those of the last key; else NULL */
-    struct exec_event *events, **events_tail; /* to be told at the end; in scratch */
-    struct exec_fields fields;                /* that events of hashes name from here on */
-    const struct exec_move *move;             /* set while one is under way; else NULL */
+    bool in_script;         /* A script called the command through redis.call. */
+    uint8_t access;         /* Bits of enum exec_access. */
+    struct block_run *wait; /* Set if the command may block (block.h); NULL if it must not. */
+    /* Hashes and slots of all keys, or NULL if they are not computed. */
+    const struct exec_known *known;
+    /* Set if the keys are on several shards. `shard` and `ks` then follow the key last accessed. */
+    struct cross *cross;
+    /* Events to report when the command ends, allocated in `scratch`. */
+    struct exec_event *events, **events_tail;
+    struct exec_fields fields;    /* The fields that subsequent hash events name. */
+    const struct exec_move *move; /* Set while a value moves to another key; otherwise NULL. */
 };
 
-/* Times up to this one have passed for the client of this command. */
+/* Returns the time up to which expiry times count as passed for this command's client. */
 static inline int64_t exec_passed_ms(const struct exec *x)
 {
     return unlikely(x->access & ACCESS_EXPIRED) ? 0 : x->now_ms;
@@ -143,162 +156,193 @@ static inline struct bytes exec_arg(const struct exec *x, uint32_t i)
 {
     return x->argv[i];
 }
-/* A key as replies and errors name it: without the prefix of the client's workspace. */
+/* Returns a key name as replies and errors show it: without the client's workspace prefix. */
 struct bytes exec_shown(const struct exec *x, struct bytes key);
-/* Address of a key in the current database: the routed one at no cost, others hashed here. */
+/* Returns the name, hash and slot of a key in the current database. The first key is already
+ * hashed; others are hashed here. */
 struct db_key exec_key(const struct exec *x, struct bytes name);
 struct db_key exec_key_db(const struct exec *x, struct bytes name, uint8_t db);
 
-/* ---- reading. Expired keys read as absent (and are deleted). Counts keyspace hits and misses. */
+/* ---- reading
+ *
+ * exec_read() returns a key's record or NULL, and counts a keyspace hit or miss. An expired key
+ * reads as absent and is deleted. */
 struct record *exec_read(struct exec *x, struct bytes key);
-/* As exec_read, but no LRU touch: TYPE, TTL, EXISTS. */
+/* Like exec_read(), without updating LRU/LFU. For TYPE, TTL and EXISTS. */
 struct record *exec_look(struct exec *x, struct bytes key);
-/* No LRU touch and no hit or miss count: internal looks. */
+/* For internal lookups: updates neither LRU/LFU nor the hit and miss counts. */
 struct record *exec_peek(struct exec *x, const struct db_key *key);
-enum value_type exec_peek_type(struct exec *x, const struct db_key *key); /* VALUE_NONE: absent */
-/* False: WRONGTYPE was replied. True with NULL: absent. */
+/* Returns VALUE_NONE if the key is absent. */
+enum value_type exec_peek_type(struct exec *x, const struct db_key *key);
+/* Returns false after replying WRONGTYPE. Otherwise *record_out is the record, or NULL if the
+ * key is absent. */
 MUST_CHECK bool exec_read_as(struct exec *x, struct bytes key, enum value_type type,
                              struct record **record_out);
 
-/* As exec_look and exec_read, of a key whose address is known. */
+/* Like exec_look() and exec_read(), for a key whose hash and slot are known. */
 struct record *exec_look_at(struct exec *x, const struct db_key *key);
 struct record *exec_read_at(struct exec *x, const struct db_key *key);
 
-/* ---- many keys: MGET, MSET, DEL … walk them in their order, while those behind are loaded.
- *      struct exec_keys keys;
- *      exec_keys_begin(&keys, 1, 2);
- *      while (exec_keys_next(x, &keys)) … keys.key, x->argv[keys.arg + 1] … */
+/* ---- many keys
+ *
+ * MGET, MSET, DEL and the like iterate over their keys in order, while later keys are
+ * prefetched:
+ *
+ *     struct exec_keys keys;
+ *     exec_keys_begin(&keys, 1, 2);
+ *     while (exec_keys_next(x, &keys)) … keys.key, x->argv[keys.arg + 1] … */
 #define EXEC_KEYS_AHEAD 16u
 struct exec_keys {
-    const struct db_key *key; /* the current one, and its argument: good until the next call */
+    /* The current key, valid until the next call. `arg` is its index in argv. */
+    const struct db_key *key;
     uint32_t arg;
     uint32_t step, next, known, at;
     struct db_key ahead[EXEC_KEYS_AHEAD];
 };
-/* Brings keys near, sweep by sweep: their slots, buckets, records. So many at a time are best (EXEC_KEYS_AHEAD), whatever
- * commands they belong to. Their names are not looked at. */
+/* Prefetches keys into the CPU cache in sweeps: slots, then buckets, then records.
+ * EXEC_KEYS_AHEAD keys at a time is best, and they may belong to different commands. The key
+ * names are not read. */
 void exec_load(const struct keyspace *ks, const struct db_key *keys, uint32_t count, bool writes);
 void exec_keys_begin(struct exec_keys *k, uint32_t first, uint32_t step);
 bool exec_keys_next(struct exec *x, struct exec_keys *k);
 
-/* ---- changing. */
+/* ---- changing */
 struct change {
     struct db_key key;
-    struct db_entry e; /* e.record: NULL if absent (expired ones were deleted first) */
+    /* e.record is NULL if the key is absent. An expired key was deleted first. */
+    struct db_entry e;
 };
 void exec_open(struct exec *x, struct bytes key, struct change *c);
 void exec_open_at(struct exec *x, struct db_key key, struct change *c);
 MUST_CHECK bool exec_open_as(struct exec *x, struct bytes key, enum value_type type,
                              struct change *c);
-/* Puts c->e.record back and tells watchers and subscribers of the event ("hset"; NULL: none). A
- * collection that became empty is deleted instead (and "del" told after the event). If an insert found
- * no memory the new record is freed, the error replied and false returned: then log nothing. */
+/* Stores c->e.record in the keyspace and notifies watchers. Subscribers get `event`, such as
+ * "hset", unless it is NULL. A collection that became empty is deleted instead, with "del" after
+ * the event. If an insert finds no memory, it frees the new record, replies the error and
+ * returns false; the caller must then log nothing. */
 bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const char *event);
-/* Before a value is made whose key is opened only later: it will lie with that key. */
+/* Call it before building a value whose key is opened only later, so that the value is allocated
+ * on that key's shard. */
 void exec_build_for(struct exec *x, struct bytes key);
-/* Keys of one shard: a record may move from one to the other. */
+/* True if both keys are on one shard, so that a record may move between them. */
 bool exec_same_shard(const struct exec *x, const struct db_key *a, const struct db_key *b);
-/* `fresh` (taken; made with the key's name, after exec_build_for() of it) takes the place of what is there, and is logged,
- * for which the caller reserved exec_value_log_bytes(fresh) and two names. False: the error was replied. */
+/* Replaces the key's value with `fresh`, and logs that. It takes ownership of `fresh`, which
+ * must be built with the key's name after exec_build_for(). The caller has reserved
+ * exec_value_log_bytes(fresh) plus twice the name. Returns false after replying an error. */
 MUST_CHECK bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh,
                                enum notify_class cls, const char *event);
-/* The same for what WATCH does not count as a change and nobody waits for: what a stream knows of its readers. */
+/* Like exec_commit(), but does not trigger WATCH or wake blocked clients. It is for a stream's
+ * consumer state. */
 void exec_commit_aside(struct exec *x, struct change *c);
-/* … and which is not even counted as one (rdb_changes_since_last_save). */
+/* Like exec_commit_aside(), and not counted in rdb_changes_since_last_save either. */
 void exec_commit_uncounted(struct exec *x, struct change *c);
-/* Those who wait for the key look at it again. */
+/* Makes the clients that are blocked on the key try again. */
 void exec_wake(struct exec *x, const struct change *c);
-/* Instead of exec_commit() when no memory was found before anything changed: a new record (it may also be
- * NULL) is freed, one that was there is put back where it lies now (a try that failed may have moved it).
- * Replies the error; log nothing. */
+/* Call it instead of exec_commit() when memory ran out before anything changed. It frees a new
+ * record, which may be NULL, and puts an existing one back, since the failed attempt may have
+ * moved it. It replies the error; the caller logs nothing. */
 void exec_abandon(struct exec *x, struct change *c);
-/* Instead of exec_commit() when nothing was changed: the record, which a type may have moved, is put back, or freed
- * if there was none. Nobody is told. */
+/* Call it instead of exec_commit() when nothing changed. It puts an existing record back, since
+ * it may have moved, and frees a new one. It sends no notification. */
 void exec_put_back(struct exec *x, struct change *c);
-/* Deletes the open key: frees the value (in slices if big). event NULL: none; e.g. "del", "expired". */
+/* Deletes the open key and frees its value, in slices if it is large. `event` is "del",
+ * "expired" or the like, or NULL for none. */
 void exec_delete(struct exec *x, struct change *c, enum notify_class cls, const char *event);
-/* An event about a key beyond the one exec_commit told. */
+/* Reports a keyspace event in addition to the one that exec_commit() reports. */
 void exec_notify(struct exec *x, const struct db_key *key, enum notify_class cls,
                  const char *event);
-/* Before events of class NOTIFY_HASH: the fields that they are about. */
+/* Sets the fields that the following NOTIFY_HASH events name. */
 void exec_name_fields(struct exec *x, const struct bytes *first, uint32_t count, uint32_t step);
-/* A whole value of type `now` takes the place of one of type `was` (VALUE_NONE: there is none, and nothing is told):
- * "overwritten", perhaps "type_changed". */
+/* Reports "overwritten", and "type_changed" if the types differ, when a value of type `now`
+ * replaces one of type `was`. It reports nothing if `was` is VALUE_NONE. */
 void exec_notify_replaced(struct exec *x, const struct db_key *key, enum value_type was,
                           enum value_type now);
-/* To watchers (WATCH) and engines: a key went without exec_delete(), its record being another's now; and, before it is
- * done, a database is emptied (with: -1) or becomes what the database `with` is. */
+/* These two notify WATCH and the engines. exec_touch_removed() is for a key that vanished
+ * without exec_delete(), because its record moved to another key. Call exec_touch_db() before a
+ * database is emptied (`with` is -1) or gets the contents of database `with`. */
 void exec_touch_removed(struct exec *x, struct change *c);
 void exec_touch_db(struct exec *x, uint8_t db, int32_t with);
-/* Frees a record that is in no table, in slices when big (never stalls). */
+/* Frees a record that is in no table. A large one is freed in slices, so the shard never stalls. */
 void exec_free_record(struct exec *x, struct record *r);
-/* The same for one that stood under c's key until a commit put another in its place. */
+/* Like exec_free_record(), for the record that c's key had before a commit replaced it. */
 void exec_free_replaced(struct exec *x, const struct change *c, struct record *r);
 
-/* ---- blocking commands (block.h): parse; look at the keys; then either exec_wait(), or reply that there is
- * nothing; or exec_claim() and change. */
+/* ---- blocking commands (block.h)
+ *
+ * Parse the arguments and look at the keys. If there is nothing, call exec_wait(). Otherwise
+ * call exec_claim() and make the change. */
 
-/* Nothing is there: waits until one of argv[first … first + count) holds the type. False: it must not wait (EXEC, a
- * script): reply as after a timeout. */
+/* Blocks until one of the `count` keys from argv[first] holds a value of this type. Returns
+ * false if the command must not block, as in EXEC or a script; it then replies as after a
+ * timeout. */
 MUST_CHECK bool exec_wait(struct exec *x, enum value_type type, uint32_t first, uint32_t count);
-/* Those of its keys that it is to look at now. */
+/* Narrows the range of keys to those that this run should try. */
 void exec_wait_keys(const struct exec *x, uint32_t *first, uint32_t *count);
-/* The same for one who is also to run again when a key is gone, or holds another type. */
+/* Like exec_wait(), but the command also runs again when a key is deleted or changes its type. */
 MUST_CHECK bool exec_wait_any(struct exec *x, enum value_type type, uint32_t first, uint32_t count);
-/* The same for a key whose waiters all compete for the same things: if there is nothing for this one, the rest are not run. */
+/* Like exec_wait_any(), for one key whose waiters all compete for the same items. If there is
+ * nothing for this waiter, the others are not run. */
 MUST_CHECK bool exec_wait_in_line(struct exec *x, enum value_type type, uint32_t place);
-/* What a command that waits wants to find when it runs again: a copy is kept. Before exec_wait(); false: no memory, replied.
- * exec_kept() is empty in the first run. */
+/* Saves a copy of `data` for the later runs of a blocking command, which read it with
+ * exec_kept(). Call it before exec_wait(). Returns false after replying that memory ran out. In
+ * the first run exec_kept() is empty. */
 MUST_CHECK bool exec_keep(struct exec *x, struct bytes data);
 struct bytes exec_kept(const struct exec *x);
-/* Before the first change: false: somebody else has answered the client; change nothing, reply what you like. */
+/* Call it before a blocking command's first change. If it returns false, another thread has
+ * answered the client: change nothing. Any reply is then discarded. */
 MUST_CHECK bool exec_claim(struct exec *x);
-/* False: the error was replied. */
+/* Validates argument i as a timeout in seconds. Returns false after replying an error. */
 MUST_CHECK bool exec_arg_timeout(struct exec *x, uint32_t i);
-/* Why it is no number of milliseconds to wait; NULL: it is one. */
+/* Validates `text` as a timeout in milliseconds. Returns NULL, or the error text. */
 const char *exec_refuses_wait_ms(const struct exec *x, struct bytes text);
 
-/* ---- the log. Effects of one command on one shard are replayed whole or not at all. */
+/* ---- the WAL. The effects of one command on one shard are replayed atomically. */
 void exec_log(struct exec *x, const struct change *c, enum opcode op, const struct bytes *args,
               uint32_t argc);
-/* The command's own arguments (argv[1…]) under spec->opcode. */
+/* Logs the command's own arguments, from argv[1] on, under spec->opcode. */
 void exec_log_same(struct exec *x, const struct change *c);
-/* The slots that a command about all slots means here: those of this shard, or in replay those of the
- * writing log that this shard owns now. */
+/* True if a command about all slots covers this slot here. It covers the slots of this shard;
+ * during replay, only those that also belonged to the WAL that the record came from. */
 bool exec_owns_slot(const struct exec *x, uint16_t slot);
-/* Units that build the whole value of c->e.record anew (in chunks of ordinary effects, the expiry last),
- * for RENAME, COPY and the like; the key is absent, or was logged as deleted, before. The caller reserved
- * exec_value_log_bytes(record) and opened a group. */
+/* Logs WAL records that rebuild the whole value of c->e.record, for RENAME, COPY and the like.
+ * They are ordinary effects in chunks, with the expiry last. The key must be absent or already
+ * logged as deleted. The caller has reserved exec_value_log_bytes(record) and opened an atomic
+ * group. */
 void exec_log_value(struct exec *x, const struct change *c);
 size_t exec_value_log_bytes(const struct record *r);
-/* The same if the value is logged under another key. */
+/* Like exec_value_log_bytes(), if the value is logged under another key. */
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key);
-/* Units between the two are replayed whole or not at all. A command that logs more than one unit opens
- * a group; not nested in another, but inside of a transaction (shard_tx_begin), whose group it joins. */
+/* WAL records between these two calls form an atomic group: replay applies all or none. A
+ * command that logs more than one record must open one. Groups do not nest, but inside a
+ * transaction (shard_tx_begin()) the records join the transaction's group. */
 void exec_log_group_begin(struct exec *x);
 void exec_log_group_end(struct exec *x);
-/* A unit not bound to one slot: FLUSHDB, SWAPDB. */
+/* Logs a WAL record that is not bound to one slot, for FLUSHDB or SWAPDB. */
 void exec_log_all(struct exec *x, uint8_t db, enum opcode op, const struct bytes *args,
                   uint32_t argc);
-/* More room than the request's size: false: the error was replied; nothing may be changed then. */
+/* Reserves more WAL space than the request's size implies. Returns false after replying an
+ * error, and the command must then change nothing. */
 MUST_CHECK bool exec_reserve(struct exec *x, size_t bytes);
-/* For what a command that reads changes by the way, on the shard of the key it looked at last. False: no room now, it is to
- * leave that; nothing was replied. */
+/* Reserves WAL space for a side effect of a read, on the shard of the key last accessed. If it
+ * returns false, skip the side effect; nothing was replied. */
 MUST_CHECK bool exec_try_reserve(struct exec *x, size_t bytes);
-/* Answers "-OOM" / RC_NOMEM of a try function in Redis's words. */
+/* Replies an OOM error after an allocation failed. It replaces any partial reply. */
 void exec_reply_nomem(struct exec *x);
 
-/* ---- arguments; each replies its error and returns false. */
-MUST_CHECK bool exec_arg_i64(struct exec *x, uint32_t i, int64_t *out); /* ERR_NOT_INT */
+/* ---- arguments. On bad input, each exec_arg_* function replies an error and returns false. */
+/* Its error is ERR_NOT_INT. */
+MUST_CHECK bool exec_arg_i64(struct exec *x, uint32_t i, int64_t *out);
 MUST_CHECK bool exec_arg_range(struct exec *x, uint32_t i, int64_t min, int64_t max,
                                const char *error, int64_t *out);
-MUST_CHECK bool exec_arg_double(struct exec *x, uint32_t i, double *out); /* ERR_NOT_FLOAT */
-/* "ERR wrong number of arguments for 'get' command" in this command's name. */
+/* Its error is ERR_NOT_FLOAT. */
+MUST_CHECK bool exec_arg_double(struct exec *x, uint32_t i, double *out);
+/* Replies "ERR wrong number of arguments for 'get' command", with this command's name. */
 void exec_reply_arity(struct exec *x);
-/* "ERR invalid expire time in 'set' command" likewise. */
+/* Replies "ERR invalid expire time in 'set' command", with this command's name. */
 void exec_reply_bad_time(struct exec *x);
-/* Relative or absolute expire arguments in Redis's words and overflow rules: unit_ms 1000 or 1;
- * absolute: against the epoch. Replies "ERR invalid expire time in 'set' command". */
+/* Parses an expiry argument into an absolute time, with Redis's errors and overflow rules.
+ * unit_ms is 1000 or 1. With `absolute`, the argument counts from the Unix epoch instead of from
+ * now. */
 MUST_CHECK bool exec_arg_expire(struct exec *x, uint32_t i, int64_t unit_ms, bool absolute,
                                 int64_t *when_ms_out);
 

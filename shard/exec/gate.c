@@ -1,13 +1,16 @@
-/* What replies of a shard wait for, and transactions, for whose sake they do.
+/* Commit waits, and the transactions that cause them. This runs on the thread that holds the
+ * shard. A reply waits in two cases:
  *
- *   always          until the newest position of the slots that were looked at is durable; after a change to another
- *                   level until the kernel has what was under way then (`gated` ends later than the level)
- *   unfinished part until the cut has passed the newest position of the whole shard: whoever looked may
- *                   have seen what the part did, or what was done because of it
+ * - The shard is `gated`, as under `appendfsync always`. The reply waits until the last write to
+ *   the slots that it accessed is durable. After a change to another policy, `gated` stays set
+ *   until the kernel has what was then in flight.
+ * - The shard has an unfinished part of a multi-shard transaction. The reply waits until the cut
+ *   has passed the shard's latest WAL position, because it may show that part's effects or
+ *   something derived from them.
  *
- * While any log cannot be written (`lifted`, seen once per pass) a part may never become whole. Then nothing
- * waits for the cut, what waited becomes an error (node), and no write is let in: nothing that a recovery might
- * drop is acknowledged. */
+ * While any WAL refuses writes (`lifted`), a transaction may never become complete. Then no
+ * reply waits for the cut, the node turns waiting replies into errors, and no write is admitted.
+ * So nothing is acknowledged that recovery might drop. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
@@ -16,13 +19,14 @@
 
 #define TX_MARK_BYTES 64u
 
-/* Moves with every unit. */
+/* Returns a position that advances with every WAL record, even on a shard with only taps. */
 static uint64_t position(const struct shard *s)
 {
     return s->journal != NULL ? journal_lsn(s->journal) : s->taps.units;
 }
 
-/* A log that refuses gets its marker all the same: it waits in memory like all that was appended. */
+/* A WAL that refuses writes still gets the marker. It waits in memory, like everything already
+ * appended. */
 static void reserve_mark(struct shard *s)
 {
     enum rc rc = s->journal != NULL ? journal_reserve(s->journal, TX_MARK_BYTES) : RC_OK;
@@ -36,7 +40,7 @@ void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
     s->tx.admitted = true;
     if (!shard_has_effects(s)) return;
     reserve_mark(s);
-    shard__group_begin(s); /* first: it may move the position */
+    shard__group_begin(s); /* Open the group first, because that may advance the position. */
     s->tx = (struct shard_tx){.txid = txid,
                               .shards_mask = shards_mask,
                               .begin_lsn = position(s),
@@ -45,7 +49,8 @@ void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
                               .admitted = true};
 }
 
-/* The other shards' parts name this one: without a part here recovery would drop theirs. */
+/* Logs an empty part. The other shards' parts name this shard, so without it recovery would drop
+ * theirs. */
 static void mark_part(struct shard *s)
 {
     struct journal_head head = {.opcode = OP_TX,
@@ -61,7 +66,7 @@ static bool lacks_part(const struct shard *s)
     return s->tx.txid != 0 && position(s) == s->tx.since_lsn;
 }
 
-/* Beyond the one for which shard_tx_begin() took room. */
+/* Logs a marker with a fresh reservation, in addition to the one from shard_tx_begin(). */
 static void mark_more(struct shard *s)
 {
     reserve_mark(s);
@@ -103,13 +108,14 @@ void shard_tx_cancel(struct shard *s)
     s->tx = (struct shard_tx){.open = false};
 }
 
-/* ---- gates */
+/* ---- commit waits */
 
 void shard_set_gated(struct shard *s, bool gated)
 {
     if (gated && s->slot_lsn == NULL)
         s->slot_lsn = mem_alloc(MEM_EXEC, SLOT_COUNT * sizeof *s->slot_lsn);
-    /* Whatever was written before gates began counts as looked at: nothing older may slip out. */
+    /* The slots' last writes are unknown when gating begins, so assume the latest position for
+     * all. */
     if (gated && !s->gated)
         for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
             s->slot_lsn[slot] = shard_newest_lsn(s);
@@ -133,7 +139,8 @@ uint64_t shard_gate(const struct shard *s)
     return s->gated || waits_for_cut(s) ? shard_newest_lsn(s) : 0;
 }
 
-/* Commands not bound to slots: KEYS and RANDOMKEY show what any write of this shard made. */
+/* A command without keys, such as KEYS or RANDOMKEY, may show any write of this shard, so it
+ * waits for all of them. */
 void shard__gate(struct shard *s, const struct cmd_spec *spec)
 {
     if (waits_for_cut(s) || spec->keys.first == 0) s->gate_lsn = shard_gate(s);

@@ -1,3 +1,5 @@
+/* Jobs (job.h), on the thread that holds the shard. A deferred job is a blocking command that
+ * waits for any change of its key, so waking it only marks that key as ready. */
 #include "shard/exec/job.h"
 
 #include "shard/exec/block.h"

@@ -1,32 +1,38 @@
-/* shard/exec/job.h: a command of one key (SPREAD_JOB) whose work may outlast its run. It leaves a job, which its engine
- * works on in slices, and the client waits as for BLPOP (block.h). The command runs again when the job says so and whenever
- * the key changes; it then defers again, or calls exec_claim() and answers. */
+/* shard/exec/job.h: single-key commands (SPREAD_JOB) whose work may outlast one run, such as
+ * graph queries. The command leaves a job, which its engine advances in slices on the shard's
+ * thread, while the client waits as for BLPOP (block.h). The command runs again when the job
+ * wakes it and whenever the key changes. It then defers again, or calls exec_claim() and
+ * replies. */
 #ifndef MOON_EXEC_JOB_H
 #define MOON_EXEC_JOB_H
 
 #include "shard/exec/exec.h"
 
 struct exec_job {
-    /* Once it was deferred: the wait is over, with an answer or without. */
+    /* Called for a deferred job when its wait ends, with or without a reply. */
     void (*release)(struct exec_job *job);
     struct shard *shard;
     struct db_key key;
-    bool began_held; /* shard_keeps_keys() in its first run, as on a writable replica */
+    /* shard_keeps_keys() was true in its first run, as it is on a writable replica. */
+    bool began_held;
 };
 
-/* Not in EXEC or a script. */
+/* False inside EXEC or a script, where a command must finish in one run. */
 static inline bool exec_may_defer(const struct exec *x)
 {
     return x->wait != NULL;
 }
-/* Instead of a reply. */
+/* Makes the client wait for `job`. Call it instead of replying. */
 void exec_defer(struct exec *x, struct exec_job *job);
-struct exec_job *exec_deferred(const struct exec *x); /* NULL in the first run */
+/* Returns the command's job, or NULL in its first run. */
+struct exec_job *exec_deferred(const struct exec *x);
 void exec_job_wake(struct exec_job *job);
-/* False: another thread works on the shard in its place. */
+/* False if another thread has borrowed or holds the job's shard. */
 bool exec_job_on_own_thread(const struct exec_job *job);
-bool exec_job_above_maxmemory(const struct exec_job *job); /* with all work in progress */
-/* Before a change in a later run: writes may have been stopped since the first. False: the error was replied. */
+/* True if memory use, including all work in progress, exceeds maxmemory. */
+bool exec_job_above_maxmemory(const struct exec_job *job);
+/* Call it before changing data in a later run, because writes may have been stopped since the
+ * first. Returns false after replying an error. */
 MUST_CHECK bool exec_job_may_write(struct exec *x);
 
 #endif

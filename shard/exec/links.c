@@ -1,3 +1,5 @@
+/* Linked keys (links.h). One atomic shard mask per slot, shared by all threads, records where
+ * its keys have pointed. Bits are never cleared. */
 #include "shard/exec/links.h"
 
 #include "shard/exec/cross.h"

@@ -1,8 +1,10 @@
-/* shard/exec/links.h: keys whose values name other keys, which a command follows although its arguments do not name them. A time
- * series writes to the destinations of its rules so.
+/* shard/exec/links.h: keys whose values name other keys, which a command follows although its
+ * arguments do not name them. For example, a time series writes to the destinations of its
+ * rules.
  *
- * A request is placed before any value is seen. So the node remembers for each slot the other shards that keys in it have ever
- * named, and a command with CMD_LINKED holds those too. Too many shards do no harm. Any thread may call these functions. */
+ * A request is routed before any value is seen. So for each slot the node remembers the other
+ * shards that its keys have ever named, and a command with CMD_LINKED holds those too. Holding
+ * too many shards does no harm. Any thread may call these functions. */
 #ifndef MOON_EXEC_LINKS_H
 #define MOON_EXEC_LINKS_H
 
@@ -10,15 +12,16 @@
 
 #include "shard/exec/exec.h"
 
-extern atomic_bool links_cross_shards; /* False: no key has ever named one on another shard. */
-/* True in a cluster, where another slot may be on another node. NULL: this is none. */
+extern atomic_bool links_cross_shards; /* False until some key has named a key on another shard. */
+/* Points to a flag that is true in cluster mode, where another slot may be on another node. NULL
+ * counts as false. */
 extern const bool *links_need_one_slot;
 
-/* A key in that slot names `other`. */
+/* Records that a key in that slot names `other`. */
 void links_note(const struct exec *x, uint16_t slot, struct bytes other);
 uint64_t links__shards(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                        struct arena *arena);
-/* The shards that a call needs beyond those of its keys. */
+/* Returns the shards that a call needs beyond those of its keys. */
 static inline uint64_t links_shards(const struct cmd_spec *spec, const struct bytes *argv,
                                     uint32_t argc, struct arena *arena)
 {
@@ -32,9 +35,9 @@ enum link_reach {
     LINK_REACHED,
     LINK_IN_TXN, /* A TXN has copies of the named keys only. */
     LINK_CROSSES_SLOTS,
-    LINK_NOT_HELD, /* The request was placed before the link was made. */
+    LINK_NOT_HELD, /* The request was routed before the link was made. */
 };
-/* May the command, which names `key`, read and change `other`? */
+/* Tells whether the command, which names `key`, may read and change `other`. */
 enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other);
 bool exec_in_txn(const struct exec *x);
 

@@ -1,8 +1,9 @@
-/* A whole stream as effects: its groups and consumers, its entries block by block, its counters, what is pending in the order
- * of its times, and what producers sent. An empty one is made by its groups or its counters.
+/* Logs a whole stream as effects, on the thread that holds the shard. The order is: groups and
+ * consumers, entries block by block, counters, pending entries by delivery time, and producers'
+ * idempotency ids. An empty stream is created by its groups or its counters.
  *
- * Pending entries whose messages were deleted come before the blocks. Commands of Redis can make them only while the stream
- * is empty, and a replica may be a redis-server. */
+ * Pending entries whose messages were deleted come before the blocks. Redis commands can create
+ * those only while the stream is empty, and a replica may be a redis-server. */
 #include "shard/exec/log_stream.h"
 
 #include "shard/exec/exec_priv.h"
@@ -10,7 +11,7 @@
 #include "shard/resp/fields.h"
 
 #define ID_TEXT_MAX (2 * NUM_I64_TEXT_MAX)
-#define UNIT_BYTES 128u /* its head, words, numbers, an ID */
+#define UNIT_BYTES 128u /* Allowance for a WAL record's header, keywords, numbers and one ID. */
 #define PIECE_BYTES (64u << 10)
 
 struct bytes log_number(struct exec *x, int64_t v)
@@ -31,7 +32,7 @@ struct bytes log_id(struct exec *x, struct stream_id id)
     return id_in(arena_alloc(x->scratch, ID_TEXT_MAX), id);
 }
 
-/* ---- what is pending */
+/* ---- pending entries */
 
 size_t log_pending_bytes(uint64_t entries, size_t names_len)
 {
@@ -86,7 +87,8 @@ void log_acks(struct exec *x, const struct change *c, const struct stream_group 
     }
 }
 
-/* ---- the parts of a stream, each a few units a time. They return how much they did. */
+/* ---- the stages of a stream. Each function logs a few records and returns their approximate
+ * size. */
 
 struct dump {
     struct exec *x;
@@ -101,7 +103,7 @@ static void go_to(const struct dump *d, enum stream_part part)
     d->p->index = 0;
 }
 
-/* A block as it is: nothing is taken apart, here or in replay. */
+/* Logs a block in its packed form, which neither this function nor replay unpacks. */
 static uint32_t log_block(const struct dump *d)
 {
     struct stream_node n;
@@ -156,7 +158,8 @@ static uint32_t log_group(const struct dump *d)
     return UNIT_BYTES;
 }
 
-/* Servers lower the number of entries that a group has read to the number that its stream has seen so far. */
+/* Sets a group's position again after the entries. At CREATE the stream was empty, and servers
+ * cap a group's entries-read at the number of entries added so far. */
 static uint32_t log_place_again(const struct dump *d)
 {
     if (d->p->group == d->s->groups.count) {
@@ -187,14 +190,16 @@ static uint32_t log_consumer(const struct dump *d)
     return UNIT_BYTES;
 }
 
-/* An entry loses its place among the group's times when a claim finds its message deleted. */
+/* True if a pending entry's message was deleted. Once a claim has noticed that, the entry is
+ * missing from the group's tree by time. */
 static bool is_gone(const struct dump *d, const struct stream_group *g, const struct stream_nack *n)
 {
     return !stream_has(d->s, n->id) ||
            (g->times.count < g->pending.count && !stream_nack_is_timed(g, n));
 }
 
-/* Goes on through a tree of pending entries, and logs either those that are gone or the others. */
+/* Continues through a tree of pending entries. Logs those whose messages were deleted if `gone`
+ * is set, and otherwise the others. */
 static uint32_t log_claims_of(const struct dump *d, bool gone)
 {
     struct log_claims k;
@@ -215,7 +220,8 @@ static uint32_t log_claims_of(const struct dump *d, bool gone)
     return n * UNIT_BYTES;
 }
 
-/* Settings, then each producer with all its IDs: there are 10,000 at most. */
+/* Logs the idempotency settings first. Each later call logs one producer with all its IDs, of
+ * which there are at most 10,000. */
 static uint32_t log_producer(const struct dump *d)
 {
     struct exec *x = d->x;
@@ -281,7 +287,7 @@ bool exec__log_stream(struct exec *x, const struct change *c, struct stream_piec
     return p->part != STREAM_PART_END;
 }
 
-/* ---- how much that is */
+/* ---- estimating the WAL space */
 
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
 {
@@ -292,7 +298,7 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
         bytes += 2 * (unit + g->name_len);
         for (uint64_t k = 0; k < g->consumers.count; k++) {
             const struct stream_consumer *c = stream_names_at(&g->consumers, k);
-            /* Each claim may stand in a unit of its own. */
+            /* In the worst case, each claim needs its own WAL record. */
             bytes += (1 + c->pending.count) * (unit + g->name_len + c->name_len + UNIT_BYTES);
         }
     }
@@ -304,7 +310,7 @@ size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
     return bytes + EXEC_RESERVE_SLACK;
 }
 
-/* ---- a block as single entries, for readers that speak in commands */
+/* ---- unpacking a block into single entries, for readers that need ordinary commands */
 
 static void visit_entry(struct bytes key, struct stream_iter *it, log_entry_visitor *each,
                         void *ctx)
@@ -322,7 +328,7 @@ static void visit_entry(struct bytes key, struct stream_iter *it, log_entry_visi
     mem_free(MEM_JOURNAL, words, bytes);
 }
 
-/* key NODE first-id live deleted elements */
+/* The arguments are: key NODE first-id live deleted elements. */
 enum rc log_unpack_block(const struct bytes *args, log_entry_visitor *each, void *ctx)
 {
     struct bytes seq = args[2], ms = fields_cut(&seq, '-');

@@ -1,15 +1,19 @@
-/* shard/exec/log_stream.h: effects about what is pending in a group of a stream, gathered into units of some dozens. */
+/* shard/exec/log_stream.h: helpers for logging stream effects, on the thread that holds the
+ * shard. Changes to a consumer group's pending entries are batched into WAL records of a few
+ * dozen entries. */
 #ifndef MOON_EXEC_LOG_STREAM_H
 #define MOON_EXEC_LOG_STREAM_H
 
 #include "shard/exec/exec.h"
 #include "shard/types/stream.h"
 
-#define LOG_PENDING_MAX 64u /* entries in one unit */
-/* Bytes of the log for one entry, if the names are no longer than these together. */
+#define LOG_PENDING_MAX 64u /* Pending entries per WAL record. */
+/* Returns the WAL space for that many pending entries. names_len is the total length of the
+ * names that each record repeats. */
 size_t log_pending_bytes(uint64_t entries, size_t names_len);
 
-/* An XCLAIM effect with this in place of a time precedes the entries of a whole stream. Its messages were deleted. */
+/* A special `time` in an XCLAIM effect, for pending entries whose messages were deleted. When a
+ * whole stream is logged, such effects precede its entries. */
 #define LOG_SEEN_GONE (-2)
 
 /* True if the claim at args[at] of an XCLAIM effect is what XNACK leaves: an entry that no consumer holds. */
@@ -25,13 +29,14 @@ static inline bool log_claims_are_gone(const struct bytes *args)
     return num_parse_i64(args[3], &seen_ms) && seen_ms == LOG_SEEN_GONE;
 }
 
-/* XCLAIM: entries that are pending for a consumer as they are now; those of one consumer that follow each other make a
- * unit. Between begin and end the caller takes nothing from scratch that he needs later. */
+/* Batches XCLAIM effects, which log the current state of pending entries. Consecutive entries of
+ * one consumer share a WAL record. Scratch memory is rewound between begin and end, so the
+ * caller must not allocate anything there that it needs later. */
 struct log_claims {
     struct exec *x;
     const struct change *c;
     const struct stream_group *group;
-    int64_t seen_ms; /* by their consumer; negative: says nothing of that */
+    int64_t seen_ms; /* When the consumer was last seen. A negative value leaves that unchanged. */
     const struct stream_consumer *of;
     struct bytes args[4 + 3 * LOG_PENDING_MAX];
     uint32_t argc;
@@ -42,11 +47,11 @@ void log_claims_begin(struct log_claims *k, struct exec *x, const struct change 
 void log_claims_add(struct log_claims *k, const struct stream_nack *n);
 void log_claims_end(struct log_claims *k);
 
-/* XACK: IDs that the group forgets. */
+/* Logs XACK effects that remove these IDs from the group's pending entries. */
 void log_acks(struct exec *x, const struct change *c, const struct stream_group *group,
               const struct stream_id *ids, uint32_t count);
 
-/* How far a stream has been written (exec/log_value.h). */
+/* The stages of logging a whole stream, in order (log_value.h). */
 enum stream_part {
     /* For each group: */
     STREAM_PART_GROUP,
@@ -64,16 +69,17 @@ enum stream_part {
 };
 struct stream_pieces {
     enum stream_part part;
-    uint64_t group, index;   /* index: in the part */
-    struct idtree_cursor at; /* likewise */
+    uint64_t group, index;   /* The current consumer group, and the position within the stage. */
+    struct idtree_cursor at; /* The position within the stage, for stages that walk a tree. */
     bool any_gone;
 };
 
-/* Calls `each` for every entry of the effect `XCFGSET key NODE …`, with the words `key id field value …`. RC_CORRUPT, RC_NOMEM. */
+/* log_unpack_block() calls `each` for every entry of the effect `XCFGSET key NODE …`, with the
+ * words `key id field value …`. It may fail with RC_CORRUPT or RC_NOMEM. */
 typedef void log_entry_visitor(void *ctx, const struct bytes *words, uint32_t count);
 MUST_CHECK enum rc log_unpack_block(const struct bytes *args, log_entry_visitor *each, void *ctx);
 
-/* Texts in scratch. */
+/* These two format a number or a stream ID in scratch memory. */
 struct bytes log_number(struct exec *x, int64_t v);
 struct bytes log_id(struct exec *x, struct stream_id id);
 

@@ -1,5 +1,5 @@
-/* A whole value as ordinary effects: what RENAME, COPY, RESTORE and checkpoints write to the log. Chunks stay small,
- * so that a value of any size is a group of small units. */
+/* Logs a whole value as ordinary effects, for RENAME, COPY, RESTORE and checkpoints. A value of
+ * any size becomes a series of small WAL records. It runs on the thread that holds the shard. */
 #include "shard/exec/log_value.h"
 
 #include "shard/exec/engine_key.h"
@@ -13,7 +13,7 @@
 #define CHUNK_BYTES (64u << 10)
 #define STRING_PIECE_BYTES (256u << 10)
 
-/* Arguments gathered for one unit; texts of numbers are copied into scratch. */
+/* The arguments collected for one WAL record. Numbers are formatted into scratch memory. */
 struct chunk {
     struct exec *x;
     const struct change *c;
@@ -21,7 +21,7 @@ struct chunk {
     struct bytes args[CHUNK_ARGS + 3];
     uint32_t argc;
     size_t bytes;
-    struct arena_mark mark; /* of the texts of this unit */
+    struct arena_mark mark; /* Scratch memory is rewound to this mark after each record. */
 };
 
 static void chunk_flush(struct chunk *k)
@@ -48,13 +48,14 @@ static bool chunk_full(const struct chunk *k)
     return k->argc >= CHUNK_ARGS || k->bytes >= CHUNK_BYTES;
 }
 
-/* Views of packed integers point into tmp and die with the next element. */
+/* True if v is a packed integer formatted into tmp, which the next element overwrites. */
 static bool in_tmp(struct bytes v, const char *tmp)
 {
     return (const char *)v.data >= tmp && (const char *)v.data < tmp + NUM_I64_TEXT_MAX;
 }
 
-/* From its end to its begin: the first piece makes room for all of it, so each byte is moved once. */
+/* Logs a large string from its end to its start. On replay the first piece allocates the full
+ * length, so each byte is copied once. */
 static bool log_string(struct chunk *k, const struct record *r, struct value_pieces *p)
 {
     char tmp[NUM_I64_TEXT_MAX], offset[NUM_I64_TEXT_MAX];
@@ -109,7 +110,7 @@ static bool log_hash(struct chunk *k, const struct record *r, struct value_piece
     return true;
 }
 
-/* Fields of the same time as one unit. */
+/* Logs the next hash fields that share one expiry time, as one WAL record. */
 static bool log_times(struct chunk *k, const struct record *r, struct value_pieces *p)
 {
     struct value_times *t = &p->at.times;
@@ -171,7 +172,7 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
 {
     const struct record *r = c->e.record;
     bool more = false;
-    struct chunk k; /* not zeroed: 2 KiB for each key of a checkpoint */
+    struct chunk k; /* Not zeroed, because that would cost 2 KiB for each key of a checkpoint. */
     k.x = x;
     k.c = c;
     k.args[0] = c->key.name;
@@ -239,8 +240,8 @@ bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_
     struct exec x;
     shard__exec_init(s, &x, &reply);
     struct change c = {.key = {.name = record_key(r), .slot = slot, .db = db}};
-    c.e.record = (struct record *)(uintptr_t)r; /* only read */
-    /* Nobody waits for what is written there, and no transaction has a part in it. */
+    c.e.record = (struct record *)(uintptr_t)r; /* The record is only read. */
+    /* Divert the records to `to`. They cause no commit wait and belong to no transaction. */
     s->journal = NULL;
     s->tx = (struct shard_tx){.txid = 0};
     s->taps = (struct shard_taps){.first = to};
@@ -259,7 +260,8 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
     struct record *old = to.e.record;
     to.e.record = fresh;
     if (!exec_commit(x, &to, cls, event)) return false;
-    db_move_bytes(x->ks, &to.key, (int64_t)value_bytes(fresh)); /* made before the slot was open */
+    /* The value was built before its key was opened, so add it to the slot's bytes now. */
+    db_move_bytes(x->ks, &to.key, (int64_t)value_bytes(fresh));
     if (old != NULL) exec_free_replaced(x, &to, old);
     exec_log_group_begin(x);
     if (old != NULL) exec_log(x, &to, OP_DEL, &to.key.name, 1);
@@ -271,19 +273,21 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
 {
     if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key);
-    if (record_is_engine(r)) /* its pieces, and the expiry */
+    if (record_is_engine(r)) /* Its pieces, plus the expiry. */
         return engine_value_saved_bytes(engine_value_of(r), key.len + 64) + key.len + 64 +
                EXEC_RESERVE_SLACK;
     uint64_t elements = record_type(r) == VALUE_STRING ? 1 : value_len(r);
     size_t bytes = value_bytes(r);
-    /* A unit is closed when it has enough arguments or enough bytes; the last one and the expiry's beside. */
+    /* A record ends when it has enough arguments or bytes. Allow three more, for the last one
+     * and the expiry. */
     size_t units = elements / (CHUNK_ARGS / 2) + bytes / CHUNK_BYTES + 3;
-    /* Each time may have a unit of its own, which names the field again. */
+    /* Each expiry time may need its own record, which repeats the field's name. */
     if (record_type(r) == VALUE_HASH && hash_times(r) > 0) {
         units += hash_times(r);
         bytes *= 2;
     }
-    /* Elements as text take at most their stored bytes plus a number's digits and a count byte each. */
+    /* As text, an element takes at most its stored bytes plus a number's digits and a length
+     * prefix. */
     return bytes + (size_t)elements * (NUM_DOUBLE_TEXT_MAX + NUM_I64_TEXT_MAX + 16) +
            EXEC_RESERVE_SLACK + units * (key.len + 64);
 }

@@ -1,5 +1,6 @@
-/* shard/exec/log_value.h: a whole value as ordinary effects, one unit after the other: for who has to let others come
- * between. exec_log_value() is all of them at once. */
+/* shard/exec/log_value.h: logs a whole value as ordinary effects, one WAL record at a time, for
+ * callers that must let other work run in between. exec_log_value() logs all records at once. It
+ * runs on the thread that holds the shard. */
 #ifndef MOON_EXEC_LOG_VALUE_H
 #define MOON_EXEC_LOG_VALUE_H
 
@@ -12,17 +13,18 @@
 
 struct shard_tap;
 
-struct value_times { /* of the fields of a hash, behind them; what comes next */
+/* Position in the expiry times of a hash's fields, which are logged after the fields. */
+struct value_times {
     struct hash_times_iter it;
     struct bytes field;
     int64_t time_ms;
     bool more;
 };
-/* How far it is. Good as long as the value does not change. */
+/* Progress through a value. It is valid only while the value does not change. */
 struct value_pieces {
-    bool begun, in_times; /* both false at first */
+    bool begun, in_times; /* Both must start as false. */
     union {
-        size_t string; /* so many bytes are left, from its begin */
+        size_t string; /* This many bytes at the start of the string are still to be logged. */
         struct list_iter list;
         struct set_iter set;
         struct hash_iter hash;
@@ -31,10 +33,12 @@ struct value_pieces {
         struct stream_pieces stream;
     } at;
 };
-/* The next unit of c->e.record, of about 64 KiB (a string: 256 KiB) at most, and the expiry with the last. True: more.
- * A value of an engine comes whole: walk a large one (types/value_walk.h). */
+/* Logs the next piece of c->e.record, at most about 64 KiB, or 256 KiB of a string. The expiry
+ * follows the last piece. Returns true if there is more. An engine's value is logged whole, so
+ * walk a large one instead (shard/types/value_walk.h). */
 MUST_CHECK bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces *p);
-/* The same outside of any command, or in the midst of one, for `to` alone: not for the shard's log or taps. */
+/* Like exec_log_piece(), but the records go only to the tap `to`, not to the shard's WAL or
+ * taps. It may be called inside or outside a command. */
 MUST_CHECK bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,
                                  const struct record *r, struct value_pieces *p);
 

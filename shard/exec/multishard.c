@@ -1,16 +1,19 @@
+/* The steps of a multi-shard transaction (multishard.h). Each function runs on the thread that
+ * holds one shard. The shards coordinate through atomic counters in the shared struct tx. */
 #include "shard/exec/multishard.h"
 
 #include "shard/base/assert.h"
 #include "shard/base/planted.h"
 
 enum {
-    PART_AWAY, /* its SCHED has not been taken */
-    PART_HERE, /* in the scheduler */
-    PART_OUT,  /* not (or no more) in it: a CANCEL is on its way */
-    PART_GONE, /* the CANCEL came before the SCHED */
+    PART_AWAY, /* The part's SCHED message has not arrived yet. */
+    PART_HERE, /* It is in the scheduler. */
+    PART_OUT,  /* It is not in the scheduler, and waits for a CANCEL. */
+    PART_GONE, /* The CANCEL arrived before the SCHED. */
 };
 
-/* Whoever has begun is granted on all shards, and waits for nobody. */
+/* Revokes this shard's grant, unless all shards have granted. The transaction has then begun and
+ * waits for nothing. */
 static bool recall(struct sched_entry *e)
 {
     struct tx *t = ((struct tx_part *)(void *)e)->tx;
@@ -39,7 +42,7 @@ static void post(struct tx_shard *s, struct tx_part *p, enum tx_post what)
 
 static void post_others(struct tx_shard *s, const struct tx_part *mine, enum tx_post what)
 {
-    const struct tx *t = mine->tx; /* lives: the own part is not answered */
+    const struct tx *t = mine->tx; /* t is still alive, because our own part is not answered yet. */
     for (uint32_t i = 0; i < t->count; i++)
         if (t->parts[i] != mine) post(s, t->parts[i], what);
 }
@@ -50,7 +53,8 @@ static void let_go(struct tx_shard *s, struct tx_part *p)
     s->ops->answer(s->ctx, p);
 }
 
-/* The planted mistake; once, however many rounds it takes. */
+/* For the deliberate bug RUN_BEFORE_GRANT: a part runs early only once, however many rounds it
+ * takes. */
 static bool has_run_early(const struct tx_part *p)
 {
 #ifdef MOON_TEST
@@ -116,7 +120,7 @@ static void run(struct tx_shard *s, struct tx_part *p)
     }
 }
 
-/* p's is the last grant. */
+/* Starts the transaction, on the shard that granted last. */
 static void all_granted(struct tx_shard *s, struct tx_part *p)
 {
     struct tx *t = p->tx;
@@ -134,11 +138,12 @@ static void all_granted(struct tx_shard *s, struct tx_part *p)
             post(s, t->parts[i], TX_RUN);
             return;
         }
-    assert(false); /* a barrier has a part on its coordinator's shard */
+    assert(false); /* A barrier always has a part on its coordinator's shard. */
 }
 
-/* Time goes on between the grants of several shards. What ran here before this grant saw no later time than
- * now; what conflicts runs after the part: so the latest of all is good for every part. */
+/* The shards grant at different times. Commands before this grant saw no time later than now,
+ * and conflicting commands run after the part. So the latest of the grant times is valid for
+ * every part. */
 static void raise_time(struct tx *t, int64_t now_ms)
 {
     int64_t seen = atomic_load_explicit(&t->now_ms, memory_order_relaxed);
@@ -159,7 +164,8 @@ static void granted(struct tx_shard *s, struct tx_part *p)
     if (atomic_fetch_sub_explicit(&t->ungranted, 1, memory_order_acq_rel) == 1) all_granted(s, p);
 }
 
-/* Of several that refuse in one round, the first tells all others; they wait to be told. */
+/* If several shards refuse in one round, the first cancels all other parts. The others wait for
+ * its CANCEL. */
 static void refuse(struct tx_shard *s, struct tx_part *p)
 {
     p->state = PART_OUT;
@@ -197,7 +203,7 @@ static enum sched_verdict queue_part(struct tx_shard *s, struct tx_part *p)
     return v;
 }
 
-/* Of a round that another shard has refused already. */
+/* True if another shard has already refused this round, so the part must not be queued. */
 static bool is_over(struct tx_shard *s, struct tx_part *p)
 {
     if (p->state == PART_GONE) {
@@ -276,7 +282,7 @@ void tx_lone_done(struct tx_shard *s, struct sched_entry *e)
     tx_settle(s);
 }
 
-/* ---- who serves */
+/* ---- locks for serving blocked clients */
 
 enum sched_verdict tx_serve(struct tx_shard *s, struct sched_entry *e, uint64_t fingerprint)
 {

@@ -1,3 +1,5 @@
+/* RENAME logged by names (rename.h). During recovery, shard threads hand values to each other
+ * through a list under a mutex. */
 #include "shard/exec/rename.h"
 
 #include <pthread.h>
@@ -8,7 +10,8 @@
 #include "shard/exec/tap.h"
 #include "shard/journal/record.h"
 
-/* A smaller value costs about as much as the command itself, and every reader of the log can follow it. */
+/* A smaller value is logged whole. That costs about as much as the command, and every reader of
+ * the WAL can follow it. */
 #define BY_NAMES_BYTES_MIN 4096u
 
 struct rename_host rename_host;
@@ -33,15 +36,16 @@ void rename_log_names(struct exec *x, const struct change *from, const struct ch
 
 /* ---- replay on two shards */
 
-/* A value as the units that build it: each is its opcode and number of arguments (u32), then the arguments after the key, each
- * after its length (size_t). */
+/* A value in transit between shards, as the WAL records that build it. Each record is its opcode
+ * and argument count (u32), then the arguments after the key, each preceded by its length
+ * (size_t). */
 struct parcel {
     struct parcel *next;
     struct shard_tap tap;
     struct buf units;
     uint32_t from, to;
 };
-/* Oldest first: two shards meet their renames in the same order. */
+/* Oldest first, because both shards reach their renames in the same order. */
 static struct parcel *parcels;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool handed_over;
@@ -101,7 +105,7 @@ static struct parcel *take_parcel(uint32_t from, uint32_t to)
     return p;
 }
 
-/* Runs the unit at *at for the key of `u`, and moves on. */
+/* Replays the packed record at *at for the key of `u`, and advances *at. */
 static bool unpack_unit(struct shard *s, struct journal_unit u, const uint8_t **at)
 {
     uint32_t counts[2];

@@ -1,9 +1,11 @@
-/* shard/exec/rename.h: RENAME of a large value inside one shard is logged by the two names, without the value.
+/* shard/exec/rename.h: RENAME of a large value within one shard is logged as the two names,
+ * without the value. It runs on the thread that holds the shard.
  *
- * The slot of the old name gets OP_RENAME. If the new name has another slot, that gets OP_RENAMED in the same group. A start with
- * another number of shards may find the two slots on two shards. Then the first hands the value over when it replays
- * OP_RENAME, and the second waits for it at OP_RENAMED. All shards read such logs in the same order, and only the later of the
- * two records waits, so no two shards wait for each other. */
+ * The old name's slot gets OP_RENAME. If the new name has another slot, that slot gets
+ * OP_RENAMED in the same atomic group. After a restart with a different number of shards, the
+ * two slots may be on two shards. The first then hands the value over when it replays OP_RENAME,
+ * and the second waits for it at OP_RENAMED. All shards read such WALs in the same order, and
+ * only the later record waits, so there is no deadlock. */
 #ifndef MOON_EXEC_RENAME_H
 #define MOON_EXEC_RENAME_H
 
@@ -11,10 +13,11 @@
 #include "shard/journal/journal.h"
 
 struct rename_host {
-    /* Can all readers of this shard's effects follow a RENAME by names? NULL: the value is always logged. */
+    /* True if every reader of this shard's effects can follow a RENAME by names. If the pointer
+     * is NULL, the value is always logged. */
     bool (*may_log_names)(const struct shard *s, const struct db_key *from,
                           const struct db_key *to);
-    /* Lets a moment pass while other shards replay. False: they will not go on. */
+    /* Waits briefly while other shards replay. Returns false if they have stopped. */
     bool (*wait)(struct shard *s);
 };
 extern struct rename_host rename_host;
@@ -23,9 +26,10 @@ bool rename_logs_names(const struct exec *x, const struct record *r, const struc
                        const struct db_key *to);
 void rename_log_names(struct exec *x, const struct change *from, const struct change *to);
 
-/* At a start. False: the unit is run like any other. True: it is done, or *bad_out says why not. */
+/* Handles OP_RENAME and OP_RENAMED during recovery. Returns false if the record should be
+ * replayed like any other. Otherwise it is done, or *bad_out says why it failed. */
 bool rename__replay(struct shard *s, const struct journal_unit *u, const char **bad_out);
-/* Whether this process has replayed a RENAME whose keys are on two shards now. */
+/* True if this process has replayed a RENAME whose keys are now on two shards. */
 bool rename_was_handed_over(void);
 
 #endif

@@ -1,9 +1,10 @@
-/* Units of a log run the commands of their names again: at a start, into an empty shard; and into one that serves,
- * which is a copy of another (replay.h).
+/* Replays WAL records by running the commands of the same names: into an empty shard at startup,
+ * and into a serving replica (replay.h). It runs on the thread that holds the shard.
  *
- * A unit about all slots (FLUSHDB) means those of the log it stands in. A copy with another number of shards keeps
- * some of them here and some there, and has to say in its own log which: OP_SOME stands around such a unit, its
- * first argument { opcode u16, { log u16, logs u16 } … } names in which logs those slots lay. */
+ * A record about all slots, such as FLUSHDB, covers the slots of the WAL that it is in. A
+ * replica with a different number of shards holds only some of those slots on each shard, and
+ * its own WAL must say which. So it wraps the record in OP_SOME. The first argument, { opcode
+ * u16, { log u16, logs u16 } … }, names the WALs that those slots came from. */
 #include "shard/exec/replay.h"
 
 #include "shard/db/cold.h"
@@ -15,7 +16,7 @@
 #include "shard/journal/record.h"
 #include "shard/types/str.h"
 
-#define PARTS_MAX 8u /* of a copy of a copy …, each with another number of shards */
+#define PARTS_MAX 8u /* Longest chain of replicas that each have a different number of shards. */
 
 /* ---- slots */
 
@@ -27,7 +28,7 @@ bool exec__is_meant(const struct exec *x, uint16_t slot)
     return true;
 }
 
-/* Of this shard's slots: is one meant, or (all) is none left out? */
+/* Tells whether the record covers any of this shard's slots or, with `all`, every one of them. */
 static bool means(const struct exec *x, bool all)
 {
     if (x->replay_logs == x->shards && x->parts_count == 0) return x->replay_log == x->shard_index;
@@ -57,14 +58,14 @@ void exec__log_some(struct exec *x, uint8_t db, enum opcode op, const struct byt
     exec_log_all(x, db, OP_SOME, all, argc + 1);
 }
 
-/* ---- a unit as its command sees it */
+/* ---- turning a WAL record into a command */
 
 struct run {
     struct exec x;
     struct exec_part parts[PARTS_MAX];
 };
 
-/* What OP_SOME stands around. False: nonsense. */
+/* Unwraps the record inside an OP_SOME. Returns false if it is malformed. */
 static bool unwrap(struct run *r, struct journal_unit *u)
 {
     if (u->argc == 0) return false;
@@ -83,7 +84,8 @@ static bool unwrap(struct run *r, struct journal_unit *u)
     return opcode != OP_SOME;
 }
 
-/* Settings say what clients may do from now on. What they could do when it was logged is data. */
+/* Replay ignores the current limits on databases and string size. They restrict new commands,
+ * not data that is already logged. */
 static void begin(struct shard *s, struct run *r, struct reply *reply, uint8_t how)
 {
     shard__exec_init(s, &r->x, reply);
@@ -94,7 +96,8 @@ static void begin(struct shard *s, struct run *r, struct reply *reply, uint8_t h
     r->x.string_bytes_max = STRING_BYTES_MAX;
 }
 
-/* argv has room for one more than the unit's arguments. Returns why it cannot be run; NULL: it can. */
+/* Sets up r to run the record. argv must have space for u->argc + 1 entries. Returns NULL, or
+ * why the record cannot run. */
 static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes *argv)
 {
     struct exec *x = &r->x;
@@ -110,8 +113,8 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
     x->spec = spec;
     x->argv = argv;
     x->argc = u->argc + 1;
-    x->string_bytes_max =
-        STRING_BYTES_MAX; /* the setting may be lower now than when it was logged */
+    /* proto-max-bulk-len may be lower now than when the record was logged. */
+    x->string_bytes_max = STRING_BYTES_MAX;
     x->key = (struct db_key){.db = u->db};
     x->replay_log = u->log;
     x->replay_logs = u->logs;
@@ -139,14 +142,16 @@ bool shard_run_unit(struct shard *s, struct journal_unit u)
     return run_unit(s, u, REPLAY_AT_START);
 }
 
-/* ---- into a shard that serves */
+/* ---- applying to a serving shard */
 
-/* Inside shard_tx_begin() room was asked for, and nobody comes between. */
+/* Checks WAL space and key locks. Inside shard_tx_begin(), admission is already done and no
+ * other command can intervene. */
 static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
 {
     if (s->tx.admitted) {
         enum rc rc = s->journal != NULL ? journal_reserve(s->journal, bytes) : RC_OK;
-        (void)rc; /* it waits in memory like all that was appended */
+        /* If the disk refuses, the record waits in memory like everything already appended. */
+        (void)rc;
         return RC_OK;
     }
     enum rc rc = shard_may_run(s, CMD_WRITE, bytes);
@@ -160,7 +165,8 @@ static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
     return sched_must_wait(&s->sched, mode, hashes, n, 0) ? RC_AGAIN : RC_OK;
 }
 
-/* Errors come before changes: once more, for its words. */
+/* Runs a failed command again, unmuted, to get its error text. That is safe because commands
+ * fail before they change anything. */
 static enum rc explain(struct exec *x, const struct journal_unit *u, struct buf *why)
 {
     struct buf text;
@@ -182,7 +188,7 @@ static void count(struct shard *s, const struct cmd_spec *spec)
 {
     uint64_t now = clock_ticks();
     stat_bump(&s->stats.commands, 1);
-    if (spec != &engine__effect_spec) /* it has no row in the statistics */
+    if (spec != &engine__effect_spec) /* OP_EFFECT has no entry in the command statistics. */
         shard_count_call(&s->cmd_stats[spec->id], now - s->ticks,
                          clock_ticks_to_ns(now - s->ticks));
     s->ticks = now;
@@ -218,7 +224,8 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_unit
     return RC_OK;
 }
 
-/* Its state changes as in replay, which logs nothing: that is done here. */
+/* Applies an engine's record. The engine logs nothing when it replays, so this function logs the
+ * record. */
 static enum rc apply_engine(struct shard *s, const struct journal_unit *u, struct buf *why)
 {
     const char *bad = "a unit of an engine about all slots, from another number of shards";
@@ -242,7 +249,7 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
     if (unit->slot != JOURNAL_SLOT_ALL && slot_shard(unit->slot, s->count) != s->index)
         return RC_INVALID;
     if (unlikely(unit->engine != 0)) return apply_engine(s, unit, why);
-    if (unlikely(unit->opcode == OP_TX)) return RC_OK; /* no effect */
+    if (unlikely(unit->opcode == OP_TX)) return RC_OK; /* A transaction marker has no effect. */
     struct journal_unit u = *unit;
     struct buf none;
     struct reply reply = {.out = &none, .proto = 2, .muted = true};
@@ -259,7 +266,8 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
 bool shard_apply_admitted(struct shard *s, struct journal_unit u)
 {
     enum rc rc = s->journal != NULL ? journal_reserve(s->journal, log_bytes(&u)) : RC_OK;
-    (void)rc; /* it waits in memory like all that was appended */
+    /* If the disk refuses, the record waits in memory like everything already appended. */
+    (void)rc;
     return run_unit(s, u, REPLAY_UNIT | REPLAY_COMMIT);
 }
 
@@ -320,7 +328,7 @@ enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)
     return ok ? RC_OK : RC_NOMEM;
 }
 
-/* ---- who is told that the log moved */
+/* ---- listeners for WAL progress */
 
 void shard_on_log(struct shard *s, struct log_listener *l)
 {
@@ -342,7 +350,7 @@ void shard_tell_listeners(const struct shard *s)
         l->moved(l->ctx);
 }
 
-/* ---- at a start */
+/* ---- recovery at startup */
 
 struct shard_replay {
     struct shard *shard;
@@ -350,7 +358,7 @@ struct shard_replay {
     struct run run;
     struct buf sink;
     struct reply reply;
-    const char *bad; /* why a unit was refused */
+    const char *bad; /* Why a WAL record was rejected. */
     uint32_t bad_opcode;
     struct bytes *argv;
     uint32_t argv_cap;

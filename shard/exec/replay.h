@@ -1,5 +1,5 @@
-/* shard/exec/replay.h: a shard that serves as a copy of another: units of that one's log run here. On the thread that works
- * on the shard, inside a pass. */
+/* shard/exec/replay.h: applies another shard's WAL records to a shard that is serving, as on a
+ * replica. These functions run on the thread that holds the shard, within a loop iteration. */
 #ifndef MOON_EXEC_REPLAY_H
 #define MOON_EXEC_REPLAY_H
 
@@ -11,35 +11,45 @@ struct db_key;
 struct record;
 struct shard;
 
-/* Runs the unit as a command would be run: logged here, told to watchers, to who waits for the key (then
- * shard_serve_waiters() as after shard_run()), to subscribers and statistics; s->gate_lsn is what its confirmation waits
- * for. Times were decided where it was logged, so a copy expires nothing by itself. maxmemory does not refuse it.
+/* Applies a WAL record as if it were a command. It is logged here and counted, and watchers and
+ * subscribers are notified. Call shard_serve_waiters() afterwards, as after shard_run(). Its
+ * acknowledgement must wait for s->gate_lsn. The source decided all times, so a replica expires
+ * nothing by itself. maxmemory does not refuse a record.
  *
- * One about all slots (JOURNAL_SLOT_ALL) goes to every shard, which takes what is its own. Units that are joined belong
- * between one shard_tx_begin() and shard_tx_end(): ask shard_may_run() for all of them first, in there none is told
- * to wait.
+ * Pass a record about all slots (JOURNAL_SLOT_ALL) to every shard, and each applies its share.
+ * Apply the records of an atomic group between shard_tx_begin() and shard_tx_end(). Call
+ * shard_may_run() for the whole group first, because inside it no record is told to wait.
  *
- * RC_AGAIN: its key is locked: later again. RC_NOSPACE, RC_IO: the log takes nothing. RC_NOMEM.
- * RC_INVALID: another shard's slot. RC_UNSUPPORTED: a newer version wrote it. RC_CORRUPT: its command refuses it: this is
- * no copy of where it was logged. The last two say why; nothing was changed. */
+ *   RC_AGAIN           Its key is locked. Try again later.
+ *   RC_NOSPACE, RC_IO  The WAL refuses writes.
+ *   RC_NOMEM           Memory ran out.
+ *   RC_INVALID         Its slot belongs to another shard.
+ *   RC_UNSUPPORTED     A newer version wrote it.
+ *   RC_CORRUPT         Its command fails here, so this shard has diverged from the source.
+ *
+ * The last two explain themselves in `why`, and nothing was changed. */
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_unit *u, struct buf *why);
 
-/* Runs one unit as at a start: nothing is logged. False: its command refuses it. */
+/* Replays one WAL record as recovery does, without logging it. Returns false if its command
+ * fails. */
 MUST_CHECK bool shard_run_unit(struct shard *s, struct journal_unit u);
-/* shard_apply() of a unit about one key, for a caller who has the shard to itself and has asked shard_admit(). It is not counted as a
- * command. False: its command refused it. */
+/* Like shard_apply(), for a record about one key. The caller has exclusive use of the shard and
+ * has called shard_admit(). The record is not counted as a command. Returns false if its command
+ * fails. */
 MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_unit u);
 
-/* The bulk of a snapshot, quicker than by shard_apply(): of encoded units (journal/record.h), at most `max` as long as they
- * are plain SETs of new keys; those of other shards are passed over. Returns the bytes that are done. Inside shard_tx_begin(). */
+/* A fast path for loading a snapshot. Applies up to `max` encoded WAL records
+ * (shard/journal/record.h), and stops at the first that is not a plain SET of a new key. It
+ * skips other shards' records. Returns the bytes consumed. Call it inside shard_tx_begin(). */
 size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max);
 
-/* A value that was built elsewhere, by this thread: it becomes the key's, as if a command had written it. RC_NOSPACE,
- * RC_IO: as above, and r is still the caller's; else it is taken. */
+/* Stores a value that this thread has built, as if a command had written it. It takes ownership
+ * of r, unless the WAL refuses the write (RC_NOSPACE, RC_IO). */
 MUST_CHECK enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r);
 
-/* Called when the WAL is safe further on, by
- * whoever works on the shard, in the midst of it: only note it (task_wake()), and read in a later turn. */
+/* `moved` is called when more of the WAL is safe, by the thread that holds the shard and in the
+ * middle of other work. It should only call task_wake(), and leave the reading to a later
+ * iteration. */
 struct log_listener {
     struct log_listener *next;
     void (*moved)(void *ctx);

@@ -1,4 +1,5 @@
-/* The list of queries in flight, under one mutex. A graph query enters it only when it outlasts its first slice. */
+/* The list of queries in flight, shared by all threads under one mutex. A graph query enters it
+ * only if it outlasts its first slice. */
 #include "shard/exec/running.h"
 
 #include <pthread.h>
@@ -8,7 +9,8 @@
 
 #define MS_NS UINT64_C(1000000)
 #define LISTEN_NS (10 * MS_NS)
-#define TENANT_MIN_MS 20u /* when its time is used up: a short command still runs to its end */
+/* Time granted after a workspace's budget is spent, so that a short command still finishes. */
+#define TENANT_MIN_MS 20u
 
 struct running_host running_host;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;

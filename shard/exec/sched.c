@@ -1,16 +1,16 @@
-/* Each key that somebody named has a queue, and its state lies in the first of its granted intents; a table leads
- * from the key's hash to that one. The granted form a list in any order; those that wait a heap (pairing heap) by
- * ticket, those of one ticket by arrival:
+/* The lock queues of one shard (sched.h). Each locked key has a queue. Its state is stored in
+ * its first granted lock, which a hash table finds. Granted locks form an unordered list.
+ * Waiting locks form a pairing heap, ordered by ticket and then by arrival:
  *
  *      key k   T9 read ✓ — T4 read ✓     T6 write … — T7 read …, lone read … (counts as 7)
  *              granted                   waiting: T6 is next
  *
- * Whoever comes first of those that wait may take back what was granted to others behind it, if it does not go together
- * with its own. Looking for these takes as many steps as are granted, so `recallable` tells whether there are any: it
- * is exact after each look, and whoever has begun is no longer counted.
+ * The first waiter may recall conflicting grants that are ordered after it. Finding them takes
+ * one step per granted lock, so `recallable` tells whether there can be any. Each search makes
+ * it exact, and drops the transactions that have begun.
  *
- * One more queue, of the whole shard, holds every entry: by intention (reads or writes some keys), or by the
- * real thing (FLUSHALL writes all, KEYS reads all). */
+ * One more queue, for the whole shard, contains every entry. An entry with keys takes an
+ * intention lock there. FLUSHALL takes a real write lock, and KEYS a real read lock. */
 #include "shard/exec/sched.h"
 
 #include <string.h>
@@ -21,24 +21,26 @@
 
 #define CHUNK_NODES 64u
 #define SLOTS_MIN 64u
-#define KEEP_NODES 16384u /* and as many slots: more is given back when nobody is under way */
+/* When the scheduler empties, its memory is freed if it has more nodes or slots than this. */
+#define KEEP_NODES 16384u
 
 #define MODES 5u
 
-struct queue { /* of the first granted intent of a key */
+struct queue { /* The state of a lock queue, valid in its first granted node. */
     struct sched_node *waiting;
-    uint64_t newest;     /* nobody here has a larger ticket */
-    uint64_t recallable; /* nor has anybody whose grant may be taken back */
-    uint64_t last;       /* arrival of the last one in */
+    uint64_t newest;     /* No entry in this queue has a larger ticket. */
+    uint64_t recallable; /* No grant that can be recalled has a larger ticket. */
+    uint64_t last;       /* Arrival number of the latest entry. */
     uint32_t granted[MODES];
 };
 struct sched_node {
-    struct sched_node *next,
-        *prev; /* granted: the list; waiting: its brothers, and before the first the parent */
+    /* Links in the granted list, or else among heap siblings. A first child's `prev` is its
+     * parent. */
+    struct sched_node *next, *prev;
     struct sched_node *child;
-    struct sched_node *sibling; /* of the same entry; in the free list */
+    struct sched_node *sibling; /* The next lock of the same entry, or the next free node. */
     struct sched_entry *entry;
-    uint64_t fingerprint; /* no meaning in the queue of all */
+    uint64_t fingerprint; /* Unused in the whole-shard queue. */
     uint8_t mode;
     bool of_all, granted;
     struct queue q;
@@ -48,8 +50,8 @@ struct sched_chunk {
     struct sched_node nodes[CHUNK_NODES];
 };
 
-/* By mode, bits of the modes that it does not go together with. In the queue of a key only the two of the
- * real thing appear, and those that serve. */
+/* For each mode, the mask of modes that it conflicts with. A key's queue uses only
+ * SCHED_ALL_READ and SCHED_ALL_WRITE, as plain read and write locks, and SCHED_SERVE. */
 static const uint8_t conflicts[MODES] = {
     [SCHED_READ] = 1 << SCHED_ALL_WRITE,
     [SCHED_WRITE] = 1 << SCHED_ALL_READ | 1 << SCHED_ALL_WRITE,
@@ -74,7 +76,8 @@ static enum sched_mode on_all(enum sched_mode mode)
     return mode == SCHED_SERVE ? SCHED_WRITE : mode;
 }
 
-/* Tickets: who serves, then lone commands that wait for nobody but those; transactions' begin with the latter. */
+/* Serving has the smallest ticket. TICKET_FIRST is that of a lone command that waits only for
+ * serving, and also the first ticket of a transaction. */
 #define TICKET_SERVES 0u
 #define TICKET_FIRST 1u
 
@@ -85,7 +88,7 @@ _Thread_local uint64_t sched_steps;
 #define STEP() (void)0
 #endif
 
-/* ---- those that wait for a key */
+/* ---- the heap of waiting locks */
 
 static bool is_before(const struct sched_entry *a, const struct sched_entry *b)
 {
@@ -160,7 +163,7 @@ static bool goes_with(const struct queue *q, enum sched_mode mode)
     return true;
 }
 
-/* Would an intent behind all others be granted? */
+/* True if a new lock at the end of the queue would be granted at once. */
 static bool is_free(const struct sched_node *head, enum sched_mode mode)
 {
     return head == NULL || (head->q.waiting == NULL && goes_with(&head->q, mode));
@@ -180,7 +183,8 @@ static void grant(struct sched_node **head, struct sched_node *n)
     (*head)->next = n;
 }
 
-/* Whoever waits yet, or has not been told, counts on nothing. */
+/* A grant can be recalled freely if its entry still waits for other locks or has not been
+ * reported as granted. */
 static bool may_recall(const struct sched *s, struct sched_entry *e)
 {
     if (planted(NEVER_RECALL)) return false;
@@ -188,7 +192,8 @@ static bool may_recall(const struct sched *s, struct sched_entry *e)
     return !e->lone && s->recall != NULL && s->recall(e);
 }
 
-/* What was granted behind n and does not go with it waits again. If nothing is left n is the head. */
+/* Sends conflicting grants that are ordered after n back to waiting. If no grant remains, n
+ * becomes the head. */
 static void recall_larger(const struct sched *s, struct sched_node **head, struct sched_node *n)
 {
     struct queue q = (*head)->q;
@@ -216,7 +221,7 @@ static void recall_larger(const struct sched *s, struct sched_node **head, struc
     (*head)->q = q;
 }
 
-/* May n, before which nobody waits, be granted? */
+/* True if n, the first waiter, can be granted. It may recall other grants to allow that. */
 static bool may_join(const struct sched *s, struct sched_node **head, struct sched_node *n)
 {
     if (goes_with(&(*head)->q, n->mode)) return true;
@@ -250,7 +255,8 @@ static void push(const struct sched *s, struct sched_node **head, struct sched_n
 
 static void list_granted(struct sched *s, struct sched_entry *e)
 {
-    if (e->listed) return; /* it was taken back before anybody asked */
+    /* Its grant was recalled before it was reported, so it is still on the list. */
+    if (e->listed) return;
     e->listed = true;
     e->next = NULL;
     *(s->ready == NULL ? &s->ready : s->ready_tail) = e;
@@ -281,7 +287,8 @@ static void take_out(struct sched *s, struct sched_node **head, struct sched_nod
     if (n->prev != NULL) {
         n->prev->next = n->next;
     } else {
-        *head = n->next != NULL ? n->next : q->waiting; /* the latter is granted in a moment */
+        /* If no grant remains, the first waiter becomes the head and is granted below. */
+        *head = n->next != NULL ? n->next : q->waiting;
         if (*head == NULL) return;
         if (n->next == NULL) q->recallable = 0;
         (*head)->q = *q;
@@ -289,14 +296,14 @@ static void take_out(struct sched *s, struct sched_node **head, struct sched_nod
     grant_next(s, head);
 }
 
-/* ---- the table */
+/* ---- the hash table of queues */
 
 static uint32_t home_of(const struct sched *s, uint64_t fingerprint)
 {
     return (uint32_t)(fingerprint >> 20) & (s->slots_cap - 1);
 }
 
-/* The place of a key, or the free one where it would go. */
+/* Returns the key's slot in the table, or the free slot where it would go. */
 static struct sched_slot *find(const struct sched *s, uint64_t fingerprint)
 {
     uint32_t at = home_of(s, fingerprint);
@@ -353,7 +360,7 @@ static bool grow_nodes(struct sched *s)
     return true;
 }
 
-/* Room for so many intents, so that nothing fails from there on. */
+/* Reserves memory for `count` locks, so that queueing them cannot fail. */
 static bool reserve(struct sched *s, uint32_t count)
 {
     uint32_t cap = s->slots_cap < SLOTS_MIN ? SLOTS_MIN : s->slots_cap;
@@ -407,7 +414,8 @@ static void enter_key(struct sched *s, struct sched_entry *e, enum sched_mode mo
                       uint64_t fingerprint)
 {
     struct sched_slot *slot = find(s, fingerprint);
-    if (slot->head != NULL && slot->head->q.last == e->arrival) return; /* a key named twice */
+    /* The entry names this key twice. */
+    if (slot->head != NULL && slot->head->q.last == e->arrival) return;
     struct sched_node *n = take_node(s, e, mode);
     n->of_all = false;
     n->fingerprint = fingerprint;
@@ -446,7 +454,7 @@ static void enter(struct sched *s, struct sched_entry *e, enum sched_mode mode,
         stamp(s->stamps, mode, fingerprints, count);
 }
 
-/* Commands that its connection sent before wait here with larger tickets; whether for the same keys is not looked at. */
+/* True if an earlier command of the same connection waits here with a larger ticket, on any key. */
 static bool overtakes(const struct sched *s, uint64_t ticket, uint64_t order)
 {
     if (likely(s->lone == 0) || order == 0 || planted(OVERTAKE_OWN)) return false;
@@ -580,7 +588,7 @@ bool sched_holds(const struct sched *s, uint64_t fingerprint)
 bool sched_has_granted(const struct sched *s, bool (*is_such)(const struct sched_entry *e))
 {
     for (const struct sched_node *n = s->all; n != NULL;
-         n = n->next) /* who is granted is so here */
+         n = n->next) /* Every granted entry is also granted in the whole-shard queue. */
         if (n->entry->waits == 0 && is_such(n->entry)) return true;
     return false;
 }

@@ -1,35 +1,40 @@
-/* Serving those who wait for keys: after each command that was run on this shard, in the same step, so that nobody
- * comes between. Three things put it off:
+/* Serves blocked clients whose keys have become ready. This happens right after each command, on
+ * the thread that holds the shard, so that no other command comes between. Three things postpone
+ * it:
  *
- *   a transaction has spoken for a key that would be changed (also: the very command that made it holds it)
- *   the command changes a key of another shard too (BLMOVE): it runs while both shards are held
- *   the log takes nothing
+ * - A transaction has locked a key that would change. This includes the command that made the
+ *   key ready.
+ * - The blocked command also changes a key on another shard (BLMOVE), so both shards must be
+ *   held.
+ * - The WAL refuses writes.
  *
- * In the first two cases the key is kept from everybody else (sched_serve) until it is done; the target of a move, if it is
- * not free when its turn comes, likewise. While the log takes nothing nothing is kept: it may be long, and others read.
+ * In the first two cases the key is locked (sched_serve()) until it has been served, and so is a
+ * move's destination if that is not free. While the WAL refuses writes no key is locked, since
+ * that may last long and reads must go on.
  *
- * What is kept belongs to the key, not to who waits: one may give up, and the next one's turn it is. The thread of the
- * shard does all of this, or who stands for it; only an intent on another shard is let go of by that shard's thread. */
+ * The lock belongs to the key, not to a client: if one gives up, the next takes its turn. A lock
+ * on another shard is released by that shard's thread, unless this thread holds that shard too. */
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/multishard.h"
 #include "shard/types/list.h"
 
-struct kept {                 /* an intent of ours on a key of `at` */
-    struct sched_entry entry; /* first */
-    struct inbox_link link;   /* on its way to be let go of */
+struct kept {                 /* A lock that shard `home` holds on a key of shard `at`. */
+    struct sched_entry entry; /* Must be first: a granted entry is cast back. */
+    struct inbox_link link;   /* For at->serving.let_go, when the lock is to be released. */
     struct shard *home, *at;
     uint64_t hash;
 };
-struct serving { /* a ready key that has to wait */
+struct serving { /* A ready key whose waiters cannot be served yet. */
     struct serving *next;
     struct wait_key *key;
-    struct kept *source, *target; /* target: of the command whose turn it is */
-    uint64_t apart;               /* the bit of another shard that this command must hold */
+    /* Locks on the key, and on the destination of the first waiter's move. */
+    struct kept *source, *target;
+    uint64_t apart; /* The bit of the other shard that the move has to hold, or 0. */
 };
 
-/* ---- intents */
+/* ---- key locks */
 
 static bool holds_too(const struct shard *s, uint32_t other)
 {
@@ -41,7 +46,7 @@ static void let_go(struct shard *home, struct kept *k)
     if (k == NULL) return;
     struct shard *at = k->at;
     if (at != home && !holds_too(home, at->index)) {
-        inbox_add(&at->serving.let_go, &k->link); /* it may be gone now */
+        inbox_add(&at->serving.let_go, &k->link); /* k may be freed from here on. */
         reactor_wake(&at->reactor);
         return;
     }
@@ -72,7 +77,7 @@ struct shard *shard_kept(struct sched_entry *e)
     return k->home;
 }
 
-/* NULL: no memory; it is tried again. */
+/* Requests a lock. If memory runs out, it schedules a retry and returns NULL. */
 static struct kept *keep(struct shard *home, struct shard *at, uint64_t hash)
 {
     struct kept *k = mem_alloc(MEM_EXEC, sizeof *k);
@@ -119,13 +124,15 @@ static bool is_same(const struct kept *k, const struct shard *at, uint64_t hash)
     return k != NULL && k->at == at && k->hash == hash;
 }
 
-/* Who waits on several shards may look at a later key as soon as they go on: what was pushed is given before that. */
+/* True if this thread already has all keys locked. It then serves at once: a client blocked on
+ * several shards could otherwise take from a later key first. */
 static bool is_alone(const struct shard *s)
 {
     return s->serves_cross != NULL && s->serves_cross->alone;
 }
 
-/* May that key be changed now? Else it is kept, and comes. */
+/* True if the key may be changed now. Otherwise it requests a lock, and serving resumes when
+ * that is granted. */
 static bool has_source(struct shard *sh, struct wait_key *key, uint64_t hash)
 {
     if (is_alone(sh)) return true;
@@ -144,7 +151,7 @@ static bool has_target(struct shard *sh, struct wait_key *key, struct shard *at,
     struct serving *s = serving_of(sh, key);
     if (s == NULL || !is_same(s->target, at, hash)) {
         if (s != NULL) {
-            let_go(sh, s->target); /* of one who gave up */
+            let_go(sh, s->target); /* That lock was for a waiter that has given up. */
             s->target = NULL;
         }
         if (!sched_must_wait(&at->sched, SCHED_SERVE, &hash, 1, 0)) return true;
@@ -154,7 +161,7 @@ static bool has_target(struct shard *sh, struct wait_key *key, struct shard *at,
     return s->target != NULL && s->target->entry.waits == 0;
 }
 
-/* From now on nobody else comes to it. */
+/* Locks the key, so that no other command gets to it first. */
 static struct serving *keep_source(struct shard *sh, struct wait_key *key, uint64_t hash)
 {
     struct serving *s = serving_made(sh, key);
@@ -162,26 +169,28 @@ static struct serving *keep_source(struct shard *sh, struct wait_key *key, uint6
     return s;
 }
 
-/* It is served when the shard of its target is held too. */
+/* Postpones a move until the shard of its destination is held too. */
 static void keep_apart(struct shard *s, struct wait_key *key, uint64_t hash, uint32_t target)
 {
     keep_source(s, key, hash)->apart = UINT64_C(1) << target;
     shard__serve_again(s);
 }
 
-/* For a move, whose target lies on `at`. */
+/* True if a move may change both its source and its destination, which is on shard `at`. */
 static bool has_both(struct shard *s, struct wait_key *key, uint64_t hash, struct shard *at,
                      uint64_t to_hash)
 {
     if (!has_source(s, key, hash)) return false;
     if (has_target(s, key, at, to_hash)) return true;
-    (void)keep_source(s, key, hash); /* it was free, and the element is not to be taken meanwhile */
+    /* Lock the source as well, so that its element is not taken while the move waits. */
+    (void)keep_source(s, key, hash);
     return false;
 }
 
-/* ---- one who waits */
+/* ---- serving one waiter */
 
-/* False: the log takes nothing now; it is tried again. */
+/* Reserves WAL space for the command. Returns false if the WAL refuses writes; serving is then
+ * retried later. */
 static bool may_write(struct shard *s, const struct request *rq)
 {
     if (atomic_load_explicit(&s->shared->refusing, memory_order_acquire) != 0 || s->lifted)
@@ -192,7 +201,8 @@ static bool may_write(struct shard *s, const struct request *rq)
 
 enum outcome { ANSWERED, WAITS, ALL_WAIT };
 
-/* The command of p again, with the key at `place` alone. Others may have taken it meanwhile. */
+/* Runs p's command again, with only the key at argv[place]. Another thread may have claimed the
+ * waiter meanwhile. */
 static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place,
                           const struct db_key *key)
 {
@@ -217,7 +227,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     arena_rewind(&s->scratch, mark);
     if (unlikely(s->waits)) shard__gate(s, rq->spec);
     if (run.waits) {
-        /* For others the key's value is enough. */
+        /* Other blocking commands always succeed once the key has a value of their type. */
         assert(rq->spec->spread == SPREAD_WAIT_READ || rq->spec->spread == SPREAD_JOB);
         return run.drained ? ALL_WAIT : WAITS;
     }
@@ -271,7 +281,7 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
         s->on_served(s, p, NULL);
         return SERVED;
     }
-    /* A job may only read; if it writes, it asks for itself. */
+    /* A job may be read-only. If it writes, it checks the WAL itself. */
     if (rq->spec->spread != SPREAD_JOB && !may_write(s, rq)) return NOT_NOW;
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (unlikely(!sched_is_empty(&s->sched)) && !has_source(s, k, key->hash)) return KEPT;
@@ -281,7 +291,7 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     return SERVED;
 }
 
-/* ---- one key */
+/* ---- serving one key */
 
 static enum served serve_key(struct shard *sh, struct wait_key *k)
 {
@@ -298,7 +308,7 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
     }
 }
 
-/* False: the log takes nothing now. */
+/* Serves a key taken from the ready list. Returns false if the WAL refuses writes. */
 static bool serve_taken(struct shard *s, struct wait_key *k)
 {
     enum served o = serve_key(s, k);
@@ -325,10 +335,11 @@ void shard_serve_kept(struct shard *sh)
     while (s != NULL) {
         struct wait_key *k = s->key;
         s->apart = 0;
-        s = s->next; /* this one may be gone afterwards, others not */
+        s = s->next; /* Advance first, because serving may free this entry, though no other. */
         (void)serve_taken(sh, k);
     }
-    shard_serve_waiters(sh); /* a move made a key ready, or a key is so again */
+    /* A move may have made another key ready, or a key may be ready again. */
+    shard_serve_waiters(sh);
 }
 
 uint64_t shard_serves_apart(const struct shard *sh)
@@ -341,7 +352,7 @@ uint64_t shard_serves_apart(const struct shard *sh)
 
 void shard__serve_fini(struct shard *sh)
 {
-    while (sh->serving.keys != NULL) { /* a stop was cut short */
+    while (sh->serving.keys != NULL) { /* Entries remain only if shutdown was cut short. */
         struct serving *s = sh->serving.keys;
         sh->serving.keys = s->next;
         if (s->source != NULL) mem_free(MEM_EXEC, s->source, sizeof *s->source);

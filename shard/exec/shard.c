@@ -1,3 +1,5 @@
+/* Runs requests on a shard: admission by memory and WAL space, the command, its commit wait, and
+ * statistics. It also creates and frees the shard. It runs on the thread that holds the shard. */
 #include "shard/exec/shard.h"
 
 #include <stdlib.h>
@@ -56,7 +58,7 @@ HOT_INLINE enum rc admit_to_log(struct shard *s, size_t bytes)
     return shard__reserve(s, s, bytes);
 }
 
-/* What may refuse a write before it runs. False: the error was replied. */
+/* Reserves WAL space for a write. Returns false after replying an error. */
 static bool admit_bytes(struct shard *s, size_t bytes, struct reply *reply)
 {
     enum rc rc = admit_to_log(s, bytes);
@@ -65,7 +67,7 @@ static bool admit_bytes(struct shard *s, size_t bytes, struct reply *reply)
     return false;
 }
 
-/* Engines are asked of what may need memory. */
+/* Lets the engines refuse a command that may need memory. */
 COLD static bool ask_engines(struct shard *s, uint32_t flags, const struct db_key *key,
                              size_t bytes)
 {
@@ -110,7 +112,8 @@ void shard_count_call(struct shard_cmd_stats *s, uint64_t ticks, uint64_t ns)
     stat_bump(&s->ticks, ticks);
     if (unlikely(s->latency == NULL)) {
         struct stat_histogram *h = mem_zalloc(MEM_NODE, sizeof *h);
-        __atomic_store_n(&s->latency, h, __ATOMIC_RELEASE); /* others follow it: zeroed */
+        /* The release store makes other threads see the histogram zeroed. */
+        __atomic_store_n(&s->latency, h, __ATOMIC_RELEASE);
     }
     stat_add(s->latency, ns);
 }
@@ -121,7 +124,8 @@ void shard_count_call_only(struct shard *s, const struct cmd_spec *spec)
     shard_count_call(&s->cmd_stats[spec->id], 0, 0);
 }
 
-/* `part`: of a call that another shard counts; the time of all is the sum. */
+/* Records a call's statistics. With `part`, another shard counts the call, and only the time is
+ * added here. */
 HOT_INLINE void account(struct shard *sh, const struct request *rq, uint64_t spent,
                         const struct reply *reply, bool part)
 {
@@ -137,7 +141,8 @@ HOT_INLINE void account(struct shard *sh, const struct request *rq, uint64_t spe
 }
 
 #ifdef MOON_TEST
-/* None: it waits. Of what is nested too deep nobody can tell. */
+/* True if the command wrote at most one reply; a blocked one writes none. A reply nested too
+ * deeply to parse passes. */
 static bool is_one_at_most(const struct reply *r)
 {
     size_t len = r->out->len - r->start;
@@ -166,7 +171,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     x->argc = rq->argc;
     x->key = rq->key;
     x->access = rq->access;
-    /* May have been set by the command before, in this very pass. */
+    /* The previous command may have changed the setting within this iteration. */
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
     reply->may_refuse = spec->flags & CMD_READONLY;
     spec->run(x);
@@ -232,8 +237,8 @@ void shard_refuse(struct shard *s, const struct cmd_spec *spec, enum rc rc, stru
     stat_bump(&s->cmd_stats[spec->id].rejected, 1);
 }
 
-/* The time of a transaction may be behind what this shard has read by now (readers pass each other) or ahead of
- * its pass: then what runs after it in this pass is not earlier. */
+/* The transaction's time may be earlier than this shard's, because readers can pass each other.
+ * It may also be later, and then the shard's time advances to it. */
 void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_ms,
                         struct reply *reply, bool part)
 {
@@ -247,7 +252,8 @@ void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_m
     bool outer = s->runs_to_end;
     if (rq->spec->flags & CMD_WRITE) {
         s->runs_to_end = true;
-        (void)shard__reserve(s, s, log_bytes(rq)); /* the pass of its grant may be over */
+        /* Reserve again, because the grant may have been in an earlier loop iteration. */
+        (void)shard__reserve(s, s, log_bytes(rq));
     }
     s->run.now_ms = now_ms;
     run_request(s, rq, reply, part);
@@ -338,7 +344,8 @@ void shard_reset_stats(struct shard *sh)
     for (size_t i = 0; i < sizeof kept / sizeof *to; i++)
         stat_set(&to[i], from[i]);
     for (uint32_t i = 0; i < CORE_ERRORS_MAX; i++)
-        stat_set(&sh->errors[i].count, 0); /* their words stay: somebody may be reading */
+        /* The prefixes stay, because another thread may be reading them. */
+        stat_set(&sh->errors[i].count, 0);
     for (uint32_t i = 0; i < sh->cmd_count; i++) {
         struct shard_cmd_stats *s = &sh->cmd_stats[i];
         stat_set(&s->calls, 0);
@@ -349,7 +356,7 @@ void shard_reset_stats(struct shard *sh)
     }
 }
 
-/* ---- life */
+/* ---- opening and closing */
 
 void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
                 const struct clock *clock, struct reactor_handler handler)
@@ -367,7 +374,8 @@ void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
     s->slab = slab_new();
     (void)slab_use(s->slab);
     reactor_init(&s->reactor, opts->index, io, clock, handler);
-    s->ks = keyspace_new(DATABASES_MAX); /* `databases` is for clients: the log may hold more */
+    /* `databases` limits only clients. The WAL may hold keys in more. */
+    s->ks = keyspace_new(DATABASES_MAX);
     arena_init(&s->scratch);
     s->stamps = mem_zalloc(MEM_EXEC, sizeof *s->stamps);
     waiters_init(&s->waiters);
@@ -398,7 +406,8 @@ void shard_fini(struct shard *s)
     shard__evict_fini(s);
     engine__close_all(s);
     shard__serve_fini(s);
-    if (sched_is_empty(&s->sched)) sched_fini(&s->sched); /* else a stop was cut short */
+    /* Entries remain only if shutdown was cut short. */
+    if (sched_is_empty(&s->sched)) sched_fini(&s->sched);
     mem_free(MEM_EXEC, s->stamps, sizeof *s->stamps);
     watches_free(&s->watches);
     journal_tail_close(&s->tail);

@@ -1,5 +1,10 @@
-/* shard/exec/shard.h: one shard: its reactor, keyspace, log, scratch and statistics. Owned by one thread;
- * others may read the statistics (stat_get, for INFO). */
+/* shard/exec/shard.h: one shard: its event loop (the reactor), keyspace, WAL (the journal),
+ * scratch memory and statistics. Only the thread that holds the shard's run token may use it.
+ * Other threads may read the statistics with stat_get().
+ *
+ * A gate is a commit wait: a reply may leave only when the WAL is safe up to the position that
+ * it depends on. The cut is the set of positions, one per WAL, up to which every multi-shard
+ * transaction is safe in all of its WALs. Recovery would keep everything inside the cut. */
 #ifndef MOON_EXEC_SHARD_H
 #define MOON_EXEC_SHARD_H
 
@@ -15,44 +20,49 @@
 #include "shard/rt/inbox.h"
 #include "shard/rt/reactor.h"
 
-/* What makes room when the limit is reached: of which keys, and which of them first. */
+/* The eviction policy: which keys may be evicted at the limit, and in what order. */
 enum evict_order { EVICT_NOTHING, EVICT_RANDOM, EVICT_LEAST_USED, EVICT_SOONEST };
 struct evict_policy {
     enum evict_order order;
-    bool expiring; /* only keys with an expiry */
+    bool expiring; /* Only keys with a TTL may be evicted. */
     uint32_t samples;
-    uint32_t slice_us; /* of a pass, if need be */
+    uint32_t slice_us; /* Time that writes may spend on eviction in one loop iteration. */
 };
-/* Of a pass. */
+/* The memory situation, as computed for the current loop iteration. */
 enum shard_pressure {
     PRESSURE_NONE,
-    PRESSURE_EVICTS, /* above the limit, and there are keys that may go: a write makes room first */
-    PRESSURE_FULL,   /* … and there are none: what needs memory is refused */
+    PRESSURE_EVICTS, /* Above the limit, with evictable keys: a write evicts first. */
+    /* Above the limit, with nothing to evict: commands that need memory are refused. */
+    PRESSURE_FULL,
 };
 
-/* What all shards of a node share. Written by the config owner or by any shard, read relaxed. */
+/* State shared by all shards of a node. CONFIG SET or any shard writes it, and reads are
+ * relaxed. */
 struct shard_shared {
-    _Atomic uint64_t maxmemory; /* 0: none */
-    struct evict_policy evict;  /* changed between passes only */
-    _Atomic int64_t freeing;    /* bytes of values that are deleted, but not freed yet */
+    _Atomic uint64_t maxmemory; /* 0 means no limit. */
+    struct evict_policy evict;  /* It changes only while the workers are paused. */
+    _Atomic int64_t freeing;    /* Bytes of deleted values that are not yet freed. */
     struct shard *_Atomic shards[SHARDS_MAX];
-    _Atomic uint64_t string_bytes_max; /* proto-max-bulk-len */
-    _Atomic uint64_t hll_sparse_max;   /* hll-sparse-max-bytes */
-    _Atomic uint32_t refusing;         /* logs that refuse writes; > 0: MISCONF on every shard */
-    _Atomic uint32_t refuse_rc;        /* enum rc of the last refusal */
-    atomic_bool active_expire;         /* DEBUG SET-ACTIVE-EXPIRE */
-    atomic_bool scripts_call_all;      /* DEBUG SET-DISABLE-DENY-SCRIPTS */
-    atomic_bool
-        paused; /* CLIENT PAUSE: nothing changes by itself; what is past its time reads as absent */
-    _Atomic uint32_t key_holds; /* other reasons for the same, counted: the node is a replica, … */
-    /* on_notable() hears of a command that reaches one; UINT64_MAX: none does. */
+    _Atomic uint64_t string_bytes_max; /* The proto-max-bulk-len setting. */
+    _Atomic uint64_t hll_sparse_max;   /* The hll-sparse-max-bytes setting. */
+    /* Number of WALs that refuse writes. Above 0, writes get MISCONF on every shard. */
+    _Atomic uint32_t refusing;
+    _Atomic uint32_t refuse_rc;   /* The enum rc of the last refusal. */
+    atomic_bool active_expire;    /* Set by DEBUG SET-ACTIVE-EXPIRE. */
+    atomic_bool scripts_call_all; /* Set by DEBUG SET-DISABLE-DENY-SCRIPTS. */
+    /* CLIENT PAUSE is in force: no key expires or is evicted, but expired keys read as absent. */
+    atomic_bool paused;
+    /* Counts other reasons not to expire or evict keys, such as being a replica. */
+    _Atomic uint32_t key_holds;
+    /* A command that reaches one of these thresholds is reported to on_notable(). UINT64_MAX
+     * disables a threshold. */
     struct shard_notable {
         uint64_t ns, request_bytes, reply_bytes;
     } notable;
-    _Atomic uint64_t script_ms_max; /* 0: scripts run as long as they will */
+    _Atomic uint64_t script_ms_max; /* The busy-reply-threshold setting; 0 means no limit. */
 };
 
-/* No key expires or is evicted now. */
+/* True while no key may be expired or evicted. */
 static inline bool shard_keeps_keys(const struct shard_shared *s)
 {
     return atomic_load_explicit(&s->paused, memory_order_relaxed) ||
@@ -61,15 +71,18 @@ static inline bool shard_keeps_keys(const struct shard_shared *s)
 
 struct shard_cmd_stats {
     uint64_t calls, ticks, rejected, failed;
-    struct stat_histogram *latency; /* ns; allocated at the first call (others: shard_latency) */
+    /* In nanoseconds, allocated at the first call. Other threads use shard_latency(). */
+    struct stat_histogram *latency;
 };
-struct shard_stats { /* of uint64_t only */
+/* All fields must be uint64_t, because shard_reset_stats() treats it as an array. */
+struct shard_stats {
     uint64_t commands, hits, misses, expired, expired_fields, evicted, dirty, error_replies;
     uint64_t expire_cycle_us, lazy_freed, lazy_pending;
     uint64_t net_in_bytes, net_out_bytes, connections_received, connections_rejected;
 };
-struct
-    shard_log_stats { /* the log as of the last pass: other threads do not touch the journal itself */
+/* WAL statistics as of the last loop iteration, for other threads, which must not touch the
+ * journal. */
+struct shard_log_stats {
     uint64_t is_on, lsn, durable_lsn, generation, frames, units, bytes, syncs, segments;
     uint64_t last_sync_us, delayed_syncs, refusing;
 };
@@ -79,24 +92,25 @@ struct shard_error_count {
     uint64_t count;
 };
 
-/* A request on its shard: what place (local) or a message (remote) hands to shard_run(). */
+/* A parsed request, as shard_run() receives it from a local connection or from another worker. */
 struct request {
     const struct cmd_spec *spec;
     const struct bytes *argv;
     uint32_t argc;
-    uint32_t wire_bytes; /* size of the request: what its effect may take in the log */
-    struct db_key key;   /* valid if spec->keys.first > 0; db always */
-    uint8_t access;      /* enum exec_access */
+    uint32_t wire_bytes; /* Size of the request, from which its WAL space is estimated. */
+    struct db_key key;   /* The first key, if spec->keys.first > 0. key.db is always valid. */
+    uint8_t access;      /* Bits of enum exec_access. */
 };
 
-/* The transaction whose part runs on this shard: shard_tx_begin(). */
+/* The transaction that is running on this shard (shard_tx_begin()). */
 struct shard_tx {
-    uint64_t txid, shards_mask; /* 0: on this shard alone */
+    uint64_t txid, shards_mask; /* Both are 0 for a transaction on this shard alone. */
     uint64_t begin_lsn;
-    uint64_t since_lsn; /* units from there on name txid */
+    uint64_t since_lsn; /* WAL records from this position on carry txid. */
     bool open;
-    bool shared;   /* other shards may turn out to have parts of it */
-    bool admitted; /* begun; unlike `open`, also on a shard whose effects nobody takes */
+    bool shared; /* Other shards may turn out to have parts of it. */
+    /* It has begun. Unlike `open`, this is also set on a shard without a WAL or taps. */
+    bool admitted;
 };
 
 #define NOTABLE_NOTHING                                                                            \
@@ -127,82 +141,96 @@ struct shard {
     struct reactor reactor;
     struct io *io;
     struct keyspace *ks;
-    struct journal *journal; /* NULL: appendonly no */
-    struct shard_taps {      /* tap.h */
+    struct journal *journal; /* The WAL. NULL under `appendonly no`. */
+    struct shard_taps {      /* See tap.h. */
         struct shard_tap *first;
-        uint64_t units;       /* told so far */
-        bool in_group, joins; /* a group is open; it has a unit */
+        uint64_t units;       /* WAL records passed to the taps so far. */
+        bool in_group, joins; /* An atomic group is open; it already has a record. */
     } taps;
     struct shard_shared *shared;
     struct slab *slab;
     struct arena scratch;
-    struct exec run; /* of shard_run(): what a pass keeps equal is filled in once per pass */
+    /* The context of shard_run(). Fields that rarely change are set once per loop iteration. */
+    struct exec run;
     struct rng rng;
     uint32_t index, count;
     uint16_t databases;
     enum shard_pressure pressure;
-    bool waits;  /* gated, or tail.unfinished: replies may have to wait for the log */
-    bool gated;  /* appendfsync always: until it is durable; and for a moment after it: gate.c */
-    bool lifted; /* of this pass: some log cannot be written, so parts may never be whole */
-    /* The running transaction or script was admitted as a whole: until it ends, none of its commands is refused because of
-     * maxmemory or the disk, and none evicts. Of several shards, the home shard has the flag (cross.h). */
+    bool waits; /* Replies may have to wait for the WAL: `gated` or tail.unfinished is set. */
+    /* Replies wait for this WAL: under `appendfsync always`, or while WAL writes lag (gate.c). */
+    bool gated;
+    /* Some shard's WAL has failed, so replies do not wait for the cut. Read once per loop
+     * iteration. */
+    bool lifted;
+    /* The running transaction or script was admitted as a whole. Until it ends, none of its
+     * commands evicts, or is refused because of maxmemory or the disk. On several shards, the
+     * home shard has the flag (cross.h). */
     bool runs_to_end;
-    uint64_t gate_lsn;        /* of the running command: newest position it looked at or made */
-    uint64_t *slot_lsn;       /* newest position per slot, kept while gated */
-    struct journal_tail tail; /* parts of transactions in this log, and the cut */
+    uint64_t gate_lsn;  /* The highest WAL position that the running command has read or written. */
+    uint64_t *slot_lsn; /* The WAL position of each slot's last write, maintained while `gated`. */
+    /* This WAL's parts of multi-shard transactions, and its view of the cut. */
+    struct journal_tail tail;
     struct shard_tx tx;
-    struct sched sched;      /* transactions over several shards that are under way here */
-    struct stamps *stamps;   /* of changes of keys */
-    uint64_t ticks;          /* clock_ticks() at the end of the last command */
-    struct watches watches;  /* keys of this shard that transactions wait on */
-    uint32_t engines_listen; /* to changes */
-    struct engines *engines; /* engine.c; NULL: there are none */
-    struct waiters waiters;  /* keys that blocking commands wait for: block.h */
-    struct buf served;       /* a reply while it is made */
-    /* Somebody who waited is registered here no more: `reply` is his (borrowed; his proto), and waits for gate_lsn;
-     * NULL: another answers him. */
+    struct sched sched;      /* Key locks of the multi-shard transactions in flight here. */
+    struct stamps *stamps;   /* Version stamps of the keys, for optimistic reads. */
+    uint64_t ticks;          /* clock_ticks() at the end of the last command. */
+    struct watches watches;  /* This shard's keys that clients WATCH. */
+    uint32_t engines_listen; /* Number of engines that listen to changes. */
+    struct engines *engines; /* NULL if there are no engines (engine.c). */
+    struct waiters waiters;  /* Keys that blocking commands wait for (block.h). */
+    struct buf served;       /* Scratch buffer for the reply to a blocked client. */
+    /* Called when a blocked client has been unregistered here. `reply` is its reply, in its
+     * protocol, and must wait for gate_lsn. The buffer is borrowed. It is NULL if another thread
+     * answers the client. */
     void (*on_served)(struct shard *c, struct waiter_part *p, struct buf *reply);
     struct shard_serving {
-        struct serving *keys; /* ready, and kept for those who wait: serve.c */
-        atomic_bool due;      /* one of them may go on now; by any thread */
-        struct inbox let_go;  /* by any thread */
+        /* Ready keys that are locked until their waiters can be served (serve.c). */
+        struct serving *keys;
+        atomic_bool due; /* One of those keys can be served now. Any thread may set it. */
+        /* Locks on this shard's keys to be released. Any thread may add one. */
+        struct inbox let_go;
     } serving;
-    struct tx_shard *parts;     /* of sched */
-    struct cross *serves_cross; /* the other shards do, while this one serves */
-    /* While they are paused. The command of p changes a key of another shard, too: runs it; p is registered no more. */
+    struct tx_shard *parts; /* The transaction protocol on top of `sched`. */
+    /* Set while this shard serves waiters as one of several held shards. */
+    struct cross *serves_cross;
+    /* Runs and unregisters a blocked command that also changes a key on another shard. Both
+     * shards are held. */
     void (*on_apart)(struct shard *c, struct waiter_part *p);
-    struct script *script; /* shard/script: its Lua state, made at the first script */
+    struct script *script; /* The shard's Lua state, created for the first script (shard/script). */
     const struct cmd_spec *const *by_opcode;
     uint32_t opcodes;
-    struct shard_cmd_stats *cmd_stats; /* by spec->id */
+    struct shard_cmd_stats *cmd_stats; /* Indexed by spec->id. */
     uint32_t cmd_count;
     struct shard_stats stats;
     struct shard_error_count errors[CORE_ERRORS_MAX];
-    _Atomic uint32_t errors_used; /* their words are there and stay */
+    /* Entries of `errors` in use. Their prefixes never change afterwards. */
+    _Atomic uint32_t errors_used;
     struct shard_log_stats log_stats;
-    struct compaction *compaction; /* compaction.c */
-    struct evict *evict;           /* evict.c */
-    struct garbage *garbage;       /* values being freed in slices */
-    struct shard *origin;          /* of a sandbox (engines/txn), which runs no tasks; else NULL */
+    struct compaction *compaction; /* See compaction.c. */
+    struct evict *evict;           /* See evict.c. */
+    struct garbage *garbage;       /* Values that are being freed in slices. */
+    /* For a TXN sandbox, which runs no tasks: the real shard (engines/txn). Otherwise NULL. */
+    struct shard *origin;
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;
-    bool expiry_rests; /* no key has a time, so the timer is off */
+    bool expiry_rests; /* No key has a TTL, so the expiry timer is off. */
     int64_t expire_now_ms;
-    /* Told of what a command changed, after the log: exec.h says when it may be told on. The same on all shards. */
-    uint32_t events; /* enum notify_class: those that somebody wants */
+    /* Keyspace events go to on_event() after they are logged; exec.h says when clients may see
+     * them. These three fields are the same on all shards. */
+    uint32_t events; /* The bits of enum notify_class that are wanted. */
     void (*on_event)(void *ctx, const struct exec_event *e);
     void *on_event_ctx;
-    /* Told that more of the log can be read: replay.h. */
+    /* Notified when more of the WAL can be read (replay.h). */
     struct log_listener *listeners;
-    /* NULL, or told of every unit that is replayed from the log, before it runs. */
+    /* If set, it is called before each WAL record that recovery replays. */
     void (*on_replay)(struct shard *s, const struct journal_unit *u);
-    /* A command reached a threshold of shared->notable. */
+    /* Called when a command reaches a threshold of shared->notable. */
     void (*on_notable)(struct shard *c, const struct request *rq, uint64_t duration_ns,
                        uint64_t reply_bytes);
 };
 
-/* Does anybody take its effects: a log or a tap? */
+/* True if the shard's effects go anywhere: to a WAL or to a tap. */
 static inline bool shard_has_effects(const struct shard *s)
 {
     return s->journal != NULL || s->taps.first != NULL;
@@ -212,55 +240,66 @@ struct shard_opts {
     uint32_t index, count;
     uint16_t databases;
     struct shard_shared *shared;
-    const struct cmd_spec *const *by_opcode; /* opcode → row, NULL where none */
+    const struct cmd_spec *const *by_opcode; /* Maps an opcode to its command spec, or to NULL. */
     uint32_t opcodes;
     uint32_t cmd_count;
-    const struct engine *const *engines; /* ends with NULL; NULL: none */
+    const struct engine *const *engines; /* A NULL-terminated array, or NULL for no engines. */
 };
-/* On the owning thread; io is taken over at shard_fini. */
+/* Call it on the shard's own thread. The caller still owns io, which shard_fini() does not
+ * close. */
 void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
                 const struct clock *clock, struct reactor_handler handler);
 void shard_fini(struct shard *s);
-/* Replays the logs into this shard, in steps of about budget_us between which it may serve commands that
- * look at no key; before journal_open. */
+/* Replays the WALs into this shard, before journal_open(). Each step takes about budget_us.
+ * Between steps the shard may serve commands that use no key. */
 struct shard_replay;
 MUST_CHECK enum rc shard_replay_begin(struct shard *s, struct journal_set *set,
                                       struct shard_replay **out);
 MUST_CHECK enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us, bool *more_out,
                                      struct buf *why);
-uint64_t shard_replay_bytes(const struct shard_replay *p); /* done, of journal_set_bytes() */
-uint64_t shard_replay_units(const struct shard_replay *p); /* applied here */
+/* Returns the progress, out of journal_set_bytes(). */
+uint64_t shard_replay_bytes(const struct shard_replay *p);
+/* Returns the number of WAL records applied here. */
+uint64_t shard_replay_units(const struct shard_replay *p);
 void shard_replay_end(struct shard_replay *p);
-/* Gives the shard its log. on_durable is passed on through events. */
+/* Gives the shard its WAL. With `gated`, replies wait for it. */
 void shard_set_journal(struct shard *s, struct journal *j, bool gated);
-/* … and the cut over all logs of the node; after shard_set_journal(). */
+/* Gives the shard the tracker of the cut over all WALs. Call it after shard_set_journal(). */
 void shard_set_track(struct shard *s, struct journal_track *track);
 void shard_set_gated(struct shard *s, bool gated);
-/* Starts expiry and other upkeep. */
+/* Starts expiry and the other background tasks. */
 void shard_start_upkeep(struct shard *s);
 
-/* Runs one data command to its end; the reply is written by it. Counts it. Sets c->gate_lsn to the
- * position that must be durable before the reply may leave (0: none). */
+/* Runs and counts one data command, which writes its reply. Sets s->gate_lsn to the WAL position
+ * that must be safe before the reply may leave, or to 0. */
 void shard_run(struct shard *s, const struct request *rq, struct reply *reply);
-/* The same for a part of a call that another shard counts: its time is added, and it is no call. */
+/* Like shard_run(), for one part of a call that another shard counts. Only its time is added
+ * here. */
 void shard_run_part(struct shard *s, const struct request *rq, struct reply *reply);
-/* Between the two, all that is logged here is one group (exec_log_group_… nest in it and do nothing), each
- * unit naming txid and the shards that have a part: recovery replays all parts of it or none. Every shard
- * of the mask must begin and end it, once; if it changed nothing there a marker stands for its part. With
- * txid 0 and mask 0: one group on this shard alone (EXEC). On the thread that works on c, not across the end
- * of a pass; only for transactions that may write. Without a log or a tap nothing happens. After shard_tx_end()
- * c->gate_lsn is what the reply of this part waits for: the part is unfinished until all of them lie inside the
- * durable cut, and while a shard has an unfinished part all that is seen of it waits, reads too. */
+/* Everything logged here between these two calls is one atomic group, and exec_log_group_begin()
+ * does nothing. Each WAL record carries txid and the mask of participating shards, so recovery
+ * replays all parts or none. Every shard in the mask must begin and end the transaction once. A
+ * shard that changed nothing logs a marker as its part. With txid and mask 0, the group is on
+ * this shard alone, as for EXEC.
+ *
+ * Use them only for transactions that may write, and within one loop iteration. They do nothing
+ * without a WAL or a tap.
+ *
+ * After shard_tx_end(), s->gate_lsn is what this part's reply waits for. The part is unfinished
+ * until all parts are inside the cut. While a shard has an unfinished part, all its replies
+ * wait, including those to reads. */
 void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask);
 void shard_tx_end(struct shard *s);
-/* While it is open: what is logged from here on belongs to this transaction of more shards; what was before, too, as one
- * group. */
+/* Turns the open transaction into one over more shards. What it has logged so far stays in the
+ * same atomic group. */
 void shard_tx_widen(struct shard *s, uint64_t txid, uint64_t shards_mask);
-/* Instead of it if no shard of the transaction has logged anything: it was none. */
+/* Call it instead of shard_tx_end() if no shard of the transaction logged anything. It leaves no
+ * trace in the WAL. */
 void shard_tx_cancel(struct shard *s);
 bool shard_tx_has_logged(const struct shard *s);
-/* Before a transaction: room in the log for all of it (log_bytes: the sum of shard_log_bytes()), memory for what needs some
- * (flags: those of its rows). False: the error was replied. */
+/* Admits a whole transaction: checks memory and reserves WAL space. `flags` are those of its
+ * commands, or-ed, and log_bytes is the sum of their shard_log_bytes(). Returns false after
+ * replying an error. */
 MUST_CHECK bool shard_admit(struct shard *s, uint32_t flags, size_t log_bytes, struct reply *reply);
 size_t shard_log_bytes(const struct request *rq);
 /* True if a command that needs memory is refused now, because nothing can be evicted. */
@@ -268,48 +307,54 @@ static inline bool shard_is_full(const struct shard *s)
 {
     return s->pressure == PRESSURE_FULL && !s->runs_to_end;
 }
-/* Before something that needs memory, if there is pressure: evicts a little. False: nothing can be, it is to be refused. */
+/* Evicts a little before an operation that needs memory. Call it under memory pressure. Returns
+ * false if nothing can be evicted, and the operation must be refused. */
 COLD bool shard_make_room(struct shard *s);
-/* The same for a part of a transaction over several shards: RC_OK, or why (RC_NOMEM: maxmemory), told by the
- * other function. Asked on every shard before any part runs; then shard_run_admitted() does not refuse. */
+/* Like shard_admit(), for a part of a multi-shard transaction. It returns RC_OK or the reason,
+ * where RC_NOMEM means maxmemory; shard_reply_refused() turns that into a reply. Every shard is
+ * asked before any part runs, and shard_run_admitted() then does not refuse. */
 MUST_CHECK enum rc shard_may_run(struct shard *s, uint32_t flags, size_t log_bytes);
 void shard_reply_refused(struct reply *reply, enum rc rc);
-/* The same, counted as that command's. */
+/* Like shard_reply_refused(), and counts a rejected call of that command. */
 void shard_refuse(struct shard *s, const struct cmd_spec *spec, enum rc rc, struct reply *reply);
 void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_ms,
                         struct reply *reply, bool part);
-/* Is one of these keys there? In a transaction, at its time. Sets gate_lsn. */
+/* True if any of these keys exists at the transaction's time now_ms. Sets gate_lsn. */
 bool shard_has_any(struct shard *s, int64_t now_ms, uint8_t db, const struct bytes *keys,
                    uint32_t count, uint32_t step);
-/* WATCH (watching.c): the keys, all of this shard. A watcher is a number that is never used twice. False: no
- * memory; those before the one that found none are watched. */
+/* Implements WATCH for keys of this shard (watching.c). A watcher is a number that is never
+ * reused. Returns false if memory runs out; the keys before the failing one stay watched. */
 MUST_CHECK bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const struct bytes *keys,
                             uint32_t count);
-/* Forgets them. EXEC: true: one was changed, or is past its time now. */
+/* Both functions forget the watcher's keys. The second is for EXEC, and returns true if one of
+ * them has changed or expired. */
 void shard_unwatch(struct shard *s, uint64_t watcher);
 bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
-/* The position of this log that a reply about anything that is seen of the shard now must wait for. 0: none.
- * On the thread that works on c. */
+/* Returns the WAL position that a reply must wait for if it may show anything in the shard's
+ * current state, or 0. The caller must hold the shard. */
 uint64_t shard_gate(const struct shard *s);
-/* Replies that wait for positions up to this one may leave. */
+/* Returns the WAL position up to which gated replies may leave. */
 uint64_t shard_released(const struct shard *s);
-/* The log's end moved (on_durable, on_written): tells the other shards. Returns those to be woken. */
+/* Publishes this WAL's progress to the other shards, after on_durable or on_written. Returns the
+ * mask of shards to wake. */
 MUST_CHECK uint64_t shard_log_moved(struct shard *s);
-/* Looks what other shards told. True: shard_released() may have risen. */
+/* Reads the progress that other shards have published. True means that shard_released() may have
+ * risen. */
 bool shard_look_at_cut(struct shard *s);
-/* Has shard_look_at_cut() (or a pass) something to see? Also before sleeping. */
+/* True if the cut, or the health of some WAL, has changed since this shard last looked. Check it
+ * before sleeping, too. */
 static inline bool shard_cut_moved(const struct shard *s)
 {
     const struct journal_tail *t = &s->tail;
     return unlikely(t->unfinished) && (journal_track_cut(t->shared, t->log) != t->seen ||
                                        (journal_track_broken(t->shared) != 0) != s->lifted);
 }
-/* Start of a pass: memory pressure, tick reading. */
+/* Starts a loop iteration: reads the tick counter and computes the memory pressure. */
 void shard_pass_begin(struct shard *s);
-/* What the log says of itself becomes visible to other threads. */
+/* Publishes the WAL's statistics to other threads. */
 void shard_show_log(struct shard *s);
 void shard__resume_expiry(struct shard *s);
-/* End of a pass: the log's frame. */
+/* Ends a loop iteration: writes its WAL records as one frame. */
 static inline void shard_pass_end(struct shard *s)
 {
     if (s->expiry_rests) shard__resume_expiry(s);
@@ -317,20 +362,21 @@ static inline void shard_pass_end(struct shard *s)
     journal_pass(s->journal, s->reactor.wall_us);
     shard_show_log(s);
 }
-/* Position a reply not bound to a slot waits for. */
+/* Returns the latest position of the WAL, or 0 without one. */
 uint64_t shard_newest_lsn(const struct shard *s);
-/* Counts an error reply by its first word ("ERR", "WRONGTYPE"); wire begins at '-'. */
+/* Counts an error reply by its first word, such as "ERR" or "WRONGTYPE". `wire` starts at the
+ * '-'. */
 void shard_count_error(struct shard *s, const uint8_t *wire, size_t len);
 void shard_reset_stats(struct shard *s);
 void shard_count_call(struct shard_cmd_stats *s, uint64_t ticks, uint64_t ns);
-/* A call of which no part ran on this shard, which counts it. */
+/* Counts a call on this shard although no part of it ran here. */
 void shard_count_call_only(struct shard *s, const struct cmd_spec *spec);
-/* Any thread; NULL: never called. */
+/* Returns a command's latency histogram, or NULL if it was never called. Any thread may call it. */
 static inline const struct stat_histogram *shard_latency(const struct shard_cmd_stats *s)
 {
     return __atomic_load_n(&s->latency, __ATOMIC_ACQUIRE);
 }
-/* Values waiting to be freed in slices. */
+/* These two queue keys or a record to be freed in slices. */
 void shard_free_garbage(struct shard *s, struct db_garbage *g);
 void shard_free_record(struct shard *s, struct record *r);
 

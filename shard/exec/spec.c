@@ -1,3 +1,5 @@
+/* Functions over command specs: presets, the positions and flags of a call's keys, and HELP.
+ * They keep no state, so any thread may call them. */
 #include "shard/exec/spec.h"
 
 #include "shard/base/num.h"
@@ -46,7 +48,8 @@ static int64_t find_begin(const struct cmd_key_spec *k, const struct bytes *argv
     return -1;
 }
 
-/* False: a count of keys is no number, or of more than there are. */
+/* Appends the key positions of one specification. Returns false if its key count is not a
+ * positive number or exceeds the arguments. */
 static bool add_spec(const struct cmd_key_spec *k, const struct bytes *argv, uint32_t argc,
                      uint32_t *out, uint32_t *n)
 {
@@ -82,7 +85,7 @@ uint32_t spec_key_positions(const struct cmd_spec *spec, const struct bytes *arg
     return add_range(spec->keys.first, last, spec->keys.step, argc, positions_out, 0);
 }
 
-/* ---- one by one */
+/* ---- single key specifications */
 
 uint32_t spec_key_specs(const struct cmd_spec *spec)
 {

@@ -1,5 +1,7 @@
-/* shard/exec/spec.h: one row per command, which says all about it. Routing, ACL, TXN, workspaces, scripts, the proxy, history,
- * COMMAND and the docs read the row; nothing decides by a command's name. "Adding a command" in shard/cmd/README.md. */
+/* shard/exec/spec.h: the command spec, one table row per command that says everything about it.
+ * Routing, ACL, TXN, workspaces, scripts, the proxy, history, COMMAND and the docs all read the
+ * spec, and no code decides by a command's name. Specs are constant after startup, so any thread
+ * may read them. See "Adding a command" in shard/cmd/README.md. */
 #ifndef MOON_EXEC_SPEC_H
 #define MOON_EXEC_SPEC_H
 
@@ -9,19 +11,21 @@ struct exec;
 struct reply;
 struct session;
 
-/* What a command about connections, nodes and settings gets: it runs on the connection's shard. */
+/* The context of a command about connections, nodes or settings. Such a command runs on the
+ * connection's worker. */
 struct call {
     const struct cmd_spec *spec;
-    const struct bytes *argv; /* argv[0] is the command's name as sent */
+    const struct bytes *argv; /* argv[0] is the command's name as the client sent it. */
     uint32_t argc;
     struct reply *reply;
-    void *conn; /* node: struct conn */
-    uint8_t db; /* the one selected */
+    void *conn; /* The node's struct conn. */
+    uint8_t db; /* The selected database. */
 };
-typedef void cmd_run(struct exec *x);      /* on the shard that owns the keys */
-typedef void cmd_run_conn(struct call *c); /* on the connection's shard */
+typedef void cmd_run(struct exec *x);      /* Runs on the shard that owns the keys. */
+typedef void cmd_run_conn(struct call *c); /* Runs on the connection's worker. */
 
-/* Names and meaning as COMMAND INFO, in the order of Redis's reply. Those from CMD_NEEDS_ID on are Moon's and not shown. */
+/* The flags of COMMAND INFO, in the order of Redis's reply. Those from CMD_NEEDS_ID on are
+ * Moon's own and are not shown. */
 enum cmd_flag {
     CMD_WRITE = 1u << 0,
     CMD_READONLY = 1u << 1,
@@ -45,58 +49,66 @@ enum cmd_flag {
     CMD_NO_ASYNC_LOADING = 1u << 19,
     CMD_NO_MULTI = 1u << 20,
     CMD_ALLOW_BUSY = 1u << 21,
-    CMD_NEEDS_ID = 1u << 22,         /* gets a new id before it goes to all shards: WS CREATE */
-    CMD_NO_VALUE = 1u << 23,         /* needs a key's type and TTL at most, not a value on disk */
-    CMD_SHRINKS = 1u << 24,          /* passes every memory and disk-space refusal: DEL */
-    CMD_AT_ONCE = 1u << 25,          /* inside MULTI it runs instead of being queued */
-    CMD_ONE_IN_MULTI = 1u << 26,     /* replies once for each argument: in MULTI it takes one */
-    CMD_WHILE_SUBSCRIBED = 1u << 27, /* a subscribed RESP2 connection may send it */
-    CMD_LINKED = 1u << 28,           /* may use keys that the values of its keys name: links.h */
-    CMD_NEEDS_FIELDS = 1u << 29,     /* gets them from its connection: HIMPORT SET */
+    CMD_NEEDS_ID = 1u << 22, /* It gets a new id before it goes to all shards: WS CREATE. */
+    /* It needs at most a key's type and TTL, so a value on disk is not loaded. */
+    CMD_NO_VALUE = 1u << 23,
+    /* It frees space, so memory and disk-space limits do not refuse it: DEL. */
+    CMD_SHRINKS = 1u << 24,
+    CMD_AT_ONCE = 1u << 25, /* Inside MULTI it runs instead of being queued. */
+    /* It replies once per argument, so inside MULTI it takes only one. */
+    CMD_ONE_IN_MULTI = 1u << 26,
+    CMD_WHILE_SUBSCRIBED = 1u << 27, /* A subscribed RESP2 connection may send it. */
+    CMD_LINKED = 1u << 28,           /* It may use keys that its keys' values name (links.h). */
+    CMD_NEEDS_FIELDS = 1u << 29,     /* It gets its field names from the connection: HIMPORT SET. */
 };
-enum cmd_acl { /* categories beyond those that follow from flags (@read @write @fast @slow @admin …) */
-               ACL_KEYSPACE = 1u << 0,
-               ACL_STRING = 1u << 1,
-               ACL_LIST = 1u << 2,
-               ACL_SET = 1u << 3,
-               ACL_SORTEDSET = 1u << 4,
-               ACL_HASH = 1u << 5,
-               ACL_BITMAP = 1u << 6,
-               ACL_HYPERLOGLOG = 1u << 7,
-               ACL_GEO = 1u << 8,
-               ACL_STREAM = 1u << 9,
-               ACL_PUBSUB = 1u << 10,
-               ACL_ADMIN = 1u << 11,
-               ACL_BLOCKING = 1u << 12,
-               ACL_DANGEROUS = 1u << 13,
-               ACL_CONNECTION = 1u << 14,
-               ACL_TRANSACTION = 1u << 15,
-               ACL_SCRIPTING = 1u << 16,
-               ACL_SEARCH = 1u << 17,
+/* ACL categories, beyond those that follow from the flags (@read, @write, @fast, @slow, @admin,
+ * …). */
+enum cmd_acl {
+    ACL_KEYSPACE = 1u << 0,
+    ACL_STRING = 1u << 1,
+    ACL_LIST = 1u << 2,
+    ACL_SET = 1u << 3,
+    ACL_SORTEDSET = 1u << 4,
+    ACL_HASH = 1u << 5,
+    ACL_BITMAP = 1u << 6,
+    ACL_HYPERLOGLOG = 1u << 7,
+    ACL_GEO = 1u << 8,
+    ACL_STREAM = 1u << 9,
+    ACL_PUBSUB = 1u << 10,
+    ACL_ADMIN = 1u << 11,
+    ACL_BLOCKING = 1u << 12,
+    ACL_DANGEROUS = 1u << 13,
+    ACL_CONNECTION = 1u << 14,
+    ACL_TRANSACTION = 1u << 15,
+    ACL_SCRIPTING = 1u << 16,
+    ACL_SEARCH = 1u << 17,
 };
 
-/* Where a command runs and how answers of several shards become one. Data, never code in the command. */
+/* Where a command runs, and how the answers of several shards are merged. Dispatch acts on this
+ * value, so commands contain no routing code. */
 enum cmd_spread {
-    SPREAD_CONN, /* run_conn on the connection's shard */
-    SPREAD_KEY, /* on the shard of its keys; if they lie on several, on all of these at once while none does else */
-    SPREAD_WAIT, /* waits until one of its keys, on one or several shards, has what it pops: BLPOP */
-    SPREAD_WAIT_MOVE, /* waits for its first key; the second is changed, too: BLMOVE */
-    SPREAD_WAIT_READ, /* as SPREAD_KEY; with BLOCK it waits until there is something to read: XREAD */
-    SPREAD_JOB, /* on the shard of its one key, where it may go on in slices (job.h): GRAPH.QUERY */
-    SPREAD_SUM, /* keys are split by shard, integers added: DEL EXISTS TOUCH UNLINK */
-    SPREAD_GATHER,       /* keys are split, elements put back in the keys' order: MGET */
-    SPREAD_ALL_OK,       /* keys (with their values: step) are split, +OK when all did: MSET */
-    SPREAD_ALL_NEW,      /* as ALL_OK if none of the keys exists, then :1, else :0: MSETNX */
-    SPREAD_SCRIPT,       /* as SPREAD_KEY; it may turn out to need further shards: EVAL */
-    SPREAD_EVERY_SUM,    /* on every shard, integers added: DBSIZE */
-    SPREAD_EVERY_CONCAT, /* on every shard, arrays joined: KEYS */
-    SPREAD_EVERY_OK,     /* on every shard, +OK: FLUSHALL FLUSHDB SWAPDB */
-    SPREAD_CURSOR,       /* on the shard that the cursor names, and those behind it: SCAN */
-    SPREAD_ANY,          /* on one shard that has keys, drawn by their number: RANDOMKEY */
-    SPREAD_FIRST,        /* on shard 0, whose log has in order what belongs to no key: FUNCTION */
+    SPREAD_CONN, /* Its run_conn runs on the connection's worker. */
+    /* Runs on the shard of its keys. If they are on several shards, it holds them all. */
+    SPREAD_KEY,
+    SPREAD_WAIT,      /* Blocks until one of its keys, on any shard, has something to pop: BLPOP. */
+    SPREAD_WAIT_MOVE, /* Blocks on its first key, and also changes the second: BLMOVE. */
+    SPREAD_WAIT_READ, /* Like SPREAD_KEY, but with BLOCK it waits for something to read: XREAD. */
+    SPREAD_JOB,    /* Runs on the shard of its one key, possibly in slices (job.h): GRAPH.QUERY. */
+    SPREAD_SUM,    /* Split by key; the integer replies are added: DEL, EXISTS, TOUCH, UNLINK. */
+    SPREAD_GATHER, /* Split by key; the elements are merged in the order of the keys: MGET. */
+    SPREAD_ALL_OK, /* Split by key, each key with its value; replies +OK when all are done: MSET. */
+    /* Like SPREAD_ALL_OK and replies 1, but only if no key exists; else replies 0: MSETNX. */
+    SPREAD_ALL_NEW,
+    SPREAD_SCRIPT,       /* Like SPREAD_KEY, but it may turn out to need more shards: EVAL. */
+    SPREAD_EVERY_SUM,    /* Runs on every shard; the integers are added: DBSIZE. */
+    SPREAD_EVERY_CONCAT, /* Runs on every shard; the arrays are concatenated: KEYS. */
+    SPREAD_EVERY_OK,     /* Runs on every shard and replies +OK: FLUSHALL, FLUSHDB, SWAPDB. */
+    SPREAD_CURSOR, /* Runs on the shard that the cursor names, then on the following ones: SCAN. */
+    SPREAD_ANY,    /* Runs on one random shard, weighted by its number of keys: RANDOMKEY. */
+    SPREAD_FIRST,  /* Runs on shard 0, whose WAL orders the changes that have no key: FUNCTION. */
 };
 
-/* Key specifications as COMMAND INFO shows them; NULL: derived from `keys` and the flags below. */
+/* The flags of a key specification, as COMMAND INFO shows them. */
 enum cmd_key_flag {
     KEY_RO = 1u << 0,
     KEY_RW = 1u << 1,
@@ -112,170 +124,201 @@ enum cmd_key_flag {
 };
 struct cmd_key_spec {
     uint32_t flags;
-    const char *begin_keyword;       /* NULL: by index */
-    int16_t begin_index;             /* index, or where the search for the keyword starts */
-    bool keynum;                     /* find_keys: keynum (else range) */
-    int16_t keynum_index, first_key; /* keynum: relative to begin */
-    int16_t last_key, step,
-        limit; /* range: relative last, step; limit n: only the first nth part */
+    /* The keyword that precedes the keys, or NULL to start at begin_index. */
+    const char *begin_keyword;
+    int16_t begin_index; /* Index of the first key, or where the search for the keyword starts. */
+    bool keynum;         /* An argument gives the number of keys. Otherwise they are a range. */
+    /* With keynum: where the count and the first key are, relative to the start. */
+    int16_t keynum_index, first_key;
+    /* For a range: the last key relative to the start, or from the end if negative, and the
+     * step. With a limit of n, only the first 1/n of the range holds keys. */
+    int16_t last_key, step, limit;
     const char *notes;
-    /* Two names follow this word among the options, and may be any word, also the keyword: GROUP of XREADGROUP */
+    /* An option followed by two names, which may be any word and are skipped in the search for
+     * the keyword: GROUP of XREADGROUP. */
     const char *names_keyword;
 };
 
-/* ---- Six rules that every row decides, by its preset or itself. Zero is undecided: tests/unit/node/test_commands.c fails. */
+/* ---- Six rules that every spec must decide, itself or through its preset. Zero means
+ * undecided, which fails tests/unit/node/test_commands.c. */
 
 enum cmd_preset {
-    PRESET_DATA = 1, /* uses the keys that it names and no others; allowed everywhere */
-    PRESET_SEARCH,   /* reads the index that argument 1 names */
-    PRESET_SESSION,  /* concerns its own connection: allowed in a TXN and in a workspace */
-    PRESET_ADMIN,    /* concerns the node: refused in both */
+    PRESET_DATA = 1, /* It uses only the keys that it names, and is allowed everywhere. */
+    PRESET_SEARCH,   /* It reads the index that argument 1 names. */
+    PRESET_SESSION,  /* It concerns its own connection, and is allowed in a TXN and a workspace. */
+    PRESET_ADMIN,    /* It concerns the node, and is refused in a TXN and a workspace. */
 };
 enum cmd_txn {
-    IN_TXN_REFUSED = 1, /* and the transaction cannot commit any more */
-    IN_TXN_NESTED,      /* refused without harm to the transaction */
-    IN_TXN_PLAIN,       /* looks at no data */
-    IN_TXN_KEYS,        /* runs on the draft */
-    IN_TXN_INDEX,       /* reads committed data; conflicts with changes of the index it names */
-    IN_TXN_DATABASE,    /* likewise, with any write to the database */
-    IN_TXN_NAMES,       /* likewise, with keys that are created or deleted */
-    IN_TXN_LISTING,     /* as IN_TXN_NAMES, with the draft's keys in its reply */
-    IN_TXN_PUSH,        /* added to its queue by the commit */
-    IN_TXN_MESSAGE,     /* sent after the commit */
+    IN_TXN_REFUSED = 1, /* Refused, and the transaction can no longer commit. */
+    IN_TXN_NESTED,      /* Refused without harm to the transaction. */
+    IN_TXN_PLAIN,       /* Runs as usual, because it uses no data. */
+    IN_TXN_KEYS,        /* Runs on the draft: the transaction's private copies of its keys. */
+    IN_TXN_INDEX, /* Reads committed data, and conflicts with changes to the index that it names. */
+    IN_TXN_DATABASE, /* Reads committed data, and conflicts with any write to the database. */
+    IN_TXN_NAMES,    /* Reads committed data, and conflicts with keys being created or deleted. */
+    IN_TXN_LISTING,  /* Like IN_TXN_NAMES, with the draft's keys included in its reply. */
+    IN_TXN_PUSH,     /* The commit adds the message to its queue. */
+    IN_TXN_MESSAGE,  /* The message is published after the commit. */
 };
 // clang-format off
 enum cmd_workspace {
     IN_WS_REFUSED = 1,
-    IN_WS_AS_SENT, /* touches no data, or looks at the connection's workspace itself */
-    IN_WS_KEYS, IN_WS_FIRST, IN_WS_SECOND, IN_WS_FROM_SECOND, IN_WS_ALL, /* these arguments get the workspace's prefix */
-    IN_WS_SCOPED,  /* the prefix is appended as the last argument */
-    IN_WS_SCRIPT, IN_WS_SORT, IN_WS_SCAN, IN_WS_INFO, /* each has its rewrite in node/workspace/rules.c */
-    IN_WS_LIST, IN_WS_COUNT, IN_WS_PICK, IN_WS_FLUSH, /* engines/workspace runs it over the workspace's keys */
+    IN_WS_AS_SENT, /* It uses no data, or handles the connection's workspace itself. */
+    /* The arguments named here get the workspace's prefix. */
+    IN_WS_KEYS, IN_WS_FIRST, IN_WS_SECOND, IN_WS_FROM_SECOND, IN_WS_ALL,
+    IN_WS_SCOPED, /* The workspace's prefix is appended as the last argument. */
+    /* Each of these has its own rewrite in node/workspace/rules.c. */
+    IN_WS_SCRIPT, IN_WS_SORT, IN_WS_SCAN, IN_WS_INFO,
+    /* engines/workspace runs these over the workspace's keys. */
+    IN_WS_LIST, IN_WS_COUNT, IN_WS_PICK, IN_WS_FLUSH,
     IN_WS_KINDS
 };
 enum cmd_proxy {
-    VIA_SLOT = 1, /* the primary of its keys' slot */
-    VIA_LOCAL,    /* this node */
-    VIA_ANY_NODE, /* as VIA_SLOT, and a forwarded MULTI may hold it */
-    VIA_ALL, VIA_ALL_SUM, VIA_ALL_JOIN, VIA_ALL_PICK, /* all primaries; the reply is the first, the sum, all elements, any one */
-    VIA_FUNCTIONS, VIA_SCRIPTS, VIA_SCRIPTS_EXIST,    /* primaries without slots too; for the script cache also this node */
-    VIA_CATALOG, VIA_CATALOG_SUM,                     /* definitions that all primaries hold, in any cluster-mode */
-    VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING, /* node/proxy/route.c */
+    VIA_SLOT = 1, /* Goes to the primary of its keys' slot. */
+    VIA_LOCAL, /* Runs on this node. */
+    VIA_ANY_NODE, /* Like VIA_SLOT, and allowed inside a forwarded MULTI. */
+    /* These go to all primaries. The reply is the first one, the sum, all elements, or any one. */
+    VIA_ALL, VIA_ALL_SUM, VIA_ALL_JOIN, VIA_ALL_PICK,
+    /* These also go to primaries without slots, and the script cache commands to this node too. */
+    VIA_FUNCTIONS, VIA_SCRIPTS, VIA_SCRIPTS_EXIST,
+    /* These change definitions that all primaries hold, in any cluster-mode. */
+    VIA_CATALOG, VIA_CATALOG_SUM,
+    /* Each of these has its own handling in node/proxy/route.c. */
+    VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING,
     VIA_KINDS
 };
-enum cmd_script { /* CMD_NOSCRIPT refuses a command before this is looked at */
+enum cmd_script { /* Whether a script may call the command. CMD_NOSCRIPT refuses it regardless. */
     IN_SCRIPT_REFUSED = 1,
-    IN_SCRIPT_RUNS, /* by `run`, or by a `run_conn` that looks at no connection */
-    IN_SCRIPT_PUBLISH, IN_SCRIPT_PING, IN_SCRIPT_ECHO, IN_SCRIPT_TIME, IN_SCRIPT_SELECT, /* scripts have their own version */
+    IN_SCRIPT_RUNS, /* It runs through `run`, or through a `run_conn` that uses no connection. */
+    /* Scripts have their own versions of these commands. */
+    IN_SCRIPT_PUBLISH, IN_SCRIPT_PING, IN_SCRIPT_ECHO, IN_SCRIPT_TIME, IN_SCRIPT_SELECT,
     IN_SCRIPT_KINDS
 };
-enum cmd_temporal { /* A preset decides this for reads, and for writes with CMD_DENYOOM. */
-    HISTORY_NONE = 1, /* changes no key itself */
-    HISTORY_RECORDED, /* the first change of a retained key copies its value */
-    HISTORY_GROWS,    /* likewise; it frees nothing and lacks CMD_DENYOOM, so history refuses it when memory is full */
-    /* Instead of a copy of a large value, history records how to put back the parts that the arguments name. */
+/* How key history records the command. A preset decides this for reads, and for writes with
+ * CMD_DENYOOM. */
+enum cmd_temporal {
+    HISTORY_NONE = 1, /* It changes no key itself. */
+    HISTORY_RECORDED, /* Its first change of a retained key copies the value. */
+    /* Like HISTORY_RECORDED, but it frees nothing and lacks CMD_DENYOOM, so history refuses it
+     * when memory is full. */
+    HISTORY_GROWS,
+    /* For these, history does not copy a large value. It records how to restore the elements
+     * that the arguments name. */
     HISTORY_FIELDS, HISTORY_FIELD_PAIRS, HISTORY_MEMBERS, HISTORY_SCORES, HISTORY_SCORE_PAIRS,
     HISTORY_PUSH_HEAD, HISTORY_PUSH_TAIL, HISTORY_POP_HEAD, HISTORY_POP_TAIL, HISTORY_KINDS
 };
-/* Arguments that no log shows and no client's history keeps. */
+/* Describes the secret arguments, which logs and client histories must not keep. */
 struct cmd_secrets {
-    /* The first argument that may be one, or SECRETS_NONE. */
+    /* The first argument that may be a secret, or SECRETS_NONE. */
     uint8_t from;
-    /* Another command starts there, and has the secrets of its own row. */
+    /* Another command starts at `from`, and its own spec says which arguments are secret. */
     bool command;
-    /* Is argument i >= from one? NULL: each is. */
+    /* Tells whether argument i, with i >= from, is a secret. If NULL, all of them are. */
     bool (*holds)(const struct bytes *argv, uint32_t i);
-    /* For pairs of a name and a value: replies the names whose values are no secrets, and returns their number. */
+    /* For name-value pairs: replies the names whose values are not secret, and returns their
+     * number. */
     int64_t (*plain_names)(struct reply *reply);
 };
 #define SECRETS_NONE UINT8_MAX
 
-/* ---- What few rows need. Zero is the safe choice. */
+/* ---- Fields that few specs need. Zero is the safe default. */
 
-/* How much of a large value a TXN copies for it. Reply and effects must be the same on such a copy: engines/txn/partial.c. */
+/* How much of a large value a TXN copies for the command. Its reply and effects must be the same
+ * on that partial copy (engines/txn/partial.c). */
 enum cmd_copy { COPIES_VALUE, COPIES_NOTHING, COPIES_LENGTH, COPIES_ELEMENTS, COPIES_ENDS, COPIES_IF_READ, COPIES_IF_OPTIONS };
-enum cmd_rights { /* what ACL requires beyond the command and the keys that it names */
-    NEEDS_CHANNEL = 1, NEEDS_CHANNELS, NEEDS_PATTERNS, /* argument 1; all arguments; all, as patterns */
-    NEEDS_SEARCH, NEEDS_SEARCH_DD,                     /* the keys of the index: engines/search/rights.h */
-    NEEDS_CAPTURE, NEEDS_SORT,                         /* to read all keys; the last only for a pattern after BY or GET */
-    NEEDS_SERIES,                                      /* likewise: it finds time series by their labels */
-    NEEDS_RETAIN,                                      /* to change all keys */
-    NEEDS_GRAPH_WRITE,                                 /* with an option after the key, the right to change that graph */
+enum cmd_rights { /* The rights that ACL requires beyond the command and the keys that it names. */
+    /* Channel rights: for argument 1, for all arguments, or for all arguments as patterns. */
+    NEEDS_CHANNEL = 1, NEEDS_CHANNELS, NEEDS_PATTERNS,
+    NEEDS_SEARCH, NEEDS_SEARCH_DD, /* Rights to the keys of the index (engines/search/rights.h). */
+    /* The right to read all keys. SORT needs it only with a pattern after BY or GET. */
+    NEEDS_CAPTURE, NEEDS_SORT,
+    NEEDS_SERIES, /* The right to read all keys, because it finds time series by their labels. */
+    NEEDS_RETAIN, /* The right to change all keys. */
+    NEEDS_GRAPH_WRITE, /* If an option follows the key, the right to change that graph. */
 };
 // clang-format on
 enum cmd_trait {
     TRAIT_BEGINS_MULTI = 1u << 0,
     TRAIT_RUNS_MULTI = 1u << 1,
     TRAIT_ENDS_MULTI = 1u << 2,
-    TRAIT_KEEPS_CACHING = 1u << 3, /* CLIENT CACHING still applies to the next command */
-    TRAIT_ASKS_SHARDS = 1u << 4,   /* may wait for other shards, so not beside a busy script */
+    TRAIT_KEEPS_CACHING = 1u << 3, /* CLIENT CACHING still applies to the next command. */
+    /* It may wait for other shards, so a busy script's thread cannot serve it. */
+    TRAIT_ASKS_SHARDS = 1u << 4,
     TRAIT_STOPS_NODE = 1u << 5,
-    TRAIT_SELECTS_DB = 1u << 6,      /* argument 1 becomes the database of the connection */
-    TRAIT_DB_ARGUMENT = 1u << 7,     /* argument 2 is the database of the key it creates */
-    TRAIT_DB_OPTION = 1u << 8,       /* the option DB is */
-    TRAIT_SENDS_KEYS = 1u << 9,      /* sends its keys to another node */
-    TRAIT_RESTORES = 1u << 10,       /* creates a key from a payload of DUMP */
-    TRAIT_COUNTS_SLOT = 1u << 11,    /* tools conclude from its reply that a slot is empty */
-    TRAIT_SCANS_SLOT = 1u << 12,     /* lists the keys of the slot of argument 1 */
-    TRAIT_SHOWS_PROGRESS = 1u << 13, /* a replica answers it while it loads a copy */
-    TRAIT_CALLS_FUNCTION = 1u << 14, /* argument 1 names a function, not a script */
-    TRAIT_SETS_USER = 1u << 15,      /* changes the user of the connection */
-    TRAIT_HANDSHAKE = 1u << 16,      /* its arguments may change the user or the protocol */
-    TRAIT_BREAKS_REPLIES = 1u << 17, /* ends the rule of one reply for each request */
+    TRAIT_SELECTS_DB = 1u << 6,   /* Argument 1 becomes the connection's database. */
+    TRAIT_DB_ARGUMENT = 1u << 7,  /* Argument 2 is the database of the key that it creates. */
+    TRAIT_DB_OPTION = 1u << 8,    /* Its DB option names the database of the key that it creates. */
+    TRAIT_SENDS_KEYS = 1u << 9,   /* It sends its keys to another node. */
+    TRAIT_RESTORES = 1u << 10,    /* It creates a key from a DUMP payload. */
+    TRAIT_COUNTS_SLOT = 1u << 11, /* Tools conclude from its reply that a slot is empty. */
+    TRAIT_SCANS_SLOT = 1u << 12,  /* It lists the keys of the slot in argument 1. */
+    TRAIT_SHOWS_PROGRESS = 1u << 13, /* A replica answers it even during a full sync. */
+    TRAIT_CALLS_FUNCTION = 1u << 14, /* Argument 1 names a function, not a script. */
+    TRAIT_SETS_USER = 1u << 15,      /* It changes the connection's user. */
+    TRAIT_HANDSHAKE = 1u << 16,      /* Its arguments may change the user or the protocol. */
+    TRAIT_BREAKS_REPLIES = 1u << 17, /* After it, a request no longer has exactly one reply. */
     TRAIT_MONITORS = 1u << 18,
-    TRAIT_BIT_OFFSET = 1u << 19,     /* pads the string up to the bit in argument 2 */
-    TRAIT_ADDS_KEY = 1u << 20,       /* may create a key, although it lacks CMD_DENYOOM */
-    TRAIT_FROM_NOW = 1u << 21,       /* the times it sets count from the time at which it runs */
-    TRAIT_TTL_OPTIONS = 1u << 22,    /* with EX or PX they do, with ABSTTL they do not */
-    TRAIT_TIME_OPTION = 1u << 23,    /* the option TIME says at what time it ran */
-    TRAIT_REPLIES_LINES = 1u << 24,  /* replies its text as an array of lines */
-    TRAIT_REPLIES_BY_KEY = 1u << 30, /* one element for each key, so a proxy may split it as MGET */
+    TRAIT_BIT_OFFSET = 1u << 19,  /* It pads the string up to the bit in argument 2. */
+    TRAIT_ADDS_KEY = 1u << 20,    /* It may create a key, although it lacks CMD_DENYOOM. */
+    TRAIT_FROM_NOW = 1u << 21,    /* The TTLs that it sets count from the time at which it runs. */
+    TRAIT_TTL_OPTIONS = 1u << 22, /* Its TTL is relative with EX or PX, and absolute with ABSTTL. */
+    TRAIT_TIME_OPTION = 1u << 23, /* Its TIME option gives the time at which it ran. */
+    TRAIT_REPLIES_LINES = 1u << 24, /* It replies its text as an array of lines. */
+    /* It replies one element per key, so a proxy may split it like MGET. */
+    TRAIT_REPLIES_BY_KEY = 1u << 30,
 };
 
 struct cmd_spec {
-    const char *name;       /* "GET"; a subcommand's is its own word: "GETKEYS" */
-    cmd_run *run;           /* data commands */
-    cmd_run_conn *run_conn; /* connection commands, or NULL */
-    int16_t arity;          /* name included; negative: at least */
-    uint16_t id;            /* dense, given by the registry: the index of its statistics */
-    uint32_t flags;         /* enum cmd_flag */
-    uint32_t acl;           /* enum cmd_acl */
+    const char *name;       /* "GET". A subcommand has only its own word: "GETKEYS". */
+    cmd_run *run;           /* Set for a data command. */
+    cmd_run_conn *run_conn; /* Set for a connection command. */
+    int16_t arity;          /* Argument count including the name. A negative value is a minimum. */
+    uint16_t id;            /* Assigned by the registry. It indexes the command's statistics. */
+    uint32_t flags;         /* Bits of enum cmd_flag. */
+    uint32_t acl;           /* Bits of enum cmd_acl. */
     struct {
-        int16_t first, last, step; /* as COMMAND INFO; last negative: from the end; 0 first: none */
+        /* Key positions as in COMMAND INFO. A negative `last` counts from the end; `first` is 0
+         * without keys. */
+        int16_t first, last, step;
     } keys;
-    /* The argument that names the element it looks up (HGET's field), to be prefetched; 0: none. */
+    /* The argument that names the element to prefetch, such as HGET's field, or 0. */
     uint16_t element;
     enum cmd_spread spread;
-    uint16_t opcode;    /* the effect that the command's own arguments are (opcode.def), 0: none */
-    uint32_t key_flags; /* enum cmd_key_flag of the one spec that `keys` describes */
-    const struct cmd_key_spec *key_specs; /* if they need more than that */
+    uint16_t opcode; /* The opcode under which its own arguments are logged (opcode.def), or 0. */
+    uint32_t key_flags; /* Bits of enum cmd_key_flag for the keys that `keys` describes. */
+    /* Full key specifications, or NULL if `keys` and key_flags suffice. */
+    const struct cmd_key_spec *key_specs;
     uint8_t key_specs_count;
-    /* Instead of searching by the specs, which say the flags: of the first key the first one, of others the last one. As
-     * spec_key_positions(). */
+    /* Finds the keys as spec_key_positions() does, for commands that key_specs cannot describe.
+     * The first key then has the flags of the first specification, and the others those of the
+     * last. */
     uint32_t (*find_keys)(const struct bytes *argv, uint32_t argc, uint32_t *positions_out);
-    /* Does this call read keys that its arguments do not name? All shards are there then. NULL: never. */
+    /* True if this call reads keys that its arguments do not name; it then holds all shards. If
+     * NULL, no call does. */
     bool (*any_key)(const struct bytes *argv, uint32_t argc);
-    /* With CMD_LINKED: does this call follow the links? NULL: every call does. */
+    /* With CMD_LINKED: true if this call follows the links. If NULL, every call does. */
     bool (*follows_links)(const struct bytes *argv, uint32_t argc);
-    const struct cmd_spec *subs;      /* container: CONFIG, CLIENT, … */
-    const struct cmd_spec *container; /* of a subcommand; the registry sets it */
+    /* The subcommands of a container command such as CONFIG or CLIENT. */
+    const struct cmd_spec *subs;
+    const struct cmd_spec *container; /* A subcommand's container. The registry sets it. */
     uint16_t subs_count;
-    /* The enums cmd_preset … cmd_rights, each by its name. */
+    /* Each field holds a value of the enum with its name: cmd_preset, cmd_txn, and so on. */
     uint8_t preset, txn, workspace, proxy, script, temporal, copy, rights;
-    uint32_t traits; /* enum cmd_trait */
+    uint32_t traits; /* Bits of enum cmd_trait. */
     struct cmd_secrets secrets;
-    /* With KEY_VARIABLE: what this call does to its key. */
+    /* With KEY_VARIABLE: returns the key flags that apply to this call. */
     uint32_t (*call_key_flags)(const struct bytes *argv, uint32_t argc);
-    /* Before EXEC runs: changes `s` as the call will change the session, for the commands queued after it. */
+    /* Before EXEC runs: changes `s` as the call will change the session, for the commands queued
+     * after it. */
     void (*follow)(struct call *c, struct session *s);
-    const char *group; /* "string", "generic", "connection", … */
+    const char *group; /* The documentation group: "string", "generic", "connection", … */
     const char *since, *complexity, *summary;
-    const char *syntax;  /* as redis-cli shows it: "key value [NX | XX] [GET] [EX seconds | …]" */
-    const char *tips;    /* space-separated, NULL: none */
-    const char *history; /* "6.2.0:Added the `GET` option.\n…", NULL: none */
+    const char *syntax; /* As redis-cli shows it: "key value [NX | XX] [GET] [EX seconds | …]". */
+    const char *tips;   /* The command tips of COMMAND INFO, separated by spaces, or NULL. */
+    const char *history; /* Lines such as "6.2.0:Added the `GET` option.", or NULL. */
 };
 
-/* Fills the rules that the row leaves to its preset. The registry calls it on its copy. */
+/* Fills in the rules that a spec leaves to its preset. The registry calls it on its copy. */
 void spec_apply_preset(struct cmd_spec *spec);
 
 static inline bool spec_fits_arity(const struct cmd_spec *spec, uint32_t argc)
@@ -283,33 +326,36 @@ static inline bool spec_fits_arity(const struct cmd_spec *spec, uint32_t argc)
     return spec->arity >= 0 ? argc == (uint32_t)spec->arity : argc >= (uint32_t)-spec->arity;
 }
 
-/* A job that blocks only waits for its key. */
+/* True if the command computes in slices. A job with CMD_BLOCKING only waits for its key. */
 static inline bool spec_works_in_slices(const struct cmd_spec *spec)
 {
     return spec->spread == SPREAD_JOB && !(spec->flags & CMD_BLOCKING);
 }
 
-/* Positions in argv of all keys of a call, in order, by `keys` or by the key specs; 0 if there are none or
- * a count among the arguments is not one. positions_out has room for argc. */
+/* Writes the argv positions of all keys of a call to positions_out, which has space for argc,
+ * and returns their number. It returns 0 if there are none, or if a key count among the
+ * arguments is invalid. */
 uint32_t spec_key_positions(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                             uint32_t *positions_out);
 
-/* Its key specifications; `keys` counts as one. */
+/* Returns the number of key specifications, where `keys` counts as one. */
 uint32_t spec_key_specs(const struct cmd_spec *spec);
 struct cmd_key_spec spec_key_spec_at(const struct cmd_spec *spec, uint32_t i);
-/* Of the i-th key that find_keys finds: the first one is of the first specification, others of the last. */
+/* Returns the specification for the i-th key that find_keys found: the first for key 0, and
+ * otherwise the last. */
 static inline struct cmd_key_spec spec_found_key(const struct cmd_spec *spec, uint32_t i)
 {
     return spec->key_specs[i == 0 ? 0 : spec->key_specs_count - 1];
 }
-/* What a call does to keys of a specification with these flags, where its options decide (KEY_VARIABLE). */
+/* Returns the key flags for this call. They differ from `flags` only with KEY_VARIABLE, where
+ * the call's options decide. */
 uint32_t spec_call_key_flags(const struct cmd_spec *spec, uint32_t flags, const struct bytes *argv,
                              uint32_t argc);
 
-/* Does this call look at the values of its keys? */
+/* True if this call needs the values of its keys. */
 bool spec_reads_values(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc);
 
-/* HELP of a container, made of the rows of its subcommands. */
+/* Implements a container's HELP from the specs of its subcommands. */
 cmd_run_conn spec_run_help;
 
 struct cmd_table {

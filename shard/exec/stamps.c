@@ -1,8 +1,11 @@
+/* Upkeep of the version stamps (stamps.h), once a second on the shard's thread. */
 #include "shard/exec/stamps.h"
 
-#define LOW_MAX (UINT32_MAX / 2) /* a second's reads are far fewer than the other half */
+/* Reset here. One second's reads are far too few to use up the other half of the range. */
+#define LOW_MAX (UINT32_MAX / 2)
 
-/* Those of before see `all` whenever they see a stamp that was cleared: they look at it last. */
+/* Resets the stamps. An earlier reader that sees a cleared stamp also sees the new `all`,
+ * because it checks that last. */
 static void clear(struct stamps *s)
 {
     s->now = ((s->now >> 32) + 1) << 32;

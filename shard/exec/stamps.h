@@ -1,16 +1,19 @@
-/* shard/exec/stamps.h: when keys of a shard were last changed, roughly, for who reads keys of several shards without
- * speaking for them (node/dispatch/gather.c): a shard reads its part when it is asked, and whoever asked several looks in the
- * end, in their stamps, whether anything has been changed since. (The "double collect" of Afek et al., Atomic
- * Snapshots of Shared Memory, 1993, with the second one done by versions, as in Kung and Robinson, On Optimistic
- * Methods for Concurrency Control, 1981.)
+/* shard/exec/stamps.h: approximate version stamps for a shard's keys, which let a multi-shard
+ * read run without locks (node/dispatch/gather.c). Each shard reads its part when asked. The
+ * coordinator then checks the shards' stamps to see whether any key has changed since. This is
+ * the "double collect" of Afek et al. (Atomic Snapshots of Shared Memory, 1993), with the second
+ * collect done by versions, as in Kung and Robinson (On Optimistic Methods for Concurrency
+ * Control, 1981).
  *
- * A change, and an exclusive intent of a transaction when it is entered (sched.h), stamps its key: keys share
- * STAMPS cells by hash, so that sometimes what has not changed seems to have. Between a part of a transaction and
- * the others lie its intents: whoever read before the intent finds its stamp, whoever comes later finds the intent.
+ * A change stamps its key, and so does a transaction's write lock when it is queued (sched.h).
+ * Keys share the STAMPS cells by hash, so an unchanged key may seem changed. A reader cannot see
+ * half a transaction: if it read before the lock was queued, it finds the stamp, and if it reads
+ * later, it finds the lock.
  *
- * Written by whoever works on the shard, read by any thread: a change that happened before (by messages, by a
- * client that was told) is always seen. Two that did not, by two shards, two readers may see in different orders as far
- * as C tells; x86 and ARMv8 do not let them. Nothing is stamped until somebody reads. */
+ * The thread that holds the shard writes the stamps, and any thread may read them. A change that
+ * happens before the check, through messages or a client's reply, is always seen. The C memory
+ * model would let two readers see concurrent changes on two shards in different orders, but x86
+ * and ARMv8 do not. Nothing is stamped until the first read. */
 #ifndef MOON_EXEC_STAMPS_H
 #define MOON_EXEC_STAMPS_H
 
@@ -21,22 +24,23 @@
 #include "shard/base/attr.h"
 #include "shard/base/planted.h"
 
-#define STAMPS 16384u /* 64 KB */
+#define STAMPS 16384u /* The table takes 64 KB. */
 
-/* A stamp is the low half of a number that rises; the high half is counted by `all`. */
+/* A stamp is the low 32 bits of the counter `now`. When its high bits change, `all` is stamped. */
 struct stamps {
-    bool on, used;     /* the shard's; used: since stamps_rest() */
-    uint64_t now;      /* the shard's: how many have read; the stamp of a change */
-    uint8_t apart[64]; /* what others read lies on lines of its own */
+    /* Stamping is enabled; there was a read since stamps_rest(). Private to the shard. */
+    bool on, used;
+    uint64_t now; /* Incremented by each read, and stored by each change. Private to the shard. */
+    uint8_t apart[64]; /* Padding that keeps the shared fields on their own cache lines. */
     _Atomic uint32_t of[STAMPS];
-    _Atomic uint64_t all; /* of the last change of all keys */
+    _Atomic uint64_t all; /* The stamp of the last change that affected all keys. */
 };
 
 static inline _Atomic uint32_t *stamp_of(struct stamps *s, uint64_t hash)
 {
     return &s->of[hash >> 20 & (STAMPS - 1)];
 }
-/* Before anybody can be told of the change. */
+/* Stamps a changed key. Call it before any reply or message can reveal the change. */
 static inline void stamps_note(struct stamps *s, uint64_t hash)
 {
     if (unlikely(s->on))
@@ -47,25 +51,27 @@ static inline void stamps_note_all(struct stamps *s)
     atomic_store_explicit(&s->all, s->now, memory_order_relaxed);
 }
 
-/* Somebody reads: what is changed from now on has a stamp above the number returned. */
+/* Starts a read. Every later change gets a stamp above the number returned. */
 static inline uint64_t stamps_begin(struct stamps *s)
 {
     s->on = s->used = true;
     return s->now++;
 }
 
-/* Once a second. If nobody has read since the last time, nothing is stamped any more, and whoever still reads finds
- * everything changed; likewise before the low half comes to its end. */
+/* Call it once a second. If there was no read since the last call, stamping stops, and reads
+ * still in flight see every key as changed. They also do when the stamps are reset before their
+ * 32 bits overflow. */
 void stamps_rest(struct stamps *s);
 
-/* They will be looked at soon. */
+/* Prefetches the stamps of these keys. */
 static inline void stamps_load(struct stamps *s, const uint64_t *hashes, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++)
         __builtin_prefetch(stamp_of(s, hashes[i]));
 }
 
-/* By any thread: may one of these keys have been changed since stamps_begin() returned that? */
+/* True if one of these keys may have changed since stamps_begin() returned `since`. Any thread
+ * may call it. */
 static inline bool stamps_changed(struct stamps *s, uint64_t since, const uint64_t *hashes,
                                   uint32_t count)
 {

@@ -1,3 +1,5 @@
+/* The list of a shard's taps (tap.h), and the atomic groups that they share with the WAL. It
+ * runs on the thread that holds the shard. */
 #include "shard/exec/tap.h"
 
 #include "shard/exec/exec_priv.h"
@@ -7,7 +9,8 @@ void shard_tap_add(struct shard *s, struct shard_tap *t)
 {
     struct shard_tap **link = &s->taps.first;
     assert(!s->tx.open || t->precede != NULL);
-    if (*link != NULL && (*link)->precede != NULL) link = &(*link)->next; /* that one stays first */
+    /* A tap with `precede` stays first. */
+    if (*link != NULL && (*link)->precede != NULL) link = &(*link)->next;
     t->next = *link;
     *link = t;
 }

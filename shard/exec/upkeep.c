@@ -1,19 +1,19 @@
-/* Work of a shard that no client asked for: expiry of due keys, and freeing of big values in slices.
- * Both run as budgeted tasks and change keys by the same door as commands. */
+/* A shard's background work: active expiry, and freeing large values in slices. Both are tasks
+ * with a time budget on the shard's thread, and change keys through the same API as commands. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 
 #define EXPIRE_PERIOD_MS 100
-/* Buckets looked at between two looks at the clock: about 20 µs of work when all are due. */
+/* Buckets scanned between two readings of the clock: about 20 µs if all their keys have expired. */
 #define EXPIRE_BUCKETS_PER_STEP 16
 #define FREE_ITEMS_PER_STEP 256
 #define EXPIRE_FIELDS_PER_STEP 256
 
 struct garbage {
     struct garbage *next;
-    struct record *record; /* one of the two */
+    struct record *record; /* Exactly one of `record` and `keys` is set. */
     struct db_garbage *keys;
-    int64_t bytes; /* of them, counted in shared->freeing */
+    int64_t bytes; /* The size of these values, which is counted in shared->freeing. */
     uint64_t values;
 };
 
@@ -27,8 +27,8 @@ static bool over_budget(const struct shard *s, uint64_t start_ns, uint32_t budge
 struct expire_step {
     struct exec x;
     struct reply reply;
-    bool stop; /* the log has no room */
-    bool left; /* a hash has more fields that are due */
+    bool stop; /* The WAL has no space. */
+    bool left; /* A hash has more expired fields. */
 };
 
 static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
@@ -84,13 +84,15 @@ static void expire_tick(struct timer *t)
     struct shard *s = container_of(t, struct shard, expire_timer);
     db_count_deadlines(s->ks);
     s->expiry_rests = !db_may_expire(s->ks);
-    if (s->expiry_rests) return; /* so an idle thread is not woken ten times a second */
+    /* Leave the timer off, so that an idle thread does not wake ten times a second. */
+    if (s->expiry_rests) return;
     if (atomic_load_explicit(&s->shared->active_expire, memory_order_relaxed))
         task_wake(&s->reactor.tasks, &s->expire_task);
     timer_arm(s->reactor.timers, t, s->reactor.mono_ns / 1000000 + EXPIRE_PERIOD_MS);
 }
 
-/* The task makes a borrower wake the shard's thread, which then knows of the timer. */
+/* Restarts the expiry timer. Waking the task makes a borrower wake the shard's own thread, which
+ * then sees the new timer. */
 void shard__resume_expiry(struct shard *s)
 {
     if (!db_may_expire(s->ks)) return;
@@ -148,7 +150,7 @@ void shard_free_garbage(struct shard *s, struct db_garbage *g)
     if (g != NULL) push_garbage(s, NULL, g);
 }
 
-/* ---- life */
+/* ---- opening and closing */
 
 void shard__upkeep_init(struct shard *s)
 {

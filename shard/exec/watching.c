@@ -1,4 +1,6 @@
-/* WATCH: what counts as a change of a watched key beside commits and deletes, with times and databases. */
+/* The shard's side of WATCH, on the thread that holds it. Commits and deletes mark watchers
+ * directly. This file handles the other changes: a watched key that expires, and a database that
+ * is flushed or swapped. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 
@@ -18,7 +20,7 @@ bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const struct byt
 struct judge {
     const struct keyspace *ks;
     int64_t now_ms;
-    int32_t with; /* the other database, or -1 */
+    int32_t with; /* The database that it is swapped with, or -1 for a flush. */
 };
 
 static enum watch_verdict judge_time(void *ctx, const struct db_key *key, bool expired)
@@ -41,7 +43,8 @@ bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms)
     return watch_drop(&s->watches, watcher);
 }
 
-/* Before and after count as absent what is past its time. */
+/* Decides whether a flush or swap changes a watched key. An expired key counts as absent, both
+ * before and after. */
 static enum watch_verdict judge_db(void *ctx, const struct db_key *key, bool expired)
 {
     const struct judge *j = ctx;
